@@ -7,7 +7,7 @@
 //! # Tasks
 //!
 //! These are the node's own long-lived tasks. The others are listed in `server/lib.rs`, `group/replica/mod.rs` and
-//! `control/replication/mod.rs`.
+//! `control/plane/mod.rs`.
 //!
 //! | task | wakes on | does | in |
 //! |---|---|---|---|
@@ -187,18 +187,18 @@ async fn serve(
         let (parameters, log) = (parameters.clone(), log.clone());
         Ground { file, is_restart, parameters, topology, log, failed, started, runtimes, wire, tls, disk }
     };
-    let (coordinator, replication, transport, mut background) = start_replication(&config, ground).await?;
-    rollback::check_at_start(&config, suspect, &replication, &transport, &log).await?;
+    let (coordinator, control, transport, mut background) = start_replication(&config, ground).await?;
+    rollback::check_at_start(&config, suspect, &control, &transport, &log).await?;
     if is_restart {
-        replication.members.learn_ended_groups().await;
+        control.members.learn_ended_groups().await;
     }
-    flags.start(&replication, &mut background).await;
+    flags.start(&control, &mut background).await;
     let coordinating = task::spawn(coordinator.run(stopped.clone()));
-    let shared = Arc::new(Shared::new(replication.clone(), config.clone(), loaded.file, parameters));
+    let shared = Arc::new(Shared::new(control.clone(), config.clone(), loaded.file, parameters));
     shared.observe_groups();
     background.start(resident::keep_small(shared.clone(), Some(log.clone()), workers.handles().to_vec()));
     if is_restart {
-        replication.settings.catch_up_config().await;
+        control.settings.catch_up_config().await;
     }
     users::StartingUsers { file: user_file, is_restart }.start(&shared, &mut background).await?;
     first_load.announce(&shared);
@@ -207,7 +207,7 @@ async fn serve(
     node.get_or_init(|| Arc::downgrade(&shared));
     start_upkeep(&mut background, &shared, &formation);
     start_reporting(&mut background, &shared, health, rendered, logs);
-    tracing::info!(port = config.port, address = %replication.peers.address(), "serving clients");
+    tracing::info!(port = config.port, address = %control.peers.address(), "serving clients");
     service.report_started();
 
     let outcome = wait_for_end(&shared, &mut signal, &mut failures, &log).await;
@@ -263,29 +263,29 @@ fn start_reporting(
 
 /// Starts the background tasks that need nothing but the running node.
 fn start_upkeep(background: &mut JoinSet<()>, shared: &Arc<Shared>, formation: &FormationConfig) {
-    let (replication, config) = (&shared.replication, &shared.config);
-    background.start(rebalance::drive(replication.clone()));
-    background.start(rebalance::drive_moves(replication.clone(), config.move_rate_max.0, config.park_time_max()));
-    background.start(replication.members.clone().watch_membership());
-    background.start(replication.members.clone().find_peers(formation.intent.addresses.clone()));
-    background.start(replication.reports.clone().watch_splits(formation.intent.addresses.clone(), formation.purpose));
-    background.start(rebalance::schedule(replication.clone(), config.node_down_after()));
-    background.start(rebalance::reset_lost_groups(replication.clone(), config.election_timeout_max()));
-    if replication.replicas.topology().storage() == Storage::Disk {
-        background.start(replication.members.clone().watch_ended_groups());
+    let (control, config) = (&shared.local.control, &shared.config);
+    background.start(rebalance::drive(control.clone()));
+    background.start(rebalance::drive_moves(control.clone(), config.move_rate_max.0, config.park_time_max()));
+    background.start(control.members.clone().watch_membership());
+    background.start(control.members.clone().find_peers(formation.intent.addresses.clone()));
+    background.start(control.reports.clone().watch_splits(formation.intent.addresses.clone(), formation.purpose));
+    background.start(rebalance::schedule(control.clone(), config.node_down_after()));
+    background.start(rebalance::reset_lost_groups(control.clone(), config.election_timeout_max()));
+    if control.replicas.topology().storage() == Storage::Disk {
+        background.start(control.members.clone().watch_ended_groups());
         background.start(history::keep_history(shared.local.clone()));
         background.start(kvorum_raft::watch_space(
-            replication.replicas.space().clone(),
+            control.replicas.space().clone(),
             config.data_dir.clone(),
             config.disk_free_min.0,
         ));
     }
-    background.start(warn_of_loopback(config.clone(), replication.clone()));
-    background.start(replication.reports.clone().watch_stalls());
-    background.start(replication.reports.clone().watch_distances(assembly::timers(config)));
-    background.start(replication.members.clone().report_rollbacks());
-    background.start(replication.settings.clone().roll_out_key());
-    background.start(replication.members.clone().forget_absent_proxies());
+    background.start(warn_of_loopback(config.clone(), control.clone()));
+    background.start(control.reports.clone().watch_stalls());
+    background.start(control.reports.clone().watch_distances(assembly::timers(config)));
+    background.start(control.members.clone().report_rollbacks());
+    background.start(control.settings.clone().roll_out_key());
+    background.start(control.members.clone().forget_absent_proxies());
     background.start(relay_messages(shared.clone()));
     background.start(end_moved_subscriptions(shared.clone()));
     background.start(meeting::answer(shared.clone()));
@@ -293,12 +293,12 @@ fn start_upkeep(background: &mut JoinSet<()>, shared: &Arc<Shared>, formation: &
     background.start(kvorum_server::close_clients_on_demotion(shared.clone()));
     background.start(kvorum_server::run_saves(shared.clone()));
     background.start(kvorum_transfer::keep_link(shared.clone()));
-    background.start(replication.settings.clone().keep_cursors());
-    background.start(Site::new(replication.clone(), config, dial_by_tcp(config)).supervise());
+    background.start(control.settings.clone().keep_cursors());
+    background.start(Site::new(control.clone(), config, dial_by_tcp(config)).supervise());
     background.start(kvorum_server::answer_peers(shared.clone()));
     let is_plain = !config.cluster_enabled;
-    background.start(replication.members.clone().record_mode(is_plain));
-    background.start(replication.settings.clone().record_zone());
+    background.start(control.members.clone().record_mode(is_plain));
+    background.start(control.settings.clone().record_zone());
 }
 
 /// § Checks the ports before the node founds or joins a cluster, where a node that cannot serve would become a member

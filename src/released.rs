@@ -137,11 +137,11 @@ pub mod protocol {
 
 pub mod raft {
     pub use kvorum_control::bootstrap::{Callee, FormationConfig, FormationError, Formed, Newcomer, form};
-    pub use kvorum_control::replication::{
-        AwaitedSnapshot, CallMoveError, ConfigureError, Coordinator, LedGroup, LibraryFailure, MoveAnswer, PART_BYTES,
-        PeerInbox, Question, ReplicaReport, Replication, Route, STEP_WAIT_MAX, SlotLoad, Start, UserFailure,
-        announce_address, answer_questions, check_name, check_no_copy, check_no_copy_over, find_peers, follow_config,
-        join_other, report_memory, report_rollbacks, watch_membership, watch_stalls,
+    pub use kvorum_control::plane::{
+        AwaitedSnapshot, CallMoveError, ConfigureError, ControlPlane as Replication, Coordinator, LedGroup,
+        LibraryFailure, MoveAnswer, PART_BYTES, PeerInbox, Question, ReplicaReport, Route, STEP_WAIT_MAX, SlotLoad,
+        Start, UserFailure, announce_address, answer_questions, check_name, check_no_copy, check_no_copy_over,
+        find_peers, follow_config, join_other, report_memory, report_rollbacks, watch_membership, watch_stalls,
     };
     pub use kvorum_group::{
         Attempt, BlockingRequest, Chunk, ChunkJob, ChunkOutcome, Confirmation, Cue, Cycle, Evaluation, Group, Heir,

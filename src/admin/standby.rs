@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use clap::Args;
 use kvorum_config::{HostPort, Secret};
-use kvorum_control::replication::Failure;
+use kvorum_control::plane::Failure;
 use kvorum_control::standby::OrderError;
 use kvorum_protocol::slot::SlotSet;
 use kvorum_runtime::clock::{Timestamp, utc};

@@ -10,12 +10,13 @@ use std::time::Duration;
 use kvorum_config::tls::Tls;
 use kvorum_config::{Appendfsync, Config, ConfigTable, HostPort, ReadMode, Storage};
 use kvorum_control::bootstrap::FormationConfig;
-use kvorum_control::replication::{Coordinator, PeerInbox, Replication, Start, answer_questions};
+use kvorum_control::plane::{ControlPlane, Coordinator, PeerInbox, Start, answer_questions};
 use kvorum_group::{MemoryAccounts, Reads, ReplicaSeed, Timers};
 use kvorum_keyspace::HashSecret;
 use kvorum_protocol::slot::{Slot, Spread};
 use kvorum_raft::{
-    Disk, Fsync, NodeFile, NodeLog, Room, SnapshotTurns, Space, Transport, TransportConfig, Wire, restart_vote_delay,
+    Disk, DiskState, Fsync, NodeFile, NodeLog, SnapshotTurns, Space, Transport, TransportConfig, Wire,
+    restart_vote_delay,
 };
 use kvorum_runtime::collections::CollectTree;
 use kvorum_runtime::random;
@@ -102,16 +103,15 @@ pub(super) fn host_towards(config: &Config, host: &str, port: u16) -> Option<Str
 
 /// Warns once if this node has peers, accepts clients from other machines, and is registered under a loopback address.
 /// Those clients would be redirected to their own machine. An operator who sets --announce-host is taken at their word.
-pub(super) async fn warn_of_loopback(config: Config, replication: Arc<Replication>) {
+pub(super) async fn warn_of_loopback(config: Config, control: Arc<ControlPlane>) {
     if config.announce_host.is_some() || config.bind.iter().all(IpAddr::is_loopback) {
         return;
     }
     let has_peers = |topology: &Option<Arc<Topology>>| topology.as_ref().is_some_and(|known| known.nodes().len() > 1);
-    if replication.replicas.newest_topologies().wait_for(has_peers).await.is_err() {
+    if control.replicas.newest_topologies().wait_for(has_peers).await.is_err() {
         return;
     }
-    let host =
-        formation_config(&config, replication.replicas.newest_topology().node(replication.replicas.node())).info.host;
+    let host = formation_config(&config, control.replicas.newest_topology().node(control.replicas.node())).info.host;
     if host.eq_ignore_ascii_case("localhost") || host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback()) {
         tracing::warn!(
             "this node accepts connections from other machines but announces {host}, so their clients cannot follow \
@@ -120,7 +120,7 @@ pub(super) async fn warn_of_loopback(config: Config, replication: Arc<Replicatio
     }
 }
 
-pub type Running = (Coordinator, Arc<Replication>, Transport, JoinSet<()>);
+pub type Running = (Coordinator, Arc<ControlPlane>, Transport, JoinSet<()>);
 
 /// What replication stands on.
 pub struct Ground {
@@ -145,12 +145,12 @@ pub async fn start_replication(config: &Config, ground: Ground) -> Result<Runnin
     let (questions, questions_received) = mpsc::channel(INBOX_MAX);
     let (connections, connections_received) = mpsc::channel(INBOX_MAX);
     let (sightings, sightings_received) = mpsc::channel(INBOX_MAX);
-    let (known, storage) = (Arc::new(OnceLock::<Weak<Replication>>::new()), topology.storage());
+    let (known, storage) = (Arc::new(OnceLock::<Weak<ControlPlane>>::new()), topology.storage());
     let (slots_known, is_known) = (known.clone(), Arc::new(membership_test(known.clone(), topology.clone())));
     // Groups in memory take no notice of a full disk.
-    let room = if storage == Storage::Disk { log.room() } else { Arc::default() };
+    let disk_state = if storage == Storage::Disk { log.disk_state() } else { Arc::default() };
     let (identity, timers) = ((file.record.node, file.record.key_state()), timers(config));
-    let peers = transport_config(config, parameters.clone(), room.clone(), identity, &topology, disk.clone());
+    let peers = transport_config(config, parameters.clone(), disk_state.clone(), identity, &topology, disk.clone());
     let (level, peers) = (peers.level.clone(), TransportConfig { workers: runtimes.clone(), ..peers });
     let memory = Arc::new(with_sweep(MemoryAccounts::new(parameters.clone(), level.clone()), config, storage)?);
     let transport = {
@@ -166,7 +166,7 @@ pub async fn start_replication(config: &Config, ground: Ground) -> Result<Runnin
         data_directory: config.data_dir.clone(),
         observer: Arc::default(),
         cycle: Arc::default(),
-        space: Arc::new(Space::new(room)),
+        space: Arc::new(Space::new(disk_state)),
         memory,
         log,
         storage,
@@ -204,38 +204,38 @@ pub async fn start_replication(config: &Config, ground: Ground) -> Result<Runnin
         connections: connections_received,
     };
     let coordinator = Coordinator::start(start).await?;
-    let replication = coordinator.replication();
-    known.get_or_init(|| Arc::downgrade(&replication));
-    let mut tasks = start_upkeep(config, &replication);
-    tasks.start(answer_questions(replication.clone(), questions_received));
+    let control = coordinator.replication();
+    known.get_or_init(|| Arc::downgrade(&control));
+    let mut tasks = start_upkeep(config, &control);
+    tasks.start(answer_questions(control.clone(), questions_received));
     tasks.start(keep_promise(config.data_dir.clone(), promised, timers.election_max, started));
-    Ok((coordinator, replication, transport, tasks))
+    Ok((coordinator, control, transport, tasks))
 }
 
-fn start_upkeep(config: &Config, replication: &Arc<Replication>) -> JoinSet<()> {
+fn start_upkeep(config: &Config, control: &Arc<ControlPlane>) -> JoinSet<()> {
     let mut tasks = JoinSet::new();
-    tasks.start(replication.peers.clone().keep_peer_ips(config.data_dir.clone()));
-    tasks.start(replication.members.clone().replace_lost_replicas());
+    tasks.start(control.peers.clone().keep_peer_ips(config.data_dir.clone()));
+    tasks.start(control.members.clone().replace_lost_replicas());
     if !config.is_socket_only() {
-        tasks.start(replication.members.clone().announce_address());
+        tasks.start(control.members.clone().announce_address());
     }
-    tasks.start(replication.reports.clone().report_memory());
-    tasks.start(replication.supply.clone().drop_idle_parcels());
+    tasks.start(control.reports.clone().report_memory());
+    tasks.start(control.supply.clone().drop_idle_downloads());
     tasks
 }
 
 /// Whether a node is a member or a listed proxy: by the newest topology once the replication layer exists, and until
 /// then by `formed`.
-fn membership_test(known: Arc<OnceLock<Weak<Replication>>>, formed: Topology) -> impl Fn(NodeId) -> bool {
+fn membership_test(known: Arc<OnceLock<Weak<ControlPlane>>>, formed: Topology) -> impl Fn(NodeId) -> bool {
     move |node| match known.get().and_then(Weak::upgrade) {
-        Some(replication) if node.is_proxy() => replication.replicas.newest_topology().proxies().contains_key(&node),
-        Some(replication) => replication.replicas.newest_topology().node(node).is_some(),
+        Some(control) if node.is_proxy() => control.replicas.newest_topology().proxies().contains_key(&node),
+        Some(control) => control.replicas.newest_topology().node(node).is_some(),
         None => formed.node(node).is_some(),
     }
 }
 
 /// The slots that a group is founded with. It has none unless it is one of the first groups, or replaces a lost one.
-fn slots_of(known: &OnceLock<Weak<Replication>>, group: GroupId) -> Option<Vec<Slot>> {
+fn slots_of(known: &OnceLock<Weak<ControlPlane>>, group: GroupId) -> Option<Vec<Slot>> {
     let topology = known.get().and_then(Weak::upgrade)?.replicas.topology();
     Some(topology.slots_of(group).collect())
 }
@@ -278,7 +278,7 @@ pub(super) fn timers(config: &Config) -> Timers {
 pub(super) fn transport_config(
     config: &Config,
     parameters: Arc<ConfigTable>,
-    room: Arc<Room>,
+    disk_state: Arc<DiskState>,
     (node, key): (NodeId, KeyState),
     topology: &Topology,
     disk: Arc<dyn Disk>,
@@ -293,7 +293,7 @@ pub(super) fn transport_config(
         hash_vector: HashSecret(topology.hash_secret()).hash(HASH_TEST_TEXT),
         level: Arc::new(AtomicU16::new(topology.level())),
         parameters,
-        room,
+        disk_state,
         settings_fingerprint: (groups.unwrap_or(0) << 16 | replicas) ^ topology.spread().checksum(),
         election_timeout: config.election_timeout_max(),
         silent_max: PEER_SILENT_MAX,

@@ -13,7 +13,7 @@ use std::sync::Arc;
 
 use kvorum_config::{ConfigTable, LoadedConfig};
 use kvorum_control::files::FlagRecord;
-use kvorum_control::replication::Replication;
+use kvorum_control::plane::ControlPlane;
 use kvorum_raft::NodeFile;
 use kvorum_runtime::random;
 use kvorum_runtime::task::Spawn;
@@ -53,12 +53,12 @@ impl ClusterFlags {
     }
 
     /// Puts the settings into force on this node, and starts the tasks that share and follow them.
-    pub async fn start(self, replication: &Arc<Replication>, background: &mut JoinSet<()>) {
+    pub async fn start(self, control: &Arc<ControlPlane>, background: &mut JoinSet<()>) {
         let Self { directory, record, change } = self;
-        let flags = change.map(|(source, values)| replication.settings.config_change(source, values));
+        let flags = change.map(|(source, values)| control.settings.config_change(source, values));
         let sets_nothing = flags.is_none();
-        replication.settings.start_config(flags);
-        background.start(replication.settings.clone().follow_config());
+        control.settings.start_config(flags);
+        background.start(control.settings.clone().follow_config());
         let recording = async move {
             let Some(record) = record else { return };
             // A node with a full disk must still start, to serve reads and to free space.
@@ -70,7 +70,7 @@ impl ClusterFlags {
             return recording.await;
         }
         // § The record is written last, so that a node that crashes before its flags are logged tries again.
-        let replication = replication.clone();
-        background.start(async move { replication.settings.commit_flags(recording).await });
+        let control = control.clone();
+        background.start(async move { control.settings.commit_flags(recording).await });
     }
 }

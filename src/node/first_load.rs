@@ -95,7 +95,7 @@ impl FirstLoad {
         tracing::info!(file = %path.display(), "loading Redis's dump");
         health.send_replace(Health { ready: false, reason: "loading Redis's dump".to_owned() });
         let report = tokio::select! {
-            report = shared.replication.replicas.without_memory_limit(load(path.clone(), shared)) => report,
+            report = shared.local.control.replicas.without_memory_limit(load(path.clone(), shared)) => report,
             reason = signal => {
                 tracing::info!(reason, "stopping before the dump was loaded");
                 return Ok(None);
@@ -117,10 +117,10 @@ impl FirstLoad {
 
 async fn load(path: PathBuf, shared: &Shared) -> Result<String, NodeError> {
     let (config, connect, mut watching) = (shared.config.clone(), private_server(shared), JoinSet::new());
-    let topology = shared.replication.replicas.newest_topology();
+    let topology = shared.local.control.replicas.newest_topology();
     if topology.storage() == Storage::Disk {
         // Ends the load with an error before the disk is full.
-        let space = shared.replication.replicas.space().clone();
+        let space = shared.local.control.replicas.space().clone();
         watching.start(kvorum_raft::watch_space(space, config.data_dir.clone(), config.disk_free_min.0));
     }
     kvorum_raft::blocking(move || {
@@ -137,7 +137,7 @@ async fn load(path: PathBuf, shared: &Shared) -> Result<String, NodeError> {
 fn private_server(shared: &Shared) -> impl FnMut() -> io::Result<UnixStream> + use<> {
     let config = Config { maxmemory_clients: MemoryLimit::Bytes(ByteSize(0)), ..Config::default() };
     let parameters = Arc::new(ConfigTable::new(&config));
-    let server = Arc::new(Shared::new(shared.replication.clone(), config, None, parameters));
+    let server = Arc::new(Shared::new(shared.local.control.clone(), config, None, parameters));
     let (runtime, address, mut serving) = (Handle::current(), SocketAddr::from((Ipv4Addr::LOCALHOST, 0)), Vec::new());
     move || {
         let peer = GatewayPeer { remote: address, local: address };
@@ -183,7 +183,7 @@ fn remove_marker(directory: &Path) -> io::Result<()> {
 }
 
 fn warn_of_losses(shared: &Shared) {
-    let memory = shared.replication.replicas.memory();
+    let memory = shared.local.control.replicas.memory();
     if (1..memory.used_bytes).contains(&memory.max_bytes) {
         tracing::warn!(
             used_bytes = memory.used_bytes,
@@ -191,7 +191,7 @@ fn warn_of_losses(shared: &Shared) {
             "the loaded keys exceed maxmemory, so keys are now evicted or writes refused, as maxmemory-policy says"
         );
     }
-    if shared.replication.replicas.topology().storage() == Storage::Memory {
+    if shared.local.control.replicas.topology().storage() == Storage::Memory {
         tracing::warn!(
             "storage is memory, so a restart loses the loaded keys; unlike Redis, it does not load them again"
         );

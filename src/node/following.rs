@@ -2,7 +2,7 @@
 
 use std::sync::atomic::Ordering;
 
-use kvorum_control::replication::{FollowChange, FollowError};
+use kvorum_control::plane::{FollowChange, FollowError};
 use kvorum_protocol::OwnedArgs;
 use kvorum_server::{LocalNode, parse_replica_of};
 
@@ -16,13 +16,13 @@ pub async fn start_as_configured(local: &LocalNode) -> Result<(), NodeError> {
     let parsed = parse_replica_of(&words.args(), local).map_err(|error| format!("replicaof: {error}"))?;
     let FollowChange::Start(source) = parsed else { return Err("replicaof: give a host and a port".into()) };
     let change = FollowChange::StartOnce(source);
-    while let Err(error) = local.replication.settings.change_following(&change).await {
+    while let Err(error) = local.control.settings.change_following(&change).await {
         if error != FollowError::Unknown.into() {
             return Err(format!("replicaof: {error}").into());
         }
     }
     local.is_loading.store(false, Ordering::Release);
-    if local.replication.settings.follow_status().await.is_none() {
+    if local.control.settings.follow_status().await.is_none() {
         tracing::warn!("replicaof is ignored, because this cluster has been cut over; remove the line");
     }
     Ok(())

@@ -26,7 +26,7 @@ pub async fn keep_history(local: Arc<LocalNode>) {
 }
 
 async fn maintain(local: &LocalNode) -> io::Result<()> {
-    let (config, replication) = (&local.config, &local.replication);
+    let (config, control) = (&local.config, &local.control);
     let (directory, span) = (config.data_dir.clone(), config.history.0);
     if span.is_zero() {
         return blocking(move || History::discard(&directory)).await?;
@@ -35,10 +35,10 @@ async fn maintain(local: &LocalNode) -> io::Result<()> {
     let gauge = NodeMetrics::history_seconds();
     loop {
         // There must be room for new snapshots of all data.
-        let free_bytes_min = (config.disk_free_min.0 + replication.replicas.memory().used_bytes) / 4 * 5;
+        let free_bytes_min = (config.disk_free_min.0 + control.replicas.memory().used_bytes) / 4 * 5;
         history = blocking(move || history.trim(Timestamp::wall_now(), free_bytes_min).map(|()| history)).await??;
         let seconds = (Timestamp::wall_now().as_ms() - history.since().as_ms()).max(0).unsigned_abs() / 1000;
-        *replication.replicas.space().history_seconds.lock() = Some(seconds);
+        *control.replicas.space().history_seconds.lock() = Some(seconds);
         gauge.set(seconds as f64);
         tokio::time::sleep(until_tick(CHECK_INTERVAL)).await;
     }

@@ -17,7 +17,7 @@ use std::time::Duration;
 
 use kvorum_config::Config;
 use kvorum_control::bootstrap::{FormationConfig, power_loss};
-use kvorum_control::replication::{Failure, join_other};
+use kvorum_control::plane::{Failure, join_other};
 use kvorum_raft::NodeRecord;
 use kvorum_server::{Meeting, Shared};
 use kvorum_topology::NodeId;
@@ -98,7 +98,7 @@ pub fn start_again(owed: Option<Owed>) -> String {
 pub async fn answer(shared: Arc<Shared>) {
     let Some(Owed { mut asker, reply }) = take_owed() else { return };
     let began = tokio::time::Instant::now();
-    while !shared.replication.routes.is_formed() && began.elapsed() < FORMED_WAIT_MAX {
+    while !shared.local.control.routes.is_formed() && began.elapsed() < FORMED_WAIT_MAX {
         tokio::time::sleep(FORMED_POLL).await;
     }
     if asker.write_all(format!("{reply}\r\n").as_bytes()).is_ok() {

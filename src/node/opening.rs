@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use kvorum_config::{Config, Storage};
 use kvorum_control::bootstrap::power_loss::{self, LOG_DIRECTORY, Resolution};
 use kvorum_control::bootstrap::{FormationConfig, OpenPort, form_keeping_port};
-use kvorum_control::replication::check_no_copy_over;
+use kvorum_control::plane::check_no_copy_over;
 use kvorum_raft::{JOIN_OR_SALVAGE, LogOptions, Membership, NodeFile, NodeLog, Recovered};
 use kvorum_runtime::ledger::Ledger;
 use kvorum_runtime::platform::{self, MemoryGauge};

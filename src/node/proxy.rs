@@ -7,7 +7,7 @@ use std::sync::{Arc, OnceLock};
 use kvorum_config::daemon::{LogControl, Service, watch_shutdown};
 use kvorum_config::{Config, ConfigTable, LoadedConfig};
 use kvorum_control::bootstrap::{FormationConfig, OpenPort, ProxyWelcome, join_as_proxy};
-use kvorum_control::replication::{PeerInbox, ProxyRouter, ProxyStart, answer_questions};
+use kvorum_control::plane::{PeerInbox, ProxyRouter, ProxyStart, answer_questions};
 use kvorum_raft::{RealDisk, Transport, TransportConfig};
 use kvorum_runtime::metrics::Rendered;
 use kvorum_runtime::platform;
@@ -54,26 +54,26 @@ pub(super) async fn serve(
     parameters.show_spread(welcome.topology.spread().prefixes());
     welcome.topology.spread().put_into_force()?;
     let (router, transport) = connect(&config, &formation, welcome, &parameters, workers, &mut background)?;
-    let replication = router.replication();
+    let control = router.replication();
     let mut routing = JoinSet::new();
-    background.start(replication.reports.clone().watch_splits(formation.intent.addresses.clone(), formation.purpose));
+    background.start(control.reports.clone().watch_splits(formation.intent.addresses.clone(), formation.purpose));
     routing.start(router.run(formation.intent.addresses));
 
-    replication.settings.start_config(None);
-    let shared = Arc::new(Shared::new(replication.clone(), config, loaded.file, parameters));
+    control.settings.start_config(None);
+    let shared = Arc::new(Shared::new(control.clone(), config, loaded.file, parameters));
     // § Before the first client, or the proxy would admit anybody.
     shared.update_users();
     background.start(users::follow(shared.clone()));
-    background.start(replication.settings.clone().follow_config());
+    background.start(control.settings.clone().follow_config());
     background.start(relay_messages(shared.clone()));
     background.start(answer_peers(shared.clone()));
     background.start(kvorum_server::close_clients_on_demotion(shared.clone()));
     background.start(resident::keep_small(shared.clone(), None, workers.handles().to_vec()));
-    replication.proxy.wait_for_servers().await;
+    control.proxy.wait_for_servers().await;
     let mut serving = Serving::start(&shared, OpenPort::default(), workers.handles(), DRAIN_MAX)?;
     node.get_or_init(|| Arc::downgrade(&shared));
     start_reporting(&mut background, &shared, health, rendered, logs);
-    tracing::info!(port = shared.config.port, node = %replication.replicas.node(), "serving clients as a proxy");
+    tracing::info!(port = shared.config.port, node = %control.replicas.node(), "serving clients as a proxy");
     service.report_started();
 
     let (end, reason) = await_end(&shared, &mut signal, &mut routing).await;
@@ -83,7 +83,7 @@ pub(super) async fn serve(
         serving.stop().await;
         // First, or the proxy would join again as soon as it has left.
         routing.shutdown().await;
-        replication.proxy.leave_as_proxy().await;
+        control.proxy.leave_as_proxy().await;
         background.shutdown().await;
         transport.shutdown().await;
     };
@@ -103,7 +103,7 @@ async fn await_end(
     tokio::select! {
         reason = signal => (Ok(End::Stop), reason),
         _ = shutdown_command.wait_for(|requested| *requested) => (Ok(End::Stop), "SHUTDOWN"),
-        () = shared.replication.proxy.password_withdrawn(|| shared.users.is_default_open()) => {
+        () = shared.local.control.proxy.password_withdrawn(|| shared.users.is_default_open()) => {
             (Err("the servers' password has changed: start the proxy with their --requirepass".into()), "a new password")
         }
         Some(Ok(reason)) = routing.join_next() => {

@@ -39,7 +39,7 @@ const SWEEP_TIME_MAX: Duration = Duration::from_millis(20);
 pub async fn keep_small(shared: Arc<Shared>, log: Option<NodeLog>, workers: Vec<Handle>) {
     let mut policy = Policy::new(read(&shared.local), Instant::now());
     let (mut huge_pages, mut pass) = (HugePages::new(), None::<Pass>);
-    let (replicas, mut slow_tick, mut is_short) = (&shared.replication.replicas, Instant::now(), false);
+    let (replicas, mut slow_tick, mut is_short) = (&shared.local.control.replicas, Instant::now(), false);
     let ledger = replicas.ledger();
     loop {
         match &mut pass {
@@ -107,7 +107,7 @@ pub async fn keep_small(shared: Arc<Shared>, log: Option<NodeLog>, workers: Vec<
 
 fn read(local: &LocalNode) -> Reading {
     let mut reading = Reading { resident_bytes: platform::anonymous_resident_bytes(), data_bytes: 0, keys: 0 };
-    for group in local.replication.replicas.groups() {
+    for group in local.control.replicas.groups() {
         let bytes = group.used_bytes() + group.keyspace().moving_bytes();
         reading.data_bytes += bytes.saturating_sub(group.keyspace().cold_size().bytes);
         reading.keys += group.keyspace().counters().keys;
@@ -118,7 +118,7 @@ fn read(local: &LocalNode) -> Reading {
 /// A sum that rises by about the keys that are deleted, evicted or spilled.
 fn freed_bytes(local: &LocalNode) -> u64 {
     // Keys that grow lower the sum, so it starts high.
-    local.replication.replicas.groups().iter().fold(u64::MAX / 2, |sum, group| {
+    local.control.replicas.groups().iter().fold(u64::MAX / 2, |sum, group| {
         let keyspace = group.keyspace();
         sum.wrapping_add(keyspace.turnover().created_bytes + keyspace.cold_size().bytes).wrapping_sub(keyspace.bytes())
     })

@@ -1,4 +1,4 @@
-//! How a node gives up its replicas when it has lost acknowledged entries; see `replication/members/rollback.rs`.
+//! How a node gives up its replicas when it has lost acknowledged entries; see `plane/members/rollback.rs`.
 //!
 //! It marks its data directory and starts again. That start finds the mark and joins the cluster as a new member.
 
@@ -6,7 +6,7 @@ use std::io;
 
 use kvorum_config::Config;
 use kvorum_control::bootstrap::power_loss;
-use kvorum_control::replication::Replication;
+use kvorum_control::plane::ControlPlane;
 use kvorum_raft::{NodeFile, NodeLog, Recovered, Transport};
 use kvorum_topology::NodeId;
 
@@ -27,31 +27,31 @@ pub fn suspect(config: &Config, (_, file, recovered): &(NodeLog, NodeFile, Recov
 pub async fn check_at_start(
     config: &Config,
     suspect: Option<NodeId>,
-    replication: &Replication,
+    control: &ControlPlane,
     transport: &Transport,
     log: &NodeLog,
 ) -> Result<(), NodeError> {
     // A suspect keeps its id only by the operator's word.
-    if suspect == Some(replication.replicas.node()) {
-        replication.members.accept_rollback();
-    } else if replication.members.lacks_acknowledged(log).await {
+    if suspect == Some(control.replicas.node()) {
+        control.members.accept_rollback();
+    } else if control.members.lacks_acknowledged(log).await {
         transport.shutdown().await;
         log.close();
-        return Err(mark(config, replication));
+        return Err(mark(config, control));
     }
     Ok(())
 }
 
 /// Resolves when a leader has reported a loss and the node has to stop. Cancel-safe.
-pub async fn reported(config: &Config, replication: &Replication) -> NodeError {
-    replication.members.rolled_back().await;
-    mark(config, replication)
+pub async fn reported(config: &Config, control: &ControlPlane) -> NodeError {
+    control.members.rolled_back().await;
+    mark(config, control)
 }
 
 /// [`RolledBack`], or the reason why the directory could not be marked.
-fn mark(config: &Config, replication: &Replication) -> NodeError {
+fn mark(config: &Config, control: &ControlPlane) -> NodeError {
     tracing::error!(directory = %config.data_dir.display(), "{RolledBack}; it starts again and joins as a new member");
-    match power_loss::mark_rolled_back(&config.data_dir, replication.replicas.node()) {
+    match power_loss::mark_rolled_back(&config.data_dir, control.replicas.node()) {
         Ok(()) => RolledBack.into(),
         Err(error) => error.into(),
     }

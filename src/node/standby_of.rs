@@ -52,14 +52,14 @@ pub(super) fn fetch_secret(config: &Config, formation: &mut FormationConfig) -> 
 
 /// § Until this is false, clients get LOADING, because the first copy would delete their writes.
 pub(super) fn is_pending(shared: &Shared) -> bool {
-    !shared.config.standby_of.0.is_empty() && shared.replication.replicas.topology().pairing().version == 0
+    !shared.config.standby_of.0.is_empty() && shared.local.control.replicas.topology().pairing().version == 0
 }
 
 /// An error stops the node, which would otherwise take writes although it is configured as a standby.
 pub(super) async fn start_as_configured(shared: &Shared) -> Result<(), NodeError> {
     let Ok(login) = parse_login(&shared.config.standby_of.0) else { return Ok(()) };
     let (site, mut told) =
-        (Site::new(shared.replication.clone(), &shared.config, dial_by_tcp(&shared.config)), String::new());
+        (Site::new(shared.local.control.clone(), &shared.config, dial_by_tcp(&shared.config)), String::new());
     while is_pending(shared) {
         let pause = match Box::pin(site.begin_once(login.clone())).await {
             Ok(()) | Err(OrderError::Unknown(_)) => STORED_POLL,
@@ -77,7 +77,7 @@ pub(super) async fn start_as_configured(shared: &Shared) -> Result<(), NodeError
     if login.password.is_some() && !shared.has_password() {
         tracing::warn!("clients need no password here, because requirepass is not copied from the source");
     }
-    match shared.replication.replicas.topology().pairing().source() {
+    match shared.local.control.replicas.topology().pairing().source() {
         None => tracing::warn!("standby-of is ignored, because this cluster is a primary; remove the setting"),
         Some(source) if source.login != login => {
             tracing::warn!(source = %source.login, "standby-of counts only at the founding; see `kvorum cluster follow`");

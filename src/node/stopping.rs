@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use futures_util::FutureExt;
 use kvorum_config::Config;
-use kvorum_control::replication::{Failure, Replication};
+use kvorum_control::plane::{ControlPlane, Failure};
 use kvorum_raft::{NodeLog, Transport};
 use kvorum_server::{Meeting, Shared};
 use kvorum_topology::NodeId;
@@ -37,16 +37,16 @@ impl RunningNode {
     pub async fn stop(mut self, healthy: bool, config: &Config) -> Result<NodeId, Failure> {
         self.shared.stop_requested.send_replace(true);
         let deadline = Instant::now() + config.shutdown_time_max();
-        let replication = self.shared.replication.clone();
+        let control = self.shared.local.control.clone();
         let orderly = async {
             // A hand-over needs a working log. Without it, the other nodes elect new leaders as soon as this node's
             // connections close.
             if self.log.failure().now_or_never().is_none() {
-                leave(&replication, &self.shared, healthy, config).await;
+                leave(&control, &self.shared, healthy, config).await;
             }
             self.serving.stop().await;
             // Nobody writes any more.
-            let alone = replication.members.check_alone().map(|()| replication.replicas.node());
+            let alone = control.members.check_alone().map(|()| control.replicas.node());
             self.background.shutdown().await;
             self.stop.send_replace(true);
             let _ = (&mut self.coordinating).await;
@@ -77,19 +77,19 @@ pub(super) async fn wait_for_end(
         }
         outcome = must_stop(shared, failures, log) => outcome.map(|()| None),
         meeting = meeting::asked(shared) => Ok(Some(meeting)),
-        error = rollback::reported(&shared.config, &shared.replication) => Err(error),
+        error = rollback::reported(&shared.config, &shared.local.control) => Err(error),
     }
 }
 
 /// Leadership first: clients that are still here follow a MOVED instead of seeing their connection close.
-async fn leave(replication: &Replication, shared: &Shared, healthy: bool, config: &Config) {
-    replication.peers.announce_departure();
-    replication.moves.hand_over_leadership(Instant::now() + HAND_OVER_MAX).await;
+async fn leave(control: &ControlPlane, shared: &Shared, healthy: bool, config: &Config) {
+    control.peers.announce_departure();
+    control.moves.hand_over_leadership(Instant::now() + HAND_OVER_MAX).await;
     // They have nowhere to go if it could not be handed over, or if this node is broken.
-    if healthy && replication.replicas.led_groups().is_empty() {
+    if healthy && control.replicas.led_groups().is_empty() {
         shared.clients.leave(Instant::now() + LEAVE_MAX.min(config.shutdown_time_max() / 3)).await;
         // Another node may have handed its own over meanwhile.
-        replication.moves.hand_over_leadership(Instant::now() + HAND_OVER_MAX).await;
+        control.moves.hand_over_leadership(Instant::now() + HAND_OVER_MAX).await;
     }
 }
 
@@ -101,9 +101,9 @@ async fn must_stop(shared: &Shared, failures: &mut mpsc::Receiver<String>, log: 
             tracing::info!(reason = "SHUTDOWN", "stopping");
             return Ok(());
         }
-        () = shared.replication.members.removed() => {
+        () = shared.local.control.members.removed() => {
             tracing::warn!(
-                node = %shared.replication.replicas.node(),
+                node = %shared.local.control.replicas.node(),
                 "this node was removed from its cluster and stops; its data directory can be deleted, and has to be before it joins anew"
             );
             return Ok(());

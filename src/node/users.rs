@@ -13,7 +13,7 @@ use kvorum_command::CommandNames;
 use kvorum_command::acl::{DEFAULT_USER, FileError, GivenUsers, RuleError, UserFile, check_level, is_command};
 use kvorum_config::Config;
 use kvorum_control::files::PasswordHistory;
-use kvorum_control::replication::UserFailure;
+use kvorum_control::plane::UserFailure;
 use kvorum_runtime::task::Spawn;
 use kvorum_server::Shared;
 use kvorum_topology::{FileRecord, StoredUsers, UserEdits};
@@ -47,8 +47,8 @@ impl StartingUsers {
     /// § Call this before clients are accepted. Logging the file needs a quorum, so until then the file is in force on
     /// this node alone; otherwise the node would be open in the meantime.
     pub async fn start(self, shared: &Arc<Shared>, background: &mut JoinSet<()>) -> Result<(), NodeError> {
-        let (stored, password) = (shared.replication.settings.users().await, &shared.config.requirepass);
-        let earlier = stored.file_of(shared.replication.replicas.node());
+        let (stored, password) = (shared.local.control.settings.users().await, &shared.config.requirepass);
+        let earlier = stored.file_of(shared.local.control.replicas.node());
         let record = self.file.as_ref().map(UserFile::record).or_else(|| earlier.map(|_| UserFile::default().record()));
         let record = record.filter(|record| earlier != Some(record));
         let history = PasswordHistory::read(&shared.config.data_dir)?;
@@ -84,7 +84,7 @@ impl Change {
         }
         let (config, no_users) = (&self.shared.config, UserFile::default());
         let file = self.given.file.as_ref().unwrap_or(&no_users);
-        let given = GivenUsers { file, config, node: self.shared.replication.replicas.node() };
+        let given = GivenUsers { file, config, node: self.shared.local.control.replicas.node() };
         let mut edits = given.edits(stored)?;
         if let Some(history) = &self.history
             && !history.is_configured(&config.requirepass)
@@ -100,9 +100,9 @@ impl Change {
     /// Logs the change, for as long as that takes.
     async fn commit(self) {
         loop {
-            let level = self.shared.replication.replicas.newest_topology().level();
+            let level = self.shared.local.control.replicas.newest_topology().level();
             let plan = |stored: &StoredUsers| check_level(self.edits(stored)?, level).map_err(NodeError::from);
-            let Err(error) = self.shared.replication.settings.change_users(self.record.clone(), plan).await else {
+            let Err(error) = self.shared.local.control.settings.change_users(self.record.clone(), plan).await else {
                 break;
             };
             let awaits_level = matches!(error.downcast_ref(), Some(RuleError::Level(_)));
@@ -135,7 +135,7 @@ impl Change {
 
 /// Runs until aborted.
 pub(super) async fn follow(shared: Arc<Shared>) {
-    let mut topologies = shared.replication.replicas.newest_topologies();
+    let mut topologies = shared.local.control.replicas.newest_topologies();
     shared.update_users();
     while topologies.changed().await.is_ok() {
         shared.update_users();

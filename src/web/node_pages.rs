@@ -64,8 +64,8 @@ pub fn responder(
             text
         }),
         status: Box::new(move || {
-            let replication = asked.get().and_then(Weak::upgrade)?.replication.clone();
-            Some(Box::pin(async move { replication.reports.status().await }))
+            let control = asked.get().and_then(Weak::upgrade)?.local.control.clone();
+            Some(Box::pin(async move { control.reports.status().await }))
         }),
     };
     let routes = Arc::new(Routes::new(pages, node, workers.handles().to_vec()));
@@ -101,7 +101,7 @@ pub async fn watch_health(shared: Arc<Shared>, health: watch::Sender<Health>) {
     let mut stopping = shared.stop_requested.subscribe();
     loop {
         // The first readiness has its own conditions, which must not depend on when the first probe comes.
-        if !shared.replication.readiness.has_been_ready() {
+        if !shared.local.control.readiness.has_been_ready() {
             let _ = node_readiness(&shared);
         }
         let now = if *stopping.borrow() {
@@ -112,7 +112,7 @@ pub async fn watch_health(shared: Arc<Shared>, health: watch::Sender<Health>) {
                 if shared.config.replica_of().is_some() { "replicaof" } else { "standby-of" }
             ))
         } else {
-            shared.replication.readiness.cluster_readiness().map_err(|reason| reason.to_string())
+            shared.local.control.readiness.cluster_readiness().map_err(|reason| reason.to_string())
         };
         let now = Health { ready: now.is_ok(), reason: now.err().unwrap_or_else(|| "ok".to_owned()) };
         health.send_if_modified(|known| {
@@ -131,7 +131,7 @@ pub(super) fn node_readiness(shared: &Shared) -> Result<(), String> {
         return Err("stopping".to_owned());
     }
     let leader_wait = LEADER_WAIT_ELECTIONS * shared.config.election_timeout_max();
-    shared.replication.readiness.node_readiness(leader_wait).map_err(|reason| reason.to_string())
+    shared.local.control.readiness.node_readiness(leader_wait).map_err(|reason| reason.to_string())
 }
 
 /// Samples what is a state rather than an event, and keeps the histograms' memory bounded.

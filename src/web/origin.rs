@@ -41,12 +41,5 @@ fn is_trusted(header: &HeaderValue, access: &Access<'_>) -> bool {
     let host = authority.host();
     host.trim_matches(['[', ']']).parse::<IpAddr>().is_ok()
         || host.eq_ignore_ascii_case("localhost")
-        || access
-            .local
-            .replication
-            .replicas
-            .topology()
-            .nodes()
-            .values()
-            .any(|node| node.host.eq_ignore_ascii_case(host))
+        || access.local.control.replicas.topology().nodes().values().any(|node| node.host.eq_ignore_ascii_case(host))
 }

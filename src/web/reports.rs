@@ -45,9 +45,9 @@ impl Reports {
     pub async fn get(&self, path: &str, shared: Arc<Shared>) -> Option<Bytes> {
         let report = match path {
             "/api/v1/cluster" => self.cluster.or_make(cluster(shared)),
-            "/api/v1/slots" => self.slots.or_make(async move { slots(&shared.replication.replicas.topology()) }),
+            "/api/v1/slots" => self.slots.or_make(async move { slots(&shared.local.control.replicas.topology()) }),
             "/api/v1/traffic" => self.traffic.or_make(traffic(shared)),
-            "/api/v1/events" => self.events.or_make(async move { events(&shared.replication.replicas.topology()) }),
+            "/api/v1/events" => self.events.or_make(async move { events(&shared.local.control.replicas.topology()) }),
             _ => return None,
         };
         Some(report.await)
@@ -71,7 +71,7 @@ async fn cluster(shared: Arc<Shared>) -> Value {
             None
         }
     };
-    let (status, refusal_count) = tokio::join!(shared.replication.reports.status(), counting);
+    let (status, refusal_count) = tokio::join!(shared.local.control.reports.status(), counting);
     let mut report = json!(status);
     refusal_count.into_iter().for_each(|count| report["spread"]["refusals"] = json!(count));
     report["health"] = json!(Verdict::of(&status));

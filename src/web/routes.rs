@@ -68,7 +68,7 @@ impl Routes {
         if !ready {
             return Err(reason);
         }
-        self.shared()?.replication.settings.check_source_loaded().await.map_err(String::from)
+        self.shared()?.local.control.settings.check_source_loaded().await.map_err(String::from)
     }
 
     /// The error says what the node is waiting for.

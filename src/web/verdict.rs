@@ -263,8 +263,12 @@ fn pair_warning(pair: &PairStatus) -> Option<Trouble> {
             (link.lag_ms > STANDBY_LAG_MS_MAX).then_some(("standby LAGGING", "the standby is far behind"))
         }
     });
-    let of_errand = pair.trouble.is_some().then_some(("pair HELD UP", "calls to the other cluster fail"));
-    of_link.or(of_errand).map(|(label, text)| Trouble { label: label.to_owned(), text: text.to_owned(), advice: None })
+    let of_remote_task = pair.trouble.is_some().then_some(("pair HELD UP", "calls to the other cluster fail"));
+    of_link.or(of_remote_task).map(|(label, text)| Trouble {
+        label: label.to_owned(),
+        text: text.to_owned(),
+        advice: None,
+    })
 }
 
 fn is_away(status: &ClusterStatus, replica: &ReplicaStatus) -> bool {

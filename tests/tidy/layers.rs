@@ -30,7 +30,7 @@ const LAYERS: &[(&str, &[&str])] = &[
     ),
     ("config", &[REST, "tls", "daemon"]),
     ("keyspace", &[REST, "rdb", "spill"]),
-    ("control", &["bootstrap", "replication", "files", "rebalance", "standby"]),
+    ("control", &["bootstrap", "plane", "files", "rebalance", "standby"]),
     ("transfer", &["client", REST]),
     (ROOT_CRATE, &["web", "node", "admin", "main", "released"]),
     (
@@ -57,7 +57,7 @@ const LAYERS: &[(&str, &[&str])] = &[
         &["outcomes", "credit", "proposal", "indexing", "state_machine", "memory", "proposer", "replica", "offline"],
     ),
     (
-        "control/replication",
+        "control/plane",
         &[
             "failure",
             "polling",
@@ -98,7 +98,7 @@ const LAYERS: &[(&str, &[&str])] = &[
             "feed",
             "request",
             "index_content",
-            "index_peak",
+            "index_worst_case",
             "copies",
             "forecast",
             // Tests check the bound of each op that is applied.
@@ -254,14 +254,14 @@ fn the_pure_layers_know_no_tasks_sockets_or_files() {
 }
 
 #[test]
-fn replication_only_holds_its_parts() {
+fn the_control_plane_only_holds_its_parts() {
     let mut offences = Vec::new();
     for source in sources().iter().filter(|source| source.is_library()) {
-        let is_allowed = source.is_in("control/replication/parts") || source.is_in("control/replication/released");
-        let blocks = source.code().filter(|(_, line)| !is_allowed && line.starts_with("impl Replication "));
+        let is_allowed = source.is_in("control/plane/parts") || source.is_in("control/plane/released");
+        let blocks = source.code().filter(|(_, line)| !is_allowed && line.starts_with("impl ControlPlane "));
         offences.extend(blocks.map(|(number, _)| format!("{}:{number}", source.path)));
     }
-    assert_none("A method belongs to one of the parts of Replication.", &offences);
+    assert_none("A method belongs to one of the parts of ControlPlane.", &offences);
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! Compares what each applied op allocates with its declared bounds (`spec/peak.rs`, `copies.rs`).
+//! Compares what each applied op allocates with its declared bounds (`spec/worst_case.rs`, `copies.rs`).
 //!
 //! The check is on in every build with debug assertions that has the meter: the nodes of the tests, the unit tests and
 //! the simulation.
@@ -32,12 +32,12 @@ pub(crate) struct Watch<'a> {
 impl<'a> Watch<'a> {
     pub fn begin(op: &'a Op, entry: EntryFacts, keyspace: &'a Keyspace, reply: &Reply) -> Option<Self> {
         let (name, op) = (table::row_of(op.code).filter(|_| meter::is_installed())?.name, Outline::of(op));
-        let peak = Forecast::new(entry.level, []).add_next(op, keyspace, Precision::Quick);
+        let worst_case = Forecast::new(entry.level, []).add_next(op, keyspace, Precision::Quick);
         Some(Self {
             name,
             op,
             keyspace,
-            bytes_max: peak.bytes() + Copies::of([op], keyspace, entry.stamp, Precision::Quick).bytes(),
+            bytes_max: worst_case.bytes() + Copies::of([op], keyspace, entry.stamp, Precision::Quick).bytes(),
             copied_table_bytes: keyspace.copied_table_bytes(),
             had_old_versions: keyspace.has_old_versions(),
             reply_start: (!reply.is_discarded()).then(|| reply.len()),

@@ -77,7 +77,7 @@ mod tests {
     use kvorum_topology::LATEST_LEVEL;
 
     use super::*;
-    use crate::{Forecast, Peak, op};
+    use crate::{Forecast, WorstCase, op};
 
     /// The peak of an entry on a leader that has the megabyte at `k` in memory, in whole megabytes.
     fn peak_megabytes(requests: &[&str]) -> u64 {
@@ -92,7 +92,8 @@ mod tests {
             op::encode(&mut ops, code, key_slot, |op| plan(&args.args(), Timestamp(1), op)).expect("it is valid");
         }
         let mut forecast = Forecast::new(LATEST_LEVEL, []);
-        Outline::all(&ops).map(|op| forecast.add(op, &keyspace)).fold(Peak::default(), Peak::then).bytes() >> 20
+        Outline::all(&ops).map(|op| forecast.add(op, &keyspace)).fold(WorstCase::default(), WorstCase::then).bytes()
+            >> 20
     }
 
     #[test]

@@ -24,7 +24,7 @@ use crate::families::{self, Extent};
 use crate::outline::Outline;
 use crate::parse::{database_argument, parse_integer};
 use crate::spec::{Growth, Precision, Row};
-use crate::{index_peak, table};
+use crate::{index_worst_case, table};
 
 /// About what the words of one edit at a large offset take in a body, as `SET u1 1048576 1` does in a BITFIELD.
 pub(crate) const EDIT_BYTES_MIN: usize = 32;
@@ -176,7 +176,7 @@ impl Copies {
             copied.bound.end_bytes = copied.bound.end_bytes.max(end_bytes);
             copied.value_bytes = copied.value_bytes.max(value_bytes);
             copied.is_document = database == 0
-                && value.is_some_and(|value| index_peak::is_indexed(key, value.value_type(), case.keyspace));
+                && value.is_some_and(|value| index_worst_case::is_indexed(key, value.value_type(), case.keyspace));
         }
     }
 }

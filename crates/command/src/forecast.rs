@@ -1,4 +1,4 @@
-//! Bounds the memory of ops before they are logged, by the declarations of their rows (`spec/peak.rs`). Hot path.
+//! Bounds the memory of ops before they are logged, by the declarations of their rows (`spec/worst_case.rs`). Hot path.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -13,8 +13,8 @@ use crate::copies::Copies;
 use crate::families::Extent;
 use crate::outline::Outline;
 use crate::parse::Argv;
-use crate::spec::{Effects, Flag, Growth, KEY_BYTES_MAX, Peak, PeakFn, Precision, SLACK_BYTES, Size, Sizing};
-use crate::{index_peak, table};
+use crate::spec::{Effects, Flag, Growth, KEY_BYTES_MAX, Precision, SLACK_BYTES, Size, Sizing, WorstCase, WorstCaseFn};
+use crate::{index_worst_case, table};
 
 /// The words of a shorter body are not counted, since each takes at least four bytes of it.
 const SHORT_BODY_BYTES_MAX: u64 = 256;
@@ -51,7 +51,7 @@ pub fn is_amplifying(op: Outline<'_>) -> bool {
 
 /// Whether [`Precision::Exact`] can give the op a lower bound than [`Precision::Quick`].
 pub fn can_be_measured(op: Outline<'_>) -> bool {
-    matches!(table::growth(op.header.code), Some(Growth::Keys(_) | Growth::Element)) || index_peak::is_long(op)
+    matches!(table::growth(op.header.code), Some(Growth::Keys(_) | Growth::Element)) || index_worst_case::is_long(op)
 }
 
 impl Forecast {
@@ -81,13 +81,13 @@ impl Forecast {
     /// Bounds the entry's next op. `keyspace` may lack the ops ahead of it. An op that no client's command makes, such
     /// as an eviction or a step of a slot move, counts as nothing.
     #[inline]
-    pub fn add(&mut self, op: Outline<'_>, keyspace: &Keyspace) -> Peak {
+    pub fn add(&mut self, op: Outline<'_>, keyspace: &Keyspace) -> WorstCase {
         self.bound(op, keyspace, None)
     }
 
     /// Like [`Self::add`], for a keyspace that holds all the ops ahead.
     #[inline]
-    pub fn add_next(&mut self, op: Outline<'_>, keyspace: &Keyspace, precision: Precision) -> Peak {
+    pub fn add_next(&mut self, op: Outline<'_>, keyspace: &Keyspace, precision: Precision) -> WorstCase {
         self.bound(op, keyspace, Some(precision))
     }
 
@@ -96,17 +96,17 @@ impl Forecast {
     }
 
     #[inline]
-    fn bound(&mut self, op: Outline<'_>, keyspace: &Keyspace, current: Option<Precision>) -> Peak {
-        let mut peak = self.of_row(op, keyspace, current);
+    fn bound(&mut self, op: Outline<'_>, keyspace: &Keyspace, current: Option<Precision>) -> WorstCase {
+        let mut worst_case = self.of_row(op, keyspace, current);
         if keyspace.has_schemas() && self.counts_indexes {
             // `used_memory` is left out, because eviction scales a write by the indexes' real ratio.
-            peak.kept_bytes += index_peak::entry_bytes(op, keyspace, current.unwrap_or(Precision::Quick));
-            peak = peak.and_working(document_copy_bytes(op, keyspace));
+            worst_case.kept_bytes += index_worst_case::entry_bytes(op, keyspace, current.unwrap_or(Precision::Quick));
+            worst_case = worst_case.and_working(document_copy_bytes(op, keyspace));
         }
         if keyspace.does_any_replica_spill() && self.counts_indexes && !planted::is(Bug::PeakWithoutFetch) {
-            peak.fetched_bytes = self.add_fetches(op, keyspace);
+            worst_case.fetched_bytes = self.add_fetches(op, keyspace);
         }
-        peak
+        worst_case
     }
 
     /// § A string counts even if it is hot here: one appended byte can cost a follower all of it. 0 for a blind op.
@@ -123,22 +123,28 @@ impl Forecast {
     }
 
     #[inline]
-    fn of_row(&mut self, op: Outline<'_>, keyspace: &Keyspace, current: Option<Precision>) -> Peak {
-        let Some(growth) = table::growth(op.header.code) else { return Peak::default() };
-        let peak = match growth {
+    fn of_row(&mut self, op: Outline<'_>, keyspace: &Keyspace, current: Option<Precision>) -> WorstCase {
+        let Some(growth) = table::growth(op.header.code) else { return WorstCase::default() };
+        let worst_case = match growth {
             Growth::Request { stored, copied } => self.of_request(op, stored, copied),
             Growth::Strings => without_shared_strings(op, self.of_request(op, 1, 0)),
-            Growth::Element => self.of_request(op, 1, 1).and(self.of_keys(op, element_peak, keyspace, current)),
+            Growth::Element => self.of_request(op, 1, 1).and(self.of_keys(op, element_worst_case, keyspace, current)),
             Growth::Keys(function) => {
                 return self.of_request(op, 0, 0).and(self.of_keys(op, function, keyspace, current));
             }
         };
-        self.effects.add_request((!op.header.is_joint).then_some(op.header.key_slot), peak.counted_bytes);
-        peak
+        self.effects.add_request((!op.header.is_joint).then_some(op.header.key_slot), worst_case.counted_bytes);
+        worst_case
     }
 
     #[inline(never)]
-    fn of_keys(&mut self, op: Outline<'_>, function: PeakFn, keyspace: &Keyspace, current: Option<Precision>) -> Peak {
+    fn of_keys(
+        &mut self,
+        op: Outline<'_>,
+        function: WorstCaseFn,
+        keyspace: &Keyspace,
+        current: Option<Precision>,
+    ) -> WorstCase {
         let body = &op.body[op.body.len() - op.argument_bytes()..];
         let mut sizing = Sizing {
             keyspace,
@@ -151,23 +157,23 @@ impl Forecast {
             notes: Effects::default(),
             key_bytes: 0,
         };
-        let mut peak = op.with_args(|args| function(args, &mut sizing)).unwrap_or_default();
+        let mut worst_case = op.with_args(|args| function(args, &mut sizing)).unwrap_or_default();
         if keyspace.has_schemas() && self.counts_indexes {
-            peak.kept_bytes += index_peak::whole_value_bytes(op, &sizing, peak);
+            worst_case.kept_bytes += index_worst_case::whole_value_bytes(op, &sizing, worst_case);
         }
         let Sizing { notes, key_bytes, .. } = sizing;
         self.effects.add_notes(notes);
-        peak.and(Peak::keeping(key_bytes))
+        worst_case.and(WorstCase::keeping(key_bytes))
     }
 
     #[inline]
-    fn of_request(&self, op: Outline<'_>, stored: u8, copied: u8) -> Peak {
+    fn of_request(&self, op: Outline<'_>, stored: u8, copied: u8) -> WorstCase {
         let logged_bytes = op.body.len() as u64;
         if logged_bytes > self.short_bytes_max {
             return of_words(op, stored.into(), copied.into());
         }
         let kept_bytes = u64::from(stored) * logged_bytes * (STORED_WORD_BYTES / 4);
-        Peak { kept_bytes, counted_bytes: kept_bytes, logged_bytes, ..Peak::default() }
+        WorstCase { kept_bytes, counted_bytes: kept_bytes, logged_bytes, ..WorstCase::default() }
     }
 }
 
@@ -179,30 +185,31 @@ fn document_copy_bytes(op: Outline<'_>, keyspace: &Keyspace) -> u64 {
     if may_copy_much { Copies::of([op], keyspace, Timestamp(0), Precision::Quick).remove_documents() } else { 0 }
 }
 
-fn of_words(op: Outline<'_>, stored: u64, copied: u64) -> Peak {
+fn of_words(op: Outline<'_>, stored: u64, copied: u64) -> WorstCase {
     let (mut count, mut longest_bytes, mut bytes) = (0, 0, 0);
     for length in op.words().map(|word| word.len() as u64) {
         let unused_bytes = if length <= PACKED_BYTES_MAX { length / 2 } else { length / 8 };
         (count, longest_bytes) = (count + 1, longest_bytes.max(length));
         bytes += length + unused_bytes.min(SLACK_BYTES) + STORED_WORD_BYTES;
     }
-    let peak = Peak::keeping(stored * bytes).and_working(copied * longest_bytes + count * WORKING_WORD_BYTES);
-    Peak { logged_bytes: op.body.len() as u64, ..peak }
+    let worst_case =
+        WorstCase::keeping(stored * bytes).and_working(copied * longest_bytes + count * WORKING_WORD_BYTES);
+    WorstCase { logged_bytes: op.body.len() as u64, ..worst_case }
 }
 
 /// A word that is longer than any key is a value, and stays in the memory of its entry.
 #[inline]
-fn without_shared_strings(op: Outline<'_>, peak: Peak) -> Peak {
+fn without_shared_strings(op: Outline<'_>, worst_case: WorstCase) -> WorstCase {
     if op.body.len() <= KEY_BYTES_MAX {
-        return peak;
+        return worst_case;
     }
     let shared_bytes: usize = op.words().map(<[u8]>::len).filter(|length| *length > KEY_BYTES_MAX).sum();
-    Peak { kept_bytes: peak.kept_bytes - shared_bytes as u64, ..peak }
+    WorstCase { kept_bytes: worst_case.kept_bytes - shared_bytes as u64, ..worst_case }
 }
 
 /// The new element is built from the old one, and then stored. It may go to the second key.
-fn element_peak(mut args: Argv<'_>, sizing: &mut Sizing<'_>) -> Option<Peak> {
+fn element_worst_case(mut args: Argv<'_>, sizing: &mut Sizing<'_>) -> Option<WorstCase> {
     let bytes = sizing.element_bytes_max(args.next()?);
     sizing.grow(args.next()?, Size { bytes, len: 1 });
-    Some(Peak::working(3 * bytes))
+    Some(WorstCase::working(3 * bytes))
 }

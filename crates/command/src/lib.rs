@@ -45,7 +45,7 @@ mod feed;
 mod forecast;
 mod growth;
 mod index_content;
-mod index_peak;
+mod index_worst_case;
 mod introspection;
 mod listing;
 mod modules;
@@ -76,7 +76,7 @@ pub use feed::Feed;
 pub use forecast::{Forecast, can_be_measured, is_amplifying};
 pub use growth::{grows, growth_bytes, needed_bytes, replaced_bytes};
 pub use index_content::{ContentReader, check_index_path};
-pub use index_peak::Schemas;
+pub use index_worst_case::Schemas;
 pub use introspection::{command_reply, command_reply_with, help_reply};
 pub use listing::{is_listed_closely, listed_bytes};
 pub use modules::{MODULE_VERSION, MODULES, modules_reply};
@@ -91,10 +91,10 @@ pub use request::Target;
 pub use spec::{
     AclCommand, Apply, ApplyFn, Audience, Category, ChannelKind, ClientCommand, ClusterChange, ClusterCommand,
     ClusterMigration, ClusterSlots, CommandCommand, ConfigCommand, Db, Effects, Flag, FunctionCommand, Group,
-    HotKeysCommand, Job, KeyFlag, KeyRange, LabelCommand, LatencyCommand, MemoryCommand, NodeCommand, OpCode, Peak,
-    PlanFn, Precision, PubsubCommand, ReadFn, ReadOutcome, Row, Run, ScriptCommand, ScriptSource, SearchCommand,
-    SlowlogCommand, SubscriptionKind, TransactionCommand, ViewFn, Wait, check_reach, check_reply_size, key_positions,
-    key_slot_of, key_slots_of, keys_of,
+    HotKeysCommand, Job, KeyFlag, KeyRange, LabelCommand, LatencyCommand, MemoryCommand, NodeCommand, OpCode, PlanFn,
+    Precision, PubsubCommand, ReadFn, ReadOutcome, Row, Run, ScriptCommand, ScriptSource, SearchCommand,
+    SlowlogCommand, SubscriptionKind, TransactionCommand, ViewFn, Wait, WorstCase, check_reach, check_reply_size,
+    key_positions, key_slot_of, key_slots_of, keys_of,
 };
 
 #[cfg(test)]

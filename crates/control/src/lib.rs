@@ -7,15 +7,15 @@
 //! | `standby` | following another Kvorum cluster, and taking its place |
 //! | `rebalance` | deciding where replicas, leaders and slots belong, and moving them there |
 //! | `files` | configuration files, records of what a node was started with, spools |
-//! | `replication` | all replicas of a node: routes, peers, members, cluster-wide settings, proxies |
+//! | `plane` | all replicas of a node: routes, peers, members, cluster-wide settings, proxies |
 //! | `bootstrap` | founding or joining a cluster; questions at other nodes' client ports |
 //!
 //! This crate is a part of Kvorum and promises no stable interface. Other programs use the crate `kvorum`.
 
 pub mod bootstrap;
 pub mod files;
+pub mod plane;
 pub mod rebalance;
-pub mod replication;
 pub mod standby;
 
 #[cfg(test)]

@@ -30,9 +30,9 @@ mod replica;
 mod state_machine;
 
 pub use credit::{Application, Offer, Tally};
-pub use indexing::{Fields, IndexId, Purse};
+pub use indexing::{Fields, IndexId, MemoryBudget};
 pub use memory::{MemoryAccounts, Report};
-pub use outcomes::{CallId, CallOutcome, CallTicket, Finding, Floor, OUTCOME_BYTES_MAX, ReplyRoom, TICKET_LEVEL};
+pub use outcomes::{CallId, CallOutcome, CallTicket, Finding, Floor, OUTCOME_BYTES_MAX, ReplyMemory, TICKET_LEVEL};
 pub use proposal::{
     BlockingRequest, Chunk, ChunkJob, ChunkOutcome, Cue, Cycle, Evaluation, FollowFence, Reach, Refusal,
 };

@@ -114,8 +114,8 @@ impl Keyspace {
                 searched += 1;
                 for record in reference.table.records() {
                     // What is passed over for its size is found the next time around.
-                    let has_room = out.len() < end && key_bytes < KEY_BYTES_PER_LOCK;
-                    if has_room && record.next_expiry().is_some_and(|at| at <= clock) {
+                    let has_capacity = out.len() < end && key_bytes < KEY_BYTES_PER_LOCK;
+                    if has_capacity && record.next_expiry().is_some_and(|at| at <= clock) {
                         key_bytes += record.key().len();
                         out.push(DueKey { key_slot, database, key: record.shared_key() });
                     }

@@ -153,13 +153,13 @@ impl Replies {
     /// Appends up to `bytes_max` bytes from `cursor` on, with large values filled in, and advances the cursor. True if
     /// the cursor has reached `end`.
     pub fn append_some(&self, out: &mut BytesMut, cursor: &mut Cursor, end: usize, bytes_max: usize) -> bool {
-        let mut room = bytes_max;
+        let mut available = bytes_max;
         loop {
             let large = self.large.get(cursor.large).filter(|large| large.at < end);
             let stop = large.map_or(end, |large| large.at);
-            cursor.at += put_some(out, &self.bytes[cursor.at..stop], &mut room);
+            cursor.at += put_some(out, &self.bytes[cursor.at..stop], &mut available);
             let Some(Large { value, .. }) = large.filter(|_| cursor.at == stop) else { return cursor.at == end };
-            cursor.of_value += put_some(out, &value[cursor.of_value..], &mut room);
+            cursor.of_value += put_some(out, &value[cursor.of_value..], &mut available);
             if cursor.of_value < value.len() {
                 return false;
             }
@@ -177,10 +177,10 @@ impl Replies {
 }
 
 /// The number of bytes that there was room for.
-fn put_some(out: &mut BytesMut, bytes: &[u8], room: &mut usize) -> usize {
-    let count = bytes.len().min(*room);
+fn put_some(out: &mut BytesMut, bytes: &[u8], available: &mut usize) -> usize {
+    let count = bytes.len().min(*available);
     out.put_slice(&bytes[..count]);
-    *room -= count;
+    *available -= count;
     count
 }
 

@@ -4,7 +4,7 @@
 //! the meter every [`Span`] reads 0, and the declared bounds decide alone.
 //!
 //! The meter sees requested sizes. It knows nothing of size classes, of gaps or of frees on other threads, so it only
-//! decides when to ask the ledger (`ledger/reservation.rs`).
+//! decides when to ask the ledger (`ledger/metered.rs`).
 
 #![allow(unsafe_code, reason = "an allocator cannot be written without it")]
 

@@ -148,8 +148,8 @@ fn log(lua: &Lua, context: &Context, mut args: MultiValue) -> mlua::Result<()> {
     for part in args {
         let Some(part) = lua.coerce_string(part)? else { continue };
         let separator = (!message.is_empty()).then_some(&b' ');
-        let room = LOG_BYTES_MAX - message.len();
-        message.extend(separator.into_iter().chain(part.as_bytes().iter()).take(room));
+        let available = LOG_BYTES_MAX - message.len();
+        message.extend(separator.into_iter().chain(part.as_bytes().iter()).take(available));
     }
     // Debug formatting escapes line breaks, so that a script cannot forge a log line.
     let text = String::from_utf8_lossy(&message);

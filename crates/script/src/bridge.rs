@@ -83,7 +83,7 @@ impl Bridge {
         self.note_collection(heap_bytes);
         self.lua.get_or_init(|| lua.weak());
         self.set_protocol(Protocol::Resp2);
-        let body = || self.follow_room(heap_bytes, 0).and_then(|()| body());
+        let body = || self.follow_reservation(heap_bytes, 0).and_then(|()| body());
         // The script's own errors are values by now. What remains is Lua running out of heap or stack.
         let value = lend_host(host, body).map_err(|_| self.note_stop(Stop::MemoryLimit))?;
         if self.is_stopped() { Err(self.note_stop(Stop::Abandoned)) } else { Ok(value) }
@@ -102,15 +102,16 @@ impl Bridge {
     pub fn check_heap(&self, heap_bytes: usize, bytes: usize) -> mlua::Result<()> {
         let wanted_bytes = heap_bytes.saturating_add(bytes);
         if wanted_bytes > self.heap_bytes_max.load(Relaxed) && wanted_bytes <= self.ceiling_bytes.load(Relaxed) {
-            self.follow_room(heap_bytes, bytes)?;
+            self.follow_reservation(heap_bytes, bytes)?;
         }
         if wanted_bytes > self.heap_bytes_max.load(Relaxed) { Err(self.stop(Stop::MemoryLimit)) } else { Ok(()) }
     }
 
     /// Stops the run if a buffer outside the heap may not grow to `bytes`.
     pub fn check_buffer(&self, bytes: usize) -> mlua::Result<()> {
-        let lacks_room = || with_host(|host| host.room(bytes)).flatten().is_some_and(|room_bytes| room_bytes < bytes);
-        if bytes > self.memory_bytes.load(Relaxed) || (bytes > KEPT_BYTES_MAX && lacks_room()) {
+        let is_short_of_memory =
+            || with_host(|host| host.reserve(bytes)).flatten().is_some_and(|available_bytes| available_bytes < bytes);
+        if bytes > self.memory_bytes.load(Relaxed) || (bytes > KEPT_BYTES_MAX && is_short_of_memory()) {
             return Err(self.stop(Stop::MemoryLimit));
         }
         Ok(())
@@ -119,11 +120,11 @@ impl Bridge {
     /// The instruction hook.
     pub(crate) fn tick(&self, stack: &mut Stack<'_>) -> mlua::Result<()> {
         let heap_bytes = stack.heap_bytes();
-        self.follow_room(heap_bytes, 0)?;
+        self.follow_reservation(heap_bytes, 0)?;
         // Lua 5.1 does not collect when an allocation fails, so collect whenever half of the remaining room is used.
         if heap_bytes > self.collect_at_bytes.load(Relaxed) {
             stack.collect_garbage();
-            self.follow_room(stack.heap_bytes(), 0)?;
+            self.follow_reservation(stack.heap_bytes(), 0)?;
             self.check_heap(stack.heap_bytes(), 0)?;
             self.note_collection(stack.heap_bytes());
         }
@@ -138,9 +139,9 @@ impl Bridge {
     /// § Makes Lua's own limit follow the room that the host has reserved, because one instruction can allocate any
     /// amount. The script is about to need `bytes`.
     #[inline]
-    fn follow_room(&self, heap_bytes: usize, bytes: usize) -> mlua::Result<()> {
-        let Some(room_bytes) = with_host(|host| host.room(bytes)).flatten() else { return Ok(()) };
-        let bytes_max = heap_bytes.saturating_add(room_bytes).min(self.ceiling_bytes.load(Relaxed));
+    fn follow_reservation(&self, heap_bytes: usize, bytes: usize) -> mlua::Result<()> {
+        let Some(available_bytes) = with_host(|host| host.reserve(bytes)).flatten() else { return Ok(()) };
+        let bytes_max = heap_bytes.saturating_add(available_bytes).min(self.ceiling_bytes.load(Relaxed));
         self.collect_at_bytes.fetch_min(self.live_bytes.load(Relaxed).midpoint(bytes_max), Relaxed);
         if self.heap_bytes_max.swap(bytes_max, Relaxed) != bytes_max
             && let Some(lua) = self.lua.get().and_then(WeakLua::try_upgrade)

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use kvorum_protocol::Reply;
 use kvorum_runtime::clock::{Boottime, ProcessorTime};
-use kvorum_runtime::ledger::{Ledger, Part, Reservation, Share};
+use kvorum_runtime::ledger::{Ledger, MeteredReservation, Part, Share};
 use parking_lot::Mutex;
 
 use crate::api;
@@ -64,8 +64,8 @@ impl Scripts {
 
     /// The limits of code that is compiled or loaded, which hold for as long as the reservation lives.
     #[doc(hidden)]
-    pub fn reserve_heap(&self, bytes_max: usize) -> (Limits, Reservation) {
-        let mut reservation = Reservation::new(&self.ledger, Part::Scripts);
+    pub fn reserve_heap(&self, bytes_max: usize) -> (Limits, MeteredReservation) {
+        let mut reservation = MeteredReservation::new(&self.ledger, Part::Scripts);
         let memory_bytes = bytes_max.min(reservation.keep_ahead(Share::Third, bytes_max as u64) as usize);
         (Limits { memory_bytes }, reservation)
     }

@@ -18,7 +18,7 @@ pub(super) struct PartWriter {
     bytes: Vec<u8>,
     row_count: usize,
     written_count: usize,
-    room_bytes: usize,
+    available_bytes: usize,
 }
 
 /// The names and values of one row, behind their count.
@@ -30,10 +30,10 @@ pub(super) type EncodedRow<'a> = Row<&'a [u8], EncodedFields<'a>>;
 type Field<'a> = (&'a [u8], &'a [u8]);
 
 impl PartWriter {
-    /// The buffer grows to the expected size of all rows, but not beyond `room_bytes` on a mere estimate.
-    pub fn new((total, best_score, row_count): (u64, f64, usize), room_bytes: usize) -> Self {
+    /// The buffer grows to the expected size of all rows, but not beyond `available_bytes` on a mere estimate.
+    pub fn new((total, best_score, row_count): (u64, f64, usize), available_bytes: usize) -> Self {
         let bytes = postcard::to_stdvec(&(total, best_score, row_count)).expect("plain data encodes");
-        Self { bytes, row_count, written_count: 0, room_bytes }
+        Self { bytes, row_count, written_count: 0, available_bytes }
     }
 
     pub fn push(&mut self, row: &Row, memory: &dyn Allowance) -> Result<(), Shortage> {
@@ -42,7 +42,8 @@ impl PartWriter {
         self.written_count += 1;
         if end > self.bytes.capacity() {
             let rest_bytes = (end / self.written_count * 9 / 8).saturating_mul(self.row_count - self.written_count);
-            let capacity = end.saturating_add(rest_bytes).min(self.room_bytes).min(end.saturating_mul(16)).max(end);
+            let capacity =
+                end.saturating_add(rest_bytes).min(self.available_bytes).min(end.saturating_mul(16)).max(end);
             memory.reserve(capacity)?;
             self.bytes.reserve(capacity - start);
         }

@@ -27,7 +27,7 @@ pub enum SearchError {
     Limit { what: &'static str, max: usize },
     /// Never sent to a client: the query is repeated with more room. The number is an estimate.
     #[error("The results need {0} bytes")]
-    NeedsRoom(usize),
+    NeedsMemory(usize),
     /// Never sent to a client: the query is repeated when the fields that FT.ALTER has added are filled.
     #[error("A field is still being indexed")]
     Unfilled,

@@ -66,10 +66,10 @@ impl<C: Content> Index<C> {
     }
 
     /// The encoded part of the documents in `slots`. The request must have been parsed with this index's definition.
-    /// `note` gets the key of each row. Fails with [`SearchError::NeedsRoom`] as soon as the rows exceed `room_bytes`.
+    /// `note` gets the key of each row. Fails with [`SearchError::NeedsMemory`] as soon as the rows exceed `available_bytes`.
     pub fn search_within(
         &self,
-        room_bytes: usize,
+        available_bytes: usize,
         request: &Request,
         slots: &SlotSet,
         budget: &Budget<'_>,
@@ -94,9 +94,9 @@ impl<C: Content> Index<C> {
         row_count = row_count.min(ids.len() as usize);
         check_limit(row_count, ROWS_MAX, "results in one group")?;
         if row_count == 0 {
-            return Ok(PartWriter::new((total, 0.0, 0), room_bytes).finish());
-        } else if row_count * size_of::<Row>() > room_bytes {
-            return Err(SearchError::NeedsRoom(row_count * ROW_BYTES_GUESS));
+            return Ok(PartWriter::new((total, 0.0, 0), available_bytes).finish());
+        } else if row_count * size_of::<Row>() > available_bytes {
+            return Err(SearchError::NeedsMemory(row_count * ROW_BYTES_GUESS));
         } else if request.order == Order::Any {
             ids = ids.iter().take(row_count).collect();
         }
@@ -105,12 +105,12 @@ impl<C: Content> Index<C> {
         let best_score =
             scores.as_deref().map_or(self.definition.score, |scores| scores.iter().copied().fold(0.0, f64::max));
         let (best, mut bytes) = (evaluation.best(request.order, &ids, scores.as_deref(), row_count)?, 0);
-        let mut part = PartWriter::new((total, best_score, row_count), room_bytes);
+        let mut part = PartWriter::new((total, best_score, row_count), available_bytes);
         for (position, candidate) in best.into_iter().enumerate() {
             note(candidate.key);
             let row = evaluation.row(request, candidate, &Passing::new(budget.memory), &mut bytes)?;
-            if bytes > room_bytes {
-                return Err(SearchError::NeedsRoom(bytes / (position + 1) * row_count));
+            if bytes > available_bytes {
+                return Err(SearchError::NeedsMemory(bytes / (position + 1) * row_count));
             }
             part.push(&row, budget.memory)?;
         }
@@ -142,9 +142,9 @@ impl<C: Content> Index<C> {
             meter.spend(ROW_STEPS + key.len() / 64)?;
             let others = evaluation.load(request, id, &mut columns, &Passing::new(budget.memory), &mut 0)?;
             match visit(Match { key, score, columns: &mut columns, others }) {
-                Err(SearchError::NeedsRoom(bytes)) => {
+                Err(SearchError::NeedsMemory(bytes)) => {
                     let factor = (ids.len() as usize).div_ceil(position + 1).min(EXTRAPOLATED_MAX);
-                    return Err(SearchError::NeedsRoom(bytes * factor));
+                    return Err(SearchError::NeedsMemory(bytes * factor));
                 }
                 visited => visited?,
             }

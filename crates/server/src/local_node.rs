@@ -7,7 +7,7 @@ use kvorum_command::acl::is_command;
 use kvorum_command::{CommandNames, WireError};
 use kvorum_config::tls::Tls;
 use kvorum_config::{Config, ConfigTable};
-use kvorum_control::replication::Replication;
+use kvorum_control::plane::ControlPlane;
 use kvorum_group::Group;
 use kvorum_protocol::slot::{KeySlot, Spread};
 use kvorum_runtime::clock::{Boottime, Timestamp};
@@ -15,7 +15,7 @@ use kvorum_topology::NodeId;
 
 #[derive(Debug)]
 pub struct LocalNode {
-    pub replication: Arc<Replication>,
+    pub control: Arc<ControlPlane>,
     /// The settings as they were at the start.
     pub config: Config,
     /// The settings that CONFIG SET can change, with their current values.
@@ -29,9 +29,9 @@ pub struct LocalNode {
 }
 
 impl LocalNode {
-    pub(crate) fn new(replication: Arc<Replication>, config: Config, parameters: Arc<ConfigTable>) -> Self {
+    pub(crate) fn new(control: Arc<ControlPlane>, config: Config, parameters: Arc<ConfigTable>) -> Self {
         Self {
-            replication,
+            control,
             command_names: CommandNames::new(&config.renamed_commands, is_command).expect("the start has checked them"),
             config,
             parameters,
@@ -42,21 +42,21 @@ impl LocalNode {
     }
 
     pub(crate) fn tls(&self) -> &Tls {
-        self.replication.peers.tls()
+        self.control.peers.tls()
     }
 
     /// Whether a command may have keys of several key slots. With more groups it may not, even where those slots lie in
     /// one group, so that success never depends on where slots happen to lie. § Nor may it with `--spread`, where
     /// a node that joins brings another group.
     pub(crate) fn has_single_group(&self) -> bool {
-        self.replication.replicas.topology().groups().len() == 1 && !Spread::is_on()
+        self.control.replicas.topology().groups().len() == 1 && !Spread::is_on()
     }
 
     /// Whether a command without keys that adds `bytes` gets OOM. A plain node answers for the whole cluster, so there
     /// the groups that it follows count too.
     pub(crate) fn lacks_memory(&self, bytes: u64) -> bool {
         let counts = |group: &Group| group.leads() || !self.config.cluster_enabled;
-        self.replication.replicas.groups().iter().any(|group| counts(group) && group.lacks_memory(|| Some(bytes)))
+        self.control.replicas.groups().iter().any(|group| counts(group) && group.lacks_memory(|| Some(bytes)))
     }
 
     /// The value of `redis-version`.
@@ -79,7 +79,7 @@ impl LocalNode {
 
     /// The bytes that this node has received from the other nodes, and those that it has sent to them.
     pub(crate) fn peer_bytes(&self) -> (u64, u64) {
-        let peers = self.replication.peers.states();
+        let peers = self.control.peers.states();
         (peers.iter().map(|peer| peer.bytes_received).sum(), peers.iter().map(|peer| peer.bytes_sent).sum())
     }
 }

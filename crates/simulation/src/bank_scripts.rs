@@ -170,7 +170,7 @@ pub fn transfer_some(world: &mut World, bank: &mut Bank, node: usize) -> Result<
 
 pub fn hand_over(world: &mut World, group: GroupId, to: usize) -> Result<(), String> {
     until(world, "the leadership is handed over", |world| {
-        let replica = |node: usize| world.machines[node].shared()?.replication.replicas.group(group);
+        let replica = |node: usize| world.machines[node].shared()?.local.control.replicas.group(group);
         let Some(leader) = world.leader(group) else { return Ok(false) };
         if leader != to
             && let (Some(from), Some(target)) = (replica(leader), replica(to))

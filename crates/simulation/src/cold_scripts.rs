@@ -38,7 +38,8 @@ fn cold_reads(world: &mut World) -> Result<(), String> {
         });
     }
     world.idle(2000)?;
-    let reads: u64 = world.machines.iter().filter_map(|machine| Some(machine.shared()?.spill_figures().reads)).sum();
+    let reads: u64 =
+        world.machines.iter().filter_map(|machine| Some(machine.shared()?.local.spill_figures().reads)).sum();
     match replies.lock().as_str() {
         replies if replies.contains("newer") => Err(format!("a read saw the write behind it: {replies:?}")),
         replies if reads == 0 || !replies.contains("older") => Err(format!("nothing cold was read: {replies:?}")),

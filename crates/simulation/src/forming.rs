@@ -137,7 +137,7 @@ impl Forming {
         };
         if let Some(shared) = leader.shared() {
             leader.spawn(async move {
-                let joined = shared.replication.members.join(&op, Newcomer::Returning, held.as_deref()).await;
+                let joined = shared.local.control.members.join(&op, Newcomer::Returning, held.as_deref()).await;
                 *slot.lock() = Some(joined.map_err(|failure| failure.to_string()));
             });
         }

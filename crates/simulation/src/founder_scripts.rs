@@ -79,5 +79,5 @@ fn elected_founder(world: &World) -> Option<usize> {
 fn lead_all(world: &World, nodes: &[usize]) -> bool {
     let seen: Vec<Seen> = world.seen().into_iter().filter(|seen| nodes.contains(&seen.node)).collect();
     let is_led = |group| seen.iter().any(|seen| seen.groups.iter().any(|here| here.id() == group && here.leads()));
-    seen.first().is_some_and(|first| first.replication.replicas.topology().groups_in_use().all(is_led))
+    seen.first().is_some_and(|first| first.control.replicas.topology().groups_in_use().all(is_led))
 }

@@ -85,7 +85,7 @@ impl World {
     fn log_again(&mut self, group: GroupId, moved: &Move, step: MoveOp) {
         let Some(leader) = self.leader(group) else { return };
         let Some(shared) = self.machines[leader].shared() else { return };
-        let (slot, group) = (moved.slot, shared.replication.replicas.group(group));
+        let (slot, group) = (moved.slot, shared.local.control.replicas.group(group));
         self.machines[leader].spawn(async move {
             for _ in 0..2 {
                 if let Some(group) = &group {
@@ -102,7 +102,7 @@ impl World {
         self.machines[node].spawn(async move {
             for _ in 0..2 {
                 // Refused, as a rule.
-                let _ = shared.replication.meta.propose_anywhere(&op).await;
+                let _ = shared.local.control.meta.propose_anywhere(&op).await;
             }
         });
     }

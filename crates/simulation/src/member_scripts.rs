@@ -90,7 +90,7 @@ fn change(world: &mut World, joins: bool, moment: Moment, victims: u8) -> Result
         world.remove(NEWCOMER);
     }
     // An empty machine has no id before it has asked for one.
-    let id = |world: &World| world.machines[NEWCOMER].shared().map(|shared| shared.replication.replicas.node());
+    let id = |world: &World| world.machines[NEWCOMER].shared().map(|shared| shared.local.control.replicas.node());
     world.pass_until(MOMENT_WAIT_MS_MAX, |world| id(world).is_some())?;
     let id = id(world).ok_or("it is not taken in")?;
     let at = |world: &World| group_at(world, id, joins, moment);
@@ -112,8 +112,8 @@ fn is_over(world: &World, joins: bool) -> bool {
 /// The group that is at this moment of the change; where no group is, the first.
 fn group_at(world: &World, id: NodeId, joins: bool, moment: Moment) -> Option<GroupId> {
     let seen = world.seen();
-    let leader = seen.iter().find(|seen| seen.replication.meta.leads())?;
-    let topology = leader.replication.replicas.newest_topology();
+    let leader = seen.iter().find(|seen| seen.control.meta.leads())?;
+    let topology = leader.control.replicas.newest_topology();
     let is_known = topology.node(id).is_some() && (joins || topology.draining(id).is_some());
     if !is_known {
         return None;
@@ -146,7 +146,7 @@ fn moving(topology: &Topology) -> impl Iterator<Item = GroupId> + '_ {
 /// As its leader sees it.
 fn status(seen: &[Seen], id: GroupId) -> Option<MembershipStatus> {
     seen.iter().find_map(|seen| {
-        let group = seen.replication.replicas.group(id).filter(|group| group.leads())?;
+        let group = seen.control.replicas.group(id).filter(|group| group.leads())?;
         Some(group.membership())
     })
 }

@@ -58,7 +58,7 @@ fn dropped_keys(world: &mut World) -> Result<(), String> {
     let leader = await_leader(world)?;
     let [away, heir] = others(world, &[leader])[..] else { return Err("three nodes are wanted".to_owned()) };
     let replica_on =
-        |node: usize| -> Option<Arc<Group>> { world.machines[node].shared()?.replication.replicas.group(FIRST) };
+        |node: usize| -> Option<Arc<Group>> { world.machines[node].shared()?.local.control.replicas.group(FIRST) };
     let [Some(sender), Some(follower), Some(slow)] = [leader, away, heir].map(replica_on) else {
         return Err("a replica is missing".to_owned());
     };
@@ -117,7 +117,7 @@ fn resets(world: &mut World) -> Result<(), String> {
         }
         world.count("loss of a majority in memory");
         let is_reset = |world: &World| {
-            let topologies = world.seen().into_iter().map(|seen| seen.replication.replicas.topology());
+            let topologies = world.seen().into_iter().map(|seen| seen.control.replicas.topology());
             topologies.into_iter().any(|topology| topology.groups().keys().all(|group| *group >= first_new))
         };
         let was_reset = world.idle_until(RESET_MS_MAX, is_reset)?;
@@ -135,7 +135,7 @@ fn resets(world: &mut World) -> Result<(), String> {
 
 /// Starts moves of the keys' slots, and lets them come part of the way. Returns the id of the next group to be made.
 fn move_keys(world: &mut World, node: usize, keys: &[String]) -> Result<GroupId, String> {
-    let topology = world.machines[node].shared().ok_or("the node is down")?.replication.replicas.newest_topology();
+    let topology = world.machines[node].shared().ok_or("the node is down")?.local.control.replicas.newest_topology();
     let to = *topology.groups().keys().next().expect("there is a group");
     world.begin_moves(node, keys.iter().map(|key| KeySlot::of_key(key.as_bytes()).slot()).collect(), to);
     let ms = 20 + world.chance.below(400);

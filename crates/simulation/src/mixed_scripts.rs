@@ -222,7 +222,7 @@ fn write(mixed: &mut MixedClients, key: &str, away: &[usize], world: &mut World)
 
 fn await_leader(mixed: &mut MixedClients, away: &[usize], world: &mut World) -> Result<usize, String> {
     for _ in 0..LEADER_WAIT_MS_MAX {
-        let replica = |node: usize| world.machines[node].shared()?.replication.replicas.group(FIRST);
+        let replica = |node: usize| world.machines[node].shared()?.local.control.replicas.group(FIRST);
         let leads = |node: &usize| replica(*node).is_some_and(|group| group.leads());
         if let Some(leader) = others(world, away).into_iter().find(leads) {
             return Ok(leader);

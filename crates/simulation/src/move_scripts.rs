@@ -155,7 +155,7 @@ fn is_at(world: &World, slot: Slot, moment: Moment) -> bool {
         Held::Adopted { .. } => moment == Moment::Adopted,
     };
     let is_known = |seen: &Seen| {
-        let topology = seen.replication.replicas.newest_topology();
+        let topology = seen.control.replicas.newest_topology();
         topology.moves().filter(|(_, moved)| moved.slot == slot).any(|(id, moved)| match moved.state {
             _ if moment == Moment::Settled => seen.groups.iter().any(|group| group.ended(slot) == id),
             MoveState::Started => moment == Moment::Started,

@@ -277,8 +277,8 @@ impl Machine {
         let Some(shared) = self.shared() else {
             return Err(if self.forming.is_some() { "it is forming" } else { "it is starting" }.to_owned());
         };
-        match shared.replication.routes.is_formed() {
-            true => shared.replication.readiness.cluster_readiness().map_err(|reason| reason.to_string()),
+        match shared.local.control.routes.is_formed() {
+            true => shared.local.control.readiness.cluster_readiness().map_err(|reason| reason.to_string()),
             false => Err("the cluster is not formed".to_owned()),
         }
     }
@@ -327,22 +327,22 @@ async fn live(config: Config, place: Place, slot: Arc<Mutex<Option<Arc<Shared>>>
         wire,
         disk,
     };
-    let (coordinator, replication, _transport, mut tasks) = match node::start_replication(&config, ground).await {
+    let (coordinator, control, _transport, mut tasks) = match node::start_replication(&config, ground).await {
         Ok(running) => running,
         Err(error) => return error.to_string(),
     };
     let (_stop, stopped) = watch::channel(false);
-    tasks.start(rebalance::drive(replication.clone()));
-    tasks.start(rebalance::schedule(replication.clone(), config.node_down_after()));
+    tasks.start(rebalance::drive(control.clone()));
+    tasks.start(rebalance::schedule(control.clone(), config.node_down_after()));
     if config.storage == Some(Storage::Memory) {
-        tasks.start(rebalance::reset_lost_groups(replication.clone(), config.election_timeout_max()));
+        tasks.start(rebalance::reset_lost_groups(control.clone(), config.election_timeout_max()));
     }
     if let Some(dial) = dial {
-        tasks.start(Site::new(replication.clone(), &config, dial).supervise());
+        tasks.start(Site::new(control.clone(), &config, dial).supervise());
     }
-    let removed = replication.clone();
-    tasks.start(rebalance::drive_moves(replication.clone(), config.move_rate_max.0, config.park_time_max()));
-    let shared = Arc::new(Shared::new(replication, config, None, parameters));
+    let removed = control.clone();
+    tasks.start(rebalance::drive_moves(control.clone(), config.move_rate_max.0, config.park_time_max()));
+    let shared = Arc::new(Shared::new(control, config, None, parameters));
     shared.observe_groups();
     tasks.start(kvorum_server::serve_peers(
         shared.clone(),

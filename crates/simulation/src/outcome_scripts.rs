@@ -1,7 +1,7 @@
 //! Scripts for exact outcomes (`group/outcomes/`). Leaders fail, while the clients' own node, the origin, lives.
 
 use kvorum_config::Storage;
-use kvorum_control::replication::UserFailure;
+use kvorum_control::plane::UserFailure;
 use kvorum_protocol::slot::KeySlot;
 use kvorum_topology::{GroupId, UserEdits, UserRules};
 
@@ -165,8 +165,10 @@ fn late_call(world: &mut World) -> Result<(), String> {
 
 fn overtaken_call(world: &mut World) -> Result<(), String> {
     let (origin, leader, mut client) = connect(world, "overtaken")?;
-    let group =
-        world.machines[leader].shared().and_then(|shared| shared.replication.replicas.group(FIRST)).expect("it leads");
+    let group = world.machines[leader]
+        .shared()
+        .and_then(|shared| shared.local.control.replicas.group(FIRST))
+        .expect("it leads");
     group.delay_applies(CALM_MS);
     client.send("INCR overtaken", "2");
     world.idle(COMMIT_MS)?;
@@ -197,7 +199,8 @@ fn stale_users(world: &mut World) -> Result<(), String> {
         let rules = "on nopass ~* &* +@all -incr -flushall -watch -blpop".split(' ').map(Vec::from);
         let edits = UserEdits::from([(b"default".to_vec(), Some(UserRules(rules.collect())))]);
         shared
-            .replication
+            .local
+            .control
             .settings
             .change_users::<UserFailure>(None, |_| Ok(edits.clone()))
             .await
@@ -243,7 +246,7 @@ fn connect(world: &mut World, key: &str) -> Result<(usize, usize, ExactClient), 
 
 /// Writes until the nodes have snapshots of all entries so far, and then restarts them one after the other.
 fn restart_from_snapshots(world: &mut World, leader: usize, nodes: &[usize]) -> Result<(), String> {
-    let replica = |world: &World, node: usize| world.machines[node].shared()?.replication.replicas.group(FIRST);
+    let replica = |world: &World, node: usize| world.machines[node].shared()?.local.control.replicas.group(FIRST);
     let index = replica(world, leader).map_or(0, |group| group.applied_index());
     let mut writer = ExactClient::at(leader, world);
     while nodes.iter().any(|node| replica(world, *node).is_some_and(|group| group.snapshot_index() <= index)) {

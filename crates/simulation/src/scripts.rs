@@ -368,9 +368,9 @@ fn lost_quorum(world: &mut World) -> Result<(), String> {
         world.count("lost quorum");
         world.pass(OUTAGE_MS)?;
         let shared = world.machines[left].shared().expect("it runs");
-        let groups: Vec<GroupId> = shared.replication.replicas.topology().groups_in_use().collect();
+        let groups: Vec<GroupId> = shared.local.control.replicas.topology().groups_in_use().collect();
         for group in groups {
-            if shared.replication.routes.is_led(group) || gone.iter().any(|node| world.names(left, group, *node)) {
+            if shared.local.control.routes.is_led(group) || gone.iter().any(|node| world.names(left, group, *node)) {
                 return Err(format!("node {left}, which is alone, takes group {group} for led"));
             }
         }
@@ -391,10 +391,13 @@ fn lost_candidate(world: &mut World) -> Result<(), String> {
     for group in [FIRST, GroupId::META] {
         let leader = await_leader(world)?;
         let candidate = others(world, &[leader])[0];
-        world.machines[candidate].shared().expect("it runs").replication.peers.announce_election(group);
+        world.machines[candidate].shared().expect("it runs").local.control.peers.announce_election(group);
         world.count("lost candidate");
         let is_led = |world: &World| {
-            world.machines.iter().all(|machine| machine.shared().is_some_and(|it| it.replication.routes.is_led(group)))
+            world
+                .machines
+                .iter()
+                .all(|machine| machine.shared().is_some_and(|it| it.local.control.routes.is_led(group)))
         };
         if !world.pass_until(PAUSE_MS, |world| !is_led(world))? {
             return Err(format!("nobody has heard of the election in group {group}"));

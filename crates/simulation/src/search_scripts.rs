@@ -95,7 +95,7 @@ fn searches(world: &mut World) -> Result<(), String> {
         }
         world.idle(1)?;
     }
-    let fits = |seen: &Seen| seen.replication.replicas.memory().used_bytes <= LIMIT_BYTES;
+    let fits = |seen: &Seen| seen.control.replicas.memory().used_bytes <= LIMIT_BYTES;
     if !world.idle_until(SETTLE_MS_MAX, |world| world.can_spare_one() && world.seen().iter().all(fits))? {
         return Err("the nodes do not recover, or stay above their memory limit".to_owned());
     }
@@ -130,7 +130,7 @@ fn move_slot(world: &mut World) {
     let slot = KeySlot::of_key(world.chance.below(TAG_COUNT).to_string().as_bytes()).slot();
     let node = world.chance.below(world.machines.len() as u64) as usize;
     let Some(shared) = world.machines[node].shared() else { return };
-    let groups: Vec<_> = shared.replication.replicas.topology().groups().keys().copied().collect();
+    let groups: Vec<_> = shared.local.control.replicas.topology().groups().keys().copied().collect();
     let to = groups[world.chance.below(groups.len() as u64) as usize];
     world.begin_move(node, slot, to);
     world.count("move");

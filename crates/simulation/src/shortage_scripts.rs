@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use kvorum_group::Group;
-use kvorum_runtime::ledger::{Grant, Ledger, Part};
+use kvorum_runtime::ledger::{Ledger, Part, Reservation};
 use kvorum_topology::GroupId;
 
 use crate::scenario::Scenario;
@@ -43,7 +43,7 @@ fn apply_beside_promises(world: &mut World) -> Result<(), String> {
     world.machines[follower].spawn({
         let group = group_of(world, follower);
         async move {
-            let mut promise = Grant::new(&ledger, Part::Clients);
+            let mut promise = Reservation::new(&ledger, Part::Clients);
             assert!(promise.try_resize(ledger.balance().free_bytes.unsigned_abs()));
             while group.applied_index() < index {
                 tokio::time::sleep(kvorum_runtime::ledger::POLL_INTERVAL).await;
@@ -110,16 +110,16 @@ fn expect(world: &mut World, failure: &str, condition: impl Fn(&World) -> bool) 
     world.idle_until(WAIT_MS_MAX, condition)?.then_some(()).ok_or_else(|| failure.to_owned())
 }
 
-fn take_all(world: &World, node: usize) -> Grant {
-    let mut grant = Grant::new(&ledger_of(world, node), Part::Clients);
-    grant.record(LIMIT_BYTES);
-    grant
+fn take_all(world: &World, node: usize) -> Reservation {
+    let mut reservation = Reservation::new(&ledger_of(world, node), Part::Clients);
+    reservation.record(LIMIT_BYTES);
+    reservation
 }
 
 fn ledger_of(world: &World, node: usize) -> Arc<Ledger> {
-    world.machines[node].shared().expect("it runs").replication.replicas.ledger().clone()
+    world.machines[node].shared().expect("it runs").local.control.replicas.ledger().clone()
 }
 
 fn group_of(world: &World, node: usize) -> Arc<Group> {
-    world.machines[node].shared().and_then(|shared| shared.replication.replicas.group(GROUP)).expect("it runs")
+    world.machines[node].shared().and_then(|shared| shared.local.control.replicas.group(GROUP)).expect("it runs")
 }

@@ -85,7 +85,7 @@ fn batches(pair: &mut Pair<'_>) -> Result<(), String> {
         pair.until("a leader", |pair| pair.worlds[1].leader(FIRST).is_some())?;
         let leader = pair.worlds[1].leader(FIRST).ok_or("the standby is not led")?;
         let shared = pair.worlds[1].machines[leader].shared().ok_or("the leader is down")?;
-        let group = shared.replication.replicas.group(FIRST).ok_or("the leader has no replica")?;
+        let group = shared.local.control.replicas.group(FIRST).ok_or("the leader has no replica")?;
         let bytes = group.keyspace().counters().bytes;
         pair.until("a batch", |_| group.keyspace().counters().bytes != bytes)?;
         pair.worlds[1].isolate(leader);

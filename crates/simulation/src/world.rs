@@ -269,9 +269,9 @@ impl World {
     /// Nodes that run, as they are looked at.
     pub fn seen(&self) -> Vec<Seen> {
         let see = |machine: &Machine| {
-            let replication = machine.shared()?.replication.clone();
-            let groups = replication.replicas.groups();
-            Some(Seen { node: machine.index, replication, groups })
+            let control = machine.shared()?.local.control.clone();
+            let groups = control.replicas.groups();
+            Some(Seen { node: machine.index, control, groups })
         };
         self.machines.iter().filter_map(see).collect()
     }

@@ -85,7 +85,7 @@ pub use moves::{Move, MoveEnd, MoveState};
 pub use orders::Order;
 pub use pair_status::{PairStatus, PromotionStep, RoleName, SettingDifference, StandbyStatus};
 pub use pairing::{
-    Counterpart, Errand, Lineage, Login, Pairing, Promotion, Role, STANDBY_ADDITIONS_LEVEL, STANDBY_LEVEL, Task,
+    Counterpart, Lineage, Login, Pairing, Promotion, RemoteTask, Role, STANDBY_ADDITIONS_LEVEL, STANDBY_LEVEL, Task,
 };
 pub use plan::{Founder, FoundingPlan, Intent, PlanError, PlanSeed, PlanWarning, REPLICA_COUNT_MAX};
 pub use proxies::{ClientTag, PROXY_LEVEL, ProxyInfo};

@@ -7,7 +7,7 @@
 //! remove-node --force    WriteOff       a reset need not wait for that node
 //! ```
 //!
-//! `replication/members/recovery.rs` proposes the first op, and `rebalance/resets.rs` the next two.
+//! `plane/members/recovery.rs` proposes the first op, and `rebalance/resets.rs` the next two.
 //!
 //! On disk, only an operator can tell that a quorum is gone for good. `kvorum cluster reset-groups` logs `GiveUpGroups`
 //! in place of `WriteOff` and `FenceGroup` (`rebalance/lost_groups.rs`), and `ResetGroup` follows as above.

@@ -45,7 +45,7 @@ pub struct Pairing {
     #[doc(hidden)]
     pub is_as_sealed: bool,
     #[doc(hidden)]
-    pub errand: Option<Errand>,
+    pub remote_task: Option<RemoteTask>,
     /// The version of the source's definitions that this standby has.
     #[doc(hidden)]
     pub definitions_version: u64,
@@ -97,7 +97,7 @@ pub struct Login {
 
 /// What the meta leader has yet to get done at the other cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Errand {
+pub struct RemoteTask {
     pub at: Counterpart,
     pub promotion: Promotion,
     pub task: Task,
@@ -120,7 +120,10 @@ impl Pairing {
     /// The planned promotion that is neither committed nor cancelled.
     #[doc(hidden)]
     pub fn open_promotion(&self) -> Option<Promotion> {
-        self.errand.as_ref().filter(|errand| matches!(errand.task, Task::Seal(_))).map(|errand| errand.promotion)
+        self.remote_task
+            .as_ref()
+            .filter(|remote_task| matches!(remote_task.task, Task::Seal(_)))
+            .map(|remote_task| remote_task.promotion)
     }
 
     /// Follows `source` from a new copy.
@@ -132,7 +135,7 @@ impl Pairing {
 
     #[doc(hidden)]
     pub fn promote(&mut self, era: u64) {
-        (self.era, self.errand) = (era, None);
+        (self.era, self.remote_task) = (era, None);
         self.take_role(Role::Primary);
     }
 
@@ -168,7 +171,7 @@ impl Pairing {
     }
 
     fn follow(&mut self, source: &Counterpart) {
-        (self.era, self.has_standby, self.errand) = (source.lineage.era, false, None);
+        (self.era, self.has_standby, self.remote_task) = (source.lineage.era, false, None);
         (self.definitions_version, self.users_version) = (0, 0);
         if self.source().is_none() {
             self.copied_users = (self.version == 0).then(Vec::new);

@@ -140,10 +140,10 @@ impl Fullness {
 
     /// `kept` counts only the data that cannot be evicted.
     pub fn of(kept: NodeMemory) -> Self {
-        let room_bytes = kept.max_bytes.saturating_sub(kept.used_bytes);
-        if kept.max_bytes == 0 || room_bytes > kept.max_bytes / 10 {
+        let available_bytes = kept.max_bytes.saturating_sub(kept.used_bytes);
+        if kept.max_bytes == 0 || available_bytes > kept.max_bytes / 10 {
             Self::Roomy
-        } else if room_bytes > Self::MARGIN_BYTES_MAX.min(kept.max_bytes / 50) {
+        } else if available_bytes > Self::MARGIN_BYTES_MAX.min(kept.max_bytes / 50) {
             Self::NearlyFull
         } else {
             Self::Full

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use kvorum_command::{FunctionError, IndexError, parse_integer};
 use kvorum_config::HostPort;
-use kvorum_control::replication::{ConfigureError, FollowError, UserFailure};
+use kvorum_control::plane::{ConfigureError, FollowError, UserFailure};
 use kvorum_protocol::Frame;
 use kvorum_protocol::slot::{KeySlot, SLOT_COUNT, Spread};
 use kvorum_runtime::clock::Timestamp;

@@ -51,7 +51,7 @@ struct Progress {
 
 impl Pass {
     pub fn new(local: &LocalNode, pace_if_pressed: Pace, freed_bytes_before: u64, charge_bytes_max: u64) -> Self {
-        let Balance { working_bytes, charge_bytes, .. } = local.replication.replicas.ledger().balance();
+        let Balance { working_bytes, charge_bytes, .. } = local.control.replicas.ledger().balance();
         let growth_bytes = signed((charge_bytes_max.saturating_sub(charge_bytes) / 2).min(working_bytes / 4));
         let progress = Progress { charge_bytes_max, growth_bytes, ..Progress::default() };
         Self { pace_if_pressed, freed_bytes_before, groups: group_ids(local), progress, began: Instant::now() }
@@ -69,13 +69,13 @@ impl Pass {
     /// False when the pass is over.
     pub async fn advance(&mut self, local: &LocalNode, pace: Pace) -> bool {
         let (ends, progress) = (Instant::now() + STINT, &mut self.progress);
-        let charge_bytes = local.replication.replicas.ledger().measure().charge_bytes;
-        let Some(room_bytes) = progress.charge_bytes_max.checked_sub(charge_bytes) else { return false };
+        let charge_bytes = local.control.replicas.ledger().measure().charge_bytes;
+        let Some(available_bytes) = progress.charge_bytes_max.checked_sub(charge_bytes) else { return false };
         if progress.growth_bytes < 0 {
             // A pass is divided only once.
             progress.growth_bytes = i64::MAX / 2;
             // The other half is for the writes meanwhile.
-            if progress.relocation.divide(charge_bytes, room_bytes / 2) {
+            if progress.relocation.divide(charge_bytes, available_bytes / 2) {
                 (self.groups, progress.cursor) = (group_ids(local), DefragmentCursor::default());
             }
         }
@@ -97,9 +97,9 @@ impl Pass {
 
     /// False when the group is done, or gone.
     async fn advance_in(&mut self, local: &LocalNode, id: GroupId, pace: Pace, ends: Instant) -> bool {
-        let Some(group) = local.replication.replicas.group(id) else { return false };
+        let Some(group) = local.control.replicas.group(id) else { return false };
         let (mut progress, runtime) = (std::mem::take(&mut self.progress), group.runtime.clone());
-        let ledger = local.replication.replicas.ledger().clone();
+        let ledger = local.control.replicas.ledger().clone();
         let stint = async move {
             while progress.work(&group, &ledger, pace) {
                 if progress.must_stop(&ledger) || progress.paused >= ends {
@@ -152,7 +152,7 @@ impl Progress {
 }
 
 fn group_ids(local: &LocalNode) -> Vec<GroupId> {
-    local.replication.replicas.groups().iter().map(|group| group.id()).collect()
+    local.control.replicas.groups().iter().map(|group| group.id()).collect()
 }
 
 /// A gentle pass takes at most a fifth of a worker. An urgent one takes three quarters, also when apply has kept the

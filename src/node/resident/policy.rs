@@ -23,8 +23,8 @@ const GROWN_PAUSE: Duration = Duration::from_secs(20);
 /// Between two urgent passes during a transfer, which may share what they would move.
 const TRANSFER_PAUSE: Duration = Duration::from_millis(250);
 /// Gaps of this part of the working room are closed when memory is short, and of that part when an asker starves.
-const GAP_PART: u64 = 4;
-const STARVING_GAP_PART: u64 = 32;
+const FRAGMENTED_PART: u64 = 4;
+const STARVING_FRAGMENTED_PART: u64 = 32;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Reading {
@@ -119,9 +119,10 @@ impl Policy {
     /// § A cache evicts for a request until half of the working room is left. The log and the margin of the clients
     /// take much of that half, so even small gaps can keep the request waiting for good: it `is_starved`.
     pub fn needs_pass(&self, balance: &Balance, is_awaited: bool, is_starved: bool, now: Instant) -> bool {
-        let gap_bytes_max = balance.working_bytes / if is_starved { STARVING_GAP_PART } else { GAP_PART };
+        let fragmented_bytes_max =
+            balance.working_bytes / if is_starved { STARVING_FRAGMENTED_PART } else { FRAGMENTED_PART };
         let is_pausing = balance.part_bytes[Part::Transfers as usize] > 0 && now < self.passed + TRANSFER_PAUSE;
-        is_short(balance, is_awaited) && balance.gap_bytes > gap_bytes_max && !is_pausing
+        is_short(balance, is_awaited) && balance.fragmented_bytes > fragmented_bytes_max && !is_pausing
     }
 
     /// The charge at which a pass that begins now has to end. It may take half of the reserve, or half of what is left.
@@ -187,7 +188,7 @@ mod tests {
         let now = Instant::now();
         for (gap_mb, is_starved, is_needed) in [(9, false, false), (11, false, true), (9, true, true), (1, true, false)]
         {
-            let balance = Balance { working_bytes: 40 << 20, gap_bytes: gap_mb << 20, ..Balance::default() };
+            let balance = Balance { working_bytes: 40 << 20, fragmented_bytes: gap_mb << 20, ..Balance::default() };
             assert_eq!(Policy::new(reading(10, 0, 0), now).needs_pass(&balance, true, is_starved, now), is_needed);
         }
     }

@@ -81,7 +81,7 @@ fn check_alive_and_equal(cluster: &mut Cluster) {
     }
     for node in &cluster.nodes {
         let log = node.log();
-        assert!(!log.contains("more memory than its bound") && !log.contains("waited too long for room"), "{log}");
+        assert!(!log.contains("more memory than its bound") && !log.contains("waited too long for memory"), "{log}");
     }
 }
 

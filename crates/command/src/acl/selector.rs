@@ -126,7 +126,7 @@ impl Selector {
             PrefixAccess::ReadWrite => READ | WRITE,
         };
         let is_open = |glob: &[u8]| glob.ends_with(b"*") && !glob.ends_with(b"\\*") && !glob.contains(&b'[');
-        let mut open = self.keys.iter().filter(|pattern| pattern.grants(access) && is_open(&pattern.glob));
+        let mut open = self.keys.iter().filter(|pattern| pattern.reservations(access) && is_open(&pattern.glob));
         open.any(|pattern| is_match(&pattern.glob, prefix, steps))
     }
 
@@ -168,11 +168,11 @@ impl Selector {
     }
 
     fn allows_key(&self, key: &[u8], access: u8, steps: &mut usize) -> bool {
-        self.keys.iter().any(|pattern| pattern.grants(access) && is_match(&pattern.glob, key, steps))
+        self.keys.iter().any(|pattern| pattern.reservations(access) && is_match(&pattern.glob, key, steps))
     }
 
     fn has_all_keys(&self, access: u8) -> bool {
-        self.keys.iter().any(|pattern| pattern.glob == b"*" && pattern.grants(access))
+        self.keys.iter().any(|pattern| pattern.glob == b"*" && pattern.reservations(access))
     }
 
     fn has_all_channels(&self) -> bool {
@@ -207,7 +207,7 @@ impl KeyPattern {
         Some(Self { glob: rule[tilde + 1..].to_vec(), access })
     }
 
-    fn grants(&self, access: u8) -> bool {
+    fn reservations(&self, access: u8) -> bool {
         self.access & access == access
     }
 }

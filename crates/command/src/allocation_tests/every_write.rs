@@ -17,7 +17,7 @@ use kvorum_topology::LATEST_LEVEL;
 use super::requests::{REQUESTS, VALUES, choices, expand};
 use crate::op::{self, Op};
 use crate::spec::SLACK_BYTES;
-use crate::{Copies, Forecast, Outline, Peak, Precision, Target, key_slot_of, table};
+use crate::{Copies, Forecast, Outline, Precision, Target, WorstCase, key_slot_of, table};
 
 const NOW: Timestamp = Timestamp(1_700_000_000_000);
 /// An exact bound may be this many times the real peak, beside this allowance.
@@ -91,8 +91,8 @@ fn check(template: &str, values: &[Op], faults: &mut Vec<String>) -> bool {
     let ops: Vec<Op> =
         requests.iter().take_while(|words| words[0] != "RESTORE").map(|words| replica.plan(words)).collect();
     let mut forecast = Forecast::new(LATEST_LEVEL, []);
-    let foreseen: Vec<Peak> = ops.iter().map(|op| forecast.add(Outline::of(op), &replica.keyspace)).collect();
-    let (mut ahead, whole) = (Peak::default(), PeakSpan::begin());
+    let foreseen: Vec<WorstCase> = ops.iter().map(|op| forecast.add(Outline::of(op), &replica.keyspace)).collect();
+    let (mut ahead, whole) = (WorstCase::default(), PeakSpan::begin());
     for (index, words) in requests.iter().enumerate() {
         let op = ops.get(index).cloned().unwrap_or_else(|| replica.plan(words));
         let [quick, exact] = [Precision::Quick, Precision::Exact { bytes_max: 1 << 30 }]
@@ -132,7 +132,7 @@ fn check_shared(template: &str, values: &[Op], faults: &mut Vec<String>) {
         for (form, keyspace) in [("on a scratch keyspace", scratch.keyspace()), ("beside a capture", &replica.keyspace)]
         {
             let precision = Precision::Exact { bytes_max: 1 << 30 };
-            let peak = Forecast::new(LATEST_LEVEL, []).add_next(outline, keyspace, precision);
+            let worst_case = Forecast::new(LATEST_LEVEL, []).add_next(outline, keyspace, precision);
             let copied_bytes = Copies::of([outline], keyspace, NOW, precision).bytes();
             let (table_bytes, span) = (keyspace.copied_table_bytes(), PeakSpan::begin());
             let _ = op::apply(&op, replica.position, NOW, keyspace, &mut Reply::discard());
@@ -140,8 +140,10 @@ fn check_shared(template: &str, values: &[Op], faults: &mut Vec<String>) {
             let saved_bytes = outline.possible_keys().count() as u64 * SAVED_KEY_BYTES;
             let held_bytes = 2 * (keyspace.copied_table_bytes() - table_bytes) + saved_bytes;
             let bytes = span.peak_bytes();
-            if bytes > peak.bytes() + copied_bytes + held_bytes && !outline.concerns_all_keys() {
-                faults.push(format!("{template}: peak {bytes} {form} exceeds {copied_bytes} for copies and {peak:?}"));
+            if bytes > worst_case.bytes() + copied_bytes + held_bytes && !outline.concerns_all_keys() {
+                faults.push(format!(
+                    "{template}: peak {bytes} {form} exceeds {copied_bytes} for copies and {worst_case:?}"
+                ));
             }
         }
     }

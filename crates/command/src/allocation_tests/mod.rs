@@ -1,4 +1,4 @@
-//! Compares the declared bounds of writes (`spec/peak.rs`) with what they really allocate.
+//! Compares the declared bounds of writes (`spec/worst_case.rs`) with what they really allocate.
 //!
 //! `every_write` drives each write of the table. Besides, `bound_check` checks every op that any unit test applies.
 

@@ -472,11 +472,11 @@ impl WireError {
         let mut echoed = String::new();
         for arg in args.iter().skip(1) {
             // A character is a byte here.
-            let room = ECHO_BYTES_MAX.saturating_sub(echoed.chars().count());
-            if room == 0 {
+            let available = ECHO_BYTES_MAX.saturating_sub(echoed.chars().count());
+            if available == 0 {
                 break;
             }
-            echoed.push_str(&format!("'{}' ", printable(arg, room)));
+            echoed.push_str(&format!("'{}' ", printable(arg, available)));
         }
         Self::UnknownCommand { name: printable(&args[0], ECHO_BYTES_MAX), args: echoed }
     }

@@ -9,7 +9,6 @@ mod flags;
 mod job;
 mod keys;
 mod node_command;
-mod peak;
 mod pubsub_command;
 mod read_view;
 mod replies;
@@ -21,6 +20,7 @@ mod sizing;
 mod syntax;
 mod wait;
 mod work;
+mod worst_case;
 mod write_view;
 
 pub use codec::{
@@ -39,8 +39,6 @@ pub use node_command::{
     ConfigCommand, FunctionCommand, HotKeysCommand, LabelCommand, LatencyCommand, MemoryCommand, NodeCommand,
     ScriptCommand, ScriptSource, SearchCommand, SlowlogCommand, TransactionCommand,
 };
-pub use peak::Peak;
-pub(crate) use peak::{Growth, PeakFn, SLACK_BYTES, UNBOUNDED};
 pub use pubsub_command::{Audience, ChannelKind, PubsubCommand, SubscriptionKind};
 pub(crate) use read_view::EDIT_COPY_BYTES;
 pub use read_view::{Db, ReadOutcome, ViewFn};
@@ -55,4 +53,6 @@ pub use sizing::{Effects, Precision};
 pub(crate) use sizing::{Size, Sizing};
 pub use syntax::{Argument, ArgumentType};
 pub use wait::Wait;
+pub use worst_case::WorstCase;
+pub(crate) use worst_case::{Growth, SLACK_BYTES, UNBOUNDED, WorstCaseFn};
 pub use write_view::{DbMut, Expiry, Occasion};

@@ -13,9 +13,9 @@ use crate::spec::docs::Docs;
 use crate::spec::flags::{Category, Flag};
 use crate::spec::keys::{KeyRange, KeySpec};
 use crate::spec::node_command::NodeCommand;
-use crate::spec::peak::Growth;
 use crate::spec::read_view::{ReadOutcome, ViewFn};
 use crate::spec::work::Work;
+use crate::spec::worst_case::Growth;
 use crate::spec::write_view::DbMut;
 
 /// One command, one container (`OBJECT`) or one subcommand (`OBJECT ENCODING`).

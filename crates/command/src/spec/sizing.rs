@@ -1,4 +1,4 @@
-//! The data as the function that bounds a write's memory sees it (`peak.rs`).
+//! The data as the function that bounds a write's memory sees it (`worst_case.rs`).
 //!
 //! A leader bounds an op before the ops ahead of it are applied. § So a function must not trust the stored value alone:
 //! [`Sizing::size`] includes what those ops may add, and the function notes what its own op may do to its keys.
@@ -11,7 +11,7 @@ use kvorum_keyspace::{CollectionType, Entry, Keyspace, Lookup, PIECE_BYTES, Time
 use kvorum_protocol::slot::KeySlot;
 use kvorum_runtime::clock::Timestamp;
 
-use crate::spec::peak::{Peak, UNBOUNDED};
+use crate::spec::worst_case::{UNBOUNDED, WorstCase};
 
 /// Ops that are bounded by their requests are summed by key slot, modulo this, which is cheaper than by key.
 const LANE_COUNT: usize = 32;
@@ -205,7 +205,7 @@ impl Sizing<'_> {
 
     /// The peak of writing `written_bytes` into the key's string, which then has at least `end` bytes. The edits begin
     /// or end at `offsets`, which ascend.
-    pub fn edit_string(&mut self, key: &[u8], end: u64, offsets: &[usize], written_bytes: u64) -> Peak {
+    pub fn edit_string(&mut self, key: &[u8], end: u64, offsets: &[usize], written_bytes: u64) -> WorstCase {
         let (noted, piece_bytes) = (self.noted(key), PIECE_BYTES as u64);
         let read = |entry: Entry<'_>| match (entry.is_string() && entry.place().is_none()).then(|| entry.value()) {
             Some(Value::Shared(string)) => (string.len() as u64, Some(string)),
@@ -221,7 +221,7 @@ impl Sizing<'_> {
         let counted_bytes = end.saturating_sub(if noted.is_replaced { 0 } else { length + noted.added.bytes });
         self.grow(key, Size { bytes: counted_bytes, len: 0 });
         let table_bytes = new_length / piece_bytes * PIECE_ENTRY_BYTES;
-        Peak { kept_bytes, counted_bytes, ..Peak::working(table_bytes) }
+        WorstCase { kept_bytes, counted_bytes, ..WorstCase::working(table_bytes) }
     }
 
     fn all_effects(&self) -> impl Iterator<Item = &Effects> {

@@ -278,9 +278,9 @@ impl<'a, 'lock> DbMut<'a, 'lock> {
             let was_empty = collection.is_empty();
             let mut value = T::from(collection);
             let work_bytes = bytes(&value).saturating_add(self.op_bytes);
-            let has_room =
+            let has_capacity =
                 |value: &T| Into::<Collection>::into(value.clone()).memory_bytes() as u64 <= keyspace.spare_bytes();
-            if work_bytes > IN_PLACE_BYTES_MAX && !self.has_changed && has_room(&value) {
+            if work_bytes > IN_PLACE_BYTES_MAX && !self.has_changed && has_capacity(&value) {
                 long = Some((work_bytes - counted_bytes, value.clone()));
             } else {
                 if work_bytes > LOCKED_BYTES_MAX {

@@ -51,8 +51,8 @@ impl Certificate {
                 // A renewed intermediate may share its name with the old one. The verifier picks the right key.
                 let fits =
                     |other: &&Self| other.subject == issuer && !other.is_root() && other.not_after >= UnixTime::now();
-                let room = CHAIN_COUNT_MAX.saturating_sub(chain.len());
-                chain.extend(authorities.iter().filter(fits).take(room).cloned());
+                let available = CHAIN_COUNT_MAX.saturating_sub(chain.len());
+                chain.extend(authorities.iter().filter(fits).take(available).cloned());
             }
             index += 1;
         }

@@ -2,12 +2,12 @@
 //! * The log acknowledged entries before syncing them (`appendfsync` everysec or no), and then either the machine
 //!   rebooted without a clean stop or a sync failed (`log/failed_sync.rs`).
 //! * A leader has found entries missing here, as after a restore from an older copy
-//!   (`replication/members/rollback.rs`).
+//!   (`plane/members/rollback.rs`).
 //!
 //! § Such a node must not return as its old replicas, because a quorum that counted on them would be no quorum. It
 //! rejoins with new replica ids, through a quorum of intact nodes. Its old data is set aside, and the other nodes send
 //! it theirs. Each group of which it has entries must prove that it has such a quorum, by committing an entry without
-//! this node (`replication/members/joins.rs`). Otherwise this node's copy may be the only one.
+//! this node (`plane/members/joins.rs`). Otherwise this node's copy may be the only one.
 //!
 //! If no such quorum is left, which is always so with one or two replicas, only the operator can decide to continue
 //! with what remains, by running `kvorum cluster accept-loss` on just enough nodes to make a quorum. For Raft this

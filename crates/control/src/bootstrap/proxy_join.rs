@@ -1,4 +1,4 @@
-//! How a proxy asks to be listed, at the client ports of servers. `replication/members/roster.rs` answers.
+//! How a proxy asks to be listed, at the client ports of servers. `plane/members/roster.rs` answers.
 
 use std::time::Duration;
 

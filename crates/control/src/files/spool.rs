@@ -61,7 +61,7 @@ impl Spool {
         if figures.written_bytes >= *full_at {
             let file_bytes = FILE_BYTES_MIN.max((figures.written_bytes - figures.read_bytes) / FILE_PART);
             if platform::free_disk_bytes(&self.directory)? < self.free_bytes_min.saturating_add(4 * file_bytes) {
-                return Err(io::Error::other("the data directory's disk has no room for what the source sends"));
+                return Err(io::Error::other("the data directory's disk has no space for what the source sends"));
             }
             files.push_back((figures.written_bytes, temporary_file(&self.directory)?));
             *full_at = figures.written_bytes + file_bytes;

@@ -11,9 +11,9 @@ use kvorum_runtime::collections::{CollectTree, SortedMap};
 use kvorum_topology::{DiskSpace, GroupId, MetaOp, NodeId, Topology};
 use tokio::time::Instant;
 
+use crate::plane::{ControlPlane, SlotLoad};
 use crate::rebalance::rests::Rests;
 use crate::rebalance::slots::{EVEN, SlotWeights, UNEVEN};
-use crate::replication::{Replication, SlotLoad};
 
 /// The interval between two samples of the slots' loads.
 pub const LOOK_INTERVAL: Duration = Duration::from_secs(5);
@@ -65,7 +65,7 @@ pub struct Balance {
     last: Option<(GroupId, BTreeSet<Slot>, Instant)>,
     pub rests: Rests,
     /// When the nodes were last asked how full they are.
-    room_checked: Option<Instant>,
+    capacity_checked: Option<Instant>,
     /// When a batch was last found not to have arrived completely. `failures` counts such batches in a row.
     failed_at: Option<Instant>,
     failures: u32,
@@ -138,7 +138,7 @@ impl Balance {
             placed_by_hand: None,
             last: None,
             rests: Rests::new(),
-            room_checked: None,
+            capacity_checked: None,
             failed_at: None,
             failures: 0,
             short: SortedMap::new(),
@@ -264,29 +264,29 @@ impl Balance {
     ///
     /// Without it, a meta leader that takes over from a draining node would move all of that node's data as if there
     /// were no clients, and steps would keep yielding to a heavy load that ended long ago.
-    pub async fn count_requests(&mut self, replication: &Replication) {
+    pub async fn count_requests(&mut self, control: &ControlPlane) {
         let is_first = self.looked.is_none();
         // Twice the interval, so that a sample prompted by `is_due` normally comes first.
         let is_old = self.looked.is_none_or(|looked| looked.elapsed() >= LOOK_INTERVAL * 2);
-        if is_old && self.look(replication).await.is_some() && is_first {
+        if is_old && self.look(control).await.is_some() && is_first {
             tokio::time::sleep(FIRST_COUNT).await;
             // So short a measurement has too few requests for per-slot rates.
             self.skewed = true;
-            self.look(replication).await;
+            self.look(control).await;
         }
-        if self.rests.has_load() && self.room_checked.is_none_or(|checked| checked.elapsed() >= LOOK_INTERVAL) {
-            self.rests.is_room_short = replication.reports.is_any_node_nearly_full().await;
-            self.room_checked = Some(Instant::now());
+        if self.rests.has_load() && self.capacity_checked.is_none_or(|checked| checked.elapsed() >= LOOK_INTERVAL) {
+            self.rests.is_capacity_short = control.reports.is_any_node_nearly_full().await;
+            self.capacity_checked = Some(Instant::now());
         }
     }
 
     /// Samples the slots' loads and returns their weights. `None` if some slot's load was not reported.
-    pub async fn look(&mut self, replication: &Replication) -> Option<SlotWeights> {
-        let loads = replication.reports.slot_loads().await?;
+    pub async fn look(&mut self, control: &ControlPlane) -> Option<SlotWeights> {
+        let loads = control.reports.slot_loads().await?;
         let passed = self.looked.map(|looked| looked.elapsed().as_secs_f64());
         self.looked = Some(Instant::now());
         self.take_in(&loads, passed);
-        replication.routes.slot_requests().note_rates(&self.rates);
+        control.routes.slot_requests().note_rates(&self.rates);
         Some(SlotWeights::new(&self.bytes, &self.rates))
     }
 
@@ -366,8 +366,8 @@ fn is_urgent(topology: &Topology, short: &BTreeMap<GroupId, DiskSpace>) -> bool 
 ///
 /// The flag is false if some slots could not be weighed. A slot that no group reports counts as empty, and all slots
 /// weigh the same if some leader does not answer.
-pub async fn slot_weights_now(replication: &Replication) -> (SlotWeights, bool) {
-    let (loads, rates) = tokio::join!(loads_while_moving(replication), replication.reports.slot_rates());
+pub async fn slot_weights_now(control: &ControlPlane) -> (SlotWeights, bool) {
+    let (loads, rates) = tokio::join!(loads_while_moving(control), control.reports.slot_rates());
     let Some(loads) = loads else { return (SlotWeights::equal(), false) };
     let bytes: Vec<u64> = Slot::all().map(|slot| loads.get(&slot).map_or(0, |load| load.bytes)).collect();
     (SlotWeights::new(&bytes, &rates.unwrap_or_else(|| vec![0.0; SLOT_COUNT])), loads.len() == SLOT_COUNT)
@@ -375,10 +375,10 @@ pub async fn slot_weights_now(replication: &Replication) -> (SlotWeights, bool) 
 
 /// Samples the slots' loads until every slot has been reported, up to `SHOWN_LOOKS_MAX` times. While a slot changes
 /// owner no group reports it, and a moment later its new group does.
-async fn loads_while_moving(replication: &Replication) -> Option<BTreeMap<Slot, SlotLoad>> {
+async fn loads_while_moving(control: &ControlPlane) -> Option<BTreeMap<Slot, SlotLoad>> {
     let mut loads = BTreeMap::new();
     for _ in 0..SHOWN_LOOKS_MAX {
-        loads.extend(replication.reports.owned_slot_loads().await?);
+        loads.extend(control.reports.owned_slot_loads().await?);
         if loads.len() == SLOT_COUNT {
             break;
         }

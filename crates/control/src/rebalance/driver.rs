@@ -14,9 +14,9 @@ use kvorum_runtime::collections::SortedMap;
 use kvorum_topology::{GroupId, NodeId, ReplicaId, Topology};
 use tokio::time::Instant;
 
+use crate::plane::{AwaitedSnapshot, ControlPlane};
 use crate::rebalance::plan::{Desired, Step, Unheard, have_answered, next_step, weakens};
 use crate::rebalance::votes::desired_of_meta;
-use crate::replication::{AwaitedSnapshot, Replication};
 
 const INTERVAL: Duration = Duration::from_millis(500);
 /// Replaces `INTERVAL` while a membership is being changed.
@@ -96,36 +96,36 @@ impl Wish {
 }
 
 /// Runs the driver until the task is aborted.
-pub async fn drive(replication: Arc<Replication>) {
+pub async fn drive(control: Arc<ControlPlane>) {
     let mut led: SortedMap<GroupId, Led> = SortedMap::new();
     let (mut busy, mut returned, mut meta) = (false, None, LedMeta::default());
     let mut contested = SortedMap::new();
     loop {
         tokio::time::sleep(if busy { BUSY_INTERVAL } else { until_tick(INTERVAL) }).await;
-        end_elections(&replication, &mut contested).await;
-        if replication.meta.leads() {
-            busy = !step_meta(&replication, &mut meta).await;
+        end_elections(&control, &mut contested).await;
+        if control.meta.leads() {
+            busy = !step_meta(&control, &mut meta).await;
         } else {
             (busy, meta) = (false, LedMeta::default());
         }
-        let groups = replication.replicas.led_groups();
+        let groups = control.replicas.led_groups();
         led.retain(|id, _| groups.iter().any(|group| group.id() == *id));
         for group in groups {
             let begun = || Led { since: Instant::now(), awaited: None, due: None, wish: Wish::default() };
             let known = led.entry(group.id()).or_insert_with(begun);
-            let done = step_group(&replication, &group, known).await;
+            let done = step_group(&control, &group, known).await;
             busy |= !done;
-            let topology = replication.replicas.topology();
+            let topology = control.replicas.topology();
             let stays = |heir: &Heir| topology.draining(heir.node).is_none();
-            if replication.replicas.space().is_short() || replication.replicas.accounts().stands_aside() {
-                hand_over(&replication, &group, stays).await;
+            if control.replicas.space().is_short() || control.replicas.accounts().stands_aside() {
+                hand_over(&control, &group, stays).await;
             } else if done && known.since.elapsed() > PREFERENCE_DELAY && !refills(&topology, &group) {
-                let turn = turn_of(&topology, replication.replicas.node(), Timestamp::wall_now());
+                let turn = turn_of(&topology, control.replicas.node(), Timestamp::wall_now());
                 if turn.is_some() && turn != returned {
                     // Spreads leaders: the topology prefers one node for each group.
                     let is_due =
-                        |heir: &Heir| heir.preferred && stays(heir) && !replication.peers.awaits_proxies(heir.node);
-                    hand_over(&replication, &group, is_due).await;
+                        |heir: &Heir| heir.preferred && stays(heir) && !control.peers.awaits_proxies(heir.node);
+                    hand_over(&control, &group, is_due).await;
                     returned = if group.leads() { returned } else { turn };
                 }
             }
@@ -145,17 +145,17 @@ fn refills(topology: &Topology, group: &Group) -> bool {
 ///
 /// § A candidate may announce its election and then fail before any voter hears of it. The old leader carries on, but
 /// other nodes send it no clients until they hear of a leader with a later term. A hand-over produces such a leader.
-async fn end_elections(replication: &Replication, contested: &mut SortedMap<GroupId, Instant>) {
-    let (hints, groups) = (replication.routes.hints(), replication.replicas.led_groups());
-    let led = groups.iter().map(|group| group.id()).chain(replication.meta.leads().then_some(GroupId::META));
+async fn end_elections(control: &ControlPlane, contested: &mut SortedMap<GroupId, Instant>) {
+    let (hints, groups) = (control.routes.hints(), control.replicas.led_groups());
+    let led = groups.iter().map(|group| group.id()).chain(control.meta.leads().then_some(GroupId::META));
     let since = |group| (group, contested.get(&group).copied().unwrap_or_else(Instant::now));
     *contested = led.filter(|group| !hints.is_current(*group)).map(since).collect();
     let Some((&id, _)) = contested.iter().find(|(_, since)| since.elapsed() > ELECTION_WAIT_MAX) else { return };
     contested.remove(&id);
     tracing::info!(group = %id, "others wait for the end of an election that this leader has outlasted: it hands over");
     match groups.iter().find(|group| group.id() == id) {
-        Some(group) => hand_over(replication, group, |_| true).await,
-        None => replication.moves.hand_over_meta(|heir| heir.answers).await,
+        Some(group) => hand_over(control, group, |_| true).await,
+        None => control.moves.hand_over_meta(|heir| heir.answers).await,
     }
 }
 
@@ -170,22 +170,22 @@ fn turn_of(topology: &Topology, own: NodeId, now: Timestamp) -> Option<i64> {
 }
 
 /// Takes one step towards the meta group's desired membership. Returns true if the group has that membership already.
-async fn step_meta(replication: &Replication, led: &mut LedMeta) -> bool {
-    let (topology, status) = (replication.replicas.topology(), replication.meta.membership());
-    let reachable = led.unheard.answering(&status, &replication.peers.reachable(), Instant::now());
+async fn step_meta(control: &ControlPlane, led: &mut LedMeta) -> bool {
+    let (topology, status) = (control.replicas.topology(), control.meta.membership());
+    let reachable = led.unheard.answering(&status, &control.peers.reachable(), Instant::now());
     let desired = desired_of_meta(&topology, &status, &reachable);
-    let Some(own) = topology.meta_replica_on(replication.replicas.node()) else { return true };
+    let Some(own) = topology.meta_replica_on(control.replicas.node()) else { return true };
     // § The scheduler removes a node from the cluster once it is no meta voter, and goes by the newest topology. A plan
     // from an older topology could make that node a voter again just before its removal.
-    if desired.voters != desired_of_meta(&replication.replicas.newest_topology(), &status, &reachable).voters {
+    if desired.voters != desired_of_meta(&control.replicas.newest_topology(), &status, &reachable).voters {
         return false;
     }
-    let step = step_for(own, None, &desired, &status, &reachable, &replication.peers.cuts());
+    let step = step_for(own, None, &desired, &status, &reachable, &control.peers.cuts());
     match led.wish.check(step, &status, &reachable) {
-        Some(step) => take(replication, GroupId::META, step).await,
+        Some(step) => take(control, GroupId::META, step).await,
         None => {
             let stays = |heir: &Heir| desired.voters.contains_key(&heir.replica) && reachable.contains(&heir.node);
-            replication.moves.hand_over_meta(|heir| heir.answers && stays(heir)).await;
+            control.moves.hand_over_meta(|heir| heir.answers && stays(heir)).await;
             false
         }
     }
@@ -228,19 +228,17 @@ fn step_for(
 }
 
 /// Takes one step towards a data group's desired membership. Returns true if the group has that membership already.
-async fn step_group(replication: &Replication, group: &Arc<Group>, led: &mut Led) -> bool {
-    let topology = replication.replicas.topology();
+async fn step_group(control: &ControlPlane, group: &Arc<Group>, led: &mut Led) -> bool {
+    let topology = control.replicas.topology();
     let Some(info) = topology.group(group.id()) else { return false };
     let desired = Desired { voters: info.replicas.clone(), learners: BTreeMap::new() };
-    let (status, reachable) = (group.membership(), replication.peers.reachable());
-    let step =
-        step_for(group.replica(), Some(info.preferred), &desired, &status, &reachable, &replication.peers.cuts());
+    let (status, reachable) = (group.membership(), control.peers.reachable());
+    let step = step_for(group.replica(), Some(info.preferred), &desired, &status, &reachable, &control.peers.cuts());
     let step = led.wish.check(step, &status, &reachable);
     // A draining node hands over only once the scheduler has preferred another replica, and that replica is a voter or
     // is unreachable. Every hand-over makes all clients reload the slot map.
     let has_heir = status.voters.contains(&info.preferred) || !reachable.contains(&info.replicas[&info.preferred]);
-    let leaves =
-        topology.draining(replication.replicas.node()).is_some() && info.preferred != group.replica() && has_heir;
+    let leaves = topology.draining(control.replicas.node()).is_some() && info.preferred != group.replica() && has_heir;
     if step.is_none() || leaves {
         let any_will_do = led.due.get_or_insert_with(Instant::now).elapsed() > HEIR_WAIT_MAX;
         // While this leader's replica stays in the group, it does not hand over to another draining node, which would
@@ -248,21 +246,21 @@ async fn step_group(replication: &Replication, group: &Arc<Group>, led: &mut Led
         let stays = |heir: &Heir| step.is_none() || topology.draining(heir.node).is_none();
         let will_do = |heir: &Heir| any_will_do && stays(heir) && desired.voters.contains_key(&heir.replica);
         failpoints::before("heir", group.id().0).await;
-        hand_over(replication, group, |heir| heir.preferred || will_do(heir)).await;
+        hand_over(control, group, |heir| heir.preferred || will_do(heir)).await;
     } else {
         led.due = None;
     }
     let Some(step) = step.filter(|_| group.leads()) else { return false };
     if !matches!(step, Step::AddLearner(..)) {
         led.awaited = None;
-    } else if !replication.moves.prepare_for_replica(group, &mut led.awaited).await {
+    } else if !control.moves.prepare_for_replica(group, &mut led.awaited).await {
         return false;
     }
-    take(replication, group.id(), step).await
+    take(control, group.id(), step).await
 }
 
 /// Carries out `step`. Returns true if there was nothing left to do.
-async fn take(replication: &Replication, group: GroupId, step: Step) -> bool {
+async fn take(control: &ControlPlane, group: GroupId, step: Step) -> bool {
     if matches!(step, Step::Done | Step::Wait) {
         return step == Step::Done;
     }
@@ -274,7 +272,7 @@ async fn take(replication: &Replication, group: GroupId, step: Step) -> bool {
         (_, _) => "voters",
     };
     failpoints::before(halt, group.0).await;
-    match tokio::time::timeout(STEP_WAIT_MAX, change(replication, group, &step)).await {
+    match tokio::time::timeout(STEP_WAIT_MAX, change(control, group, &step)).await {
         Ok(Ok(())) => tracing::info!(%group, ?step, "membership changed"),
         // The leadership is new or lost, or another change is in progress. The next round plans again.
         Ok(Err(error)) => tracing::info!(%group, ?step, %error, "membership not changed"),
@@ -283,20 +281,20 @@ async fn take(replication: &Replication, group: GroupId, step: Step) -> bool {
     false
 }
 
-async fn change(replication: &Replication, group: GroupId, step: &Step) -> Result<(), ChangeError> {
+async fn change(control: &ControlPlane, group: GroupId, step: &Step) -> Result<(), ChangeError> {
     match step {
         Step::Done | Step::Wait => Ok(()),
-        Step::AddLearner(replica, node) => replication.meta.add_learner(group, *replica, *node).await,
-        Step::ChangeVoters(voters) => replication.meta.change_voters(group, voters).await,
-        Step::RemoveLearners(gone) => replication.meta.remove_learners(group, gone).await,
+        Step::AddLearner(replica, node) => control.meta.add_learner(group, *replica, *node).await,
+        Step::ChangeVoters(voters) => control.meta.change_voters(group, voters).await,
+        Step::RemoveLearners(gone) => control.meta.remove_learners(group, gone).await,
     }
 }
 
 /// Hands the leadership to a voter that is `wanted`, has disk space and has caught up. A voter that is far behind would
 /// only stall writes. If the hand-over is refused or times out, the next round tries again.
-async fn hand_over(replication: &Replication, group: &Arc<Group>, wanted: impl Fn(&Heir) -> bool) {
+async fn hand_over(control: &ControlPlane, group: &Arc<Group>, wanted: impl Fn(&Heir) -> bool) {
     let suits = |heir: &Heir| heir.able && heir.answers && heir.lag <= CLOSE_ENTRIES && wanted(heir);
-    replication.moves.hand_over(group.clone(), Instant::now() + STEP_WAIT_MAX, suits).await;
+    control.moves.hand_over(group.clone(), Instant::now() + STEP_WAIT_MAX, suits).await;
 }
 
 #[cfg(test)]

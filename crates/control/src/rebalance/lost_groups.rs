@@ -12,8 +12,8 @@ use kvorum_runtime::collections::CollectTree;
 use kvorum_topology::{DISK_RESET_LEVEL, GroupId, MetaError, MetaOp, NodeId};
 use serde::{Deserialize, Serialize};
 
+use crate::plane::{ControlPlane, Failure};
 use crate::rebalance::quorum_loss::Survey;
-use crate::replication::{Failure, Replication};
 
 /// What `CLUSTER KVORUM LOST-GROUPS` answers, as JSON.
 #[derive(Debug, Default, Serialize, Deserialize)]
@@ -26,11 +26,11 @@ pub struct LostGroups {
 }
 
 /// Fails if this cluster cannot reset groups now.
-pub async fn find_lost_groups(replication: &Replication) -> Result<LostGroups, Failure> {
-    check_resettable(replication).await?;
-    let topology = replication.replicas.newest_topology();
-    let (led, reports) = tokio::join!(replication.reports.led_everywhere(), replication.members.survey_replicas());
-    let is_dead = |node: &NodeId| topology.absence_of(*node).is_some() && !replication.peers.has_any_link(*node);
+pub async fn find_lost_groups(control: &ControlPlane) -> Result<LostGroups, Failure> {
+    check_resettable(control).await?;
+    let topology = control.replicas.newest_topology();
+    let (led, reports) = tokio::join!(control.reports.led_everywhere(), control.members.survey_replicas());
+    let is_dead = |node: &NodeId| topology.absence_of(*node).is_some() && !control.peers.has_any_link(*node);
     let dead = topology.nodes().keys().copied().filter(is_dead).collect_tree();
     let is_lost =
         |group: &GroupId| Survey::new(&topology, &topology.groups()[group], &reports).without(&dead).has_lost_quorum();
@@ -39,8 +39,8 @@ pub async fn find_lost_groups(replication: &Replication) -> Result<LostGroups, F
 }
 
 /// Returns once the groups are fenced. Changes nothing unless all of them are lost.
-pub async fn give_up_groups(replication: &Replication, groups: BTreeSet<GroupId>) -> Result<(), Failure> {
-    let LostGroups { lost, dead, .. } = find_lost_groups(replication).await?;
+pub async fn give_up_groups(control: &ControlPlane, groups: BTreeSet<GroupId>) -> Result<(), Failure> {
+    let LostGroups { lost, dead, .. } = find_lost_groups(control).await?;
     if let Some(group) = groups.difference(&lost).next() {
         return Err(Failure(format!(
             "group {group} is not among those that have lost their quorum; nothing was changed"
@@ -48,13 +48,13 @@ pub async fn give_up_groups(replication: &Replication, groups: BTreeSet<GroupId>
     }
     let unknown =
         |reason| Failure(format!("the meta group did not confirm the reset, so it may or may not happen ({reason})"));
-    replication.meta.propose_anywhere(&MetaOp::GiveUpGroups { groups, dead }).await.map_err(unknown)
+    control.meta.propose_anywhere(&MetaOp::GiveUpGroups { groups, dead }).await.map_err(unknown)
 }
 
-async fn check_resettable(replication: &Replication) -> Result<(), Failure> {
+async fn check_resettable(control: &ControlPlane) -> Result<(), Failure> {
     const NEW_CLUSTER: &str = "If the missing nodes cannot return, save the keys with `kvorum backup FILE --data-dir DIR` \
                                and import them into a new cluster";
-    let topology = replication.replicas.newest_topology();
+    let topology = control.replicas.newest_topology();
     if topology.storage() == Storage::Memory {
         return Err(Failure(
             "groups in memory are reset automatically, once their dead nodes are restarted or removed with \
@@ -67,5 +67,5 @@ async fn check_resettable(replication: &Replication) -> Result<(), Failure> {
     }
     let no_quorum =
         |_| Failure(format!("this node reaches no quorum of the meta group, so no group can be reset. {NEW_CLUSTER}"));
-    replication.settings.check_meta_quorum().await.map_err(no_quorum)
+    control.settings.check_meta_quorum().await.map_err(no_quorum)
 }

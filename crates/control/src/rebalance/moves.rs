@@ -21,9 +21,9 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
+use crate::plane::{CallMoveError, ControlPlane, Failure, STEP_WAIT_MAX};
 use crate::rebalance::sending::{Sending, SendingError};
 use crate::rebalance::turns::{Turns, View, Work};
-use crate::replication::{CallMoveError, Failure, Replication, STEP_WAIT_MAX};
 
 /// How long a driver waits for a change before it looks again.
 const LOOK_INTERVAL: Duration = Duration::from_millis(200);
@@ -40,7 +40,7 @@ const SEEN_WAIT_MAX: Duration = Duration::from_secs(1);
 
 /// Runs until aborted. `bytes_per_second` limits how fast each group sends. `park_time_max` is how long a request may
 /// stay parked.
-pub async fn drive_moves(replication: Arc<Replication>, bytes_per_second: u64, park_time_max: Duration) {
+pub async fn drive_moves(control: Arc<ControlPlane>, bytes_per_second: u64, park_time_max: Duration) {
     let mut tasks = JoinSet::new();
     let mut turns = Turns::default();
     let bytes_per_second = bytes_per_second.max(1);
@@ -49,7 +49,7 @@ pub async fn drive_moves(replication: Arc<Replication>, bytes_per_second: u64, p
     let frozen_max = park_time_max / 3;
     let attempts = Arc::new(AtomicU64::new(1));
     let freezing = Arc::new(Semaphore::new(FROZEN_AT_ONCE));
-    let mut topologies = replication.replicas.newest_topologies();
+    let mut topologies = control.replicas.newest_topologies();
     loop {
         tokio::select! {
             biased;
@@ -63,14 +63,13 @@ pub async fn drive_moves(replication: Arc<Replication>, bytes_per_second: u64, p
             _ = topologies.changed() => (),
             () = tokio::time::sleep(until_tick(LOOK_INTERVAL)) => (),
         }
-        let topology = replication.replicas.newest_topology();
+        let topology = control.replicas.newest_topology();
         turns.forget(&topology);
-        for group in replication.replicas.led_groups() {
+        for group in control.replicas.led_groups() {
             let id = group.id();
             while let Some((work, slot_move)) = next_work(&mut turns, &topology, &group) {
-                let (replication, attempts, freezing) = (replication.clone(), attempts.clone(), freezing.clone());
-                let driver =
-                    Driver { replication, group: group.clone(), bytes_per_second, frozen_max, attempts, freezing };
+                let (control, attempts, freezing) = (control.clone(), attempts.clone(), freezing.clone());
+                let driver = Driver { control, group: group.clone(), bytes_per_second, frozen_max, attempts, freezing };
                 tasks.start(async move { (id, work, driver.carry_out(work, &slot_move).await) });
             }
         }
@@ -109,7 +108,7 @@ impl StepError {
 }
 
 struct Driver {
-    replication: Arc<Replication>,
+    control: Arc<ControlPlane>,
     group: Arc<Group>,
     bytes_per_second: u64,
     /// § The longest time for which a slot may be frozen while its last page is sent. The meta group must also have
@@ -132,7 +131,7 @@ impl Driver {
         };
         // A cancelled move is not retried and its target is right to have dropped the data, so its errors are not
         // reported as trouble.
-        let topology = self.replication.replicas.newest_topology();
+        let topology = self.control.replicas.newest_topology();
         let is_over = topology.destination_of(slot_move.slot) == topology.group_of(slot_move.slot);
         if is_over && slot_move.from == self.group.id() {
             self.group.note_move_trouble(None);
@@ -175,12 +174,12 @@ impl Driver {
     }
 
     async fn propose(&self, op: &MetaOp) -> Result<(), StepError> {
-        self.replication.meta.propose_anywhere(op).await.map_err(StepError::Meta)
+        self.control.meta.propose_anywhere(op).await.map_err(StepError::Meta)
     }
 
     /// Waits up to `SEEN_WAIT_MAX` for this node's topology to meet `condition`. Returns whether it does.
     async fn see(&self, condition: impl Fn(&Topology) -> bool) -> bool {
-        let mut topologies = self.replication.replicas.newest_topologies();
+        let mut topologies = self.control.replicas.newest_topologies();
         let seen = topologies.wait_for(|topology| topology.as_ref().is_some_and(|topology| condition(topology)));
         matches!(tokio::time::timeout(SEEN_WAIT_MAX, seen).await, Ok(Ok(_)))
     }
@@ -188,7 +187,7 @@ impl Driver {
     async fn send(&self, id: MoveId, slot: Slot, to: GroupId) -> Result<(), StepError> {
         let (term, replica) = self.group.leadership().ok_or(NoLeader)?;
         let attempt = Attempt { term, replica, number: self.attempts.fetch_add(1, Ordering::Relaxed) };
-        let mut sending = Sending::new(&self.replication, &self.group, to, slot, id, attempt, self.bytes_per_second);
+        let mut sending = Sending::new(&self.control, &self.group, to, slot, id, attempt, self.bytes_per_second);
         let _permit = match self.send_most(&mut sending, id).await {
             Ok(permit) => permit,
             // The move has ended in the meantime. The next step cleans up.
@@ -238,7 +237,7 @@ impl Driver {
             let permit = self.freezing.acquire().await.expect("it is never closed");
             sending.until_little_is_left().await?;
             let asked = Instant::now();
-            match self.replication.meta.propose_anywhere(&MetaOp::ConfirmMove { id }).await {
+            match self.control.meta.propose_anywhere(&MetaOp::ConfirmMove { id }).await {
                 Ok(()) if asked.elapsed() <= self.frozen_max => return sending.check().map(|()| permit),
                 Ok(()) => {
                     self.group.note_move_trouble(Some(&"the meta group answers too slowly for a slot to be frozen"))
@@ -273,7 +272,7 @@ impl Driver {
         // § The meta group has committed the move, so the outcome is final. The target is told directly, and need not
         // wait for its node's topology to catch up.
         let settle = MoveOp::Settle { id, outcome: Outcome::Committed };
-        let told = self.replication.moves.call_move(to, slot, &settle, &[], STEP_WAIT_MAX);
+        let told = self.control.moves.call_move(to, slot, &settle, &[], STEP_WAIT_MAX);
         let (told, logged) = tokio::join!(told, self.group.log_move(slot, &settle, &[]));
         if let Err(error) = told {
             tracing::info!(%slot, %error, "the new group hears of the slot by the topology");

@@ -10,7 +10,7 @@ use kvorum_raft::LogId;
 use kvorum_runtime::collections::{CollectTree, SortedMap};
 use kvorum_topology::{GroupInfo, NodeId, ReplicaId, Topology};
 
-use crate::replication::ReplicaReport;
+use crate::plane::ReplicaReport;
 
 /// What is known about one group's replicas at one time.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -16,9 +16,9 @@ use kvorum_runtime::collections::SortedMap;
 use kvorum_topology::{GroupId, MetaOp, Topology};
 use tokio::time::Instant;
 
+use crate::plane::ControlPlane;
 use crate::rebalance::quorum_loss::{Survey, new_homes};
 use crate::rebalance::scheduler::propose;
-use crate::replication::Replication;
 
 const INTERVAL: Duration = Duration::from_millis(200);
 /// Replaces `INTERVAL` while a fenced group waits for its reset.
@@ -34,46 +34,46 @@ struct Watch {
 }
 
 /// Runs until aborted. `election_timeout` is this node's maximum election timeout.
-pub async fn reset_lost_groups(replication: Arc<Replication>, election_timeout: Duration) {
+pub async fn reset_lost_groups(control: Arc<ControlPlane>, election_timeout: Duration) {
     // A lease lasts half of its holder's election timeout, and the handshake ensures that this timeout is at most 1.5
     // times this node's.
     let lease_wait = restart_vote_delay::wait_after_restart(election_timeout);
     let mut watch = Watch::default();
-    let mut topologies = replication.replicas.newest_topologies();
+    let mut topologies = control.replicas.newest_topologies();
     let has_fence = |topology: &Topology| topology.groups().keys().any(|group| topology.is_fenced(*group));
     let needs_watch = |topology: &Topology| topology.storage() == Storage::Memory || has_fence(topology);
     while topologies.wait_for(|known| known.as_deref().is_some_and(needs_watch)).await.is_ok() {
-        if replication.meta.leads() && replication.replicas.is_founded() {
-            watch.look(&replication, lease_wait).await;
+        if control.meta.leads() && control.replicas.is_founded() {
+            watch.look(&control, lease_wait).await;
         } else {
             watch = Watch::default();
         }
-        let is_busy = has_fence(&replication.replicas.newest_topology());
+        let is_busy = has_fence(&control.replicas.newest_topology());
         tokio::time::sleep(if is_busy { BUSY_INTERVAL } else { until_tick(INTERVAL) }).await;
     }
 }
 
 impl Watch {
-    async fn look(&mut self, replication: &Replication, lease_wait: Duration) {
-        let surveyed = replication.replicas.newest_topology();
-        let reports = replication.members.survey_replicas().await;
+    async fn look(&mut self, control: &ControlPlane, lease_wait: Duration) {
+        let surveyed = control.replicas.newest_topology();
+        let reports = control.members.survey_replicas().await;
         let earlier_suspects = std::mem::take(&mut self.suspects);
         self.denied.retain(|group, _| surveyed.is_fenced(*group));
         for (&group, info) in surveyed.groups() {
             // § Skip a group that has changed during the survey, because the reports do not cover its new replicas.
-            let topology = replication.replicas.newest_topology();
+            let topology = control.replicas.newest_topology();
             if topology.group(group) != Some(info) {
                 continue;
             }
             let survey = Survey::new(&topology, info, &reports);
             if topology.is_fenced(group) {
                 if self.may_reset(group, &survey, lease_wait) {
-                    let homes = new_homes(&topology, info, &replication.peers.reachable());
-                    propose(replication, &MetaOp::ResetGroup { group, homes }).await;
+                    let homes = new_homes(&topology, info, &control.peers.reachable());
+                    propose(control, &MetaOp::ResetGroup { group, homes }).await;
                 }
             } else if topology.storage() == Storage::Memory && survey.has_lost_quorum() {
                 if survey.has_no_data() || earlier_suspects.get(&group) == Some(&survey) {
-                    propose(replication, &MetaOp::FenceGroup { epoch: topology.epoch(), group }).await;
+                    propose(control, &MetaOp::FenceGroup { epoch: topology.epoch(), group }).await;
                 }
                 self.suspects.insert(group, survey);
             }
@@ -93,7 +93,7 @@ mod tests {
     use kvorum_topology::fixture_memory_topology;
 
     use super::*;
-    use crate::replication::ReplicaReport;
+    use crate::plane::ReplicaReport;
 
     #[tokio::test(start_paused = true)]
     async fn a_reset_waits_for_enough_confirmations_and_then_for_the_lease() {

@@ -28,12 +28,12 @@ pub struct Rests {
     /// When the current move of replicas began.
     placing: Option<Instant>,
     until: Instant,
-    pub is_room_short: bool,
+    pub is_capacity_short: bool,
 }
 
 impl Rests {
     pub fn new() -> Self {
-        Self { rate: None, placing: None, until: Instant::now(), is_room_short: false }
+        Self { rate: None, placing: None, until: Instant::now(), is_capacity_short: false }
     }
 
     /// Records that clients made `rate` requests per second over the last `seconds`.
@@ -49,7 +49,7 @@ impl Rests {
 
     /// Whether replicas and slots should not move at the same time, because the request rate is so high.
     pub fn is_load_heavy(&self) -> bool {
-        self.rate >= Some(HEAVY_RATE_MIN) && !self.is_room_short
+        self.rate >= Some(HEAVY_RATE_MIN) && !self.is_capacity_short
     }
 
     /// Starts the rest that follows a batch of slots or a replica move. `took` is how long that step lasted.
@@ -83,7 +83,7 @@ impl Rests {
     }
 
     pub fn is_resting(&self) -> bool {
-        Instant::now() < self.until && !self.is_room_short
+        Instant::now() < self.until && !self.is_capacity_short
     }
 }
 
@@ -124,7 +124,7 @@ mod tests {
         rests.note_rate(100_000.0, 0.1);
         rests.note_arrival(Duration::from_secs(1));
         assert!(rests.is_resting() && rests.is_load_heavy());
-        rests.is_room_short = true;
+        rests.is_capacity_short = true;
         assert!(!rests.is_resting() && !rests.is_load_heavy());
     }
 

@@ -17,12 +17,12 @@ use kvorum_runtime::planted::{self, Bug};
 use kvorum_topology::{DiskSpace, GroupId, GroupInfo, MetaOp, NodeId, Topology};
 use tokio::time::Instant;
 
+use crate::plane::{ControlPlane, LedGroup};
 use crate::rebalance::absence::Watch;
 use crate::rebalance::balance::{Balance, Batches, LOOK_INTERVAL};
 use crate::rebalance::leaders::Leaders;
 use crate::rebalance::placement::{Situation, next_placement};
 use crate::rebalance::slots::{SlotWeights, Unable, next_slots, waits_for_moves};
-use crate::replication::{LedGroup, Replication};
 
 const INTERVAL: Duration = Duration::from_millis(500);
 /// Replaces `INTERVAL` while a step is in progress.
@@ -32,12 +32,12 @@ const STANDBY_WAIT: Duration = Duration::from_secs(10);
 
 /// Runs the scheduler until the task is aborted. `node_down_after` is how long a node may be absent before its replicas
 /// are rebuilt elsewhere.
-pub async fn schedule(replication: Arc<Replication>, node_down_after: Duration) {
+pub async fn schedule(control: Arc<ControlPlane>, node_down_after: Duration) {
     let mut watch = Watch::new(node_down_after);
     let (mut looked, mut copied) = (Instant::now(), Instant::now());
     let (mut balance, mut leaders, mut led, mut busy) = (Balance::new(), Leaders::default(), false, false);
-    let (mut moved, mut next_move) = (looked, replication.replicas.newest_topology().next_move());
-    let mut batches = Batches::new(replication.replicas.newest_topology());
+    let (mut moved, mut next_move) = (looked, control.replicas.newest_topology().next_move());
+    let mut batches = Batches::new(control.replicas.newest_topology());
     loop {
         tokio::time::sleep(if busy { BUSY_INTERVAL } else { until_tick(INTERVAL) }).await;
         // § Time during which this process was stalled does not count as absence, because it observed nothing then.
@@ -45,55 +45,55 @@ pub async fn schedule(replication: Arc<Replication>, node_down_after: Duration) 
         looked = Instant::now();
         // § Absences are tracked before the cluster is fully formed, because a node may be lost before it has created a
         // group that formation still needs.
-        let watches = replication.meta.leads() && replication.replicas.is_founded();
-        let topology = replication.replicas.newest_topology();
+        let watches = control.meta.leads() && control.replicas.is_founded();
+        let topology = control.replicas.newest_topology();
         batches.look(&topology);
         if topology.moves().next().is_some() || topology.next_move() != next_move {
             (moved, next_move) = (looked, topology.next_move());
         }
-        for op in watch.look(&topology, &replication.peers.reachable(), watches, passed) {
-            propose(&replication, &op).await;
+        for op in watch.look(&topology, &control.peers.reachable(), watches, passed) {
+            propose(&control, &op).await;
         }
-        let leads = replication.meta.leads() && replication.routes.is_formed();
+        let leads = control.meta.leads() && control.routes.is_formed();
         if leads && !led {
             // This node has just become meta leader. State left over from an earlier leadership is stale.
             (balance, leaders) =
-                (Balance::taken_over(&batches, replication.reports.slot_rates().await), Leaders::default());
+                (Balance::taken_over(&batches, control.reports.slot_rates().await), Leaders::default());
         }
         if copied.elapsed() >= LOOK_INTERVAL {
-            replication.reports.copy_slot_rates().await;
+            control.reports.copy_slot_rates().await;
             copied = Instant::now();
         }
         led = leads;
-        if let Some(level) = replication.peers.next_level().filter(|_| leads) {
-            propose(&replication, &MetaOp::RaiseLevel { level }).await;
+        if let Some(level) = control.peers.next_level().filter(|_| leads) {
+            propose(&control, &MetaOp::RaiseLevel { level }).await;
         }
-        busy = leads && step(&replication, &mut balance, &mut leaders, moved).await;
+        busy = leads && step(&control, &mut balance, &mut leaders, moved).await;
     }
 }
 
 /// Runs one round of scheduling. Returns true while work is in progress. `moved` is when a slot last moved.
-async fn step(replication: &Replication, balance: &mut Balance, leaders: &mut Leaders, moved: Instant) -> bool {
-    let led = replication.reports.led_everywhere().await;
-    let topology = replication.replicas.newest_topology();
+async fn step(control: &ControlPlane, balance: &mut Balance, leaders: &mut Leaders, moved: Instant) -> bool {
+    let led = control.reports.led_everywhere().await;
+    let topology = control.replicas.newest_topology();
     let silent = silent_groups(&topology, &led);
-    if let Some(op) = leaders.look(&topology, &replication.routes.hints(), &silent, Instant::now())
-        && propose(replication, &op).await
+    if let Some(op) = leaders.look(&topology, &control.routes.hints(), &silent, Instant::now())
+        && propose(control, &op).await
     {
         leaders.note(&op);
     }
     // Counting asks every group's leader, so it would wait again for a leader that has just failed to answer.
     if silent.is_empty() {
-        balance.count_requests(replication).await;
+        balance.count_requests(control).await;
     }
     let given_up = balance.give_up(&topology, &short_groups(&led));
-    let finished = departures(&topology, &led).into_iter().chain(removals(replication, &topology)).chain(given_up);
+    let finished = departures(&topology, &led).into_iter().chain(removals(control, &topology)).chain(given_up);
     for op in finished.collect::<Vec<_>>() {
-        propose(replication, &op).await;
+        propose(control, &op).await;
     }
     // The proposals above have changed the epoch, so plan from the new topology.
-    let topology = replication.replicas.newest_topology();
-    let mut now = situation(replication, &topology, &led);
+    let topology = control.replicas.newest_topology();
+    let mut now = situation(control, &topology, &led);
     now.quiet = balance.is_quiet(&topology);
     balance.rests.note_placing(now.is_busy());
     let (silent, crowded) = (silent_groups(&topology, &led), balance.rests.is_load_heavy());
@@ -106,7 +106,7 @@ async fn step(replication: &Replication, balance: &mut Balance, leaders: &mut Le
         return true;
     }
     if let Some(MetaOp::MakeGroup { epoch, .. }) = next {
-        let Ok(rules) = replication.members.rules_across_slots().await else { return true };
+        let Ok(rules) = control.members.rules_across_slots().await else { return true };
         next = rules.map(|why| MetaOp::KeepOneGroup { epoch, why }).or(next);
     }
     // A standby has to read the end of a group's log before that is deleted, or else copy the group's slots again.
@@ -114,25 +114,25 @@ async fn step(replication: &Replication, balance: &mut Balance, leaders: &mut Le
         && topology.pairing().has_standby
         && moved.elapsed() < STANDBY_WAIT;
     if let Some(op) = next.as_ref().filter(|_| !awaits_standby) {
-        propose(replication, op).await;
+        propose(control, op).await;
     }
     let placed = next.is_none() && !now.is_busy();
     // Groups that are to be dissolved are emptied while replicas are still moving, unless client load is heavy. A
     // draining node has to wait for both.
     if placed || !(topology.leaving_groups().is_empty() || crowded) {
-        place_slots(replication, balance, &unable).await;
+        place_slots(control, balance, &unable).await;
     }
     !placed || balance.has_batch()
 }
 
 /// Starts the next batch of slot moves, if a batch is due.
-async fn place_slots(replication: &Replication, balance: &mut Balance, unable: &Unable) {
-    let topology = replication.replicas.newest_topology();
+async fn place_slots(control: &ControlPlane, balance: &mut Balance, unable: &Unable) {
+    let topology = control.replicas.newest_topology();
     if topology.keeps_shape() || balance.has_batch() || waits_for_moves(&topology, unable) || !balance.is_due(&topology)
     {
         return;
     }
-    let weights = match balance.look(replication).await {
+    let weights = match balance.look(control).await {
         Some(weights) => weights,
         // Some slot loads are unknown. Use equal weights, so that a draining node need not wait for an unrelated group.
         None if !topology.leaving_groups().is_empty() => SlotWeights::equal(),
@@ -141,7 +141,7 @@ async fn place_slots(replication: &Replication, balance: &mut Balance, unable: &
     match next_slots(&topology, &weights, unable, balance.tolerance()) {
         Some(op) if balance.may_move(&topology) => {
             // A batch whose proposal was not accepted is planned again, and does not count as a failed batch.
-            if propose(replication, &op).await
+            if propose(control, &op).await
                 && let MetaOp::StartMoves { to, slots, .. } = op
             {
                 balance.note_moves(to, slots);
@@ -156,13 +156,13 @@ async fn place_slots(replication: &Replication, balance: &mut Balance, unable: &
 /// Collects the planner's input from what this node knows. Any node may call this to show a plan, not only the meta
 /// leader.
 pub fn situation<'a>(
-    replication: &Replication,
+    control: &ControlPlane,
     topology: &'a Topology,
     led: &BTreeMap<GroupId, LedGroup>,
 ) -> Situation<'a> {
-    let connected = replication.peers.reachable();
+    let connected = control.peers.reachable();
     let nodes = || topology.nodes().keys().copied();
-    let (own, space) = (replication.replicas.node(), replication.replicas.space());
+    let (own, space) = (control.replicas.node(), control.replicas.space());
     let is_full = |node: NodeId| if node == own { space.is_crammed() } else { space.is_crammed_at(node) };
     let is_tight = |node: NodeId| if node == own { space.takes_nothing() } else { space.takes_nothing_at(node) };
     let answered = topology.groups().iter().filter_map(|(group, info)| Some((group, info, led.get(group)?)));
@@ -206,13 +206,13 @@ fn departures(topology: &Topology, led: &BTreeMap<GroupId, LedGroup>) -> Vec<Met
 }
 
 /// A `Forget` op for each draining node that has neither a data replica nor a vote in the meta group.
-fn removals(replication: &Replication, topology: &Topology) -> Vec<MetaOp> {
-    let meta = replication.meta.membership();
+fn removals(control: &ControlPlane, topology: &Topology) -> Vec<MetaOp> {
+    let meta = control.meta.membership();
     let votes = |node: &NodeId| {
         let replica = topology.meta_replica_on(*node);
         meta.joint || replica.is_none_or(|replica| meta.voters.contains(&replica))
     };
-    let leaves = |node: &NodeId| topology.draining(*node).is_some() && *node != replication.replicas.node();
+    let leaves = |node: &NodeId| topology.draining(*node).is_some() && *node != control.replicas.node();
     let empty = |node: &NodeId| {
         let holds = topology.replicas_on(*node).next().is_some() && !planted::is(Bug::ForgottenWithReplicas);
         !holds && !votes(node)
@@ -222,7 +222,7 @@ fn removals(replication: &Replication, topology: &Topology) -> Vec<MetaOp> {
 }
 
 /// Proposes `op` to the meta group. Returns whether the op was accepted.
-pub(super) async fn propose(replication: &Replication, op: &MetaOp) -> bool {
+pub(super) async fn propose(control: &ControlPlane, op: &MetaOp) -> bool {
     match op {
         MetaOp::Place { group, .. } => failpoints::before("place", group.0).await,
         MetaOp::Departed { group, .. } => failpoints::before("departed", group.0).await,
@@ -232,17 +232,17 @@ pub(super) async fn propose(replication: &Replication, op: &MetaOp) -> bool {
         MetaOp::Forget { .. } => failpoints::before("forget", GroupId::META.0).await,
         _ => (),
     }
-    let before = replication.replicas.newest_topology().epoch();
-    match replication.meta.propose(op).await {
+    let before = control.replicas.newest_topology().epoch();
+    match control.meta.propose(op).await {
         Ok(_) => {
-            tell(replication, before);
+            tell(control, before);
             true
         }
         // The leader has changed or the plan is outdated. The next round plans again.
         Err(error) => {
             // Without a quorum every proposal fails. The coordinator reports that once, so it is only debug output
             // here.
-            if replication.routes.is_led(GroupId::META) && !matches!(error, ProposeError::NotLeader) {
+            if control.routes.is_led(GroupId::META) && !matches!(error, ProposeError::NotLeader) {
                 tracing::info!(%error, ?op, "a step of the scheduler was not taken");
             } else {
                 tracing::debug!(%error, ?op, "a step of the scheduler was not taken");
@@ -253,8 +253,8 @@ pub(super) async fn propose(replication: &Replication, op: &MetaOp) -> bool {
 }
 
 /// Logs the events that the topology has recorded since epoch `before`.
-fn tell(replication: &Replication, before: kvorum_topology::Epoch) {
-    let topology = replication.replicas.newest_topology();
+fn tell(control: &ControlPlane, before: kvorum_topology::Epoch) {
+    let topology = control.replicas.newest_topology();
     for event in topology.events().iter().filter(|event| event.epoch > before) {
         tracing::info!(what = event.what, why = event.why, "the cluster changes");
     }

@@ -8,11 +8,11 @@ use kvorum_keyspace::{Delta, Encoded, Fetch, Unsent, Urgency};
 use kvorum_protocol::slot::Slot;
 use kvorum_raft::failpoints;
 use kvorum_runtime::clock::Timestamp;
-use kvorum_runtime::ledger::{Ledger, Patience, TransferGrant, signed};
+use kvorum_runtime::ledger::{Ledger, Patience, TransferReservation, signed};
 use kvorum_topology::{GroupId, MoveId, MoveState};
 use tokio::time::Instant;
 
-use crate::replication::{CallMoveError, MoveAnswer, PART_BYTES, Replication, STEP_WAIT_MAX};
+use crate::plane::{CallMoveError, ControlPlane, MoveAnswer, PART_BYTES, STEP_WAIT_MAX};
 
 /// A page fits in one message, unless a single key is too long for that.
 const PAGE_BYTES_MAX: usize = PART_BYTES;
@@ -67,7 +67,7 @@ impl SendingError {
 }
 
 pub struct Sending<'a> {
-    replication: &'a Replication,
+    control: &'a ControlPlane,
     group: &'a Group,
     to: GroupId,
     slot: Slot,
@@ -82,7 +82,7 @@ pub struct Sending<'a> {
     /// that data is freed.
     last_parts: Vec<Delta>,
     /// It counts bytes instead of keys, so that writers also get room while one large key is sent.
-    grant: TransferGrant,
+    reservation: TransferReservation,
     /// The number of keys already reported to `Group::note_moved`.
     told: u64,
     /// The target's access marks are at least as recent as this time.
@@ -96,7 +96,7 @@ pub struct Sending<'a> {
 
 impl<'a> Sending<'a> {
     pub fn new(
-        replication: &'a Replication,
+        control: &'a ControlPlane,
         group: &'a Group,
         to: GroupId,
         slot: Slot,
@@ -106,7 +106,7 @@ impl<'a> Sending<'a> {
     ) -> Self {
         let (_, slot_bytes) = group.keyspace().slot_size(slot);
         Self {
-            replication,
+            control,
             group,
             to,
             slot,
@@ -117,7 +117,7 @@ impl<'a> Sending<'a> {
             page: Vec::new(),
             unsent: Unsent::new(group.keyspace(), slot),
             last_parts: Vec::new(),
-            grant: TransferGrant::new(replication.replicas.ledger(), slot_bytes, slot_bytes),
+            reservation: TransferReservation::new(control.replicas.ledger(), slot_bytes, slot_bytes),
             told: 0,
             marked: group.time().clock,
             pace: Pace::Limited,
@@ -135,7 +135,7 @@ impl<'a> Sending<'a> {
         let keyspace = self.group.keyspace();
         let size =
             [keyspace.slot_size(self.slot).1, keyspace.movable_bytes_of(self.slot)].map(u64::to_le_bytes).concat();
-        let size = if self.replication.replicas.topology().level() >= SIZE_LEVEL { &size[..] } else { &[] };
+        let size = if self.control.replicas.topology().level() >= SIZE_LEVEL { &size[..] } else { &[] };
         let answer = self.call(&MoveOp::Begin { id, attempt, stamp }, size).await?;
         self.check_staged(&answer)
     }
@@ -201,18 +201,18 @@ impl<'a> Sending<'a> {
         if self.group.leadership() != Some((self.attempt.term, self.attempt.replica)) {
             return Err(SendingError::Deposed);
         }
-        let topology = self.replication.replicas.newest_topology();
+        let topology = self.control.replicas.newest_topology();
         if topology.slot_move(self.id).is_none_or(|kept| kept.state != MoveState::Started) {
             return Err(SendingError::Over(self.id));
         }
-        self.grant.advance(0, self.unsent.kept_bytes());
+        self.reservation.advance(0, self.unsent.kept_bytes());
         // § Writers that lack memory wait until the move frees some. Deletions do not wait, and copy the leaves that
         // they share with a collection's sent version. So the move gives up before they use up the reserve.
         let balance = self.burdened_ledger().map(Ledger::balance);
         let is_endangered =
-            balance.is_some_and(|balance| balance.last_room_bytes() < signed(balance.reserve_bytes / 4));
+            balance.is_some_and(|balance| balance.critical_free_bytes() < signed(balance.reserve_bytes / 4));
         // § A replica may be waiting to apply a write to the large value that is being sent.
-        let ledger = self.replication.replicas.ledger();
+        let ledger = self.control.replicas.ledger();
         let is_in_the_way = self.pace == Pace::Limited
             && ledger.abandons(Duration::ZERO, Patience::Step)
             && self.group.keyspace().slot_size(self.slot).1 > ledger.working_bytes() / BURDEN_PART;
@@ -221,7 +221,7 @@ impl<'a> Sending<'a> {
 
     /// The node's ledger, if writers have made this move keep much of the working room.
     fn burdened_ledger(&self) -> Option<&'a Ledger> {
-        let ledger = self.replication.replicas.ledger();
+        let ledger = self.control.replicas.ledger();
         let is_burden = self.pace == Pace::Limited && self.unsent.kept_bytes() > ledger.working_bytes() / BURDEN_PART;
         is_burden.then_some(ledger)
     }
@@ -289,7 +289,7 @@ impl<'a> Sending<'a> {
         };
         self.check_staged(&answer)?;
         self.group.note_moved(0, page.len() as u64);
-        self.grant.advance(page.len(), self.unsent.kept_bytes());
+        self.reservation.advance(page.len(), self.unsent.kept_bytes());
         Ok(())
     }
 
@@ -316,7 +316,7 @@ impl<'a> Sending<'a> {
         };
         let (began, mut pause, mut told) = (Instant::now(), CALL_PAUSE, false);
         loop {
-            match self.replication.moves.call_move(self.to, self.slot, step, page, wait_max).await {
+            match self.control.moves.call_move(self.to, self.slot, step, page, wait_max).await {
                 Ok(answer) => return Ok(answer),
                 Err(error @ CallMoveError::RefusedForGood { .. }) => return Err(error.into()),
                 // Nothing has been staged yet, so failing now wastes no work, and other slots can be sent meanwhile

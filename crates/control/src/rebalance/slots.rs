@@ -336,9 +336,9 @@ impl<'a> Plan<'a> {
     /// Returns a test of whether a slot is worth moving: no operator has placed it, and the move lowers the higher of
     /// the two groups' weights.
     fn helps(&self, from: GroupId, to: GroupId) -> impl Fn(Slot) -> bool + Copy + '_ {
-        let room = self.loads[&from] - self.loads[&to] - ROUNDING;
+        let weight_max = self.loads[&from] - self.loads[&to] - ROUNDING;
         let home = self.topology.home_group().map(|_| KeySlot::HOME.slot());
-        move |slot| Some(slot) != home && !self.topology.is_held(slot) && self.weights.of(slot) < room
+        move |slot| Some(slot) != home && !self.topology.is_held(slot) && self.weights.of(slot) < weight_max
     }
 
     fn offer(&self, from: GroupId, to: GroupId) -> Option<Slot> {

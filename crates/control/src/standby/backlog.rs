@@ -16,7 +16,7 @@ use kvorum_group::{Anchor, ExtractedEntry, LogPlace, PairState, SupplyError};
 use kvorum_raft::blocking;
 use kvorum_runtime::clock::Timestamp;
 use kvorum_runtime::collections::SortedMap;
-use kvorum_runtime::ledger::{Grant, Part};
+use kvorum_runtime::ledger::{Part, Reservation};
 use kvorum_runtime::platform;
 use kvorum_topology::GroupId;
 use parking_lot::Mutex;
@@ -28,7 +28,7 @@ use super::freshness::Freshness;
 use super::planner::Wait;
 use super::source::Site;
 use crate::files::Spool;
-use crate::replication::Delay;
+use crate::plane::Delay;
 
 /// Fewer bytes are not spooled, which keeps the list of the spooled extracts short.
 const SPOOLED_BYTES_MIN: usize = 128 << 10;
@@ -76,7 +76,7 @@ pub(super) struct Round {
     /// A poll has begun and ended since the entries of the last round were fetched.
     pub is_fresh: bool,
     /// The extracts that were read from the spool, and the batches that are made of all extracts.
-    _grant: Option<Grant>,
+    _reservation: Option<Reservation>,
 }
 
 struct Queue {
@@ -91,7 +91,7 @@ struct Queue {
     outcome: Option<Result<(), LinkError>>,
     /// The link's last batch has found no room.
     is_held: bool,
-    grant: Grant,
+    reservation: Reservation,
 }
 
 #[derive(Default)]
@@ -132,8 +132,8 @@ impl Backlog {
 
     /// How many bytes one poll should bring.
     pub fn poll_bytes_max(&self) -> usize {
-        let replication = &self.site.replication;
-        replication.supply.budget_bytes() / replication.replicas.led_groups().len().max(1)
+        let control = &self.site.control;
+        control.supply.budget_bytes() / control.replicas.led_groups().len().max(1)
     }
 
     /// Makes the lanes continue the tracks that the link has planned.
@@ -228,14 +228,14 @@ impl Backlog {
     /// Spools the unplanned extracts, if they take `bytes_max` and the link does not come for them. False if they have
     /// to stay in memory.
     pub async fn make_room(&self, bytes_max: usize) -> bool {
-        let has_room = || {
+        let has_capacity = || {
             let unplanned = self.queue.lock().unplanned_in_memory();
             unplanned.iter().map(|(.., bytes)| bytes.len()).sum::<usize>() < bytes_max.max(SPOOLED_BYTES_MIN)
         };
-        if !has_room() && self.queue.lock().spool.is_none() {
+        if !has_capacity() && self.queue.lock().spool.is_none() {
             let _ = tokio::time::timeout(POLL_INTERVAL, self.planned.notified()).await;
         }
-        has_room() || self.spool_unplanned().await.is_some()
+        has_capacity() || self.spool_unplanned().await.is_some()
     }
 
     /// § The spool leaves as much of the disk free as it takes, since its entries will be logged there too. While the
@@ -283,13 +283,15 @@ impl Backlog {
                 None => self.polled.notified().await,
             }
         };
-        let mut grant = Grant::new(self.site.replication.replicas.ledger(), Part::Transfers);
+        let mut reservation = Reservation::new(self.site.control.replicas.ledger(), Part::Transfers);
         for (group, content) in extracts {
             let bytes = match (content, spool.clone()) {
                 (Content::Memory(bytes), _) => bytes,
                 (Content::Spooled { position, len }, spool) => {
                     let (spool, first_position) = spool.expect("the spool lives as long as its extracts");
-                    if is_large(len, self.poll_bytes_max()) && !grant.try_resize(grant.bytes() + 2 * len as u64) {
+                    if is_large(len, self.poll_bytes_max())
+                        && !reservation.try_resize(reservation.bytes() + 2 * len as u64)
+                    {
                         return Err(Delay::Memory.into());
                     }
                     let read = move || {
@@ -298,14 +300,14 @@ impl Backlog {
                         spool.read_at(position, &mut bytes).map(|()| Bytes::from(bytes))
                     };
                     let bytes = blocking(read).await.flatten().map_err(LinkError::Spool)?;
-                    grant.record(grant.settled_bytes() + len as u64);
+                    reservation.record(reservation.settled_bytes() + len as u64);
                     bytes
                 }
             };
-            grant.record(grant.settled_bytes() + bytes.len() as u64);
+            reservation.record(reservation.settled_bytes() + bytes.len() as u64);
             round.extracts.push((group, behind(&bytes, state.track(group).place.index)));
         }
-        Ok(Round { _grant: Some(grant), ..round })
+        Ok(Round { _reservation: Some(reservation), ..round })
     }
 }
 
@@ -322,7 +324,7 @@ impl Queue {
             turn: 0,
             outcome: None,
             is_held: false,
-            grant: Grant::new(site.replication.replicas.ledger(), Part::Transfers),
+            reservation: Reservation::new(site.control.replicas.ledger(), Part::Transfers),
         }
     }
 
@@ -379,7 +381,7 @@ impl Queue {
             let last = lane.extracts.range(first.clone().count()..).rev().map_while(Extract::in_memory);
             lane.extracts.capacity() * size_of::<Extract>() + first.chain(last).map(Bytes::len).sum::<usize>()
         };
-        self.grant.record(self.lanes.values().map(bytes_of).sum::<usize>() as u64);
+        self.reservation.record(self.lanes.values().map(bytes_of).sum::<usize>() as u64);
     }
 }
 

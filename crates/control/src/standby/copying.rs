@@ -11,18 +11,18 @@ use kvorum_command::op::KEY_BYTES_MAX;
 use kvorum_group::{CopyHead, GroupState, PairChange};
 use kvorum_protocol::slot::{Slot, SlotSet};
 use kvorum_raft::blocking;
-use kvorum_runtime::ledger::{Grant, Part};
+use kvorum_runtime::ledger::{Part, Reservation};
 use kvorum_topology::{GroupId, LinkState};
 
 use super::backlog::Backlog;
-use super::copy_room::SourceSizes;
+use super::copy_memory::SourceSizes;
 use super::error::LinkError;
 use super::link::HELD_MAX;
 use super::planner::{Batch, Planner};
 use super::source::Source;
 use super::writer::Writer;
 use crate::files::Spool;
-use crate::replication::{Call, Delay, GroupCall, Label, Piece, RequestTrailer};
+use crate::plane::{Call, Delay, GroupCall, Label, Piece, RequestTrailer};
 
 const BATCH_BYTES_MIN: usize = 128 << 10;
 /// One change in a page holds a key and as many bytes of its value.
@@ -51,7 +51,7 @@ pub(super) async fn copy_wanted(
     let has_whole_keys = holds_keys(writer, wanted.without(&state.missing_slots()));
     let sizes = SourceSizes::ask(source).await?;
     if has_whole_keys {
-        sizes.check_room(writer, wanted, 0).await?;
+        sizes.check_capacity(writer, wanted, 0).await?;
     }
     let note_plan = |writer: &Writer, bytes| writer.site.note(writer.group.id(), &|note| note.planned_bytes = bytes);
     note_plan(writer, sizes.bytes_of(planner.own).unwrap_or(0));
@@ -65,7 +65,7 @@ pub(super) async fn copy_wanted(
         let (slots, bytes) =
             (before.without(&wanted), copies.iter().map(|copy| copy.head.bytes).fold(0, u64::saturating_add));
         if has_whole_keys {
-            sizes.check_room(writer, slots, bytes).await?;
+            sizes.check_capacity(writer, slots, bytes).await?;
         }
         if !source.is_current() {
             return Err(LinkError::Ended);
@@ -98,7 +98,7 @@ async fn receive(
     writer: &Writer,
 ) -> Result<Spooled, LinkError> {
     let site = &writer.site;
-    let (calls, bytes_max) = (vec![(group, GroupCall::Copy)], site.replication.supply.budget_bytes());
+    let (calls, bytes_max) = (vec![(group, GroupCall::Copy)], site.control.supply.budget_bytes());
     let trailer = RequestTrailer { anchors: backlog.anchors(), lag_ms: None };
     let first = source.call_with(Call::Groups { calls, slots: wanted, bytes_max }, trailer).await?.pieces.pop();
     let Some(Piece { label: Label::Copy(head), mut bytes, mut rest, anchor }) = first.transpose()? else {
@@ -110,9 +110,9 @@ async fn receive(
     let named = head.slots.iter().map(|(slot, _)| Slot::new(slot.get()).filter(|slot| wanted.contains(*slot)));
     let slots = named.collect::<Option<_>>().ok_or(LinkError::Damaged)?;
     let spool = Arc::new(Spool::new(site.directory.clone(), site.free_bytes_min));
-    let mut grant = Grant::new(site.replication.replicas.ledger(), Part::Transfers);
+    let mut reservation = Reservation::new(site.control.replicas.ledger(), Part::Transfers);
     loop {
-        grant.record(bytes.len() as u64);
+        reservation.record(bytes.len() as u64);
         let spool = spool.clone();
         blocking(move || spool.write(&bytes)).await.flatten().map_err(LinkError::Spool)?;
         let Some(next) = rest else { break };

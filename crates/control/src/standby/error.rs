@@ -2,7 +2,7 @@
 
 use kvorum_group::SupplyError;
 
-use crate::replication::{Delay, Failure};
+use crate::plane::{Delay, Failure};
 
 /// The link tries again after each of these, from what its group has logged.
 #[derive(Debug, thiserror::Error)]
@@ -22,7 +22,7 @@ pub enum LinkError {
     #[error(transparent)]
     Supply(#[from] SupplyError),
     #[error(transparent)]
-    Room(#[from] Delay),
+    Delayed(#[from] Delay),
     #[error("cannot store the source's copy: {0}")]
     Spool(std::io::Error),
     #[error("{0}")]

@@ -7,7 +7,7 @@ use kvorum_group::{ExtractedEntry, LogPlace, SupplyError};
 use kvorum_protocol::slot::SlotSet;
 use kvorum_raft::batch::BATCH_BYTES_MAX;
 use kvorum_runtime::clock::Timestamp;
-use kvorum_runtime::ledger::{Grant, Part};
+use kvorum_runtime::ledger::{Part, Reservation};
 use kvorum_topology::GroupId;
 use tokio::time::Instant;
 
@@ -15,7 +15,7 @@ use super::backlog::{Backlog, Fetched, Poll};
 use super::error::LinkError;
 use super::link::{RETRY_PAUSE_MAX, RETRY_PAUSE_MIN};
 use super::source::{Site, Source};
-use crate::replication::{Call, Delay, GroupCall, Label, Piece, RequestTrailer};
+use crate::plane::{Call, Delay, GroupCall, Label, Piece, RequestTrailer};
 
 /// Each poll costs the source a message per group, however little it brings.
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(70);
@@ -76,7 +76,7 @@ impl Fetcher<'_> {
         }
         let (groups, next_group) = (answer.groups, answer.next_group);
         let mut poll = Poll { asked_at, groups, next_group, is_full: false, pieces: Vec::new() };
-        let mut grant = Grant::new(self.site.replication.replicas.ledger(), Part::Transfers);
+        let mut reservation = Reservation::new(self.site.control.replicas.ledger(), Part::Transfers);
         let (mut has_large, mut is_hurried) = (false, false);
         for (&(group, after), piece) in cursors.iter().zip(answer.pieces) {
             let (commit_index, is_cut, total_bytes, mut bytes, mut rest, anchor) = match piece {
@@ -90,8 +90,8 @@ impl Fetcher<'_> {
                 }
             };
             // The extract, and the batches that will be made of it.
-            let held_bytes = grant.bytes().saturating_add((total_bytes as u64).saturating_mul(2));
-            if is_large(total_bytes, bytes_max) && !grant.try_resize(held_bytes) {
+            let held_bytes = reservation.bytes().saturating_add((total_bytes as u64).saturating_mul(2));
+            if is_large(total_bytes, bytes_max) && !reservation.try_resize(held_bytes) {
                 if !has_large {
                     return Err(Delay::Memory.into());
                 }
@@ -103,7 +103,7 @@ impl Fetcher<'_> {
                 bytes.extend_from_slice(&piece.bytes);
                 rest = piece.rest;
             }
-            grant.record(grant.settled_bytes() + bytes.len() as u64);
+            reservation.record(reservation.settled_bytes() + bytes.len() as u64);
             has_large |= bytes.len() > bytes_max;
             // A busy source with its log in memory may keep little more than one poll's worth.
             is_hurried |= is_cut || total_bytes > bytes_max / 4 / cursors.len();

@@ -14,7 +14,7 @@ use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
 
 use super::error::{LinkError, OrderError};
-use crate::replication::ANSWER_BYTES_MAX;
+use crate::plane::ANSWER_BYTES_MAX;
 
 const CONNECT_WAIT_MAX: Duration = Duration::from_secs(3);
 /// Longer than the source waits for one of its own nodes.

@@ -9,14 +9,14 @@ use kvorum_topology::LinkState;
 use tokio::time::Instant;
 
 use super::backlog::{Backlog, Round};
-use super::copy_room::SourceSizes;
+use super::copy_memory::SourceSizes;
 use super::copying::copy_wanted;
 use super::error::LinkError;
 use super::fetcher::Fetcher;
 use super::planner::{Planner, Wait};
 use super::source::{Site, Source};
 use super::writer::Writer;
-use crate::replication::{Call, Delay, GroupCall, Label, Piece};
+use crate::plane::{Call, Delay, GroupCall, Label, Piece};
 
 /// An idle link logs its progress this often, so that the lag is known after a failover.
 const IDLE_LOG_INTERVAL: Duration = Duration::from_secs(1);
@@ -99,8 +99,8 @@ impl Link<'_> {
         if matches!(error, LinkError::Spool(_)) {
             self.backlog.clear();
         }
-        self.backlog.set_held(matches!(error, LinkError::Room(_)));
-        let lacks_memory = matches!(error, LinkError::Room(Delay::Memory | Delay::Maxmemory));
+        self.backlog.set_held(matches!(error, LinkError::Delayed(_)));
+        let lacks_memory = matches!(error, LinkError::Delayed(Delay::Memory | Delay::Maxmemory));
         self.held_since = lacks_memory.then(|| self.held_since.filter(|_| !has_logged).unwrap_or_else(Instant::now));
         error
     }
@@ -211,7 +211,7 @@ fn plan(planner: &mut Planner, round: &Round, earlier: &[Wait]) -> Result<Vec<Wa
         planner.change(PairChange::Halt(format!("{}; {DIVERGED_ADVICE}", SupplyError::Diverged)));
     } else if round.failures.contains(&SupplyError::Purged) {
         tracing::warn!(
-            "the source's log no longer continues this standby, which is copied again; it keeps at most standby-log-bytes, and less if it lacks room"
+            "the source's log no longer continues this standby, which is copied again; it keeps at most standby-log-bytes, and less if it lacks memory or disk space"
         );
         planner.change(PairChange::LoseAll);
     }

@@ -11,19 +11,18 @@
 //! | `link` | one group's loop: read, plan, log |
 //! | `fetcher`, `backlog` | polling the source, and the entries that wait to be logged |
 //! | `planner`, `freshness` | which of the source's ops count, and how far behind the group is. Pure |
-//! | `copying`, `copy_room` | replacing slots by a copy, if all groups' copies fit |
+//! | `copying`, `copy_memory` | replacing slots by a copy, if all groups' copies fit |
 //! | `writer` | logging a batch when there is room |
-//! | `errands` | on the meta leader: copying definitions, and the steps of a promotion |
+//! | `remote_tasks` | on the meta leader: copying definitions, and the steps of a promotion |
 //! | `orders`, `way_back` | what an operator asks for, and the check ahead of a promotion |
 //! | `source`, `line` | calls to the other cluster, and their connection |
 //!
 //! `topology/pairing.rs` has the roles, `group/state_machine/tracks.rs` a group's replicated state, and
-//! `replication/supply/` the source's side.
+//! `plane/supply/` the source's side.
 
 mod backlog;
-mod copy_room;
+mod copy_memory;
 mod copying;
-mod errands;
 mod error;
 mod fetcher;
 mod freshness;
@@ -31,6 +30,7 @@ mod line;
 mod link;
 mod orders;
 mod planner;
+mod remote_tasks;
 mod source;
 mod supervisor;
 mod way_back;

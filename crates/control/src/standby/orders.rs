@@ -1,6 +1,8 @@
 //! What an operator asks of a pair. Each order changes only the meta group's record, and is safe to repeat.
 
-use kvorum_topology::{Counterpart, Errand, LinkState, Login, Pairing, Promotion, Role, StandbyStatus, Task, Topology};
+use kvorum_topology::{
+    Counterpart, LinkState, Login, Pairing, Promotion, RemoteTask, Role, StandbyStatus, Task, Topology,
+};
 
 use super::error::OrderError;
 use super::source::{Site, introduce};
@@ -17,7 +19,7 @@ impl Site {
             return Ok(());
         }
         let source = self.meet(&topology, login).await?;
-        if self.replication.replicas.groups().iter().any(|group| !group.is_following() && !group.state().is_vacant()) {
+        if self.control.replicas.groups().iter().any(|group| !group.is_following() && !group.state().is_vacant()) {
             return Err(OrderError::NotEmpty);
         }
         self.record(&topology, &|next| next.copy(&source)).await
@@ -26,9 +28,9 @@ impl Site {
     /// Replaces this cluster's data by a copy of another's, and follows it.
     pub async fn follow_anew(&self, login: Login) -> Result<(), OrderError> {
         let topology = self.topology();
-        if topology.pairing().source().is_some() && topology.pairing().errand.is_some() {
+        if topology.pairing().source().is_some() && topology.pairing().remote_task.is_some() {
             return Err(OrderError::Promoting);
-        } else if topology.is_primary() && self.replication.settings.follow_status().await.is_some() {
+        } else if topology.is_primary() && self.control.settings.follow_status().await.is_some() {
             return Err(OrderError::Migrating);
         }
         let source = self.meet(&topology, login).await?;
@@ -51,7 +53,7 @@ impl Site {
         } else if !topology.is_primary() || topology.pairing().version == 0 {
             return Ok(());
         }
-        self.record(&topology, &|next| (next.has_standby, next.errand) = (false, None)).await
+        self.record(&topology, &|next| (next.has_standby, next.remote_task) = (false, None)).await
     }
 
     /// Begins a planned promotion, after which the source follows this cluster by the login `back`.
@@ -66,8 +68,8 @@ impl Site {
             return Err(OrderError::Behind(trouble.unwrap_or_else(|| format!("it is {lag_ms} ms behind"))));
         }
         let promotion = Promotion { of: topology.cluster_id(), number: pairing.version };
-        let errand = Errand { at: source.clone(), promotion, task: Task::Seal(back) };
-        self.record(&topology, &|next| next.errand = Some(errand.clone())).await
+        let remote_task = RemoteTask { at: source.clone(), promotion, task: Task::Seal(back) };
+        self.record(&topology, &|next| next.remote_task = Some(remote_task.clone())).await
     }
 
     /// Takes writes without asking the other cluster, which the operator knows to be lost.
@@ -127,7 +129,7 @@ impl Site {
     }
 
     async fn settled_link(&self) -> Result<StandbyStatus, OrderError> {
-        let status = self.replication.settings.pair_status().await.filter(|status| status.is_settled);
+        let status = self.control.settings.pair_status().await.filter(|status| status.is_settled);
         status.and_then(|status| status.link).ok_or(OrderError::Unsettled)
     }
 
@@ -147,6 +149,6 @@ impl Site {
     }
 
     async fn record(&self, known: &Topology, change: &(dyn Fn(&mut Pairing) + Sync)) -> Result<(), OrderError> {
-        Ok(self.replication.settings.change_pairing(known.pairing(), change).await?)
+        Ok(self.control.settings.change_pairing(known.pairing(), change).await?)
     }
 }

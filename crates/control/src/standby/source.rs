@@ -10,12 +10,12 @@ use kvorum_topology::{Counterpart, GroupId, Lineage, Login};
 
 use super::error::LinkError;
 use super::line::{Dial, Line};
-use crate::replication::{Answer, Call, LinkNote, Piece, Replication, Request, RequestTrailer, Rest};
+use crate::plane::{Answer, Call, ControlPlane, LinkNote, Piece, Request, RequestTrailer, Rest};
 
 /// What the standby's code needs of its node.
 #[derive(Clone)]
 pub struct Site {
-    pub(super) replication: Arc<Replication>,
+    pub(super) control: Arc<ControlPlane>,
     pub(super) dial: Dial,
     /// Where copies and entries are spooled.
     pub(super) directory: PathBuf,
@@ -48,9 +48,9 @@ pub async fn introduce(dial: &Dial, login: &Login, expected: Option<Lineage>) ->
 }
 
 impl Site {
-    pub fn new(replication: Arc<Replication>, config: &Config, dial: Dial) -> Self {
+    pub fn new(control: Arc<ControlPlane>, config: &Config, dial: Dial) -> Self {
         Self {
-            replication,
+            control,
             dial,
             directory: config.data_dir.clone(),
             free_bytes_min: config.disk_free_min.0,
@@ -60,12 +60,12 @@ impl Site {
     }
 
     pub(super) fn topology(&self) -> Arc<kvorum_topology::Topology> {
-        self.replication.replicas.newest_topology()
+        self.control.replicas.newest_topology()
     }
 
     /// Changes the status of a group's link, and logs a new trouble.
     pub(super) fn note(&self, group: GroupId, change: &dyn Fn(&mut LinkNote)) {
-        let mut notes = self.replication.settings.link_notes.lock();
+        let mut notes = self.control.settings.link_notes.lock();
         let note = notes.entry(group).or_default();
         let before = note.trouble.clone();
         change(note);
@@ -76,8 +76,7 @@ impl Site {
 
     /// Sleeps, unless the meta group's record changes first.
     pub(super) async fn pause(&self, duration: Duration) {
-        let (mut topologies, version) =
-            (self.replication.replicas.newest_topologies(), self.topology().pairing().version);
+        let (mut topologies, version) = (self.control.replicas.newest_topologies(), self.topology().pairing().version);
         let changes =
             async { while topologies.changed().await.is_ok() && self.topology().pairing().version == version {} };
         let _ = tokio::time::timeout(duration, changes).await;
@@ -109,7 +108,7 @@ impl Source {
     pub async fn call_with(&mut self, call: Call, trailer: RequestTrailer) -> Result<Answer, LinkError> {
         let Self { site, counterpart, generation, caller } = self;
         let request = Request { level: site.topology().level(), expected: Some(counterpart.lineage), call, trailer };
-        let mut topologies = site.replication.replicas.newest_topologies();
+        let mut topologies = site.control.replicas.newest_topologies();
         let ends = async { while is_current(site, counterpart, *generation) && topologies.changed().await.is_ok() {} };
         tokio::select! {
             biased;
@@ -119,7 +118,7 @@ impl Source {
     }
 
     pub async fn fetch(&mut self, rest: Rest) -> Result<Piece, LinkError> {
-        let bytes_max = self.site.replication.supply.budget_bytes();
+        let bytes_max = self.site.control.supply.budget_bytes();
         Ok(self.call(Call::Fetch { rest, bytes_max }).await?.pieces.pop().ok_or(LinkError::Damaged)??)
     }
 }

@@ -9,8 +9,8 @@ use futures_util::stream::FuturesUnordered;
 use kvorum_group::{Group, Mode, PairChange};
 use kvorum_topology::{GroupId, Role, Topology};
 
-use super::errands::run_errands;
 use super::link::run_link;
+use super::remote_tasks::run_remote_tasks;
 use super::source::{Site, Source};
 use super::writer::Writer;
 
@@ -20,14 +20,14 @@ const RETRY_PAUSE: Duration = Duration::from_millis(20);
 impl Site {
     /// Runs until aborted. It sleeps for as long as the cluster has never changed its role.
     pub async fn supervise(self) {
-        let replicas = &self.replication.replicas;
-        let (mut topologies, mut routes) = (replicas.newest_topologies(), self.replication.routes.changes());
+        let replicas = &self.control.replicas;
+        let (mut topologies, mut routes) = (replicas.newest_topologies(), self.control.routes.changes());
         let (mut work, mut busy) = (FuturesUnordered::<BoxFuture<'_, GroupId>>::new(), Vec::new());
         loop {
             let topology = self.topology();
             let pairing = topology.pairing();
             // A standby that never reports must show as one that lags.
-            self.replication.settings.standby_lag_ms();
+            self.control.settings.standby_lag_ms();
             for group in replicas.led_groups().into_iter().filter(|_| pairing.generation > 0) {
                 let follows = topology.is_read_only() && pairing.source().is_some() && topology.is_in_use(group.id());
                 if !busy.contains(&group.id()) && (follows || is_turn_due(&topology, &group)) {
@@ -35,16 +35,16 @@ impl Site {
                     work.push(Box::pin(self.lead(group)));
                 }
             }
-            let has_errands = pairing.source().is_some() || pairing.errand.is_some();
-            if has_errands && self.replication.meta.leads() && !busy.contains(&GroupId::META) {
+            let has_remote_tasks = pairing.source().is_some() || pairing.remote_task.is_some();
+            if has_remote_tasks && self.control.meta.leads() && !busy.contains(&GroupId::META) {
                 busy.push(GroupId::META);
-                work.push(Box::pin(run_errands(&self)));
+                work.push(Box::pin(run_remote_tasks(&self)));
             }
             tokio::select! {
                 biased;
                 Some(group) = work.next() => {
                     busy.retain(|other| *other != group);
-                    self.replication.settings.link_notes.lock().remove(&group);
+                    self.control.settings.link_notes.lock().remove(&group);
                 }
                 _ = topologies.changed() => (),
                 _ = routes.changed(), if pairing.generation > 0 => (),

@@ -9,7 +9,7 @@ use kvorum_topology::{Address, GroupId, Lineage, Login, STANDBY_ADDITIONS_LEVEL}
 use super::error::{LinkError, OrderError};
 use super::line::Dial;
 use super::source::{Site, Source, introduce};
-use crate::replication::{Call, SourceRefusal};
+use crate::plane::{Call, SourceRefusal};
 
 /// Shorter than the standby waits for the source's answer.
 const TRIAL_TIME_MAX: Duration = Duration::from_secs(6);
@@ -41,7 +41,7 @@ impl Site {
         };
         Some(Login {
             addresses,
-            has_tls: self.replication.peers.tls().is_on(),
+            has_tls: self.control.peers.tls().is_on(),
             ..topology.pairing().source()?.login.clone()
         })
     }

@@ -18,13 +18,13 @@ use tokio::time::Instant;
 use super::error::LinkError;
 use super::planner::Batch;
 use super::source::Site;
-use crate::replication::Delay;
+use crate::plane::Delay;
 
 /// Doubles with each look, since a look may rehearse the batch.
-const ROOM_PAUSE_MIN: Duration = Duration::from_millis(5);
-const ROOM_PAUSE_MAX: Duration = Duration::from_millis(640);
+const MEMORY_PAUSE_MIN: Duration = Duration::from_millis(5);
+const MEMORY_PAUSE_MAX: Duration = Duration::from_millis(640);
 /// The link then begins again, and so learns whether the source has purged the batch meanwhile.
-const ROOM_WAIT_MAX: Duration = Duration::from_secs(2);
+const MEMORY_WAIT_MAX: Duration = Duration::from_secs(2);
 /// § A cache exceeds `maxmemory` a little before it evicts, and those evictions come later in its log. So a standby
 /// with the same setting waits only beyond this margin.
 const MAXMEMORY_MARGIN_PART: u64 = 8;
@@ -57,7 +57,7 @@ impl Writer {
 
     pub async fn write_all(&mut self, batches: Vec<Batch>) -> Result<(), LinkError> {
         for Batch { ops, changes } in batches {
-            let mut bytes = Box::pin(self.await_room(ops.bytes)).await?;
+            let mut bytes = Box::pin(self.await_memory(ops.bytes)).await?;
             if planted::is(Bug::BatchAppliedTwice) && !changes.is_empty() {
                 self.log(bytes.split(), Vec::new(), ops.has_transaction).await?;
             }
@@ -75,7 +75,7 @@ impl Writer {
     /// § The evictions that pay for one group's writes may be in another group's backlog. If the group that is ahead
     /// took the last room, the other could neither finish its copy nor reach those evictions.
     pub async fn give_way(&self) -> Result<(), LinkError> {
-        let replication = &self.site.replication;
+        let control = &self.site.control;
         let time_of = |pair: &PairState| pair.tracks.iter().map(|(_, track)| track.stamp.0).max().unwrap_or(i64::MIN);
         let is_behind = |other: &Group| {
             let (pair, own_time) = (other.pair(), time_of(&self.group.pair()));
@@ -83,11 +83,11 @@ impl Writer {
             other.id() != self.group.id() && (other.lacks_snapshot() || is_late)
         };
         loop {
-            let groups = replication.replicas.groups();
+            let groups = control.replicas.groups();
             let behind: Vec<_> = groups.iter().filter(|other| is_behind(other)).map(|other| other.id()).collect();
-            let Some(awaited_bytes) = replication.settings.awaited_bytes(&behind).await else { return Ok(()) };
-            let margin_bytes = replication.replicas.memory().max_bytes / MAXMEMORY_MARGIN_PART / 2;
-            let working_bytes = replication.replicas.ledger().working_bytes() / LEFT_PART;
+            let Some(awaited_bytes) = control.settings.awaited_bytes(&behind).await else { return Ok(()) };
+            let margin_bytes = control.replicas.memory().max_bytes / MAXMEMORY_MARGIN_PART / 2;
+            let working_bytes = control.replicas.ledger().working_bytes() / LEFT_PART;
             if !self.exceeds_maxmemory(signed(awaited_bytes.saturating_add(margin_bytes)))
                 && signed(awaited_bytes.saturating_add(working_bytes)) <= self.group.standby_growth_bytes()
             {
@@ -112,7 +112,7 @@ impl Writer {
     }
 
     fn exceeds_maxmemory(&self, added_bytes: i64) -> bool {
-        let replicas = &self.site.replication.replicas;
+        let replicas = &self.site.control.replicas;
         let NodeMemory { used_bytes, max_bytes } = replicas.memory();
         let bytes = (used_bytes + replicas.accounts().moving_bytes()).saturating_add_signed(added_bytes);
         max_bytes > 0 && bytes > max_bytes.saturating_add(max_bytes / MAXMEMORY_MARGIN_PART + MAXMEMORY_MARGIN_BYTES)
@@ -128,8 +128,8 @@ impl Writer {
     }
 
     /// § A standby neither evicts nor refuses, so the source's writes wait in the link's backlog and the source's log.
-    async fn await_room(&self, mut ops: BytesMut) -> Result<BytesMut, LinkError> {
-        let (replicas, group, mut pause) = (&self.site.replication.replicas, &self.group, ROOM_PAUSE_MIN);
+    async fn await_memory(&self, mut ops: BytesMut) -> Result<BytesMut, LinkError> {
+        let (replicas, group, mut pause) = (&self.site.control.replicas, &self.group, MEMORY_PAUSE_MIN);
         let (began, is_copy) =
             (Instant::now(), Outline::all(&ops).next().is_some_and(|op| op.header.code == OpCode::MOVE));
         let grows = is_copy || Outline::all(&ops).any(|op| kvorum_command::grows(op.header.code));
@@ -148,16 +148,16 @@ impl Writer {
             if !self.is_current() {
                 return Err(LinkError::Ended);
             }
-            if began.elapsed() > ROOM_WAIT_MAX && !is_copy {
+            if began.elapsed() > MEMORY_WAIT_MAX && !is_copy {
                 return Err(delay.into());
             }
             self.site.pause(pause).await;
-            pause = ROOM_PAUSE_MAX.min(2 * pause);
-            if pause == ROOM_PAUSE_MAX {
+            pause = MEMORY_PAUSE_MAX.min(2 * pause);
+            if pause == MEMORY_PAUSE_MAX {
                 self.site.note(group.id(), &|note| note.trouble = Some(delay.to_string()));
             }
         }
-        if pause == ROOM_PAUSE_MAX {
+        if pause == MEMORY_PAUSE_MAX {
             self.site.note(group.id(), &|note| note.trouble = None);
         }
         Ok(ops)

@@ -4,46 +4,47 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use kvorum_command::op::{self, EntryFacts};
-use kvorum_command::{Forecast, Outline, Peak, Precision, grows, is_amplifying};
+use kvorum_command::{Forecast, Outline, Precision, WorstCase, grows, is_amplifying};
 use kvorum_keyspace::{Keyspace, Position, Scratch};
 use kvorum_protocol::Reply;
-use kvorum_runtime::ledger::{Ledger, Part, Reservation};
+use kvorum_runtime::ledger::{Ledger, MeteredReservation, Part};
 
+use crate::credit::headroom::{Headroom, needed_bytes};
 use crate::credit::rehearsal::{copying_bytes, load_keys, loading_bytes};
-use crate::credit::room::{Room, needed_bytes};
 
 /// An entry that is being formed. An op that was not added may still make the bounds of later ops higher.
 #[derive(Debug)]
 pub(crate) struct Fitting {
     pub forecast: Forecast,
     /// What is left behind the entries in flight.
-    pub room: Room,
-    pub peak: Peak,
-    last: Peak,
+    pub headroom: Headroom,
+    pub worst_case: WorstCase,
+    last: WorstCase,
     /// What the ops may add to the data beyond the size of their requests.
     pub unannounced_bytes: u64,
     /// The peak with an op that did not fit, if waiting may help and it needs at most `awaited_bytes_max`.
-    pub lacked: Option<Peak>,
+    pub lacked: Option<WorstCase>,
     pub awaited_bytes_max: u64,
 }
 
 impl Fitting {
-    pub fn new(forecast: Forecast, room: Room) -> Self {
-        let (peak, last) = Default::default();
-        Self { forecast, room, peak, last, unannounced_bytes: 0, lacked: None, awaited_bytes_max: 0 }
+    pub fn new(forecast: Forecast, headroom: Headroom) -> Self {
+        let (worst_case, last) = Default::default();
+        Self { forecast, headroom, worst_case, last, unannounced_bytes: 0, lacked: None, awaited_bytes_max: 0 }
     }
 
     /// Adds the ops if they all fit without a loan.
     #[inline]
     pub fn try_add(&mut self, ops: &[u8], keyspace: &Keyspace) -> bool {
-        let (mut peak, mut unannounced_bytes) = (self.peak, self.unannounced_bytes);
+        let (mut worst_case, mut unannounced_bytes) = (self.worst_case, self.unannounced_bytes);
         for op in Outline::all(ops) {
             let own = self.forecast.add(op, keyspace);
-            (peak, unannounced_bytes) = (peak.then(own), unannounced_bytes.saturating_add(unannounced_by(op, own)));
+            (worst_case, unannounced_bytes) =
+                (worst_case.then(own), unannounced_bytes.saturating_add(unannounced_by(op, own)));
         }
-        let fits = self.room.is_within_credit(peak);
+        let fits = self.headroom.is_within_credit(worst_case);
         if fits {
-            (self.peak, self.unannounced_bytes) = (peak, unannounced_bytes);
+            (self.worst_case, self.unannounced_bytes) = (worst_case, unannounced_bytes);
         }
         fits
     }
@@ -51,35 +52,37 @@ impl Fitting {
     /// Adds the op if it fits with a loan, or is none of a client's.
     pub fn try_add_lent(&mut self, op: Outline<'_>, keyspace: &Keyspace) -> bool {
         let own = self.forecast.add(op, keyspace);
-        self.keep_if(own == Peak::default() || self.room.admits(op, self.peak, own), op, own)
+        self.keep_if(own == WorstCase::default() || self.headroom.admits(op, self.worst_case, own), op, own)
     }
 
     /// Like [`Self::try_add`], for a keyspace that holds all the ops ahead.
     #[inline]
     pub fn try_add_next(&mut self, op: Outline<'_>, keyspace: &Keyspace) -> bool {
         let own = self.forecast.add_next(op, keyspace, Precision::Quick);
-        self.keep_if(self.room.is_within_credit(self.peak.then(own)), op, own)
+        self.keep_if(self.headroom.is_within_credit(self.worst_case.then(own)), op, own)
     }
 
     /// Like [`Self::try_add_next`], with a loan and by the exact bound. This may take as long as the op.
     pub fn try_add_measured(&mut self, op: Outline<'_>, keyspace: &Keyspace) -> bool {
-        let precision = Precision::Exact { bytes_max: self.room.behind(self.peak).for_freeing().free_bytes() };
+        let precision =
+            Precision::Exact { bytes_max: self.headroom.behind(self.worst_case).for_freeing().free_bytes() };
         let mut own = self.forecast.add_next(op, keyspace, precision);
         // An evaluation does copy each key, into its scratch keyspace.
-        if op.deletes_keys() && !self.room.is_for_evaluation {
+        if op.deletes_keys() && !self.headroom.is_for_evaluation {
             own.working_bytes = 0;
         }
-        let (fits, peak) = (self.room.admits(op, self.peak, own), self.peak.then(own));
-        let may_wait = needed_bytes(peak) <= self.awaited_bytes_max && self.room.hoped().admits(op, self.peak, own);
-        self.lacked = (!fits && may_wait).then_some(peak);
+        let (fits, worst_case) = (self.headroom.admits(op, self.worst_case, own), self.worst_case.then(own));
+        let may_wait = needed_bytes(worst_case) <= self.awaited_bytes_max
+            && self.headroom.hoped().admits(op, self.worst_case, own);
+        self.lacked = (!fits && may_wait).then_some(worst_case);
         self.keep_if(fits, op, own)
     }
 
     /// The ops so far have run, and have added `growth_bytes` to the data. That replaces their bounds.
     #[inline]
     pub fn limit_kept(&mut self, growth_bytes: u64) {
-        self.peak.kept_bytes = self.peak.kept_bytes.min(growth_bytes);
-        self.peak.shared_bytes = self.peak.shared_bytes.min(growth_bytes);
+        self.worst_case.kept_bytes = self.worst_case.kept_bytes.min(growth_bytes);
+        self.worst_case.shared_bytes = self.worst_case.shared_bytes.min(growth_bytes);
     }
 
     /// Adds ops that cannot be parted, by their quick bounds and with a loan. They must be the entry's only ops.
@@ -98,10 +101,10 @@ impl Fitting {
             self.keep_if(true, op, own);
         }
         let Some(op) = strictest.or_else(|| Outline::all(ops).next()) else { return true };
-        let admits = |room: Room| room.admits(op, Peak::default(), self.peak);
-        let fits = admits(self.room.for_built_entry(self.peak));
-        let may_wait = needed_bytes(self.peak) <= self.awaited_bytes_max && admits(self.room.hoped());
-        self.lacked = (!fits && may_wait).then_some(self.peak);
+        let admits = |headroom: Headroom| headroom.admits(op, WorstCase::default(), self.worst_case);
+        let fits = admits(self.headroom.for_built_entry(self.worst_case));
+        let may_wait = needed_bytes(self.worst_case) <= self.awaited_bytes_max && admits(self.headroom.hoped());
+        self.lacked = (!fits && may_wait).then_some(self.worst_case);
         fits
     }
 
@@ -111,7 +114,7 @@ impl Fitting {
         if self.try_add(ops, keyspace) {
             return true;
         }
-        let unrehearsed = Self::new(Forecast::new(entry.level, []), self.room);
+        let unrehearsed = Self::new(Forecast::new(entry.level, []), self.headroom);
         // Apply changes the values in place, so ops may fit although their rehearsal does not.
         self.rehearse(ops, keyspace, entry, ledger).unwrap_or_else(|| { unrehearsed }.try_add_whole(ops, keyspace))
     }
@@ -124,7 +127,7 @@ impl Fitting {
         entry: EntryFacts,
         ledger: &Arc<Ledger>,
     ) -> Option<bool> {
-        let (mut reservation, mut scratch) = (Reservation::new(ledger, Part::Writes), Scratch::new(keyspace));
+        let (mut reservation, mut scratch) = (MeteredReservation::new(ledger, Part::Writes), Scratch::new(keyspace));
         scratch.begin_entry(entry.seq);
         scratch.link_like(keyspace);
         for (outline, number) in Outline::all(ops).zip(0..) {
@@ -154,9 +157,9 @@ impl Fitting {
     }
 
     #[inline]
-    fn keep_if(&mut self, fits: bool, op: Outline<'_>, own: Peak) -> bool {
+    fn keep_if(&mut self, fits: bool, op: Outline<'_>, own: WorstCase) -> bool {
         if fits {
-            (self.peak, self.last) = (self.peak.then(own), own);
+            (self.worst_case, self.last) = (self.worst_case.then(own), own);
             self.unannounced_bytes = self.unannounced_bytes.saturating_add(unannounced_by(op, own));
         }
         fits
@@ -164,6 +167,6 @@ impl Fitting {
 }
 
 #[inline]
-fn unannounced_by(op: Outline<'_>, peak: Peak) -> u64 {
-    if is_amplifying(op) { peak.counted_bytes } else { 0 }
+fn unannounced_by(op: Outline<'_>, worst_case: WorstCase) -> u64 {
+    if is_amplifying(op) { worst_case.counted_bytes } else { 0 }
 }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use kvorum_runtime::ledger::{Grant, Ledger, Part};
+use kvorum_runtime::ledger::{Ledger, Part, Reservation};
 use kvorum_topology::{GroupId, NodeId};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
@@ -29,7 +29,7 @@ pub(crate) struct Loans(Vec<Lent>);
 struct Lent {
     borrower: (NodeId, GroupId),
     number: u64,
-    grant: Grant,
+    reservation: Reservation,
     named: Instant,
     /// § The leader applies a write first, so the loan lasts until this replica has applied as far.
     ends_at_index: Option<u64>,
@@ -41,14 +41,14 @@ impl Loans {
         let Application { applied_index, number, bytes, wanted_bytes } = application;
         for earlier in self.0.iter_mut().filter(|lent| lent.borrower == borrower && lent.number != number) {
             earlier.ends_at_index.get_or_insert(applied_index);
-            earlier.grant.evict_for(0);
+            earlier.reservation.evict_for(0);
         }
         let known = self.0.extract_if(.., |lent| (lent.borrower, lent.number) == (borrower, number)).next();
-        let mut grant = known.map_or_else(|| Grant::new(ledger, Part::Writes), |lent| lent.grant);
-        grant.evict_for(wanted_bytes);
-        let is_granted = grant.try_resize(bytes);
+        let mut reservation = known.map_or_else(|| Reservation::new(ledger, Part::Writes), |lent| lent.reservation);
+        reservation.evict_for(wanted_bytes);
+        let is_granted = reservation.try_resize(bytes);
         if bytes > 0 || wanted_bytes > 0 {
-            self.0.push(Lent { borrower, number, grant, named: Instant::now(), ends_at_index: None });
+            self.0.push(Lent { borrower, number, reservation, named: Instant::now(), ends_at_index: None });
         }
         is_granted
     }

@@ -7,20 +7,20 @@
 //! § A replica that is silent, lagging, waiting for memory or of an older release withholds no credit. It protects
 //! itself when it applies.
 //!
-//! `offers` is the leader's side and `loans` the follower's, `room` is what the offers leave for one group, and
+//! `offers` is the leader's side and `loans` the follower's, `headroom` is what the offers leave for one group, and
 //! `fitting` sums the bounds of an entry's ops, if need be in a `rehearsal`. The proposer uses them in
 //! `group/proposer/admission/`.
 
 mod fitting;
+mod headroom;
 mod loans;
 mod offers;
 mod rehearsal;
-mod room;
 
 pub(crate) use fitting::Fitting;
+pub(crate) use headroom::{Headroom, Spare, needed_bytes};
 pub use loans::Application;
 pub(crate) use loans::Loans;
 pub(crate) use offers::{Credit, Loan};
 pub use offers::{Offer, Tally};
 pub(crate) use rehearsal::{copying_bytes, load_keys, loading_bytes};
-pub(crate) use room::{Room, Spare, needed_bytes};

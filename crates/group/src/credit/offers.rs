@@ -4,14 +4,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use kvorum_runtime::collections::SortedMap;
-use kvorum_runtime::ledger::{Grant, signed};
+use kvorum_runtime::ledger::{Reservation, signed};
 use kvorum_topology::{GroupId, NodeId};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
+use crate::credit::headroom::{Headroom, Spare};
 use crate::credit::loans::Application;
-use crate::credit::room::{Room, Spare};
 
 /// A peer is silent when a report has had no answer for this long.
 const SILENCE: Duration = Duration::from_millis(300);
@@ -69,13 +69,13 @@ pub(crate) struct Loan {
     group: GroupId,
     number: u64,
     asked: Instant,
-    _local: Grant,
+    _local: Reservation,
 }
 
 impl Credit {
     /// The group's room, and whether an offer should be renewed. `data_bytes` is the size of this node's data.
-    pub(crate) fn room(&self, group: GroupId, own: Spare, data_bytes: u64) -> (Room, bool) {
-        let (mut books, mut room, mut is_due) = (self.0.lock(), Room::local(own), false);
+    pub(crate) fn headroom(&self, group: GroupId, own: Spare, data_bytes: u64) -> (Headroom, bool) {
+        let (mut books, mut headroom, mut is_due) = (self.0.lock(), Headroom::local(own), false);
         books.tally.data_bytes = data_bytes;
         let (holders, now) = (books.holders.get(&group), Instant::now());
         let mut is_complete = holders.is_some();
@@ -88,12 +88,12 @@ impl Credit {
             is_due |= used_bytes > spare.free_bytes / RENEWED_PART;
             spare.free_bytes = spare.free_bytes.saturating_sub(used_bytes);
             spare.growth_bytes = spare.growth_bytes.saturating_sub(grown_bytes);
-            room = room.with_peer(if peer.is_silent(now) { spare.silent() } else { spare });
+            headroom = headroom.with_peer(if peer.is_silent(now) { spare.silent() } else { spare });
         }
         if !is_complete {
-            room.credit_bytes = room.credit_bytes.min(UNOFFERED_CREDIT_BYTES_MAX);
+            headroom.credit_bytes = headroom.credit_bytes.min(UNOFFERED_CREDIT_BYTES_MAX);
         }
-        (room, is_due)
+        (headroom, is_due)
     }
 
     pub fn spend(&self, bytes: u64) {
@@ -102,7 +102,7 @@ impl Credit {
     }
 
     /// Asks the group's followers for `bytes`, with the next report. `local` is this node's part of the loan.
-    pub(crate) fn borrow(self: &Arc<Self>, group: GroupId, bytes: u64, local: Grant) -> Loan {
+    pub(crate) fn borrow(self: &Arc<Self>, group: GroupId, bytes: u64, local: Reservation) -> Loan {
         let mut books = self.0.lock();
         books.tally.number += 1;
         let number = books.tally.number;
@@ -200,7 +200,7 @@ impl Drop for Loan {
 
 #[cfg(test)]
 mod tests {
-    use kvorum_command::Peak;
+    use kvorum_command::WorstCase;
     use kvorum_runtime::ledger::{Ledger, Part};
 
     use super::*;
@@ -224,17 +224,17 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_follower_withholds_credit_only_while_it_keeps_up_and_answers() {
         let credit = Credit::default();
-        let room = || credit.room(GROUP, spare(500), 0).0;
-        assert_eq!(room().credit_bytes(), 32 * MB, "before the first offer");
+        let headroom = || credit.headroom(GROUP, spare(500), 0).0;
+        assert_eq!(headroom().credit_bytes(), 32 * MB, "before the first offer");
         answer(&credit, 100, &[(GROUP, true)]);
-        assert_eq!(room().credit_bytes(), 50 * MB);
+        assert_eq!(headroom().credit_bytes(), 50 * MB);
         credit.spend(100 * MB);
-        assert!(!room().fits(Peak::default()) && room().for_freeing().fits(Peak::default()));
+        assert!(!headroom().fits(WorstCase::default()) && headroom().for_freeing().fits(WorstCase::default()));
         credit.note_sent(PEER);
         tokio::time::advance(SILENCE).await;
-        assert_eq!(room().free_bytes(), 500 * MB);
+        assert_eq!(headroom().free_bytes(), 500 * MB);
         answer(&credit, 0, &[]);
-        assert_eq!(room().free_bytes(), 500 * MB);
+        assert_eq!(headroom().free_bytes(), 500 * MB);
     }
 
     #[tokio::test(start_paused = true)]
@@ -242,7 +242,7 @@ mod tests {
         for (groups, silence) in [(&[(GROUP, true)][..], SILENCE), (&[], UNOFFERED_SILENCE)] {
             let credit = Arc::new(Credit::default());
             answer(&credit, 100, groups);
-            let loan = credit.borrow(GROUP, 80 * MB, Grant::new(&Arc::default(), Part::Writes));
+            let loan = credit.borrow(GROUP, 80 * MB, Reservation::new(&Arc::default(), Part::Writes));
             credit.note_sent(PEER);
             tokio::time::advance(silence - Duration::from_millis(1)).await;
             assert_eq!(loan.is_granted(), None);
@@ -255,7 +255,7 @@ mod tests {
     async fn a_loan_needs_an_answer_to_a_later_report() {
         let credit = Arc::new(Credit::default());
         answer(&credit, 100, &[(GROUP, true)]);
-        let loan = credit.borrow(GROUP, 80 * MB, Grant::new(&Arc::default(), Part::Writes));
+        let loan = credit.borrow(GROUP, 80 * MB, Reservation::new(&Arc::default(), Part::Writes));
         assert_eq!(loan.is_granted(), None);
         for is_granted in [false, true] {
             answer(&credit, 100, &[(GROUP, is_granted)]);

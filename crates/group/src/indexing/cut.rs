@@ -39,7 +39,7 @@ pub(crate) type Definitions = SortedMap<IndexId, Arc<Definition>>;
 
 /// What the memory limit allows the backfills of one cut.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Room {
+pub(crate) enum BackfillLimit {
     /// Documents of about this size.
     Bytes(u64),
     /// The same for this index, and nothing for the others.
@@ -202,7 +202,13 @@ impl Cutter {
 
     /// Takes a cut for exactly the indexes of `definitions`. § No op may be applied during the call, and every cut must
     /// enter the indexes before the next is taken. A cut without definitions may follow a discarded cut.
-    pub fn take(&mut self, keyspace: &Keyspace, definitions: &Definitions, stamp: Timestamp, room: Room) -> Cut {
+    pub fn take(
+        &mut self,
+        keyspace: &Keyspace,
+        definitions: &Definitions,
+        stamp: Timestamp,
+        allowance: BackfillLimit,
+    ) -> Cut {
         let owned: SlotSet = Slot::all().filter(|slot| keyspace.owns(*slot)).collect();
         if !self.indexes.keys().eq(definitions.keys()) || self.indexes.values().any(|tracked| tracked.is_dropped) {
             self.define(keyspace, definitions, &owned);
@@ -220,17 +226,17 @@ impl Cutter {
             }
             let with_missed = tracked.missed.take_with(&marks, &tracked.definition);
             let marks = with_missed.as_ref().unwrap_or(&marks);
-            let bytes = match room {
-                Room::Bytes(bytes) => bytes.min(BACKFILL_BYTES_MAX).div_ceil(sharers as u64),
-                Room::Only(chosen, bytes) if chosen == *id => bytes.min(BACKFILL_BYTES_MAX),
-                Room::Only(..) | Room::Awaited => 0,
+            let bytes = match allowance {
+                BackfillLimit::Bytes(bytes) => bytes.min(BACKFILL_BYTES_MAX).div_ceil(sharers as u64),
+                BackfillLimit::Only(chosen, bytes) if chosen == *id => bytes.min(BACKFILL_BYTES_MAX),
+                BackfillLimit::Only(..) | BackfillLimit::Awaited => 0,
             };
             let cleared = tracked.turn_stale(marks, &owned);
             let (removed, mut records) = tracked.read_dirty(keyspace, marks);
             cut.has_more |= tracked.read_due(keyspace, stamp, &mut records);
-            let has_room = tracked.backfill(keyspace, Quota { looks, documents, bytes }, &mut records) || bytes > 0;
-            cut.has_more |= has_room && !tracked.stale.is_empty();
-            cut.is_starved |= !has_room && room == Room::Awaited;
+            let has_capacity = tracked.backfill(keyspace, Quota { looks, documents, bytes }, &mut records) || bytes > 0;
+            cut.has_more |= has_capacity && !tracked.stale.is_empty();
+            cut.is_starved |= !has_capacity && allowance == BackfillLimit::Awaited;
             // § While missed marks are left, the index shows no state that the keys ever had.
             let is_mixed = !tracked.missed.is_empty();
             let unfinished = tracked.stale.difference(&tracked.whole).map(|key_slot| key_slot.slot());
@@ -384,7 +390,7 @@ impl Tracked {
 
     /// Adds records of stale buckets. False if it has stopped at a document for which no bytes were left.
     fn backfill(&mut self, keyspace: &Keyspace, mut left: Quota, records: &mut Vec<KeptRecord>) -> bool {
-        let (mut has_room, mut last_hash) = (true, None);
+        let (mut has_capacity, mut last_hash) = (true, None);
         while let Some(&key_slot) = self.begun.keys().next().or(self.stale.first()) {
             let from = self.begun.remove(&key_slot).unwrap_or(0);
             let stopped = keyspace.walk_records(key_slot, from, |record| {
@@ -397,7 +403,7 @@ impl Tracked {
                 let is_covered = self.definition.covers(record.key());
                 if let Some(kept) = is_covered.then(|| record.keep(self.ledger.reader.value_type())).flatten() {
                     if may_stop && left.bytes == 0 {
-                        has_room = false;
+                        has_capacity = false;
                         return false;
                     }
                     left.documents = left.documents.saturating_sub(1);
@@ -415,6 +421,6 @@ impl Tracked {
             self.whole.remove(&key_slot);
         }
         self.passed_count.take_if(|_| self.stale.is_empty());
-        has_room
+        has_capacity
     }
 }

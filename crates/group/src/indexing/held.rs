@@ -17,7 +17,7 @@ use tokio::sync::Semaphore;
 
 use crate::indexing::content::KeyContent;
 use crate::indexing::cut::{Attempt, Extent, IndexCut, Shortfall};
-use crate::indexing::purse::Purse;
+use crate::indexing::memory_budget::MemoryBudget;
 use crate::indexing::suspensions::Obstacle;
 
 /// How long a cut waits for the queries of one index before it goes on without that index.
@@ -93,7 +93,7 @@ impl Held {
         &mut self,
         part: &IndexCut,
         ahead: Vec<Document>,
-        memory: &Purse,
+        memory: &MemoryBudget,
         shortfall: &mut Shortfall,
     ) -> Result<Extent, Shortage> {
         self.index.extend(&part.definition, part.extent.filled_count);
@@ -126,7 +126,7 @@ impl Held {
         Ok(extent)
     }
 
-    fn put(&mut self, key: &Bytes, document: Document, memory: &Purse) -> Result<(), Shortage> {
+    fn put(&mut self, key: &Bytes, document: Document, memory: &MemoryBudget) -> Result<(), Shortage> {
         let Some(document) = document else { return self.remove(key, memory) };
         match document.unfit_content().and_then(KeyContent::copy_if_fields_expire) {
             Some(content) => self.unfit.insert(key.clone(), content),
@@ -135,13 +135,13 @@ impl Held {
         self.index.try_put(document, memory)
     }
 
-    fn remove(&mut self, key: &Bytes, memory: &Purse) -> Result<(), Shortage> {
+    fn remove(&mut self, key: &Bytes, memory: &MemoryBudget) -> Result<(), Shortage> {
         self.unfit.remove(key);
         self.index.try_remove(key, memory)
     }
 }
 
-pub(super) fn prepare(part: &IndexCut, record: &KeptRecord, memory: &Purse) -> Result<Document, Shortage> {
+pub(super) fn prepare(part: &IndexCut, record: &KeptRecord, memory: &MemoryBudget) -> Result<Document, Shortage> {
     let content = KeyContent::new(record.clone(), part.stamp, &part.ledger);
     content.map(|content| Prepared::within(&part.definition, record.shared_key(), content, memory)).transpose()
 }

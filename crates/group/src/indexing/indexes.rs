@@ -18,7 +18,7 @@ use tokio::sync::Semaphore;
 use crate::indexing::content::{KeyContent, Ledger};
 use crate::indexing::cut::{Attempt, Cut, Entered, Extent, IndexCut, IndexId, Shortfall};
 use crate::indexing::held::{Document, Guarded, Held, prepare};
-use crate::indexing::purse::Purse;
+use crate::indexing::memory_budget::MemoryBudget;
 
 /// The steps of upkeep that one call takes for each index.
 const UPKEEP_STEPS_MAX: usize = 32;
@@ -105,7 +105,7 @@ impl Indexes {
 
     /// Blocks. Up to `ahead_bytes` of tokens and vectors are extracted before the locks are taken, and dropped indexes
     /// are freed after them.
-    pub fn enter(&self, cut: Cut, memory: &Purse, ahead_bytes: usize) -> Entered {
+    pub fn enter(&self, cut: Cut, memory: &MemoryBudget, ahead_bytes: usize) -> Entered {
         let prepare_ahead = |part: &IndexCut| -> Vec<Document> {
             let is_ahead = |_: &_| part.attempt == Attempt::First && memory.spent_bytes() < ahead_bytes;
             part.records.iter().take_while(is_ahead).map_while(|record| prepare(part, record, memory).ok()).collect()
@@ -149,7 +149,7 @@ impl Indexes {
 
     /// Blocks. Links and sweeps some vectors of HNSW graphs. Each step is planned under the read lock, so searches wait
     /// only while its edges are set.
-    pub fn keep_up(&self, memory: &Purse) -> Upkept {
+    pub fn keep_up(&self, memory: &MemoryBudget) -> Upkept {
         let all: Vec<_> = self.0.lock().values().map(|listed| listed.guarded.clone()).collect();
         let mut upkept = Upkept::default();
         for guarded in &all {

@@ -12,7 +12,7 @@
 //! | `missed` | the marks that an index has missed during a slow query |
 //! | `held` | one index behind its lock, and how a cut changes it |
 //! | `indexes` | all indexes: entering cuts, upkeep and reading |
-//! | `purse` | the grant from which a cut, a step of upkeep or a query pays |
+//! | `memory_budget` | the grant from which a cut, a step of upkeep or a query pays |
 //! | `space` | whether a backfill goes on, waits or gives up |
 //! | `suspensions` | the indexes that do not fit on this node, and when they are tried again |
 //! | `shared` | what the indexer shares with the searches and the proposer |
@@ -23,8 +23,8 @@ mod cut;
 mod footprint;
 mod held;
 mod indexes;
+mod memory_budget;
 mod missed;
-mod purse;
 mod shared;
 mod space;
 mod suspensions;
@@ -33,12 +33,12 @@ mod tests;
 
 pub(crate) use content::KeyContent;
 pub use cut::IndexId;
-pub(crate) use cut::{Cut, Cutter, Definitions, Room, Shortfall};
+pub(crate) use cut::{BackfillLimit, Cut, Cutter, Definitions, Shortfall};
 pub(crate) use footprint::{Footprint, Sizes};
 pub use indexes::Fields;
 pub(crate) use indexes::{Lack, Need, Upkept};
+pub use memory_budget::MemoryBudget;
 pub(crate) use missed::BACKLOG_KEYS_MAX;
-pub use purse::Purse;
 pub(crate) use shared::{Indexing, backlog_bytes_max};
 pub(crate) use space::{Evictable, Space, Verdict, Wait};
 pub(crate) use suspensions::{Obstacle, Phase, StoredSuspension, Suspensions};

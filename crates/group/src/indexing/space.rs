@@ -62,9 +62,9 @@ pub(crate) struct Wait {
 
 impl Space {
     /// What indexes may still take for good.
-    pub fn room_bytes(&self) -> i64 {
+    pub fn available_bytes(&self) -> i64 {
         let excess_bytes = signed(self.limit_bytes / EXCESS_PART + EXCESS_BYTES);
-        self.node_room_bytes().min(self.below_limit_bytes().saturating_add(excess_bytes))
+        self.node_available_bytes().min(self.below_limit_bytes().saturating_add(excess_bytes))
     }
 
     /// What can be taken without causing an eviction or refusing a write.
@@ -79,7 +79,7 @@ impl Space {
 
     /// Whether `bytes` more would clearly be too much.
     pub fn is_outgrown_by(&self, bytes: u64) -> bool {
-        signed(bytes) > self.room_bytes().min(self.below_capacity_bytes() + signed(self.balance.working_bytes / 4))
+        signed(bytes) > self.available_bytes().min(self.below_capacity_bytes() + signed(self.balance.working_bytes / 4))
     }
 
     /// Whether the indexes that are being built may come to compete for memory.
@@ -99,7 +99,7 @@ impl Space {
     }
 
     /// A backfill may take three quarters of the working room, or half of it in a cache, whose writes go on.
-    fn node_room_bytes(&self) -> i64 {
+    fn node_available_bytes(&self) -> i64 {
         let quarters = if self.evictable == Evictable::All { 2 } else { 3 };
         self.below_capacity_bytes() + signed(self.balance.working_bytes / 4 * quarters)
     }
@@ -130,11 +130,11 @@ impl Wait {
         let Balance { free_bytes, working_bytes, capacity_bytes, part_bytes, .. } = space.balance;
         // The document may take more, and each attempt should get much further than the last.
         let wanted_bytes = (2 * needed_bytes).min(capacity_bytes / DOCUMENT_PART);
-        let is_too_large = space.node_room_bytes() < signed(needed_bytes);
+        let is_too_large = space.node_available_bytes() < signed(needed_bytes);
         let is_short = free_bytes < signed(needed_bytes + working_bytes / 8);
         // § This far above the capacity, gaps that are too small for a defragmentation pass take the last free memory.
         let is_stuck = is_short && space.below_capacity_bytes() < -signed(working_bytes / 2);
-        if is_too_large || is_stuck || space.room_bytes() < 0 {
+        if is_too_large || is_stuck || space.available_bytes() < 0 {
             let fell =
                 |(bytes, _): &mut (u64, Instant)| space.used_bytes < *bytes && space.evictable != Evictable::Nothing;
             self.lowest.take_if(fell);

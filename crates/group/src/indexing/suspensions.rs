@@ -93,7 +93,7 @@ impl Suspensions {
         // § An attempt may stop short of the room. Its size alone would make the next attempt look promising.
         let is_probe = all.get(&id).is_some_and(|last| last.phase == Phase::Probing);
         let is_full = obstacle.is_none() && space.is_nearly_full(0);
-        let bytes_min = if is_probe || is_full { space.room_bytes().max(0).cast_unsigned() } else { 0 };
+        let bytes_min = if is_probe || is_full { space.available_bytes().max(0).cast_unsigned() } else { 0 };
         let obstacle = obstacle.map(Arc::downgrade).unwrap_or_default();
         all.insert(
             id,
@@ -162,7 +162,7 @@ impl Suspensions {
             let is_clear = one.obstacle.strong_count() == 0;
             // A refused document has shown only a part of its size.
             let margin_bytes = one.bytes_min / 16 + one.obstacle.upgrade().map_or(0, |one| one.needed_bytes / 4 * 5);
-            if space.room_bytes() > signed(one.bytes_min + margin_bytes)
+            if space.available_bytes() > signed(one.bytes_min + margin_bytes)
                 || (is_clear && space.evictable == Evictable::All)
             {
                 one.phase = Phase::Resuming;

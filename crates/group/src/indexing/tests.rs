@@ -32,7 +32,7 @@ const SCHEMAS: [(IndexId, &str); 3] = [
     (ALL, "all SCHEMA t TAG"),
 ];
 const TAGS: [&str; 3] = ["{a}", "{b}", "{c}"];
-const AMPLE: Room = Room::Bytes(u64::MAX);
+const AMPLE: BackfillLimit = BackfillLimit::Bytes(u64::MAX);
 
 /// Keys with their fields.
 type Found = BTreeMap<Bytes, Vec<(Bytes, Bytes)>>;
@@ -112,19 +112,19 @@ impl Replica {
         apply(&self.keyspace, index, self.stamp, &requests);
     }
 
-    fn cut(&mut self, room: Room) -> bool {
-        self.cut_with(room, &Purse::new(&Arc::default()))
+    fn cut(&mut self, allowance: BackfillLimit) -> bool {
+        self.cut_with(allowance, &MemoryBudget::new(&Arc::default()))
     }
 
     /// Takes a cut on a node that has only `bytes` left.
     fn cut_within(&mut self, bytes: usize) {
-        let memory = Purse::new(&Arc::new(Ledger::new(1, None)));
+        let memory = MemoryBudget::new(&Arc::new(Ledger::new(1, None)));
         memory.spend(kvorum_runtime::ledger::ASKED_BYTES_MIN as usize - bytes).expect("so much needs no grant");
         self.cut_with(AMPLE, &memory);
     }
 
-    fn cut_with(&mut self, room: Room, memory: &Purse) -> bool {
-        let cut = self.cutter.take(&self.keyspace, &self.definitions, self.stamp, room);
+    fn cut_with(&mut self, allowance: BackfillLimit, memory: &MemoryBudget) -> bool {
+        let cut = self.cutter.take(&self.keyspace, &self.definitions, self.stamp, allowance);
         let (has_more, was_postponed) = (cut.has_more, cut.parts.iter().any(|part| part.attempt != Attempt::First));
         if self.indexes.is_changed_by(&cut) {
             let entered = self.indexes.enter(cut, memory, memory.spent_bytes() + 500);
@@ -148,8 +148,8 @@ impl Replica {
         Some(id)
     }
 
-    fn catch_up(&mut self, room: Room) {
-        while self.cut(room) {}
+    fn catch_up(&mut self, allowance: BackfillLimit) {
+        while self.cut(allowance) {}
     }
 
     fn need(&self) -> Need {
@@ -289,7 +289,7 @@ impl Replica {
                 self.toggle(
                     *self.definitions.keys().next_back().filter(|last| id == ALL && **last > ALL).unwrap_or(&id),
                 );
-                self.cut(Room::Bytes(1));
+                self.cut(BackfillLimit::Bytes(1));
             }
             31..33 => self.keyspace.set_expiry_suspended(!self.keyspace.is_expiry_suspended()),
             33..35 => drop(self.alter()),
@@ -340,13 +340,15 @@ fn after_any_changes_an_index_that_admits_a_search_equals_a_scan() {
             let (context, kind) = (format!("seed {seed}, step {step}"), dice.below(8));
             match kind {
                 0 => replica.catch_up(AMPLE),
-                1..4 => drop(replica.cut([Room::Bytes(1), Room::Bytes(500), Room::Awaited][kind - 1])),
+                1..4 => drop(
+                    replica.cut([BackfillLimit::Bytes(1), BackfillLimit::Bytes(500), BackfillLimit::Awaited][kind - 1]),
+                ),
                 4 => replica.cut_within(dice.below(3000)),
                 5 if step % 4 == 0 => {
                     replica.during_query(*replica.definitions.keys().next_back().unwrap_or(&ALL), |replica| {
-                        for room in [Room::Bytes(1), AMPLE] {
+                        for allowance in [BackfillLimit::Bytes(1), AMPLE] {
                             replica.change_at_random(&mut dice, &mut snapshot);
-                            replica.cut(room);
+                            replica.cut(allowance);
                         }
                     })
                 }
@@ -402,7 +404,7 @@ fn changes_of_very_many_keys_during_a_slow_query_hold_up_no_other_index_and_need
         assert!(replica.keyspace.index_backlog().holds_up_defragmentation());
     });
     // No backfill is needed, and no search sees only some of the changes.
-    while replica.cut(Room::Awaited) {
+    while replica.cut(BackfillLimit::Awaited) {
         assert!(replica.lack(HASHES).is_some());
     }
     assert!(!replica.keyspace.index_backlog().holds_up_defragmentation());
@@ -422,11 +424,13 @@ fn an_index_that_is_altered_during_a_query_keeps_its_documents_and_gets_a_turn_t
     });
     let id = IndexId(ALL.0 + 1);
     for _ in 0..2 {
-        replica.cut(Room::Awaited);
+        replica.cut(BackfillLimit::Awaited);
     }
     assert_eq!(replica.compare(id, "before it is filled"), Some(101));
-    replica.during_query(id, |replica| assert!(replica.cut(Room::Bytes(1)) && replica.lack(id) == Some(Lack::Cut)));
-    let cut_count = (1..50).find(|_| replica.cut(Room::Bytes(1)) && replica.lack(id).is_none());
+    replica.during_query(id, |replica| {
+        assert!(replica.cut(BackfillLimit::Bytes(1)) && replica.lack(id) == Some(Lack::Cut))
+    });
+    let cut_count = (1..50).find(|_| replica.cut(BackfillLimit::Bytes(1)) && replica.lack(id).is_none());
     assert_eq!((cut_count, replica.compare(id, "after a turn")), (Some(32), Some(101)));
     replica.catch_up(AMPLE);
     assert_eq!(replica.search(id, "@t4:{red}").expect("it is filled").1.len(), 101);
@@ -439,7 +443,7 @@ fn an_altered_index_answers_for_its_old_fields_while_the_new_one_is_filled() {
     replica.catch_up(AMPLE);
     let id = replica.alter().expect("there is an index");
     replica.write(["HSET h:{a} t blue", "DEL h:{b}", "HSET h:{b}2 t red"]);
-    replica.cut(Room::Awaited);
+    replica.cut(BackfillLimit::Awaited);
     assert_eq!(replica.compare(id, "while it is filled"), Some(3));
     let request = Request::parse(&replica.definitions[&id], &words("@t4:{red}")).expect("the query is valid");
     let search = |indexes: &[&Index<KeyContent>], slots: &SlotSet| {
@@ -471,15 +475,15 @@ fn a_backfill_without_room_pauses_and_goes_on_later() {
     let mut replica = Replica::new();
     replica.write(["HSET h:{a} t red", "HSET h:{b} t red"]);
     [HASHES, DOCUMENTS].into_iter().for_each(|id| replica.toggle(id));
-    for room in [Room::Awaited, Room::Only(DOCUMENTS, 1)] {
-        replica.catch_up(room);
+    for allowance in [BackfillLimit::Awaited, BackfillLimit::Only(DOCUMENTS, 1)] {
+        replica.catch_up(allowance);
         assert_eq!(
             [HASHES, DOCUMENTS].map(|id| replica.lack(id)),
             [Some(Lack::Backfill), None],
             "no documents need no room"
         );
     }
-    replica.catch_up(Room::Bytes(1));
+    replica.catch_up(BackfillLimit::Bytes(1));
     assert_eq!(replica.compare(HASHES, "resumed"), Some(2));
 }
 

@@ -19,7 +19,7 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 
-use crate::credit::{Application, Credit, Loans, Offer, Room, Spare};
+use crate::credit::{Application, Credit, Headroom, Loans, Offer, Spare};
 use crate::indexing::Suspensions;
 use crate::memory::shares::{self, Demand, GroupUse, NodeUse};
 use crate::state_machine::{CatchUp, GroupState, Sweep};
@@ -58,7 +58,7 @@ pub struct Account {
     pub(crate) leads: watch::Receiver<bool>,
     /// The replica is replaying old entries, which do not advance the tick.
     pub is_replaying: AtomicBool,
-    /// As of the last [`MemoryAccounts::room`]. Only then does a write have to look at the room before it is proposed.
+    /// As of the last [`MemoryAccounts::headroom`]. Only then does a write have to look at the room before it is proposed.
     pub(crate) is_nearly_full: AtomicBool,
     /// See `GroupUse::wanted_bytes`.
     wanted_bytes: AtomicU64,
@@ -102,7 +102,7 @@ struct Books {
     /// Each peer's last report, with its `maxmemory`.
     peers: SortedMap<NodeId, (Instant, NodeUse, u64)>,
     /// For each peer that spills: by how much its limit would grow with its data.
-    spill_rooms: SortedMap<NodeId, u64>,
+    spill_spaces: SortedMap<NodeId, u64>,
     loans: Loans,
     maxmemory_bytes: u64,
     limit_changed: Option<Instant>,
@@ -138,20 +138,20 @@ impl MemoryAccounts {
     }
 
     /// What the group's nodes can take before they reach their own limits.
-    pub(crate) fn room(&self, group: GroupId) -> Room {
+    pub(crate) fn headroom(&self, group: GroupId) -> Headroom {
         let books = self.books.lock();
         let (spare, data_bytes) = self.weigh(&books);
         if !self.ledger.is_limited() {
-            return Room::local(spare);
+            return Headroom::local(spare);
         }
-        let (room, is_due) = self.credit.room(group, spare, data_bytes);
+        let (headroom, is_due) = self.credit.headroom(group, spare, data_bytes);
         if let Some((account, _)) = books.accounts.get(&group) {
-            account.is_nearly_full.store(room.is_nearly_full(), Relaxed);
+            account.is_nearly_full.store(headroom.is_nearly_full(), Relaxed);
         }
         if is_due {
             self.report_due.notify_one();
         }
-        room
+        headroom
     }
 
     /// This node's answer to the leader of these groups.
@@ -188,7 +188,9 @@ impl MemoryAccounts {
             sweep.weigh();
             let stands_aside = sweep.is_overfull() && books.is_dispensable();
             if !sweep.stands_aside.swap(stands_aside, Relaxed) && stands_aside {
-                tracing::warn!("until its spill disk has room again, this node leads no group and may fall behind");
+                tracing::warn!(
+                    "until its spill disk has free space again, this node leads no group and may fall behind"
+                );
             }
         }
         self.ledger.note_cache(self.policy().is_some_and(|policy| !policy.is_volatile));
@@ -198,7 +200,7 @@ impl MemoryAccounts {
         let capacity_bytes = capacity_bytes.saturating_sub(moving_bytes);
         let least_bytes = (data_bytes - evictable_bytes + capacity_bytes / KEPT_PART).min(capacity_bytes);
         // § While the spill disk has room, the sweep serves the waiting writes.
-        let wanted_bytes = balance.swept_room_bytes.map_or(wanted_bytes, |bytes| {
+        let wanted_bytes = balance.swept_free_bytes.map_or(wanted_bytes, |bytes| {
             wanted_bytes.min(bytes).saturating_sub(balance.capacity_bytes_max() - balance.capacity_bytes)
         });
         let cache_bytes =
@@ -324,7 +326,7 @@ impl MemoryAccounts {
     /// By how much [`Self::limit_bytes`] would grow with data that can spill. `None` unless this node
     /// spills, and its disk is not overfull.
     #[doc(hidden)]
-    pub fn spill_room_bytes(&self) -> Option<u64> {
+    pub fn spill_space_bytes(&self) -> Option<u64> {
         let balance = self.sweep.get().filter(|sweep| !sweep.is_overfull()).map(|_| self.ledger.balance())?;
         let bytes_max = Some(self.maxmemory_bytes()).filter(|bytes| *bytes > 0).unwrap_or(u64::MAX);
         Some(balance.capacity_bytes_max().min(bytes_max).saturating_sub(balance.capacity_bytes))
@@ -333,8 +335,8 @@ impl MemoryAccounts {
     /// § Whether the strings that can spill are safe from eviction. They are while every node would run out of memory
     /// before its disk is full, and their stubs are a small part of that. A cache would lose them all, and gain little.
     fn spares_strings(&self, books: &Books) -> bool {
-        let has_disk = |peer| books.spill_rooms.get(peer).is_some_and(|bytes| *bytes > 0);
-        self.spill_room_bytes().is_some_and(|bytes| bytes > 0) && {
+        let has_disk = |peer| books.spill_spaces.get(peer).is_some_and(|bytes| *bytes > 0);
+        self.spill_space_bytes().is_some_and(|bytes| bytes > 0) && {
             let balance = self.ledger.balance();
             balance.cold_capacity_bytes > 0
                 && balance.spilled.has_few_stubs(balance.hot_capacity_bytes())
@@ -346,13 +348,13 @@ impl MemoryAccounts {
     }
 
     #[doc(hidden)]
-    pub fn hear_spill_room(&self, peer: NodeId, bytes: Option<u64>) {
-        let rooms = &mut self.books.lock().spill_rooms;
+    pub fn hear_spill_space(&self, peer: NodeId, bytes: Option<u64>) {
+        let spaces = &mut self.books.lock().spill_spaces;
         match bytes {
-            Some(bytes) => rooms.insert(peer, bytes),
-            None => rooms.remove(&peer),
+            Some(bytes) => spaces.insert(peer, bytes),
+            None => spaces.remove(&peer),
         };
-        self.does_any_peer_spill.store(!rooms.is_empty(), Relaxed);
+        self.does_any_peer_spill.store(!spaces.is_empty(), Relaxed);
     }
 
     pub fn open_account(&self, state: Arc<GroupState>, leads: watch::Receiver<bool>) -> Arc<Account> {
@@ -387,7 +389,7 @@ impl MemoryAccounts {
         let policy = self.policy();
         let mut books = self.books.lock();
         books.end_loans();
-        let spare_bytes = Room::local(self.weigh(&books).0).credit_bytes();
+        let spare_bytes = Headroom::local(self.weigh(&books).0).credit_bytes();
         let spares_strings = self.spares_strings(&books);
         books.accounts.values().for_each(|(account, _)| account.state.keyspace.set_spares_strings(spares_strings));
         let nodes = books.nodes(self);
@@ -503,7 +505,7 @@ impl Account {
 impl Books {
     /// Whether most voters of each group are peers that can spill.
     fn is_dispensable(&self) -> bool {
-        let can_spill = |node| self.peers.get(&node).is_some() && self.spill_rooms.get(&node).is_some();
+        let can_spill = |node| self.peers.get(&node).is_some() && self.spill_spaces.get(&node).is_some();
         self.accounts.values().all(|(account, _)| {
             let stored = account.state.applied().membership;
             let voters = || stored.voter_ids().filter_map(|voter| stored.membership().get_node(&voter));
@@ -537,8 +539,8 @@ impl Books {
                 let mut node = NodeUse { limit_bytes: peer.limit_bytes, groups, hot_bytes };
                 // § The limit of a peer that spills follows its data. Without this, a cache would evict down to the
                 // size of a replica that lags or is being refilled.
-                if let Some(room_bytes) = self.spill_rooms.get(id).filter(|_| node.limit_bytes > 0) {
-                    node.limit_bytes += node.used_bytes().saturating_sub(peer.used_bytes()).min(*room_bytes);
+                if let Some(available_bytes) = self.spill_spaces.get(id).filter(|_| node.limit_bytes > 0) {
+                    node.limit_bytes += node.used_bytes().saturating_sub(peer.used_bytes()).min(*available_bytes);
                 }
                 nodes.push(node);
             }

@@ -166,7 +166,7 @@ impl<'a> Replay<'a> {
     }
 
     fn apply(&mut self, entry: &Entry) -> io::Result<()> {
-        while self.state.room.is_ahead_of_sweep() {
+        while self.state.apply_memory.is_ahead_of_sweep() {
             std::thread::sleep(POLL_INTERVAL);
         }
         apply_entry(&self.state, entry)?;

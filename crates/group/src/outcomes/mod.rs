@@ -17,13 +17,13 @@
 
 mod fences;
 mod marker;
-mod reply_room;
+mod reply_memory;
 mod table;
 mod ticket;
 
 pub(crate) use fences::Fences;
 pub(crate) use marker::{Awaited, MarkedRead, Marker, MarkerKind};
-pub use reply_room::ReplyRoom;
+pub use reply_memory::ReplyMemory;
 pub(crate) use table::OutcomeTable;
 pub use table::{CallOutcome, Finding, OUTCOME_BYTES_MAX};
 pub(crate) use ticket::ballot_of;

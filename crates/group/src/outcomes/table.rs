@@ -17,7 +17,7 @@ use kvorum_runtime::planted::{self, Bug};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
-use crate::outcomes::reply_room::ReplyRoom;
+use crate::outcomes::reply_memory::ReplyMemory;
 use crate::outcomes::ticket::{CallId, CallTicket};
 
 /// Limit on the replies that are kept for one call, and on a note.
@@ -57,7 +57,7 @@ pub enum Finding {
 
 #[derive(Debug)]
 pub struct OutcomeTable {
-    room: Arc<ReplyRoom>,
+    memory: Arc<ReplyMemory>,
     state: Mutex<State>,
     next_sweep_ms: AtomicI64,
 }
@@ -113,17 +113,17 @@ impl Default for OutcomeTable {
 
 impl OutcomeTable {
     pub(crate) fn new(ledger: Arc<Ledger>) -> Self {
-        Self { room: Arc::new(ReplyRoom::Committed(ledger)), state: Mutex::default(), next_sweep_ms: 0.into() }
+        Self { memory: Arc::new(ReplyMemory::Committed(ledger)), state: Mutex::default(), next_sweep_ms: 0.into() }
     }
 
     /// For the replies of a committed chunk. It counts as discarded if the node has no memory for them.
     pub(crate) fn new_reply(&self, protocol: Protocol) -> Reply {
-        Reply::metered(protocol, self.room.clone())
+        Reply::metered(protocol, self.memory.clone())
     }
 
     /// For a read's reply, which can still be an error.
-    pub(crate) fn refusable_room(&self) -> Arc<ReplyRoom> {
-        Arc::new(ReplyRoom::Refusable(self.room.ledger().clone()))
+    pub(crate) fn refusable_memory(&self) -> Arc<ReplyMemory> {
+        Arc::new(ReplyMemory::Refusable(self.memory.ledger().clone()))
     }
 
     /// Records a call's outcome. Call this while entry `index` is applied.
@@ -136,7 +136,7 @@ impl OutcomeTable {
         state.bytes += outcome.bytes();
         let replaced = state.cells.insert(cell, Kept { number: call.number, index, stamp, outcome });
         state.bytes -= replaced.map_or(0, |kept| kept.outcome.bytes());
-        let bytes_max = TABLE_BYTES_MAX.min((self.room.ledger().working_bytes() / WORKING_PART) as usize);
+        let bytes_max = TABLE_BYTES_MAX.min((self.memory.ledger().working_bytes() / WORKING_PART) as usize);
         if state.bytes > bytes_max {
             state.empty_largest(bytes_max);
         }

@@ -64,11 +64,11 @@ pub struct Chunk {
     pub(crate) protocol: Protocol,
     /// The highest feature level that its ops may have.
     pub(crate) level: u16,
-    /// Encoded ops, back to back, behind `room`.
+    /// Encoded ops, back to back, behind `header_bytes`.
     pub(crate) ops: BytesMut,
     /// Bytes reserved at the start of `ops` for an entry's header. If the chunk is alone in its entry, `ops` becomes
     /// the entry without being copied.
-    room: usize,
+    header_bytes: usize,
     /// The database of the chunk's reads, and of the ops that are added next.
     pub(crate) database: u8,
     /// The chunk is one attempt of this waiter.
@@ -194,7 +194,7 @@ impl Chunk {
             protocol,
             level,
             ops: BytesMut::new(),
-            room: 0,
+            header_bytes: 0,
             database: 0,
             waiter: None,
             awaited: None,
@@ -255,9 +255,9 @@ impl Chunk {
     #[doc(hidden)]
     pub fn planned_whole(mut self, bytes: usize, plan: impl FnOnce(&mut Self) -> bool) -> Option<Self> {
         self.check_evaluation_level().ok()?;
-        (self.is_whole, self.room) = (true, batch::HEADER_BYTES);
-        self.ops.reserve(self.room + bytes + WHOLE_TRAILER_BYTES);
-        self.ops.resize(self.room, 0);
+        (self.is_whole, self.header_bytes) = (true, batch::HEADER_BYTES);
+        self.ops.reserve(self.header_bytes + bytes + WHOLE_TRAILER_BYTES);
+        self.ops.resize(self.header_bytes, 0);
         plan(&mut self).then_some(())?;
         // The rest was never touched, so it takes no memory. Without it the ops become the entry as they are.
         drop(self.ops.split_off(self.ops.capacity().min(self.ops.len() + WHOLE_TRAILER_BYTES)));
@@ -358,9 +358,9 @@ impl Chunk {
     ) -> Result<(), WireError> {
         let needed = bytes + OP_OVERHEAD_BYTES;
         if self.ops.is_empty() && bytes >= ENTRY_BYTES_MIN {
-            self.room = batch::HEADER_BYTES;
-            self.ops.reserve(self.room + needed + TRAILER_BYTES);
-            self.ops.resize(self.room, 0);
+            self.header_bytes = batch::HEADER_BYTES;
+            self.ops.reserve(self.header_bytes + needed + TRAILER_BYTES);
+            self.ops.resize(self.header_bytes, 0);
         } else {
             self.ops.reserve(needed);
         }
@@ -421,7 +421,7 @@ impl Chunk {
         }
         assert!(!self.is_whole, "a transaction is never divided");
         let bytes: usize = Outline::all(self.op_bytes()).take(count).map(|op| op::HEADER_BYTES + op.body.len()).sum();
-        self.ops.truncate(self.room + bytes);
+        self.ops.truncate(self.header_bytes + bytes);
         self.op_count = count as u32;
         let mut logged = (0..self.items.len()).filter(|index| matches!(self.items[*index], Item::Op | Item::Silent));
         let last = logged.nth(count - 1).expect("each op has an item");
@@ -449,18 +449,18 @@ impl Chunk {
     }
 
     pub(crate) fn op_bytes(&self) -> &[u8] {
-        &self.ops[self.room..]
+        &self.ops[self.header_bytes..]
     }
 
     /// Takes the ops, together with room for an entry's header and trailer. `None` if that room is missing, or if the
     /// buffer has so much spare capacity that the entry would waste memory.
-    pub(crate) fn take_roomy_ops(&mut self, trailer_bytes: usize) -> Option<BytesMut> {
+    pub(crate) fn take_ops_with_header(&mut self, trailer_bytes: usize) -> Option<BytesMut> {
         let spare = self.ops.capacity() - self.ops.len();
-        (self.room > 0 && (trailer_bytes..=self.ops.len() / 8).contains(&spare)).then(|| self.take_ops())
+        (self.header_bytes > 0 && (trailer_bytes..=self.ops.len() / 8).contains(&spare)).then(|| self.take_ops())
     }
 
     pub(crate) fn take_ops(&mut self) -> BytesMut {
-        self.room = 0;
+        self.header_bytes = 0;
         std::mem::take(&mut self.ops)
     }
 }
@@ -505,7 +505,7 @@ mod tests {
         assert!(small.bytes() <= small.ops.capacity() && small.ops.capacity() < 150, "{}", small.ops.capacity());
         assert_eq!(chunk.bytes(), op::HEADER_BYTES + 4 + 3 + 4 + value.len() + 8 + 1);
         let (begin, bytes) = (chunk.ops.as_ptr(), chunk.op_bytes().to_vec());
-        let ops = chunk.take_roomy_ops(TRAILER_BYTES).expect("there is room");
+        let ops = chunk.take_ops_with_header(TRAILER_BYTES).expect("there is room");
         assert_eq!((ops.as_ptr(), &ops[batch::HEADER_BYTES..]), (begin, &bytes[..]));
         assert!(
             ops.capacity() <= ops.len() + OP_OVERHEAD_BYTES + TRAILER_BYTES,
@@ -513,7 +513,7 @@ mod tests {
             ops.capacity(),
             ops.len()
         );
-        assert!(chunk.bytes() == 0 && small.take_roomy_ops(0).is_none());
+        assert!(chunk.bytes() == 0 && small.take_ops_with_header(0).is_none());
     }
 
     #[test]
@@ -521,7 +521,7 @@ mod tests {
         let mut chunk = Chunk::new(Protocol::Resp2);
         push(&mut chunk, &[7; ENTRY_BYTES_MIN]);
         push(&mut chunk, &[7; 100]);
-        assert_eq!((chunk.take_roomy_ops(0), chunk.op_count), (None, 2));
+        assert_eq!((chunk.take_ops_with_header(0), chunk.op_count), (None, 2));
         assert!(chunk.bytes() > ENTRY_BYTES_MIN);
     }
 

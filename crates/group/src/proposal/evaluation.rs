@@ -23,12 +23,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use kvorum_command::op::{self, EntryFacts, Op};
-use kvorum_command::{Outline, Peak};
+use kvorum_command::{Outline, WorstCase};
 use kvorum_keyspace::{Change, Keyspace, Listening, NotOwned, Position, Scratch};
 use kvorum_protocol::Reply;
 use kvorum_protocol::slot::KeySlot;
 use kvorum_runtime::clock::{Boottime, ProcessorTime, Timestamp};
-use kvorum_runtime::ledger::Reservation;
+use kvorum_runtime::ledger::MeteredReservation;
 use kvorum_runtime::planted::{self, Bug};
 pub use memory::Refusal;
 
@@ -60,7 +60,7 @@ pub struct Evaluation<'a> {
     is_abandoned: &'a AtomicBool,
     allowance: Allowance,
     fitting: &'a mut Fitting,
-    reservation: Reservation,
+    reservation: MeteredReservation,
     /// Why the last command was not run, if the request must not simply be sent again.
     refusal: Option<Refusal>,
     /// The request under way could be logged without an evaluation, and one of this chunk should be.
@@ -74,7 +74,7 @@ pub struct Evaluation<'a> {
     chunk: Chunk,
     /// The number and the bytes of the ops that belong to finished requests.
     kept: (u32, usize),
-    kept_peak: Peak,
+    kept_worst_case: WorstCase,
     /// The scratch copy holds writes that will not be logged.
     is_spoiled: bool,
     /// The cues, each with the number of the op that it precedes.
@@ -112,7 +112,7 @@ pub struct Lent<'a> {
     pub is_abandoned: &'a AtomicBool,
     pub allowance: Allowance,
     pub(crate) fitting: &'a mut Fitting,
-    pub reservation: Reservation,
+    pub reservation: MeteredReservation,
     /// The evaluation runs on the group's worker.
     pub is_brief: bool,
 }
@@ -147,7 +147,7 @@ impl<'a> Evaluation<'a> {
         } = lent;
         debug_assert!(blocked.is_sorted(), "blocked key slots are searched by bisection");
         scratch.begin_entry(entry.seq);
-        fitting.room.is_for_evaluation = true;
+        fitting.headroom.is_for_evaluation = true;
         scratch.link_like(source);
         let mut evictions = Bytes::copy_from_slice(chunk.op_bytes());
         let mut evaluation = Self {
@@ -162,7 +162,7 @@ impl<'a> Evaluation<'a> {
             blocked,
             is_abandoned,
             allowance,
-            kept_peak: fitting.peak,
+            kept_worst_case: fitting.worst_case,
             fitting,
             reservation,
             refusal: None,
@@ -325,7 +325,7 @@ impl<'a> Evaluation<'a> {
     /// Ends a request whose writes are to be logged.
     pub fn keep(&mut self) {
         self.kept = (self.chunk.op_count, self.chunk.ops.len());
-        self.kept_peak = self.fitting.peak;
+        self.kept_worst_case = self.fitting.worst_case;
         self.kept_cues = (self.cues.len(), self.cue_bytes);
         // § A watching transaction later in this entry must see that a key has changed.
         if let Some(changes) = self.take_changes() {
@@ -342,7 +342,7 @@ impl<'a> Evaluation<'a> {
         self.is_spoiled |= self.chunk.op_count > self.kept.0 && !planted::is(Bug::StoppedWritesAreKept);
         self.chunk.op_count = self.kept.0;
         self.chunk.ops.truncate(self.kept.1);
-        self.fitting.peak = self.kept_peak;
+        self.fitting.worst_case = self.kept_worst_case;
         self.cues.truncate(self.kept_cues.0);
         self.cue_bytes = self.kept_cues.1;
         self.take_changes();

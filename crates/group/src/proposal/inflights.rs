@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use kvorum_command::{Effects, Peak};
+use kvorum_command::{Effects, WorstCase};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::Instant;
@@ -50,7 +50,7 @@ pub struct InFlight {
 /// What an entry may do to the memory of its replicas; see `group/proposer/admission/fitting.rs`.
 #[derive(Debug)]
 pub(crate) struct Load {
-    pub peak: Peak,
+    pub worst_case: WorstCase,
     pub effects: Arc<Effects>,
     pub unannounced_bytes: u64,
     _loan: Option<Loan>,
@@ -65,8 +65,8 @@ pub struct Place {
 
 impl Load {
     pub fn new(fitting: Fitting, loan: Option<Loan>) -> Self {
-        let Fitting { peak, unannounced_bytes, forecast, .. } = fitting;
-        Self { peak, unannounced_bytes, effects: Arc::new(forecast.into_effects()), _loan: loan }
+        let Fitting { worst_case, unannounced_bytes, forecast, .. } = fitting;
+        Self { worst_case, unannounced_bytes, effects: Arc::new(forecast.into_effects()), _loan: loan }
     }
 }
 

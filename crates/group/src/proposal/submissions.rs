@@ -22,14 +22,14 @@ pub struct Submission {
     pub chunk: Chunk,
     pub outcome: oneshot::Sender<ChunkOutcome>,
     /// The chunk's share of `BYTES_MAX` while it is queued.
-    room: Option<OwnedSemaphorePermit>,
+    capacity: Option<OwnedSemaphorePermit>,
     /// How often its first write was measured, and then had to wait for memory.
     pub(crate) vain_measurements: u8,
 }
 
 impl Submission {
     pub fn new(chunk: Chunk, outcome: oneshot::Sender<ChunkOutcome>) -> Self {
-        Self { chunk, outcome, room: None, vain_measurements: 0 }
+        Self { chunk, outcome, capacity: None, vain_measurements: 0 }
     }
 
     /// A chunk of the proposer's own, whose outcome nobody waits for.
@@ -38,7 +38,7 @@ impl Submission {
     }
 
     pub fn leave_queue(&mut self) {
-        self.room = None;
+        self.capacity = None;
     }
 
     /// Whether the submitter has stopped waiting, because it took the outcome to be unknown or is gone.
@@ -56,12 +56,12 @@ pub fn reroute(submissions: impl IntoIterator<Item = Submission>) {
 #[derive(Debug)]
 pub struct Submissions {
     queue: mpsc::Sender<Submission>,
-    room: Arc<Semaphore>,
+    capacity: Arc<Semaphore>,
 }
 
 pub fn channel() -> (Submissions, mpsc::Receiver<Submission>) {
     let (queue, queued) = mpsc::channel(CHUNKS_MAX);
-    (Submissions { queue, room: Arc::new(Semaphore::new(BYTES_MAX as usize)) }, queued)
+    (Submissions { queue, capacity: Arc::new(Semaphore::new(BYTES_MAX as usize)) }, queued)
 }
 
 impl Submissions {
@@ -77,14 +77,14 @@ impl Submissions {
     /// Queues the chunk once there is room, and returns the receiver for its outcome. `None` if the proposer has ended.
     /// Cancel-safe: the chunk is not queued until this returns.
     pub async fn enqueue(&self, chunk: Chunk) -> Option<oneshot::Receiver<ChunkOutcome>> {
-        let room = if chunk.bytes() < LARGE_BYTES_MIN {
+        let capacity = if chunk.bytes() < LARGE_BYTES_MIN {
             None
         } else {
             let bytes = u32::try_from(chunk.bytes()).unwrap_or(BYTES_MAX).min(BYTES_MAX);
-            Some(self.room.clone().acquire_many_owned(bytes).await.expect("it is never closed"))
+            Some(self.capacity.clone().acquire_many_owned(bytes).await.expect("it is never closed"))
         };
         let (outcome, receiver) = oneshot::channel();
-        self.queue.send(Submission { room, ..Submission::new(chunk, outcome) }).await.ok().map(|()| receiver)
+        self.queue.send(Submission { capacity, ..Submission::new(chunk, outcome) }).await.ok().map(|()| receiver)
     }
 }
 

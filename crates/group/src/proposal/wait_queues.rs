@@ -106,18 +106,18 @@ impl KeyQueues {
             let length = value.as_ref().map_or(0, |value| value.part(0).len().max(1));
             let stream = value.filter(|_| *value_type == ValueType::Stream).map(Stream::from);
             for (group, queue) in queues {
-                let room = count_max - due.len();
+                let count_left = count_max - due.len();
                 match group {
-                    _ if room == 0 => return due,
+                    _ if count_left == 0 => return due,
                     Some(group) => match stream.as_ref().and_then(|stream| queue.undelivered(stream, group, *feeds)) {
-                        Some(entries) => due.extend(queue.takers(entries + added).take(room)),
+                        Some(entries) => due.extend(queue.takers(entries + added).take(count_left)),
                         // The stream or the group is gone, which ends every wait with an error.
-                        None => due.extend(queue.waiters.keys().map(|(_, id)| *id).take(room)),
+                        None => due.extend(queue.waiters.keys().map(|(_, id)| *id).take(count_left)),
                     },
                     None if *value_type == ValueType::Stream => {
-                        due.extend(queue.readers(stream.as_ref(), added).take(room))
+                        due.extend(queue.readers(stream.as_ref(), added).take(count_left))
                     }
-                    None => due.extend(queue.takers(length + added).take(room)),
+                    None => due.extend(queue.takers(length + added).take(count_left)),
                 }
             }
         }

@@ -83,7 +83,7 @@ impl Appender {
         let has_attempts = submissions.iter().any(|submission| submission.chunk.waiter.is_some());
         let batch = encode(&header, &mut submissions);
         let (_, ops) = batch::decode(&batch).expect("it was just encoded");
-        let bytes_max = load.as_ref().map_or(u64::MAX, |load| load.peak.bytes());
+        let bytes_max = load.as_ref().map_or(u64::MAX, |load| load.worst_case.bytes());
         let in_flight = InFlight { seq, bytes: batch.0.len(), ops: ops.clone(), evaluated_bytes, has_attempts, load };
         let place = (leadership.window.enter(in_flight), self.cycle.enter(self.state.id));
         let traces = submissions.iter().filter_map(|submission| submission.chunk.trace.clone());
@@ -193,7 +193,7 @@ fn encode(header: &BatchHeader, submissions: &mut [Submission]) -> Batch {
         first_op += chunk.op_count;
     }
     if let [only] = submissions
-        && let Some(ops) = only.chunk.take_roomy_ops(batch::trailer_bytes(&markers))
+        && let Some(ops) = only.chunk.take_ops_with_header(batch::trailer_bytes(&markers))
     {
         return batch::encode_in_place(header, ops, &markers);
     }

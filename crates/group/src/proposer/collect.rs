@@ -213,12 +213,12 @@ impl Collector {
             Intake::Open(leadership) => leadership.clone(),
         };
         let (in_flight, bytes) = leadership.window.in_flight();
-        let has_room = (in_flight < WINDOW_ENTRIES && bytes < WINDOW_BYTES) || self.fits_by_bytes(bytes);
-        if self.forming.is_full() && has_room {
+        let has_capacity = (in_flight < WINDOW_ENTRIES && bytes < WINDOW_BYTES) || self.fits_by_bytes(bytes);
+        if self.forming.is_full() && has_capacity {
             return Verdict::Now(Turn { leadership, in_vain: false });
         }
         if in_flight > 0 {
-            let may_follow = has_room && !self.forming.submissions.is_empty();
+            let may_follow = has_capacity && !self.forming.submissions.is_empty();
             return match may_follow.then(|| self.cadence.next_entry_at(&leadership.window)).flatten() {
                 Some(at) if at <= Instant::now() => Verdict::Now(Turn { leadership, in_vain: false }),
                 at => Verdict::Freed(leadership, at),

@@ -19,14 +19,14 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use kvorum_command::op::{self, EntryFacts};
-use kvorum_command::{Outline, Peak, growth_bytes};
+use kvorum_command::{Outline, WorstCase, growth_bytes};
 use kvorum_keyspace::{Scratch, Time};
 use kvorum_protocol::Protocol;
 use kvorum_protocol::slot::KeySlot;
 use kvorum_raft::LeaderId;
 use kvorum_raft::batch::{BATCH_BYTES_MAX, BatchKind};
 use kvorum_raft::blocking;
-use kvorum_runtime::ledger::{Part, Reservation};
+use kvorum_runtime::ledger::{MeteredReservation, Part};
 use kvorum_runtime::planted::{self, Bug};
 use tokio::time::Instant;
 
@@ -144,7 +144,7 @@ impl Evaluator {
             return Some(());
         }
         let request_bytes: usize = requests.iter().map(|submission| submission.chunk.bytes()).sum();
-        let Some(mut evictions) = admission.room_for_evaluation(round, request_bytes as u64).await else {
+        let Some(mut evictions) = admission.evict_for_evaluation(round, request_bytes as u64).await else {
             reroute(requests);
             return None;
         };
@@ -281,18 +281,18 @@ impl Evaluator {
         // Blocking work fails only when the process is ending.
         let (scratch, evaluated) = result.ok()?;
         self.state.overlay.lock().scratch = Some(scratch);
-        let Fitting { peak, lacked, room, .. } = evaluated.fitting;
+        let Fitting { worst_case, lacked, headroom, .. } = evaluated.fitting;
         if let Some(lacked) = lacked {
             // The request may go on to write more. Waiting for twice as much bounds how often it is evaluated.
-            let (bytes, hoped_bytes) = (needed_bytes(lacked), room.hoped_bytes());
+            let (bytes, hoped_bytes) = (needed_bytes(lacked), headroom.hoped_bytes());
             // § The request itself takes a part of the hoped room, so near the end of that room the steps are small.
             let bytes =
                 (2 * bytes).min(hoped_bytes / 5 * 2).max(bytes + hoped_bytes.saturating_sub(bytes).min(bytes) / 8);
-            admission.waiting.note_lack(Peak::working(bytes.saturating_sub(Peak::default().bytes())));
+            admission.waiting.note_lack(WorstCase::working(bytes.saturating_sub(WorstCase::default().bytes())));
         }
-        match if is_wanted { admission.borrow(round, peak).await } else { None } {
+        match if is_wanted { admission.borrow(round, worst_case).await } else { None } {
             Some((true, loan)) => return Some(Evaluated { loan, ..evaluated }),
-            Some((false, _)) if lacked.is_none() => admission.waiting.note_lack(peak),
+            Some((false, _)) if lacked.is_none() => admission.waiting.note_lack(worst_case),
             Some((false, _)) | None => (),
         }
         let unlogged = evaluated.unlogged.into_iter().map(|(submission, _)| submission);
@@ -338,7 +338,7 @@ impl Job {
         let (is_brief, is_abandoned) = (is_abandoned.is_none(), is_abandoned.unwrap_or(&never));
         let (applied, blocked) = (state.stamp(), &self.blocked[..]);
         let (allowance, mut fitting) = (self.allowance, self.fitting);
-        let mut reservation = Reservation::new(&state.room.ledger, Part::Scripts);
+        let mut reservation = MeteredReservation::new(&state.apply_memory.ledger, Part::Scripts);
         reservation.may_block = !is_brief;
         // § Other groups' writes must not fill the room that a cache has made for this try.
         reservation.evict_for(self.lacked_bytes);

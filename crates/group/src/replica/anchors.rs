@@ -5,7 +5,7 @@
 
 use kvorum_raft::batch;
 use kvorum_raft::log::READ_BYTES_MAX;
-use kvorum_runtime::ledger::{Grant, Part};
+use kvorum_runtime::ledger::{Part, Reservation};
 use openraft::EntryPayload;
 
 use crate::replica::extract::SupplyError;
@@ -48,10 +48,10 @@ impl Group {
 
     /// `None` if the log ends before this index, or the entry has no nonce.
     async fn anchor_at(&self, index: u64) -> Result<Option<Anchor>, SupplyError> {
-        let (log, mut grant) = (&self.log, Grant::new(&self.memory.ledger, Part::Transfers));
+        let (log, mut reservation) = (&self.log, Reservation::new(&self.memory.ledger, Part::Transfers));
         if log.last_log_id().is_none_or(|last| last.index < index) {
             return Ok(None);
-        } else if log.entry_bytes(index) > READ_BYTES_MAX && !grant.try_resize(2 * log.entry_bytes(index)) {
+        } else if log.entry_bytes(index) > READ_BYTES_MAX && !reservation.try_resize(2 * log.entry_bytes(index)) {
             return Err(SupplyError::Memory);
         }
         match log.entries(index, index + 1).await.ok().and_then(|mut entries| entries.pop()).map(|entry| entry.payload)

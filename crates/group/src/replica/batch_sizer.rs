@@ -5,8 +5,8 @@
 
 use std::sync::Arc;
 
-use kvorum_command::{Forecast, Outline, Peak};
-use kvorum_runtime::ledger::{Grant, Part};
+use kvorum_command::{Forecast, Outline, WorstCase};
+use kvorum_runtime::ledger::{Part, Reservation};
 
 use crate::credit::needed_bytes;
 use crate::replica::handle::Group;
@@ -18,7 +18,7 @@ const NEEDED_BYTES_MIN: u64 = 2 << 20;
 pub struct BatchSizer {
     group: Arc<Group>,
     forecast: Forecast,
-    peak: Peak,
+    worst_case: WorstCase,
     needed_bytes_max: u64,
     /// The length of a batch's ops should not exceed this.
     pub logged_bytes_max: usize,
@@ -27,16 +27,16 @@ pub struct BatchSizer {
 /// While this lives, the group's nodes spill strings and drop spare log to make room for a batch that waits.
 pub struct BatchWant {
     group: Arc<Group>,
-    _local: Grant,
+    _local: Reservation,
 }
 
 impl BatchSizer {
     pub fn new(group: &Arc<Group>) -> Self {
-        let credit_bytes = group.memory.room(group.id()).credit_bytes();
+        let credit_bytes = group.memory.headroom(group.id()).credit_bytes();
         Self {
             group: group.clone(),
             forecast: Forecast::new(group.state.present_level(), []),
-            peak: Peak::default(),
+            worst_case: WorstCase::default(),
             needed_bytes_max: (credit_bytes / 2).max(NEEDED_BYTES_MIN),
             logged_bytes_max: (credit_bytes / 32).clamp(16 << 10, 256 << 10) as usize,
         }
@@ -44,8 +44,8 @@ impl BatchSizer {
 
     /// Adds the op. False if the batch then needs too much.
     pub fn add(&mut self, op: Outline<'_>) -> bool {
-        self.peak = self.peak.then(self.forecast.add(op, self.group.keyspace()));
-        needed_bytes(self.peak) <= self.needed_bytes_max
+        self.worst_case = self.worst_case.then(self.forecast.add(op, self.group.keyspace()));
+        needed_bytes(self.worst_case) <= self.needed_bytes_max
     }
 }
 
@@ -57,8 +57,8 @@ impl BatchWant {
         for op in Outline::all(ops) {
             sizer.add(op);
         }
-        let bytes = needed_bytes(sizer.peak).min(memory.room(group.id()).hoped_bytes());
-        let mut local = Grant::new(&memory.ledger, Part::Writes);
+        let bytes = needed_bytes(sizer.worst_case).min(memory.headroom(group.id()).hoped_bytes());
+        let mut local = Reservation::new(&memory.ledger, Part::Writes);
         local.evict_for(bytes);
         memory.credit.want(group.id(), bytes);
         memory.refresh();

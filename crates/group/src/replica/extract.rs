@@ -18,7 +18,7 @@ use kvorum_raft::Entry;
 use kvorum_raft::batch::{self, BatchKind};
 use kvorum_raft::log::READ_BYTES_MAX;
 use kvorum_runtime::clock::Timestamp;
-use kvorum_runtime::ledger::{Grant, Part};
+use kvorum_runtime::ledger::{Part, Reservation};
 use openraft::EntryPayload;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
@@ -40,7 +40,7 @@ pub struct Extract {
     pub is_cut: bool,
     /// The last entry that has a nonce.
     pub anchor: Option<Anchor>,
-    pub grant: Grant,
+    pub reservation: Reservation,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
@@ -119,12 +119,13 @@ impl Group {
             return Err(SupplyError::Unavailable);
         }
         let (mut next, end, began) = (after.index + 1, last.min(logged) + 1, Instant::now());
-        let (mut encoder, mut grant) = (Encoder::default(), Grant::new(&self.memory.ledger, Part::Transfers));
+        let (mut encoder, mut reservation) =
+            (Encoder::default(), Reservation::new(&self.memory.ledger, Part::Transfers));
         while next < end && encoder.bytes() < bytes_max && began.elapsed() < READ_TIME_MAX {
             let entry_bytes = log.entry_bytes(next);
             if entry_bytes > READ_BYTES_MAX && next > after.index + 1 {
                 break;
-            } else if entry_bytes > READ_BYTES_MAX && !grant.try_resize(2 * entry_bytes) {
+            } else if entry_bytes > READ_BYTES_MAX && !reservation.try_resize(2 * entry_bytes) {
                 return Err(SupplyError::Memory);
             }
             let is_purged = || log.purged_index() >= Some(next);
@@ -141,9 +142,9 @@ impl Group {
                 tokio::task::yield_now().await;
             }
         }
-        grant.record(encoder.bytes() as u64);
+        reservation.record(encoder.bytes() as u64);
         encoder.parts.push_back(encoder.open.freeze());
-        Ok(Extract { parts: encoder.parts, commit_index, is_cut: next < end, anchor: encoder.anchor, grant })
+        Ok(Extract { parts: encoder.parts, commit_index, is_cut: next < end, anchor: encoder.anchor, reservation })
     }
 
     /// How much of its newest log this replica keeps for a standby. § That log gives way to the data and to writes,

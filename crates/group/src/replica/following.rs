@@ -5,13 +5,13 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use bytes::BytesMut;
 use kvorum_command::op::{EntryFacts, OpCode};
-use kvorum_command::{Forecast, Outline, Peak};
+use kvorum_command::{Forecast, Outline, WorstCase};
 use kvorum_protocol::Protocol;
 use kvorum_protocol::slot::KeySlot;
 use kvorum_raft::blocking;
 use kvorum_topology::{FollowStatus, LinkState, LinkStatus};
 
-use crate::credit::{Fitting, Room};
+use crate::credit::{Fitting, Headroom};
 use crate::proposal::{ChunkOutcome, FollowFence, Item};
 use crate::replica::handle::Group;
 use crate::replica::moves::{OVERDRAFT_PART, PAGE_COPIES};
@@ -79,8 +79,8 @@ impl Group {
     pub fn has_memory_for(&self, ops: &[u8]) -> bool {
         let entry =
             EntryFacts { stamp: self.state.stamp(), seq: 1, level: self.state.level.load(Relaxed), op_shift: 0 };
-        let (forecast, room) = (Forecast::new(entry.level, []), self.memory.room(self.id()));
-        Fitting::new(forecast, room).fits_whole(ops, self.keyspace(), entry, &self.memory.ledger)
+        let (forecast, headroom) = (Forecast::new(entry.level, []), self.memory.headroom(self.id()));
+        Fitting::new(forecast, headroom).fits_whole(ops, self.keyspace(), entry, &self.memory.ledger)
     }
 
     /// Like [`Self::has_memory_for`], for a standby's batch, which it then takes from the credit. `None` if the process
@@ -89,20 +89,21 @@ impl Group {
     pub async fn admits_from_source(&self, ops: &mut BytesMut) -> Option<bool> {
         let (memory, state, bytes) = (&self.memory, self.state.clone(), PAGE_COPIES * ops.len() as u64);
         // The batch is in memory already, which is one of its entry's two copies.
-        let built = Peak { logged_bytes: ops.len() as u64 / 2, ..Peak::default() };
-        let room = self.standby_room().for_built_entry(built);
+        let built = WorstCase { logged_bytes: ops.len() as u64 / 2, ..WorstCase::default() };
+        let headroom = self.standby_headroom().for_built_entry(built);
         let entry = EntryFacts { stamp: state.stamp(), seq: 1, level: state.present_level(), op_shift: 0 };
-        let fitting = Fitting::new(Forecast::new(entry.level, []), room);
+        let fitting = Fitting::new(Forecast::new(entry.level, []), headroom);
         let first_code = Outline::all(ops).next().map(|op| op.header.code);
         let fits = match first_code {
             None => true,
-            Some(OpCode::MOVE) => !room.is_full() && room.free_bytes() >= 2 * bytes,
+            Some(OpCode::MOVE) => !headroom.is_full() && headroom.free_bytes() >= 2 * bytes,
             Some(_) => {
                 let taken = std::mem::take(ops);
-                let (fits, taken) =
-                    blocking(move || (fitting.fits_whole(&taken, &state.keyspace, entry, &state.room.ledger), taken))
-                        .await
-                        .ok()?;
+                let (fits, taken) = blocking(move || {
+                    (fitting.fits_whole(&taken, &state.keyspace, entry, &state.apply_memory.ledger), taken)
+                })
+                .await
+                .ok()?;
                 *ops = taken;
                 fits
             }
@@ -119,13 +120,13 @@ impl Group {
     /// How much more data a standby's group can hold on its fullest node. Negative if that is overfull.
     #[doc(hidden)]
     pub fn standby_growth_bytes(&self) -> i64 {
-        self.standby_room().growth_bytes.saturating_add_unsigned(self.memory.spill_room_bytes().unwrap_or(0))
+        self.standby_headroom().growth_bytes.saturating_add_unsigned(self.memory.spill_space_bytes().unwrap_or(0))
     }
 
     /// § The data may exceed the capacity as it may for a slot move. A source with the same limit fills its own, and
     /// the evictions that make room come later in its log.
-    fn standby_room(&self) -> Room {
-        self.memory.room(self.id()).overdrawn(self.memory.ledger.working_bytes() / OVERDRAFT_PART)
+    fn standby_headroom(&self) -> Headroom {
+        self.memory.headroom(self.id()).overdrawn(self.memory.ledger.working_bytes() / OVERDRAFT_PART)
     }
 
     /// Logs `ops` and then `last` as one entry, if `fence` holds. True if that entry is known to be applied.

@@ -8,7 +8,7 @@ use kvorum_raft::blocking;
 use kvorum_runtime::clock::until_tick;
 use tokio::sync::Notify;
 
-use crate::indexing::Purse;
+use crate::indexing::MemoryBudget;
 use crate::replica::handle::Group;
 
 /// How often graphs are compared with their keys while no entry is applied. Slots and snapshots change keys too.
@@ -28,7 +28,7 @@ pub(super) async fn keep_vector_graphs(group: Arc<Group>) {
             wanted.notified().await;
         }
         let (state, shared, applied) = (group.state.clone(), graphs.clone(), group.state.progress.next_applied());
-        let (space, memory) = (group.index_space(), Purse::new(&group.memory.ledger));
+        let (space, memory) = (group.index_space(), MemoryBudget::new(&group.memory.ledger));
         let step = move || {
             if space.is_overfull() {
                 shared.clear();

@@ -183,7 +183,7 @@ impl Group {
         let is_nearly_full = self.account.is_nearly_full.load(Ordering::Relaxed);
         let is_refused = |bytes| {
             (limit_bytes > 0 && memory.refuses(self.id(), bytes, limit_bytes))
-                || (is_nearly_full && memory.room(self.id()).is_full())
+                || (is_nearly_full && memory.headroom(self.id()).is_full())
         };
         (limit_bytes > 0 || is_nearly_full) && bytes().is_some_and(is_refused)
     }

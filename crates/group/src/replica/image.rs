@@ -6,7 +6,7 @@ use kvorum_keyspace::{Image, ImageKey, ParkedCapture, ReadAhead};
 use kvorum_protocol::slot::{Slot, SlotSet};
 use kvorum_raft::blocking;
 use kvorum_runtime::clock::Timestamp;
-use kvorum_runtime::ledger::TransferGrant;
+use kvorum_runtime::ledger::TransferReservation;
 
 use crate::replica::handle::Group;
 use crate::state_machine::GroupState;
@@ -22,7 +22,7 @@ pub struct BackupImage {
     stamp: Timestamp,
     /// One capture for each remaining pass.
     passes: Vec<ParkedCapture>,
-    grant: TransferGrant,
+    reservation: TransferReservation,
 }
 
 impl BackupImage {
@@ -32,7 +32,7 @@ impl BackupImage {
         // Only the last pass looks at strings.
         let (is_last, mut ahead) = (self.passes.is_empty(), ReadAhead::default());
         while let Some(export) = if is_last { ahead.next_of(&mut capture) } else { capture.next() } {
-            self.grant.advance(export.key_count(), capture.kept_bytes());
+            self.reservation.advance(export.key_count(), capture.kept_bytes());
             if self.slots.contains(export.key_slot().slot()) {
                 export.live_keys(self.stamp).try_for_each(&mut *visit)?;
             }
@@ -67,7 +67,11 @@ impl Group {
             slots,
             stamp: state.stamp(),
             passes: (0..PASS_COUNT).map(|_| state.keyspace.begin_capture_of_keys(slots).park()).collect(),
-            grant: TransferGrant::new(&ledger, PASS_COUNT * state.keyspace.counters().keys, state.used_bytes()),
+            reservation: TransferReservation::new(
+                &ledger,
+                PASS_COUNT * state.keyspace.counters().keys,
+                state.used_bytes(),
+            ),
         };
         self.between_entries(wanted, take).await
     }

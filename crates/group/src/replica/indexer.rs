@@ -8,9 +8,9 @@ use std::time::Duration;
 use kvorum_raft::{blocking, failpoints};
 use kvorum_runtime::clock::until_tick;
 
-use crate::indexing::{Cut, Cutter, Definitions, Evictable, Purse, Sizes, Space, Upkept, backlog_bytes_max};
+use crate::indexing::{Cut, Cutter, Definitions, Evictable, MemoryBudget, Sizes, Space, Upkept, backlog_bytes_max};
 use crate::replica::handle::Group;
-use crate::replica::index_room::IndexRoom;
+use crate::replica::index_memory::IndexMemory;
 
 const TICK: Duration = Duration::from_millis(100);
 /// How long writes gather for one cut, unless a search or the proposer waits for them.
@@ -21,12 +21,12 @@ const AHEAD_PART: usize = 4;
 struct Indexer {
     group: Arc<Group>,
     cutter: Cutter,
-    room: IndexRoom,
+    memory: IndexMemory,
 }
 
 /// Runs until it is aborted with its group, or the runtime shuts down.
-pub(super) async fn keep_indexes(group: Arc<Group>, room: IndexRoom) {
-    let indexer = Indexer { group: group.clone(), cutter: Cutter::default(), room };
+pub(super) async fn keep_indexes(group: Arc<Group>, memory: IndexMemory) {
+    let indexer = Indexer { group: group.clone(), cutter: Cutter::default(), memory };
     tokio::select! {
         biased;
         _ = indexer.run() => (),
@@ -38,7 +38,7 @@ pub(super) async fn keep_indexes(group: Arc<Group>, room: IndexRoom) {
 async fn keep_graphs(group: &Group) {
     loop {
         group.indexing.upkeep_due.notified().await;
-        let (shared, memory) = (group.indexing.clone(), Purse::empty(&group.memory.ledger));
+        let (shared, memory) = (group.indexing.clone(), MemoryBudget::empty(&group.memory.ledger));
         let Ok(Upkept { has_worked, lacks_memory }) = blocking(move || shared.indexes.keep_up(&memory)).await else {
             return;
         };
@@ -55,7 +55,7 @@ impl Indexer {
     async fn run(mut self) -> Option<()> {
         let (state, indexing) = (self.group.state.clone(), self.group.indexing.clone());
         loop {
-            while self.cutter.is_idle() && self.room.is_idle() && indexing.definitions.lock().1.is_empty() {
+            while self.cutter.is_idle() && self.memory.is_idle() && indexing.definitions.lock().1.is_empty() {
                 indexing.cut_wanted.notified().await;
             }
             let applied = state.progress.next_applied();
@@ -64,13 +64,13 @@ impl Indexer {
             let cut = self.take_cut(&space).await?;
             indexing.set_overdue(self.cutter.overdue(state.keyspace.index_backlog().bytes_max));
             indexing.cut_taken.notify_one();
-            self.room.store().await;
+            self.memory.store().await;
             let (has_more, data_bytes, is_change) =
                 (cut.has_more, cut.data_bytes, indexing.indexes.is_changed_by(&cut));
             let (is_starved, mut shortfalls) = (cut.is_starved, Vec::new());
             if is_change {
                 failpoints::before("index", self.group.id().0).await;
-                let (shared, memory) = (indexing.clone(), Purse::new(&self.group.memory.ledger));
+                let (shared, memory) = (indexing.clone(), MemoryBudget::new(&self.group.memory.ledger));
                 let ahead_bytes = usize::try_from(space.balance.free_bytes).unwrap_or(0) / AHEAD_PART;
                 let entered = blocking(move || shared.indexes.enter(cut, &memory, ahead_bytes)).await.ok()?;
                 if entered.has_news {
@@ -83,7 +83,7 @@ impl Indexer {
             let may_be_marked = is_change && shortfalls.is_empty();
             let has_more = has_more && shortfalls.is_empty();
             if !is_starved || !shortfalls.is_empty() {
-                self.room.note_attempt(shortfalls, &space);
+                self.memory.note_attempt(shortfalls, &space);
             }
             state.index_footprint.note(self.sizes(data_bytes, &space));
             if is_change && self.group.memory.is_active() {
@@ -113,8 +113,9 @@ impl Indexer {
     async fn take_cut(&mut self, space: &Space) -> Option<Cut> {
         let state = &self.group.state;
         let _turn = state.apply_turn.acquire().await.ok()?;
-        let (definitions, room) = self.room.plan(&self.cutter, space);
-        let mut take = |definitions: &Definitions| self.cutter.take(&state.keyspace, definitions, state.stamp(), room);
+        let (definitions, allowance) = self.memory.plan(&self.cutter, space);
+        let mut take =
+            |definitions: &Definitions| self.cutter.take(&state.keyspace, definitions, state.stamp(), allowance);
         let cut = state.has_replayed().then(|| state.progress.read_outside_installs(|| take(&definitions))).flatten();
         Some(cut.unwrap_or_else(|| take(&Definitions::new())))
     }

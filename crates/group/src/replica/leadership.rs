@@ -69,7 +69,7 @@ impl LeadershipTask {
         let (mut logged, mut given_up) = (None, None);
         loop {
             let look = self.evaluate().await;
-            if self.state.room.needed_limit_bytes().is_some() {
+            if self.state.apply_memory.needed_limit_bytes().is_some() {
                 self.give_up(&mut given_up).await;
             }
             let is_idle = std::mem::replace(&mut logged, look.logged) == look.logged && self.has_nothing_to_do(look);
@@ -151,7 +151,7 @@ impl LeadershipTask {
         }
         let look = self.look(own);
         // A lasting wait for memory is an outage, not long work: requests must not wait for its end.
-        let is_stuck = self.state.room.needed_limit_bytes().is_some();
+        let is_stuck = self.state.apply_memory.needed_limit_bytes().is_some();
         self.liveness.note(if is_stuck { Look { has_quorum: false, committed: look.applied, ..look } } else { look });
         self.report().await;
         look

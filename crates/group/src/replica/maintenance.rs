@@ -13,7 +13,7 @@ use kvorum_protocol::slot::{KeySlot, Slot};
 use kvorum_raft::log::{GroupLog, Space};
 use kvorum_raft::snapshot::LogSize;
 use kvorum_runtime::clock::until_tick;
-use kvorum_runtime::ledger::{Grant, Part};
+use kvorum_runtime::ledger::{Part, Reservation};
 use kvorum_topology::GroupId;
 use tokio::sync::watch;
 
@@ -93,7 +93,7 @@ struct LogBounds {
     by_data_bytes: u64,
     data_bytes: u64,
     /// How many entries to replay the node's memory allows.
-    entries_in_room: u64,
+    entries_that_fit: u64,
 }
 
 impl LogBounds {
@@ -110,7 +110,7 @@ impl LogBounds {
 
     /// How many entries the replica logs between two snapshots at most, staggered like `snapshot_at`.
     fn entries_max(self, before: u64) -> u64 {
-        let count = REPLAYED_ENTRIES_MAX.max(self.data_bytes / DATA_BYTES_PER_ENTRY).min(self.entries_in_room);
+        let count = REPLAYED_ENTRIES_MAX.max(self.data_bytes / DATA_BYTES_PER_ENTRY).min(self.entries_that_fit);
         count + count / LATER_PART * before.min(EARLIER_STEPS)
     }
 
@@ -153,7 +153,7 @@ impl Upkeep {
     pub async fn run(self) {
         let mut resume = KeySlot::new(0).expect("0 is a key slot");
         let mut covered = Covered::default();
-        let mut log_memory = Grant::new(&self.group.memory.ledger, Part::Log);
+        let mut log_memory = Reservation::new(&self.group.memory.ledger, Part::Log);
         loop {
             // § Found the group even when disk space is short, because a group without its slots cannot even answer
             // reads.
@@ -174,7 +174,7 @@ impl Upkeep {
                 self.give_way_to_install().await;
                 log_memory.record(self.log.resident_bytes());
             }
-            self.group.state().room.forget_measurement();
+            self.group.state().apply_memory.forget_measurement();
             free_flushed(self.group.keyspace()).await;
             if !more_due {
                 tokio::time::sleep(until_tick(TICK)).await;
@@ -247,13 +247,13 @@ impl Upkeep {
         let (threshold, data_bytes) = (&self.group.state().snapshot_threshold, self.group.keyspace().counters().bytes);
         threshold.update(data_bytes, LogSize { bytes: self.log.bytes(), entry_count: self.log.entry_count() });
         let memory = &self.group.memory;
-        let entries_in_room = if memory.used_bytes() > memory.ledger.limit_bytes() / 2 {
+        let entries_that_fit = if memory.used_bytes() > memory.ledger.limit_bytes() / 2 {
             let share_bytes = memory.ledger.working_bytes() / memory.replica_count().max(1) as u64;
             (share_bytes / WORKING_BYTES_PER_ENTRY).max(REPLAYED_ENTRIES_MIN)
         } else {
             u64::MAX
         };
-        LogBounds { log_bytes_max: self.log_bytes_max, by_data_bytes: threshold.bytes(), data_bytes, entries_in_room }
+        LogBounds { log_bytes_max: self.log_bytes_max, by_data_bytes: threshold.bytes(), data_bytes, entries_that_fit }
     }
 
     async fn snapshot(&self, bounds: LogBounds, covered: &mut Covered) {
@@ -296,7 +296,7 @@ impl Upkeep {
         let entry_bytes = self.log.bytes() / self.log.entry_count().max(1);
         let demanded_index = self.group.state().progress.demanded_index.load(Ordering::Relaxed);
         let keeps_none = is_short || self.log.purged_index().unwrap_or(0) < demanded_index;
-        let for_followers = bounds.kept().min(entry_bytes.saturating_mul(bounds.entries_in_room / 4));
+        let for_followers = bounds.kept().min(entry_bytes.saturating_mul(bounds.entries_that_fit / 4));
         let for_standby = self.group.standby_log_bytes().saturating_sub(self.log.bytes_since_snapshot());
         let kept = if keeps_none { 0 } else { for_followers.max(for_standby) };
         let Some(mut index) = self.log.purgeable(kept, ENTRIES_PURGED_AT_ONCE) else { return };
@@ -356,7 +356,7 @@ mod tests {
     use super::*;
 
     fn bounds_of(by_data_bytes: u64) -> LogBounds {
-        LogBounds { log_bytes_max: 800, by_data_bytes, data_bytes: by_data_bytes, entries_in_room: u64::MAX }
+        LogBounds { log_bytes_max: 800, by_data_bytes, data_bytes: by_data_bytes, entries_that_fit: u64::MAX }
     }
 
     #[test]
@@ -371,7 +371,7 @@ mod tests {
     fn the_entries_to_replay_are_limited_in_proportion_to_the_data() {
         assert_eq!([0, 1, 9].map(|before| bounds_of(0).entries_max(before)), [400_000, 425_000, 500_000]);
         assert_eq!(bounds_of(8 << 30).entries_max(0), 4 << 20);
-        assert_eq!(LogBounds { entries_in_room: 90_000, ..bounds_of(0) }.entries_max(0), 90_000);
+        assert_eq!(LogBounds { entries_that_fit: 90_000, ..bounds_of(0) }.entries_max(0), 90_000);
     }
 
     #[test]

@@ -11,7 +11,7 @@
 //! | `replica_reads`, `read_rounds` | reads at a follower |
 //! | `maintenance`, `trimming`, `retention` | expiry and snapshots; purging a log in memory; freeing log segments |
 //! | `indexer`, `index_reads`, `graph_keeper` | keeping the search indexes, searching them; vector sets' graphs |
-//! | `index_room` | the memory of backfills, and suspending an index that does not fit |
+//! | `index_memory` | the memory of backfills, and suspending an index that does not fit |
 //! | `meta` | the group that holds the topology |
 //! | `control`, `meta_group` | keep openraft's handle from the code outside `group/` |
 //!
@@ -39,8 +39,8 @@ mod following;
 mod graph_keeper;
 mod handle;
 mod image;
+mod index_memory;
 mod index_reads;
-mod index_room;
 mod indexer;
 mod inquiry;
 pub mod leader_transfer;

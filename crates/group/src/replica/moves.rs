@@ -111,20 +111,20 @@ impl Group {
     #[doc(hidden)]
     pub fn can_take_in(&self, bytes: u64, movable_bytes: u64) -> bool {
         let memory = &self.memory;
-        let bytes = bytes.saturating_sub(movable_bytes.min(memory.spill_room_bytes().unwrap_or(0)));
-        let (growth_bytes, moving_bytes) = (memory.room(self.id()).growth_bytes, signed(memory.moving_bytes()));
+        let bytes = bytes.saturating_sub(movable_bytes.min(memory.spill_space_bytes().unwrap_or(0)));
+        let (growth_bytes, moving_bytes) = (memory.headroom(self.id()).growth_bytes, signed(memory.moving_bytes()));
         let excess_bytes = memory.demand(self.id(), signed(bytes)).excess_bytes;
         let evicts = bytes > 0 && memory.policy().is_some() && excess_bytes > -signed(memory.limit_bytes() / FULL_PART);
         let displaced_bytes_max = signed(memory.ledger.balance().capacity_bytes) / DISPLACED_PART - moving_bytes;
-        let room_bytes = if evicts { growth_bytes.min(displaced_bytes_max) } else { growth_bytes };
-        signed(bytes) <= room_bytes + signed(memory.ledger.working_bytes() / OVERDRAFT_PART)
+        let available_bytes = if evicts { growth_bytes.min(displaced_bytes_max) } else { growth_bytes };
+        signed(bytes) <= available_bytes + signed(memory.ledger.working_bytes() / OVERDRAFT_PART)
     }
 
     /// Waits until the group's nodes have free memory for a page, and takes it from the credit. Cancel-safe.
     #[doc(hidden)]
     pub async fn spend_on_page(&self, bytes: u64) {
         // Other moves, and the clients, need room too.
-        while self.memory.room(self.id()).free_bytes() < 4 * PAGE_COPIES * bytes {
+        while self.memory.headroom(self.id()).free_bytes() < 4 * PAGE_COPIES * bytes {
             self.memory.ledger.note_awaited();
             self.memory.report_due.notify_one();
             tokio::time::sleep(POLL_INTERVAL).await;

@@ -34,12 +34,12 @@ pub fn plan_log<'a>(groups: impl Iterator<Item = &'a Group>, space: &Space, log_
     let replicas: Vec<(&Group, u64)> = groups.map(|group| (group, group.keyspace().counters().bytes)).collect();
     let plan = DiskPlan {
         spare_bytes: space.spare_bytes(),
-        log_bytes: space.room().log_bytes(),
+        log_bytes: space.disk_state().log_bytes(),
         log_bytes_max,
         data_bytes: replicas.iter().map(|(_, data_bytes)| data_bytes).sum(),
     };
 
-    let standby_bytes = plan.log_room_bytes() / STANDBY_PART / replicas.len().max(1) as u64;
+    let standby_bytes = plan.log_space_bytes() / STANDBY_PART / replicas.len().max(1) as u64;
     let (mut thresholds, mut for_standby) = (0u64, 0u64);
     for (group, data_bytes) in replicas {
         let threshold = &group.state().snapshot_threshold;

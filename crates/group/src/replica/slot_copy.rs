@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use kvorum_keyspace::{Bucket, Delta, Encoded, ParkedCapture, ReadAhead};
 use kvorum_protocol::slot::{Slot, SlotSet};
-use kvorum_runtime::ledger::TransferGrant;
+use kvorum_runtime::ledger::TransferReservation;
 
 use crate::replica::handle::Group;
 use crate::state_machine::{CopyHead, GroupState};
@@ -24,7 +24,7 @@ pub struct SlotImage {
     capture: Option<ParkedCapture>,
     ahead: ReadAhead,
     begun: Option<(Slot, Delta)>,
-    grant: TransferGrant,
+    reservation: TransferReservation,
 }
 
 impl Group {
@@ -66,7 +66,7 @@ impl Group {
                 capture: Some(keyspace.begin_capture_of_keys(slots).park()),
                 ahead: ReadAhead::default(),
                 begun: None,
-                grant: TransferGrant::new(&ledger, key_count, bytes),
+                reservation: TransferReservation::new(&ledger, key_count, bytes),
             };
             let head = CopyHead { position: (last.index, last.op), stamp: state.stamp(), slots: moves, bytes };
             // § A standby that has reached a seal must keep its data until it is promoted.
@@ -89,7 +89,7 @@ impl SlotImage {
         while frames.len() < bytes_min {
             if self.begun.is_none() {
                 let Some(export) = self.ahead.next_of(&mut capture) else { break };
-                self.grant.advance(export.key_count(), capture.kept_bytes());
+                self.reservation.advance(export.key_count(), capture.kept_bytes());
                 self.begun = Some((export.key_slot().slot(), Delta::new(None, export)));
             }
             let (slot, delta) = self.begun.as_mut()?;

@@ -38,7 +38,7 @@ use crate::proposal::{Cycle, Submission, submissions};
 use crate::proposer::{Intake, Proposer, ProposerParts};
 use crate::replica::graph_keeper::keep_vector_graphs;
 use crate::replica::handle::Group;
-use crate::replica::index_room::IndexRoom;
+use crate::replica::index_memory::IndexMemory;
 use crate::replica::indexer::keep_indexes;
 use crate::replica::leader_transfer::{Late, Leaderships};
 use crate::replica::leadership::LeadershipTask;
@@ -51,7 +51,7 @@ use crate::replica::retention::replica_directory;
 use crate::replica::settings::{Reads, Timers};
 use crate::replica::trimming::Trimmer;
 use crate::state_machine::{
-    ApplyRoom, GroupMachine, GroupRaft, GroupState, GrowthGate, MemoryReplica, ObserverCell, Reporter, SnapshotStore,
+    ApplyMemory, GroupMachine, GroupRaft, GroupState, GrowthGate, MemoryReplica, ObserverCell, Reporter, SnapshotStore,
     WaitsEnd,
 };
 
@@ -219,7 +219,7 @@ impl Replica {
         let marks = seed.log.apply_marks().filter(|_| seed.storage == Storage::Disk);
         state.marks = marks.map(|marks| marks.of_replica((group, replica), log.last_log_id().map(|last| last.index)));
         state.direct.is_possible = seed.storage == Storage::Memory;
-        state.room = ApplyRoom::new(seed.memory.ledger.clone(), log.clone());
+        state.apply_memory = ApplyMemory::new(seed.memory.ledger.clone(), log.clone());
         let state = Arc::new(state);
         let waits_end = WaitsEnd(state.clone());
         let machine = seed.open_machine(state.clone(), log.clone()).await?;
@@ -259,7 +259,7 @@ impl Replica {
         let (transfers, transfer_requests) = mpsc::channel(TRANSFERS_MAX);
         let (intake, intake_seen) = watch::channel(Intake::Closed);
         let (leads, leads_seen) = watch::channel(false);
-        state.room.note_started();
+        state.apply_memory.note_started();
         let account = seed.memory.open_account(state.clone(), leads_seen.clone());
         let (read_rounds, rounds_ended) = ReadRounds::new();
         let handle = Arc::new(Group {
@@ -375,7 +375,7 @@ fn start_maintenance(seed: &ReplicaSeed, group: &Arc<Group>, floor: watch::Sende
     tasks.start_on(keep_account(group.clone()), runtime);
     let directory =
         (seed.storage == Storage::Disk).then(|| (seed.disk.clone(), seed.directory(group.id(), group.replica())));
-    tasks.start_on(keep_indexes(group.clone(), IndexRoom::new(group.clone(), directory)), runtime);
+    tasks.start_on(keep_indexes(group.clone(), IndexMemory::new(group.clone(), directory)), runtime);
     tasks.start_on(keep_vector_graphs(group.clone()), runtime);
 }
 

@@ -11,7 +11,7 @@ use kvorum_raft::log::NodeLog;
 use kvorum_raft::membership;
 use kvorum_runtime::clock::{Boottime, until_tick};
 use kvorum_runtime::collections::SortedMap;
-use kvorum_runtime::ledger::{Grant, Part, Patience};
+use kvorum_runtime::ledger::{Part, Patience, Reservation};
 use kvorum_topology::ReplicaId;
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -54,12 +54,12 @@ impl Trimmer {
     pub async fn run(self) {
         let (log, raft) = (&self.group.log, self.group.raft());
         let ledger = &self.group.memory.ledger;
-        let (mut grant, mut standstills) = (Grant::new(ledger, Part::Log), Standstills::new());
+        let (mut reservation, mut standstills) = (Reservation::new(ledger, Part::Log), Standstills::new());
         let mut oversized = None::<(u64, Instant)>;
         loop {
             let _ = tokio::time::timeout(until_tick(TICK), log.grown()).await;
             self.group.state().metrics.log_bytes.set(log.bytes() as f64);
-            grant.record(log.bytes());
+            reservation.record(log.bytes());
             let is_alone = self.group.leads() && self.group.quorum_follower_count() == 0;
             let total_bytes = if is_alone { 0 } else { KEPT_BYTES.min(ledger.working_bytes() / KEPT_PART) };
             let share = (total_bytes / self.node_log.count_in_memory().max(1) as u64).max(KEPT_BYTES_MIN);

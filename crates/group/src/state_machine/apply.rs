@@ -475,7 +475,7 @@ impl<'a> EntryRun<'a> {
             ReadOutcome::Done => None,
             ReadOutcome::Due => unreachable!("nothing is due at clock = stamp"),
             // § The job's clones would make the entry's later ops copy, and there is no room for that.
-            ReadOutcome::Compute(job) if self.state.room.copies.lacks_room() => {
+            ReadOutcome::Compute(job) if self.state.apply_memory.copies.is_short_of_memory() => {
                 self.refusably(reply, |reply| job.run(reply));
                 None
             }
@@ -486,14 +486,14 @@ impl<'a> EntryRun<'a> {
     /// Runs a read that can take much memory. A lack of that is the read's error, and does not close the connection.
     fn refusably<T>(&self, reply: &mut Reply, read: impl FnOnce(&mut Reply) -> T) -> Option<T> {
         let (start, usual) = (reply.len(), reply.meter().filter(|_| !reply.is_discarded())?);
-        reply.set_meter(self.state.outcomes.refusable_room());
+        reply.set_meter(self.state.outcomes.refusable_memory());
         let result = read(reply);
-        let has_room = reply.end_meter(start);
-        if !has_room {
+        let has_capacity = reply.end_meter(start);
+        if !has_capacity {
             WireError::NoMemoryLeft.reply(reply);
         }
         reply.set_meter(usual);
-        has_room.then_some(result)
+        has_capacity.then_some(result)
     }
 }
 

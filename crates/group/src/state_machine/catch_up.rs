@@ -24,8 +24,8 @@ use kvorum_topology::GroupId;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
+use crate::state_machine::apply_memory::Thread;
 use crate::state_machine::group_state::GroupState;
-use crate::state_machine::room::Thread;
 
 /// A replica may grow by this much before it compares its stamp with the others' again.
 pub(super) const STEP_BYTES: u64 = 1 << 20;
@@ -48,7 +48,7 @@ pub struct CatchUp {
     replicas: Mutex<Vec<Watched>>,
     /// The groups whose replicas are starting, and have not read the stamp and size of their snapshots yet.
     unsized_groups: Mutex<Vec<GroupId>>,
-    /// The sum of their claims; see `room.rs`.
+    /// The sum of their claims; see `apply_memory.rs`.
     pub(super) claimed_bytes: AtomicU64,
 }
 
@@ -108,7 +108,7 @@ impl CatchUp {
         let mut replicas = self.replicas.lock();
         replicas.retain(|watched| watched.state.strong_count() > 0);
         replicas.push(Watched { state: Arc::downgrade(state), progress: None, progressed: Instant::now() });
-        state.room.node.get_or_init(|| self.clone());
+        state.apply_memory.node.get_or_init(|| self.clone());
         GrowthGate { node: Some(self.clone()), bytes_min: 0 }
     }
 
@@ -125,34 +125,39 @@ impl CatchUp {
     /// Whether a replica has yet to load or replay what it had before the node's start.
     pub(crate) fn is_starting(&self) -> bool {
         let is_unsized = !self.unsized_groups.lock().is_empty();
-        is_unsized || self.states().iter().any(|state| !state.has_replayed() || state.room.uncounted.lock().is_some())
+        is_unsized
+            || self.states().iter().any(|state| !state.has_replayed() || state.apply_memory.uncounted.lock().is_some())
     }
 
     /// Whether a replica has used up the node's memory, and waits for more with no end in sight.
     pub(crate) fn is_stalled(&self) -> bool {
-        self.states().iter().any(|one| one.room.is_stalled.load(Relaxed) || one.progress.stalled_load_bytes().is_some())
+        self.states()
+            .iter()
+            .any(|one| one.apply_memory.is_stalled.load(Relaxed) || one.progress.stalled_load_bytes().is_some())
     }
 
     /// A replica that has long waited for memory, and the limit that it needs.
     pub fn needed_limit(&self) -> Option<(GroupId, u64)> {
-        self.states()
-            .iter()
-            .find_map(|state| Some((state.id, state.room.needed_limit_bytes().or_else(|| state.limit_to_receive())?)))
+        self.states().iter().find_map(|state| {
+            Some((state.id, state.apply_memory.needed_limit_bytes().or_else(|| state.limit_to_receive())?))
+        })
     }
 
     /// Whether `own`, whose replay would reach `replay_bytes_max`, needs a new snapshot for the node's restart to fit.
     /// The sizes are those of `Keyspace::whole_and_fixed_bytes`.
     pub(crate) fn wants_snapshot(&self, own: &GroupState, replay_bytes_max: [u64; 2]) -> bool {
-        own.room
+        own.apply_memory
             .course
             .replay_bytes_max
             .iter()
             .zip(replay_bytes_max)
             .for_each(|(kept, bytes)| kept.store(bytes, Relaxed));
-        let (states, balance, sizes) = (self.states(), own.room.ledger.balance(), own.keyspace.whole_and_fixed_bytes());
+        let (states, balance, sizes) =
+            (self.states(), own.apply_memory.ledger.balance(), own.keyspace.whole_and_fixed_bytes());
         let slack_bytes = balance.working_bytes / 2;
         [balance.capacity_bytes_max(), balance.hot_capacity_bytes()].into_iter().enumerate().any(|(part, bytes_max)| {
-            let sum: u64 = states.iter().map(|state| state.room.course.replay_bytes_max[part].load(Relaxed)).sum();
+            let sum: u64 =
+                states.iter().map(|state| state.apply_memory.course.replay_bytes_max[part].load(Relaxed)).sum();
             replay_bytes_max[part].saturating_sub(sizes[part]) * states.len() as u64 > slack_bytes
                 && sum > bytes_max + slack_bytes
         })
@@ -160,7 +165,11 @@ impl CatchUp {
 
     /// The memory that the rest of the snapshots which are being loaded will take.
     pub(super) fn unloaded_bytes(&self) -> u64 {
-        self.states().iter().filter_map(|state| *state.room.course.load.lock()).map(|load| load.unloaded_bytes).sum()
+        self.states()
+            .iter()
+            .filter_map(|state| *state.apply_memory.course.load.lock())
+            .map(|load| load.unloaded_bytes)
+            .sum()
     }
 
     fn states(&self) -> Vec<Arc<GroupState>> {
@@ -169,7 +178,7 @@ impl CatchUp {
 
     fn holds_back(&self, own: &GroupState) -> bool {
         let (used_bytes, stall_min) = self.look_behind(own);
-        let Balance { capacity_bytes, working_bytes, .. } = own.room.ledger.balance();
+        let Balance { capacity_bytes, working_bytes, .. } = own.apply_memory.ledger.balance();
         let maxmemory = Some(self.parameters.tunables().maxmemory_bytes).filter(|bytes| *bytes > 0);
         if used_bytes > capacity_bytes + working_bytes / 4
             || maxmemory.is_some_and(|bytes| used_bytes.saturating_sub(bytes) > bytes / OVERFULL_PART)
@@ -185,7 +194,7 @@ impl CatchUp {
             return true;
         }
         let (used_bytes, stall_min) = self.look_behind(own);
-        let balance = own.room.ledger.balance();
+        let balance = own.apply_memory.ledger.balance();
         let bytes_max = balance.expected_capacity_bytes() + balance.working_bytes / 2;
         // The estimate may be wrong, so it alone holds a load back only for a limited time.
         let stall_max = if used_bytes > bytes_max { Duration::MAX } else { OVERFULL_STALL_MAX };
@@ -228,36 +237,37 @@ impl GrowthGate {
 
 impl GroupState {
     pub(super) fn note_load(&self, load: Load) {
-        *self.room.course.load.lock() = Some(load);
-        self.room.node.get().into_iter().for_each(|node| node.note_sized(self.id));
+        *self.apply_memory.course.load.lock() = Some(load);
+        self.apply_memory.node.get().into_iter().for_each(|node| node.note_sized(self.id));
     }
 
     /// Returns when the replica may load more of its snapshot.
     pub(super) async fn await_turn_to_load(&self, load: Load) -> io::Result<()> {
         self.note_load(load);
         let began = Instant::now();
-        while self.room.node.get().is_some_and(|node| node.holds_back_load(self)) {
+        while self.apply_memory.node.get().is_some_and(|node| node.holds_back_load(self)) {
             self.note_load_waits(began.elapsed())?;
-            self.room.sleep(Thread::Loader).await?;
+            self.apply_memory.sleep(Thread::Loader).await?;
         }
         Ok(())
     }
 }
 
 fn bytes_of(state: &GroupState) -> u64 {
-    state.room.course.load.lock().map_or(state.keyspace.bytes(), |load| load.bytes)
+    state.apply_memory.course.load.lock().map_or(state.keyspace.bytes(), |load| load.bytes)
 }
 
 /// The stamp that the replica's size belongs to.
 fn moment_of(state: &GroupState) -> Timestamp {
-    state.room.course.load.lock().map_or(state.stamp(), |load| load.stamp)
+    state.apply_memory.course.load.lock().map_or(state.stamp(), |load| load.stamp)
 }
 
 fn progress_if_behind(state: &GroupState) -> Option<Progress> {
     let applied_index = state.applied_id().map_or(0, |applied| applied.index);
     let committed_index = state.heard_commit.lock().map_or(0, |committed| committed.index);
     let is_behind = !state.has_replayed() || committed_index.saturating_sub(applied_index) > BACKLOG_ENTRIES_MAX;
-    (is_behind || state.room.course.load.lock().is_some()).then(|| Progress { applied_index, bytes: bytes_of(state) })
+    (is_behind || state.apply_memory.course.load.lock().is_some())
+        .then(|| Progress { applied_index, bytes: bytes_of(state) })
 }
 
 #[cfg(test)]

@@ -20,8 +20,8 @@ use openraft::EntryPayload;
 use tokio::time::Instant;
 
 use crate::state_machine::apply::{APPLIED_AT_ONCE, is_long_to_size};
+use crate::state_machine::apply_memory::{Claim, Thread};
 use crate::state_machine::group_state::GroupState;
-use crate::state_machine::room::{Claim, Thread};
 
 /// How long the group's writes wait for a capture to pass a value on.
 const PATIENCE: Duration = Duration::from_secs(5);
@@ -35,13 +35,13 @@ const SMALL_BYTES_MAX: u64 = 256 << 10;
 /// What apply tells a replica's snapshot, and its own reads.
 #[derive(Debug, Default)]
 pub(super) struct CopyWait {
-    lacks_room: AtomicBool,
+    is_short_of_memory: AtomicBool,
     is_overdue: AtomicBool,
 }
 
 /// Lasts until the entry is applied.
 #[derive(Default)]
-pub(super) struct CopyRoom<'a> {
+pub(super) struct CopyClaim<'a> {
     _claim: Claim<'a>,
     _lack: Option<Lack<'a>>,
 }
@@ -51,8 +51,8 @@ struct Lack<'a>(&'a CopyWait);
 
 impl CopyWait {
     /// Whether the next entry, or the one that is being applied, changes values that nobody else may take.
-    pub fn lacks_room(&self) -> bool {
-        self.lacks_room.load(SeqCst)
+    pub fn is_short_of_memory(&self) -> bool {
+        self.is_short_of_memory.load(SeqCst)
     }
 
     /// Whether a snapshot must give up what it holds.
@@ -67,24 +67,24 @@ impl GroupState {
     /// Nothing tells of the reads that hold values. Beside those, a short entry copies little, and many of them soon
     /// leave the node without spare memory.
     #[inline]
-    pub(super) fn may_lack_room_to_copy(&self, extra_ops: usize) -> bool {
+    pub(super) fn may_lack_memory_to_copy(&self, extra_ops: usize) -> bool {
         let spare_bytes = self.keyspace.spare_bytes();
         self.keyspace.bytes() > spare_bytes
             && (extra_ops > APPLIED_AT_ONCE || spare_bytes == 0 || self.keyspace.has_old_versions())
     }
 
     /// Whether the batch's copies fit even if all its values are shared.
-    pub(super) fn has_room_to_copy(&self, batch: &Batch) -> bool {
+    pub(super) fn has_memory_to_copy(&self, batch: &Batch) -> bool {
         self.claim_for_copies(self.copies_of(batch, Precision::Quick).bytes()).is_some()
     }
 
     /// Returns when `entry` may be applied. § The caller holds the turn to apply, which most captures need to begin.
-    pub(super) async fn await_room_to_copy(
+    pub(super) async fn await_memory_to_copy(
         self: &Arc<Self>,
         entry: &Entry,
         extra_ops: usize,
-    ) -> io::Result<CopyRoom<'_>> {
-        let EntryPayload::Normal(batch) = &entry.payload else { return Ok(CopyRoom::default()) };
+    ) -> io::Result<CopyClaim<'_>> {
+        let EntryPayload::Normal(batch) = &entry.payload else { return Ok(CopyClaim::default()) };
         let find = |precision| {
             let (state, batch) = (self.clone(), batch.clone());
             move || state.copies_of(&batch, precision)
@@ -92,16 +92,16 @@ impl GroupState {
         let quick = find(Precision::Quick);
         let copies = if is_long_to_size(batch, extra_ops) { blocking(quick).await? } else { quick() };
         if let Some(claim) = self.claim_for_copies(copies.bytes()) {
-            return Ok(CopyRoom { _claim: claim, _lack: None });
+            return Ok(CopyClaim { _claim: claim, _lack: None });
         }
         let copies = blocking(find(Precision::Exact { bytes_max: 0 })).await?;
         if let Some(claim) = self.claim_for_copies(copies.bytes()) {
-            return Ok(CopyRoom { _claim: claim, _lack: None });
+            return Ok(CopyClaim { _claim: claim, _lack: None });
         }
         // § Before the captures are asked, so that a snapshot which begins later sees it.
-        self.room.copies.lacks_room.store(true, SeqCst);
-        let lack = Lack(&self.room.copies);
-        Ok(CopyRoom { _claim: self.await_holders(Arc::new(copies), entry).await?, _lack: Some(lack) })
+        self.apply_memory.copies.is_short_of_memory.store(true, SeqCst);
+        let lack = Lack(&self.apply_memory.copies);
+        Ok(CopyClaim { _claim: self.await_holders(Arc::new(copies), entry).await?, _lack: Some(lack) })
     }
 
     async fn await_holders(self: &Arc<Self>, copies: Arc<Copies>, entry: &Entry) -> io::Result<Claim<'_>> {
@@ -126,17 +126,17 @@ impl GroupState {
                 return Ok(Claim::default());
             }
             if began.elapsed() >= WAIT_MAX {
-                tracing::warn!(group = %self.id, bytes, "a write has waited too long for room to copy what reads hold");
+                tracing::warn!(group = %self.id, bytes, "a write has waited too long for memory to copy what reads hold");
                 return Ok(Claim::default());
             }
             if has_captures && began.elapsed() >= PATIENCE && demand.is_none() {
-                tracing::warn!(group = %self.id, bytes, "a write has no room to copy what transfers hold, so they are abandoned");
-                self.room.copies.is_overdue.store(true, SeqCst);
-                demand = Some(self.room.ledger.demand_release());
+                tracing::warn!(group = %self.id, bytes, "a write has no memory to copy what transfers hold, so they are abandoned");
+                self.apply_memory.copies.is_overdue.store(true, SeqCst);
+                demand = Some(self.apply_memory.ledger.demand_release());
             }
             demand.take_if(|_| !has_captures);
-            self.room.ledger.note_awaited();
-            self.room.sleep(Thread::Worker).await?;
+            self.apply_memory.ledger.note_awaited();
+            self.apply_memory.sleep(Thread::Worker).await?;
         }
     }
 
@@ -151,13 +151,13 @@ impl GroupState {
         if bytes == 0 {
             return Some(Claim::default());
         }
-        self.room.claim(bytes, self.room.ledger.balance().reserve_bytes / KEPT_RESERVE_PART)
+        self.apply_memory.claim(bytes, self.apply_memory.ledger.balance().reserve_bytes / KEPT_RESERVE_PART)
     }
 }
 
 impl Drop for Lack<'_> {
     fn drop(&mut self) {
         self.0.is_overdue.store(false, SeqCst);
-        self.0.lacks_room.store(false, SeqCst);
+        self.0.is_short_of_memory.store(false, SeqCst);
     }
 }

@@ -52,7 +52,7 @@ impl GroupState {
         let Ok(_turn) = self.apply_turn.try_acquire() else { return false };
         let extra_ops = extra_ops_of_batch(self, batch);
         if extra_ops > APPLIED_AT_ONCE
-            || (self.may_lack_room_to_copy(extra_ops) && !self.has_room_to_copy(batch))
+            || (self.may_lack_memory_to_copy(extra_ops) && !self.has_memory_to_copy(batch))
             || (self.keyspace.has_stubs() && !needed_stubs(&self.keyspace, batch).is_empty())
         {
             return false;

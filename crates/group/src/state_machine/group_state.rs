@@ -22,11 +22,11 @@ use tokio::time::Instant;
 use crate::indexing::Footprint;
 use crate::outcomes::{Fences, OutcomeTable};
 use crate::proposal::{Overlay, Pending, Waiters, Watches};
+use crate::state_machine::apply_memory::ApplyMemory;
 use crate::state_machine::direct::DirectPath;
 use crate::state_machine::following::FollowState;
 use crate::state_machine::observer::Reporter;
 use crate::state_machine::refill::Refilled;
-use crate::state_machine::room::ApplyRoom;
 use crate::state_machine::slots::SlotTable;
 
 pub struct GroupState {
@@ -36,7 +36,7 @@ pub struct GroupState {
     pub keyspace: Keyspace,
     /// The memory of the search indexes. Not replicated.
     pub(crate) index_footprint: Footprint,
-    pub(crate) room: ApplyRoom,
+    pub(crate) apply_memory: ApplyMemory,
     pub clock: GroupClock,
     pub lease: Arc<LeaseCell>,
     pub progress: Arc<Progress>,
@@ -147,7 +147,7 @@ impl GroupState {
             origin: Origin { replica: replica.0, nonce },
             keyspace,
             index_footprint: Footprint::default(),
-            room: ApplyRoom::default(),
+            apply_memory: ApplyMemory::default(),
             clock: GroupClock::default(),
             lease: Arc::default(),
             progress: Arc::default(),

@@ -15,7 +15,7 @@ use kvorum_raft::snapshot::{
     EntriesBehind, GroupSnapshot, InMemory, LiveOutput, SnapshotFile, put_block, put_end, put_magic,
 };
 use kvorum_raft::{SnapshotMeta, blocking};
-use kvorum_runtime::ledger::TransferGrant;
+use kvorum_runtime::ledger::TransferReservation;
 
 use crate::state_machine::group_state::GroupState;
 use crate::state_machine::snapshot::Head;
@@ -46,7 +46,8 @@ pub(super) async fn write(state: &GroupState, log: &GroupLog, output: LiveOutput
         let _turn = state.apply_turn.acquire().await.map_err(io::Error::other)?;
         (Head::capture(state), state.keyspace.begin_snapshot_of_now())
     };
-    let mut grant = TransferGrant::new(&state.room.ledger, state.keyspace.counters().keys, state.used_bytes());
+    let mut reservation =
+        TransferReservation::new(&state.apply_memory.ledger, state.keyspace.counters().keys, state.used_bytes());
     let closed = || io::Error::from(io::ErrorKind::BrokenPipe);
     output.meta.send(head.meta()).map_err(|_| closed())?;
     let needed = output.needed.await.map_err(|_| closed())?;
@@ -58,7 +59,7 @@ pub(super) async fn write(state: &GroupState, log: &GroupLog, output: LiveOutput
         let exports = capture.by_ref().take(EXPORTS_AT_ONCE - encoder.exports.len());
         let mut key_count = 0;
         encoder.exports.extend(exports.inspect(|export| key_count += export.key_count()));
-        grant.advance(key_count, capture.kept_bytes());
+        reservation.advance(key_count, capture.kept_bytes());
         check()?;
         if encoder.exports.is_empty() && encoder.ahead.is_empty() && encoder.begun.is_none() {
             break;

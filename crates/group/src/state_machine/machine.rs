@@ -13,10 +13,10 @@ use openraft::EntryPayload;
 use openraft::storage::{EntryResponder, RaftSnapshotBuilder, RaftStateMachine};
 
 use crate::state_machine::apply::{APPLIED_AT_ONCE, apply_entry, extra_ops_max};
+use crate::state_machine::apply_memory::Thread;
 use crate::state_machine::catch_up::GrowthGate;
 use crate::state_machine::group_state::{Applied, GroupState};
 use crate::state_machine::live_snapshot;
-use crate::state_machine::room::Thread;
 use crate::state_machine::snapshot::{GroupSnapshotBuilder, SnapshotStore};
 
 /// An entry with much extra work is *wide* from this size on, at which it can name about 50,000 keys.
@@ -106,8 +106,8 @@ impl RaftStateMachine<TypeConfig> for GroupMachine {
     {
         let (mut entries, mut applied) = (Committed::new(self.log.clone(), stubs), 0);
         let state = &self.state;
-        let room = |log_id, bytes| state.await_room_to_read(log_id, bytes);
-        while let Some((entry, responder)) = entries.next_with_room(room).await? {
+        let apply_memory = |log_id, bytes| state.await_memory_to_read(log_id, bytes);
+        while let Some((entry, responder)) = entries.next_within_memory(apply_memory).await? {
             if self.state.take_ahead(&entry) || self.state.refilled.takes(entry.log_id) {
                 responder.into_iter().for_each(|responder| responder.send(()));
                 continue;
@@ -134,7 +134,7 @@ impl RaftStateMachine<TypeConfig> for GroupMachine {
             self.gate.pass(state, || is_follower() || replays_alone()).await;
             let extra_ops = extra_ops_max(state, &entry);
             // § Before the turn is taken, because its other holders may have memory to release.
-            let _claim = state.await_room_to_apply(&entry, extra_ops, Thread::Worker).await?;
+            let _claim = state.await_memory_to_apply(&entry, extra_ops, Thread::Worker).await?;
             // Tried first, because `acquire` makes a busy task yield even if the permit is free.
             let _turn = match self.state.apply_turn.try_acquire() {
                 Ok(turn) => turn,
@@ -143,14 +143,14 @@ impl RaftStateMachine<TypeConfig> for GroupMachine {
             if state.keyspace.has_stubs() {
                 Box::pin(state.fetch_for(&entry, extra_ops)).await?;
             }
-            let _copy_room = match state.may_lack_room_to_copy(extra_ops) {
-                true => Some(Box::pin(state.await_room_to_copy(&entry, extra_ops)).await?),
+            let _copy_claim = match state.may_lack_memory_to_copy(extra_ops) {
+                true => Some(Box::pin(state.await_memory_to_copy(&entry, extra_ops)).await?),
                 false => None,
             };
             // The keys may have been dropped during the waits above.
             applied += if self.state.refilled.takes(entry.log_id) {
                 0
-            } else if extra_ops > APPLIED_AT_ONCE || state.room.copies.lacks_room() {
+            } else if extra_ops > APPLIED_AT_ONCE || state.apply_memory.copies.is_short_of_memory() {
                 // § This thread answers heartbeats: seconds of work here would cause an election.
                 Box::pin(apply_elsewhere(&self.state, entry)).await?
             } else {

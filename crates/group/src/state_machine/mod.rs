@@ -3,7 +3,7 @@
 //! `machine` implements openraft's state machine over `group_state`. `apply` applies an entry's ops; `group_op` and
 //! `move_op` apply those that concern the whole group or a slot move. `slots` records which slots the group holds, and
 //! `snapshot` saves and loads all of this state; `live_snapshot` and `refill` do so without files.
-//! `direct` applies a lone replica's ops before they are logged. `room` waits for the memory that `need` expects an
+//! `direct` applies a lone replica's ops before they are logged. `apply_memory` waits for the memory that `need` expects an
 //! entry to take, and `copies` for those who hold the values that it changes. `catch_up` keeps a node's replicas in
 //! step while they are behind. `stall` replaces a snapshot that cannot fit.
 //! `sweep` moves strings to the spill disk, and `cold_keys` fetches those that an entry needs.
@@ -20,6 +20,7 @@
 //!   that a snapshot has at a later position. The source's leader compares the keys before it commits.
 
 mod apply;
+mod apply_memory;
 mod catch_up;
 mod cold_keys;
 mod copies;
@@ -36,7 +37,6 @@ mod observer;
 #[cfg(debug_assertions)]
 mod probe;
 mod refill;
-mod room;
 mod slots;
 mod snapshot;
 mod stall;
@@ -46,6 +46,7 @@ mod tracks;
 
 pub(super) use apply::EntryPlace;
 pub use apply::apply_entry;
+pub(crate) use apply_memory::{ApplyMemory, WaitsEnd};
 pub use catch_up::{CatchUp, GrowthGate};
 pub use cursors::{BatchPlace, BatchResult, Cursor, StreamStep};
 pub(crate) use following::FollowState;
@@ -59,7 +60,6 @@ pub use observer::{Observation, Observer, ObserverCell, Reporter};
 #[cfg(debug_assertions)]
 pub use probe::set_probe;
 pub use refill::MemoryReplica;
-pub(crate) use room::{ApplyRoom, WaitsEnd};
 pub use slots::{Attempt, Held, MoveOp, Outcome, SlotTable, checksum_of};
 pub use snapshot::{Head, SnapshotStore, newest_bucket, restore_offline};
 #[cfg(fuzzing)]

@@ -1,7 +1,7 @@
-//! How much memory a committed entry needs on a replica that did not propose it. `room.rs` waits for that much.
+//! How much memory a committed entry needs on a replica that did not propose it. `apply_memory.rs` waits for that much.
 
 use kvorum_command::op::{self, EntryFacts};
-use kvorum_command::{Forecast, OpCode, Outline, Peak, Precision};
+use kvorum_command::{Forecast, OpCode, Outline, Precision, WorstCase};
 use kvorum_keyspace::{Bucket, Keyspace, Position, Scratch};
 use kvorum_protocol::Reply;
 use kvorum_raft::{Batch, batch};
@@ -25,30 +25,35 @@ pub(super) fn guessed_bytes(bytes: usize, extra_ops: usize) -> u64 {
 /// A bound of entry `index` by its rows' declarations, which can be far too high; 0 if the entry stores nothing.
 pub(super) fn bounded_bytes(keyspace: &Keyspace, index: u64, batch: &Batch) -> u64 {
     let Ok((header, ops)) = batch::decode(batch) else { return 0 };
-    let (mut forecast, mut peak) = (Forecast::without_indexes(header.level), Peak::default());
+    let (mut forecast, mut worst_case) = (Forecast::without_indexes(header.level), WorstCase::default());
     for (op, number) in Outline::all(&ops).zip(0..) {
         if !is_restored(keyspace, op, Position { index, op: number }) {
-            peak = peak.then(moved(op)).then(forecast.add(op, keyspace));
+            worst_case = worst_case.then(moved(op)).then(forecast.add(op, keyspace));
         }
     }
-    if peak.counted_bytes == 0 { 0 } else { peak.bytes() }
+    if worst_case.counted_bytes == 0 { 0 } else { worst_case.bytes() }
 }
 
-/// Blocks. The peak of entry `index`; `None` if there is no room to find it. `room` returns the free memory, after it
+/// Blocks. The peak of entry `index`; `None` if there is no room to find it. `available` returns the free memory, after it
 /// has tried to make that at least its argument.
 ///
 /// § The figure must not exceed what the leader has admitted, or a replica could wait for ever for an entry that fits.
 /// An op's size may depend on the ops ahead of it, so those run on a scratch copy, as a script's did on the leader.
-pub(super) fn measured_bytes(keyspace: &Keyspace, index: u64, batch: &Batch, room: &dyn Fn(u64) -> u64) -> Option<u64> {
+pub(super) fn measured_bytes(
+    keyspace: &Keyspace,
+    index: u64,
+    batch: &Batch,
+    available: &dyn Fn(u64) -> u64,
+) -> Option<u64> {
     let (header, mut ops) = batch::decode(batch).ok()?;
     let entry = EntryFacts { stamp: header.stamp, seq: header.seq, level: header.level, op_shift: 0 };
     let measure = |op: Outline<'_>, keyspace: &Keyspace| {
-        Forecast::without_indexes(header.level).add_next(op, keyspace, Precision::Exact { bytes_max: room(0) })
+        Forecast::without_indexes(header.level).add_next(op, keyspace, Precision::Exact { bytes_max: available(0) })
     };
     if header.count == 1 {
         return Outline::all(&ops).next().map(|op| moved(op).then(measure(op, keyspace)).bytes());
     }
-    let mut scratch = (room(SCRATCH_BYTES) >= SCRATCH_BYTES).then(|| Scratch::new(keyspace))?;
+    let mut scratch = (available(SCRATCH_BYTES) >= SCRATCH_BYTES).then(|| Scratch::new(keyspace))?;
     scratch.link_like(keyspace);
     let (mut moved_bytes, mut kept_bytes, mut peak_bytes) = (0, 0_u64, 0);
     for number in 0..header.count {
@@ -59,7 +64,7 @@ pub(super) fn measured_bytes(keyspace: &Keyspace, index: u64, batch: &Batch, roo
             continue;
         }
         let loaded_bytes = loading_bytes(&scratch, keyspace, outline);
-        if room(loaded_bytes) < loaded_bytes {
+        if available(loaded_bytes) < loaded_bytes {
             return None;
         } else if load_keys(&mut scratch, keyspace, outline).is_err() {
             continue;
@@ -68,7 +73,7 @@ pub(super) fn measured_bytes(keyspace: &Keyspace, index: u64, batch: &Batch, roo
         peak_bytes = peak_bytes.max(kept_bytes + own.bytes());
         if number + 1 < header.count {
             let bytes = own.bytes() + copying_bytes(&scratch, outline, header.stamp);
-            if room(bytes) < bytes {
+            if available(bytes) < bytes {
                 return None;
             }
             let _ = op::apply_or_wait(&op, position, entry, scratch.keyspace(), &mut Reply::discard(), &mut None);
@@ -80,9 +85,9 @@ pub(super) fn measured_bytes(keyspace: &Keyspace, index: u64, batch: &Batch, roo
 }
 
 /// The keys that a step of a slot move brings.
-fn moved(op: Outline<'_>) -> Peak {
+fn moved(op: Outline<'_>) -> WorstCase {
     let bytes = op.body.len() as u64;
-    Peak::keeping(if op.header.code == OpCode::MOVE && bytes > MOVE_STEP_BYTES_MAX { bytes } else { 0 })
+    WorstCase::keeping(if op.header.code == OpCode::MOVE && bytes > MOVE_STEP_BYTES_MAX { bytes } else { 0 })
 }
 
 /// Whether apply will skip the op, because its bucket has come from a newer snapshot.

@@ -20,9 +20,9 @@ use parking_lot::Mutex;
 use tokio::sync::mpsc;
 
 use crate::state_machine::apply::apply_entry;
+use crate::state_machine::apply_memory::Thread;
 use crate::state_machine::group_state::GroupState;
 use crate::state_machine::live_snapshot;
-use crate::state_machine::room::Thread;
 use crate::state_machine::snapshot::{Head, drop_keys};
 
 /// The worker runs its other tasks after loading this many bytes.
@@ -98,7 +98,7 @@ impl LiveReplica for MemoryReplica {
         let state = &self.state;
         let is_whole = state.applied_id().is_some_and(|loaded| state.refilled.end_with(loaded));
         if is_whole {
-            state.room.note_started();
+            state.apply_memory.note_started();
             state.progress.set_lacks_keys(false);
             state.leader_applied.notify_one();
             state.entries_applied.notify_one();
@@ -132,8 +132,8 @@ impl MemoryReplica {
         while let Some(block) = arriving.next().await? {
             loaded_bytes += block.len();
             if loaded_bytes >= LOADED_BYTES_AT_ONCE {
-                state.room.note_uncounted(key_bytes);
-                self.wait_for_room(std::mem::take(&mut loaded_bytes), &arriving).await?;
+                state.apply_memory.note_uncounted(key_bytes);
+                self.wait_for_memory(std::mem::take(&mut loaded_bytes), &arriving).await?;
                 tokio::task::yield_now().await;
                 pause().await;
             }
@@ -162,14 +162,14 @@ impl MemoryReplica {
     }
 
     /// Gives up a lasting wait once its transfer has ended, because the next snapshot may be smaller.
-    async fn wait_for_room(&self, bytes: usize, arriving: &Arriving) -> io::Result<()> {
-        let mut room = std::pin::pin!(self.state.await_room_to_load(bytes, Thread::Worker));
+    async fn wait_for_memory(&self, bytes: usize, arriving: &Arriving) -> io::Result<()> {
+        let mut apply_memory = std::pin::pin!(self.state.await_memory_to_load(bytes, Thread::Worker));
         loop {
-            if let Ok(claim) = tokio::time::timeout(STALL_POLL, &mut room).await {
+            if let Ok(claim) = tokio::time::timeout(STALL_POLL, &mut apply_memory).await {
                 return claim.map(drop);
             }
-            if arriving.has_ended() && self.state.room.needed_limit_bytes().is_some() {
-                self.state.end_wait_for_room();
+            if arriving.has_ended() && self.state.apply_memory.needed_limit_bytes().is_some() {
+                self.state.end_wait_for_memory();
                 return Err(io::ErrorKind::OutOfMemory.into());
             }
         }

@@ -26,17 +26,17 @@ use kvorum_raft::{
     blocking_on_new_thread, interleave, is_full, pause, rest, run_unpaused,
 };
 use kvorum_runtime::clock::Timestamp;
-use kvorum_runtime::ledger::{Grant, Part, TransferGrant};
+use kvorum_runtime::ledger::{Part, Reservation, TransferReservation};
 use kvorum_runtime::planted::{self, Bug};
 use kvorum_runtime::platform;
 use openraft::storage::RaftSnapshotBuilder;
 use serde::{Deserialize, Serialize};
 
 use crate::state_machine::apply::{apply_entry, extra_ops_max};
+use crate::state_machine::apply_memory::Thread;
 use crate::state_machine::catch_up::{Load, STEP_BYTES};
 use crate::state_machine::following::FollowState;
 use crate::state_machine::group_state::{Applied, GroupState};
-use crate::state_machine::room::Thread;
 use crate::state_machine::slots::SlotTable;
 use crate::state_machine::stall::LoadedFile;
 use crate::state_machine::tracks::PairTrailer;
@@ -168,7 +168,7 @@ impl SnapshotStore {
             let reader = SnapshotReader::open(files.disk(), &path)?;
             state
                 .begin_load(LoadedFile { bytes: reader.unread_bytes(), last_index: log.snapshot_index().unwrap_or(0) });
-            load_within_room(reader, state, || async {}).await?;
+            load_within_memory(reader, state, || async {}).await?;
             let Applied { log_id, membership, .. } = state.applied();
             files.adopt(SnapshotMeta { last_log_id: log_id, last_membership: membership }, path)?;
         }
@@ -233,7 +233,7 @@ impl SnapshotStore {
 pub(super) async fn drop_keys(state: &Arc<GroupState>) -> io::Result<()> {
     // § A pass that ends before the pages are back must not take them for lasting overhead. A cache's leader would
     // evict as much as this replica has dropped.
-    let _transfer = TransferGrant::new(&state.room.ledger, 0, 0);
+    let _transfer = TransferReservation::new(&state.apply_memory.ledger, 0, 0);
     let cleared = state.clone();
     blocking(move || {
         cleared.keyspace.clear_for_import();
@@ -254,7 +254,7 @@ async fn replace_state(
     let loaded = state.clone();
     let load_it = async move {
         platform::release_free_memory();
-        load_within_room(open()?, &loaded, pause).await
+        load_within_memory(open()?, &loaded, pause).await
     };
     blocking_on_new_thread(load_it).await?
 }
@@ -278,14 +278,14 @@ async fn apply_through_buckets(state: &Arc<GroupState>, log: &GroupLog, director
             return Err(io::Error::new(io::ErrorKind::NotFound, text));
         }
         for entry in &entries {
-            apply_within_room(state, entry).await?;
+            apply_within_memory(state, entry).await?;
         }
     }
 }
 
-async fn apply_within_room(state: &Arc<GroupState>, entry: &Entry) -> io::Result<()> {
-    state.room.await_sweep(Thread::Loader).await?;
-    let _claim = state.await_room_to_apply(entry, extra_ops_max(state, entry), Thread::Loader).await?;
+async fn apply_within_memory(state: &Arc<GroupState>, entry: &Entry) -> io::Result<()> {
+    state.apply_memory.await_sweep(Thread::Loader).await?;
+    let _claim = state.await_memory_to_apply(entry, extra_ops_max(state, entry), Thread::Loader).await?;
     apply_entry(state, entry).map(drop)
 }
 
@@ -296,11 +296,11 @@ pub fn newest_bucket(state: &GroupState) -> u64 {
 
 /// Loads a snapshot into an empty state that belongs to no running replica.
 pub fn restore_offline(reader: SnapshotReader, state: &Arc<GroupState>) -> io::Result<()> {
-    run_unpaused(load_within_room(reader, state, || async {}))
+    run_unpaused(load_within_memory(reader, state, || async {}))
 }
 
 /// Loads a snapshot into the empty `state`, on a thread that may block.
-async fn load_within_room<F: Future>(
+async fn load_within_memory<F: Future>(
     mut reader: SnapshotReader,
     state: &Arc<GroupState>,
     pause: fn() -> F,
@@ -314,7 +314,7 @@ async fn load_within_room<F: Future>(
         while let Some(entries) = next_entries(&mut reader, &mut last)? {
             for entry in entries {
                 state.note_restored(entry.log_id.index);
-                apply_within_room(state, &entry).await?;
+                apply_within_memory(state, &entry).await?;
             }
         }
     }
@@ -329,16 +329,16 @@ async fn load_buckets<F: Future>(
 ) -> io::Result<Head> {
     let (head, mut block, mut block_count, mut step_end) = (Head::read(reader)?, Vec::new(), 0_u64, STEP_BYTES);
     // The ledger would take these keys for overhead until they count as data.
-    let (mut bytes, mut grant) = (0, Grant::new(&state.room.ledger, Part::Transfers));
+    let (mut bytes, mut reservation) = (0, Reservation::new(&state.apply_memory.ledger, Part::Transfers));
     state.note_load(Load { stamp: head.stamp, bytes, unloaded_bytes: reader.unread_bytes() });
     while reader.next(&mut block)? {
         if bytes >= step_end {
             let unloaded_bytes = (bytes as f64 * reader.unread_ratio()) as u64;
-            grant.record(bytes);
+            reservation.record(bytes);
             state.await_turn_to_load(Load { stamp: head.stamp, bytes, unloaded_bytes }).await?;
             step_end = bytes + STEP_BYTES;
         }
-        let _claim = state.await_room_to_load(block.len(), Thread::Loader).await?;
+        let _claim = state.await_memory_to_load(block.len(), Thread::Loader).await?;
         bytes += state.keyspace.import_counted(&block).map_err(|error| reader.damaged(&error.to_string()))?;
         if block.len() > KEPT_BLOCK_BYTES_MAX {
             block = Vec::new();
@@ -474,7 +474,7 @@ impl RaftSnapshotBuilder<TypeConfig> for GroupSnapshotBuilder {
 async fn begin_capture(state: &GroupState) -> SnapshotCapture<'_> {
     loop {
         let capture = state.keyspace.begin_snapshot();
-        if !state.room.copies.lacks_room() {
+        if !state.apply_memory.copies.is_short_of_memory() {
             return capture;
         }
         drop(capture);
@@ -496,7 +496,7 @@ async fn write(
     let mut writer = SnapshotWriter::create(disk, path)?;
     writer.block(&head.encode()?)?;
     let (mut piece, mut began) = (Vec::new(), Instant::now());
-    let mut saved = Grant::new(&state.room.ledger, Part::Transfers);
+    let mut saved = Reservation::new(&state.apply_memory.ledger, Part::Transfers);
     let (mut capture, mut ahead) = (begin_capture(state).await, ReadAhead::default());
     while let Some(export) = ahead.next_of(&mut capture) {
         let mut export = export.at_level(state.level.load(Ordering::Relaxed));
@@ -515,7 +515,7 @@ async fn write(
             began = Instant::now();
         }
         while export.encode_into(&mut piece) {
-            if state.room.copies.is_overdue() {
+            if state.apply_memory.copies.is_overdue() {
                 return Err(io::ErrorKind::Interrupted.into());
             }
             writer.block(&piece)?;

@@ -34,14 +34,14 @@ pub(super) struct LoadedFile {
 impl GroupState {
     /// To be called while a load waits. An error if the load must give way.
     pub(super) fn note_load_waits(&self, waited: Duration) -> io::Result<()> {
-        if waited >= STALL_MIN && self.room.node.get().is_some_and(|node| node.needed_limit().is_some()) {
-            self.progress.set_stalled_load(self.room.file.lock().bytes);
+        if waited >= STALL_MIN && self.apply_memory.node.get().is_some_and(|node| node.needed_limit().is_some()) {
+            self.progress.set_stalled_load(self.apply_memory.file.lock().bytes);
         }
         if self.is_load_replaced() { Err(io::ErrorKind::Interrupted.into()) } else { Ok(()) }
     }
 
     pub(super) fn is_load_replaced(&self) -> bool {
-        self.refilled.ends_behind(self.room.file.lock().last_index)
+        self.refilled.ends_behind(self.apply_memory.file.lock().last_index)
     }
 
     /// Has a start's load give way to `offer`, unless the replica must refuse it.
@@ -77,7 +77,7 @@ impl GroupState {
     }
 
     pub(super) fn begin_load(&self, file: LoadedFile) {
-        *self.room.file.lock() = file;
-        self.end_wait_for_room();
+        *self.apply_memory.file.lock() = file;
+        self.end_wait_for_memory();
     }
 }

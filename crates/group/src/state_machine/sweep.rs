@@ -39,7 +39,7 @@ pub struct Sweep {
     ledger: Arc<Ledger>,
     replicas: Mutex<Vec<Weak<GroupState>>>,
     /// How much may be cold.
-    room_bytes: AtomicU64,
+    available_bytes: AtomicU64,
     /// Waiting for the sweep would not help now.
     is_stuck: AtomicBool,
     is_interrupted: AtomicBool,
@@ -57,14 +57,14 @@ impl Sweep {
     pub fn start(directory: Directory, settings: SweepSettings, ledger: Arc<Ledger>) -> io::Result<Arc<Self>> {
         let is_simulated = directory.is_simulated();
         let spills_all = is_simulated || (cfg!(debug_assertions) && std::env::var_os("_KVORUM_SPILL_ALL").is_some());
-        let (disk, (replicas, room_bytes, is_stuck, is_interrupted, is_overfull, stands_aside)) =
+        let (disk, (replicas, available_bytes, is_stuck, is_interrupted, is_overfull, stands_aside)) =
             (SpillDisk::start(directory)?, Default::default());
         let sweep = Arc::new(Self {
             disk,
             settings,
             ledger,
             replicas,
-            room_bytes,
+            available_bytes,
             is_stuck,
             is_interrupted,
             is_overfull,
@@ -84,7 +84,7 @@ impl Sweep {
     /// Registers a replica until its state is dropped. Call this before the replica loads anything.
     pub(crate) fn join(self: &Arc<Self>, state: &Arc<GroupState>) {
         state.keyspace.allow_spilling(if self.spills_all { 1 } else { SPILLED_BYTES_MIN });
-        state.room.sweep.get_or_init(|| self.clone());
+        state.apply_memory.sweep.get_or_init(|| self.clone());
         let mut replicas = self.replicas.lock();
         replicas.retain(|replica| replica.strong_count() > 0);
         replicas.push(Arc::downgrade(state));
@@ -99,7 +99,7 @@ impl Sweep {
             bytes,
             spillable_bytes,
             stub_bytes,
-            room_bytes: self.room_bytes.load(Relaxed),
+            available_bytes: self.available_bytes.load(Relaxed),
         });
         size
     }

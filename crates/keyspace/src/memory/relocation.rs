@@ -66,11 +66,11 @@ impl Relocation {
         self.moved_bytes
     }
 
-    /// Divides the pages so that the moves from one share take at most `room_bytes` more than `resident_bytes`. False
+    /// Divides the pages so that the moves from one share take at most `available_bytes` more than `resident_bytes`. False
     /// if they fit anyway. Otherwise the caller begins its walk again.
     #[doc(hidden)]
-    pub fn divide(&mut self, resident_bytes: u64, room_bytes: u64) -> bool {
-        let count = (resident_bytes / UNUSED_PART).div_ceil(room_bytes.max(1)).clamp(1, SHARE_COUNT_MAX);
+    pub fn divide(&mut self, resident_bytes: u64, available_bytes: u64) -> bool {
+        let count = (resident_bytes / UNUSED_PART).div_ceil(available_bytes.max(1)).clamp(1, SHARE_COUNT_MAX);
         (self.share, self.last_share) = (0, count.next_power_of_two() as usize - 1);
         self.last_share > 0
     }

@@ -21,14 +21,14 @@ const ELEMENT_BYTES: u64 = 16;
 pub struct Input<'a> {
     rest: &'a [u8],
     /// What decompressed strings and restored elements may still add up to.
-    room_bytes: u64,
+    available_bytes: u64,
     /// § Streams are read as release 0.2 reads them, for a RESTORE that was logged below feature level 3.
     pub has_level_2_streams: bool,
 }
 
 impl<'a> Input<'a> {
     pub fn new(bytes: &'a [u8], expanded_bytes_max: u64) -> Self {
-        Self { rest: bytes, room_bytes: expanded_bytes_max, has_level_2_streams: false }
+        Self { rest: bytes, available_bytes: expanded_bytes_max, has_level_2_streams: false }
     }
 
     pub fn is_empty(&self) -> bool {
@@ -38,7 +38,7 @@ impl<'a> Input<'a> {
     /// Counts an element or a decompressed string of `bytes` bytes against the limit.
     pub(crate) fn charge(&mut self, bytes: usize) -> Result<(), DumpError> {
         let bytes = Some(bytes as u64).filter(|bytes| *bytes <= STRING_BYTES_MAX).ok_or(DumpError::TooLarge)?;
-        self.room_bytes = self.room_bytes.checked_sub(bytes + ELEMENT_BYTES).ok_or(DumpError::TooLarge)?;
+        self.available_bytes = self.available_bytes.checked_sub(bytes + ELEMENT_BYTES).ok_or(DumpError::TooLarge)?;
         Ok(())
     }
 

@@ -43,7 +43,7 @@ impl Output {
     }
 
     /// `None` if `bytes` more would pass the limit.
-    pub(crate) fn check_room(&self, bytes: usize) -> Option<()> {
+    pub(crate) fn check_capacity(&self, bytes: usize) -> Option<()> {
         (self.bytes.len().saturating_add(bytes) <= self.bytes_max).then_some(())
     }
 
@@ -66,7 +66,7 @@ impl Output {
 
     /// `None` if the string would pass the limit.
     pub fn string(&mut self, string: &[u8]) -> Option<()> {
-        self.check_room(string.len())?;
+        self.check_capacity(string.len())?;
         self.count(string.len());
         self.raw(string)
     }

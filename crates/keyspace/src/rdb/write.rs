@@ -44,7 +44,7 @@ pub fn append_value(key: Option<&[u8]>, value: AnyValue, output: &mut Output) ->
     match value {
         AnyValue::String(string) => {
             output.begin_value(kinds::STRING, key)?;
-            output.check_room(string.len())?;
+            output.check_capacity(string.len())?;
             output.count(string.len());
             string.slices(0..string.len()).try_for_each(|slice| output.raw(slice))
         }
@@ -180,7 +180,7 @@ fn cut_into_nodes(stream: &Stream) -> Vec<Range<usize>> {
 /// The node takes its id and its names from its first entry.
 fn write_node(entries: &[StreamEntry<'_>], output: &mut Output) -> Option<()> {
     let (first, mut listpack) = (entries.first()?, Listpack::default());
-    output.check_room(first.bytes())?;
+    output.check_capacity(first.bytes())?;
     let names = first.fields().map(|(name, _)| name);
     [entries.len(), 0, names.clone().count()].into_iter().for_each(|count| listpack.integer(count as i64));
     names.clone().for_each(|name| listpack.string(name));
@@ -242,5 +242,5 @@ fn write_id(id: StreamId, output: &mut Output) {
 
 fn write_raw_id(id: StreamId, output: &mut Output) -> Option<()> {
     let bytes = id.to_bits().to_be_bytes();
-    output.check_room(bytes.len()).and_then(|()| output.raw(&bytes))
+    output.check_capacity(bytes.len()).and_then(|()| output.raw(&bytes))
 }

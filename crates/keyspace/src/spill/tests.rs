@@ -259,7 +259,7 @@ fn a_snapshot_reads_replaced_cold_strings_with_their_neighbours_unless_compactio
 #[test]
 fn random_overwrites_of_a_full_disk_stay_within_its_space() {
     let (mut site, mut dice, value) = (Site::new(), Dice::new(1), [7; 16 << 10]);
-    let key_count = site.writer.room_bytes() / value.len() as u64;
+    let key_count = site.writer.available_bytes() / value.len() as u64;
     for _ in 0..100 {
         (0..32).for_each(|_| site.set(format!("{{t}}{}", dice.roll() % key_count).as_bytes(), &value));
         assert!(!site.writer.is_tight(), "compaction makes no room");

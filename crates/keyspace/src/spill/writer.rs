@@ -76,7 +76,7 @@ impl SegmentWriter {
     }
 
     /// How much may be cold.
-    pub fn room_bytes(&self) -> u64 {
+    pub fn available_bytes(&self) -> u64 {
         let reserve_bytes = (2 * self.segment_bytes).max(self.lasting_bytes / RESERVE_PART);
         self.lasting_bytes.saturating_sub(reserve_bytes) / 2
     }
@@ -88,7 +88,7 @@ impl SegmentWriter {
 
     /// Whether the files have reached the reserve.
     pub fn is_tight(&self) -> bool {
-        self.file_bytes() >= 2 * self.room_bytes()
+        self.file_bytes() >= 2 * self.available_bytes()
     }
 
     /// What may still be written at all.
@@ -145,7 +145,8 @@ impl SegmentWriter {
             }
         }
         // Close to the limit, the space that is left decides.
-        gain_bytes > (self.file_bytes() / GAIN_PART).min((2 * self.room_bytes()).saturating_sub(self.file_bytes()) / 2)
+        gain_bytes
+            > (self.file_bytes() / GAIN_PART).min((2 * self.available_bytes()).saturating_sub(self.file_bytes()) / 2)
     }
 
     fn file_bytes(&self) -> u64 {

@@ -94,8 +94,8 @@ fn nothing_of_an_edit_is_pinned_and_room_is_bounded() {
     while length < 3 * P {
         value.write(Patch::new(length, &[7; 1000]));
         length += 1000;
-        let room = value.memory_bytes() - value.len();
-        assert!(room <= length.min(P), "{room} bytes spare at {length}");
+        let available = value.memory_bytes() - value.len();
+        assert!(available <= length.min(P), "{available} bytes spare at {length}");
     }
     let edit = text(2 * P, 0);
     value.write(Patch::new(0, &edit));

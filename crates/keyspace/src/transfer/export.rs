@@ -147,7 +147,7 @@ impl BucketExport {
         let mut piece = Piece::begin(out, self.key_slot, *number, self.state, self.position);
         while let Some(table) = tables.get(self.table) {
             match table.records().get(self.record) {
-                Some(record) if !piece.has_room_for(record) => return true,
+                Some(record) if !piece.has_capacity_for(record) => return true,
                 Some(record) if let Some((offset, string)) = self.string_offset.as_mut().zip(long_string(record)) => {
                     *offset = piece.push_part(record, &string, *offset) % string.len();
                     self.record += usize::from(*offset == 0);
@@ -185,7 +185,7 @@ impl<'a> Piece<'a> {
     }
 
     /// A large string starts its own piece.
-    pub fn has_room_for(&self, record: &Record) -> bool {
+    pub fn has_capacity_for(&self, record: &Record) -> bool {
         let bytes = self.out.len() - self.start;
         self.count == 0 || (bytes < PIECE_BYTES && bytes + record.value_len() <= PIECE_BYTES + 8192)
     }

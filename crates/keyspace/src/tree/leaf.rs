@@ -36,19 +36,20 @@ pub struct Packed<'a> {
 
 impl Leaf {
     pub fn of(element: &[u8]) -> Self {
-        let mut leaf = Self::with_room(&[], &[0; FIELD_BYTES], 2 * FIELD_BYTES + element.len());
+        let mut leaf = Self::with_capacity(&[], &[0; FIELD_BYTES], 2 * FIELD_BYTES + element.len());
         leaf.insert(0, element);
         leaf
     }
 
     /// A copy of what [`Self::packed`] returned, which can grow by `spare_bytes` without being copied again.
     pub fn from_packed(packed: &[u8], spare_bytes: usize) -> Self {
-        Self::with_room(&[], packed, packed.len() + spare_bytes)
+        Self::with_capacity(&[], packed, packed.len() + spare_bytes)
     }
 
-    fn with_room(head: &[u8], packed: &[u8], room: usize) -> Self {
+    fn with_capacity(head: &[u8], packed: &[u8], available: usize) -> Self {
         let start = FIELD_BYTES + head.len();
-        let mut block: Arc<[u8]> = std::iter::repeat_n(0, allocated(ARC_BYTES + start + room) - ARC_BYTES).collect();
+        let mut block: Arc<[u8]> =
+            std::iter::repeat_n(0, allocated(ARC_BYTES + start + available) - ARC_BYTES).collect();
         let bytes = Arc::get_mut(&mut block).expect("the block is new");
         set_field(bytes, 0, head.len());
         bytes[FIELD_BYTES..start].copy_from_slice(head);
@@ -94,7 +95,7 @@ impl Leaf {
         self.0.as_ptr().addr()
     }
 
-    pub fn has_room_for(&self, element: &[u8]) -> bool {
+    pub fn has_capacity_for(&self, element: &[u8]) -> bool {
         self.packed().len() + FIELD_BYTES + element.len() <= LEAF_BYTES_MAX
     }
 
@@ -143,7 +144,7 @@ impl Leaf {
         // Give back the room of a leaf that has shrunk by a third.
         let (head, packed) = (self.head(), self.packed());
         if 3 * (head.len() + packed.len()) < 2 * self.0.len() && self.0.len() > 128 {
-            *self = Self::with_room(head, packed, packed.len());
+            *self = Self::with_capacity(head, packed, packed.len());
         }
     }
 
@@ -202,7 +203,7 @@ impl Leaf {
     fn body_for(&mut self, bytes: usize) -> &mut [u8] {
         if self.body().len() < bytes || Arc::strong_count(&self.0) > 1 {
             let head = Some(self.head()).filter(|head| head.len() + bytes <= LEAF_BYTES_MAX);
-            *self = Self::with_room(head.unwrap_or_default(), self.packed(), bytes);
+            *self = Self::with_capacity(head.unwrap_or_default(), self.packed(), bytes);
         }
         let start = FIELD_BYTES + field(&self.0, 0);
         &mut Arc::get_mut(&mut self.0).expect("nobody else holds the block")[start..]

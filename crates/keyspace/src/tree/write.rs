@@ -30,7 +30,7 @@ impl Tree {
 
     pub(crate) fn insert_at(&mut self, path: &Path, element: &[u8]) {
         let is_done = self.edit(path.turns(), &mut |lowest| match lowest {
-            Node::Leaf(leaf) if element.len() <= PACKED_ELEMENT_BYTES_MAX && leaf.has_room_for(element) => {
+            Node::Leaf(leaf) if element.len() <= PACKED_ELEMENT_BYTES_MAX && leaf.has_capacity_for(element) => {
                 leaf.insert(path.index, element);
                 true
             }
@@ -223,7 +223,7 @@ impl Tree {
                 *self = Self::of_element(element);
                 Vec::new()
             }
-            Node::Leaf(leaf) if is_short && leaf.has_room_for(element) => {
+            Node::Leaf(leaf) if is_short && leaf.has_capacity_for(element) => {
                 leaf.insert(rank, element);
                 Vec::new()
             }

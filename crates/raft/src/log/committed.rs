@@ -28,24 +28,24 @@ impl<S: Stream<Item = io::Result<EntryResponder<TypeConfig>>> + Unpin> Committed
     }
 
     pub async fn next(&mut self) -> io::Result<Option<EntryResponder<TypeConfig>>> {
-        self.next_with_room(|_, _| std::future::ready(Ok(Some(())))).await
+        self.next_within_memory(|_, _| std::future::ready(Ok(Some(())))).await
     }
 
-    /// Awaits `room` before a large entry is read from disk, and holds its result during the read. If that is
+    /// Awaits `reserve` before a large entry is read from disk, and holds its result during the read. If that is
     /// `None`, the entry stays a stub.
-    pub async fn next_with_room<T, F: Future<Output = io::Result<Option<T>>>>(
+    pub async fn next_within_memory<T, F: Future<Output = io::Result<Option<T>>>>(
         &mut self,
-        room: impl FnOnce(LogId, u64) -> F,
+        reserve: impl FnOnce(LogId, u64) -> F,
     ) -> io::Result<Option<EntryResponder<TypeConfig>>> {
         let Some((entry, responder)) = self.stubs.next().await.transpose()? else { return Ok(None) };
         let is_stub = matches!(&entry.payload, EntryPayload::Normal(batch) if batch.0.is_empty());
-        Ok(Some((if is_stub { self.load(entry.log_id, room).await? } else { entry }, responder)))
+        Ok(Some((if is_stub { self.load(entry.log_id, reserve).await? } else { entry }, responder)))
     }
 
     async fn load<T, F: Future<Output = io::Result<Option<T>>>>(
         &mut self,
         log_id: LogId,
-        room: impl FnOnce(LogId, u64) -> F,
+        reserve: impl FnOnce(LogId, u64) -> F,
     ) -> io::Result<Entry> {
         if let Some(entry) = self.read.find(|entry| entry.log_id == log_id) {
             return Ok(entry);
@@ -53,11 +53,11 @@ impl<S: Stream<Item = io::Result<EntryResponder<TypeConfig>>> + Unpin> Committed
         // Read no further than this apply goes, because later entries may not be committed.
         let end = log_id.index + 1 + self.stubs.size_hint().0 as u64;
         let found = self.log.places(log_id.index, end)?;
-        let _room = match found[..] {
+        let _reserved = match found[..] {
             [Found::Away { length, .. }] if length as u64 > READ_BYTES_MAX => {
-                match room(log_id, length as u64).await? {
+                match reserve(log_id, length as u64).await? {
                     None => return Ok(Entry { log_id, payload: EntryPayload::Normal(Batch::default()) }),
-                    room => room,
+                    reserve => reserve,
                 }
             }
             _ => None,

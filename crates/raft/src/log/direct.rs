@@ -33,7 +33,7 @@ struct End {
     /// a file that is only read should not hold a second descriptor and a 1 MiB buffer.
     direct: Option<Arc<File>>,
     /// The write buffer: up to `STEP_BYTES`, and one more block so that the data can be aligned.
-    room: Vec<u8>,
+    storage: Vec<u8>,
     /// Offset of the block in which the last write ended. `bytes` holds that block's contents up to the write's end.
     block: u64,
     bytes: Vec<u8>,
@@ -56,28 +56,28 @@ impl DirectFile {
     }
 
     fn new(direct: File, cached: File) -> Self {
-        let end = End { direct: Some(Arc::new(direct)), room: Vec::new(), block: 0, bytes: Vec::new() };
+        let end = End { direct: Some(Arc::new(direct)), storage: Vec::new(), block: 0, bytes: Vec::new() };
         Self { cached, end: Mutex::new(end) }
     }
 }
 
 impl End {
     fn leave(&mut self) {
-        *self = Self { direct: None, room: Vec::new(), block: 0, bytes: Vec::new() };
+        *self = Self { direct: None, storage: Vec::new(), block: 0, bytes: Vec::new() };
     }
 
     fn write(&mut self, direct: &File, cached: &File, mut bytes: &[u8], mut offset: u64) -> io::Result<()> {
-        let Self { room, block, bytes: last, .. } = self;
+        let Self { storage, block, bytes: last, .. } = self;
         while !bytes.is_empty() {
             let before = (offset % BLOCK_BYTES) as usize;
             let first = offset - before as u64;
             let step = bytes.len().min(STEP_BYTES - before);
             let padded = (before + step).next_multiple_of(BLOCK);
-            if room.len() < padded + BLOCK {
-                *room = vec![0; padded + BLOCK];
+            if storage.len() < padded + BLOCK {
+                *storage = vec![0; padded + BLOCK];
             }
-            let skipped = room.as_ptr().align_offset(BLOCK);
-            let aligned = &mut room[skipped..skipped + padded];
+            let skipped = storage.as_ptr().align_offset(BLOCK);
+            let aligned = &mut storage[skipped..skipped + padded];
             if before > 0 && (*block != first || last.len() < before) {
                 last.resize(before, 0);
                 cached.read_exact_at(last, first)?;

@@ -138,10 +138,10 @@ impl Salt {
 
 pub fn segment_header(salt: Salt) -> [u8; SEGMENT_HEADER_BYTES] {
     let mut header = [0; SEGMENT_HEADER_BYTES];
-    let mut room = &mut header[..];
-    room.put_slice(SEGMENT_MAGIC);
-    room.put_u32_le(VERSION);
-    room.put_u64_le(salt.0);
+    let mut rest = &mut header[..];
+    rest.put_slice(SEGMENT_MAGIC);
+    rest.put_u32_le(VERSION);
+    rest.put_u64_le(salt.0);
     let crc = crc32fast::hash(&header[..SEGMENT_HEADER_BYTES - 4]);
     header[SEGMENT_HEADER_BYTES - 4..].copy_from_slice(&crc.to_le_bytes());
     header
@@ -175,12 +175,12 @@ pub fn unchecked_salt(header: &[u8; SEGMENT_HEADER_BYTES]) -> Salt {
 /// by the body.
 pub fn seal(batch: &mut [u8], salt: Salt, header: BatchHeader) -> u32 {
     let body_bytes = u32::try_from(batch.len() - BATCH_HEADER_BYTES).expect("a batch is far below 4 GiB");
-    let mut room = &mut batch[..];
-    room.put_slice(&BATCH_MAGIC);
-    room.put_u32_le(body_bytes);
-    room.put_u64_le(header.lsn);
-    room.put_u32_le(header.previous_crc);
-    room.put_u64_le(header.durable_lsn);
+    let mut rest = &mut batch[..];
+    rest.put_slice(&BATCH_MAGIC);
+    rest.put_u32_le(body_bytes);
+    rest.put_u64_le(header.lsn);
+    rest.put_u32_le(header.previous_crc);
+    rest.put_u64_le(header.durable_lsn);
     let crc = checksum(salt, &batch[..BATCH_HEADER_BYTES - 4], &batch[BATCH_HEADER_BYTES..]);
     batch[BATCH_HEADER_BYTES - 4..BATCH_HEADER_BYTES].copy_from_slice(&crc.to_le_bytes());
     crc

@@ -22,7 +22,7 @@
 //! | `salvage` | reading the intact parts of the segments, for a backup from a directory |
 //! | `history` | old segments and snapshots that `--history` keeps |
 //! | `removal` | deleting large files without stalling the disk |
-//! | `room`, `space` | free disk space on this node, and on the nodes of a group |
+//! | `disk_state`, `space` | free disk space on this node, and on the nodes of a group |
 //! | `disk` | the file operations of the log and of snapshots, which tests replace (`memory_disk`) |
 //! | `node_log` | opening and closing the log, and the replicas' handles |
 //! | `failed_sync` | the marker file for a sync that failed after its writes were acknowledged |
@@ -35,6 +35,7 @@ mod background_sync;
 mod committed;
 mod direct;
 mod disk;
+mod disk_state;
 mod durable_lsn;
 mod error;
 mod failed_sync;
@@ -51,7 +52,6 @@ mod place;
 mod queue;
 mod recover;
 mod removal;
-mod room;
 mod salvage;
 mod search;
 mod segments;
@@ -75,6 +75,7 @@ pub use apply_marks::{ReplicaMarks, Suspect};
 pub use committed::Committed;
 pub(crate) use disk::DiskFile;
 pub use disk::{Disk, RealDisk};
+pub use disk_state::DiskState;
 pub use durable_lsn::read as read_durable_lsn;
 pub use error::LogError;
 pub use format::{LogKey, Record, entries_of};
@@ -83,7 +84,6 @@ pub use history::{HISTORY_DIRECTORY, History, parse_retired, retire_replica};
 pub use memory_disk::{Fault, MemoryDisk};
 pub use node_log::{Fsync, LogOptions, NodeLog, Pin, Recovered};
 pub use removal::mark_open;
-pub use room::Room;
 pub use salvage::{Salvaged, StoredSegment, salvage};
 pub use segments::first_lsn;
 #[cfg(debug_assertions)]

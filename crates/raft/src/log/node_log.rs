@@ -18,12 +18,12 @@ use tokio::sync::watch;
 use crate::disk::{create_directory, private_file, sync_directory};
 use crate::log::apply_marks::ApplyMarks;
 use crate::log::disk::{Disk, RealDisk};
+use crate::log::disk_state::DiskState;
 use crate::log::error::LogError;
 use crate::log::format::{LogKey, Record, StartMark};
 use crate::log::marks::{Mark, Marks, OldContents};
 use crate::log::queue::{Item, Queue};
 use crate::log::recover::{DroppedTail, Replayed, replay};
-use crate::log::room::Room;
 use crate::log::segments::{Segments, first_lsn};
 use crate::log::spares::is_spare;
 use crate::log::store::{Backing, GroupLog};
@@ -104,7 +104,7 @@ pub struct NodeLog {
     /// The logs that exist only in memory. The writer never sees them.
     tails_in_memory: Arc<Mutex<Tails>>,
     old_contents: OldContents,
-    room: Arc<Room>,
+    disk_state: Arc<DiskState>,
     segment_bytes: u64,
     queue: Arc<Queue>,
     failed: watch::Receiver<Option<Arc<LogError>>>,
@@ -196,7 +196,7 @@ impl NodeLog {
         let synced = options.fsync == Fsync::Always;
         let start = StartMark { synced, loss_suspected: power_loss_suspected, is_reused: false, boot_id };
         let segments = Segments::new(disk.clone(), directory, options, start, end)?;
-        let (old_contents, room) = (segments.old_contents(), segments.room());
+        let (old_contents, disk_state) = (segments.old_contents(), segments.disk_state());
         let queue = Arc::new(Queue::new());
         let (failed, failure) = watch::channel(None);
         let writer = Writer::new(segments, options.fsync, queue.clone(), tails.clone(), failed, marks)?;
@@ -210,7 +210,7 @@ impl NodeLog {
             tails,
             tails_in_memory: Arc::default(),
             old_contents,
-            room,
+            disk_state,
             segment_bytes: options.segment_bytes,
             queue,
             failed: failure,
@@ -223,7 +223,7 @@ impl NodeLog {
     /// Keeps up to `bytes` of unneeded segments, to be written over.
     #[doc(hidden)]
     pub fn reuse_segments(&self, bytes: u64) {
-        self.room.set_reusable_bytes(bytes);
+        self.disk_state.set_reusable_bytes(bytes);
     }
 
     /// The log of one replica; empty unless it was written before.
@@ -270,8 +270,8 @@ impl NodeLog {
         self.tails_in_memory.lock().len()
     }
 
-    pub fn room(&self) -> Arc<Room> {
-        self.room.clone()
+    pub fn disk_state(&self) -> Arc<DiskState> {
+        self.disk_state.clone()
     }
 
     /// The replicas that have a log here.

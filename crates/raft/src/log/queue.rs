@@ -146,7 +146,7 @@ pub struct Queue {
     /// The largest entry since the queue was last empty. It may exceed a lowered limit, because a waiting `append` also
     /// holds up heartbeats.
     largest_bytes: AtomicU64,
-    room: Notify,
+    capacity: Notify,
     full: metrics::Counter,
 }
 
@@ -166,7 +166,7 @@ impl Queue {
             bytes: AtomicU64::new(0),
             bytes_max: AtomicU64::new(QUEUE_BYTES_MAX),
             largest_bytes: AtomicU64::new(0),
-            room: Notify::new(),
+            capacity: Notify::new(),
             full: NodeMetrics::limit_reached("log_queue"),
         }
     }
@@ -214,14 +214,14 @@ impl Queue {
     }
 
     /// Waits until there is room for another append.
-    pub async fn room(&self) {
+    pub async fn capacity(&self) {
         while self.is_full() {
             self.full.increment(1);
-            let room = self.room.notified();
+            let capacity = self.capacity.notified();
             if !self.is_full() {
                 return;
             }
-            room.await;
+            capacity.await;
         }
     }
 
@@ -232,7 +232,7 @@ impl Queue {
             self.largest_bytes.store(0, Ordering::Relaxed);
         }
         if before >= self.bytes_max() && !self.is_full() {
-            self.room.notify_waiters();
+            self.capacity.notify_waiters();
         }
     }
 
@@ -283,7 +283,7 @@ impl Queue {
         }
         // Wake the appends that wait for room, so that they see that the log has ended.
         self.bytes.store(0, Ordering::Relaxed);
-        self.room.notify_waiters();
+        self.capacity.notify_waiters();
     }
 }
 
@@ -308,10 +308,10 @@ mod tests {
         let queue = Queue::new();
         let half = Bytes::from(vec![0; QUEUE_BYTES_MAX as usize / 2]);
         for _ in 0..2 {
-            queue.room().await;
+            queue.capacity().await;
             queue.push_all(KEY, |push| push(Item::Entry(entry(half.clone())))).expect("open");
         }
-        let mut waiting = std::pin::pin!(queue.room());
+        let mut waiting = std::pin::pin!(queue.capacity());
         assert!(futures_util::poll!(&mut waiting).is_pending());
         queue
             .push(KEY, Item::Record(Record::Truncate { from: 0, last: None }))

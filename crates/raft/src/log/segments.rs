@@ -1,7 +1,7 @@
 //! The log's files: writing batches, syncing, beginning a new segment, deleting old ones.
 //!
 //! § A disk may be full for hours, and votes, memberships and in-flight entries must still be written. So space is
-//! preallocated before it is needed, with a reserve on top. When preallocation fails, [`Room`] reports it, and this
+//! preallocated before it is needed, with a reserve on top. When preallocation fails, [`DiskState`] reports it, and this
 //! node stops accepting writes from clients and entries from leaders. Whatever must still be written goes into the
 //! reserve, and the current segment grows beyond its normal size.
 
@@ -22,6 +22,7 @@ use crate::disk::is_crowded;
 use crate::log::background_sync::{BackgroundSync, Synced};
 use crate::log::direct::BLOCK_BYTES;
 use crate::log::disk::{Disk, DiskFile};
+use crate::log::disk_state::DiskState;
 use crate::log::durable_lsn::DurableLsn;
 use crate::log::error::LogError;
 use crate::log::failed_sync;
@@ -31,7 +32,6 @@ use crate::log::format::{
 use crate::log::marks::{Highest, Marks, OldContents, OldSegment, drop_from};
 use crate::log::node_log::{Fsync, LogOptions};
 use crate::log::place::SegmentFile;
-use crate::log::room::Room;
 use crate::log::spares::Spares;
 
 /// How long a write may stay unsynced in `Fsync::EverySec` before a sync is started.
@@ -53,7 +53,7 @@ const AHEAD_BYTES: u64 = 4 << 20;
 /// they contain huge values.
 pub const RESERVE_BYTES: u64 = 4 << 20;
 /// How often preallocation is retried on a full disk.
-pub const ROOM_INTERVAL: Duration = Duration::from_millis(200);
+pub const DISK_CHECK_INTERVAL: Duration = Duration::from_millis(200);
 /// How long to wait for a free file descriptor.
 const CROWDED_MAX: Duration = Duration::from_secs(30);
 
@@ -97,7 +97,7 @@ pub struct Segments {
     dirty_since: Option<Boottime>,
     /// In `Fsync::EverySec` only.
     background: Option<BackgroundSync>,
-    room: Arc<Room>,
+    disk_state: Arc<DiskState>,
     /// When the last attempt to get space or a new segment failed. `None` once space is granted again.
     refused: Option<Boottime>,
     /// A new segment that could not be started for lack of space, and whose file is not yet removed.
@@ -136,7 +136,7 @@ impl Segments {
             noted,
             dirty_since: None,
             background,
-            room: Arc::default(),
+            disk_state: Arc::default(),
             refused: None,
             unbegun: None,
             metrics: LogMetrics::new(),
@@ -147,8 +147,8 @@ impl Segments {
         self.old_contents.clone()
     }
 
-    pub fn room(&self) -> Arc<Room> {
-        self.room.clone()
+    pub fn disk_state(&self) -> Arc<DiskState> {
+        self.disk_state.clone()
     }
 
     /// True if the current segment is full and a new one should be tried before the next batch.
@@ -158,7 +158,7 @@ impl Segments {
     }
 
     fn may_ask_for_space(&self) -> bool {
-        self.refused.is_none_or(|refused| Boottime::now().saturating_since(refused) >= ROOM_INTERVAL)
+        self.refused.is_none_or(|refused| Boottime::now().saturating_since(refused) >= DISK_CHECK_INTERVAL)
     }
 
     /// Preallocates space for a batch of this size, plus the reserve. A full disk is not an error here, because the
@@ -174,7 +174,7 @@ impl Segments {
         let taken = current.file.reserve(current.reserved, more);
         let taken = taken.map_err(|error| LogError::io("take space for", &current.path, error));
         if self.is_granted(taken)? {
-            self.room.take(more);
+            self.disk_state.take(more);
             self.current.as_mut().expect("a segment is open").reserved += more;
         }
         Ok(())
@@ -191,7 +191,7 @@ impl Segments {
     /// records that make the segments unneeded are synced first.
     pub fn free_space(&mut self, marks: &Marks) -> Result<(), LogError> {
         self.spares.trim(self.spare_count_max());
-        let count_min = if self.room.has_ended() || self.room.is_low() { 1 } else { SURPLUS_COUNT };
+        let count_min = if self.disk_state.has_ended() || self.disk_state.is_low() { 1 } else { SURPLUS_COUNT };
         if self.has_unneeded(count_min, marks) {
             self.sync()?;
             self.delete_old(marks)?;
@@ -201,7 +201,7 @@ impl Segments {
 
     /// Buffered writes gain nothing from spares.
     fn spare_count_max(&self) -> usize {
-        let bytes = if self.options.fsync == Fsync::Always { self.room.reusable_bytes() } else { 0 };
+        let bytes = if self.options.fsync == Fsync::Always { self.disk_state.reusable_bytes() } else { 0 };
         (bytes / self.options.segment_bytes) as usize
     }
 
@@ -212,7 +212,7 @@ impl Segments {
 
     fn note_reserve(&self) {
         let left = self.current.as_ref().map_or(0, |current| current.reserved.saturating_sub(current.written));
-        self.room.set_spent(self.room.has_ended() && left < RESERVE_BYTES / 2);
+        self.disk_state.set_spent(self.disk_state.has_ended() && left < RESERVE_BYTES / 2);
     }
 
     /// Records the result of a preallocation. Returns false, and no error, if the disk is full.
@@ -223,12 +223,12 @@ impl Segments {
             Err(error) => return Err(error),
         };
         self.refused = (!granted).then(Boottime::now);
-        self.room.set_ended(!granted);
+        self.disk_state.set_ended(!granted);
         self.note_reserve();
         Ok(granted)
     }
 
-    /// § If a write fails for lack of space, `Room` must report it, even if the space was preallocated. NFS does not
+    /// § If a write fails for lack of space, `DiskState` must report it, even if the space was preallocated. NFS does not
     /// really reserve space, and btrfs needs extra space to write into a reserved range.
     fn note_unwritten(&mut self, error: LogError) -> LogError {
         if matches!(error, LogError::Full { .. }) {
@@ -236,7 +236,7 @@ impl Segments {
             current.reserved = current.reserved.min(current.written);
             self.spares.trim(0);
             self.refused = Some(Boottime::now());
-            self.room.set_ended(true);
+            self.disk_state.set_ended(true);
             self.note_reserve();
         }
         error
@@ -281,20 +281,20 @@ impl Segments {
         };
         // Start at a block boundary: the rest of the batch's last block is already zeros.
         let begin = end.next_multiple_of(BLOCK_BYTES);
-        let room = self.options.segment_bytes.min(current.reserved).saturating_sub(begin).min(ZEROS.len() as u64);
-        let room = room / BLOCK_BYTES * BLOCK_BYTES;
-        if prepare && room > 0 {
+        let disk_state = self.options.segment_bytes.min(current.reserved).saturating_sub(begin).min(ZEROS.len() as u64);
+        let disk_state = disk_state / BLOCK_BYTES * BLOCK_BYTES;
+        if prepare && disk_state > 0 {
             // Fill the space for later batches with zeros now. A batch that changes neither the file's length nor its
             // extents can be synced without a journal commit, which is most of a small batch's cost.
-            match current.file.write_at(&ZEROS[..room as usize], begin).map_err(failed) {
-                Ok(()) => current.prepared = begin + room,
+            match current.file.write_at(&ZEROS[..disk_state as usize], begin).map_err(failed) {
+                Ok(()) => current.prepared = begin + disk_state,
                 // This file system cannot preallocate. The batch is written, and the zeros are optional.
                 Err(LogError::Full { .. }) => (),
                 Err(error) => return Err(error),
             }
         }
         current.written = end;
-        if self.room.has_ended() {
+        if self.disk_state.has_ended() {
             self.note_reserve();
         }
         self.dirty_since.get_or_insert_with(Boottime::now);
@@ -365,11 +365,11 @@ impl Segments {
         let waits = self.background.as_ref().and(self.dirty_since);
         let left = |since: Boottime, interval| since.saturating_add(interval).saturating_since(Boottime::now());
         let sync = waits.map(|since| left(since, SYNC_INTERVAL));
-        let room = self.refused.map(|refused| left(refused, ROOM_INTERVAL));
+        let disk_state = self.refused.map(|refused| left(refused, DISK_CHECK_INTERVAL));
         // Wake up regularly while `free_space` may have work.
-        let may_free = self.room.is_low() || self.spares.count() > 0 || self.has_unneeded(SURPLUS_COUNT, marks);
+        let may_free = self.disk_state.is_low() || self.spares.count() > 0 || self.has_unneeded(SURPLUS_COUNT, marks);
         let low = may_free.then_some(SYNC_INTERVAL);
-        sync.into_iter().chain(room).chain(low).chain(self.noted.patience()).min()
+        sync.into_iter().chain(disk_state).chain(low).chain(self.noted.patience()).min()
     }
 
     /// In `Fsync::EverySec`: starts a sync when one is due, and takes note of one that has finished.
@@ -427,7 +427,7 @@ impl Segments {
             // Free the old segment's reserve only now: until the new segment existed, there was no other. Some file
             // systems need space to truncate a file. The unused bytes then stay, and recovery ignores them.
             match full.file.cut(full.written).map_err(|error| LogError::io("cut", &full.path, error)) {
-                Ok(()) => self.room.give_back(full.reserved.saturating_sub(full.written)),
+                Ok(()) => self.disk_state.give_back(full.reserved.saturating_sub(full.written)),
                 Err(LogError::Full { .. }) => (),
                 Err(error) => return Err(error),
             }
@@ -485,7 +485,7 @@ impl Segments {
             // notices that the disk has space again.
             reserved = reserve_less(&*file, &path, reserved)?.min(written + RESERVE_BYTES - 1);
         }
-        self.room.take(reserved);
+        self.disk_state.take(reserved);
         file.write_at(&bytes, 0).map_err(|error| LogError::io("write", &path, error))?;
         let readable = Arc::new(SegmentFile { file: file.clone(), path: path.clone() });
         Ok((Current { file, path, readable, salt, written, reserved, prepared: 0, highest: SortedMap::new() }, crc))
@@ -513,7 +513,7 @@ impl Segments {
         loop {
             match self.disk.sync_directory(&self.directory) {
                 // The directory could not be opened, so no sync was attempted and a retry is safe.
-                Err(error) if is_crowded(&error) && began.elapsed() < CROWDED_MAX => rest(ROOM_INTERVAL),
+                Err(error) if is_crowded(&error) && began.elapsed() < CROWDED_MAX => rest(DISK_CHECK_INTERVAL),
                 synced => return synced.map_err(|error| LogError::unsynced(&self.directory, error)),
             }
         }
@@ -537,7 +537,7 @@ impl Segments {
                 Err(LogError::Full { .. }) => break,
                 Err(error) => return Err(error),
             }
-            self.room.give_back(if is_kept { 0 } else { oldest.bytes });
+            self.disk_state.give_back(if is_kept { 0 } else { oldest.bytes });
             self.old.pop_front();
             self.sync_directory()?;
         }
@@ -546,7 +546,7 @@ impl Segments {
         let current = self.current.as_ref().map_or(0, |current| current.written);
         let bytes = self.old.iter().map(|segment| segment.bytes).sum::<u64>() + current;
         self.metrics.bytes.set(bytes as f64);
-        self.room.set_log_bytes(bytes);
+        self.disk_state.set_log_bytes(bytes);
         Ok(())
     }
 }

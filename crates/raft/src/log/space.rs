@@ -28,7 +28,7 @@ use tokio::time::Instant;
 use crate::batch::CHUNK_BYTES_MAX;
 use crate::blocking::blocking;
 use crate::disk::{GROUPS_DIRECTORY, LOG_DIRECTORY};
-use crate::log::{Disk, RealDisk, Room};
+use crate::log::{Disk, DiskState, RealDisk};
 use crate::types::StoredMembership;
 
 /// Requests below this size are not checked against the free space, because the log's reserve covers them.
@@ -42,7 +42,7 @@ const REFUSAL_HOLDS: Duration = Duration::from_secs(300);
 
 #[derive(Debug)]
 pub struct Space {
-    room: Arc<Room>,
+    disk_state: Arc<DiskState>,
     /// Free bytes in the log's folder or the snapshots', whichever has fewer. Each may be a file system of its own.
     folders_free: AtomicU64,
     /// Snapshots that did not fit.
@@ -68,19 +68,19 @@ impl Refused {
 }
 
 impl Space {
-    pub fn new(room: Arc<Room>) -> Self {
+    pub fn new(disk_state: Arc<DiskState>) -> Self {
         let (refused, peers, history_seconds) = Default::default();
-        Self { room, folders_free: u64::MAX.into(), refused, peers, history_seconds }
+        Self { disk_state, folders_free: u64::MAX.into(), refused, peers, history_seconds }
     }
 
-    pub fn room(&self) -> Arc<Room> {
-        self.room.clone()
+    pub fn disk_state(&self) -> Arc<DiskState> {
+        self.disk_state.clone()
     }
 
     /// The state of this node's disk.
     pub fn own(&self) -> DiskSpace {
         let now = Instant::now();
-        match (self.room.has_ended(), self.room.is_low()) {
+        match (self.disk_state.has_ended(), self.disk_state.is_low()) {
             (true, _) => DiskSpace::Ended,
             (false, true) => DiskSpace::Low,
             (false, false) if self.refused.lock().values().any(|refused| refused.holds(now)) => DiskSpace::Tight,
@@ -102,25 +102,25 @@ impl Space {
     /// How many bytes the log and the snapshots may add before this node is short of space.
     #[doc(hidden)]
     pub fn spare_bytes(&self) -> u64 {
-        let free = self.room.free().min(self.folders_free.load(Ordering::Relaxed));
-        if self.is_short() { 0 } else { free.saturating_sub(self.room.least()) }
+        let free = self.disk_state.free().min(self.folders_free.load(Ordering::Relaxed));
+        if self.is_short() { 0 } else { free.saturating_sub(self.disk_state.least()) }
     }
 
     /// Whether the disk has space for snapshots of `bytes` of data, which would let the log purge more.
     pub fn holds_snapshots_of(&self, bytes: u64) -> bool {
-        bytes.saturating_add(bytes / 8) <= self.room.free()
+        bytes.saturating_add(bytes / 8) <= self.disk_state.free()
     }
 
     /// Whether a request of this size may be logged. § A value that fills the disk would block every record queued
     /// after it, including votes, and nothing would ever free the space.
     pub fn fits(&self, bytes: u64) -> bool {
-        bytes < LARGE_BYTES_MIN || bytes < self.room.free() / 2
+        bytes < LARGE_BYTES_MIN || bytes < self.disk_state.free() / 2
     }
 
     /// Like `fits`, for a chunk that has waited while earlier chunks were written. This check is looser than `fits`, so
     /// a chunk that fails it and is sent back has a request that then fails `fits` and gets an error reply.
     pub fn still_fits(&self, bytes: u64) -> bool {
-        bytes.saturating_sub(CHUNK_BYTES_MAX as u64 + LARGE_BYTES_MIN) <= self.room.free() / 4 * 3
+        bytes.saturating_sub(CHUNK_BYTES_MAX as u64 + LARGE_BYTES_MIN) <= self.disk_state.free() / 4 * 3
     }
 
     /// True if this node is short or tight, and so should get no new replicas.
@@ -209,13 +209,13 @@ impl Space {
         membership.get_joint_config().iter().map(of_set).max().unwrap_or_default()
     }
 
-    /// See [`Room::look`].
+    /// See [`DiskState::look`].
     fn take_note(&self, free: u64, least: u64) {
-        self.room.look(free, least);
+        self.disk_state.look(free, least);
         let now = Instant::now();
         let mut refusals = self.refused.lock();
         refusals.retain(|_, refused| refused.bytes > free && refused.holds(now));
-        self.room.set_tight(!refusals.is_empty());
+        self.disk_state.set_tight(!refusals.is_empty());
     }
 }
 

@@ -404,7 +404,7 @@ impl RaftLogStorage<TypeConfig> for GroupLog {
         // § A replica that went back to an earlier term could vote twice in a later one.
         assert!(before.is_none_or(|before| before.leader_id.term <= vote.leader_id.term), "{vote} follows {before:?}");
         // An in-memory replica does not outlive its process, so its vote is not stored. See
-        // `replication/members/recovery.rs`.
+        // `plane/members/recovery.rs`.
         let Backing::Disk(queue) = &self.backing else { return Ok(()) };
         let (done, finished) = oneshot::channel();
         let pushed = queue.push_all(self.key, |push| {
@@ -432,7 +432,7 @@ impl RaftLogStorage<TypeConfig> for GroupLog {
                 return Ok(());
             }
         };
-        queue.room().await;
+        queue.capacity().await;
         let mut tail = self.tail.lock();
         let pushed = queue.push_all(self.key, |push| {
             let mut traces = Vec::new();

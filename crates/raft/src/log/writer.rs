@@ -23,7 +23,7 @@ use crate::log::marks::Marks;
 use crate::log::node_log::{Fsync, Tails};
 use crate::log::place::{Piece, Place};
 use crate::log::queue::{Item, Lanes, Next, Queue, Waiter};
-use crate::log::segments::{ROOM_INTERVAL, Segments};
+use crate::log::segments::{DISK_CHECK_INTERVAL, Segments};
 use crate::log::tail::{Allowance, LARGE_KEPT_BYTES, entry_bytes};
 use crate::types::{Entry, LogId};
 
@@ -188,7 +188,7 @@ impl Writer {
     fn write_when_there_is_space(&mut self) -> Result<(), LogError> {
         loop {
             match self.write_batch() {
-                Err(LogError::Full { .. }) if !self.queue.is_closing() => rest(ROOM_INTERVAL),
+                Err(LogError::Full { .. }) if !self.queue.is_closing() => rest(DISK_CHECK_INTERVAL),
                 written => return written,
             }
         }

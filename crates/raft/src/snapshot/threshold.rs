@@ -82,12 +82,13 @@ impl DiskPlan {
     /// may refuse writes. Even if every log reaches twice its threshold, a new snapshot of every replica must still fit
     /// above `--disk-free-min`. On a smaller disk the cap is 0, which leaves `--log-bytes-max`.
     pub fn cap_for(&self, data_bytes: u64) -> u64 {
-        let share = u128::from(self.log_room_bytes() / 2) * u128::from(data_bytes) / u128::from(self.data_bytes.max(1));
+        let share =
+            u128::from(self.log_space_bytes() / 2) * u128::from(data_bytes) / u128::from(self.data_bytes.max(1));
         u64::try_from(share).unwrap_or(u64::MAX)
     }
 
     /// What all logs together may take.
-    pub fn log_room_bytes(&self) -> u64 {
+    pub fn log_space_bytes(&self) -> u64 {
         if self.spare_bytes == 0 {
             return 0;
         }
@@ -125,13 +126,17 @@ mod tests {
     fn full_logs_leave_room_for_a_snapshot_of_every_replica() {
         let replicas = [800 * MB, 160 * MB, 0];
         let data_bytes: u64 = replicas.iter().sum();
-        for room in (1300..6000).step_by(100).map(|room| room * MB) {
+        for disk_state in (1300..6000).step_by(100).map(|disk_state| disk_state * MB) {
             let caps_at = |log_bytes| {
-                let plan = DiskPlan { spare_bytes: room - log_bytes, log_bytes, log_bytes_max: 10 * MB, data_bytes };
+                let plan =
+                    DiskPlan { spare_bytes: disk_state - log_bytes, log_bytes, log_bytes_max: 10 * MB, data_bytes };
                 replicas.map(|bytes| plan.cap_for(bytes))
             };
             let caps = caps_at(0);
-            assert!(2 * caps.iter().sum::<u64>() + data_bytes + data_bytes / 4 + 20 * MB <= room, "{room}: {caps:?}");
+            assert!(
+                2 * caps.iter().sum::<u64>() + data_bytes + data_bytes / 4 + 20 * MB <= disk_state,
+                "{disk_state}: {caps:?}"
+            );
             assert!(caps[1] > 0 && caps[0] / caps[1] == 5, "in proportion to the data: {caps:?}");
             assert_eq!(caps_at(100 * MB), caps, "a growing log does not lower its own cap");
         }

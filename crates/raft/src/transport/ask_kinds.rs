@@ -1,5 +1,5 @@
 //! The kinds of question that `Transport::ask` carries, each with its number on the wire and the feature level that
-//! introduced it. Numbers are never reused. `replication/answers.rs` hands each to the part that answers it.
+//! introduced it. Numbers are never reused. `plane/answers.rs` hands each to the part that answers it.
 
 use kvorum_topology::LATEST_LEVEL;
 
@@ -84,7 +84,7 @@ ask_kinds! {
     Stream = 72, level 5;
     /// Report the receiver's links to streams. The body is empty.
     StreamReport = 73, level 5;
-    /// Entries or keys for a standby; see `supply/parcels.rs`.
+    /// Entries or keys for a standby; see `supply/downloads.rs`.
     Supply = 74, level 5;
     /// Report the receiver's part in a pair of clusters. The body is empty.
     PairReport = 75, level 5;

@@ -251,8 +251,8 @@ impl Link {
                 let Some(inbox) = state.inboxes.get_mut(&id) else { return Ok(None) };
                 // § An unannounced call is cut off once there is no room to join its pieces.
                 let is_unannounced = inbox.partial_bytes > 0 && !id.is_opened_here && !self.carries(ANNOUNCING_LEVEL);
-                let lacks_room = || signed(inbox.partial_bytes as u64) > ledger.measure().last_room_bytes();
-                if (is_unannounced && lacks_room()) || !inbox.take_in(frame) {
+                let is_short_of_memory = || signed(inbox.partial_bytes as u64) > ledger.measure().critical_free_bytes();
+                if (is_unannounced && is_short_of_memory()) || !inbox.take_in(frame) {
                     state.inboxes.remove(&id);
                     refuse();
                 }

@@ -316,7 +316,7 @@ impl FrameReader {
                 }
             };
             assembly.check(&header, total, frame.len() + missing)?;
-            assembly.skip_without_room(self.ledger.as_deref());
+            assembly.skip_without_memory(self.ledger.as_deref());
             assembly.reserve(frame.len() + missing);
             assembly.bytes.extend_from_slice(frame);
             if total.is_some() { OwnBody::Fragment } else { OwnBody::Last }
@@ -348,7 +348,7 @@ impl FrameReader {
 impl Assembly {
     fn open(header: Header, total: usize, ledger: Option<&Ledger>) -> Self {
         let mut assembly = Self { header, total, bytes: Vec::new(), skipped: None };
-        if let Some(ledger) = ledger.filter(|_| assembly.needs_room()) {
+        if let Some(ledger) = ledger.filter(|_| assembly.needs_memory()) {
             let copied_bytes = signed(2 * total.min(ASSEMBLY_DOUBLING_BYTES_MAX) as u64);
             let spare_bytes = assembly.spare_bytes(ledger);
             if spare_bytes < 0 || (spare_bytes < copied_bytes && assembly.bytes.try_reserve_exact(total).is_err()) {
@@ -358,18 +358,18 @@ impl Assembly {
         assembly
     }
 
-    fn needs_room(&self) -> bool {
+    fn needs_memory(&self) -> bool {
         self.header.kind == Kind::Append && self.total > ASSEMBLY_BYTES_MIN && self.skipped.is_none()
     }
 
     /// The room that would be left after the rest of the message.
     fn spare_bytes(&self, ledger: &Ledger) -> i64 {
         let held_bytes = self.bytes.len() as u64;
-        ledger.measure().last_room_beside(held_bytes) - signed(self.total as u64)
+        ledger.measure().critical_free_bytes_beside(held_bytes) - signed(self.total as u64)
     }
 
-    fn skip_without_room(&mut self, ledger: Option<&Ledger>) {
-        if let Some(ledger) = ledger.filter(|ledger| self.needs_room() && self.spare_bytes(ledger) < 0) {
+    fn skip_without_memory(&mut self, ledger: Option<&Ledger>) {
+        if let Some(ledger) = ledger.filter(|ledger| self.needs_memory() && self.spare_bytes(ledger) < 0) {
             self.skip(ledger);
         }
     }

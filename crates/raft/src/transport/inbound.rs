@@ -202,7 +202,9 @@ impl<'a> Inbound<'a> {
                     demand_snapshot(self.link, request, &append);
                 } else if !append.entries.is_empty() && registered.stalled_load_bytes().is_some() {
                     self.link.refuse(request, Refusal::NoTransfer);
-                } else if self.shared.room.is_spent() && brings_ops(&append.entries, registered.port.last_log_id()) {
+                } else if self.shared.disk_state.is_spent()
+                    && brings_ops(&append.entries, registered.port.last_log_id())
+                {
                     // § On a full disk these entries would wait for space and block the replica's later records, above
                     // all its vote. So they are refused, and the leader retries. A new leader's blank entry is
                     // accepted. So are entries that the log already has, from which a new leader learns this replica's
@@ -280,7 +282,7 @@ impl<'a> Inbound<'a> {
         let backlog_end = index(progress.applied()) + BACKLOG_ENTRIES_MIN;
         let is_spent = || {
             let balance = self.shared.ledger().measure();
-            balance.last_room_bytes() < signed(balance.reserve_bytes / 4)
+            balance.critical_free_bytes() < signed(balance.reserve_bytes / 4)
         };
         progress.is_short_of_memory()
             || (index(append.prev_log_id.min(append.leader_commit)) >= backlog_end

@@ -13,7 +13,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use bytes::{BufMut, Bytes};
-use kvorum_runtime::ledger::{ASKED_BYTES_MIN, Grant, Ledger, Part};
+use kvorum_runtime::ledger::{ASKED_BYTES_MIN, Ledger, Part, Reservation};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
@@ -43,7 +43,7 @@ pub struct MessageQueue {
     entries: VecDeque<Bytes>,
     bytes: usize,
     /// `None` while the queue is short.
-    grant: Option<Grant>,
+    reservation: Option<Reservation>,
 }
 
 /// Finds the records in one link's frames.
@@ -90,13 +90,13 @@ impl MessageQueue {
         if after > QUEUE_BYTES_MAX as u64 {
             return false;
         }
-        if after > self.grant.as_ref().map_or(ASKED_BYTES_MIN, Grant::bytes) {
+        if after > self.reservation.as_ref().map_or(ASKED_BYTES_MIN, Reservation::bytes) {
             // § A peer that reads nothing must not take the room that writes wait for.
             if before > ledger.working_bytes() / LOW_QUEUE_PART && ledger.balance().is_low() {
                 return false;
             }
-            let grant = self.grant.get_or_insert_with(|| Grant::new(ledger, Part::Clients));
-            grant.record(after.next_multiple_of(ASKED_BYTES_MIN));
+            let reservation = self.reservation.get_or_insert_with(|| Reservation::new(ledger, Part::Clients));
+            reservation.record(after.next_multiple_of(ASKED_BYTES_MIN));
         }
         self.bytes += records.len();
         self.entries.push_back(records);
@@ -134,9 +134,9 @@ impl MessageQueue {
         let charged_bytes = self.charged_bytes();
         if self.entries.is_empty() {
             self.entries.shrink_to(1024);
-            self.grant = None;
-        } else if let Some(grant) = &mut self.grant {
-            grant.record(charged_bytes.next_multiple_of(ASKED_BYTES_MIN));
+            self.reservation = None;
+        } else if let Some(reservation) = &mut self.reservation {
+            reservation.record(charged_bytes.next_multiple_of(ASKED_BYTES_MIN));
         }
         Some(piece)
     }

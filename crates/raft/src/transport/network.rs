@@ -263,7 +263,7 @@ impl PeerNetwork {
         side.unwrap_or(main)
     }
 
-    /// § The replica has lost entries that it acknowledged (`replication/members/rollback.rs`). Reporting the conflict
+    /// § The replica has lost entries that it acknowledged (`plane/members/rollback.rs`). Reporting the conflict
     /// would break openraft's invariants, so the replica is reported as unreachable until it is replaced.
     #[cold]
     fn refuse_rollback(&self) -> RPCError<TypeConfig> {

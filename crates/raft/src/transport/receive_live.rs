@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::{StreamExt, stream};
-use kvorum_runtime::ledger::{Grant, Part};
+use kvorum_runtime::ledger::{Part, Reservation};
 use openraft::raft::{SnapshotResponse, StreamAppendError};
 use tokio::sync::{Notify, Semaphore, mpsc};
 
@@ -82,11 +82,11 @@ impl Incoming {
         mut replaced: impl Future<Output = ()> + Unpin,
     ) -> Option<SnapshotResponse<TypeConfig>> {
         let (vote, last) = (self.begin.vote, self.begin.meta.last_log_id?);
-        let mut grant = Grant::new(&self.ledger, Part::Transfers);
+        let mut reservation = Reservation::new(&self.ledger, Part::Transfers);
         let first = tokio::select! {
             biased;
             () = &mut replaced => return None,
-            first = self.first_chunks(replica, &mut grant) => first?,
+            first = self.first_chunks(replica, &mut reservation) => first?,
         };
         let is_needed = !self.has_last_entry().await? || replica.lacks_keys();
         let (sender, chunks) = mpsc::channel(1);
@@ -94,7 +94,7 @@ impl Incoming {
             tokio::select! {
                 biased;
                 () = &mut replaced => None,
-                passed = self.pass_on(first, grant, is_needed.then_some(sender)) => passed,
+                passed = self.pass_on(first, reservation, is_needed.then_some(sender)) => passed,
             }
         };
         if !is_needed {
@@ -145,10 +145,10 @@ impl Incoming {
 
     /// The chunks that arrive before the keys are dropped: usually one. § A leader of release 0.4 that has purged
     /// nothing meets no demand. While that release may lead, the keys are kept as long as the chunks have room.
-    async fn first_chunks(&mut self, replica: &dyn LiveReplica, grant: &mut Grant) -> Option<Vec<Bytes>> {
+    async fn first_chunks(&mut self, replica: &dyn LiveReplica, reservation: &mut Reservation) -> Option<Vec<Bytes>> {
         let mut chunks = Vec::new();
         while let Arrival::Chunk(request, bytes) = self.next().await? {
-            grant.record(grant.bytes() + bytes.len() as u64);
+            reservation.record(reservation.bytes() + bytes.len() as u64);
             chunks.push(bytes);
             self.link.answer(request, codec::encode_answer(&[]));
             if self.level >= DEMAND_LEVEL || replica.lacks_keys() || self.ledger.balance().is_low() {
@@ -162,11 +162,11 @@ impl Incoming {
     async fn pass_on(
         &mut self,
         first: Vec<Bytes>,
-        mut grant: Grant,
+        mut reservation: Reservation,
         loader: Option<mpsc::Sender<Bytes>>,
     ) -> Option<()> {
         for bytes in first {
-            grant.record(grant.bytes() - bytes.len() as u64);
+            reservation.record(reservation.bytes() - bytes.len() as u64);
             if let Some(loader) = &loader {
                 loader.send(bytes).await.ok()?;
             }

@@ -17,7 +17,7 @@ use super::endpoint::Shared;
 use super::errors::Refusal;
 use super::link::Link;
 use super::registry::Registered;
-use super::send_snapshot::window_grant;
+use super::send_snapshot::window_reservation;
 use crate::blocking::blocking;
 use crate::disk::{is_crowded, is_full};
 use crate::log::{Disk, DiskFile};
@@ -58,7 +58,7 @@ impl Transfer {
         let (live, crc32) = (registered.place.live.clone(), crc32fast::Hasher::new());
         let (ledger, level) = (shared.ledger().clone(), shared.level());
         shared.tasks.spawn_on(&runtime, async move {
-            let _window = window_grant(&ledger);
+            let _window = window_reservation(&ledger);
             let incoming = Incoming {
                 ledger,
                 level,
@@ -253,7 +253,7 @@ impl Incoming {
             let (free, advice) = (self.free, advice(&self.registered.place.set_aside));
             tracing::warn!(
                 %group, path = %path.display(), len, free,
-                "a snapshot does not fit the disk: the group has no replica here until there is room for it, or another node takes it{advice}"
+                "a snapshot does not fit the disk: the group has no replica here until there is space for it, or another node takes it{advice}"
             );
         }
         self.link.refuse(request, refusal);
@@ -261,7 +261,7 @@ impl Incoming {
 }
 
 /// Advice on what can be deleted to make room. § The set-aside data is safe to delete. A node is readmitted only after
-/// each group that had a replica on it has committed an entry without it (`replication/members/joins.rs`), so the other
+/// each group that had a replica on it has committed an entry without it (`plane/members/joins.rs`), so the other
 /// nodes have every write acknowledged before that.
 fn advice(set_aside: &Path) -> String {
     if !set_aside.is_dir() {

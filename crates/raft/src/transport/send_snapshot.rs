@@ -12,7 +12,7 @@ use bytes::{Bytes, BytesMut};
 use futures_util::future::{BoxFuture, try_join};
 use futures_util::stream::FuturesOrdered;
 use futures_util::{FutureExt, StreamExt, TryFutureExt};
-use kvorum_runtime::ledger::{Grant, Ledger, Part, Patience};
+use kvorum_runtime::ledger::{Ledger, Part, Patience, Reservation};
 use kvorum_runtime::random;
 use openraft::alias::SnapshotOf;
 use openraft::errors::{NetworkError, ReplicationClosed, StreamingError, Unreachable};
@@ -149,10 +149,10 @@ pub(super) async fn send_live(
 }
 
 /// The memory of the chunks in flight, at either end. They count as log, like the entries that they stand for.
-pub(super) fn window_grant(ledger: &Arc<Ledger>) -> Grant {
-    let mut grant = Grant::new(ledger, Part::Log);
-    grant.record((CHUNKS_IN_FLIGHT_MAX * CHUNK_BYTES) as u64);
-    grant
+pub(super) fn window_reservation(ledger: &Arc<Ledger>) -> Reservation {
+    let mut reservation = Reservation::new(ledger, Part::Log);
+    reservation.record((CHUNKS_IN_FLIGHT_MAX * CHUNK_BYTES) as u64);
+    reservation
 }
 
 /// The sender's end of one transfer.
@@ -162,7 +162,7 @@ struct Transfer<'a> {
     offset: u64,
     crc32: crc32fast::Hasher,
     unacknowledged: FuturesOrdered<BoxFuture<'static, Result<Bytes, CallError>>>,
-    _window: Grant,
+    _window: Reservation,
 }
 
 impl<'a> Transfer<'a> {
@@ -180,7 +180,7 @@ impl<'a> Transfer<'a> {
             network.note_smaller_demanded();
         }
         let answer = answer.map_err(unreachable)?;
-        let (crc32, _window) = (crc32fast::Hasher::new(), window_grant(network.ledger()));
+        let (crc32, _window) = (crc32fast::Hasher::new(), window_reservation(network.ledger()));
         Ok((Self { network, id, offset: 0, crc32, unacknowledged: FuturesOrdered::new(), _window }, answer))
     }
 

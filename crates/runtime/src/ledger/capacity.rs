@@ -30,7 +30,7 @@ pub struct Spilled {
     pub bytes: u64,
     pub spillable_bytes: u64,
     /// How large `bytes` may become.
-    pub room_bytes: u64,
+    pub available_bytes: u64,
     /// What all these strings keep in memory as stubs.
     pub stub_bytes: u64,
 }
@@ -75,7 +75,7 @@ impl Spilled {
         let fallen_bytes = fallen_bytes.min(self.bytes);
         let bytes =
             (self.bytes + self.spillable_bytes + fallen_bytes).saturating_sub((hot_bytes + fallen_bytes) / HOT_PART);
-        bytes.min(self.room_bytes.max(self.bytes))
+        bytes.min(self.available_bytes.max(self.bytes))
     }
 
     pub fn has_few_stubs(self, hot_bytes: u64) -> bool {
@@ -124,7 +124,7 @@ mod tests {
     #[test]
     fn only_an_overhead_that_stays_lowers_the_capacity_of_a_node_that_spills() {
         let spilled =
-            Spilled { bytes: 5000 * MB, spillable_bytes: 600 * MB, room_bytes: 9000 * MB, ..Spilled::default() };
+            Spilled { bytes: 5000 * MB, spillable_bytes: 600 * MB, available_bytes: 9000 * MB, ..Spilled::default() };
         assert_eq!(800 * MB + spilled.capacity_bytes(800 * MB, 0), 6200 * MB);
         assert_eq!(spilled.capacity_bytes(0, 800 * MB), 6200 * MB);
         for (overhead_bytes, settled_bytes) in [(10 * MB, 16 * MB), (200 * MB, 200 * MB)] {

@@ -9,7 +9,8 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::ledger::books::{Balance, Ledger};
+use crate::ledger::balance::Balance;
+use crate::ledger::node::Ledger;
 
 /// What a small request adds to its connection while it runs or blocks.
 pub const CONNECTION_BYTES: u64 = 8 << 10;
@@ -39,7 +40,7 @@ impl Drop for CountedConnection {
 impl Ledger {
     /// Waits until there is room for another connection. False if none comes. Cancel-safe.
     pub async fn admits_connection(&self) -> bool {
-        while !self.has_room_for_connection() {
+        while !self.has_memory_for_connection() {
             self.note_awaited();
             if self.connections_wait_since.lock().get_or_insert_with(Instant::now).elapsed() >= PATIENCE {
                 return false;
@@ -52,15 +53,16 @@ impl Ledger {
 
     /// The first few hundred always have room, so that an operator can reach a node that is short of memory. Grants
     /// pass, and so count only when the node is far into its reserve.
-    fn has_room_for_connection(&self) -> bool {
+    fn has_memory_for_connection(&self) -> bool {
         let (busy_bytes, part_bytes) =
             (self.connection_count.load(Relaxed) * CONNECTION_BYTES, self.working_bytes() / WORKING_PART);
         if busy_bytes <= part_bytes / 2 {
             return true;
         }
-        let balance @ Balance { limit_bytes, reserve_bytes, charge_bytes, part_bytes: grants, .. } = self.measure();
-        let lasting_bytes = charge_bytes.saturating_sub(grants.iter().sum());
-        lasting_bytes + busy_bytes + part_bytes + reserve_bytes <= limit_bytes && balance.last_room_bytes() > 0
+        let balance @ Balance { limit_bytes, reserve_bytes, charge_bytes, part_bytes: reservations, .. } =
+            self.measure();
+        let lasting_bytes = charge_bytes.saturating_sub(reservations.iter().sum());
+        lasting_bytes + busy_bytes + part_bytes + reserve_bytes <= limit_bytes && balance.critical_free_bytes() > 0
     }
 }
 

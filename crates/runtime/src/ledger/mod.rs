@@ -6,29 +6,33 @@
 //! ```
 //!
 //! The *charge* is the memory that the kernel cannot reclaim (`platform/gauge.rs`). Whatever may take over
-//! [`ASKED_BYTES_MIN`] asks for a [`Grant`] first, and waits or fails without one:
+//! [`ASKED_BYTES_MIN`] asks for a [`Reservation`] first, and waits or fails without one:
 //!
 //! ```text
 //! free = limit - reserve - charge - grants that the charge does not show yet
 //! ```
 //!
-//! `books` holds these sums, `grant` is one entry in them, and `capacity` decides how much data the node can hold.
+//! `books` does this arithmetic, and `node` gives it the time and the measurements. `balance` is the result.
+//! `reservation` is one entry in them, and `capacity` decides how much data the node can hold.
 //! `transfers` keeps writers from waiting long for a snapshot, a backup or a move, and `connections` limits clients.
 //! `others` allows for the processes and files that share the limit.
-//! `reservation` is a grant that grows with what the meter counts.
+//! `metered` is a grant that grows with what the meter counts.
 //! `group/memory/` turns the capacity into evictions, and the free memory into credit for leaders.
 
+mod balance;
 mod books;
 mod capacity;
 mod connections;
-mod grant;
+mod metered;
+mod node;
 mod others;
 mod reservation;
 mod transfers;
 
-pub use books::{ASKED_BYTES_MIN, Balance, Ledger, POLL_INTERVAL, signed};
+pub use balance::{Balance, signed};
 pub use capacity::Spilled;
 pub use connections::{CONNECTION_BYTES, CountedConnection};
-pub use grant::{Grant, Part};
-pub use reservation::{Reservation, Share};
-pub use transfers::{Patience, ReleaseDemand, STALL_POLL, TransferGrant};
+pub use metered::{MeteredReservation, Share};
+pub use node::{ASKED_BYTES_MIN, Ledger, POLL_INTERVAL};
+pub use reservation::{Part, Reservation};
+pub use transfers::{Patience, ReleaseDemand, STALL_POLL, TransferReservation};

@@ -33,7 +33,7 @@ pub(super) struct Sharing {
     /// The memory that the data needs.
     pub held_bytes: u64,
     /// What the data could have without the others.
-    pub room_bytes: u64,
+    pub available_bytes: u64,
     pub working_bytes: u64,
 }
 
@@ -50,7 +50,7 @@ impl Others {
 
     /// Returns true once in each period throughout which the others have slowed the writers.
     pub fn note(&mut self, sharing: Sharing, elapsed: Duration) -> bool {
-        let Sharing { taken_bytes, held_bytes, room_bytes, working_bytes } = sharing;
+        let Sharing { taken_bytes, held_bytes, available_bytes, working_bytes } = sharing;
         let held_bytes_max = self.periods.iter().map(|period| period.held_bytes_max).max().unwrap_or(0);
         let mut has_slowed = false;
         self.period_age += elapsed;
@@ -70,10 +70,10 @@ impl Others {
         let mut bytes = self.allowed_bytes.min(taken_bytes).max(fallen_bytes);
         if held_bytes > held_bytes_max {
             // § The capacity only looked unused, as at a start. Data that is loaded gets its minute too.
-            bytes = bytes.min((room_bytes + working_bytes / OVERSHOOT_PART).saturating_sub(held_bytes));
+            bytes = bytes.min((available_bytes + working_bytes / OVERSHOOT_PART).saturating_sub(held_bytes));
         }
         // § By the data's recent peak. A cache stays a little below its capacity, which must not follow it downwards.
-        let unused_bytes = room_bytes.saturating_sub(held_bytes_max.max(held_bytes));
+        let unused_bytes = available_bytes.saturating_sub(held_bytes_max.max(held_bytes));
         let lasting_bytes = self.periods.iter().map(|period| period.taken_bytes_min).min();
         let lasting_bytes = lasting_bytes.filter(|_| self.periods.len() == PERIOD_COUNT).unwrap_or(0);
         self.allowed_bytes = bytes.max(taken_bytes.min(unused_bytes)).max(lasting_bytes);
@@ -99,7 +99,7 @@ mod tests {
         for (case, steps) in cases {
             let mut others = Others::default();
             for &[seconds, taken_bytes, held_bytes, capacity_bytes] in steps {
-                let sharing = Sharing { taken_bytes, held_bytes, room_bytes: 180, working_bytes: 40 };
+                let sharing = Sharing { taken_bytes, held_bytes, available_bytes: 180, working_bytes: 40 };
                 for _ in 0..seconds {
                     others.note(sharing, Duration::from_secs(1));
                 }

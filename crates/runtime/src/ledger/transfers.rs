@@ -9,8 +9,9 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use crate::ledger::books::{ASKED_BYTES_MIN, Balance, Ledger, signed};
-use crate::ledger::grant::{Grant, Part};
+use crate::ledger::balance::{Balance, signed};
+use crate::ledger::node::{ASKED_BYTES_MIN, Ledger};
+use crate::ledger::reservation::{Part, Reservation};
 
 /// A transfer of all the node's data withholds this part of the working room.
 const WITHHELD_PART: u64 = 4;
@@ -31,10 +32,10 @@ pub enum Patience {
 }
 
 #[derive(Debug)]
-pub struct TransferGrant {
+pub struct TransferReservation {
     ledger: Arc<Ledger>,
-    kept: Grant,
-    withheld: Grant,
+    kept: Reservation,
+    withheld: Reservation,
     withheld_bytes_per_key: f64,
     left_key_count: u64,
 }
@@ -88,15 +89,15 @@ impl Ledger {
     }
 }
 
-impl TransferGrant {
+impl TransferReservation {
     /// For a transfer that passes `key_count` keys of a group with `data_bytes`.
     pub fn new(ledger: &Arc<Ledger>, key_count: u64, data_bytes: u64) -> Self {
         let balance = ledger.balance();
-        let room_bytes = balance.working_bytes.min(balance.free_bytes.try_into().unwrap_or(0));
+        let available_bytes = balance.working_bytes.min(balance.free_bytes.try_into().unwrap_or(0));
         let share = data_bytes as f64 / balance.capacity_bytes.max(data_bytes).max(1) as f64;
-        let [mut kept, mut withheld] = [(); 2].map(|()| Grant::new(ledger, Part::Transfers));
+        let [mut kept, mut withheld] = [(); 2].map(|()| Reservation::new(ledger, Part::Transfers));
         // Without room there is nothing to withhold.
-        withheld.try_resize(((room_bytes / WITHHELD_PART) as f64 * share) as u64);
+        withheld.try_resize(((available_bytes / WITHHELD_PART) as f64 * share) as u64);
         kept.record(ASKED_BYTES_MIN);
         let withheld_bytes_per_key = withheld.bytes() as f64 / key_count.max(1) as f64;
         Self { ledger: ledger.clone(), kept, withheld, withheld_bytes_per_key, left_key_count: key_count }
@@ -117,7 +118,7 @@ impl Drop for ReleaseDemand<'_> {
     }
 }
 
-impl Drop for TransferGrant {
+impl Drop for TransferReservation {
     fn drop(&mut self) {
         self.ledger.note_transfer_end();
     }
@@ -135,8 +136,8 @@ mod tests {
         ledger
     }
 
-    fn take_all_room(ledger: &Arc<Ledger>) -> Grant {
-        let mut log = Grant::new(ledger, Part::Log);
+    fn take_all_memory(ledger: &Arc<Ledger>) -> Reservation {
+        let mut log = Reservation::new(ledger, Part::Log);
         log.record(ledger.balance().free_bytes.unsigned_abs());
         log
     }
@@ -144,8 +145,8 @@ mod tests {
     #[test]
     fn writers_that_have_used_up_the_room_get_more_as_the_transfer_advances() {
         let ledger = full();
-        let mut transfer = TransferGrant::new(&ledger, 1024, ledger.balance().data_bytes);
-        let _log = take_all_room(&ledger);
+        let mut transfer = TransferReservation::new(&ledger, 1024, ledger.balance().data_bytes);
+        let _log = take_all_memory(&ledger);
         for free_bytes in [5 * MB, 10 * MB] {
             transfer.advance(512, 0);
             assert_eq!(ledger.balance().free_bytes, signed(free_bytes));
@@ -160,7 +161,7 @@ mod tests {
         let demand = ledger.demand_release();
         assert!(step_of(1).await.is_none());
         drop(demand);
-        let _log = take_all_room(&ledger);
+        let _log = take_all_memory(&ledger);
         assert!(step_of(500).await.is_some() && step_of(1000).await.is_none());
     }
 }

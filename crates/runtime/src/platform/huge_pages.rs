@@ -108,8 +108,9 @@ impl HugePages {
             split(range.start);
         }
         // The margin keeps a changing allowance from splitting the same pages again and again.
-        let has_room = self.collapsed.len() < self.count_max / 8 * 7;
-        if resident_bytes < HUGE_PAGE_BYTES - UNUSED_BYTES_MAX || self.collapsed.contains(&range.start) || !has_room {
+        let has_capacity = self.collapsed.len() < self.count_max / 8 * 7;
+        if resident_bytes < HUGE_PAGE_BYTES - UNUSED_BYTES_MAX || self.collapsed.contains(&range.start) || !has_capacity
+        {
             return;
         }
         // The flag also forbids the explicit request.

@@ -14,7 +14,7 @@ mod socket_file;
 
 pub use disk_space::{free_disk_bytes, is_in_memory};
 pub use gauge::MemoryGauge;
-pub(crate) use gauge::Taken;
+pub(crate) use gauge::{GaugeReading, Taken};
 pub use huge_pages::{HugePages, disable_automatic_huge_pages};
 pub use linux::{boot_id, direct_write_flags, limit_unsent_bytes, proc_text, reserve_space};
 pub use listen::{bound_buffers, check_listen, listen};

@@ -66,11 +66,11 @@ impl Aggregation {
     }
 
     /// One group's part, if [`Self::can_fold`]. `note` gets the key of each match. Fails with
-    /// [`SearchError::NeedsRoom`] as soon as the part exceeds `room_bytes`.
+    /// [`SearchError::NeedsMemory`] as soon as the part exceeds `available_bytes`.
     pub fn fold<C: Content>(
         &self,
         (index, slots): (&Index<C>, &SlotSet),
-        room_bytes: usize,
+        available_bytes: usize,
         budget: &Budget<'_>,
         note: &mut dyn FnMut(&[u8]),
     ) -> Result<Fold, SearchError> {
@@ -84,7 +84,11 @@ impl Aggregation {
             reader.read(found, &mut record, &mut meter)?;
             fold.add(segment, (rank, &mut record), &mut meter)?;
             meter.end_row();
-            if meter.kept_bytes() > room_bytes { Err(SearchError::NeedsRoom(meter.kept_bytes())) } else { Ok(()) }
+            if meter.kept_bytes() > available_bytes {
+                Err(SearchError::NeedsMemory(meter.kept_bytes()))
+            } else {
+                Ok(())
+            }
         });
         fold.match_count = match_count?;
         fold.prune(segment);

@@ -255,16 +255,16 @@ fn ci_a_group_keeps_only_what_the_result_needs() {
     let (definition, slots) = (definition(SCHEMA), Slot::all().collect());
     let mut index = Index::new(definition.clone());
     (0..20_000).for_each(|n| index.put(Prepared::new(&definition, format!("{n:05}").into(), Hash(HASHES[n % 4].1))));
-    let within = |room_bytes, command| {
+    let within = |available_bytes, command| {
         let aggregation = parse(SCHEMA, command).unwrap();
-        let fold = aggregation.fold((&index, &slots), room_bytes, &UNLIMITED, &mut |_| ())?;
+        let fold = aggregation.fold((&index, &slots), available_bytes, &UNLIMITED, &mut |_| ())?;
         aggregation.merge(vec![fold], &UNLIMITED).map(shown)
     };
     let sums = "* APPLY @price/10 AS p GROUPBY 1 @kind REDUCE SUM 1 @p AS s REDUCE STDDEV 1 @p AS d";
     assert_eq!(within(2000, sums).unwrap(), "2 [kind fruit s 8000 d 0.329994164543] [kind root s 750 d 0]");
     let best = "* LOAD 1 __key SORTBY 2 @price DESC LIMIT 1 2";
     assert_eq!(within(100_000, best).unwrap(), "20000 [__key 00006 price 10] [__key 00010 price 10]");
-    assert!(matches!(within(100_000, "* LOAD 1 __key"), Err(SearchError::NeedsRoom(1_000_000..))));
+    assert!(matches!(within(100_000, "* LOAD 1 __key"), Err(SearchError::NeedsMemory(1_000_000..))));
 }
 
 #[test]

@@ -129,7 +129,7 @@ impl Access<'_> {
     /// channels that are no longer allowed.
     pub fn update_users(&self) {
         let mut sources = self.users.sources.lock();
-        let stored = self.local.replication.replicas.newest_topology().users().clone();
+        let stored = self.local.control.replicas.newest_topology().users().clone();
         if sources.version.replace(stored.version()) == Some(stored.version()) {
             return;
         }

@@ -82,7 +82,7 @@ struct Outlet {
 
 /// Answers the steps that another node sends. The caller then closes the channel, which also reports a failure.
 pub async fn serve_part(channel: &mut Channel, local: &LocalNode) {
-    let (mut held, ledger) = (HeldImage::default(), local.replication.replicas.ledger());
+    let (mut held, ledger) = (HeldImage::default(), local.control.replicas.ledger());
     while let Some((_, step)) =
         ledger.unless_stalled(Patience::Phase, channel.receive()).await.flatten().and_then(unseal)
     {
@@ -110,7 +110,7 @@ impl HeldImage {
     pub async fn answer(&mut self, step: Step, local: &LocalNode) -> Option<Answer> {
         match step {
             Step::Take { group, wanted } => {
-                let image = local.replication.replicas.group(group)?.take_backup_image(wanted).await?;
+                let image = local.control.replicas.group(group)?.take_backup_image(wanted).await?;
                 Some(Answer::Taken(self.image.insert(image).slots))
             }
             Step::Survey { unwanted } => {
@@ -131,7 +131,7 @@ impl HeldImage {
             }
             Step::Fetch => {
                 if let Some(image) = self.image.take() {
-                    self.encoder = Some(Encoder::start(image, local.replication.replicas.ledger().clone()));
+                    self.encoder = Some(Encoder::start(image, local.control.replicas.ledger().clone()));
                 }
                 let piece = self.encoder.as_mut()?.pieces.recv().await;
                 self.note_progress();
@@ -210,14 +210,14 @@ impl Outlet {
 
 #[cfg(test)]
 mod tests {
-    use kvorum_runtime::ledger::{Grant, Part};
+    use kvorum_runtime::ledger::{Part, Reservation};
 
     use super::*;
 
     /// Whether a piece is sent that has to wait for twice a step's patience.
     fn outlasts_a_wait(free_bytes: u64, others_advance: bool) -> bool {
         let ledger = Arc::new(Ledger::new(256 << 20, None));
-        let mut taken = Grant::new(&ledger, Part::Log);
+        let mut taken = Reservation::new(&ledger, Part::Log);
         taken.record(ledger.balance().free_bytes.unsigned_abs() - free_bytes);
         let ((pieces, mut ready), (wake, fetched)) = (mpsc::channel(1), sync_channel(1));
         let outlet = Outlet { pieces, fetched, ledger, piece_count: Cell::new(0) };

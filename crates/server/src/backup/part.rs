@@ -4,7 +4,7 @@ use std::net::Ipv4Addr;
 use std::time::Duration;
 
 use bytes::BytesMut;
-use kvorum_control::replication::Route;
+use kvorum_control::plane::Route;
 use kvorum_protocol::slot::SlotSet;
 use kvorum_raft::Channel;
 use kvorum_topology::GroupId;
@@ -35,11 +35,11 @@ enum Holder {
 impl Part {
     /// Has the group's leader take an image. `None` if no leader answers.
     pub async fn take(group: GroupId, wanted: SlotSet, local: &LocalNode) -> Option<Self> {
-        let replication = &local.replication;
-        let holder = match replication.routes.route_group(group) {
+        let control = &local.control;
+        let holder = match control.routes.route_group(group) {
             Route::Local(_) => Holder::Local(Box::default()),
             Route::Moved(_) => {
-                let channel = replication.peers.open_channel(replication.routes.leader_of_group(group)?)?;
+                let channel = control.peers.open_channel(control.routes.leader_of_group(group)?)?;
                 let no_client = Opening { id: 0, address: (Ipv4Addr::UNSPECIFIED, 0).into() };
                 channel.sender().send(seal(BytesMut::new(), &no_client));
                 channel.sender().send(Call::Backup.alone());
@@ -56,7 +56,7 @@ impl Part {
     pub fn hold(&self, local: &LocalNode) {
         match &self.holder {
             Holder::Local(held) => held.note_progress(),
-            Holder::Remote(channel) if local.replication.replicas.topology().level() >= Step::Hold.level() => {
+            Holder::Remote(channel) if local.control.replicas.topology().level() >= Step::Hold.level() => {
                 channel.sender().send(seal(BytesMut::new(), &Step::Hold));
             }
             Holder::Remote(_) => (),

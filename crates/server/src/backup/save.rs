@@ -38,12 +38,12 @@ pub fn background_save(args: &Args<'_>, backups: &Backups<'_>, reply: &mut Reply
 
 /// A snapshot is to the log what a rewrite is to Redis's append-only file. Replicas in memory have no log to shorten.
 pub fn background_rewrite(backups: &Backups<'_>, reply: &mut Reply) {
-    let groups = backups.local.replication.replicas.groups();
+    let groups = backups.local.control.replicas.groups();
     if groups.iter().any(|group| group.owes_snapshot()) {
         return reply.error(&BackupError::RewriteInProgress.to_string());
     }
-    if backups.local.replication.replicas.topology().storage() == Storage::Disk {
-        if backups.local.replication.replicas.space().is_short() {
+    if backups.local.control.replicas.topology().storage() == Storage::Disk {
+        if backups.local.control.replicas.space().is_short() {
             return reply.error(&BackupError::NoSpaceForSnapshots.to_string());
         }
         groups.iter().for_each(|group| group.request_snapshot());
@@ -75,7 +75,7 @@ async fn write_file(path: &Path, local: &LocalNode) -> Result<(), BackupError> {
     let error = loop {
         match backup.next_piece().await {
             // § The log needs the remaining space more than a backup does.
-            Ok(Some(_)) if local.replication.replicas.space().is_short() => {
+            Ok(Some(_)) if local.control.replicas.space().is_short() => {
                 break failed(io::ErrorKind::StorageFull.into());
             }
             Ok(Some(piece)) => {

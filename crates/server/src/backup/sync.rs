@@ -106,18 +106,18 @@ pub fn own_slots_in(reply: &[u8]) -> Option<SlotSet> {
 }
 
 async fn standby_lag_ms(local: &LocalNode) -> Option<u64> {
-    Some(Box::pin(local.replication.settings.pair_status()).await?.link?.lag_ms)
+    Some(Box::pin(local.control.settings.pair_status()).await?.link?.lag_ms)
 }
 
 /// § A standby's backup counts from the time up to which it has its source's writes. Otherwise a standby that is cut
 /// off would silence the alert about missing backups.
 async fn record_backup(local: &LocalNode, age_ms: u64) -> Result<(), BackupError> {
-    if local.replication.replicas.newest_topology().level() < LAST_BACKUP_LEVEL {
+    if local.control.replicas.newest_topology().level() < LAST_BACKUP_LEVEL {
         return Err(BackupError::RecordLevel(LAST_BACKUP_LEVEL));
     }
     let age_ms = age_ms.max(standby_lag_ms(local).await.unwrap_or(0));
     let op = MetaOp::RecordBackup { at: Timestamp(Timestamp::wall_now().0.saturating_sub_unsigned(age_ms).max(0)) };
-    local.replication.meta.propose_anywhere(&op).await.map_err(|failure| BackupError::RecordUnknown(failure.into()))
+    local.control.meta.propose_anywhere(&op).await.map_err(|failure| BackupError::RecordUnknown(failure.into()))
 }
 
 /// § The permission for SYNC reveals keys, and must not reveal password hashes too.
@@ -133,8 +133,8 @@ async fn wanted_settings(local: &LocalNode, session: &Session) -> Result<Option<
         return Err(BackupError::SettingsDenied);
     }
     // Waits for a change that this node has heard of but not yet applied.
-    local.replication.settings.users().await;
-    Ok(Some(settings_field(&local.replication.replicas.newest_topology())))
+    local.control.settings.users().await;
+    Ok(Some(settings_field(&local.control.replicas.newest_topology())))
 }
 
 /// `None` if the client must not get a file.

@@ -65,9 +65,9 @@ impl<'a> Backup<'a> {
         }
         let version = surveys.iter().map(|(_, version)| *version).fold(Version::REDIS_5_0, Version::max);
         let fields = own_fields(surveys.iter().map(|(key_count, _)| key_count).sum(), Timestamp::wall_now());
-        let indexes = indexes_field(local.replication.settings.catalog().await.stored());
+        let indexes = indexes_field(local.control.settings.catalog().await.stored());
         let fields: Vec<_> = fields.into_iter().chain(settings).chain(indexes).collect();
-        let libraries = local.replication.settings.libraries().await;
+        let libraries = local.control.settings.libraries().await;
         let sources: Vec<&[u8]> = libraries.iter().map(|library| &library.source[..]).collect();
         let head = Some(file_head(version, &fields, &sources).into());
         Ok(Self { local, head, parts, held: Instant::now(), checksum: Some(Checksum::default()) })
@@ -107,7 +107,7 @@ async fn take_parts(mut missing: SlotSet, local: &LocalNode) -> Result<Vec<Part>
     retry.deadline = Deadline::after(BEGIN_WAIT_MAX);
     let began = Instant::now();
     loop {
-        let topology = local.replication.replicas.topology();
+        let topology = local.control.replicas.topology();
         let owners: BTreeSet<GroupId> = missing.iter().map(|slot| topology.group_of(slot)).collect_tree();
         let taken = join_all(owners.into_iter().map(|group| Part::take(group, missing, local))).await;
         for part in taken.into_iter().flatten().filter(|part| !part.slots.is_empty()) {
@@ -119,7 +119,7 @@ async fn take_parts(mut missing: SlotSet, local: &LocalNode) -> Result<Vec<Part>
         }
         let Some(slot) = missing.iter().next() else { return Ok(parts) };
         let is_abandoned =
-            !parts.is_empty() && local.replication.replicas.ledger().abandons(began.elapsed(), Patience::Phase);
+            !parts.is_empty() && local.control.replicas.ledger().abandons(began.elapsed(), Patience::Phase);
         if is_abandoned || retry.pause().await.is_err() {
             return Err(BackupError::NoLeader(topology.group_of(slot).0));
         }

@@ -51,7 +51,7 @@ fn node_of(id: u64, own: NodeId, topology: &Topology) -> Option<NodeId> {
 
 /// The node that the client with this id connected to. `None` if no member hands out such ids.
 pub fn node_of_client(id: u64, local: &LocalNode) -> Option<NodeId> {
-    let replicas = &local.replication.replicas;
+    let replicas = &local.control.replicas;
     // A new proxy can connect as soon as the newest topology lists it.
     node_of(id, replicas.node(), &replicas.topology())
         .or_else(|| node_of(id, replicas.node(), &replicas.newest_topology()))

@@ -27,7 +27,7 @@ pub async fn run(command: ConfigCommand, args: &Args<'_>, context: &mut CommandC
     let shared = context.shared;
     match command {
         ConfigCommand::Get => {
-            let topology = shared.replication.replicas.topology();
+            let topology = shared.local.control.replicas.topology();
             get(args, &shared.parameters, &topology, context.reply);
         }
         ConfigCommand::Set => {
@@ -91,7 +91,7 @@ async fn set(shared: &Arc<Shared>, changes: &[(&str, &str)]) -> Result<(), Strin
     }
     let (cluster_wide, own) = shared.parameters.split(changes)?;
     // § A node of an earlier release would ignore this setting, and go on announcing its own version.
-    let (needed, current) = (REDIS_VERSION_LEVEL, shared.replication.replicas.newest_topology().level());
+    let (needed, current) = (REDIS_VERSION_LEVEL, shared.local.control.replicas.newest_topology().level());
     if cluster_wide.contains_key("redis-version") && current < needed {
         return Err(WireError::FeatureLevel { needed, current }.to_string());
     }
@@ -101,7 +101,7 @@ async fn set(shared: &Arc<Shared>, changes: &[(&str, &str)]) -> Result<(), Strin
     let setting = task::spawn(async move {
         if let Some(name) = cluster_wide.keys().next().cloned() {
             let failed = |error| format!("ERR CONFIG SET failed (possibly related to argument '{name}') - {error}");
-            shared.replication.settings.configure(cluster_wide).await.map_err(failed)?;
+            shared.local.control.settings.configure(cluster_wide).await.map_err(failed)?;
         }
         let password = own.iter().find(|(name, _)| name.eq_ignore_ascii_case("requirepass"));
         if let Some((_, password)) = password {
@@ -110,7 +110,7 @@ async fn set(shared: &Arc<Shared>, changes: &[(&str, &str)]) -> Result<(), Strin
         shared.parameters.set(&own.iter().map(|(name, value)| (&**name, &**value)).collect::<Vec<_>>())?;
         shared.tracker.trim();
         if password.is_some() {
-            if shared.replication.replicas.topology().nodes().len() > 1 {
+            if shared.local.control.replicas.topology().nodes().len() > 1 {
                 tracing::warn!("set requirepass on the other nodes too; each admits new nodes by its own value");
             }
             update_password_record(shared).await;
@@ -126,7 +126,7 @@ fn persistence_refusal(name: &str, value: &str, shared: &Shared) -> Option<&'sta
         ("appendonly", "yes") | ("storage", "disk") | ("shutdown-on-sigterm" | "shutdown-on-sigint", "save") => true,
         (_, _) => name == "save" && !value.is_empty(),
     };
-    match (shared.replication.replicas.topology().storage(), name) {
+    match (shared.local.control.replicas.topology().storage(), name) {
         (Storage::Memory, _) if asks_for_disk => Some(
             "this cluster's storage is memory, fixed at founding; found one on disk and copy the keys with `kvorum import`",
         ),
@@ -158,20 +158,21 @@ fn reset_statistics(shared: &Shared) {
     shared.stats.reset();
     kvorum_runtime::task::reset_longest_stretch();
     let counters: Vec<_> =
-        shared.replication.replicas.groups().iter().map(|group| group.keyspace().counters()).collect();
+        shared.local.control.replicas.groups().iter().map(|group| group.keyspace().counters()).collect();
     let (hits, misses) = lookups(&shared.local);
     let (peer_read_bytes, peer_written_bytes) = shared.local.peer_bytes();
     shared.rates.reset(Baseline {
         expired: counters.iter().map(|counters| counters.expired).sum(),
         evicted: counters.iter().map(|counters| counters.evicted).sum(),
         expired_fields: shared
-            .replication
+            .local
+            .control
             .replicas
             .groups()
             .iter()
             .map(|group| group.keyspace().expired_field_count())
             .sum(),
-        freed_objects: shared.replication.replicas.groups().iter().map(|group| group.keyspace().freed_count()).sum(),
+        freed_objects: shared.local.control.replicas.groups().iter().map(|group| group.keyspace().freed_count()).sum(),
         hits,
         misses,
         peer_read_bytes,
@@ -201,8 +202,8 @@ async fn update_password_record(shared: Arc<Shared>) {
 async fn rewrite(shared: Arc<Shared>) -> Result<(), Failure> {
     let path = shared.config_file.clone().ok_or(WireError::NoConfigFile)?;
     // The record of this start's flags is written first.
-    shared.replication.settings.wait_for_flags().await.map_err(rewrite_error)?;
-    let (config, topology, writer) = (&shared.config, shared.replication.replicas.newest_topology(), shared.clone());
+    shared.local.control.settings.wait_for_flags().await.map_err(rewrite_error)?;
+    let (config, topology, writer) = (&shared.config, shared.local.control.replicas.newest_topology(), shared.clone());
     let has_users = topology.level() >= CONFIG_LEVEL && topology.users().version() > 0;
     if config.syntax == Syntax::Redis && config.aclfile.is_none() && has_users {
         let write = move |users: UserFile| {

@@ -1,7 +1,7 @@
 //! REPLICAOF, and the settings that say how to log in to the source.
 
 use kvorum_command::WireError;
-use kvorum_control::replication::FollowChange;
+use kvorum_control::plane::FollowChange;
 use kvorum_protocol::Args;
 use kvorum_topology::{FollowSource, LinkState};
 
@@ -16,14 +16,14 @@ pub async fn replica_of(args: &Args<'_>, context: &mut CommandContext<'_>) {
     // § A source's Sentinels remember the cluster as a replica after a migration is abandoned. They may name a new
     // primary when the link is down, but must not make the cluster follow again, or leave a source that works.
     if context.session.client.names().is_sentinel() {
-        let status = context.shared.replication.settings.follow_status().await;
+        let status = context.shared.local.control.settings.follow_status().await;
         if status.is_none_or(|status| status.link.state != LinkState::Connecting) {
             return WireError::FromSentinel.reply(context.reply);
         }
     }
     match parse_replica_of(&args.behind(1), &context.shared.local) {
         Err(error) => error.reply(context.reply),
-        Ok(change) => match context.shared.replication.settings.change_following(&change).await {
+        Ok(change) => match context.shared.local.control.settings.change_following(&change).await {
             Ok(()) => context.reply.ok(),
             Err(error) => context.reply.error(&format!("ERR {error}")),
         },

@@ -102,7 +102,7 @@ async fn find_keys(
     limits: &ReplyLimits<'_>,
 ) -> Result<(usize, Reply), ReadAllError> {
     let mut found = Reply::new(protocol);
-    found.set_meter(limits.budget.room.replies.clone());
+    found.set_meter(limits.budget.pool.replies.clone());
     let mut count = 0;
     let mut cursor = 0;
     loop {

@@ -23,7 +23,7 @@ pub(super) async fn run(which: LabelCommand, args: &Args<'_>, context: &mut Comm
 async fn answer(which: LabelCommand, args: &Args<'_>, context: &mut CommandContext<'_>) -> Result<Reply, WireError> {
     let (shared, session, row) = (context.shared, &mut *context.session, kvorum_command::table::resolve(args)?);
     let (needed, current) =
-        (Task::Labels { room_bytes: 0 }.level(), shared.replication.replicas.newest_topology().level());
+        (Task::Labels { available_bytes: 0 }.level(), shared.local.control.replicas.newest_topology().level());
     if current < needed {
         return Err(WireError::FeatureLevel { needed, current });
     }
@@ -33,18 +33,18 @@ async fn answer(which: LabelCommand, args: &Args<'_>, context: &mut CommandConte
     let (query, request) = offload_if_long(args.span(), parse).await.ok_or(WireError::ClusterDown)??;
     let words: Vec<&[u8]> = args.iter().collect();
     // The series share the room of searches' rows, which is kept until they have become the reply.
-    let group_count = shared.replication.replicas.topology().groups().len();
-    let mut room = shared.searches.rows.at_once(group_count);
-    let reduces = query.has_groups() && current >= Task::LabelGroups { room_bytes: 0 }.level();
+    let group_count = shared.local.control.replicas.topology().groups().len();
+    let mut allowance = shared.searches.rows.at_once(group_count);
+    let reduces = query.has_groups() && current >= Task::LabelGroups { available_bytes: 0 }.level();
     let parts = loop {
-        let room_bytes = room.group_bytes;
-        let task = if reduces { Task::LabelGroups { room_bytes } } else { Task::Labels { room_bytes } };
+        let available_bytes = allowance.group_bytes;
+        let task = if reduces { Task::LabelGroups { available_bytes } } else { Task::Labels { available_bytes } };
         let question = |slots| Question::Slots(slots, task).words(&words);
         let parts = read_slots::<Labelled>(&shared.executor(), session, (row, args), SlotSet::ALL, question).await?;
-        let needed = |part: &Covered<_>| if let Labelled::NeedsRoom(bytes) = part.value { Some(bytes) } else { None };
+        let needed = |part: &Covered<_>| if let Labelled::NeedsMemory(bytes) = part.value { Some(bytes) } else { None };
         let Some(needed_bytes) = parts.iter().filter_map(needed).max() else { break parts };
         task::drop_elsewhere(parts);
-        room = shared.searches.rows.enlarge(room, needed_bytes, group_count).await?;
+        allowance = shared.searches.rows.enlarge(allowance, needed_bytes, group_count).await?;
     };
     // § The user may have lost a permission while the question waited or was repeated.
     session.check_again(row, args, &shared.access())?;
@@ -74,7 +74,7 @@ fn readable(
             Labelled::Found(series) if found.is_empty() => found = series,
             Labelled::Found(series) => found.extend(series),
             Labelled::Grouped(groups) => reduced.push(groups),
-            Labelled::NeedsRoom(_) => unreachable!("the question was repeated"),
+            Labelled::NeedsMemory(_) => unreachable!("the question was repeated"),
         }
     }
     let (count, is_readable) = (found.len(), |key: &[u8]| permissions.allows_reading(command, database, key));

@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use kvorum_command::WireError;
-use kvorum_control::replication::Route;
+use kvorum_control::plane::Route;
 use kvorum_group::Group;
 use kvorum_protocol::slot::KeySlot;
 use kvorum_topology::GroupId;
@@ -26,15 +26,15 @@ pub async fn route_in_time(key_slot: KeySlot, forwarder: &Forwarder<'_>) -> Resu
 /// The groups that this node leads, in the order of their ids. Waits until every group with a replica here has a
 /// leader, within bounds.
 async fn led_groups(local: &LocalNode, deadline: &mut Deadline) -> Result<Vec<Arc<Group>>, WireError> {
-    let replication = &local.replication;
+    let control = &local.control;
     let mut led = Vec::new();
     // § The list comes from the topology, because a replica that is still starting is not among the running groups yet.
     // A group that has no slots and is getting none has no keys to wait for.
-    let is_led = |group: GroupId| replication.replicas.group(group).is_some_and(|group| group.leads());
+    let is_led = |group: GroupId| control.replicas.group(group).is_some_and(|group| group.leads());
     // Reads the topology again for each group, because waiting for the one before may have taken long.
-    let is_in_use = |group: GroupId| replication.replicas.topology().is_in_use(group) || is_led(group);
-    let topology = replication.replicas.topology();
-    let here = topology.replicas_on(replication.replicas.node()).map(|(group, _)| group);
+    let is_in_use = |group: GroupId| control.replicas.topology().is_in_use(group) || is_led(group);
+    let topology = control.replicas.topology();
+    let here = topology.replicas_on(control.replicas.node()).map(|(group, _)| group);
     for group in here.filter(|group| is_in_use(*group)) {
         led.extend(led_until(group, local, deadline).await?);
     }
@@ -70,9 +70,9 @@ where
 
 /// The group if this node leads it, once it has a leader and none of its slots waits for a move's outcome.
 async fn led_until(id: GroupId, local: &LocalNode, deadline: &mut Deadline) -> Result<Option<Arc<Group>>, WireError> {
-    let mut changes = local.replication.routes.changes();
+    let mut changes = local.control.routes.changes();
     loop {
-        match local.replication.routes.route_group(id) {
+        match local.control.routes.route_group(id) {
             Route::Local(group) if group.slot_version().is_some() => return Ok(Some(group)),
             // `Down` means that the group was dissolved, so it has no keys.
             Route::Moved(_) | Route::Down => return Ok(None),

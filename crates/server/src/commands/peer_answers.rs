@@ -19,7 +19,7 @@ const SURVEYS_AT_ONCE: usize = 64;
 
 /// Runs until aborted. A question that is dropped tells its asker that there will be no answer.
 pub async fn answer_peers(shared: Arc<Shared>) {
-    let mut questions = shared.replication.peers.server_questions();
+    let mut questions = shared.local.control.peers.server_questions();
     let (mut loads, mut surveys) = (JoinSet::new(), JoinSet::new());
     let (flushes, scripts, pubsub) = (&shared.script_flushes, &shared.scripts, &shared.pubsub);
     while let Some(asked) = questions.recv().await {

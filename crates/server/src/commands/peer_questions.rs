@@ -91,7 +91,7 @@ pub struct ScriptStart {
 
 /// The nodes that a command covers besides this one. In cluster mode there are none, since clients ask each node.
 pub fn peers(local: &LocalNode) -> Vec<NodeId> {
-    if local.config.cluster_enabled { Vec::new() } else { local.replication.peers.responsive_peers() }
+    if local.config.cluster_enabled { Vec::new() } else { local.control.peers.responsive_peers() }
 }
 
 pub async fn ask<T: DeserializeOwned>(local: &LocalNode, node: NodeId, question: &Question) -> Option<T> {
@@ -104,10 +104,10 @@ pub async fn ask_within<T: DeserializeOwned>(
     question: &Question,
     wait_max: Duration,
 ) -> Option<T> {
-    if question.level() > local.replication.replicas.topology().level() {
+    if question.level() > local.control.replicas.topology().level() {
         return None;
     }
-    postcard::from_bytes(&local.replication.peers.ask_server(node, &encode(question), wait_max).await?).ok()
+    postcard::from_bytes(&local.control.peers.ask_server(node, &encode(question), wait_max).await?).ok()
 }
 
 /// The answers of those [`peers`] that give one.

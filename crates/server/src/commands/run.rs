@@ -125,7 +125,7 @@ pub async fn run_barrier(command: NodeCommand, args: &Args<'_>, context: &mut Co
         NodeCommand::Shutdown => return observe::shutdown(args, context),
         NodeCommand::Publish(kind) => {
             await_earlier_messages(
-                context.shared.replication.replicas.node(),
+                context.shared.local.control.replicas.node(),
                 &context.shared.executor(),
                 context.session,
             )
@@ -151,7 +151,7 @@ async fn refusal(command: NodeCommand, args: &Args<'_>, local: &LocalNode) -> Op
     if super::standby::lacks_keys_for(command, local).await {
         return Some(WireError::Loading.to_string());
     }
-    local.replication.replicas.is_proxy().then(|| proxy::refusal(command, args))?.map(str::to_owned)
+    local.control.replicas.is_proxy().then(|| proxy::refusal(command, args))?.map(str::to_owned)
 }
 
 fn quit(context: &mut CommandContext<'_>) -> Flow {

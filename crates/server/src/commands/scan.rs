@@ -128,10 +128,10 @@ pub fn scan_at(all: MergedKeys<'_>, (database, stamp): (u8, Timestamp), args: &A
             let Slice { keys, next } =
                 slice_of(stamp, filter, |visit| all.scan(database, ScanCursor(position), left.min(SLICE_KEYS), visit));
             let keys = matching_now(keys, filter.pattern)?;
-            let has_room = reply.admit_scratch(keys.iter().map(|key| 2 * size_of::<Bytes>() + key.len()).sum());
+            let has_capacity = reply.admit_scratch(keys.iter().map(|key| 2 * size_of::<Bytes>() + key.len()).sum());
             found.extend(keys);
             position = next;
-            if position == 0 || !has_room {
+            if position == 0 || !has_capacity {
                 break;
             }
         }

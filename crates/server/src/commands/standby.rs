@@ -14,7 +14,7 @@ pub async fn standby(args: &Args<'_>, context: &mut CommandContext<'_>) {
     let (shared, reply) = (context.shared, &mut *context.reply);
     if args.len() == 3 && args[1].eq_ignore_ascii_case(b"call") {
         let try_way_back = |login, lineage| try_way_back(dial_by_tcp(&shared.config), login, lineage).boxed();
-        return match shared.replication.supply.answer(&args[2], &try_way_back).await {
+        return match shared.local.control.supply.answer(&args[2], &try_way_back).await {
             Ok(answer) => reply.bulk(&answer),
             Err(refusal) => reply.error(&format!("ERR {refusal}")),
         };
@@ -30,13 +30,13 @@ pub async fn standby(args: &Args<'_>, context: &mut CommandContext<'_>) {
 pub async fn lacks_keys_for(command: NodeCommand, local: &LocalNode) -> bool {
     use NodeCommand as C;
     matches!(command, C::Keys | C::Scan | C::Clusterscan | C::Randomkey | C::Dbsize)
-        && local.replication.replicas.topology().pairing().source().is_some()
-        && Box::pin(local.replication.settings.check_source_loaded()).await.is_err()
+        && local.control.replicas.topology().pairing().source().is_some()
+        && Box::pin(local.control.settings.check_source_loaded()).await.is_err()
 }
 
 /// False if the words are no order.
 async fn order(args: &Args<'_>, access: &Access<'_>) -> Result<bool, OrderError> {
-    let site = Site::new(access.local.replication.clone(), &access.local.config, dial_by_tcp(&access.local.config));
+    let site = Site::new(access.local.control.clone(), &access.local.config, dial_by_tcp(&access.local.config));
     let is = |at: usize, keyword: &str| args[at].eq_ignore_ascii_case(keyword.as_bytes());
     let login = || parse_login(str::from_utf8(&args[2]).unwrap_or_default());
     let way_back = || {

@@ -80,7 +80,7 @@ async fn add_names_of(
         after = Some(last.clone());
         bytes += page.iter().map(|name| LISTED_NAME_BYTES + name.len()).sum::<usize>();
         // § These names did not fit before. One page is as small as the other buffers that need no grant.
-        if bytes > PIECE_BYTES_MAX && bytes > messaging.clients.budget.room.spare_bytes() / 2 {
+        if bytes > PIECE_BYTES_MAX && bytes > messaging.clients.budget.pool.spare_bytes() / 2 {
             return Err(WireError::NoMemoryLeft);
         }
         names.extend(page.iter().map(|name| Arc::from(&name[..])));

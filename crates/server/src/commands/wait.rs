@@ -58,7 +58,7 @@ pub async fn wait(args: &Args<'_>, context: &mut CommandContext<'_>) {
         Err(error) => return error.reply(context.reply),
     };
     if request.durability == Durability::Synced
-        && context.shared.replication.replicas.topology().storage() == Storage::Memory
+        && context.shared.local.control.replicas.topology().storage() == Storage::Memory
     {
         if request.wanted.local > 0 {
             return WireError::WaitAofWithoutLog.reply(context.reply);
@@ -135,13 +135,13 @@ async fn wait_for(request: &Request, executor: &Executor<'_>, session: &mut Sess
 }
 
 fn groups_of(session: &Session, local: &LocalNode) -> Vec<GroupId> {
-    let topology = local.replication.replicas.topology();
+    let topology = local.control.replicas.topology();
     // The keys of a group that was dissolved have moved to other groups.
     let written = session.written.iter().map(|(group, _)| *group).filter(|group| topology.group(*group).is_some());
     let written: Vec<GroupId> = written.collect();
     match local.config.cluster_enabled {
         true if session.written.is_empty() => {
-            local.replication.replicas.led_groups().iter().map(|group| group.id()).collect()
+            local.control.replicas.led_groups().iter().map(|group| group.id()).collect()
         }
         false if written.is_empty() => topology.groups_in_use().collect(),
         true | false => written,
@@ -156,7 +156,7 @@ impl Copies {
 
 impl Watched {
     async fn look_here(&mut self, durability: Durability, local: &LocalNode) {
-        let Some(group) = local.replication.replicas.group(self.group).filter(|_| !self.is_final) else {
+        let Some(group) = local.control.replicas.group(self.group).filter(|_| !self.is_final) else {
             self.is_final = true;
             return;
         };

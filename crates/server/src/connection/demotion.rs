@@ -9,7 +9,7 @@ use crate::local_node::LocalNode;
 
 /// Runs until aborted, on servers and on proxies.
 pub async fn close_clients_on_demotion(local: &LocalNode, clients: &Clients) {
-    let replicas = &local.replication.replicas;
+    let replicas = &local.control.replicas;
     let (mut topologies, mut before) = (replicas.newest_topologies(), replicas.newest_topology());
     while topologies.changed().await.is_ok() {
         let topology = replicas.newest_topology();

@@ -171,7 +171,7 @@ struct Arrival {
     addr: SocketAddr,
     has_logged_in: bool,
     /// Whether the node has memory for it.
-    has_room: bool,
+    has_capacity: bool,
 }
 
 impl Arrival {
@@ -185,7 +185,7 @@ impl Arrival {
             tls::Stream::Plain(socket) => Accepted::Tcp(socket.into_std().ok()?),
             encrypted @ tls::Stream::Tls(_) => Accepted::Encrypted(encrypted),
         };
-        Some(Self { stream, addr, has_logged_in, has_room: true })
+        Some(Self { stream, addr, has_logged_in, has_capacity: true })
     }
 }
 
@@ -213,8 +213,8 @@ async fn accept(
             Some(_) = tasks.join_next() => (),
             accepted = listener.accept() => match accepted {
                 Ok((stream, addr)) => {
-                    let has_room = shared.replication.replicas.ledger().admits_connection().await;
-                    accepted_by.welcome(Arrival { stream, addr, has_logged_in: false, has_room }, &shared, &stop, &mut tasks);
+                    let has_capacity = shared.local.control.replicas.ledger().admits_connection().await;
+                    accepted_by.welcome(Arrival { stream, addr, has_logged_in: false, has_capacity }, &shared, &stop, &mut tasks);
                 }
                 Err(error) => {
                     tracing::warn!(%error, "accepting a connection failed");
@@ -226,7 +226,12 @@ async fn accept(
     // Clients in the backlog are connected and may have sent requests.
     for _ in 0..TCP_BACKLOG {
         let Some((stream, addr)) = listener.accept_waiting() else { break };
-        accepted_by.welcome(Arrival { stream, addr, has_logged_in: false, has_room: true }, &shared, &stop, &mut tasks);
+        accepted_by.welcome(
+            Arrival { stream, addr, has_logged_in: false, has_capacity: true },
+            &shared,
+            &stop,
+            &mut tasks,
+        );
     }
     tasks
 }
@@ -235,14 +240,14 @@ impl AcceptedBy {
     /// Starts a connection's task, or says why not.
     fn welcome(
         &self,
-        Arrival { stream, addr, has_logged_in, has_room }: Arrival,
+        Arrival { stream, addr, has_logged_in, has_capacity }: Arrival,
         shared: &Arc<Shared>,
         stop: &watch::Receiver<bool>,
         tasks: &mut JoinSet<()>,
     ) {
         let next = self.next_runtime.fetch_add(1, Ordering::Relaxed);
         let runtime = &self.runtimes[next % self.runtimes.len()];
-        let admission = if has_room { self.admit(&stream, addr, shared) } else { reject(shared) };
+        let admission = if has_capacity { self.admit(&stream, addr, shared) } else { reject(shared) };
         match (admission, stream) {
             (Admission::Client(client), stream) => {
                 let password_needed = shared.has_password() && !has_logged_in;

@@ -29,7 +29,7 @@ pub(super) fn reserve_expected(buffer: &mut BytesMut, need: Need, account: &Acco
     let bytes = need.expected_bytes + need.expected_bytes / 8;
     if need.expected_bytes > need.announced_bytes.max(buffer.capacity())
         && buffer.len() >= bytes / 8
-        && !account.budget().room.is_endangered_by(bytes)
+        && !account.budget().pool.is_endangered_by(bytes)
     {
         buffer.reserve(bytes - buffer.len());
     }

@@ -24,7 +24,7 @@ use kvorum_runtime::task::{self, Place};
 use tokio::io::AsyncReadExt;
 use tokio::sync::broadcast::{self, error::RecvError};
 
-use crate::clients::{Activity, Buffer, Client, LARGE_BYTES_MIN, RequestGrant, Signal};
+use crate::clients::{Activity, Buffer, Client, LARGE_BYTES_MIN, RequestReservation, Signal};
 use crate::connection::input::Input;
 use crate::connection::read_buffer::{READ_BYTES_MIN, fill, fill_word, next_read_bytes, reserve_expected};
 use crate::connection::{handshake, size_limits};
@@ -75,7 +75,7 @@ pub(super) async fn serve_registered(accepted: Accepted, registered: Registered,
         buffer: BytesMut::new(),
         read_bytes: READ_BYTES_MIN,
         brought: 0,
-        grant: RequestGrant::new(&shared.large_requests, &registered.client.account),
+        reservation: RequestReservation::new(&shared.large_requests, &registered.client.account),
         lacks_memory: false,
         unread_unauthenticated: 0,
         reader: RequestReader::new(ReadLimits::default()),
@@ -131,7 +131,7 @@ struct Connection<'a> {
     /// Bytes of the largest pipeline so far: another of the kind may be given its memory at once.
     brought: usize,
     /// Held from the start of a large request or transaction until it is answered.
-    grant: RequestGrant<'a>,
+    reservation: RequestReservation<'a>,
     /// The node has no memory for the request that is being read.
     lacks_memory: bool,
     /// How many of the waiting reply bytes were made without AUTH. Replies from before a RESET do not count.
@@ -193,7 +193,7 @@ impl Connection<'_> {
                     self.shared.stats.count_read(count as u64);
                     let account = self.output.account();
                     // Sending more is no progress for a client that leaves its replies unread.
-                    if (account.bytes_in(Buffer::Requests) > 0 || self.grant.is_held())
+                    if (account.bytes_in(Buffer::Requests) > 0 || self.reservation.is_held())
                         && self.output.waiting_bytes() == 0
                     {
                         account.note_progress(count as u64);
@@ -242,12 +242,12 @@ impl Connection<'_> {
 
     async fn wait(&mut self) -> Event {
         let output_bytes_max = self.shared.parameters.tunables().client_output_limit;
-        let has_room = self.output.has_room(output_bytes_max);
+        let has_capacity = self.output.has_capacity(output_bytes_max);
         let wanted = self.next_read_bytes();
         let (announced, queued_bytes) = (self.reader.wanted(), self.session.queued_bytes());
         let bytes = announced + queued_bytes;
-        let needs_grant = bytes > READ_BYTES_MIN && bytes > self.kept_bytes_max();
-        let need = (needs_grant && !self.grant.covers(bytes)).then(|| {
+        let needs_reservation = bytes > READ_BYTES_MIN && bytes > self.kept_bytes_max();
+        let need = (needs_reservation && !self.reservation.covers(bytes)).then(|| {
             // This may be the connection's first request.
             self.session.refresh_permissions(&self.shared.users);
             size_limits::need_of(self.reader.awaited_word(&self.buffer), announced, &self.session, &self.shared.local)
@@ -262,9 +262,10 @@ impl Connection<'_> {
                 self.input.readable().await?;
                 let _served = client.account.enter(Activity::Served);
                 let has_arrived = || self.buffer.len() + self.input.unread_bytes() >= need.expected_bytes;
-                self.lacks_memory = !Box::pin(self.grant.ask(need, &has_arrived)).await;
+                self.lacks_memory = !Box::pin(self.reservation.ask(need, &has_arrived)).await;
             }
-            let is_small = announced < LARGE_BYTES_MIN && !(needs_grant && client.account.budget().room.is_tight());
+            let is_small =
+                announced < LARGE_BYTES_MIN && !(needs_reservation && client.account.budget().pool.is_tight());
             let (wanted, end) = if self.lacks_memory {
                 (READ_BYTES_MIN, announced.min(self.buffer.len()))
             } else {
@@ -284,7 +285,7 @@ impl Connection<'_> {
             read = read => Event::Read(read),
             // After reading, or a stream of pushes would keep a subscriber's requests from being read.
             () = client.signalled() => Event::Signalled,
-            push = notified(notifications), if has_room => Event::Notified(push),
+            push = notified(notifications), if has_capacity => Event::Notified(push),
         }
     }
 
@@ -296,16 +297,17 @@ impl Connection<'_> {
             || !(READ_BYTES_MIN..GATHERED_BYTES_MAX / 2).contains(&before)
             || awaited >= LARGE_BYTES_MIN
             || self.session.must_authenticate(&self.shared.access())
-            || !self.output.account().has_room()
+            || !self.output.account().has_capacity()
             || !self.output.account().budget().may_gather()
             || !self.input.has_unread()
         {
             return 0;
         }
         self.buffer.reserve(GATHERED_BYTES_MAX - before);
-        while let room @ 1.. = GATHERED_BYTES_MAX - self.buffer.len()
-            && let Some(Ok(1..)) = self.input.read_buf(&mut (&mut self.buffer).limit(room)).now_or_never()
-        {}
+        while let available @ 1.. = GATHERED_BYTES_MAX - self.buffer.len()
+            && let Some(Ok(1..)) = self.input.read_buf(&mut (&mut self.buffer).limit(available)).now_or_never()
+        {
+        }
         self.publish_memory();
         self.buffer.len() - before
     }
@@ -408,7 +410,7 @@ impl Connection<'_> {
 
     /// The most that is read at a time, that needs no grant, and that an empty read buffer keeps.
     fn kept_bytes_max(&self) -> usize {
-        if self.output.account().budget().room.is_tight() { READ_BYTES_MIN } else { KEPT_BYTES_MAX }
+        if self.output.account().budget().pool.is_tight() { READ_BYTES_MIN } else { KEPT_BYTES_MAX }
     }
 
     fn next_read_bytes(&self) -> usize {
@@ -451,8 +453,8 @@ impl Connection<'_> {
         let client = self.session.client.clone();
         let _served = client.account.enter(Activity::Served);
         client.account.has_backlog.store(self.input.is_ahead(), Ordering::Relaxed);
-        if self.grant.is_held() {
-            self.grant.settle();
+        if self.reservation.is_held() {
+            self.reservation.settle();
         }
         // UNWATCH, EXEC, UNSUBSCRIBE and the others that end all of those names have a single word.
         let is_long = self.requests.has_wide()
@@ -503,8 +505,8 @@ impl Connection<'_> {
         self.brought = self.brought.max(bytes);
         if bytes > 0 {
             self.lacks_memory = false;
-            if self.grant.is_held() {
-                self.grant.finish(self.session.queued_bytes());
+            if self.reservation.is_held() {
+                self.reservation.finish(self.session.queued_bytes());
             }
         }
         let rest_bytes = self.buffer.len() - bytes;

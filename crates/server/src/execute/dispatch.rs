@@ -9,7 +9,7 @@ use kvorum_command::{
     Category, ClusterCommand, ConfigCommand, Flag, NodeCommand, Row, Run, ScriptSource, Target, TransactionCommand,
     WireError,
 };
-use kvorum_control::replication::Route;
+use kvorum_control::plane::Route;
 use kvorum_group::Group;
 use kvorum_protocol::Args;
 use kvorum_protocol::slot::KeySlot;
@@ -29,7 +29,7 @@ use crate::shared::Shared;
 const BLOCKING_BYTES_MAX: usize = 32 << 20;
 /// How much of a script is searched for its flags during a pause. A script with a longer first line waits.
 const SHEBANG_BYTES_MAX: usize = 1024;
-/// With so many words, a request is checked by `lacks_room_for_words`, at this size for each.
+/// With so many words, a request is checked by `lacks_memory_for_words`, at this size for each.
 const MANY_WORDS_MIN: usize = 1024;
 const WORD_BYTES: usize = 128;
 
@@ -117,7 +117,7 @@ pub fn dispatch(
     {
         return Dispatch::Refused { row: Some(row), error: error.into() };
     }
-    if args.len() >= MANY_WORDS_MIN && lacks_room_for_words(row, args, shared) {
+    if args.len() >= MANY_WORDS_MIN && lacks_memory_for_words(row, args, shared) {
         return Dispatch::Refused { row: Some(row), error: WireError::NoMemoryLeft };
     }
     if let Some(transaction) = &session.transaction {
@@ -133,10 +133,10 @@ pub fn dispatch(
 
 /// Ops, reads and scripts have bounds and meters. Other commands list their words, as watches, waiters or a reply.
 #[cold]
-fn lacks_room_for_words(row: &Row, args: &Args<'_>, shared: &Shared) -> bool {
+fn lacks_memory_for_words(row: &Row, args: &Args<'_>, shared: &Shared) -> bool {
     let is_local = matches!(row.run, Run::Node(command) if !matches!(command, NodeCommand::Eval(_)));
     let bytes = args.span() + WORD_BYTES * args.len();
-    (is_local || may_block(row, args)) && shared.clients.budget.room.is_endangered_by(bytes)
+    (is_local || may_block(row, args)) && shared.clients.budget.pool.is_endangered_by(bytes)
 }
 
 /// What clients send to set up a connection. § Nothing that is stored, because a load that fails is discarded.
@@ -257,7 +257,7 @@ fn declares_no_writes(source: ScriptSource, word: &[u8], shared: &Shared) -> boo
         ScriptSource::Sha => shared.scripts.get(word).map(|script| Program::Script(script).flags()),
         ScriptSource::Function => shared
             .functions
-            .find(shared.replication.replicas.newest_topology().libraries(), word)
+            .find(shared.local.control.replicas.newest_topology().libraries(), word)
             .map(|function| function.flags()),
     };
     flags.is_some_and(|flags| flags.no_writes)
@@ -281,7 +281,7 @@ pub fn dispatch_keyed(
     if let Some(node) = spare.leader.filter(|_| !may_block(row, args)) {
         return Dispatch::Forwarded { target, node };
     }
-    let dispatch = match shared.replication.routes.route_reusing(target.key_slot, &mut spare.group) {
+    let dispatch = match shared.local.control.routes.route_reusing(target.key_slot, &mut spare.group) {
         Route::Local(group) => match refusal_at(&group, target, args, &shared.local) {
             Some(error) => return refused(error),
             None => Dispatch::Keyed(Keyed { target, group }),
@@ -290,7 +290,7 @@ pub fn dispatch_keyed(
             session.note_redirect();
             return refused(moved(target.key_slot, &address));
         }
-        Route::Moved(_) if let Some(node) = shared.replication.routes.leader_of(target.key_slot) => {
+        Route::Moved(_) if let Some(node) = shared.local.control.routes.leader_of(target.key_slot) => {
             spare.leader = (!shared.config.cluster_enabled && shared.local.has_single_group()).then_some(node);
             Dispatch::Forwarded { target, node }
         }
@@ -315,7 +315,7 @@ fn at_replica(row: &'static Row, args: &Args<'_>, shared: &Shared, session: &Ses
     let target = target_of(row, args, &shared.local)
         .ok()
         .filter(|_| argument_bytes(args) <= kvorum_command::op::ARGUMENT_BYTES_MAX)?;
-    Some(Keyed { target, group: shared.replication.routes.follower_of(target.key_slot)? })
+    Some(Keyed { target, group: shared.local.control.routes.follower_of(target.key_slot)? })
 }
 
 /// Whether the request may wait. XREAD and XREADGROUP do so only with BLOCK.

@@ -90,5 +90,5 @@ fn lacks_replicas(group: &Group, local: &LocalNode) -> bool {
 
 /// A write that could not be logged.
 fn finds_no_space(row: &Row, args: &Args<'_>, group: &Group, local: &LocalNode) -> bool {
-    is_write(row) && (group.refuses_writes() || !local.replication.replicas.space().fits(argument_bytes(args) as u64))
+    is_write(row) && (group.refuses_writes() || !local.control.replicas.space().fits(argument_bytes(args) as u64))
 }

@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use kvorum_command::WireError;
-use kvorum_control::replication::Route;
+use kvorum_control::plane::Route;
 use kvorum_protocol::slot::KeySlot;
 use kvorum_topology::GroupId;
 use tokio::sync::watch;
@@ -88,17 +88,17 @@ impl Deadline {
 
 /// The route of a forwarded request. It is parked only behind long work on this node, which its origin cannot see.
 pub async fn route_after_long_work(key_slot: KeySlot, local: &LocalNode) -> Route {
-    let group = || local.replication.replicas.topology().group_of(key_slot.slot());
-    after_long_work(|| local.replication.routes.route(key_slot), group, local).await
+    let group = || local.control.replicas.topology().group_of(key_slot.slot());
+    after_long_work(|| local.control.routes.route(key_slot), group, local).await
 }
 
 /// The same for a question to a whole group.
 pub async fn route_group_after_long_work(group: GroupId, local: &LocalNode) -> Route {
-    after_long_work(|| local.replication.routes.route_group(group), || group, local).await
+    after_long_work(|| local.control.routes.route_group(group), || group, local).await
 }
 
 async fn after_long_work(route: impl Fn() -> Route, group: impl Fn() -> GroupId, local: &LocalNode) -> Route {
-    let mut changes = local.replication.routes.changes();
+    let mut changes = local.control.routes.changes();
     loop {
         let route = route();
         if matches!(route, Route::Local(_)) || !is_at_long_work(group(), local) {
@@ -109,5 +109,5 @@ async fn after_long_work(route: impl Fn() -> Route, group: impl Fn() -> GroupId,
 }
 
 fn is_at_long_work(group: GroupId, local: &LocalNode) -> bool {
-    local.replication.replicas.group(group).is_some_and(|group| group.is_at_long_work())
+    local.control.replicas.group(group).is_some_and(|group| group.is_at_long_work())
 }

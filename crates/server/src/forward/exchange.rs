@@ -89,7 +89,7 @@ impl Exchange {
         };
         if let Purpose::Write(group) = purpose {
             exchange.issued = forwarder.tickets.issue(group, node);
-            if exchange.issued.is_none() && forwarder.local.replication.replicas.topology().level() >= TICKET_LEVEL {
+            if exchange.issued.is_none() && forwarder.local.control.replicas.topology().level() >= TICKET_LEVEL {
                 Box::pin(exchange.fetch_ticket(group, forwarder)).await?;
             }
         }
@@ -141,7 +141,7 @@ impl Exchange {
         forwarder: &Forwarder<'_>,
         session: &Session,
     ) -> Option<Self> {
-        self.announce(commands.bytes(), subject, forwarder).await.filter(|has_room| *has_room)?;
+        self.announce(commands.bytes(), subject, forwarder).await.filter(|has_capacity| *has_capacity)?;
         self.send(call, commands, session)
     }
 
@@ -227,7 +227,7 @@ impl Exchange {
     async fn await_former_leader(&mut self, forwarder: &Forwarder<'_>) -> Result<(), Option<Finding>> {
         let (node, ticket, client) = (self.line.node, self.ticket(), self.line.client.clone());
         let is_write = matches!(self.purpose, Purpose::Write(_));
-        let silence = async { while is_write && forwarder.local.replication.peers.is_responsive(node).await {} };
+        let silence = async { while is_write && forwarder.local.control.peers.is_responsive(node).await {} };
         tokio::select! {
             biased;
             arrival = self.line.arrival() => arrival.ok_or(None),

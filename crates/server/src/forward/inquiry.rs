@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
-use kvorum_control::replication::Route;
+use kvorum_control::plane::Route;
 use kvorum_group::{CallTicket, Finding, OUTCOME_WAIT_MAX};
 use kvorum_topology::NodeId;
 
@@ -41,7 +41,7 @@ pub async fn inquire(ticket: CallTicket, forwarder: &Forwarder<'_>, client: &Arc
 /// The answer of this node's replica.
 pub async fn inquire_here(ticket: CallTicket, local: &LocalNode) -> Finding {
     route_group_after_long_work(ticket.group, local).await;
-    match local.replication.replicas.group(ticket.group) {
+    match local.control.replicas.group(ticket.group) {
         Some(group) => group.inquire(&ticket).await,
         None => Finding::Undecided,
     }
@@ -61,14 +61,14 @@ async fn ask_leaders(ticket: CallTicket, forwarder: &Forwarder<'_>, client: &Arc
     retry.deadline = Deadline::after(OUTCOME_WAIT_MAX.max(forwarder.local.config.park_time_max()));
     loop {
         retry.begin_attempt();
-        let found = match forwarder.local.replication.routes.leader_of_group(group) {
+        let found = match forwarder.local.control.routes.leader_of_group(group) {
             Some(leader) => tokio::select! {
                 biased;
                 found = ask(leader, ticket, forwarder, client) => found,
                 () = Subject::all_left([Subject::Group(group)].into_iter(), leader, forwarder.local) => Finding::Undecided,
             },
             // The group was dissolved, or has lost its data.
-            None if matches!(forwarder.local.replication.routes.route_group(group), Route::Down) => Finding::Unknown,
+            None if matches!(forwarder.local.control.routes.route_group(group), Route::Down) => Finding::Unknown,
             None => inquire_here(ticket, forwarder.local).await,
         };
         if found != Finding::Undecided || retry.pause().await.is_err() {
@@ -79,7 +79,7 @@ async fn ask_leaders(ticket: CallTicket, forwarder: &Forwarder<'_>, client: &Arc
 
 /// The first exact finding.
 async fn ask_replicas(ticket: CallTicket, forwarder: &Forwarder<'_>, client: &Arc<Client>) -> Option<Finding> {
-    let topology = forwarder.local.replication.replicas.topology();
+    let topology = forwarder.local.control.replicas.topology();
     let (info, mut asking) = (topology.group(ticket.group)?, FuturesUnordered::new());
     for &node in info.replicas.values().chain(info.departing.values()) {
         asking.push(async move {
@@ -101,7 +101,7 @@ async fn ask_replicas(ticket: CallTicket, forwarder: &Forwarder<'_>, client: &Ar
 
 /// A node that cannot be reached counts as undecided.
 async fn ask(node: NodeId, ticket: CallTicket, forwarder: &Forwarder<'_>, client: &Arc<Client>) -> Finding {
-    if node == forwarder.local.replication.replicas.node() {
+    if node == forwarder.local.control.replicas.node() {
         return inquire_here(ticket, forwarder.local).await;
     }
     let asking = async {

@@ -34,7 +34,7 @@ impl Line {
     /// Takes one of the session's channels to `node`, or opens one. § It takes the oldest, so that WATCH and EXEC reach
     /// the same remote session.
     pub fn take(node: NodeId, local: &LocalNode, session: &mut Session) -> Option<Self> {
-        let peers = &local.replication.peers;
+        let peers = &local.control.peers;
         session.channels.retain(|(other, channel)| {
             !(channel.is_closed() || *other == node && peers.has_better_link(node, channel))
         });
@@ -47,7 +47,7 @@ impl Line {
 
     /// `None` if there is no connection to `node`.
     pub fn open(node: NodeId, local: &LocalNode, client: &Arc<Client>) -> Option<Self> {
-        let channel = local.replication.peers.open_channel(node)?;
+        let channel = local.control.peers.open_channel(node)?;
         channel.sender().send(seal(BytesMut::new(), &Opening { id: client.id, address: client.addr }));
         Some(Self::new(node, channel, client))
     }
@@ -85,7 +85,7 @@ impl Line {
     async fn gather(&mut self, bytes: usize) -> Option<()> {
         let open = || Box::new((Incoming::open(bytes, &self.channel, &self.client), BytesMut::new()));
         let (incoming, data) = &mut **self.gathering.get_or_insert_with(open);
-        let _grant = if data.capacity() == 0 {
+        let _reservation = if data.capacity() == 0 {
             incoming.park(&self.channel);
             // Answers are decoded, and then appended to the client's output.
             let is_evaluated = matches!(unseal(self.arrived.as_ref()?.0.clone())?.1, Response::Evaluated { .. });

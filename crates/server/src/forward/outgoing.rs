@@ -93,8 +93,8 @@ impl Outgoing {
         let mut piece = BytesMut::with_capacity(bytes);
         while piece.len() < bytes {
             let (buffer, cursor, end) = self.spans.front_mut().expect("the spans hold all bytes that are left");
-            let room = bytes - piece.len();
-            if self.buffers[*buffer].append_some(&mut piece, cursor, *end, room) {
+            let available = bytes - piece.len();
+            if self.buffers[*buffer].append_some(&mut piece, cursor, *end, available) {
                 self.spans.pop_front();
             }
         }

@@ -21,7 +21,7 @@ impl Session {
         let is_for_follower = self.is_offered_followers(local)
             && row.has(Flag::Readonly)
             && self.tracking.is_none()
-            && local.replication.routes.follower_of(key_slot).is_some();
+            && local.control.routes.follower_of(key_slot).is_some();
         if is_for_follower { Detour::Forward } else { Detour::of_client(&self.client, local) }
     }
 

@@ -29,7 +29,7 @@ pub struct Backoff(Duration);
 
 impl<'a> Retry<'a> {
     pub fn new(local: &'a LocalNode) -> Self {
-        let changes = local.replication.routes.changes();
+        let changes = local.control.routes.changes();
         Self { local, deadline: Deadline::default(), backoff: Backoff::MIN, changes, attempt_began: None }
     }
 

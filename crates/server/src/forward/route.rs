@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use kvorum_command::WireError;
-use kvorum_control::replication::{Replication, Route};
+use kvorum_control::plane::{ControlPlane, Route};
 use kvorum_group::Group;
 use kvorum_protocol::slot::KeySlot;
 use kvorum_runtime::planted::{self, Bug};
@@ -51,11 +51,9 @@ impl Subject {
     /// Whether a node other than `leader` is known to lead by now.
     pub fn has_left(self, leader: NodeId, local: &LocalNode) -> bool {
         let (route, known) = match self {
-            Self::KeySlot(key_slot) => {
-                (local.replication.routes.route(key_slot), local.replication.routes.leader_of(key_slot))
-            }
+            Self::KeySlot(key_slot) => (local.control.routes.route(key_slot), local.control.routes.leader_of(key_slot)),
             Self::Group(group) => {
-                (local.replication.routes.route_group(group), local.replication.routes.leader_of_group(group))
+                (local.control.routes.route_group(group), local.control.routes.leader_of_group(group))
             }
         };
         match route {
@@ -66,7 +64,7 @@ impl Subject {
 
     /// Waits until all subjects have left `leader`.
     pub async fn all_left(subjects: impl Iterator<Item = Self> + Clone, leader: NodeId, local: &LocalNode) {
-        let mut changes = local.replication.routes.changes();
+        let mut changes = local.control.routes.changes();
         while !subjects.clone().all(|subject| subject.has_left(leader, local))
             || planted::is(Bug::SilentLeaderIsAwaited)
         {
@@ -92,15 +90,15 @@ pub async fn find_leader(
     deadline: &mut Deadline,
 ) -> Result<Leader, WireError> {
     // Subscribed before the route is looked at, so no change in between is missed.
-    let mut changes = forwarder.local.replication.routes.changes();
+    let mut changes = forwarder.local.control.routes.changes();
     let mut parked = None;
     let found = loop {
-        if let Some(found) = leader_now(subject, detour, &forwarder.local.replication) {
+        if let Some(found) = leader_now(subject, detour, &forwarder.local.control) {
             break found;
         }
         let parked = parked.get_or_insert_with(|| forwarder.parking.enter(bytes, &forwarder.stats.node));
         let group = match subject {
-            Subject::KeySlot(key_slot) => forwarder.local.replication.replicas.topology().group_of(key_slot.slot()),
+            Subject::KeySlot(key_slot) => forwarder.local.control.replicas.topology().group_of(key_slot.slot()),
             Subject::Group(group) => group,
         };
         let change = Box::pin(deadline.await_change(group, &mut changes, forwarder.local));
@@ -122,16 +120,16 @@ pub async fn find_leader(
 }
 
 /// `None` if the request has to wait.
-pub fn leader_now(subject: Subject, detour: Detour, replication: &Replication) -> Option<Result<Leader, WireError>> {
+pub fn leader_now(subject: Subject, detour: Detour, control: &ControlPlane) -> Option<Result<Leader, WireError>> {
     let route = match subject {
-        Subject::KeySlot(key_slot) => replication.routes.route(key_slot),
-        Subject::Group(group) => replication.routes.route_group(group),
+        Subject::KeySlot(key_slot) => control.routes.route(key_slot),
+        Subject::Group(group) => control.routes.route_group(group),
     };
     Some(match (route, subject) {
         (Route::Local(group), _) => Ok(Leader::Local(group)),
         (Route::Moved(to), Subject::KeySlot(key_slot)) if detour == Detour::Redirect => Err(moved(key_slot, &to)),
-        (Route::Moved(_), Subject::KeySlot(key_slot)) => Ok(Leader::Remote(replication.routes.leader_of(key_slot)?)),
-        (Route::Moved(_), Subject::Group(group)) => Ok(Leader::Remote(replication.routes.leader_of_group(group)?)),
+        (Route::Moved(_), Subject::KeySlot(key_slot)) => Ok(Leader::Remote(control.routes.leader_of(key_slot)?)),
+        (Route::Moved(_), Subject::Group(group)) => Ok(Leader::Remote(control.routes.leader_of_group(group)?)),
         (Route::Down, _) => Err(WireError::ClusterDown),
         (Route::Park, _) => return None,
     })

@@ -56,17 +56,18 @@ pub async fn answer_for_group(
         Some(Question::Slots(slots, Task::Command)) => {
             outcome_of(run_command(executor, session, group, &slots, &args.behind(1)).await)
         }
-        Some(Question::Slots(slots, Task::Search { version, room_bytes })) => {
+        Some(Question::Slots(slots, Task::Search { version, available_bytes })) => {
             let queries = args.get(1).unwrap_or_default();
             let searched =
-                Box::pin(search_group(executor, session, group, (slots, version, room_bytes), queries)).await;
+                Box::pin(search_group(executor, session, group, (slots, version, available_bytes), queries)).await;
             let bytes = searched.as_ref().map_or(0, |searched| searched.value.bytes());
             offload_if_long(bytes, move || outcome_of(searched)).await.unwrap_or(Attempt::NotDone)
         }
-        Some(Question::Slots(slots, task @ (Task::Labels { room_bytes } | Task::LabelGroups { room_bytes })))
-            if args.len() > 1 =>
-        {
-            let asked = (slots, room_bytes, task.level());
+        Some(Question::Slots(
+            slots,
+            task @ (Task::Labels { available_bytes } | Task::LabelGroups { available_bytes }),
+        )) if args.len() > 1 => {
+            let asked = (slots, available_bytes, task.level());
             let found = Box::pin(find_series(&executor.limits, session, group, asked, &args.behind(1))).await;
             kvorum_raft::blocking(move || outcome_of(found)).await.unwrap_or(Attempt::NotDone)
         }
@@ -126,7 +127,7 @@ async fn flush(
     }
     let mut chunk = group.new_chunk(session.protocol);
     if chunk.push_flush_slots(&slots, database).is_err() {
-        local.replication.peers.wait_for_level_rise(Instant::now() + local.config.park_time_max()).await;
+        local.control.peers.wait_for_level_rise(Instant::now() + local.config.park_time_max()).await;
         chunk = group.new_chunk(session.protocol);
         chunk.push_flush_slots(&slots, database)?;
     }

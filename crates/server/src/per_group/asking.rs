@@ -58,10 +58,10 @@ pub async fn ask_each(
     for (group, words) in questions {
         let node = executor
             .local
-            .replication
+            .control
             .routes
             .leader_of_group(group)
-            .filter(|node| *node != executor.local.replication.replicas.node());
+            .filter(|node| *node != executor.local.control.replicas.node());
         lanes.entry(node.map_or(Lane::Group(group), Lane::Node)).or_default().push((group, words));
     }
     let asking = lanes.into_iter().map(|(lane, questions)| {

@@ -21,11 +21,11 @@ const DIGEST_WAIT_MAX: Duration = Duration::from_secs(600);
 /// those is given time to apply what its leader has; one that has no leader counts as it is.
 pub async fn digest_elsewhere(executor: &Executor<'_>, session: &mut Session) -> Result<u64, WireError> {
     let (topology, wait, mut sum) =
-        (executor.local.replication.replicas.topology(), executor.local.config.park_time_max(), 0u64);
+        (executor.local.control.replicas.topology(), executor.local.config.park_time_max(), 0u64);
     for id in topology.groups_in_use() {
         let question = Question::Progress(None, Durability::Acknowledged);
         let progress: Option<Progress> = ask_once(executor, session, id, question, wait).await;
-        if let Some(group) = executor.local.replication.replicas.group(id) {
+        if let Some(group) = executor.local.control.replicas.group(id) {
             let give_up = Instant::now() + wait;
             while progress.is_some_and(|progress| group.applied_index() < progress.index) && Instant::now() < give_up {
                 tokio::time::sleep(APPLIED_POLL).await;

@@ -132,7 +132,7 @@ async fn decode<T: DeserializeOwned + Send + 'static>(reply: BytesMut) -> Result
 }
 
 fn by_group(slots: &SlotSet, local: &LocalNode) -> SortedMap<GroupId, SlotSet> {
-    let (topology, mut groups) = (local.replication.replicas.topology(), SortedMap::<GroupId, SlotSet>::new());
+    let (topology, mut groups) = (local.control.replicas.topology(), SortedMap::<GroupId, SlotSet>::new());
     let mut slots = slots.iter().peekable();
     // Groups own runs of slots, and every search divides all slots, so the map is asked once for each run.
     while let Some(group) = slots.peek().map(|slot| topology.group_of(*slot)) {

@@ -12,7 +12,7 @@ use kvorum_protocol::slot::{KeySlot, SlotSet};
 use kvorum_protocol::{Args, OwnedArgs, REPLY_BYTES_MAX, Replies, Reply};
 use tokio::time::Instant;
 
-use crate::clients::{ADMITTED_BYTES_MIN, Refusal, Reservation};
+use crate::clients::{ADMITTED_BYTES_MIN, ReadReservation, Refusal};
 use crate::forward::refusal_at;
 use crate::local_node::LocalNode;
 use crate::per_group::executor::Executor;
@@ -78,7 +78,7 @@ pub(super) async fn run_command(
     if let Some(error) = refusal_at(group, Target { row, key_slot, is_joint: false }, &args, executor.local) {
         return Err(error.into());
     }
-    executor.local.replication.routes.slot_requests().note(key_slot.slot(), 1);
+    executor.local.control.routes.slot_requests().note(key_slot.slot(), 1);
     let target = Target { row, key_slot, is_joint: key_slots.len() > 1 };
     let reply = if matches!(row.run, Run::Read(_)) {
         let reply = read(executor, session, group, target, &args).await?;
@@ -108,7 +108,7 @@ async fn plan_write(
     };
     match plan() {
         Err(WireError::FeatureLevel { .. }) => {
-            local.replication.peers.wait_for_level_rise(Instant::now() + local.config.park_time_max()).await;
+            local.control.peers.wait_for_level_rise(Instant::now() + local.config.park_time_max()).await;
             plan()
         }
         planned => planned,
@@ -136,13 +136,13 @@ async fn read(
             (replies, None) => match replies.total_len_of(&(0..replies.bytes().len())) {
                 ..ADMITTED_BYTES_MIN => return Ok(filled_in(replies)),
                 bytes => match session.client.account.admit_read(bytes, reserved.take()) {
-                    Ok(_grant) => return Ok(filled_in(replies)),
+                    Ok(_reservation) => return Ok(filled_in(replies)),
                     Err(Refusal::NoMemory) => return Err(WireError::NoMemoryLeft.into()),
                     Err(Refusal::Deferred(shortage)) => shortage,
                 },
             },
         };
-        reserved = Some(Box::pin(Reservation::wait(&session.client, shortage)).await);
+        reserved = Some(Box::pin(ReadReservation::wait(&session.client, shortage)).await);
         marking.untouched = true;
     }
 }
@@ -165,7 +165,7 @@ async fn take_values(
         if target.has_many_keys(args) && !group.refuses_expiry() {
             return (None, reply);
         }
-        reply.set_meter(executor.limits.budget.room.replies.clone());
+        reply.set_meter(executor.limits.budget.pool.replies.clone());
         let outcome = target.read(args, group.keyspace(), database, Time { marking, ..group.time() }, &mut reply);
         if !reply.end_meter(0) {
             WireError::NoMemoryLeft.reply(&mut reply);

@@ -26,7 +26,7 @@ const QUERY_TIME_MAX: Duration = Duration::from_secs(30);
 pub(crate) enum Labelled {
     Found(Vec<FoundSeries>),
     /// The series would take about so many bytes. The origin has to ask again with more room.
-    NeedsRoom(usize),
+    NeedsMemory(usize),
     /// Only in answer to a `Task::LabelGroups`.
     Grouped(FoundGroups),
 }
@@ -34,7 +34,7 @@ pub(crate) enum Labelled {
 impl Labelled {
     fn level(&self) -> u16 {
         match self {
-            Self::Found(_) | Self::NeedsRoom(_) => ValueType::TimeSeries.level(),
+            Self::Found(_) | Self::NeedsMemory(_) => ValueType::TimeSeries.level(),
             Self::Grouped(_) => PARTIAL_RESULTS_LEVEL,
         }
     }
@@ -47,7 +47,7 @@ pub(super) async fn find_series(
     limits: &ReplyLimits<'_>,
     session: &Session,
     group: &Arc<Group>,
-    (wanted, room_bytes, level): (SlotSet, usize, u16),
+    (wanted, available_bytes, level): (SlotSet, usize, u16),
     args: &Args<'_>,
 ) -> Result<Covered<Labelled>, Failure> {
     let row = kvorum_command::table::resolve(args)?;
@@ -64,7 +64,8 @@ pub(super) async fn find_series(
         let is_over = || Boottime::now().saturating_since(began) > QUERY_TIME_MAX;
         let is_loading = || replica.is_following() && replica.lacks_snapshot();
         let query = LabelQuery::parse(which, Argv::of_request(words.args()))?;
-        let scope = LabelScope { keyspace: replica.keyspace(), database, time, room_bytes, reduces, is_over: &is_over };
+        let scope =
+            LabelScope { keyspace: replica.keyspace(), database, time, available_bytes, reduces, is_over: &is_over };
         let part = (!is_loading()).then(|| query.find(&wanted, &scope));
         // § A new snapshot of a followed Redis may have begun to replace the keys during the read.
         part.filter(|_| !is_loading()).ok_or(WireError::Loading)?
@@ -73,7 +74,7 @@ pub(super) async fn find_series(
         kvorum_raft::blocking(find).await.map_err(|_| Failure::NotDone)??;
     if let Some(bytes) = needed_bytes {
         task::drop_elsewhere((series, groups));
-        return Ok(Covered { slots: wanted, value: Labelled::NeedsRoom(bytes) });
+        return Ok(Covered { slots: wanted, value: Labelled::NeedsMemory(bytes) });
     }
     if needs_stamp {
         group.stamp().await;

@@ -19,9 +19,9 @@ const WAIT_MAX: Duration = Duration::from_millis(500);
 
 /// The number of keys that clients wait for at other nodes, and of those among them whose deletion ends a wait.
 pub async fn awaited_keys_elsewhere(executor: &Executor<'_>, session: &mut Session) -> (usize, usize) {
-    let (topology, mut sums) = (executor.local.replication.replicas.topology(), (0, 0));
+    let (topology, mut sums) = (executor.local.control.replicas.topology(), (0, 0));
     for group in
-        topology.groups_in_use().filter(|group| executor.local.replication.routes.leader_of_group(*group).is_some())
+        topology.groups_in_use().filter(|group| executor.local.control.routes.leader_of_group(*group).is_some())
     {
         let counts: Option<(usize, usize)> = ask_once(executor, session, group, Question::AwaitedKeys, WAIT_MAX).await;
         let (all, needed) = counts.unwrap_or_default();
@@ -38,28 +38,27 @@ pub async fn is_full_elsewhere(
     executor: &Executor<'_>,
     session: &mut Session,
 ) -> bool {
-    let replication = &executor.local.replication;
+    let control = &executor.local.control;
     if executor.local.config.cluster_enabled || row.run.plan().is_none() {
         return false;
     }
     let Ok(target) = target_of(row, args, executor.local) else { return false };
     let (group, bytes) =
-        (replication.replicas.topology().group_of(target.key_slot.slot()), || kvorum_command::needed_bytes(row, args));
+        (control.replicas.topology().group_of(target.key_slot.slot()), || kvorum_command::needed_bytes(row, args));
     let seems_full =
-        replication.replicas.group(group).is_some_and(|replica| !replica.leads() && replica.lacks_memory(bytes));
+        control.replicas.group(group).is_some_and(|replica| !replica.leads() && replica.lacks_memory(bytes));
     seems_full && ask_once(executor, session, group, Question::LacksMemory(bytes()), WAIT_MAX).await.unwrap_or(false)
 }
 
 /// § To be called before `publisher`, which is this node or a leader, may publish for the connection. Only one node's
 /// messages stay in order on their way, so those that other nodes have published for the connection must arrive first.
 pub async fn await_earlier_messages(publisher: NodeId, executor: &Executor<'_>, session: &mut Session) {
-    let is_here = publisher == executor.local.replication.replicas.node();
+    let is_here = publisher == executor.local.control.replicas.node();
     if !is_here && std::mem::take(&mut session.has_published_here) {
         // The round trip shares its lane with the messages, and so follows them.
         executor.forwarder.relay.tell_peers(executor.local).await;
     }
-    let is_elsewhere =
-        |group: &mut GroupId| executor.local.replication.routes.leader_of_group(*group) != Some(publisher);
+    let is_elsewhere = |group: &mut GroupId| executor.local.control.routes.leader_of_group(*group) != Some(publisher);
     for group in session.publishers.extract_if(.., |group| is_here || is_elsewhere(group)).collect::<Vec<_>>() {
         // The leader makes the same round trip before it answers.
         ask_once::<()>(executor, session, group, Question::Messages, Relay::WAIT_MAX + WAIT_MAX).await;
@@ -68,5 +67,5 @@ pub async fn await_earlier_messages(publisher: NodeId, executor: &Executor<'_>, 
 
 /// Whether [`await_earlier_messages`] may have anything to wait for.
 pub fn has_earlier_messages(publisher: NodeId, local: &LocalNode, session: &Session) -> bool {
-    !session.publishers.is_empty() || (session.has_published_here && publisher != local.replication.replicas.node())
+    !session.publishers.is_empty() || (session.has_published_here && publisher != local.control.replicas.node())
 }

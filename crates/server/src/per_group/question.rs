@@ -57,12 +57,12 @@ pub enum Task<'a> {
     Flush { database: Option<u8> },
     /// The `Bytes` of the command's reply for its keys in the covered slots.
     Command,
-    /// A `Searched`. `version` is that of the origin's index definitions, and the rows may take `room_bytes`.
-    Search { version: u64, room_bytes: usize },
-    /// The `Labelled` of a query of time series by label, whose series may take `room_bytes`.
-    Labels { room_bytes: usize },
+    /// A `Searched`. `version` is that of the origin's index definitions, and the rows may take `available_bytes`.
+    Search { version: u64, available_bytes: usize },
+    /// The `Labelled` of a query of time series by label, whose series may take `available_bytes`.
+    Labels { available_bytes: usize },
     /// The same for a query with GROUPBY, whose series the leader reduces.
-    LabelGroups { room_bytes: usize },
+    LabelGroups { available_bytes: usize },
 }
 
 impl Task<'_> {

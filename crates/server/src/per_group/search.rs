@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use kvorum_command::{IndexError, WireError};
-use kvorum_group::{Fields, Group, IndexFailure, IndexFigures, IndexId, Purse};
+use kvorum_group::{Fields, Group, IndexFailure, IndexFigures, IndexId, MemoryBudget};
 use kvorum_protocol::slot::SlotSet;
 use kvorum_runtime::clock::Boottime;
 use kvorum_runtime::ledger::POLL_INTERVAL;
@@ -23,7 +23,7 @@ use tokio::time::Instant;
 use crate::per_group::executor::Executor;
 use crate::per_group::keyed::Failure;
 use crate::per_group::question::{Covered, PARTIAL_RESULTS_LEVEL, owned_among};
-use crate::search::ROOM_WAIT_MAX;
+use crate::search::MEMORY_WAIT_MAX;
 use crate::session::Session;
 
 /// How long a query may run in one group if it has no TIMEOUT, and how long at most. A query holds up its index's
@@ -77,7 +77,7 @@ pub(crate) enum Searched {
     /// For each query, its encoded value or its error reply.
     Found(Vec<Result<Bytes, String>>),
     /// The rows would take about this many bytes, which is more than the question allows.
-    NeedsRoom(usize),
+    NeedsMemory(usize),
 }
 
 /// One group's share of FT.INFO.
@@ -130,13 +130,13 @@ pub(super) async fn search_group(
     executor: &Executor<'_>,
     session: &Session,
     group: &Arc<Group>,
-    (wanted, version, room_bytes): (SlotSet, u64, usize),
+    (wanted, version, available_bytes): (SlotSet, u64, usize),
     encoded: &[u8],
 ) -> Result<Covered<Searched>, Failure> {
     let queries: Vec<Query> = postcard::from_bytes(encoded).map_err(|_| WireError::Misunderstood)?;
     task::name_command(queries.first().ok_or(WireError::Misunderstood)?.kind.command());
     // § A leader that is behind the origin waits.
-    let catalog = executor.local.replication.settings.catalog_from(version).await.ok_or(Failure::NotDone)?;
+    let catalog = executor.local.control.settings.catalog_from(version).await.ok_or(Failure::NotDone)?;
     let with_definition = |query: Query| {
         let (_, definition) = catalog.find(&query.name).filter(|(id, _)| id.0 == query.id)?;
         Some((query, definition))
@@ -158,10 +158,17 @@ pub(super) async fn search_group(
     let mut fields = if is_whole { Fields::All } else { Fields::Filled };
     let read = loop {
         let (ids, group_id) = (queries.iter().map(|(query, _)| IndexId(query.id)).collect(), group.id());
-        let (queries, memory) = (queries.clone(), Purse::new(&executor.searches.ledger));
+        let (queries, memory) = (queries.clone(), MemoryBudget::new(&executor.searches.ledger));
         let reading = group.read_indexes_of(ids, (wanted, fields), wait_max, move |indexes, slots| {
-            let run =
-                Run { group: group_id, slots, began: Boottime::now(), memory, room_bytes, bytes: 0, keys: Vec::new() };
+            let run = Run {
+                group: group_id,
+                slots,
+                began: Boottime::now(),
+                memory,
+                available_bytes,
+                bytes: 0,
+                keys: Vec::new(),
+            };
             run.answer_all(&queries, indexes)
         });
         match reading.await {
@@ -169,7 +176,7 @@ pub(super) async fn search_group(
             Err(failure) => break Err(failure),
             Ok((_, Err(SearchError::Unfilled))) => fields = Fields::All,
             // § A query waits for memory without the indexes' lock, since cuts free memory.
-            Ok((_, Err(_))) if Instant::now() < *deadline.get_or_insert_with(|| Instant::now() + ROOM_WAIT_MAX) => {
+            Ok((_, Err(_))) if Instant::now() < *deadline.get_or_insert_with(|| Instant::now() + MEMORY_WAIT_MAX) => {
                 pause *= 2;
                 tokio::time::sleep(pause).await;
             }
@@ -219,8 +226,8 @@ struct Run<'a> {
     group: GroupId,
     slots: &'a SlotSet,
     began: Boottime,
-    memory: Purse,
-    room_bytes: usize,
+    memory: MemoryBudget,
+    available_bytes: usize,
     bytes: usize,
     keys: Vec<Bytes>,
 }
@@ -236,9 +243,9 @@ impl Run<'_> {
         for ((query, definition), index) in queries.iter().zip(indexes) {
             match self.answer(&query.kind, definition, index) {
                 Err(error @ (SearchError::NoMemory | SearchError::Unfilled)) => return Err(error),
-                Err(SearchError::NeedsRoom(bytes)) => {
+                Err(SearchError::NeedsMemory(bytes)) => {
                     let bytes = (self.bytes + bytes) / (answers.len() + 1) * queries.len();
-                    return Ok((Searched::NeedsRoom(bytes), Vec::new()));
+                    return Ok((Searched::NeedsMemory(bytes), Vec::new()));
                 }
                 answer => answers.push(answer.map_err(|error| error.to_string())),
             }
@@ -256,13 +263,14 @@ impl Run<'_> {
         if self.bytes > ANSWER_BYTES_MAX {
             return Err(too_large);
         }
-        let (began, slots, room_bytes) = (self.began, self.slots, self.room_bytes.saturating_sub(self.bytes));
+        let (began, slots, available_bytes) = (self.began, self.slots, self.available_bytes.saturating_sub(self.bytes));
         let memory = &self.memory;
         let is_late =
             |request: &Request| Boottime::now().saturating_since(began) > query_time_max(request.timeout_ms());
         let search = |request: &Request, note: &mut dyn FnMut(&[u8])| {
             let is_over = || is_late(request);
-            let part = index.search_within(room_bytes, request, slots, &Budget { is_over: &is_over, memory }, note)?;
+            let part =
+                index.search_within(available_bytes, request, slots, &Budget { is_over: &is_over, memory }, note)?;
             memory.spend((ANSWER_COPIES - 1) * part.len())?;
             Ok::<_, SearchError>(Bytes::from(part))
         };
@@ -279,8 +287,12 @@ impl Run<'_> {
             QueryKind::Fold(words) => {
                 let aggregation = Aggregation::parse(definition, &borrowed(words))?;
                 let (is_over, spent_bytes) = (|| is_late(aggregation.request()), memory.spent_bytes());
-                let fold =
-                    aggregation.fold((index, slots), room_bytes, &Budget { is_over: &is_over, memory }, &mut mark)?;
+                let fold = aggregation.fold(
+                    (index, slots),
+                    available_bytes,
+                    &Budget { is_over: &is_over, memory },
+                    &mut mark,
+                )?;
                 memory.reserve(memory.spent_bytes() - spent_bytes)?;
                 encode(&fold)
             }
@@ -290,8 +302,8 @@ impl Run<'_> {
                 memory.spend(ANSWER_COPIES * tags.iter().map(Bytes::len).sum::<usize>())?;
                 // The origin needs far more memory for a short tag than its encoding takes.
                 let bytes = tags.iter().map(|tag| size_of_val(tag) + tag.len()).sum();
-                if bytes > room_bytes {
-                    return Err(SearchError::NeedsRoom(bytes));
+                if bytes > available_bytes {
+                    return Err(SearchError::NeedsMemory(bytes));
                 }
                 encode(&tags)
             }
@@ -301,8 +313,8 @@ impl Run<'_> {
                 encode(&IndexReport { group: self.group, documents, stats: index.stats(), stale_bucket_count: 0 })
             }
         };
-        if encoded.len() > room_bytes {
-            return Err(SearchError::NeedsRoom(encoded.len()));
+        if encoded.len() > available_bytes {
+            return Err(SearchError::NeedsMemory(encoded.len()));
         }
         self.bytes += encoded.len();
         if self.bytes > ANSWER_BYTES_MAX { Err(too_large) } else { Ok(encoded) }

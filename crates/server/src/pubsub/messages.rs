@@ -60,14 +60,14 @@ pub fn publish_as(
     let length = (channel.len() as u32).to_le_bytes();
     match kind {
         ChannelKind::Plain => {
-            messaging.local.replication.peers.publish(&[tag, id, &[PLAIN], &length, channel, message], |_| true)
+            messaging.local.control.peers.publish(&[tag, id, &[PLAIN], &length, channel, message], |_| true)
         }
         ChannelKind::Shard => {
             let nodes = ReplicaNodes::of(KeySlot::of_key(channel), messaging.local);
             let plain_nodes = messaging.remote_listeners.origins();
             let is_for =
                 |node| !messaging.local.config.cluster_enabled || nodes.contains(node) || plain_nodes.contains(&node);
-            messaging.local.replication.peers.publish(&[tag, id, &[SHARD], &length, channel, message], is_for);
+            messaging.local.control.peers.publish(&[tag, id, &[SHARD], &length, channel, message], is_for);
         }
     }
     Ok(count)

@@ -102,21 +102,21 @@ impl Monitors {
 }
 
 fn append_words(args: &Args<'_>, line: &mut Vec<u8>) {
-    let mut room = SHOWN_BYTES_MAX;
+    let mut available = SHOWN_BYTES_MAX;
     for (index, word) in args.iter().enumerate() {
         line.extend_from_slice(b" \"");
-        if room == 0 {
+        if available == 0 {
             write!(line, "... ({} more arguments)\"", args.len() - index).expect("writing to a Vec cannot fail");
             return;
         }
         let word = if is_secret(args, index) { b"(redacted)" } else { word };
-        let (shown, rest) = word.split_at(word.len().min(room));
+        let (shown, rest) = word.split_at(word.len().min(available));
         shown.iter().for_each(|byte| append_escaped(*byte, line));
         if !rest.is_empty() {
             write!(line, "... ({} more bytes)", rest.len()).expect("writing to a Vec cannot fail");
         }
         line.push(b'"');
-        room = room.saturating_sub(word.len() + 1);
+        available = available.saturating_sub(word.len() + 1);
     }
 }
 

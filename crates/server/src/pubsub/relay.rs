@@ -14,14 +14,14 @@ const BURST_BYTES: usize = 16 << 10;
 /// Runs until aborted.
 pub async fn relay_messages(messaging: &Messaging<'_>) {
     let (mut feeds, mut burst) = (Feeds::new(messaging), Burst::default());
-    let mut changes = messaging.local.replication.routes.changes();
+    let mut changes = messaging.local.control.routes.changes();
     let mut tick = tokio::time::interval_at(Instant::now() + until_tick(Relay::INTERVAL), Relay::INTERVAL);
     tick.set_missed_tick_behavior(MissedTickBehavior::Skip);
     loop {
         tokio::task::consume_budget().await;
         // Not biased: neither a stream of messages nor a stream of subscriptions may starve the other.
         let is_sweep_due = tokio::select! {
-            records = messaging.local.replication.peers.published() => {
+            records = messaging.local.control.peers.published() => {
                 receive(&records, &mut feeds, &mut burst, &messaging).await;
                 continue;
             }
@@ -29,7 +29,7 @@ pub async fn relay_messages(messaging: &Messaging<'_>) {
             Ok(()) = changes.changed() => true,
             _ = tick.tick() => true,
         };
-        let reachable = messaging.local.replication.peers.reachable_with_proxies();
+        let reachable = messaging.local.control.peers.reachable_with_proxies();
         if is_sweep_due {
             messaging.remote_listeners.sweep(&reachable, &messaging);
         }
@@ -40,8 +40,7 @@ pub async fn relay_messages(messaging: &Messaging<'_>) {
 }
 
 async fn receive(records: &Records, feeds: &mut Feeds<'_>, burst: &mut Burst, messaging: &Messaging<'_>) {
-    for (id, body) in
-        records.bodies().filter_map(|body| messaging.local.replication.peers.open_record(body)).map(split_id)
+    for (id, body) in records.bodies().filter_map(|body| messaging.local.control.peers.open_record(body)).map(split_id)
     {
         if let Some((kind, channel, message)) = decode(body) {
             if messaging.seen_messages.admit(id) {

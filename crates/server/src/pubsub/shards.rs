@@ -10,7 +10,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use kvorum_command::{NodeCommand, PubsubCommand, Row, WireError};
-use kvorum_control::replication::Route;
+use kvorum_control::plane::Route;
 use kvorum_protocol::Args;
 use kvorum_protocol::slot::KeySlot;
 use kvorum_runtime::clock::until_tick;
@@ -41,8 +41,8 @@ pub struct ReplicaNodes {
 
 impl ReplicaNodes {
     pub fn of(key_slot: KeySlot, local: &LocalNode) -> Self {
-        let topology = local.replication.replicas.topology();
-        let serving = match local.replication.routes.route(key_slot) {
+        let topology = local.control.replicas.topology();
+        let serving = match local.control.routes.route(key_slot) {
             Route::Local(group) => Some(group.id()),
             Route::Moved(_) | Route::Park | Route::Down => None,
         };
@@ -73,10 +73,10 @@ pub fn route_shard_command(
     };
     let is_for_replicas = matches!(command, NodeCommand::Pubsub(PubsubCommand::Unsubscribe(_)))
         || (matches!(command, NodeCommand::Pubsub(_)) && client.switches.readonly.load(Ordering::Relaxed));
-    if is_for_replicas && ReplicaNodes::of(key_slot, local).contains(local.replication.replicas.node()) {
+    if is_for_replicas && ReplicaNodes::of(key_slot, local).contains(local.control.replicas.node()) {
         return ShardRoute::Here;
     }
-    match local.replication.routes.route(key_slot) {
+    match local.control.routes.route(key_slot) {
         Route::Local(_) => ShardRoute::Here,
         Route::Moved(address) => ShardRoute::Refused(moved(key_slot, &address)),
         Route::Park => ShardRoute::Park(key_slot),
@@ -89,11 +89,11 @@ pub async fn end_moved_subscriptions(messaging: &Messaging<'_>) {
     if !messaging.local.config.cluster_enabled {
         return std::future::pending().await;
     }
-    let mut changes = messaging.local.replication.routes.changes();
+    let mut changes = messaging.local.control.routes.changes();
     while !matches!(tokio::time::timeout(until_tick(CHECK_INTERVAL), changes.changed()).await, Ok(Err(_))) {
         for slot in messaging.subscriptions.subscribed_slots() {
             if !ReplicaNodes::of(slot.key_slot_bounds().0, messaging.local)
-                .contains(messaging.local.replication.replicas.node())
+                .contains(messaging.local.control.replicas.node())
             {
                 messaging.subscriptions.unsubscribe_slot(slot);
                 tokio::task::yield_now().await;

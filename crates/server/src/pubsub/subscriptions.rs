@@ -130,13 +130,13 @@ impl Subscriptions {
             if number > 0 {
                 RwLockWriteGuard::bump(&mut registry);
             }
-            registry.check_room(client, kind, names, &mut demand)?;
+            registry.check_capacity(client, kind, names, &mut demand)?;
         }
         for (number, names) in names.chunks(NAMES_AT_ONCE).enumerate() {
             if number > 0 {
                 RwLockWriteGuard::bump(&mut registry);
                 // Another client may have taken the node's room meanwhile.
-                registry.check_room(client, kind, names, &mut Demand::default())?;
+                registry.check_capacity(client, kind, names, &mut Demand::default())?;
             }
             for name in names {
                 registry.add(client, kind, name);
@@ -379,7 +379,7 @@ impl Registry {
     }
 
     /// Adds `names` to `demand`, and checks that all of it fits.
-    fn check_room(
+    fn check_capacity(
         &self,
         client: &Client,
         kind: SubscriptionKind,

@@ -21,28 +21,28 @@ const STEP_WAIT_MAX: Duration = Duration::from_secs(1);
 /// § At the end every call that a reachable origin has sent gets its response before the links close. Otherwise a
 /// planned restart would leave writes with an unknown outcome.
 pub async fn serve_peers(shared: Arc<Shared>, runtimes: Vec<Handle>, stop: impl Future<Output = ()>) {
-    let (replication, mut sessions, mut turns) = (&shared.replication, JoinSet::new(), runtimes.iter().cycle());
+    let (control, mut sessions, mut turns) = (&shared.local.control, JoinSet::new(), runtimes.iter().cycle());
     let mut start = |channel: Channel, sessions: &mut JoinSet<()>| {
         let runtime = channel.worker().and_then(|worker| runtimes.get(worker)).or_else(|| turns.next());
         sessions.start_on(session::serve(channel, shared.clone()), runtime.expect("there is a worker"));
     };
     let mut retired = std::pin::pin!(async {
         stop.await;
-        let _ = tokio::time::timeout(STEP_WAIT_MAX, replication.peers.retire_channels()).await;
+        let _ = tokio::time::timeout(STEP_WAIT_MAX, control.peers.retire_channels()).await;
     });
     loop {
         tokio::select! {
             biased;
             () = &mut retired => break,
             Some(_) = sessions.join_next() => (),
-            channel = replication.peers.accept_channel() => start(channel, &mut sessions),
+            channel = control.peers.accept_channel() => start(channel, &mut sessions),
         }
     }
-    while let Some(channel) = tokio::task::unconstrained(replication.peers.accept_channel()).now_or_never() {
+    while let Some(channel) = tokio::task::unconstrained(control.peers.accept_channel()).now_or_never() {
         start(channel, &mut sessions);
     }
     let _ = tokio::time::timeout(STEP_WAIT_MAX, async { while sessions.join_next().await.is_some() {} }).await;
     sessions.shutdown().await;
     // The second confirmation means that the responses have arrived.
-    let _ = tokio::time::timeout(STEP_WAIT_MAX, replication.peers.retire_channels()).await;
+    let _ = tokio::time::timeout(STEP_WAIT_MAX, control.peers.retire_channels()).await;
 }

@@ -9,7 +9,7 @@ use std::sync::atomic::Ordering;
 use bytes::{BufMut, Bytes, BytesMut};
 use kvorum_command::acl::Permissions;
 use kvorum_command::{Flag, WireError, table};
-use kvorum_control::replication::Route;
+use kvorum_control::plane::Route;
 use kvorum_group::{BlockingRequest, CallTicket, Group};
 use kvorum_keyspace::DATABASE_COUNT;
 use kvorum_protocol::slot::KeySlot;
@@ -20,7 +20,7 @@ use kvorum_topology::{GroupId, NodeId};
 use tokio::time::Instant;
 
 use crate::backup::serve_part;
-use crate::clients::{Buffer, Client, LARGE_BYTES_MIN, Need, RequestGrant, Use, node_of_client};
+use crate::clients::{Buffer, Client, LARGE_BYTES_MIN, Need, RequestReservation, Use, node_of_client};
 use crate::commands;
 use crate::execute::{
     Answer, BatchReplies, Pass, Patience, QUORUM_CHECK_INTERVAL, Request, RequestBatch, Series, Waited, Waiter,
@@ -53,7 +53,7 @@ struct RemoteSession<'a> {
     /// The rest of a long response.
     outgoing: Option<Box<Outgoing>>,
     /// For the call that was announced.
-    grant: RequestGrant<'a>,
+    reservation: RequestReservation<'a>,
 }
 
 /// Counts a session in the metrics and among the clients for as long as its task lives, however that ends.
@@ -61,7 +61,7 @@ struct Counted<'a>(&'a Shared, Arc<Client>);
 
 /// A damaged message ends the session, and so does a lack of memory at its start.
 pub async fn serve(channel: Channel, shared: Arc<Shared>) {
-    if shared.replication.replicas.ledger().admits_connection().await {
+    if shared.local.control.replicas.ledger().admits_connection().await {
         // Boxed, so that a session which waits is small.
         task::movable(Box::pin(serve_admitted(channel, shared))).await;
     }
@@ -82,12 +82,12 @@ async fn serve_admitted(mut channel: Channel, shared: Arc<Shared>) {
         batch: RequestBatch::default(),
         reply,
         outgoing: None,
-        grant: RequestGrant::new(&shared.large_requests, &counted.1.account),
+        reservation: RequestReservation::new(&shared.large_requests, &counted.1.account),
     };
     let mut commands = Requests::default();
     while let Some((data, head, terms)) = remote.channel.receive().await.and_then(unseal_extended::<CallHead, _>) {
         remote.session.sampler.begin_pipeline();
-        let is_announcement = matches!(head.call, Call::Announce { .. }) && !remote.grant.is_held();
+        let is_announcement = matches!(head.call, Call::Announce { .. }) && !remote.reservation.is_held();
         // A transaction may have too many commands to be read on a worker.
         if read_commands(if head.call.is_evaluated() { &[] } else { &data }, &mut commands).is_none() {
             break;
@@ -102,8 +102,8 @@ async fn serve_admitted(mut channel: Channel, shared: Arc<Shared>) {
         if is_long {
             task::move_to(Place::Worker).await;
         }
-        if !is_announcement && remote.grant.is_held() {
-            remote.grant.finish(0);
+        if !is_announcement && remote.reservation.is_held() {
+            remote.reservation.finish(0);
         }
         if let Some(times) = remote.session.sampler.end_pipeline() {
             shared.note_write_stages(times);
@@ -144,8 +144,8 @@ impl RemoteSession<'_> {
         if let Some(encoded) = head.permissions.filter(|encoded| encoded != self.session.permissions.encoded()) {
             self.session.permissions = Arc::new(Permissions::decode(&encoded));
         }
-        if self.grant.is_held() {
-            self.grant.settle();
+        if self.reservation.is_held() {
+            self.reservation.settle();
         }
         // Plain writes go on. If their replies are large, those wait to be pulled.
         let (budget, is_plain_write) =
@@ -158,12 +158,12 @@ impl RemoteSession<'_> {
         }
         let only = (commands.len() == 1).then(|| commands.get(0, &data));
         let is_unannounced = data.len() >= LARGE_BYTES_MIN && !self.channel.carries(ANNOUNCE_LEVEL);
-        let lacks_room = is_unannounced && !Box::pin(self.admit_unannounced(data.len())).await;
+        let is_short_of_memory = is_unannounced && !Box::pin(self.admit_unannounced(data.len())).await;
         // The rare calls are boxed, because their state would make every session's task larger.
         let responded = match head.call {
             _ if usize::from(head.database) >= DATABASE_COUNT => return None,
             _ if terms.users_version.is_some_and(|version| version < self.shared.users.version()) => not_done(),
-            _ if lacks_room => self.refusal(&head.call, commands, &data),
+            _ if is_short_of_memory => self.refusal(&head.call, commands, &data),
             Call::Batch => {
                 self.batch(commands, &data).await;
                 return Some(());
@@ -200,12 +200,12 @@ impl RemoteSession<'_> {
         // A call arrives in pieces, whose pages may not be free again by the time that it is copied.
         let bytes = bytes.min(CHANNEL_BYTES_MAX) / 2 * 3;
         let need = Need { announced_bytes: bytes, expected_bytes: bytes, queued_bytes: 0, purpose };
-        let (replication, mut data) = (&self.shared.replication, BytesMut::new());
-        if self.grant.ask(need, &|| false).await {
-            let origin_count = replication.peers.responsive_peers().len().max(1) as u64;
-            data.put_u64_le(replication.replicas.ledger().working_bytes() / UNANNOUNCED_PART / origin_count);
+        let (control, mut data) = (&self.shared.local.control, BytesMut::new());
+        if self.reservation.ask(need, &|| false).await {
+            let origin_count = control.peers.responsive_peers().len().max(1) as u64;
+            data.put_u64_le(control.replicas.ledger().working_bytes() / UNANNOUNCED_PART / origin_count);
         } else {
-            self.grant.finish(0);
+            self.reservation.finish(0);
         }
         (data, Response::Replied { written: Vec::new() })
     }
@@ -214,9 +214,9 @@ impl RemoteSession<'_> {
     async fn admit_unannounced(&mut self, bytes: usize) -> bool {
         let purpose = if self.session.ticket.is_some() { Use::Write } else { Use::Other };
         let need = Need { announced_bytes: bytes, expected_bytes: bytes, queued_bytes: 0, purpose };
-        let has_room = self.grant.ask(need, &|| false).await;
-        self.grant.settle();
-        has_room
+        let has_capacity = self.reservation.ask(need, &|| false).await;
+        self.reservation.settle();
+        has_capacity
     }
 
     /// OOM for a call's first request, or for the largest of a batch. The origin sends the others again.
@@ -254,7 +254,7 @@ impl RemoteSession<'_> {
     fn respond(&self, (data, response): Responded) {
         let mark = self.origin.map(|origin| self.shared.remote_listeners.mark(origin)).unwrap_or_default();
         let floor =
-            self.session.ticket.and_then(|ticket| self.shared.replication.replicas.group(ticket.group)?.floor());
+            self.session.ticket.and_then(|ticket| self.shared.local.control.replicas.group(ticket.group)?.floor());
         let message = self.channel.carries(response.level()).then(|| seal_extended(data, &(response, mark), floor));
         let message = message.filter(|message| message.len() <= CHANNEL_BYTES_MAX);
         let message = message.unwrap_or_else(|| seal(BytesMut::new(), &(Response::Unknown, mark)));
@@ -297,7 +297,7 @@ impl RemoteSession<'_> {
             Ok(requests) => match route_after_long_work(requests.first()?.key_slot?, &shared.local).await {
                 Route::Local(group) => {
                     let routable = |request: Request| request.key_slot.map(|slot| (Arc::new(request), slot));
-                    let is_here = |(_, key_slot): &(_, KeySlot)| matches!(shared.replication.routes.route(*key_slot), Route::Local(own) if Arc::ptr_eq(&own, &group));
+                    let is_here = |(_, key_slot): &(_, KeySlot)| matches!(shared.local.control.routes.route(*key_slot), Route::Local(own) if Arc::ptr_eq(&own, &group));
                     let mut requests = requests.into_iter().filter_map(routable);
                     let requests = requests.next().into_iter().chain(requests.take_while(is_here)).collect();
                     let series = Arc::new(Series { requests, publishing_count });
@@ -345,8 +345,8 @@ impl RemoteSession<'_> {
     /// § Release 0.4 takes a refusal for a watch. Its EXEC then fails, because it names one watch too many.
     async fn watch(&mut self, args: &Args<'_>) -> Responded {
         let registration = self.session.watched.get_or_insert_default().registration(args);
-        let _grant = match self.shared.clients.budget.admit_registration(registration).await {
-            Ok(grant) => grant,
+        let _reservation = match self.shared.clients.budget.admit_registration(registration).await {
+            Ok(reservation) => reservation,
             Err(error) => return self.refused(&error),
         };
         let keys: Vec<Bytes> = args.iter().map(Bytes::copy_from_slice).collect();
@@ -389,7 +389,7 @@ impl RemoteSession<'_> {
             Ok(waiter) => {
                 let command = CallWriter::of([request.args.args()].into_iter());
                 self.respond((command.into_data(), Response::Waiting { timeout_ms: waiter.timeout_ms }));
-                self.grant.finish(0);
+                self.reservation.finish(0);
                 self.wait(waiter, &group).await
             }
             Err(attempt) => attempt,
@@ -404,7 +404,7 @@ impl RemoteSession<'_> {
 
     /// Waits until the command has found something, the origin withdraws it or has gone, or this node stops leading.
     async fn wait(&mut self, mut waiter: Waiter<'_>, group: &Group) -> Attempt<Waited> {
-        let (shared, mut changes) = (self.shared, self.shared.replication.routes.changes());
+        let (shared, mut changes) = (self.shared, self.shared.local.control.routes.changes());
         let forwarder = shared.forwarder();
         let mut raised = Instant::now();
         let ending = loop {

@@ -32,16 +32,16 @@ const TOLD_TOGETHER: Duration = Duration::from_millis(500);
 
 /// Runs until aborted.
 pub async fn notify_clients(resharding: &Resharding<'_>, pushes: &broadcast::Sender<Bytes>) {
-    let replication = &resharding.local.replication;
-    let mut topologies = replication.replicas.newest_topologies();
-    let mut told = Told::new(replication.replicas.newest_topology());
+    let control = &resharding.local.control;
+    let mut topologies = control.replicas.newest_topologies();
+    let mut told = Told::new(control.replicas.newest_topology());
     loop {
         if topologies.changed().await.is_err() {
             return;
         }
         // Or a job would end when somebody asks for it.
-        resharding.migrations.follow(&replication.replicas.newest_topology(), Timestamp::wall_now());
-        for push in told.look(replication.replicas.newest_topology(), &replication.routes.hints()) {
+        resharding.migrations.follow(&control.replicas.newest_topology(), Timestamp::wall_now());
+        for push in told.look(control.replicas.newest_topology(), &control.routes.hints()) {
             // Nobody may have asked for it.
             let _ = pushes.send(push);
         }

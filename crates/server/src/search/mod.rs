@@ -5,5 +5,5 @@
 mod rows;
 mod searches;
 
-pub(crate) use rows::{ROOM_WAIT_MAX, RowRoom};
+pub(crate) use rows::{MEMORY_WAIT_MAX, RowAllowance};
 pub(crate) use searches::{Cursor, SearchFigures, Searches};

@@ -8,19 +8,19 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use kvorum_command::WireError;
-use kvorum_runtime::ledger::{Grant, Ledger, POLL_INTERVAL, Part};
+use kvorum_runtime::ledger::{Ledger, POLL_INTERVAL, Part, Reservation};
 use kvorum_search::SearchError;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 
 /// How long a query waits for free memory before it fails.
-pub(crate) const ROOM_WAIT_MAX: Duration = Duration::from_secs(2);
+pub(crate) const MEMORY_WAIT_MAX: Duration = Duration::from_secs(2);
 /// Rows are held as the groups' answers, decoded, and as the reply.
 const COPIES: usize = 3;
 /// On a small node, the room of all queries is this part of the working room.
 const WORKING_PART: usize = 4;
 /// The room of all queries together. A query that needs more runs alone.
-const ROOM_BYTES: usize = 32 << 20;
+const ROWS_BYTES_MAX: usize = 32 << 20;
 /// Every query may take this much from each group without waiting.
 const FREE_BYTES: usize = 128 << 10;
 /// While there is room, a query starts with this much for each group, so that few have to run twice.
@@ -28,49 +28,54 @@ const FIRST_BYTES: usize = 1 << 20;
 
 pub(crate) struct SearchRows {
     turns: Arc<Semaphore>,
-    room_bytes: usize,
+    available_bytes: usize,
     ledger: Arc<Ledger>,
 }
 
 /// The room of one query.
 #[derive(Default)]
-pub(crate) struct RowRoom {
+pub(crate) struct RowAllowance {
     /// The limit on each group's rows.
     pub group_bytes: usize,
     permit: Option<OwnedSemaphorePermit>,
-    grant: Option<Grant>,
+    reservation: Option<Reservation>,
 }
 
 impl SearchRows {
     pub(super) fn new(ledger: Arc<Ledger>) -> Self {
-        let room_bytes = ROOM_BYTES.min(ledger.working_bytes() as usize / WORKING_PART);
-        Self { turns: Arc::new(Semaphore::new(room_bytes)), room_bytes, ledger }
+        let available_bytes = ROWS_BYTES_MAX.min(ledger.working_bytes() as usize / WORKING_PART);
+        Self { turns: Arc::new(Semaphore::new(available_bytes)), available_bytes, ledger }
     }
 
     /// Most queries leave their first room unused, so it takes no grant. It is given only while the free memory covers
     /// the room of all queries.
-    pub fn at_once(&self, group_count: usize) -> RowRoom {
-        let all_bytes = COPIES * self.room_bytes.max(FIRST_BYTES * group_count);
+    pub fn at_once(&self, group_count: usize) -> RowAllowance {
+        let all_bytes = COPIES * self.available_bytes.max(FIRST_BYTES * group_count);
         let permit = self.turns.clone().try_acquire_many_owned(self.share(FIRST_BYTES, group_count)).ok();
-        let permit = permit.filter(|_| self.grantable_bytes() > all_bytes);
-        RowRoom { group_bytes: if permit.is_some() { FIRST_BYTES } else { FREE_BYTES }, permit, grant: None }
+        let permit = permit.filter(|_| self.reservable_bytes() > all_bytes);
+        RowAllowance { group_bytes: if permit.is_some() { FIRST_BYTES } else { FREE_BYTES }, permit, reservation: None }
     }
 
     /// Waits for room for a group's estimate, with a margin. The estimate may be far too high, so less room is tried
     /// too. The room grows by at least a quarter, so the repetitions end.
-    pub async fn enlarge(&self, room: RowRoom, needed_bytes: usize, group_count: usize) -> Result<RowRoom, WireError> {
-        drop((room.permit, room.grant));
-        let wanted_bytes = needed_bytes.max(room.group_bytes).saturating_mul(2);
+    pub async fn enlarge(
+        &self,
+        allowance: RowAllowance,
+        needed_bytes: usize,
+        group_count: usize,
+    ) -> Result<RowAllowance, WireError> {
+        drop((allowance.permit, allowance.reservation));
+        let wanted_bytes = needed_bytes.max(allowance.group_bytes).saturating_mul(2);
         let permit = self.turns.clone().acquire_many_owned(self.share(wanted_bytes, group_count)).await;
-        let (permit, deadline) = (permit.expect("it is never closed"), Instant::now() + ROOM_WAIT_MAX);
-        let mut grant = Grant::new(&self.ledger, Part::Search);
+        let (permit, deadline) = (permit.expect("it is never closed"), Instant::now() + MEMORY_WAIT_MAX);
+        let mut reservation = Reservation::new(&self.ledger, Part::Search);
         loop {
             // This node may lead the groups too, and then needs more than as much again.
-            let group_bytes = wanted_bytes.min(self.grantable_bytes() / (2 * COPIES + 1) / group_count.max(1));
-            if group_bytes >= room.group_bytes + room.group_bytes / 4
-                && grant.try_resize((COPIES * group_bytes * group_count) as u64)
+            let group_bytes = wanted_bytes.min(self.reservable_bytes() / (2 * COPIES + 1) / group_count.max(1));
+            if group_bytes >= allowance.group_bytes + allowance.group_bytes / 4
+                && reservation.try_resize((COPIES * group_bytes * group_count) as u64)
             {
-                return Ok(RowRoom { group_bytes, permit: Some(permit), grant: Some(grant) });
+                return Ok(RowAllowance { group_bytes, permit: Some(permit), reservation: Some(reservation) });
             } else if Instant::now() >= deadline {
                 return Err(WireError::Relayed(SearchError::NoMemory.to_string()));
             }
@@ -79,12 +84,12 @@ impl SearchRows {
         }
     }
 
-    fn grantable_bytes(&self) -> usize {
-        usize::try_from(self.ledger.balance().grantable_bytes()).unwrap_or(0)
+    fn reservable_bytes(&self) -> usize {
+        usize::try_from(self.ledger.balance().reservable_bytes()).unwrap_or(0)
     }
 
     fn share(&self, group_bytes: usize, group_count: usize) -> u32 {
-        group_bytes.saturating_mul(group_count).min(self.room_bytes) as u32
+        group_bytes.saturating_mul(group_count).min(self.available_bytes) as u32
     }
 }
 
@@ -97,8 +102,8 @@ mod tests {
     #[tokio::test]
     async fn a_large_query_runs_alone_and_small_ones_never_wait() {
         let rows = SearchRows::new(Arc::default());
-        let large = rows.enlarge(rows.at_once(3), ROOM_BYTES / 4, 3).await.unwrap();
-        assert_eq!([large.group_bytes, rows.at_once(3).group_bytes], [ROOM_BYTES / 2, FREE_BYTES]);
+        let large = rows.enlarge(rows.at_once(3), ROWS_BYTES_MAX / 4, 3).await.unwrap();
+        assert_eq!([large.group_bytes, rows.at_once(3).group_bytes], [ROWS_BYTES_MAX / 2, FREE_BYTES]);
         assert!(rows.enlarge(rows.at_once(3), 1, 3).now_or_never().is_none());
         drop(large);
         assert_eq!(rows.enlarge(rows.at_once(3), 1, 3).await.unwrap().group_bytes, 2 * FIRST_BYTES);
@@ -107,8 +112,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_query_gets_what_is_free_and_fails_if_it_needs_more() {
         let rows = SearchRows::new(Arc::new(Ledger::new(256 << 20, None)));
-        let room = rows.enlarge(rows.at_once(1), 1 << 30, 1).await.unwrap();
-        assert_eq!(rows.ledger.balance().part_bytes[Part::Search as usize], (COPIES * room.group_bytes) as u64);
-        assert!(rows.enlarge(room, 1 << 30, 1).await.is_err());
+        let allowance = rows.enlarge(rows.at_once(1), 1 << 30, 1).await.unwrap();
+        assert_eq!(rows.ledger.balance().part_bytes[Part::Search as usize], (COPIES * allowance.group_bytes) as u64);
+        assert!(rows.enlarge(allowance, 1 << 30, 1).await.is_err());
     }
 }

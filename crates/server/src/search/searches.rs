@@ -11,8 +11,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use kvorum_command::IndexError;
-use kvorum_control::replication::Replication;
-use kvorum_runtime::ledger::{Grant, Ledger, Part};
+use kvorum_control::plane::ControlPlane;
+use kvorum_runtime::ledger::{Ledger, Part, Reservation};
 use kvorum_runtime::random;
 use kvorum_runtime::task;
 use kvorum_search::{Definition, Table};
@@ -58,7 +58,7 @@ struct Idle {
     cursor: Cursor,
     bytes: usize,
     since: Instant,
-    _grant: Grant,
+    _reservation: Reservation,
 }
 
 /// The indexes of all replicas on this node, and the queries that clients have sent to it.
@@ -153,16 +153,16 @@ impl Searches {
         }
     }
 
-    pub fn figures(&self, replication: &Replication) -> SearchFigures {
+    pub fn figures(&self, control: &ControlPlane) -> SearchFigures {
         let mut all = SearchFigures {
-            indexes: replication.replicas.newest_topology().indexes().iter().len(),
+            indexes: control.replicas.newest_topology().indexes().iter().len(),
             cursors: self.cursors.lock().len(),
             cursor_bytes: self.account.bytes(),
             queries: self.query_count.load(Relaxed),
             query_micros: self.query_micros.load(Relaxed),
             ..SearchFigures::default()
         };
-        for group in replication.replicas.groups() {
+        for group in control.replicas.groups() {
             let indexes = group.index_figures();
             // A group has one set of changed keys for all its indexes.
             all.backlog_keys += indexes.iter().map(|index| index.dirty_key_count as u64).max().unwrap_or(0);
@@ -182,9 +182,9 @@ impl Searches {
 
 impl Idle {
     fn new(cursor: Cursor, ledger: &Arc<Ledger>) -> Self {
-        let (bytes, mut grant) = (cursor.table.bytes(), Grant::new(ledger, Part::Search));
-        grant.record(bytes);
-        Self { cursor, bytes: bytes as usize, since: Instant::now(), _grant: grant }
+        let (bytes, mut reservation) = (cursor.table.bytes(), Reservation::new(ledger, Part::Search));
+        reservation.record(bytes);
+        Self { cursor, bytes: bytes as usize, since: Instant::now(), _reservation: reservation }
     }
 
     fn has_expired(&self) -> bool {

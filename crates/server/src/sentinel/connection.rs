@@ -64,8 +64,8 @@ async fn converse(
         let mut requests = Requests::default();
         let flow = match reader.decode(&buffer, &mut requests) {
             Ok(0) if buffer.len() < REQUEST_BYTES_MAX => {
-                let room_bytes = REQUEST_BYTES_MAX - buffer.len();
-                let mut room = (&mut buffer).limit(room_bytes);
+                let available_bytes = REQUEST_BYTES_MAX - buffer.len();
+                let mut available = (&mut buffer).limit(available_bytes);
                 tokio::select! {
                     biased;
                     Ok(()) = views.changed() => {
@@ -73,7 +73,7 @@ async fn converse(
                         session.follow(adapt(view), &mut reply);
                         Flow::Continue
                     }
-                    count = stream.read_buf(&mut room) => if count? == 0 { Flow::Close } else { Flow::Continue },
+                    count = stream.read_buf(&mut available) => if count? == 0 { Flow::Close } else { Flow::Continue },
                 }
             }
             Ok(0) | Err(ProtocolError::RequestTooBig) => {

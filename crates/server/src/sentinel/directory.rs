@@ -29,10 +29,9 @@ struct Answer {
 
 impl Directory {
     pub async fn refresh(&mut self, local: &LocalNode) {
-        let (topology, responsive) =
-            (local.replication.replicas.topology(), local.replication.peers.responsive_peers());
+        let (topology, responsive) = (local.control.replicas.topology(), local.control.peers.responsive_peers());
         self.0.retain(|node, _| topology.node(*node).is_some());
-        let mut peers = local.replication.peers.states();
+        let mut peers = local.control.peers.states();
         for peer in &peers {
             self.0.entry(peer.node).and_modify(|answer| answer.is_current &= answer.connects == peer.connects);
         }

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use kvorum_config::HostPort;
-use kvorum_control::replication::Replication;
+use kvorum_control::plane::ControlPlane;
 use kvorum_runtime::clock::until_tick;
 use kvorum_runtime::collections::CollectTree;
 use kvorum_topology::{Address, NodeId, Role, RoleName};
@@ -33,13 +33,13 @@ const CLOSE_AFTER_TIMEOUTS: u32 = 3;
 /// A proxy always names itself and lists no other Sentinel, or its clients would drift to servers that can fail.
 pub fn proxy_view(local: &LocalNode) -> View {
     let HostPort { host, port } = local.config.announce();
-    let master = Instance { node: local.replication.replicas.node(), address: Address { host, port }, is_up: true };
+    let master = Instance { node: local.control.replicas.node(), address: Address { host, port }, is_up: true };
     View { role: role(local), nodes: vec![master.clone()], master, epoch: 0, sentinels: Vec::new() }
 }
 
 /// Runs on a proxy until aborted.
 pub async fn keep_proxy_view(local: Arc<LocalNode>, views: watch::Sender<Option<View>>) {
-    let mut topologies = local.replication.replicas.newest_topologies();
+    let mut topologies = local.control.replicas.newest_topologies();
     loop {
         let view = Some(proxy_view(&local));
         if *views.borrow() != view {
@@ -52,14 +52,13 @@ pub async fn keep_proxy_view(local: Arc<LocalNode>, views: watch::Sender<Option<
 
 /// Runs on a server until aborted. The view is `None` until the node has reached its cluster, and while it is cut off.
 pub async fn keep_view(local: &LocalNode, clients: &Clients, views: watch::Sender<Option<View>>) {
-    let (replication, timeout) = (&local.replication, local.config.election_timeout_max());
-    let (mut changes, mut directory) = (replication.routes.changes(), Directory::default());
+    let (control, timeout) = (&local.control, local.config.election_timeout_max());
+    let (mut changes, mut directory) = (control.routes.changes(), Directory::default());
     let (mut cut_off_since, mut may_have_clients) = (None, false);
     loop {
-        let reached =
-            replication.peers.responsive_peers().into_iter().chain([replication.replicas.node()]).collect_tree();
+        let reached = control.peers.responsive_peers().into_iter().chain([control.replicas.node()]).collect_tree();
         directory.refresh(&local).await;
-        cut_off_since = is_cut_off(&groups(replication), &reached).then(|| cut_off_since.unwrap_or_else(Instant::now));
+        cut_off_since = is_cut_off(&groups(control), &reached).then(|| cut_off_since.unwrap_or_else(Instant::now));
         let has_lasted = |count: u32| cut_off_since.is_some_and(|since| since.elapsed() >= count * timeout);
         may_have_clients |= cut_off_since.is_none();
         let answers = may_have_clients && !has_lasted(SILENT_AFTER_TIMEOUTS);
@@ -81,10 +80,10 @@ pub async fn keep_view(local: &LocalNode, clients: &Clients, views: watch::Sende
     }
 }
 
-fn groups(replication: &Replication) -> Vec<GroupNodes> {
-    let (topology, hints) = (replication.replicas.topology(), replication.routes.hints());
+fn groups(control: &ControlPlane) -> Vec<GroupNodes> {
+    let (topology, hints) = (control.replicas.topology(), control.routes.hints());
     let nodes_of = |group| {
-        let leader = hints.leader(group).filter(|_| replication.routes.is_led(group)).map(|leader| leader.node);
+        let leader = hints.leader(group).filter(|_| control.routes.is_led(group)).map(|leader| leader.node);
         Some(GroupNodes { leader, replicas: topology.group(group)?.replicas.values().copied().collect_tree() })
     };
     topology.groups_in_use().filter_map(nodes_of).collect()
@@ -92,27 +91,26 @@ fn groups(replication: &Replication) -> Vec<GroupNodes> {
 
 /// The master is the first group's latest leader if that node is up, and otherwise the live node with the least id.
 fn current_view(local: &LocalNode, directory: &Directory, reached: &BTreeSet<NodeId>) -> Option<View> {
-    let replication = &local.replication;
-    let (topology, hints) = (replication.replicas.topology(), replication.routes.hints());
+    let control = &local.control;
+    let (topology, hints) = (control.replicas.topology(), control.routes.hints());
     let sentinel = |(node, port)| {
         let address = Address { host: topology.node(node)?.host.clone(), port };
         Some(Instance { node, address, is_up: reached.contains(&node) && directory.is_current(node) })
     };
     let sentinels: Vec<_> = directory.ports().filter_map(sentinel).collect();
     let leader = hints.leader(topology.groups_in_use().next()?);
-    let live =
-        sentinels.iter().filter(|other| other.is_up).map(|other| other.node).chain([replication.replicas.node()]);
+    let live = sentinels.iter().filter(|other| other.is_up).map(|other| other.node).chain([control.replicas.node()]);
     let node = live.min_by_key(|node| (leader.is_none_or(|leader| leader.node != *node), *node))?;
     let instance = |(node, is_up)| Some(Instance { node, address: topology.node(node)?.address(), is_up });
     let others = sentinels.iter().map(|other| (other.node, other.is_up));
-    let nodes = [(replication.replicas.node(), true)].into_iter().chain(others).filter_map(instance).collect();
+    let nodes = [(control.replicas.node(), true)].into_iter().chain(others).filter_map(instance).collect();
     let epoch = leader.map_or(0, |leader| leader.term);
     Some(View { role: role(local), master: instance((node, true))?, nodes, epoch, sentinels })
 }
 
 /// The role that clients are told.
 fn role(local: &LocalNode) -> RoleName {
-    let topology = local.replication.replicas.newest_topology();
+    let topology = local.control.replicas.newest_topology();
     match topology.pairing().role {
         _ if local.config.sentinel_standby_as_master => RoleName::Primary,
         // The cluster is being founded as a standby.

@@ -58,7 +58,7 @@ pub fn sentinel(args: &Args<'_>, view: &View, local: &LocalNode, reply: &mut Rep
             let count = 1 + view.sentinels.iter().filter(|other| other.is_up).count();
             reply.simple(&format!("OK {count} usable Sentinels"));
         }
-        (b"myid", 2) => reply.bulk(local.replication.replicas.node().to_string().as_bytes()),
+        (b"myid", 2) => reply.bulk(local.control.replicas.node().to_string().as_bytes()),
         (b"help", 2) => {
             reply.array(HELP.len());
             HELP.iter().for_each(|line| reply.simple(line));

@@ -29,7 +29,7 @@ impl Subscriptions {
 
     /// Subscribes to all of `names`, or to none.
     pub fn add(&mut self, kind: Kind, command: &str, names: &Args<'_>, reply: &mut Reply) -> Result<(), WireError> {
-        self.check_room(kind, names)
+        self.check_capacity(kind, names)
             .inspect_err(|_| NodeMetrics::limit_reached("sentinel-subscriptions").increment(1))?;
         for name in names.iter() {
             self.0.insert((kind, name.to_vec()));
@@ -68,7 +68,7 @@ impl Subscriptions {
         }
     }
 
-    fn check_room(&self, kind: Kind, names: &Args<'_>) -> Result<(), PubsubError> {
+    fn check_capacity(&self, kind: Kind, names: &Args<'_>) -> Result<(), PubsubError> {
         let wanted = names.iter().map(|name| (kind, name.to_vec())).collect_tree();
         if names.iter().any(|name| name.len() > NAME_BYTES_MAX) {
             Err(PubsubError::NameTooLong(NAME_BYTES_MAX))

@@ -6,11 +6,11 @@ use std::sync::Arc;
 use bytes::BytesMut;
 use kvorum_command::{Job, WireError};
 use kvorum_protocol::Reply;
-use kvorum_runtime::ledger::{Grant, POLL_INTERVAL};
+use kvorum_runtime::ledger::{POLL_INTERVAL, Reservation};
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::timeout;
 
-use crate::clients::{Account, Buffer, Meter, ReplyLimits, Reservation, Shortage};
+use crate::clients::{Account, Buffer, Meter, ReadReservation, ReplyLimits, Shortage};
 use crate::session::fetching::fetch_ahead;
 use crate::session::reply_locations::may_adopt;
 use crate::session::state::Session;
@@ -22,7 +22,7 @@ const PART_BYTES: usize = 1 << 20;
 #[derive(Debug)]
 pub(crate) enum Admitted {
     /// Its cold strings are counted, and so is the reply. A large read has a grant.
-    Counted(Option<Grant>),
+    Counted(Option<Reservation>),
     /// Its size is unknown, and the node had room when the permit to compute came.
     Permitted(OwnedSemaphorePermit),
 }
@@ -32,7 +32,7 @@ impl Admitted {
     /// jobs hold records; see `clients/budget/reads.rs`.
     pub async fn first_of(
         jobs: &mut [impl AsMut<Job>],
-        reserved: Option<Reservation>,
+        reserved: Option<ReadReservation>,
         limits: &ReplyLimits<'_>,
         account: &Account,
     ) -> Result<Self, Shortage> {
@@ -41,7 +41,7 @@ impl Admitted {
             // An earlier job's fetch has covered it.
             Some(0) => Ok(Self::Counted(None)),
             Some(_) => Box::pin(fetch_ahead(jobs, reserved, account)).await.map(Self::Counted),
-            None => Box::pin(Self::while_there_is_room(reserved, limits, account)).await,
+            None => Box::pin(Self::while_memory_is_free(reserved, limits, account)).await,
         }
     }
 
@@ -56,13 +56,13 @@ impl Admitted {
         session: &Session,
     ) -> Option<Reply> {
         let (client, mut reply) = (session.client.clone(), Reply::new(session.protocol));
-        let (permit, grant) = match self {
-            Self::Counted(grant) => (limits.computing.clone().acquire_owned().await.ok()?, grant),
+        let (permit, reservation) = match self {
+            Self::Counted(reservation) => (limits.computing.clone().acquire_owned().await.ok()?, reservation),
             Self::Permitted(permit) => (permit, None),
         };
         let work = move || {
-            let is_counted = grant.is_some();
-            reply.set_meter(Arc::new(Meter::new(client.clone(), grant)));
+            let is_counted = reservation.is_some();
+            reply.set_meter(Arc::new(Meter::new(client.clone(), reservation)));
             write(&mut reply);
             client.account.add(Buffer::Replies, if is_counted || reply.is_discarded() { 0 } else { reply.total_len() });
             if !reply.end_meter(0) {
@@ -74,20 +74,20 @@ impl Admitted {
         kvorum_raft::blocking(work).await.ok()
     }
 
-    async fn while_there_is_room(
-        reserved: Option<Reservation>,
+    async fn while_memory_is_free(
+        reserved: Option<ReadReservation>,
         limits: &ReplyLimits<'_>,
         account: &Account,
     ) -> Result<Self, Shortage> {
         let has_pass = reserved.is_some_and(|reservation| reservation.has_pass);
         let (mut acquiring, mut permit) = (pin!(limits.computing.clone().acquire_owned()), None);
-        while has_pass || account.has_room() {
+        while has_pass || account.has_capacity() {
             if let Some(permit) = permit {
                 return Ok(Self::Permitted(permit));
             }
             permit = timeout(POLL_INTERVAL, &mut acquiring).await.ok().map(|own| own.expect("it is never closed"));
         }
-        Err(Shortage::OF_ROOM)
+        Err(Shortage::OF_MEMORY)
     }
 }
 
@@ -99,9 +99,9 @@ pub async fn compute_reply(
 ) -> Option<Reply> {
     let mut reserved = None;
     loop {
-        match Admitted::while_there_is_room(reserved, limits, &session.client.account).await {
+        match Admitted::while_memory_is_free(reserved, limits, &session.client.account).await {
             Ok(admitted) => return admitted.compute(write, limits, session).await,
-            Err(shortage) => reserved = Some(Reservation::wait(&session.client, shortage).await),
+            Err(shortage) => reserved = Some(ReadReservation::wait(&session.client, shortage).await),
         }
     }
 }

@@ -3,9 +3,9 @@
 use kvorum_command::{Job, WireError};
 use kvorum_keyspace::{FETCHED_BYTES_AT_ONCE, Fetch, Urgency};
 use kvorum_raft::pause;
-use kvorum_runtime::ledger::Grant;
+use kvorum_runtime::ledger::Reservation;
 
-use crate::clients::{Account, Refusal, Reservation, Shortage};
+use crate::clients::{Account, ReadReservation, Refusal, Shortage};
 
 /// More strings take a worker too long to set up, so their job fetches them on its own thread.
 const PLACE_COUNT_MAX: usize = 2048;
@@ -14,9 +14,9 @@ const PLACE_COUNT_MAX: usize = 2048;
 /// an error if the node has no memory for them. A large fetch returns the grant for its reply.
 pub(super) async fn fetch_ahead(
     jobs: &mut [impl AsMut<Job>],
-    reserved: Option<Reservation>,
+    reserved: Option<ReadReservation>,
     account: &Account,
-) -> Result<Option<Grant>, Shortage> {
+) -> Result<Option<Reservation>, Shortage> {
     let (mut reads, mut bytes) = (Vec::new(), 0);
     for job in &mut *jobs {
         let Some(read) = job.as_mut().cold_read().filter(|read| read.places().len() > 0) else { continue };
@@ -25,8 +25,8 @@ pub(super) async fn fetch_ahead(
             reads.push(read);
         }
     }
-    let mut grant = match account.admit_read(bytes, reserved) {
-        Ok(grant) => grant,
+    let mut reservation = match account.admit_read(bytes, reserved) {
+        Ok(reservation) => reservation,
         Err(Refusal::Deferred(shortage)) => return Err(shortage),
         Err(Refusal::NoMemory) => {
             *jobs[0].as_mut() = Job::new(|reply| WireError::NoMemoryLeft.reply(reply));
@@ -39,9 +39,9 @@ pub(super) async fn fetch_ahead(
         let mut values = Fetch::begin(places, Urgency::Awaited).await.into_iter();
         pause().await;
         reads.into_iter().for_each(|read| read.fill_in(&mut values));
-        if let Some(grant) = &mut grant {
-            grant.try_resize(grant.bytes().saturating_sub(fetched_bytes as u64));
+        if let Some(reservation) = &mut reservation {
+            reservation.try_resize(reservation.bytes().saturating_sub(fetched_bytes as u64));
         }
     }
-    Ok(grant)
+    Ok(reservation)
 }

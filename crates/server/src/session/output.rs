@@ -165,7 +165,7 @@ impl<'a> Output<'a> {
     /// Sends what the socket takes without waiting; keeps the rest.
     pub fn send(&mut self) -> io::Result<()> {
         // § The kernel would queue megabytes for each client that reads nothing, and charge them to the node's cgroup.
-        if !self.is_socket_limited && self.account().budget().room.is_tight() {
+        if !self.is_socket_limited && self.account().budget().pool.is_tight() {
             self.stream.limit_unsent(SOCKET_BYTES);
             self.is_socket_limited = true;
         }
@@ -178,7 +178,7 @@ impl<'a> Output<'a> {
             if sent == self.reply.len() {
                 self.reply.truncate(0);
                 let capacity = self.reply.buffer().capacity();
-                if capacity > SMALL_PART_BYTES && (capacity > KEPT_BYTES_MAX || self.account().budget().room.is_tight())
+                if capacity > SMALL_PART_BYTES && (capacity > KEPT_BYTES_MAX || self.account().budget().pool.is_tight())
                 {
                     *self.reply.buffer_mut() = BytesMut::new();
                 }
@@ -207,8 +207,8 @@ impl<'a> Output<'a> {
         self.recount();
         // § Small replies never wait, so very many clients that read nothing could pass the limit before their review.
         let (budget, is_small) = (self.account().budget(), self.waiting_bytes <= SMALL_BYTES);
-        if has_grown && is_small && budget.is_exceeded() && budget.room.is_endangered_by(self.waiting_bytes) {
-            tracing::info!(client = %self.client.addr, "closing a client whose unread replies have no room");
+        if has_grown && is_small && budget.is_exceeded() && budget.pool.is_endangered_by(self.waiting_bytes) {
+            tracing::info!(client = %self.client.addr, "closing a client whose unread replies do not fit in memory");
             return Err(io::ErrorKind::OutOfMemory.into());
         }
         Ok(())
@@ -235,9 +235,9 @@ impl<'a> Output<'a> {
             Some(Part::Own(last)) if last.capacity() - last.len() >= part.len() => last.extend_from_slice(&part),
             // With room for what comes next, or a pipeline's small replies would each have their own.
             _ if part.len() < SMALL_PART_BYTES => {
-                let mut roomy = BytesMut::with_capacity(SMALL_PART_BYTES);
-                roomy.extend_from_slice(&part);
-                self.waiting.push_back(Part::Own(roomy));
+                let mut has_spare = BytesMut::with_capacity(SMALL_PART_BYTES);
+                has_spare.extend_from_slice(&part);
+                self.waiting.push_back(Part::Own(has_spare));
             }
             _ => self.waiting.push_back(Part::Own(part)),
         }
@@ -272,16 +272,16 @@ impl<'a> Output<'a> {
     }
 
     /// True if more replies may be made before the client has read some.
-    pub fn has_room(&self, bytes_max: usize) -> bool {
+    pub fn has_capacity(&self, bytes_max: usize) -> bool {
         self.waiting_bytes < self.account().budget().part_bytes(ASSURED_BYTES)
-            || (self.waiting_bytes < bytes_max && self.node_has_room())
+            || (self.waiting_bytes < bytes_max && self.node_has_capacity())
     }
 
-    fn node_has_room(&self) -> bool {
+    fn node_has_capacity(&self) -> bool {
         let budget = self.account().budget();
         let is_within_cap = || self.node_bytes.load(Ordering::Relaxed) < NODE_BYTES_MAX;
         if self.client.switches.no_evict.load(Ordering::Relaxed) {
-            return is_within_cap() && budget.bytes() <= budget.room.share_bytes();
+            return is_within_cap() && budget.bytes() <= budget.pool.share_bytes();
         }
         !budget.is_exceeded() && (budget.configured_bytes() < usize::MAX || is_within_cap())
     }
@@ -350,7 +350,7 @@ impl<'a> Output<'a> {
             self.yielded_bytes = self.written_bytes;
             tokio::task::yield_now().await;
         }
-        while !self.has_room(bytes_max) {
+        while !self.has_capacity(bytes_max) {
             let _paused = self.account().enter(Activity::Paused);
             self.stream.writable().await?;
             self.send()?;
@@ -385,7 +385,7 @@ pub fn whole_reply_bytes_max(limits: &ReplyLimits<'_>) -> usize {
 pub(crate) fn growing_reply_bytes_max(reply: &Reply, limits: &ReplyLimits<'_>) -> usize {
     let left = NODE_BYTES_MAX.saturating_sub(limits.output_bytes.load(Ordering::Relaxed));
     let is_copied = reply.meter().is_none() || reply.first_large().is_some();
-    let left = if is_copied { left.min(limits.budget.room.spare_bytes() / 2) } else { left };
+    let left = if is_copied { left.min(limits.budget.pool.spare_bytes() / 2) } else { left };
     left.min(limits.local.parameters.tunables().client_output_limit).max(SMALL_BYTES)
 }
 
@@ -515,7 +515,7 @@ mod tests {
             output.reply.append_raw(&block);
             output.send().unwrap();
         }
-        assert!(owner.memory.output_bytes.load(Ordering::Relaxed) > SMALL_BYTES && !output.has_room(SMALL_BYTES));
+        assert!(owner.memory.output_bytes.load(Ordering::Relaxed) > SMALL_BYTES && !output.has_capacity(SMALL_BYTES));
         assert_eq!(node_bytes.load(Ordering::Relaxed), owner.memory.output_bytes.load(Ordering::Relaxed));
         let read = async {
             let mut received = vec![0; 64 << 20];

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 
 use bytes::Bytes;
 use kvorum_config::{Config, ConfigTable};
-use kvorum_control::replication::{Replication, sample_metrics};
+use kvorum_control::plane::{ControlPlane, sample_metrics};
 use kvorum_runtime::clock::{Boottime, Timestamp};
 use kvorum_runtime::metrics::{StageTimes, WriteStage};
 use kvorum_script::{Program, Scripts};
@@ -36,7 +36,8 @@ const NOTIFICATIONS_KEPT: usize = 64;
 pub struct Shared {
     #[doc(hidden)]
     pub local: Arc<LocalNode>,
-    pub replication: Arc<Replication>,
+    /// The same as `local.control`, under its released name.
+    pub replication: Arc<ControlPlane>,
     /// As resolved at start.
     pub config: Config,
     /// What CONFIG SET has made of it.
@@ -109,22 +110,21 @@ pub struct Meeting {
 
 impl Shared {
     pub fn new(
-        replication: Arc<Replication>,
+        control: Arc<ControlPlane>,
         config: Config,
         config_file: Option<PathBuf>,
         parameters: Arc<ConfigTable>,
     ) -> Self {
-        let tag =
-            replication.replicas.topology().client_tag(replication.replicas.node()).filter(|_| !config.cluster_enabled);
+        let tag = control.replicas.topology().client_tag(control.replicas.node()).filter(|_| !config.cluster_enabled);
         let ids = tag.map(|tag| ClientIds::unique(tag, Timestamp::wall_now())).unwrap_or_default();
-        let (relay, remote_listeners) = (Arc::<Relay>::default(), Arc::new(RemoteListeners::new(replication.clone())));
+        let (relay, remote_listeners) = (Arc::<Relay>::default(), Arc::new(RemoteListeners::new(control.clone())));
         let plain_relay = (!config.cluster_enabled).then(|| relay.clone());
-        let ledger = replication.replicas.ledger().clone();
+        let ledger = control.replicas.ledger().clone();
         let slowlog = SlowLog::new(ledger.limit_bytes());
         let clients = Clients::new(ids, Budget::new(parameters.clone(), ledger.clone()));
-        let local = Arc::new(LocalNode::new(replication.clone(), config.clone(), parameters.clone()));
+        let local = Arc::new(LocalNode::new(control.clone(), config.clone(), parameters.clone()));
         Self {
-            replication,
+            replication: control,
             parking: Parking::new(config.park_bytes_max.as_usize()),
             computing: Arc::new(Semaphore::new(COMPUTING_MAX)),
             pubsub: Subscriptions::new(parameters.clone(), plain_relay, remote_listeners.clone()),
@@ -178,7 +178,7 @@ impl Shared {
 
     /// The function that FCALL means by this name. Blocks while a change of the libraries is on its way to this node.
     pub fn function(&self, name: &[u8]) -> Option<Program> {
-        self.functions.find(&self.replication.settings.libraries_blocking(), name)
+        self.functions.find(&self.local.control.settings.libraries_blocking(), name)
     }
 
     /// Records how long a sampled write took in each of its stages.
@@ -206,28 +206,28 @@ impl Shared {
 
     #[doc(hidden)]
     pub fn search_figures(&self) -> SearchFigures {
-        self.searches.figures(&self.replication)
+        self.searches.figures(&self.local.control)
     }
 
     /// Sets the gauges that are a state rather than an event.
     pub fn sample_metrics(&self) {
         self.stats.sample();
-        let (node, replication) = (&self.stats.node, &self.replication);
+        let (node, control) = (&self.stats.node, &self.local.control);
         let process = UsageFigures::read();
         node.cpu_seconds.set(process.cpu_user_seconds + process.cpu_system_seconds);
         node.worker_stretch_seconds.set(kvorum_runtime::task::recent_stretch_time().as_secs_f64());
         node.memory_resident_bytes.set(process.resident_bytes as f64);
         node.uptime_seconds.set(Boottime::now().saturating_since(self.started.0).as_secs_f64());
-        node.topology_epoch.set(replication.replicas.topology().epoch().0 as f64);
-        sample_metrics(replication, node);
-        let (groups, hints) = (replication.replicas.groups(), replication.routes.hints());
-        let memory = replication.replicas.memory();
+        node.topology_epoch.set(control.replicas.topology().epoch().0 as f64);
+        sample_metrics(control, node);
+        let (groups, hints) = (control.replicas.groups(), control.routes.hints());
+        let memory = control.replicas.memory();
         self.used_bytes_max.fetch_max(memory.used_bytes, Ordering::Relaxed);
         node.memory_keyspace_bytes.set(memory.used_bytes as f64);
         node.memory_max_bytes.set(memory.max_bytes as f64);
         self.local.memory_figures().set_gauges(node);
         self.local.spill_figures().publish();
-        node.memory_log_bytes.set(replication.replicas.log_memory_bytes() as f64);
+        node.memory_log_bytes.set(control.replicas.log_memory_bytes() as f64);
         node.memory_clients_bytes.set(self.client_bytes() as f64);
         node.client_buffers_bytes.set(self.clients.budget.bytes() as f64);
         self.pubsub.metrics.clients.set(self.pubsub.figures().clients as f64);
@@ -241,7 +241,7 @@ impl Shared {
         node.search_cursors.set(search.cursors as f64);
         for group in groups {
             let term = hints.leader(group.id()).map_or(0, |leader| leader.term);
-            group.sample_metrics(term, replication.routes.is_led(group.id()));
+            group.sample_metrics(term, control.routes.is_led(group.id()));
         }
     }
 

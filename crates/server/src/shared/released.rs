@@ -89,7 +89,7 @@ impl Shared {
     /// Has the node's groups report their changes to its clients. To be called once, before clients connect.
     pub fn observe_groups(self: &Arc<Self>) {
         let observer = Arc::downgrade(self);
-        self.replication.replicas.set_observer(observer);
+        self.local.control.replicas.set_observer(observer);
     }
 }
 

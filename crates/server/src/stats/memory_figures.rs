@@ -20,7 +20,7 @@ pub struct MemoryFigures {
 
 impl LocalNode {
     pub fn memory_figures(&self) -> MemoryFigures {
-        MemoryFigures::of(self.replication.replicas.ledger())
+        MemoryFigures::of(self.control.replicas.ledger())
     }
 }
 

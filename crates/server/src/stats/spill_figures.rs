@@ -10,7 +10,7 @@ use crate::local_node::LocalNode;
 impl LocalNode {
     /// All 0 unless the node spills.
     pub fn spill_figures(&self) -> SpillFigures {
-        self.replication.replicas.sweep().map(figures_of).unwrap_or_default()
+        self.control.replicas.sweep().map(figures_of).unwrap_or_default()
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use kvorum_control::replication::Replication;
+use kvorum_control::plane::ControlPlane;
 use kvorum_group::Group;
 
 use crate::invariants::equal_replicas::EqualReplicas;
@@ -16,7 +16,7 @@ use crate::invariants::topologies::Topologies;
 /// One node as the invariants see it; its clocks are set while it is looked at.
 pub struct Seen {
     pub node: usize,
-    pub replication: Arc<Replication>,
+    pub control: Arc<ControlPlane>,
     pub groups: Vec<Arc<Group>>,
 }
 

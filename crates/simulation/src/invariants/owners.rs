@@ -34,7 +34,7 @@ impl Owners {
 
 /// When all moves are over.
 pub fn owned_as_named(seen: &Seen) -> Result<(), String> {
-    let topology = seen.replication.replicas.newest_topology();
+    let topology = seen.control.replicas.newest_topology();
     for group in &seen.groups {
         for slot in Slot::all() {
             let (held, owned) = (group.held(slot), group.keyspace().owns(slot));

@@ -16,7 +16,7 @@ pub struct Topologies {
 
 impl Topologies {
     pub fn look(&mut self, seen: &Seen) -> Result<(), String> {
-        let topology = seen.replication.replicas.topology();
+        let topology = seen.control.replicas.topology();
         if self.last.get(&seen.node).is_some_and(|last| Arc::ptr_eq(last, &topology)) {
             return Ok(());
         }

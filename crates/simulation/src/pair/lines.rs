@@ -62,7 +62,8 @@ impl Gateway {
             world.machines[node].spawn(async move {
                 sleep(Duration::from_millis(delay_ms)).await;
                 let answer = shared
-                    .replication
+                    .local
+                    .control
                     .supply
                     .answer(&request, &|_, _| unreachable!("no script tries the way back"))
                     .await;

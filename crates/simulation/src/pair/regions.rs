@@ -50,7 +50,7 @@ impl Pair<'_> {
         let scenario = Scenario { groups: Some(groups), eviction: None, ..first.scenario };
         let mut second = World::new(first.chance.draw(), scenario);
         second.now_ms = first.now_ms;
-        let hash_secret = first.seen().first().map(|seen| seen.replication.replicas.topology().hash_secret());
+        let hash_secret = first.seen().first().map(|seen| seen.control.replicas.topology().hash_secret());
         second.machines.iter_mut().for_each(|machine| machine.hash_secret = hash_secret);
         (0..scenario.nodes).for_each(|node| second.start(node));
         let mut pair =
@@ -127,7 +127,7 @@ impl Pair<'_> {
     /// The nodes whose record of the pair `holds`.
     pub fn count_nodes(&self, side: usize, holds: impl Fn(&Pairing) -> bool) -> usize {
         let all = self.worlds[side].seen();
-        all.iter().filter(|seen| holds(seen.replication.replicas.newest_topology().pairing())).count()
+        all.iter().filter(|seen| holds(seen.control.replicas.newest_topology().pairing())).count()
     }
 
     /// Whether any group takes writes.
@@ -146,7 +146,7 @@ impl Pair<'_> {
     pub fn begin_order(&self, side: usize, node: usize, order: Order) -> Outcome {
         let (machine, outcome) = (&self.worlds[side].machines[node], Outcome::default());
         let Some(shared) = machine.shared() else { return outcome };
-        let site = Site::new(shared.replication.clone(), &shared.config, machine.gateway.clone().dial());
+        let site = Site::new(shared.local.control.clone(), &shared.config, machine.gateway.clone().dial());
         // Both clusters have the same addresses, and a gateway leads only to the other cluster.
         let addresses = machine.cluster_addresses().into_iter().collect();
         let (login, slot) = (Login { addresses, user: None, password: None, has_tls: false }, outcome.clone());
@@ -159,11 +159,11 @@ impl Pair<'_> {
                 Order::Force => site.promote_by_force().await,
                 Order::AcceptMissing => site.promote_without_missing().await,
                 Order::SetGroups(count) => {
-                    shared.replication.members.set_groups(GroupCount::Fixed(count)).await.map_err(Into::into)
+                    shared.local.control.members.set_groups(GroupCount::Fixed(count)).await.map_err(Into::into)
                 }
                 Order::Status => Ok(()),
             };
-            let status = shared.replication.settings.pair_status().await;
+            let status = shared.local.control.settings.pair_status().await;
             *slot.lock() = Some(done.map(|()| status).map_err(|error| error.to_string()));
         });
         outcome
@@ -246,11 +246,9 @@ impl Pair<'_> {
     fn describe(&self) -> String {
         let mut lines = vec![format!("at {} ms, with side {} as the source:", self.worlds[0].now_ms, self.source)];
         for (side, world) in self.worlds.iter().enumerate() {
-            for Seen { node, replication, .. } in world.seen() {
-                let (topology, link) =
-                    (replication.replicas.newest_topology(), replication.settings.standby_status_here());
-                let (readiness, notes) =
-                    (world.machines[node].readiness(), replication.settings.link_notes.lock().clone());
+            for Seen { node, control, .. } in world.seen() {
+                let (topology, link) = (control.replicas.newest_topology(), control.settings.standby_status_here());
+                let (readiness, notes) = (world.machines[node].readiness(), control.settings.link_notes.lock().clone());
                 let troubles: Vec<_> = notes.values().filter_map(|note| note.trouble.clone()).collect();
                 lines.push(format!(
                     "side {side} node {node}: {readiness:?} {link:?} {troubles:?} {:?}",

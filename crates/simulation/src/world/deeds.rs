@@ -33,12 +33,12 @@ impl World {
 
     /// An operator tells any member that the node is to leave.
     pub fn remove(&mut self, node: usize) {
-        let Some(id) = self.machines[node].shared().map(|shared| shared.replication.replicas.node()) else { return };
+        let Some(id) = self.machines[node].shared().map(|shared| shared.local.control.replicas.node()) else { return };
         let others = self.seen().into_iter().filter(|seen| seen.node != node);
-        for Seen { node, replication, .. } in others {
+        for Seen { node, control, .. } in others {
             self.machines[node].spawn(async move {
                 // Refused, or to a leader that is away: as an operator would see it.
-                let _ = replication.members.drain(id, None, false).await;
+                let _ = control.members.drain(id, None, false).await;
             });
         }
     }
@@ -50,11 +50,11 @@ impl World {
         self.count("node left");
     }
 
-    /// Simulates a node's question to the others' client ports (`replication/members/meeting.rs`), by which a node that
+    /// Simulates a node's question to the others' client ports (`plane/members/meeting.rs`), by which a node that
     /// missed its removal learns of it.
     pub(super) fn ask_standing(&mut self, node: usize) {
-        let Some(id) = self.machines[node].shared().map(|shared| shared.replication.replicas.node()) else { return };
-        let knows = |seen: &Seen| seen.replication.replicas.newest_topology().was_forgotten(id);
+        let Some(id) = self.machines[node].shared().map(|shared| shared.local.control.replicas.node()) else { return };
+        let knows = |seen: &Seen| seen.control.replicas.newest_topology().was_forgotten(id);
         let reached = |seen: &Seen| seen.node != node && !self.network.is_cut(seen.node, node);
         if !self.machines[node].is_paused() && self.seen().iter().any(|seen| reached(seen) && knows(seen)) {
             self.leave(node);
@@ -122,13 +122,15 @@ impl World {
         let probe = |machine: &Machine| {
             let probe = match (&machine.forming, machine.shared()) {
                 (Some(forming), _) => forming.answer(),
-                (None, Some(shared)) => Probe::Member { cluster: shared.replication.replicas.topology().cluster_id() },
+                (None, Some(shared)) => {
+                    Probe::Member { cluster: shared.local.control.replicas.topology().cluster_id() }
+                }
                 (None, None) => Probe::Unreachable,
             };
             (machine.address(), probe)
         };
         let probes: BTreeMap<Address, Probe> = self.machines.iter().filter(reached).map(probe).collect();
-        let leads = |machine: &&Machine| machine.shared().is_some_and(|shared| shared.replication.meta.leads());
+        let leads = |machine: &&Machine| machine.shared().is_some_and(|shared| shared.local.control.meta.leads());
         let leader = self.machines.iter().filter(reached).find(leads);
         match forming.step(self.now_ms, &probes, leader) {
             Round::Goes => {
@@ -160,7 +162,7 @@ impl World {
     pub fn move_slot(&mut self) {
         let node = self.chance.below(self.machines.len() as u64) as usize;
         let Some(shared) = self.machines[node].shared() else { return };
-        let groups: Vec<GroupId> = shared.replication.replicas.topology().groups().keys().copied().collect();
+        let groups: Vec<GroupId> = shared.local.control.replicas.topology().groups().keys().copied().collect();
         let to = groups[self.chance.below(groups.len() as u64) as usize];
         let key = self.clients.recent_key(&mut self.chance);
         let slot = match self.chance.below(5) {
@@ -180,7 +182,7 @@ impl World {
         let Some(shared) = self.machines[node].shared() else { return };
         self.machines[node].spawn(async move {
             // Refused while the slot is moving, or with no meta leader.
-            let _ = shared.replication.moves.start_moves(to, slots, "").await;
+            let _ = shared.local.control.moves.start_moves(to, slots, "").await;
         });
     }
 
@@ -188,7 +190,7 @@ impl World {
         let node = self.chance.below(self.machines.len() as u64) as usize;
         let Some(shared) = self.machines[node].shared() else { return };
         self.machines[node].spawn(async move {
-            let _ = shared.replication.moves.cancel_moves(|_| true).await;
+            let _ = shared.local.control.moves.cancel_moves(|_| true).await;
         });
         self.count("cancelled moves");
     }
@@ -196,8 +198,8 @@ impl World {
     /// Hands what the node leads to others.
     pub fn transfer(&mut self, node: usize) {
         let Some(shared) = self.machines[node].shared() else { return };
-        for group in shared.replication.replicas.led_groups() {
-            let topology = shared.replication.replicas.topology();
+        for group in shared.local.control.replicas.led_groups() {
+            let topology = shared.local.control.replicas.topology();
             let Some(info) = topology.group(group.id()) else { continue };
             let others: Vec<_> = info.replicas.keys().copied().filter(|replica| *replica != group.replica()).collect();
             let target = others[self.chance.below(others.len() as u64) as usize];
@@ -212,8 +214,8 @@ impl World {
     pub fn depart(&self, node: usize) {
         let Some(shared) = self.machines[node].shared() else { return };
         self.machines[node].spawn(async move {
-            shared.replication.peers.announce_departure();
-            shared.replication.moves.hand_over_leadership(Instant::now() + HAND_OVER_MAX).await;
+            shared.local.control.peers.announce_departure();
+            shared.local.control.moves.hand_over_leadership(Instant::now() + HAND_OVER_MAX).await;
         });
     }
 

@@ -14,7 +14,7 @@ impl World {
         self.invariants.begin_step();
         let all = self.seen();
         let newest =
-            all.iter().map(|seen| seen.replication.replicas.newest_topology()).max_by_key(|topology| topology.epoch());
+            all.iter().map(|seen| seen.control.replicas.newest_topology()).max_by_key(|topology| topology.epoch());
         for seen in &all {
             self.machines[seen.node].set_clocks(self.now_ms);
             self.invariants.look(seen)?;
@@ -23,7 +23,7 @@ impl World {
             }
         }
         if self.now_ms.is_multiple_of(SLOW_LOOK_MS) {
-            all.iter().for_each(|seen| self.old_moves.note(&seen.replication.replicas.newest_topology()));
+            all.iter().for_each(|seen| self.old_moves.note(&seen.control.replicas.newest_topology()));
         }
         self.look_at_owners(&all)?;
         self.look_at_acknowledged(&all)?;
@@ -69,7 +69,7 @@ impl World {
     }
 
     fn topologies(&self) -> Vec<Arc<Topology>> {
-        self.seen().into_iter().map(|seen| seen.replication.replicas.newest_topology()).collect()
+        self.seen().into_iter().map(|seen| seen.control.replicas.newest_topology()).collect()
     }
 
     /// Until every node knows a leader for every group.

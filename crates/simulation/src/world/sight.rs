@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use kvorum_config::Storage;
-use kvorum_control::replication::Route;
+use kvorum_control::plane::Route;
 use kvorum_group::{Group, Held};
 use kvorum_protocol::slot::{KeySlot, SLOT_COUNT, Slot};
 use kvorum_topology::{GroupId, MetaRole, MoveId, ReplicaId};
@@ -18,7 +18,7 @@ impl World {
     }
 
     pub fn meta_leader(&self) -> Option<usize> {
-        self.seen().iter().find(|seen| seen.replication.meta.leads()).map(|seen| seen.node)
+        self.seen().iter().find(|seen| seen.control.meta.leads()).map(|seen| seen.node)
     }
 
     /// Whether all nodes are up and every group has the voters that the topology wants, so that any node's data also
@@ -26,17 +26,15 @@ impl World {
     pub fn can_spare_one(&self) -> bool {
         let seen = self.seen();
         let Some(newest) =
-            seen.iter().map(|seen| seen.replication.replicas.topology()).max_by_key(|topology| topology.epoch())
+            seen.iter().map(|seen| seen.control.replicas.topology()).max_by_key(|topology| topology.epoch())
         else {
             return false;
         };
         let whole = |group: &GroupId, wanted: Vec<ReplicaId>| {
             seen.iter().any(|seen| {
-                let status = match seen.replication.replicas.group(*group) {
+                let status = match seen.control.replicas.group(*group) {
                     Some(led) if led.leads() => led.membership(),
-                    None if *group == GroupId::META && seen.replication.meta.leads() => {
-                        seen.replication.meta.membership()
-                    }
+                    None if *group == GroupId::META && seen.control.meta.leads() => seen.control.meta.membership(),
                     Some(_) | None => return false,
                 };
                 !status.joint && status.voters.iter().eq(&wanted)
@@ -47,7 +45,7 @@ impl World {
         let meta = (GroupId::META, voters.map(|(replica, _)| replica).collect());
         // The topology names a restarted node's lost replicas until that node has asked for new ones.
         let are_refilled = self.scenario.storage == Storage::Disk
-            || seen.iter().all(|seen| seen.replication.readiness.cluster_readiness().is_ok());
+            || seen.iter().all(|seen| seen.control.readiness.cluster_readiness().is_ok());
         let settled = self.now_ms > self.joined_ms + SETTLING_MS && are_refilled;
         settled && seen.len() == self.members().len() && groups.chain([meta]).all(|(id, wanted)| whole(&id, wanted))
     }
@@ -56,7 +54,7 @@ impl World {
     /// is the right number of groups, all with slots.
     pub fn is_at_rest(&self) -> bool {
         let on_the_way = |seen: &Seen| {
-            let topology = seen.replication.replicas.topology();
+            let topology = seen.control.replicas.topology();
             let left = topology.staying().count() < topology.nodes().len();
             left || topology.nodes().len() != self.members().len()
                 || topology.groups().values().any(|info| !info.departing.is_empty())
@@ -73,18 +71,18 @@ impl World {
 
     /// The group that a slot is in, as some node knows it.
     pub fn owner(&self, slot: Slot) -> Option<GroupId> {
-        Some(self.seen().first()?.replication.replicas.newest_topology().group_of(slot))
+        Some(self.seen().first()?.control.replicas.newest_topology().group_of(slot))
     }
 
     /// Of which some node knows.
     pub fn moves(&self) -> usize {
-        let moves = |seen: &Seen| seen.replication.replicas.newest_topology().moves().count();
+        let moves = |seen: &Seen| seen.control.replicas.newest_topology().moves().count();
         self.seen().iter().map(moves).max().unwrap_or(1)
     }
 
     /// Both of its groups have cleaned up.
     pub fn is_forgotten(&self, id: MoveId) -> bool {
-        let newest = self.seen().into_iter().map(|seen| seen.replication.replicas.newest_topology());
+        let newest = self.seen().into_iter().map(|seen| seen.control.replicas.newest_topology());
         newest.max_by_key(|topology| topology.epoch()).is_some_and(|topology| topology.slot_move(id).is_none())
     }
 
@@ -110,7 +108,7 @@ impl World {
     /// The node that leads the group and takes writes.
     pub fn leader(&self, group: GroupId) -> Option<usize> {
         if group == GroupId::META {
-            return self.seen().iter().find(|seen| seen.replication.meta.leads()).map(|seen| seen.node);
+            return self.seen().iter().find(|seen| seen.control.meta.leads()).map(|seen| seen.node);
         }
         let leads = |seen: &Seen| seen.groups.iter().any(|here| here.id() == group && here.leads());
         self.seen().iter().find(|seen| leads(seen)).map(|seen| seen.node)
@@ -122,28 +120,28 @@ impl World {
     }
 
     pub fn leads_any(&self, node: usize) -> bool {
-        self.machines[node].shared().is_some_and(|shared| !shared.replication.replicas.led_groups().is_empty())
+        self.machines[node].shared().is_some_and(|shared| !shared.local.control.replicas.led_groups().is_empty())
     }
 
     /// Whether the node sends requests for the group's keys to `leader`.
     pub fn names(&self, node: usize, group: GroupId, leader: usize) -> bool {
         let Some(shared) = self.machines[node].shared() else { return false };
-        let topology = shared.replication.replicas.topology();
+        let topology = shared.local.control.replicas.topology();
         let is_of_group = |key_slot: &KeySlot| topology.group_of(key_slot.slot()) == group;
         let key_slot = KeySlot::all().find(is_of_group).expect("every group owns a slot");
         let address = self.machines[leader].address().to_string();
-        matches!(shared.replication.routes.route(key_slot), Route::Moved(known) if *known == *address)
+        matches!(shared.local.control.routes.route(key_slot), Route::Moved(known) if *known == *address)
     }
 
     /// The leadership's term, if the node was elected in the term it is in.
     pub fn elected(&self, node: usize, group: GroupId) -> Option<u64> {
-        let group = self.machines[node].shared()?.replication.replicas.group(group)?;
+        let group = self.machines[node].shared()?.local.control.replicas.group(group)?;
         group.elected().filter(|(_, replica)| *replica == group.replica().0).map(|(term, _)| term)
     }
 
     /// Of the leadership that the node follows, its own included.
     pub fn term(&self, node: usize, group: GroupId) -> Option<u64> {
-        let group = self.machines[node].shared()?.replication.replicas.group(group)?;
+        let group = self.machines[node].shared()?.local.control.replicas.group(group)?;
         group.elected().map(|(term, _)| term)
     }
 }

@@ -19,7 +19,7 @@ use kvorum_server::{publish, replay_index_edit, reset_libraries};
 use kvorum_topology::LinkState;
 use tokio::sync::oneshot;
 
-use super::courier::Courier;
+use super::dispatcher::Dispatcher;
 use super::handshake::Start;
 use super::intake::Intake;
 use super::link::{Link, LinkError, RETRY_PAUSE, pause_for};
@@ -40,7 +40,7 @@ pub enum Sink {
     Group {
         version: u64,
     },
-    Groups(Courier),
+    Groups(Dispatcher),
 }
 
 struct InFlight {
@@ -59,10 +59,10 @@ impl<'a> Applier<'a> {
     pub fn run(mut self, start: Start, dialect: JsonDialect) -> Result<(), LinkError> {
         let mut source = BufReader::with_capacity(BUFFER_BYTES.min(self.link.batch_bytes_max()), self.intake);
         let mut writes =
-            Writes::new(self.link.shared.replication.replicas.topology().level().max(OpCode::FOLLOW.level()));
+            Writes::new(self.link.shared.local.control.replicas.topology().level().max(OpCode::FOLLOW.level()));
         writes.bytes_max = writes.bytes_max.min(self.link.batch_bytes_max());
-        if let (Sink::Groups(courier), Start::Snapshot(point) | Start::Stream(point)) = (&mut self.sink, &start) {
-            (writes.share, courier.offset) = (Some(courier.share.clone()), point.offset);
+        if let (Sink::Groups(dispatcher), Start::Snapshot(point) | Start::Stream(point)) = (&mut self.sink, &start) {
+            (writes.share, dispatcher.offset) = (Some(dispatcher.share.clone()), point.offset);
         }
         let start = match start {
             Start::Snapshot(point) => {
@@ -99,7 +99,7 @@ impl<'a> Applier<'a> {
         offset: &mut u64,
     ) -> Result<bool, ReplayError> {
         let (start, mut now) = (*offset - reader.offset, None);
-        let offset_max = if let Sink::Groups(courier) = &self.sink { courier.offset_max() } else { u64::MAX };
+        let offset_max = if let Sink::Groups(dispatcher) = &self.sink { dispatcher.offset_max() } else { u64::MAX };
         while reader.advance()? {
             writes.add_unit(reader.unit(), *now.get_or_insert_with(|| self.link.group.time().clock))?;
             *offset = start + reader.offset;
@@ -156,8 +156,8 @@ impl<'a> Applier<'a> {
         self.intake.release();
         self.settle()?;
         match &self.sink {
-            Sink::Group { .. } => self.await_room(&writes.ops)?,
-            Sink::Groups(courier) if courier.share.has_definitions() => (),
+            Sink::Group { .. } => self.await_memory(&writes.ops)?,
+            Sink::Groups(dispatcher) if dispatcher.share.has_definitions() => (),
             Sink::Groups(_) => (writes.library_steps, writes.index_steps) = Default::default(),
         }
         if !writes.library_steps.is_empty() {
@@ -172,7 +172,7 @@ impl<'a> Applier<'a> {
         let (link, point) =
             (self.link.clone(), if let BatchPlace::Advance(point) = &place { Some(point.clone()) } else { None });
         let logged = match &mut self.sink {
-            Sink::Groups(courier) => courier.deliver(link, ops, has_transaction, place).boxed(),
+            Sink::Groups(dispatcher) => dispatcher.deliver(link, ops, has_transaction, place).boxed(),
             Sink::Group { version } => {
                 let fence = FollowFence::Link { version: std::mem::replace(version, *version + 1), has_transaction };
                 let last = point.clone().map_or(FollowOp::Load, FollowOp::Advance);
@@ -203,8 +203,8 @@ impl<'a> Applier<'a> {
         Ok(())
     }
 
-    fn await_room(&self, ops: &[u8]) -> Result<(), LinkError> {
-        while let Err(delay) = self.link.shared.replication.settings.check_room(&self.link.group, ops) {
+    fn await_memory(&self, ops: &[u8]) -> Result<(), LinkError> {
+        while let Err(delay) = self.link.shared.local.control.settings.check_capacity(&self.link.group, ops) {
             self.link.report_trouble(&delay.to_string());
             self.link.pause(pause_for(delay))?;
         }
@@ -215,7 +215,7 @@ impl<'a> Applier<'a> {
     /// Like the libraries, the definitions of indexes change ahead of the offset.
     fn change_indexes(&self, step: &IndexStep) -> Result<(), LinkError> {
         let Link { shared, group, .. } = &**self.link;
-        while let Some(edit) = step.edit(shared.replication.replicas.newest_topology().indexes()) {
+        while let Some(edit) = step.edit(shared.local.control.replicas.newest_topology().indexes()) {
             let shared = shared.clone();
             let changing =
                 task::spawn_on(&group.runtime, async move { replay_index_edit(edit, &shared.executor()).await });
@@ -234,7 +234,7 @@ impl<'a> Applier<'a> {
     /// § The meta group holds the libraries, so they change ahead of the offset. A new leader then repeats the steps.
     fn change_libraries(&self, steps: Vec<LibraryStep>) -> Result<(), LinkError> {
         let Link { shared, group, .. } = &**self.link;
-        let known = shared.replication.settings.libraries_blocking();
+        let known = shared.local.control.settings.libraries_blocking();
         let mut sources: Sources =
             known.iter().map(|library| (library.name.clone(), library.source.to_vec())).collect_tree();
         steps.into_iter().try_for_each(|step| step.apply(&mut sources))?;

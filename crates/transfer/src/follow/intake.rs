@@ -4,8 +4,8 @@ use std::cell::{Cell, RefCell};
 use std::io::{self, Read};
 
 use kvorum_control::files::Spool;
-use kvorum_control::replication::Delay;
-use kvorum_runtime::ledger::{Grant, Part};
+use kvorum_control::plane::Delay;
+use kvorum_runtime::ledger::{Part, Reservation};
 
 use super::link::{Link, LinkError, RETRY_PAUSE};
 
@@ -19,20 +19,20 @@ pub(super) struct Intake<'a> {
     spool: &'a Spool,
     /// Of the present key or command.
     read_bytes: Cell<u64>,
-    grant: RefCell<Grant>,
+    reservation: RefCell<Reservation>,
 }
 
 impl<'a> Intake<'a> {
     pub fn new(link: &'a Link, spool: &'a Spool) -> Self {
-        let grant = RefCell::new(Grant::new(link.shared.replication.replicas.ledger(), Part::Writes));
-        Self { link, spool, read_bytes: Cell::new(0), grant }
+        let reservation = RefCell::new(Reservation::new(link.shared.local.control.replicas.ledger(), Part::Writes));
+        Self { link, spool, read_bytes: Cell::new(0), reservation }
     }
 
     /// Waits for the memory to turn this many bytes into ops.
     pub fn reserve(&self, bytes: u64) -> Result<(), LinkError> {
-        while bytes > SMALL_BYTES_MAX && !self.grant.borrow_mut().try_resize(bytes.saturating_mul(COPY_COUNT)) {
+        while bytes > SMALL_BYTES_MAX && !self.reservation.borrow_mut().try_resize(bytes.saturating_mul(COPY_COUNT)) {
             // Two links must not wait for each other's promises.
-            self.grant.borrow_mut().record(0);
+            self.reservation.borrow_mut().record(0);
             self.link.report_trouble(&Delay::Memory.to_string());
             self.link.pause(RETRY_PAUSE)?;
         }
@@ -42,7 +42,7 @@ impl<'a> Intake<'a> {
     /// The copies have been made, so the node's charge stands for them.
     pub fn release(&self) {
         self.read_bytes.set(0);
-        self.grant.borrow_mut().record(0);
+        self.reservation.borrow_mut().record(0);
     }
 }
 

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
 use kvorum_config::tls::TlsError;
-use kvorum_control::replication::{Delay, LinkReport, SURVEY_ID};
+use kvorum_control::plane::{Delay, LinkReport, SURVEY_ID};
 use kvorum_group::Group;
 use kvorum_keyspace::rdb::file::FileError;
 use kvorum_runtime::task;
@@ -101,7 +101,7 @@ impl Link {
 
     pub fn report_stream(&self, report: impl FnOnce(&mut LinkReport)) {
         let Some(id) = self.id() else { return };
-        let mut links = self.shared.replication.settings.links.lock();
+        let mut links = self.shared.local.control.settings.links.lock();
         if self.is_wanted() {
             report(links.entry(id).or_default());
         }
@@ -118,7 +118,8 @@ impl Link {
     /// The size of a batch, by the memory that the node has for its links.
     pub fn batch_bytes_max(&self) -> usize {
         let count = if let Job::Stream(_, topology) = &self.job { topology.followed().streams.len() } else { 1 };
-        (self.shared.replication.replicas.ledger().working_bytes() as usize / WORKING_PART / count).max(BATCH_BYTES_MIN)
+        (self.shared.local.control.replicas.ledger().working_bytes() as usize / WORKING_PART / count)
+            .max(BATCH_BYTES_MIN)
     }
 
     /// Runs `work` on the group's worker. § A link's thread must not poll it, because timers panic there once the node
@@ -131,7 +132,7 @@ impl Link {
 
     /// Blocks. § The record must still be that of this link's REPLICAOF.
     pub fn change_followed(&self, known: &Followed, change: &dyn Fn(&mut Followed)) -> Result<(), LinkError> {
-        let (settings, next) = (self.shared.replication.settings.clone(), known.with(change));
+        let (settings, next) = (self.shared.local.control.settings.clone(), known.with(change));
         let recording = async move { settings.record_followed(&next).await.is_ok() };
         let is_changed = self.is_wanted()
             && known.generation == self.generation

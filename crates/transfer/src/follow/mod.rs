@@ -10,12 +10,12 @@
 //! `intake` takes the memory for large values.
 //!
 //! With several groups, or for a Redis Cluster, there is one link for each stream (`topology/followed.rs`). Its
-//! `courier` brings each batch to the groups' leaders, and one `surveyor` watches the source's shards.
+//! `dispatcher` brings each batch to the groups' leaders, and one `surveyor` watches the source's shards.
 //!
 //! The replicated side is in `group/state_machine/following.rs` and `group/replica/following.rs`.
 
 mod applier;
-mod courier;
+mod dispatcher;
 mod feed;
 mod handshake;
 mod intake;

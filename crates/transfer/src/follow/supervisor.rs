@@ -16,7 +16,7 @@ use kvorum_topology::{FollowSource, Followed, Halt, LinkState, LinkStatus};
 use tokio::task::JoinSet;
 
 use super::applier::{Applier, Sink};
-use super::courier::Courier;
+use super::dispatcher::Dispatcher;
 use super::feed::Feed;
 use super::handshake::{Start, shake_hands};
 use super::intake::Intake;
@@ -36,12 +36,13 @@ struct Held(Arc<Link>);
 /// Runs until aborted.
 pub async fn keep_link(shared: Arc<Shared>) {
     let (mut changes, mut threads, mut held) =
-        (shared.replication.routes.changes(), JoinSet::new(), Vec::<Held>::new());
+        (shared.local.control.routes.changes(), JoinSet::new(), Vec::<Held>::new());
     let mut tick = tokio::time::interval(HIDING_INTERVAL);
     tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {
-        let mut groups = shared.replication.replicas.led_groups();
-        groups.retain(|group| group.is_following() || shared.replication.replicas.newest_topology().follows_streams());
+        let mut groups = shared.local.control.replicas.led_groups();
+        groups
+            .retain(|group| group.is_following() || shared.local.control.replicas.newest_topology().follows_streams());
         let mut wanted: Vec<_> = groups.iter().flat_map(|group| links_of(&shared, group)).collect();
         held.retain(|Held(link)| link.is_wanted() && wanted.extract_if(.., |other| is_same(link, other)).count() > 0);
         for link in wanted.into_iter().map(Arc::new) {
@@ -71,7 +72,7 @@ fn links_of(shared: &Arc<Shared>, group: &Arc<Group>) -> Vec<Link> {
         job,
         is_ended: AtomicBool::new(false),
     };
-    let topology = shared.replication.replicas.newest_topology();
+    let topology = shared.local.control.replicas.newest_topology();
     let Followed { source: Some(source), generation, streams, is_cluster, .. } = topology.followed() else {
         return Vec::from_iter(
             group.read_following(|state| Some(link(state.source.clone()?, state.generation, Job::Whole))),
@@ -115,9 +116,8 @@ fn run(link: &Arc<Link>) {
 fn connect_and_follow(link: &Arc<Link>, pause_max: &mut Duration) -> Result<(), LinkError> {
     let (points, sink) = match &link.job {
         Job::Survey => return survey(link),
-        Job::Stream(stream, topology) => {
-            Courier::find(link, stream, topology).map(|courier| (courier.points(), Sink::Groups(courier)))?
-        }
+        Job::Stream(stream, topology) => Dispatcher::find(link, stream, topology)
+            .map(|dispatcher| (dispatcher.points(), Sink::Groups(dispatcher)))?,
         Job::Whole => {
             let known = link.group.read_following(Clone::clone);
             if known.generation != link.generation {
@@ -158,7 +158,7 @@ fn connect_and_follow(link: &Arc<Link>, pause_max: &mut Duration) -> Result<(), 
 fn log_stop(link: &Link, error: &LinkError) -> bool {
     if let Some(id) = link.id() {
         let halt = if error.is_slot_move() { Halt::Void } else { Halt::Stopped(error.reason()) };
-        let topology = || link.shared.replication.replicas.newest_topology();
+        let topology = || link.shared.local.control.replicas.newest_topology();
         // Other links may change the record at the same time, and a new connection might make the source fork.
         while link.change_followed(topology().followed(), &|next| next.halt(id, &halt)).is_err()
             && link.pause(PAUSE_MIN).is_ok()
@@ -175,6 +175,6 @@ fn log_stop(link: &Link, error: &LinkError) -> bool {
 impl Drop for Held {
     fn drop(&mut self) {
         self.0.is_ended.store(true, Relaxed);
-        self.0.id().and_then(|id| self.0.shared.replication.settings.links.lock().remove(&id));
+        self.0.id().and_then(|id| self.0.shared.local.control.settings.links.lock().remove(&id));
     }
 }

@@ -29,7 +29,7 @@ pub fn survey(link: &Link) -> Result<(), LinkError> {
     let given = HostPort { host: link.source.host.clone(), port: link.source.port };
     let mut surveyor = Surveyor { link, cluster: SourceCluster::new(given.clone(), access(link)?), quiet: None };
     for round in 0.. {
-        let topology = link.shared.replication.replicas.newest_topology();
+        let topology = link.shared.local.control.replicas.newest_topology();
         let (known, cluster) = (topology.followed(), &mut surveyor.cluster);
         cluster.ids = known.nodes.iter().map(|(id, _)| id.clone()).collect();
         cluster.addresses = known.nodes.iter().map(|(_, address)| dialled(address)).chain([given.clone()]).collect();

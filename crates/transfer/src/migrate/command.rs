@@ -2,7 +2,7 @@
 
 use clap::Args;
 use kvorum_config::{HostPort, SourceUrl};
-use kvorum_control::replication::FollowError;
+use kvorum_control::plane::FollowError;
 use kvorum_topology::RoleName;
 
 use super::checks::{check_cut_over, check_source, is_watched};
@@ -154,7 +154,7 @@ fn check_cluster(sides: &mut Sides, infos: &[Info], addresses: &[&HostPort]) -> 
         (Some(other), _) if !has_shard && !is_source(&format!("{}:{}", other.host, other.port)) => {
             Err(MigrateError::OtherSource(format!("{}:{}", other.host, other.port)))
         }
-        (None, Some(limit)) if needed > limit => Err(MigrateError::Room { needed, limit }),
+        (None, Some(limit)) if needed > limit => Err(MigrateError::TooLarge { needed, limit }),
         (following, _) => Ok(following.is_none()),
     }
 }

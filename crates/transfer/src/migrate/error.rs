@@ -50,7 +50,7 @@ pub enum MigrateError {
     )]
     NotEmpty,
     #[error("the source's data takes {}, and the capacity or maxmemory is {} on a node; raise that first", HumanBytes(*.needed), HumanBytes(*.limit))]
-    Room { needed: u64, limit: u64 },
+    TooLarge { needed: u64, limit: u64 },
     #[error("the cluster follows another server, {0}; send it REPLICAOF with the new address first")]
     OtherSource(String),
     #[error("the cluster does not follow the source any more")]

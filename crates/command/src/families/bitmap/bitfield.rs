@@ -6,11 +6,11 @@ use kvorum_protocol::{Args, Reply};
 use crate::errors::WireError;
 use crate::families::bitmap::field::{Field, Overflow};
 use crate::parse::{Argv, Keyword};
-use crate::spec::{Access, Db, DbMut, Peak, Sizing, commands};
+use crate::spec::{Access, Db, DbMut, Sizing, WorstCase, commands};
 
 commands! { [Bitmap]
     "bitfield"    -2 [Write DenyOom] key(1, Update) access_by(bitfield_access) edit(33, bitfield)
-        by_keys(bitfield_peak);
+        by_keys(bitfield_worst_case);
     "bitfield_ro" -2 [Readonly Fast] key(1, Read) read(bitfield_ro);
 }
 
@@ -127,7 +127,7 @@ fn reply_fields(steps: &[Step], string: Option<Value<'_>>, reply: &mut Reply) {
     steps.iter().for_each(|step| reply.integer(step.field.get(string.as_ref())));
 }
 
-fn bitfield_peak(mut args: Argv<'_>, sizing: &mut Sizing<'_>) -> Option<Peak> {
+fn bitfield_worst_case(mut args: Argv<'_>, sizing: &mut Sizing<'_>) -> Option<WorstCase> {
     let (key, steps) = (args.next()?, parse_steps(args).ok()?);
     let mut offsets: Vec<usize> = written_offsets(&steps).collect();
     offsets.sort_unstable();

@@ -6,10 +6,10 @@ use kvorum_protocol::Reply;
 
 use crate::errors::WireError;
 use crate::parse::{Argv, Keyword};
-use crate::spec::{DbMut, Expiry, Peak, Size, Sizing, commands};
+use crate::spec::{DbMut, Expiry, Size, Sizing, WorstCase, commands};
 
 commands! { [Bitmap]
-    "bitop" -4 [Write DenyOom] key(2, Replace) keys(3, -1, 1, Read) long_write(32, bitop) by_keys(bitop_peak);
+    "bitop" -4 [Write DenyOom] key(2, Replace) keys(3, -1, 1, Read) long_write(32, bitop) by_keys(bitop_worst_case);
 }
 
 /// The most that one BITOP reads. Every replica does this work, again when it replays its log, and the group's other
@@ -121,9 +121,9 @@ impl Operation {
     }
 }
 
-fn bitop_peak(mut args: Argv<'_>, sizing: &mut Sizing<'_>) -> Option<Peak> {
+fn bitop_worst_case(mut args: Argv<'_>, sizing: &mut Sizing<'_>) -> Option<WorstCase> {
     let (operation, destination) = (args.next()?, args.next()?);
     let bytes = args.map(|key| sizing.size(key).bytes).max()?;
     sizing.replace(destination, Size { bytes, len: 0 });
-    Some(Peak::keeping(bytes).and_working(if operation.eq_ignore_ascii_case(b"one") { bytes } else { 0 }))
+    Some(WorstCase::keeping(bytes).and_working(if operation.eq_ignore_ascii_case(b"one") { bytes } else { 0 }))
 }

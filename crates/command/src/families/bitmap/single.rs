@@ -6,10 +6,10 @@ use kvorum_protocol::Reply;
 use crate::errors::WireError;
 use crate::families::bitmap::field::Field;
 use crate::parse::Argv;
-use crate::spec::{Db, DbMut, Peak, Sizing, commands};
+use crate::spec::{Db, DbMut, Sizing, WorstCase, commands};
 
 commands! { [Bitmap]
-    "setbit" 4 [Write DenyOom] key(1, Update) edit(31, setbit) by_keys(setbit_peak);
+    "setbit" 4 [Write DenyOom] key(1, Update) edit(31, setbit) by_keys(setbit_worst_case);
     "getbit" 3 [Readonly Fast] key(1, Read) read(getbit);
 }
 
@@ -30,7 +30,7 @@ fn getbit(mut args: Argv<'_>, db: &mut Db<'_>, reply: &mut Reply) -> Result<(), 
     Ok(())
 }
 
-fn setbit_peak(mut args: Argv<'_>, sizing: &mut Sizing<'_>) -> Option<Peak> {
+fn setbit_worst_case(mut args: Argv<'_>, sizing: &mut Sizing<'_>) -> Option<WorstCase> {
     let (key, bit) = (args.next()?, u32::try_from(args.integer().ok()?).ok()?);
     Some(sizing.edit_string(key, u64::from(bit / 8) + 1, &[bit as usize / 8], 1))
 }

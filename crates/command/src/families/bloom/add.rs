@@ -10,13 +10,13 @@ use kvorum_protocol::Reply;
 use super::read::lookup_bytes;
 use crate::errors::{BloomError, WireError};
 use crate::parse::{Argv, parse_double, parse_integer};
-use crate::spec::{DbMut, Peak, Size, Sizing, commands};
+use crate::spec::{DbMut, Size, Sizing, WorstCase, commands};
 
 commands! { [Bloom]
-    "bf.reserve" -4 [Write DenyOom Fast] key(1, Grow) write(340, bf_reserve) by_keys(reserve_peak);
-    "bf.add"      3 [Write DenyOom]      key(1, Grow) write(341, bf_add) by_keys(add_peak);
-    "bf.madd"    -3 [Write DenyOom]      key(1, Grow) counted_write(342, bf_madd, 32) by_keys(add_peak);
-    "bf.insert"  -4 [Write DenyOom]      key(1, Grow) counted_write(343, bf_insert, 32) by_keys(insert_peak);
+    "bf.reserve" -4 [Write DenyOom Fast] key(1, Grow) write(340, bf_reserve) by_keys(reserve_worst_case);
+    "bf.add"      3 [Write DenyOom]      key(1, Grow) write(341, bf_add) by_keys(add_worst_case);
+    "bf.madd"    -3 [Write DenyOom]      key(1, Grow) counted_write(342, bf_madd, 32) by_keys(add_worst_case);
+    "bf.insert"  -4 [Write DenyOom]      key(1, Grow) counted_write(343, bf_insert, 32) by_keys(insert_worst_case);
 }
 
 /// § Redis's defaults. They are no settings here, because replicas must agree on them.
@@ -101,27 +101,27 @@ fn add_all(
     Ok(())
 }
 
-fn reserve_peak(mut args: Argv<'_>, sizing: &mut Sizing<'_>) -> Option<Peak> {
+fn reserve_worst_case(mut args: Argv<'_>, sizing: &mut Sizing<'_>) -> Option<WorstCase> {
     sizing.replace(args.next()?, Size::default());
-    Some(Peak::default())
+    Some(WorstCase::default())
 }
 
-fn add_peak(mut args: Argv<'_>, sizing: &mut Sizing<'_>) -> Option<Peak> {
-    Some(items_peak(args.next()?, args.len() as u64, DEFAULTS, sizing))
+fn add_worst_case(mut args: Argv<'_>, sizing: &mut Sizing<'_>) -> Option<WorstCase> {
+    Some(items_worst_case(args.next()?, args.len() as u64, DEFAULTS, sizing))
 }
 
-fn insert_peak(mut args: Argv<'_>, sizing: &mut Sizing<'_>) -> Option<Peak> {
+fn insert_worst_case(mut args: Argv<'_>, sizing: &mut Sizing<'_>) -> Option<WorstCase> {
     let (key, dimensions) = (args.next()?, Dimensions::parse_insert(&mut args).ok()?);
-    let peak = items_peak(key, args.len() as u64, dimensions.unwrap_or(DEFAULTS), sizing);
+    let worst_case = items_worst_case(key, args.len() as u64, dimensions.unwrap_or(DEFAULTS), sizing);
     if sizing.collection::<BloomFilter>(key).is_none() {
         sizing.replace(key, Size::default());
     }
-    Some(peak)
+    Some(worst_case)
 }
 
 /// Each bit of each item may be the first in its page. The stored filter may have expired or been deleted by then, and
 /// the items then go into a new one with these dimensions.
-fn items_peak(key: &[u8], item_count: u64, dimensions: Dimensions, sizing: &mut Sizing<'_>) -> Peak {
+fn items_worst_case(key: &[u8], item_count: u64, dimensions: Dimensions, sizing: &mut Sizing<'_>) -> WorstCase {
     let (noted, growth) = (sizing.noted(key), Growth::new(dimensions.expansion));
     let page_count = if noted.is_replaced {
         item_count * u64::from(HASH_COUNT_MAX)
@@ -134,7 +134,7 @@ fn items_peak(key: &[u8], item_count: u64, dimensions: Dimensions, sizing: &mut 
         all_pages.saturating_sub(noted.added.bytes / STORED_PAGE_BYTES)
     };
     sizing.grow(key, Size { bytes: page_count * STORED_PAGE_BYTES, len: item_count });
-    Peak::keeping(page_count * STORED_PAGE_BYTES)
+    WorstCase::keeping(page_count * STORED_PAGE_BYTES)
 }
 
 impl Dimensions {

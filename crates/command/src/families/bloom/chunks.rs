@@ -12,11 +12,11 @@ use kvorum_protocol::Reply;
 
 use crate::errors::{BloomError, WireError};
 use crate::parse::{Argv, parse_integer};
-use crate::spec::{Db, DbMut, Peak, Size, Sizing, commands};
+use crate::spec::{Db, DbMut, Size, Sizing, WorstCase, commands};
 
 commands! { [Bloom]
     "bf.scandump"  3 [Readonly]      key(1, Read) long_read(bf_scandump);
-    "bf.loadchunk" 4 [Write DenyOom] key(1, Edit) write(344, bf_loadchunk) by_keys(loadchunk_peak);
+    "bf.loadchunk" 4 [Write DenyOom] key(1, Edit) write(344, bf_loadchunk) by_keys(loadchunk_worst_case);
 }
 
 /// Loading a chunk of this size hardly delays its group's other writes.
@@ -59,11 +59,11 @@ fn bf_loadchunk(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -
     Ok(())
 }
 
-pub(in crate::families) fn loadchunk_peak(mut args: Argv<'_>, sizing: &mut Sizing<'_>) -> Option<Peak> {
+pub(in crate::families) fn loadchunk_worst_case(mut args: Argv<'_>, sizing: &mut Sizing<'_>) -> Option<WorstCase> {
     let (key, chunk) = (args.next()?, args.nth(1)?);
     let bytes = (chunk.len() / PAGE_BYTES + 2) as u64 * STORED_PAGE_BYTES;
     sizing.replace(key, Size { bytes, len: 0 });
-    Some(Peak::keeping(bytes))
+    Some(WorstCase::keeping(bytes))
 }
 
 /// The layer that the cursor points into, and the bytes of its bitmap from there on.

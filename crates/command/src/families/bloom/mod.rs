@@ -7,7 +7,7 @@ mod read;
 use crate::spec::Family;
 
 pub(crate) use add::reserved_bytes;
-pub(super) use chunks::{CHUNK_BYTES_MAX, loadchunk_peak};
+pub(super) use chunks::{CHUNK_BYTES_MAX, loadchunk_worst_case};
 
 pub const FAMILY: Family =
     Family { docs: include_str!("docs.txt"), blocks: &[add::commands, read::commands, chunks::commands] };

@@ -8,10 +8,10 @@ use smallvec::SmallVec;
 
 use crate::errors::{CountMinError, WireError};
 use crate::parse::{Argv, parse_integer};
-use crate::spec::{Db, DbMut, Peak, Size, Sizing, commands};
+use crate::spec::{Db, DbMut, Size, Sizing, WorstCase, commands};
 
 commands! { [CountMin]
-    "cms.incrby" -4 [Write DenyOom] key(1, Update) counted_write(532, cms_incrby, 65) by_keys(incrby_peak);
+    "cms.incrby" -4 [Write DenyOom] key(1, Update) counted_write(532, cms_incrby, 65) by_keys(incrby_worst_case);
     "cms.query"  -3 [Readonly]      key(1, Read) long_read(cms_query);
 }
 
@@ -72,7 +72,7 @@ fn work_bytes(sketch: &CountMinSketch, row_bytes: usize) -> Result<usize, CountM
 }
 
 /// Each counter of each item may be the first in its page.
-fn incrby_peak(mut args: Argv<'_>, sizing: &mut Sizing<'_>) -> Option<Peak> {
+fn incrby_worst_case(mut args: Argv<'_>, sizing: &mut Sizing<'_>) -> Option<WorstCase> {
     let (key, item_count) = (args.next()?, args.len() / 2);
     let (depth, missing_count) = if sizing.noted(key).is_replaced {
         (DEPTH_MAX, SKETCH_BYTES_MAX.div_ceil(PAGE_BYTES))
@@ -84,5 +84,5 @@ fn incrby_peak(mut args: Argv<'_>, sizing: &mut Sizing<'_>) -> Option<Peak> {
     if bytes > 0 {
         sizing.grow(key, Size { bytes, len: 0 });
     }
-    Some(Peak::keeping(bytes))
+    Some(WorstCase::keeping(bytes))
 }

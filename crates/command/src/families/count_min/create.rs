@@ -6,11 +6,11 @@ use kvorum_protocol::Reply;
 
 use crate::errors::{CountMinError, WireError};
 use crate::parse::{Argv, parse_double, parse_integer};
-use crate::spec::{Db, DbMut, Peak, Size, Sizing, commands};
+use crate::spec::{Db, DbMut, Size, Sizing, WorstCase, commands};
 
 commands! { [CountMin]
-    "cms.initbydim"  4 [Write DenyOom Fast] key(1, Create) write(530, cms_initbydim) by_keys(create_peak);
-    "cms.initbyprob" 4 [Write DenyOom Fast] key(1, Create) write(531, cms_initbyprob) by_keys(create_peak);
+    "cms.initbydim"  4 [Write DenyOom Fast] key(1, Create) write(530, cms_initbydim) by_keys(create_worst_case);
+    "cms.initbyprob" 4 [Write DenyOom Fast] key(1, Create) write(531, cms_initbyprob) by_keys(create_worst_case);
     "cms.info"       2 [Readonly Fast]      key(1, Peek) read(cms_info);
 }
 
@@ -55,9 +55,9 @@ fn cms_info(mut args: Argv<'_>, db: &mut Db<'_>, reply: &mut Reply) -> Result<()
     Ok(())
 }
 
-fn create_peak(mut args: Argv<'_>, sizing: &mut Sizing<'_>) -> Option<Peak> {
+fn create_worst_case(mut args: Argv<'_>, sizing: &mut Sizing<'_>) -> Option<WorstCase> {
     sizing.replace(args.next()?, Size::default());
-    Some(Peak::default())
+    Some(WorstCase::default())
 }
 
 fn parse_sizes(mut args: Argv<'_>) -> Result<Dimensions, WireError> {

@@ -8,11 +8,11 @@ use kvorum_protocol::Reply;
 use super::count::WORK_BYTES_MAX;
 use crate::errors::{CountMinError, WireError};
 use crate::parse::{Argv, parse_integer};
-use crate::spec::{DbMut, Expiry, Peak, Size, Sizing, commands};
+use crate::spec::{DbMut, Expiry, Size, Sizing, WorstCase, commands};
 
 commands! { [CountMin]
     "cms.merge" -4 [Write DenyOom] key(1, Edit) counted_keys(2, 1, Read, merged_keys)
-        long_write(533, cms_merge) by_keys(merge_peak);
+        long_write(533, cms_merge) by_keys(merge_worst_case);
 }
 
 /// Takes the destination and the number of sources from `args`. The sources remain, and behind them WEIGHTS with one
@@ -53,7 +53,7 @@ fn cms_merge(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> R
 }
 
 /// The sum is built beside the old value, and has only the pages that some source has.
-fn merge_peak(mut args: Argv<'_>, sizing: &mut Sizing<'_>) -> Option<Peak> {
+fn merge_worst_case(mut args: Argv<'_>, sizing: &mut Sizing<'_>) -> Option<WorstCase> {
     let (destination, count) = merged_keys(&mut args).ok()?;
     let counter_bytes = match sizing.noted(destination).is_replaced {
         true => SKETCH_BYTES_MAX,
@@ -63,5 +63,8 @@ fn merge_peak(mut args: Argv<'_>, sizing: &mut Sizing<'_>) -> Option<Peak> {
     let page_count = page_counts.fold(0, u64::saturating_add).min(counter_bytes.div_ceil(PAGE_BYTES) as u64);
     // The sum may lack pages that the stored value has, which a later CMS.INCRBY then stores again.
     sizing.replace(destination, Size { bytes: page_count * STORED_PAGE_BYTES, len: 0 });
-    Some(Peak::keeping(page_count * STORED_PAGE_BYTES).and_working((count * size_of::<(CountMinSketch, i64)>()) as u64))
+    Some(
+        WorstCase::keeping(page_count * STORED_PAGE_BYTES)
+            .and_working((count * size_of::<(CountMinSketch, i64)>()) as u64),
+    )
 }

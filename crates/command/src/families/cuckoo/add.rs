@@ -9,14 +9,14 @@ use super::options::{DEFAULTS, parse_insert, parse_reserve};
 use super::read::PROBE_WORK_BYTES;
 use crate::errors::{CuckooError, WireError};
 use crate::parse::Argv;
-use crate::spec::{DbMut, Peak, Precision, Size, Sizing, commands};
+use crate::spec::{DbMut, Precision, Size, Sizing, WorstCase, commands};
 
 commands! { [Cuckoo]
     "cf.reserve"  -3 [Write DenyOom] key(1, Grow) write(520, cf_reserve) by_request(1, 0);
-    "cf.add"       3 [Write DenyOom] key(1, Grow) write(521, cf_add) by_keys(add_peak);
-    "cf.addnx"     3 [Write DenyOom] key(1, Merge) write(522, cf_addnx) by_keys(add_peak);
-    "cf.insert"   -4 [Write DenyOom] key(1, Grow) counted_write(523, cf_insert, 16) by_keys(insert_peak);
-    "cf.insertnx" -4 [Write DenyOom] key(1, Merge) counted_write(524, cf_insertnx, 16) by_keys(insertnx_peak);
+    "cf.add"       3 [Write DenyOom] key(1, Grow) write(521, cf_add) by_keys(add_worst_case);
+    "cf.addnx"     3 [Write DenyOom] key(1, Merge) write(522, cf_addnx) by_keys(add_worst_case);
+    "cf.insert"   -4 [Write DenyOom] key(1, Grow) counted_write(523, cf_insert, 16) by_keys(insert_worst_case);
+    "cf.insertnx" -4 [Write DenyOom] key(1, Merge) counted_write(524, cf_insertnx, 16) by_keys(insertnx_worst_case);
 }
 
 /// A filter with this many layers takes no more items; Redis's `cf-max-expansions`. As in Redis, only a command's first
@@ -132,17 +132,17 @@ fn open(filter: &mut CuckooFilter, dimensions: Option<Dimensions>, layer_count_m
     }
 }
 
-fn add_peak(mut args: Argv<'_>, sizing: &mut Sizing<'_>) -> Option<Peak> {
+fn add_worst_case(mut args: Argv<'_>, sizing: &mut Sizing<'_>) -> Option<WorstCase> {
     sizing.grow(args.next()?, Size { bytes: STORED_PAGE_BYTES, len: 1 });
-    Some(Peak::keeping(STORED_PAGE_BYTES))
+    Some(WorstCase::keeping(STORED_PAGE_BYTES))
 }
 
-fn insert_peak(args: Argv<'_>, sizing: &mut Sizing<'_>) -> Option<Peak> {
-    Known::AddedAgain.peak(args, sizing)
+fn insert_worst_case(args: Argv<'_>, sizing: &mut Sizing<'_>) -> Option<WorstCase> {
+    Known::AddedAgain.worst_case(args, sizing)
 }
 
-fn insertnx_peak(args: Argv<'_>, sizing: &mut Sizing<'_>) -> Option<Peak> {
-    Known::Skipped.peak(args, sizing)
+fn insertnx_worst_case(args: Argv<'_>, sizing: &mut Sizing<'_>) -> Option<WorstCase> {
+    Known::Skipped.worst_case(args, sizing)
 }
 
 impl Known {
@@ -168,7 +168,7 @@ impl Known {
 
     /// Each item may be the first in its page, since repeated items can open any number of layers. Usually far fewer
     /// are, so the exact bound adds the items to a clone.
-    fn peak(self, mut args: Argv<'_>, sizing: &mut Sizing<'_>) -> Option<Peak> {
+    fn worst_case(self, mut args: Argv<'_>, sizing: &mut Sizing<'_>) -> Option<WorstCase> {
         let (key, dimensions) = (args.next()?, parse_insert(self.command(), &mut args).ok()?);
         let len = args.len() as u64;
         let page_count = match sizing.precision {
@@ -184,7 +184,7 @@ impl Known {
         };
         let bytes = page_count.unwrap_or(len) * STORED_PAGE_BYTES;
         sizing.grow(key, Size { bytes, len });
-        Some(Peak::keeping(bytes).and_working(2 * len))
+        Some(WorstCase::keeping(bytes).and_working(2 * len))
     }
 
     /// The pages that the items store in `filter`. `None` if finding that out could allocate more than `bytes_max`.

@@ -11,13 +11,13 @@ use kvorum_keyspace::types::pages::rest_of_array;
 use kvorum_protocol::Reply;
 
 use crate::errors::{CuckooError, WireError};
-use crate::families::bloom::{CHUNK_BYTES_MAX, loadchunk_peak};
+use crate::families::bloom::{CHUNK_BYTES_MAX, loadchunk_worst_case};
 use crate::parse::{Argv, parse_integer};
 use crate::spec::{Db, DbMut, commands};
 
 commands! { [Cuckoo]
     "cf.scandump"  3 [Readonly Fast] key(1, Read) long_read(cf_scandump);
-    "cf.loadchunk" 4 [Write DenyOom] key(1, Edit) write(527, cf_loadchunk) by_keys(loadchunk_peak);
+    "cf.loadchunk" 4 [Write DenyOom] key(1, Edit) write(527, cf_loadchunk) by_keys(loadchunk_worst_case);
 }
 
 /// As in Redis, a filter without items has no chunks, not even its header.

@@ -8,11 +8,11 @@ use kvorum_protocol::Reply;
 use super::read::PROBE_WORK_BYTES;
 use crate::errors::{CuckooError, WireError};
 use crate::parse::Argv;
-use crate::spec::{DbMut, Peak, Size, Sizing, commands};
+use crate::spec::{DbMut, Size, Sizing, WorstCase, commands};
 
 commands! { [Cuckoo]
-    "cf.del"     3 [Write Fast] key(1, Take) long_write(525, cf_del) by_keys(del_peak);
-    "cf.compact" 2 [Write]      key(1, Edit) long_write(526, cf_compact) by_keys(compact_peak);
+    "cf.del"     3 [Write Fast] key(1, Take) long_write(525, cf_del) by_keys(del_worst_case);
+    "cf.compact" 2 [Write]      key(1, Edit) long_write(526, cf_compact) by_keys(compact_worst_case);
 }
 
 /// As in Redis, a key of another type counts as missing.
@@ -44,16 +44,16 @@ fn compaction_bytes(filter: &CuckooFilter) -> usize {
     (filter.stored_page_count() * PAGE_BYTES * older_count).min(PROBE_COUNT_MAX) * PROBE_WORK_BYTES
 }
 
-fn del_peak(mut args: Argv<'_>, sizing: &mut Sizing<'_>) -> Option<Peak> {
+fn del_worst_case(mut args: Argv<'_>, sizing: &mut Sizing<'_>) -> Option<WorstCase> {
     let key = args.next()?;
     let delete_count = sizing.noted(key).added.len + 1;
     let filter = sizing.collection::<CuckooFilter>(key);
-    Some(compaction_peak(key, filter.filter(|filter| filter.header().is_compaction_due(delete_count)), sizing))
+    Some(compaction_worst_case(key, filter.filter(|filter| filter.header().is_compaction_due(delete_count)), sizing))
 }
 
-fn compact_peak(mut args: Argv<'_>, sizing: &mut Sizing<'_>) -> Option<Peak> {
+fn compact_worst_case(mut args: Argv<'_>, sizing: &mut Sizing<'_>) -> Option<WorstCase> {
     let key = args.next()?;
-    Some(compaction_peak(key, sizing.collection(key), sizing))
+    Some(compaction_worst_case(key, sizing.collection(key), sizing))
 }
 
 /// A fingerprint that moves into an older layer may be the first in its page. That happens at most once to each: to
@@ -61,7 +61,7 @@ fn compact_peak(mut args: Argv<'_>, sizing: &mut Sizing<'_>) -> Option<Peak> {
 ///
 /// Every op of the family notes one element for each item, and at most one page for it. So the bytes that were noted
 /// beyond that are for compactions, and are not counted again.
-fn compaction_peak(key: &[u8], compacted: Option<CuckooFilter>, sizing: &mut Sizing<'_>) -> Peak {
+fn compaction_worst_case(key: &[u8], compacted: Option<CuckooFilter>, sizing: &mut Sizing<'_>) -> WorstCase {
     const PAGE_COUNT_MAX: u64 = (FILTER_BYTES_MAX / PAGE_BYTES + LAYER_COUNT_MAX) as u64;
     let noted = sizing.noted(key);
     let bytes = if noted.is_replaced {
@@ -73,5 +73,5 @@ fn compaction_peak(key: &[u8], compacted: Option<CuckooFilter>, sizing: &mut Siz
     };
     // A deletion stores no page. It is noted as an item, because it brings the next compaction nearer.
     sizing.grow(key, Size { bytes: bytes + STORED_PAGE_BYTES, len: 1 });
-    Peak::keeping(bytes)
+    WorstCase::keeping(bytes)
 }

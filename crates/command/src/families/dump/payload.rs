@@ -18,12 +18,12 @@ use crate::errors::WireError;
 use crate::families::time_series::unlink_unreachable;
 use crate::parse::{Argv, integer_argument};
 use crate::spec::{
-    Db, DbMut, Expiry, Peak, Precision, Size, Sizing, UNBOUNDED, check_scratch, commands, reply_or_error,
+    Db, DbMut, Expiry, Precision, Size, Sizing, UNBOUNDED, WorstCase, check_scratch, commands, reply_or_error,
 };
 
 commands! { [Keyspace]
     "dump"     2 [Readonly]      key(1, Read) tips(Varies) long_read(dump);
-    "restore" -4 [Write DenyOom] acl(Dangerous) key(1, Replace) long_write(285, restore) by_keys(restore_peak);
+    "restore" -4 [Write DenyOom] acl(Dangerous) key(1, Replace) long_write(285, restore) by_keys(restore_worst_case);
 }
 
 /// What a payload may expand to, as `Input` counts it. § Replicas must agree on it.
@@ -139,7 +139,7 @@ fn restore_work_bytes(payload: &[u8]) -> usize {
     payload.len().saturating_mul(RESTORE_WORK_PER_BYTE).max(series_bytes.saturating_mul(SERIES_WORK_PER_BYTE))
 }
 
-fn restore_peak(mut args: Argv<'_>, sizing: &mut Sizing<'_>) -> Option<Peak> {
+fn restore_worst_case(mut args: Argv<'_>, sizing: &mut Sizing<'_>) -> Option<WorstCase> {
     let (key, payload) = (args.next()?, args.nth(1)?);
     let Footprint { stored_bytes, working_bytes } = match sizing.precision {
         Precision::Quick if payload.len() > WALKED_BYTES_MAX => Footprint { stored_bytes: UNBOUNDED, working_bytes: 0 },
@@ -151,7 +151,7 @@ fn restore_peak(mut args: Argv<'_>, sizing: &mut Sizing<'_>) -> Option<Peak> {
         }
     };
     sizing.replace(key, Size { bytes: stored_bytes, len: stored_bytes / 4 });
-    Some(Peak::keeping(stored_bytes).and_working(working_bytes))
+    Some(WorstCase::keeping(stored_bytes).and_working(working_bytes))
 }
 
 impl Options {

@@ -12,18 +12,19 @@ use crate::errors::WireError;
 use crate::families::time_series::{relink_renamed, relink_within, unlink};
 use crate::parse::{Argv, database_argument, parse_integer};
 use crate::spec::{
-    Apply, DamagedBody, DbMut, Expiry, OpCode, OpReader, OpWriter, Peak, Size, Sizing, commands, plan_arguments, refuse,
+    Apply, DamagedBody, DbMut, Expiry, OpCode, OpReader, OpWriter, Size, Sizing, WorstCase, commands, plan_arguments,
+    refuse,
 };
 
 commands! { [Keyspace]
     "rename"   3 [Write]         key(1, Take) key(2, Replace) planned(RENAME, plan_rename, apply_rename) joint(43, rename)
-        by_keys(rename_peak);
+        by_keys(rename_worst_case);
     "renamenx" 3 [Write Fast]    key(1, Take) key(2, Create) planned(RENAMENX, plan_rename, apply_renamenx) joint(44, renamenx)
-        by_keys(rename_peak);
+        by_keys(rename_worst_case);
     "copy"    -3 [Write DenyOom] key(1, Read) key(2, Replace) planned(COPY, plan_copy, apply_copy) joint(45, copy)
-        by_keys(copy_peak);
-    "move"     3 [Write Fast]    key(1, Update) write(46, move_key) by_keys(move_peak);
-    "swapdb"   3 [Write Fast]    acl(Dangerous) reach(needs_all_slots) write(47, swapdb) by_keys(swapdb_peak);
+        by_keys(copy_worst_case);
+    "move"     3 [Write Fast]    key(1, Update) write(46, move_key) by_keys(move_worst_case);
+    "swapdb"   3 [Write Fast]    acl(Dangerous) reach(needs_all_slots) write(47, swapdb) by_keys(swapdb_worst_case);
 }
 
 /// The op of `copy`, which a COPY to another database needs even within one bucket.
@@ -231,29 +232,29 @@ impl Moved {
 }
 
 /// A large value moves without being copied.
-fn rename_peak(mut args: Argv<'_>, sizing: &mut Sizing<'_>) -> Option<Peak> {
+fn rename_worst_case(mut args: Argv<'_>, sizing: &mut Sizing<'_>) -> Option<WorstCase> {
     let (source, destination) = (args.next()?, args.next()?);
     sizing.replace(destination, sizing.size(source));
     sizing.replace(source, Size::default());
-    Some(Peak::default())
+    Some(WorstCase::default())
 }
 
-fn copy_peak(mut args: Argv<'_>, sizing: &mut Sizing<'_>) -> Option<Peak> {
+fn copy_worst_case(mut args: Argv<'_>, sizing: &mut Sizing<'_>) -> Option<WorstCase> {
     let (size, destination) = (sizing.size(args.next()?), args.next()?);
     sizing.replace(destination, size);
-    Some(Peak { shared_bytes: size.bytes, counted_bytes: size.bytes, ..Peak::default() })
+    Some(WorstCase { shared_bytes: size.bytes, counted_bytes: size.bytes, ..WorstCase::default() })
 }
 
-fn move_peak(mut args: Argv<'_>, sizing: &mut Sizing<'_>) -> Option<Peak> {
+fn move_worst_case(mut args: Argv<'_>, sizing: &mut Sizing<'_>) -> Option<WorstCase> {
     let key = args.next()?;
     sizing.replace(key, sizing.size(key));
-    Some(Peak::default())
+    Some(WorstCase::default())
 }
 
 /// Each bucket that has keys may get a table for the other database.
-fn swapdb_peak(mut args: Argv<'_>, sizing: &mut Sizing<'_>) -> Option<Peak> {
+fn swapdb_worst_case(mut args: Argv<'_>, sizing: &mut Sizing<'_>) -> Option<WorstCase> {
     const DATABASE_BYTES: u64 = 512;
     args.next()?;
     sizing.replace_all();
-    Some(Peak::keeping(2 * KEY_SLOT_COUNT as u64 * DATABASE_BYTES))
+    Some(WorstCase::keeping(2 * KEY_SLOT_COUNT as u64 * DATABASE_BYTES))
 }

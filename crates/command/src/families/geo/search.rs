@@ -11,22 +11,22 @@ use crate::errors::{GeoError, WireError};
 use crate::families::geo::point::Point;
 use crate::families::geo::polygon::Polygon;
 use crate::families::geo::query::{Center, Form, Order, Query, destination_index};
-use crate::families::zset::{selection_peak, store_members};
+use crate::families::zset::{selection_worst_case, store_members};
 use crate::parse::Argv;
-use crate::spec::{Db, DbMut, KeyFind, Peak, Sizing, check_scratch, commands};
+use crate::spec::{Db, DbMut, KeyFind, Sizing, WorstCase, check_scratch, commands};
 
 commands! { [Geo]
     "geosearch" -7 [Readonly] key(1, Read) long_read(geosearch);
     "geosearchstore" -8 [Write DenyOom] key(1, Replace) key(2, Read) long_write(271, geosearchstore)
-        by_keys(geosearchstore_peak);
+        by_keys(geosearchstore_worst_case);
     "georadius" -6 [Write DenyOom] key(1, Read)
         keyword_keys("STORE", 6, ONE_KEY, Replace, accept) found_by(destination::<6, false>)
         keyword_keys("STOREDIST", 6, ONE_KEY, Replace, accept) found_by(destination::<6, true>)
-        long_write(272, georadius) by_keys(georadius_peak);
+        long_write(272, georadius) by_keys(georadius_worst_case);
     "georadiusbymember" -5 [Write DenyOom] key(1, Read)
         keyword_keys("STORE", 5, ONE_KEY, Replace, accept) found_by(destination::<5, false>)
         keyword_keys("STOREDIST", 5, ONE_KEY, Replace, accept) found_by(destination::<5, true>)
-        long_write(273, georadiusbymember) by_keys(georadiusbymember_peak);
+        long_write(273, georadiusbymember) by_keys(georadiusbymember_worst_case);
     "georadius_ro" -6 [Readonly] key(1, Read) long_read(georadius_ro);
     "georadiusbymember_ro" -5 [Readonly] key(1, Read) long_read(georadiusbymember_ro);
 }
@@ -144,19 +144,19 @@ pub fn found_bytes(name: &str, args: &Args<'_>, source: &SortedSet) -> Option<us
     Some(source.work_bytes(2 * count.min(query.count.unwrap_or(count))))
 }
 
-fn geosearchstore_peak(args: Argv<'_>, sizing: &mut Sizing<'_>) -> Option<Peak> {
-    write_peak(args, Form::SearchStore, sizing)
+fn geosearchstore_worst_case(args: Argv<'_>, sizing: &mut Sizing<'_>) -> Option<WorstCase> {
+    write_worst_case(args, Form::SearchStore, sizing)
 }
 
-fn georadius_peak(args: Argv<'_>, sizing: &mut Sizing<'_>) -> Option<Peak> {
-    write_peak(args, Form::Radius(Center::Point), sizing)
+fn georadius_worst_case(args: Argv<'_>, sizing: &mut Sizing<'_>) -> Option<WorstCase> {
+    write_worst_case(args, Form::Radius(Center::Point), sizing)
 }
 
-fn georadiusbymember_peak(args: Argv<'_>, sizing: &mut Sizing<'_>) -> Option<Peak> {
-    write_peak(args, Form::Radius(Center::Member), sizing)
+fn georadiusbymember_worst_case(args: Argv<'_>, sizing: &mut Sizing<'_>) -> Option<WorstCase> {
+    write_worst_case(args, Form::Radius(Center::Member), sizing)
 }
 
-fn write_peak(mut args: Argv<'_>, form: Form, sizing: &mut Sizing<'_>) -> Option<Peak> {
+fn write_worst_case(mut args: Argv<'_>, form: Form, sizing: &mut Sizing<'_>) -> Option<WorstCase> {
     let first_key = if form == Form::SearchStore { args.next() } else { None };
     let source = args.next()?;
     let (zset, pending) = (sizing.collection::<SortedSet>(source), sizing.pending(source));
@@ -171,7 +171,7 @@ fn write_peak(mut args: Argv<'_>, form: Form, sizing: &mut Sizing<'_>) -> Option
     let (count_max, candidate_count) =
         (query.count.unwrap_or(usize::MAX), candidates.iter().map(Range::len).sum::<usize>());
     let stored =
-        first_key.or(query.destination).map(|key| selection_peak((key, source), &candidates, count_max, sizing));
+        first_key.or(query.destination).map(|key| selection_worst_case((key, source), &candidates, count_max, sizing));
     // The list of places may have doubled, and sorting it takes a second list.
     let place_bytes = 3 * size_of::<Place<'_>>() as u64;
     let listed_count = (candidate_count as u64 + pending.added.len).min(listed_count_max(count_max) as u64);

@@ -5,19 +5,19 @@ use kvorum_keyspace::types::json::{Kind, Node, Text};
 use kvorum_protocol::Reply;
 
 use super::path::{LEGACY_ROOT, Path};
-use super::peak;
 use super::plan::{change_each, parse_value};
 use super::render::{Format, reply_count, reply_optional, reply_results};
 use super::select::Match;
+use super::worst_case;
 use crate::errors::{JsonError, WireError};
 use crate::parse::{Argv, integer_argument, rank_of};
 use crate::spec::{DbMut, commands};
 
 commands! { [Json]
-    "json.arrappend" -4 [Write DenyOom] key(1, Update) path_write(311, json_arrappend) by_keys(peak::of_insertion);
-    "json.arrinsert" -5 [Write DenyOom] key(1, Update) path_write(312, json_arrinsert) by_keys(peak::of_insertion);
-    "json.arrpop"    -2 [Write]         key(1, Take)   path_write(313, json_arrpop) by_keys(peak::of_arrpop);
-    "json.arrtrim"    5 [Write]         key(1, Shrink) path_write(314, json_arrtrim) by_keys(peak::of_removal);
+    "json.arrappend" -4 [Write DenyOom] key(1, Update) path_write(311, json_arrappend) by_keys(worst_case::of_insertion);
+    "json.arrinsert" -5 [Write DenyOom] key(1, Update) path_write(312, json_arrinsert) by_keys(worst_case::of_insertion);
+    "json.arrpop"    -2 [Write]         key(1, Take)   path_write(313, json_arrpop) by_keys(worst_case::of_arrpop);
+    "json.arrtrim"    5 [Write]         key(1, Shrink) path_write(314, json_arrtrim) by_keys(worst_case::of_removal);
 }
 
 const NO_ARRAY: &str = "not an array";

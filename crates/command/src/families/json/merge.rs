@@ -8,17 +8,17 @@ use kvorum_protocol::Reply;
 use kvorum_runtime::collections::CollectTree;
 
 use super::path::Path;
-use super::peak;
 use super::plan::{Plan, commit, parse_value, stored};
 use super::select::{Match, select};
 use super::set::{plan_new_member, store_root};
 use super::work::{Work, prepare};
+use super::worst_case;
 use crate::errors::{JsonError, WireError};
 use crate::parse::Argv;
 use crate::spec::{DbMut, commands};
 
 commands! { [Json]
-    "json.merge" 4 [Write DenyOom] key(1, Edit) path_write(302, json_merge) by_keys(peak::of_merge);
+    "json.merge" 4 [Write DenyOom] key(1, Edit) path_write(302, json_merge) by_keys(worst_case::of_merge);
 }
 
 fn json_merge(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {

@@ -6,7 +6,7 @@
 //! | `patterns`, `automaton`, `ascii_patterns` | regular expressions |
 //! | `work` | the limit on a command's work, and moving long work out of the lock |
 //! | `plan` | checking all of a write's changes before the first is made |
-//! | `peak` | bounds of the memory of writes |
+//! | `worst_case` | bounds of the memory of writes |
 //! | `render` | values as replies |
 //! | `indexed` | values for search indexes |
 //! | `get`, `inspect`, `set`, `merge`, `remove`, `scalars`, `arrays` | the commands |
@@ -24,7 +24,6 @@ mod merge;
 mod parser;
 mod path;
 mod patterns;
-mod peak;
 mod plan;
 mod remove;
 mod render;
@@ -34,6 +33,7 @@ mod set;
 #[cfg(test)]
 mod tests;
 mod work;
+mod worst_case;
 
 use crate::spec::Family;
 

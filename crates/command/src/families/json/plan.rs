@@ -22,7 +22,7 @@ const CHANGE_WORK_BYTES: usize = 256;
 pub struct Plan<'w> {
     pub work: &'w mut Work,
     /// What the document may still grow by. What the plan removes is not given back, because matches may overlap.
-    room_bytes: usize,
+    available_bytes: usize,
     pub changes: Changes,
 }
 
@@ -32,7 +32,7 @@ pub struct Changes(SmallVec<[(Location, Rc<Change>); 1]>);
 
 impl<'w> Plan<'w> {
     pub fn new(document: &Document, work: &'w mut Work) -> Self {
-        Self { work, room_bytes: DOCUMENT_BYTES_MAX.saturating_sub(document.bytes()), changes: Changes::default() }
+        Self { work, available_bytes: DOCUMENT_BYTES_MAX.saturating_sub(document.bytes()), changes: Changes::default() }
     }
 
     pub fn replace(&mut self, target: &Match<'_>, value: &Text) -> Result<(), JsonError> {
@@ -68,7 +68,7 @@ impl<'w> Plan<'w> {
             return Err(JsonError::TooDeep);
         }
         let added_bytes = (text.bytes.len() + 1).saturating_sub(replaced_bytes);
-        self.room_bytes = self.room_bytes.checked_sub(added_bytes).ok_or(TextError::TooLarge)?;
+        self.available_bytes = self.available_bytes.checked_sub(added_bytes).ok_or(TextError::TooLarge)?;
         self.work.spend(text.bytes.len())
     }
 

@@ -5,18 +5,18 @@ use kvorum_keyspace::types::json::{Kind, Text};
 use kvorum_protocol::Reply;
 
 use super::path::{LEGACY_ROOT, Path};
-use super::peak;
 use super::plan::{change, stored};
 use super::render::reply_count;
 use super::select::{Matches, select};
+use super::worst_case;
 use crate::errors::WireError;
 use crate::parse::Argv;
 use crate::spec::{DbMut, commands};
 
 commands! { [Json]
-    "json.del"    -2 [Write] key(1, Shrink) path_write(303, json_del) by_keys(peak::of_removal);
-    "json.forget" -2 [Write] key(1, Shrink) path_write(304, json_del) by_keys(peak::of_removal);
-    "json.clear"  -2 [Write] key(1, Shrink) path_write(305, json_clear) by_keys(peak::of_removal);
+    "json.del"    -2 [Write] key(1, Shrink) path_write(303, json_del) by_keys(worst_case::of_removal);
+    "json.forget" -2 [Write] key(1, Shrink) path_write(304, json_del) by_keys(worst_case::of_removal);
+    "json.clear"  -2 [Write] key(1, Shrink) path_write(305, json_clear) by_keys(worst_case::of_removal);
 }
 
 fn json_del(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {

@@ -5,19 +5,19 @@ use kvorum_keyspace::types::json::{Kind, Number, Text, quote};
 use kvorum_protocol::Reply;
 
 use super::path::{LEGACY_ROOT, Path};
-use super::peak;
 use super::plan::{change_each, parse_value};
 use super::render::{is_resp3, reply_count, reply_number, reply_optional, reply_results};
+use super::worst_case;
 use crate::errors::{JsonError, WireError};
 use crate::parse::Argv;
 use crate::spec::{DbMut, commands};
 
 commands! { [Json]
-    "json.numincrby"  4 [Write]         key(1, Update) path_write(306, json_numincrby) by_keys(peak::of_scalar);
-    "json.nummultby"  4 [Write]         key(1, Update) path_write(307, json_nummultby) by_keys(peak::of_scalar);
-    "json.numpowby"   4 [Write]         key(1, Update) path_write(308, json_numpowby) by_keys(peak::of_scalar);
-    "json.toggle"     3 [Write]         key(1, Update) path_write(309, json_toggle) by_keys(peak::of_scalar);
-    "json.strappend" -3 [Write DenyOom] key(1, Update) path_write(310, json_strappend) by_keys(peak::of_strappend);
+    "json.numincrby"  4 [Write]         key(1, Update) path_write(306, json_numincrby) by_keys(worst_case::of_scalar);
+    "json.nummultby"  4 [Write]         key(1, Update) path_write(307, json_nummultby) by_keys(worst_case::of_scalar);
+    "json.numpowby"   4 [Write]         key(1, Update) path_write(308, json_numpowby) by_keys(worst_case::of_scalar);
+    "json.toggle"     3 [Write]         key(1, Update) path_write(309, json_toggle) by_keys(worst_case::of_scalar);
+    "json.strappend" -3 [Write DenyOom] key(1, Update) path_write(310, json_strappend) by_keys(worst_case::of_strappend);
 }
 
 struct Arithmetic {

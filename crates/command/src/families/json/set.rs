@@ -7,17 +7,17 @@ use kvorum_keyspace::{AnyValue, Event, ValueType};
 use kvorum_protocol::Reply;
 
 use super::path::{Dialect, Path, Selector};
-use super::peak;
 use super::plan::{Plan, change, commit, parse_value, stored};
 use super::select::{Location, Match, select};
 use super::work::{VISIT_BYTES, Work, prepare};
+use super::worst_case;
 use crate::errors::{JsonError, WireError};
 use crate::parse::{Argv, Keyword};
 use crate::spec::{DbMut, Expiry, WORK_PER_BODY_BYTE, commands};
 
 commands! { [Json]
-    "json.set"  -4 [Write DenyOom] key(1, Edit) path_write(315, json_set) by_keys(peak::of_set);
-    "json.mset" -4 [Write DenyOom] keys(1, -1, 3, Edit) path_write(301, json_mset) by_keys(peak::of_mset);
+    "json.set"  -4 [Write DenyOom] key(1, Edit) path_write(315, json_set) by_keys(worst_case::of_set);
+    "json.mset" -4 [Write DenyOom] keys(1, -1, 3, Edit) path_write(301, json_mset) by_keys(worst_case::of_mset);
 }
 
 #[derive(Debug, Default)]

@@ -32,12 +32,12 @@ pub struct Work {
     /// Kept from one search to the next, so that a command with many keys pays for each pattern once.
     pub(super) patterns: Patterns,
     /// Set for a read that runs without its lock.
-    reply_room: Option<ReplyRoom>,
+    reply_memory: Option<ReplyMemory>,
 }
 
 /// How the text of a large reply is counted before it is built.
 #[derive(Debug)]
-struct ReplyRoom {
+struct ReplyMemory {
     meter: Option<Arc<dyn ReplyMeter>>,
     built_bytes: usize,
     /// The memory of the documents that are read.
@@ -63,7 +63,7 @@ impl Work {
             listed_bytes: 0,
             listed_bytes_max: usize::MAX,
             patterns: Patterns::default(),
-            reply_room: None,
+            reply_memory: None,
         }
     }
 
@@ -98,7 +98,7 @@ impl Work {
 
     /// Before a list of matches doubles: an error if a long read has no memory for that.
     pub(super) fn check_scratch(&self, bytes: usize) -> Result<(), JsonError> {
-        let meter = self.reply_room.as_ref().and_then(|room| room.meter.as_ref());
+        let meter = self.reply_memory.as_ref().and_then(|available| available.meter.as_ref());
         if bytes <= LOCKED_BYTES_MAX || meter.is_none_or(|meter| meter.add(bytes)) {
             Ok(())
         } else {
@@ -116,8 +116,8 @@ impl Work {
         measure: impl FnOnce(&mut Self, usize) -> Result<usize, JsonError>,
     ) -> Result<usize, JsonError> {
         let left_bytes = self.bytes_max.saturating_sub(self.spent_bytes);
-        let bytes = if self.reply_room.is_some() { measure(self, left_bytes)? } else { 0 };
-        let Some(ReplyRoom { meter, built_bytes, source_bytes }) = &mut self.reply_room else { return Ok(0) };
+        let bytes = if self.reply_memory.is_some() { measure(self, left_bytes)? } else { 0 };
+        let Some(ReplyMemory { meter, built_bytes, source_bytes }) = &mut self.reply_memory else { return Ok(0) };
         *built_bytes += bytes;
         if let Some(meter) = meter
             && (*built_bytes > meter.bytes_max().max(*source_bytes * ORDINARY_REPLY_PER_BYTE) || !meter.add(bytes))
@@ -189,9 +189,9 @@ pub fn read(
             reply.truncate(mark);
             db.work(WORK_BYTES_MAX)?;
             // In a transaction, the replies of the commands ahead are held too.
-            let room =
-                ReplyRoom { meter: reply.meter(), built_bytes: reply.total_len(), source_bytes: db.found_bytes() };
-            Ok(answer(&mut Work { reply_room: Some(room), ..Work::new(WORK_BYTES_MAX) }, reply)?)
+            let available =
+                ReplyMemory { meter: reply.meter(), built_bytes: reply.total_len(), source_bytes: db.found_bytes() };
+            Ok(answer(&mut Work { reply_memory: Some(available), ..Work::new(WORK_BYTES_MAX) }, reply)?)
         }
         result => Ok(result?),
     }

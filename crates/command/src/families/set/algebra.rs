@@ -11,7 +11,7 @@ use crate::errors::WireError;
 use crate::families::set::read::reply_members;
 use crate::families::zset::{SetOperation, measure_operation};
 use crate::parse::{Argv, parse_integer};
-use crate::spec::{Db, DbMut, EDIT_COPY_BYTES, Peak, Size, Sizing, check_scratch, commands};
+use crate::spec::{Db, DbMut, EDIT_COPY_BYTES, Size, Sizing, WorstCase, check_scratch, commands};
 
 commands! { [Set]
     "sinter"      -2 [Readonly] keys(1, -1, 1, Read) tips(Unordered) long_read(sinter);
@@ -19,11 +19,11 @@ commands! { [Set]
     "sdiff"       -2 [Readonly] keys(1, -1, 1, Read) tips(Unordered) long_read(sdiff);
     "sintercard"  -3 [Readonly] counted_keys(1, 1, Read, take_key_count) long_read(sintercard);
     "sinterstore" -3 [Write DenyOom] key(1, Replace) keys(2, -1, 1, Read) long_write(174, sinterstore)
-        by_keys(sinterstore_peak);
+        by_keys(sinterstore_worst_case);
     "sunionstore" -3 [Write DenyOom] key(1, Replace) keys(2, -1, 1, Read) long_write(175, sunionstore)
-        by_keys(sunionstore_peak);
+        by_keys(sunionstore_worst_case);
     "sdiffstore"  -3 [Write DenyOom] key(1, Replace) keys(2, -1, 1, Read) long_write(176, sdiffstore)
-        by_keys(sdiffstore_peak);
+        by_keys(sdiffstore_worst_case);
 }
 
 /// What a member takes in a set beside its bytes.
@@ -201,19 +201,19 @@ impl Operands {
     }
 }
 
-fn sinterstore_peak(args: Argv<'_>, sizing: &mut Sizing<'_>) -> Option<Peak> {
-    store_peak(Operation::Intersection, args, sizing)
+fn sinterstore_worst_case(args: Argv<'_>, sizing: &mut Sizing<'_>) -> Option<WorstCase> {
+    store_worst_case(Operation::Intersection, args, sizing)
 }
 
-fn sunionstore_peak(args: Argv<'_>, sizing: &mut Sizing<'_>) -> Option<Peak> {
-    store_peak(Operation::Union, args, sizing)
+fn sunionstore_worst_case(args: Argv<'_>, sizing: &mut Sizing<'_>) -> Option<WorstCase> {
+    store_worst_case(Operation::Union, args, sizing)
 }
 
-fn sdiffstore_peak(args: Argv<'_>, sizing: &mut Sizing<'_>) -> Option<Peak> {
-    store_peak(Operation::Difference, args, sizing)
+fn sdiffstore_worst_case(args: Argv<'_>, sizing: &mut Sizing<'_>) -> Option<WorstCase> {
+    store_worst_case(Operation::Difference, args, sizing)
 }
 
-fn store_peak(operation: Operation, mut args: Argv<'_>, sizing: &mut Sizing<'_>) -> Option<Peak> {
+fn store_worst_case(operation: Operation, mut args: Argv<'_>, sizing: &mut Sizing<'_>) -> Option<WorstCase> {
     let (destination, first) = (args.next()?, args.clone().next()?);
     // A difference may begin as a clone of its first source, so its result does not bound it.
     let measured = match operation {
@@ -233,5 +233,5 @@ fn store_peak(operation: Operation, mut args: Argv<'_>, sizing: &mut Sizing<'_>)
     let (size, copying_bytes) =
         (Size { bytes: members.bytes * 3 / 2, ..members }, sizing.copying_bytes(keys.into_iter()));
     sizing.replace(destination, size);
-    Some(Peak::keeping(size.bytes).and_working(copying_bytes))
+    Some(WorstCase::keeping(size.bytes).and_working(copying_bytes))
 }

@@ -4,11 +4,11 @@
 
 mod order;
 mod pattern;
-mod peak;
 mod request;
 mod run;
 mod texts;
 mod view;
+mod worst_case;
 
 pub use request::lookup_option;
 

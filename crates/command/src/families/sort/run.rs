@@ -11,17 +11,17 @@ use kvorum_protocol::Reply;
 use crate::errors::WireError;
 use crate::families::sort::order::{Order, Unsorted};
 use crate::families::sort::pattern::{LOOKUP_WORK_BYTES, look_up};
-use crate::families::sort::peak::sort_peak;
 use crate::families::sort::request::{Request, Sorting, Store, check_patterns, destination_index};
 use crate::families::sort::texts::Texts;
 use crate::families::sort::view::{BoundedRead, READ_WORK_BYTES_MAX, View, WORKER_WORK_BYTES_MAX};
+use crate::families::sort::worst_case::sort_worst_case;
 use crate::parse::Argv;
 use crate::spec::{Db, DbMut, KeyFind, check_reply_size, check_scratch, commands, reply_or_error};
 
 commands! { [Set SortedSet List Dangerous]
     "sort" -2 [Write DenyOom] key(1, Read)
         keyword_keys("STORE", 2, ONE_KEY, Replace, Argv::word) found_by(destination_index)
-        reach(check_patterns) long_write(280, sort) by_keys(sort_peak);
+        reach(check_patterns) long_write(280, sort) by_keys(sort_worst_case);
     "sort_ro" -2 [Readonly MovableKeys] key(1, Read) reach(check_patterns) long_read(sort_ro);
 }
 

@@ -6,15 +6,15 @@ use kvorum_runtime::clock::Timestamp;
 
 use crate::errors::{StreamError, WireError};
 use crate::families::stream::ids::{parse_id, parse_start, reply_id};
-use crate::families::stream::peak::xautoclaim_peak;
 use crate::families::stream::pending::{DeliveryAdder, delivery_adder, no_key_or_group};
 use crate::families::stream::read_group::{GroupChanges, reply_entries_by_id};
+use crate::families::stream::worst_case::xautoclaim_worst_case;
 use crate::parse::{Argv, Keyword};
 use crate::spec::{DbMut, commands};
 
 commands! { [Stream]
     "xclaim"     -6 [Write Fast] key(1, Edit) tips(Varies) write(241, xclaim) by_request(3, 2);
-    "xautoclaim" -6 [Write Fast] key(1, Shrink) tips(Varies) counted_write(242, xautoclaim, 6) by_keys(xautoclaim_peak);
+    "xautoclaim" -6 [Write Fast] key(1, Shrink) tips(Varies) counted_write(242, xautoclaim, 6) by_keys(xautoclaim_worst_case);
 }
 
 const COUNT_DEFAULT: usize = 100;

@@ -6,15 +6,15 @@ use kvorum_protocol::Reply;
 
 use crate::errors::{StreamError, WireError};
 use crate::families::stream::ids::{parse_id, parse_id_or_extreme};
-use crate::families::stream::peak::setid_peak;
 use crate::families::stream::range::ITEM_WORK_BYTES;
+use crate::families::stream::worst_case::setid_worst_case;
 use crate::parse::Argv;
 use crate::spec::{DbMut, commands};
 
 commands! { [Stream]
     "xgroup"               -2 [];
-    "xgroup|create"        -5 [Write DenyOom] key(2, Grow) write(235, create) by_keys(setid_peak);
-    "xgroup|setid"         -5 [Write]         key(2, Edit) write(236, setid) by_keys(setid_peak);
+    "xgroup|create"        -5 [Write DenyOom] key(2, Grow) write(235, create) by_keys(setid_worst_case);
+    "xgroup|setid"         -5 [Write]         key(2, Edit) write(236, setid) by_keys(setid_worst_case);
     "xgroup|destroy"        4 [Write]         key(2, Shrink) long_write(237, destroy) by_request(0, 1);
     "xgroup|createconsumer" 5 [Write DenyOom] key(2, Grow) write(238, createconsumer) by_request(2, 2);
     "xgroup|delconsumer"    5 [Write]         key(2, Shrink) long_write(239, delconsumer) by_request(0, 1);

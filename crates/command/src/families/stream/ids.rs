@@ -77,9 +77,9 @@ pub fn reply_id(id: StreamId, reply: &mut Reply) {
         return;
     }
     let mut text = [0; ID_TEXT_BYTES_MAX];
-    let mut room = &mut text[..];
-    write!(room, "{id}").expect("every id fits");
-    let len = ID_TEXT_BYTES_MAX - room.len();
+    let mut available = &mut text[..];
+    write!(available, "{id}").expect("every id fits");
+    let len = ID_TEXT_BYTES_MAX - available.len();
     reply.bulk(&text[..len]);
 }
 

@@ -7,13 +7,13 @@ mod group;
 mod idempotence;
 mod ids;
 mod info;
-mod peak;
 mod pending;
 mod range;
 mod read;
 mod read_group;
 mod release;
 mod trim;
+mod worst_case;
 
 use crate::spec::Family;
 

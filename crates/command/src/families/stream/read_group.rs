@@ -11,18 +11,18 @@ use kvorum_runtime::clock::Timestamp;
 
 use crate::errors::{StreamError, WireError};
 use crate::families::stream::ids::{parse_id, reply_id};
-use crate::families::stream::peak::xreadgroup_peak;
 use crate::families::stream::pending::{DeliveryAdder, delivery_adder};
 use crate::families::stream::range::{LOOKUP_WORK_BYTES, reply_entry, reply_entry_with};
 use crate::families::stream::read::{FIRST_HALF, ReadRequest, Reader, reply_key, reply_stream_count};
 use crate::families::stream::release::idle_queue_work_bytes;
+use crate::families::stream::worst_case::xreadgroup_worst_case;
 use crate::parse::Argv;
 use crate::spec::{DbMut, Expiry, Wait, commands};
 
 commands! { [Stream]
     "xreadgroup" -7 [Write Blocking]
         keyword_keys("STREAMS", 4, FIRST_HALF, Read, check_keys) found_by(first_key) long_write(234, xreadgroup)
-        by_keys(xreadgroup_peak);
+        by_keys(xreadgroup_worst_case);
 }
 
 /// Where a consumer reads from.

@@ -6,14 +6,14 @@ use kvorum_protocol::Reply;
 
 use crate::errors::{StreamError, WireError};
 use crate::families::stream::ids::{parse_id, take_id_words};
-use crate::families::stream::peak::xnack_peak;
 use crate::families::stream::pending::no_key_or_group;
 use crate::families::stream::range::LOOKUP_WORK_BYTES;
+use crate::families::stream::worst_case::xnack_worst_case;
 use crate::parse::{Argv, Keyword};
 use crate::spec::{DbMut, commands};
 
 commands! { [Stream]
-    "xnack" -7 [Write Fast] key(1, Edit) long_write(355, xnack) by_keys(xnack_peak);
+    "xnack" -7 [Write Fast] key(1, Edit) long_write(355, xnack) by_keys(xnack_worst_case);
 }
 
 /// What becomes of an entry's count of deliveries.

@@ -7,13 +7,13 @@ use kvorum_runtime::clock::Timestamp;
 use crate::errors::WireError;
 use crate::parse::{Argv, integer_argument};
 use crate::spec::{
-    Apply, DamagedBody, Op, OpCode, OpReader, OpWriter, Peak, STRING_BYTES_MAX, Sizing, commands, refuse,
+    Apply, DamagedBody, Op, OpCode, OpReader, OpWriter, STRING_BYTES_MAX, Sizing, WorstCase, commands, refuse,
 };
 
 commands! { [String]
-    "append"   3 [Write DenyOom Fast] key(1, Grow) planned(APPEND, plan_append, apply_append) by_keys(append_peak);
+    "append"   3 [Write DenyOom Fast] key(1, Grow) planned(APPEND, plan_append, apply_append) by_keys(append_worst_case);
     "setrange" 4 [Write DenyOom]      key(1, Edit) planned(SETRANGE, plan_setrange, apply_setrange)
-        by_keys(setrange_peak);
+        by_keys(setrange_worst_case);
 }
 
 /// Body: `key bytes | value bytes`.
@@ -99,17 +99,17 @@ pub fn large_patch<'a>(op: &'a Op, stamp: Timestamp, keyspace: &Keyspace) -> Opt
     fits.then(|| Patch::new(offset, value))
 }
 
-fn append_peak(mut args: Argv<'_>, sizing: &mut Sizing<'_>) -> Option<Peak> {
+fn append_worst_case(mut args: Argv<'_>, sizing: &mut Sizing<'_>) -> Option<WorstCase> {
     let (key, bytes) = (args.next()?, args.next()?.len() as u64);
     let stored = sizing.stored(key, |entry| if entry.is_string() { entry.value_len() } else { 0 }).unwrap_or(0);
     let start = stored as u64 + sizing.noted(key).added.bytes;
     // The last piece has room to grow, which may be as much again.
-    let room_bytes = bytes.min(PIECE_BYTES as u64);
-    let peak = sizing.edit_string(key, start + bytes, &[stored.saturating_sub(1)], bytes + room_bytes);
-    Some(Peak { counted_bytes: bytes, ..peak })
+    let available_bytes = bytes.min(PIECE_BYTES as u64);
+    let worst_case = sizing.edit_string(key, start + bytes, &[stored.saturating_sub(1)], bytes + available_bytes);
+    Some(WorstCase { counted_bytes: bytes, ..worst_case })
 }
 
-fn setrange_peak(mut args: Argv<'_>, sizing: &mut Sizing<'_>) -> Option<Peak> {
+fn setrange_worst_case(mut args: Argv<'_>, sizing: &mut Sizing<'_>) -> Option<WorstCase> {
     let key = args.next()?;
     // The offset follows the key, as a number instead of a word.
     let (offset, value) = sizing.body.get(4 + key.len()..)?.split_first_chunk()?;

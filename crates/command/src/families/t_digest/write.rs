@@ -9,14 +9,14 @@ use smallvec::SmallVec;
 
 use crate::errors::{TDigestError, WireError};
 use crate::parse::{Argv, parse_double, parse_integer};
-use crate::spec::{DbMut, Peak, Size, Sizing, commands};
+use crate::spec::{DbMut, Size, Sizing, WorstCase, commands};
 
 commands! { [TDigest]
     "tdigest.create" -2 [Write DenyOom Fast] key(1, Grow) write(550, tdigest_create) by_request(1, 1);
     "tdigest.reset"   2 [Write DenyOom Fast] key(1, Shrink) write(551, tdigest_reset) by_request(0, 0);
-    "tdigest.add"    -3 [Write DenyOom]      key(1, Grow) write(552, tdigest_add) by_keys(add_peak);
+    "tdigest.add"    -3 [Write DenyOom]      key(1, Grow) write(552, tdigest_add) by_keys(add_worst_case);
     "tdigest.merge"  -4 [Write DenyOom]      key(1, Edit) counted_keys(2, 1, Read, merge_keys)
-        long_write(553, tdigest_merge) by_keys(merge_peak);
+        long_write(553, tdigest_merge) by_keys(merge_worst_case);
 }
 
 const DEFAULT_COMPRESSION: u32 = 100;
@@ -122,21 +122,21 @@ fn merge_keys<'a>(args: &mut Argv<'a>) -> Result<(&'a [u8], Take<Argv<'a>>), Wir
 }
 
 /// Any value may be the one that makes the digest merge its buffer.
-fn add_peak(mut args: Argv<'_>, sizing: &mut Sizing<'_>) -> Option<Peak> {
+fn add_worst_case(mut args: Argv<'_>, sizing: &mut Sizing<'_>) -> Option<WorstCase> {
     let (key, added_bytes) = (args.next()?, within_limit(args.len() as u64 * STORED_CENTROID_BYTES));
     sizing.grow(key, Size { bytes: added_bytes, len: 0 });
-    Some(Peak::keeping(added_bytes).and_working(WORKING_PER_STORED_BYTE * within_limit(sizing.size(key).bytes)))
+    Some(WorstCase::keeping(added_bytes).and_working(WORKING_PER_STORED_BYTE * within_limit(sizing.size(key).bytes)))
 }
 
 /// The result and one source at a time are decoded.
-fn merge_peak(mut args: Argv<'_>, sizing: &mut Sizing<'_>) -> Option<Peak> {
+fn merge_worst_case(mut args: Argv<'_>, sizing: &mut Sizing<'_>) -> Option<WorstCase> {
     let (destination, keys) = merge_keys(&mut args).ok()?;
     let clones_bytes = (keys.len() * size_of::<TDigest>()) as u64;
     let sizes = keys.chain([destination]).map(|key| within_limit(sizing.size(key).bytes));
     let (sum, largest) = sizes.fold((0, 0), |(sum, largest), bytes| (sum + bytes, bytes.max(largest)));
     let bytes = within_limit(sum);
     sizing.replace(destination, Size { bytes, len: 0 });
-    Some(Peak::keeping(bytes).and_working(WORKING_PER_STORED_BYTE * (bytes + largest) + clones_bytes))
+    Some(WorstCase::keeping(bytes).and_working(WORKING_PER_STORED_BYTE * (bytes + largest) + clones_bytes))
 }
 
 /// No digest takes more memory than the result.

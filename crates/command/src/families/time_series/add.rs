@@ -4,7 +4,7 @@ use kvorum_keyspace::Event;
 use kvorum_keyspace::types::time_series::{Added, DuplicatePolicy, Refusal, Sample, TimeSeries};
 use kvorum_protocol::Reply;
 
-use super::cost::{deletion_bytes, madd_peak};
+use super::cost::{deletion_bytes, madd_worst_case};
 use super::late::LateSamples;
 use super::links::{deliver, prune};
 use super::options::{Options, as_module_error, parse_times, sample_time, sample_value};
@@ -15,7 +15,7 @@ use crate::spec::{DbMut, commands};
 // Six times the request is enough for a sample in each of `RULE_COUNT_MAX` destinations.
 commands! { [TimeSeries]
     "ts.add"    -4 [Write DenyOom] key(1, Edit) series_write(562, ts_add) by_request(6, 2);
-    "ts.madd"   -4 [Write DenyOom] keys(1, -1, 3, Edit) series_write(563, ts_madd) by_keys(madd_peak);
+    "ts.madd"   -4 [Write DenyOom] keys(1, -1, 3, Edit) series_write(563, ts_madd) by_keys(madd_worst_case);
     "ts.incrby" -3 [Write DenyOom] key(1, Update) series_write(564, ts_incrby) by_request(6, 2);
     "ts.decrby" -3 [Write DenyOom] key(1, Update) series_write(565, ts_decrby) by_request(6, 2);
     "ts.del"     4 [Write]         key(1, Edit) long_write(566, ts_del) by_request(6, 0);

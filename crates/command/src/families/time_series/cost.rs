@@ -7,7 +7,7 @@ use kvorum_keyspace::types::time_series::{RULE_COUNT_MAX, SAMPLE_BYTES_MAX, Time
 
 use super::options::parse_time;
 use crate::parse::Argv;
-use crate::spec::{Peak, Size, Sizing};
+use crate::spec::{Size, Sizing, WorstCase};
 
 /// A sample with its share of a run's head, in a leaf that may be half empty.
 const STORED_SAMPLE_BYTES: u64 = 2 * (SAMPLE_BYTES_MAX as u64 + 4);
@@ -49,8 +49,8 @@ pub(super) fn deletion_bytes(series: &TimeSeries, times: &RangeInclusive<u64>) -
 }
 
 /// Each sample may close a bucket of each rule of its series.
-pub(super) fn madd_peak(args: Argv<'_>, sizing: &mut Sizing<'_>) -> Option<Peak> {
-    let (mut counts, mut peak) = (BTreeMap::<&[u8], u64>::new(), Peak::default());
+pub(super) fn madd_worst_case(args: Argv<'_>, sizing: &mut Sizing<'_>) -> Option<WorstCase> {
+    let (mut counts, mut worst_case) = (BTreeMap::<&[u8], u64>::new(), WorstCase::default());
     args.step_by(3).for_each(|key| *counts.entry(key).or_default() += 1);
     for (key, count) in counts {
         let series = sizing.collection::<TimeSeries>(key);
@@ -72,7 +72,7 @@ pub(super) fn madd_peak(args: Argv<'_>, sizing: &mut Sizing<'_>) -> Option<Peak>
             series_count * STEP_BYTES_MAX
         };
         let kept_bytes = series_count * added.bytes + step_bytes;
-        peak = peak.then(Peak { kept_bytes, ..Peak::keeping(series_count * added.bytes) });
+        worst_case = worst_case.then(WorstCase { kept_bytes, ..WorstCase::keeping(series_count * added.bytes) });
     }
-    Some(peak)
+    Some(worst_case)
 }

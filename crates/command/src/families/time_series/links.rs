@@ -16,10 +16,10 @@ use super::options::{as_module_error, parse_time};
 use super::query::parse_aggregation;
 use crate::errors::{TimeSeriesError, WireError};
 use crate::parse::Argv;
-use crate::spec::{Apply, DbMut, Peak, Size, Sizing, commands};
+use crate::spec::{Apply, DbMut, Size, Sizing, WorstCase, commands};
 
 commands! { [TimeSeries]
-    "ts.createrule" -6 [Write Fast] keys(1, 2, 1, Edit) long_write(567, ts_createrule) by_keys(createrule_peak);
+    "ts.createrule" -6 [Write Fast] keys(1, 2, 1, Edit) long_write(567, ts_createrule) by_keys(createrule_worst_case);
     "ts.deleterule"  3 [Write Fast] keys(1, 2, 1, Edit) write(568, ts_deleterule) by_request(0, 0);
 }
 
@@ -224,11 +224,11 @@ fn parse_rule(mut args: Argv<'_>) -> Result<Rule, WireError> {
 }
 
 /// The source counts as replaced, because the bounds of later writes depend on its number of rules.
-fn createrule_peak(mut args: Argv<'_>, sizing: &mut Sizing<'_>) -> Option<Peak> {
+fn createrule_worst_case(mut args: Argv<'_>, sizing: &mut Sizing<'_>) -> Option<WorstCase> {
     let link = Size { bytes: LINK_BYTES_MAX, len: 1 };
     sizing.replace(args.next()?, link);
     sizing.grow(args.next()?, link);
-    Some(Peak::keeping(LINK_BYTES_MAX))
+    Some(WorstCase::keeping(LINK_BYTES_MAX))
 }
 
 /// Changes the links of a series that the op has just found.

@@ -7,10 +7,10 @@ use kvorum_protocol::Reply;
 use super::read::work_bytes;
 use crate::errors::{TopKError, WireError};
 use crate::parse::{Argv, parse_double, parse_integer};
-use crate::spec::{DbMut, Peak, Size, Sizing, commands};
+use crate::spec::{DbMut, Size, Sizing, WorstCase, commands};
 
 commands! { [TopK]
-    "topk.reserve" -3 [Write DenyOom Fast] key(1, Grow) long_write(540, topk_reserve) by_keys(reserve_peak);
+    "topk.reserve" -3 [Write DenyOom Fast] key(1, Grow) long_write(540, topk_reserve) by_keys(reserve_worst_case);
     "topk.add"     -3 [Write DenyOom]      key(1, Update) write(541, topk_add) by_request(1, 1);
     "topk.incrby"  -4 [Write DenyOom]      key(1, Update) write(542, topk_incrby) by_request(1, 1);
 }
@@ -95,10 +95,10 @@ fn add_all<'a>(
 }
 
 /// Pages are appended, so their leaves are full.
-fn reserve_peak(mut args: Argv<'_>, sizing: &mut Sizing<'_>) -> Option<Peak> {
+fn reserve_worst_case(mut args: Argv<'_>, sizing: &mut Sizing<'_>) -> Option<WorstCase> {
     let (key, bytes) = (args.next()?, top_k_bytes(args)? as u64 * 9 / 8);
     sizing.replace(key, Size { bytes, len: 0 });
-    Some(Peak::keeping(bytes))
+    Some(WorstCase::keeping(bytes))
 }
 
 fn parse_dimensions(mut args: Argv<'_>) -> Result<Dimensions, TopKError> {

@@ -59,9 +59,9 @@ impl Replica {
     }
 
     /// Returns the memory of the graph.
-    fn catch_up(&self, room_bytes: u64) -> u64 {
+    fn catch_up(&self, available_bytes: u64) -> u64 {
         let mut steps =
-            std::iter::repeat_with(|| self.graphs.keep_up(&self.keyspace, room_bytes, &Unlimited)).take(1000);
+            std::iter::repeat_with(|| self.graphs.keep_up(&self.keyspace, available_bytes, &Unlimited)).take(1000);
         steps.find(|progress| !progress.has_worked).expect("upkeep comes to an end").bytes
     }
 

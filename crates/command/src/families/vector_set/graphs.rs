@@ -54,8 +54,8 @@ impl VectorGraphs {
     /// Blocks. Does one step of each graph's upkeep. Only one caller may do so at a time.
     ///
     /// § A graph is optional, so it must not take the last memory. It grows only while all that it still lacks would
-    /// fit into half of `room_bytes`.
-    pub fn keep_up(&self, keyspace: &Keyspace, mut room_bytes: u64, memory: &dyn Allowance) -> GraphProgress {
+    /// fit into half of `available_bytes`.
+    pub fn keep_up(&self, keyspace: &Keyspace, mut available_bytes: u64, memory: &dyn Allowance) -> GraphProgress {
         let (graphs, mut progress) = (self.graphs.lock().clone(), GraphProgress::default());
         for (address, graph) in graphs {
             let Some(set) = stored_set(keyspace, &address).filter(|set| set.len() >= self.len_min / 2) else {
@@ -63,8 +63,8 @@ impl VectorGraphs {
                 continue;
             };
             let lacking_bytes = graph.read().lacking_bytes(&set);
-            let fits = lacking_bytes <= room_bytes / 2;
-            room_bytes -= if fits { lacking_bytes } else { 0 };
+            let fits = lacking_bytes <= available_bytes / 2;
+            available_bytes -= if fits { lacking_bytes } else { 0 };
             let is_ready = graph.read().index.unlinked_count() < STEP_VECTORS;
             progress.has_worked |= follow(&graph, set, if fits && is_ready { STEP_VECTORS } else { 0 }, memory);
             for _ in 0..STEP_VECTORS {

@@ -7,10 +7,10 @@ use kvorum_protocol::Reply;
 
 use crate::errors::{SortedSetError, WireError};
 use crate::families::zset::inputs::{Aggregate, Inputs, Operation, Sources};
-use crate::families::zset::peak;
 use crate::families::zset::results::{Layout, store_members};
+use crate::families::zset::worst_case;
 use crate::parse::{Argv, Keyword, count_from, parse_double};
-use crate::spec::{Db, DbMut, Peak, Sizing, commands};
+use crate::spec::{Db, DbMut, Sizing, WorstCase, commands};
 
 commands! { [SortedSet]
     "zunion" -3 [Readonly] counted_keys(1, 1, Read, zunion_keys) long_read(zunion);
@@ -18,11 +18,11 @@ commands! { [SortedSet]
     "zdiff" -3 [Readonly] counted_keys(1, 1, Read, zdiff_keys) long_read(zdiff);
     "zintercard" -3 [Readonly] counted_keys(1, 1, Read, zintercard_keys) long_read(zintercard);
     "zunionstore" -4 [Write DenyOom] key(1, Replace) counted_keys(2, 1, Read, zunionstore_keys)
-        long_write(203, zunionstore) by_keys(zunionstore_peak);
+        long_write(203, zunionstore) by_keys(zunionstore_worst_case);
     "zinterstore" -4 [Write DenyOom] key(1, Replace) counted_keys(2, 1, Read, zinterstore_keys)
-        long_write(204, zinterstore) by_keys(zinterstore_peak);
+        long_write(204, zinterstore) by_keys(zinterstore_worst_case);
     "zdiffstore" -4 [Write DenyOom] key(1, Replace) counted_keys(2, 1, Read, zdiffstore_keys)
-        long_write(205, zdiffstore) by_keys(zdiffstore_peak);
+        long_write(205, zdiffstore) by_keys(zdiffstore_worst_case);
 }
 
 type Keys<'a> = Take<Argv<'a>>;
@@ -188,14 +188,14 @@ impl Options {
     }
 }
 
-fn zunionstore_peak(mut args: Argv<'_>, sizing: &mut Sizing<'_>) -> Option<Peak> {
-    peak::of_operation(Operation::Union, zunionstore_keys(&mut args).ok()?, sizing)
+fn zunionstore_worst_case(mut args: Argv<'_>, sizing: &mut Sizing<'_>) -> Option<WorstCase> {
+    worst_case::of_operation(Operation::Union, zunionstore_keys(&mut args).ok()?, sizing)
 }
 
-fn zinterstore_peak(mut args: Argv<'_>, sizing: &mut Sizing<'_>) -> Option<Peak> {
-    peak::of_operation(Operation::Intersection, zinterstore_keys(&mut args).ok()?, sizing)
+fn zinterstore_worst_case(mut args: Argv<'_>, sizing: &mut Sizing<'_>) -> Option<WorstCase> {
+    worst_case::of_operation(Operation::Intersection, zinterstore_keys(&mut args).ok()?, sizing)
 }
 
-fn zdiffstore_peak(mut args: Argv<'_>, sizing: &mut Sizing<'_>) -> Option<Peak> {
-    peak::of_operation(Operation::Difference, zdiffstore_keys(&mut args).ok()?, sizing)
+fn zdiffstore_worst_case(mut args: Argv<'_>, sizing: &mut Sizing<'_>) -> Option<WorstCase> {
+    worst_case::of_operation(Operation::Difference, zdiffstore_keys(&mut args).ok()?, sizing)
 }

@@ -4,18 +4,18 @@ mod add;
 mod combine;
 mod inputs;
 mod lookup;
-mod peak;
 mod pop;
 mod range;
 mod results;
 mod selection;
+mod worst_case;
 
 pub use add::{AddOptions, add_members};
 pub(crate) use inputs::Operation as SetOperation;
 pub use lookup::reply_per_member;
-pub(crate) use peak::{measure as measure_operation, of_selection as selection_peak};
 pub(crate) use range::unlisted_member_count;
 pub use results::store_members;
+pub(crate) use worst_case::{measure as measure_operation, of_selection as selection_worst_case};
 
 use crate::spec::Family;
 

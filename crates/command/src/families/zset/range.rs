@@ -5,12 +5,12 @@ use kvorum_keyspace::types::zset::SortedSet;
 use kvorum_protocol::Reply;
 
 use crate::errors::WireError;
-use crate::families::zset::peak;
 use crate::families::zset::results::{Layout, store_members};
 use crate::families::zset::selection::Direction::{Ascending, Descending};
 use crate::families::zset::selection::{By, Form, Selection};
+use crate::families::zset::worst_case;
 use crate::parse::Argv;
-use crate::spec::{Db, DbMut, Peak, Sizing, commands};
+use crate::spec::{Db, DbMut, Sizing, WorstCase, commands};
 
 commands! { [SortedSet]
     "zrange" -4 [Readonly] key(1, Read) long_read(zrange);
@@ -22,7 +22,7 @@ commands! { [SortedSet]
     "zcount" 4 [Readonly Fast] key(1, Read) long_read(zcount);
     "zlexcount" 4 [Readonly Fast] key(1, Read) long_read(zlexcount);
     "zrangestore" -5 [Write DenyOom] key(1, Replace) key(2, Read) long_write(193, zrangestore)
-        by_keys(zrangestore_peak);
+        by_keys(zrangestore_worst_case);
     "zremrangebyrank" 4 [Write] key(1, Shrink) long_write(194, zremrangebyrank) by_request(0, 1);
     "zremrangebyscore" 4 [Write] key(1, Shrink) long_write(195, zremrangebyscore) by_request(0, 1);
     "zremrangebylex" 4 [Write] key(1, Shrink) long_write(196, zremrangebylex) by_request(0, 1);
@@ -80,10 +80,10 @@ fn count(mut args: Argv<'_>, by: By, db: &mut Db<'_>, reply: &mut Reply) -> Resu
     Ok(())
 }
 
-fn zrangestore_peak(mut args: Argv<'_>, sizing: &mut Sizing<'_>) -> Option<Peak> {
+fn zrangestore_worst_case(mut args: Argv<'_>, sizing: &mut Sizing<'_>) -> Option<WorstCase> {
     let (destination, source, selection) = (args.next()?, args.next()?, Selection::parse(args, Form::Store).ok()?);
     let ranks = sizing.collection::<SortedSet>(source).map(|zset| selection.ranks(&zset));
-    Some(peak::of_selection((destination, source), ranks.as_slice(), usize::MAX, sizing))
+    Some(worst_case::of_selection((destination, source), ranks.as_slice(), usize::MAX, sizing))
 }
 
 fn zrangestore(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {

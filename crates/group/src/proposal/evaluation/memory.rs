@@ -9,9 +9,9 @@
 //!
 //! § The meter decides whether and when a request is logged, never what a logged op does.
 
-use kvorum_command::{Copies, NeededStubs, Outline, Peak, Precision, op};
+use kvorum_command::{Copies, NeededStubs, Outline, Precision, WorstCase, op};
 use kvorum_keyspace::{NotOwned, Picked};
-use kvorum_runtime::ledger::Reservation;
+use kvorum_runtime::ledger::MeteredReservation;
 
 use crate::credit::copying_bytes;
 use crate::proposal::evaluation::Evaluation;
@@ -56,7 +56,7 @@ impl Evaluation<'_> {
     }
 
     #[doc(hidden)]
-    pub fn reservation(&mut self) -> &mut Reservation {
+    pub fn reservation(&mut self) -> &mut MeteredReservation {
         &mut self.reservation
     }
 
@@ -64,9 +64,9 @@ impl Evaluation<'_> {
     /// that allocates without end must not empty a cache, so that ends at a third of what evictions could free.
     #[doc(hidden)]
     pub fn awaits_more_than(&mut self, bytes: u64) -> bool {
-        let may_wait = bytes <= (self.fitting.room.hoped_bytes() / 3).min(self.fitting.awaited_bytes_max);
+        let may_wait = bytes <= (self.fitting.headroom.hoped_bytes() / 3).min(self.fitting.awaited_bytes_max);
         if may_wait {
-            (self.fitting.lacked, self.has_overrun) = (Some(Peak::working(bytes)), true);
+            (self.fitting.lacked, self.has_overrun) = (Some(WorstCase::working(bytes)), true);
         }
         may_wait
     }
@@ -74,7 +74,7 @@ impl Evaluation<'_> {
     /// A checkpoint, ahead of a step that allocates at most `bytes`.
     #[inline]
     pub(super) fn reserve(&mut self, bytes: u64) -> Result<(), NotOwned> {
-        if self.has_room_for(bytes) { Ok(()) } else { Err(self.note_shortage()) }
+        if self.has_capacity_for(bytes) { Ok(()) } else { Err(self.note_shortage()) }
     }
 
     /// § To be called before the op at `start` runs on the scratch copy.
@@ -95,7 +95,7 @@ impl Evaluation<'_> {
         let op = self.op_at(start);
         let own_bytes = self.fitting.scratch_bytes(op);
         let table_bytes = self.scratch.table_copy_bytes(op.possible_keys(), op.header.database);
-        if self.has_room_for(own_bytes + copied_bytes + table_bytes) {
+        if self.has_capacity_for(own_bytes + copied_bytes + table_bytes) {
             return Ok(());
         }
         self.begin_long_work()?;
@@ -108,7 +108,7 @@ impl Evaluation<'_> {
 
     /// § The ops are copied once more, when their buffer grows and when they become an entry.
     #[inline]
-    fn has_room_for(&mut self, bytes: u64) -> bool {
+    fn has_capacity_for(&mut self, bytes: u64) -> bool {
         self.reservation.later_bytes = self.chunk.ops.len() as u64;
         self.reservation.reserve(bytes).is_some()
     }

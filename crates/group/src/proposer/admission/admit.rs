@@ -7,7 +7,7 @@ use tokio::time::Instant;
 
 use crate::memory::Evictor;
 use crate::proposal::{Load, Submission};
-use crate::proposer::admission::room::RoomState;
+use crate::proposer::admission::eviction::EvictionState;
 use crate::proposer::admission::waiting::Waiting;
 use crate::proposer::round::Round;
 use crate::state_machine::GroupState;
@@ -18,7 +18,7 @@ const LARGE_BYTES_MIN: usize = 64 << 10;
 pub struct Admission {
     pub(super) state: Arc<GroupState>,
     pub(super) evictor: Evictor,
-    pub(super) room: RoomState,
+    pub(super) eviction: EvictionState,
     pub waiting: Waiting,
     /// No entry is formed before this time; see `keep_pace`.
     pub(super) paced_until: Option<Instant>,
@@ -28,7 +28,7 @@ pub struct Admission {
 impl Admission {
     pub fn new(state: Arc<GroupState>, evictor: Evictor, space: Arc<Space>) -> Self {
         let waiting = Waiting::new(evictor.memory.clone(), evictor.account.clone());
-        Self { state, evictor, room: RoomState::default(), waiting, paced_until: None, space }
+        Self { state, evictor, eviction: EvictionState::default(), waiting, paced_until: None, space }
     }
 
     /// Leaves in `submissions` what the next entry is to hold, with its evictions and the attempts of blocked clients,

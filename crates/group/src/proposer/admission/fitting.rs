@@ -14,15 +14,15 @@
 use std::time::Duration;
 
 use kvorum_command::op::late_sample_bytes;
-use kvorum_command::{Forecast, Outline, Peak, WireError, can_be_measured, read_keys};
+use kvorum_command::{Forecast, Outline, WireError, WorstCase, can_be_measured, read_keys};
 use kvorum_protocol::Reply;
 use kvorum_raft::blocking;
-use kvorum_runtime::ledger::{Grant, Part, signed};
+use kvorum_runtime::ledger::{Part, Reservation, signed};
 use kvorum_runtime::platform;
 use smallvec::SmallVec;
 use tokio::time::Instant;
 
-use crate::credit::{Fitting, Loan, Room, needed_bytes};
+use crate::credit::{Fitting, Headroom, Loan, needed_bytes};
 use crate::proposal::{Allowance, Chunk, ChunkOutcome, Item, Load, Submission};
 use crate::proposer::admission::Admission;
 use crate::proposer::admission::waiting::LARGE_BYTES_MIN;
@@ -55,27 +55,33 @@ struct Place {
 
 impl Admission {
     pub fn begin_fitting(&self, round: &Round<'_>) -> Fitting {
-        let (mut in_flight, mut earlier) = (Peak::default(), SmallVec::<[_; 4]>::new());
+        let (mut in_flight, mut earlier) = (WorstCase::default(), SmallVec::<[_; 4]>::new());
         round.window().all(|entry| {
-            if let Some(Load { peak, effects, .. }) = &entry.load {
-                in_flight =
-                    Peak { fetched_bytes: in_flight.fetched_bytes + peak.fetched_bytes, ..in_flight.then(*peak) };
+            if let Some(Load { worst_case, effects, .. }) = &entry.load {
+                in_flight = WorstCase {
+                    fetched_bytes: in_flight.fetched_bytes + worst_case.fetched_bytes,
+                    ..in_flight.then(*worst_case)
+                };
                 earlier.push(effects.clone());
             }
             true
         });
         let mut fitting =
-            Fitting::new(Forecast::new(self.state.present_level(), earlier), self.room().behind(in_flight));
+            Fitting::new(Forecast::new(self.state.present_level(), earlier), self.headroom().behind(in_flight));
         fitting.awaited_bytes_max = self.waiting.awaited_bytes_max();
         fitting
     }
 
     /// Takes a finished entry from the credit.
     pub fn spend(&mut self, fitting: Fitting, loan: Option<Loan>) -> Load {
-        let bytes = fitting.peak.logged_bytes.saturating_add(fitting.unannounced_bytes).min(fitting.peak.counted_bytes);
-        self.evictor.memory.credit.spend(bytes + fitting.peak.fetched_bytes);
-        if fitting.room.is_low {
-            let part = (bytes as f64 / fitting.room.free_bytes().max(1) as f64).min(1.0);
+        let bytes = fitting
+            .worst_case
+            .logged_bytes
+            .saturating_add(fitting.unannounced_bytes)
+            .min(fitting.worst_case.counted_bytes);
+        self.evictor.memory.credit.spend(bytes + fitting.worst_case.fetched_bytes);
+        if fitting.headroom.is_low {
+            let part = (bytes as f64 / fitting.headroom.free_bytes().max(1) as f64).min(1.0);
             self.paced_until =
                 self.paced_until.max(Some(Instant::now())).map(|from| from + PACE_TIME.mul_f64(part).min(PAUSE_MAX));
         }
@@ -106,20 +112,20 @@ impl Admission {
         Box::pin(self.fit_slowly(round, submissions)).await
     }
 
-    /// Borrows `peak` on the group's nodes, if it exceeds the credit. The result says whether the ops may be logged,
+    /// Borrows `worst_case` on the group's nodes, if it exceeds the credit. The result says whether the ops may be logged,
     /// and is `None` if the leadership has ended.
-    pub async fn borrow(&self, round: &mut Round<'_>, peak: Peak) -> Option<(bool, Option<Loan>)> {
-        if needed_bytes(peak) <= LARGE_BYTES_MIN || self.room().is_within_credit(peak) {
+    pub async fn borrow(&self, round: &mut Round<'_>, worst_case: WorstCase) -> Option<(bool, Option<Loan>)> {
+        if needed_bytes(worst_case) <= LARGE_BYTES_MIN || self.headroom().is_within_credit(worst_case) {
             return Some((true, None));
         }
         let memory = &self.evictor.memory;
-        let mut local = Grant::new(&memory.ledger, Part::Writes);
+        let mut local = Reservation::new(&memory.ledger, Part::Writes);
         // A long DEL needs only its entry, which may have taken this node into its reserve.
-        let needs_only_entry = Peak { logged_bytes: 0, ..peak } == Peak::default();
-        if !needs_only_entry && !local.try_resize(peak.bytes()) {
+        let needs_only_entry = WorstCase { logged_bytes: 0, ..worst_case } == WorstCase::default();
+        if !needs_only_entry && !local.try_resize(worst_case.bytes()) {
             return Some((false, None));
         }
-        let loan = memory.credit.borrow(self.state.id, needed_bytes(peak), local);
+        let loan = memory.credit.borrow(self.state.id, needed_bytes(worst_case), local);
         memory.report_due.notify_one();
         loop {
             if let Some(is_granted) = loan.is_granted() {
@@ -130,7 +136,7 @@ impl Admission {
     }
 
     /// How much transactions and scripts may add under `maxmemory` or a cache's capacity. Entries in flight are
-    /// ignored: they add little, or the proposer has waited for them (`room.rs`).
+    /// ignored: they add little, or the proposer has waited for them (`eviction.rs`).
     pub fn allowance(&self) -> Allowance {
         let (memory, limit_bytes) = (&self.evictor.memory, self.evictor.memory.limit_bytes());
         let reply_bytes = memory.evaluated_reply_bytes_max();
@@ -139,10 +145,11 @@ impl Admission {
         }
         let demand = memory.demand(self.state.id, 0);
         let evictable_bytes = if demand.has_help { limit_bytes } else { demand.evictable_bytes };
-        let room_bytes = demand.excess_bytes.min(0).unsigned_abs().saturating_add(evictable_bytes).min(limit_bytes);
+        let available_bytes =
+            demand.excess_bytes.min(0).unsigned_abs().saturating_add(evictable_bytes).min(limit_bytes);
         Allowance {
             entry_bytes: limit_bytes / UNANNOUNCED_PART,
-            request_bytes: room_bytes.saturating_add(OVERSHOOT_BYTES_MAX),
+            request_bytes: available_bytes.saturating_add(OVERSHOOT_BYTES_MAX),
             reply_bytes,
         }
     }
@@ -173,8 +180,8 @@ impl Admission {
         end_entry_where(round, submissions, |_| true, ends_entry);
     }
 
-    fn room(&self) -> Room {
-        self.evictor.memory.room(self.state.id)
+    fn headroom(&self) -> Headroom {
+        self.evictor.memory.headroom(self.state.id)
     }
 
     /// A node's groups decide at the same time, so each uses only its share of half of the room below the limit.
@@ -206,15 +213,15 @@ impl Admission {
                 (fitting, fits) = self.measure(round, submissions, first).await?;
                 end = Some(Place { submission: first, op: 1 });
             }
-            if fits && let (true, loan) = self.borrow(round, fitting.peak).await? {
+            if fits && let (true, loan) = self.borrow(round, fitting.worst_case).await? {
                 end.into_iter().for_each(|end| end_entry_before(round, end, submissions));
                 return Some(self.spend(fitting, loan));
             }
             // Without the loan for their quick bounds, the first op gets a turn by itself.
             if is_alone {
                 let submission = submissions.remove(first);
-                let refused = match if fits { Some(fitting.peak) } else { fitting.lacked } {
-                    Some(peak) => self.waiting.add_measured(submission, peak),
+                let refused = match if fits { Some(fitting.worst_case) } else { fitting.lacked } {
+                    Some(worst_case) => self.waiting.add_measured(submission, worst_case),
                     None => Some(submission),
                 };
                 if let Some(submission) = refused {
@@ -240,12 +247,13 @@ impl Admission {
         let ledger = self.evictor.memory.ledger.clone();
         let measure = move || {
             let op = Outline::all(submission.chunk.op_bytes()).next().expect("the chunk has an op");
-            let room = if op.deletes_keys() { fitting.room.for_freeing() } else { fitting.room };
-            fitting.room = room.for_built_entry(Peak { logged_bytes: op.body.len() as u64, ..Peak::default() });
+            let headroom = if op.deletes_keys() { fitting.headroom.for_freeing() } else { fitting.headroom };
+            fitting.headroom =
+                headroom.for_built_entry(WorstCase { logged_bytes: op.body.len() as u64, ..WorstCase::default() });
             let fits = fitting.try_add_measured(op, &state.keyspace);
             // § The pages that measuring has used must not deny the write its loan, or it would be measured again.
-            let bytes = fitting.peak.bytes();
-            if is_long && fits && bytes > LARGE_BYTES_MIN && signed(bytes) > ledger.measure().grantable_bytes() {
+            let bytes = fitting.worst_case.bytes();
+            if is_long && fits && bytes > LARGE_BYTES_MIN && signed(bytes) > ledger.measure().reservable_bytes() {
                 platform::release_free_memory();
                 ledger.measure();
             }
@@ -260,9 +268,10 @@ impl Admission {
     /// Answers the chunk's first write with OOM, and so the writes right behind it that certainly do not fit either.
     /// The other commands get empty replies, and are sent again.
     fn refuse(&self, Submission { chunk, outcome, .. }: Submission) {
-        let (room, mut forecast) = (self.room().hoped(), Forecast::new(self.state.present_level(), []));
+        let (headroom, mut forecast) = (self.headroom().hoped(), Forecast::new(self.state.present_level(), []));
         let mut is_misfit = |op: &Outline<'_>| {
-            !can_be_measured(*op) && !room.admits(*op, Peak::default(), forecast.add(*op, &self.state.keyspace))
+            !can_be_measured(*op)
+                && !headroom.admits(*op, WorstCase::default(), forecast.add(*op, &self.state.keyspace))
         };
         let mut refused_count = 1 + Outline::all(chunk.op_bytes()).skip(1).take_while(&mut is_misfit).count();
         let (mut reply, mut ends) = (Reply::new(chunk.protocol), Vec::new());

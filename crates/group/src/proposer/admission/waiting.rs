@@ -7,9 +7,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use kvorum_command::{Outline, Peak, can_be_measured, grows};
+use kvorum_command::{Outline, WorstCase, can_be_measured, grows};
 use kvorum_raft::batch::CHUNK_BYTES_MAX;
-use kvorum_runtime::ledger::{Grant, POLL_INTERVAL, Part};
+use kvorum_runtime::ledger::{POLL_INTERVAL, Part, Reservation};
 use tokio::time::Instant;
 
 use crate::credit::needed_bytes;
@@ -46,19 +46,19 @@ pub struct Waiting {
     wanted_bytes: u64,
     /// What `want` evicts for on this node.
     own_wanted_bytes: u64,
-    want: Grant,
+    want: Reservation,
 }
 
 #[derive(Debug, Clone, Copy)]
 struct Need {
-    peak: Peak,
+    worst_case: WorstCase,
     from: Instant,
     is_large: bool,
 }
 
 impl Waiting {
     pub fn new(memory: Arc<MemoryAccounts>, account: Arc<Account>) -> Self {
-        let (want, looks_again) = (Grant::new(&memory.ledger, Part::Writes), Instant::now());
+        let (want, looks_again) = (Reservation::new(&memory.ledger, Part::Writes), Instant::now());
         Self {
             memory,
             account,
@@ -74,14 +74,14 @@ impl Waiting {
         }
     }
 
-    pub fn add(&mut self, submission: Submission, peak: Peak) {
-        self.writes.push((submission, Self::need(peak)));
+    pub fn add(&mut self, submission: Submission, worst_case: WorstCase) {
+        self.writes.push((submission, Self::need(worst_case)));
     }
 
     /// Like [`Self::add`], after the write's exact bound was found. § Finding it again holds up the group's other
     /// writes, so the pauses between the tries grow. Returns the submission if it has had its last try.
-    pub(super) fn add_measured(&mut self, mut submission: Submission, peak: Peak) -> Option<Submission> {
-        let mut need = Self::need(peak);
+    pub(super) fn add_measured(&mut self, mut submission: Submission, worst_case: WorstCase) -> Option<Submission> {
+        let mut need = Self::need(worst_case);
         if need.is_large && Outline::all(submission.chunk.op_bytes()).next().is_some_and(can_be_measured) {
             if submission.vain_measurements == VAIN_MEASUREMENTS_MAX {
                 return Some(submission);
@@ -101,15 +101,15 @@ impl Waiting {
             for one in
                 submissions.extract_if(.., |one| Outline::all(one.chunk.op_bytes()).next().is_some_and(is_growing))
             {
-                let peak = Peak::keeping(one.chunk.logged_bytes().min(CHUNK_BYTES_MAX) as u64);
-                self.add(one, peak);
+                let worst_case = WorstCase::keeping(one.chunk.logged_bytes().min(CHUNK_BYTES_MAX) as u64);
+                self.add(one, worst_case);
             }
         }
     }
 
-    /// An evaluation has ended for lack of `peak`.
-    pub fn note_lack(&mut self, peak: Peak) {
-        (self.of_requests, self.lacked_bytes) = (Some(Self::need(peak)), peak.bytes());
+    /// An evaluation has ended for lack of `worst_case`.
+    pub fn note_lack(&mut self, worst_case: WorstCase) {
+        (self.of_requests, self.lacked_bytes) = (Some(Self::need(worst_case)), worst_case.bytes());
     }
 
     /// What the last evaluation has lacked, for the next one that is not brief.
@@ -146,10 +146,10 @@ impl Waiting {
         self.writes.is_empty() && self.of_requests.is_none() && self.wanted_bytes == 0
     }
 
-    fn need(peak: Peak) -> Need {
-        let (now, is_large) = (Instant::now(), needed_bytes(peak) > LARGE_BYTES_MIN);
+    fn need(worst_case: WorstCase) -> Need {
+        let (now, is_large) = (Instant::now(), needed_bytes(worst_case) > LARGE_BYTES_MIN);
         let pause = Duration::from_millis(if is_large { kvorum_runtime::random::draw_u64() % PAUSE_MS_MAX } else { 0 });
-        Need { peak, from: now + pause, is_large }
+        Need { worst_case, from: now + pause, is_large }
     }
 
     /// § A blocking command whose time is up, or whose client has gone, does not wait on for its attempt.
@@ -165,15 +165,16 @@ impl Waiting {
     fn look(&mut self) -> Vec<Submission> {
         self.end_withdrawn_attempts();
         let (group, now, leads) = (self.account.state.id, Instant::now(), *self.account.leads.borrow());
-        let (mut room, mut bytes) = (self.memory.room(group), 0);
+        let (mut headroom, mut bytes) = (self.memory.headroom(group), 0);
         let wait_max = if self.memory.can_evict_for_writes() { EVICTING_WAIT_MAX } else { WAIT_MAX };
-        let mut is_over = |Need { peak, from, is_large }: Need| {
+        let mut is_over = |Need { worst_case, from, is_large }: Need| {
             let is_overdue = is_large && now >= from + wait_max;
             self.is_overdue |= is_overdue;
-            let is_over = now >= from && (room.for_built_entry(peak).fits(peak) || !room.hoped().fits(peak));
+            let is_over = now >= from
+                && (headroom.for_built_entry(worst_case).fits(worst_case) || !headroom.hoped().fits(worst_case));
             // A small write keeps its room even if that is not enough yet, so that smaller ones do not starve it.
             if is_over || !is_large {
-                room = room.behind(peak);
+                headroom = headroom.behind(worst_case);
             }
             is_over || is_overdue || !leads
         };
@@ -187,16 +188,17 @@ impl Waiting {
         self.has_released = !ready.is_empty();
         self.looks_again = if bytes >= CHUNK_BYTES_MAX { now } else { now + POLL_INTERVAL };
         let needs = self.writes.iter().map(|(_, need)| need).chain(&self.of_requests);
-        let largest = needs.max_by_key(|need| needed_bytes(need.peak));
-        let (wanted_bytes, ledger) = (largest.map_or(0, |need| needed_bytes(need.peak)), &self.memory.ledger);
+        let largest = needs.max_by_key(|need| needed_bytes(need.worst_case));
+        let (wanted_bytes, ledger) = (largest.map_or(0, |need| needed_bytes(need.worst_case)), &self.memory.ledger);
         // This node has the entry in memory already. Its request evicts for that, unless it has found room by itself.
         let by_others_bytes = ledger.balance().wanted_bytes.saturating_sub(self.own_wanted_bytes);
         let held_up = largest.filter(|need| need.is_large && now >= need.from + HELD_UP_MIN);
-        let entry_bytes = held_up.map_or(0, |need| (wanted_bytes - need.peak.bytes()).saturating_sub(by_others_bytes));
+        let entry_bytes =
+            held_up.map_or(0, |need| (wanted_bytes - need.worst_case.bytes()).saturating_sub(by_others_bytes));
         // § Wants up to half of the working room evict nothing, and that half is added only once. If a request has
         // evicted beyond it already, its write may take another quarter.
         let spared_bytes = by_others_bytes.min(ledger.working_bytes() / 4 * 3);
-        let own_bytes = largest.map_or(0, |need| need.peak.bytes()).saturating_add(ledger.working_bytes() / 2);
+        let own_bytes = largest.map_or(0, |need| need.worst_case.bytes()).saturating_add(ledger.working_bytes() / 2);
         let own_bytes = own_bytes.saturating_sub(spared_bytes);
         self.own_wanted_bytes = wanted_bytes.min(own_bytes.saturating_add(entry_bytes));
         self.want.evict_for(self.own_wanted_bytes);

@@ -32,10 +32,10 @@ impl Admission {
         // Blocking work fails only when the process is ending.
         let (fitting, fits, submission) = if is_long { blocking(bound).await.ok()? } else { bound() };
         submissions.push(submission);
-        let (is_lent, loan) = if fits { self.borrow(round, fitting.peak).await? } else { (false, None) };
+        let (is_lent, loan) = if fits { self.borrow(round, fitting.worst_case).await? } else { (false, None) };
         if !is_lent {
-            match (submissions.pop(), fitting.lacked.or(fits.then_some(fitting.peak))) {
-                (Some(submission), Some(peak)) => self.waiting.add(submission, peak),
+            match (submissions.pop(), fitting.lacked.or(fits.then_some(fitting.worst_case))) {
+                (Some(submission), Some(worst_case)) => self.waiting.add(submission, worst_case),
                 (submission, _) => reroute(submission),
             }
             return Some(());

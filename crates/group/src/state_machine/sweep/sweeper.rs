@@ -92,13 +92,13 @@ impl Sweeper {
         let excess_bytes = self.sweep.excess_bytes(&balance);
         let is_awaited = states.iter().any(|state| state.progress.is_short_of_memory());
         let is_wanted = self.sweep.spills_all || is_awaited || shortage_bytes(&balance, excess_bytes) > 0;
-        let has_room = size.bytes < self.writer.room_bytes();
+        let has_capacity = size.bytes < self.writer.available_bytes();
         // § What a node has accepted fits at its restart, so a replay may take the space that is kept for snapshots.
         let is_forced = (is_awaited || !states.iter().all(|state| state.has_replayed())) && excess_bytes > 0;
         let may_write = self.failed.is_none_or(|at| at.elapsed() >= FAILURE_PAUSE) && self.writer.spare_bytes() > 0;
-        let may_spill = (has_room && !self.writer.is_tight())
+        let may_spill = (has_capacity && !self.writer.is_tight())
             || (is_forced && self.writer.spare_bytes() > 2 * self.writer.segment_bytes);
-        self.report_stop((self.sweep.is_overfull() || (is_wanted && !has_room)) && self.writer.is_disk_short());
+        self.report_stop((self.sweep.is_overfull() || (is_wanted && !has_capacity)) && self.writer.is_disk_short());
 
         for state in &states {
             let returns = state.keyspace.take_returns();
@@ -129,7 +129,7 @@ impl Sweeper {
         let kept_bytes = log_bytes_max.map_or(0, |bytes| bytes.saturating_mul(2).saturating_add(snapshot_bytes));
         self.writer.measure(Allowance { free_bytes_min, kept_bytes });
         // § A full disk or a failed write lowers the capacity.
-        let room_bytes = if self.failed.is_some() { 0 } else { self.writer.room_bytes() };
+        let available_bytes = if self.failed.is_some() { 0 } else { self.writer.available_bytes() };
         // § A replica that has fallen behind drops its keys for a refill, which does not make the disk any larger.
         let stands_aside = self.sweep.stands_aside.load(Relaxed);
         if !stands_aside {
@@ -137,9 +137,9 @@ impl Sweeper {
         }
         let is_short = self.failed.is_some() || self.writer.is_disk_short();
         let is_overfull = if stands_aside {
-            is_short && room_bytes < self.needed_bytes
+            is_short && available_bytes < self.needed_bytes
         } else {
-            self.needed_bytes > room_bytes + self.sweep.ledger.working_bytes()
+            self.needed_bytes > available_bytes + self.sweep.ledger.working_bytes()
         };
         self.sweep.is_overfull.store(is_overfull && is_short, Relaxed);
         self.overfull_since =
@@ -147,7 +147,7 @@ impl Sweeper {
         let is_new = self.overfull_since.is_some_and(|since| since.elapsed() < INTERRUPTION_MAX);
         // § The interruption covers the whole time of the lower room.
         self.sweep.is_interrupted.fetch_or(is_new, Relaxed);
-        self.sweep.room_bytes.store(room_bytes, Relaxed);
+        self.sweep.available_bytes.store(available_bytes, Relaxed);
         self.sweep.weigh();
         self.sweep.is_interrupted.store(is_new, Relaxed);
         if self.compacting.is_empty() && self.writer.choose_sparse() {
@@ -164,7 +164,7 @@ impl Sweeper {
             self.warned = Some(Instant::now());
             tracing::warn!(
                 directory = %self.sweep.disk.directory.path.display(),
-                "the spill disk has no room for more values, so the node holds less data than spill-max allows"
+                "the spill disk has no space for more values, so the node holds less data than spill-max allows"
             );
         }
     }
@@ -246,7 +246,7 @@ fn is_damaged(error: &std::io::Error) -> bool {
 /// How much should spill: the data beyond the capacity, or what restores the working room if that is more. Gaps count
 /// as free, since a pass will return them, and spilling for gaps would only make new ones.
 fn shortage_bytes(balance: &Balance, excess_bytes: i64) -> i64 {
-    let lacking_bytes = signed(balance.working_bytes) - balance.free_bytes - signed(balance.gap_bytes);
+    let lacking_bytes = signed(balance.working_bytes) - balance.free_bytes - signed(balance.fragmented_bytes);
     excess_bytes.max(lacking_bytes) + signed(balance.wanted_bytes)
 }
 

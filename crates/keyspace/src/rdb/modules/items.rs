@@ -40,7 +40,7 @@ pub fn begin(id: u64, key: Option<&[u8]>, output: &mut Output) -> Option<()> {
 pub fn begin_string(len: usize, output: &mut Output) -> Option<()> {
     output.length(STRING);
     output.count(len);
-    output.check_room(len)
+    output.check_capacity(len)
 }
 
 pub fn write_unsigned(numbers: &[u64], output: &mut Output) {

@@ -23,7 +23,7 @@ const WEIGHT_ERROR_MAX: f64 = 1e-9;
 pub fn write_t_digest(digest: &TDigest, key: Option<&[u8]>, output: &mut Output) -> Option<()> {
     begin(T_DIGEST, key, output)?;
     let Summary { figures, centroids } = digest.summary().compressed();
-    output.check_room(2 * centroids.len() * DOUBLE_ITEM_BYTES)?;
+    output.check_capacity(2 * centroids.len() * DOUBLE_ITEM_BYTES)?;
     [figures.compression.into(), figures.min, figures.max].into_iter().for_each(|number| write_double(number, output));
     write_unsigned(&[figures.capacity() as u64, centroids.len() as u64, 0, figures.compression_count], output);
     [figures.weight() as f64, 0.0].into_iter().for_each(|weight| write_double(weight, output));

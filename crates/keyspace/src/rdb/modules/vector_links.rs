@@ -154,9 +154,9 @@ impl<'a> Linker<'a> {
     fn connect(&mut self, node: usize, layer: usize, candidates: &[Hit]) {
         let (spare, links_max) =
             (std::mem::replace(&mut self.newest[layer], node), self.chosen_max * LINKS_PER_CHOSEN_MAX);
-        let has_room = |hit: &&Hit| hit.node >= self.first_open && self.nodes[hit.node][layer].len() < links_max;
+        let has_capacity = |hit: &&Hit| hit.node >= self.first_open && self.nodes[hit.node][layer].len() < links_max;
         let (mut chosen, mut skipped) = (Vec::new(), Vec::new());
-        for candidate in candidates.iter().filter(has_room) {
+        for candidate in candidates.iter().filter(has_capacity) {
             if chosen.len() == self.chosen_max {
                 break;
             }

@@ -28,7 +28,7 @@ pub fn write_vector_set(set: &VectorSet, key: Option<&[u8]>, output: &mut Output
     let (settings, has_attributes) = (set.settings(), set.attributed_count() > 0);
     let Settings { quantization, m, dimensions, input_dimensions } = settings;
     // A set that cannot fit is refused before it is linked.
-    output.check_room(set.len() * settings.component_bytes())?;
+    output.check_capacity(set.len() * settings.component_bytes())?;
     begin(VECTOR_SET, key, output)?;
     let flags = u64::from(input_dimensions > 0) * HAS_MATRIX + u64::from(has_attributes) * HAS_ATTRIBUTES;
     write_unsigned(&[dimensions as u64, set.len() as u64, (m as u64) << 8 | quantization as u64, flags], output);
@@ -50,8 +50,8 @@ pub fn write_vector_set(set: &VectorSet, key: Option<&[u8]>, output: &mut Output
         }
         let mut numbers = vec![id, layers.len() as u64 - 1];
         for (layer, neighbours) in layers.iter().enumerate() {
-            let room = neighbours.len().max(if layer == 0 { 2 * m } else { m });
-            numbers.extend([neighbours.len() as u64, room as u64]);
+            let available = neighbours.len().max(if layer == 0 { 2 * m } else { m });
+            numbers.extend([neighbours.len() as u64, available as u64]);
             numbers.extend(neighbours.iter().map(|rank| u64::from(*rank) + 1));
         }
         numbers.push(u64::from(vector.range().to_bits()) << 32 | u64::from(vector.norm().to_bits()));

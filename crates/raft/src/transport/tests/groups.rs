@@ -180,7 +180,7 @@ async fn a_snapshot_that_is_damaged_on_the_leaders_disk_is_refused_and_made_anew
     stop(nodes, replicas).await;
 }
 
-/// `replication/moves/new_replicas.rs` relies on this behaviour of openraft.
+/// `plane/moves/new_replicas.rs` relies on this behaviour of openraft.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_new_replica_gets_the_snapshot_when_no_more_than_the_first_entry_is_purged() {
     let nodes = connected_nodes(2).await;

@@ -13,10 +13,10 @@ use kvorum_command::WireError;
 use kvorum_config::{ConfigTable, EvictionPolicy};
 use kvorum_protocol::Replies;
 use kvorum_runtime::collections::CollectTree;
-use kvorum_runtime::ledger::{CountedConnection, Grant, Ledger};
+use kvorum_runtime::ledger::{CountedConnection, Ledger, Reservation};
 use parking_lot::Mutex;
 
-use crate::clients::budget::room::{Room, Use};
+use crate::clients::budget::pool::{MemoryPool, Use};
 
 /// A smaller reply needs no room in the budget before it is built.
 pub const ADMITTED_BYTES_MIN: usize = 256 << 10;
@@ -32,10 +32,10 @@ type Extent = (usize, usize);
 #[derive(Debug, Default)]
 pub struct Budget {
     parameters: Option<Arc<ConfigTable>>,
-    pub(crate) room: Room,
+    pub(crate) pool: MemoryPool,
     bytes: AtomicUsize,
     /// The sum of the grants in `requests.rs`.
-    pub(super) granted_bytes: AtomicUsize,
+    pub(super) reserved_bytes: AtomicUsize,
     /// The responses that wait for a link; see `responses.rs`.
     pub(super) response_bytes: Arc<AtomicUsize>,
     /// Mailboxes keep their own sum; see `Mailbox::new`.
@@ -92,7 +92,7 @@ pub struct Account {
     pinned_bytes: AtomicUsize,
     _counted: Option<CountedConnection>,
     /// The grant for its request, and what that request takes of its lane; see `requests.rs`.
-    pub(super) granted_bytes: AtomicUsize,
+    pub(super) reserved_bytes: AtomicUsize,
     pub(super) placed_bytes: AtomicUsize,
     /// The size of a reply that was discarded for lack of room.
     deferred_bytes: AtomicUsize,
@@ -110,7 +110,7 @@ pub struct Account {
     pub(super) was_held_back: AtomicBool,
     /// How many of the client's calls wait for another node, and how many of its replies wait for room here.
     pub(super) peer_waits: AtomicUsize,
-    pub(super) room_waits: AtomicUsize,
+    pub(super) memory_waits: AtomicUsize,
     /// One of those replies may go on; see `eviction.rs`.
     pub(super) has_pass: AtomicBool,
 }
@@ -129,7 +129,7 @@ pub struct Pinned<'a>(&'a Account, BTreeSet<Extent>);
 
 impl Budget {
     pub(crate) fn new(parameters: Arc<ConfigTable>, ledger: Arc<Ledger>) -> Self {
-        Self { parameters: Some(parameters), room: Room::new(ledger), ..Self::default() }
+        Self { parameters: Some(parameters), pool: MemoryPool::new(ledger), ..Self::default() }
     }
 
     pub fn bytes(&self) -> usize {
@@ -137,14 +137,14 @@ impl Budget {
     }
 
     /// What is neither stored data nor covered by a request's grant, half of which is for a copy.
-    pub(super) fn ungranted_bytes(&self) -> usize {
+    pub(super) fn unreserved_bytes(&self) -> usize {
         let pinned_bytes: usize = self.pins.lock().keys().map(|(_, bytes)| bytes).sum();
-        self.bytes().saturating_sub(pinned_bytes + self.granted_bytes.load(Relaxed) / 2)
+        self.bytes().saturating_sub(pinned_bytes + self.reserved_bytes.load(Relaxed) / 2)
             + self.response_bytes.load(Relaxed)
     }
 
     pub fn bytes_max(&self) -> usize {
-        self.configured_bytes().min(self.room.share_bytes())
+        self.configured_bytes().min(self.pool.share_bytes())
     }
 
     /// `maxmemory-clients`.
@@ -161,52 +161,52 @@ impl Budget {
     /// take all that a full node has.
     #[inline]
     pub fn part_bytes(&self, usual_bytes: usize) -> usize {
-        if self.room.is_tight() && self.bytes() > self.room.share_bytes() / 2 { TIGHT_PART_BYTES } else { usual_bytes }
+        if self.pool.is_tight() && self.bytes() > self.pool.share_bytes() / 2 { TIGHT_PART_BYTES } else { usual_bytes }
     }
 
     /// Whether a connection may read much of a pipeline at once, which takes no grant.
     pub fn may_gather(&self) -> bool {
-        self.bytes() <= self.room.share_bytes() / 4
+        self.bytes() <= self.pool.share_bytes() / 4
     }
 
     /// § The clients are beyond their share and the node has nothing to spare, so no exemption holds.
     pub fn is_exhausted(&self) -> bool {
-        self.bytes() > self.room.share_bytes() && self.room.spare_bytes() == 0
+        self.bytes() > self.pool.share_bytes() && self.pool.spare_bytes() == 0
     }
 
     /// Waits for a grant. `None` if the node has no memory for it. Cancel-safe.
-    pub(super) async fn grant(&self, bytes: usize, purpose: Use) -> Option<Grant> {
-        let mut grant = self.room.new_grant();
-        self.room.resize(&mut grant, bytes as u64, self.allowed(purpose)).await.then_some(grant)
+    pub(super) async fn reserve(&self, bytes: usize, purpose: Use) -> Option<Reservation> {
+        let mut reservation = self.pool.new_reservation();
+        self.pool.resize(&mut reservation, bytes as u64, self.allowed(purpose)).await.then_some(reservation)
     }
 
-    /// Like [`Self::grant`], for copies that the caller makes at once. Small ones may use the reserve.
+    /// Like [`Self::reservation`], for copies that the caller makes at once. Small ones may use the reserve.
     pub(crate) async fn admit_copies(&self, bytes: usize, purpose: Use) -> Result<(), WireError> {
         let is_admitted = bytes < ADMITTED_BYTES_MIN
-            || Box::pin(self.grant(bytes, purpose)).await.is_some()
-            || (bytes as u64 <= self.room.least_bytes() && !self.room.is_endangered_by(bytes));
+            || Box::pin(self.reserve(bytes, purpose)).await.is_some()
+            || (bytes as u64 <= self.pool.least_bytes() && !self.pool.is_endangered_by(bytes));
         if is_admitted { Ok(()) } else { Err(WireError::NoMemoryLeft) }
     }
 
-    /// Like [`Self::grant`], for the reply of a write. § Pops are how a full node is emptied, so they leave no
+    /// Like [`Self::reservation`], for the reply of a write. § Pops are how a full node is emptied, so they leave no
     /// margin, and use a part of the reserve if waiting has not helped.
-    pub(crate) async fn grant_listed(&self, bytes: usize) -> Option<Grant> {
-        let mut grant = self.room.new_grant();
-        if grant.try_resize(bytes as u64) {
-            return Some(grant);
+    pub(crate) async fn reserve_listed(&self, bytes: usize) -> Option<Reservation> {
+        let mut reservation = self.pool.new_reservation();
+        if reservation.try_resize(bytes as u64) {
+            return Some(reservation);
         }
-        self.grant(bytes, Use::Write).await.or_else(|| self.grant_for_pop_at_once(bytes))
+        self.reserve(bytes, Use::Write).await.or_else(|| self.reserve_for_pop_at_once(bytes))
     }
 
-    /// What is left to [`Self::grant_listed`] when it can wait no longer.
-    pub(crate) fn grant_for_pop_at_once(&self, bytes: usize) -> Option<Grant> {
-        let mut grant = self.room.new_grant();
-        let of_reserve = || self.grant_of_reserve(bytes).filter(|_| bytes as u64 <= self.room.least_bytes());
-        grant.try_resize_for_freeing(bytes as u64).then_some(grant).or_else(of_reserve)
+    /// What is left to [`Self::reserve_listed`] when it can wait no longer.
+    pub(crate) fn reserve_for_pop_at_once(&self, bytes: usize) -> Option<Reservation> {
+        let mut reservation = self.pool.new_reservation();
+        let of_reserve = || self.reservation_from_reserve(bytes).filter(|_| bytes as u64 <= self.pool.least_bytes());
+        reservation.try_resize_for_freeing(bytes as u64).then_some(reservation).or_else(of_reserve)
     }
 
-    pub(super) fn grant_of_reserve(&self, bytes: usize) -> Option<Grant> {
-        (!self.room.is_endangered_by(bytes)).then(|| self.room.new_grant())
+    pub(super) fn reservation_from_reserve(&self, bytes: usize) -> Option<Reservation> {
+        (!self.pool.is_endangered_by(bytes)).then(|| self.pool.new_reservation())
     }
 
     pub(super) fn allowed(&self, purpose: Use) -> Use {
@@ -218,7 +218,7 @@ impl Budget {
 impl Account {
     pub fn local(budget: Arc<Budget>) -> Self {
         let mut account = Self::default();
-        (account._counted, account.budget) = (Some(CountedConnection::new(&budget.room.ledger)), budget);
+        (account._counted, account.budget) = (Some(CountedConnection::new(&budget.pool.ledger)), budget);
         account
     }
 
@@ -294,7 +294,7 @@ impl Account {
         self.budget.bytes.fetch_sub(bytes, Relaxed);
     }
 
-    pub fn has_room(&self) -> bool {
+    pub fn has_capacity(&self) -> bool {
         self.is_within(self.budget.bytes_max())
     }
 
@@ -307,9 +307,9 @@ impl Account {
     }
 
     /// Cancel-safe.
-    pub async fn wait_for_room(&self) {
-        while !self.has_room() && !self.has_pass.swap(false, Relaxed) {
-            let _wait = Wait::begin(&self.room_waits);
+    pub async fn wait_for_memory(&self) {
+        while !self.has_capacity() && !self.has_pass.swap(false, Relaxed) {
+            let _wait = Wait::begin(&self.memory_waits);
             self.budget.is_contended.store(true, Relaxed);
             tokio::time::sleep(CROWDED_INTERVAL).await;
         }
@@ -333,7 +333,7 @@ impl Account {
     /// Waits until more of a paused client's pipeline may be read. § Such a client cannot read before it has sent all,
     /// so the wait does not count against it, and the exempt client goes on. Cancel-safe.
     pub async fn wait_to_read_ahead(&self) {
-        while (!self.has_room() && !self.is_exempt.load(Relaxed)) || self.budget.is_exhausted() {
+        while (!self.has_capacity() && !self.is_exempt.load(Relaxed)) || self.budget.is_exhausted() {
             self.budget.is_contended.store(true, Relaxed);
             self.was_held_back.store(true, Relaxed);
             tokio::time::sleep(CROWDED_INTERVAL).await;
@@ -342,14 +342,17 @@ impl Account {
 
     /// Waits until a reply of this size may be built, and counts it. The grant is for so many `copies` of it. `None` if
     /// the node has no memory for them. Cancel-safe.
-    pub(crate) async fn admit(&self, bytes: usize, copies: usize) -> Option<Grant> {
+    pub(crate) async fn admit(&self, bytes: usize, copies: usize) -> Option<Reservation> {
         if bytes < ADMITTED_BYTES_MIN {
-            return Some(self.budget.room.new_grant());
+            return Some(self.budget.pool.new_reservation());
         }
-        self.wait_for_room().await;
+        self.wait_for_memory().await;
         self.add(Buffer::Replies, bytes);
         // The reply may be that of a committed write.
-        self.budget.grant(copies * bytes, Use::Other).await.or_else(|| self.budget.grant_of_reserve(copies * bytes))
+        self.budget
+            .reserve(copies * bytes, Use::Other)
+            .await
+            .or_else(|| self.budget.reservation_from_reserve(copies * bytes))
     }
 
     /// For a request that has found the node short of memory. True the first time: the caller then discards its work,
@@ -373,7 +376,7 @@ impl Account {
         if bytes < ADMITTED_BYTES_MIN {
             return true;
         }
-        if self.bytes_in(Buffer::Reserved) == 0 && !self.has_room() {
+        if self.bytes_in(Buffer::Reserved) == 0 && !self.has_capacity() {
             self.deferred_bytes.store(bytes, Relaxed);
             return false;
         }
@@ -389,9 +392,9 @@ impl Account {
         if bytes > 0 {
             if self.has_lacked_memory.load(Relaxed) {
                 // Its need is unknown, so it waits until the node is no longer low on memory.
-                self.budget.grant((self.budget.room.ledger.working_bytes() / 2) as usize, Use::Other).await;
+                self.budget.reserve((self.budget.pool.ledger.working_bytes() / 2) as usize, Use::Other).await;
             }
-            self.wait_for_room().await;
+            self.wait_for_memory().await;
             self.set(Buffer::Reserved, bytes);
         }
         bytes > 0

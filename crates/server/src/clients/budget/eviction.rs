@@ -15,7 +15,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use kvorum_runtime::clock::until_tick;
-use kvorum_runtime::ledger::{Balance, Grant};
+use kvorum_runtime::ledger::{Balance, Reservation};
 use tokio::time::Instant;
 
 use crate::clients::budget::account::{Activity, Buffer, CROWDED_INTERVAL};
@@ -46,7 +46,7 @@ pub struct Eviction {
     /// As of the last review, the largest first.
     holders: Vec<Holder>,
     /// Shows the ledger the buffers that have no grants of their own.
-    recorded: Option<Grant>,
+    recorded: Option<Reservation>,
     /// Since when the client with priority has waited for another node, or since the last pass.
     stuck_since: Option<Instant>,
 }
@@ -68,12 +68,12 @@ impl Eviction {
     /// Returns the time until the next review.
     pub fn review(&mut self, clients: &Clients, stats: &Stats) -> Duration {
         let (budget, now) = (&clients.budget, Instant::now());
-        let (ungranted_bytes, granted_bytes) = (budget.ungranted_bytes(), budget.granted_bytes.load(Relaxed));
-        self.recorded.get_or_insert_with(|| budget.room.new_grant()).record(ungranted_bytes as u64);
-        let balance = budget.room.review(ungranted_bytes + granted_bytes);
-        let is_short = budget.room.is_awaited.swap(false, Relaxed) || balance.is_low();
+        let (unreserved_bytes, reserved_bytes) = (budget.unreserved_bytes(), budget.reserved_bytes.load(Relaxed));
+        self.recorded.get_or_insert_with(|| budget.pool.new_reservation()).record(unreserved_bytes as u64);
+        let balance = budget.pool.review(unreserved_bytes + reserved_bytes);
+        let is_short = budget.pool.is_awaited.swap(false, Relaxed) || balance.is_low();
         let (bytes, bytes_max) = (budget.bytes() + budget.wanted_bytes.load(Relaxed), budget.bytes_max());
-        let is_crowded = bytes > bytes_max / 2 || ((is_short || budget.room.is_tight()) && bytes + granted_bytes > 0);
+        let is_crowded = bytes > bytes_max / 2 || ((is_short || budget.pool.is_tight()) && bytes + reserved_bytes > 0);
         self.observe(if is_crowded { clients.with_stand_ins() } else { Vec::new() }, now);
         self.holders.iter_mut().for_each(|holder| holder.note_pace(now));
         if is_short {
@@ -105,7 +105,7 @@ impl Eviction {
         self.stuck_since = is_stuck.then(|| self.stuck_since.unwrap_or(now));
         if self.stuck_since.take_if(|since| now >= *since + PASS_INTERVAL).is_some() {
             let waiting =
-                clients.with_stand_ins().into_iter().filter(|client| client.account.room_waits.load(Relaxed) > 0);
+                clients.with_stand_ins().into_iter().filter(|client| client.account.memory_waits.load(Relaxed) > 0);
             let next = waiting.max_by_key(|client| (client.account.bytes(), std::cmp::Reverse(client.id)));
             next.into_iter().for_each(|client| client.account.has_pass.store(true, Relaxed));
         }
@@ -134,7 +134,7 @@ impl Eviction {
         let mut kept_bytes = 0;
         for holder in stalled.rev() {
             let account = &holder.client.account;
-            let bytes = holder.bytes.max(account.granted_bytes.load(Relaxed)).max(account.placed_bytes.load(Relaxed))
+            let bytes = holder.bytes.max(account.reserved_bytes.load(Relaxed)).max(account.placed_bytes.load(Relaxed))
                 + if holder.has_unread() { SOCKET_BYTES } else { 0 };
             if (kept_bytes + bytes) as u64 > balance.working_bytes / STALLED_PART {
                 holder.evict(stats);
@@ -154,7 +154,7 @@ impl Eviction {
         }
         for client in clients {
             let bytes = client.account.bytes() + client.mailbox.bytes();
-            if bytes + client.account.granted_bytes.load(Relaxed) > 0 {
+            if bytes + client.account.reserved_bytes.load(Relaxed) > 0 {
                 let (since, deadline, paced) = known.remove(&Arc::as_ptr(&client)).unwrap_or((now, now + GRACE, now));
                 let moved_bytes = client.account.moved_bytes.swap(0, Relaxed);
                 self.holders.push(Holder { client, bytes, moved_bytes, since, deadline, paced });

@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-use crate::clients::budget::room::Room;
+use crate::clients::budget::pool::MemoryPool;
 
 /// Enough to keep the entries of several groups in flight. More would only pile up.
 pub(super) const WINDOW_BYTES_MAX: usize = 24 << 20;
@@ -48,13 +48,13 @@ pub(super) enum Ending {
 
 impl Lane {
     /// A request of any size enters an empty lane. Cancel-safe.
-    pub async fn enter(&self, bytes: usize, room: &Room) -> &Self {
+    pub async fn enter(&self, bytes: usize, pool: &MemoryPool) -> &Self {
         let (began, waiter) = (Instant::now(), Waiter(self, Arc::default()));
         self.0.lock().waiting.push_back((waiter.1.clone(), bytes));
         loop {
             if !self.0.lock().head().is_some_and(|head| Arc::ptr_eq(head, &waiter.1)) {
                 waiter.1.notified().await;
-            } else if self.0.lock().try_enter(bytes, began, room) {
+            } else if self.0.lock().try_enter(bytes, began, pool) {
                 return self;
             } else {
                 let _ = tokio::time::timeout(POLL_INTERVAL, waiter.1.notified()).await;
@@ -62,8 +62,8 @@ impl Lane {
         }
     }
 
-    pub fn leave(&self, bytes: usize, ending: Ending, room: &Room) {
-        room.placed_bytes.fetch_sub(bytes, Relaxed);
+    pub fn leave(&self, bytes: usize, ending: Ending, pool: &MemoryPool) {
+        pool.placed_bytes.fetch_sub(bytes, Relaxed);
         let mut load = self.0.lock();
         load.bytes -= bytes;
         (load.stalled_bytes, load.finished) = (load.stalled_bytes.min(load.bytes), Some(Instant::now()));
@@ -86,22 +86,22 @@ impl Load {
         self.head().into_iter().for_each(|head| head.notify_one());
     }
 
-    fn try_enter(&mut self, bytes: usize, began: Instant, room: &Room) -> bool {
+    fn try_enter(&mut self, bytes: usize, began: Instant, pool: &MemoryPool) -> bool {
         // § All lanes have one share, or their requests would take the room that they need to be written.
-        let is_assured = self.bytes == 0 || (self.bytes + bytes) as u64 <= room.ledger.working_bytes() / ASSURED_PART;
-        if !is_assured && room.placed_bytes.load(Relaxed) + bytes > room.share_bytes() {
-            room.is_awaited.store(true, Relaxed);
+        let is_assured = self.bytes == 0 || (self.bytes + bytes) as u64 <= pool.ledger.working_bytes() / ASSURED_PART;
+        if !is_assured && pool.placed_bytes.load(Relaxed) + bytes > pool.share_bytes() {
+            pool.is_awaited.store(true, Relaxed);
             return false;
         }
         if self.finished.map_or(began, |finished| finished.max(began)).elapsed() >= STALL_MAX {
             self.stalled_bytes = self.bytes;
         }
         let active_bytes = self.bytes - self.stalled_bytes;
-        let fits = active_bytes == 0 || active_bytes + bytes <= window_bytes(room);
+        let fits = active_bytes == 0 || active_bytes + bytes <= window_bytes(pool);
         if fits {
             self.bytes += bytes;
             self.prefers_smallest = self.is_jammed && !self.prefers_smallest;
-            room.placed_bytes.fetch_add(bytes, Relaxed);
+            pool.placed_bytes.fetch_add(bytes, Relaxed);
         }
         fits
     }
@@ -116,6 +116,6 @@ impl Drop for Waiter<'_> {
     }
 }
 
-pub(super) fn window_bytes(room: &Room) -> usize {
-    WINDOW_BYTES_MAX.min((room.ledger.working_bytes() / WINDOW_PART) as usize)
+pub(super) fn window_bytes(pool: &MemoryPool) -> usize {
+    WINDOW_BYTES_MAX.min((pool.ledger.working_bytes() / WINDOW_PART) as usize)
 }

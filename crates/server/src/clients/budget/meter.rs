@@ -8,11 +8,11 @@ use std::sync::atomic::{AtomicBool, AtomicU32};
 use std::time::Duration;
 
 use kvorum_protocol::ReplyMeter;
-use kvorum_runtime::ledger::Grant;
+use kvorum_runtime::ledger::Reservation;
 use parking_lot::Mutex;
 
 use crate::clients::budget::account::{Buffer, CROWDED_INTERVAL};
-use crate::clients::budget::room::PATIENCE;
+use crate::clients::budget::pool::PATIENCE;
 use crate::clients::client::Client;
 
 /// A reply is large above the budget divided by this.
@@ -30,23 +30,28 @@ pub struct Meter {
     client: Arc<Client>,
     /// What is left of the grant of a read that was admitted with its size. § Such a read waits for no other client,
     /// since the others may be waiting for the strings that it holds.
-    grant: Option<Mutex<Grant>>,
+    reservation: Option<Mutex<Reservation>>,
     has_turn: AtomicBool,
     /// How often it has waited for other clients, in all its steps.
     rest_count: AtomicU32,
 }
 
 impl Meter {
-    pub fn new(client: Arc<Client>, grant: Option<Grant>) -> Self {
-        Self { client, grant: grant.map(Mutex::new), has_turn: AtomicBool::new(false), rest_count: AtomicU32::new(0) }
+    pub fn new(client: Arc<Client>, reservation: Option<Reservation>) -> Self {
+        Self {
+            client,
+            reservation: reservation.map(Mutex::new),
+            has_turn: AtomicBool::new(false),
+            rest_count: AtomicU32::new(0),
+        }
     }
 
     /// Takes as much of `bytes` as it can from the grant, and returns the rest.
-    fn spend_grant(&self, bytes: usize) -> usize {
-        let Some(mut grant) = self.grant.as_ref().map(Mutex::lock) else { return bytes };
-        let granted_bytes = grant.bytes();
-        grant.try_resize(granted_bytes.saturating_sub(bytes as u64));
-        bytes.saturating_sub(granted_bytes as usize)
+    fn spend_reservation(&self, bytes: usize) -> usize {
+        let Some(mut reservation) = self.reservation.as_ref().map(Mutex::lock) else { return bytes };
+        let reserved_bytes = reservation.bytes();
+        reservation.try_resize(reserved_bytes.saturating_sub(bytes as u64));
+        bytes.saturating_sub(reserved_bytes as usize)
     }
 
     /// Whether the reply may grow to `bytes` now.
@@ -68,26 +73,26 @@ impl Meter {
 impl ReplyMeter for Meter {
     fn add(&self, bytes: usize) -> bool {
         let (account, mut waited) = (&self.client.account, CROWDED_INTERVAL * self.rest_count.load(Relaxed));
-        let bytes = self.spend_grant(bytes);
+        let bytes = self.spend_reservation(bytes);
         let total = account.bytes_in(Buffer::Building) + bytes;
-        let must_share = || self.grant.is_none() && total > account.budget().bytes_max() / LARGE_PART;
+        let must_share = || self.reservation.is_none() && total > account.budget().bytes_max() / LARGE_PART;
         while must_share() && !self.may_grow(total, waited) && waited < WAIT_MAX {
             account.budget().is_contended.store(true, Relaxed);
             kvorum_raft::rest(CROWDED_INTERVAL);
             self.rest_count.fetch_add(1, Relaxed);
             waited += CROWDED_INTERVAL;
         }
-        let (room, mut waited) = (&account.budget().room, Duration::ZERO);
-        while bytes > room.spare_bytes() || !room.replies.add(bytes) {
+        let (pool, mut waited) = (&account.budget().pool, Duration::ZERO);
+        while bytes > pool.spare_bytes() || !pool.replies.add(bytes) {
             // Writes would wait behind a reply that takes the working room by itself, unless the sweep makes more.
-            let balance = room.ledger.balance();
+            let balance = pool.ledger.balance();
             let is_swept = balance.cold_capacity_bytes > 0 && balance.spilled.spillable_bytes > balance.working_bytes;
             if waited >= PATIENCE || (total as u64 > balance.working_bytes / 2 && !is_swept && waited >= LARGE_WAIT_MAX)
             {
                 return false;
             }
-            room.ledger.note_awaited();
-            room.is_awaited.store(true, Relaxed);
+            pool.ledger.note_awaited();
+            pool.is_awaited.store(true, Relaxed);
             kvorum_raft::rest(CROWDED_INTERVAL);
             waited += CROWDED_INTERVAL;
         }
@@ -96,7 +101,7 @@ impl ReplyMeter for Meter {
     }
 
     fn capacity_for(&self, bytes: usize) -> usize {
-        self.client.account.budget().room.replies.capacity_for(bytes)
+        self.client.account.budget().pool.replies.capacity_for(bytes)
     }
 
     fn bytes_max(&self) -> usize {

@@ -4,7 +4,7 @@
 //! `eviction` then closes the clients that hold the most without making progress. `meter` counts a computed reply
 //! while it is built, and `reads` lets a read wait without its records.
 //!
-//! `room` lowers the limit to what the node's ledger has free. Large requests (`requests`) and large replies also ask
+//! `pool` lowers the limit to what the node's ledger has free. Large requests (`requests`) and large replies also ask
 //! the ledger itself, from which no client is exempt. A `lane` orders waiting requests. `responses` bounds what is
 //! queued for other nodes. `registration` admits what outlasts its request.
 //!
@@ -21,16 +21,16 @@ mod account;
 mod eviction;
 mod lane;
 mod meter;
+mod pool;
 mod reads;
 mod registration;
 mod requests;
 mod responses;
-mod room;
 
 pub(crate) use account::{ADMITTED_BYTES_MIN, Account, Activity, Budget, Buffer};
 pub(crate) use eviction::{Eviction, SOCKET_BYTES};
 pub(crate) use meter::Meter;
-pub(crate) use reads::{Refusal, Reservation, Shortage};
+pub(crate) use pool::Use;
+pub(crate) use reads::{ReadReservation, Refusal, Shortage};
 pub(crate) use registration::Registration;
-pub(crate) use requests::{LARGE_BYTES_MIN, LargeRequests, Need, RequestGrant};
-pub(crate) use room::Use;
+pub(crate) use requests::{LARGE_BYTES_MIN, LargeRequests, Need, RequestReservation};

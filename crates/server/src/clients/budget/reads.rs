@@ -2,7 +2,7 @@
 //!
 //! § A read that waits for memory holds no records. Its clones would keep strings in memory that have been spilled or
 //! evicted for it, so that a crowd of such reads would wait for ever, and the writers with them. A read is therefore
-//! admitted at once or not at all. Otherwise it drops its clones, waits for a [`Reservation`], and runs again.
+//! admitted at once or not at all. Otherwise it drops its clones, waits for a [`ReadReservation`], and runs again.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -10,12 +10,12 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::task::Poll;
 
 use kvorum_command::WireError;
-use kvorum_runtime::ledger::{CONNECTION_BYTES, Grant};
+use kvorum_runtime::ledger::{CONNECTION_BYTES, Reservation};
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::{Instant, timeout};
 
 use crate::clients::budget::account::{ADMITTED_BYTES_MIN, Account, Buffer, CROWDED_INTERVAL, Wait};
-use crate::clients::budget::room::{Use, WAIT_MAX};
+use crate::clients::budget::pool::{Use, WAIT_MAX};
 use crate::clients::client::Client;
 
 /// A read's strings are in memory twice at most: in their records, and in the reply.
@@ -49,11 +49,11 @@ pub(crate) enum Refusal {
 
 /// What a read has waited for. It counts in its client's account until it is dropped.
 #[derive(Debug)]
-pub struct Reservation {
+pub struct ReadReservation {
     client: Arc<Client>,
     bytes: usize,
     /// `None` if the node has no memory for the read.
-    grant: Option<Grant>,
+    memory: Option<Reservation>,
     /// The read may go on although the budget is full; see `eviction.rs`.
     pub has_pass: bool,
 }
@@ -66,36 +66,36 @@ impl Default for ReadQueues {
 
 impl Shortage {
     /// Room in the budget, for a reply of unknown size.
-    pub const OF_ROOM: Self = Self { bytes: 0 };
+    pub const OF_MEMORY: Self = Self { bytes: 0 };
     /// A turn behind the large reads that wait already.
     pub const OF_TURN: Self = Self { bytes: ADMITTED_BYTES_MIN };
 }
 
-impl Reservation {
+impl ReadReservation {
     /// Cancel-safe.
     pub async fn wait(client: &Arc<Client>, Shortage { bytes }: Shortage) -> Self {
         let (account, is_large) = (&client.account, bytes >= ADMITTED_BYTES_MIN);
-        let ReadQueues { local, remote, .. } = &account.budget().room.reads;
+        let ReadQueues { local, remote, .. } = &account.budget().pool.reads;
         let queue = if account.is_remote { remote } else { local };
         let turn = if is_large { account.wait_for_turn(queue).await } else { None };
-        account.wait_for_room().await;
-        let mut reservation = Self { client: client.clone(), bytes, grant: None, has_pass: !account.has_room() };
+        account.wait_for_memory().await;
+        let mut reservation = Self { client: client.clone(), bytes, memory: None, has_pass: !account.has_capacity() };
         account.add(Buffer::Reserved, bytes);
         drop(turn);
-        reservation.grant = account.grant_read(if is_large { COPIES * bytes } else { 0 }).await;
+        reservation.memory = account.reserve_read(if is_large { COPIES * bytes } else { 0 }).await;
         reservation
     }
 
     /// Like [`Self::wait`], for a read that cannot run again because a write behind it may have happened. § It keeps
     /// its clones, whose `held_bytes` count as its client's meanwhile.
     pub async fn wait_holding(client: &Arc<Client>, shortage: Shortage, held_bytes: usize) -> Self {
-        let _held = Self { client: client.clone(), bytes: held_bytes, grant: None, has_pass: false };
+        let _held = Self { client: client.clone(), bytes: held_bytes, memory: None, has_pass: false };
         client.account.add(Buffer::Reserved, held_bytes);
         Self::wait(client, shortage).await
     }
 }
 
-impl Drop for Reservation {
+impl Drop for ReadReservation {
     fn drop(&mut self) {
         self.client.account.subtract(Buffer::Reserved, self.bytes);
     }
@@ -104,46 +104,51 @@ impl Drop for Reservation {
 impl Account {
     /// Counts a read's strings, and grants the memory for a large read. § Unlike other small replies, cold strings take
     /// their memory while they wait for the disk, so very many of them can add up.
-    pub(crate) fn admit_read(&self, bytes: usize, reserved: Option<Reservation>) -> Result<Option<Grant>, Refusal> {
+    pub(crate) fn admit_read(
+        &self,
+        bytes: usize,
+        reserved: Option<ReadReservation>,
+    ) -> Result<Option<Reservation>, Refusal> {
         if bytes < CONNECTION_BYTES as usize {
             return Ok(None);
         }
-        let (room, is_large) = (&self.budget().room, bytes >= ADMITTED_BYTES_MIN);
-        let (reserved_bytes, grant) = reserved.map_or((0, None), |mut own| (own.bytes, own.grant.take()));
-        let is_refused = grant.is_none() && (1..=bytes).contains(&reserved_bytes);
+        let (pool, is_large) = (&self.budget().pool, bytes >= ADMITTED_BYTES_MIN);
+        let (reserved_bytes, reservation) = reserved.map_or((0, None), |mut own| (own.bytes, own.memory.take()));
+        let is_refused = reservation.is_none() && (1..=bytes).contains(&reserved_bytes);
         // Strings that keep growing must not send their read to the end of the queue each time.
         let had_turn = !is_refused && bytes <= 2 * reserved_bytes;
-        let has_turn = had_turn || (self.has_room() && !(is_large && self.has_waiting_reads()));
-        let is_covered = !is_large || (grant.is_some() && bytes <= reserved_bytes);
-        let mut grant = grant.unwrap_or_else(|| room.new_grant());
-        if !has_turn || !(is_covered || room.try_resize(&mut grant, (COPIES * bytes) as u64)) {
+        let has_turn = had_turn || (self.has_capacity() && !(is_large && self.has_waiting_reads()));
+        let is_covered = !is_large || (reservation.is_some() && bytes <= reserved_bytes);
+        let mut reservation = reservation.unwrap_or_else(|| pool.new_reservation());
+        if !has_turn || !(is_covered || pool.try_resize(&mut reservation, (COPIES * bytes) as u64)) {
             return Err(if is_refused { Refusal::NoMemory } else { Refusal::Deferred(Shortage { bytes }) });
         }
         self.add(Buffer::Replies, bytes);
-        Ok(is_large.then_some(grant))
+        Ok(is_large.then_some(reservation))
     }
 
     /// Whether large reads of any client wait for their turns.
     pub(crate) fn has_waiting_reads(&self) -> bool {
-        let ReadQueues { local, remote, .. } = &self.budget().room.reads;
+        let ReadQueues { local, remote, .. } = &self.budget().pool.reads;
         local.available_permits() == 0 || remote.available_permits() == 0
     }
 
     /// Ends when one of the client's replies begins to wait for room. It wakes nobody, so the client's task has to poll
     /// it after the work that may wait.
-    pub(crate) async fn lacks_room(&self) {
-        std::future::poll_fn(|_| if self.room_waits.load(Relaxed) > 0 { Poll::Ready(()) } else { Poll::Pending }).await;
+    pub(crate) async fn is_short_of_memory(&self) {
+        std::future::poll_fn(|_| if self.memory_waits.load(Relaxed) > 0 { Poll::Ready(()) } else { Poll::Pending })
+            .await;
     }
 
     /// While the result lives, the client may hold some parts of a split read and wait for room for the others.
     pub(crate) async fn wait_to_gather(&self) -> Option<SemaphorePermit<'_>> {
-        self.wait_for_turn(&self.budget().room.reads.split).await
+        self.wait_for_turn(&self.budget().pool.reads.split).await
     }
 
     /// § `None` for a client that `eviction.rs` lets go first, since the reads ahead may wait for what it holds.
     async fn wait_for_turn<'q>(&self, queue: &'q Semaphore) -> Option<SemaphorePermit<'q>> {
         let mut turn = pin!(queue.acquire());
-        let _wait = Wait::begin(&self.room_waits);
+        let _wait = Wait::begin(&self.memory_waits);
         loop {
             if let Ok(permit) = timeout(CROWDED_INTERVAL, &mut turn).await {
                 return permit.ok();
@@ -158,7 +163,7 @@ impl Account {
         if bytes < ADMITTED_BYTES_MIN {
             return Ok(());
         }
-        let (began, _wait) = (Instant::now(), Wait::begin(&self.room_waits));
+        let (began, _wait) = (Instant::now(), Wait::begin(&self.memory_waits));
         loop {
             let admitted = self.budget().admit_copies(bytes, Use::Other).await;
             if admitted.is_ok() || !self.rests_for(bytes, began).await {
@@ -167,12 +172,13 @@ impl Account {
         }
     }
 
-    async fn grant_read(&self, bytes: usize) -> Option<Grant> {
+    async fn reserve_read(&self, bytes: usize) -> Option<Reservation> {
         let (budget, began) = (self.budget(), Instant::now());
         loop {
-            let grant = budget.grant(bytes, Use::Other).await.or_else(|| budget.grant_of_reserve(bytes));
-            if grant.is_some() || !self.rests_for(bytes, began).await {
-                return grant;
+            let reservation =
+                budget.reserve(bytes, Use::Other).await.or_else(|| budget.reservation_from_reserve(bytes));
+            if reservation.is_some() || !self.rests_for(bytes, began).await {
+                return reservation;
             }
         }
     }
@@ -180,9 +186,9 @@ impl Account {
     /// Whether to ask again after the usual patience. Within its capacity a node gets its working room back, from other
     /// clients and from the allocator, so a read that fits there is not refused because that takes long.
     async fn rests_for(&self, bytes: usize, began: Instant) -> bool {
-        let room = &self.budget().room;
-        let balance = room.ledger.balance();
-        let may_come = bytes as u64 + room.least_bytes() <= balance.working_bytes
+        let pool = &self.budget().pool;
+        let balance = pool.ledger.balance();
+        let may_come = bytes as u64 + pool.least_bytes() <= balance.working_bytes
             && balance.data_bytes <= balance.capacity_bytes
             && began.elapsed() < WAIT_MAX;
         if may_come {
@@ -220,7 +226,7 @@ mod tests {
         let ([full, newcomer, readers @ ..], order) = (crowd::<6>(), parking_lot::Mutex::new(Vec::new()));
         let read = async |client: &Arc<Client>| {
             tokio::time::sleep(CROWDED_INTERVAL / 7 * client.id as u32).await;
-            let reservation = Reservation::wait(client, shortage_of(client)).await;
+            let reservation = ReadReservation::wait(client, shortage_of(client)).await;
             assert!(client.account.admit_read(BYTES, Some(reservation)).is_ok());
             assert_eq!(client.account.bytes(), BYTES);
             order.lock().push(client.id);
@@ -237,8 +243,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn clones_that_are_kept_count_and_their_client_may_pass_the_queue() {
         let [_full, first, holder] = crowd();
-        let mut ahead = pin!(Reservation::wait(&first, shortage_of(&first)));
-        let mut behind = pin!(Reservation::wait_holding(&holder, shortage_of(&holder), 7));
+        let mut ahead = pin!(ReadReservation::wait(&first, shortage_of(&first)));
+        let mut behind = pin!(ReadReservation::wait_holding(&holder, shortage_of(&holder), 7));
         assert!((&mut ahead).now_or_never().is_none() && (&mut behind).now_or_never().is_none());
         assert_eq!((first.account.bytes(), holder.account.bytes()), (0, 7));
         holder.account.has_priority.store(true, Relaxed);

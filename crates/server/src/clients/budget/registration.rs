@@ -4,10 +4,10 @@
 //! overhead, like its connection: a cache evicts for it, and a full store refuses more.
 
 use kvorum_command::WireError;
-use kvorum_runtime::ledger::{CONNECTION_BYTES, Grant};
+use kvorum_runtime::ledger::{CONNECTION_BYTES, Reservation};
 
 use crate::clients::budget::account::{ADMITTED_BYTES_MIN, Budget};
-use crate::clients::budget::room::Use;
+use crate::clients::budget::pool::Use;
 
 /// What one request adds to its client's names.
 #[derive(Debug, Clone, Copy, Default)]
@@ -26,7 +26,10 @@ pub(crate) struct Registration {
 
 impl Budget {
     /// The caller drops the grant once the names are registered. Cancel-safe.
-    pub(crate) async fn admit_registration(&self, registration: Registration) -> Result<Option<Grant>, WireError> {
+    pub(crate) async fn admit_registration(
+        &self,
+        registration: Registration,
+    ) -> Result<Option<Reservation>, WireError> {
         let Registration { count, name_bytes, entry_bytes, held_count, table_bytes, is_wait } = registration;
         // A name is also in a confirmation, a call or an op.
         let bytes = count * entry_bytes + 2 * name_bytes;
@@ -34,11 +37,11 @@ impl Budget {
         if client_bytes as u64 <= CONNECTION_BYTES {
             return Ok(None);
         }
-        let try_resize = if is_wait { Grant::try_resize_for_freeing } else { Grant::try_resize };
-        let mut grant = self.room.new_grant();
-        if client_bytes < ADMITTED_BYTES_MIN && try_resize(&mut grant, bytes as u64) {
-            return Ok(Some(grant));
+        let try_resize = if is_wait { Reservation::try_resize_for_freeing } else { Reservation::try_resize };
+        let mut reservation = self.pool.new_reservation();
+        if client_bytes < ADMITTED_BYTES_MIN && try_resize(&mut reservation, bytes as u64) {
+            return Ok(Some(reservation));
         }
-        Box::pin(self.grant(bytes + table_bytes, Use::Write)).await.map(Some).ok_or(WireError::NoMemoryLeft)
+        Box::pin(self.reserve(bytes + table_bytes, Use::Write)).await.map(Some).ok_or(WireError::NoMemoryLeft)
     }
 }

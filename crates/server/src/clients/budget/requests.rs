@@ -9,11 +9,11 @@
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use kvorum_runtime::ledger::Grant;
+use kvorum_runtime::ledger::Reservation;
 
 use crate::clients::budget::account::Account;
 use crate::clients::budget::lane::{Ending, Lane, window_bytes};
-use crate::clients::budget::room::Use;
+use crate::clients::budget::pool::Use;
 
 /// Smaller requests do not count towards `maxmemory-clients`.
 pub const LARGE_BYTES_MIN: usize = 128 << 10;
@@ -50,34 +50,40 @@ pub(crate) struct Need {
 
 /// One connection's grant.
 #[derive(Debug)]
-pub(crate) struct RequestGrant<'a> {
+pub(crate) struct RequestReservation<'a> {
     requests: &'a LargeRequests,
     account: &'a Account,
-    grant: Grant,
+    reservation: Reservation,
     /// The lane of the request under way, and its bytes there.
     place: Option<(&'a Lane, usize)>,
     has_completed: bool,
 }
 
-impl<'a> RequestGrant<'a> {
+impl<'a> RequestReservation<'a> {
     pub fn new(requests: &'a LargeRequests, account: &'a Account) -> Self {
-        Self { requests, account, grant: account.budget().room.new_grant(), place: None, has_completed: false }
+        Self {
+            requests,
+            account,
+            reservation: account.budget().pool.new_reservation(),
+            place: None,
+            has_completed: false,
+        }
     }
 
     #[inline]
     pub fn is_held(&self) -> bool {
-        self.grant.bytes() > 0 || self.place.is_some()
+        self.reservation.bytes() > 0 || self.place.is_some()
     }
 
     pub fn covers(&self, bytes: usize) -> bool {
-        (COPIES * bytes) as u64 <= self.grant.bytes()
+        (COPIES * bytes) as u64 <= self.reservation.bytes()
     }
 
     /// False if the node has no memory for it. § A small request only waits, and is never refused. Cancel-safe.
     pub async fn ask(&mut self, need: Need, has_arrived: &(dyn Fn() -> bool + Sync)) -> bool {
         let (budget, bytes) = (self.account.budget(), COPIES * (need.announced_bytes + need.queued_bytes));
-        let room = &budget.room;
-        let small_bytes_max = (room.least_bytes() as usize).min(window_bytes(room)) / 2;
+        let pool = &budget.pool;
+        let small_bytes_max = (pool.least_bytes() as usize).min(window_bytes(pool)) / 2;
         if self.place.is_none() && need.expected_bytes > 0 {
             let bytes = COPIES * need.expected_bytes;
             let LargeRequests { first, later, forwarded, arrived } = self.requests;
@@ -88,30 +94,30 @@ impl<'a> RequestGrant<'a> {
                 loop {
                     tokio::time::sleep(ARRIVAL_POLL).await;
                     if has_arrived() {
-                        break arrived.enter(bytes, room).await;
+                        break arrived.enter(bytes, pool).await;
                     }
                 }
             };
             let usual = if is_small { small } else { large };
             let lane = tokio::select! {
                 biased;
-                lane = usual.enter(bytes, room) => lane,
+                lane = usual.enter(bytes, pool) => lane,
                 lane = once_arrived, if is_small && is_local => lane,
             };
             self.place = Some((lane, bytes));
         }
         // The lane keeps such requests within the share, whose least size the reserve can bear.
         if bytes <= small_bytes_max && self.place.is_some_and(|(_, placed)| bytes <= placed) {
-            if !self.grant.try_resize(bytes as u64) {
-                self.grant.record(bytes as u64);
+            if !self.reservation.try_resize(bytes as u64) {
+                self.reservation.record(bytes as u64);
             }
         } else if need.purpose == Use::Delete {
             // All but one key has arrived, and would otherwise count twice.
-            self.grant.record(need.announced_bytes as u64);
-            if !room.resize_for_freeing(&mut self.grant, bytes as u64, budget.allowed(Use::Write)).await {
+            self.reservation.record(need.announced_bytes as u64);
+            if !pool.resize_for_freeing(&mut self.reservation, bytes as u64, budget.allowed(Use::Write)).await {
                 return false;
             }
-        } else if !room.resize(&mut self.grant, bytes as u64, budget.allowed(need.purpose)).await {
+        } else if !pool.resize(&mut self.reservation, bytes as u64, budget.allowed(need.purpose)).await {
             return false;
         }
         self.publish();
@@ -120,36 +126,36 @@ impl<'a> RequestGrant<'a> {
 
     /// The request has arrived, and is about to be copied.
     pub fn settle(&mut self) {
-        self.grant.settle();
+        self.reservation.settle();
     }
 
     /// The request is answered or refused. An open transaction keeps `queued_bytes`, and room for their copy.
     pub fn finish(&mut self, queued_bytes: usize) {
         if let Some((lane, bytes)) = self.place.take() {
-            lane.leave(bytes, Ending::Answered, &self.account.budget().room);
+            lane.leave(bytes, Ending::Answered, &self.account.budget().pool);
             self.has_completed = true;
         }
         if queued_bytes == 0 {
-            self.grant.evict_for(0);
+            self.reservation.evict_for(0);
         }
-        self.grant.record(queued_bytes as u64);
+        self.reservation.record(queued_bytes as u64);
         // Without room, the connection asks again before its next read.
-        self.grant.try_resize((COPIES * queued_bytes) as u64);
+        self.reservation.try_resize((COPIES * queued_bytes) as u64);
         self.publish();
     }
 
     fn publish(&self) {
-        let (account, bytes) = (self.account, self.grant.bytes() as usize);
+        let (account, bytes) = (self.account, self.reservation.bytes() as usize);
         account.placed_bytes.store(self.place.map_or(0, |(_, bytes)| bytes), Relaxed);
-        let before = account.granted_bytes.swap(bytes, Relaxed);
-        account.budget().granted_bytes.fetch_add(bytes.wrapping_sub(before), Relaxed);
+        let before = account.reserved_bytes.swap(bytes, Relaxed);
+        account.budget().reserved_bytes.fetch_add(bytes.wrapping_sub(before), Relaxed);
     }
 }
 
-impl Drop for RequestGrant<'_> {
+impl Drop for RequestReservation<'_> {
     fn drop(&mut self) {
         if let Some((lane, bytes)) = self.place.take() {
-            lane.leave(bytes, Ending::Abandoned, &self.account.budget().room);
+            lane.leave(bytes, Ending::Abandoned, &self.account.budget().pool);
         }
         self.finish(0);
     }
@@ -163,11 +169,11 @@ mod tests {
     use super::*;
     use crate::clients::budget::lane::{STALL_MAX, WINDOW_BYTES_MAX};
 
-    async fn granted<'a>(requests: &'a LargeRequests, account: &'a Account, bytes: usize) -> RequestGrant<'a> {
-        let mut grant = RequestGrant::new(requests, account);
+    async fn granted<'a>(requests: &'a LargeRequests, account: &'a Account, bytes: usize) -> RequestReservation<'a> {
+        let mut reservation = RequestReservation::new(requests, account);
         let need = Need { announced_bytes: bytes, expected_bytes: bytes, queued_bytes: 0, purpose: Use::Write };
-        assert!(grant.ask(need, &|| false).await);
-        grant
+        assert!(reservation.ask(need, &|| false).await);
+        reservation
     }
 
     #[tokio::test(start_paused = true)]
@@ -183,11 +189,11 @@ mod tests {
         let (requests, account) = (LargeRequests::default(), Account::default());
         let order = parking_lot::Mutex::new(Vec::new());
         let send = async |number: usize| {
-            let mut grant = granted(&requests, &account, WINDOW_BYTES_MAX).await;
+            let mut reservation = granted(&requests, &account, WINDOW_BYTES_MAX).await;
             order.lock().push(number);
             tokio::time::sleep(STALL_MAX / 2).await;
             if number != 1 {
-                grant.finish(0);
+                reservation.finish(0);
             }
         };
         join_all((0..5).map(&send)).await;
@@ -199,7 +205,7 @@ mod tests {
         let (requests, account) = (LargeRequests::default(), Account::default());
         let order = parking_lot::Mutex::new(Vec::new());
         let send = async |number: usize| {
-            let _grant = granted(&requests, &account, WINDOW_BYTES_MAX / if number == 4 { 2 } else { 1 }).await;
+            let _reservation = granted(&requests, &account, WINDOW_BYTES_MAX / if number == 4 { 2 } else { 1 }).await;
             order.lock().push(number);
             tokio::time::sleep(STALL_MAX / 2).await;
         };
@@ -211,7 +217,7 @@ mod tests {
     async fn requests_keep_their_turns_while_others_finish() {
         let (requests, account, began) = (LargeRequests::default(), Account::default(), Instant::now());
         let send = async || {
-            let _grant = granted(&requests, &account, WINDOW_BYTES_MAX).await;
+            let _reservation = granted(&requests, &account, WINDOW_BYTES_MAX).await;
             tokio::time::sleep(STALL_MAX / 2).await;
         };
         join_all((0..20).map(|_| send())).await;

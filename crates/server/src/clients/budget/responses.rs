@@ -40,7 +40,7 @@ impl Budget {
     #[inline]
     pub(crate) fn is_backed_up(&self, channel: &Channel) -> bool {
         channel.load().response_bytes.load(Relaxed) > ASSURED_BYTES
-            && self.response_bytes.load(Relaxed) > self.room.share_bytes() / QUEUED_PART
+            && self.response_bytes.load(Relaxed) > self.pool.share_bytes() / QUEUED_PART
     }
 
     /// Cancel-safe.

@@ -45,7 +45,7 @@ pub async fn scan_slice(
     filter: KeyFilter<'_>,
 ) -> Result<Slice, WireError> {
     let Some(key_slot) = key_slot else {
-        let count = count.div_ceil(executor.local.replication.replicas.topology().groups().len().max(1));
+        let count = count.div_ceil(executor.local.control.replicas.topology().groups().len().max(1));
         return Ok(merge(read_all(executor, session, command, Task::Scan { position, count, filter }).await?));
     };
     let number = u64::from(key_slot.get());
@@ -66,7 +66,7 @@ pub async fn find_keys(
     filter: KeyFilter<'_>,
 ) -> Result<(usize, Reply), WireError> {
     let (mut count, mut found, mut position) = (0, Reply::new(session.protocol), 0);
-    found.set_meter(executor.limits.budget.room.replies.clone());
+    found.set_meter(executor.limits.budget.pool.replies.clone());
     // The first keys of the key slot that `position` lies in.
     let mut first_keys = BTreeSet::<Bytes>::new();
     let scope = ScanScope { command: "keys", key_slot: None };
@@ -100,8 +100,8 @@ pub async fn count_keys(executor: &Executor<'_>, session: &mut Session) -> Resul
 
 /// Like [`count_keys`], but if a leader does not answer soon, returns what this node's own replicas hold.
 pub async fn key_counts_for_info(executor: &Executor<'_>, session: &mut Session) -> DatabaseCounts {
-    let replication = &executor.local.replication;
-    let have_leaders = replication.replicas.topology().groups_in_use().all(|group| replication.routes.is_led(group));
+    let control = &executor.local.control;
+    let have_leaders = control.replicas.topology().groups_in_use().all(|group| control.routes.is_led(group));
     if have_leaders && let Ok(Ok(counts)) = tokio::time::timeout(INFO_WAIT_MAX, count_keys(executor, session)).await {
         return counts;
     }
@@ -110,7 +110,7 @@ pub async fn key_counts_for_info(executor: &Executor<'_>, session: &mut Session)
 
 /// The keys of all replicas on this node, led or not.
 pub fn local_key_counts(local: &LocalNode) -> DatabaseCounts {
-    let groups = local.replication.replicas.groups();
+    let groups = local.control.replicas.groups();
     sum(groups.iter().map(|group| std::array::from_fn(|database| group.keyspace().key_counts(database as u8))))
 }
 

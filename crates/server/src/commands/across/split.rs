@@ -14,7 +14,7 @@ use crate::session::Flow;
 pub async fn run_split(row: &'static Row, args: &Args<'_>, context: &mut CommandContext<'_>) -> Flow {
     let mark = context.reply.len();
     let answered = if matches!(Merge::of(row), Some(Merge::Values | Merge::ValuesAtPath)) {
-        answer_within_room(row, args, context).await
+        answer_within_memory(row, args, context).await
     } else {
         answer(row, args, context).await
     };
@@ -31,7 +31,7 @@ pub async fn run_split(row: &'static Row, args: &Args<'_>, context: &mut Command
 
 /// § A read that lacks room for one part drops the others, and runs again in a turn of its own. Otherwise a crowd of
 /// such reads would fill the memory with parts, and leave none of them room to finish.
-async fn answer_within_room(
+async fn answer_within_memory(
     row: &'static Row,
     args: &Args<'_>,
     context: &mut CommandContext<'_>,
@@ -44,7 +44,7 @@ async fn answer_within_room(
             Err(WriteError::Refused(WireError::NoMemoryLeft)) => (),
             Ok(()) | Err(WriteError::Refused(_) | WriteError::Unknown) => return answered,
         },
-        () = client.account.lacks_room(), if !has_watches => (),
+        () = client.account.is_short_of_memory(), if !has_watches => (),
     }
     client.account.release_replies();
     let _turn = client.account.wait_to_gather().await;
@@ -57,7 +57,7 @@ async fn answer(row: &'static Row, args: &Args<'_>, context: &mut CommandContext
     if !merge.has_whole_keys(args) {
         return Err(WriteError::Refused(WireError::WrongArity(row.name)));
     }
-    let (needed, current) = (merge.level(), context.shared.replication.replicas.topology().level());
+    let (needed, current) = (merge.level(), context.shared.local.control.replicas.topology().level());
     if needed > current.max(1) {
         return Err(WriteError::Refused(WireError::FeatureLevel { needed, current }));
     }

@@ -10,7 +10,7 @@ use kvorum_command::acl::{DEFAULT_USER, FileError, RuleError, User, UserFile, ch
 use kvorum_command::{AclCommand, AclError, WireError};
 use kvorum_config::Secret;
 use kvorum_control::files::{acl_hash, replace_contents};
-use kvorum_control::replication::UserFailure;
+use kvorum_control::plane::UserFailure;
 use kvorum_protocol::{Args, Reply};
 use kvorum_runtime::collections::CollectTree;
 use kvorum_topology::{
@@ -112,9 +112,9 @@ async fn set_user(args: &Args<'_>, access: &Access<'_>) -> Result<(), Failure> {
 /// § What CONFIG SET requirepass has to do so that the old password stops working. This node's setting is not enough if
 /// the default user has ACL passwords, or if other nodes present themselves as the same server.
 pub async fn replace_default_password(access: &Access<'_>, password: &str) -> Result<(), Failure> {
-    access.local.replication.settings.users().await;
+    access.local.control.settings.users().await;
     access.update_users();
-    let topology = access.local.replication.replicas.newest_topology();
+    let topology = access.local.control.replicas.newest_topology();
     let has_acl_passwords = access.users.get(DEFAULT_USER).is_some_and(|account| !account.user.is_nopass);
     let is_one_of_many = (!access.local.config.cluster_enabled && topology.nodes().len() > 1
         || !topology.proxies().is_empty())
@@ -163,9 +163,7 @@ async fn load(access: &Access<'_>) -> Result<(), Failure> {
     let path = access.local.config.aclfile.clone().ok_or(AclError::NoFile)?;
     let channels = access.local.parameters.tunables().acl_pubsub_default;
     let file = kvorum_raft::blocking(move || UserFile::read(&path, channels)).await??;
-    change(access, Some(&file), |stored| Ok(file.edits(stored, access.local.replication.replicas.node())))
-        .await
-        .map(drop)
+    change(access, Some(&file), |stored| Ok(file.edits(stored, access.local.control.replicas.node()))).await.map(drop)
 }
 
 async fn save(shared: &Arc<Shared>) -> Result<(), Failure> {
@@ -184,8 +182,7 @@ pub async fn save_with(
     write: impl FnOnce(UserFile) -> Result<FileRecord, Failure> + Send + 'static,
 ) -> Result<(), Failure> {
     let _turn = take_turn(access).await?;
-    let record =
-        |file| access.local.replication.settings.change_users(file, |_| Ok::<_, UserFailure>(UserEdits::new()));
+    let record = |file| access.local.control.settings.change_users(file, |_| Ok::<_, UserFailure>(UserEdits::new()));
     // § A file that is written but not recorded is loaded at the next start, and would undo later changes. An empty
     // change first proves that there is a quorum, and that this node's users are current.
     record(None).await?;
@@ -211,19 +208,19 @@ async fn change(
 ) -> Result<Arc<StoredUsers>, Failure> {
     let _turn = take_turn(access).await?;
     let plan = move |stored: &StoredUsers| {
-        Ok::<_, Failure>(check_level(plan(stored)?, access.local.replication.replicas.newest_topology().level())?)
+        Ok::<_, Failure>(check_level(plan(stored)?, access.local.control.replicas.newest_topology().level())?)
     };
-    let before = access.local.replication.settings.change_users(file.map(UserFile::record), plan).await?;
+    let before = access.local.control.settings.change_users(file.map(UserFile::record), plan).await?;
     access.update_users();
-    let peers = access.local.replication.peers.responsive_peers();
+    let peers = access.local.control.peers.responsive_peers();
     join_all(peers.into_iter().map(|node| ask::<()>(access.local, node, &Question::UpdateUsers))).await;
     Ok(before)
 }
 
 /// § Also waits until the file that this node was started with is logged, so that it cannot undo a later change.
 async fn take_turn<'a>(access: &Access<'a>) -> Result<SemaphorePermit<'a>, UserFailure> {
-    access.local.replication.peers.wait_for_level_rise(tokio::time::Instant::now() + TURN_WAIT_MAX).await;
-    if access.local.replication.replicas.newest_topology().level() < CONFIG_LEVEL {
+    access.local.control.peers.wait_for_level_rise(tokio::time::Instant::now() + TURN_WAIT_MAX).await;
+    if access.local.control.replicas.newest_topology().level() < CONFIG_LEVEL {
         return Err(UserFailure::Level);
     }
     let turn = async {

@@ -43,7 +43,7 @@ pub async fn tracking(args: &Args<'_>, context: &mut CommandContext<'_>) -> Resu
         let options = TrackingOptions { redirect, ..request.added_to(shared.tracker.options(&session.client))? };
         let (count, name_bytes) = (options.prefixes.len(), options.prefixes.iter().map(Bytes::len).sum());
         let prefixes = Registration { count, name_bytes, entry_bytes: PREFIX_ENTRY_BYTES, ..Registration::default() };
-        let _grant = shared.clients.budget.admit_registration(prefixes).await?;
+        let _reservation = shared.clients.budget.admit_registration(prefixes).await?;
         // § The peers must be reporting changes before the client starts tracking. If a leader's reports begin later,
         // the client drops all keys at that point.
         let _starting = shared.relay.start_tracker();
@@ -51,7 +51,7 @@ pub async fn tracking(args: &Args<'_>, context: &mut CommandContext<'_>) -> Resu
         let TrackingOptions { mode, skips_own_writes, .. } = options;
         session.tracking = Some(SessionTracking { mode, skips_own_writes, has_exception: false });
         shared.tracker.start(&session.client, options);
-        shared.replication.replicas.groups().iter().for_each(|group| group.observe_at_once());
+        shared.local.control.replicas.groups().iter().for_each(|group| group.observe_at_once());
     } else {
         return Err(WireError::Syntax);
     }

@@ -9,8 +9,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use kvorum_command::{ClusterChange, WireError, integer_argument};
+use kvorum_control::plane::{ControlPlane, Failure};
 use kvorum_control::rebalance;
-use kvorum_control::replication::{Failure, Replication};
 use kvorum_protocol::Args;
 use kvorum_runtime::task;
 use kvorum_topology::{Address, ClusterView, GroupId, NodeId, Order, Topology};
@@ -22,18 +22,18 @@ const LEAVING_SEEN_WAIT: Duration = Duration::from_secs(1);
 const LEFT_WAIT_MAX: Duration = Duration::from_secs(600);
 
 pub async fn run(change: ClusterChange, args: &Args<'_>, context: &mut CommandContext<'_>) -> Result<(), WireError> {
-    let replication = context.shared.replication.clone();
+    let control = context.shared.local.control.clone();
     match change {
         ClusterChange::Meet => return meet(args, context).await,
         ClusterChange::Forget => return forget(args, context).await,
-        ClusterChange::Reset => check_reset(args, &replication).await?,
-        ClusterChange::Replicate => check_replicate(&args[2], &replication)?,
-        ClusterChange::SetConfigEpoch => check_config_epoch(args, &replication)?,
+        ClusterChange::Reset => check_reset(args, &control).await?,
+        ClusterChange::Replicate => check_replicate(&args[2], &control)?,
+        ClusterChange::SetConfigEpoch => check_config_epoch(args, &control)?,
         // Epochs rise by themselves, and never to settle a dispute.
         ClusterChange::Bumpepoch => {
-            let (topology, hints) = (replication.replicas.topology(), replication.routes.hints());
-            let absent = replication.peers.absent();
-            let epoch = ClusterView::new(&topology, &hints, &absent).my_epoch(replication.replicas.node());
+            let (topology, hints) = (control.replicas.topology(), control.routes.hints());
+            let absent = control.peers.absent();
+            let epoch = ClusterView::new(&topology, &hints, &absent).my_epoch(control.replicas.node());
             context.reply.simple(&format!("STILL {epoch}"));
             return Ok(());
         }
@@ -63,14 +63,14 @@ async fn meet(args: &Args<'_>, context: &mut CommandContext<'_>) -> Result<(), W
         let [host, port] = [2, 3].map(|index| WireError::echo(&args[index]));
         return Err(WireError::InvalidNodeAddress(format!("{host}:{port}")));
     };
-    let replication = context.shared.replication.clone();
-    let met = match replication.members.check_meeting(&parsed).await {
+    let control = context.shared.local.control.clone();
+    let met = match control.members.check_meeting(&parsed).await {
         Ok(()) => {
             context.session.meets = Some(parsed);
             Ok(())
         }
         // This node stays what it is. The other may be the one that is alone and empty.
-        Err(_) => replication.members.take_in(&parsed).await.map(drop),
+        Err(_) => control.members.take_in(&parsed).await.map(drop),
     };
     answer(met, context);
     Ok(())
@@ -85,22 +85,22 @@ fn answer(outcome: Result<(), Failure>, context: &mut CommandContext<'_>) {
 
 /// `CLUSTER FORGET id`: returns when it is decided; the node goes when it holds nothing any more.
 async fn forget(args: &Args<'_>, context: &mut CommandContext<'_>) -> Result<(), WireError> {
-    let replication = context.shared.replication.clone();
-    let topology = replication.replicas.newest_topology();
+    let control = context.shared.local.control.clone();
+    let topology = control.replicas.newest_topology();
     if NodeId::parse(&args[2]).is_some_and(|node| topology.was_forgotten(node)) {
         context.reply.ok();
         return Ok(());
     }
     let node = registered(&args[2], &topology)?;
-    if node == replication.replicas.node() {
+    if node == control.replicas.node() {
         return Err(WireError::ForgetMyself);
     }
     // Whoever forgets a node that is not there means that it will not be back.
-    let is_gone = || replication.peers.absent().failed.contains(&node);
+    let is_gone = || control.peers.absent().failed.contains(&node);
     let was_gone = is_gone();
-    let outcome = match replication.members.drain(node, None, was_gone).await {
+    let outcome = match control.members.drain(node, None, was_gone).await {
         // It had only just been lost, and was waited for.
-        Err(_) if !was_gone && is_gone() => replication.members.drain(node, None, true).await,
+        Err(_) if !was_gone && is_gone() => control.members.drain(node, None, true).await,
         outcome => outcome,
     };
     answer(outcome, context);
@@ -109,22 +109,21 @@ async fn forget(args: &Args<'_>, context: &mut CommandContext<'_>) -> Result<(),
 
 /// A node that is leaving, or is alone and empty, has nothing to reset. Other nodes may learn that this node is leaving
 /// a moment before it does, and redis-cli sends RESET right after they have answered CLUSTER FORGET.
-async fn check_reset(args: &Args<'_>, replication: &Replication) -> Result<(), WireError> {
+async fn check_reset(args: &Args<'_>, control: &ControlPlane) -> Result<(), WireError> {
     check_reset_words(args)?;
-    let node = replication.replicas.node();
+    let node = control.replicas.node();
     let leaves = |topology: &Topology| topology.draining(node).is_some() || topology.was_forgotten(node);
-    let is_over =
-        || replication.members.check_alone().is_ok() || replication.replicas.newest_topology().nodes().len() == 1;
+    let is_over = || control.members.check_alone().is_ok() || control.replicas.newest_topology().nodes().len() == 1;
     if !is_over() {
-        let mut topologies = replication.replicas.newest_topologies();
+        let mut topologies = control.replicas.newest_topologies();
         let told = topologies.wait_for(|now| now.as_ref().is_some_and(|now| leaves(now)));
         let _ = tokio::time::timeout(LEAVING_SEEN_WAIT, told).await;
     }
-    let topology = replication.replicas.newest_topology();
+    let topology = control.replicas.newest_topology();
     if leaves(&topology) {
-        return wait_left(replication).await;
+        return wait_left(control).await;
     }
-    if replication.members.check_alone().is_ok() {
+    if control.members.check_alone().is_ok() {
         return Ok(());
     }
     Err(if topology.nodes().len() == 1 { WireError::ResetWithKeys } else { WireError::ResetMember })
@@ -132,11 +131,11 @@ async fn check_reset(args: &Args<'_>, replication: &Replication) -> Result<(), W
 
 /// Waits for this node to leave. RESET is the last command of `redis-cli --cluster del-node`, and a tool that ran next
 /// would otherwise find this node listed and lose it halfway.
-async fn wait_left(replication: &Replication) -> Result<(), WireError> {
-    let (node, mut topologies) = (replication.replicas.node(), replication.replicas.newest_topologies());
+async fn wait_left(control: &ControlPlane) -> Result<(), WireError> {
+    let (node, mut topologies) = (control.replicas.node(), control.replicas.newest_topologies());
     let stays = |now: &Topology| now.node(node).is_some() && now.draining(node).is_none();
     tokio::select! {
-        () = replication.members.removed() => Ok(()),
+        () = control.members.removed() => Ok(()),
         Ok(_) = topologies.wait_for(|now| now.as_deref().is_some_and(stays)) => Err(WireError::RemovalCancelled),
         () = tokio::time::sleep(LEFT_WAIT_MAX) => Err(WireError::StillLeaving),
     }
@@ -153,15 +152,15 @@ fn check_reset_words(args: &Args<'_>) -> Result<(), WireError> {
 }
 
 /// Which nodes hold copies is the cluster's own business.
-fn check_replicate(id: &[u8], replication: &Replication) -> Result<(), WireError> {
-    let node = registered(id, &replication.replicas.topology())?;
-    Err(if node == replication.replicas.node() { WireError::ReplicateMyself } else { WireError::ReplicaOfOther })
+fn check_replicate(id: &[u8], control: &ControlPlane) -> Result<(), WireError> {
+    let node = registered(id, &control.replicas.topology())?;
+    Err(if node == control.replicas.node() { WireError::ReplicateMyself } else { WireError::ReplicaOfOther })
 }
 
 /// Config epochs are Raft's terms, which nobody else may set.
-fn check_config_epoch(args: &Args<'_>, replication: &Replication) -> Result<(), WireError> {
+fn check_config_epoch(args: &Args<'_>, control: &ControlPlane) -> Result<(), WireError> {
     let epoch = integer_argument(&args[2])?;
-    Err(match replication.replicas.newest_topology().nodes().len() {
+    Err(match control.replicas.newest_topology().nodes().len() {
         _ if epoch < 0 => WireError::InvalidConfigEpoch(epoch),
         1 => WireError::ConfigEpochSet,
         _ => WireError::ConfigEpochWithOthers,
@@ -171,22 +170,22 @@ fn check_config_epoch(args: &Args<'_>, replication: &Replication) -> Result<(), 
 /// Answers a request of the `kvorum` program (see `admin/operate.rs`) with JSON, a node's id or OK. `None` if this file
 /// does not handle the request.
 pub async fn operate(question: &[u8], words: &[&[u8]], context: &mut CommandContext<'_>) -> Option<()> {
-    let replication = context.shared.replication.clone();
+    let control = context.shared.local.control.clone();
     let texts: Vec<&str> = words.iter().map(|word| std::str::from_utf8(word)).collect::<Result<_, _>>().ok()?;
     let outcome = match (question, texts.as_slice()) {
         (b"EVENTS", []) => {
-            let events = serde_json::to_vec(&replication.replicas.events()).expect("events are plain values");
+            let events = serde_json::to_vec(&control.replicas.events()).expect("events are plain values");
             context.reply.bulk(&events);
             return Some(());
         }
         (b"PLAN", []) => {
-            match plan(&replication).await {
+            match plan(&control).await {
                 Ok(plan) => context.reply.bulk(&plan),
                 Err(error) => answer(Err(Failure(error)), context),
             }
             return Some(());
         }
-        (b"LOST-GROUPS", []) => match rebalance::find_lost_groups(&replication).await {
+        (b"LOST-GROUPS", []) => match rebalance::find_lost_groups(&control).await {
             Ok(found) => {
                 context.reply.bulk(&serde_json::to_vec(&found).expect("numbers encode"));
                 return Some(());
@@ -194,34 +193,33 @@ pub async fn operate(question: &[u8], words: &[&[u8]], context: &mut CommandCont
             Err(error) => Err(error),
         },
         (b"RESET-GROUPS", groups) => match groups.iter().map(|group| group.parse().map(GroupId)).collect() {
-            Ok(parsed) if !groups.is_empty() => rebalance::give_up_groups(&replication, parsed).await,
+            Ok(parsed) if !groups.is_empty() => rebalance::give_up_groups(&control, parsed).await,
             Ok(_) | Err(_) => Err(Failure("RESET-GROUPS takes the numbers of the groups".to_owned())),
         },
-        (b"PAUSE", []) => replication.meta.propose_order(Order::PauseRebalance).await,
-        (b"RESUME", []) => replication.meta.propose_order(Order::ResumeRebalance).await,
-        (b"EVEN", []) => replication.meta.propose_order(Order::EvenSlots).await,
+        (b"PAUSE", []) => control.meta.propose_order(Order::PauseRebalance).await,
+        (b"RESUME", []) => control.meta.propose_order(Order::ResumeRebalance).await,
+        (b"EVEN", []) => control.meta.propose_order(Order::EvenSlots).await,
         (b"SET-GROUPS", [count]) => match count.parse() {
-            Ok(count) => replication.members.set_groups(count).await,
+            Ok(count) => control.members.set_groups(count).await,
             Err(error) => Err(Failure(error.to_string())),
         },
         (b"SET-GROUPS", _) => Err(Failure("SET-GROUPS takes one argument: a number of groups, or auto".to_owned())),
-        (b"REMOVE", [node]) => remove(&replication, node, None, false).await,
-        (b"REMOVE", [node, "force"]) => match replication.members.member_named(node) {
-            Ok(node) => replication.members.drain_by_force(node).await,
+        (b"REMOVE", [node]) => remove(&control, node, None, false).await,
+        (b"REMOVE", [node, "force"]) => match control.members.member_named(node) {
+            Ok(node) => control.members.drain_by_force(node).await,
             Err(error) => Err(error),
         },
-        (b"REMOVE", [node, "cancel"]) => match replication.members.member_named(node) {
-            Ok(node) => replication.members.stay(node).await,
+        (b"REMOVE", [node, "cancel"]) => match control.members.member_named(node) {
+            Ok(node) => control.members.stay(node).await,
             Err(error) => Err(error),
         },
         (b"REPLACE", [old, new]) => {
             // One that is dead is replaced without more ado; the copy of a living one is given up by force alone.
-            let gone =
-                replication.members.member_named(old).is_ok_and(|old| !replication.peers.reachable().contains(&old));
-            remove(&replication, old, Some(new), gone).await
+            let gone = control.members.member_named(old).is_ok_and(|old| !control.peers.reachable().contains(&old));
+            remove(&control, old, Some(new), gone).await
         }
         (b"ADD", [address]) => match Address::parse(address) {
-            Some(address) => match replication.members.take_in(&address).await {
+            Some(address) => match control.members.take_in(&address).await {
                 Ok(Some(node)) => {
                     context.reply.bulk(node.to_string().as_bytes());
                     return Some(());
@@ -236,20 +234,20 @@ pub async fn operate(question: &[u8], words: &[&[u8]], context: &mut CommandCont
     Some(())
 }
 
-async fn remove(replication: &Replication, node: &str, successor: Option<&str>, gone: bool) -> Result<(), Failure> {
-    let node = replication.members.member_named(node)?;
-    let successor = successor.map(|new| replication.members.member_named(new)).transpose()?;
-    replication.members.drain(node, successor, gone).await
+async fn remove(control: &ControlPlane, node: &str, successor: Option<&str>, gone: bool) -> Result<(), Failure> {
+    let node = control.members.member_named(node)?;
+    let successor = successor.map(|new| control.members.member_named(new)).transpose()?;
+    control.members.drain(node, successor, gone).await
 }
 
 /// What `kvorum cluster rebalance` would do, as JSON: whether it is paused, and what each step does and why.
-async fn plan(replication: &Arc<Replication>) -> Result<Vec<u8>, String> {
-    let led = replication.reports.led_everywhere().await;
-    let (weights, is_weighed) = rebalance::slot_weights_now(replication).await;
-    let (topology, replication) = (replication.replicas.newest_topology(), replication.clone());
+async fn plan(control: &Arc<ControlPlane>) -> Result<Vec<u8>, String> {
+    let led = control.reports.led_everywhere().await;
+    let (weights, is_weighed) = rebalance::slot_weights_now(control).await;
+    let (topology, control) = (control.replicas.newest_topology(), control.clone());
     // A thousand steps of many groups take a while.
     let planned = task::spawn_blocking(move || {
-        let situation = rebalance::situation(&replication, &topology, &led);
+        let situation = rebalance::situation(&control, &topology, &led);
         rebalance::Plan {
             epoch: topology.epoch().0,
             paused: topology.is_paused(),

@@ -10,7 +10,7 @@
 use std::collections::BTreeSet;
 
 use kvorum_command::{ClusterMigration, WireError, integer_argument};
-use kvorum_control::replication::Replication;
+use kvorum_control::plane::ControlPlane;
 use kvorum_protocol::slot::{KeySlot, Slot};
 use kvorum_protocol::{Args, Reply};
 use kvorum_runtime::clock::Timestamp;
@@ -35,11 +35,11 @@ pub async fn run(
     context: &mut CommandContext<'_>,
 ) -> Result<(), WireError> {
     let (shared, reply) = (context.shared, &mut *context.reply);
-    let replication = &shared.replication;
+    let control = &shared.local.control;
     match command {
         ClusterMigration::Migrateslots => {
-            let topology = replication.replicas.newest_topology();
-            let wanted = parse(args, &topology, replication.replicas.node())?;
+            let topology = control.replicas.newest_topology();
+            let wanted = parse(args, &topology, control.replicas.node())?;
             let jobs = wanted.into_iter().map(|wanted| export_job(wanted, &topology, &shared.resharding()));
             match start(jobs.collect::<Result<_, _>>()?, &shared.resharding()).await {
                 Ok(()) => reply.ok(),
@@ -49,7 +49,7 @@ pub async fn run(
         ClusterMigration::Getslotmigrations => {
             let jobs = look(&shared.resharding());
             reply.array(jobs.len());
-            jobs.iter().for_each(|job| as_valkey(job, replication.replicas.node(), reply));
+            jobs.iter().for_each(|job| as_valkey(job, control.replicas.node(), reply));
         }
         ClusterMigration::Cancelslotmigrations => match cancel(|_| true, &shared.resharding()).await {
             Ok(0) => return Err(WireError::NoMigrations),
@@ -72,7 +72,7 @@ async fn migration(args: &Args<'_>, context: &mut CommandContext<'_>) -> Result<
     match (args[2].to_ascii_lowercase().as_slice(), &task) {
         (b"import", _) => {
             let ranges = ranges(args, 3, "cluster|migration")?;
-            let job = import_job(ranges, &shared.replication.replicas.newest_topology(), &shared.local)?;
+            let job = import_job(ranges, &shared.local.control.replicas.newest_topology(), &shared.local)?;
             let id = job.id.clone();
             match start(vec![job], &shared.resharding()).await {
                 Ok(()) => reply.bulk(id.as_bytes()),
@@ -82,7 +82,7 @@ async fn migration(args: &Args<'_>, context: &mut CommandContext<'_>) -> Result<
         (b"status", Some(_)) => {
             let jobs: Vec<Migration> = look(&shared.resharding()).into_iter().filter(is_asked).collect();
             reply.array(jobs.len());
-            jobs.iter().for_each(|job| as_redis(job, &shared.replication, reply));
+            jobs.iter().for_each(|job| as_redis(job, &shared.local.control, reply));
         }
         (b"cancel", Some(_)) => match cancel(is_asked, &shared.resharding()).await {
             Ok(count) => reply.integer(i64::try_from(count).unwrap_or(i64::MAX)),
@@ -150,7 +150,7 @@ fn slots_in(ranges: &[KeySlotRange]) -> BTreeSet<Slot> {
 
 fn job(wanted: Wanted, source: NodeId, topology: &Topology, local: &LocalNode) -> Result<Migration, WireError> {
     let Wanted { ranges, target } = wanted;
-    let slots = topology.receivers(slots_in(&ranges), target, &local.replication.routes.hints());
+    let slots = topology.receivers(slots_in(&ranges), target, &local.control.routes.hints());
     let slots = slots.ok_or(WireError::LeadsNothing(target))?;
     let job = Migration { ranges, slots, ..Migration::new(source, target, Timestamp::wall_now()) };
     Ok(Migration { left: job.slot_count(), ..job })
@@ -164,9 +164,9 @@ fn export_job(wanted: Wanted, topology: &Topology, resharding: &Resharding<'_>) 
     if let Some(moving) = all().find(|key_slot| covered.iter().any(|job| job.covers(*key_slot))) {
         return Err(WireError::AlreadyMigrating(moving));
     }
-    let hints = resharding.local.replication.routes.hints();
+    let hints = resharding.local.control.routes.hints();
     let leader = |group: GroupId| hints.leader(group).map(|leader| leader.node);
-    let own = resharding.local.replication.replicas.node();
+    let own = resharding.local.control.replicas.node();
     let is_served = |slot: &Slot| {
         leader(topology.group_of(*slot)) == Some(own) || leader(topology.destination_of(*slot)) == Some(wanted.target)
     };
@@ -178,7 +178,7 @@ fn export_job(wanted: Wanted, topology: &Topology, resharding: &Resharding<'_>) 
 
 /// This node is to have the slots.
 fn import_job(ranges: Vec<KeySlotRange>, topology: &Topology, local: &LocalNode) -> Result<Migration, WireError> {
-    let (hints, own) = (local.replication.routes.hints(), local.replication.replicas.node());
+    let (hints, own) = (local.control.routes.hints(), local.control.replicas.node());
     let leader = |slot: Slot| hints.leader(topology.group_of(slot)).map(|leader| leader.node);
     let owners: BTreeSet<NodeId> =
         slots_in(&ranges).into_iter().filter_map(leader).filter(|node| *node != own).collect_tree();
@@ -199,50 +199,50 @@ async fn start(mut jobs: Vec<Migration>, resharding: &Resharding<'_>) -> Result<
             return Err(format!("Slot ranges in migrations overlap: slots {first}-{last} move together"));
         }
     }
-    let replication = &resharding.local.replication;
+    let control = &resharding.local.control;
     for at in 0..jobs.len() {
-        if let Err(reason) = begin(&mut jobs[at], replication).await {
-            give_up(&jobs, replication).await;
+        if let Err(reason) = begin(&mut jobs[at], control).await {
+            give_up(&jobs, control).await;
             return Err(reason);
         }
     }
-    let topology = replication.replicas.newest_topology();
+    let topology = control.replicas.newest_topology();
     jobs.into_iter().for_each(|job| resharding.migrations.note(job, &topology, Timestamp::wall_now()));
     Ok(())
 }
 
 /// What others have begun already goes on without the job.
-async fn begin(job: &mut Migration, replication: &Replication) -> Result<(), String> {
+async fn begin(job: &mut Migration, control: &ControlPlane) -> Result<(), String> {
     for (to, slots) in &job.slots {
-        job.moves.extend(replication.moves.start_moves(*to, slots.clone(), BY_OPERATOR).await?);
+        job.moves.extend(control.moves.start_moves(*to, slots.clone(), BY_OPERATOR).await?);
     }
     Ok(())
 }
 
-async fn give_up(jobs: &[Migration], replication: &Replication) {
-    if let Err(error) = replication.moves.cancel_moves(|moved| jobs.iter().any(|job| job.has_begun(moved))).await {
+async fn give_up(jobs: &[Migration], control: &ControlPlane) {
+    if let Err(error) = control.moves.cancel_moves(|moved| jobs.iter().any(|job| job.has_begun(moved))).await {
         tracing::warn!(%error, "moves that were started with others that could not be go on");
     }
 }
 
 fn look(resharding: &Resharding<'_>) -> Vec<Migration> {
-    let (replication, now) = (&resharding.local.replication, Timestamp::wall_now());
-    let topology = replication.replicas.newest_topology();
-    resharding.migrations.adopt(&topology, &replication.routes.hints(), replication.replicas.node(), now);
+    let (control, now) = (&resharding.local.control, Timestamp::wall_now());
+    let topology = control.replicas.newest_topology();
+    resharding.migrations.adopt(&topology, &control.routes.hints(), control.replicas.node(), now);
     resharding.migrations.look(&topology, now)
 }
 
 /// How many jobs were under way.
 async fn cancel(is_asked: impl Fn(&Migration) -> bool, resharding: &Resharding<'_>) -> Result<usize, String> {
     // The other end may have begun one a moment ago.
-    resharding.local.replication.moves.with_all_moves().await?;
+    resharding.local.control.moves.with_all_moves().await?;
     let active = look(resharding).into_iter().filter(|job| job.state == MigrationState::Active && is_asked(job));
     let active: Vec<Migration> = active.collect();
-    resharding.local.replication.moves.cancel_moves(|moved| active.iter().any(|job| job.has_begun(moved))).await?;
+    resharding.local.control.moves.cancel_moves(|moved| active.iter().any(|job| job.has_begun(moved))).await?;
     let ids = active.iter().map(|job| job.id.clone()).collect_tree();
     resharding.migrations.note_cancelled(
         &ids,
-        &resharding.local.replication.replicas.newest_topology(),
+        &resharding.local.control.replicas.newest_topology(),
         Timestamp::wall_now(),
     );
     Ok(active.len())
@@ -293,17 +293,17 @@ fn as_valkey(job: &Migration, own: NodeId, reply: &mut Reply) {
 }
 
 /// The longest that one of its slots was frozen here. As in Redis, only the source of a job that is done tells it.
-fn write_pause_ms(job: &Migration, replication: &Replication) -> i64 {
-    if job.state != MigrationState::Done || job.source != replication.replicas.node() {
+fn write_pause_ms(job: &Migration, control: &ControlPlane) -> i64 {
+    if job.state != MigrationState::Done || job.source != control.replicas.node() {
         return 0;
     }
-    let (groups, slots) = (replication.replicas.groups(), job.slots.values().flatten());
+    let (groups, slots) = (control.replicas.groups(), job.slots.values().flatten());
     let longest = slots.flat_map(|slot| groups.iter().filter_map(|group| group.frozen_for(*slot))).max();
     longest.map_or(0, |longest| longest.as_micros().div_ceil(1000) as i64)
 }
 
-fn as_redis(job: &Migration, replication: &Replication, reply: &mut Reply) {
-    let own = replication.replicas.node();
+fn as_redis(job: &Migration, control: &ControlPlane, reply: &mut Reply) {
+    let own = control.replicas.node();
     let state = match job.state {
         MigrationState::Active => "in_progress",
         MigrationState::Done => "completed",
@@ -331,7 +331,7 @@ fn as_redis(job: &Migration, replication: &Replication, reply: &mut Reply) {
         ("create_time", created),
         ("start_time", created),
         ("end_time", end),
-        ("write_pause_ms", write_pause_ms(job, replication)),
+        ("write_pause_ms", write_pause_ms(job, control)),
     ] {
         reply.bulk(name.as_bytes());
         reply.integer(number);

@@ -11,7 +11,7 @@ use kvorum_command::acl::DEFAULT_USER;
 use kvorum_config::Secret;
 use kvorum_control::bootstrap::{Answer, Call, Callee, JoinFailure, Newcomer, Origin, Proof, ProxyRequest};
 use kvorum_control::files::acl_hash;
-use kvorum_control::replication::{Replication, check_resolvable};
+use kvorum_control::plane::{ControlPlane, check_resolvable};
 use kvorum_protocol::slot::Spread;
 use kvorum_protocol::{Args, Reply};
 use kvorum_topology::{Address, KEY_LEVEL, MetaOp, WantedSpread};
@@ -45,7 +45,7 @@ impl Trust {
             Self::Denied(RESTRICTED)
         } else if origin.is_same_host() || shared.is_open_to(origin.remote) {
             Self::Full
-        } else if shared.replication.peers.key_state().is_required() {
+        } else if shared.local.control.peers.key_state().is_required() {
             Self::Denied(PROTECTED)
         } else {
             Self::Unproved
@@ -66,7 +66,7 @@ impl Trust {
 }
 
 fn is_replaced(password: &Secret, shared: &Shared) -> bool {
-    let topology = shared.replication.replicas.newest_topology();
+    let topology = shared.local.control.replicas.newest_topology();
     topology.users().replaced_passwords().unwrap_or_default().contains(&acl_hash(password))
         && !shared.users.get(DEFAULT_USER).is_some_and(|account| account.user.accepts(password.0.as_bytes()))
 }
@@ -83,17 +83,17 @@ pub async fn peer(args: &Args<'_>, context: &mut CommandContext<'_>) {
 /// Answers one step of `CLUSTER PEER`.
 pub async fn answer_sealed(args: &Args<'_>, origin: Origin, callee: &mut Callee, shared: &Shared, reply: &mut Reply) {
     let password = shared.parameters.tunables().requirepass.clone();
-    let key = || shared.replication.peers.key_state().key();
+    let key = || shared.local.control.peers.key_state().key();
     let Some(call) = callee.receive(args, origin, key(), password.as_ref(), reply) else {
         shared.stats.denied_auths.fetch_add(u64::from(args.get(2) == Some(b"PASSWORD")), Ordering::Relaxed);
         return;
     };
     let words: Vec<&[u8]> = call.words.iter().map(Vec::as_slice).collect();
     let body = match (Trust::of(&call, origin, shared), &words[..]) {
-        _ if shared.replication.replicas.is_proxy() => Some(Err(NOT_A_SERVER.to_owned())),
+        _ if shared.local.control.replicas.is_proxy() => Some(Err(NOT_A_SERVER.to_owned())),
         // § A proxy is handed the cluster key, so it needs the same trust as a server that joins.
         (Trust::Full, [ProxyRequest::WORD, request]) if !shared.local.is_loading.load(Ordering::Acquire) => Some(
-            shared.replication.members.admit_proxy(request, origin.remote).await.map_err(|failure| failure.reply()),
+            shared.local.control.members.admit_proxy(request, origin.remote).await.map_err(|failure| failure.reply()),
         ),
         (trust, _) => answer(&words, trust, shared).await,
     };
@@ -105,7 +105,7 @@ pub async fn answer_sealed(args: &Args<'_>, origin: Origin, callee: &mut Callee,
 /// Answers `CLUSTER KVORUM`, by which release 0.1 asks. False if the request is no question of a node.
 pub async fn answer_in_clear(args: &Args<'_>, trust: Trust, shared: &Shared, reply: &mut Reply) -> bool {
     let words: Vec<&[u8]> = args.iter().skip(2).collect();
-    if is_join(&words) && shared.replication.replicas.newest_topology().level() >= KEY_LEVEL {
+    if is_join(&words) && shared.local.control.replicas.newest_topology().level() >= KEY_LEVEL {
         reply.error(&JoinFailure::refused("the cluster key is not sent in clear; upgrade this node").reply());
         return true;
     }
@@ -131,17 +131,17 @@ async fn answer(words: &[&[u8]], trust: Trust, shared: &Shared) -> Option<Result
     if shared.local.is_loading.load(Ordering::Acquire) && !shared.config.names_source() {
         return Some(Err(WireError::Loading.to_string()));
     }
-    let (replication, (question, rest)) = (&shared.replication, words.split_first()?);
+    let (control, (question, rest)) = (&shared.local.control, words.split_first()?);
     let outcome = match (question.to_ascii_uppercase().as_slice(), rest) {
-        (b"PROBE", []) => Ok(replication.members.probe()),
-        (b"TERMS", []) => Ok(replication.members.terms()),
-        (b"HERE", [caller]) => replication.peers.exchange_presence(caller, trust == Trust::Full).map_err(String::from),
-        (b"MEMBERS", []) => Ok(replication.members.encoded_members()),
-        (b"GROUPS", []) => Ok(replication.members.encoded_live_groups()),
-        (b"STANDING", [cluster, node]) => Ok(replication.members.standing_of(cluster, node).into()),
+        (b"PROBE", []) => Ok(control.members.probe()),
+        (b"TERMS", []) => Ok(control.members.terms()),
+        (b"HERE", [caller]) => control.peers.exchange_presence(caller, trust == Trust::Full).map_err(String::from),
+        (b"MEMBERS", []) => Ok(control.members.encoded_members()),
+        (b"GROUPS", []) => Ok(control.members.encoded_live_groups()),
+        (b"STANDING", [cluster, node]) => Ok(control.members.standing_of(cluster, node).into()),
         (b"JOIN" | b"MEET" | ProxyRequest::WORD, _) if trust != Trust::Full => return Some(Err(PROTECTED.to_owned())),
         (b"JOIN", [op, held @ ..]) if held.len() <= 2 => {
-            return Some(join(op, held, replication).await.map_err(|failure| failure.reply()));
+            return Some(join(op, held, control).await.map_err(|failure| failure.reply()));
         }
         (b"MEET", [address]) => follow_invitation(&String::from_utf8_lossy(address), shared).await.map(|()| Vec::new()),
         _ => return None,
@@ -149,22 +149,23 @@ async fn answer(words: &[&[u8]], trust: Trust, shared: &Shared) -> Option<Result
     Some(outcome.map_err(|error| format!("ERR {error}")))
 }
 
-async fn join(op: &[u8], held: &[&[u8]], replication: &Replication) -> Result<Vec<u8>, JoinFailure> {
+async fn join(op: &[u8], held: &[&[u8]], control: &ControlPlane) -> Result<Vec<u8>, JoinFailure> {
     if let Ok(MetaOp::Join { info, .. }) = MetaOp::decode(op) {
         check_resolvable(&info).await?;
     }
-    replication.members.join(op, Newcomer::of_word(held.get(1).copied()), held.first().copied()).await
+    control.members.join(op, Newcomer::of_word(held.get(1).copied()), held.first().copied()).await
 }
 
 /// Checks everything first, because the inviting node is answered before this one joins.
 async fn follow_invitation(address: &str, shared: &Shared) -> Result<(), String> {
     let address = Address::parse(address).ok_or_else(|| format!("'{address}' is not HOST:PORT"))?;
     shared.config.check_cluster(2, shared.config.replica_count())?;
-    shared.replication.members.check_meeting(&address).await?;
+    shared.local.control.members.check_meeting(&address).await?;
     let config = &shared.config;
     let spread = WantedSpread { spread: Spread::new(&config.spread), is_cluster_mode: config.cluster_enabled };
     shared
-        .replication
+        .local
+        .control
         .members
         .check_terms_and_storage_at(&address, config.groups, config.replicas, config.storage, &spread)
         .await?;

@@ -98,7 +98,7 @@ async fn answer_stranger(
     let is_of_0_1 = is(0, b"cluster")
         && is(1, b"kvorum")
         && !origin.lacks_certificate
-        && !shared.replication.peers.key_state().is_required();
+        && !shared.local.control.peers.key_state().is_required();
     is_of_0_1 && node_calls::answer_in_clear(args, Trust::without_proof(origin, shared), shared, reply).await
 }
 

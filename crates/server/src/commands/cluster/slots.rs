@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use kvorum_command::{ClusterSlots, WireError, integer_argument};
-use kvorum_control::replication::Replication;
+use kvorum_control::plane::ControlPlane;
 use kvorum_group::{Group, Held};
 use kvorum_protocol::Args;
 use kvorum_protocol::slot::{KeySlot, Slot};
@@ -39,7 +39,7 @@ pub async fn run(command: ClusterSlots, args: &Args<'_>, context: &mut CommandCo
         ClusterSlots::Delslots => key_slot(&args[2]).and(Err(WireError::SlotsStayOwned)),
         ClusterSlots::Delslotsrange => ranges(args, 2, "cluster|delslotsrange").and(Err(WireError::SlotsStayOwned)),
         ClusterSlots::Flushslots => {
-            let led = context.shared.replication.replicas.led_groups();
+            let led = context.shared.local.control.replicas.led_groups();
             let keys: u64 = led.iter().map(|group| group.keyspace().counters().keys).sum();
             Err(if keys > 0 { WireError::FlushslotsWithKeys } else { WireError::SlotsStayOwned })
         }
@@ -67,7 +67,7 @@ pub fn ranges(args: &Args<'_>, from: usize, name: &'static str) -> Result<Vec<Ke
 async fn set_slot(args: &Args<'_>, context: &mut CommandContext<'_>) -> Result<(), WireError> {
     let key_slot = key_slot(&args[2])?;
     let shared = context.shared;
-    let topology = shared.replication.replicas.newest_topology();
+    let topology = shared.local.control.replicas.newest_topology();
     let node = |error: fn(String) -> WireError| {
         let named = NodeId::parse(&args[4]).filter(|node| topology.node(*node).is_some());
         named.ok_or_else(|| error(WireError::echo(&args[4])))
@@ -75,13 +75,13 @@ async fn set_slot(args: &Args<'_>, context: &mut CommandContext<'_>) -> Result<(
     match (args[3].to_ascii_lowercase().as_slice(), args.len()) {
         (b"importing", 5) => {
             node(WireError::NodeNotKnown)?;
-            receiver(key_slot.slot(), shared.replication.replicas.node(), &shared.replication).await?;
+            receiver(key_slot.slot(), shared.local.control.replicas.node(), &shared.local.control).await?;
         }
         (b"migrating", 5) => {
             let target = node(WireError::NodeNotKnown)?;
-            receiver(key_slot.slot(), target, &shared.replication).await?;
-            let topology = shared.replication.replicas.newest_topology();
-            match check_source(key_slot, target, &topology, &shared.replication)? {
+            receiver(key_slot.slot(), target, &shared.local.control).await?;
+            let topology = shared.local.control.replicas.newest_topology();
+            match check_source(key_slot, target, &topology, &shared.local.control)? {
                 Some(group) => shared.slot_intents.note(key_slot, stay(&group, key_slot.slot()), Instant::now()),
                 None => shared.slot_intents.forget(key_slot),
             }
@@ -89,7 +89,7 @@ async fn set_slot(args: &Args<'_>, context: &mut CommandContext<'_>) -> Result<(
         (b"stable", 4) => shared.slot_intents.forget(key_slot),
         (b"node", 5) => {
             let target = node(WireError::UnknownNode)?;
-            let given = give(key_slot.slot(), target, &shared.replication).await;
+            let given = give(key_slot.slot(), target, &shared.local.control).await;
             shared.slot_intents.forget(key_slot);
             if let Err(reason) = given? {
                 context.reply.error(&format!("ERR {}", reason.replace(['\r', '\n'], " ")));
@@ -104,11 +104,11 @@ async fn set_slot(args: &Args<'_>, context: &mut CommandContext<'_>) -> Result<(
 
 /// Picks the group, led by `node`, that receives the slot. If there is none, a tool gets the error before it begins.
 /// For a node that has just joined, this waits for its group, since a tool that adds a node may give it slots at once.
-async fn receiver(slot: Slot, node: NodeId, replication: &Replication) -> Result<GroupId, WireError> {
+async fn receiver(slot: Slot, node: NodeId, control: &ControlPlane) -> Result<GroupId, WireError> {
     let give_up = Instant::now() + RECEIVER_WAIT_MAX;
     loop {
-        let topology = replication.replicas.newest_topology();
-        if let Some(receivers) = topology.receivers([slot], node, &replication.routes.hints()) {
+        let topology = control.replicas.newest_topology();
+        if let Some(receivers) = topology.receivers([slot], node, &control.routes.hints()) {
             return Ok(*receivers.keys().next().expect("one slot has one receiver"));
         }
         let is_to_lead = topology.missing_groups() > 0
@@ -129,15 +129,15 @@ fn check_source(
     key_slot: KeySlot,
     target: NodeId,
     topology: &Topology,
-    replication: &Replication,
+    control: &ControlPlane,
 ) -> Result<Option<Arc<Group>>, WireError> {
-    let (slot, led) = (key_slot.slot(), replication.replicas.led_groups());
+    let (slot, led) = (key_slot.slot(), control.replicas.led_groups());
     if let Some(group) = holder(&led, slot) {
         return Ok(Some(group.clone()));
     }
     let is_there =
-        topology.groups_led_by(target, &replication.routes.hints()).any(|group| group == topology.group_of(slot));
-    if is_there || replication.routes.has_served(slot) { Ok(None) } else { Err(WireError::NotTheOwner(key_slot)) }
+        topology.groups_led_by(target, &control.routes.hints()).any(|group| group == topology.group_of(slot));
+    if is_there || control.routes.has_served(slot) { Ok(None) } else { Err(WireError::NotTheOwner(key_slot)) }
 }
 
 fn holder(led: &[Arc<Group>], slot: Slot) -> Option<&Arc<Group>> {
@@ -153,17 +153,17 @@ pub fn is_announced(key_slot: KeySlot, context: &CommandContext<'_>) -> bool {
     let slot = key_slot.slot();
     // Whoever has started the move: what such a tool migrates by itself would be in two groups.
     let moves = |(_, moved): (MoveId, &Move)| moved.slot == slot && moved.is_open();
-    if context.shared.replication.replicas.newest_topology().moves().any(moves) {
+    if context.shared.local.control.replicas.newest_topology().moves().any(moves) {
         return true;
     }
-    let led = context.shared.replication.replicas.led_groups();
+    let led = context.shared.local.control.replicas.led_groups();
     holder(&led, slot)
         .is_some_and(|group| context.shared.slot_intents.is_open(key_slot, stay(group, slot), Instant::now()))
 }
 
 /// Moves the slot to a group that `node` leads, unless it is already there. Any node can be asked to do this, and
 /// several nodes at once.
-async fn give(slot: Slot, node: NodeId, replication: &Replication) -> Result<Result<(), String>, WireError> {
-    let to = receiver(slot, node, replication).await?;
-    Ok(replication.moves.move_slots(to, &[slot].into(), BY_OPERATOR, MOVE_WAIT_MAX).await.map_err(String::from))
+async fn give(slot: Slot, node: NodeId, control: &ControlPlane) -> Result<Result<(), String>, WireError> {
+    let to = receiver(slot, node, control).await?;
+    Ok(control.moves.move_slots(to, &[slot].into(), BY_OPERATOR, MOVE_WAIT_MAX).await.map_err(String::from))
 }

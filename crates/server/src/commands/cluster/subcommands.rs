@@ -9,7 +9,7 @@ use std::sync::atomic::Ordering;
 
 use kvorum_command::{ClusterChange, ClusterCommand, WireError, integer_argument};
 use kvorum_config::tls::Tls;
-use kvorum_control::replication::{Failure, Replication};
+use kvorum_control::plane::{ControlPlane, Failure};
 use kvorum_group::NoLeader;
 use kvorum_keyspace::{Bucket, Keyspace};
 use kvorum_protocol::slot::{KeySlot, Slots};
@@ -64,32 +64,32 @@ fn is_for_operators(command: ClusterCommand) -> bool {
 }
 
 /// Clients wait while a cluster forms or is split; an election is no failure, see [`ClusterView::info_text`].
-fn info_text(view: &ClusterView<'_>, replication: &Replication) -> String {
-    let text = view.info_text(replication.replicas.node(), traffic(&replication.peers.states()));
-    let is_ok = replication.routes.is_formed() && replication.reports.split_from().is_none();
+fn info_text(view: &ClusterView<'_>, control: &ControlPlane) -> String {
+    let text = view.info_text(control.replicas.node(), traffic(&control.peers.states()));
+    let is_ok = control.routes.is_formed() && control.reports.split_from().is_none();
     if is_ok { text } else { text.replacen("state:ok", "state:fail", 1) }
 }
 
 async fn answer(command: ClusterCommand, args: &Args<'_>, context: &mut CommandContext<'_>) {
-    let replication = context.shared.replication.clone();
-    let (topology, hints) = (replication.replicas.topology(), replication.routes.hints());
+    let control = context.shared.local.control.clone();
+    let (topology, hints) = (control.replicas.topology(), control.routes.hints());
     let reached = match context.shared.config.announce_host {
         // Behind a port mapping, the announced loopback address is right and the connection's own address is not.
         Some(_) => None,
-        None => as_reached(&topology, replication.replicas.node(), context.session.client.laddr.ip().to_canonical()),
+        None => as_reached(&topology, control.replicas.node(), context.session.client.laddr.ip().to_canonical()),
     };
-    let absent = replication.peers.absent();
+    let absent = control.peers.absent();
     let view = || ClusterView::new(reached.as_ref().unwrap_or(&topology), &hints, &absent);
     let lists_replicas =
         context.shared.config.cluster_list_replicas || context.session.client.switches.readonly.load(Ordering::Relaxed);
     let reply = &mut *context.reply;
     let outcome = match command {
         ClusterCommand::Info => {
-            reply.verbatim("txt", info_text(&view(), &replication).as_bytes());
+            reply.verbatim("txt", info_text(&view(), &control).as_bytes());
             Ok(())
         }
         ClusterCommand::Nodes => {
-            reply.verbatim("txt", view().nodes_text(replication.replicas.node()).as_bytes());
+            reply.verbatim("txt", view().nodes_text(control.replicas.node()).as_bytes());
             Ok(())
         }
         ClusterCommand::Slots if lists_replicas && topology.level() > FIRST_LEVEL => {
@@ -101,12 +101,12 @@ async fn answer(command: ClusterCommand, args: &Args<'_>, context: &mut CommandC
             Ok(())
         }
         ClusterCommand::Shards => {
-            shards(&view(), replication.peers.tls(), reply);
+            shards(&view(), control.peers.tls(), reply);
             Ok(())
         }
         // A node is alone in what clients call its shard, which carries its id.
         ClusterCommand::Myid | ClusterCommand::Myshardid => {
-            reply.bulk(replication.replicas.node().to_string().as_bytes());
+            reply.bulk(control.replicas.node().to_string().as_bytes());
             Ok(())
         }
         ClusterCommand::Keyslot => {
@@ -121,13 +121,13 @@ async fn answer(command: ClusterCommand, args: &Args<'_>, context: &mut CommandC
         // Nodes do not accuse each other: a silent leader is replaced by its own group's vote.
         ClusterCommand::CountFailureReports => registered(&args[2], &topology).map(|_| reply.integer(0)),
         ClusterCommand::Links => {
-            links(&replication.peers.states(), reply);
+            links(&control.peers.states(), reply);
             Ok(())
         }
         ClusterCommand::Countkeysinslot => count_keys(args, context).await,
         ClusterCommand::Getkeysinslot => list_keys(args, context).await,
         ClusterCommand::SlotStats => slot_stats::run(args, context).await,
-        ClusterCommand::Failover => failover(args, &replication, reply).await,
+        ClusterCommand::Failover => failover(args, &control, reply).await,
         ClusterCommand::Change(change) => change::run(change, args, context).await,
         ClusterCommand::Assign(which) => slots::run(which, args, context).await,
         ClusterCommand::Migrate(which) => migrations::run(which, args, context).await,
@@ -144,10 +144,10 @@ async fn answer(command: ClusterCommand, args: &Args<'_>, context: &mut CommandC
 
 /// Leadership never moves without a vote, even with FORCE or TAKEOVER. Operators send those words during an outage and
 /// take OK for a repair, so with them it is an error if no leadership moves.
-async fn failover(args: &Args<'_>, replication: &Replication, reply: &mut Reply) -> Result<(), WireError> {
+async fn failover(args: &Args<'_>, control: &ControlPlane, reply: &mut Reply) -> Result<(), WireError> {
     check_failover(args)?;
-    let leads_all = replication.replicas.groups().iter().all(|group| group.leads());
-    match replication.moves.take_leadership().await {
+    let leads_all = control.replicas.groups().iter().all(|group| group.leads());
+    match control.moves.take_leadership().await {
         Ok(()) if leads_all && args.len() > 2 => {
             reply.error("ERR nothing to take over: this node already leads every group that it has a replica of");
         }
@@ -167,7 +167,7 @@ fn check_failover(args: &Args<'_>) -> Result<(), WireError> {
 }
 
 async fn kvorum(args: &Args<'_>, context: &mut CommandContext<'_>) {
-    let replication = context.shared.replication.clone();
+    let control = context.shared.local.control.clone();
     if node_calls::answer_in_clear(args, Trust::Full, context.shared, context.reply).await {
         return;
     }
@@ -176,9 +176,9 @@ async fn kvorum(args: &Args<'_>, context: &mut CommandContext<'_>) {
             let outcome = match (std::str::from_utf8(slots).ok().and_then(Slots::parse), args.get(4).map(parse_group)) {
                 (Some(Slots(slots)), Some(Some(to))) => {
                     let why = format!("{SLOTS_NAMED}{}", WireError::echo(&args[3]));
-                    replication.moves.start_moves(to, slots, &why).await.map(drop)
+                    control.moves.start_moves(to, slots, &why).await.map(drop)
                 }
-                (Some(Slots(slots)), None) => replication.moves.cancel_moves_of(&slots).await,
+                (Some(Slots(slots)), None) => control.moves.cancel_moves_of(&slots).await,
                 _ => Err(Failure("slots are given as in 0-99,200, then the group's number".to_owned())),
             };
             match outcome {
@@ -188,7 +188,7 @@ async fn kvorum(args: &Args<'_>, context: &mut CommandContext<'_>) {
         }
         (b"SIZE", Some(slots)) => {
             let slots = std::str::from_utf8(slots).ok().and_then(Slots::parse);
-            let loads = replication.reports.slot_loads().await;
+            let loads = control.reports.slot_loads().await;
             // `null` while a leader does not answer, or for what are no slots.
             let bytes: Option<u64> = slots.zip(loads).map(|(Slots(slots), loads)| {
                 slots.iter().filter_map(|slot| loads.get(slot)).map(|load| load.bytes).sum()
@@ -196,7 +196,7 @@ async fn kvorum(args: &Args<'_>, context: &mut CommandContext<'_>) {
             context.reply.bulk(&serde_json::to_vec(&bytes).expect("a number is a plain value"));
         }
         (b"STATUS", None) => {
-            let status = serde_json::to_vec(&replication.reports.status().await).expect("a status is plain values");
+            let status = serde_json::to_vec(&control.reports.status().await).expect("a status is plain values");
             context.reply.bulk(&status);
         }
         (question, _) => {

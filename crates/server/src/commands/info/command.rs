@@ -40,14 +40,14 @@ pub async fn info(args: &Args<'_>, context: &mut CommandContext<'_>) {
         figures.cluster_keys = Some(across::key_counts_for_info(&context.shared.executor(), context.session).await);
     }
     if context.shared.config.is_proxy && sections.contains(&Section::Memory) {
-        figures.fullest_server = Box::pin(context.shared.replication.reports.fullest_server()).await;
+        figures.fullest_server = Box::pin(context.shared.local.control.reports.fullest_server()).await;
     }
     // Persistence shows as `loading` that the source's snapshot is missing.
     if sections.contains(&Section::Replication) || sections.contains(&Section::Persistence) {
-        figures.following = context.shared.replication.settings.follow_status().await;
+        figures.following = context.shared.local.control.settings.follow_status().await;
     }
     if sections.contains(&Section::Replication) && figures.following.is_some() {
-        let pair = Box::pin(context.shared.replication.settings.pair_status()).await;
+        let pair = Box::pin(context.shared.local.control.settings.pair_status()).await;
         figures.standby_lag_ms = pair.and_then(|pair| pair.link).map(|link| link.lag_ms);
     }
     // A node whose own clients do not wait spares itself the question.
@@ -71,7 +71,7 @@ pub fn info_at_once(args: &Args<'_>, context: &mut CommandContext<'_>) {
 /// Agrees with INFO replication: every node is a master, since it can lead one group and follow in another. The
 /// exception is a cluster that follows a Redis.
 pub async fn role(context: &mut CommandContext<'_>) {
-    if let Some(following) = context.shared.replication.settings.follow_status().await {
+    if let Some(following) = context.shared.local.control.settings.follow_status().await {
         context.reply.array(5);
         context.reply.bulk(b"slave");
         context.reply.bulk(following.host.as_bytes());

@@ -258,12 +258,12 @@ impl Figures {
         let wants_commands = sections.contains(&Section::Commandstats) || sections.contains(&Section::Latencystats);
         let groups = groups(&shared.local);
         let used_bytes = groups.iter().map(|group| group.keyspace_bytes).sum();
-        let topology = shared.replication.replicas.topology();
+        let topology = shared.local.control.replicas.topology();
         let tunables = shared.parameters.tunables();
         let (requests, bytes, wait_ms_max) = shared.parking.figures();
         let parameter = |name| shared.parameters.get(name).into_iter().map(|(_, value)| value).next();
         Self {
-            following: shared.replication.settings.follow_status_here(),
+            following: shared.local.control.settings.follow_status_here(),
             standby_lag_ms: None,
             is_loading: shared.local.is_loading.load(Ordering::Acquire),
             search: shared.search_figures(),
@@ -278,18 +278,18 @@ impl Figures {
             stretch: task::longest_stretch(),
             startup_bytes: shared.startup_bytes,
             used_bytes_max: shared.used_bytes_max.fetch_max(used_bytes, Ordering::Relaxed).max(used_bytes),
-            log_memory_bytes: shared.replication.replicas.log_memory_bytes(),
+            log_memory_bytes: shared.local.control.replicas.log_memory_bytes(),
             maxmemory_bytes: tunables.maxmemory_bytes,
             maxmemory_policy: tunables.eviction_policy.to_string(),
             fullest_server: None,
             stats: stats(shared, &groups),
             cluster_id: topology.cluster_id().to_string(),
-            node: shared.replication.replicas.node().to_string(),
+            node: shared.local.control.replicas.node().to_string(),
             epoch: topology.epoch().0,
-            leads_meta: shared.replication.meta.leads() && shared.replication.routes.is_led(GroupId::META),
+            leads_meta: shared.local.control.meta.leads() && shared.local.control.routes.is_led(GroupId::META),
             storage: topology.storage(),
             saves: shared.saves.figures(),
-            disk_full: shared.replication.replicas.space().is_short(),
+            disk_full: shared.local.control.replicas.space().is_short(),
             groups,
             cluster_keys: None,
             commands: if wants_commands { shared.stats.commands.used().collect() } else { Vec::new() },
@@ -373,7 +373,7 @@ fn server(shared: &Shared, hz: String) -> ServerFigures {
 }
 
 fn scripts(shared: &Shared) -> ScriptFigures {
-    let (cache, topology) = (shared.scripts.figures(), shared.replication.replicas.newest_topology());
+    let (cache, topology) = (shared.scripts.figures(), shared.local.control.replicas.newest_topology());
     let libraries = topology.libraries();
     ScriptFigures {
         script_count: cache.script_count,
@@ -389,7 +389,7 @@ fn scripts(shared: &Shared) -> ScriptFigures {
 fn clients(shared: &Shared) -> ClientFigures {
     let all = shared.clients.select(&ClientFilter::default());
     let (query_bytes_max, output_bytes_max) = shared.clients.largest_buffers();
-    let awaited: Vec<_> = shared.replication.replicas.groups().iter().map(|group| group.awaited_keys()).collect();
+    let awaited: Vec<_> = shared.local.control.replicas.groups().iter().map(|group| group.awaited_keys()).collect();
     ClientFigures {
         awaited_keys: awaited.iter().map(|keys| keys.all).sum(),
         needed_keys: awaited.iter().map(|keys| keys.needed).sum(),
@@ -397,7 +397,14 @@ fn clients(shared: &Shared) -> ClientFigures {
         blocked: all.iter().filter(|client| client.is_blocked()).count(),
         watching: all.iter().filter(|client| client.watched_keys.count() > 0).count(),
         watched_keys: WatchedKeys::count_distinct(all.iter().map(|client| &client.watched_keys)),
-        peer_connections: shared.replication.peers.states().iter().filter(|peer| peer.connected_for.is_some()).count(),
+        peer_connections: shared
+            .local
+            .control
+            .peers
+            .states()
+            .iter()
+            .filter(|peer| peer.connected_for.is_some())
+            .count(),
         maxclients: shared.parameters.tunables().maxclients,
         query_bytes_max,
         output_bytes_max,
@@ -444,18 +451,18 @@ fn stats(shared: &Shared, groups: &[GroupFigures]) -> StatFigures {
 
 /// Reads that found their key and reads that did not, of all groups here.
 pub fn lookups(local: &LocalNode) -> (u64, u64) {
-    let all = local.replication.replicas.groups().into_iter().map(|group| group.keyspace().lookups());
+    let all = local.control.replicas.groups().into_iter().map(|group| group.keyspace().lookups());
     all.fold((0, 0), |sum, (hits, misses)| (sum.0 + hits, sum.1 + misses))
 }
 
 fn groups(local: &LocalNode) -> Vec<GroupFigures> {
-    let figures = local.replication.replicas.groups().into_iter().map(|group| {
+    let figures = local.control.replicas.groups().into_iter().map(|group| {
         let counters = group.keyspace().counters();
         GroupFigures {
             id: group.id().0,
             replica: group.replica().0,
             // One that hears from no quorum does not know whether it still leads: as in /metrics and /readyz.
-            leads: group.leads() && local.replication.routes.is_led(group.id()),
+            leads: group.leads() && local.control.routes.is_led(group.id()),
             term: group.term(),
             applied_index: group.applied_index(),
             keys: counters.keys,

@@ -92,12 +92,12 @@ impl Survey {
         let is_about_data = matches!(self, Self::Largest { .. });
         let wait_max = if is_about_data { LARGEST_WAIT_MAX } else { ANSWER_WAIT_MAX };
         let question = &Question::Keys(self.clone());
-        let mut peers = diagnostics.local.replication.peers.responsive_peers();
+        let mut peers = diagnostics.local.control.peers.responsive_peers();
         peers.retain(|node| !(is_about_data && node.is_proxy()));
         let ask = |node| async move { Some((node, ask_within(diagnostics.local, node, question, wait_max).await?)) };
         let (own, answers) = join(self.answer(diagnostics), join_all(peers.into_iter().map(ask))).await;
         let own =
-            own.and_then(|own| Some((diagnostics.local.replication.replicas.node(), postcard::from_bytes(&own).ok()?)));
+            own.and_then(|own| Some((diagnostics.local.control.replicas.node(), postcard::from_bytes(&own).ok()?)));
         answers.into_iter().flatten().chain(own).collect()
     }
 }
@@ -115,7 +115,7 @@ pub(super) async fn reports(
 
 /// The addresses of the servers and proxies that have no report, sorted.
 pub(super) fn nodes_not_covered(reports: &SortedMap<NodeId, Report>, local: &LocalNode) -> Vec<String> {
-    let topology = local.replication.replicas.topology();
+    let topology = local.control.replicas.topology();
     let servers = topology.nodes().iter().map(|(node, info)| (node, info.address().to_string()));
     let proxies = topology.proxies().iter().map(|(node, info)| (node, info.address.clone()));
     let (covered, missing): (Vec<_>, Vec<_>) = servers.chain(proxies).partition(|(node, _)| reports.contains_key(node));

@@ -56,7 +56,7 @@ pub async fn largest_keys(reader: &Permissions, diagnostics: &Diagnostics<'_>) -
         all.skipped_count += scanned.skipped_count;
         all.groups.extend(scanned.groups);
     }
-    let topology = diagnostics.local.replication.replicas.topology();
+    let topology = diagnostics.local.control.replicas.topology();
     let is_missing = |group: &GroupId| topology.is_in_use(*group) && !all.groups.contains(group);
     let missing = topology.groups().keys().copied().filter(is_missing).collect();
     (all, missing)
@@ -66,7 +66,7 @@ pub async fn largest_keys(reader: &Permissions, diagnostics: &Diagnostics<'_>) -
 pub(super) async fn scan_here(diagnostics: &Diagnostics<'_>, reader: Bytes) -> Option<Scanned> {
     let turn =
         tokio::time::timeout(TURN_WAIT_MAX, diagnostics.scanning_sizes.clone().acquire_owned()).await.ok()?.ok()?;
-    let groups = diagnostics.local.replication.replicas.led_groups();
+    let groups = diagnostics.local.control.replicas.led_groups();
     let scan = move || {
         let (_turn, reader, mut scanned) = (turn, Permissions::decode(&reader), Scanned::default());
         let keyspaces: Vec<&Keyspace> = groups.iter().map(|group| -> &Keyspace { group.keyspace() }).collect();

@@ -204,7 +204,7 @@ async fn digest(context: &mut CommandContext<'_>) {
             Err(error) => return error.reply(context.reply),
         }
     }
-    let groups = context.shared.replication.replicas.groups();
+    let groups = context.shared.local.control.replicas.groups();
     // Turned, so that a key in another group makes a difference.
     let of_group = |group: &Arc<Group>| group.keyspace().digest().rotate_left(group.id().0);
     let sum = move || groups.iter().map(of_group).fold(elsewhere, u64::wrapping_add);
@@ -269,7 +269,7 @@ pub fn shutdown(args: &Args<'_>, context: &mut CommandContext<'_>) -> Flow {
     let stopping = *context.shared.stop_requested.borrow();
     match parse_shutdown(args) {
         Ok(Shutdown::Stop)
-            if context.shared.replication.replicas.topology().storage() == kvorum_config::Storage::Memory
+            if context.shared.local.control.replicas.topology().storage() == kvorum_config::Storage::Memory
                 && args.iter().any(|word| word.eq_ignore_ascii_case(b"save")) =>
         {
             WireError::SaveWithoutDisk.reply(context.reply);

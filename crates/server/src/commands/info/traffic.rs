@@ -54,7 +54,7 @@ pub async fn record_traffic(diagnostics: &Diagnostics<'_>) {
             misses: now.misses.saturating_sub(before.misses),
             latencies: now.latencies.since(&before.latencies).0,
             commits: now.commits.since(&before.commits),
-            used_bytes: diagnostics.local.replication.replicas.memory().used_bytes,
+            used_bytes: diagnostics.local.control.replicas.memory().used_bytes,
         });
         before = now;
     }
@@ -63,11 +63,11 @@ pub async fn record_traffic(diagnostics: &Diagnostics<'_>) {
 /// The reports of this node and of every peer that answers in time.
 pub async fn traffic_everywhere(diagnostics: &Diagnostics<'_>) -> SortedMap<NodeId, NodeTraffic> {
     let ask_peer = |node| async move { Some((node, traffic_at(diagnostics.local, node).await?)) };
-    let answers = join_all(diagnostics.local.replication.peers.responsive_peers().into_iter().map(ask_peer)).await;
+    let answers = join_all(diagnostics.local.control.peers.responsive_peers().into_iter().map(ask_peer)).await;
     answers
         .into_iter()
         .flatten()
-        .chain([(diagnostics.local.replication.replicas.node(), traffic_here(diagnostics))])
+        .chain([(diagnostics.local.control.replicas.node(), traffic_here(diagnostics))])
         .collect()
 }
 

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use kvorum_command::{FunctionCommand, FunctionError, WireError, open_libraries};
-use kvorum_control::replication::LibraryFailure;
+use kvorum_control::plane::LibraryFailure;
 use kvorum_protocol::{Args, Reply};
 use kvorum_runtime::clock::{Boottime, ProcessorTime};
 use kvorum_script::{ScriptError, Stop};
@@ -52,13 +52,13 @@ async fn answer(
     shared: &Arc<Shared>,
     reply: &mut Reply,
 ) -> Result<(), Failure> {
-    let libraries = || shared.replication.settings.libraries();
+    let libraries = || shared.local.control.settings.libraries();
     let is_change = matches!(
         command,
         FunctionCommand::Load | FunctionCommand::Delete | FunctionCommand::Flush | FunctionCommand::Restore
     );
-    let is_read_only = shared.replication.replicas.newest_topology().is_read_only();
-    if is_change && (is_read_only || shared.replication.settings.follow_status().await.is_some()) {
+    let is_read_only = shared.local.control.replicas.newest_topology().is_read_only();
+    if is_change && (is_read_only || shared.local.control.settings.follow_status().await.is_some()) {
         return Err(WireError::Following.into());
     }
     match command {
@@ -174,7 +174,7 @@ async fn change(edit: LibraryEdit, shared: &Shared) -> Result<(), Failure> {
     let turn = tokio::time::timeout(TURN_WAIT_MAX, shared.functions.changing.acquire()).await;
     let _turn = turn.map_err(|_| FunctionError::TooManyChanges)?;
     let repeat = if shared.config.cluster_enabled { Repeat::OncePerNode } else { Repeat::Refused };
-    let Err(failure) = shared.replication.settings.change_libraries(edit, repeat).await else { return Ok(()) };
+    let Err(failure) = shared.local.control.settings.change_libraries(edit, repeat).await else { return Ok(()) };
     let error = match failure {
         LibraryFailure::Level(current) => return Err(WireError::FeatureLevel { needed: CONFIG_LEVEL, current }.into()),
         LibraryFailure::NoQuorum(reason) => FunctionError::NoQuorum(reason),

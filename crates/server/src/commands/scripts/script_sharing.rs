@@ -73,10 +73,10 @@ pub async fn fetch(shas: &[&[u8]], shared: &Arc<Shared>) {
 /// § Also in cluster mode. A cluster client answers NOSCRIPT by loading the script on the nodes of its map, and tries
 /// once more. A node that has just come back may lead already, and be missing from that map.
 pub async fn spread(script: &Script, shared: &Arc<Shared>) {
-    let (flushed, holder) = (shared.script_flushes.latest(), shared.replication.replicas.node());
+    let (flushed, holder) = (shared.script_flushes.latest(), shared.local.control.replicas.node());
     let question = Question::LoadScript { flushed, holder, start: start_of(script, shared) };
     let wait_max = ANSWER_WAIT_MAX + PIECE_WAIT * u32::try_from(script.source().len() / PIECE_BYTES_MAX).unwrap_or(0);
-    let peers = shared.replication.peers.responsive_peers();
+    let peers = shared.local.control.peers.responsive_peers();
     let asked = peers.into_iter().map(|node| ask_within::<FlushStamp>(&shared.local, node, &question, wait_max));
     if let Some(stamp) = join_all(asked).await.into_iter().flatten().max().filter(|stamp| *stamp > flushed) {
         // The flush that this node has missed came before this script.
@@ -125,7 +125,7 @@ pub fn piece_of(script: &Script, offset: usize) -> Bytes {
 /// Tries all peers at once, so a paused peer delays only a search for a script that no other peer has.
 async fn fetch_some(shas: &[String], shared: &Arc<Shared>) {
     // Also in cluster mode: this node may lead for a plain one.
-    let peers = shared.replication.peers.responsive_peers();
+    let peers = shared.local.control.peers.responsive_peers();
     let mut tries: FuturesUnordered<_> = peers.into_iter().map(|node| fetch_from(node, shas, shared)).collect();
     while shas.iter().any(|sha| shared.scripts.get(sha.as_bytes()).is_none()) && tries.next().await.is_some() {}
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use kvorum_command::acl::PrefixAccess;
 use kvorum_command::{AclError, IndexError, Row, SearchCommand, WireError};
-use kvorum_control::replication::Catalog;
+use kvorum_control::plane::Catalog;
 use kvorum_group::IndexId;
 use kvorum_protocol::Args;
 use kvorum_protocol::slot::SlotSet;
@@ -14,7 +14,7 @@ use serde::de::DeserializeOwned;
 
 use crate::access::Access;
 use crate::per_group::{Covered, Executor, Query, QueryKind, Question, Searched, Task, read_slots};
-use crate::search::RowRoom;
+use crate::search::RowAllowance;
 use crate::session::Session;
 
 /// Why a command has no result.
@@ -97,7 +97,7 @@ impl Call<'_> {
         executor: &Executor<'_>,
         session: &mut Session,
     ) -> Answers {
-        let (mut answers, _room) = ask_together(vec![(*self, index, kind)], catalog, executor, session).await?;
+        let (mut answers, _allowance) = ask_together(vec![(*self, index, kind)], catalog, executor, session).await?;
         answers.pop().expect("each query has its answers")
     }
 }
@@ -109,9 +109,9 @@ pub(super) async fn ask_together(
     catalog: &Catalog,
     executor: &Executor<'_>,
     session: &mut Session,
-) -> Result<(Vec<Answers>, RowRoom), Failure> {
-    let task = |room_bytes| Task::Search { version: catalog.version(), room_bytes };
-    let (needed, current) = (task(0).level(), executor.local.replication.replicas.newest_topology().level());
+) -> Result<(Vec<Answers>, RowAllowance), Failure> {
+    let task = |available_bytes| Task::Search { version: catalog.version(), available_bytes };
+    let (needed, current) = (task(0).level(), executor.local.control.replicas.newest_topology().level());
     if current < needed {
         return Err(WireError::FeatureLevel { needed, current }.into());
     }
@@ -120,23 +120,23 @@ pub(super) async fn ask_together(
         .map(|(call, index, kind)| ((call, index), Query { name: index.name.clone(), id: index.id.0, kind }))
         .unzip();
     let (encoded, (first, _)) = (postcard::to_stdvec(&queries).expect("plain data encodes"), calls[0]);
-    let group_count = executor.local.replication.replicas.topology().groups().len();
-    let mut room = executor.searches.rows.at_once(group_count);
+    let group_count = executor.local.control.replicas.topology().groups().len();
+    let mut allowance = executor.searches.rows.at_once(group_count);
     let found = loop {
-        let words = |slots| Question::Slots(slots, task(room.group_bytes)).words(&[&encoded]);
+        let words = |slots| Question::Slots(slots, task(allowance.group_bytes)).words(&[&encoded]);
         let parts = read_slots(executor, session, (first.row, &first.args), SlotSet::ALL, words).await?;
         let (mut found, mut needed_bytes) = (Vec::new(), None);
         for Covered { value, .. } in parts {
             match value {
                 Searched::Outdated(version) => return Err(Failure::Outdated(version)),
-                Searched::NeedsRoom(bytes) => needed_bytes = needed_bytes.max(Some(bytes)),
+                Searched::NeedsMemory(bytes) => needed_bytes = needed_bytes.max(Some(bytes)),
                 Searched::Found(answers) if answers.len() == calls.len() => found.push(answers),
                 Searched::Found(_) => return Err(WireError::Misunderstood.into()),
             }
         }
         let Some(needed_bytes) = needed_bytes else { break found };
         drop(found);
-        room = executor.searches.rows.enlarge(room, needed_bytes, group_count).await?;
+        allowance = executor.searches.rows.enlarge(allowance, needed_bytes, group_count).await?;
     };
     // § The user may have lost a permission while the question waited or was repeated.
     session.refresh_permissions(executor.access.users);
@@ -144,7 +144,7 @@ pub(super) async fn ask_together(
         call.check(&index.definition, PrefixAccess::Read, &executor.access, session)?;
         found.iter().map(|answers| answers[at].clone().map_err(|text| WireError::Relayed(text).into())).collect()
     };
-    Ok((calls.iter().enumerate().map(answers_of).collect(), room))
+    Ok((calls.iter().enumerate().map(answers_of).collect(), allowance))
 }
 
 /// Frees each answer as soon as it is decoded.

@@ -1,7 +1,7 @@
 //! FT.CURSOR READ and DEL. `search/searches.rs` keeps the cursors.
 
 use kvorum_command::{IndexError, WireError, parse_integer};
-use kvorum_control::replication::Catalog;
+use kvorum_control::plane::Catalog;
 use kvorum_protocol::Reply;
 
 use crate::commands::context::CommandContext;

@@ -9,7 +9,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use kvorum_command::acl::PrefixAccess;
 use kvorum_command::{IndexError, SearchCommand, WireError, check_index_path};
-use kvorum_control::replication::{Catalog, IndexChangeError};
+use kvorum_control::plane::{Catalog, IndexChangeError};
 use kvorum_protocol::OwnedArgs;
 use kvorum_protocol::slot::{KEY_SLOT_COUNT, KeySlot, SlotSet};
 use kvorum_search::{Definition, IndexStats, KeyType, Part, SearchError};
@@ -197,16 +197,16 @@ pub(super) async fn info(call: Call<'_>, catalog: &Catalog, context: &mut Comman
 /// § Refuses a flush or a DD whose indexes could not be dropped, while an error still means that nothing has happened.
 pub(crate) async fn check_indexes_can_be_dropped(local: &LocalNode) -> Result<(), WireError> {
     // A standby refuses the flush itself.
-    if !has_indexes(local).await || local.replication.replicas.newest_topology().is_read_only() {
+    if !has_indexes(local).await || local.control.replicas.newest_topology().is_read_only() {
         return Ok(());
     }
-    let checked = local.replication.settings.check_meta_quorum().await;
+    let checked = local.control.settings.check_meta_quorum().await;
     checked.map_err(|reason| IndexError::NoQuorum(reason.into()).into())
 }
 
 async fn has_indexes(local: &LocalNode) -> bool {
-    local.replication.replicas.newest_topology().level() >= SEARCH_LEVEL
-        && local.replication.settings.catalog().await.stored().iter().len() > 0
+    local.control.replicas.newest_topology().level() >= SEARCH_LEVEL
+        && local.control.settings.catalog().await.stored().iter().len() > 0
 }
 
 /// Drops every definition, as Redis does after FLUSHALL and after FLUSHDB in database 0. A cluster without indexes
@@ -241,7 +241,7 @@ async fn change(edit: IndexEdit, executor: &Executor<'_>) -> Result<(), Failure>
     }
     let turn = tokio::time::timeout(TURN_WAIT_MAX, executor.searches.changing.acquire()).await;
     let _turn = turn.map_err(|_| IndexError::TooManyChanges)?;
-    let Err(error) = executor.local.replication.settings.change_indexes(edit).await else { return Ok(()) };
+    let Err(error) = executor.local.control.settings.change_indexes(edit).await else { return Ok(()) };
     Err(match error {
         IndexChangeError::Level(current) => WireError::FeatureLevel { needed: SEARCH_LEVEL, current }.into(),
         IndexChangeError::ReadOnly => WireError::Following.into(),

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use kvorum_command::{SearchCommand, WireError};
-use kvorum_control::replication::Catalog;
-use kvorum_group::Purse;
+use kvorum_control::plane::Catalog;
+use kvorum_group::MemoryBudget;
 use kvorum_protocol::{REPLY_BYTES_MAX, Reply};
 use kvorum_runtime::clock::Boottime;
 use kvorum_runtime::collections::CollectTree;
@@ -56,7 +56,7 @@ pub(super) async fn answer_all(
     for (call, plan) in calls.iter().zip(&plans) {
         asked.extend(plan.iter().map(|(index, kind, _)| (*call, index, kind.clone())));
     }
-    let (answers, _room) =
+    let (answers, _allowance) =
         if asked.is_empty() { Default::default() } else { ask_together(asked, catalog, executor, session).await? };
     let (query_count, mut answers, mut replies) = (answers.len(), answers.into_iter(), Vec::new());
     let mut bytes_left = REPLY_BYTES_MAX;
@@ -95,7 +95,7 @@ async fn plan(
     let index = call.find(&call.args[1], catalog, &executor.access, session)?;
     let words: Vec<Bytes> = call.args.iter().skip(2).map(Bytes::copy_from_slice).collect();
     let (command, definition) = (call.command, index.definition.clone());
-    let may_fold = executor.local.replication.replicas.newest_topology().level() >= QueryKind::Fold(Vec::new()).level();
+    let may_fold = executor.local.control.replicas.newest_topology().level() >= QueryKind::Fold(Vec::new()).level();
     let parse = move || -> Result<_, SearchError> {
         Ok(if command == SearchCommand::Search {
             (Merge::Search(Request::parse(&definition, &borrowed(&words))?), QueryKind::Search(words))
@@ -164,7 +164,7 @@ fn reply_aggregate(
 ) -> Result<(), Failure> {
     let (request, began) = (aggregation.request(), Boottime::now());
     let is_over = || Boottime::now().saturating_since(began) > query_time_max(request.timeout_ms());
-    let memory = &Purse::new(&searches.ledger);
+    let memory = &MemoryBudget::new(&searches.ledger);
     let budget = &Budget { is_over: &is_over, memory };
     let mut table = match parts {
         Parts::Rows => aggregation.run(request.merge(decode(answers)?), budget)?,

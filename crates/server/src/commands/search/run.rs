@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use kvorum_command::{IndexError, NodeCommand, Row, Run, SearchCommand, WireError};
-use kvorum_control::replication::Catalog;
+use kvorum_control::plane::Catalog;
 use kvorum_protocol::{Args, Reply};
 
 use crate::commands::context::CommandContext;
@@ -113,14 +113,14 @@ struct Attempts {
 
 impl Attempts {
     async fn begin(local: &LocalNode) -> Self {
-        Self { catalog: local.replication.settings.catalog().await, count: 1 }
+        Self { catalog: local.control.settings.catalog().await, count: 1 }
     }
 
     /// Whether there is to be another attempt after this failure.
     async fn goes_on(&mut self, failure: &Failure, local: &LocalNode) -> bool {
         if let Failure::Outdated(version) = failure
             && self.count < ATTEMPT_COUNT_MAX
-            && let Some(catalog) = local.replication.settings.catalog_from(*version).await
+            && let Some(catalog) = local.control.settings.catalog_from(*version).await
         {
             *self = Self { catalog, count: self.count + 1 };
             return true;

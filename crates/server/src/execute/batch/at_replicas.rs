@@ -5,7 +5,7 @@
 use kvorum_keyspace::Time;
 
 use crate::execute::batch::keyed_step::{LocalRead, read_from};
-use crate::execute::batch::large_reads::{bytes_of_job, within_room};
+use crate::execute::batch::large_reads::{bytes_of_job, within_memory};
 use crate::execute::batch::request_batch::{Job, LOCAL_BYTES_MAX, Pass, RequestBatch, Task};
 use crate::session::ReplyLocation;
 
@@ -29,7 +29,7 @@ impl RequestBatch {
                 if target.has_many_keys(&args) {
                     return LocalRead::Due;
                 }
-                within_room(target.row, &args, &pass.shared.reply_limits(), pass.reply, |reply| {
+                within_memory(target.row, &args, &pass.shared.reply_limits(), pass.reply, |reply| {
                     read_from(keyspace, *target, &args, pass.session.database, Time { marking, ..time }, reply)
                 })
             });

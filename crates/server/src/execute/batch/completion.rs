@@ -51,8 +51,10 @@ impl RequestBatch {
                 deadline.exclude(began);
             }
             // Boxed: these are rare, and their state would be copied at every write.
-            Box::pin(backoff.pause(&mut pass.shared.replication.routes.changes(), deadline.until(&pass.shared.local)))
-                .await;
+            Box::pin(
+                backoff.pause(&mut pass.shared.local.control.routes.changes(), deadline.until(&pass.shared.local)),
+            )
+            .await;
             Box::pin(self.route_again(&again, pass, deadline)).await;
             if !deadline.is_over(&pass.shared.local) {
                 of_reads = *deadline;
@@ -96,7 +98,7 @@ impl RequestBatch {
         for load in self.loads.iter_mut().filter(|load| load.trust == Trust::Doubtful) {
             if std::mem::take(&mut load.needs_level) {
                 let give_up = Instant::now() + pass.shared.config.park_time_max();
-                pass.shared.replication.peers.wait_for_level_rise(give_up).await;
+                pass.shared.local.control.peers.wait_for_level_rise(give_up).await;
                 load.chunk = load.new_chunk();
             }
         }
@@ -191,9 +193,9 @@ impl RequestBatch {
         pass.session.refresh_permissions(&pass.shared.users);
         // § All by the same routes; see `Pipeline::collect`.
         loop {
-            let version = pass.shared.replication.routes.version();
+            let version = pass.shared.local.control.routes.version();
             self.give_routes(again, pass, deadline).await;
-            if version == pass.shared.replication.routes.version() {
+            if version == pass.shared.local.control.routes.version() {
                 return;
             }
         }

@@ -57,7 +57,7 @@ impl RequestBatch {
     }
 
     fn divide_into_calls(&self, pass: &Pass<'_>) -> Vec<(NodeId, Purpose, Vec<usize>)> {
-        let topology = pass.shared.replication.replicas.topology();
+        let topology = pass.shared.local.control.replicas.topology();
         let pending = self.steps.iter().enumerate().filter_map(|(index, step)| match (&step.task, step.location) {
             (Task::Forwarded { target, node }, ReplyLocation::Pending) => {
                 Some((index, *node, topology.group_of(target.key_slot.slot())))

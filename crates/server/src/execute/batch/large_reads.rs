@@ -11,11 +11,11 @@ use kvorum_keyspace::Marking;
 use kvorum_protocol::slot::KeySlot;
 use kvorum_protocol::{Args, REPLY_BYTES_MAX, Reply};
 use kvorum_runtime::clock::Timestamp;
-use kvorum_runtime::ledger::{ASKED_BYTES_MIN, Grant};
+use kvorum_runtime::ledger::{ASKED_BYTES_MIN, Reservation};
 use kvorum_runtime::planted::{self, Bug};
 use kvorum_runtime::task;
 
-use crate::clients::{ADMITTED_BYTES_MIN, ReplyLimits, Reservation, Shortage};
+use crate::clients::{ADMITTED_BYTES_MIN, ReadReservation, ReplyLimits, Shortage};
 use crate::execute::batch::request_batch::{Job, LATER_WORDS_MAX, LOCAL_BYTES_MAX, Load, Pass, RequestBatch, Task};
 use crate::session::{Admitted, ReplyLocation};
 
@@ -26,7 +26,7 @@ const METERED_WORDS_MIN: usize = 256;
 
 /// Runs a command under its bucket's lock, and replaces a reply for which the node has no memory by an error.
 #[inline]
-pub fn within_room<T>(
+pub fn within_memory<T>(
     row: &Row,
     args: &Args<'_>,
     limits: &ReplyLimits<'_>,
@@ -35,7 +35,7 @@ pub fn within_room<T>(
 ) -> T {
     let (start, is_metered) = (reply.len(), args.len() >= METERED_WORDS_MIN || row.check_reach.is_some());
     if is_metered {
-        reply.set_meter(limits.budget.room.replies.clone());
+        reply.set_meter(limits.budget.pool.replies.clone());
     }
     let outcome = run(reply);
     if is_metered && !reply.end_meter(start) {
@@ -84,16 +84,16 @@ impl RequestBatch {
 
     /// § Makes room for the replies of the batch's writes before they are proposed, since apply cannot wait. A write
     /// with a very large reply is alone in its batch, and is refused if there is no room.
-    pub async fn admit_listed(&mut self, pass: &mut Pass<'_>) -> Option<Grant> {
-        let grant = pass.shared.clients.budget.grant_listed(self.listed_bytes).await;
-        if let (None, [step]) = (&grant, &mut self.steps[..]) {
+    pub async fn admit_listed(&mut self, pass: &mut Pass<'_>) -> Option<Reservation> {
+        let reservation = pass.shared.clients.budget.reserve_listed(self.listed_bytes).await;
+        if let (None, [step]) = (&reservation, &mut self.steps[..]) {
             let (start, error) = (pass.reply.len(), WireError::NoMemoryLeft);
             error.reply(pass.reply);
             step.task = Task::Refused { row: step.task.row(), error };
             step.location = ReplyLocation::Own { start, end: pass.reply.len() };
             self.loads.clear();
         }
-        grant
+        reservation
     }
 
     /// Runs a batch's first pass. Returns how many steps it ran.
@@ -169,7 +169,7 @@ impl RequestBatch {
                         return;
                     }
                     let held_bytes = jobs.iter_mut().filter_map(|own| Some(own.job.cold_read()?.hot_bytes)).sum();
-                    reserved = Some(Box::pin(Reservation::wait_holding(client, shortage, held_bytes)).await);
+                    reserved = Some(Box::pin(ReadReservation::wait_holding(client, shortage, held_bytes)).await);
                 }
             }
         }

@@ -96,11 +96,11 @@ impl RequestBatch {
     pub async fn gather_tails(&mut self, pass: &mut Pass<'_>) {
         let LongReplies { sources, tails } = &mut self.long_replies;
         sources.iter_mut().for_each(|source| source.incoming.park(&source.channel));
-        let grant = pass.session.client.account.admit(tails.iter().map(|tail| tail.bytes).sum(), 1).await;
+        let reservation = pass.session.client.account.admit(tails.iter().map(|tail| tail.bytes).sum(), 1).await;
         for tail in tails {
             let (Source { channel, incoming, .. }, place) =
                 (&mut sources[tail.source], &mut self.steps[tail.step].location);
-            if grant.is_none() {
+            if reservation.is_none() {
                 *place = ReplyLocation::Unknown;
                 continue;
             }

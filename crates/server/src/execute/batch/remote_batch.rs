@@ -9,9 +9,9 @@ use kvorum_group::OUTCOME_BYTES_MAX;
 use kvorum_protocol::REPLY_BYTES_MAX;
 use kvorum_raft::CHANNEL_BYTES_MAX;
 use kvorum_runtime::clock::Boottime;
-use kvorum_runtime::ledger::Grant;
+use kvorum_runtime::ledger::Reservation;
 
-use crate::clients::{ADMITTED_BYTES_MIN, Reservation};
+use crate::clients::{ADMITTED_BYTES_MIN, ReadReservation};
 use crate::execute::batch::request_batch::{Pass, RequestBatch, STEP_COUNT_MAX, Step, Task};
 use crate::execute::dispatch::{Dispatch, Spare, dispatch_keyed, is_splittable};
 use crate::forward::{Outgoing, Remainder, Tail, route_after_long_work, target_of};
@@ -46,13 +46,13 @@ impl RequestBatch {
     /// Runs the first of the pass's requests, as many as one batch takes. Replies that would take the data beyond
     /// `whole_bytes_max` are left to be pulled.
     pub async fn answer_forwarded(&mut self, pass: &mut Pass<'_>, whole_bytes_max: impl Fn() -> usize) -> BatchReplies {
-        let _grant = loop {
-            let grant = self.attempt(pass).await;
+        let _reservation = loop {
+            let reservation = self.attempt(pass).await;
             self.reservation = None;
             // Replies to earlier steps leave first, and the origin then sends the read again.
-            let Some(shortage) = self.shortage.take().filter(|_| self.steps.is_empty()) else { break grant };
+            let Some(shortage) = self.shortage.take().filter(|_| self.steps.is_empty()) else { break reservation };
             pass.reply.truncate(0);
-            self.reservation = Some(Box::new(Box::pin(Reservation::wait(&pass.session.client, shortage)).await));
+            self.reservation = Some(Box::new(Box::pin(ReadReservation::wait(&pass.session.client, shortage)).await));
         };
         self.note_slot_requests(Boottime::now(), &pass.shared.local);
         // § A reply that has begun to reach the client cannot be recovered, so the origin gathers the replies first.
@@ -65,12 +65,12 @@ impl RequestBatch {
     }
 
     /// Returns the grant for the replies of the writes.
-    async fn attempt(&mut self, pass: &mut Pass<'_>) -> Option<Grant> {
+    async fn attempt(&mut self, pass: &mut Pass<'_>) -> Option<Reservation> {
         // § All by the same routes; see `Pipeline::collect`.
         loop {
-            let version = pass.shared.replication.routes.version();
+            let version = pass.shared.local.control.routes.version();
             self.collect_forwarded(pass);
-            if version == pass.shared.replication.routes.version() {
+            if version == pass.shared.local.control.routes.version() {
                 break;
             }
         }
@@ -90,12 +90,12 @@ impl RequestBatch {
         if let Some(worked) = worked {
             self.note_forwarded_time(worked, pass);
         }
-        let grant = if self.lists_much() { Box::pin(self.admit_listed(pass)).await } else { None };
+        let reservation = if self.lists_much() { Box::pin(self.admit_listed(pass)).await } else { None };
         if self.steps.iter().any(|step| !matches!(step.location, ReplyLocation::Own { .. })) {
             self.settle_once(pass).await;
             self.note_writes(pass.session);
         }
-        grant
+        reservation
     }
 
     fn collect_forwarded(&mut self, pass: &Pass<'_>) {

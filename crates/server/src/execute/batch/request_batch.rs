@@ -15,11 +15,11 @@ use kvorum_runtime::clock::Boottime;
 use kvorum_topology::NodeId;
 use smallvec::SmallVec;
 
-use crate::clients::{Reservation, Shortage};
+use crate::clients::{ReadReservation, Shortage};
 use crate::commands;
 use crate::commands::CommandContext;
 use crate::execute::batch::keyed_step::{KeyedOutcome, KeyedStep, Lease, run_keyed};
-use crate::execute::batch::large_reads::{bytes_of_job, later_words_of, within_room};
+use crate::execute::batch::large_reads::{bytes_of_job, later_words_of, within_memory};
 use crate::execute::batch::long_replies::LongReplies;
 use crate::execute::dispatch::Keyed;
 use crate::local_node::LocalNode;
@@ -146,7 +146,7 @@ pub struct RequestBatch {
     pub(super) cut: Option<usize>,
     /// What the first of those steps has to wait for, and then what it has got. Both outlast `clear`.
     pub shortage: Option<Shortage>,
-    pub reservation: Option<Box<Reservation>>,
+    pub reservation: Option<Box<ReadReservation>>,
     /// Loads before this one are history: their steps were answered or have moved on to a later load.
     first_open_load: usize,
 }
@@ -285,7 +285,7 @@ impl RequestBatch {
                         KeyedStep { index, target: *target, args, marking, now, steps_left: step_count - index };
                     let (group, lease) = (&handles[load_index], &mut leases[load_index]);
                     let run = |reply: &mut Reply| run_keyed(&keyed, load, group, lease, reply);
-                    let outcome = within_room(target.row, &args, &pass.shared.reply_limits(), pass.reply, run);
+                    let outcome = within_memory(target.row, &args, &pass.shared.reply_limits(), pass.reply, run);
                     chunk_bytes += load.chunk.bytes() - before + listed.div_ceil(LISTED_PART);
                     chunk_bytes += target.code().map_or(0, |_| words.saturating_sub(FREE_WORDS) * WORD_BYTES);
                     match outcome {
@@ -371,7 +371,7 @@ impl RequestBatch {
         let drawn = (now.0.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 32) as usize % steps.len().max(1);
         let keyed = steps[drawn..].iter().chain(&steps[..drawn]).filter(|step| matches!(step.task, Task::Keyed { .. }));
         if let Some(target) = keyed.filter_map(|step| step.task.target()).next() {
-            local.replication.routes.slot_requests().note(target.key_slot.slot(), steps.len());
+            local.control.routes.slot_requests().note(target.key_slot.slot(), steps.len());
         }
     }
 

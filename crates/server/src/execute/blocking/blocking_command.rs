@@ -133,7 +133,7 @@ impl BlockingCommand<'_, '_> {
     ) -> (Ending, Option<Interruption>) {
         let client = self.session.client.clone();
         let forwarder = self.shared.forwarder();
-        let (blocked, mut changes) = (client.block(), self.shared.replication.routes.changes());
+        let (blocked, mut changes) = (client.block(), self.shared.local.control.routes.changes());
         let interruption = loop {
             if self.output.send().is_err() {
                 break Interruption::Closed;

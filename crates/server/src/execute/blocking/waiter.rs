@@ -4,11 +4,11 @@ use std::sync::Arc;
 
 use bytes::BytesMut;
 use kvorum_command::{WireError, is_listed_closely, keys_of, listed_bytes};
-use kvorum_control::replication::Route;
+use kvorum_control::plane::Route;
 use kvorum_group::{BlockingRequest, ChunkOutcome, Group, NoLeader, Waiting};
 use kvorum_protocol::slot::KeySlot;
 use kvorum_protocol::{OwnedArgs, Reply, Requests};
-use kvorum_runtime::ledger::{ASKED_BYTES_MIN, Grant};
+use kvorum_runtime::ledger::{ASKED_BYTES_MIN, Reservation};
 use kvorum_topology::{GroupId, NodeId};
 
 use crate::clients::Registration;
@@ -84,10 +84,10 @@ impl<'g> Waiter<'g> {
             Attempt::Done(Waited::Served(reply.take()))
         };
         refusal_at(group, target, &request.args.args(), executor.local).map_or(Ok(()), Err).map_err(refused)?;
-        executor.local.replication.routes.slot_requests().note(target.key_slot.slot(), 1);
+        executor.local.control.routes.slot_requests().note(target.key_slot.slot(), 1);
         let (mut gone, asked) = (std::pin::pin!(gone), &*request);
         // § A client that has gone gets no delayed attempt, which could take an element that was pushed since.
-        let (_grants, may_wait) = tokio::select! {
+        let (_reservations, may_wait) = tokio::select! {
             biased;
             admitted = admit(group, asked, patience, executor) => admitted.map_err(refused)?,
             () = &mut gone => return Err(refused(WireError::NoMemoryLeft)),
@@ -132,7 +132,7 @@ impl<'g> Waiter<'g> {
         output: &mut Output<'_>,
     ) -> Result<Self, Attempt<Waited>> {
         let (target, command) = (request.target, CallWriter::of([request.args.args()].into_iter()));
-        let group = executor.local.replication.replicas.topology().group_of(target.key_slot.slot());
+        let group = executor.local.control.replicas.topology().group_of(target.key_slot.slot());
         let mut claim = Claim { group: target.code().map(|_| group), leader: node, departure: None };
         if claim.group.is_some() && executor.forwarder.departures.is_in_use() {
             // A client that has gone does not wait, or many such clients would take one commit each.
@@ -173,11 +173,11 @@ impl<'g> Waiter<'g> {
     pub fn is_home(&self, local: &LocalNode) -> bool {
         match &self.place {
             WaiterPlace::Here { group, leadership, is_write, .. } => {
-                matches!(local.replication.routes.route(self.key_slot), Route::Local(routed) if Arc::ptr_eq(&routed, group))
+                matches!(local.control.routes.route(self.key_slot), Route::Local(routed) if Arc::ptr_eq(&routed, group))
                     && group.leadership() == *leadership
                     // As when a Redis becomes a replica, a worker has to learn that no job will come.
                     && !(*is_write && group.is_following())
-                    && local.replication.routes.is_led(group.id())
+                    && local.control.routes.is_led(group.id())
                     && (!self.is_joint || local.has_single_group())
             }
             WaiterPlace::Remote(exchange, _) => !exchange.is_superseded(Subject::KeySlot(self.key_slot), local),
@@ -243,15 +243,15 @@ async fn admit(
     request: &BlockingRequest,
     patience: Patience,
     executor: &Executor<'_>,
-) -> Result<([Option<Grant>; 2], bool), WireError> {
+) -> Result<([Option<Reservation>; 2], bool), WireError> {
     let (budget, row, args) = (&executor.limits.budget, request.target.row, request.args.args());
     let (count, name_bytes) = (keys_of(row, &args).count(), args.span());
     let keys =
         Registration { count, name_bytes, entry_bytes: AWAITED_KEY_BYTES, is_wait: true, ..Registration::default() };
-    let at_once = |bytes| budget.grant_for_pop_at_once(bytes).ok_or(WireError::NoMemoryLeft);
+    let at_once = |bytes| budget.reserve_for_pop_at_once(bytes).ok_or(WireError::NoMemoryLeft);
     let (for_keys, may_wait) = tokio::select! {
         biased;
-        grant = budget.admit_registration(keys) => (grant?, true),
+        reservation = budget.admit_registration(keys) => (reservation?, true),
         () = patience.times_out() => (Some(at_once(count * TRIED_KEY_BYTES + 2 * name_bytes)?), false),
     };
     let bytes = listed_bytes(row, &args, group.keyspace(), request.database);
@@ -260,7 +260,7 @@ async fn admit(
     }
     let for_reply = tokio::select! {
         biased;
-        grant = Box::pin(budget.grant_listed(bytes)) => grant.ok_or(WireError::NoMemoryLeft)?,
+        reservation = Box::pin(budget.reserve_listed(bytes)) => reservation.ok_or(WireError::NoMemoryLeft)?,
         () = patience.ends(group, request) => at_once(bytes)?,
     };
     Ok(([for_keys, Some(for_reply)], may_wait))

@@ -44,7 +44,7 @@ impl Proposed {
 }
 
 pub async fn propose(group: &Arc<Group>, series: &Arc<Series>, shared: &Arc<Shared>, session: &Session) -> Proposed {
-    shared.replication.routes.slot_requests().note(series.requests[0].1.slot(), series.requests.len());
+    shared.local.control.routes.slot_requests().note(series.requests[0].1.slot(), series.requests.len());
     let mut entry = None;
     let mut attempt = match planned_count(series, group) {
         0 => Attempt::NotDone,
@@ -95,7 +95,7 @@ async fn evaluate(
     let mut chunk = match chunk {
         Ok(chunk) => chunk,
         Err(error) => {
-            Box::pin(shared.replication.peers.wait_for_level_rise(Instant::now() + shared.config.park_time_max()))
+            Box::pin(shared.local.control.peers.wait_for_level_rise(Instant::now() + shared.config.park_time_max()))
                 .await;
             let has_risen = group.new_chunk(session.protocol).evaluated_by(0, |_| ()).is_ok();
             let refusal = answer_with(session, |reply| error.reply(reply));

@@ -10,7 +10,7 @@ use kvorum_keyspace::NotOwned;
 use kvorum_protocol::slot::{KeySlot, Spread};
 use kvorum_protocol::{Args, REPLY_BYTES_MAX, Reply, ReplyMeter};
 use kvorum_runtime::clock::Boottime;
-use kvorum_runtime::ledger::Reservation;
+use kvorum_runtime::ledger::MeteredReservation;
 use kvorum_script::{Origin, Stop};
 
 use crate::execute::evaluate::note::Note;
@@ -44,7 +44,7 @@ pub struct Running<'a, 'e> {
     pub messages: Vec<Message>,
     pub tally: Tally,
     /// The memory of a request without a place. The others use that of their evaluation.
-    pub own_reservation: Option<Reservation>,
+    pub own_reservation: Option<MeteredReservation>,
 }
 
 /// Where a request with keys runs.
@@ -150,9 +150,9 @@ fn answer(request: &Request, caller: &Caller, place: Option<Place<'_, '_>>) -> R
     // The reply is copied on its way to the client, when the request can no longer be refused. Values that it
     // shares with the keyspace cost one more copy.
     let copied_bytes = if reply.total_len() > reply.len() { 2 * reply_bytes } else { reply_bytes };
-    let has_room = || reply_bytes <= BRIEF_BYTES_MAX || caller.shared.clients.budget.room.replies.add(copied_bytes);
+    let has_capacity = || reply_bytes <= BRIEF_BYTES_MAX || caller.shared.clients.budget.pool.replies.add(copied_bytes);
     let result =
-        result.and_then(|()| if has_room() { Ok(()) } else { Err(running.lack_of(reply_bytes + copied_bytes)) });
+        result.and_then(|()| if has_capacity() { Ok(()) } else { Err(running.lack_of(reply_bytes + copied_bytes)) });
     let result =
         result.and_then(|()| caller.client.account.try_admit(reply_bytes).then_some(()).ok_or(Interruption::Reroute));
     let Running { place, mut pieces, mut messages, tally, .. } = running;
@@ -329,7 +329,7 @@ impl Running<'_, '_> {
 
     /// Runs a command with keys that has passed its checks.
     pub fn keyed(&mut self, target: Target, args: &Args<'_>, reply: &mut Reply) -> Result<(), Interruption> {
-        let reply_room = self.reply_room();
+        let reply_memory = self.reply_memory();
         let Place { evaluation, .. } = self.place.as_mut().ok_or(Interruption::NeedsKeys(target.key_slot))?;
         let bytes = if target.code().is_some() { Queued::bytes_of(args) } else { 0 };
         if bytes > 0 && evaluation.logged_bytes() + bytes > TRANSACTION_BYTES_MAX {
@@ -337,7 +337,7 @@ impl Running<'_, '_> {
         }
         // § The writes are logged as one entry, so they must fit the disk together.
         if bytes > 0
-            && !self.caller.shared.replication.replicas.space().fits((evaluation.logged_bytes() + bytes) as u64)
+            && !self.caller.shared.local.control.replicas.space().fits((evaluation.logged_bytes() + bytes) as u64)
         {
             return Err(Interruption::Refused(WireError::DiskFull));
         }
@@ -346,7 +346,7 @@ impl Running<'_, '_> {
             return Err(Interruption::Refused(WireError::OutOfMemory));
         }
         let first_op = evaluation.op_count();
-        reply.set_meter(reply_room);
+        reply.set_meter(reply_memory);
         let ran = evaluation.run(target, args, (self.database, self.caller.marking), reply);
         if !reply.end_meter(0) {
             return Err(self.lack_of_memory());

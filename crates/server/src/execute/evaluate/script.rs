@@ -10,7 +10,7 @@ use kvorum_group::Group;
 use kvorum_protocol::slot::Spread;
 use kvorum_protocol::{Args, OwnedArgs, Reply};
 use kvorum_runtime::clock::{Boottime, ProcessorTime};
-use kvorum_runtime::ledger::Reservation;
+use kvorum_runtime::ledger::MeteredReservation;
 use kvorum_script::{Flags, Host, Limits, Origin, Permission, Program, Stop};
 use smallvec::SmallVec;
 
@@ -78,10 +78,11 @@ impl Running<'_, '_> {
             )
         };
         // Without the meter nothing sees the heap grow, so the script keeps the limit that it starts with.
-        let (share, is_metered) = (self.heap_share(), !is_brief && Reservation::is_metered());
-        let room_bytes = (!is_brief).then(|| self.reservation().keep_ahead(share, configured_bytes as u64) as usize);
+        let (share, is_metered) = (self.heap_share(), !is_brief && MeteredReservation::is_metered());
+        let available_bytes =
+            (!is_brief).then(|| self.reservation().keep_ahead(share, configured_bytes as u64) as usize);
         let memory_bytes =
-            room_bytes.filter(|_| !is_metered).map_or(configured_bytes, |bytes| bytes.min(configured_bytes));
+            available_bytes.filter(|_| !is_metered).map_or(configured_bytes, |bytes| bytes.min(configured_bytes));
         let words: SmallVec<[&[u8]; 16]> = args.iter().skip(3).collect();
         let (keys, arguments) = words.split_at(kvorum_command::keys_of(row, args).count());
         let mut host = ScriptHost {
@@ -217,7 +218,7 @@ impl Host for ScriptHost<'_, '_, '_> {
         if self.message_bytes > self.message_bytes_max { Err(Stop::MemoryLimit) } else { self.poll() }
     }
 
-    fn room(&mut self, bytes: usize) -> Option<usize> {
+    fn reserve(&mut self, bytes: usize) -> Option<usize> {
         self.is_metered.then(|| self.running.reservation().reserve(bytes as u64).unwrap_or(0) as usize)
     }
 

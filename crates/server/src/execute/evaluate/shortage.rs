@@ -7,17 +7,17 @@
 use std::sync::Arc;
 
 use kvorum_command::{TransactionError, WireError};
-use kvorum_group::{Refusal, ReplyRoom};
-use kvorum_runtime::ledger::{Part, Reservation, Share};
+use kvorum_group::{Refusal, ReplyMemory};
+use kvorum_runtime::ledger::{MeteredReservation, Part, Share};
 
 use crate::execute::evaluate::run::{Interruption, Running};
 
 impl Running<'_, '_> {
-    pub fn reservation(&mut self) -> &mut Reservation {
-        let ledger = self.caller.shared.replication.replicas.ledger();
+    pub fn reservation(&mut self) -> &mut MeteredReservation {
+        let ledger = self.caller.shared.local.control.replicas.ledger();
         match &mut self.place {
             Some(place) => place.evaluation.reservation(),
-            None => self.own_reservation.get_or_insert_with(|| Reservation::new(ledger, Part::Scripts)),
+            None => self.own_reservation.get_or_insert_with(|| MeteredReservation::new(ledger, Part::Scripts)),
         }
     }
 
@@ -27,12 +27,12 @@ impl Running<'_, '_> {
     }
 
     /// The meter for the reply of one command. It must ignore a reservation that has taken all free memory.
-    pub fn reply_room(&mut self) -> Arc<ReplyRoom> {
+    pub fn reply_memory(&mut self) -> Arc<ReplyMemory> {
         let shared = &self.caller.shared;
         if self.place.as_mut().is_some_and(|place| place.evaluation.reservation().takes_all()) {
-            return Arc::new(ReplyRoom::Committed(shared.replication.replicas.ledger().clone()));
+            return Arc::new(ReplyMemory::Committed(shared.local.control.replicas.ledger().clone()));
         }
-        shared.clients.budget.room.replies.clone()
+        shared.clients.budget.pool.replies.clone()
     }
 
     /// Why the evaluation has not run the last command.

@@ -34,14 +34,14 @@ impl Running<'_, '_> {
     }
 
     pub fn whole(&mut self, command: NodeCommand, args: &Args<'_>, reply: &mut Reply) -> Result<(), Interruption> {
-        let reply_room = self.reply_room();
+        let reply_memory = self.reply_memory();
         // With a single group, any key slot will do.
         let Place { evaluation, .. } = self.place.as_mut().ok_or(Interruption::NeedsKeys(KeySlot::HOME))?;
         let (database, stamp) = (self.database, evaluation.stamp());
         if !matches!(command, NodeCommand::Flushall | NodeCommand::Flushdb) {
             let keys = if Spread::is_on() { evaluation.merged_home_keys() } else { evaluation.merged_keys() };
             let Ok(all) = keys else { return Err(self.interruption()) };
-            reply.set_meter(reply_room);
+            reply.set_meter(reply_memory);
             if command == NodeCommand::Keys {
                 keys_at(all, (database, stamp), args, reply);
             } else if command == NodeCommand::Scan {

@@ -91,7 +91,7 @@ impl Pipeline<'_, '_> {
     fn may_mix(&self) -> bool {
         self.may_share_a_run()
             && !self.shared.monitors.is_in_use()
-            && self.shared.replication.replicas.topology().level() >= MIXED_LEVEL
+            && self.shared.local.control.replicas.topology().level() >= MIXED_LEVEL
     }
 
     /// CLIENT REPLY applies to each request, and CLIENT CACHING to one.
@@ -297,7 +297,7 @@ impl Pipeline<'_, '_> {
         }
         if !answer.messages.is_empty() {
             Box::pin(await_earlier_messages(
-                self.shared.replication.replicas.node(),
+                self.shared.local.control.replicas.node(),
                 &self.shared.executor(),
                 self.session,
             ))

@@ -17,7 +17,7 @@ use kvorum_protocol::{Args, Reply, Requests};
 use kvorum_runtime::clock::Boottime;
 use kvorum_runtime::task;
 
-use crate::clients::{ADMITTED_BYTES_MIN, Reservation, Shortage, Signal};
+use crate::clients::{ADMITTED_BYTES_MIN, ReadReservation, Shortage, Signal};
 use crate::commands::CommandContext;
 use crate::execute::batch::{Pass, RequestBatch, Step, Task};
 use crate::execute::blocking::BlockingCommand;
@@ -151,7 +151,7 @@ impl Pipeline<'_, '_> {
     /// § Earlier replies are sent first, since they may take the room that the read waits for.
     async fn reserve(&mut self, shortage: Shortage) -> io::Result<()> {
         self.output.make_room(0).await?;
-        self.batch.reservation = Some(Box::new(Reservation::wait(&self.session.client, shortage).await));
+        self.batch.reservation = Some(Box::new(ReadReservation::wait(&self.session.client, shortage).await));
         Ok(())
     }
 
@@ -161,9 +161,9 @@ impl Pipeline<'_, '_> {
     /// this node, a later command could go to the new group while the old group refuses an earlier command.
     fn collect(&mut self, from: usize, window: Window) -> (Stop, usize) {
         loop {
-            let version = self.shared.replication.routes.version();
+            let version = self.shared.local.control.routes.version();
             let collected = self.collect_once(from, window);
-            if version == self.shared.replication.routes.version() {
+            if version == self.shared.local.control.routes.version() {
                 return collected;
             }
         }
@@ -275,13 +275,14 @@ impl Pipeline<'_, '_> {
             answered = Box::pin(self.batch.admit_last_read(answered, &mut pass)).await;
         }
         self.batch.steps.truncate(answered);
-        let grant = if self.batch.lists_much() { Box::pin(self.batch.admit_listed(&mut pass)).await } else { None };
+        let reservation =
+            if self.batch.lists_much() { Box::pin(self.batch.admit_listed(&mut pass)).await } else { None };
         if self.batch.steps.iter().any(|step| !matches!(step.location, ReplyLocation::Own { .. })) {
             self.batch.settle(&mut pass, deadline).await;
             self.batch.note_writes(self.session);
             self.note_commit(began);
         }
-        drop((grant, self.batch.reservation.take()));
+        drop((reservation, self.batch.reservation.take()));
         if self.batch.has_trailing {
             let Self { shared, session, output, requests, bytes, batch } = self;
             batch.run_trailing(&mut Pass { shared, session, reply: &mut output.reply, requests, bytes });

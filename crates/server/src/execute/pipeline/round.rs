@@ -101,9 +101,9 @@ impl<'a> Rounds<'a> {
         session.refresh_permissions(&shared.users);
         waiting.iter_mut().for_each(|waiting| check_again(&mut waiting.state, shared, session));
         let calls = loop {
-            let version = shared.replication.routes.version();
+            let version = shared.local.control.routes.version();
             let calls = self.divide(waiting, session);
-            if version == shared.replication.routes.version() {
+            if version == shared.local.control.routes.version() {
                 break calls;
             }
         };
@@ -136,7 +136,7 @@ impl<'a> Rounds<'a> {
 
     /// Divides the open requests into calls, up to the first that cannot be sent now.
     fn divide(&self, waiting: &VecDeque<Waiting>, session: &Session) -> Few<Call> {
-        let (shared, topology) = (self.shared, self.shared.replication.replicas.topology());
+        let (shared, topology) = (self.shared, self.shared.local.control.replicas.topology());
         let (mut calls, mut held_bytes) = (Few::<Call>::new(), 0);
         let has_single_group = shared.local.has_single_group();
         // Nothing so far is to be done outside the first call.
@@ -169,7 +169,7 @@ impl<'a> Rounds<'a> {
                 break;
             }
             let detour = session.detour(request.row, key_slot, &shared.local);
-            let Some(Ok(leader)) = leader_now(Subject::KeySlot(key_slot), detour, &shared.replication) else { break };
+            let Some(Ok(leader)) = leader_now(Subject::KeySlot(key_slot), detour, &shared.local.control) else { break };
             let group = match &leader {
                 Leader::Local(group) => group.id(),
                 Leader::Remote(_) => topology.group_of(key_slot.slot()),
@@ -207,7 +207,8 @@ impl<'a> Rounds<'a> {
     ) -> Result<(), UnknownOutcome> {
         let shared = self.shared;
         if let Some(Call { leader, series, .. }) = calls.first() {
-            let publisher = if let Leader::Remote(node) = leader { *node } else { shared.replication.replicas.node() };
+            let publisher =
+                if let Leader::Remote(node) = leader { *node } else { shared.local.control.replicas.node() };
             if has_earlier_messages(publisher, &shared.local, session) && series.may_publish() {
                 Box::pin(await_earlier_messages(publisher, &shared.executor(), session)).await;
             }

@@ -70,7 +70,7 @@ impl Pipeline<'_, '_> {
         let mut division = offload_if_long(bytes, move || Division::new(request)).await?;
         let mut rounds = Rounds::new(shared, true);
         while !division.is_settled() {
-            let (topology, permissions) = (shared.replication.replicas.topology(), whole.permissions.clone());
+            let (topology, permissions) = (shared.local.control.replicas.topology(), whole.permissions.clone());
             let (mut parts, mut divided) =
                 offload_if_long(bytes, move || (division.parts(&topology, &permissions), division)).await?;
             rounds.attempt(&mut parts, self.session).await.ok()?;

@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use kvorum_command::{Flag, NodeCommand, Row, Run, TransactionCommand, TransactionError, WireError};
-use kvorum_control::replication::Route;
+use kvorum_control::plane::Route;
 use kvorum_protocol::slot::{KeySlot, Spread};
 use kvorum_protocol::{Args, Reply};
 use kvorum_runtime::clock::Boottime;
@@ -120,7 +120,7 @@ impl Pipeline<'_, '_> {
         // § A transaction is forwarded whole, and a leader of an earlier release cannot decode the commands of later
         // ones.
         if let needed @ 3.. = row.docs.level()
-            && let current = self.shared.replication.replicas.topology().level()
+            && let current = self.shared.local.control.replicas.topology().level()
             && current < needed
         {
             return Err(WireError::FeatureLevel { needed, current });
@@ -133,7 +133,7 @@ impl Pipeline<'_, '_> {
         let is_channel = matches!(row.run, Run::Node(NodeCommand::Pubsub(_) | NodeCommand::Publish(_)));
         match target_of(row, args, &self.shared.local) {
             _ if is_channel && !self.shared.config.cluster_enabled => (),
-            Ok(target) => match self.shared.replication.routes.route(target.key_slot) {
+            Ok(target) => match self.shared.local.control.routes.route(target.key_slot) {
                 Route::Local(group) => refusal_at(&group, target, args, &self.shared.local).map_or(Ok(()), Err)?,
                 Route::Moved(address) if self.shared.config.cluster_enabled => {
                     self.session.note_redirect();

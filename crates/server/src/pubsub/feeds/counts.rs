@@ -39,10 +39,10 @@ pub struct Counts {
 
 impl Counts {
     /// Call this before an update that has counts.
-    pub(super) fn check_room(&mut self, ledger: &Ledger) {
+    pub(super) fn check_capacity(&mut self, ledger: &Ledger) {
         if self.partial_since.is_none() && self.bytes as u64 > ledger.working_bytes() / ASSURED_PART {
             let balance = ledger.measure();
-            if balance.last_room_bytes() < signed(balance.reserve_bytes / 8 * 3) {
+            if balance.critical_free_bytes() < signed(balance.reserve_bytes / 8 * 3) {
                 tracing::warn!(
                     "no memory for a peer's further subscriptions: PUBLISH and PUBSUB will ask it each time"
                 );

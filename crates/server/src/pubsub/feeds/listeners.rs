@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use kvorum_command::{Audience, ChannelKind, SubscriptionKind};
-use kvorum_control::replication::Replication;
+use kvorum_control::plane::ControlPlane;
 use kvorum_group::Observation;
 use kvorum_keyspace::Change;
 use kvorum_runtime::collections::SortedMap;
@@ -28,7 +28,7 @@ const ABANDONED_AFTER: Duration = Duration::from_secs(10);
 
 #[derive(Debug)]
 pub struct RemoteListeners {
-    replication: Arc<Replication>,
+    control: Arc<ControlPlane>,
     /// By origin.
     feeds: RwLock<SortedMap<NodeId, Feed>>,
     /// Whether some origin has such clients. Written under the lock of `feeds`, and read without.
@@ -65,9 +65,9 @@ struct Feed {
 }
 
 impl RemoteListeners {
-    pub fn new(replication: Arc<Replication>) -> Self {
+    pub fn new(control: Arc<ControlPlane>) -> Self {
         Self {
-            replication,
+            control,
             feeds: RwLock::default(),
             has_subscribers: AtomicBool::new(false),
             has_trackers: AtomicBool::new(false),
@@ -177,13 +177,13 @@ impl RemoteListeners {
     /// Puts an origin's update in force, and answers it.
     pub fn update(&self, FeedRecord { from, header, items }: FeedRecord<'_>, messaging: &Messaging<'_>) {
         let mut feeds = self.feeds.write();
-        let ledger = self.replication.replicas.ledger();
+        let ledger = self.control.replicas.ledger();
         let follows = |feed: &Feed| feed.id == header.feed && feed.update_count + 1 == header.number;
         if !feeds.get(&from).is_some_and(follows) {
             feeds.remove(&from).iter().for_each(|feed| feed.invalidate_targets(messaging));
             if header.number != 1 {
                 self.sum_up(&feeds);
-                FeedHeader { kind: RecordKind::Refusal, ..header }.send(from, &[], &self.replication);
+                FeedHeader { kind: RecordKind::Refusal, ..header }.send(from, &[], &self.control);
                 return;
             }
         }
@@ -191,11 +191,10 @@ impl RemoteListeners {
         let (was_tracking, mut answers) = (feed.interests.tracking, Vec::new());
         (feed.update_count, feed.updated_at, feed.is_silent) = (header.number, Instant::now(), false);
         if items.iter().any(|item| matches!(item, FeedItem::Count { count: 1.., .. })) {
-            feed.counts.check_room(ledger);
+            feed.counts.check_capacity(ledger);
         }
         items.into_iter().filter_map(|item| feed.apply(item, messaging)).for_each(|item| item.append_to(&mut answers));
-        if feed.counts.take_renewal(ledger) && self.replication.replicas.topology().level() >= FeedItem::Recount.level()
-        {
+        if feed.counts.take_renewal(ledger) && self.control.replicas.topology().level() >= FeedItem::Recount.level() {
             FeedItem::Recount.append_to(&mut answers);
         }
         let starts_tracking = feed.interests.tracking && !was_tracking;
@@ -203,7 +202,7 @@ impl RemoteListeners {
         drop(feeds);
         // § The echo tells the origin that every later change is reported.
         if starts_tracking {
-            self.replication.replicas.groups().iter().for_each(|group| group.observe_at_once());
+            self.control.replicas.groups().iter().for_each(|group| group.observe_at_once());
         }
         self.send(&self.feeds.read()[&from], &answers);
     }
@@ -242,7 +241,7 @@ impl RemoteListeners {
         let mut count = feed.report_count.lock();
         *count += 1;
         let header = FeedHeader { kind: RecordKind::Report, feed: feed.id, number: *count };
-        if !header.send(feed.origin, &[items], &self.replication) {
+        if !header.send(feed.origin, &[items], &self.control) {
             self.messages_dropped.increment(1);
         }
         *count

@@ -103,7 +103,7 @@ impl<'a> Feeds<'a> {
             }
             let ticket = if feed.cursor.is_some() { 0 } else { self.ticket };
             let probe = Probe { ticket, sent_us: now_us, interests };
-            if messaging.local.replication.peers.is_relayed(*node)
+            if messaging.local.control.peers.is_relayed(*node)
                 && items.is_empty()
                 && outbox.for_all.is_empty()
                 && feed.can_skip(probe, peer.echoed_us)
@@ -114,7 +114,7 @@ impl<'a> Feeds<'a> {
             FeedItem::Probe(probe).append_to(&mut items);
             feed.update_count += 1;
             let header = FeedHeader { kind: RecordKind::Update, feed: feed.id, number: feed.update_count };
-            if !header.send(*node, &[&outbox.for_all, &items], &messaging.local.replication) {
+            if !header.send(*node, &[&outbox.for_all, &items], &messaging.local.control) {
                 peer.feed = None;
             }
         }
@@ -131,7 +131,7 @@ impl<'a> Feeds<'a> {
         if header.kind == RecordKind::Refusal || header.number != feed.report_count + 1 {
             tracing::info!(peer = %from, "records of a feed were lost: opening a new feed");
             peer.feed = None;
-            return self.send_updates(&messaging.local.replication.peers.reachable_with_proxies());
+            return self.send_updates(&messaging.local.control.peers.reachable_with_proxies());
         }
         let (mut observations, ticket_before) = (Vec::new(), feed.echo.ticket);
         for item in items {
@@ -176,7 +176,7 @@ impl<'a> Feeds<'a> {
     /// § A leader that is paused reports nothing, not even that its lease has ended.
     fn follow_leaders(&mut self) {
         let (hints, topology) =
-            (self.messaging.local.replication.routes.hints(), self.messaging.local.replication.replicas.topology());
+            (self.messaging.local.control.routes.hints(), self.messaging.local.control.replicas.topology());
         let leaders = topology.groups().keys().filter_map(|group| Some((*group, hints.leader(*group)?))).collect();
         if self.leaders != leaders {
             self.leaders = leaders;
@@ -191,7 +191,7 @@ impl<'a> Feeds<'a> {
             messaging.tracker.break_redirects(lost, None);
         }
         self.peers.retain(|node, _| reachable.contains(node));
-        for node in reachable.iter().filter(|node| **node != messaging.local.replication.replicas.node()) {
+        for node in reachable.iter().filter(|node| **node != messaging.local.control.replicas.node()) {
             self.peers.entry(*node).or_insert(Peer { echoed_us: now_us, feed: None }).feed.get_or_insert_with(|| {
                 // § Redirected invalidations may have been lost with the last feed.
                 messaging.tracker.invalidate_redirected_to(*node);

@@ -6,7 +6,7 @@
 //! The items are [`FeedItem`]s in postcard's encoding, one after the other.
 
 use bytes::Buf;
-use kvorum_control::replication::Replication;
+use kvorum_control::plane::ControlPlane;
 use kvorum_topology::{FIRST_LEVEL, NodeId};
 use serde::{Deserialize, Serialize, Serializer};
 
@@ -102,9 +102,9 @@ pub enum FeedItem<'a> {
 
 impl FeedHeader {
     /// Queues a record whose encoded items are `parts`. False if it is dropped.
-    pub fn send(self, to: NodeId, parts: &[&[u8]], replication: &Replication) -> bool {
-        let header = self.encode(replication.replicas.node());
-        replication.peers.send_record(to, &[&[&header[..]], parts].concat())
+    pub fn send(self, to: NodeId, parts: &[&[u8]], control: &ControlPlane) -> bool {
+        let header = self.encode(control.replicas.node());
+        control.peers.send_record(to, &[&[&header[..]], parts].concat())
     }
 
     fn encode(self, from: NodeId) -> Vec<u8> {

@@ -90,7 +90,7 @@ impl Relay {
 
     /// In plain mode, waits until the responsive peers know this node's subscriptions, trackers and monitors.
     pub async fn tell_peers(&self, local: &LocalNode) {
-        if local.config.cluster_enabled || local.replication.replicas.topology().is_one_process() {
+        if local.config.cluster_enabled || local.control.replicas.topology().is_one_process() {
             return;
         }
         let (ticket, mut echoed) = (self.drawn.fetch_add(1, Ordering::AcqRel) + 1, self.echoed.subscribe());

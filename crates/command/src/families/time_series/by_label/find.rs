@@ -63,7 +63,7 @@ pub struct LabelScope<'a> {
     pub database: u8,
     pub time: Time,
     /// The memory that the client's node has set aside for this part.
-    pub room_bytes: usize,
+    pub available_bytes: usize,
     /// The client's node takes reduced groups.
     pub reduces: bool,
     /// The query fails once this returns true.
@@ -78,15 +78,15 @@ impl LabelQuery {
             if let Some(matches) = self.matches_in(slot, scope, &mut part)? {
                 for matched in matches {
                     scope.check_time()?;
-                    if part.bytes <= scope.room_bytes
-                        && let Some(found) = self.read(matched, scope.room_bytes, &mut part)?
+                    if part.bytes <= scope.available_bytes
+                        && let Some(found) = self.read(matched, scope.available_bytes, &mut part)?
                     {
                         self.keep(found, scope, &mut part)?;
                     }
                 }
                 part.slots.insert(slot);
             }
-            if part.bytes > scope.room_bytes {
+            if part.bytes > scope.available_bytes {
                 part.needed_bytes = Some(part.bytes.saturating_mul(wanted.iter().count()) / (index + 1));
                 break;
             }
@@ -104,7 +104,8 @@ impl LabelQuery {
         part.charge(found.content_bytes())?;
         // A list that keeps doubling leaves as much freed memory behind as it takes.
         if part.series.len() == FEW_SERIES_MAX {
-            part.series.reserve_exact(scope.room_bytes.min(PART_BYTES_MAX).saturating_sub(part.bytes) / SERIES_BYTES);
+            part.series
+                .reserve_exact(scope.available_bytes.min(PART_BYTES_MAX).saturating_sub(part.bytes) / SERIES_BYTES);
         }
         part.series.push(found);
         Ok(())
@@ -120,7 +121,7 @@ impl LabelQuery {
         let mut matches: Vec<Matched> = Vec::new();
         for key_slot in slot.key_slots() {
             let mut next = Some(0);
-            while let Some(from) = next.filter(|_| part.bytes <= scope.room_bytes) {
+            while let Some(from) = next.filter(|_| part.bytes <= scope.available_bytes) {
                 let (count_before, mut candidate_count, mut is_due) = (matches.len(), 0, false);
                 let step = |bucket: &Bucket| {
                     let visit = |entry: Entry<'_>| {
@@ -190,7 +191,7 @@ impl LabelQuery {
     fn read(
         &self,
         Matched { key, series, latest }: Matched,
-        room_bytes: usize,
+        available_bytes: usize,
         part: &mut LabelPart,
     ) -> Result<Option<FoundSeries>, WireError> {
         let labels = match &self.wanted {
@@ -203,8 +204,8 @@ impl LabelQuery {
         let (times_ms, values) = match &self.wanted {
             Wanted::Key => Default::default(),
             Wanted::Last { .. } => latest.or(series.last()).iter().map(|last| (last.time_ms, last.value)).unzip(),
-            Wanted::Range(range, _) => match range.run(&series, latest, &mut |bytes| bytes / 2 <= room_bytes) {
-                Err(WireError::NoMemoryLeft) => return Ok(part.charge(room_bytes + 1).map(|()| None)?),
+            Wanted::Range(range, _) => match range.run(&series, latest, &mut |bytes| bytes / 2 <= available_bytes) {
+                Err(WireError::NoMemoryLeft) => return Ok(part.charge(available_bytes + 1).map(|()| None)?),
                 rows => rows.map(|rows| (rows.times_ms, rows.values))?,
             },
         };

@@ -56,7 +56,7 @@ impl Store {
             keyspace: &self.keyspace,
             database: 0,
             time,
-            room_bytes: usize::MAX,
+            available_bytes: usize::MAX,
             reduces: true,
             is_over: &|| false,
         }
@@ -152,7 +152,7 @@ fn a_bucket_with_many_series_is_read_in_steps_that_miss_none() {
     assert_eq!(keys_of(&store.find("a=x", Time::new(NOW, NOW))), Vec::from_iter(keys));
     let query = parse(LabelCommand::QueryIndex, "a=x").unwrap();
     let scope = || store.scope(Time::new(NOW, NOW));
-    let cramped = query.find(&SlotSet::ALL, &LabelScope { room_bytes: 1000, ..scope() }).unwrap();
+    let cramped = query.find(&SlotSet::ALL, &LabelScope { available_bytes: 1000, ..scope() }).unwrap();
     assert!(cramped.series.is_empty() && cramped.needed_bytes.is_some_and(|bytes| bytes > 1000));
     let stopped = query.find(&SlotSet::ALL, &LabelScope { is_over: &|| true, ..scope() });
     assert!(stopped.is_err_and(|error| error.to_string().contains("takes too long")));

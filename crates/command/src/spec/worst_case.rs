@@ -1,0 +1,89 @@
+//! How much memory a write may allocate while it is applied, and how a row declares that. Hot path.
+//!
+//! § A write that exhausts memory is in the log, so it kills every replica, and kills them again at each start. Every
+//! write's row therefore states a bound, which the leader checks before it logs the write. There is no default, and
+//! `command/allocation_tests` compares the bounds with real allocations.
+//!
+//! A bound leaves out the copies of shared values, which `command/copies.rs` bounds. Only the leader builds a whole
+//! reply, and takes a grant for that by `command/listing.rs`.
+
+use crate::parse::Argv;
+use crate::spec::sizing::Sizing;
+
+/// What any write may need for a moment: new tree nodes, a larger table for its bucket, a change of encoding, or a
+/// piece of a string.
+pub(crate) const SLACK_BYTES: u64 = 512 << 10;
+/// No node has this much memory, and sums of a few such figures do not overflow.
+pub(crate) const UNBOUNDED: u64 = 1 << 50;
+
+/// What bounds a write's memory.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Growth {
+    /// Its request. Each argument is stored at most `stored` times, and the longest is copied `copied` more times.
+    Request { stored: u8, copied: u8 },
+    /// Its request, which holds keys and whole strings. A long string shares the memory of its log entry.
+    Strings,
+    /// Its request, and one element of its first key at a time, which it copies.
+    Element,
+    /// A function of its keys. It returns `None` if the request is malformed, and so changes nothing.
+    Keys(WorstCaseFn),
+}
+
+pub(crate) type WorstCaseFn = fn(Argv<'_>, &mut Sizing<'_>) -> Option<WorstCase>;
+
+/// Upper bounds of the memory of one op, or of several ops that are applied in turn.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct WorstCase {
+    /// Allocated, and still in use afterwards.
+    pub kept_bytes: u64,
+    /// Allocated beside those, and freed before the op ends.
+    pub working_bytes: u64,
+    /// Shared with another value for now. A change of either value, or a restart from a snapshot, allocates them.
+    pub shared_bytes: u64,
+    /// The growth of `used_memory`, which also counts zeros that take no memory.
+    pub counted_bytes: u64,
+    /// The size of the ops themselves.
+    pub logged_bytes: u64,
+    /// The strings that a replica may have to fetch for this op and for those ahead of it in its entry.
+    pub fetched_bytes: u64,
+}
+
+impl WorstCase {
+    pub fn keeping(bytes: u64) -> Self {
+        let bytes = bytes.min(UNBOUNDED);
+        Self { kept_bytes: bytes, counted_bytes: bytes, ..Self::default() }
+    }
+
+    pub fn working(bytes: u64) -> Self {
+        Self::default().and_working(bytes)
+    }
+
+    pub(crate) fn and_working(self, bytes: u64) -> Self {
+        Self { working_bytes: self.working_bytes.saturating_add(bytes).min(UNBOUNDED), ..self }
+    }
+
+    /// Two parts of one op, which may hold their working memory at the same time.
+    pub(crate) fn and(self, other: Self) -> Self {
+        Self { working_bytes: self.working_bytes, ..self.then(other) }.and_working(other.working_bytes)
+    }
+
+    /// This op or these ops, followed by `next`.
+    #[inline]
+    pub fn then(self, next: Self) -> Self {
+        Self {
+            kept_bytes: self.kept_bytes.saturating_add(next.kept_bytes),
+            working_bytes: self.working_bytes.max(next.working_bytes),
+            shared_bytes: self.shared_bytes.saturating_add(next.shared_bytes),
+            counted_bytes: self.counted_bytes.saturating_add(next.counted_bytes),
+            logged_bytes: self.logged_bytes + next.logged_bytes,
+            fetched_bytes: self.fetched_bytes.max(next.fetched_bytes),
+        }
+    }
+
+    /// The memory that applying needs, beside the log entry.
+    pub fn bytes(self) -> u64 {
+        [self.kept_bytes, self.working_bytes, self.shared_bytes, self.fetched_bytes]
+            .into_iter()
+            .fold(SLACK_BYTES, u64::saturating_add)
+    }
+}

@@ -1,0 +1,454 @@
+//! The task that updates the parts of a server's `ControlPlane`. It receives leader sightings, hints, connection changes
+//! and topologies. It starts the replicas that the topology assigns to this node, and stops those that it removes.
+//! `leaders.rs` tracks the leaders and builds the route table, and `log_release.rs` keeps the log within its limit.
+
+mod leaders;
+mod log_release;
+
+use std::collections::BTreeSet;
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::FutureExt;
+use kvorum_config::ConfigTable;
+use kvorum_config::tls::Tls;
+use kvorum_group::{Founding, MetaReplica, Replica, ReplicaSeed, leader_transfer, retention};
+use kvorum_keyspace::HashSecret;
+use kvorum_raft::{JOIN_ANEW, LeaderSighting, NodeFile, Transport, blocking, is_full, retire_replica};
+use kvorum_runtime::clock::until_tick;
+use kvorum_runtime::collections::{CollectTree, SortedMap};
+use kvorum_runtime::task::{self, Spawn};
+use kvorum_topology::{FoundingPlan, GroupId, Hints, MetaOp, MetaRole, NodeId, NodeInfo, ReplicaId, Topology};
+use parking_lot::Mutex;
+use tokio::runtime::Handle;
+use tokio::sync::{mpsc, watch};
+use tokio::task::JoinSet;
+use tokio::time::{Instant, MissedTickBehavior};
+
+use crate::plane::parts::{ControlPlane, ServerBasis};
+use crate::plane::peers::{Contact, set_peers};
+use crate::plane::replicas::Basis;
+
+/// Hints are sent at every change, and also at this interval for peers that missed one.
+const HINT_INTERVAL: Duration = Duration::from_millis(500);
+
+/// How often replicas that are still applying their logs are checked, so that peers soon learn when they can lead.
+const LATE_INTERVAL: Duration = Duration::from_millis(50);
+
+/// How long the connection to a removed node is kept open.
+const PARTING: Duration = Duration::from_secs(3);
+
+/// Everything the coordinator is started with.
+pub struct Start {
+    pub file: NodeFile,
+    /// An earlier process has run as this member.
+    pub is_restart: bool,
+    /// The address that this node announces.
+    pub announced: NodeInfo,
+    pub topology: Topology,
+    pub seed: ReplicaSeed,
+    pub transport: Transport,
+    pub tls: Tls,
+    pub parameters: Arc<ConfigTable>,
+    /// The runtimes across which the replicas are spread.
+    pub runtimes: Vec<Handle>,
+    pub sightings: mpsc::Receiver<LeaderSighting>,
+    /// Hints from peers, encoded.
+    pub hints: mpsc::Receiver<(NodeId, Bytes)>,
+    /// Peers whose connection was made (true) or lost.
+    pub connections: mpsc::Receiver<(NodeId, bool)>,
+}
+
+/// Owns this node's replicas; see the module documentation.
+pub struct Coordinator {
+    control: Arc<ControlPlane>,
+    meta: MetaReplica,
+    plan: Option<FoundingPlan>,
+    replicas: SortedMap<GroupId, (ReplicaId, Replica)>,
+    hints: Hints,
+    leads: BTreeSet<GroupId>,
+    /// Peers whose connection was lost recently, and when.
+    lost: SortedMap<NodeId, Instant>,
+    /// Nodes that have long been disconnected from this node, and that no connected peer reaches either.
+    gone: BTreeSet<NodeId>,
+    /// The leaderless groups for which a warning has been logged.
+    leaderless_told: BTreeSet<GroupId>,
+    /// Peers that were recently removed from the cluster, and when.
+    parting: SortedMap<NodeId, Instant>,
+    start: StartRest,
+    /// Groups whose replica is still starting. Starts run concurrently, so one slow snapshot does not delay the rest.
+    starting: BTreeSet<GroupId>,
+    /// Groups whose local replica was stopped during this process's life, and when.
+    stopped: SortedMap<GroupId, Instant>,
+    /// Sightings from replicas that this task has not yet registered as started.
+    early: SortedMap<GroupId, LeaderSighting>,
+    proposals: JoinSet<()>,
+    log_checked: Instant,
+    /// The newest topology could not be written to a full disk, and must be tried again.
+    untaken: bool,
+    /// The topology in use has slot owners that are not yet in the node file.
+    unwritten: bool,
+    started: (mpsc::Sender<StartedReplica>, mpsc::Receiver<StartedReplica>),
+}
+
+struct StartRest {
+    file: Arc<Mutex<NodeFile>>,
+    seed: ReplicaSeed,
+    runtimes: Vec<Handle>,
+    sightings: mpsc::Receiver<LeaderSighting>,
+    hint_messages: mpsc::Receiver<(NodeId, Bytes)>,
+    connections: mpsc::Receiver<(NodeId, bool)>,
+}
+
+type StartedReplica = (GroupId, ReplicaId, io::Result<Replica>);
+
+/// Capacity of the channel for started replicas. Further replicas wait for room in it.
+const STARTING_MAX: usize = 64;
+
+fn founding_of_meta(topology: &Topology, initializer: ReplicaId) -> Founding {
+    let voters = topology.meta_members().into_iter().filter(|(_, (_, role))| *role == MetaRole::Voter);
+    Founding { initializer, members: voters.map(|(replica, (node, _))| (replica, node)).collect_tree() }
+}
+
+fn no_longer_member() -> io::Error {
+    io::Error::other(format!("this node is no longer a member of its cluster: {JOIN_ANEW}"))
+}
+
+impl Coordinator {
+    /// Starts the meta replica and returns; data replicas follow in `run`.
+    pub async fn start(start: Start) -> io::Result<Self> {
+        let Start { file, announced, topology, seed, transport, parameters, runtimes, .. } = start;
+        let Start { sightings, hints, connections, .. } = start;
+        topology.spread().put_into_force()?;
+        let (node, topology) = (file.record.node, Arc::new(topology));
+        let replica = topology.meta_replica_on(node).ok_or_else(no_longer_member)?;
+        set_peers(&transport, &topology);
+        // § Only the founder initializes the meta group. After a crash it does so again if its log is still empty.
+        let plan = file.plan().cloned();
+        let founding = plan.iter().find(|plan| plan.founder() == node).map(|_| founding_of_meta(&topology, replica));
+        let meta = MetaReplica::start(&seed, &runtimes[0], replica, topology.clone(), founding).await?;
+        let (meta_state, level, election_timeout) =
+            (meta.group.state.clone(), seed.level.clone(), seed.timers.election_max);
+        let basis = Basis { node, meta_state, topology, parameters, level, election_timeout };
+        let server = ServerBasis { seed: &seed, meta: meta.group.clone(), is_restart: start.is_restart };
+        let control = ControlPlane::new(basis, Contact { announced, transport, tls: start.tls }, Some(server));
+        let file = Arc::new(Mutex::new(file));
+        let rest = StartRest { file, seed, runtimes, sightings, hint_messages: hints, connections };
+        Ok(Self::new(control, meta, plan, rest))
+    }
+
+    fn new(control: Arc<ControlPlane>, meta: MetaReplica, plan: Option<FoundingPlan>, start: StartRest) -> Self {
+        Self {
+            control,
+            meta,
+            plan,
+            replicas: SortedMap::new(),
+            hints: Hints::default(),
+            leads: BTreeSet::new(),
+            lost: SortedMap::new(),
+            gone: BTreeSet::new(),
+            leaderless_told: BTreeSet::new(),
+            parting: SortedMap::new(),
+            start,
+            starting: BTreeSet::new(),
+            stopped: SortedMap::new(),
+            early: SortedMap::new(),
+            proposals: JoinSet::new(),
+            log_checked: Instant::now(),
+            untaken: false,
+            unwritten: false,
+            started: mpsc::channel(STARTING_MAX),
+        }
+    }
+
+    pub fn replication(&self) -> Arc<ControlPlane> {
+        self.control.clone()
+    }
+
+    /// Runs until `stop` changes, then stops every replica.
+    pub async fn run(mut self, mut stop: watch::Receiver<bool>) {
+        let mut topologies = self.meta.group.state.topology();
+        // Also take a topology that was applied before this subscription.
+        topologies.mark_changed();
+        let mut interval = tokio::time::interval(HINT_INTERVAL);
+        let mut late_interval = tokio::time::interval(LATE_INTERVAL);
+        late_interval.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let disk_state = self.start.seed.space.disk_state();
+        let mut first_replica = self.control.members.watch_first_replica();
+        let mut ended = self.control.members.watch_ended();
+        self.forget_removed();
+        self.arrange_replicas();
+        loop {
+            tokio::select! {
+                biased;
+                // A closed channel stops the node as well.
+                _ = stop.changed() => break,
+                _ = interval.tick() => {
+                    interval.reset_after(until_tick(HINT_INTERVAL));
+                    self.learn_missed_connections();
+                    self.look_for_late();
+                    self.control.peers.announce();
+                    self.propose_founding();
+                    self.forget_lost();
+                    self.look_for_leaders();
+                    self.part();
+                    self.control.peers.drop_forgotten_proxies();
+                    self.release_log();
+                    if std::mem::take(&mut self.untaken) {
+                        topologies.mark_changed();
+                    } else if std::mem::take(&mut self.unwritten) {
+                        let topology = self.control.replicas.topology();
+                        self.write_down(topology).await;
+                    }
+                }
+                _ = late_interval.tick(), if !self.control.routes.late_here().is_empty() => self.look_again(),
+                // Announce low disk space at once: a leader refuses writes only when it knows that a majority is short.
+                () = disk_state.lowered() => self.control.peers.announce(),
+                Some(sighting) = self.start.sightings.recv() => self.learn_sighting(sighting),
+                Some((from, bytes)) = self.start.hint_messages.recv() => self.learn_news(from, &bytes),
+                Some((node, connected)) = self.start.connections.recv() => self.learn_connection(node, connected),
+                Ok(()) = topologies.changed() => {
+                    let topology = topologies.borrow_and_update().clone();
+                    if let Some(topology) = topology {
+                        self.take_topology(topology).await;
+                    }
+                }
+                Ok(()) = first_replica.changed() => self.arrange_replicas(),
+                Ok(()) = ended.changed() => {
+                    self.stop_outdated().await;
+                    self.arrange_replicas();
+                    self.publish();
+                }
+                Some(started) = self.started.1.recv() => self.take_replica(started).await,
+            }
+        }
+        for (_, (_, replica)) in self.replicas {
+            replica.stop().await;
+        }
+        self.meta.stop().await;
+    }
+
+    /// The founding plan is the meta log's first op. Whichever founding node leads proposes it until it is applied.
+    fn propose_founding(&mut self) {
+        if self.meta.group.state.is_founded() {
+            self.plan = None;
+        }
+        if let Some(plan) = &self.plan
+            && self.control.meta.leads()
+        {
+            let (control, op) = (self.control.clone(), MetaOp::Found(Box::new(plan.clone())));
+            self.proposals.start(async move {
+                if let Err(error) = control.meta.propose(&op).await {
+                    tracing::info!(%error, "the founding plan is not in the meta log yet");
+                }
+            });
+        }
+        while self.proposals.try_join_next().is_some() {}
+    }
+
+    /// Deletes the logs and directories of replicas that the topology has removed, whether just now, before a crash, or
+    /// while this node was down.
+    fn forget_removed(&mut self) {
+        let topology = self.control.replicas.topology();
+        let mut kept: BTreeSet<(GroupId, ReplicaId)> =
+            topology.replicas_on(self.control.replicas.node()).collect_tree();
+        kept.extend(self.replicas.iter().map(|(group, (replica, _))| (*group, *replica)));
+        kept.insert((GroupId::META, self.meta.group.state.replica));
+        let seed = &self.start.seed;
+        for directory in retention::forget_others(&seed.log, &seed.data_directory, &kept, &self.starting) {
+            self.proposals.start(async move {
+                let removed = directory.clone();
+                // A failure is retried at the next topology change or start.
+                if let Err(error) = blocking(move || retire_replica(&removed)).await.flatten() {
+                    tracing::warn!(%error, directory = %directory.display(), "a removed replica's directory stays");
+                }
+            });
+        }
+    }
+
+    fn own_replica(&self, group: GroupId) -> Option<ReplicaId> {
+        if group == GroupId::META {
+            return Some(self.meta.group.state.replica);
+        }
+        self.replicas.get(&group).map(|(replica, _)| *replica)
+    }
+
+    async fn take_topology(&mut self, topology: Arc<Topology>) {
+        self.control.peers.drop_forgotten_proxies();
+        if !topology.proxies().is_empty() {
+            // The news carries the epoch, which tells proxies that there is a new topology to copy.
+            self.control.peers.announce();
+        }
+        // § Replicas are started and stopped only by a topology that is in the node file. A change of slots alone need
+        // not wait for the file, because each group knows which slots it owns and redirects requests for others. The
+        // file is written later, so clients of a moved slot wait neither for the write nor for a full disk.
+        if topology.differs_in_slots_alone(&self.control.replicas.topology()) {
+            self.unwritten = true;
+            self.control.replicas.set_topology(topology);
+            return self.publish();
+        }
+        let node = self.control.replicas.node();
+        set_peers(self.control.peers.transport(), &topology);
+        for peer in self.control.replicas.topology().nodes().keys().filter(|peer| topology.node(**peer).is_none()) {
+            self.parting.entry(*peer).or_insert_with(Instant::now);
+        }
+        self.part();
+        self.hints.forget_dissolved(&topology);
+        // § Write the file before removing any replica. If the file still named a removed replica, the next start would
+        // bring it back empty under its old id.
+        if !self.write_down(topology.clone()).await {
+            return;
+        }
+        if topology.node(node).is_none() {
+            // This node was removed. Until it stops, it keeps using the last topology that included it.
+            return self.control.members.mark_removed();
+        }
+        self.start.seed.level.fetch_max(topology.level(), Ordering::Relaxed);
+        self.control.replicas.set_topology(topology);
+        let catalog = self.control.replicas.catalog();
+        self.replicas.values().for_each(|(_, replica)| catalog.hand_to(&replica.group));
+        self.stop_outdated().await;
+        self.arrange_replicas();
+        self.publish();
+    }
+
+    /// Writes the node file, and returns false if that fails. A full disk is retried later; any other error stops the
+    /// node.
+    async fn write_down(&mut self, topology: Arc<Topology>) -> bool {
+        let file = self.start.file.clone();
+        let written = blocking(move || file.lock().update_topology(&topology)).await;
+        match written.and_then(|written| written) {
+            Ok(()) => {
+                self.unwritten = false;
+                self.control.peers.transport().set_key_state(self.start.file.lock().record.key_state());
+            }
+            Err(error) if is_full(&error) => {
+                self.untaken = true;
+                return false;
+            }
+            Err(error) => {
+                self.fail(format!("cannot write the node file: {error}"));
+                return false;
+            }
+        }
+        true
+    }
+
+    /// Drops removed peers after `PARTING`. The delay lets a removed node receive the entry that tells it of its
+    /// removal.
+    fn part(&mut self) {
+        let transport = self.control.peers.transport();
+        self.parting.retain(|node, since| {
+            let stays = since.elapsed() < PARTING && transport.is_connected(*node);
+            if !stays {
+                transport.remove_peer(*node);
+            }
+            stays
+        });
+    }
+
+    fn fail(&self, reason: String) {
+        // A full channel means that the node is stopping for another reason already.
+        let _ = self.start.seed.failed.try_send(reason);
+    }
+
+    /// Stops the replicas that the topology no longer assigns to this node. Also stops an empty replica that has since
+    /// been named its group's initializer, so that it initializes the group when it restarts; see
+    /// `GroupInfo::initializer`.
+    async fn stop_outdated(&mut self) {
+        let topology = self.control.replicas.topology();
+        let wanted = self.control.members.runnable_replicas(&topology);
+        let begins = |group: &GroupId, (id, replica): &(ReplicaId, Replica)| {
+            let is_named = topology.group(*group).is_some_and(|info| info.initializer == *id);
+            is_named && replica.group.log.last_log_id().is_none()
+        };
+        let is_outdated = |group: &GroupId, running: &(ReplicaId, Replica)| {
+            wanted.get(group) != Some(&running.0) || begins(group, running)
+        };
+        let outdated: Vec<GroupId> = self
+            .replicas
+            .iter()
+            .filter(|(group, running)| is_outdated(group, running))
+            .map(|(group, _)| *group)
+            .collect();
+        for group in outdated {
+            let Some((id, replica)) = self.replicas.remove(&group) else { continue };
+            self.leads.remove(&group);
+            self.publish_groups();
+            self.control.peers.transport().deregister(group, id);
+            let stopped = replica.group.clone();
+            replica.stop().await;
+            self.stopped.insert(group, Instant::now());
+            // Freeing millions of keys takes a while, so do it on a blocking thread.
+            self.proposals.start(blocking(move || drop(stopped)).map(drop));
+        }
+        self.forget_removed();
+    }
+
+    /// Starts the replicas that the topology assigns to this node, and publishes which fenced groups have stopped here.
+    /// Call this after `stop_outdated`.
+    fn arrange_replicas(&mut self) {
+        let topology = self.control.replicas.topology();
+        let is_stopped = |group: &GroupId| {
+            topology.is_fenced(*group) && !self.replicas.contains_key(group) && !self.starting.contains(group)
+        };
+        self.control.members.note_stopped(topology.groups().keys().copied().filter(is_stopped).collect_tree());
+        let mut new = Vec::new();
+        for (group, replica) in self.control.members.runnable_replicas(&topology) {
+            if self.replicas.contains_key(&group) || !self.starting.insert(group) {
+                continue;
+            }
+            let Some(info) = topology.group(group) else { continue };
+            self.start.seed.memory.catch_up.expect_start(group);
+            new.push((group, replica, info));
+        }
+        for (group, replica, info) in new {
+            let founding = Founding { initializer: info.initializer, members: info.founding.clone() };
+            let runtime = self.start.runtimes[group.0 as usize % self.start.runtimes.len()].clone();
+            let (mut seed, started) = (self.start.seed.clone(), self.started.0.clone());
+            // § A leader's lease may rest on answers given until the replica stopped, so the vote delay counts from
+            // then.
+            seed.started = self.stopped.remove(&group).unwrap_or(seed.started);
+            let secret = HashSecret(topology.hash_secret());
+            let target = runtime.clone();
+            task::spawn_on(&runtime, async move {
+                let result = Replica::start(&seed, &target, group, replica, secret, founding).await;
+                // The coordinator is gone only when the node stops.
+                let _ = started.send((group, replica, result)).await;
+            });
+        }
+    }
+
+    async fn take_replica(&mut self, (group, id, result): StartedReplica) {
+        self.starting.remove(&group);
+        match result {
+            Ok(replica) => {
+                let handle = replica.group.clone();
+                self.control.replicas.catalog().hand_to(&handle);
+                let preferred = self.control.replicas.topology().group(group).is_some_and(|info| info.preferred == id);
+                if preferred && handle.state().found_term > 0 {
+                    self.proposals.start(leader_transfer::stand_first(handle, self.start.seed.timers));
+                }
+                self.replicas.insert(group, (id, replica));
+                self.publish_groups();
+                if let Some(sighting) = self.early.remove(&group).filter(|sighting| sighting.replica == id) {
+                    self.learn_sighting(sighting);
+                }
+                // The topology may have changed during the start, and may even assign another replica of the group
+                // here.
+                self.stop_outdated().await;
+                self.arrange_replicas();
+                self.publish();
+            }
+            Err(error) => self.fail(format!("replica {id} of group {group} does not start: {error}")),
+        }
+    }
+
+    fn publish_groups(&self) {
+        let groups = self.replicas.iter().map(|(group, (_, replica))| (*group, replica.group.clone())).collect();
+        self.control.replicas.set_running(groups);
+    }
+}

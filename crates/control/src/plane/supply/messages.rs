@@ -1,0 +1,240 @@
+//! What a standby and its source tell each other, as the argument and the reply of `STANDBY CALL`.
+//!
+//! Each is postcard behind its CRC-32. A request begins with the standby's feature level, so that a later release can
+//! refuse it before it reads the rest. Both end with a trailer (`trailers.rs`).
+
+use bytes::Bytes;
+use kvorum_group::{Anchor, CopyHead, LogPlace, SupplyError, Track};
+use kvorum_protocol::slot::{Slot, SlotSet};
+use kvorum_topology::{
+    ClusterId, ConfigValues, Counterpart, Definitions, GroupId, KeyHashing, Lineage, Login, NodeId, Promotion,
+    STANDBY_ADDITIONS_LEVEL, STANDBY_LEVEL,
+};
+use serde::{Deserialize, Serialize};
+
+use crate::plane::trailers::decode_with_trailer;
+
+/// Above the largest budget, and above the definitions or the tracks of all groups.
+pub(crate) const ANSWER_BYTES_MAX: usize = 32 << 20;
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Request {
+    pub level: u16,
+    /// `None` only for the first `Hello`.
+    pub expected: Option<Lineage>,
+    pub call: Call,
+    #[serde(skip)]
+    pub trailer: RequestTrailer,
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub(crate) struct RequestTrailer {
+    /// For `Groups`. A group answers only if its log has the anchor.
+    pub anchors: Vec<(GroupId, Anchor)>,
+    /// The standby's lag, which it reports once a second.
+    pub lag_ms: Option<u64>,
+}
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) enum Call {
+    Hello,
+    /// Asks for the definitions if they are newer than this version.
+    Definitions(u64),
+    /// Gives one piece for each call. Together they have about `bytes_max`.
+    Groups {
+        calls: Vec<(GroupId, GroupCall)>,
+        slots: SlotSet,
+        bytes_max: usize,
+    },
+    Fetch {
+        rest: Rest,
+        bytes_max: usize,
+    },
+    Seal(Promotion),
+    Lift(Promotion),
+    GiveWay(Promotion, Counterpart),
+    /// Has the source try to reach the standby, which has this lineage, as it would after a promotion.
+    TryWayBack(Login, Lineage),
+}
+
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+pub(crate) enum GroupCall {
+    Present,
+    /// The track as of the group's promotion.
+    Origin,
+    Entries(LogPlace),
+    Copy,
+    Sizes,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Answer {
+    pub lineage: Lineage,
+    /// Any other group below `next_group` is dissolved.
+    pub groups: Vec<GroupId>,
+    pub next_group: GroupId,
+    /// The promotion for which the source refuses writes. Its functions and indexes are final then.
+    pub seal: Option<Promotion>,
+    /// The promotion for which the source is sealed, or will be once its slot moves have ended.
+    pub promised_seal: Option<Promotion>,
+    pub definitions_version: u64,
+    /// For `Hello`.
+    pub hashing: Option<KeyHashing>,
+    pub definitions: Option<Box<Definitions>>,
+    pub pieces: Vec<Result<Piece, SupplyError>>,
+    #[serde(skip)]
+    pub trailer: AnswerTrailer,
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub struct AnswerTrailer {
+    /// The source's feature level. See [`Answer::level`].
+    pub(super) level: u16,
+    /// One for each piece.
+    pub(super) anchors: Vec<Option<Anchor>>,
+    /// The cluster-wide settings, for `Definitions`.
+    pub settings: Option<ConfigValues>,
+    /// Why `TryWayBack` has failed.
+    pub way_back_trouble: Option<String>,
+}
+
+/// The beginning, or a further part, of a replica's answer.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Piece {
+    pub label: Label,
+    pub bytes: Bytes,
+    pub rest: Option<Rest>,
+    /// Covers all that the replica's answer depends on. It travels in the trailer.
+    #[serde(skip)]
+    pub anchor: Option<Anchor>,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub enum Label {
+    Track(Track),
+    Entries {
+        commit_index: Option<u64>,
+        is_cut: bool,
+        total_bytes: usize,
+    },
+    Copy(CopyHead),
+    Continued,
+    /// The memory of each slot that the group serves.
+    Sizes(Vec<(Slot, u64)>),
+}
+
+/// Names what a node holds for the next `Fetch`. § It counts once, so a lost piece ends the transfer.
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+pub struct Rest {
+    pub(super) node: NodeId,
+    pub(super) id: u64,
+}
+
+/// The source sends these as error replies.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum SourceRefusal {
+    #[error("the request is damaged")]
+    Damaged,
+    #[error("the source is at feature level {own} and the standby at {theirs}; upgrade the standby")]
+    OlderStandby { own: u16, theirs: u16 },
+    #[error("a standby needs its source at feature level 5; upgrade all of the source's nodes")]
+    Level,
+    #[error("this is cluster {own}, and the standby's source is cluster {expected}; see `kvorum cluster follow`")]
+    OtherCluster { own: ClusterId, expected: ClusterId },
+    #[error("this cluster is in era {own}, and a promotion has begun era {expected} since")]
+    LowerEra { own: u64, expected: u64 },
+    #[error(
+        "a group of the source was reset and has lost its keys, which the standby still has; run `kvorum cluster \
+         promote --force` to keep them, or `kvorum cluster follow --discard` to copy the source again"
+    )]
+    Reset,
+    #[error("this cluster is a standby itself; see `kvorum cluster follow`")]
+    Standby,
+    #[error(
+        "this cluster was promoted by force and takes writes too; run `kvorum cluster follow --discard` at one side"
+    )]
+    Forced,
+    #[error("the source's meta group has not confirmed the change ({0})")]
+    Unconfirmed(String),
+}
+
+impl Request {
+    pub fn encode(&self) -> Vec<u8> {
+        encode(&(self, &self.trailer), 0)
+    }
+
+    pub(super) fn decode(bytes: &[u8], own: u16) -> Result<Self, SourceRefusal> {
+        let message = verified(bytes).ok_or(SourceRefusal::Damaged)?;
+        if let Some(theirs) = postcard::from_bytes(message).ok().filter(|theirs| *theirs < own) {
+            return Err(SourceRefusal::OlderStandby { own, theirs });
+        }
+        let (request, trailer) = decode_with_trailer(message).ok_or(SourceRefusal::Damaged)?;
+        Ok(Self { trailer, ..request })
+    }
+}
+
+impl Call {
+    /// The level that the source must have.
+    pub(super) fn level(&self) -> u16 {
+        if let Self::Groups { calls, .. } = self {
+            return calls.iter().map(|(_, call)| call.level()).fold(STANDBY_LEVEL, u16::max);
+        }
+        if matches!(self, Self::TryWayBack(..)) { STANDBY_ADDITIONS_LEVEL } else { STANDBY_LEVEL }
+    }
+}
+
+impl GroupCall {
+    fn level(self) -> u16 {
+        if matches!(self, Self::Sizes) { STANDBY_ADDITIONS_LEVEL } else { STANDBY_LEVEL }
+    }
+}
+
+impl Label {
+    pub(super) fn level(&self) -> u16 {
+        if matches!(self, Self::Sizes(_)) { STANDBY_ADDITIONS_LEVEL } else { STANDBY_LEVEL }
+    }
+}
+
+impl Answer {
+    /// After `Hello`: whether the source's ops may join any key slots, which a standby cannot divide among groups.
+    pub fn needs_one_group(&self) -> bool {
+        self.groups.len() == 1 && self.hashing.as_ref().is_none_or(|hashing| hashing.spread.is_empty())
+    }
+
+    /// The source's feature level. A node of release 0.5 does not send it.
+    pub(crate) fn level(&self) -> u16 {
+        self.trailer.level.max(STANDBY_LEVEL)
+    }
+
+    /// False for a node of release 0.5, which ignores them.
+    pub(crate) fn checks_anchors(&self) -> bool {
+        self.trailer.level > 0
+    }
+
+    pub(super) fn encode(&self) -> Vec<u8> {
+        encode(&(self, &self.trailer), self.pieces.iter().flatten().map(|piece| piece.bytes.len()).sum())
+    }
+
+    pub(crate) fn decode(bytes: &[u8]) -> Option<Self> {
+        let (mut answer, trailer): (Self, AnswerTrailer) = decode_with_trailer(verified(bytes)?)?;
+        for (piece, anchor) in answer.pieces.iter_mut().zip(&trailer.anchors) {
+            piece.iter_mut().for_each(|piece| piece.anchor = *anchor);
+        }
+        Some(Self { trailer, ..answer })
+    }
+}
+
+/// Leaves room for the labels beside `piece_bytes`, so that a large buffer does not double.
+fn encode(message: &impl Serialize, piece_bytes: usize) -> Vec<u8> {
+    let buffer = Vec::with_capacity(piece_bytes + piece_bytes / 32 + 512);
+    let mut bytes = postcard::to_io(&([0_u8; 4], message), buffer).expect("numbers and texts encode");
+    let checksum = crc32fast::hash(&bytes[4..]);
+    bytes[..4].copy_from_slice(&checksum.to_le_bytes());
+    bytes
+}
+
+/// The message behind the checksum, if that is right.
+fn verified(bytes: &[u8]) -> Option<&[u8]> {
+    let (checksum, message) = bytes.split_first_chunk()?;
+    (crc32fast::hash(message) == u32::from_le_bytes(*checksum)).then_some(message)
+}

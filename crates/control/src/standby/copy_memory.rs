@@ -1,0 +1,86 @@
+//! Whether the standby has the memory for a new copy, and whether a copy would free some.
+//!
+//! § Whole data is not given up for a copy that cannot fit. A node's groups share its memory and fall behind together,
+//! so the growth of all of them counts. A group that shrinks frees its memory only when it is copied, which may never
+//! happen, so that is not counted on. It needs no room either, and goes first.
+
+use kvorum_protocol::slot::{SLOT_COUNT, SlotSet};
+use kvorum_runtime::ledger::signed;
+use kvorum_topology::{GroupId, NodeId, STANDBY_ADDITIONS_LEVEL};
+
+use super::error::LinkError;
+use super::source::Source;
+use super::writer::Writer;
+use crate::plane::{Call, GroupCall, Label};
+
+/// A copy that frees less memory than this relieves no node.
+const FREED_BYTES_MIN: u64 = 256 << 10;
+
+/// The memory of each slot at the source. `None` if that is of release 0.5, which does not tell them.
+pub(super) struct SourceSizes(Option<Vec<u64>>);
+
+impl SourceSizes {
+    pub async fn ask(source: &mut Source) -> Result<Self, LinkError> {
+        let (hello, mut sizes) = (source.call(Call::Hello).await?, vec![0; SLOT_COUNT]);
+        if hello.level() < STANDBY_ADDITIONS_LEVEL {
+            return Ok(Self(None));
+        }
+        let calls = hello.groups.iter().map(|group| (*group, GroupCall::Sizes)).collect();
+        for piece in source.call(Call::Groups { calls, slots: SlotSet::ALL, bytes_max: 0 }).await?.pieces {
+            let Label::Sizes(served) = piece?.label else { return Err(LinkError::Damaged) };
+            for (slot, bytes) in served {
+                *sizes.get_mut(slot.index()).ok_or(LinkError::Damaged)? = bytes;
+            }
+        }
+        Ok(Self(Some(sizes)))
+    }
+
+    pub fn bytes_of(&self, slots: SlotSet) -> Option<u64> {
+        let sizes = self.0.as_ref()?;
+        Some(slots.iter().map(|slot| sizes[slot.index()]).fold(0, u64::saturating_add))
+    }
+
+    /// Fails unless a copy of `slots` fits beside the other groups' copies. `copy_bytes` is its size, or 0 before it
+    /// has arrived.
+    pub async fn check_capacity(&self, writer: &Writer, slots: SlotSet, copy_bytes: u64) -> Result<(), LinkError> {
+        let held_bytes = slots.iter().map(|slot| writer.group.slot_bytes(slot)).sum();
+        let new_bytes = self.bytes_of(slots).unwrap_or(0).max(copy_bytes);
+        let own_bytes @ 1.. = new_bytes.saturating_sub(held_bytes) else { return Ok(()) };
+        let (topology, own) = (writer.site.topology(), writer.group.id());
+        let held = writer.site.control.settings.held_bytes(&topology).await;
+        let growth_of = |group: GroupId| {
+            let held_bytes = held.iter().find(|(other, _)| *other == group).map_or(0, |(_, bytes)| *bytes);
+            let theirs: SlotSet = topology.slots_of(group).collect();
+            let scaled =
+                |bytes: u64| (bytes / slots.iter().count() as u64).saturating_mul(theirs.iter().count() as u64);
+            match self.bytes_of(theirs) {
+                Some(bytes) => bytes.saturating_sub(held_bytes),
+                // Each of their slots is taken to grow like those of the copy, up to the same size.
+                None => scaled(own_bytes).min(scaled(new_bytes).saturating_sub(held_bytes)),
+            }
+        };
+        let others = topology.groups().iter().filter(|(group, _)| **group != own);
+        let others: Vec<_> = others.map(|(group, info)| (info, growth_of(*group))).collect();
+        let growth_on = |node: NodeId| {
+            let hosted = others.iter().filter(|(info, _)| info.homes().any(|home| home == node));
+            hosted.map(|(_, bytes)| *bytes).fold(own_bytes, u64::saturating_add)
+        };
+        let nodes = topology.group(own).into_iter().flat_map(|info| info.homes());
+        Ok(writer.check_growth(signed(nodes.map(growth_on).max().unwrap_or(own_bytes)))?)
+    }
+
+    /// Whether the group's slots now take less than `bytes` at the source, and all of this node's groups would fit if
+    /// they were current.
+    ///
+    /// § Groups that stand at different times can fill a node, although the source's data never would. One of them is
+    /// then larger than at the source, and a new copy of it ends the wait.
+    pub fn would_relieve(&self, writer: &Writer, bytes: u64) -> bool {
+        let topology = writer.site.topology();
+        let bytes_of = |group: GroupId| self.bytes_of(topology.slots_of(group).collect());
+        let groups = writer.site.control.replicas.groups();
+        let growths =
+            groups.iter().map(|group| signed(bytes_of(group.id()).unwrap_or(0)) - signed(group.all_slot_bytes()));
+        bytes_of(writer.group.id()).is_some_and(|present| present.saturating_add(FREED_BYTES_MIN) < bytes)
+            && writer.check_growth(growths.fold(0, i64::saturating_add)).is_ok()
+    }
+}

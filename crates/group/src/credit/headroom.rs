@@ -1,0 +1,240 @@
+//! The memory that one group's writes may use. Hot path.
+
+use kvorum_command::{OpCode, Outline, WorstCase, grows};
+use kvorum_runtime::ledger::{Balance, signed};
+use serde::{Deserialize, Serialize};
+
+/// What a write that frees memory may take of a full node's reserve.
+const FREEING_BYTES_MAX: i64 = 4 << 20;
+/// As under `maxmemory`, small writes run until the data is beyond the capacity. They may take it this far beyond.
+const OVERSHOOT_BYTES_MAX: i64 = 2 << 20;
+/// The bound of an EXPIRE or RENAME of ordinary keys.
+const SLIGHT_BYTES_MAX: u64 = 8 << 10;
+/// An entry is held this many times while it is received, logged and applied.
+const ENTRY_COPIES: u64 = 2;
+
+/// What one node can take. Any figure may be negative.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Spare {
+    pub(super) free_bytes: i64,
+    /// How much more data it can hold, if need be by evicting.
+    pub(super) growth_bytes: i64,
+    /// What would be free without the gaps, the grants and the keys that may be evicted.
+    hoped_bytes: i64,
+    is_low: bool,
+    replica_count: u32,
+}
+
+/// What the fullest nodes of one group can take.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Headroom {
+    local_bytes: i64,
+    remote_bytes: i64,
+    pub growth_bytes: i64,
+    hoped_bytes: i64,
+    /// The leader's shares of the free memory and of the growth.
+    pub(super) credit_bytes: i64,
+    growth_credit_bytes: i64,
+    /// Some node is low on memory.
+    pub is_low: bool,
+    /// The writes are those of transactions and scripts.
+    pub is_for_evaluation: bool,
+}
+
+impl Spare {
+    pub fn new(balance: &Balance, evictable_bytes: u64, replica_count: usize) -> Self {
+        let growth_bytes = signed(balance.capacity_bytes) - signed(balance.data_bytes.saturating_sub(evictable_bytes));
+        let in_block = balance.block_bytes.saturating_add(evictable_bytes + balance.overhead_bytes);
+        let bytes_max = in_block.min(balance.swept_free_bytes.unwrap_or(u64::MAX));
+        Self {
+            free_bytes: balance.reservable_bytes(),
+            growth_bytes,
+            hoped_bytes: (growth_bytes + signed(balance.working_bytes)).min(signed(bytes_max)),
+            is_low: balance.is_low(),
+            replica_count: replica_count as u32,
+        }
+    }
+
+    /// The same node after it has fallen silent. Only what it could never hold still counts.
+    pub(super) fn silent(self) -> Self {
+        Self { free_bytes: self.hoped_bytes, is_low: false, ..self }
+    }
+
+    /// Half of `bytes` is left to loans, and to what the leaders have not heard yet.
+    fn share_of(self, bytes: i64) -> i64 {
+        bytes / (2 * i64::from(self.replica_count.max(1)))
+    }
+}
+
+impl Headroom {
+    /// The room on this node alone.
+    pub fn local(spare: Spare) -> Self {
+        Self {
+            local_bytes: spare.free_bytes,
+            remote_bytes: i64::MAX,
+            growth_bytes: spare.growth_bytes,
+            hoped_bytes: spare.hoped_bytes,
+            credit_bytes: spare.share_of(spare.free_bytes),
+            growth_credit_bytes: spare.share_of(spare.growth_bytes),
+            is_low: spare.is_low,
+            is_for_evaluation: false,
+        }
+    }
+
+    pub(super) fn with_peer(self, peer: Spare) -> Self {
+        let peer = Self::local(peer);
+        Self {
+            remote_bytes: self.remote_bytes.min(peer.local_bytes),
+            growth_bytes: self.growth_bytes.min(peer.growth_bytes),
+            hoped_bytes: self.hoped_bytes.min(peer.hoped_bytes),
+            credit_bytes: self.credit_bytes.min(peer.credit_bytes),
+            growth_credit_bytes: self.growth_credit_bytes.min(peer.growth_credit_bytes),
+            is_low: self.is_low || peer.is_low,
+            ..self
+        }
+    }
+
+    pub fn free_bytes(self) -> u64 {
+        self.local_bytes.min(self.remote_bytes).max(0).unsigned_abs()
+    }
+
+    pub fn credit_bytes(self) -> u64 {
+        self.credit_bytes.max(0).unsigned_abs()
+    }
+
+    pub fn hoped_bytes(self) -> u64 {
+        self.hoped_bytes.max(0).unsigned_abs()
+    }
+
+    /// Whether the ops fit without a loan.
+    #[inline]
+    pub fn is_within_credit(self, worst_case: WorstCase) -> bool {
+        signed(needed_bytes(worst_case)) <= self.credit_bytes
+            && lasting_bytes(worst_case) <= self.growth_credit_bytes.max(0)
+    }
+
+    pub fn fits(self, worst_case: WorstCase) -> bool {
+        needed_bytes(worst_case) <= self.free_bytes()
+    }
+
+    /// Whether some node holds more than its capacity, and cannot evict the excess.
+    pub fn is_full(self) -> bool {
+        self.growth_bytes < 0
+    }
+
+    pub fn is_nearly_full(self) -> bool {
+        self.growth_bytes < OVERSHOOT_BYTES_MAX
+    }
+
+    /// Whether `op`, whose peak is `own`, fits behind ops whose peak is `ahead`.
+    ///
+    /// § An op that is allowed when memory is full may still keep some, as XREADGROUP does. So may a script that has
+    /// deleted first or has `allow-oom`. What such ops keep must end close to the capacity, or they would add up beyond
+    /// the limit. Gaps can lower the capacity far below the data. An expiry or a new name takes only a few bytes for
+    /// each key, so those then run for as long as memory is free.
+    pub fn admits(self, op: Outline<'_>, ahead: WorstCase, own: WorstCase) -> bool {
+        let (grows, worst_case) = (grows(op.header.code), ahead.then(own));
+        let overshoot_bytes = match lasting_bytes(own) {
+            0 => i64::MAX,
+            _ if is_expiry_or_rename(op.header.code) && self.fits(worst_case) && own.kept_bytes <= SLIGHT_BYTES_MAX => {
+                i64::MAX
+            }
+            OVERSHOOT_BYTES_MAX.. if grows => 0,
+            _ if grows && !self.is_for_evaluation => OVERSHOOT_BYTES_MAX,
+            _ => 2 * FREEING_BYTES_MAX,
+        };
+        // § Fetched strings stay until the sweep has taken them again, so entry after entry of RENAMEs would add up.
+        let headroom = if grows || own.fetched_bytes > 0 { self } else { self.for_freeing() };
+        headroom.fits(worst_case) && lasting_bytes(worst_case) <= self.growth_bytes.saturating_add(overshoot_bytes)
+    }
+
+    /// § Deletions need no credit: a write that is allowed when memory is full may use a part of the reserve.
+    pub fn for_freeing(self) -> Self {
+        Self {
+            local_bytes: self.local_bytes.max(FREEING_BYTES_MAX),
+            remote_bytes: self.remote_bytes.max(FREEING_BYTES_MAX),
+            ..self
+        }
+    }
+
+    /// The room if the data may exceed the capacity by `bytes`.
+    pub fn overdrawn(self, bytes: u64) -> Self {
+        let growth_bytes = self.growth_bytes.saturating_add_unsigned(bytes);
+        Self {
+            growth_bytes,
+            growth_credit_bytes: self.growth_credit_bytes.max(growth_bytes.min(signed(bytes)) / 2),
+            ..self
+        }
+    }
+
+    /// The room that waiting and evicting may make.
+    pub fn hoped(self) -> Self {
+        Self { local_bytes: self.hoped_bytes, remote_bytes: self.hoped_bytes, ..self }
+    }
+
+    /// The room for ops whose entry this node has in memory already.
+    pub fn for_built_entry(self, worst_case: WorstCase) -> Self {
+        Self { local_bytes: self.local_bytes.saturating_add_unsigned(ENTRY_COPIES * worst_case.logged_bytes), ..self }
+    }
+
+    /// What is left once `worst_case` is taken.
+    pub fn behind(self, worst_case: WorstCase) -> Self {
+        let (bytes, lasting) = (needed_bytes(worst_case) - WorstCase::default().bytes(), lasting_bytes(worst_case));
+        Self {
+            local_bytes: self.local_bytes.saturating_sub_unsigned(bytes),
+            remote_bytes: self.remote_bytes.saturating_sub_unsigned(bytes),
+            credit_bytes: self.credit_bytes.saturating_sub_unsigned(bytes),
+            growth_bytes: self.growth_bytes.saturating_sub(lasting),
+            growth_credit_bytes: self.growth_credit_bytes.saturating_sub(lasting),
+            ..self
+        }
+    }
+}
+
+/// What a follower needs to receive and apply the ops.
+#[inline]
+pub(crate) fn needed_bytes(worst_case: WorstCase) -> u64 {
+    worst_case.bytes().saturating_add(ENTRY_COPIES * worst_case.logged_bytes)
+}
+
+/// What the ops add to the data. A long string is not among the kept bytes, because it stays in its entry's memory.
+#[inline]
+fn lasting_bytes(worst_case: WorstCase) -> i64 {
+    signed(
+        worst_case
+            .kept_bytes
+            .saturating_add(worst_case.shared_bytes)
+            .max(worst_case.counted_bytes.min(worst_case.logged_bytes)),
+    )
+}
+
+fn is_expiry_or_rename(code: OpCode) -> bool {
+    use OpCode as C;
+    matches!(code, C::EXPIRE | C::PEXPIRE | C::EXPIREAT | C::PEXPIREAT | C::PERSIST | C::RENAME | C::RENAMENX)
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::BytesMut;
+    use kvorum_command::op::encode;
+    use kvorum_protocol::slot::KeySlot;
+
+    use super::*;
+
+    #[test]
+    fn a_store_far_beyond_its_capacity_takes_expiries_while_memory_is_free() {
+        let admits = |code, free_bytes| {
+            let spare =
+                Spare { free_bytes, growth_bytes: -(20 << 20), hoped_bytes: 0, is_low: false, replica_count: 1 };
+            let mut ops = BytesMut::new();
+            encode(&mut ops, code, KeySlot::of_key(b"k"), |_| Ok(())).unwrap();
+            Headroom::local(spare).admits(
+                Outline::all(&ops).next().unwrap(),
+                WorstCase::default(),
+                WorstCase::keeping(500),
+            )
+        };
+        assert!(admits(OpCode::EXPIRE, 8 << 20) && admits(OpCode::RENAME, 8 << 20));
+        assert!(!admits(OpCode::EXPIRE, 0) && !admits(OpCode::SET, 8 << 20));
+    }
+}

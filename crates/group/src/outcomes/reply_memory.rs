@@ -1,0 +1,73 @@
+//! What the ledger allows a reply that cannot wait while it is built.
+//!
+//! A reply asks in steps and fills each step at once, so no grant is kept: the charge stands for the reply.
+
+use std::sync::Arc;
+
+use kvorum_protocol::ReplyMeter;
+use kvorum_runtime::ledger::{Ledger, Part, Reservation, signed};
+
+/// A reply above this part of the free memory is not copied again as it grows.
+const COPIED_PART: u64 = 32;
+
+#[derive(Debug)]
+pub enum ReplyMemory {
+    /// The reply of a read or of an evaluation, which can still be an error.
+    Refusable(Arc<Ledger>),
+    /// The reply of a committed write. It may use what was promised to it, and a part of the reserve.
+    Committed(Arc<Ledger>),
+}
+
+impl ReplyMemory {
+    pub(super) fn ledger(&self) -> &Arc<Ledger> {
+        let (Self::Refusable(ledger) | Self::Committed(ledger)) = self;
+        ledger
+    }
+}
+
+impl ReplyMeter for ReplyMemory {
+    fn add(&self, bytes: usize) -> bool {
+        let (mut step, bytes) = (Reservation::new(self.ledger(), Part::Clients), bytes as u64);
+        let has_critical_memory = || {
+            let balance = self.ledger().measure();
+            signed(bytes) <= balance.critical_free_bytes() && bytes <= balance.block_bytes
+        };
+        step.try_resize(bytes) || (matches!(self, Self::Committed(_)) && has_critical_memory())
+    }
+
+    /// A buffer that doubles leaves its old copies resident for a moment, and so needs up to three times its length.
+    fn capacity_for(&self, bytes: usize) -> usize {
+        let (balance, bytes) = (self.ledger().balance(), bytes as u64);
+        let available_bytes = balance.critical_free_bytes().max(0).unsigned_abs();
+        let wanted = if bytes > available_bytes / COPIED_PART { available_bytes } else { 2 * bytes };
+        wanted.min(balance.block_bytes / 2).max(bytes) as usize
+    }
+
+    fn bytes_max(&self) -> usize {
+        usize::MAX
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use kvorum_protocol::{Protocol, Reply};
+
+    use super::*;
+
+    #[test]
+    fn only_a_committed_reply_may_use_the_reserve_and_a_refused_reply_is_taken_back() {
+        let ledger = Arc::new(Ledger::new(256 << 20, None));
+        ledger.note_size(234 << 20, 0);
+        let (refusable, committed) = (ReplyMemory::Refusable(ledger.clone()), ReplyMemory::Committed(ledger));
+        let (refusable, committed) = (Arc::new(refusable), Arc::new(committed));
+        for (memory, mib, fits) in
+            [(&refusable, 1, true), (&refusable, 4, false), (&committed, 4, true), (&committed, 13, false)]
+        {
+            let mut reply = Reply::metered(Protocol::Resp2, memory.clone());
+            reply.ok();
+            reply.array(1);
+            reply.bulk(&vec![0; mib << 20]);
+            assert_eq!((reply.end_meter(5), reply.len() > 5), (fits, fits), "{mib} MiB");
+        }
+    }
+}

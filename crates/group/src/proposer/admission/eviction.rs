@@ -1,0 +1,248 @@
+//! How the proposer keeps the data within its limit: `maxmemory`, or a cache's capacity. Hot path under a limit.
+//!
+//! § An entry that adds data is proposed only when there is room for it: below the limit, through the evictions that
+//! ride in front of its writes, or through evictions that were applied while it waited. So writes cannot outrun
+//! eviction. While the nodes are far above the limit, as after it was lowered, an entry only has to evict as much as it
+//! writes, and the rest is evicted in steps.
+//!
+//! An op that adds more than its size suggests can take the nodes above the limit once (`fitting.rs`). § The next
+//! entry that adds data waits until that excess is evicted, however long it takes, as long as evictions make progress.
+
+use std::time::Duration;
+
+use kvorum_command::{Outline, grows, growth_bytes, replaced_bytes};
+use kvorum_raft::batch::CHUNK_BYTES_MAX;
+use tokio::time::Instant;
+
+use crate::memory::Evictions;
+use crate::proposal::{Submission, reroute};
+use crate::proposer::admission::Admission;
+use crate::proposer::round::Round;
+
+/// The longest that an entry waits for room. Its clients give up after `OUTCOME_WAIT_MAX`.
+const WAIT_MAX: Duration = Duration::from_secs(2);
+/// If the other groups free nothing for this long, they are assumed to have no leader.
+const HELP_WAIT_MAX: Duration = Duration::from_secs(1);
+/// After `HELP_WAIT_MAX` has passed, this group evicts for its own writes for this long, however little data it holds.
+const ALONE: Duration = Duration::from_secs(5);
+/// The longest that an entry waits for the eviction of an excess that it did not cause, such as a newly arrived
+/// replica's data.
+const CATCH_UP_MAX: Duration = Duration::from_millis(250);
+const HELP_POLL: Duration = Duration::from_millis(2);
+/// Unannounced growth below this size does not make the next entry wait. Ordinary evictions make up for it.
+const OVERDRAFT_BYTES_MIN: u64 = 256 << 10;
+
+/// What the proposer remembers from one entry to the next.
+#[derive(Debug, Default)]
+pub struct EvictionState {
+    /// The limit, and the least excess over it that an entry has met since the limit was set.
+    tolerated: Option<(u64, i64)>,
+    alone_until: Option<Instant>,
+    /// An entry may have added much more than it had room for.
+    is_overdrawn: bool,
+}
+
+/// The state of one entry's wait for room.
+struct Wait {
+    began: Instant,
+    /// The least excess so far, and when it was reached.
+    best: (i64, Instant),
+}
+
+enum EvictionOutcome {
+    Made(Evictions),
+    /// Some node is above its limit, and nothing more can be evicted.
+    Exhausted,
+    LeadershipEnded,
+}
+
+impl Admission {
+    /// Adds the evictions that the submissions need. Without submissions, the entry holds one step of evictions if the
+    /// group is pressed. `None` if the leadership has ended.
+    pub(super) async fn add_evictions(
+        &mut self,
+        round: &mut Round<'_>,
+        submissions: &mut Vec<Submission>,
+        unannounced_bytes: u64,
+    ) -> Option<()> {
+        let growth_of = |submission: &Submission| growth_bytes(submission.chunk.op_bytes());
+        let (keyspace, stamp) = (&self.state.keyspace, self.state.stamp());
+        let replaced_by = |submission: &Submission| replaced_bytes(submission.chunk.op_bytes(), keyspace, stamp);
+        let written: u64 = submissions.iter().map(growth_of).sum();
+        let mut growth = self.state.index_footprint.growth(written - submissions.iter().map(replaced_by).sum::<u64>());
+        let outcome =
+            if growth == 0 { EvictionOutcome::Made(self.step(round)) } else { self.make_room(round, growth).await };
+        self.evictor.memory.want(&self.evictor.account, 0);
+        let mut evictions = match outcome {
+            EvictionOutcome::Made(evictions) => evictions,
+            EvictionOutcome::Exhausted => {
+                // § Log no op that adds data. Such an op is re-routed and then gets OOM, unless the deletes before it
+                // have made room.
+                self.evictor.memory.refresh();
+                for Submission { chunk, .. } in submissions.iter_mut().filter(|one| !one.chunk.is_whole) {
+                    let first_growing = Outline::all(chunk.op_bytes()).position(|op| grows(op.header.code));
+                    if let Some(count @ 1..) = first_growing {
+                        chunk.defer_behind(count);
+                    }
+                }
+                reroute(submissions.extract_if(.., |submission| growth_of(submission) > 0));
+                growth = 0;
+                Evictions::default()
+            }
+            EvictionOutcome::LeadershipEnded => return None,
+        };
+        // Propose the evictions separately: a very large chunk becomes an entry without a copy only if it is alone in
+        // the entry.
+        if written > 2 * CHUNK_BYTES_MAX as u64 {
+            self.propose_evictions(round, std::mem::take(&mut evictions)).await;
+        }
+        // The evictions go first, so that they cannot remove a key that this entry writes.
+        if let Some(chunk) = evictions.chunk.take() {
+            submissions.insert(0, Submission::unanswered(chunk));
+        }
+        if !submissions.is_empty() {
+            self.evictor.proposed(evictions, growth);
+            self.eviction.note_unannounced(unannounced_bytes);
+        }
+        Some(())
+    }
+
+    /// The evictions that go in front of transactions and scripts; `None` if the leadership has ended. How much the
+    /// requests will add is not known yet, so the size of the requests stands in for it.
+    pub async fn evict_for_evaluation(&mut self, round: &mut Round<'_>, request_bytes: u64) -> Option<Evictions> {
+        if !self.keeps_memory_limit() {
+            return Some(Evictions::default());
+        }
+        let outcome = self.make_room(round, self.state.index_footprint.growth(request_bytes)).await;
+        self.evictor.memory.want(&self.evictor.account, 0);
+        match outcome {
+            EvictionOutcome::Made(evictions) => Some(evictions),
+            EvictionOutcome::Exhausted => {
+                // The evaluation answers OOM to the commands that need memory.
+                self.evictor.memory.refresh();
+                Some(Evictions::default())
+            }
+            EvictionOutcome::LeadershipEnded => None,
+        }
+    }
+
+    /// Notes an evaluated entry with these evictions, whose writes add `growth_bytes`.
+    pub fn note_evaluated(&mut self, evictions: Evictions, growth_bytes: u64) {
+        if self.evictor.memory.limit_bytes() > 0 || evictions.bytes > 0 {
+            self.evictor.proposed(evictions, self.state.index_footprint.growth(growth_bytes));
+            self.eviction.note_unannounced(growth_bytes);
+        }
+    }
+
+    /// The evictions for an entry that adds nothing.
+    fn step(&mut self, round: &Round<'_>) -> Evictions {
+        let demand = self.evictor.demand(round.in_flight_count(), 0);
+        let is_due = demand.is_pressed && !self.state.is_short_of_space();
+        self.evictor.pick(if is_due { demand.share_of_entry(0) } else { 0 })
+    }
+
+    async fn make_room(&mut self, round: &mut Round<'_>, growth: u64) -> EvictionOutcome {
+        let mut wait: Option<Wait> = None;
+        let is_overdrawn = std::mem::take(&mut self.eviction.is_overdrawn);
+        if is_overdrawn && round.await_applied().await.is_none() {
+            return EvictionOutcome::LeadershipEnded;
+        }
+        let mut goals = is_overdrawn.then_some((0, 0));
+        loop {
+            let (entries, now) = (round.in_flight_count(), Instant::now());
+            let demand = self.evictor.demand(entries, growth);
+            let excess_before = demand.excess_bytes.saturating_sub_unsigned(growth);
+            let limit = self.evictor.memory.limit_bytes();
+            let (tolerated, found) =
+                *goals.get_or_insert_with(|| (self.eviction.tolerate(limit, excess_before), excess_before.max(0)));
+            let is_late = wait.as_ref().is_some_and(|wait| now > wait.began + CATCH_UP_MAX);
+            if is_late {
+                self.eviction.tolerated = None;
+            }
+            let goal = if is_late { found } else { tolerated };
+            let is_alone = self.eviction.alone_until.is_some_and(|until| now < until);
+            let shortfall = demand.excess_bytes.saturating_sub(goal).max(0).unsigned_abs();
+            let least = if is_alone { shortfall.min(growth) } else { 0 };
+            let evictions = self.evictor.pick(demand.share_of_entry(growth).max(least));
+            if evictions.bytes >= shortfall {
+                return EvictionOutcome::Made(evictions);
+            }
+            let wait = wait.get_or_insert(Wait { began: now, best: (i64::MAX, now) });
+            let is_stalled = demand.excess_bytes >= wait.best.0;
+            if !is_stalled {
+                wait.best = (demand.excess_bytes, now);
+            }
+            let can_evict = demand.evictable_bytes > 0 && (demand.share_bytes > 0 || least > 0);
+            let is_helped = demand.has_help && !is_alone;
+            let is_stuck = !can_evict && !is_helped;
+            let since = if is_overdrawn { wait.best.1 } else { wait.began };
+            if (is_stuck && (entries == 0 || excess_before <= 0)) || now > since + WAIT_MAX {
+                return self.give_up(evictions, excess_before);
+            }
+            if is_helped && now > wait.best.1 + HELP_WAIT_MAX {
+                self.eviction.alone_until = Some(now + ALONE);
+            }
+            if is_helped {
+                self.evictor.memory.want(&self.evictor.account, growth);
+            }
+            self.propose_evictions(round, evictions).await;
+            if !self.await_evictions(round, if is_stalled { HELP_POLL } else { Duration::ZERO }).await {
+                return EvictionOutcome::LeadershipEnded;
+            }
+        }
+    }
+
+    /// Decides what happens when no room can be made for an entry. As in Redis, its writes are still accepted if the
+    /// nodes were within their limits before them. A policy that may evict any key refuses nothing, since it can evict
+    /// these writes later.
+    fn give_up(&mut self, evictions: Evictions, excess_before: i64) -> EvictionOutcome {
+        self.eviction.tolerated = None;
+        let evicts_any = self.evictor.memory.policy().is_some_and(|policy| !policy.is_volatile);
+        if evicts_any || excess_before <= 0 || evictions.chunk.is_some() {
+            EvictionOutcome::Made(evictions)
+        } else {
+            EvictionOutcome::Exhausted
+        }
+    }
+
+    async fn propose_evictions(&mut self, round: &mut Round<'_>, mut evictions: Evictions) {
+        if let Some(chunk) = evictions.chunk.take() {
+            self.evictor.proposed(evictions, 0);
+            round.propose(vec![Submission::unanswered(chunk)], None).await;
+        }
+    }
+
+    /// Waits until the entries in flight are applied or, if there are none, until another group may have evicted.
+    /// False if the leadership has ended or is being handed over.
+    ///
+    /// § The caller passes a `pause` if the last round freed nothing. openraft may refuse entries at once for a while
+    /// before the intake closes, and the proposer must not spin meanwhile.
+    async fn await_evictions(&mut self, round: &mut Round<'_>, pause: Duration) -> bool {
+        let (pressed, window) = (&self.evictor.account.pressed, round.window().clone());
+        let progress = async {
+            if !pause.is_zero() {
+                tokio::time::sleep(pause).await;
+            }
+            if window.in_flight().0 == 0 {
+                let _ = tokio::time::timeout(HELP_POLL, pressed.notified()).await;
+            }
+            window.emptied().await;
+        };
+        round.while_leading(progress).await.is_some()
+    }
+}
+
+impl EvictionState {
+    /// Records that an entry may add `bytes` more than the room that was made for it.
+    fn note_unannounced(&mut self, bytes: u64) {
+        self.is_overdrawn |= bytes >= OVERDRAFT_BYTES_MIN;
+    }
+
+    /// The excess that the next entry may leave behind. It never rises while the limit stays the same.
+    fn tolerate(&mut self, limit: u64, excess: i64) -> i64 {
+        let before = self.tolerated.filter(|(known, _)| *known == limit).map_or(i64::MAX, |(_, tolerated)| tolerated);
+        let tolerated = before.min(excess).max(0);
+        self.tolerated = Some((limit, tolerated));
+        tolerated
+    }
+}

@@ -1,0 +1,437 @@
+//! Makes a replica wait for memory before it applies an entry or loads a block of a snapshot. Hot path.
+//!
+//! A leader logs only what fits on its caught-up voters. A replica that lags, replays or has restarted under a lower
+//! limit was not asked, so it protects itself here. `need.rs` sizes an entry, and `catch_up.rs` decides which of a
+//! node's replicas goes first.
+//!
+//! § A committed entry is skipped only for a snapshot that includes it. A replica without room drops its log's buffers,
+//! returns pages, defragments and waits. Meanwhile it answers heartbeats, takes no entries and never stands for
+//! election. If the wait lasts, the replica hands its leadership over, and the node is unready and names a limit.
+//!
+//! § Apply never waits for memory that only apply can release. So the room ignores promised grants, a leader applies
+//! the entries that it has admitted itself at once, and deletions and evictions need no room. They wait only for those
+//! who hold the values that they change (`copies.rs`).
+
+use std::io;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use kvorum_keyspace::Picked;
+use kvorum_raft::log::GroupLog;
+use kvorum_raft::{Batch, Entry, LogId, blocking, pause, rest};
+use kvorum_runtime::ledger::{Balance, Ledger, POLL_INTERVAL, Part, Reservation, signed};
+use kvorum_runtime::planted::{self, Bug};
+use kvorum_runtime::platform;
+use openraft::EntryPayload;
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+use crate::state_machine::apply::is_long_to_size;
+use crate::state_machine::catch_up::{CatchUp, Course};
+use crate::state_machine::cold_keys::needed_stubs;
+use crate::state_machine::copies::CopyWait;
+use crate::state_machine::group_state::GroupState;
+use crate::state_machine::need::{bounded_bytes, guessed_bytes, measured_bytes};
+use crate::state_machine::stall::{LoadedFile, STALL_MIN};
+use crate::state_machine::sweep::Sweep;
+
+/// A wait counts as lasting after this time.
+const LASTING_MIN: Duration = Duration::from_secs(1);
+/// A waiting entry is measured again at doubling intervals, up to this one.
+const MEASURING_INTERVAL_MAX: Duration = Duration::from_secs(30);
+/// A replica uses this part of the room before it measures again, because the node's other replicas do the same.
+const UNMEASURED_PART: u64 = 8;
+/// Steps of a defragmentation pass between two turns of the worker's other tasks.
+const STEPS_AT_ONCE: usize = 16;
+
+/// One replica's view of its node's memory. The default never waits.
+#[derive(Debug, Default)]
+pub(crate) struct ApplyMemory {
+    pub ledger: Arc<Ledger>,
+    pub(super) copies: CopyWait,
+    /// How many of its own entries have taken more than their bounds.
+    excess_count: AtomicU64,
+    /// The excess that was put down to values which no longer share their memory.
+    unshared_bytes: AtomicU64,
+    pub(super) node: OnceLock<Arc<CatchUp>>,
+    pub(super) sweep: OnceLock<Arc<Sweep>>,
+    pub(super) course: Course,
+    pub(super) file: Mutex<LoadedFile>,
+    log: Option<GroupLog>,
+    /// The keys of a replica that starts or is refilled, which the ledger would take for overhead.
+    pub(super) uncounted: Mutex<Option<Reservation>>,
+    /// What may still be allocated without a new measurement.
+    unmeasured_bytes: AtomicU64,
+    /// The size of the entries and blocks since the replica's last pass, which bounds how often it makes one.
+    turnover_bytes: AtomicU64,
+    /// 0 unless a wait has lasted.
+    needed_limit_bytes: AtomicU64,
+    /// The wait has lasted for `STALL_MIN`.
+    pub(super) is_stalled: AtomicBool,
+    is_ended: AtomicBool,
+}
+
+/// Returns the bytes that a step needs. Finding out may take memory, and the figure errs upwards without enough.
+type Size = Arc<dyn Fn() -> u64 + Send + Sync>;
+
+/// The thread that waits.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Thread {
+    Worker,
+    /// Runs [`kvorum_raft::blocking_on_new_thread`].
+    Loader,
+}
+
+/// Room that an entry is about to fill, and that the node's other replicas must not count on.
+#[must_use]
+#[derive(Default)]
+pub(super) struct Claim<'a>(Option<(&'a AtomicU64, u64)>);
+
+/// Ends the replica's waits when it is dropped, so that a replica without room can be stopped.
+#[derive(Debug)]
+pub(crate) struct WaitsEnd(pub Arc<GroupState>);
+
+impl ApplyMemory {
+    pub fn new(ledger: Arc<Ledger>, log: GroupLog) -> Self {
+        let uncounted = Mutex::new(Some(Reservation::new(&ledger, Part::Transfers)));
+        Self { ledger, log: Some(log), uncounted, ..Self::default() }
+    }
+
+    /// § The keys of a refill must not count as overhead, or the node's other groups would be evicted for them.
+    pub(super) fn note_uncounted(&self, bytes: u64) {
+        self.uncounted.lock().get_or_insert_with(|| Reservation::new(&self.ledger, Part::Transfers)).record(bytes);
+    }
+
+    /// The replica's keys count as data from now on.
+    pub fn note_started(&self) {
+        *self.uncounted.lock() = None;
+    }
+
+    /// About the least `memory-limit` that ends the replica's wait. `None` unless that wait has lasted.
+    pub fn needed_limit_bytes(&self) -> Option<u64> {
+        Some(self.needed_limit_bytes.load(Relaxed)).filter(|bytes| *bytes > 0)
+    }
+
+    /// Has the next entry measure the room. Called periodically, since others take memory while this replica is idle.
+    pub fn forget_measurement(&self) {
+        self.unmeasured_bytes.store(0, Relaxed);
+    }
+
+    /// Whether `guessed_bytes` surely fit, for an entry or block of `bytes`.
+    fn has_plenty(&self, bytes: usize, guessed_bytes: u64) -> bool {
+        self.turnover_bytes.fetch_add(bytes as u64, Relaxed);
+        let mut left = self.unmeasured_bytes.load(Relaxed);
+        if left < guessed_bytes {
+            let balance = self.ledger.measure();
+            let spare_bytes = self.available_bytes(&balance) - signed(self.margin_bytes(balance.reserve_bytes));
+            left = (spare_bytes.max(0).unsigned_abs() / UNMEASURED_PART).min(balance.reserve_bytes);
+        }
+        self.unmeasured_bytes.store(left.saturating_sub(guessed_bytes), Relaxed);
+        left >= guessed_bytes
+    }
+
+    /// With less room than this, a replica frees what it can. A sweep keeps leaving gaps, so that begins sooner:
+    /// the leader's next window of entries must still fit outside the reserve.
+    fn margin_bytes(&self, reserve_bytes: u64) -> u64 {
+        if self.sweep.get().is_some() { reserve_bytes / 4 * 5 } else { reserve_bytes / 2 }
+    }
+
+    fn available_bytes(&self, balance: &Balance) -> i64 {
+        if planted::is(Bug::ApplyWaitsForItself) {
+            return balance.free_bytes;
+        }
+        // § A log in memory shrinks only after its entries are applied.
+        let held_bytes = self.log.as_ref().filter(|log| !log.is_on_disk()).map_or(0, GroupLog::resident_bytes);
+        balance.critical_free_bytes() + signed(held_bytes.min(balance.reserve_bytes / 4))
+    }
+
+    /// Blocks. The room, for which free pages are returned if it is less than `wanted_bytes`.
+    fn make_room(&self, wanted_bytes: u64) -> u64 {
+        let measure = || self.available_bytes(&self.ledger.measure()).max(0).unsigned_abs();
+        Some(measure()).filter(|bytes| *bytes >= wanted_bytes).unwrap_or_else(|| {
+            platform::release_free_memory();
+            measure()
+        })
+    }
+
+    /// Claims `bytes` if that leaves `spare_bytes`.
+    pub(super) fn claim(&self, bytes: u64, spare_bytes: u64) -> Option<Claim<'_>> {
+        if bytes == 0 || bytes > self.ledger.limit_bytes() {
+            return (bytes == 0).then_some(Claim(None));
+        }
+        let sum = self.node.get().map(|node| &node.claimed_bytes);
+        let others_bytes = sum.map_or(0, |sum| sum.fetch_add(bytes, Relaxed));
+        let claim = Claim(sum.map(|sum| (sum, bytes)));
+        (signed(others_bytes + bytes + spare_bytes) <= self.available_bytes(&self.ledger.measure())).then_some(claim)
+    }
+
+    pub fn is_ahead_of_sweep(&self) -> bool {
+        self.sweep.get().is_some_and(|sweep| sweep.is_behind())
+    }
+
+    pub(super) async fn await_sweep(&self, thread: Thread) -> io::Result<()> {
+        while self.is_ahead_of_sweep() {
+            self.sleep(thread).await?;
+        }
+        Ok(())
+    }
+
+    /// An error if the replica is being stopped.
+    pub(super) async fn sleep(&self, thread: Thread) -> io::Result<()> {
+        match thread {
+            Thread::Worker => tokio::time::sleep(POLL_INTERVAL).await,
+            Thread::Loader => {
+                rest(POLL_INTERVAL);
+                pause().await;
+            }
+        }
+        if self.is_ended.load(Relaxed) { Err(io::Error::other("stopped while waiting for memory")) } else { Ok(()) }
+    }
+}
+
+impl GroupState {
+    /// Returns when `entry` may be applied. `extra_ops` is its `extra_ops_max`.
+    pub(super) async fn await_memory_to_apply(
+        self: &Arc<Self>,
+        entry: &Entry,
+        extra_ops: usize,
+        thread: Thread,
+    ) -> io::Result<Claim<'_>> {
+        let (EntryPayload::Normal(batch), false) = (&entry.payload, self.is_admitted(entry.log_id)) else {
+            return Ok(Claim(None));
+        };
+        let (is_long, spills) = (is_long_to_size(batch, extra_ops), self.apply_memory.sweep.get().is_some());
+        let cold_bytes = if spills { Box::pin(self.size_fetch(batch, is_long, thread)).await? } else { 0 };
+        if self
+            .apply_memory
+            .has_plenty(batch.0.len(), guessed_bytes(batch.0.len(), extra_ops).saturating_add(cold_bytes))
+        {
+            return Ok(Claim(None));
+        }
+        let (state, shared, index) = (self.clone(), batch.clone(), entry.log_id.index);
+        let bound = move || bounded_bytes(&state.keyspace, index, &shared);
+        let bytes_max = if is_long { Box::pin(thread.run(bound)).await? } else { bound() };
+        if let Some(claim) = self.apply_memory.claim(
+            bytes_max.saturating_add(cold_bytes),
+            self.apply_memory.margin_bytes(self.apply_memory.ledger.balance().reserve_bytes),
+        ) {
+            return Ok(claim);
+        }
+        let (state, batch) = (self.clone(), batch.clone());
+        let size = move || {
+            let measured = measured_bytes(&state.keyspace, index, &batch, &|bytes| state.apply_memory.make_room(bytes));
+            measured.unwrap_or(bytes_max).min(bytes_max).saturating_add(cold_bytes)
+        };
+        // A loader's entries are themselves part of a snapshot.
+        Box::pin(self.await_memory(Arc::new(size), (thread == Thread::Worker).then_some(entry.log_id), thread)).await
+    }
+
+    /// The memory of the cold strings that the batch needs. A replica that has outrun the sweep first waits for it.
+    async fn size_fetch(self: &Arc<Self>, batch: &Batch, is_long: bool, thread: Thread) -> io::Result<u64> {
+        // § A log in memory would grow meanwhile. Only a wait for room keeps new entries out.
+        if !self.has_replayed() || self.apply_memory.log.as_ref().is_some_and(GroupLog::is_on_disk) {
+            self.apply_memory.await_sweep(thread).await?;
+        }
+        let (state, shared) = (self.clone(), batch.clone());
+        let size = move || needed_stubs(&state.keyspace, &shared).iter().map(Picked::memory_bytes).sum::<u64>();
+        if is_long { thread.run(size).await } else { Ok(size()) }
+    }
+
+    /// Returns when a large entry may be read back from the log's files; `None` if apply will leave it out.
+    pub(super) async fn await_memory_to_read(&self, log_id: LogId, bytes: u64) -> io::Result<Option<Claim<'_>>> {
+        if self.is_admitted(log_id) {
+            return Ok(Some(Claim(None)));
+        }
+        let claim = Box::pin(self.await_memory(Arc::new(move || bytes), Some(log_id), Thread::Worker)).await?;
+        Ok((!self.refilled.takes(log_id)).then_some(claim))
+    }
+
+    /// Returns when a snapshot's block of `bytes` may be imported.
+    pub(super) async fn await_memory_to_load(&self, bytes: usize, thread: Thread) -> io::Result<Claim<'_>> {
+        self.apply_memory.await_sweep(thread).await?;
+        if !self.apply_memory.ledger.is_limited() || self.apply_memory.has_plenty(bytes, guessed_bytes(bytes, 0)) {
+            return Ok(Claim(None));
+        }
+        self.await_memory(Arc::new(move || bytes as u64), None, thread).await
+    }
+
+    /// An entry that this leader has admitted has kept `bytes` more than its bound. It began with an op of `command`.
+    #[cold]
+    pub(super) fn note_excess(&self, command: &str, bytes: u64) {
+        // Transfers answer for the copies that they cause. What a COPY shares has counted as data all along, but each
+        // shared byte can be allocated only once.
+        let unshare = |sum: u64| Some(sum + bytes).filter(|sum| *sum <= self.keyspace.shared_bytes_max());
+        if self.keyspace.has_old_versions()
+            || self.apply_memory.unshared_bytes.fetch_update(Relaxed, Relaxed, unshare).is_ok()
+        {
+            return;
+        }
+        self.metrics.bounds_exceeded.increment(1);
+        let count = self.apply_memory.excess_count.fetch_add(1, Relaxed) + 1;
+        if count.is_power_of_two() {
+            tracing::warn!(group = %self.id, command, bytes, count, "an entry took more memory than its bound allows");
+        }
+    }
+
+    pub(super) fn note_loaded(&self) {
+        *self.apply_memory.course.load.lock() = None;
+        self.apply_memory.uncounted.lock().iter_mut().for_each(|reservation| reservation.record(self.keyspace.bytes()));
+    }
+
+    /// Whether this process has proposed the entry, or has no limit.
+    fn is_admitted(&self, LogId { leader_id, .. }: LogId) -> bool {
+        (leader_id.node_id == self.replica.0 && leader_id.term > self.found_term)
+            || !self.apply_memory.ledger.is_limited()
+    }
+
+    /// § The wait for an `entry` also ends when a snapshot takes its place, because the install comes after it.
+    async fn await_memory(&self, size: Size, entry: Option<LogId>, thread: Thread) -> io::Result<Claim<'_>> {
+        let (apply_memory, reserve_bytes) = (&self.apply_memory, self.apply_memory.ledger.balance().reserve_bytes);
+        let measure = || {
+            let size = size.clone();
+            thread.run(move || size())
+        };
+        let mut bytes = measure().await?;
+        if let Some(claim) = apply_memory.claim(bytes, apply_memory.margin_bytes(reserve_bytes)) {
+            return Ok(claim);
+        }
+        self.give_back(thread).await?;
+        // A load leaves some room to the replicas that apply their logs, and that may be about to shrink.
+        let (began, spare_bytes) = (Instant::now(), if thread == Thread::Loader { reserve_bytes / 4 } else { 0 });
+        let mut next_measurement = Duration::ZERO;
+        let claim = loop {
+            if entry.is_some_and(|entry| self.refilled.takes(entry)) {
+                break Claim(None);
+            }
+            // § The leader's next window of entries arrives unasked, and takes several megabytes.
+            let leaves_reserve = apply_memory.sweep.get().is_some_and(|sweep| sweep.is_worth_awaiting());
+            if let Some(claim) =
+                apply_memory.claim(bytes, if leaves_reserve { reserve_bytes / 4 * 3 } else { spare_bytes })
+            {
+                break claim;
+            }
+            if began.elapsed() >= next_measurement {
+                bytes = bytes.min(measure().await?);
+                thread.return_pages().await?;
+                next_measurement = began.elapsed() + began.elapsed().clamp(POLL_INTERVAL, MEASURING_INTERVAL_MAX);
+                continue;
+            }
+            self.progress.set_short_of_memory(true);
+            if began.elapsed() >= LASTING_MIN {
+                self.report_need(bytes);
+                apply_memory.is_stalled.store(began.elapsed() >= STALL_MIN, Relaxed);
+            }
+            if thread == Thread::Loader {
+                self.note_load_waits(began.elapsed())?;
+            }
+            apply_memory.ledger.note_awaited();
+            apply_memory.log.iter().for_each(GroupLog::drop_payloads);
+            apply_memory.sleep(thread).await?;
+        };
+        if self.end_wait_for_memory() {
+            tracing::info!(group = %self.id, "the replica has enough memory again");
+        }
+        Ok(claim)
+    }
+
+    /// Returns whether the wait had lasted.
+    pub(super) fn end_wait_for_memory(&self) -> bool {
+        self.progress.set_short_of_memory(false);
+        self.apply_memory.is_stalled.store(false, Relaxed);
+        self.apply_memory.needed_limit_bytes.swap(0, Relaxed) > 0
+    }
+
+    /// Frees what the replica can do without. § The replica makes its own pass: the node's defragmenter does not see a
+    /// replica that is loading, and a replay leaves gaps faster than a pass beside it can close them.
+    async fn give_back(&self, thread: Thread) -> io::Result<()> {
+        let (apply_memory, keyspace) = (&self.apply_memory, &self.keyspace);
+        apply_memory.log.iter().for_each(GroupLog::drop_payloads);
+        while keyspace.reclaim(1) {
+            thread.give_way().await;
+        }
+        thread.return_pages().await?;
+        let Balance { fragmented_bytes, working_bytes, reserve_bytes, .. } = apply_memory.ledger.measure();
+        if fragmented_bytes.min(apply_memory.turnover_bytes.load(Relaxed)) < working_bytes / 4 {
+            return Ok(());
+        }
+        apply_memory.turnover_bytes.store(0, Relaxed);
+        // Beside a sweep such passes are routine, so the pages that they empty must not fill the reserve.
+        let available_bytes_min =
+            apply_memory.sweep.get().map_or(0, |_| signed(apply_memory.margin_bytes(reserve_bytes)));
+        let (mut cursor, mut relocation) = Default::default();
+        while !keyspace.index_backlog().holds_up_defragmentation()
+            && (0..STEPS_AT_ONCE).all(|_| keyspace.defragment(&mut cursor, &mut relocation))
+        {
+            if apply_memory.ledger.measure().critical_free_bytes() < available_bytes_min {
+                platform::release_free_memory();
+            }
+            thread.give_way().await;
+        }
+        thread.return_pages().await
+    }
+
+    /// About the least `memory-limit` for an entry that the transport has long been refusing.
+    pub(super) fn limit_to_receive(&self) -> Option<u64> {
+        let refused = self.progress.refused().filter(|refused| refused.since.elapsed() >= LASTING_MIN)?;
+        let last = self.apply_memory.log.as_ref()?.last_log_id().max(self.applied_id());
+        // The entry is received, and then stored.
+        (last <= refused.behind).then(|| self.limit_for(2 * refused.bytes))
+    }
+
+    fn limit_for(&self, bytes: u64) -> u64 {
+        let Balance { charge_bytes, working_bytes, reserve_bytes, .. } = self.apply_memory.ledger.balance();
+        let unloaded_bytes = self.apply_memory.node.get().map_or(0, |node| node.unloaded_bytes());
+        // The working room and the reserve grow with the limit.
+        (charge_bytes + bytes + unloaded_bytes) / 8 * 9 + working_bytes + reserve_bytes
+    }
+
+    fn report_need(&self, bytes: u64) {
+        let limit_bytes = self.apply_memory.ledger.limit_bytes();
+        // An entry whose measurement was cut short may have any bound.
+        let needed_bytes = self.limit_for(bytes.min(2 * limit_bytes));
+        if self.apply_memory.needed_limit_bytes.swap(needed_bytes, Relaxed) == 0 {
+            tracing::warn!(
+                group = %self.id,
+                "the replica waits for memory: this node's limit is {} MiB, and it needs at least {} MiB",
+                limit_bytes >> 20,
+                needed_bytes >> 20
+            );
+        }
+    }
+}
+
+impl Thread {
+    /// Runs long work where it delays no heartbeat.
+    async fn run<T: Send + 'static>(self, work: impl FnOnce() -> T + Send + 'static) -> io::Result<T> {
+        match self {
+            Self::Worker => blocking(work).await,
+            Self::Loader => Ok(work()),
+        }
+    }
+
+    async fn give_way(self) {
+        if self == Self::Worker {
+            tokio::task::yield_now().await;
+        }
+    }
+
+    async fn return_pages(self) -> io::Result<()> {
+        platform::collect_empty_pages();
+        self.run(platform::release_free_memory).await
+    }
+}
+
+impl Drop for Claim<'_> {
+    fn drop(&mut self) {
+        if let Some((sum, bytes)) = self.0 {
+            sum.fetch_sub(bytes, Relaxed);
+        }
+    }
+}
+
+impl Drop for WaitsEnd {
+    fn drop(&mut self) {
+        self.0.apply_memory.is_ended.store(true, Relaxed);
+    }
+}

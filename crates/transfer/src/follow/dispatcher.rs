@@ -1,0 +1,151 @@
+//! Divides a stream's batches among the groups that own its key slots or the home keys, and delivers them.
+//!
+//! Every such group gets every batch, even without ops, and the next batch waits for all of them. After a break the
+//! cursors may still differ. § The link then resumes at the lowest, and leaves out what each group has already.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use bytes::BytesMut;
+use futures_util::future::join_all;
+use kvorum_command::Outline;
+use kvorum_command::op::HEADER_BYTES;
+use kvorum_control::plane::{Delay, StreamAnswer, StreamCall};
+use kvorum_group::{BatchPlace, BatchResult, ResumePoint, StreamStep};
+use kvorum_runtime::collections::SortedMap;
+use kvorum_runtime::random;
+use kvorum_topology::{GroupId, Stream, Topology};
+
+use super::link::{Link, LinkError, pause_for};
+use crate::replay::Share;
+
+/// An election is no trouble.
+const UNREPORTED_WAIT_MAX: Duration = Duration::from_secs(2);
+
+pub struct Dispatcher {
+    pub share: Arc<Share>,
+    stream: u64,
+    recipients: SortedMap<GroupId, Recipient>,
+    /// Where the next batch begins.
+    pub offset: u64,
+}
+
+/// A group's cursor, once the batch in flight is applied.
+struct Recipient {
+    tag: Option<u64>,
+    /// As the connection has found it; `None` unless it can be resumed.
+    found: Option<ResumePoint>,
+}
+
+impl Dispatcher {
+    /// Reads the groups' cursors. Blocks.
+    pub fn find(link: &Arc<Link>, stream: &Stream, topology: &Arc<Topology>) -> Result<Self, LinkError> {
+        let mut recipients = SortedMap::new();
+        for group in
+            stream.key_slots.iter().map(|key_slot| topology.group_of(key_slot.slot())).chain(topology.home_group())
+        {
+            recipients.entry(group).or_insert(Recipient { tag: None, found: None });
+        }
+        for (group, recipient) in recipients.iter_mut() {
+            let begin = StreamCall::new(*group, Some(StreamStep::Begin { generation: link.generation }));
+            let (own, begin) = (link.clone(), StreamCall { stream: stream.id, ..begin });
+            let answer = link.start(async move { call(&own, &begin, &[]).await });
+            let answer = answer.blocking_recv().map_err(|_| LinkError::Uncommitted)??;
+            if answer.generation != link.generation {
+                return Err(if answer.generation < link.generation {
+                    LinkError::Written
+                } else {
+                    LinkError::Uncommitted
+                });
+            }
+            let Some(cursor) = answer.cursor else { continue };
+            recipient.tag = Some(cursor.tag);
+            recipient.found = match cursor.result {
+                BatchResult::Applied => cursor.point,
+                BatchResult::Doubted => None,
+                BatchResult::Failed(failure) => return Err(LinkError::Failed(failure)),
+            };
+        }
+        let share = Arc::new(Share { key_slots: stream.key_slots.clone(), topology: topology.clone() });
+        Ok(Self { share, stream: stream.id, recipients, offset: 0 })
+    }
+
+    /// The different points of the groups, the lowest first. Empty if any group needs a new copy.
+    pub fn points(&self) -> Vec<ResumePoint> {
+        let points: Option<Vec<_>> = self.recipients.values().map(|recipient| recipient.found.clone()).collect();
+        let mut points = points.unwrap_or_default();
+        points.sort_unstable_by_key(|point| point.offset);
+        points.dedup();
+        points
+    }
+
+    /// § The next batch must not go beyond this offset, where another group joins in.
+    pub fn offset_max(&self) -> u64 {
+        let offsets = self.recipients.values().filter_map(|recipient| Some(recipient.found.as_ref()?.offset));
+        offsets.filter(|offset| *offset > self.offset).min().unwrap_or(u64::MAX)
+    }
+
+    /// The result ends when all groups have applied the batch.
+    pub fn deliver(
+        &mut self,
+        link: Arc<Link>,
+        ops: BytesMut,
+        has_transaction: bool,
+        place: BatchPlace,
+    ) -> impl Future<Output = Result<(), LinkError>> + use<> {
+        let (mut downloads, tag, stream) = (SortedMap::new(), random::draw_u64(), self.stream);
+        let end = if let BatchPlace::Advance(point) = &place { point.offset } else { 0 };
+        let is_aligned = end <= self.offset_max();
+        for (group, recipient) in self.recipients.iter_mut() {
+            recipient.found.take_if(|found| found.offset <= self.offset || matches!(place, BatchPlace::Copy(_)));
+            if recipient.found.is_none() {
+                let (generation, extends, place) = (link.generation, recipient.tag.replace(tag), place.clone());
+                let step = Some(StreamStep::Batch { generation, stream, extends, tag, place });
+                downloads.insert(*group, (StreamCall { group: *group, stream, step, has_transaction }, Vec::new()));
+            }
+        }
+        self.offset = end;
+        let mut rest = &ops[..];
+        for Outline { header, body } in Outline::all(&ops) {
+            let op = rest.split_off(..HEADER_BYTES + body.len()).expect("the op was found in these bytes");
+            if header.code.is_group_wide() {
+                downloads.values_mut().for_each(|(_, ops)| ops.extend_from_slice(op));
+            } else if let Some((_, ops)) = downloads.get_mut(&self.share.topology.group_of(header.key_slot.slot())) {
+                ops.extend_from_slice(op);
+            }
+        }
+        async move {
+            if !is_aligned {
+                return Err(LinkError::Failed(
+                    "the source has resumed with other commands than it sent before".to_owned(),
+                ));
+            }
+            let calls: Vec<_> = downloads.values().map(|(own, ops)| call(&link, own, ops)).collect();
+            let answers = join_all(calls).await;
+            link.report(|status| status.trouble = None);
+            answers.into_iter().try_for_each(|answer| {
+                match answer?.cursor.filter(|cursor| cursor.tag == tag).map(|cursor| cursor.result) {
+                    Some(BatchResult::Applied) => Ok(()),
+                    Some(BatchResult::Failed(failure)) => Err(LinkError::Failed(failure)),
+                    Some(BatchResult::Doubted) | None => Err(LinkError::Uncommitted),
+                }
+            })
+        }
+    }
+}
+
+/// Repeats the call through elections, and until the group has room.
+async fn call(link: &Link, call: &StreamCall, ops: &[u8]) -> Result<StreamAnswer, LinkError> {
+    let began = Instant::now();
+    while link.is_wanted() {
+        let delay = match link.shared.local.control.settings.call_group(call, ops).await {
+            Ok(answer) => return Ok(answer),
+            Err(delay) => delay,
+        };
+        if delay != Delay::Leader || began.elapsed() > UNREPORTED_WAIT_MAX {
+            link.report_trouble(&delay.to_string());
+        }
+        tokio::time::sleep(pause_for(delay)).await;
+    }
+    Err(LinkError::Uncommitted)
+}
