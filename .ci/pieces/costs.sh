@@ -22,7 +22,7 @@ check_instructions() {
 
   step "hand-overs of a commit"
   build_release
-  python3 bench/hand_overs.py --kvorum "$target/release/kvorum"
+  bench/run hand_overs --kvorum "$target/release/kvorum"
 }
 
 check_load_generator() {

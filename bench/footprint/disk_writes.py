@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 """Counts the bytes that a node writes to its disk for each byte that it logs, with data that is larger than its log.
 
 One node with one group is filled, and random keys are then overwritten until it has logged several times its data. The

@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 """Measures a migration against the Redis that it leaves: following, the cut-over, and imports.
 
 Following   redis-benchmark finds the source's pipelined SET rate. A paced client then writes at half of that rate while

@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 """Counts what one SET costs a leader and its follower: polls of tasks, allocations and system calls.
 
 Two nodes run under valgrind's callgrind, and one client sends SETs, each after the reply to the last. What the nodes do

@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 """Shows how the work of three nodes is divided among their threads, under SETs at P=1 and P=16.
 
 Each row has a thread's share of the processor time of all three nodes. Any further flags are passed to the nodes.

@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 """Measures a standby behind a round trip of 40 ms: its lag, its cost to the source, and a planned promotion.
 
 redis-benchmark finds the highest rate of pipelined SETs without a standby. A paced client writes at half of that rate

@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 """Measures `kvorum backup --data-dir` against a restart, and what `--history` costs writes.
 
 Recovery  One node is filled and killed. Its directory is then recovered to a file and restarted, in turns. A restart

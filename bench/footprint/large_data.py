@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 """Loads many keys into one node, and restarts it: the time of each, and the slowest reply during the load.
 
 While twelve connections load the keys in pipelines, one more sends single SETs and another single GETs, about 500 a

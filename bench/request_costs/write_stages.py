@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 """Shows where the time of a write goes, on three nodes under a steady load.
 
 Writers and readers have 50 connections each. The script prints the latency that the clients saw, and then each node's

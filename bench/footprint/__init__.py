@@ -1,0 +1,1 @@
+"""The benchmarks of what a node takes of memory and disk."""
