@@ -40,7 +40,7 @@
 //! | `pubsub/relay` | node | peers' messages, subscriptions, 100 ms | delivers messages, keeps the feeds |
 //! | `pubsub/shards` | node | routes, a timer | unsubscribes from slots that have left |
 //! | `backup/save` | node | SAVE, BGSAVE | writes the RDB file |
-//! | `backup/leader` (thread) | image being fetched | room for a piece | encodes keys as RDB |
+//! | `backup/leader` (thread) | image being fetched | space in its queue of pieces | encodes keys as RDB |
 //! | `commands/peer_answers` | node | peers | answers for this node's clients, scripts, and hot and large keys |
 //! | `commands/info/traffic` | node | a timer | samples the figures for the status page |
 //!

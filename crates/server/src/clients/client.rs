@@ -1,4 +1,4 @@
-//! One connected client, as other tasks see and signal it. `clients/registry.rs` lists them all.
+//! One connected client, as other tasks see and signal it. `client/registry.rs` lists them all.
 //!
 //! A connection's own task owns its state (`Session`). What others may see of it is copied here into relaxed atomics,
 //! and every string has a length limit.
@@ -95,7 +95,7 @@ pub struct ClientSwitches {
     pub database: AtomicU8,
     /// It runs an ACL command, and closes the connection itself if that takes its access away.
     pub changes_users: AtomicBool,
-    /// These four are kept by `tracker.rs`. `redirect` is a client's id, or 0.
+    /// These four are kept by `pubsub/tracker.rs`. `redirect` is a client's id, or 0.
     pub tracking: AtomicBool,
     pub broadcast: AtomicBool,
     pub broken_redirect: AtomicBool,
@@ -150,7 +150,7 @@ pub struct Client {
     pub(crate) account: Account,
     pub(crate) watched_keys: WatchedKeys,
     pub mailbox: Mailbox,
-    /// How many of each `SubscriptionKind` it has; kept by `subscriptions.rs`.
+    /// How many of each `SubscriptionKind` it has; kept by `pubsub/subscriptions.rs`.
     pub(crate) subscriptions: [AtomicUsize; 3],
     listens: AtomicU8,
     created_ms: u64,

@@ -4,7 +4,7 @@
 //! (`server/session/output.rs`). The task is woken when the mailbox stops being empty, so pushes that arrive before it
 //! runs share one wake-up and one write.
 //!
-//! § No push is dropped silently for lack of room. A mailbox that passes its limit closes the connection, which tells
+//! § No push is dropped silently for lack of memory. A mailbox that passes its limit closes the connection, which tells
 //! the client that it has missed something.
 
 use std::collections::VecDeque;

@@ -41,7 +41,7 @@ pub async fn keys(args: &Args<'_>, context: &mut CommandContext<'_>) {
     };
     match found {
         Ok((count, mut found)) => {
-            // A full node has no room for a second copy of its keys, so the shorter part joins the longer.
+            // A full node has no memory for a second copy of its keys, so the shorter part joins the longer.
             found.array_since(0, count);
             let is_longer = found.len() > context.reply.len() && found.first_large().is_none();
             if is_longer {

@@ -32,7 +32,7 @@ async fn answer(which: LabelCommand, args: &Args<'_>, context: &mut CommandConte
     let parse = move || LabelQuery::parse(which, Argv::of_request(request.args())).map(|query| (query, request));
     let (query, request) = offload_if_long(args.span(), parse).await.ok_or(WireError::ClusterDown)??;
     let words: Vec<&[u8]> = args.iter().collect();
-    // The series share the room of searches' rows, which is kept until they have become the reply.
+    // The series use the memory allowance for searches' rows, which is kept until the series have become the reply.
     let group_count = shared.local.control.replicas.topology().groups().len();
     let mut allowance = shared.searches.rows.at_once(group_count);
     let reduces = query.has_groups() && current >= Task::LabelGroups { available_bytes: 0 }.level();

@@ -79,7 +79,7 @@ async fn add_names_of(
         let Some(last) = page.last() else { return Ok(()) };
         after = Some(last.clone());
         bytes += page.iter().map(|name| LISTED_NAME_BYTES + name.len()).sum::<usize>();
-        // § These names did not fit before. One page is as small as the other buffers that need no grant.
+        // § These names did not fit before. One page is as small as the other buffers that need no reservation.
         if bytes > PIECE_BYTES_MAX && bytes > messaging.clients.budget.pool.spare_bytes() / 2 {
             return Err(WireError::NoMemoryLeft);
         }

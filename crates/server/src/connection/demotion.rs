@@ -1,8 +1,8 @@
 //! Closes the clients' connections when their cluster becomes a standby.
 //!
-//! Clients resolve a name or ask a Sentinel only when they connect. Otherwise they would stay with a cluster that
-//! refuses their writes, and subscribers would wait for messages that are now published elsewhere. This happens once,
-//! so that readers and operators can connect again.
+//! Clients resolve a name or ask a Sentinel only when they connect. If left connected, they would stay with a cluster
+//! that refuses their writes, and subscribers would wait for messages that are now published elsewhere. Connections are
+//! closed only once, so that readers and operators can connect again.
 
 use crate::clients::{Clients, Signal};
 use crate::local_node::LocalNode;

@@ -18,7 +18,7 @@ use crate::connection::serving;
 use crate::session::Accepted;
 use crate::shared::Shared;
 
-/// Dropping it ends the connection.
+/// A client connection over a socket pair. Dropping this value ends the connection.
 pub struct GatewayConnection {
     /// Speaks RESP2. Commands for another node's keys are forwarded, also in cluster mode.
     pub socket: UnixStream,
@@ -37,7 +37,7 @@ pub enum GatewayError {
 }
 
 impl GatewayConnection {
-    /// The commands run on `runtime`.
+    /// Opens a connection whose commands run on `runtime`.
     pub fn open(shared: Arc<Shared>, peer: GatewayPeer, runtime: &Handle) -> Result<Self, GatewayError> {
         let password_needed = shared.has_password();
         if !password_needed && !shared.is_open_to(peer.remote.ip()) {
@@ -53,7 +53,8 @@ impl GatewayConnection {
         shared.stats.node.connections.increment(1.0);
         shared.stats.node.connections_total.increment(1);
         client.switches.never_redirected.store(true, Ordering::Relaxed);
-        // Made here, so that the client is unregistered even if its task is aborted before it has started.
+        // The guard is created outside the task, so that the client is unregistered even if its task is aborted before
+        // it has started.
         let registered = serving::Registered { client, shared };
         let mut task = JoinSet::new();
         task.start_on(serving::serve_registered(Accepted::Unix(served), registered, password_needed), runtime);

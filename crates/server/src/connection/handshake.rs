@@ -14,7 +14,7 @@ use tokio::sync::OwnedSemaphorePermit;
 use crate::clients::Client;
 use crate::session::{Accepted, Stream};
 
-/// Refused clients that are being told why over TLS. Further ones are closed without a reason.
+/// How many refused clients at a time are sent the reason over TLS. Further clients are closed without a reason.
 pub const REFUSAL_COUNT_MAX: usize = 16;
 const REFUSAL_TIME_MAX: std::time::Duration = std::time::Duration::from_secs(2);
 
@@ -40,7 +40,7 @@ fn report(error: &io::Error, client: &Client) {
     tracing::debug!(client = %client.addr, %error, "a TLS handshake failed");
 }
 
-/// Sends an error reply, over TLS if that is on, and closes. `_place` is one of [`REFUSAL_COUNT_MAX`].
+/// Sends an error reply, over TLS if that is on, and closes. `_place` is one of the [`REFUSAL_COUNT_MAX`] permits.
 pub async fn refuse(socket: std::net::TcpStream, reply: String, tls: Tls, _place: OwnedSemaphorePermit) {
     let tell = async {
         let mut stream = tls.accept(TcpStream::from_std(socket)?).await?;

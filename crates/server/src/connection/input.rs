@@ -22,7 +22,8 @@ const READ_BYTES: usize = 64 << 10;
 
 pub(super) struct Input<'a> {
     socket: ReadHalf<'a>,
-    /// Bytes that were read ahead. They come before the socket's. A single buffer would be copied as it grew.
+    /// Bytes that were read ahead. They come before the socket's. They are kept in pieces, because a single buffer
+    /// would be copied as it grew.
     ahead: VecDeque<BytesMut>,
     ahead_bytes: usize,
     account: &'a Account,
@@ -53,7 +54,7 @@ impl<'a> Input<'a> {
 
     /// Reads ahead once the connection is paused, and never ends. Cancel-safe.
     ///
-    /// Nothing wakes it for the pause, so it must be polled after the future that pauses, in the same task.
+    /// The pause does not wake this future, so it must be polled after the future that pauses, in the same task.
     pub async fn read_ahead(&mut self, local: &LocalNode) -> std::convert::Infallible {
         let account = self.account;
         std::future::poll_fn(|_| if account.is(Activity::Paused) { Poll::Ready(()) } else { Poll::Pending }).await;
@@ -76,7 +77,8 @@ impl<'a> Input<'a> {
             if self.socket.read_buf(&mut bytes).await? == 0 {
                 break;
             }
-            // A client in the middle of a long pipeline cannot read yet. A trickle of requests is no such excuse.
+            // A client that is still sending a long pipeline cannot read yet, so its sending counts as progress. A
+            // trickle of small requests does not count.
             if bytes.len() >= READ_BYTES / 8 {
                 self.account.note_progress(bytes.len() as u64);
             }
@@ -87,7 +89,7 @@ impl<'a> Input<'a> {
             self.ahead_bytes += bytes.len();
             self.account.set(Buffer::ReadAhead, self.ahead_bytes);
             self.account.has_backlog.store(true, Ordering::Relaxed);
-            // This also has the paused future polled again, which looks at `has_backlog`.
+            // Yielding also makes the task poll the paused future again, which checks `has_backlog`.
             tokio::task::yield_now().await;
         }
         Ok(())

@@ -48,12 +48,12 @@ enum ListeningSocket {
 }
 
 impl Listener {
-    /// Binds all addresses of the configuration; clients can connect from here on and are served once `run` is.
+    /// Binds all addresses of the configuration; clients can connect from now on, and are served once `run` is called.
     pub fn bind(shared: Arc<Shared>, runtimes: Vec<Handle>) -> io::Result<Self> {
         Self::take_over(OpenPort::default(), shared, runtimes)
     }
 
-    /// Like [`Self::bind`], but goes on with the port and the clients that the node had while it formed its cluster.
+    /// Like [`Self::bind`], but takes over the port and the clients that the node had while it formed its cluster.
     #[doc(hidden)]
     pub fn take_over(port: OpenPort, shared: Arc<Shared>, runtimes: Vec<Handle>) -> io::Result<Self> {
         assert!(!runtimes.is_empty(), "connections need a runtime");
@@ -70,13 +70,13 @@ impl Listener {
         Ok(Self { sockets, early_clients: port.clients, unix_socket, shared, runtimes })
     }
 
-    /// The TCP addresses bound; of use when port 0 was asked for.
+    /// The bound TCP addresses, which tell the port if port 0 was asked for.
     pub fn addresses(&self) -> io::Result<Vec<SocketAddr>> {
         self.sockets.iter().map(std::net::TcpListener::local_addr).collect()
     }
 
-    /// Serves until `stop` turns true (or its sender is gone), then drains: replies under way are sent, at most
-    /// `drain_max` long, and all connections are closed when this returns.
+    /// Serves until `stop` turns true (or its sender is gone), then sends the replies under way for at most
+    /// `drain_max`. All connections are closed when this returns.
     pub async fn run(self, mut stop: watch::Receiver<bool>, drain_max: Duration) -> io::Result<()> {
         let connections = Arc::new(AcceptedBy {
             next_runtime: AtomicUsize::new(0),
@@ -129,7 +129,7 @@ impl Listener {
     }
 }
 
-/// Ends when the node stops, or whoever could say so is gone. Cancel-safe.
+/// Completes when the node stops, or the sender of `stop` is dropped. Cancel-safe.
 async fn stopped(stop: &mut watch::Receiver<bool>) {
     let _ = stop.wait_for(|stop| *stop).await;
 }
@@ -151,7 +151,8 @@ impl ListeningSocket {
         }
     }
 
-    /// A connection that is waiting now. This asks the kernel, because tokio may not know of it yet.
+    /// Accepts a connection from the backlog without waiting. This asks the kernel, because tokio may not know of the
+    /// connection yet.
     fn accept_waiting(&self) -> Option<(Accepted, SocketAddr)> {
         let accept =
             |listener: SockRef<'_>| listener.accept().ok().filter(|(socket, _)| socket.set_nonblocking(true).is_ok());
@@ -189,13 +190,15 @@ impl Arrival {
     }
 }
 
-/// Which runtime the next connection goes to.
+/// The state that the accept loops share: the runtime for the next connection, and the limits on connections that are
+/// not admitted as clients.
 struct AcceptedBy {
     next_runtime: AtomicUsize,
     runtimes: Vec<Handle>,
-    /// Places for `server/commands/cluster/node_questions.rs`.
+    /// Permits for connections that protected mode admits only as possible nodes; see
+    /// `server/commands/cluster/node_questions.rs`.
     questioners: Arc<Semaphore>,
-    /// Places for [`handshake::refuse`].
+    /// Permits for [`handshake::refuse`].
     refusals: Arc<Semaphore>,
 }
 
@@ -237,7 +240,7 @@ async fn accept(
 }
 
 impl AcceptedBy {
-    /// Starts a connection's task, or says why not.
+    /// Starts a connection's task, or tells the client why it is refused.
     fn welcome(
         &self,
         Arrival { stream, addr, has_logged_in, has_capacity }: Arrival,
@@ -268,7 +271,7 @@ impl AcceptedBy {
                                 .start_on(handshake::refuse(socket, reply, shared.local.tls().clone(), place), runtime);
                         }
                     }
-                    // Courtesy only: the socket's buffer is empty, so this fits or the peer is gone.
+                    // Best effort: the socket's buffer is empty, so the reply fits unless the client is gone.
                     plain => drop(SockRef::from(&plain).send(reply.as_bytes())),
                 }
             }
@@ -302,7 +305,7 @@ pub async fn serve_again(stream: std::net::TcpStream, shared: Arc<Shared>) {
 
 enum Admission {
     Client(Arc<crate::clients::Client>),
-    /// Protected mode lets in none but other nodes.
+    /// Protected mode refuses this address as a client, but the connection may come from another node.
     PerhapsNode(OwnedSemaphorePermit),
     /// The text to send before closing.
     Refused(String),
@@ -336,7 +339,7 @@ fn reject(shared: &Shared) -> Admission {
     Admission::Refused(WireError::MaxClients.to_string())
 }
 
-/// Errors are ignored: a socket that is gone already is noticed by its first read.
+/// Sets TCP_NODELAY and keepalive. Errors are ignored: a socket that is gone already is noticed by its first read.
 pub fn tune(socket: &SockRef<'_>, keepalive_s: u32) {
     let _ = socket.set_tcp_nodelay(true);
     if keepalive_s > 0 {

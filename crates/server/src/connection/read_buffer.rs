@@ -1,4 +1,4 @@
-//! How a connection's read buffer grows and is filled. `connection.rs` asks for the grants. Hot path.
+//! How a connection's read buffer grows and is filled. `serving.rs` asks for the reservations. Hot path.
 
 use std::io;
 
@@ -8,23 +8,25 @@ use tokio::io::AsyncReadExt;
 use crate::clients::{Account, LARGE_BYTES_MIN, Need};
 use crate::connection::input::Input;
 
-/// Bytes read at a time; more once a client has filled this.
+/// The usual size of a read. Reads become larger once a client has filled a buffer of this size.
 pub(super) const READ_BYTES_MIN: usize = 16 << 10;
-/// Beyond this, doubling costs little.
+/// The most that the buffer grows at once on account of a connection's earlier pipelines. Beyond this size, growing by
+/// doubling costs little.
 const BROUGHT_BYTES_MAX: usize = 8 << 20;
 
 /// How much to read towards a buffer of `announced` bytes, of which `arrived` are present.
 ///
-/// § Memory grows with the bytes that have arrived. A large word at most doubles the buffer at each read, whatever
-/// length it announced. Its first read may be as large as what the connection has sent before (`brought`), within
-/// bounds. Once an eighth has arrived the buffer takes its final size, so that its copies stay within the grant.
+/// § Memory grows with the bytes that have arrived. A large argument at most doubles the buffer at each read, whatever
+/// length it announced. Its first read may be as large as the connection's largest earlier pipeline (`brought`), up to
+/// `BROUGHT_BYTES_MAX`. Once an eighth has arrived the buffer takes its final size, so that its copies stay within the
+/// reservation.
 pub(super) fn next_read_bytes(announced: usize, arrived: usize, brought: usize) -> usize {
     let missing = announced.saturating_sub(arrived);
     if arrived >= announced / 8 { missing } else { missing.min(arrived.max(brought.min(BROUGHT_BYTES_MAX))) }
 }
 
-/// Gives a request of many words its likely size once an eighth has arrived. Its last doubling would otherwise take the
-/// memory that is granted for its op.
+/// Grows the buffer to the estimated size of a request with many arguments, once an eighth has arrived. The buffer's
+/// last doubling would otherwise take the memory that is reserved for the request's op.
 pub(super) fn reserve_expected(buffer: &mut BytesMut, need: Need, account: &Account) {
     let bytes = need.expected_bytes + need.expected_bytes / 8;
     if need.expected_bytes > need.announced_bytes.max(buffer.capacity())
@@ -47,8 +49,9 @@ pub(super) async fn fill(input: &mut Input<'_>, buffer: &mut BytesMut, wanted: u
     input.read_buf(buffer).await
 }
 
-/// Reads a large request up to a little beyond `end`, where its grant ends. § That is 0 within the line of a word's
-/// length, which is read byte by byte: only a request that awaits a word asks for more, or is refused. Cancel-safe.
+/// Reads a large request up to a little beyond `end`, where its reservation ends. § `end` is 0 inside the line that
+/// announces an argument's length. That line is read byte by byte, because a request can enlarge its reservation, or be
+/// refused, only while it awaits an argument's bytes. Cancel-safe.
 pub(super) async fn fill_word(
     input: &mut Input<'_>,
     buffer: &mut BytesMut,

@@ -8,7 +8,7 @@
 //!
 //! § A client that has not authenticated can hold one request of 20 KiB (`protocol/limits.rs`) and
 //! `UNREAD_BYTES_MAX_UNAUTHENTICATED` of replies. Beyond either it is closed. Its requests are decoded one at a time,
-//! so whatever it has pipelined behind a successful AUTH is under the ordinary limits.
+//! so whatever it has pipelined after a successful AUTH is under the ordinary limits.
 
 use std::io;
 use std::sync::Arc;
@@ -33,13 +33,15 @@ use crate::session::{Accepted, Flow, Output, ReplyMode, Session};
 use crate::shared::{Meeting, Shared};
 use crate::stats::Verdict;
 
-/// Requests of one pipeline; the rest of what has arrived makes the next.
+/// The most requests in one pipeline. Further requests that have arrived form the next pipeline.
 const REQUEST_COUNT_MAX: usize = 1024;
-/// While requests of at least `GATHERED_REQUEST_BYTES_MIN` keep coming, up to this much is read before they are run.
+/// The most bytes that [`Connection::gather`] buffers before the requests are run.
 const GATHERED_BYTES_MAX: usize = 1 << 20;
+/// Only requests of at least this size make [`Connection::gather`] read on.
 const GATHERED_REQUEST_BYTES_MIN: usize = 1 << 10;
+/// The size of a read from a client that has yet to authenticate.
 const READ_BYTES_UNAUTHENTICATED: usize = 4 << 10;
-/// Replies to requests without AUTH that may wait for a full socket.
+/// The most reply bytes that may wait for a client that has yet to authenticate.
 const UNREAD_BYTES_MAX_UNAUTHENTICATED: usize = 4 << 10;
 /// See [`Connection::kept_bytes_max`].
 const KEPT_BYTES_MAX: usize = 64 << 10;
@@ -48,9 +50,10 @@ const KEPT_BYTES_MAX: usize = 64 << 10;
 /// this node leads nothing, and leave by themselves. A client that was not told in time fails at the closed port (the
 /// synchronous client of redis-rs does not fetch a new map then).
 const QUIET: Duration = Duration::from_secs(1);
-/// For what has already arrived at a connection that is closed in spite of its client.
+/// How long each of the last reads may wait when the node closes a connection (`Signal::Drain`). These reads pick up
+/// the requests that have already arrived.
 const LAST_LOOK: Duration = Duration::from_millis(5);
-/// One who goes on sending is not waited for.
+/// The most such reads, so that a client that keeps sending cannot delay the close.
 const LAST_LOOKS: usize = 20;
 /// How long a connection that is being closed may take to read its last replies.
 const FAREWELL_WAIT_MAX: Duration = Duration::from_secs(5);
@@ -85,7 +88,7 @@ pub(super) async fn serve_registered(accepted: Accepted, registered: Registered,
         is_kept: false,
         quiet_at: None,
     };
-    // A broken connection is the client's affair; nobody is left to tell.
+    // An I/O error is ignored: the connection is broken, so the client cannot be told.
     let _ = connection.run().await;
     if connection.session.holds_many_names() {
         task::move_to(Place::Aside).await;
@@ -126,24 +129,25 @@ struct Connection<'a> {
     input: Input<'a>,
     output: Output<'a>,
     buffer: BytesMut,
-    /// How much the next read asks for at least.
+    /// The minimum size of the next read.
     read_bytes: usize,
-    /// Bytes of the largest pipeline so far: another of the kind may be given its memory at once.
+    /// The size of the largest pipeline so far. The buffer for a later request may grow to this size at once.
     brought: usize,
     /// Held from the start of a large request or transaction until it is answered.
     reservation: RequestReservation<'a>,
     /// The node has no memory for the request that is being read.
     lacks_memory: bool,
-    /// How many of the waiting reply bytes were made without AUTH. Replies from before a RESET do not count.
+    /// How many of the waiting reply bytes were made while the client was not authenticated. Replies from before a
+    /// RESET do not count.
     unread_unauthenticated: usize,
     reader: RequestReader,
     requests: Requests,
     batch: RequestBatch,
-    /// The socket can outlive a restart of the node as its standard input.
+    /// Whether the socket can be kept across a restart of the node, as the new process's standard input.
     may_be_kept: bool,
-    /// Its CLUSTER MEET is answered when the node has started again.
+    /// Whether the socket is kept, so that the client's CLUSTER MEET is answered after the restart.
     is_kept: bool,
-    /// While the node stops: when the client will have been silent for [`QUIET`]. Pushes do not put that off.
+    /// While the node stops: when the client will have been silent for [`QUIET`]. Pushes do not postpone this time.
     quiet_at: Option<tokio::time::Instant>,
 }
 
@@ -170,7 +174,8 @@ impl Connection<'_> {
                 Signal::Kill => return Ok(()),
                 Signal::Drain => {
                     for _ in 0..LAST_LOOKS {
-                        // § Where a pipeline says that the connection is to end, what it ran is still in the buffer.
+                        // § Stop at `Flow::Close`: the requests that have run are then still in the buffer, and must
+                        // not run again.
                         if self.answer_arrived().await? == Flow::Close || !self.input.has_unread() {
                             break;
                         }
@@ -179,7 +184,7 @@ impl Connection<'_> {
                 }
                 Signal::Leave => match self.wait_until_quiet().await {
                     Some(event) => event,
-                    // The timer may be noticed before what has arrived.
+                    // The timer can fire before the runtime has noticed bytes that have already arrived.
                     None if self.input.has_unread() => continue,
                     None => return self.farewell().await,
                 },
@@ -289,8 +294,8 @@ impl Connection<'_> {
         }
     }
 
-    /// Reads what has arrived behind a large request, so that a pipeline of such requests shares its log entries.
-    /// Returns how many bytes that was. An error or the end of the stream shows again at the next read.
+    /// Reads the bytes that have arrived after a large request, so that a pipeline of such requests shares its log
+    /// entries. Returns how many bytes were read. An error or the end of the stream shows again at the next read.
     fn gather(&mut self) -> usize {
         let (before, awaited) = (self.buffer.len(), self.reader.wanted());
         if !(GATHERED_REQUEST_BYTES_MIN..=before).contains(&awaited)
@@ -342,9 +347,11 @@ impl Connection<'_> {
             }
             self.consume(consumed);
             if self.session.meets.is_some() {
-                // Nothing but the socket lasts, as the next program's standard input, if that is free.
+                // Only the socket survives the restart, as the new process's standard input if that is unused. Buffered
+                // requests and the protocol version would be lost.
                 let is_plain = self.buffer.is_empty() && self.session.protocol == Protocol::Resp2;
-                // § It would come back as the default user.
+                // § After the restart the connection belongs to the default user, so no other user's connection is
+                // kept.
                 let is_default = self.session.client.user() == DEFAULT_USER;
                 self.is_kept = is_plain && is_default && self.may_be_kept && self.output.withhold(b"+OK\r\n");
                 return Ok(Flow::Close);
@@ -371,7 +378,7 @@ impl Connection<'_> {
         tokio::select! {
             biased;
             made = self.output.make_room(bytes_max) => made.map(|()| Flow::Continue),
-            // A client that reads nothing must not hold up a stop for as long as it likes.
+            // A client that reads nothing must not delay the node's shutdown indefinitely.
             () = self.session.client.killed() => Ok(Flow::Close),
             never = self.input.read_ahead(&self.shared.local) => match never {},
         }
@@ -392,7 +399,8 @@ impl Connection<'_> {
         true
     }
 
-    /// After a pipeline that began without AUTH and made `reply_bytes`. Err closes the connection without a farewell.
+    /// Limits the unread replies of an unauthenticated client. Called after a pipeline that began unauthenticated and
+    /// made `reply_bytes`. An error closes the connection without sending the remaining replies.
     async fn limit_stranger(&mut self, reply_bytes: usize) -> io::Result<()> {
         if !self.session.must_authenticate(&self.shared.access()) {
             self.unread_unauthenticated = 0;
@@ -403,12 +411,13 @@ impl Connection<'_> {
             tracing::debug!(client = self.session.client.id, "closing a client that neither authenticates nor reads");
             return Err(io::ErrorKind::QuotaExceeded.into());
         }
-        // Each of its requests costs a system call, and one read can bring hundreds of them.
+        // Let other tasks run: each request of such a client costs a system call, and one read can bring hundreds.
         tokio::task::consume_budget().await;
         Ok(())
     }
 
-    /// The most that is read at a time, that needs no grant, and that an empty read buffer keeps.
+    /// The size of a busy connection's reads. It is also the largest request that needs no reservation, and the most
+    /// capacity that an empty read buffer keeps. It is smaller when memory is tight.
     fn kept_bytes_max(&self) -> usize {
         if self.output.account().budget().pool.is_tight() { READ_BYTES_MIN } else { KEPT_BYTES_MAX }
     }
@@ -456,7 +465,8 @@ impl Connection<'_> {
         if self.reservation.is_held() {
             self.reservation.settle();
         }
-        // UNWATCH, EXEC, UNSUBSCRIBE and the others that end all of those names have a single word.
+        // Long work moves off the async worker. That includes dropping many watches or subscriptions, and the commands
+        // that drop them all (UNWATCH, EXEC, UNSUBSCRIBE and others) consist of a single word.
         let is_long = self.requests.has_wide()
             || (self.session.holds_many_names() && self.requests.word_counts().any(|count| count == 1));
         if is_long {
@@ -471,7 +481,7 @@ impl Connection<'_> {
             batch: &mut self.batch,
         };
         // Poll the pipeline first, so that a pipeline that never waits skips the check for a kill. Dropping the
-        // pipeline abandons its replies, but only those ops that are not proposed yet.
+        // pipeline abandons its replies and the ops that have not been proposed yet; proposed ops go on.
         let flow = tokio::select! {
             biased;
             flow = pipeline.run() => flow,
@@ -539,7 +549,7 @@ impl Connection<'_> {
         self.output.account().set(Buffer::Requests, if bytes < LARGE_BYTES_MIN { 0 } else { bytes });
     }
 
-    /// Idle: gives back what it does not need.
+    /// Frees the buffers that an idle connection does not need.
     fn trim(&mut self) {
         if self.buffer.is_empty() {
             self.buffer = BytesMut::new();
@@ -552,7 +562,7 @@ impl Connection<'_> {
         self.publish_memory();
     }
 
-    /// Sends what is left, within bounds, and ends.
+    /// Sends the remaining replies before the close, for at most [`FAREWELL_WAIT_MAX`].
     async fn farewell(&mut self) -> io::Result<()> {
         let client = self.session.client.clone();
         if client.signal() == Signal::Kill {
@@ -565,12 +575,12 @@ impl Connection<'_> {
     }
 }
 
-/// Ends with the next push; never for a client that wants none. Cancel-safe.
+/// Waits for the next slot notification. Never completes for a client that has not asked for them. Cancel-safe.
 async fn notified(notifications: &mut Option<broadcast::Receiver<Bytes>>) -> Bytes {
     while let Some(receiver) = notifications {
         match receiver.recv().await {
             Ok(push) => return push,
-            // What a slow client has missed it learns by MOVED.
+            // A slow client learns of the slot moves that it has missed from MOVED replies.
             Err(RecvError::Lagged(_)) => (),
             Err(RecvError::Closed) => *notifications = None,
         }

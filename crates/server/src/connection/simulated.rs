@@ -15,20 +15,20 @@ pub struct SimulatedConnection {
     shared: Arc<Shared>,
     session: Session,
     batch: RequestBatch,
-    /// A pipeline may send its first replies while it works on the rest.
+    /// A real socket is needed, because a pipeline may send its first replies while it works on the rest.
     socket: tokio::net::TcpStream,
     peer: TcpStream,
 }
 
 impl SimulatedConnection {
-    /// On the node's runtime.
+    /// Must be called on the node's runtime.
     pub fn open(shared: Arc<Shared>) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").expect("binds");
         let peer = TcpStream::connect(listener.local_addr().expect("bound")).expect("connects");
         let (socket, _) = listener.accept().expect("accepts");
         socket.set_nonblocking(true).expect("sockets can");
         socket.set_nodelay(true).expect("sockets can");
-        // Closed without a trace: a simulation opens more connections than there are ports.
+        // A linger of zero avoids TIME_WAIT: a simulation opens more connections than there are ports.
         for end in [socket2::SockRef::from(&socket), socket2::SockRef::from(&peer)] {
             end.set_linger(Some(std::time::Duration::ZERO)).expect("sockets can");
         }

@@ -1,7 +1,7 @@
-//! The limits on keys and commands, checked when a word's length is announced and before its bytes are buffered.
+//! The limits on keys and commands, checked when an argument's length is announced and before its bytes are buffered.
 //!
 //! `server/execute/dispatch.rs` checks the same limits on complete requests, which covers keys whose position depends
-//! on later words. The limits that need no knowledge of commands are in `protocol/limits.rs`.
+//! on later arguments. The limits that need no knowledge of commands are in `protocol/limits.rs`.
 
 use kvorum_command::op::{ARGUMENT_BYTES_MAX, KEY_BYTES_MAX};
 use kvorum_command::{Flag, NodeCommand, Row, Run, WireError};
@@ -11,10 +11,12 @@ use crate::clients::{Need, Use};
 use crate::local_node::LocalNode;
 use crate::session::Session;
 
-/// No command has more options behind its value, so a request with more words to come repeats its first ones.
+/// The most options that a command has after its value. A request with more arguments to come is assumed to repeat the
+/// pattern of its first arguments, which gives an estimate of its size.
 const OPTION_COUNT_MAX: usize = 8;
 
-/// What a connection has to ask for before it reads on. Its buffer needs `announced_bytes` for the awaited word.
+/// The memory that a connection has to reserve before it reads on. Its buffer needs `announced_bytes` to hold the
+/// request through the awaited argument.
 #[cold]
 pub(super) fn need_of(
     word: Option<AwaitedWord<'_>>,

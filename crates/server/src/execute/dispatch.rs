@@ -1,6 +1,6 @@
 //! What to do with one request: the checks that need no key's value, then the route. Hot path.
 //!
-//! Nothing runs here. The outcome is a closed enum; `request_pipeline.rs` acts on it.
+//! Nothing runs here. The outcome is a closed enum; `pipeline/request_pipeline.rs` acts on it.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

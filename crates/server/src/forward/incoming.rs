@@ -1,7 +1,7 @@
 //! The origin's end of a long response, whose bytes it pulls from the leader piece by piece.
 //!
-//! § One piece at most is under way, and only if the origin has room for it. A client that reads slowly therefore puts
-//! nothing on the link that other clients or Raft would have to wait behind.
+//! § One piece at most is under way, and only if the origin has memory for it. A client that reads slowly therefore
+//! puts nothing on the connection between the nodes that other clients or Raft would have to wait behind.
 
 use std::collections::VecDeque;
 use std::sync::atomic::Ordering;
@@ -12,7 +12,7 @@ use kvorum_raft::Channel;
 use crate::clients::{Account, Buffer, Client};
 use crate::forward::messages::{Call, PIECE_BYTES_MAX, PIECE_BYTES_MIN, Pull};
 
-/// All methods are cancel-safe. A leader that falls silent loses its link, which ends every wait here.
+/// All methods are cancel-safe. The connection to a leader that falls silent is closed, which ends every wait here.
 #[derive(Debug)]
 pub struct Incoming {
     /// Bytes that have not arrived.
@@ -33,8 +33,8 @@ impl Incoming {
 
     /// The next bytes, `bytes_max` at most. `None` if the leader has gone, or has evicted the client.
     ///
-    /// Large pieces save round trips, but a client that stops reading keeps its last piece. So they are pulled only
-    /// while the node holds little for its clients, or once this client has read much.
+    /// Large pieces save round trips, but a client that stops reading keeps its last piece. So large pieces are pulled
+    /// only while the node holds little memory for its clients, or once this client has read much.
     pub async fn take(&mut self, bytes_max: usize, channel: &mut Channel, account: &Account) -> Option<Bytes> {
         let budget = account.budget();
         let spare_bytes = (budget.bytes_max() / 16).saturating_sub(budget.bytes());

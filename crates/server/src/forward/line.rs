@@ -81,7 +81,7 @@ impl Line {
         self.arrived.take().map(|(data, (response, _), floor)| ((data, response), floor))
     }
 
-    /// Replaces the announcement of a long response by that response, once this node has room for it. Cancel-safe.
+    /// Replaces the announcement of a long response by that response, once this node has memory for it. Cancel-safe.
     async fn gather(&mut self, bytes: usize) -> Option<()> {
         let open = || Box::new((Incoming::open(bytes, &self.channel, &self.client), BytesMut::new()));
         let (incoming, data) = &mut **self.gathering.get_or_insert_with(open);

@@ -36,7 +36,7 @@ pub const WHOLE_BYTES_MAX: usize = 512 << 10;
 /// Pieces are longer than a frame, so that the link lets small messages pass them.
 pub const PIECE_BYTES_MIN: usize = 192 << 10;
 pub const PIECE_BYTES_MAX: usize = 2 << 20;
-/// Room for a usual trailer.
+/// Spare buffer space for a trailer of the usual size.
 const TRAILER_BYTES: usize = 64;
 
 /// The client that a channel is for.
@@ -103,7 +103,7 @@ pub enum Call {
 pub enum Pull {
     /// Asks for the next piece, of at most this size.
     Next { bytes: usize },
-    /// The origin waits for room, so the client is not to blame for the time until the next piece.
+    /// The origin waits for memory, so the client is not to blame for the time until the next piece.
     Park,
     /// The client has set CLIENT NO-EVICT.
     NoEvict,
@@ -132,7 +132,8 @@ pub enum Response {
     Replied { written: Written },
     /// `ends` has the end of each reply in the data. A command whose reply is empty has not happened.
     Batch { ends: Vec<u32>, remainder: Remainder, written: Written },
-    /// The data holds the answers to the first requests (`server/execute/evaluate/forwarded.rs`). The others have not run.
+    /// The data holds the answers to the first requests (`server/execute/evaluate/forwarded.rs`). The others have not
+    /// run.
     Evaluated { written: Written },
     /// A blocking command has found nothing and waits; a second response follows. The data is the command as it is to
     /// be tried elsewhere.

@@ -17,7 +17,7 @@ use crate::session::Session;
 #[derive(Debug, Default)]
 pub struct Outgoing {
     buffers: Vec<Replies>,
-    /// What is left to send, in order: a buffer's index, where to go on in it, and where to stop.
+    /// The spans that are left to send, in order: a buffer's index, the position to continue from, and the end offset.
     spans: VecDeque<(usize, Cursor, usize)>,
     bytes: usize,
 }
@@ -59,7 +59,7 @@ impl Outgoing {
                 Call::Pull(Pull::Park) => activity = Activity::Parked,
                 Call::Pull(Pull::NoEvict) => client.switches.no_evict.store(true, Ordering::Relaxed),
                 Call::Pull(Pull::Discard) => break,
-                // The command has ended by itself meanwhile.
+                // The blocking command has already ended, so there is nothing to withdraw.
                 Call::Withdraw => (),
                 Call::Unwatch => session.watched = None,
                 Call::Batch
@@ -80,8 +80,9 @@ impl Outgoing {
         Some(())
     }
 
-    /// § A node that stops gets no more pulls. It sends the rest unasked, as far as its budget allows, so that a
-    /// planned restart cuts no reply short. If the origin has gone instead, the first byte is refused.
+    /// § A node that stops gets no more pulls. It sends the rest of the response without them, as far as its budget
+    /// allows, so that a planned restart cuts no reply short. If the origin has gone instead, sending the first byte
+    /// fails, and the rest is never copied.
     async fn flush(mut self, channel: &Channel, account: &Account) -> Option<()> {
         (channel.sender().send(self.next_piece(1)) && account.try_admit(self.bytes)).then_some(())?;
         let rest = kvorum_raft::blocking(move || self.next_piece(usize::MAX)).await.ok()?;

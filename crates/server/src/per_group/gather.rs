@@ -90,7 +90,7 @@ async fn gather<T: DeserializeOwned + Send + 'static>(
             by_group(&left, executor.local).into_iter().map(|(group, slots)| (group, words(slots))).collect();
         let (mut refusal, before) = (None, left);
         for (group, outcome) in ask_each(executor, session, questions, is_write, retry.deadline).await {
-            // Decoding copies an answer. Queries have their own room, and the other answers are small.
+            // Decoding copies an answer. Queries have their own memory allowance, and the other answers are small.
             if let (Attempt::Done(reply), false, Some(_)) = (&outcome, is_write, Merge::of(row)) {
                 session.client.account.admit_read_copies(reply.len()).await.map_err(WriteError::Refused)?;
             }

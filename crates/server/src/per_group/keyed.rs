@@ -115,7 +115,8 @@ async fn plan_write(
     }
 }
 
-/// § A read without room drops its values, and runs again when it has room; see `clients/budget/reads.rs`.
+/// § A read that lacks memory drops its values, and runs again once memory is reserved for it; see
+/// `clients/budget/reads.rs`.
 async fn read(
     executor: &Executor<'_>,
     session: &mut Session,

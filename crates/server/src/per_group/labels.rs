@@ -25,7 +25,7 @@ const QUERY_TIME_MAX: Duration = Duration::from_secs(30);
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum Labelled {
     Found(Vec<FoundSeries>),
-    /// The series would take about so many bytes. The origin has to ask again with more room.
+    /// The series would take about so many bytes. The origin has to ask again with a larger memory allowance.
     NeedsMemory(usize),
     /// Only in answer to a `Task::LabelGroups`.
     Grouped(FoundGroups),

@@ -31,7 +31,7 @@ pub async fn awaited_keys_elsewhere(executor: &Executor<'_>, session: &mut Sessi
 }
 
 /// Whether another node leads the command's keys and would refuse it for lack of memory. That node is asked only if the
-/// replica here, which may be behind, finds no room.
+/// replica here, which may be behind, finds too little free memory.
 pub async fn is_full_elsewhere(
     row: &'static Row,
     args: &Args<'_>,

@@ -93,10 +93,11 @@ impl Merge {
         build(&words)
     }
 
-    /// Waits for room for the parts of a command: a copy of its words, and the lists from which they are built.
+    /// Waits for memory for the parts of a command: a copy of its words, and the lists from which they are built.
     pub(crate) async fn admit_parts(row: &Row, args: &Args<'_>, limits: &ReplyLimits<'_>) -> Result<(), WireError> {
         let (purpose, copies) = if matches!(row.run, Run::Read(_)) { (Use::Other, 2) } else { (Use::Write, 3) };
-        // The request's grant is settled, so its call or op counts again. An op doubles, and leaves a copy behind.
+        // The request's reservation is settled, so its call or op counts again. An op doubles, and leaves a copy
+        // behind.
         limits.budget.admit_copies(copies * args.span() + 2 * size_of::<&[u8]>() * args.len(), purpose).await
     }
 

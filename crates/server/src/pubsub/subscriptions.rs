@@ -135,7 +135,7 @@ impl Subscriptions {
         for (number, names) in names.chunks(NAMES_AT_ONCE).enumerate() {
             if number > 0 {
                 RwLockWriteGuard::bump(&mut registry);
-                // Another client may have taken the node's room meanwhile.
+                // Other clients may have filled the node's limits on subscriptions meanwhile.
                 registry.check_capacity(client, kind, names, &mut Demand::default())?;
             }
             for name in names {

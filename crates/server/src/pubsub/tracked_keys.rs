@@ -10,7 +10,7 @@ use smallvec::SmallVec;
 
 /// The most memory of the table, whatever `tracking-table-max-keys` says.
 const TABLE_BYTES_MAX: usize = 256 << 20;
-/// The same, as a part of the node's memory limit. The table lasts, so it counts as overhead and takes no grant.
+/// The same, as a part of the node's memory limit. The table lasts, so it counts as overhead and takes no reservation.
 const LIMIT_PART: u64 = 32;
 /// What a key takes in the table beside its name, and what each of its readers takes.
 const KEY_BYTES: usize = 96;

@@ -35,7 +35,7 @@ use crate::per_group::answer_for_group;
 use crate::session::{Session, offload_if_long};
 use crate::shared::Shared;
 
-/// The unannounced calls of all origins may take this part of the working room.
+/// The unannounced calls of all origins may take the working memory divided by this.
 const UNANNOUNCED_PART: u64 = 16;
 /// Replaces `WHOLE_BYTES_MAX` for a batch while the queue to its origin is long.
 const BACKED_UP_BYTES_MAX: usize = 16 << 10;

@@ -1,6 +1,7 @@
 //! What a node keeps for the `FT.*` commands between requests.
 //!
-//! `searches` holds the permits, the figures and the cursors of aggregates, and `rows` limits the memory of results.
+//! `searches` holds the permits for index changes, the statistics and the cursors of aggregates, and `rows` limits the
+//! memory of results.
 
 mod rows;
 mod searches;

@@ -1,8 +1,8 @@
 //! Bounds the memory of the rows that a node's searches hold between the groups' answers and their replies.
 //!
-//! A query's size is unknown until it runs. So it first runs with a little room, and a group that needs more says how
-//! much. The query then waits for that room, and runs again. § It holds no room while it waits, so queries cannot wait
-//! for each other in a circle.
+//! A query's size is unknown until it runs. So it first runs with a small memory allowance, and a group that needs more
+//! says how much. The query then waits for a larger allowance, and runs again. § A query holds no allowance while it
+//! waits, so queries cannot deadlock.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,15 +15,15 @@ use tokio::time::Instant;
 
 /// How long a query waits for free memory before it fails.
 pub(crate) const MEMORY_WAIT_MAX: Duration = Duration::from_secs(2);
-/// Rows are held as the groups' answers, decoded, and as the reply.
+/// Rows are in memory three times: in the groups' answers, in decoded form, and in the reply.
 const COPIES: usize = 3;
-/// On a small node, the room of all queries is this part of the working room.
+/// On a small node, the allowances of all queries together are at most the working memory divided by this.
 const WORKING_PART: usize = 4;
-/// The room of all queries together. A query that needs more runs alone.
+/// The limit on the allowances of all queries together. A query that needs more runs alone.
 const ROWS_BYTES_MAX: usize = 32 << 20;
 /// Every query may take this much from each group without waiting.
 const FREE_BYTES: usize = 128 << 10;
-/// While there is room, a query starts with this much for each group, so that few have to run twice.
+/// While memory is plentiful, a query starts with this much for each group, so that few queries have to run twice.
 const FIRST_BYTES: usize = 1 << 20;
 
 pub(crate) struct SearchRows {
@@ -32,7 +32,7 @@ pub(crate) struct SearchRows {
     ledger: Arc<Ledger>,
 }
 
-/// The room of one query.
+/// The memory that one query's rows may take.
 #[derive(Default)]
 pub(crate) struct RowAllowance {
     /// The limit on each group's rows.
@@ -47,8 +47,8 @@ impl SearchRows {
         Self { turns: Arc::new(Semaphore::new(available_bytes)), available_bytes, ledger }
     }
 
-    /// Most queries leave their first room unused, so it takes no grant. It is given only while the free memory covers
-    /// the room of all queries.
+    /// Returns a query's first allowance without waiting. Most queries leave it unused, so it takes no reservation. It
+    /// is `FIRST_BYTES` for each group only while the free memory covers the allowances of all queries.
     pub fn at_once(&self, group_count: usize) -> RowAllowance {
         let all_bytes = COPIES * self.available_bytes.max(FIRST_BYTES * group_count);
         let permit = self.turns.clone().try_acquire_many_owned(self.share(FIRST_BYTES, group_count)).ok();
@@ -56,8 +56,9 @@ impl SearchRows {
         RowAllowance { group_bytes: if permit.is_some() { FIRST_BYTES } else { FREE_BYTES }, permit, reservation: None }
     }
 
-    /// Waits for room for a group's estimate, with a margin. The estimate may be far too high, so less room is tried
-    /// too. The room grows by at least a quarter, so the repetitions end.
+    /// Waits for an allowance that covers a group's estimate (`needed_bytes`), with a margin. The estimate may be far
+    /// too high, so a smaller allowance is accepted if memory is short. The allowance grows by at least a quarter each
+    /// time, so a query cannot repeat for ever.
     pub async fn enlarge(
         &self,
         allowance: RowAllowance,
@@ -70,7 +71,7 @@ impl SearchRows {
         let (permit, deadline) = (permit.expect("it is never closed"), Instant::now() + MEMORY_WAIT_MAX);
         let mut reservation = Reservation::new(&self.ledger, Part::Search);
         loop {
-            // This node may lead the groups too, and then needs more than as much again.
+            // This node may also lead the groups, and then needs more than twice the memory that is reserved here.
             let group_bytes = wanted_bytes.min(self.reservable_bytes() / (2 * COPIES + 1) / group_count.max(1));
             if group_bytes >= allowance.group_bytes + allowance.group_bytes / 4
                 && reservation.try_resize((COPIES * group_bytes * group_count) as u64)

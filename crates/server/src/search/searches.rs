@@ -1,7 +1,7 @@
-//! What a node keeps for `FT.*`: permits, figures, and the cursors of aggregates.
+//! What a node keeps for `FT.*`: permits for index changes, statistics, and the cursors of aggregates.
 //!
 //! A cursor is the rest of a finished result. § Only the user who made it can read it, and only on this node. Cursors
-//! count towards `maxmemory-clients`, but may fill only a part of it, because reading them needs room too.
+//! count towards `maxmemory-clients`, but may fill only a part of that limit, because reading them needs memory too.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -24,13 +24,15 @@ use tokio::time::Instant;
 use crate::clients::{Account, Budget, Buffer};
 use crate::search::rows::SearchRows;
 
-/// Changes of definitions that one node proposes at a time. Their results must not crowd out each other's receipts.
+/// How many changes of index definitions one node proposes at a time. The topology keeps only the latest results
+/// (*receipts*), and a result must not be displaced before its proposer has read it.
 const CHANGING_MAX: usize = 2;
 const CURSOR_COUNT_MAX: usize = 1024;
+/// The most memory for all cursors of a node. `BUDGET_PART` and `FREE_PART` can lower it.
 const CURSORS_BYTES_MAX: usize = 512 << 20;
 /// Cursors may take `maxmemory-clients` divided by this.
 const BUDGET_PART: usize = 2;
-/// Cursors last for minutes, so they take at most this part of the memory that would be free without them.
+/// Cursors last for minutes, so they take at most the memory that would be free without them, divided by this.
 const FREE_PART: usize = 4;
 /// Ids stay below this, so that clients whose numbers are doubles send them back unchanged.
 const CURSOR_ID_END: u64 = 1 << 53;
@@ -49,7 +51,7 @@ pub(crate) struct Cursor {
     pub table: Table,
     pub user: Bytes,
     pub definition: Arc<Definition>,
-    /// The rows of a read without COUNT.
+    /// How many rows a cursor read without COUNT returns.
     pub count: usize,
     pub idle_time_max: Duration,
 }
@@ -61,7 +63,7 @@ struct Idle {
     _reservation: Reservation,
 }
 
-/// The indexes of all replicas on this node, and the queries that clients have sent to it.
+/// Statistics of the indexes of all replicas on this node, and of the queries that clients have sent to this node.
 #[derive(Debug, Default, Clone, Copy, Serialize)]
 pub struct SearchFigures {
     pub indexes: usize,

@@ -9,7 +9,7 @@ use kvorum_runtime::metrics::NodeMetrics;
 
 use crate::sentinel::view::Event;
 
-/// Channels and patterns together. This leaves room for a client that names every event of Redis's Sentinel.
+/// Channels and patterns together. This is enough for a client that names every event of Redis's Sentinel.
 const SUBSCRIPTION_COUNT_MAX: usize = 64;
 const NAME_BYTES_MAX: usize = 256;
 

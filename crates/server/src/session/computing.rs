@@ -21,9 +21,10 @@ const PART_BYTES: usize = 1 << 20;
 /// A reply that may be built now.
 #[derive(Debug)]
 pub(crate) enum Admitted {
-    /// Its cold strings are counted, and so is the reply. A large read has a grant.
+    /// The read's cold strings and its reply are already counted in the client's account. A large read has a
+    /// reservation.
     Counted(Option<Reservation>),
-    /// Its size is unknown, and the node had room when the permit to compute came.
+    /// The reply's size is unknown. The budget was not full when the permit to compute was acquired.
     Permitted(OwnedSemaphorePermit),
 }
 
@@ -45,9 +46,9 @@ impl Admitted {
         }
     }
 
-    /// Builds the reply on another thread. It is an error if memory runs out.
+    /// Builds the reply on another thread. If memory runs out, the reply is an error.
     ///
-    /// § The reply is counted before the permit is given back, so only the permits' worth of replies can pass the
+    /// § The reply is counted before the permit is given back, so at most one reply for each permit can exceed the
     /// limit.
     pub async fn compute(
         self,
@@ -91,7 +92,8 @@ impl Admitted {
     }
 }
 
-/// Waits for room, and then is like [`Admitted::compute`]. For work that holds no records, or cannot be repeated.
+/// Waits until the budget is no longer full, and then builds the reply with [`Admitted::compute`]. For work that holds
+/// no records, or cannot be repeated.
 pub async fn compute_reply(
     write: impl FnOnce(&mut Reply) + Send + 'static,
     limits: &ReplyLimits<'_>,
@@ -106,8 +108,8 @@ pub async fn compute_reply(
     }
 }
 
-/// Appends encoded replies. Long ones are not copied if they are the first, and otherwise other tasks get their turn
-/// between the parts of the copy.
+/// Appends encoded replies. If `reply` is empty, a long buffer is adopted without a copy where possible. Otherwise it
+/// is copied in parts, and the task yields after each part.
 pub(crate) async fn append_long(reply: &mut Reply, bytes: BytesMut) {
     if bytes.len() <= PART_BYTES {
         return reply.append_raw(&bytes);

@@ -7,11 +7,13 @@ use kvorum_runtime::ledger::Reservation;
 
 use crate::clients::{Account, ReadReservation, Refusal, Shortage};
 
-/// More strings take a worker too long to set up, so their job fetches them on its own thread.
+/// The most cold strings that are fetched ahead. Setting up more reads would occupy an async worker for too long, so
+/// the job then fetches its strings on its own thread.
 const PLACE_COUNT_MAX: usize = 2048;
 
-/// Fetches together what the first of these jobs need, up to about one batch. The first job has cold strings, and gets
-/// an error if the node has no memory for them. A large fetch returns the grant for its reply.
+/// Fetches the cold strings of the leading jobs together, up to about `FETCHED_BYTES_AT_ONCE`. The first job must have
+/// cold strings, and is replaced by an error reply if the node has no memory for them. A large fetch returns the
+/// reservation for its reply.
 pub(super) async fn fetch_ahead(
     jobs: &mut [impl AsMut<Job>],
     reserved: Option<ReadReservation>,

@@ -19,13 +19,13 @@ use crate::session::stream::WriteHalf;
 
 /// Reply bytes that may wait on a node without `maxmemory-clients`, all connections together.
 const NODE_BYTES_MAX: usize = 1 << 30;
-/// What may wait for each connection even on a node that is at its limit.
+/// The reply bytes that may wait for each connection, even on a node that is at its limit.
 const ASSURED_BYTES: usize = 64 << 10;
-/// A reply up to this size is never refused for lack of room.
+/// A reply up to this size is never refused for lack of memory.
 const SMALL_BYTES: usize = 1 << 20;
-/// Of the replies of one batch, what is made before some of it is sent.
+/// How many bytes of a batch's replies are assembled before they are sent.
 const PART_BYTES: usize = 256 << 10;
-/// Parts that wait are at least that large.
+/// The smallest capacity of a buffer of waiting replies, so that small replies share an allocation.
 const SMALL_PART_BYTES: usize = 16 << 10;
 /// A reply buffer larger than this is given back after use. Buffers double as they grow.
 const KEPT_BYTES_MAX: usize = 128 << 10;
@@ -38,17 +38,17 @@ pub struct Output<'a> {
     /// Replies of earlier pipelines that the socket has not taken yet. They are kept in parts, because a single buffer
     /// would be copied each time it grew.
     waiting: VecDeque<Part>,
-    /// How much of the first part was sent. Its memory is freed only when all of it is.
+    /// How much of the first part was sent. The part's memory is freed only when all of it has been sent.
     sent_bytes: usize,
     waiting_bytes: usize,
-    /// `waiting_bytes`' share of the node's total.
+    /// The value of `waiting_bytes` that was last added to `node_bytes`.
     counted: usize,
     node_bytes: &'a AtomicUsize,
     client: &'a Client,
     pub written_bytes: u64,
-    /// How many of `written_bytes` the account knows as progress.
+    /// How many of `written_bytes` have been reported to the account as progress.
     noted_bytes: u64,
-    /// `written_bytes` when other tasks last had their turn.
+    /// The value of `written_bytes` when this task last yielded.
     yielded_bytes: u64,
     is_socket_limited: bool,
 }
@@ -92,7 +92,7 @@ impl<'a> Output<'a> {
         &self.client.account
     }
 
-    /// Puts all pushes that have arrived ahead of the next reply. § Only between two replies.
+    /// Puts all pushes that have arrived ahead of the next reply. § Call this only between two replies.
     #[inline]
     pub fn take_pushes(&mut self, mailbox: &Mailbox) {
         if !mailbox.is_empty() {
@@ -109,7 +109,8 @@ impl<'a> Output<'a> {
     }
 
     /// Takes a part of the client's pushes if the socket has taken all earlier output. Until then they stay in the
-    /// mailbox, where large ones share their memory with other clients'. § Only between two replies.
+    /// mailbox, where large ones share their memory with other clients' mailboxes. § Call this only between two
+    /// replies.
     pub fn take_some_pushes(&mut self, client: &Client) {
         if self.waiting.is_empty() {
             if let Some(large) = client.mailbox.take_until_large(&mut self.reply, PART_BYTES) {
@@ -153,7 +154,7 @@ impl<'a> Output<'a> {
         }
     }
 
-    /// Takes the pipeline's replies back if they are these, and all that is unsent.
+    /// Removes the unsent output if it is exactly `replies`, all from the current pipeline. Returns whether it did.
     pub fn withhold(&mut self, replies: &[u8]) -> bool {
         let is_all = self.waiting.is_empty() && self.reply.buffer()[..] == *replies;
         if is_all {
@@ -205,7 +206,8 @@ impl<'a> Output<'a> {
         }
         let has_grown = self.waiting_bytes > self.counted;
         self.recount();
-        // § Small replies never wait, so very many clients that read nothing could pass the limit before their review.
+        // § Small replies never wait, so very many clients that read nothing could pass the limit before the next
+        // review in `clients/budget/eviction.rs`.
         let (budget, is_small) = (self.account().budget(), self.waiting_bytes <= SMALL_BYTES);
         if has_grown && is_small && budget.is_exceeded() && budget.pool.is_endangered_by(self.waiting_bytes) {
             tracing::info!(client = %self.client.addr, "closing a client whose unread replies do not fit in memory");
@@ -214,11 +216,12 @@ impl<'a> Output<'a> {
         Ok(())
     }
 
-    /// § Replies that wait must not hold on to a much larger buffer, which one that was refused or muted has left.
+    /// Takes the pipeline's replies out of their buffer. § Waiting replies must not keep a much larger buffer alive. A
+    /// reply that was refused, or muted by CLIENT REPLY, can leave such a buffer behind.
     fn take_reply(&mut self) -> BytesMut {
         let part = self.reply.take();
         let spare_bytes = self.reply.buffer().capacity();
-        // The spare room would keep the whole allocation alive after the part is sent.
+        // The spare capacity would keep the whole allocation alive after the part is sent.
         if part.len() + spare_bytes > KEPT_BYTES_MAX {
             *self.reply.buffer_mut() = BytesMut::new();
         }
@@ -233,7 +236,7 @@ impl<'a> Output<'a> {
         self.waiting_bytes += part.len();
         match self.waiting.back_mut() {
             Some(Part::Own(last)) if last.capacity() - last.len() >= part.len() => last.extend_from_slice(&part),
-            // With room for what comes next, or a pipeline's small replies would each have their own.
+            // Leave space for later replies, or each of a pipeline's small replies would have its own allocation.
             _ if part.len() < SMALL_PART_BYTES => {
                 let mut has_spare = BytesMut::with_capacity(SMALL_PART_BYTES);
                 has_spare.extend_from_slice(&part);
@@ -301,7 +304,7 @@ impl<'a> Output<'a> {
         }
     }
 
-    /// Appends as much of a batch's replies as is made at a time; mostly all.
+    /// Appends a batch's replies until the buffer holds one part (`PART_BYTES`). Usually all of them fit.
     pub fn append(&mut self, rest: &mut Rest<'_>) {
         let part_bytes = self.account().budget().part_bytes(PART_BYTES);
         while !rest.is_empty() && self.reply.len() < part_bytes {
@@ -322,7 +325,8 @@ impl<'a> Output<'a> {
     }
 
     /// Sends until the next part of a long reply may be copied. That is when the socket has taken all earlier parts,
-    /// unless further requests wait: those run as long as there is room, whether or not the client reads. Cancel-safe.
+    /// unless further requests wait: those run as long as the output is within its limits, whether or not the client
+    /// reads. Cancel-safe.
     pub async fn pace(&mut self, bytes_max: usize) -> io::Result<()> {
         self.send()?;
         let account = self.account();
@@ -340,7 +344,7 @@ impl<'a> Output<'a> {
         self.make_room(bytes_max).await
     }
 
-    /// Sends until there is room again. Cancel-safe.
+    /// Sends until the unsent output is within its limits again. Cancel-safe.
     ///
     /// § A client's unread output may grow to the limit, and building a gigabyte takes seconds. So this yields after
     /// each part, which lets heartbeats, peers and other tasks run.
@@ -381,7 +385,8 @@ pub fn whole_reply_bytes_max(limits: &ReplyLimits<'_>) -> usize {
     growing_reply_bytes_max(&Reply::default(), limits)
 }
 
-/// The same for a reply under way. Its meter bounds its memory, unless large values have yet to be copied in.
+/// Like [`whole_reply_bytes_max`], for a reply that is being built. The reply's meter bounds its memory, unless large
+/// values have yet to be copied in.
 pub(crate) fn growing_reply_bytes_max(reply: &Reply, limits: &ReplyLimits<'_>) -> usize {
     let left = NODE_BYTES_MAX.saturating_sub(limits.output_bytes.load(Ordering::Relaxed));
     let is_copied = reply.meter().is_none() || reply.first_large().is_some();
@@ -392,7 +397,7 @@ pub(crate) fn growing_reply_bytes_max(reply: &Reply, limits: &ReplyLimits<'_>) -
 /// Ends when the client has closed its side.
 ///
 /// Requests that were not read yet keep a socket readable. A wait for priority data, which is never registered, ends
-/// only on the close. § So a closed waiter leaves its queue before it can take an element.
+/// only on the close. § So a blocked client that has closed leaves its queue before it can take an element.
 #[cfg(target_os = "linux")]
 async fn hung_up(stream: &WriteHalf<'_>) {
     let _closed_or_failed = stream.ready(Interest::PRIORITY).await;

@@ -3,8 +3,8 @@
 //! Replies come from two kinds of buffers: the connection's own reply buffer, where local reads and errors are written
 //! as they are found, and the buffers that groups filled while they applied chunks. A batch of local replies only is in
 //! order as it stands; otherwise everything from the first reply that is out of place is copied once, as are large
-//! values. The copy is made a part at a time (`output.rs`), because the total may be more than the connection has room
-//! for.
+//! values. The copy is made a part at a time (`output.rs`), because the total may exceed the memory that the connection
+//! may hold.
 
 use bytes::BytesMut;
 use kvorum_protocol::{Cursor, Replies, Reply};
@@ -117,8 +117,8 @@ impl Rest<'_> {
     }
 }
 
-/// Whether a buffer may become the connection's own. One that is mostly spare room is copied whole if the socket does
-/// not take it at once, so a long one has to be copied in parts instead.
+/// Whether a buffer may become the connection's own. A buffer that is mostly spare capacity is copied whole if the
+/// socket does not take it at once, so a long one has to be copied in parts instead.
 pub(super) fn may_adopt(buffer: &BytesMut) -> bool {
     buffer.len() <= COPIED_AT_ONCE_MAX || buffer.capacity() <= 3 * buffer.len()
 }

@@ -1,4 +1,5 @@
-//! What a connection has queued since MULTI, and the keys that it watches. `server/execute/pipeline/mixed_run.rs` runs them.
+//! What a connection has queued since MULTI, and the keys that it watches. `server/execute/pipeline/mixed_run.rs` runs
+//! them.
 
 use std::collections::HashSet;
 use std::sync::Arc;

@@ -26,7 +26,7 @@ use crate::scripts::{Functions, RunningScripts, ScriptFlushes};
 use crate::search::{SearchFigures, Searches};
 use crate::stats::{HotKeys, Latency, LatencyEvent, Rates, SlowLog, Stats, Totals, UsageFigures};
 
-/// Long computations at a time on a node, all clients together: each may take half a gigabyte.
+/// How many long computations run at a time on a node, for all clients together. Each may take half a gigabyte.
 const COMPUTING_MAX: usize = 2;
 const SCRIPTS_WITHOUT_KEYS_MAX: usize = 4;
 /// Slot notifications kept for clients that read slowly. Beyond this many, such a client misses the oldest.
@@ -38,13 +38,13 @@ pub struct Shared {
     pub local: Arc<LocalNode>,
     /// The same as `local.control`, under its released name.
     pub replication: Arc<ControlPlane>,
-    /// As resolved at start.
+    /// The configuration as it was resolved at start.
     pub config: Config,
-    /// What CONFIG SET has made of it.
+    /// The current settings, including the changes made by CONFIG SET.
     pub parameters: Arc<ConfigTable>,
     /// The file that the node was started with, if any.
     pub config_file: Option<PathBuf>,
-    /// Held while the file is being rewritten.
+    /// Held while the configuration file is being rewritten.
     pub rewriting: Mutex<()>,
     pub clients: Clients,
     pub users: Users,
@@ -52,8 +52,9 @@ pub struct Shared {
     pub tracker: Tracker,
     pub pubsub: Subscriptions,
     pub monitors: Monitors,
-    /// The two ends of the feeds between nodes in plain mode.
+    /// This node's end of the feeds that it opens at its peers in plain mode; see `server/pubsub/feeds/`.
     pub relay: Arc<Relay>,
+    /// This node's end of the feeds that its peers open here.
     pub remote_listeners: Arc<RemoteListeners>,
     pub stats: Stats,
     pub rates: Rates,
@@ -79,7 +80,7 @@ pub struct Shared {
     pub purge_requested: AtomicBool,
     /// Permits for long computations.
     pub computing: Arc<Semaphore>,
-    /// Permits for scripts without keys. Those with keys run one at a time in each group.
+    /// Permits for scripts without keys. Scripts with keys run one at a time in each group.
     pub scripting: Arc<Semaphore>,
     /// Pushes for the clients that asked for them; see `server/resharding/notifications.rs`.
     pub notifications: broadcast::Sender<Bytes>,
@@ -89,7 +90,7 @@ pub struct Shared {
     pub output_bytes: AtomicUsize,
     /// Set by SHUTDOWN; the node's main task watches it.
     pub stop_requested: watch::Sender<bool>,
-    /// Set by CLUSTER MEET: this node, alone and empty, is to join the cluster there.
+    /// Set by CLUSTER MEET: this node, alone and empty, is to join the cluster at the given address.
     pub meeting: watch::Sender<Option<Meeting>>,
     pub started: (Boottime, Timestamp),
     /// Memory in use before the first client came.
@@ -104,7 +105,7 @@ pub struct Shared {
 #[derive(Debug)]
 pub struct Meeting {
     pub address: Address,
-    /// The connection of a client that has yet to be told what came of it.
+    /// The connection of the client that sent CLUSTER MEET, if it still waits for the reply.
     pub asker: Option<std::net::TcpStream>,
 }
 
@@ -190,7 +191,7 @@ impl Shared {
         }
     }
 
-    /// Called every second: takes the sample behind INFO's rates.
+    /// Called every second: takes the sample from which INFO's rates are computed.
     pub fn sample_rates(&self) {
         let load = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
         let (peer_read_bytes, peer_written_bytes) = self.local.peer_bytes();
@@ -209,7 +210,7 @@ impl Shared {
         self.searches.figures(&self.local.control)
     }
 
-    /// Sets the gauges that are a state rather than an event.
+    /// Sets the gauges that are sampled from the node's state rather than updated by events.
     pub fn sample_metrics(&self) {
         self.stats.sample();
         let (node, control) = (&self.stats.node, &self.local.control);

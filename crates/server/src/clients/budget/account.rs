@@ -1,4 +1,4 @@
-//! What each client holds of the node's budget, and the wait for room in it. Hot path.
+//! Counts the memory that each client holds in the node's budget, and makes clients wait while it is full. Hot path.
 //!
 //! § Small requests and replies never wait, so a slow reader cannot delay them. They touch no counter that clients
 //! share, unless the socket is full.
@@ -18,11 +18,13 @@ use parking_lot::Mutex;
 
 use crate::clients::budget::pool::{MemoryPool, Use};
 
-/// A smaller reply needs no room in the budget before it is built.
+/// Replies of at least this size must be admitted by the budget. Smaller replies never wait for it.
 pub const ADMITTED_BYTES_MIN: usize = 256 << 10;
 
+/// The reply bytes that a client may hold without waiting when memory is tight; see [`Budget::part_bytes`].
 const TIGHT_PART_BYTES: usize = 16 << 10;
-/// How often a client that waits for room looks again, and how often a crowded node reviews its clients.
+/// How often a client that waits for memory checks again. It is also the time between the reviews in `eviction.rs`
+/// while the budget is crowded.
 pub(super) const CROWDED_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The address and length of a stored value, or of a piece of one.
@@ -34,22 +36,24 @@ pub struct Budget {
     parameters: Option<Arc<ConfigTable>>,
     pub(crate) pool: MemoryPool,
     bytes: AtomicUsize,
-    /// The sum of the grants in `requests.rs`.
+    /// The sum of the requests' reservations; see `requests.rs`.
     pub(super) reserved_bytes: AtomicUsize,
-    /// The responses that wait for a link; see `responses.rs`.
+    /// The bytes of the responses that are queued on connections to peers; see `responses.rs`.
     pub(super) response_bytes: Arc<AtomicUsize>,
     /// Mailboxes keep their own sum; see `Mailbox::new`.
     pub mailbox_bytes: Arc<AtomicUsize>,
     /// The number of clients whose unsent replies refer to each value.
     pins: Mutex<HashMap<Extent, usize>>,
-    /// The bytes for which no client has to wait, as of the last review in `eviction.rs`.
+    /// The bytes of the clients that are exempt from the limit, as of the last review in `eviction.rs`. No client has
+    /// to wait because of these bytes.
     pub(super) exempt_bytes: AtomicUsize,
     /// The bytes of parked remote sessions, as of the same review.
     pub(super) parked_bytes: AtomicUsize,
-    /// Whether any client has waited for room since that review.
+    /// Whether any client has waited for the budget since that review.
     pub(super) is_contended: AtomicBool,
-    /// A large reply is being built, and the room that it waits for; see `meter.rs`.
+    /// Whether a large reply is being built. Only one may grow at a time; see `meter.rs`.
     pub(super) is_building: AtomicBool,
+    /// The size that this large reply is waiting to grow to, or 0 if it is not waiting.
     pub(super) wanted_bytes: AtomicUsize,
 }
 
@@ -60,7 +64,7 @@ pub enum Buffer {
     Requests,
     /// Requests that were read while the connection was paused.
     ReadAhead,
-    /// Room for a reply that is about to be built.
+    /// Memory set aside for a reply that is about to be built.
     Reserved,
     /// A reply that is being built on another thread.
     Building,
@@ -70,7 +74,7 @@ pub enum Buffer {
     Output,
 }
 
-/// Whose turn it is.
+/// Whether the node is waiting for the client, or the client for the node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Activity {
     /// The node waits for the client to send, or to read.
@@ -79,7 +83,7 @@ pub enum Activity {
     Served,
     /// The node runs nothing further until the client reads.
     Paused,
-    /// A remote session's reply waits for room at the origin.
+    /// A remote session's reply waits for memory at the origin.
     Parked,
 }
 
@@ -91,27 +95,29 @@ pub struct Account {
     buffers: [AtomicUsize; 6],
     pinned_bytes: AtomicUsize,
     _counted: Option<CountedConnection>,
-    /// The grant for its request, and what that request takes of its lane; see `requests.rs`.
+    /// The size of the reservation for the client's request; see `requests.rs`.
     pub(super) reserved_bytes: AtomicUsize,
+    /// The bytes that this request occupies in its lane.
     pub(super) placed_bytes: AtomicUsize,
-    /// The size of a reply that was discarded for lack of room.
+    /// The size of a reply that was discarded for lack of memory.
     deferred_bytes: AtomicUsize,
     has_lacked_memory: AtomicBool,
     activity: AtomicU8,
-    /// The client has sent further requests, which wait behind the reply that is being sent.
+    /// The client has sent further requests, which are answered after the reply that is being sent.
     pub has_backlog: AtomicBool,
     /// The bytes of progress since the last review.
     pub(super) moved_bytes: AtomicU64,
-    /// The client need not wait for room; see `eviction.rs`.
+    /// The client need not wait for the budget, even if it is full; see `eviction.rs`.
     pub(super) has_priority: AtomicBool,
-    /// It is the largest client that makes progress.
+    /// The client is the largest that makes progress, so its bytes do not count towards the limit.
     pub(super) is_exempt: AtomicBool,
     /// Since the last review, the node has refused to read what the client is sending.
     pub(super) was_held_back: AtomicBool,
-    /// How many of the client's calls wait for another node, and how many of its replies wait for room here.
+    /// How many of the client's calls wait for another node.
     pub(super) peer_waits: AtomicUsize,
+    /// How many of the client's replies wait for memory on this node.
     pub(super) memory_waits: AtomicUsize,
-    /// One of those replies may go on; see `eviction.rs`.
+    /// One of the waiting replies may proceed although the budget is full; see `eviction.rs`.
     pub(super) has_pass: AtomicBool,
 }
 
@@ -136,7 +142,8 @@ impl Budget {
         self.bytes.load(Relaxed) + self.mailbox_bytes.load(Relaxed)
     }
 
-    /// What is neither stored data nor covered by a request's grant, half of which is for a copy.
+    /// The clients' bytes that the ledger does not know of otherwise. This excludes stored values, and the request
+    /// buffers that reservations cover. A buffer is half of its reservation; the other half is for the request's copy.
     pub(super) fn unreserved_bytes(&self) -> usize {
         let pinned_bytes: usize = self.pins.lock().keys().map(|(_, bytes)| bytes).sum();
         self.bytes().saturating_sub(pinned_bytes + self.reserved_bytes.load(Relaxed) / 2)
@@ -157,30 +164,31 @@ impl Budget {
         self.bytes() > self.bytes_max()
     }
 
-    /// How much of its replies a client may hold without waiting: `usual_bytes`, or less if very many clients would
-    /// take all that a full node has.
+    /// How many reply bytes a client may hold without waiting. This is `usual_bytes`, or less when memory is tight,
+    /// because very many clients could otherwise take all the free memory of a full node.
     #[inline]
     pub fn part_bytes(&self, usual_bytes: usize) -> usize {
         if self.pool.is_tight() && self.bytes() > self.pool.share_bytes() / 2 { TIGHT_PART_BYTES } else { usual_bytes }
     }
 
-    /// Whether a connection may read much of a pipeline at once, which takes no grant.
+    /// Whether a connection may read a large part of a pipeline at once. Such a read takes no reservation.
     pub fn may_gather(&self) -> bool {
         self.bytes() <= self.pool.share_bytes() / 4
     }
 
-    /// § The clients are beyond their share and the node has nothing to spare, so no exemption holds.
+    /// § True if the clients exceed their share and the node has no spare memory. No exemption holds then.
     pub fn is_exhausted(&self) -> bool {
         self.bytes() > self.pool.share_bytes() && self.pool.spare_bytes() == 0
     }
 
-    /// Waits for a grant. `None` if the node has no memory for it. Cancel-safe.
+    /// Waits for a reservation of `bytes`. `None` if the node has no memory for it. Cancel-safe.
     pub(super) async fn reserve(&self, bytes: usize, purpose: Use) -> Option<Reservation> {
         let mut reservation = self.pool.new_reservation();
         self.pool.resize(&mut reservation, bytes as u64, self.allowed(purpose)).await.then_some(reservation)
     }
 
-    /// Like [`Self::reservation`], for copies that the caller makes at once. Small ones may use the reserve.
+    /// Like [`Self::reserve`], for copies that the caller makes at once, so no reservation is kept. Small copies may
+    /// use the node's reserve.
     pub(crate) async fn admit_copies(&self, bytes: usize, purpose: Use) -> Result<(), WireError> {
         let is_admitted = bytes < ADMITTED_BYTES_MIN
             || Box::pin(self.reserve(bytes, purpose)).await.is_some()
@@ -188,8 +196,8 @@ impl Budget {
         if is_admitted { Ok(()) } else { Err(WireError::NoMemoryLeft) }
     }
 
-    /// Like [`Self::reservation`], for the reply of a write. § Pops are how a full node is emptied, so they leave no
-    /// margin, and use a part of the reserve if waiting has not helped.
+    /// Like [`Self::reserve`], for the reply of a write. § Pops are how a full node is emptied, so they need not leave
+    /// the pool's margin free, and they use a part of the node's reserve if waiting has not helped.
     pub(crate) async fn reserve_listed(&self, bytes: usize) -> Option<Reservation> {
         let mut reservation = self.pool.new_reservation();
         if reservation.try_resize(bytes as u64) {
@@ -198,7 +206,7 @@ impl Budget {
         self.reserve(bytes, Use::Write).await.or_else(|| self.reserve_for_pop_at_once(bytes))
     }
 
-    /// What is left to [`Self::reserve_listed`] when it can wait no longer.
+    /// The fallback of [`Self::reserve_listed`]: does not wait, and may use a part of the node's reserve.
     pub(crate) fn reserve_for_pop_at_once(&self, bytes: usize) -> Option<Reservation> {
         let mut reservation = self.pool.new_reservation();
         let of_reserve = || self.reservation_from_reserve(bytes).filter(|_| bytes as u64 <= self.pool.least_bytes());
@@ -255,15 +263,16 @@ impl Account {
         self.buffers[buffer as usize].fetch_add(bytes, Relaxed);
     }
 
-    /// The bytes may have been released with all others already.
+    /// Saturates at zero, because [`Self::release_replies`] or [`Self::release_all`] may have released the bytes
+    /// already.
     pub(super) fn subtract(&self, buffer: Buffer, bytes: usize) {
         let less = |before: usize| Some(before.saturating_sub(bytes));
         let (Ok(before) | Err(before)) = self.buffers[buffer as usize].fetch_update(Relaxed, Relaxed, less);
         self.budget.bytes.fetch_sub(before.min(bytes), Relaxed);
     }
 
-    /// Counts `replies` in place of all that were admitted. A stored value counts once for the node, however many
-    /// clients' replies refer to it.
+    /// Counts the actual size of `replies`, replacing the sizes that were counted when replies were admitted. A stored
+    /// value counts once for the node, however many clients' replies refer to it.
     pub fn hold<'r>(&self, replies: impl Iterator<Item = &'r Replies> + Clone) -> Pinned<'_> {
         let values = replies.clone().flat_map(Replies::shared_values);
         let extents: BTreeSet<Extent> = values.map(|value| (value.as_ptr().addr(), value.len())).collect_tree();
@@ -288,7 +297,7 @@ impl Account {
         self.has_lacked_memory.store(false, Relaxed);
     }
 
-    /// To be called when the client has gone, since others may still hold a reference to it.
+    /// To be called when the client has gone, since other tasks may keep the account alive.
     pub fn release_all(&self) {
         let bytes = self.buffers.iter().map(|bytes| bytes.swap(0, Relaxed)).sum();
         self.budget.bytes.fetch_sub(bytes, Relaxed);
@@ -315,14 +324,14 @@ impl Account {
         }
     }
 
-    /// To be kept while the client waits for another node's response.
+    /// Returns a guard that the caller keeps while the client waits for another node's response.
     #[inline]
     pub(crate) fn await_peer(&self) -> Wait<'_> {
         Wait::begin(&self.peer_waits)
     }
 
-    /// Waits only for `maxmemory-clients`. § A request has a grant of its own, so that writes do not wait behind unread
-    /// replies on a full node. Cancel-safe.
+    /// Waits until more of a request may be read. Only `maxmemory-clients` applies, not the pool's lower limit. § A
+    /// request has its own reservation, so that writes on a full node do not wait for unread replies. Cancel-safe.
     pub async fn wait_to_read(&self) {
         while !self.is_within(self.budget.configured_bytes()) {
             self.budget.is_contended.store(true, Relaxed);
@@ -330,8 +339,9 @@ impl Account {
         }
     }
 
-    /// Waits until more of a paused client's pipeline may be read. § Such a client cannot read before it has sent all,
-    /// so the wait does not count against it, and the exempt client goes on. Cancel-safe.
+    /// Waits until more of a paused client's pipeline may be read. § Such a client may not read replies until it has
+    /// sent its whole pipeline. So the wait does not count against its deadline, and the exempt client does not wait
+    /// unless the budget is exhausted. Cancel-safe.
     pub async fn wait_to_read_ahead(&self) {
         while (!self.has_capacity() && !self.is_exempt.load(Relaxed)) || self.budget.is_exhausted() {
             self.budget.is_contended.store(true, Relaxed);
@@ -340,23 +350,23 @@ impl Account {
         }
     }
 
-    /// Waits until a reply of this size may be built, and counts it. The grant is for so many `copies` of it. `None` if
-    /// the node has no memory for them. Cancel-safe.
+    /// Waits until a reply of this size may be built, and counts the reply. The reservation covers `copies` times its
+    /// size. `None` if the node has no memory for them. Cancel-safe.
     pub(crate) async fn admit(&self, bytes: usize, copies: usize) -> Option<Reservation> {
         if bytes < ADMITTED_BYTES_MIN {
             return Some(self.budget.pool.new_reservation());
         }
         self.wait_for_memory().await;
         self.add(Buffer::Replies, bytes);
-        // The reply may be that of a committed write.
+        // Fall back on the node's reserve, because the reply may belong to a committed write.
         self.budget
             .reserve(copies * bytes, Use::Other)
             .await
             .or_else(|| self.budget.reservation_from_reserve(copies * bytes))
     }
 
-    /// For a request that has found the node short of memory. True the first time: the caller then discards its work,
-    /// and tries again after [`Self::reserve_deferred`].
+    /// Records that a request has found the node short of memory. True the first time: the caller then discards its
+    /// work, and tries again after [`Self::reserve_deferred`].
     pub fn defer(&self) -> bool {
         let is_first = !self.has_lacked_memory.swap(true, Relaxed);
         if is_first {
@@ -370,7 +380,7 @@ impl Account {
         self.has_lacked_memory.load(Relaxed)
     }
 
-    /// Counts a reply whose size was unknown until it was built. False if there is no room: the caller then discards
+    /// Counts a reply whose size was unknown until it was built. False if the budget is full: the caller then discards
     /// the reply, and builds it again after [`Self::reserve_deferred`].
     pub fn try_admit(&self, bytes: usize) -> bool {
         if bytes < ADMITTED_BYTES_MIN {
@@ -385,13 +395,13 @@ impl Account {
         true
     }
 
-    /// Waits for room for the reply that `try_admit` has refused, so that the next try succeeds. False if there is
-    /// none.
+    /// Waits for memory for the reply that `try_admit` has refused, so that the next try succeeds. False if no reply
+    /// was deferred.
     pub async fn reserve_deferred(&self) -> bool {
         let bytes = self.deferred_bytes.swap(0, Relaxed);
         if bytes > 0 {
             if self.has_lacked_memory.load(Relaxed) {
-                // Its need is unknown, so it waits until the node is no longer low on memory.
+                // The request's need is unknown, so it waits until the node is no longer low on memory.
                 self.budget.reserve((self.budget.pool.ledger.working_bytes() / 2) as usize, Use::Other).await;
             }
             self.wait_for_memory().await;
@@ -400,7 +410,7 @@ impl Account {
         bytes > 0
     }
 
-    /// The client has read so many bytes of a backlog, or sent so many of a large request.
+    /// Records progress: the client has read `bytes` of its waiting replies, or sent `bytes` of a large request.
     pub fn note_progress(&self, bytes: u64) {
         self.moved_bytes.fetch_add(bytes, Relaxed);
     }
@@ -410,7 +420,7 @@ impl Account {
         self.activity.load(Relaxed) == activity as u8
     }
 
-    /// Only for the client's own task.
+    /// Sets the activity until the guard is dropped. Only the client's own task may call this.
     #[inline]
     pub fn enter(&self, activity: Activity) -> ActivityGuard<'_> {
         let before = self.activity.load(Relaxed);

@@ -6,8 +6,8 @@
 //! § The largest client that makes progress is exempt from the limit. A request or reply of any size therefore gets
 //! through, and one slow reader keeps no other client waiting.
 //!
-//! § While the node itself is short of memory, writes wait for what stalled clients hold. Those are then closed after
-//! `STALL_MAX`, whatever their deadlines and exemptions.
+//! § While the node itself is short of memory, writes wait for the memory that stalled clients hold. Those clients are
+//! then closed after `STALL_MAX`, whatever their deadlines and exemptions.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -26,26 +26,28 @@ use crate::stats::Stats;
 const CALM_INTERVAL: Duration = Duration::from_millis(100);
 /// How long a client may take to begin reading.
 const GRACE: Duration = Duration::from_secs(2);
-/// Earlier progress does not count, because the kernel's buffers take megabytes from a client that reads nothing.
+/// Progress does not count for this long after the node begins to wait for a client, because the kernel's buffers
+/// accept megabytes even if the client reads nothing.
 const SETTLING: Duration = Duration::from_millis(500);
 /// How long a client that has made progress may pause.
 const PAUSE_MAX: Duration = Duration::from_secs(10);
-/// The least progress that is asked of a client while others wait for room.
+/// The slowest rate of progress that a client is allowed while other clients wait for memory.
 const BYTES_PER_SECOND_MIN: u64 = 1 << 20;
-/// How far a client may fall behind that rate on a node that is short of memory.
+/// How far a client may fall behind `BYTES_PER_SECOND_MIN` on a node that is short of memory.
 const STALL_MAX: Duration = Duration::from_millis(500);
-/// How long the client with priority may wait for another node before one reply gets a pass.
+/// How long the client with priority may wait for another node before one waiting reply gets a *pass*: permission to
+/// proceed although the budget is full.
 const PASS_INTERVAL: Duration = Duration::from_millis(100);
-/// Stalled clients may keep this part of the working room.
+/// On a node that is short of memory, stalled clients together may keep the working memory divided by this.
 const STALLED_PART: u64 = 16;
-/// What the kernel may queue for one client of a full node.
+/// The most unsent bytes that the kernel may queue for one client when memory is tight.
 pub const SOCKET_BYTES: usize = 256 << 10;
 
 #[derive(Debug, Default)]
 pub struct Eviction {
-    /// As of the last review, the largest first.
+    /// The clients that held memory at the last review, the largest first.
     holders: Vec<Holder>,
-    /// Shows the ledger the buffers that have no grants of their own.
+    /// Records in the ledger the client buffers that have no reservations of their own.
     recorded: Option<Reservation>,
     /// Since when the client with priority has waited for another node, or since the last pass.
     stuck_since: Option<Instant>,
@@ -55,7 +57,7 @@ pub struct Eviction {
 struct Holder {
     client: Arc<Client>,
     bytes: usize,
-    /// Its progress since the review before.
+    /// The client's progress since the previous review.
     moved_bytes: u64,
     /// Since when the node has been waiting for the client.
     since: Instant,
@@ -99,8 +101,9 @@ impl Eviction {
         let first = first.filter(|_| bytes_of(&Holder::has_unread) <= bytes_max / 4);
         protected.iter().chain(first).for_each(|holder| holder.client.account.has_priority.store(true, Relaxed));
 
-        // § That client may hold one group's reply and wait for another's leader, whose room is taken by replies that
-        // wait for room here. So those go on one by one, as far as the ledger allows.
+        // § The client with priority may hold one group's reply while it waits for another group's leader. That
+        // leader's budget may in turn be full of replies that wait for memory on this node. To break the cycle, the
+        // waiting replies get a pass one at a time, as far as the ledger allows.
         let is_stuck = first.is_some_and(|holder| holder.client.account.peer_waits.load(Relaxed) > 0);
         self.stuck_since = is_stuck.then(|| self.stuck_since.unwrap_or(now));
         if self.stuck_since.take_if(|since| now >= *since + PASS_INTERVAL).is_some() {
@@ -123,6 +126,7 @@ impl Eviction {
         if is_crowded { CROWDED_INTERVAL } else { until_tick(CALM_INTERVAL) }
     }
 
+    /// Closes stalled clients, except for the smallest, which together may keep a little memory (`STALLED_PART`).
     /// CLIENT NO-EVICT protects a client until the clients have taken all that the node can spare.
     fn close_stalled(&self, balance: Balance, now: Instant, clients: &Clients, stats: &Stats) {
         let is_exhausted = clients.budget.is_exhausted();
@@ -165,7 +169,8 @@ impl Eviction {
 }
 
 impl Holder {
-    /// Without a least rate, any progress is enough.
+    /// Extends the deadline by the time that the client's progress has earned. Without a minimum rate, any progress
+    /// earns `PAUSE_MAX`.
     fn extend_deadline(&mut self, bytes_per_second_min: Option<u64>, now: Instant) {
         let (account, moved_bytes) = (&self.client.account, self.moved_bytes);
         if account.was_held_back.swap(false, Relaxed) {

@@ -1,4 +1,5 @@
-//! A queue of requests that wait for their grants, and the bytes of those under way. `requests.rs` picks the lane.
+//! A queue of requests that wait for their reservations, and the bytes of the requests under way. `requests.rs` picks
+//! the lane.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -12,13 +13,15 @@ use tokio::time::Instant;
 
 use crate::clients::budget::pool::MemoryPool;
 
-/// Enough to keep the entries of several groups in flight. More would only pile up.
+/// The upper bound of a lane's *window*: the bytes of its requests that may be under way at once. This is enough to
+/// keep the entries of several groups in flight. Further requests would only wait in memory.
 pub(super) const WINDOW_BYTES_MAX: usize = 24 << 20;
+/// On a small node, the window is the working memory divided by this.
 const WINDOW_PART: u64 = 3;
-/// A lane may use this part of the working room whatever the other lanes hold.
+/// A lane may use the working memory divided by this, whatever the other lanes hold.
 const ASSURED_PART: u64 = 32;
-/// § If no request of a lane finishes for this long, its holders no longer count towards the window. Clients that send
-/// slowly, or whose group has no quorum, must not stop others while there is memory.
+/// § If no request of a lane finishes for this long, the requests under way no longer count towards the window. Clients
+/// that send slowly, or whose group has no quorum, must not stop others while there is memory.
 pub(super) const STALL_MAX: Duration = Duration::from_millis(500);
 
 #[derive(Debug, Default)]
@@ -29,10 +32,11 @@ struct Load {
     bytes: usize,
     stalled_bytes: usize,
     finished: Option<Instant>,
-    /// In the order of arrival, each with its bytes.
+    /// The waiting requests in order of arrival, each with its bytes.
     waiting: VecDeque<(Arc<Notify>, usize)>,
-    /// § The last request to leave was abandoned, as those of stalled clients are. The newest and the smallest request
-    /// then go first in turn, or they would wait while each client of a stalled crowd is let in and closed.
+    /// § True if the last request to leave was abandoned, as the requests of stalled clients are. The newest and the
+    /// smallest request then go first alternately. Otherwise they would wait while each of many stalled clients is
+    /// admitted and then closed.
     is_jammed: bool,
     prefers_smallest: bool,
 }
@@ -47,7 +51,7 @@ pub(super) enum Ending {
 }
 
 impl Lane {
-    /// A request of any size enters an empty lane. Cancel-safe.
+    /// Waits until the request may be read. A request of any size can enter an empty lane. Cancel-safe.
     pub async fn enter(&self, bytes: usize, pool: &MemoryPool) -> &Self {
         let (began, waiter) = (Instant::now(), Waiter(self, Arc::default()));
         self.0.lock().waiting.push_back((waiter.1.clone(), bytes));
@@ -87,7 +91,8 @@ impl Load {
     }
 
     fn try_enter(&mut self, bytes: usize, began: Instant, pool: &MemoryPool) -> bool {
-        // § All lanes have one share, or their requests would take the room that they need to be written.
+        // § All lanes together stay within the clients' share. Otherwise their requests would take the memory that is
+        // needed to write them.
         let is_assured = self.bytes == 0 || (self.bytes + bytes) as u64 <= pool.ledger.working_bytes() / ASSURED_PART;
         if !is_assured && pool.placed_bytes.load(Relaxed) + bytes > pool.share_bytes() {
             pool.is_awaited.store(true, Relaxed);

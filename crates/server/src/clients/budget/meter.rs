@@ -1,6 +1,7 @@
 //! Counts a computed reply under `maxmemory-clients` while it is built, since it can be far larger than its sources.
 //!
-//! § Only one large reply of a node grows at a time. Two that each held half of the budget would wait for each other.
+//! § Only one large reply of a node grows at a time. Two replies that each held half of the budget would wait for each
+//! other.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -15,24 +16,25 @@ use crate::clients::budget::account::{Buffer, CROWDED_INTERVAL};
 use crate::clients::budget::pool::PATIENCE;
 use crate::clients::client::Client;
 
-/// A reply is large above the budget divided by this.
+/// A reply is large if it exceeds the budget divided by this.
 const LARGE_PART: usize = 8;
 /// For this long a reply also waits for the client that is exempt from the limit, which usually reads quickly.
 const EXEMPT_WAIT_MAX: Duration = Duration::from_secs(2);
-/// After this long it goes on in any case, because it holds one of the threads that compute replies.
+/// After this long a reply stops waiting for other clients, because it holds one of the threads that compute replies.
 const WAIT_MAX: Duration = Duration::from_secs(10);
-/// Enough for stalled clients to be closed, and for free pages to be returned.
+/// How long a reply of more than half the working memory waits for free memory, unless spilling can free more. This is
+/// enough for stalled clients to be closed, and for free pages to be returned.
 const LARGE_WAIT_MAX: Duration = Duration::from_millis(700);
 
-/// One reply. Its bytes count until this is dropped.
+/// Meters one reply. The reply's bytes count in its client's account until the meter is dropped.
 #[derive(Debug)]
 pub struct Meter {
     client: Arc<Client>,
-    /// What is left of the grant of a read that was admitted with its size. § Such a read waits for no other client,
-    /// since the others may be waiting for the strings that it holds.
+    /// The unspent reservation of a read whose size was known when it was admitted. § Such a read waits for no other
+    /// client, since the others may be waiting for the strings that it holds.
     reservation: Option<Mutex<Reservation>>,
     has_turn: AtomicBool,
-    /// How often it has waited for other clients, in all its steps.
+    /// How many times this reply has slept for other clients, over all calls of `add`.
     rest_count: AtomicU32,
 }
 
@@ -46,7 +48,7 @@ impl Meter {
         }
     }
 
-    /// Takes as much of `bytes` as it can from the grant, and returns the rest.
+    /// Takes as much of `bytes` as it can from the reservation, and returns the rest.
     fn spend_reservation(&self, bytes: usize) -> usize {
         let Some(mut reservation) = self.reservation.as_ref().map(Mutex::lock) else { return bytes };
         let reserved_bytes = reservation.bytes();
@@ -84,7 +86,8 @@ impl ReplyMeter for Meter {
         }
         let (pool, mut waited) = (&account.budget().pool, Duration::ZERO);
         while bytes > pool.spare_bytes() || !pool.replies.add(bytes) {
-            // Writes would wait behind a reply that takes the working room by itself, unless the sweep makes more.
+            // A reply that takes over half of the working memory would hold up writes. So it gives up sooner, unless
+            // the sweep can free memory by spilling strings.
             let balance = pool.ledger.balance();
             let is_swept = balance.cold_capacity_bytes > 0 && balance.spilled.spillable_bytes > balance.working_bytes;
             if waited >= PATIENCE || (total as u64 > balance.working_bytes / 2 && !is_swept && waited >= LARGE_WAIT_MAX)

@@ -1,7 +1,7 @@
-//! What the node's ledger leaves to its clients.
+//! The part of the node's free memory that its clients may use, according to the ledger.
 //!
-//! § Clients' buffers leave room for the writes that would release them. Their *share* is half of what they could take
-//! before the node is low on memory, and even a single client leaves a margin.
+//! § Clients' buffers must leave memory free for the writes whose completion would release them. So their *share* is
+//! half of what they could take before the node is low on memory. Even a single client leaves a *margin* free.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -14,13 +14,14 @@ use tokio::time::Instant;
 
 use crate::clients::budget::reads::ReadQueues;
 
-/// The least share, and the margin, as a part of the working room.
+/// The working memory divided by this is both the smallest share and the margin.
 const LEAST_PART: u64 = 8;
-/// A larger share is not tight, however large the node is.
+/// Memory is *tight* if the share is below both the working memory and this size.
 const TIGHT_BYTES_MAX: u64 = 128 << 20;
-/// How long an asker waits for memory that may not come.
+/// How long a caller waits for a reservation when nothing suggests that memory will be freed.
 pub(super) const PATIENCE: Duration = Duration::from_secs(3);
-/// How long it waits for memory that only gaps and other grants take.
+/// The longest wait for a reservation. It applies while evictions or spilling free memory, and when only fragmentation
+/// and other reservations take the memory.
 pub(super) const WAIT_MAX: Duration = Duration::from_secs(30);
 
 #[derive(Debug)]
@@ -29,7 +30,7 @@ pub(crate) struct MemoryPool {
     pub replies: Arc<ReplyMemory>,
     pub(super) reads: ReadQueues,
     share_bytes: AtomicUsize,
-    /// The requests under way in all lanes.
+    /// The bytes of the requests under way in all lanes.
     pub(super) placed_bytes: AtomicUsize,
     is_tight: AtomicBool,
     /// Whether a client has waited for the ledger since the last review.
@@ -60,10 +61,10 @@ impl MemoryPool {
         pool
     }
 
-    /// Sets the share anew. The clients hold `held_bytes` now.
+    /// Recomputes the share. `held_bytes` is the memory that the clients hold now.
     pub(super) fn review(&self, held_bytes: usize) -> Balance {
         let balance = self.ledger.balance();
-        // § Grants may exceed the memory in use, so without this bound a larger share would raise the next one.
+        // § Reservations may exceed the memory in use, so without this bound a larger share would raise the next one.
         let beside_data = signed(balance.capacity_bytes + balance.working_bytes) - signed(balance.data_bytes);
         let available_bytes = (balance.free_bytes + signed(held_bytes as u64)).min(beside_data);
         let spare_bytes = available_bytes - signed(balance.working_bytes / 2);
@@ -88,7 +89,7 @@ impl MemoryPool {
         self.ledger.working_bytes() / LEAST_PART
     }
 
-    /// What a client may still take, beside the margin.
+    /// The bytes that a client may still reserve while leaving the margin free.
     pub fn spare_bytes(&self) -> usize {
         (self.ledger.balance().reservable_bytes() - signed(self.least_bytes())).max(0).unsigned_abs() as usize
     }
@@ -103,8 +104,8 @@ impl MemoryPool {
         Reservation::new(&self.ledger, Part::Clients)
     }
 
-    /// Like [`Self::resize`], for a deletion. § It is how a full store is emptied, so it leaves no margin and may use a
-    /// part of the reserve.
+    /// Like [`Self::resize`], for a deletion. § Deletions are how a full store is emptied, so they may use the margin
+    /// and a part of the node's reserve.
     pub(super) async fn resize_for_freeing(&self, reservation: &mut Reservation, bytes: u64, purpose: Use) -> bool {
         let give_up = Instant::now() + PATIENCE;
         while !reservation.try_resize_for_freeing(bytes) {
@@ -119,13 +120,13 @@ impl MemoryPool {
         true
     }
 
-    /// False, and nothing changes, if the grant would take of the margin.
+    /// Resizes without waiting. False, and nothing changes, if the reservation would grow into the margin.
     pub(super) fn try_resize(&self, reservation: &mut Reservation, bytes: u64) -> bool {
         bytes <= reservation.bytes() + self.spare_bytes() as u64 && reservation.try_resize(bytes)
     }
 
-    /// Waits until the grant has `bytes`. § False means that they can never fit, or that nothing is evicted for them.
-    /// Cancel-safe.
+    /// Waits until the reservation has `bytes`. § False means that the bytes can never fit, or that nothing is evicted
+    /// for them. Cancel-safe.
     pub(super) async fn resize(&self, reservation: &mut Reservation, bytes: u64, purpose: Use) -> bool {
         let began = Instant::now();
         let (mut give_up, mut least_data_bytes) = (began + PATIENCE, u64::MAX);
@@ -145,10 +146,11 @@ impl MemoryPool {
                 reservation.evict_for(0);
                 return false;
             }
-            // § Half of a growing grant has arrived, and the rest is given up for now. The ledger takes a promise to be
-            // in use, so that rest would hide as many gaps, which no pass would then close.
+            // § Half of a growing reservation is for request bytes that have arrived. The unused rest is released
+            // during the wait. The ledger assumes that reserved memory is in use, so that rest would hide an equal
+            // amount of fragmentation, which would then never be defragmented.
             reservation.record(reservation.settled_bytes().max(reservation.bytes() / 2));
-            // What fits the working room only has to wait for other holders.
+            // A request within half of the working memory needs no eviction: it only has to wait for other holders.
             if (evicts || spills) && bytes > balance.working_bytes / 2 {
                 reservation.evict_for(bytes);
             }

@@ -1,8 +1,8 @@
-//! Room for the reads that clone records: those of cold strings, and those whose replies take long to build.
+//! Admits the reads that clone records: reads of cold strings, and reads whose replies take long to build.
 //!
-//! § A read that waits for memory holds no records. Its clones would keep strings in memory that have been spilled or
-//! evicted for it, so that a crowd of such reads would wait for ever, and the writers with them. A read is therefore
-//! admitted at once or not at all. Otherwise it drops its clones, waits for a [`ReadReservation`], and runs again.
+//! § A read that waits for memory holds no records. Its clones would keep alive the strings that are spilled or evicted
+//! to free that memory, so many such reads would wait for ever, and so would the writers. A read that cannot be
+//! admitted at once therefore drops its clones, waits for a [`ReadReservation`], and runs again.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -21,21 +21,21 @@ use crate::clients::client::Client;
 /// A read's strings are in memory twice at most: in their records, and in the reply.
 const COPIES: usize = 2;
 
-/// Large reads get their room in the order of their arrival. Otherwise a client that has just been answered would take
-/// the room that it has left, again and again.
+/// Queues that give large reads their memory in order of arrival. Otherwise a client that has just been answered could
+/// take the memory that it has just released, again and again.
 #[derive(Debug)]
 pub(super) struct ReadQueues {
     local: Semaphore,
-    /// § Remote sessions wait for parked sessions, and the node's own clients must not. So they queue apart.
+    /// § Remote sessions wait for parked sessions, and the node's own clients must not. So they have separate queues.
     remote: Semaphore,
-    /// For the reads of several groups that have lacked room; see `commands/across/split.rs`.
+    /// For reads that span several groups and have lacked memory; see `commands/across/split.rs`.
     split: Semaphore,
 }
 
 /// What a read has to wait for before it runs again.
 #[derive(Debug, Clone, Copy)]
 pub struct Shortage {
-    /// The length of its strings.
+    /// The total length of the read's strings.
     bytes: usize,
 }
 
@@ -43,11 +43,11 @@ pub struct Shortage {
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Refusal {
     Deferred(Shortage),
-    /// It has waited, and the node has no memory for it.
+    /// The read has waited already, and the node has no memory for it.
     NoMemory,
 }
 
-/// What a read has waited for. It counts in its client's account until it is dropped.
+/// The memory that a read has obtained by waiting. It counts in the client's account until it is dropped.
 #[derive(Debug)]
 pub struct ReadReservation {
     client: Arc<Client>,
@@ -65,9 +65,9 @@ impl Default for ReadQueues {
 }
 
 impl Shortage {
-    /// Room in the budget, for a reply of unknown size.
+    /// The read has to wait until the budget is no longer full. The size of its reply is unknown.
     pub const OF_MEMORY: Self = Self { bytes: 0 };
-    /// A turn behind the large reads that wait already.
+    /// The read has to queue after the large reads that are already waiting.
     pub const OF_TURN: Self = Self { bytes: ADMITTED_BYTES_MIN };
 }
 
@@ -86,8 +86,8 @@ impl ReadReservation {
         reservation
     }
 
-    /// Like [`Self::wait`], for a read that cannot run again because a write behind it may have happened. § It keeps
-    /// its clones, whose `held_bytes` count as its client's meanwhile.
+    /// Like [`Self::wait`], for a read that cannot run again because a later write of its batch may have happened.
+    /// § The read keeps its clones, whose `held_bytes` count in its client's account during the wait.
     pub async fn wait_holding(client: &Arc<Client>, shortage: Shortage, held_bytes: usize) -> Self {
         let _held = Self { client: client.clone(), bytes: held_bytes, memory: None, has_pass: false };
         client.account.add(Buffer::Reserved, held_bytes);
@@ -102,8 +102,8 @@ impl Drop for ReadReservation {
 }
 
 impl Account {
-    /// Counts a read's strings, and grants the memory for a large read. § Unlike other small replies, cold strings take
-    /// their memory while they wait for the disk, so very many of them can add up.
+    /// Counts a read's strings, and reserves the memory for a large read. § Unlike other small replies, cold strings
+    /// take their memory while they wait for the disk, so very many small reads can add up.
     pub(crate) fn admit_read(
         &self,
         bytes: usize,
@@ -127,25 +127,27 @@ impl Account {
         Ok(is_large.then_some(reservation))
     }
 
-    /// Whether large reads of any client wait for their turns.
+    /// Whether large reads of any client are queued for memory.
     pub(crate) fn has_waiting_reads(&self) -> bool {
         let ReadQueues { local, remote, .. } = &self.budget().pool.reads;
         local.available_permits() == 0 || remote.available_permits() == 0
     }
 
-    /// Ends when one of the client's replies begins to wait for room. It wakes nobody, so the client's task has to poll
-    /// it after the work that may wait.
+    /// Completes when one of the client's replies begins to wait for memory. This future registers no waker, so the
+    /// client's task has to poll it after the work that may wait.
     pub(crate) async fn is_short_of_memory(&self) {
         std::future::poll_fn(|_| if self.memory_waits.load(Relaxed) > 0 { Poll::Ready(()) } else { Poll::Pending })
             .await;
     }
 
-    /// While the result lives, the client may hold some parts of a split read and wait for room for the others.
+    /// Waits for the node's one permit for split reads. Its holder may keep some parts of a split read while it waits
+    /// for memory for the other parts.
     pub(crate) async fn wait_to_gather(&self) -> Option<SemaphorePermit<'_>> {
         self.wait_for_turn(&self.budget().pool.reads.split).await
     }
 
-    /// § `None` for a client that `eviction.rs` lets go first, since the reads ahead may wait for what it holds.
+    /// Waits for the queue's permit. § A client that `eviction.rs` lets go first skips the queue and gets `None`, since
+    /// the reads ahead may be waiting for the memory that it holds.
     async fn wait_for_turn<'q>(&self, queue: &'q Semaphore) -> Option<SemaphorePermit<'q>> {
         let mut turn = pin!(queue.acquire());
         let _wait = Wait::begin(&self.memory_waits);
@@ -183,8 +185,9 @@ impl Account {
         }
     }
 
-    /// Whether to ask again after the usual patience. Within its capacity a node gets its working room back, from other
-    /// clients and from the allocator, so a read that fits there is not refused because that takes long.
+    /// Decides whether to ask again after a reservation has failed, and sleeps briefly if so. A node whose data is
+    /// within its capacity gets its working memory back, from other clients and from the allocator. So a read that fits
+    /// in the working memory keeps trying, for up to `WAIT_MAX`.
     async fn rests_for(&self, bytes: usize, began: Instant) -> bool {
         let pool = &self.budget().pool;
         let balance = pool.ledger.balance();

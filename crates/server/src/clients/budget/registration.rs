@@ -1,7 +1,8 @@
 //! Admits what a client registers with a node: awaited and watched keys, subscriptions and tracked prefixes.
 //!
-//! § These take many times their request, and outlast it. So each asks the ledger first. Once registered it is
-//! overhead, like its connection: a cache evicts for it, and a full store refuses more.
+//! § A registration takes many times the memory of its request, and outlasts the request. So it first reserves memory
+//! in the ledger. Afterwards it counts as overhead, like its connection: a cache evicts keys for it, and a full store
+//! refuses further registrations.
 
 use kvorum_command::WireError;
 use kvorum_runtime::ledger::{CONNECTION_BYTES, Reservation};
@@ -9,29 +10,32 @@ use kvorum_runtime::ledger::{CONNECTION_BYTES, Reservation};
 use crate::clients::budget::account::{ADMITTED_BYTES_MIN, Budget};
 use crate::clients::budget::pool::Use;
 
-/// What one request adds to its client's names.
+/// The names (keys, channels or prefixes) that one request registers for its client.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Registration {
     pub count: usize,
-    /// The new names' lengths together.
+    /// The total length of the new names.
     pub name_bytes: usize,
-    /// What each takes beside its name.
+    /// The memory of each entry, excluding its name.
     pub entry_bytes: usize,
-    /// The names of this kind that the client has already, and the larger table that they now need.
+    /// How many names of this kind the client has already.
     pub held_count: usize,
+    /// The size of the larger table that must be allocated for the client's names, or 0.
     pub table_bytes: usize,
-    /// § A worker that awaits a few dozen queues is how a full store is emptied, so it may use some of the reserve.
+    /// Whether the names are the keys of a blocking command. § Consumers that block on a few dozen queues are how a
+    /// full store is emptied, so they may use a part of the node's reserve.
     pub is_wait: bool,
 }
 
 impl Budget {
-    /// The caller drops the grant once the names are registered. Cancel-safe.
+    /// Reserves memory for a registration, unless it is small. The caller drops the reservation once the names are
+    /// registered. Cancel-safe.
     pub(crate) async fn admit_registration(
         &self,
         registration: Registration,
     ) -> Result<Option<Reservation>, WireError> {
         let Registration { count, name_bytes, entry_bytes, held_count, table_bytes, is_wait } = registration;
-        // A name is also in a confirmation, a call or an op.
+        // Each name counts twice, because it is also copied into a confirmation, a call or an op.
         let bytes = count * entry_bytes + 2 * name_bytes;
         let client_bytes = (bytes / count.max(1)).saturating_mul(count + held_count);
         if client_bytes as u64 <= CONNECTION_BYTES {

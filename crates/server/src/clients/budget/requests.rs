@@ -1,8 +1,9 @@
-//! Grants for large requests and for queued transactions.
+//! Reservations for large requests and for queued transactions.
 //!
 //! A request is in memory twice until it is answered: in its connection's buffer, and as an op or a forwarded call. So
-//! a connection asks for both before it reads the request, which meanwhile waits in the socket. Requests are granted in
-//! lanes, so that neither a request which awaits evictions nor a crowd of stalled clients holds up the others.
+//! a connection reserves both copies before it reads the request, which meanwhile waits in the socket. Requests wait in
+//! separate queues (*lanes*), so that neither a request which awaits evictions nor many stalled clients hold up the
+//! other requests.
 //!
 //! § A request that has begun to arrive never waits in a lane again, or unfinished requests would wait for each other.
 
@@ -17,18 +18,21 @@ use crate::clients::budget::pool::Use;
 
 /// Smaller requests do not count towards `maxmemory-clients`.
 pub const LARGE_BYTES_MIN: usize = 128 << 10;
+/// A request is in memory twice: in the read buffer, and as an op or a forwarded call.
 const COPIES: usize = 2;
-/// How often a waiting request looks whether all of it has arrived.
+/// How often a waiting request checks whether all its bytes have arrived in the socket.
 const ARRIVAL_POLL: Duration = Duration::from_millis(100);
 
 #[derive(Debug, Default)]
 pub struct LargeRequests {
-    /// For connections that have not completed a request of a lane yet, and for those that have.
+    /// For connections that have not yet completed a request that went through a lane.
     first: Lanes,
+    /// For connections that have completed such a request.
     later: Lanes,
-    /// § Calls have their own lanes. Two nodes whose lanes were full of requests for each other would wait for ever.
+    /// § Forwarded calls have their own lanes. Otherwise two nodes whose lanes were full of requests for each other
+    /// would wait for ever.
     forwarded: Lanes,
-    /// A second way for a small request that is whole in its socket, and so cannot stall.
+    /// An alternative lane for a small request that has fully arrived in its socket, and so cannot stall.
     arrived: Lane,
 }
 
@@ -38,17 +42,18 @@ struct Lanes {
     large: Lane,
 }
 
-/// What a connection is about to hold.
+/// The memory that a connection needs before it reads more of a request.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Need {
-    /// Its request up to the end of the announced word, and the likely size of the whole request.
+    /// The bytes of the request through the last argument whose length has been announced.
     pub announced_bytes: usize,
+    /// The estimated size of the whole request.
     pub expected_bytes: usize,
     pub queued_bytes: usize,
     pub purpose: Use,
 }
 
-/// One connection's grant.
+/// One connection's reservation for its request and its queued transaction.
 #[derive(Debug)]
 pub(crate) struct RequestReservation<'a> {
     requests: &'a LargeRequests,
@@ -79,7 +84,8 @@ impl<'a> RequestReservation<'a> {
         (COPIES * bytes) as u64 <= self.reservation.bytes()
     }
 
-    /// False if the node has no memory for it. § A small request only waits, and is never refused. Cancel-safe.
+    /// Waits for a place in a lane, and then for the reservation. False if the node has no memory for the request. § A
+    /// small request only waits, and is never refused. Cancel-safe.
     pub async fn ask(&mut self, need: Need, has_arrived: &(dyn Fn() -> bool + Sync)) -> bool {
         let (budget, bytes) = (self.account.budget(), COPIES * (need.announced_bytes + need.queued_bytes));
         let pool = &budget.pool;
@@ -106,13 +112,14 @@ impl<'a> RequestReservation<'a> {
             };
             self.place = Some((lane, bytes));
         }
-        // The lane keeps such requests within the share, whose least size the reserve can bear.
+        // A small request gets its memory even if none is free. Its lane keeps such requests within the clients' share,
+        // and the node's reserve can cover the smallest share.
         if bytes <= small_bytes_max && self.place.is_some_and(|(_, placed)| bytes <= placed) {
             if !self.reservation.try_resize(bytes as u64) {
                 self.reservation.record(bytes as u64);
             }
         } else if need.purpose == Use::Delete {
-            // All but one key has arrived, and would otherwise count twice.
+            // All keys of this delete but one are already buffered. Record them as in use, or they would count twice.
             self.reservation.record(need.announced_bytes as u64);
             if !pool.resize_for_freeing(&mut self.reservation, bytes as u64, budget.allowed(Use::Write)).await {
                 return false;
@@ -124,12 +131,13 @@ impl<'a> RequestReservation<'a> {
         true
     }
 
-    /// The request has arrived, and is about to be copied.
+    /// Marks the reservation as in use. Called when the request has arrived and is about to be copied.
     pub fn settle(&mut self) {
         self.reservation.settle();
     }
 
-    /// The request is answered or refused. An open transaction keeps `queued_bytes`, and room for their copy.
+    /// Leaves the lane and shrinks the reservation, once the request is answered or refused. An open transaction keeps
+    /// a reservation for its `queued_bytes` and for their copy.
     pub fn finish(&mut self, queued_bytes: usize) {
         if let Some((lane, bytes)) = self.place.take() {
             lane.leave(bytes, Ending::Answered, &self.account.budget().pool);
@@ -139,7 +147,7 @@ impl<'a> RequestReservation<'a> {
             self.reservation.evict_for(0);
         }
         self.reservation.record(queued_bytes as u64);
-        // Without room, the connection asks again before its next read.
+        // If this fails, the connection asks again before its next read.
         self.reservation.try_resize((COPIES * queued_bytes) as u64);
         self.publish();
     }

@@ -1,7 +1,7 @@
 //! Bounds the responses that a leader has queued for other nodes. Hot path.
 //!
-//! § Remote sessions wait, and a link never does, so heartbeats pass. An origin that reads nothing holds up only its
-//! own clients.
+//! § Remote sessions wait when the queue is long, but the connection to the peer never does, so heartbeats get through.
+//! An origin that reads nothing holds up only its own clients.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
@@ -12,13 +12,14 @@ use kvorum_raft::{Channel, ChannelLoad};
 
 use crate::clients::budget::account::Budget;
 
-/// All queues together may take this part of the clients' share, and each may take `ASSURED_BYTES` in any case.
+/// The responses queued for all origins together may take the clients' share divided by this.
 const QUEUED_PART: usize = 4;
+/// The bytes that may be queued for each origin, however much is queued for the others.
 const ASSURED_BYTES: usize = 128 << 10;
-/// How often a waiting session looks whether the share has grown, or its channel has ended.
+/// How often a waiting session checks whether the share has grown, or its channel has ended.
 const POLL: Duration = Duration::from_millis(200);
 
-/// A response that counts until its link has written it, or has ended.
+/// A response that counts as queued until the connection to the peer has written it or has closed.
 struct Queued {
     message: Bytes,
     load: Arc<ChannelLoad>,
@@ -26,7 +27,8 @@ struct Queued {
 }
 
 impl Budget {
-    /// An origin that is gone needs no response.
+    /// Queues a response and counts its bytes. A failure to send is ignored, since an origin that is gone needs no
+    /// response.
     pub fn respond(&self, channel: &Channel, mut message: Bytes) {
         if message.len() >= ChannelLoad::COUNTED_BYTES_MIN {
             let (load, node_bytes) = (channel.load().clone(), self.response_bytes.clone());
@@ -48,7 +50,8 @@ impl Budget {
         while self.is_backed_up(channel) && !channel.is_closed() {
             let _ = tokio::time::timeout(POLL, channel.load().drained.notified()).await;
         }
-        // This session's response may be too small to wake the next.
+        // Wake the next waiting session now: this session's response may be too small to be counted, and then wakes
+        // nobody.
         channel.load().drained.notify_one();
     }
 }

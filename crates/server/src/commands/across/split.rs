@@ -29,8 +29,8 @@ pub async fn run_split(row: &'static Row, args: &Args<'_>, context: &mut Command
     Flow::Continue
 }
 
-/// § A read that lacks room for one part drops the others, and runs again in a turn of its own. Otherwise a crowd of
-/// such reads would fill the memory with parts, and leave none of them room to finish.
+/// § A read that lacks memory for one part drops the others, and runs again in a turn of its own. Otherwise a crowd of
+/// such reads would fill the memory with parts, and none of them could finish.
 async fn answer_within_memory(
     row: &'static Row,
     args: &Args<'_>,

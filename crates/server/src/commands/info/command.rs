@@ -1,5 +1,5 @@
-//! What the node says about itself: INFO, ROLE and LOLWUT. `info_text` writes INFO's sections, and
-//! `info_figures` gathers what they say.
+//! What the node says about itself: INFO, ROLE and LOLWUT. `text.rs` writes INFO's sections, and `figures.rs` gathers
+//! what they say.
 
 use std::collections::BTreeSet;
 

@@ -148,7 +148,7 @@ async fn fetch_from(holder: NodeId, shas: &[String], shared: &Arc<Shared>) -> Op
     Some(())
 }
 
-/// A script that does not compile or finds no room stays uncached.
+/// A script that does not compile or does not fit in the cache stays uncached.
 async fn cache(source: Vec<u8>, origin: Origin, flush_count: Option<u64>, shared: &Arc<Shared>) {
     let _ = compile(shared, move |shared| shared.scripts.load_unless_flushed(&source, origin, flush_count)).await;
 }

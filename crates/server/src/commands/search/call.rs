@@ -102,8 +102,8 @@ impl Call<'_> {
     }
 }
 
-/// Asks all groups these queries, of which there is at least one. § Each group answers them all from one cut.
-/// The caller keeps the room until the answers have become a reply.
+/// Asks all groups these queries, of which there is at least one. § Each group answers them all from one cut. The
+/// caller keeps the memory allowance until the answers have become a reply.
 pub(super) async fn ask_together(
     asked: Vec<(Call<'_>, &Named, QueryKind)>,
     catalog: &Catalog,

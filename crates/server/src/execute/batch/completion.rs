@@ -177,7 +177,7 @@ impl RequestBatch {
         let buffer = self.buffers.len() as u32;
         let mut start = 0;
         for (step, end) in items.iter().zip(ends.iter().copied()) {
-            // An empty reply: the slot had left the group, or the entry had no room. The step stays pending.
+            // An empty reply: the slot had left the group, or the log entry was full. The step stays pending.
             if end > start {
                 self.steps[*step].location = ReplyLocation::Foreign { buffer, start, end };
             }

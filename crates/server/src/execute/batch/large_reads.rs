@@ -1,8 +1,9 @@
-//! Reads and writes whose replies are large copies, and so need room (`server/clients/budget/`).
+//! Reads and writes whose replies are large copies, and so must be admitted by the clients' budget
+//! (`server/clients/budget/`).
 //!
-//! § A read without room drops its records and is cut off its batch, with all steps behind it. It then begins the
-//! connection's next batch, so no later command overtakes it. That is possible only if no write follows it, so a read
-//! that is known to be large ends its batch.
+//! § A read that lacks memory drops its records and is cut off its batch, together with all later steps. The read then
+//! begins the connection's next batch, so no later command overtakes it. That is possible only if no write follows the
+//! read, so a read that is known to be large ends its batch.
 
 use std::collections::VecDeque;
 
@@ -19,9 +20,10 @@ use crate::clients::{ADMITTED_BYTES_MIN, ReadReservation, ReplyLimits, Shortage}
 use crate::execute::batch::request_batch::{Job, LATER_WORDS_MAX, LOCAL_BYTES_MAX, Load, Pass, RequestBatch, Task};
 use crate::session::{Admitted, ReplyLocation};
 
-/// With so many bytes of computed replies, the reads at the end of a batch are left for the next one.
+/// Once a batch has this many bytes of computed replies, the reads at its end are left for the next batch.
 const COMPUTED_BYTES: usize = 1 << 20;
-/// A read with fewer words is a job if its reply copies much. MGET and its kind are not, nor SORT_RO with patterns.
+/// Commands with at least this many arguments have their replies metered. A read with fewer arguments becomes a job if
+/// its reply copies much. MGET and similar commands do not become jobs, nor does SORT_RO with patterns.
 const METERED_WORDS_MIN: usize = 256;
 
 /// Runs a command under its bucket's lock, and replaces a reply for which the node has no memory by an error.
@@ -44,13 +46,13 @@ pub fn within_memory<T>(
     outcome
 }
 
-/// What a job counts towards the local replies of its batch. A reply of unknown size fills the batch.
+/// The bytes that a job counts towards the local replies of its batch. A reply of unknown size fills the batch.
 pub(super) fn bytes_of_job(job: &mut kvorum_command::Job) -> usize {
     job.cold_read().map_or(LOCAL_BYTES_MAX + 1, |read| read.reply_bytes())
 }
 
-/// What a read that is answered later counts towards `LATER_WORDS_MAX`. Where strings may be cold, their present length
-/// counts too, as it does for local replies.
+/// How much a read that is answered later counts towards `LATER_WORDS_MAX`. Where strings may be cold, their present
+/// length counts too, as it does for local replies.
 #[inline]
 pub(super) fn later_words_of(row: &Row, args: &Args<'_>, load: &Load) -> usize {
     let keyspace = load.group.keyspace();
@@ -70,7 +72,8 @@ impl AsMut<kvorum_command::Job> for Job {
 }
 
 impl RequestBatch {
-    /// Reads that run again have left their marks already. A second read would also bring cold strings back to memory.
+    /// How this batch's reads mark their keys as accessed. Reads that run again mark nothing, because they did so the
+    /// first time, and a second access would bring cold strings back to memory.
     #[inline]
     pub(super) fn marking(&self, pass: &Pass<'_>) -> Marking {
         let marking = pass.session.marking(&pass.shared.local);
@@ -82,8 +85,8 @@ impl RequestBatch {
         self.listed_bytes as u64 >= ASKED_BYTES_MIN
     }
 
-    /// § Makes room for the replies of the batch's writes before they are proposed, since apply cannot wait. A write
-    /// with a very large reply is alone in its batch, and is refused if there is no room.
+    /// § Reserves memory for the replies of the batch's writes before they are proposed, since apply cannot wait. A
+    /// write with a very large reply is alone in its batch, and is refused if the node has no memory for that reply.
     pub async fn admit_listed(&mut self, pass: &mut Pass<'_>) -> Option<Reservation> {
         let reservation = pass.shared.clients.budget.reserve_listed(self.listed_bytes).await;
         if let (None, [step]) = (&reservation, &mut self.steps[..]) {
@@ -109,13 +112,13 @@ impl RequestBatch {
         }
     }
 
-    /// Takes back the last of the `ran` steps if it is a read whose reply has no room. A large reply ends its pass, so
-    /// no earlier step can have one. Returns how many steps remain.
+    /// Undoes the last of the `ran` steps if it is a read whose reply the budget does not admit. A large reply ends its
+    /// pass, so no earlier step can have a large reply. Returns how many steps remain.
     pub async fn admit_last_read(&mut self, ran: usize, pass: &mut Pass<'_>) -> usize {
         let (step, account) = (&mut self.steps[ran - 1], &pass.session.client.account);
         let ReplyLocation::Own { start, end } = step.location else { return ran };
-        // § Shared values need no room, but count while they are sent. So a steady load of hot reads would keep the
-        // waiting reads out for ever.
+        // § A reply that shares stored values needs no new memory, but the values count in the budget while they are
+        // sent. So such a read queues too, or a steady load of hot reads would starve the waiting reads.
         let overtakes = self.reservation.is_none()
             && account.has_waiting_reads()
             && pass.reply.total_len_of(&(start..end)) >= ADMITTED_BYTES_MIN;
@@ -133,12 +136,13 @@ impl RequestBatch {
         self.begin(pass)
     }
 
-    /// Long computations run where they block nobody. Reads at the end may be left undone, and `cut` then says so.
+    /// Runs the batch's jobs, the long ones on other threads. Reads at the end of the batch may be left undone, and
+    /// `cut` is then the first such step.
     pub async fn finish_jobs(&mut self, pass: &Pass<'_>) {
         let mut jobs = VecDeque::from(std::mem::take(&mut self.jobs));
         jobs.retain(|job| self.cut.is_none_or(|cut| job.step < cut));
         jobs.make_contiguous().sort_unstable_by_key(|job| job.step);
-        // § A write may be under way although its step is pending.
+        // § Only the steps after the last write can run again. A write may be under way although its step is pending.
         let repeatable_from = self.steps.iter().rposition(|step| !step.changes_nothing()).map_or(0, |last| last + 1);
         let (client, mut reserved, mut bytes) = (&pass.session.client, self.reservation.take().map(|own| *own), 0);
         while let Some(first) = jobs.front_mut() {
@@ -193,7 +197,8 @@ impl RequestBatch {
             None => Some(reply),
         };
         let Some(mut reply) = reply else {
-            // A panic there is a bug that has been reported; to the client the outcome of a read is simply not known.
+            // The job has panicked, which is a bug and has been reported. For the client, the read's outcome is
+            // unknown.
             self.steps[step].location = ReplyLocation::Unknown;
             return 0;
         };

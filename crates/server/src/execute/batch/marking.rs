@@ -16,7 +16,7 @@ use crate::forward::{Received, Remainder, Response};
 use crate::session::ReplyLocation;
 
 /// The reads ahead of the first write are logged only if they and their keys' values are this small. Otherwise they are
-/// answered on their own, for a round trip. § At apply, a large reply could neither wait for room nor be recovered.
+/// answered on their own, for a round trip. § At apply, a large reply could neither wait for memory nor be recovered.
 const LEADING_READ_BYTES_MAX: usize = 8 << 10;
 
 impl RequestBatch {

@@ -6,7 +6,7 @@
 //! | `completion` | waiting for commits, ReadIndex and leaders |
 //! | `forwarding`, `remote_batch` | sending commands to other leaders, and running them there |
 //! | `marking` | logging a forwarded batch so that its replies can be recovered |
-//! | `large_reads`, `long_replies` | building large replies as there is room; passing forwarded ones on in pieces |
+//! | `large_reads`, `long_replies` | building large replies as memory allows; passing forwarded ones on in pieces |
 //! | `hot_keys` | counting the commands for HOTKEYS |
 
 mod at_replicas;

@@ -64,7 +64,7 @@ impl RequestBatch {
         replies
     }
 
-    /// Returns the grant for the replies of the writes.
+    /// Returns the reservation for the replies of the writes.
     async fn attempt(&mut self, pass: &mut Pass<'_>) -> Option<Reservation> {
         // § All by the same routes; see `Pipeline::collect`.
         loop {
@@ -113,7 +113,7 @@ impl RequestBatch {
                 Dispatch::Refused { error: WireError::Moved { .. } | WireError::ClusterDown, .. } => return,
                 // The origin splits it, once it knows that there are several groups.
                 Dispatch::Refused { row: Some(row), error } if is_splittable(row, &args, &error) => return,
-                // A delete ahead of it may make the room.
+                // A delete ahead of it may free enough memory.
                 Dispatch::Refused { error: WireError::OutOfMemory, .. } if has_write => return,
                 Dispatch::Refused { row, error } => self.push(request, Task::Refused { row, error }),
                 Dispatch::Keyed(keyed)
@@ -135,7 +135,7 @@ impl RequestBatch {
         let own = self.buffers.len();
         self.buffers.push(pass.reply.take_replies());
         if self.buffers[own].bytes().len() >= ADMITTED_BYTES_MIN {
-            // Its spare room would keep the whole allocation alive.
+            // The buffer's spare capacity would keep the whole allocation alive.
             *pass.reply.buffer_mut() = BytesMut::new();
         }
         let bytes = self.buffers.iter().map(|buffer| buffer.bytes().len()).sum::<usize>();

@@ -73,7 +73,7 @@ pub enum Task {
         target: Target,
         node: NodeId,
     },
-    /// See `replica_reads.rs`. `replica` is `None` if it was not confirmed.
+    /// See `execute/pipeline/replica_reads.rs`. `replica` is `None` if it was not confirmed.
     AtReplica {
         target: Target,
         replica: Option<(Arc<Group>, Confirmation)>,

@@ -237,7 +237,7 @@ impl Claim {
 }
 
 /// Waits for the memory of the command's queues and of its reply. Also returns whether the command may join its queues.
-/// If its time runs out before they have room, it makes one attempt without them.
+/// If its time runs out before the queues have their memory, it makes one attempt without joining them.
 async fn admit(
     group: &Group,
     request: &BlockingRequest,

@@ -11,7 +11,7 @@ use crate::execute::evaluate::request::{Answer, Request, Routable, Series, Work}
 use crate::forward::{Call, CallWriter, read_commands};
 use crate::session::{Queued, QueuedList, Watched};
 
-/// Room for what a response appends to its answers.
+/// Spare buffer space for the trailer that a response appends to its answers.
 const TRAILER_BYTES: usize = 64;
 
 /// What a request is beside its commands.

@@ -62,7 +62,7 @@ pub async fn propose(group: &Arc<Group>, series: &Arc<Series>, shared: &Arc<Shar
         let mut try_once = Try { may_be_brief, may_plan, has_overrun: false, needs_plan: false };
         attempt = evaluate(group, series, &mut try_once, &mut entry, shared, session).await;
         (may_be_brief, needs_plan) = (may_be_brief && !try_once.has_overrun, try_once.needs_plan);
-        // An evaluation whose reply had no room was discarded too.
+        // An evaluation that lacked memory for its reply was discarded too.
         if matches!(attempt, Attempt::NotDone)
             && !(session.client.account.reserve_deferred().await || try_once.has_overrun || needs_plan)
         {

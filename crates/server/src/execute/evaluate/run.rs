@@ -74,14 +74,14 @@ enum Step {
 pub enum Interruption {
     /// A script without keys has come to a command with this key slot, and is to be routed by it.
     NeedsKeys(KeySlot),
-    /// A slot has left the group, the leadership is ending, the reply has to wait for room, or the request has overrun
-    /// or would publish too early.
+    /// A slot has left the group, the leadership is ending, the reply has to wait for memory, or the request has
+    /// overrun or would publish too early.
     Reroute,
     Stopped(Stop),
     Refused(WireError),
 }
 
-/// Answers the first requests, as many as the entry has room for. The others have not run.
+/// Answers the first requests, as many as fit in the log entry. The others have not run.
 pub fn answer_all(series: &Series, caller: &Caller, group: &Group, evaluation: &mut Evaluation<'_>) -> Vec<Answer> {
     let (mut answers, mut reply_bytes, mut read_bytes) = (Vec::with_capacity(series.requests.len()), 0, 0);
     // Up to the last request that has written or published.
@@ -123,7 +123,7 @@ pub fn answer_all(series: &Series, caller: &Caller, group: &Group, evaluation: &
 }
 
 /// Answers a request that names no key, or returns the key slot that it has turned out to need. `Err(None)` if the node
-/// has no room for its reply.
+/// has no memory for its reply.
 pub fn answer_without_keys(request: &Request, caller: &Caller) -> Result<Answer, Option<KeySlot>> {
     answer(request, caller, None)
 }
@@ -238,7 +238,7 @@ impl Running<'_, '_> {
             Ok(target) => self.keyed(target, &args, reply)?,
             // The cluster has got a second group. The connection splits the command, or refuses it.
             Err(error) if error.is_cross_slot() => return Err(Interruption::Reroute),
-            // A delete ahead of it may make the room.
+            // A delete ahead of it may free enough memory.
             Err(WireError::OutOfMemory) if evaluation.chunk_has_written() => return Err(Interruption::Reroute),
             Err(error) => return Err(Interruption::Refused(error)),
         }

@@ -1,8 +1,9 @@
 //! What becomes of a request that finds too little memory.
 //!
-//! § It is discarded whole, even through `pcall`. A cache evicts for it, and it runs again when twice what it has
-//! measured is free (`group/proposal/evaluation/memory.rs`). If nothing can be evicted, it waits until the node is no
-//! longer low on memory. Its last try takes whatever is free, and then it is refused.
+//! § The request's work is discarded whole, even if a script uses `pcall`. A cache evicts keys for the request, which
+//! runs again when twice its measured use is free (`group/proposal/evaluation/memory.rs`). If nothing can be evicted,
+//! the request waits until the node is no longer low on memory. Its last try may take all free memory, and if that is
+//! too little, the request is refused.
 
 use std::sync::Arc;
 
@@ -45,7 +46,7 @@ impl Running<'_, '_> {
         self.with_advice(interruption)
     }
 
-    /// A script's heap has outgrown its reservation.
+    /// Decides whether a script whose heap has outgrown its reservation runs again or is refused.
     pub fn lack_of_heap(&mut self) -> Interruption {
         let (is_short, bytes) = (self.reservation().is_short(), self.reservation().needed_bytes());
         // Nothing is evicted for a script that has not been offered all of the free memory yet.
@@ -71,7 +72,8 @@ impl Running<'_, '_> {
         }
     }
 
-    /// Tells a client that tries to clean a full node how that can be done.
+    /// If a refused request was freeing memory, replaces its error by one that tells the client how to clean a full
+    /// node.
     fn with_advice(&mut self, interruption: Interruption) -> Interruption {
         match interruption {
             Interruption::Refused(_) if self.reservation().is_freeing => {

@@ -1,8 +1,8 @@
 //! A run: consecutive scripts and transactions of a pipeline, and the plain commands among them. Hot path.
 //!
 //! A client library that shares one connection mixes all of these freely. They are evaluated together
-//! (`server/execute/evaluate/`), so the run takes one commit in each group. It stands between two request batches, and ends at
-//! a barrier, a blocking command or a command that is split among groups.
+//! (`server/execute/evaluate/`), so the run takes one commit in each group. It stands between two request batches, and
+//! ends at a barrier, a blocking command or a command that is split among groups.
 //!
 //! * § A plain command stays a plain command. It has its own permission check, reply and error, and its failure does
 //!   not affect its neighbours.
@@ -198,7 +198,7 @@ impl Pipeline<'_, '_> {
             {
                 Some(Member::Inline(row, command))
             }
-            // A delete in the run may make the room.
+            // A delete in the run may free enough memory.
             Dispatch::Refused { error: WireError::OutOfMemory, .. } => None,
             Dispatch::Refused { row, error } => Some(Member::Refused(row, error)),
             Dispatch::Barrier { .. }

@@ -2,7 +2,7 @@
 //!
 //! A run of consecutive reads forms a batch of its own. Each of its groups is confirmed once
 //! (`group/replica/replica_reads.rs`), and the reads are then answered in one pass. A read that cannot be answered here
-//! stays pending, and `completion.rs` routes it as any other: MOVED, or forwarded.
+//! stays pending, and `execute/batch/completion.rs` routes it as any other: MOVED, or forwarded.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -148,7 +148,7 @@ impl Pipeline<'_, '_> {
         Box::pin(self.reserve(shortage)).await
     }
 
-    /// § Earlier replies are sent first, since they may take the room that the read waits for.
+    /// § Earlier replies are sent first, since they may hold the memory that the read waits for.
     async fn reserve(&mut self, shortage: Shortage) -> io::Result<()> {
         self.output.make_room(0).await?;
         self.batch.reservation = Some(Box::new(ReadReservation::wait(&self.session.client, shortage).await));
@@ -182,7 +182,7 @@ impl Pipeline<'_, '_> {
         for request in from..end {
             let args = self.requests.get(request, self.bytes);
             let stop = match self.dispatch_in_batch(&args, paused, &mut spare) {
-                // A delete ahead of it may make the room.
+                // A delete ahead of it may free enough memory.
                 Dispatch::Refused { error: WireError::OutOfMemory, .. } if has_write => Stop::Bound,
                 Dispatch::Refused { row, error } => {
                     self.session.abort_transaction();

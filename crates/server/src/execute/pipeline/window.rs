@@ -1,7 +1,7 @@
 //! How many requests of a pipeline the next batch may take. Hot path.
 //!
-//! A batch can end early: at one of its bounds, or because an entry had room for only its first writes. Its other
-//! requests are then routed, planned and bounded again in the next batch. If that happened to each full batch, a
+//! A batch can end early: at one of its bounds, or because only its first writes fitted in a log entry. The batch's
+//! other requests are then routed, planned and bounded again in the next batch. If that happened to each full batch, a
 //! pipeline would take time in the square of its length, so the window shrinks to about what gets answered.
 
 use crate::execute::batch::STEP_COUNT_MAX;

@@ -1,7 +1,8 @@
 //! How many subscribers each channel and pattern has on one other node. Hot path.
 //!
-//! § The other node may have more memory than this one. Names without room here are left out of the counts until there
-//! is room again. Their subscribers still get what is published, and `server/commands/subscribers.rs` asks for them.
+//! § The other node may have more memory than this one. Names for which this node has no memory are left out of the
+//! counts until memory is free again. Their subscribers still get what is published, and
+//! `server/commands/subscribers.rs` asks for them.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -17,7 +18,7 @@ use crate::pubsub::subscriptions::{MATCH_STEPS_MAX, Name};
 const FREED_IN_PLACE_NAMES_MAX: usize = 10_000;
 /// What a name takes beside its bytes.
 const ENTRY_BYTES: usize = 64;
-/// Counts of up to this part of the working room are always whole.
+/// No name is left out while the counts take at most the working memory divided by this.
 const ASSURED_PART: u64 = 64;
 /// The least time before partial counts are asked for again.
 const RENEWAL_WAIT: Duration = Duration::from_secs(2);

@@ -130,7 +130,8 @@ impl RemoteListeners {
         self.feeds.read().values().try_for_each(|feed| visit(&feed.counts))
     }
 
-    /// For the response to a forwarded request, once the request has run. See [`Relay::catch_up`](super::Relay::catch_up).
+    /// For the response to a forwarded request, once the request has run. See
+    /// [`Relay::catch_up`](super::Relay::catch_up).
     pub fn mark(&self, origin: NodeId) -> FeedMark {
         if !self.has_subscribers() && !self.has_trackers() && !self.has_monitors() {
             return FeedMark::default();

@@ -261,7 +261,7 @@ impl Feed {
     }
 }
 
-/// Appends each count that it is given, and answers whether there is room for another.
+/// Appends each count that it is given, and answers whether the record has space for another.
 fn counts_into(items: &mut Vec<u8>) -> impl FnMut(SubscriptionKind, &[u8], usize) -> bool {
     let bytes_max = items.len() + RECORD_BYTES;
     move |kind, name, count| {
