@@ -1,4 +1,4 @@
-//! Sums the bounds of an entry's ops, as long as they fit. Hot path.
+//! Sums the worst-case allocations (*bounds*) of an entry's ops, as long as they fit the headroom. Hot path.
 
 use std::sync::Arc;
 
@@ -16,14 +16,15 @@ use crate::credit::rehearsal::{copying_bytes, load_keys, loading_bytes};
 #[derive(Debug)]
 pub(crate) struct Fitting {
     pub forecast: Forecast,
-    /// What is left behind the entries in flight.
+    /// The headroom that is left after the entries in flight.
     pub headroom: Headroom,
     pub worst_case: WorstCase,
     last: WorstCase,
-    /// What the ops may add to the data beyond the size of their requests.
+    /// How much the ops may add to the data beyond the size of their requests.
     pub unannounced_bytes: u64,
-    /// The peak with an op that did not fit, if waiting may help and it needs at most `awaited_bytes_max`.
+    /// Set when an op did not fit but may fit after a wait: the entry's worst case including that op.
     pub lacked: Option<WorstCase>,
+    /// Ops that need more than this may not wait, so `lacked` is not set for them.
     pub awaited_bytes_max: u64,
 }
 
@@ -49,13 +50,13 @@ impl Fitting {
         fits
     }
 
-    /// Adds the op if it fits with a loan, or is none of a client's.
+    /// Adds the op if it fits with a loan, or does not come from a client's command.
     pub fn try_add_lent(&mut self, op: Outline<'_>, keyspace: &Keyspace) -> bool {
         let own = self.forecast.add(op, keyspace);
         self.keep_if(own == WorstCase::default() || self.headroom.admits(op, self.worst_case, own), op, own)
     }
 
-    /// Like [`Self::try_add`], for a keyspace that holds all the ops ahead.
+    /// Like [`Self::try_add`], for one op and a keyspace to which all earlier ops have been applied.
     #[inline]
     pub fn try_add_next(&mut self, op: Outline<'_>, keyspace: &Keyspace) -> bool {
         let own = self.forecast.add_next(op, keyspace, Precision::Quick);
@@ -67,7 +68,7 @@ impl Fitting {
         let precision =
             Precision::Exact { bytes_max: self.headroom.behind(self.worst_case).for_freeing().free_bytes() };
         let mut own = self.forecast.add_next(op, keyspace, precision);
-        // An evaluation does copy each key, into its scratch keyspace.
+        // A deletion needs working memory only in an evaluation, which copies each key into its scratch keyspace.
         if op.deletes_keys() && !self.headroom.is_for_evaluation {
             own.working_bytes = 0;
         }
@@ -78,14 +79,14 @@ impl Fitting {
         self.keep_if(fits, op, own)
     }
 
-    /// The ops so far have run, and have added `growth_bytes` to the data. That replaces their bounds.
+    /// Lowers the bounds of the ops so far to `growth_bytes`, which they really added to the data when they ran.
     #[inline]
     pub fn limit_kept(&mut self, growth_bytes: u64) {
         self.worst_case.kept_bytes = self.worst_case.kept_bytes.min(growth_bytes);
         self.worst_case.shared_bytes = self.worst_case.shared_bytes.min(growth_bytes);
     }
 
-    /// Adds ops that cannot be parted, by their quick bounds and with a loan. They must be the entry's only ops.
+    /// Adds ops that must stay in one entry, by their quick bounds and with a loan. They must be the entry's only ops.
     pub fn try_add_whole(&mut self, ops: &[u8], keyspace: &Keyspace) -> bool {
         self.forecast.count_all_words();
         let mut strictest = None;
@@ -108,8 +109,9 @@ impl Fitting {
         fits
     }
 
-    /// Whether ops that cannot be parted fit, if they are next to be applied to `keyspace`. Unless their quick bounds
-    /// fit, they are rehearsed on a scratch copy, so that each can be measured exactly. § This may block for long.
+    /// Whether ops that must stay in one entry fit, if they are next to be applied to `keyspace`. Unless their quick
+    /// bounds fit, they are rehearsed on a scratch copy, so that each can be measured exactly. § This may block for
+    /// long.
     pub fn fits_whole(mut self, ops: &[u8], keyspace: &Keyspace, entry: EntryFacts, ledger: &Arc<Ledger>) -> bool {
         if self.try_add(ops, keyspace) {
             return true;
@@ -119,7 +121,8 @@ impl Fitting {
         self.rehearse(ops, keyspace, entry, ledger).unwrap_or_else(|| { unrehearsed }.try_add_whole(ops, keyspace))
     }
 
-    /// `None` if this node has no memory for the rehearsal.
+    /// Runs the ops on a scratch keyspace, and returns whether they fit by their exact bounds. `None` if this node has
+    /// no memory for the rehearsal.
     fn rehearse(
         mut self,
         mut ops: &[u8],
@@ -150,7 +153,8 @@ impl Fitting {
         Some(true)
     }
 
-    /// What the op that was added last allocates on a scratch keyspace, beside the copies of shared values.
+    /// The most that the op that was added last allocates on a scratch keyspace, apart from the copies of shared
+    /// values.
     #[inline]
     pub fn scratch_bytes(&self, op: Outline<'_>) -> u64 {
         op.body.len() as u64 + self.last.kept_bytes + self.last.working_bytes

@@ -4,36 +4,40 @@ use kvorum_command::{OpCode, Outline, WorstCase, grows};
 use kvorum_runtime::ledger::{Balance, signed};
 use serde::{Deserialize, Serialize};
 
-/// What a write that frees memory may take of a full node's reserve.
+/// How much of a full node's reserve a write that frees memory may use.
 const FREEING_BYTES_MAX: i64 = 4 << 20;
-/// As under `maxmemory`, small writes run until the data is beyond the capacity. They may take it this far beyond.
+/// How far small writes may take the data beyond the capacity. As under `maxmemory`, they are accepted until the data
+/// exceeds it.
 const OVERSHOOT_BYTES_MAX: i64 = 2 << 20;
-/// The bound of an EXPIRE or RENAME of ordinary keys.
+/// An EXPIRE or RENAME of ordinary keys keeps at most this much. Up to this size, such an op is not limited by the
+/// capacity.
 const SLIGHT_BYTES_MAX: u64 = 8 << 10;
-/// An entry is held this many times while it is received, logged and applied.
+/// A node holds this many copies of an entry while it is received, logged and applied.
 const ENTRY_COPIES: u64 = 2;
 
-/// What one node can take. Any figure may be negative.
+/// The memory that one node has for further writes. Any figure may be negative.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Spare {
     pub(super) free_bytes: i64,
-    /// How much more data it can hold, if need be by evicting.
+    /// How much more data the node can hold, if need be by evicting.
     pub(super) growth_bytes: i64,
-    /// What would be free without the gaps, the grants and the keys that may be evicted.
+    /// The free memory that waiting and evicting could reach: without fragmentation, reservations and the keys that may
+    /// be evicted.
     hoped_bytes: i64,
     is_low: bool,
     replica_count: u32,
 }
 
-/// What the fullest nodes of one group can take.
+/// The memory that one group has for further writes. Each figure is that of the node on which it is lowest.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Headroom {
     local_bytes: i64,
     remote_bytes: i64,
     pub growth_bytes: i64,
     hoped_bytes: i64,
-    /// The leader's shares of the free memory and of the growth.
+    /// The leader's share of the free memory.
     pub(super) credit_bytes: i64,
+    /// The leader's share of `growth_bytes`.
     growth_credit_bytes: i64,
     /// Some node is low on memory.
     pub is_low: bool,
@@ -55,19 +59,21 @@ impl Spare {
         }
     }
 
-    /// The same node after it has fallen silent. Only what it could never hold still counts.
+    /// The figures to use once the node has stopped answering. Its free memory is unknown, so it only rules out the
+    /// writes that it could never hold.
     pub(super) fn silent(self) -> Self {
         Self { free_bytes: self.hoped_bytes, is_low: false, ..self }
     }
 
-    /// Half of `bytes` is left to loans, and to what the leaders have not heard yet.
+    /// One group's share of `bytes`. Only half is divided among the node's replicas. The other half is left for loans,
+    /// and for memory use that the leaders have not heard of yet.
     fn share_of(self, bytes: i64) -> i64 {
         bytes / (2 * i64::from(self.replica_count.max(1)))
     }
 }
 
 impl Headroom {
-    /// The room on this node alone.
+    /// The headroom on this node alone.
     pub fn local(spare: Spare) -> Self {
         Self {
             local_bytes: spare.free_bytes,
@@ -126,12 +132,12 @@ impl Headroom {
         self.growth_bytes < OVERSHOOT_BYTES_MAX
     }
 
-    /// Whether `op`, whose peak is `own`, fits behind ops whose peak is `ahead`.
+    /// Whether `op`, whose worst-case allocation is `own`, fits after ops whose worst case is `ahead`.
     ///
-    /// § An op that is allowed when memory is full may still keep some, as XREADGROUP does. So may a script that has
-    /// deleted first or has `allow-oom`. What such ops keep must end close to the capacity, or they would add up beyond
-    /// the limit. Gaps can lower the capacity far below the data. An expiry or a new name takes only a few bytes for
-    /// each key, so those then run for as long as memory is free.
+    /// § An op that is allowed when memory is full may still add data, as XREADGROUP does. So may a script that has
+    /// deleted first or has `allow-oom`. Such ops may take the data only a little beyond the capacity, or together they
+    /// would exceed the limit. Expiries and renames are exempt for as long as memory is free: they add only a few bytes
+    /// for each key, and fragmentation can lower the capacity far below the size of the data.
     pub fn admits(self, op: Outline<'_>, ahead: WorstCase, own: WorstCase) -> bool {
         let (grows, worst_case) = (grows(op.header.code), ahead.then(own));
         let overshoot_bytes = match lasting_bytes(own) {
@@ -143,12 +149,14 @@ impl Headroom {
             _ if grows && !self.is_for_evaluation => OVERSHOOT_BYTES_MAX,
             _ => 2 * FREEING_BYTES_MAX,
         };
-        // § Fetched strings stay until the sweep has taken them again, so entry after entry of RENAMEs would add up.
+        // § An op that fetches cold strings may not use the reserve. The strings stay in memory until the sweep spills
+        // them again, so those of many entries of RENAMEs would add up.
         let headroom = if grows || own.fetched_bytes > 0 { self } else { self.for_freeing() };
         headroom.fits(worst_case) && lasting_bytes(worst_case) <= self.growth_bytes.saturating_add(overshoot_bytes)
     }
 
-    /// § Deletions need no credit: a write that is allowed when memory is full may use a part of the reserve.
+    /// The headroom for a write that is allowed when memory is full. § Such a write may use a part of the reserve, so
+    /// deletions need no credit.
     pub fn for_freeing(self) -> Self {
         Self {
             local_bytes: self.local_bytes.max(FREEING_BYTES_MAX),
@@ -157,7 +165,7 @@ impl Headroom {
         }
     }
 
-    /// The room if the data may exceed the capacity by `bytes`.
+    /// The headroom if the data may exceed the capacity by `bytes`.
     pub fn overdrawn(self, bytes: u64) -> Self {
         let growth_bytes = self.growth_bytes.saturating_add_unsigned(bytes);
         Self {
@@ -167,17 +175,17 @@ impl Headroom {
         }
     }
 
-    /// The room that waiting and evicting may make.
+    /// The headroom that waiting and evicting could reach.
     pub fn hoped(self) -> Self {
         Self { local_bytes: self.hoped_bytes, remote_bytes: self.hoped_bytes, ..self }
     }
 
-    /// The room for ops whose entry this node has in memory already.
+    /// The headroom for ops whose entry this node has in memory already, so that the entry is not counted twice.
     pub fn for_built_entry(self, worst_case: WorstCase) -> Self {
         Self { local_bytes: self.local_bytes.saturating_add_unsigned(ENTRY_COPIES * worst_case.logged_bytes), ..self }
     }
 
-    /// What is left once `worst_case` is taken.
+    /// The headroom that is left once `worst_case` is taken.
     pub fn behind(self, worst_case: WorstCase) -> Self {
         let (bytes, lasting) = (needed_bytes(worst_case) - WorstCase::default().bytes(), lasting_bytes(worst_case));
         Self {
@@ -191,13 +199,13 @@ impl Headroom {
     }
 }
 
-/// What a follower needs to receive and apply the ops.
+/// The memory that a follower needs to receive and apply the ops.
 #[inline]
 pub(crate) fn needed_bytes(worst_case: WorstCase) -> u64 {
     worst_case.bytes().saturating_add(ENTRY_COPIES * worst_case.logged_bytes)
 }
 
-/// What the ops add to the data. A long string is not among the kept bytes, because it stays in its entry's memory.
+/// How much the ops add to the data. A long string is not among the kept bytes, because it stays in its entry's memory.
 #[inline]
 fn lasting_bytes(worst_case: WorstCase) -> i64 {
     signed(

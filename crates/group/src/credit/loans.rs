@@ -8,17 +8,18 @@ use kvorum_topology::{GroupId, NodeId};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-/// A loan ends when its leader has not named it for this long.
+/// A loan ends when its leader has not repeated the request for this long.
 const AGE_MAX: Duration = Duration::from_secs(3);
 
 /// What the leader of one group asks of its followers.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Application {
     pub applied_index: u64,
-    /// The number and size of the loan; 0 bytes if it needs none.
+    /// Identifies the loan, so that a follower can tell a repeated request from a new one.
     pub(super) number: u64,
+    /// The size of the loan; 0 if the leader needs none.
     pub(super) bytes: u64,
-    /// What a waiting write needs free.
+    /// The free memory that a waiting write needs.
     pub(super) wanted_bytes: u64,
 }
 
@@ -31,11 +32,13 @@ struct Lent {
     number: u64,
     reservation: Reservation,
     named: Instant,
-    /// § The leader applies a write first, so the loan lasts until this replica has applied as far.
+    /// The leader's applied index when it ended the loan. § The leader applies a write before its followers do, so the
+    /// loan lasts until this replica has applied as far.
     ends_at_index: Option<u64>,
 }
 
 impl Loans {
+    /// Reserves or renews the loan that `application` asks for, and marks the borrower's earlier loans as ending.
     /// Returns whether the loan is granted.
     pub fn hear(&mut self, borrower: (NodeId, GroupId), application: Application, ledger: &Arc<Ledger>) -> bool {
         let Application { applied_index, number, bytes, wanted_bytes } = application;

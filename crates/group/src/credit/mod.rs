@@ -1,15 +1,16 @@
 //! How much memory a leader's writes may take on the nodes that hold its group.
 //!
-//! Each node answers a leader's memory report with an *offer*, which it takes from its ledger. The leaders of a node's
-//! groups decide at the same time, so each may spend only a share of the offer: its *credit*. For a larger write it
-//! asks for a *loan*, which is a grant in each node's ledger until that node has applied the write.
+//! Each node answers a leader's memory report with an *offer*: the free memory according to its ledger. The leaders of
+//! a node's groups decide at the same time, so each may spend only a share of the offer: its *credit*. For a larger
+//! write the leader asks for a *loan*, which is a reservation in each node's ledger until that node has applied the
+//! write.
 //!
-//! § A replica that is silent, lagging, waiting for memory or of an older release withholds no credit. It protects
-//! itself when it applies.
+//! § A replica that is silent, lagging, waiting for memory or of an older release does not limit the credit. Such a
+//! replica checks its own memory before it applies an entry (`group/state_machine/apply_memory.rs`).
 //!
-//! `offers` is the leader's side and `loans` the follower's, `headroom` is what the offers leave for one group, and
-//! `fitting` sums the bounds of an entry's ops, if need be in a `rehearsal`. The proposer uses them in
-//! `group/proposer/admission/`.
+//! `offers` is the leader's side and `loans` the follower's. `headroom` is the memory that the offers leave for one
+//! group. `fitting` sums the worst-case allocations of an entry's ops, and may run the ops on a scratch keyspace to
+//! measure them (`rehearsal`). The proposer uses all this in `group/proposer/admission/`.
 
 mod fitting;
 mod headroom;

@@ -1,4 +1,4 @@
-//! What this node's leaders have been offered by their followers, and what they ask for. Hot path.
+//! The offers that this node's leaders have received from their followers, and the loans that they ask for. Hot path.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,29 +15,32 @@ use crate::credit::loans::Application;
 
 /// A peer is silent when a report has had no answer for this long.
 const SILENCE: Duration = Duration::from_millis(300);
-/// § A loan waits this long for a peer that has made no offer, as under a new leader. Nothing else says what it could
-/// never hold, and such a write would stall its replica for good.
+/// § A loan waits this long for a peer that has made no offer, as under a new leader. Only an offer tells which writes
+/// the peer could never hold, and such a write would stall its replica for good.
 const UNOFFERED_SILENCE: Duration = Duration::from_millis(1500);
+/// An offer that is older than this is ignored.
 const OFFER_AGE_MAX: Duration = Duration::from_secs(3);
-/// An offer is renewed when this part of it is spent.
+/// The leader asks for a new offer once `1 / RENEWED_PART` of the offered free memory is spent.
 const RENEWED_PART: i64 = 8;
-/// § A peer that has made no offer yet may be far smaller than this node. Anything larger than this asks it first.
+/// Limit on the credit while some peer has made no offer. § That peer may be far smaller than this node, so a larger
+/// write has to ask for a loan first.
 const UNOFFERED_CREDIT_BYTES_MAX: i64 = 32 << 20;
 
 /// A node's answer to a leader's report.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Offer {
     pub spare: Spare,
-    /// That leader's groups in which the node has caught up, each with whether its loan is granted.
+    /// The leader's groups in which this node has caught up, each with whether its loan is granted.
     pub groups: Vec<(GroupId, bool)>,
 }
 
-/// This node's counters at one moment. An offer is reduced by what they have risen since it was asked for.
+/// This node's counters at one moment. An offer is reduced by the amount that they have risen since it was asked for.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Tally {
     /// Rises with each change of an application.
     number: u64,
-    /// A full cache does not grow, but what it writes may take new pages all the same.
+    /// The credit spent so far. It is counted beside `data_bytes`, because the writes of a full cache may take new
+    /// pages although its data does not grow.
     spent_bytes: u64,
     data_bytes: u64,
 }
@@ -57,12 +60,12 @@ struct Books {
 #[derive(Debug, Default)]
 struct Peer {
     unanswered_since: Option<Instant>,
-    /// As of the report that was last answered.
+    /// This node's counters at the last report that the peer has answered.
     tally: Tally,
     offer: Option<(Instant, Offer)>,
 }
 
-/// Ends when it is dropped.
+/// A leader's request that all nodes of its group reserve memory for one entry. The loan ends when this is dropped.
 #[derive(Debug)]
 pub(crate) struct Loan {
     credit: Arc<Credit>,
@@ -73,7 +76,7 @@ pub(crate) struct Loan {
 }
 
 impl Credit {
-    /// The group's room, and whether an offer should be renewed. `data_bytes` is the size of this node's data.
+    /// The group's headroom, and whether an offer should be renewed. `data_bytes` is the size of this node's data.
     pub(crate) fn headroom(&self, group: GroupId, own: Spare, data_bytes: u64) -> (Headroom, bool) {
         let (mut books, mut headroom, mut is_due) = (self.0.lock(), Headroom::local(own), false);
         books.tally.data_bytes = data_bytes;
@@ -111,7 +114,7 @@ impl Credit {
         Loan { credit: self.clone(), group, number, asked: Instant::now(), _local: local }
     }
 
-    /// Has the group's followers make room for a waiting write; 0 withdraws that.
+    /// Asks the group's followers to free `bytes` of memory for a waiting write; 0 withdraws the request.
     pub fn want(&self, group: GroupId, bytes: u64) {
         let mut books = self.0.lock();
         books.tally.number += 1;
@@ -141,7 +144,8 @@ impl Credit {
         self.0.lock().peers.entry(peer).or_default().unanswered_since.get_or_insert_with(Instant::now);
     }
 
-    /// Takes the answer to the report of `tally`. A peer that is not connected, or of an older release, makes no offer.
+    /// Records the peer's answer to the report that was sent at `tally`. A peer that is not connected, or of an older
+    /// release, makes no offer.
     pub fn hear(&self, peer: NodeId, tally: Tally, offer: Option<Offer>) {
         let offer = offer.map(|offer| (Instant::now(), offer));
         self.0.lock().peers.insert(peer, Peer { unanswered_since: None, tally, offer });
@@ -149,7 +153,8 @@ impl Credit {
 }
 
 impl Tally {
-    /// How much the data has grown, which may be negative, and how much free memory that and the writes may have used.
+    /// Returns how much the data has grown until `later`, which may be negative, and how much free memory that growth
+    /// or the writes may have used.
     fn until(self, later: Self) -> (i64, i64) {
         let grown_bytes = signed(later.data_bytes) - signed(self.data_bytes);
         (grown_bytes, grown_bytes.max(signed(later.spent_bytes.wrapping_sub(self.spent_bytes))))
@@ -168,7 +173,7 @@ impl Peer {
 }
 
 impl Loan {
-    /// `None` until each follower has answered or is silent.
+    /// Whether no follower has refused the loan. `None` until each follower has answered or is silent.
     pub fn is_granted(&self) -> Option<bool> {
         let (books, now) = (self.credit.0.lock(), Instant::now());
         let Some(holders) = books.holders.get(&self.group) else {

@@ -1,4 +1,4 @@
-//! Running logged ops on a scratch keyspace, so that each can be sized behind the ops ahead of it.
+//! Runs logged ops on a scratch keyspace, so that each op can be sized against the data that the earlier ops leave.
 
 use kvorum_command::op::KEY_BYTES_MAX;
 use kvorum_command::{Copies, Outline, Precision, table};
@@ -6,9 +6,11 @@ use kvorum_keyspace::{Keyspace, NotOwned, Scratch};
 use kvorum_protocol::slot::KeySlot;
 use kvorum_runtime::clock::Timestamp;
 
-/// The clone of a record that lies in its sub-table, and its places in the scratch keyspace.
+/// The most that loading one key allocates: the clone of a record that is stored inline in its sub-table, and the key's
+/// entries in the scratch keyspace.
 const LOADED_KEY_BYTES_MAX: u64 = 384;
-/// A lower bound is not worth a search for the nodes that are really shared.
+/// Up to this size, the bound on an op's copies is used as it is. Only a larger bound is worth lowering by a search for
+/// the parts of the values that are really shared.
 const SEARCHED_BYTES_MIN: u64 = 1 << 20;
 
 /// The most that [`load_keys`] allocates.
@@ -35,7 +37,8 @@ pub(crate) fn load_keys(scratch: &mut Scratch, source: &Keyspace, op: Outline<'_
     })
 }
 
-/// The most that the op copies of what the scratch keyspace shares with its source. This may take as long as the op.
+/// The most that the op copies of the data that the scratch keyspace shares with its source. Computing this may take as
+/// long as running the op.
 pub(crate) fn copying_bytes(scratch: &Scratch, op: Outline<'_>, stamp: Timestamp) -> u64 {
     let copies = Copies::of([op], scratch.keyspace(), stamp, Precision::Exact { bytes_max: 0 });
     let value_bytes =

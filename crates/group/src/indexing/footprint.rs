@@ -29,7 +29,7 @@ pub(crate) struct Footprint {
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Sizes {
     pub index_bytes: u64,
-    /// The room that is kept for the indexes that are being built.
+    /// The memory that is set aside for the indexes that are being built.
     pub reserved_bytes: u64,
     pub data_bytes: u64,
     pub backlog_bytes_max: u64,
@@ -83,7 +83,7 @@ impl Footprint {
 }
 
 impl Sizes {
-    /// Keeps room for this many bytes, as far as they are plausible for the data.
+    /// Sets this many bytes aside for backfills, as far as they are plausible for the data.
     pub fn reserving(self, bytes: u64) -> Self {
         Self { reserved_bytes: bytes.min(RATIO_MAX * self.data_bytes), ..self }
     }

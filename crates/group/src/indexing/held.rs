@@ -1,7 +1,7 @@
 //! One index behind its lock, and how its part of a cut enters it.
 //!
-//! § A cut never waits for memory. It keeps replaced records alive, and the evictions that could make room wait for the
-//! next cut. So its removals always enter, and the documents that get no memory are deferred.
+//! § A cut never waits for memory. It keeps replaced records alive, and the evictions that could free memory wait for
+//! the next cut. So its removals always enter, and the documents that get no memory are deferred.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,7 +1,7 @@
-//! The grant from which one job of the search engine pays for its allocations. It grows in batches.
+//! The reservation that covers the allocations of one job of the search engine. It grows in batches.
 //!
-//! What was spent is settled before each new batch. From then on the node's measured charge stands for it, so errors of
-//! the engine's estimates do not add up.
+//! The bytes spent so far are settled before each new batch. From then on the node's measured memory use accounts for
+//! them, so errors of the engine's estimates do not add up.
 
 use std::cell::{Cell, RefCell};
 use std::sync::Arc;
@@ -9,22 +9,24 @@ use std::sync::Arc;
 use kvorum_runtime::ledger::{ASKED_BYTES_MIN, Ledger, Part, Reservation};
 use kvorum_search::{Allowance, Shortage};
 
+/// Each extension of the reservation adds this much beyond the need, so that the ledger is not asked for every
+/// allocation.
 const BATCH_BYTES: usize = 256 << 10;
 
 pub struct MemoryBudget {
     reservation: RefCell<Reservation>,
     spent_bytes: Cell<usize>,
-    /// What may be spent without asking the ledger.
+    /// How much may be spent without asking the ledger.
     left_bytes: Cell<usize>,
 }
 
 impl MemoryBudget {
-    /// A small job never asks the ledger.
+    /// Starts with `ASKED_BYTES_MIN` to spend, so that a small job never asks the ledger.
     pub fn new(ledger: &Arc<Ledger>) -> Self {
         Self { left_bytes: Cell::new(ASKED_BYTES_MIN as usize), ..Self::empty(ledger) }
     }
 
-    /// For small jobs that repeat, and that keep their memory.
+    /// Starts with nothing to spend. This is for small jobs that repeat and keep their memory.
     pub(crate) fn empty(ledger: &Arc<Ledger>) -> Self {
         Self { reservation: Reservation::new(ledger, Part::Search).into(), spent_bytes: 0.into(), left_bytes: 0.into() }
     }

@@ -12,7 +12,7 @@
 //! | `missed` | the marks that an index has missed during a slow query |
 //! | `held` | one index behind its lock, and how a cut changes it |
 //! | `indexes` | all indexes: entering cuts, upkeep and reading |
-//! | `memory_budget` | the grant from which a cut, a step of upkeep or a query pays |
+//! | `memory_budget` | the reservation that covers a cut, a step of upkeep or a query |
 //! | `space` | whether a backfill goes on, waits or gives up |
 //! | `suspensions` | the indexes that do not fit on this node, and when they are tried again |
 //! | `shared` | what the indexer shares with the searches and the proposer |

@@ -1,7 +1,7 @@
 //! Decides whether a replica's backfills go on, wait for memory, or give up. Pure.
 //!
-//! § Only a lasting shortage suspends an index. That is judged by the node's capacity, which ignores gaps and grants.
-//! While only the free memory is short, a backfill waits.
+//! § Only a lasting shortage suspends an index. A shortage is lasting if the index does not fit the node's capacity,
+//! which ignores fragmentation and reservations. While only the free memory is short, a backfill waits.
 //!
 //! § A backfill may exceed the limits at which writes stop. So a full cache evicts for it, and a node that was full
 //! before a restart can build its indexes again.
@@ -13,25 +13,26 @@ use tokio::time::Instant;
 
 use crate::indexing::shared::step_bytes;
 
-/// A backfill may exceed `maxmemory` by this part plus these bytes.
+/// A backfill may exceed `maxmemory` by `1 / EXCESS_PART` of it, plus `EXCESS_BYTES`.
 const EXCESS_PART: u64 = 32;
+/// The fixed part of the amount by which a backfill may exceed `maxmemory`.
 const EXCESS_BYTES: u64 = 16 << 20;
-/// One cut's documents are at most this part of the free memory, because their entries can be far larger.
+/// One cut's documents take at most `1 / STEP_PART` of the free memory, because their index entries can be far larger.
 const STEP_PART: u64 = 64;
-/// The backlog is at most this part of the memory that is left.
+/// The keys that wait to be indexed take at most `1 / BACKLOG_PART` of the unused capacity and the working memory.
 const BACKLOG_PART: u64 = 32;
-/// A cache evicts at most this part of its capacity for one document.
+/// A cache evicts at most `1 / DOCUMENT_PART` of its capacity for one document.
 const DOCUMENT_PART: u64 = 4;
-/// Free memory that has not come back for this long never will, unless a transfer holds it.
+/// A backfill gives up after waiting this long for free memory. The time does not run while a transfer holds memory.
 const PASSING_TIME_MAX: Duration = Duration::from_secs(60);
 
 /// A node's memory at one moment.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Space {
     pub balance: Balance,
-    /// The data and indexes, without the room that is kept for backfills.
+    /// The data and indexes, without the memory that is kept for backfills.
     pub used_bytes: u64,
-    /// The limit on `used_bytes`; 0 is none.
+    /// The limit on `used_bytes`; 0 means no limit.
     pub limit_bytes: u64,
     pub evictable: Evictable,
 }
@@ -47,7 +48,7 @@ pub(crate) enum Evictable {
 pub(crate) enum Verdict {
     /// Documents of about this size may be added.
     Go(u64),
-    /// Meanwhile a cache should keep this much free beside its data.
+    /// The backfills wait. Meanwhile a cache should keep this many bytes free beside its data.
     Wait(u64),
     GiveUp,
 }
@@ -61,13 +62,13 @@ pub(crate) struct Wait {
 }
 
 impl Space {
-    /// What indexes may still take for good.
+    /// How much more memory the indexes may take permanently.
     pub fn available_bytes(&self) -> i64 {
         let excess_bytes = signed(self.limit_bytes / EXCESS_PART + EXCESS_BYTES);
         self.node_available_bytes().min(self.below_limit_bytes().saturating_add(excess_bytes))
     }
 
-    /// What can be taken without causing an eviction or refusing a write.
+    /// How much can be taken without causing an eviction or refusing a write.
     pub fn spare_bytes(&self) -> u64 {
         self.below_capacity_bytes().min(self.below_limit_bytes()).max(0).cast_unsigned()
     }
@@ -87,7 +88,8 @@ impl Space {
         self.spare_bytes() / 2 < self.used_bytes
     }
 
-    /// The data leaves no working room, as after the limit was lowered. Keys then come before whole indexes.
+    /// Whether the data leaves no working memory, as after the limit was lowered. Even a fully built index is then
+    /// suspended in favour of the keys.
     pub fn is_overfull(&self) -> bool {
         self.below_capacity_bytes() < -signed(self.balance.working_bytes)
     }
@@ -98,7 +100,7 @@ impl Space {
         (self.below_capacity_bytes().max(0).cast_unsigned() + self.balance.working_bytes) / BACKLOG_PART
     }
 
-    /// A backfill may take three quarters of the working room, or half of it in a cache, whose writes go on.
+    /// A backfill may take three quarters of the working memory, or half of it in a cache, whose writes go on.
     fn node_available_bytes(&self) -> i64 {
         let quarters = if self.evictable == Evictable::All { 2 } else { 3 };
         self.below_capacity_bytes() + signed(self.balance.working_bytes / 4 * quarters)
@@ -125,14 +127,17 @@ impl Evictable {
 }
 
 impl Wait {
-    /// `needed_bytes` is what the next document takes at least, if it was refused before.
+    /// Decides whether the backfills go on. `needed_bytes` is the least memory that the next document takes, if that
+    /// document was refused before.
     pub fn judge(&mut self, space: &Space, needed_bytes: u64, now: Instant) -> Verdict {
         let Balance { free_bytes, working_bytes, capacity_bytes, part_bytes, .. } = space.balance;
-        // The document may take more, and each attempt should get much further than the last.
+        // Ask for twice the known need: the document may take more, and each attempt should get much further than the
+        // last.
         let wanted_bytes = (2 * needed_bytes).min(capacity_bytes / DOCUMENT_PART);
         let is_too_large = space.node_available_bytes() < signed(needed_bytes);
         let is_short = free_bytes < signed(needed_bytes + working_bytes / 8);
-        // § This far above the capacity, gaps that are too small for a defragmentation pass take the last free memory.
+        // § This far above the capacity, fragmentation that is too slight for a defragmentation pass takes the last
+        // free memory.
         let is_stuck = is_short && space.below_capacity_bytes() < -signed(working_bytes / 2);
         if is_too_large || is_stuck || space.available_bytes() < 0 {
             let fell =

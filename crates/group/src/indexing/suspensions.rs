@@ -24,7 +24,7 @@ use crate::indexing::space::{Evictable, Space};
 /// The rest after a suspension doubles with each failed attempt.
 const REST_MIN: Duration = Duration::from_secs(1);
 const REST_MAX: Duration = Duration::from_secs(32);
-/// An attempt without more room is less likely to succeed, and comes after this many rests.
+/// An attempt without more free memory is less likely to succeed, and comes after this many rests.
 const RESTS_PER_PROBE: u32 = 8;
 /// An index that has lasted for this long starts with the shortest rest again.
 const RECOVERY_TIME: Duration = Duration::from_secs(3600);
@@ -36,7 +36,7 @@ pub(crate) struct Suspensions(Mutex<SortedMap<IndexId, Suspension>>);
 pub(crate) enum Phase {
     /// The index has no memory and no marks.
     Resting,
-    /// It is built again, because there is more room than it had, or a cache can make room.
+    /// It is built again, because more memory is available than it had, or a cache can evict for it.
     Resuming,
     /// It is built again in spare memory only, because keys have gone and it may be smaller now.
     Probing,
@@ -71,7 +71,8 @@ struct Suspension {
     may_be_smaller: bool,
     /// Its replica holds it for as long as the document stands.
     obstacle: Weak<Obstacle>,
-    /// The suspension is from before the start. It lasts until the keys are back, since the room is unknown till then.
+    /// The suspension is from before the start. It lasts until the keys are loaded, since the available memory is
+    /// unknown until then.
     awaits_keys: bool,
 }
 
@@ -90,7 +91,8 @@ impl Suspensions {
             Some(last) if now - last.since < RECOVERY_TIME => REST_MAX.min(2 * last.rest),
             Some(_) | None => REST_MIN,
         };
-        // § An attempt may stop short of the room. Its size alone would make the next attempt look promising.
+        // § An attempt may stop before it has used all available memory. Its size alone would make the next attempt
+        // look promising.
         let is_probe = all.get(&id).is_some_and(|last| last.phase == Phase::Probing);
         let is_full = obstacle.is_none() && space.is_nearly_full(0);
         let bytes_min = if is_probe || is_full { space.available_bytes().max(0).cast_unsigned() } else { 0 };
@@ -154,7 +156,7 @@ impl Suspensions {
         let mut all = self.0.lock();
         for one in all.values_mut().filter(|one| one.phase == Phase::Resting && now >= one.since + one.rest) {
             if one.awaits_keys {
-                // `space` may be older than this answer, so the next call judges the room.
+                // `space` may be older than this answer, so the next call judges the available memory.
                 one.awaits_keys = is_starting();
                 continue;
             }

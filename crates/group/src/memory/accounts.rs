@@ -1,4 +1,4 @@
-//! The memory use of this node and of its peers, and the clock that access marks are counted in.
+//! The memory use of this node and of its peers, and the *tick*: the logical clock in which keys' accesses are marked.
 //!
 //! Nothing here is replicated or exact. A wrong figure makes a leader evict too much or too little for a moment, and
 //! never makes replicas differ.
@@ -28,21 +28,22 @@ use crate::state_machine::{CatchUp, GroupState, Sweep};
 const REPORT_AGE_MAX: Duration = Duration::from_secs(2);
 /// After `maxmemory` has changed here, peers may still report the old one for this long.
 const LIMIT_SETTLING: Duration = Duration::from_millis(300);
-/// The tick advances whenever `1 / TICKS_PER_CAPACITY` of the capacity has been replaced.
+/// The tick advances whenever `1 / TICKS_PER_CAPACITY` of the capacity has been replaced by new data.
 const TICKS_PER_CAPACITY: u64 = 16;
-/// Stands in for the capacity of a small node without a limit.
+/// On a node without a limit, the size of the data stands in for the capacity that paces the tick, but is taken to be
+/// at least this.
 const CAPACITY_BYTES_MIN: u64 = 1 << 20;
 /// A write must leave `1 / SPARE_PART` of the limit free. Otherwise it would be evicted at once to restore the
 /// headroom.
 const SPARE_PART: u64 = 64;
-/// A cache's limit moves in steps of this part of the node's limit.
+/// A cache's eviction target (`cache_bytes`) is rounded down to a multiple of `1 / STEP_PART` of the node's limit.
 const STEP_PART: u64 = 512;
-/// Waiting writes leave a cache this part of its capacity.
+/// Evictions for waiting writes stop when the evictable data is down to `1 / KEPT_PART` of the capacity.
 const KEPT_PART: u64 = 16;
 /// A follower that is more entries than this behind its leader is lagging.
 const LAG_ENTRIES_MAX: u64 = 1024;
 
-/// What a node tells its peers.
+/// The memory report that a node sends to its peers.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct Report {
     /// § Every node adopts the highest tick, so that marks stay comparable when they travel in snapshots, slot moves
@@ -58,7 +59,8 @@ pub struct Account {
     pub(crate) leads: watch::Receiver<bool>,
     /// The replica is replaying old entries, which do not advance the tick.
     pub is_replaying: AtomicBool,
-    /// As of the last [`MemoryAccounts::headroom`]. Only then does a write have to look at the room before it is proposed.
+    /// Whether some node of the group was nearly full at the last [`MemoryAccounts::headroom`]. Only if this is set
+    /// does a write have to check the headroom before it is submitted to the proposer.
     pub(crate) is_nearly_full: AtomicBool,
     /// See `GroupUse::wanted_bytes`.
     wanted_bytes: AtomicU64,
@@ -85,8 +87,8 @@ pub struct MemoryAccounts {
     pub ledger: Arc<Ledger>,
     #[doc(hidden)]
     pub credit: Arc<Credit>,
-    /// What a cache evicts down to by this node's capacity. 0 while no node is half full, which spares small caches the
-    /// bookkeeping, and 0 if nothing is evicted.
+    /// The data size that a cache evicts down to, derived from this node's capacity. 0 while no node is half full,
+    /// which spares small caches the bookkeeping, and 0 if the node has no eviction policy in effect.
     cache_bytes: AtomicU64,
     pub(crate) suspensions: Suspensions,
     /// Set before any replica starts, if this node spills.
@@ -101,7 +103,7 @@ struct Books {
     accounts: SortedMap<GroupId, (Arc<Account>, Turnover)>,
     /// Each peer's last report, with its `maxmemory`.
     peers: SortedMap<NodeId, (Instant, NodeUse, u64)>,
-    /// For each peer that spills: by how much its limit would grow with its data.
+    /// For each peer that spills: how much its limit could still grow as more of its data spills.
     spill_spaces: SortedMap<NodeId, u64>,
     loans: Loans,
     maxmemory_bytes: u64,
@@ -137,7 +139,7 @@ impl MemoryAccounts {
         }
     }
 
-    /// What the group's nodes can take before they reach their own limits.
+    /// The memory that the group's writes may use before one of its nodes reaches its limit.
     pub(crate) fn headroom(&self, group: GroupId) -> Headroom {
         let books = self.books.lock();
         let (spare, data_bytes) = self.weigh(&books);
@@ -154,10 +156,13 @@ impl MemoryAccounts {
         headroom
     }
 
-    /// This node's answer to the leader of these groups.
+    /// Answers the report of `leader`: returns this node's spare memory, and reserves the loans in `applications` that
+    /// fit.
     #[doc(hidden)]
     pub fn offer(&self, leader: NodeId, applications: &[(GroupId, Application)]) -> Offer {
-        // § A stalled replica leaves no memory free, so the other replicas would stop their groups' writes for good.
+        // § A node that is stalled or stands aside makes an offer for no group, so its leaders ignore its memory. A
+        // stalled replica leaves no memory free, and an offer would stop the writes of the node's other groups for
+        // good.
         let applications = if self.catch_up.is_stalled() || self.stands_aside() { &[] } else { applications };
         let (mut books, mut groups) = (self.books.lock(), Vec::new());
         for (group, application) in applications {
@@ -169,10 +174,11 @@ impl MemoryAccounts {
         Offer { spare: self.weigh(&books).0, groups }
     }
 
-    /// Tells the ledger the size of the data, and follows its capacity. Returns what is spare, and that size.
+    /// Tells the ledger the size of the data, and recomputes `cache_bytes` from the ledger's capacity. Returns this
+    /// node's spare memory and the size of the data.
     fn weigh(&self, books: &Books) -> (Spare, u64) {
-        // § Evicting cold keys frees no memory. So that a passing fault of one spill disk does not empty the cache on
-        // every node, writes are refused at first.
+        // § Evicting cold keys frees no memory. When the spill disk has only just failed or filled up, the node refuses
+        // writes instead of evicting, so that a transient fault of one disk does not empty the cache on every node.
         let is_interrupted = self.sweep.get().is_some_and(|sweep| sweep.is_interrupted());
         let policy = self.policy().filter(|_| !is_interrupted);
         let (mut data_bytes, mut unseen_bytes, mut evictable_bytes, mut reserved_bytes) = (0, 0, 0, 0);
@@ -194,12 +200,14 @@ impl MemoryAccounts {
             }
         }
         self.ledger.note_cache(self.policy().is_some_and(|policy| !policy.is_volatile));
-        // § The room that is kept for backfills holds writes off, but in the ledger it would hide the overhead.
+        // § The memory that is set aside for backfills counts as data, to keep writes from taking it. It is not
+        // reported to the ledger, which would underestimate the overhead by that much.
         self.ledger.note_size(data_bytes.saturating_sub(reserved_bytes) + moving_bytes, unseen_bytes);
         let balance @ Balance { capacity_bytes, wanted_bytes, working_bytes, limit_bytes, .. } = self.ledger.balance();
         let capacity_bytes = capacity_bytes.saturating_sub(moving_bytes);
         let least_bytes = (data_bytes - evictable_bytes + capacity_bytes / KEPT_PART).min(capacity_bytes);
-        // § While the spill disk has room, the sweep serves the waiting writes.
+        // § While the spill disk has free space, the sweep frees the memory for waiting writes, so no key is evicted
+        // for that part.
         let wanted_bytes = balance.swept_free_bytes.map_or(wanted_bytes, |bytes| {
             wanted_bytes.min(bytes).saturating_sub(balance.capacity_bytes_max() - balance.capacity_bytes)
         });
@@ -222,7 +230,8 @@ impl MemoryAccounts {
         )
     }
 
-    /// False if the node is no cache, or is down to the part that waiting writes leave it.
+    /// Whether more can be evicted or spilled for a waiting write. False without an eviction policy, or once the
+    /// evictable data is down to `1 / KEPT_PART` of the capacity in memory.
     pub(crate) fn can_evict_for_writes(&self) -> bool {
         let (policy, books) = (self.policy(), self.books.lock());
         let evictable = books.accounts.values().map(|(account, _)| account.evictable_bytes(account.bytes(), policy));
@@ -232,7 +241,7 @@ impl MemoryAccounts {
         evictable.sum::<u64>() + swept_bytes > balance.hot_capacity_bytes() / KEPT_PART
     }
 
-    /// The limit on this node's data: `maxmemory`, or the capacity of a cache if that is less. 0 is none.
+    /// The limit on this node's data: `maxmemory`, or the capacity of a cache if that is less. 0 means no limit.
     pub fn limit_bytes(&self) -> u64 {
         match (self.maxmemory_bytes(), self.cache_bytes.load(Relaxed)) {
             (bytes, 0) | (0, bytes) => bytes,
@@ -245,7 +254,7 @@ impl MemoryAccounts {
         if self.is_limit_suspended.load(Relaxed) { 0 } else { self.parameters.tunables().maxmemory_bytes }
     }
 
-    /// The data and indexes of this node's replicas.
+    /// The size of the data and indexes of this node's replicas.
     #[doc(hidden)]
     pub fn used_bytes(&self) -> u64 {
         self.books.lock().accounts.values().map(|(account, _)| account.bytes()).sum()
@@ -255,7 +264,8 @@ impl MemoryAccounts {
     #[doc(hidden)]
     pub fn kept_bytes(&self) -> u64 {
         let (policy, books) = (self.policy(), self.books.lock());
-        // Spared strings are evicted after all if the spill disk fills before the memory does.
+        // Strings that are exempt from eviction (`spares_strings`) become evictable if the spill disk fills before the
+        // memory does.
         let balance = self.ledger.balance();
         let are_kept = balance.expected_capacity_bytes() < balance.capacity_bytes_max()
             && books.accounts.values().all(|(account, _)| account.evictable_bytes(account.bytes(), policy) == 0);
@@ -264,7 +274,7 @@ impl MemoryAccounts {
         sizes.map(|(bytes, counters)| bytes - policy.map_or(0, |policy| evictable_part(bytes, &counters, policy))).sum()
     }
 
-    /// The slots that are arriving or frozen. They take from the capacity, but not from `maxmemory`.
+    /// The size of the slots that are arriving or frozen. It counts against the capacity, but not against `maxmemory`.
     #[doc(hidden)]
     pub fn moving_bytes(&self) -> u64 {
         self.books.lock().moving_bytes()
@@ -275,7 +285,8 @@ impl MemoryAccounts {
         self.books.lock().accounts.values().map(|(account, _)| account.state.index_footprint.reserved_bytes()).sum()
     }
 
-    /// Half of `maxmemory-clients`, because the reply of a transaction or script is copied once.
+    /// The limit on the reply of a transaction or script: half of `maxmemory-clients`, because that reply is copied
+    /// once.
     pub(crate) fn evaluated_reply_bytes_max(&self) -> usize {
         Some(self.parameters.tunables().maxmemory_clients_bytes / 2).filter(|bytes| *bytes > 0).unwrap_or(usize::MAX)
     }
@@ -323,8 +334,8 @@ impl MemoryAccounts {
         self.sweep.get().is_some() || self.does_any_peer_spill.load(Relaxed)
     }
 
-    /// By how much [`Self::limit_bytes`] would grow with data that can spill. `None` unless this node
-    /// spills, and its disk is not overfull.
+    /// How much [`Self::limit_bytes`] could still grow if all further data can spill. `None` if this node does not
+    /// spill, or if its disk is overfull.
     #[doc(hidden)]
     pub fn spill_space_bytes(&self) -> Option<u64> {
         let balance = self.sweep.get().filter(|sweep| !sweep.is_overfull()).map(|_| self.ledger.balance())?;
@@ -332,8 +343,9 @@ impl MemoryAccounts {
         Some(balance.capacity_bytes_max().min(bytes_max).saturating_sub(balance.capacity_bytes))
     }
 
-    /// § Whether the strings that can spill are safe from eviction. They are while every node would run out of memory
-    /// before its disk is full, and their stubs are a small part of that. A cache would lose them all, and gain little.
+    /// § Whether the strings that can spill are exempt from eviction. They are exempt while every node would run out of
+    /// memory before its disk is full, and their stubs take only a small part of the memory. A cache would otherwise
+    /// evict all of them and free little memory.
     fn spares_strings(&self, books: &Books) -> bool {
         let has_disk = |peer| books.spill_spaces.get(peer).is_some_and(|bytes| *bytes > 0);
         self.spill_space_bytes().is_some_and(|bytes| bytes > 0) && {
@@ -376,7 +388,7 @@ impl MemoryAccounts {
         self.books.lock().accounts.remove(&group);
     }
 
-    /// Asks the other groups to make room for `bytes`; 0 withdraws the request.
+    /// Asks the other groups to evict enough for `bytes` of this group's writes; 0 withdraws the request.
     pub fn want(&self, account: &Account, bytes: u64) {
         if account.wanted_bytes.swap(bytes, Relaxed) != bytes {
             self.refresh();
@@ -429,13 +441,14 @@ impl MemoryAccounts {
     /// Whether a command that may add `bytes` to the group must be answered with OOM: it could never fit, or a node is
     /// above its limit and has nothing to evict. `limit_bytes` is this node's limit, and not 0.
     pub fn refuses(&self, group: GroupId, bytes: u64, limit_bytes: u64) -> bool {
-        // A capacity is lower while large writes wait, so only the admission knows what could never fit it.
+        // Only `maxmemory` is checked here. A cache's limit is lower while large writes wait, so only the proposer's
+        // admission can tell whether a write could never fit the capacity.
         let fits = |maxmemory: u64| maxmemory == 0 || bytes <= maxmemory - maxmemory / SPARE_PART;
         let is_calm = self.calm_limit_bytes.load(Relaxed) == limit_bytes;
         if is_calm && fits(limit_bytes.min(self.peer_limit_bytes.load(Relaxed))) {
             return false;
         }
-        // § Base a refusal on the current sizes, so that a write after an acknowledged delete finds the freed room.
+        // § Base a refusal on the current sizes, so that a write after an acknowledged delete finds the freed memory.
         let mut books = self.books.lock();
         let nodes = books.nodes(self);
         let maxmemories = [books.maxmemory_bytes].into_iter().chain(books.peers.values().map(|(.., bytes)| *bytes));
@@ -457,7 +470,8 @@ impl MemoryAccounts {
         self.hear_under(peer, report, maxmemory_bytes);
     }
 
-    /// Like [`Self::hear`], for a peer whose reported limit may be its capacity.
+    /// Like [`Self::hear`], but takes the peer's `maxmemory` separately, because the limit in its report may be its
+    /// capacity.
     #[doc(hidden)]
     pub fn hear_under(&self, peer: NodeId, report: Report, maxmemory_bytes: u64) {
         let mut books = self.books.lock();
@@ -475,14 +489,15 @@ impl Account {
         self.state.used_bytes()
     }
 
-    /// § A snapshot's keys are not owned either while they load. Evicting for them would count their group twice.
+    /// The size of the slots that are arriving or frozen. § It is 0 while a snapshot loads, although the snapshot's
+    /// keys are not owned yet either. Evicting for those keys would count their group twice.
     fn moving_bytes(&self) -> u64 {
         let progress = &self.state.progress;
         let is_loading = progress.lacks_keys() || self.is_replaying.load(Relaxed);
         progress.read_outside_installs(|| self.state.keyspace.moving_bytes()).filter(|_| !is_loading).unwrap_or(0)
     }
 
-    /// An estimate, for a replica of `bytes`.
+    /// Estimates how much the policy may evict from this replica, whose size is `bytes`.
     fn evictable_bytes(&self, bytes: u64, policy: Option<Policy>) -> u64 {
         let Some(policy) = policy else { return 0 };
         let (keyspace, counters) = (&self.state.keyspace, self.state.keyspace.unspared_counters());
@@ -503,7 +518,7 @@ impl Account {
 }
 
 impl Books {
-    /// Whether most voters of each group are peers that can spill.
+    /// Whether every local group has a majority without this node: most of its voters are peers that can spill.
     fn is_dispensable(&self) -> bool {
         let can_spill = |node| self.peers.get(&node).is_some() && self.spill_spaces.get(&node).is_some();
         self.accounts.values().all(|(account, _)| {
@@ -582,7 +597,7 @@ impl Books {
     }
 }
 
-/// An estimate of what the policy may evict of `bytes`, which these keys take.
+/// Estimates how much the policy may evict of `bytes`, the size of the keys that `counters` describes.
 fn evictable_part(bytes: u64, counters: &Counters, policy: Policy) -> u64 {
     (bytes / counters.keys.max(1)).saturating_mul(policy.evictable_keys(counters)).min(bytes)
 }

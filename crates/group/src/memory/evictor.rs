@@ -1,6 +1,6 @@
 //! A leader's evictions: picks victims, encodes them as ops, and counts what is proposed but not yet applied.
 //!
-//! § The leader picks and the log decides: nothing is removed here.
+//! § Nothing is removed here. The leader only picks the victims, and each replica removes them when it applies the ops.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -19,7 +19,7 @@ pub struct Evictor {
     pub memory: Arc<MemoryAccounts>,
     pub account: Arc<Account>,
     picker: Picker,
-    /// One for each entry in flight, oldest first.
+    /// One element for each entry in flight, oldest first.
     in_flight: VecDeque<InFlight>,
 }
 
@@ -66,7 +66,7 @@ impl Evictor {
             return Evictions::default();
         }
         let code = eviction_code(policy);
-        // There is a policy only at a level that allows its op.
+        // `policy()` returns a policy only if the cluster's feature level allows its eviction op.
         let mut chunk = Chunk::at_level(Protocol::Resp2, code.level());
         for victim in &victims {
             chunk.database = victim.address.database;

@@ -2,7 +2,7 @@
 //!
 //! Groups have no fixed shares. Each has a *weight*: the bytes that it could evict, times the square of the coldness of
 //! its coldest keys. The heaviest group starts to evict one headroom (1 %) below the limit, and lighter groups start
-//! closer to the limit. So the heaviest group pays for everyone's writes until another one is heavier, and groups
+//! closer to the limit. So the heaviest group evicts for all groups' writes until another group is heavier, and groups
 //! settle at sizes at which their victims are about equally cold, as they would in one cache.
 //!
 //! A group with less than a quarter of the greatest weight is *light* and evicts nothing. When its writes have used up
@@ -11,20 +11,22 @@
 use kvorum_topology::GroupId;
 use serde::{Deserialize, Serialize};
 
+/// A node with several groups keeps `1 / HEADROOM_PART` of its limit free, so that one group can write while another
+/// evicts.
 const HEADROOM_PART: u64 = 100;
 /// A group is light below this fraction of the weight of the node's heaviest group.
 const LIGHT_WEIGHT: f64 = 0.25;
-/// Apart from making room for writes, one entry evicts at most `1 / STEP_PART` of a node's data. Leaders see each
-/// other's evictions late, so larger steps would together evict too much.
+/// Beyond the evictions for writes, one entry evicts at most `1 / STEP_PART` of a node's data. Leaders see each other's
+/// evictions late, so larger steps would together evict too much.
 const STEP_PART: u64 = 64;
-/// To make room for waiting writes, one entry evicts at most `1 / WRITES_PART` of a group's evictable data, since the
+/// To free memory for waiting writes, one entry evicts at most `1 / WRITES_PART` of a group's evictable data, since the
 /// group may be light after that.
 const WRITES_PART: u64 = 4;
 
 /// The limit of one node, and its replicas.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct NodeUse {
-    /// 0 is no limit.
+    /// 0 means no limit.
     pub limit_bytes: u64,
     pub groups: Vec<GroupUse>,
     /// The memory for data, if the limit includes a spill disk. The headroom has to fit in memory.
@@ -40,7 +42,7 @@ pub struct GroupUse {
     pub evictable_bytes: u64,
     /// Measured by the group's leader; see `Picker::coldness`.
     pub coldness: Option<f32>,
-    /// The size of the writes for which the group's leader awaits room.
+    /// The size of the writes for which the group's leader waits for free memory.
     pub wanted_bytes: u64,
     /// Whether the reporting node leads the group.
     pub is_led: bool,
@@ -53,9 +55,9 @@ pub struct Demand {
     pub excess_bytes: i64,
     /// Bytes that the group should evict. 0 if it is light.
     pub share_bytes: u64,
-    /// The most that one entry evicts beyond the room for writes.
+    /// The most that one entry evicts beyond the evictions for writes.
     step_bytes: u64,
-    /// The bytes for which other groups await room on the fullest node.
+    /// The size of the other groups' writes that wait for free memory on the fullest node.
     wanted_bytes: u64,
     /// The group should evict even if nothing is written to it.
     pub is_pressed: bool,
@@ -95,7 +97,7 @@ impl NodeUse {
         is_over && self.groups.iter().all(|group| group.evictable_bytes == 0)
     }
 
-    /// The room kept free below the limit for other groups' writes. A node with a single group needs none.
+    /// The memory kept free below the limit for other groups' writes. A node with a single group needs none.
     fn headroom_bytes(&self) -> u64 {
         let bytes = self.limit_bytes.min(self.hot_bytes.unwrap_or(u64::MAX));
         if self.groups.len() > 1 { bytes / HEADROOM_PART } else { 0 }

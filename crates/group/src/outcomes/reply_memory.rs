@@ -1,6 +1,7 @@
 //! What the ledger allows a reply that cannot wait while it is built.
 //!
-//! A reply asks in steps and fills each step at once, so no grant is kept: the charge stands for the reply.
+//! A reply asks for memory in steps and fills each step at once. So no reservation is kept: the node's measured memory
+//! use accounts for the reply.
 
 use std::sync::Arc;
 

@@ -24,7 +24,7 @@ use crate::outcomes::ticket::{CallId, CallTicket};
 pub const OUTCOME_BYTES_MAX: usize = 4 << 20;
 /// When the table exceeds this size, the largest outcomes are emptied and become unknown.
 const TABLE_BYTES_MAX: usize = 16 << 20;
-/// The same, as a part of the node's working room.
+/// The table is also limited to `1 / WORKING_PART` of the node's working memory.
 const WORKING_PART: u64 = 8;
 /// When the table holds more outcomes than this, the oldest are forgotten.
 const OUTCOME_COUNT_MAX: usize = 1 << 16;

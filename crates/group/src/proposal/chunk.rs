@@ -23,7 +23,7 @@ const ENTRY_BYTES_MIN: usize = 32 << 10;
 /// How much larger than its request an op may be, for its header and times. Its word lengths take less space than in
 /// the request.
 const OP_OVERHEAD_BYTES: usize = 24;
-/// Room behind a large op for the marker of a forwarded call.
+/// Space in the buffer after a large op, for the marker of a forwarded call.
 const TRAILER_BYTES: usize = 48;
 /// The marker of transactions has a short note too.
 const WHOLE_TRAILER_BYTES: usize = 2 * TRAILER_BYTES;
@@ -55,7 +55,7 @@ pub enum Item {
     Read { target: Target, args: OwnedArgs, marking: Marking },
     /// Not logged and not answered.
     Cue(Cue),
-    /// A command for which the entry had no room. Its reply is empty, so its connection sends it again.
+    /// A command for which the entry had no space. Its reply is empty, so its connection sends it again.
     Deferred,
 }
 
@@ -64,7 +64,7 @@ pub struct Chunk {
     pub(crate) protocol: Protocol,
     /// The highest feature level that its ops may have.
     pub(crate) level: u16,
-    /// Encoded ops, back to back, behind `header_bytes`.
+    /// Encoded ops, back to back, after the first `header_bytes` bytes.
     pub(crate) ops: BytesMut,
     /// Bytes reserved at the start of `ops` for an entry's header. If the chunk is alone in its entry, `ops` becomes
     /// the entry without being copied.
@@ -452,7 +452,7 @@ impl Chunk {
         &self.ops[self.header_bytes..]
     }
 
-    /// Takes the ops, together with room for an entry's header and trailer. `None` if that room is missing, or if the
+    /// Takes the ops, together with space for an entry's header and trailer. `None` if that space is missing, or if the
     /// buffer has so much spare capacity that the entry would waste memory.
     pub(crate) fn take_ops_with_header(&mut self, trailer_bytes: usize) -> Option<BytesMut> {
         let spare = self.ops.capacity() - self.ops.len();

@@ -10,9 +10,9 @@
 //! happens to a request that touches a key slot which an entry in flight changes without updating the scratch copy
 //! (`group/proposal/overlay.rs`).
 //!
-//! A chunk needs no entry if its answers are true of the applied data, like those of a plain read. § It needs one if it
-//! has written or published, has seen a write that is not applied yet, or has met a key or field that expires between
-//! the applied stamp and its own.
+//! A chunk needs no entry if its answers are true of the applied data, like those of a plain read. § A chunk needs an
+//! entry if it has written or published, has seen a write that is not applied yet, or has met a key or field that
+//! expires between the applied stamp and its own.
 
 mod commands;
 mod memory;
@@ -61,10 +61,11 @@ pub struct Evaluation<'a> {
     allowance: Allowance,
     fitting: &'a mut Fitting,
     reservation: MeteredReservation,
-    /// Why the last command was not run, if the request must not simply be sent again.
+    /// Why the last command was not run. Set only if sending the request again would not help.
     refusal: Option<Refusal>,
-    /// The request under way could be logged without an evaluation, and one of this chunk should be.
+    /// The request under way could be planned: logged as ops without an evaluation.
     may_plan: bool,
+    /// A request of this chunk has found no memory for its evaluation, and should be planned instead.
     needs_plan: bool,
     /// Whether any key is due at the entry's stamp. `None` until a command has read the whole keyspace.
     has_due_keys: Option<bool>,
@@ -82,13 +83,13 @@ pub struct Evaluation<'a> {
     cue_bytes: usize,
     /// Like `kept`, for the cues.
     kept_cues: (usize, usize),
-    /// The numbers of ops and of cues ahead of the chunk under way.
+    /// The numbers of ops and of cues before the chunk under way.
     chunk_start: (u32, usize),
     /// The chunk under way needs an entry even if it writes nothing.
     needs_entry: bool,
     /// The scratch copy held writes of entries in flight when the evaluation began.
     has_overlay: bool,
-    /// What [`Self::leave_note`] was given for the chunk under way.
+    /// The argument of [`Self::leave_note`] for the chunk under way.
     note: Option<Option<Bytes>>,
     note_bytes: usize,
     time: ProcessorTime,
@@ -98,7 +99,7 @@ pub struct Evaluation<'a> {
     _listening: Option<Listening>,
 }
 
-/// What a group lends to an evaluation.
+/// The parts of a group's state that an evaluation borrows, and the evaluation's limits.
 #[derive(Debug)]
 pub struct Lent<'a> {
     pub source: &'a Keyspace,
@@ -129,7 +130,7 @@ pub struct Allowance {
 }
 
 impl<'a> Evaluation<'a> {
-    /// `chunk` may hold evictions, which then go ahead of all else.
+    /// `chunk` may hold evictions, which then precede all other ops.
     pub(crate) fn new(lent: Lent<'a>, entry: EntryFacts, mut chunk: Chunk) -> Self {
         // A chunk of evictions has only the feature level that its own ops need, so set the entry's level.
         chunk.level = entry.level;
@@ -225,7 +226,7 @@ impl<'a> Evaluation<'a> {
         self.is_brief
     }
 
-    /// Whether a request was discarded that has to be evaluated on another thread, with no entry in flight.
+    /// Whether a request was discarded and has to be evaluated again on another thread, with no entry in flight.
     #[doc(hidden)]
     pub fn has_overrun(&self) -> bool {
         self.has_overrun || self.is_blocked
@@ -239,7 +240,7 @@ impl<'a> Evaluation<'a> {
         if self.has_overrun { Err(NotOwned) } else { Ok(()) }
     }
 
-    /// Like [`Self::begin_long_work`], if the time of a brief evaluation is up.
+    /// Makes the request overrun, as [`Self::begin_long_work`] does, if a brief evaluation has used up its time.
     #[doc(hidden)]
     pub fn check_time(&mut self, now: Boottime) -> Result<(), NotOwned> {
         if self.is_brief && self.time.has_reached(2 * BRIEF_TIME_MAX, now) { self.begin_long_work() } else { Ok(()) }
@@ -266,8 +267,9 @@ impl<'a> Evaluation<'a> {
         self.chunk_has_written() && self.scratch.holds(key)
     }
 
-    /// Adds a cue for the command that has just run, and that has logged the ops from `first_op` on. § It is reported
-    /// at that place in the entry, so a read is registered behind the writes that it has seen, and ahead of all others.
+    /// Adds a cue for the command that has just run, and that has logged the ops from `first_op` on. § The cue is
+    /// reported at that place in the entry, so a read is registered after the writes that it has seen, and before all
+    /// others.
     pub fn add_cue(&mut self, first_op: u32, cue: Cue) {
         self.cue_bytes += cue.bytes();
         let lacks_op = matches!(cue, Cue::Author(_)) && first_op == self.op_count();
@@ -353,7 +355,7 @@ impl<'a> Evaluation<'a> {
 
     /// Returns the kept writes as ops without replies, and how much they add to the data.
     ///
-    /// After a brief evaluation the scratch copy keeps its keys for the next one, § unless it is spoiled.
+    /// After a brief evaluation the scratch copy keeps its keys for the next evaluation. § A spoiled copy is cleared.
     pub(crate) fn finish(mut self) -> (Chunk, u64) {
         self.discard();
         let growth_bytes = if self.is_spoiled { self.kept.1 as u64 } else { self.growth_bytes() };

@@ -74,8 +74,8 @@ impl Submissions {
         Ok(receiver)
     }
 
-    /// Queues the chunk once there is room, and returns the receiver for its outcome. `None` if the proposer has ended.
-    /// Cancel-safe: the chunk is not queued until this returns.
+    /// Queues the chunk once the queue has space, and returns the receiver for its outcome. `None` if the proposer has
+    /// ended. Cancel-safe: the chunk is not queued until this returns.
     pub async fn enqueue(&self, chunk: Chunk) -> Option<oneshot::Receiver<ChunkOutcome>> {
         let capacity = if chunk.bytes() < LARGE_BYTES_MIN {
             None

@@ -159,7 +159,7 @@ impl Evaluator {
         admission.note_evaluated(evictions, growth_bytes);
         let evaluated_bytes = ops.op_bytes().len();
         parts.insert(0, Submission::unanswered(ops));
-        // With a memory limit, plain writes need room of their own.
+        // With a memory limit, plain writes need their own evictions, so they do not join this entry.
         let mut fits = |chunk: &Chunk| fitting.try_add(chunk.op_bytes(), &self.state.keyspace);
         if !admission.keeps_memory_limit() && !planted::is(Bug::EntryChangedAfterEvaluation) {
             let may_follow = |one: &mut Submission| {
@@ -285,7 +285,8 @@ impl Evaluator {
         if let Some(lacked) = lacked {
             // The request may go on to write more. Waiting for twice as much bounds how often it is evaluated.
             let (bytes, hoped_bytes) = (needed_bytes(lacked), headroom.hoped_bytes());
-            // § The request itself takes a part of the hoped room, so near the end of that room the steps are small.
+            // § The request itself takes a part of `hoped_bytes`, so the steps are small when the need comes close to
+            // that.
             let bytes =
                 (2 * bytes).min(hoped_bytes / 5 * 2).max(bytes + hoped_bytes.saturating_sub(bytes).min(bytes) / 8);
             admission.waiting.note_lack(WorstCase::working(bytes.saturating_sub(WorstCase::default().bytes())));
@@ -340,7 +341,7 @@ impl Job {
         let (allowance, mut fitting) = (self.allowance, self.fitting);
         let mut reservation = MeteredReservation::new(&state.apply_memory.ledger, Part::Scripts);
         reservation.may_block = !is_brief;
-        // § Other groups' writes must not fill the room that a cache has made for this try.
+        // § Other groups' writes must not fill the memory that a cache has freed for this try.
         reservation.evict_for(self.lacked_bytes);
         let lent = Lent {
             reservation,

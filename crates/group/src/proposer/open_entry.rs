@@ -50,7 +50,7 @@ impl Opening {
         header.kind == BatchKind::Ops && !header.durable && !has_trailer && ops.len() <= SHARED_BYTES_MAX
     }
 
-    /// Whether an entry is open, and has room for these ops.
+    /// Whether an entry is open, and has space for these ops.
     pub fn takes(&self, header: &BatchHeader, ops: &[u8]) -> bool {
         self.entry.as_ref().is_some_and(|open| {
             (header.stamp, header.level) == (open.header.stamp, open.header.level)

@@ -1,7 +1,7 @@
-//! Tells whether this replica's log is still the one that a standby has followed.
+//! Tells whether this replica's log is still the log that a standby has replicated from.
 //!
-//! § Index and term do not prove that, because a lone node that goes back to a copy of its directory repeats them. So a
-//! standby also names an [`Anchor`], and stops if the entry there has another nonce.
+//! § Index and term do not prove that, because a lone node that is restored from a copy of its directory repeats them.
+//! So a standby also names an [`Anchor`], and stops if the entry there has another nonce.
 
 use kvorum_raft::batch;
 use kvorum_raft::log::READ_BYTES_MAX;
@@ -12,7 +12,8 @@ use crate::replica::extract::SupplyError;
 use crate::replica::handle::Group;
 use crate::state_machine::Anchor;
 
-/// Elections and changes of membership log entries without a nonce. A search gives up after so many of them.
+/// The search for an anchor gives up after this many entries without a nonce. Elections and changes of membership log
+/// such entries.
 const SKIPPED_ENTRIES_MAX: usize = 16;
 
 impl Group {

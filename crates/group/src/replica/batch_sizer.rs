@@ -11,10 +11,10 @@ use kvorum_runtime::ledger::{Part, Reservation};
 use crate::credit::needed_bytes;
 use crate::replica::handle::Group;
 
-/// Every node's working room covers a batch that needs this much.
+/// A batch may always need this much, however low the credit is. Every node's working memory covers it.
 const NEEDED_BYTES_MIN: u64 = 2 << 20;
 
-/// Sums up the ops of one batch after the other.
+/// Sums the worst-case allocations of one batch's ops.
 pub struct BatchSizer {
     group: Arc<Group>,
     forecast: Forecast,
@@ -24,7 +24,7 @@ pub struct BatchSizer {
     pub logged_bytes_max: usize,
 }
 
-/// While this lives, the group's nodes spill strings and drop spare log to make room for a batch that waits.
+/// While this lives, the group's nodes spill strings and drop spare log to free memory for a batch that waits.
 pub struct BatchWant {
     group: Arc<Group>,
     _local: Reservation,
@@ -42,7 +42,7 @@ impl BatchSizer {
         }
     }
 
-    /// Adds the op. False if the batch then needs too much.
+    /// Adds the op. False if the batch then needs too much memory.
     pub fn add(&mut self, op: Outline<'_>) -> bool {
         self.worst_case = self.worst_case.then(self.forecast.add(op, self.group.keyspace()));
         needed_bytes(self.worst_case) <= self.needed_bytes_max
@@ -50,7 +50,7 @@ impl BatchSizer {
 }
 
 impl BatchWant {
-    /// For the ops of a batch that cannot be divided any further.
+    /// Asks the group's nodes to free memory for `ops`, a batch that cannot be divided any further.
     pub fn new(group: &Arc<Group>, ops: &[u8]) -> Self {
         let (memory, mut sizer) = (&group.memory, BatchSizer::new(group));
         sizer.forecast.count_all_words();

@@ -1,7 +1,7 @@
 //! What the rest of the node reads from a data replica's Raft core, and triggers in it. With these methods and those of
 //! `meta_group.rs`, no code outside `raft/` holds openraft's handle.
 //!
-//! A trigger fails only if the core has stopped, which `replica.rs` reports, so its result is ignored.
+//! A trigger fails only if the core has stopped, which `start.rs` reports, so its result is ignored.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

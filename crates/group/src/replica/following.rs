@@ -1,4 +1,5 @@
-//! What the link to a source asks of its group. `proposer/following.rs` logs the source's writes.
+//! The calls that the link to a source (a Redis, or the cluster that a standby copies) makes on its group.
+//! `proposer/following.rs` logs the source's writes.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -47,7 +48,7 @@ impl Group {
         report(&mut self.state.link.lock());
     }
 
-    /// The status of the following, as far as this replica knows. Only a leader reports the link as up.
+    /// The status of the replication from Redis, as far as this replica knows. Only a leader reports the link as up.
     #[doc(hidden)]
     pub fn follow_status(&self) -> Option<FollowStatus> {
         let FollowState { source, point, failure, .. } = self.read_following(Clone::clone);
@@ -83,8 +84,8 @@ impl Group {
         Fitting::new(forecast, headroom).fits_whole(ops, self.keyspace(), entry, &self.memory.ledger)
     }
 
-    /// Like [`Self::has_memory_for`], for a standby's batch, which it then takes from the credit. `None` if the process
-    /// is ending.
+    /// Like [`Self::has_memory_for`], for a standby's batch. A batch that fits is deducted from the credit. `None` if
+    /// the process is ending.
     #[doc(hidden)]
     pub async fn admits_from_source(&self, ops: &mut BytesMut) -> Option<bool> {
         let (memory, state, bytes) = (&self.memory, self.state.clone(), PAGE_COPIES * ops.len() as u64);
@@ -117,14 +118,14 @@ impl Group {
         Some(fits)
     }
 
-    /// How much more data a standby's group can hold on its fullest node. Negative if that is overfull.
+    /// How much more data a standby's group can hold on its fullest node. Negative if that node is overfull.
     #[doc(hidden)]
     pub fn standby_growth_bytes(&self) -> i64 {
         self.standby_headroom().growth_bytes.saturating_add_unsigned(self.memory.spill_space_bytes().unwrap_or(0))
     }
 
-    /// § The data may exceed the capacity as it may for a slot move. A source with the same limit fills its own, and
-    /// the evictions that make room come later in its log.
+    /// § A standby's data may exceed the capacity by as much as during a slot move. A source with the same limit fills
+    /// its own capacity, and the evictions that free memory come later in its log.
     fn standby_headroom(&self) -> Headroom {
         self.memory.headroom(self.id()).overdrawn(self.memory.ledger.working_bytes() / OVERDRAFT_PART)
     }

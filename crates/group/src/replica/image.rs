@@ -15,7 +15,7 @@ use crate::state_machine::GroupState;
 const PASS_COUNT: u64 = 2;
 
 /// An image that costs only the records which writers replace before they are visited. Those are visited, and freed,
-/// first. With an [`Image`], one small write would copy a whole sub-table, which no write's peak allows for.
+/// first. With an [`Image`], one small write would copy a whole sub-table, which no write's worst case allows for.
 pub struct BackupImage {
     state: Arc<GroupState>,
     pub slots: SlotSet,

@@ -23,13 +23,14 @@ const SUSPENSIONS_FILE: &str = "suspended-indexes";
 
 pub(super) struct IndexMemory {
     group: Arc<Group>,
-    /// All indexes at the last cut, and those of them that were not resting.
+    /// All indexes at the last cut.
     defined: Arc<Definitions>,
+    /// Those of `defined` that were not resting.
     kept: Arc<Definitions>,
     /// For each index, the document that it was last refused memory for.
     obstacles: SortedMap<IndexId, Arc<Obstacle>>,
     wait: Wait,
-    /// Has a cache evict for an obstacle.
+    /// Makes a cache evict for a document that was refused memory.
     wanted: Reservation,
     data_bytes: u64,
     /// `None` with `--storage memory`.
@@ -38,7 +39,8 @@ pub(super) struct IndexMemory {
 }
 
 impl Group {
-    /// To be called with each version of the node's definitions, from the replica's start on.
+    /// Records which indexes are *inherited*: those defined before the replica has caught up. Call this with each
+    /// version of the node's definitions, from the replica's start on.
     #[doc(hidden)]
     pub fn inherit_indexes(&self, version: u64, newest_id: Option<u64>) {
         let mut inherited = self.indexing.inherited_id.lock();
@@ -47,8 +49,8 @@ impl Group {
         }
     }
 
-    /// § Whether the index must leave the room to writes, because it is not known to have fitted. An inherited index
-    /// comes before writes instead, or a full node could never build it again.
+    /// § Whether writes get free memory before this index does, because the index is not known to have fitted. An
+    /// inherited index comes before writes instead, or a full node could never build it again.
     pub(super) fn is_on_trial(&self, id: IndexId, suspended: &SortedMap<IndexId, Phase>) -> bool {
         suspended.contains_key(&id) || self.indexing.inherited_id.lock().is_some_and(|newest| id.0 > newest)
     }
@@ -57,7 +59,8 @@ impl Group {
         let memory = &self.memory;
         let evictable = match memory.policy() {
             None => Evictable::Nothing,
-            // § Without keys that expire, writes are refused as in a store, and must not wait for evictions to fail.
+            // § Without keys that expire, writes are refused as under `noeviction`, and must not wait for evictions to
+            // fail.
             Some(policy) if policy.is_volatile && memory.kept_bytes() >= memory.used_bytes() => Evictable::Nothing,
             Some(policy) if policy.is_volatile => Evictable::Volatile,
             Some(_) => Evictable::All,
@@ -106,14 +109,14 @@ impl IndexMemory {
         self.defined.is_empty()
     }
 
-    /// The indexes of the next cut, and the room of their backfills.
+    /// Returns the indexes of the next cut, and the limit on their backfills.
     pub fn plan(&mut self, cutter: &Cutter, space: &Space) -> (Arc<Definitions>, BackfillLimit) {
         let (keyspace, suspended) = (self.group.keyspace(), self.group.indexing.suspended.lock().clone());
         if std::mem::replace(&mut self.data_bytes, keyspace.bytes()) > self.data_bytes && !suspended.is_empty() {
             self.group.memory.suspensions.note_shrinking();
         }
         // § Where memory is tight, the oldest index is built first and the newest is given up first. At a restart, an
-        // index that was suspended thus cannot take the room of an older index that fitted.
+        // index that was suspended thus cannot take the memory of an older index that fitted.
         let mut queue: Vec<IndexId> = cutter.unfinished().filter(|id| !suspended.contains_key(id)).collect();
         queue.extend(cutter.unfinished().filter(|id| suspended.contains_key(id)));
         let stands = |one: &Obstacle| !self.group.state.has_replayed() || one.stands(keyspace);
@@ -135,7 +138,7 @@ impl IndexMemory {
         let goes_alone = space.is_tight() || !suspended.is_empty() || !self.obstacles.is_empty();
         let allowance = match verdict {
             Verdict::Go(bytes) => {
-                // If the document is refused again, the cut says so.
+                // Forget the obstacle. If the document is refused again, the cut reports that.
                 self.obstacles.retain(|id, _| Some(*id) != first);
                 first.filter(|_| goes_alone).map_or(BackfillLimit::Bytes(bytes), |id| BackfillLimit::Only(id, bytes))
             }
@@ -154,7 +157,7 @@ impl IndexMemory {
         (self.kept.clone(), allowance)
     }
 
-    /// Notes a cut in which no backfill stood still for lack of room, or in which documents were refused.
+    /// Notes a cut in which no backfill stood still for lack of memory, or in which documents were refused.
     pub fn note_attempt(&mut self, shortfalls: Vec<Shortfall>, space: &Space) {
         if shortfalls.is_empty() && !space.is_overfull() {
             self.wait = Wait::default();
@@ -166,7 +169,8 @@ impl IndexMemory {
         }
     }
 
-    /// Suspends one index on the whole node. `needed_bytes` is for the obstacle of the first in the queue.
+    /// Suspends one index on the whole node. `needed_bytes` is the need of the document that the first index in `queue`
+    /// was refused memory for.
     fn give_up(&mut self, queue: &[IndexId], needed_bytes: u64, space: &Space) {
         let is_for_document = needed_bytes > space.balance.working_bytes / 8;
         let has_memory =

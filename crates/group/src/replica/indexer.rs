@@ -120,8 +120,9 @@ impl Indexer {
         Some(cut.unwrap_or_else(|| take(&Definitions::new())))
     }
 
-    /// § Unless any key may be evicted, the room that a backfill still needs counts as used. Writes would take it
-    /// otherwise, and the index of a full node could never be built again. An index on trial gets no such room.
+    /// § Unless any key may be evicted, the memory that a backfill still needs counts as used. Writes would take it
+    /// otherwise, and the index of a full node could never be built again. No memory is set aside for an index on
+    /// trial.
     fn sizes(&self, data_bytes: u64, space: &Space) -> Sizes {
         let (indexes, suspended) = (&self.group.indexing.indexes, self.group.indexing.suspended.lock().clone());
         let backlog_bytes_max = backlog_bytes_max(space.limit_bytes);

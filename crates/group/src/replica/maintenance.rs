@@ -51,8 +51,8 @@ const COMPUTED_BYTES_PER_LOG_BYTE: u64 = 16;
 /// this many entries, however small, or after one entry for each `DATA_BYTES_PER_ENTRY` of a larger group.
 const REPLAYED_ENTRIES_MAX: u64 = 400_000;
 const DATA_BYTES_PER_ENTRY: u64 = 2048;
-/// On a node that is over half full, the stubs and the logs' indexes must fit into the working room. Each entry to
-/// replay gets this much of that room, but a replica may always have `REPLAYED_ENTRIES_MIN`.
+/// On a node that is over half full, the stubs and the logs' indexes must fit into the working memory. Each entry to
+/// replay gets this much of that memory, but a replica may always have `REPLAYED_ENTRIES_MIN`.
 const WORKING_BYTES_PER_ENTRY: u64 = 384;
 const REPLAYED_ENTRIES_MIN: u64 = 10_000;
 

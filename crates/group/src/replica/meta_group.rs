@@ -84,7 +84,7 @@ impl MetaGroup {
 
     /// Starts a transfer of the leadership. Nothing is served under a lease of this group, so none has to be revoked.
     pub async fn transfer(&self, target: ReplicaId) {
-        // This fails only if openraft's core has stopped, which `replica.rs` reports.
+        // This fails only if openraft's core has stopped, which `start.rs` reports.
         let _ = self.raft.trigger().transfer_leader(target.0).await;
     }
 

@@ -17,7 +17,7 @@ use crate::state_machine::{Held, MoveOp, Moved};
 
 /// Limit on the text of a move's failure, so that the texts of a thousand groups fit in one frame.
 pub const TROUBLE_BYTES_MAX: usize = 96;
-/// Arriving slots may exceed the capacity by this part of the working room, so that full nodes can still move slots.
+/// Arriving slots may exceed the capacity by this part of the working memory, so that full nodes can still move slots.
 pub(super) const OVERDRAFT_PART: u64 = 4;
 /// They may displace this part of a cache.
 const DISPLACED_PART: i64 = 3;
@@ -123,7 +123,7 @@ impl Group {
     /// Waits until the group's nodes have free memory for a page, and takes it from the credit. Cancel-safe.
     #[doc(hidden)]
     pub async fn spend_on_page(&self, bytes: u64) {
-        // Other moves, and the clients, need room too.
+        // Other moves, and the clients, need free memory too.
         while self.memory.headroom(self.id()).free_bytes() < 4 * PAGE_COPIES * bytes {
             self.memory.ledger.note_awaited();
             self.memory.report_due.notify_one();

@@ -22,7 +22,8 @@ use crate::replica::maintenance::ENTRIES_PURGED_AT_ONCE;
 
 /// The pause between two steps of a purge.
 const STEP: Duration = Duration::from_millis(10);
-/// § The log for a standby takes at most this part of the room for logs, so that it never costs a write.
+/// § The log that is kept for a standby takes at most `1 / STANDBY_PART` of the disk space for logs, so that it never
+/// causes a write to be refused.
 const STANDBY_PART: u64 = 3;
 
 /// Caps the snapshot thresholds of the node's replicas by the free space. Returns the size that the node's log may

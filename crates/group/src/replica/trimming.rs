@@ -26,7 +26,7 @@ const SNAPSHOT_WAIT: Duration = Duration::from_millis(1);
 /// Bytes of applied entries that a node's replicas keep in total. Each replica keeps at least `KEPT_BYTES_MIN`.
 const KEPT_BYTES: u64 = 8 << 20;
 const KEPT_BYTES_MIN: u64 = 1 << 20;
-/// The total is at most this part of the node's working room.
+/// The total is at most this part of the node's working memory.
 const KEPT_PART: u64 = 8;
 /// A leader may keep at least this many bytes of entries while it sends a snapshot, since even an empty snapshot takes
 /// a while to send.

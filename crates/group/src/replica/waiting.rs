@@ -87,7 +87,7 @@ impl Waiting<'_> {
         match (self.first_outcome.take(), &mut self.outcome) {
             (Some(outcome), _) => outcome,
             (None, Some(outcome)) => outcome.await.unwrap_or(ChunkOutcome::Unknown),
-            // The first attempt found no room in the proposer's queue.
+            // The first attempt found no space in the proposer's queue.
             (None, None) => ChunkOutcome::Reroute,
         }
     }

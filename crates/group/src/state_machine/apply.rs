@@ -268,7 +268,7 @@ impl<'a> EntryRun<'a> {
         let Submission {
             chunk: Chunk { items, protocol, database, waiter, awaited, mark, trace, .. }, outcome, ..
         } = submission;
-        // § The writes are committed, so a reply without room is never an error. Its connection is closed.
+        // § The writes are committed, so a reply that finds no memory is never an error. Its connection is closed.
         let mut reply = self.state.outcomes.new_reply(protocol);
         let answered_count = items.iter().filter(|item| item.is_answered()).count();
         if answered_count > 0 {
@@ -474,7 +474,7 @@ impl<'a> EntryRun<'a> {
         match outcome {
             ReadOutcome::Done => None,
             ReadOutcome::Due => unreachable!("nothing is due at clock = stamp"),
-            // § The job's clones would make the entry's later ops copy, and there is no room for that.
+            // § The job's clones would make the entry's later ops copy, and there is no memory for those copies.
             ReadOutcome::Compute(job) if self.state.apply_memory.copies.is_short_of_memory() => {
                 self.refusably(reply, |reply| job.run(reply));
                 None

@@ -4,13 +4,14 @@
 //! limit was not asked, so it protects itself here. `need.rs` sizes an entry, and `catch_up.rs` decides which of a
 //! node's replicas goes first.
 //!
-//! § A committed entry is skipped only for a snapshot that includes it. A replica without room drops its log's buffers,
-//! returns pages, defragments and waits. Meanwhile it answers heartbeats, takes no entries and never stands for
-//! election. If the wait lasts, the replica hands its leadership over, and the node is unready and names a limit.
+//! § A committed entry is skipped only for a snapshot that includes it. A replica without free memory drops its log's
+//! buffers, returns pages, defragments and waits. Meanwhile it answers heartbeats, takes no entries and never stands
+//! for election. If the wait lasts, the replica hands its leadership over, and the node becomes unready and reports the
+//! memory limit that it needs.
 //!
-//! § Apply never waits for memory that only apply can release. So the room ignores promised grants, a leader applies
-//! the entries that it has admitted itself at once, and deletions and evictions need no room. They wait only for those
-//! who hold the values that they change (`copies.rs`).
+//! § Apply never waits for memory that only apply can release. So reservations that are not in use yet count as free
+//! here, a leader applies the entries that it has admitted itself at once, and deletions and evictions need no free
+//! memory. Such entries wait only for the holders of the values that they change (`copies.rs`).
 
 use std::io;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
@@ -36,11 +37,12 @@ use crate::state_machine::need::{bounded_bytes, guessed_bytes, measured_bytes};
 use crate::state_machine::stall::{LoadedFile, STALL_MIN};
 use crate::state_machine::sweep::Sweep;
 
-/// A wait counts as lasting after this time.
+/// After this time a wait counts as *lasting*, and the replica reports the memory limit that it needs.
 const LASTING_MIN: Duration = Duration::from_secs(1);
 /// A waiting entry is measured again at doubling intervals, up to this one.
 const MEASURING_INTERVAL_MAX: Duration = Duration::from_secs(30);
-/// A replica uses this part of the room before it measures again, because the node's other replicas do the same.
+/// A replica uses at most `1 / UNMEASURED_PART` of the available memory before it measures again, because the node's
+/// other replicas do the same.
 const UNMEASURED_PART: u64 = 8;
 /// Steps of a defragmentation pass between two turns of the worker's other tasks.
 const STEPS_AT_ONCE: usize = 16;
@@ -50,29 +52,32 @@ const STEPS_AT_ONCE: usize = 16;
 pub(crate) struct ApplyMemory {
     pub ledger: Arc<Ledger>,
     pub(super) copies: CopyWait,
-    /// How many of its own entries have taken more than their bounds.
+    /// How many of the entries that this replica has admitted as leader have taken more memory than their bounds.
     excess_count: AtomicU64,
-    /// The excess that was put down to values which no longer share their memory.
+    /// The excess that was attributed to values which no longer share their memory.
     unshared_bytes: AtomicU64,
     pub(super) node: OnceLock<Arc<CatchUp>>,
     pub(super) sweep: OnceLock<Arc<Sweep>>,
     pub(super) course: Course,
     pub(super) file: Mutex<LoadedFile>,
     log: Option<GroupLog>,
-    /// The keys of a replica that starts or is refilled, which the ledger would take for overhead.
+    /// Covers the keys of a replica that starts or is refilled. They do not count as data yet, and the ledger would
+    /// otherwise take them for overhead.
     pub(super) uncounted: Mutex<Option<Reservation>>,
-    /// What may still be allocated without a new measurement.
+    /// How much may still be allocated without a new measurement.
     unmeasured_bytes: AtomicU64,
-    /// The size of the entries and blocks since the replica's last pass, which bounds how often it makes one.
+    /// The size of the entries and blocks since the replica's last defragmentation pass. It limits how often the
+    /// replica makes a pass.
     turnover_bytes: AtomicU64,
-    /// 0 unless a wait has lasted.
+    /// The memory limit that would end the current wait; 0 unless that wait is lasting.
     needed_limit_bytes: AtomicU64,
     /// The wait has lasted for `STALL_MIN`.
     pub(super) is_stalled: AtomicBool,
     is_ended: AtomicBool,
 }
 
-/// Returns the bytes that a step needs. Finding out may take memory, and the figure errs upwards without enough.
+/// Returns the memory that an entry or a block needs. Measuring may itself take memory, and with too little of it the
+/// result is an overestimate.
 type Size = Arc<dyn Fn() -> u64 + Send + Sync>;
 
 /// The thread that waits.
@@ -83,12 +88,12 @@ pub(super) enum Thread {
     Loader,
 }
 
-/// Room that an entry is about to fill, and that the node's other replicas must not count on.
+/// Memory that an entry is about to fill, and that the node's other replicas must not count on.
 #[must_use]
 #[derive(Default)]
 pub(super) struct Claim<'a>(Option<(&'a AtomicU64, u64)>);
 
-/// Ends the replica's waits when it is dropped, so that a replica without room can be stopped.
+/// Ends the replica's waits when it is dropped, so that a replica that waits for memory can be stopped.
 #[derive(Debug)]
 pub(crate) struct WaitsEnd(pub Arc<GroupState>);
 
@@ -113,7 +118,8 @@ impl ApplyMemory {
         Some(self.needed_limit_bytes.load(Relaxed)).filter(|bytes| *bytes > 0)
     }
 
-    /// Has the next entry measure the room. Called periodically, since others take memory while this replica is idle.
+    /// Makes the next entry measure the free memory. Called periodically, since the rest of the node takes memory while
+    /// this replica is idle.
     pub fn forget_measurement(&self) {
         self.unmeasured_bytes.store(0, Relaxed);
     }
@@ -131,8 +137,9 @@ impl ApplyMemory {
         left >= guessed_bytes
     }
 
-    /// With less room than this, a replica frees what it can. A sweep keeps leaving gaps, so that begins sooner:
-    /// the leader's next window of entries must still fit outside the reserve.
+    /// The available memory below which a replica frees what it can. The margin is larger on a node that spills,
+    /// because the sweep keeps causing fragmentation, and the leader's next window of entries must still fit outside
+    /// the reserve.
     fn margin_bytes(&self, reserve_bytes: u64) -> u64 {
         if self.sweep.get().is_some() { reserve_bytes / 4 * 5 } else { reserve_bytes / 2 }
     }
@@ -141,12 +148,13 @@ impl ApplyMemory {
         if planted::is(Bug::ApplyWaitsForItself) {
             return balance.free_bytes;
         }
-        // § A log in memory shrinks only after its entries are applied.
+        // § A part of an in-memory log counts as available, because that log shrinks only after its entries are
+        // applied.
         let held_bytes = self.log.as_ref().filter(|log| !log.is_on_disk()).map_or(0, GroupLog::resident_bytes);
         balance.critical_free_bytes() + signed(held_bytes.min(balance.reserve_bytes / 4))
     }
 
-    /// Blocks. The room, for which free pages are returned if it is less than `wanted_bytes`.
+    /// Returns the available memory. If that is less than `wanted_bytes`, first returns free pages to the OS. Blocks.
     fn make_room(&self, wanted_bytes: u64) -> u64 {
         let measure = || self.available_bytes(&self.ledger.measure()).max(0).unsigned_abs();
         Some(measure()).filter(|bytes| *bytes >= wanted_bytes).unwrap_or_else(|| {
@@ -155,7 +163,7 @@ impl ApplyMemory {
         })
     }
 
-    /// Claims `bytes` if that leaves `spare_bytes`.
+    /// Claims `bytes` if at least `spare_bytes` stay available after all claims on this node.
     pub(super) fn claim(&self, bytes: u64, spare_bytes: u64) -> Option<Claim<'_>> {
         if bytes == 0 || bytes > self.ledger.limit_bytes() {
             return (bytes == 0).then_some(Claim(None));
@@ -177,7 +185,7 @@ impl ApplyMemory {
         Ok(())
     }
 
-    /// An error if the replica is being stopped.
+    /// Sleeps for one poll interval. Fails if the replica is being stopped.
     pub(super) async fn sleep(&self, thread: Thread) -> io::Result<()> {
         match thread {
             Thread::Worker => tokio::time::sleep(POLL_INTERVAL).await,
@@ -223,13 +231,14 @@ impl GroupState {
             let measured = measured_bytes(&state.keyspace, index, &batch, &|bytes| state.apply_memory.make_room(bytes));
             measured.unwrap_or(bytes_max).min(bytes_max).saturating_add(cold_bytes)
         };
-        // A loader's entries are themselves part of a snapshot.
+        // A loader's entries are themselves part of a snapshot, so no entry is passed for a snapshot to replace.
         Box::pin(self.await_memory(Arc::new(size), (thread == Thread::Worker).then_some(entry.log_id), thread)).await
     }
 
     /// The memory of the cold strings that the batch needs. A replica that has outrun the sweep first waits for it.
     async fn size_fetch(self: &Arc<Self>, batch: &Batch, is_long: bool, thread: Thread) -> io::Result<u64> {
-        // § A log in memory would grow meanwhile. Only a wait for room keeps new entries out.
+        // § After replay, wait for the sweep only if the log is on disk: an in-memory log would keep growing. Only a
+        // wait for memory keeps new entries out.
         if !self.has_replayed() || self.apply_memory.log.as_ref().is_some_and(GroupLog::is_on_disk) {
             self.apply_memory.await_sweep(thread).await?;
         }
@@ -256,11 +265,12 @@ impl GroupState {
         self.await_memory(Arc::new(move || bytes as u64), None, thread).await
     }
 
-    /// An entry that this leader has admitted has kept `bytes` more than its bound. It began with an op of `command`.
+    /// Records that an entry which this leader has admitted has kept `bytes` more than its bound. The entry began with
+    /// an op of `command`.
     #[cold]
     pub(super) fn note_excess(&self, command: &str, bytes: u64) {
-        // Transfers answer for the copies that they cause. What a COPY shares has counted as data all along, but each
-        // shared byte can be allocated only once.
+        // Two kinds of excess are expected. Copies of values that a transfer holds are accounted to the transfer. The
+        // bytes that a COPY shares have counted as data all along, but each of them can be allocated only once.
         let unshare = |sum: u64| Some(sum + bytes).filter(|sum| *sum <= self.keyspace.shared_bytes_max());
         if self.keyspace.has_old_versions()
             || self.apply_memory.unshared_bytes.fetch_update(Relaxed, Relaxed, unshare).is_ok()
@@ -279,13 +289,14 @@ impl GroupState {
         self.apply_memory.uncounted.lock().iter_mut().for_each(|reservation| reservation.record(self.keyspace.bytes()));
     }
 
-    /// Whether this process has proposed the entry, or has no limit.
+    /// Whether this process has proposed the entry, or has no memory limit.
     fn is_admitted(&self, LogId { leader_id, .. }: LogId) -> bool {
         (leader_id.node_id == self.replica.0 && leader_id.term > self.found_term)
             || !self.apply_memory.ledger.is_limited()
     }
 
-    /// § The wait for an `entry` also ends when a snapshot takes its place, because the install comes after it.
+    /// Waits until the memory that `size` returns can be claimed. § The wait for an `entry` also ends when a snapshot
+    /// replaces the entry, because that snapshot is installed only after this apply has returned.
     async fn await_memory(&self, size: Size, entry: Option<LogId>, thread: Thread) -> io::Result<Claim<'_>> {
         let (apply_memory, reserve_bytes) = (&self.apply_memory, self.apply_memory.ledger.balance().reserve_bytes);
         let measure = || {
@@ -297,14 +308,15 @@ impl GroupState {
             return Ok(claim);
         }
         self.give_back(thread).await?;
-        // A load leaves some room to the replicas that apply their logs, and that may be about to shrink.
+        // A load leaves some free memory to the replicas that apply their logs, since they may be about to shrink.
         let (began, spare_bytes) = (Instant::now(), if thread == Thread::Loader { reserve_bytes / 4 } else { 0 });
         let mut next_measurement = Duration::ZERO;
         let claim = loop {
             if entry.is_some_and(|entry| self.refilled.takes(entry)) {
                 break Claim(None);
             }
-            // § The leader's next window of entries arrives unasked, and takes several megabytes.
+            // § If the wait may end by spilling, or the node stands aside, leave more of the reserve free: the leader's
+            // next window of entries arrives unasked, and takes several megabytes.
             let leaves_reserve = apply_memory.sweep.get().is_some_and(|sweep| sweep.is_worth_awaiting());
             if let Some(claim) =
                 apply_memory.claim(bytes, if leaves_reserve { reserve_bytes / 4 * 3 } else { spare_bytes })
@@ -335,15 +347,16 @@ impl GroupState {
         Ok(claim)
     }
 
-    /// Returns whether the wait had lasted.
+    /// Clears the state of a wait for memory. Returns whether the wait was lasting.
     pub(super) fn end_wait_for_memory(&self) -> bool {
         self.progress.set_short_of_memory(false);
         self.apply_memory.is_stalled.store(false, Relaxed);
         self.apply_memory.needed_limit_bytes.swap(0, Relaxed) > 0
     }
 
-    /// Frees what the replica can do without. § The replica makes its own pass: the node's defragmenter does not see a
-    /// replica that is loading, and a replay leaves gaps faster than a pass beside it can close them.
+    /// Frees the memory that the replica can do without. § The replica makes its own defragmentation pass: the node's
+    /// defragmenter does not see a replica that is loading, and a replay causes fragmentation faster than a concurrent
+    /// pass can remove it.
     async fn give_back(&self, thread: Thread) -> io::Result<()> {
         let (apply_memory, keyspace) = (&self.apply_memory, &self.keyspace);
         apply_memory.log.iter().for_each(GroupLog::drop_payloads);
@@ -356,7 +369,8 @@ impl GroupState {
             return Ok(());
         }
         apply_memory.turnover_bytes.store(0, Relaxed);
-        // Beside a sweep such passes are routine, so the pages that they empty must not fill the reserve.
+        // On a node that spills such passes are routine, so the pages that they empty are returned before they use up
+        // the reserve.
         let available_bytes_min =
             apply_memory.sweep.get().map_or(0, |_| signed(apply_memory.margin_bytes(reserve_bytes)));
         let (mut cursor, mut relocation) = Default::default();
@@ -371,24 +385,25 @@ impl GroupState {
         thread.return_pages().await
     }
 
-    /// About the least `memory-limit` for an entry that the transport has long been refusing.
+    /// About the least `memory-limit` at which the replica could receive an entry that the transport has long been
+    /// refusing for lack of memory.
     pub(super) fn limit_to_receive(&self) -> Option<u64> {
         let refused = self.progress.refused().filter(|refused| refused.since.elapsed() >= LASTING_MIN)?;
         let last = self.apply_memory.log.as_ref()?.last_log_id().max(self.applied_id());
-        // The entry is received, and then stored.
+        // The entry counts twice: it is received, and then stored.
         (last <= refused.behind).then(|| self.limit_for(2 * refused.bytes))
     }
 
     fn limit_for(&self, bytes: u64) -> u64 {
         let Balance { charge_bytes, working_bytes, reserve_bytes, .. } = self.apply_memory.ledger.balance();
         let unloaded_bytes = self.apply_memory.node.get().map_or(0, |node| node.unloaded_bytes());
-        // The working room and the reserve grow with the limit.
+        // The working memory and the reserve grow with the limit.
         (charge_bytes + bytes + unloaded_bytes) / 8 * 9 + working_bytes + reserve_bytes
     }
 
     fn report_need(&self, bytes: u64) {
         let limit_bytes = self.apply_memory.ledger.limit_bytes();
-        // An entry whose measurement was cut short may have any bound.
+        // Cap the need, because the bound of an entry whose measurement was cut short can be arbitrarily high.
         let needed_bytes = self.limit_for(bytes.min(2 * limit_bytes));
         if self.apply_memory.needed_limit_bytes.swap(needed_bytes, Relaxed) == 0 {
             tracing::warn!(

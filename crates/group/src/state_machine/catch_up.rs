@@ -4,9 +4,9 @@
 //! different moments of their logs, so one may have grown already while another has yet to shrink. To prevent that, a
 //! follower that has grown waits until the replicas that are catching up have reached its stamp.
 //!
-//! § What a node has accepted fits at its restart, although its snapshots are from different moments too. A replica
-//! that has shrunk takes a new snapshot if the largest sizes of all replays would not fit together. If the node dies
-//! before that, a newer snapshot is loaded only after the older replicas have reached its stamp.
+//! § The data that a node has accepted must fit when it restarts, although its snapshots are from different moments
+//! too. A replica that has shrunk takes a new snapshot if the largest sizes of all replays would not fit together. If
+//! the node dies before that, a newer snapshot is loaded only after the older replicas have reached its stamp.
 //!
 //! § Only applying waits. Entries are still logged and acknowledged, so no quorum is held up. A leader or candidate
 //! with other voters never waits, nor does the replica with the oldest stamp, and a replica that makes no progress is
@@ -33,12 +33,13 @@ pub(super) const STEP_BYTES: u64 = 1 << 20;
 const BACKLOG_ENTRIES_MAX: u64 = 64;
 /// A node is overfull when its data exceeds the limit by more than the limit divided by this.
 const OVERFULL_PART: u64 = 16;
-/// Without `maxmemory`, replicas keep in step only once they hold more than this part of the capacity.
+/// Without `maxmemory`, replicas wait for each other only once they hold more than `1 / IN_STEP_PART` of the capacity.
 const IN_STEP_PART: u64 = 8;
-/// How long to wait for a replica that makes no progress: long enough for its leader to reconnect or, on an overfull
-/// node, for a snapshot to arrive.
+/// How long to wait for a replica that makes no progress: long enough for its leader to reconnect.
 const STALL_MAX: Duration = Duration::from_secs(3);
+/// Replaces `STALL_MAX` on an overfull node: long enough for a snapshot to arrive.
 const OVERFULL_STALL_MAX: Duration = Duration::from_secs(30);
+/// How often a waiting replica checks whether it may go on.
 const POLL: Duration = Duration::from_millis(2);
 
 /// The replicas of one node.
@@ -48,15 +49,16 @@ pub struct CatchUp {
     replicas: Mutex<Vec<Watched>>,
     /// The groups whose replicas are starting, and have not read the stamp and size of their snapshots yet.
     unsized_groups: Mutex<Vec<GroupId>>,
-    /// The sum of their claims; see `apply_memory.rs`.
+    /// The sum of the memory that the replicas have claimed; see `apply_memory.rs`.
     pub(super) claimed_bytes: AtomicU64,
 }
 
-/// The sizes that a replica is heading for.
+/// The sizes that a replica will reach: after its current load, and in a replay after a restart.
 #[derive(Debug, Default)]
 pub(super) struct Course {
     pub load: Mutex<Option<Load>>,
-    /// The largest size since the newest snapshot began, which a restart would reach again.
+    /// The largest size since the newest snapshot began, which a restart would reach again: of all data, and of the
+    /// part that cannot spill.
     replay_bytes_max: [AtomicU64; 2],
 }
 
@@ -64,13 +66,14 @@ pub(super) struct Course {
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Load {
     pub stamp: Timestamp,
-    /// What is loaded so far, and not yet counted by the keyspace.
+    /// The bytes that are loaded so far, which the keyspace does not count yet.
     pub bytes: u64,
-    /// An estimate of the memory that the rest of it takes.
+    /// An estimate of the memory that the rest of the snapshot takes.
     pub unloaded_bytes: u64,
 }
 
-/// One replica's part in a [`CatchUp`]. The default never waits.
+/// Makes one replica wait, after it has grown, for the replicas of its [`CatchUp`] that are at older stamps. The
+/// default never waits.
 #[derive(Debug, Default)]
 pub struct GrowthGate {
     node: Option<Arc<CatchUp>>,
@@ -113,7 +116,7 @@ impl CatchUp {
     }
 
     /// § Call this for all replicas that are about to start, before any of them does. Otherwise a newer snapshot could
-    /// be loaded before the node knows of an older one.
+    /// be loaded before the node knows of an older snapshot.
     pub fn expect_start(&self, group: GroupId) {
         self.unsized_groups.lock().push(group);
     }
@@ -122,14 +125,15 @@ impl CatchUp {
         self.unsized_groups.lock().retain(|expected| *expected != group);
     }
 
-    /// Whether a replica has yet to load or replay what it had before the node's start.
+    /// Whether a replica has yet to load or replay the data that it had before the node's start.
     pub(crate) fn is_starting(&self) -> bool {
         let is_unsized = !self.unsized_groups.lock().is_empty();
         is_unsized
             || self.states().iter().any(|state| !state.has_replayed() || state.apply_memory.uncounted.lock().is_some())
     }
 
-    /// Whether a replica has used up the node's memory, and waits for more with no end in sight.
+    /// Whether a replica has used up the node's memory, and has waited for more for so long that it counts as stalled
+    /// (`stall.rs`).
     pub(crate) fn is_stalled(&self) -> bool {
         self.states()
             .iter()

@@ -1,4 +1,4 @@
-//! Makes the strings hot that an entry needs, so that applying it never waits for the disk under a bucket's lock.
+//! Fetches the cold strings that an entry needs, so that applying it never waits for the disk under a bucket's lock.
 
 use std::io;
 use std::sync::Arc;
@@ -14,7 +14,8 @@ use crate::state_machine::apply::APPLIED_AT_ONCE;
 use crate::state_machine::group_state::GroupState;
 
 impl GroupState {
-    /// § The caller holds the apply turn until the entry is applied. `extra_ops` is the entry's `extra_ops_max`.
+    /// Makes the strings that `entry` needs hot. § The caller holds the apply turn until the entry is applied.
+    /// `extra_ops` is the entry's `extra_ops_max`.
     pub(super) async fn fetch_for(self: &Arc<Self>, entry: &Entry, extra_ops: usize) -> io::Result<()> {
         let EntryPayload::Normal(batch) = &entry.payload else { return Ok(()) };
         let stubs = (extra_ops <= APPLIED_AT_ONCE).then(|| needed_stubs(&self.keyspace, batch));
@@ -47,7 +48,8 @@ pub(super) fn needed_stubs(keyspace: &Keyspace, batch: &Batch) -> Vec<Picked> {
             keyspace.patched_keys(op.header.key_slot.slot(), page).into_iter().for_each(|key| needed.add(key));
         }
     }
-    // A marker's reads are in no write's peak. Beyond one batch they are left to the leader, as long reads are.
+    // No write's worst case includes a marker's reads, so at most `FETCHED_BYTES_AT_ONCE` are fetched for them. Further
+    // reads are left to the leader, as long reads are.
     let (mut markers, bytes_max) = (batch::markers_of(batch).unwrap_or_default(), needed.bytes + FETCHED_BYTES_AT_ONCE);
     while let Ok(marker) = Marker::take(&mut markers) {
         for word in marker.reads.iter().flat_map(|read| read.words.iter().skip(1)) {

@@ -1,12 +1,13 @@
-//! Makes room for what an entry copies of values that others hold (`command/copies.rs`). Hot path.
+//! Finds the memory for the copies that an entry makes of shared values (`command/copies.rs`). Hot path.
 //!
-//! § The holder of the old version pays. If the copies do not fit, each capture saves those values at once and passes
-//! them on first, a move sends them anew, and apply waits. No new holder takes them meanwhile. This holds for
-//! deletions too, and for the entries that a leader has admitted itself.
+//! § If the copies do not fit, the holders of the old versions must release them, and apply waits. Each capture saves
+//! those values at once and passes them on first, and a move sends them anew. No new holder takes them meanwhile. This
+//! rule covers deletions too, and the entries that a leader has admitted itself.
 //!
-//! § Apply waits only for captures and reads, and abandons the captures that exceed its patience. Other holders need
-//! apply in order to release. So apply first empties the proposer's overlay (`proposal/overlay.rs`), and the copy of
-//! an index's document is part of the op's own bound. The bytes that a COPY shares count as data, so they are free.
+//! § Apply waits only for captures and reads, and abandons the captures that take longer than `PATIENCE`. Other holders
+//! cannot release a value until apply goes on. So apply first empties the proposer's overlay (`proposal/overlay.rs`),
+//! and the copy of an index's document is part of the op's own bound. The bytes that a COPY shares already count as
+//! data, so copying them needs no further memory.
 
 use std::io;
 use std::sync::Arc;
@@ -25,21 +26,23 @@ use crate::state_machine::group_state::GroupState;
 
 /// How long the group's writes wait for a capture to pass a value on.
 const PATIENCE: Duration = Duration::from_secs(5);
-/// A read cannot be abandoned, and the holder may be no read at all. After this time the entry is applied in any case.
+/// After this time the entry is applied even without memory for its copies. A read cannot be abandoned, and the holder
+/// may not be a read at all.
 const WAIT_MAX: Duration = Duration::from_secs(30);
-/// Copies may take a node this far into its reserve, as deletions may.
+/// Copies may use the reserve, as deletions may, but must leave `1 / KEPT_RESERVE_PART` of it in critical free memory.
 const KEPT_RESERVE_PART: u64 = 4;
-/// Less than this is not worth waiting for a holder that may not exist.
+/// Without a capture, copies up to this size are made at once. They are not worth waiting for a holder that may not
+/// exist.
 const SMALL_BYTES_MAX: u64 = 256 << 10;
 
-/// What apply tells a replica's snapshot, and its own reads.
+/// Flags by which apply tells the replica's snapshot, and the reads that it answers, that it lacks memory for copies.
 #[derive(Debug, Default)]
 pub(super) struct CopyWait {
     is_short_of_memory: AtomicBool,
     is_overdue: AtomicBool,
 }
 
-/// Lasts until the entry is applied.
+/// The memory claimed for an entry's copies. The caller keeps it until the entry is applied.
 #[derive(Default)]
 pub(super) struct CopyClaim<'a> {
     _claim: Claim<'a>,
@@ -50,22 +53,23 @@ pub(super) struct CopyClaim<'a> {
 struct Lack<'a>(&'a CopyWait);
 
 impl CopyWait {
-    /// Whether the next entry, or the one that is being applied, changes values that nobody else may take.
+    /// Whether the next entry, or the one that is being applied, lacks memory for its copies, so that no new holder may
+    /// take its values.
     pub fn is_short_of_memory(&self) -> bool {
         self.is_short_of_memory.load(SeqCst)
     }
 
-    /// Whether a snapshot must give up what it holds.
+    /// Whether a snapshot must give up the values that it holds.
     pub fn is_overdue(&self) -> bool {
         self.is_overdue.load(SeqCst)
     }
 }
 
 impl GroupState {
-    /// Whether an entry with these `extra_ops` has to look at its copies.
+    /// Whether an entry with these `extra_ops` has to check that its copies fit.
     ///
-    /// Nothing tells of the reads that hold values. Beside those, a short entry copies little, and many of them soon
-    /// leave the node without spare memory.
+    /// Reads that hold values are not tracked, so a short entry is checked only during a capture or without spare
+    /// memory. That is enough: one short entry copies little, and many of them soon use up the spare memory.
     #[inline]
     pub(super) fn may_lack_memory_to_copy(&self, extra_ops: usize) -> bool {
         let spare_bytes = self.keyspace.spare_bytes();
@@ -78,7 +82,7 @@ impl GroupState {
         self.claim_for_copies(self.copies_of(batch, Precision::Quick).bytes()).is_some()
     }
 
-    /// Returns when `entry` may be applied. § The caller holds the turn to apply, which most captures need to begin.
+    /// Returns when `entry` may be applied. § The caller holds the apply turn, which most captures need to begin.
     pub(super) async fn await_memory_to_copy(
         self: &Arc<Self>,
         entry: &Entry,
@@ -98,7 +102,7 @@ impl GroupState {
         if let Some(claim) = self.claim_for_copies(copies.bytes()) {
             return Ok(CopyClaim { _claim: claim, _lack: None });
         }
-        // § Before the captures are asked, so that a snapshot which begins later sees it.
+        // § Set the flag before the captures are asked to release, so that a snapshot which begins later sees it.
         self.apply_memory.copies.is_short_of_memory.store(true, SeqCst);
         let lack = Lack(&self.apply_memory.copies);
         Ok(CopyClaim { _claim: self.await_holders(Arc::new(copies), entry).await?, _lack: Some(lack) })

@@ -83,7 +83,7 @@ pub struct GroupState {
     pub(crate) following: Mutex<FollowState>,
     pub(super) is_following: AtomicBool,
     pub(crate) duties: Arc<super::PairDuties>,
-    /// How much log for a standby the disk has room for.
+    /// How much log for a standby the disk has space for.
     pub(crate) standby_disk_bytes: AtomicU64,
     /// The last anchor of a standby that was found in the log.
     pub(crate) found_anchor: Mutex<super::Anchor>,

@@ -3,12 +3,12 @@
 //! `machine` implements openraft's state machine over `group_state`. `apply` applies an entry's ops; `group_op` and
 //! `move_op` apply those that concern the whole group or a slot move. `slots` records which slots the group holds, and
 //! `snapshot` saves and loads all of this state; `live_snapshot` and `refill` do so without files.
-//! `direct` applies a lone replica's ops before they are logged. `apply_memory` waits for the memory that `need` expects an
-//! entry to take, and `copies` for those who hold the values that it changes. `catch_up` keeps a node's replicas in
-//! step while they are behind. `stall` replaces a snapshot that cannot fit.
-//! `sweep` moves strings to the spill disk, and `cold_keys` fetches those that an entry needs.
-//! `observer` tells the node what has changed. `following` is the state of a group that follows a Redis, with
-//! `cursors` for several streams. `tracks` and `standby_ops` are the same for a standby.
+//! `direct` applies a lone replica's ops before they are logged. `apply_memory` waits for the memory that `need`
+//! expects an entry to take, and `copies` for those who hold the values that it changes. `catch_up` keeps a node's
+//! replicas in step while they are behind. `stall` replaces a snapshot that cannot fit. `sweep` moves strings to the
+//! spill disk, and `cold_keys` fetches those that an entry needs. `observer` tells the node what has changed.
+//! `following` is the state of a group that follows a Redis, with `cursors` for several streams. `tracks` and
+//! `standby_ops` are the same for a standby.
 //!
 //! Three choices here are not obvious:
 //!

@@ -8,21 +8,24 @@ use kvorum_raft::{Batch, batch};
 
 use crate::credit::{copying_bytes, load_keys, loading_bytes};
 
-/// The most memory that a byte of a quick op or of a snapshot turns into.
+/// The most memory that one byte of a snapshot turns into, or one byte of an op whose work is proportional to its
+/// encoded size.
 const BYTES_PER_BYTE_MAX: u64 = 16;
-/// Filling memory takes time, so an op's extra work also bounds what the op allocates.
+/// The most that an op allocates for each unit of its extra work (`extra_ops_max`). Filling memory takes time, so the
+/// work bounds the allocation.
 const BYTES_PER_EXTRA_OP_MAX: u64 = 16 << 10;
-/// A longer step of a slot move carries keys.
+/// A step of a slot move whose body is longer than this is taken to carry keys.
 const MOVE_STEP_BYTES_MAX: u64 = 256;
-/// An empty scratch keyspace.
+/// The memory that must be free before an empty scratch keyspace is created.
 const SCRATCH_BYTES: u64 = 4 << 20;
 
-/// A generous estimate that looks at no op. Hot path.
+/// A generous estimate of the memory for an entry or a block of `bytes`, made without decoding any op. Hot path.
 pub(super) fn guessed_bytes(bytes: usize, extra_ops: usize) -> u64 {
     (extra_ops as u64).saturating_mul(BYTES_PER_EXTRA_OP_MAX).saturating_add(bytes as u64 * BYTES_PER_BYTE_MAX)
 }
 
-/// A bound of entry `index` by its rows' declarations, which can be far too high; 0 if the entry stores nothing.
+/// An upper bound on the memory for entry `index`, from the worst cases that the command table declares. It can be far
+/// too high. 0 if the entry stores nothing.
 pub(super) fn bounded_bytes(keyspace: &Keyspace, index: u64, batch: &Batch) -> u64 {
     let Ok((header, ops)) = batch::decode(batch) else { return 0 };
     let (mut forecast, mut worst_case) = (Forecast::without_indexes(header.level), WorstCase::default());
@@ -34,11 +37,11 @@ pub(super) fn bounded_bytes(keyspace: &Keyspace, index: u64, batch: &Batch) -> u
     if worst_case.counted_bytes == 0 { 0 } else { worst_case.bytes() }
 }
 
-/// Blocks. The peak of entry `index`; `None` if there is no room to find it. `available` returns the free memory, after it
-/// has tried to make that at least its argument.
+/// Measures the worst-case allocation of entry `index`; `None` if there is too little memory to measure it. Blocks.
+/// `available` returns the free memory, after it has tried to make that at least its argument.
 ///
 /// § The figure must not exceed what the leader has admitted, or a replica could wait for ever for an entry that fits.
-/// An op's size may depend on the ops ahead of it, so those run on a scratch copy, as a script's did on the leader.
+/// An op's size may depend on the ops before it, so those run on a scratch copy, as a script's did on the leader.
 pub(super) fn measured_bytes(
     keyspace: &Keyspace,
     index: u64,
@@ -84,7 +87,7 @@ pub(super) fn measured_bytes(
     Some(peak_bytes + moved_bytes)
 }
 
-/// The keys that a step of a slot move brings.
+/// The memory for the keys that the op brings, if it is a step of a slot move.
 fn moved(op: Outline<'_>) -> WorstCase {
     let bytes = op.body.len() as u64;
     WorstCase::keeping(if op.header.code == OpCode::MOVE && bytes > MOVE_STEP_BYTES_MAX { bytes } else { 0 })

@@ -2,7 +2,8 @@
 //! (`raft/transport/receive_live.rs`).
 //!
 //! § From dropping its keys until its new copy is whole, the replica serves no read, never stands for election and
-//! applies nothing. The copy is whole only if it includes every entry that openraft has handed over, meanwhile too.
+//! applies nothing. The copy is whole only if it includes every entry that openraft has handed over, including those
+//! handed over during the refill.
 
 use std::io;
 use std::sync::Arc;
@@ -36,14 +37,15 @@ pub struct MemoryReplica {
 /// The entries that reach a replica's keys through a snapshot, and not through apply.
 #[derive(Debug, Default)]
 pub(crate) struct Refilled {
-    /// The first index that is not among them. `u64::MAX` while the replica lacks its keys.
+    /// The index after the last of these entries. `u64::MAX` while the replica lacks its keys.
     end: AtomicU64,
     /// The last entry that the new copy must include.
     needed: Mutex<Option<LogId>>,
 }
 
 impl Refilled {
-    /// Whether apply must leave this entry out. "No" holds only until the apply turn is released. Hot path.
+    /// Whether apply must leave this entry out. A result of false holds only until the apply turn is released. Hot
+    /// path.
     pub fn takes(&self, entry: LogId) -> bool {
         let is_among = || entry.index < self.end.load(Ordering::SeqCst);
         is_among() && {
@@ -53,7 +55,8 @@ impl Refilled {
         }
     }
 
-    /// On disk: openraft has accepted a snapshot that ends with `last`, and installs it behind the present apply.
+    /// For a replica on disk: records that openraft has accepted a snapshot that ends with `last`, and will install it
+    /// after the current apply.
     pub fn expect_install(&self, last: LogId) {
         self.end.fetch_max(last.index + 1, Ordering::SeqCst);
     }
@@ -161,7 +164,8 @@ impl MemoryReplica {
         blocking(restore).await?
     }
 
-    /// Gives up a lasting wait once its transfer has ended, because the next snapshot may be smaller.
+    /// Waits for the memory to load `bytes`. Gives up a lasting wait once the transfer has ended, because the next
+    /// snapshot may be smaller.
     async fn wait_for_memory(&self, bytes: usize, arriving: &Arriving) -> io::Result<()> {
         let mut apply_memory = std::pin::pin!(self.state.await_memory_to_load(bytes, Thread::Worker));
         loop {

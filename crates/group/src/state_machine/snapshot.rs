@@ -470,7 +470,7 @@ impl RaftSnapshotBuilder<TypeConfig> for GroupSnapshotBuilder {
     }
 }
 
-/// § A capture that begins while apply lacks the room to copy a value would take that value.
+/// § A capture that begins while apply lacks the memory to copy a value would take that value.
 async fn begin_capture(state: &GroupState) -> SnapshotCapture<'_> {
     loop {
         let capture = state.keyspace.begin_snapshot();
@@ -505,7 +505,8 @@ async fn write(
         }
         let worked = began.elapsed();
         if worked >= WORK_AT_ONCE {
-            // A busy node nearly always writes a snapshot, and its capacity cannot fall during a transfer's grant.
+            // A busy node nearly always writes a snapshot, and its capacity cannot fall while a transfer holds a
+            // reservation.
             saved.record(if capture.is_urgent() { capture.kept_bytes() } else { 0 });
             let mut left = worked * REST_FACTOR;
             while !left.is_zero() && may_rest() && !capture.is_urgent() {

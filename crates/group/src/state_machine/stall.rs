@@ -1,9 +1,9 @@
 //! Lets a replica whose snapshot file does not fit in memory take a later, smaller snapshot.
 //!
-//! 1. A load that has long waited for memory is *stalled*. It goes on waiting, in case the room comes.
+//! 1. A load that has long waited for memory is *stalled*. It goes on waiting, in case memory is freed.
 //! 2. The transport then answers entries, and snapshots that are no smaller, with a demand for another snapshot.
 //! 3. The leader purges those entries, and takes a new snapshot when its data has shrunk (`replica/maintenance.rs`).
-//! 4. The load gives way to the received snapshot. openraft installs that behind the abandoned install. During a start,
+//! 4. The load gives way to the received snapshot. openraft installs it after the abandoned install. During a start,
 //!    where openraft does not run yet, the replica stores the snapshot itself and starts from it.
 //!
 //! § The replica's files cover all that it has acknowledged at every step.
@@ -20,19 +20,20 @@ use openraft::storage::RaftLogStorage;
 use crate::state_machine::group_state::GroupState;
 use crate::state_machine::snapshot::drop_keys;
 
-/// A shorter wait is not worth a transfer.
+/// A wait for memory counts as stalled after this time. A shorter wait is not worth the transfer of another snapshot.
 pub(super) const STALL_MIN: Duration = Duration::from_secs(3);
 
 /// The snapshot file that is being loaded.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct LoadedFile {
     pub bytes: u64,
-    /// A snapshot that ends behind this index replaces the file.
+    /// A snapshot that ends after this index replaces the file.
     pub last_index: u64,
 }
 
 impl GroupState {
-    /// To be called while a load waits. An error if the load must give way.
+    /// Call this while a load waits: it marks the load as stalled once the wait is long enough. Fails if a later
+    /// snapshot replaces the load.
     pub(super) fn note_load_waits(&self, waited: Duration) -> io::Result<()> {
         if waited >= STALL_MIN && self.apply_memory.node.get().is_some_and(|node| node.needed_limit().is_some()) {
             self.progress.set_stalled_load(self.apply_memory.file.lock().bytes);
@@ -44,7 +45,7 @@ impl GroupState {
         self.refilled.ends_behind(self.apply_memory.file.lock().last_index)
     }
 
-    /// Has a start's load give way to `offer`, unless the replica must refuse it.
+    /// Makes the load of a starting replica give way to `offer`. False if the replica must refuse the offer.
     ///
     /// § The snapshot must come from a current leader and lie beyond the whole log. Then nothing is to be truncated,
     /// and storing it leaves the same files as an ordinary install that a crash has cut short.

@@ -55,7 +55,7 @@ impl PairDuties {
         self.is_standby.store(topology.is_read_only() && topology.pairing().source().is_some(), Relaxed);
     }
 
-    /// How much log each replica should keep if there is room.
+    /// How much log each replica should keep if it has the space.
     pub(crate) fn wanted_log_bytes(&self) -> u64 {
         if self.has_standby.load(Relaxed) { self.log_bytes } else { 0 }
     }
@@ -74,7 +74,7 @@ impl StandbyOps {
                 writer.u32(number);
             });
         }
-        // A large op leaves room for the changes, or they would double the buffer.
+        // After a large op, leave space in the buffer for the changes, or appending them would double it.
         self.bytes.reserve(op.len() + op.len() / 64);
         self.bytes.extend_from_slice(op);
         self.next = Some((entry, kept.map_or(number, |(_, next)| next).wrapping_add(1)));

@@ -1,9 +1,10 @@
 //! Keeps a node's data within its memory by moving the least used strings to its spill disk.
 //!
-//! This file has what the replicas and the ledger see of the sweep, and `sweep/sweeper.rs` does the work.
+//! This file has the sweep's interface to the replicas and the ledger, and `sweep/sweeper.rs` does the work.
 //!
-//! § The capacity counts what could still spill, but credit follows real memory. So when the disk is slower than the
-//! writers, they wait, and nothing is evicted for that. § The sweep takes no grant, since it is what frees memory.
+//! § The capacity includes the data that could still spill, but credit is based on real free memory. So when the disk
+//! is slower than the writers, they wait, and nothing is evicted for them. § The sweep takes no reservation, since it
+//! is the task that frees memory.
 
 mod sweeper;
 
@@ -20,7 +21,7 @@ use parking_lot::Mutex;
 use self::sweeper::Sweeper;
 use crate::state_machine::group_state::GroupState;
 
-/// A load pauses when it is this part of the working room ahead of the sweep.
+/// A load pauses when the data in memory exceeds its capacity by more than `1 / AHEAD_PART` of the working memory.
 const AHEAD_PART: u64 = 4;
 
 #[derive(Debug, Clone, Copy)]
@@ -38,15 +39,16 @@ pub struct Sweep {
     pub settings: SweepSettings,
     ledger: Arc<Ledger>,
     replicas: Mutex<Vec<Weak<GroupState>>>,
-    /// How much may be cold.
+    /// How many bytes of cold strings the spill disk may hold in total.
     available_bytes: AtomicU64,
     /// Waiting for the sweep would not help now.
     is_stuck: AtomicBool,
     is_interrupted: AtomicBool,
-    /// Much more is cold than the disk has room for, or was when the node began to stand aside.
+    /// The cold strings need much more space than the disk has, or did when the node began to stand aside.
     is_overfull: AtomicBool,
-    /// § The disk is overfull and each group has a majority without this node. The node then leads nothing and limits
-    /// nobody, and falls behind when its memory is full. Otherwise every replica would have to shrink with it.
+    /// § The disk is overfull and each group has a majority without this node. The node then gives up its leaderships,
+    /// leaders ignore its memory when they admit writes, and it falls behind when its memory is full. Otherwise every
+    /// replica would have to shrink to fit this node.
     pub stands_aside: AtomicBool,
     /// For tests: every string spills at once. `_KVORUM_SPILL_ALL` asks for that in builds with debug assertions.
     spills_all: bool,
@@ -90,7 +92,7 @@ impl Sweep {
         replicas.push(Arc::downgrade(state));
     }
 
-    /// Tells the ledger what is cold, and returns that.
+    /// Tells the ledger the size of the cold and the spillable strings, and returns those sizes.
     pub fn weigh(&self) -> ColdSize {
         let add = |sum: ColdSize, state: &Arc<GroupState>| sum.combine(state.keyspace.cold_size(), u64::wrapping_add);
         let size @ ColdSize { bytes, spillable_bytes, stub_bytes, .. } =
@@ -104,7 +106,7 @@ impl Sweep {
         size
     }
 
-    /// Whether the disk has only just lost room that the cold strings need, and may get it back.
+    /// Whether the disk has only just lost space that the cold strings need, and may get the space back.
     pub(crate) fn is_interrupted(&self) -> bool {
         self.is_interrupted.load(Relaxed)
     }
@@ -113,13 +115,14 @@ impl Sweep {
         self.is_overfull.load(Relaxed)
     }
 
-    /// Whether a replica without room should keep out of the reserve: strings will spill, or nobody waits for it.
+    /// Whether a replica that lacks memory should wait rather than use the reserve. True if the sweep is making
+    /// progress, or if the node stands aside, so that no group waits for the replica.
     pub(crate) fn is_worth_awaiting(&self) -> bool {
         self.stands_aside.load(Relaxed) || !self.is_stuck.load(Relaxed)
     }
 
-    /// § Whether a load or a replay must pause. Nothing slows those as credit slows writers, and the gaps that the
-    /// sweep would leave behind them do not count as room.
+    /// § Whether a load or a replay must pause for the sweep. Credit slows writers but not loads or replays, and
+    /// spilling their data afterwards would leave fragmentation, which does not count as free memory.
     pub(crate) fn is_behind(&self) -> bool {
         let balance = self.ledger.balance();
         !self.is_stuck.load(Relaxed) && self.excess_bytes(&balance) > signed(balance.working_bytes / AHEAD_PART)
@@ -129,7 +132,7 @@ impl Sweep {
     fn excess_bytes(&self, balance: &Balance) -> i64 {
         let hot_bytes = |state: &Arc<GroupState>| signed(bytes_of(state)) - signed(state.keyspace.cold_size().bytes);
         let states = self.states();
-        // The capacity does not follow the overhead during a load, so a load leaves room for that to grow.
+        // The capacity does not follow the overhead during a load, so a load leaves a margin for the overhead to grow.
         let is_loading = states.iter().any(|state| {
             !state.has_replayed() || !state.progress.installs().is_multiple_of(2) || state.progress.lacks_keys()
         });

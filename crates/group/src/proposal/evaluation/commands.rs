@@ -12,10 +12,10 @@ use kvorum_runtime::planted::{self, Bug};
 
 use crate::proposal::evaluation::Evaluation;
 
-/// What a list of words takes for each, beside its bytes.
+/// The memory that an argument list takes for each argument, apart from the argument's bytes.
 const WORD_BYTES: usize = 48;
 
-/// An evaluation holds up its group's writes, so its replies are only limited, and never wait for room.
+/// Limits the size of a reply. An evaluation holds up its group's writes, so its replies never wait for free memory.
 #[derive(Debug)]
 struct ReplyLimit(usize, Arc<dyn ReplyMeter>);
 
@@ -93,8 +93,8 @@ impl Evaluation<'_> {
     }
 
     /// Runs a long DEL on those of its keys that may exist. § The entry is applied to the data that the evaluation saw,
-    /// so the others need no place in the scratch copy or in the log. Scripts often name many such keys for each that
-    /// they delete.
+    /// so missing keys need not be loaded into the scratch copy or logged. Scripts often name many missing keys for
+    /// each key that they delete.
     fn delete(&mut self, target: Target, args: &Args<'_>, database: u8, reply: &mut Reply) -> Result<(), NotOwned> {
         self.reserve((2 * args.span() + args.len() * WORD_BYTES) as u64)?;
         let (mut words, never) = (vec![&args[0]], Time::new(Timestamp(0), Timestamp(0)));

@@ -1,11 +1,13 @@
 //! The memory of an evaluation. Hot path.
 //!
-//! Each write is checked twice before it runs. Its declared bound must fit on all nodes of the group, which will apply
-//! it. And this node reserves what the write may allocate on the scratch copy, including the nodes that it copies of
-//! values which the source shares. All else, such as loaded keys and a script's heap, is metered as it grows.
+//! Each write is checked twice before it runs. First, its declared bound must fit on all nodes of the group, which will
+//! apply it. Second, this node reserves the memory that the write may allocate on the scratch copy, including its
+//! copies of values that are shared with the source. All other memory, such as loaded keys and a script's heap, is
+//! metered as it grows.
 //!
-//! § An evaluation never waits for memory, because it holds the proposer, which its evictions need. A request without
-//! room is discarded whole. It waits beside the proposer until twice what it has measured is free, and runs again.
+//! § An evaluation never waits for memory, because it blocks the proposer, which has to propose the evictions. A
+//! request that finds no memory is discarded whole. It waits in `group/proposer/admission/waiting.rs` until twice its
+//! measured need is free, and then runs again.
 //!
 //! § The meter decides whether and when a request is logged, never what a logged op does.
 
@@ -18,15 +20,16 @@ use crate::proposal::evaluation::Evaluation;
 
 /// Limit on the work of one write in a brief evaluation, in the unit of `op::extra_bytes_max`.
 const BRIEF_WORK_BYTES_MAX: usize = 4 << 20;
-/// A smaller scratch copy cannot make a write copy more than the slack of its bound.
+/// Up to this size of the scratch copy, a write's copies of shared values are not computed: they cannot exceed the
+/// slack in its bound.
 const SMALL_SCRATCH_BYTES_MAX: u64 = 256 << 10;
 
-/// Why a request has ended that must not simply be sent again.
+/// Why a request was refused. Sending it again would not help.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Refusal {
     /// Its entry would never fit on the group's nodes.
     TooLarge,
-    /// This node has no room for its evaluation, and no eviction is made for it.
+    /// This node has no free memory for the request's evaluation, and will not evict for it.
     Shortage,
 }
 
@@ -37,13 +40,14 @@ impl Evaluation<'_> {
         self.growth_bytes() > self.allowance.request_bytes
     }
 
-    /// To be called after an error of a command.
+    /// Takes the reason why the request was refused, if it was. Call this after a command has failed.
     #[doc(hidden)]
     pub fn take_refusal(&mut self) -> Option<Refusal> {
         self.refusal.take()
     }
 
-    /// Begins a request. With `may_plan` it could be logged without an evaluation, and ends if it finds no memory.
+    /// Begins a request. `may_plan` says that the request could be logged without an evaluation. If such a request
+    /// finds no memory, its evaluation ends so that it can be planned instead.
     #[doc(hidden)]
     pub fn begin_request(&mut self, may_plan: bool) {
         (self.may_plan, self.reservation.is_freeing) = (may_plan, false);
@@ -60,8 +64,9 @@ impl Evaluation<'_> {
         &mut self.reservation
     }
 
-    /// The request could not run with `bytes`. True if it has overrun, and will wait until more is free. § A script
-    /// that allocates without end must not empty a cache, so that ends at a third of what evictions could free.
+    /// Call this when `bytes` of memory were not enough for the request. Returns true if the request overruns and will
+    /// wait until more is free. § A request may wait for at most a third of the memory that evictions could free, so
+    /// that a script that allocates without end does not empty a cache.
     #[doc(hidden)]
     pub fn awaits_more_than(&mut self, bytes: u64) -> bool {
         let may_wait = bytes <= (self.fitting.headroom.hoped_bytes() / 3).min(self.fitting.awaited_bytes_max);
@@ -71,13 +76,15 @@ impl Evaluation<'_> {
         may_wait
     }
 
-    /// A checkpoint, ahead of a step that allocates at most `bytes`.
+    /// Extends the metered reservation before a step that allocates at most `bytes`. Fails if the memory is not
+    /// available.
     #[inline]
     pub(super) fn reserve(&mut self, bytes: u64) -> Result<(), NotOwned> {
         if self.has_capacity_for(bytes) { Ok(()) } else { Err(self.note_shortage()) }
     }
 
-    /// § To be called before the op at `start` runs on the scratch copy.
+    /// Checks that the op at `start` fits on the group's nodes, and reserves the memory to run it here. § Call this
+    /// before the op runs on the scratch copy.
     pub(super) fn make_room_for_write(&mut self, start: usize) -> Result<(), NotOwned> {
         let (op, keyspace, stamp) = (self.op_at(start), self.scratch.keyspace(), self.stamp());
         let copied_bytes = match keyspace.bytes() {
@@ -106,7 +113,8 @@ impl Evaluation<'_> {
         Outline::all(&self.chunk.ops[start..]).next().expect("it was just encoded")
     }
 
-    /// § The ops are copied once more, when their buffer grows and when they become an entry.
+    /// Tries to reserve `bytes`. § The reservation also covers one more copy of the ops, which is made when their
+    /// buffer grows and when they become an entry.
     #[inline]
     fn has_capacity_for(&mut self, bytes: u64) -> bool {
         self.reservation.later_bytes = self.chunk.ops.len() as u64;
@@ -126,8 +134,9 @@ impl Evaluation<'_> {
         NotOwned
     }
 
-    /// Only an evaluation on another thread may go beyond the group's credit, since the proposer then asks for a loan.
-    /// A request that has to wait for memory overruns.
+    /// Adds the op at `start` to the entry's bounds, or fails if it does not fit on the group's nodes. Only an
+    /// evaluation on another thread may go beyond the group's credit, since the proposer then asks for a loan. A
+    /// request that has to wait for memory overruns.
     fn fit_write(&mut self, start: usize) -> Result<(), NotOwned> {
         // § A simulation has no meter, and draws its shortages from its seed.
         #[cfg(debug_assertions)]
@@ -153,7 +162,8 @@ impl Evaluation<'_> {
         Err(NotOwned)
     }
 
-    /// Makes the strings of the op at `start` hot in the scratch copy. § A worker must not wait for them.
+    /// Makes the strings of the op at `start` hot in the scratch copy. § A worker must not wait for the disk, so a
+    /// brief evaluation overruns instead.
     fn fetch_for_write(&mut self, start: usize) -> Result<(), NotOwned> {
         if self.source.does_any_replica_spill() {
             let mut needed = NeededStubs::new(self.scratch.keyspace());

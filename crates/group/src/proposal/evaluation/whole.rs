@@ -45,7 +45,7 @@ impl Evaluation<'_> {
         Ok(())
     }
 
-    /// Loads what a command such as SORT may read beside the keys that it names.
+    /// Loads the keys that a command such as SORT may read in addition to the keys that it names.
     #[cold]
     pub(super) fn load_reach(&mut self, target: Target, args: &Args<'_>) -> Result<(), NotOwned> {
         self.begin_long_work()?;
@@ -61,7 +61,8 @@ impl Evaluation<'_> {
         self.scratch.load_all_but(self.source, is_flushed)
     }
 
-    /// A script may call SCAN a million times, so the source is checked only once.
+    /// Fails unless the source owns every slot. That is checked only once, since a script may call SCAN a million
+    /// times.
     fn begin_reading_all(&mut self) -> Result<(), NotOwned> {
         self.owns_all = self.owns_all || Slot::all().all(|slot| self.source.owns(slot));
         self.owns_all.then_some(()).ok_or(NotOwned)?;

@@ -31,7 +31,7 @@ impl Admission {
         Self { state, evictor, eviction: EvictionState::default(), waiting, paced_until: None, space }
     }
 
-    /// Leaves in `submissions` what the next entry is to hold, with its evictions and the attempts of blocked clients,
+    /// Leaves in `submissions` the chunks for the next entry, with its evictions and the attempts of blocked clients,
     /// and returns that entry's load. `None` if there is nothing to propose, or if the leadership has ended or is being
     /// handed over.
     pub async fn admit(&mut self, round: &mut Round<'_>, submissions: &mut Vec<Submission>) -> Option<Load> {
@@ -58,7 +58,8 @@ impl Admission {
         self.evictor.account.pressed.notified().await;
     }
 
-    /// § A group that follows evicts nothing. The link waits for room instead.
+    /// Whether this leader has to keep the data within a limit by evicting or refusing writes. § A group that
+    /// replicates from a source evicts nothing: the link to the source waits for free memory instead.
     pub fn keeps_memory_limit(&self) -> bool {
         self.evictor.memory.limit_bytes() > 0 && !self.state.is_following()
     }

@@ -1,9 +1,9 @@
 //! How the proposer keeps the data within its limit: `maxmemory`, or a cache's capacity. Hot path under a limit.
 //!
-//! § An entry that adds data is proposed only when there is room for it: below the limit, through the evictions that
-//! ride in front of its writes, or through evictions that were applied while it waited. So writes cannot outrun
-//! eviction. While the nodes are far above the limit, as after it was lowered, an entry only has to evict as much as it
-//! writes, and the rest is evicted in steps.
+//! § An entry that adds data is proposed only when its data fits below the limit, counting the evictions that precede
+//! its writes in the entry and those that were applied while it waited. So writes cannot outrun eviction. While the
+//! nodes are far above the limit, as after it was lowered, an entry only has to evict as much as it writes, and the
+//! rest is evicted in steps.
 //!
 //! An op that adds more than its size suggests can take the nodes above the limit once (`fitting.rs`). § The next
 //! entry that adds data waits until that excess is evicted, however long it takes, as long as evictions make progress.
@@ -19,7 +19,7 @@ use crate::proposal::{Submission, reroute};
 use crate::proposer::admission::Admission;
 use crate::proposer::round::Round;
 
-/// The longest that an entry waits for room. Its clients give up after `OUTCOME_WAIT_MAX`.
+/// The longest that an entry waits for evictions. Its clients give up after `OUTCOME_WAIT_MAX`.
 const WAIT_MAX: Duration = Duration::from_secs(2);
 /// If the other groups free nothing for this long, they are assumed to have no leader.
 const HELP_WAIT_MAX: Duration = Duration::from_secs(1);
@@ -28,6 +28,7 @@ const ALONE: Duration = Duration::from_secs(5);
 /// The longest that an entry waits for the eviction of an excess that it did not cause, such as a newly arrived
 /// replica's data.
 const CATCH_UP_MAX: Duration = Duration::from_millis(250);
+/// How often a waiting entry checks whether other groups have evicted.
 const HELP_POLL: Duration = Duration::from_millis(2);
 /// Unannounced growth below this size does not make the next entry wait. Ordinary evictions make up for it.
 const OVERDRAFT_BYTES_MIN: u64 = 256 << 10;
@@ -38,11 +39,11 @@ pub struct EvictionState {
     /// The limit, and the least excess over it that an entry has met since the limit was set.
     tolerated: Option<(u64, i64)>,
     alone_until: Option<Instant>,
-    /// An entry may have added much more than it had room for.
+    /// An earlier entry may have added much more data than was evicted for it.
     is_overdrawn: bool,
 }
 
-/// The state of one entry's wait for room.
+/// The state of one entry's wait for evictions.
 struct Wait {
     began: Instant,
     /// The least excess so far, and when it was reached.
@@ -77,7 +78,7 @@ impl Admission {
             EvictionOutcome::Made(evictions) => evictions,
             EvictionOutcome::Exhausted => {
                 // § Log no op that adds data. Such an op is re-routed and then gets OOM, unless the deletes before it
-                // have made room.
+                // have freed enough memory.
                 self.evictor.memory.refresh();
                 for Submission { chunk, .. } in submissions.iter_mut().filter(|one| !one.chunk.is_whole) {
                     let first_growing = Outline::all(chunk.op_bytes()).position(|op| grows(op.header.code));
@@ -192,9 +193,9 @@ impl Admission {
         }
     }
 
-    /// Decides what happens when no room can be made for an entry. As in Redis, its writes are still accepted if the
-    /// nodes were within their limits before them. A policy that may evict any key refuses nothing, since it can evict
-    /// these writes later.
+    /// Decides what happens when too little can be evicted for an entry. As in Redis, its writes are still accepted if
+    /// the nodes were within their limits before them. A policy that may evict any key refuses nothing, since it can
+    /// evict these writes later.
     fn give_up(&mut self, evictions: Evictions, excess_before: i64) -> EvictionOutcome {
         self.eviction.tolerated = None;
         let evicts_any = self.evictor.memory.policy().is_some_and(|policy| !policy.is_volatile);
@@ -233,12 +234,12 @@ impl Admission {
 }
 
 impl EvictionState {
-    /// Records that an entry may add `bytes` more than the room that was made for it.
+    /// Records that an entry may add `bytes` more than was evicted for it.
     fn note_unannounced(&mut self, bytes: u64) {
         self.is_overdrawn |= bytes >= OVERDRAFT_BYTES_MIN;
     }
 
-    /// The excess that the next entry may leave behind. It never rises while the limit stays the same.
+    /// The excess that the next entry may leave above the limit. It never rises while the limit stays the same.
     fn tolerate(&mut self, limit: u64, excess: i64) -> i64 {
         let before = self.tolerated.filter(|(known, _)| *known == limit).map_or(i64::MAX, |(_, tolerated)| tolerated);
         let tolerated = before.min(excess).max(0);

@@ -4,12 +4,12 @@
 //! the entries in flight. Otherwise it waits, or is answered with OOM and has not happened.
 //!
 //! Nearly every entry fits the credit by its quick bound. For any other the proposer waits until nothing is in flight,
-//! and ends the entry ahead of the first write that does not fit. § A quick bound can be far too high, so a write is
+//! and ends the entry before the first write that does not fit. § A quick bound can be far too high, so a write is
 //! measured exactly before it is refused.
 //!
-//! As in Redis, a command runs if the data is within `maxmemory` before it, whatever it then adds. So an entry also
-//! ends with the op that takes its *unannounced* growth, which the size of its requests does not show, beyond a small
-//! part of that limit.
+//! As in Redis, a command runs if the data is within `maxmemory` before it, whatever it then adds. Growth that the size
+//! of a request does not show is called *unannounced*. To bound the overshoot, an entry also ends with the op that
+//! takes its unannounced growth beyond a small part of `maxmemory`.
 
 use std::time::Duration;
 
@@ -28,22 +28,26 @@ use crate::proposer::admission::Admission;
 use crate::proposer::admission::waiting::LARGE_BYTES_MIN;
 use crate::proposer::round::Round;
 
-/// The ops before an entry's last op may add the limit divided by this, unannounced.
+/// However full the node is, the ops before an entry's last op may add `1 / UNANNOUNCED_PART` of the limit in
+/// unannounced growth.
 const UNANNOUNCED_PART: u64 = 64;
 /// An entry with less unannounced growth than this does not wait for the entries in flight.
 const OVERLAPPED_BYTES_MAX: u64 = 64 << 10;
 /// How far a running transaction or script may exceed `maxmemory`. Redis lets it write on without any bound.
 const OVERSHOOT_BYTES_MAX: u64 = 16 << 20;
-/// While memory is low, writes go at the rate that would use up what is free in this time.
+/// While memory is low, writes go at the rate that would use up the free memory in this time.
 const PACE_TIME: Duration = Duration::from_millis(500);
-/// Shorter pauses add up first. The longest is what a deletion may wait behind one entry.
+/// The proposer sleeps for pacing only once the pauses have added up to this. It also polls a loan at this interval.
 const PAUSE_MIN: Duration = Duration::from_millis(2);
+/// Limit on the pause that one entry causes, and so on how long pacing delays a deletion after that entry.
 const PAUSE_MAX: Duration = Duration::from_millis(50);
-/// About 16 ms of work, in bytes copied.
+/// Limit on the work for one entry's late time-series samples, in bytes copied. This is about 16 ms.
 const LATE_SAMPLE_BYTES_MAX: usize = 16 << 20;
-/// Looking a series up costs nearly as much as adding a sample to it, so one op stands for so many.
+/// Only one op in this many is checked for late samples, and its work is multiplied accordingly. Looking a series up
+/// costs nearly as much as adding a sample to it.
 const OPS_PER_LOOK: usize = 7;
-/// Bounding this many strings that may be cold takes a few milliseconds.
+/// An entry takes no further op that reads strings once it reads this many. Computing the bounds of this many strings
+/// that may be cold takes a few milliseconds.
 const READ_KEYS_MAX: usize = 2048;
 
 /// The place of an op among the submissions.
@@ -72,7 +76,7 @@ impl Admission {
         fitting
     }
 
-    /// Takes a finished entry from the credit.
+    /// Deducts a finished entry from the credit, extends the pause if memory is low, and returns the entry's load.
     pub fn spend(&mut self, fitting: Fitting, loan: Option<Loan>) -> Load {
         let bytes = fitting
             .worst_case
@@ -112,8 +116,8 @@ impl Admission {
         Box::pin(self.fit_slowly(round, submissions)).await
     }
 
-    /// Borrows `worst_case` on the group's nodes, if it exceeds the credit. The result says whether the ops may be logged,
-    /// and is `None` if the leadership has ended.
+    /// Borrows `worst_case` on the group's nodes, if it exceeds the credit. The result says whether the ops may be
+    /// logged, and is `None` if the leadership has ended.
     pub async fn borrow(&self, round: &mut Round<'_>, worst_case: WorstCase) -> Option<(bool, Option<Loan>)> {
         if needed_bytes(worst_case) <= LARGE_BYTES_MIN || self.headroom().is_within_credit(worst_case) {
             return Some((true, None));
@@ -154,8 +158,8 @@ impl Admission {
         }
     }
 
-    /// § Ends the entry once its late samples take long, so that other clients' writes get their turns between those of
-    /// a pipeline. Each such sample has its buckets aggregated anew.
+    /// § Ends the entry once its late time-series samples would take long to apply, so that other clients' writes get
+    /// their turns between those of a pipeline. Each late sample causes its buckets to be aggregated again.
     pub(super) fn limit_late_samples(&self, round: &mut Round<'_>, submissions: &mut Vec<Submission>) {
         let (mut bytes, mut count) = (0_usize, 0_usize);
         let ends_entry = |op: Outline<'_>| {
@@ -169,7 +173,8 @@ impl Admission {
         end_entry_where(round, submissions, |chunk| chunk.follows_links, ends_entry);
     }
 
-    /// § Ends the entry once it reads many strings. Each is looked up here, and all may have to be fetched at once.
+    /// § Ends the entry once it reads many strings. Each string is looked up here, and all may have to be fetched at
+    /// once.
     pub(super) fn limit_fetches(&self, round: &mut Round<'_>, submissions: &mut Vec<Submission>) {
         let mut count = 0;
         let ends_entry = |op: Outline<'_>| {
@@ -184,14 +189,16 @@ impl Admission {
         self.evictor.memory.headroom(self.state.id)
     }
 
-    /// A node's groups decide at the same time, so each uses only its share of half of the room below the limit.
+    /// Limit on an entry's unannounced growth. A node's groups decide at the same time, so each uses only its share of
+    /// half of the free memory below the limit.
     fn unannounced_bytes_max(&self) -> u64 {
         let memory = &self.evictor.memory;
         let free_bytes = memory.demand(self.state.id, 0).excess_bytes.min(0).unsigned_abs().min(memory.limit_bytes());
         (free_bytes / 2 / memory.replica_count().max(1) as u64).max(memory.limit_bytes() / UNANNOUNCED_PART)
     }
 
-    /// Each turn of the loop ends it, or takes out the first submission that has ops.
+    /// The slow path of `fit`, which first waits until no entry is in flight. The loop ends, because at least every
+    /// second iteration returns or removes the first submission that has ops.
     async fn fit_slowly(&mut self, round: &mut Round<'_>, submissions: &mut Vec<Submission>) -> Option<Load> {
         round.await_applied().await?;
         self.evictor.memory.ledger.measure();
@@ -217,7 +224,8 @@ impl Admission {
                 end.into_iter().for_each(|end| end_entry_before(round, end, submissions));
                 return Some(self.spend(fitting, loan));
             }
-            // Without the loan for their quick bounds, the first op gets a turn by itself.
+            // If the loan for the quick bounds of several ops was refused, the next iteration tries the first op alone.
+            // An op that has failed alone waits or is refused.
             if is_alone {
                 let submission = submissions.remove(first);
                 let refused = match if fits { Some(fitting.worst_case) } else { fitting.lacked } {
@@ -251,7 +259,8 @@ impl Admission {
             fitting.headroom =
                 headroom.for_built_entry(WorstCase { logged_bytes: op.body.len() as u64, ..WorstCase::default() });
             let fits = fitting.try_add_measured(op, &state.keyspace);
-            // § The pages that measuring has used must not deny the write its loan, or it would be measured again.
+            // § Return the pages that measuring has used. They could otherwise cause the write's loan to be refused,
+            // and the write would be measured again.
             let bytes = fitting.worst_case.bytes();
             if is_long && fits && bytes > LARGE_BYTES_MIN && signed(bytes) > ledger.measure().reservable_bytes() {
                 platform::release_free_memory();
@@ -265,8 +274,8 @@ impl Admission {
         Some((fitting, fits))
     }
 
-    /// Answers the chunk's first write with OOM, and so the writes right behind it that certainly do not fit either.
-    /// The other commands get empty replies, and are sent again.
+    /// Answers the chunk's first write with OOM, and likewise the writes directly after it that certainly do not fit
+    /// either. The other commands get empty replies, and are sent again.
     fn refuse(&self, Submission { chunk, outcome, .. }: Submission) {
         let (headroom, mut forecast) = (self.headroom().hoped(), Forecast::new(self.state.present_level(), []));
         let mut is_misfit = |op: &Outline<'_>| {
@@ -296,7 +305,7 @@ fn end_entry_where(
     is_divisible: impl Fn(&Chunk) -> bool,
     mut ends_entry: impl FnMut(Outline<'_>) -> bool,
 ) {
-    // The ops of a followed Redis's chunk must stay together.
+    // The ops of a chunk that is replicated from a source must stay together.
     let mut divisible =
         submissions.iter().enumerate().filter(|(_, one)| is_divisible(&one.chunk) && one.chunk.fence.is_none());
     let end = divisible.find_map(|(submission, Submission { chunk, .. })| {

@@ -1,8 +1,8 @@
-//! The writes that wait for memory, outside the proposer's way.
+//! Holds the writes that wait for memory, so that the proposer can go on with other writes.
 //!
-//! § A cache's write waits, and gets OOM only if it can never fit. Deletions and evictions pass it, since they may
-//! be what makes its room, and small writes pass a large one. Each client has one chunk under way, so none is
-//! reordered.
+//! § In a cache, a write waits for memory, and gets OOM only if it can never fit. Deletions and evictions overtake it,
+//! since they may free the memory that it needs, and small writes overtake large ones. Each client has only one chunk
+//! under way, so no client's writes are reordered.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,18 +16,23 @@ use crate::credit::needed_bytes;
 use crate::memory::{Account, MemoryAccounts};
 use crate::proposal::Submission;
 
-/// Every node's working room covers a smaller write. It needs no loan and no eviction, and waits without a deadline.
+/// A write that needs more than this is *large*. Every node's working memory covers a smaller write, which therefore
+/// needs no loan and no eviction, and waits without a deadline.
 pub(super) const LARGE_BYTES_MIN: u64 = 4 << 20;
-/// After this long a large write counts as one that can never fit, as when the address space is in pieces.
+/// In a cache that can still evict, a large write that has waited this long counts as one that can never fit, as when
+/// the address space is fragmented.
 const EVICTING_WAIT_MAX: Duration = Duration::from_secs(30);
-/// The same in a store, and in a cache that has evicted all that it may.
+/// Replaces `EVICTING_WAIT_MAX` on a node without an eviction policy, and in a cache that has evicted all that it may.
 const WAIT_MAX: Duration = Duration::from_secs(5);
-/// The pause before a large write is tried again is random, so that two leaders whose loans have met do not meet again.
+/// Limit on the random pause before a large write is tried again. The pause is random so that two leaders whose loans
+/// have competed for the same memory do not collide again.
 const PAUSE_MS_MAX: u64 = 50;
-/// A measured write pauses this much longer each time, which adds up to about `EVICTING_WAIT_MAX`.
+/// The pause of a write grows by this much each time its exact bound is measured and does not fit.
 const PAUSE_STEP: Duration = Duration::from_millis(100);
+/// A write is refused after this many retries of its measurement. Their pauses add up to about `EVICTING_WAIT_MAX`.
 const VAIN_MEASUREMENTS_MAX: u8 = 25;
-/// Most large writes have their room sooner, without evicting for their entries too.
+/// After a large write has waited this long, this node also evicts for the copies of its entry. Most large writes get
+/// their memory sooner, without those evictions.
 const HELD_UP_MIN: Duration = Duration::from_millis(500);
 
 pub struct Waiting {
@@ -35,16 +40,16 @@ pub struct Waiting {
     account: Arc<Account>,
     /// In the order of arrival.
     writes: Vec<(Submission, Need)>,
-    /// What the last evaluation lacked. Its request comes back as a new submission.
+    /// The memory that the last evaluation lacked. Its request comes back as a new submission.
     of_requests: Option<Need>,
     lacked_bytes: u64,
     looks_again: Instant,
-    /// A write has waited in vain, so the next large write that does not fit is refused.
+    /// A large write has passed its deadline, so the next large write that does not fit is refused.
     is_overdue: bool,
-    /// This round has writes that have waited.
+    /// Some waiting writes were released into the current round.
     has_released: bool,
     wanted_bytes: u64,
-    /// What `want` evicts for on this node.
+    /// The bytes for which `want` makes this node evict.
     own_wanted_bytes: u64,
     want: Reservation,
 }
@@ -78,8 +83,8 @@ impl Waiting {
         self.writes.push((submission, Self::need(worst_case)));
     }
 
-    /// Like [`Self::add`], after the write's exact bound was found. § Finding it again holds up the group's other
-    /// writes, so the pauses between the tries grow. Returns the submission if it has had its last try.
+    /// Like [`Self::add`], for a write whose exact bound has been measured. § Measuring it again holds up the group's
+    /// other writes, so the pauses between the tries grow. Returns the submission if it has had its last try.
     pub(super) fn add_measured(&mut self, mut submission: Submission, worst_case: WorstCase) -> Option<Submission> {
         let mut need = Self::need(worst_case);
         if need.is_large && Outline::all(submission.chunk.op_bytes()).next().is_some_and(can_be_measured) {
@@ -93,7 +98,8 @@ impl Waiting {
         None
     }
 
-    /// § While small writes wait, new ones line up behind them. They would otherwise take each bit of room first.
+    /// § While small writes wait, new writes that add data are queued after them. The new writes would otherwise take
+    /// all memory as soon as it is freed.
     #[inline]
     pub fn line_up(&mut self, submissions: &mut Vec<Submission>) {
         if !self.has_released && self.writes.iter().any(|(_, need)| !need.is_large) {
@@ -107,17 +113,19 @@ impl Waiting {
         }
     }
 
-    /// An evaluation has ended for lack of `worst_case`.
+    /// Records that an evaluation has ended because there was no memory for `worst_case`.
     pub fn note_lack(&mut self, worst_case: WorstCase) {
         (self.of_requests, self.lacked_bytes) = (Some(Self::need(worst_case)), worst_case.bytes());
     }
 
-    /// What the last evaluation has lacked, for the next one that is not brief.
+    /// Takes the bytes that the last evaluation lacked. A cache keeps them free during the next evaluation that is not
+    /// brief.
     pub fn take_lacked_bytes(&mut self) -> u64 {
         std::mem::take(&mut self.lacked_bytes)
     }
 
-    /// Takes the transactions and scripts that may have lacked memory. Those that can be brief have not.
+    /// After an evaluation has lacked memory, moves the transactions and scripts from `submissions` to the waiting
+    /// writes. Those that may be evaluated briefly stay, since the request that lacked memory is not among them.
     pub fn hold_requests(&mut self, submissions: &mut Vec<Submission>) {
         if let Some(need) = self.of_requests {
             let may_have_lacked = |one: &mut Submission| one.chunk.is_evaluated() && !one.chunk.may_be_brief();
@@ -125,7 +133,7 @@ impl Waiting {
         }
     }
 
-    /// The most that a write may need and still wait for it.
+    /// The most memory that a write may wait for. A write that needs more and does not fit is refused.
     pub fn awaited_bytes_max(&self) -> u64 {
         if self.is_overdue { LARGE_BYTES_MIN } else { u64::MAX }
     }
@@ -152,7 +160,8 @@ impl Waiting {
         Need { worst_case, from: now + pause, is_large }
     }
 
-    /// § A blocking command whose time is up, or whose client has gone, does not wait on for its attempt.
+    /// § Removes the attempts of blocking commands that have timed out or whose clients have gone, so that those
+    /// commands do not go on waiting for memory.
     fn end_withdrawn_attempts(&mut self) {
         let waiters = &self.account.state.waiters;
         let is_withdrawn =
@@ -172,7 +181,8 @@ impl Waiting {
             self.is_overdue |= is_overdue;
             let is_over = now >= from
                 && (headroom.for_built_entry(worst_case).fits(worst_case) || !headroom.hoped().fits(worst_case));
-            // A small write keeps its room even if that is not enough yet, so that smaller ones do not starve it.
+            // A small write is deducted from the headroom even if it does not fit yet, so that smaller writes do not
+            // starve it.
             if is_over || !is_large {
                 headroom = headroom.behind(worst_case);
             }
@@ -190,13 +200,15 @@ impl Waiting {
         let needs = self.writes.iter().map(|(_, need)| need).chain(&self.of_requests);
         let largest = needs.max_by_key(|need| needed_bytes(need.worst_case));
         let (wanted_bytes, ledger) = (largest.map_or(0, |need| needed_bytes(need.worst_case)), &self.memory.ledger);
-        // This node has the entry in memory already. Its request evicts for that, unless it has found room by itself.
+        // This node has the entry in memory already, and the request's own reservation normally evicts for it. A
+        // request that found free memory has evicted nothing, so a write that is held up evicts for its entry too.
         let by_others_bytes = ledger.balance().wanted_bytes.saturating_sub(self.own_wanted_bytes);
         let held_up = largest.filter(|need| need.is_large && now >= need.from + HELD_UP_MIN);
         let entry_bytes =
             held_up.map_or(0, |need| (wanted_bytes - need.worst_case.bytes()).saturating_sub(by_others_bytes));
-        // § Wants up to half of the working room evict nothing, and that half is added only once. If a request has
-        // evicted beyond it already, its write may take another quarter.
+        // § A cache evicts only for the part of all wanted bytes that exceeds half of the working memory. That half is
+        // added here, less the bytes that others want, so that it is added only once. If a request has already evicted
+        // beyond that half, its write may use another quarter.
         let spared_bytes = by_others_bytes.min(ledger.working_bytes() / 4 * 3);
         let own_bytes = largest.map_or(0, |need| need.worst_case.bytes()).saturating_add(ledger.working_bytes() / 2);
         let own_bytes = own_bytes.saturating_sub(spared_bytes);

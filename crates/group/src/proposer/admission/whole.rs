@@ -16,8 +16,8 @@ use crate::proposer::append::Proposal;
 use crate::proposer::round::Round;
 
 impl Admission {
-    /// Proposes the only submission, has it wait or re-routes it. `None` if the leadership has ended or is being handed
-    /// over; the submission may then be left to the caller. No entry may be in flight.
+    /// Takes the only submission, and proposes it, makes it wait for memory or re-routes it. `None` if the leadership
+    /// has ended or is being handed over; the submission may then be left to the caller. No entry may be in flight.
     pub async fn propose_whole(&mut self, round: &mut Round<'_>, submissions: &mut Vec<Submission>) -> Option<()> {
         self.evictor.memory.ledger.measure();
         let (mut fitting, state, submission) = (self.begin_fitting(round), self.state.clone(), submissions.pop()?);

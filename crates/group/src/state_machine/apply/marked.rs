@@ -17,7 +17,8 @@ impl EntryRun<'_> {
         let Marker { call, kind, first_op, op_count, is_resp3, reads, note } = marker;
         self.apply_until(first_op)?;
         let (count, lookups) = (op_count as usize + reads.len(), self.state.keyspace.own_lookups());
-        // § Only the leader has made room for the reply, so a replica must not build more of it than it can keep.
+        // § Only the leader has set memory aside for the reply, so a replica must not build more of it than it can
+        // keep.
         let mut reply = Reply::kept_up_to(if is_resp3 { Protocol::Resp3 } else { Protocol::Resp2 }, KEPT_BYTES_MAX);
         reply.reserve(count * USUAL_REPLY_BYTES);
         self.runs.allow_until(first_op + reads.first().map_or(op_count, |read| read.ops_before));

@@ -1,4 +1,4 @@
-//! The sweep's loop: it spills strings, takes back those that are read often, and compacts the segments.
+//! The sweep's loop: it spills strings, returns often read ones to memory, and compacts the segments.
 
 use std::cmp::Reverse;
 use std::sync::atomic::Ordering::Relaxed;
@@ -21,15 +21,17 @@ use crate::state_machine::group_state::GroupState;
 const SAMPLE_FACTOR: usize = 8;
 /// A follower answers few reads, so its strings count as this many times colder.
 const FOLLOWER_FACTOR: u64 = 4;
-/// How often the disk is measured, and how often a node with much free memory is looked at.
+/// How often the disk is measured. This is also the pause between steps on a node with much free memory.
 const SLOW_INTERVAL: Duration = Duration::from_millis(100);
+/// After a failed write, nothing is written to the disk for this long.
 const FAILURE_PAUSE: Duration = Duration::from_secs(1);
-/// One group's long entry must not hold up the others' sweep.
+/// The longest wait for a group's apply turn, so that one group's long entry does not hold up the sweep of the others.
 const TURN_WAIT_MAX: Duration = Duration::from_millis(250);
-/// A disk that lacks room for longer than this is taken to stay so.
+/// A shortage of disk space counts as transient for this long; see `Sweep::is_interrupted`.
 const INTERRUPTION_MAX: Duration = Duration::from_secs(60);
 /// After this many failures in a row, a damaged disk stops the node.
 const DAMAGE_COUNT_MAX: u32 = 5;
+/// The sweep counts as stuck when it has had to spill for this long and has spilled nothing.
 const STUCK_MIN: Duration = Duration::from_secs(1);
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
@@ -40,12 +42,12 @@ pub(super) struct Sweeper {
     /// When the last write failed, unless one has succeeded since.
     failed: Option<Instant>,
     damage_count: u32,
-    /// Since when much more is cold than the disk has room for.
+    /// Since when the cold strings have needed much more space than the disk has.
     overfull_since: Option<Instant>,
-    /// The room that the cold strings need.
+    /// The disk space that the cold strings need.
     needed_bytes: u64,
     warned: Option<Instant>,
-    /// When it last spilled something, or had no need to.
+    /// When the sweep last spilled something, or had no need to.
     progressed: Instant,
     /// The replicas that the present round of compaction has yet to walk.
     compacting: Vec<Weak<GroupState>>,
@@ -82,7 +84,7 @@ impl Sweeper {
         }
     }
 
-    /// Returns how long to rest.
+    /// Runs one step of the loop, and returns how long to sleep before the next.
     async fn step(&mut self) -> Duration {
         let states = self.sweep.states();
         if self.measured.is_none_or(|measured| measured.elapsed() >= SLOW_INTERVAL) {
@@ -93,7 +95,8 @@ impl Sweeper {
         let is_awaited = states.iter().any(|state| state.progress.is_short_of_memory());
         let is_wanted = self.sweep.spills_all || is_awaited || shortage_bytes(&balance, excess_bytes) > 0;
         let has_capacity = size.bytes < self.writer.available_bytes();
-        // § What a node has accepted fits at its restart, so a replay may take the space that is kept for snapshots.
+        // § The data that a node has accepted must fit when it restarts, so a replay may spill into the disk space that
+        // is kept for snapshots.
         let is_forced = (is_awaited || !states.iter().all(|state| state.has_replayed())) && excess_bytes > 0;
         let may_write = self.failed.is_none_or(|at| at.elapsed() >= FAILURE_PAUSE) && self.writer.spare_bytes() > 0;
         let may_spill = (has_capacity && !self.writer.is_tight())
@@ -102,7 +105,8 @@ impl Sweeper {
 
         for state in &states {
             let returns = state.keyspace.take_returns();
-            // § Reads alone must not fill the memory, so strings return only while others can leave.
+            // § Reads alone must not fill the memory, so strings return to memory beyond its capacity only while others
+            // can spill.
             if excess_bytes <= if may_write && may_spill { signed(balance.working_bytes / 8) } else { 0 } {
                 swap(state, returns).await;
             }
@@ -124,13 +128,14 @@ impl Sweeper {
 
     fn measure(&mut self, states: &[Arc<GroupState>]) {
         let SweepSettings { free_bytes_min, log_bytes_max, .. } = self.sweep.settings;
-        // As much as `raft/snapshot/threshold.rs` plans with.
+        // Keep as much disk space for snapshots as `raft/snapshot/threshold.rs` plans with.
         let snapshot_bytes = states.iter().map(|state| bytes_of(state)).sum::<u64>() / 4 * 5;
         let kept_bytes = log_bytes_max.map_or(0, |bytes| bytes.saturating_mul(2).saturating_add(snapshot_bytes));
         self.writer.measure(Allowance { free_bytes_min, kept_bytes });
         // § A full disk or a failed write lowers the capacity.
         let available_bytes = if self.failed.is_some() { 0 } else { self.writer.available_bytes() };
-        // § A replica that has fallen behind drops its keys for a refill, which does not make the disk any larger.
+        // § While the node stands aside, `needed_bytes` keeps its value. A replica that has fallen behind drops its
+        // keys for a refill, but will need the same disk space again.
         let stands_aside = self.sweep.stands_aside.load(Relaxed);
         if !stands_aside {
             self.needed_bytes = self.sweep.weigh().bytes;
@@ -145,7 +150,7 @@ impl Sweeper {
         self.overfull_since =
             is_overfull.then(|| self.overfull_since.filter(|_| !stands_aside).unwrap_or_else(Instant::now));
         let is_new = self.overfull_since.is_some_and(|since| since.elapsed() < INTERRUPTION_MAX);
-        // § The interruption covers the whole time of the lower room.
+        // § Set the flag before the ledger sees less disk space, and clear it only after the ledger sees more.
         self.sweep.is_interrupted.fetch_or(is_new, Relaxed);
         self.sweep.available_bytes.store(available_bytes, Relaxed);
         self.sweep.weigh();
@@ -206,7 +211,7 @@ impl Sweeper {
         true
     }
 
-    /// No places if the write fails twice.
+    /// Writes the values and returns their places on the disk. Returns none if the write fails twice.
     fn write(&mut self, values: &[Value<'_>]) -> Vec<Place> {
         let (disk, mut failure) = (&self.sweep.disk, None);
         let directory = disk.directory.path.display();
@@ -223,7 +228,8 @@ impl Sweeper {
             }
             disk.figures.write_error_count.fetch_add(1, Relaxed);
         }
-        // § The node's lower capacity would bind its peers too, which do better without it.
+        // § A damaged disk stops the node. Its lower capacity would otherwise limit its peers too, which do better
+        // without this node.
         if let Some(error) = failure.as_ref().filter(|error| is_damaged(error)) {
             self.damage_count += 1;
             if self.damage_count == DAMAGE_COUNT_MAX {
@@ -243,14 +249,15 @@ fn is_damaged(error: &std::io::Error) -> bool {
     matches!(Errno::from_io_error(error), Some(Errno::IO | Errno::ROFS))
 }
 
-/// How much should spill: the data beyond the capacity, or what restores the working room if that is more. Gaps count
-/// as free, since a pass will return them, and spilling for gaps would only make new ones.
+/// How much should spill: the data beyond the capacity, or the amount that restores the working memory if that is more,
+/// plus the bytes that waiting writes want. Fragmentation counts as free memory, since a defragmentation pass will
+/// return it, and spilling because of it would only cause more.
 fn shortage_bytes(balance: &Balance, excess_bytes: i64) -> i64 {
     let lacking_bytes = signed(balance.working_bytes) - balance.free_bytes - signed(balance.fragmented_bytes);
     excess_bytes.max(lacking_bytes) + signed(balance.wanted_bytes)
 }
 
-/// Keeps the coldest of each `factor` bytes, at most one batch, in the order of the keys.
+/// Keeps the coldest `1 / factor` of the sample's bytes, at most one batch, in the order of the keys.
 fn keep_coldest(sample: &mut Vec<(u64, usize, Picked)>, factor: usize) {
     let mut order: Vec<usize> = (0..sample.len()).collect();
     order.sort_unstable_by_key(|index| Reverse(sample[*index].0));
