@@ -1,5 +1,4 @@
-//! The meta group's record of a cluster's part in a pair of a source and its standby. `standby/mod.rs` has the whole
-//! picture.
+//! The meta group's record of a cluster's role as a source or a standby. `standby/mod.rs` has the overview.
 //!
 //! ```text
 //! source:   Primary ── seal ──> Sealed ── give_way ──> Standby
@@ -8,8 +7,8 @@
 //!              ^── Task::Lift ──┘
 //! ```
 //!
-//! § The standby's meta group alone decides whether a promotion is committed or cancelled, and the source stays sealed
-//! until it hears which. So the two never take writes at the same time.
+//! § The standby's meta group alone decides whether a promotion is committed or cancelled, and the source stays
+//! *sealed* (refuses writes) until it learns the decision. So the two clusters never take writes at the same time.
 
 use std::fmt;
 use std::sync::Arc;
@@ -20,17 +19,19 @@ use super::ids::ClusterId;
 use super::meta::{MetaError, MetaOutcome};
 use super::topology::{Address, Topology};
 
+/// The feature level that a standby and its source need.
 pub const STANDBY_LEVEL: u16 = 5;
-/// From this level on, a standby logs anchors, parts of entries and its source's settings, and a source answers for
-/// its sizes and its way back.
+/// From this feature level on, a standby logs anchors, partial entries and its source's settings. A source reports its
+/// slots' sizes, and can test the login with which it would connect to the standby after a promotion.
 pub const STANDBY_ADDITIONS_LEVEL: u16 = 6;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Pairing {
-    /// § A record replaces only its predecessor. 0 until the cluster has a standby or is one.
+    /// § A new record is accepted only if its version is one higher than the current version. 0 until the cluster has a
+    /// standby or is a standby.
     #[doc(hidden)]
     pub version: u64,
-    /// Rises with each new role, which every group then logs for itself.
+    /// Incremented at each change of role. Every group then records the new role in its own log.
     #[doc(hidden)]
     pub generation: u64,
     #[doc(hidden)]
@@ -38,10 +39,12 @@ pub struct Pairing {
     /// Rises with each promotion.
     #[doc(hidden)]
     pub era: u64,
+    /// How many groups have been reset, and so lost their keys, since the cluster first became part of a pair.
     pub(crate) reset_count: u64,
     #[doc(hidden)]
     pub has_standby: bool,
-    /// The data is exactly as it was sealed, so that it can be followed without a copy.
+    /// The data has not changed since this cluster was sealed, so it can replicate from its promoted standby without a
+    /// full copy.
     #[doc(hidden)]
     pub is_as_sealed: bool,
     #[doc(hidden)]
@@ -50,9 +53,11 @@ pub struct Pairing {
     #[doc(hidden)]
     pub definitions_version: u64,
     pub(super) users_version: u64,
-    /// The users that go when the source lacks them. `None` stands for all, as on a former source.
+    /// The users that were copied from the source, and are deleted if the source no longer has them. `None` means all
+    /// users, as on a former source.
     pub(super) copied_users: Option<Vec<Vec<u8>>>,
-    /// § Keeps a late request from sealing the cluster again.
+    /// The last promotion for which a seal or lift was recorded. § Keeps a delayed request from sealing the cluster
+    /// again.
     last_promotion: Option<Promotion>,
 }
 
@@ -95,7 +100,7 @@ pub struct Login {
     pub has_tls: bool,
 }
 
-/// What the meta leader has yet to get done at the other cluster.
+/// A step of a promotion that the meta leader still has to carry out at the other cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RemoteTask {
     pub at: Counterpart,
@@ -105,9 +110,11 @@ pub struct RemoteTask {
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Task {
-    /// With the login by which the source will follow this cluster.
+    /// Make the source refuse writes. Holds the login with which the source will later replicate from this cluster.
     Seal(Login),
+    /// The promotion is cancelled: let the source take writes again.
     Lift,
+    /// The promotion is committed: make the old source a standby of this cluster, which the `Counterpart` describes.
     GiveWay(Counterpart),
 }
 
@@ -126,7 +133,7 @@ impl Pairing {
             .map(|remote_task| remote_task.promotion)
     }
 
-    /// Follows `source` from a new copy.
+    /// Makes this cluster a standby of `source`, starting with a full copy.
     #[doc(hidden)]
     pub fn copy(&mut self, source: &Counterpart) {
         self.follow(source);
@@ -162,7 +169,7 @@ impl Pairing {
         }
     }
 
-    /// The promotion is committed, and has made `source` the primary.
+    /// Makes this cluster a standby of `source`, the new primary, if it is sealed for the committed `promotion`.
     #[doc(hidden)]
     pub fn give_way(&mut self, promotion: Promotion, source: &Counterpart) {
         if self.role == Role::Sealed(promotion) {
@@ -204,7 +211,8 @@ impl Topology {
         self.pairing.role == Role::Primary
     }
 
-    /// § Only a primary starts slot moves, and another role takes effect when the last of them has ended.
+    /// Whether the role of a standby or a sealed source is in effect. § Only a primary starts slot moves, and another
+    /// role takes effect only when the last move has ended.
     #[doc(hidden)]
     pub fn is_read_only(&self) -> bool {
         !self.is_primary() && self.moves.is_empty()
@@ -216,7 +224,8 @@ impl Topology {
         self.follows_streams() || !self.is_primary()
     }
 
-    /// An equal record changes nothing, and proves to its proposer that it is the newest.
+    /// Replaces the pairing record by `next`. Proposing an equal record changes nothing, and proves to the proposer
+    /// that its record is current.
     pub(super) fn pair(&mut self, next: &Pairing) -> Result<MetaOutcome, MetaError> {
         if *next == *self.pairing {
             return Ok(MetaOutcome::Unchanged);
@@ -232,7 +241,8 @@ impl Topology {
         Ok(MetaOutcome::Changed)
     }
 
-    /// § The new version also defeats a promotion that has counted on the group's data.
+    /// Records that a group was reset. § Raising the version also rejects a concurrent promotion that relied on the
+    /// group's data.
     pub(super) fn count_reset(&mut self) {
         if self.pairing.version > 0 {
             let Pairing { version, reset_count, is_as_sealed, .. } = Arc::make_mut(&mut self.pairing);
@@ -240,7 +250,7 @@ impl Topology {
         }
     }
 
-    /// What a new record did, for its event.
+    /// Describes the change of role since `before`, for the event log. `None` if the role is the same.
     pub(super) fn role_changed(&self, before: &Self) -> Option<String> {
         (self.pairing.generation != before.pairing.generation).then(|| match &self.pairing.role {
             Role::Primary => format!("the cluster takes writes, in era {}", self.pairing.era),
@@ -250,7 +260,7 @@ impl Topology {
     }
 }
 
-/// § Without the password.
+/// § Shows only the addresses, never the password.
 impl fmt::Display for Login {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.addresses.iter().map(Address::to_string).collect::<Vec<_>>().join(","))

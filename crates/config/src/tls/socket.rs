@@ -129,7 +129,8 @@ impl TlsSocket {
 }
 
 impl Drop for TlsSocket {
-    /// Says goodbye if the socket has room. OpenSSL reports a close without it as an error.
+    /// Sends TLS `close_notify` if the socket's send buffer has space. OpenSSL reports a close without that alert as an
+    /// error.
     fn drop(&mut self) {
         let session = &mut self.state.get_mut().session;
         session.send_close_notify();

@@ -9,11 +9,11 @@ use kvorum_keyspace::rdb::file::is_own_file;
 use kvorum_raft::sync_directory;
 use kvorum_runtime::random;
 
-/// One large sync at the end would stall a log on the same disk.
+/// The file is synced after this many bytes, because one large sync at the end would stall a log on the same disk.
 const UNSYNCED_BYTES_MAX: usize = 4 << 20;
 
 /// A file that is written as `NAME.partial`. § It gets its name only when it is complete and on disk, so a failure
-/// leaves an earlier file of that name as it was. Dropping it removes it.
+/// leaves an earlier file of that name as it was. Dropping the value before `complete` removes the partial file.
 #[derive(Debug)]
 pub struct PartialFile {
     file: File,
@@ -69,7 +69,7 @@ impl Write for PartialFile {
 impl Drop for PartialFile {
     fn drop(&mut self) {
         if let Some(partial) = &self.partial {
-            // The next backup tries again.
+            // If the removal fails, the next backup to this path removes the file.
             let _ = fs::remove_file(partial);
         }
     }

@@ -1,5 +1,5 @@
 //! The definitions and aliases of search indexes in a backup. They are the text of one field of the RDB file, which
-//! Redis passes over. A backup without indexes has no such field.
+//! Redis ignores. A backup without indexes has no such field.
 //!
 //! ```text
 //! index NAME WORD ... LF      the arguments of FT.CREATE
@@ -17,7 +17,7 @@ pub const INDEXES_FIELD: &[u8] = b"kvorum-indexes";
 /// Enough for the largest set of definitions with every byte encoded.
 const FIELD_BYTES_MAX: usize = 4 * INDEXES_BYTES_MAX;
 
-/// The name and the value of the field, for `file_head`. It belongs behind `own_fields`.
+/// The name and the value of the field, for `file_head`. It must come after `own_fields`.
 pub fn indexes_field(indexes: &StoredIndexes) -> Option<(&'static [u8], String)> {
     let line = |kind: &str, words: &[Bytes]| {
         let words: Vec<String> = words.iter().map(|word| percent_encode(word, ENCODED).to_string()).collect();

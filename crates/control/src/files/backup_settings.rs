@@ -1,5 +1,5 @@
 //! The ACL users and cluster-wide settings that a backup carries on request. They are the text of one field of the RDB
-//! file, which Redis passes over.
+//! file, which Redis ignores.
 //!
 //! ```text
 //! setting NAME VALUE LF
@@ -25,7 +25,7 @@ pub struct CarriedSettings {
     pub values: ConfigValues,
 }
 
-/// Repeats nothing of the field, which holds password hashes.
+/// Why the field cannot be decoded. The messages never quote the field, because it holds password hashes.
 #[derive(Debug, thiserror::Error)]
 pub enum CarriedError {
     #[error("they take more than {} MiB", FIELD_BYTES_MAX >> 20)]
@@ -34,7 +34,7 @@ pub enum CarriedError {
     Entry(usize),
 }
 
-/// The name and the value of the field, for `file_head`. It belongs behind `own_fields`.
+/// The name and the value of the field, for `file_head`. It must come after `own_fields`.
 pub fn settings_field(topology: &Topology) -> (&'static [u8], String) {
     let word = |bytes: &[u8]| percent_encode(bytes, ENCODED).to_string();
     let mut text = String::new();
@@ -71,7 +71,8 @@ impl CarriedSettings {
                 Some(())
             }
             b"setting" => {
-                // § A file must not reach other parameters, such as `requirepass` or `dbfilename`.
+                // § A file may set only cluster-wide settings, and no other parameters, such as `requirepass` or
+                // `dbfilename`.
                 let name = String::from_utf8(name).ok().filter(|name| table.cluster_values().contains_key(name))?;
                 self.values.insert(name, String::from_utf8(words.next()?).ok()?);
                 (words.next().is_none() && table.adopt(&self.values).is_empty()).then_some(())

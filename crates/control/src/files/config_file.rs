@@ -1,4 +1,4 @@
-//! CONFIG REWRITE's file access: the table says what the text becomes, this file replaces the old one safely.
+//! File access for CONFIG REWRITE. `ConfigTable` produces the new text, and this module replaces the file atomically.
 
 use std::fs::{self, File};
 use std::io::{self, Write};
@@ -26,7 +26,7 @@ pub fn rewrite_settings(table: &ConfigTable, path: &Path, users: Option<&[u8]>) 
 
 /// Replaces an operator's file in one step, and keeps its permissions. Blocks.
 pub fn replace_contents(path: &Path, contents: &[u8]) -> io::Result<()> {
-    // A symbolic link stays one.
+    // Replace the target of a symbolic link, not the link itself.
     let path = &path.canonicalize()?;
     let directory = path.parent().unwrap_or(path);
     let fresh = path.with_added_extension("new");

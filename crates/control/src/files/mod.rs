@@ -1,9 +1,10 @@
 //! The small files of a node and its tools.
 //!
 //! `settings` reads the configuration, and `config_file` rewrites it. `flag_record`, `password_record` and
-//! `password_history` remember what a node was started with. `backup_file` writes a file privately, and whole or not at
-//! all. `backup_settings` has the users and settings that a backup can carry, and `backup_indexes` its search indexes.
-//! `spool` holds what a source has sent until it is applied.
+//! `password_history` remember what a node was started with. `backup_file` writes a file atomically, readable only by
+//! its owner. `backup_settings` has the users and settings that a backup can carry, and `backup_indexes` its search
+//! indexes. `spool` buffers on disk the data from a replication source (a Redis or a Kvorum cluster) until it is
+//! applied.
 
 mod backup_file;
 mod backup_indexes;

@@ -65,7 +65,8 @@ impl PasswordHistory {
         self.configured = self.salted(&acl_hash(password));
     }
 
-    /// After a start with a changed `requirepass`, which takes the place of a value from CONFIG SET too.
+    /// Records the `requirepass` that the node was started with. If it has changed, it also replaces a recorded value
+    /// from CONFIG SET.
     pub fn note_restart(&mut self, password: &Secret) {
         if !self.is_configured(password) {
             self.note_configured(password);
@@ -81,7 +82,8 @@ impl PasswordHistory {
         self.was_configured(&acl_hash(password))
     }
 
-    /// Takes a password's hash as an ACL user holds it, like [`Self::was_set`].
+    /// Whether `hash` is that of the configured password. Here and in [`Self::was_set`], `hash` is in the form that an
+    /// ACL user holds ([`acl_hash`]).
     pub fn was_configured(&self, hash: &[u8]) -> bool {
         self.configured == self.salted(hash)
     }

@@ -1,7 +1,8 @@
 //! Reads settings from this process's arguments, environment and config file.
 //!
-//! § A value is taken byte for byte or refused by name. Dropping or repairing a password that is not UTF-8 would start
-//! a node without a password, or with a different one. Error messages never show the value.
+//! § A value is taken byte for byte or refused with an error that names the setting. Dropping or repairing a password
+//! that is not UTF-8 would start a node without a password, or with a different one. Error messages never show the
+//! value.
 
 use std::ffi::OsString;
 use std::fs::File;
@@ -15,7 +16,7 @@ use kvorum_config::{
 
 const NOT_UTF8: &str = "the value is not valid UTF-8";
 const FILE_BYTES_MAX: u64 = 16 << 20;
-/// A client that has not logged in cannot send a longer word.
+/// The largest password file. A client that has not logged in cannot send a longer argument.
 const PASSWORD_BYTES_MAX: u64 = 16 << 10;
 const FILES: Files<'static> = Files { read: &read_config_file, read_secret: &read_secret_file, list: &list_directory };
 
@@ -62,7 +63,7 @@ pub fn settings_without_flags() -> Result<LoadedConfig, ConfigError> {
     load_unchecked(&[], &variable, FILES)
 }
 
-/// The settings that some of the environment's variables give. A mistake in the others does not matter.
+/// The settings from the environment variables that `is_used` selects. Invalid values in other variables are ignored.
 pub fn settings_from_variables(is_used: impl Fn(&str) -> bool) -> Result<Config, ConfigError> {
     check_variables(&is_used)?;
     Ok(load_unchecked(&[], &|name| variable(name).filter(|_| is_used(name)), FILES)?.config)

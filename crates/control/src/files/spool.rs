@@ -1,6 +1,8 @@
-//! A queue of bytes on disk, from one writer to one reader. Its files have no names, and go when they have been read.
+//! A queue of bytes on disk, from one writer to one reader. Its files are unlinked at creation, and freed once they
+//! have been read.
 //!
-//! § Its limit is the disk: it leaves `disk-free-min` and a margin, so that the log can still take what it holds.
+//! § Only the disk limits its size. It leaves `disk-free-min` and a margin free, so that the log still has space for
+//! the spooled data.
 
 use std::collections::VecDeque;
 use std::fs::File;
@@ -14,8 +16,10 @@ use parking_lot::{Condvar, Mutex};
 use crate::files::temporary_file;
 
 pub const BUFFER_BYTES: usize = 256 << 10;
-/// A file takes this many bytes or this part of the queue, whichever is more, so that even a huge queue has few files.
+/// The least size at which a file counts as full.
 const FILE_BYTES_MIN: u64 = 8 << 20;
+/// If the queue's length divided by this exceeds `FILE_BYTES_MIN`, it is the size of the next file instead, so that
+/// even a huge queue has few files.
 const FILE_PART: u64 = 16;
 
 pub struct Spool {
@@ -37,7 +41,7 @@ pub struct Figures {
 
 #[derive(Default)]
 struct Queue {
-    /// Each with the position of its first byte.
+    /// The files, oldest first, each with the queue position of its first byte.
     files: VecDeque<(u64, File)>,
     /// A write from this position on begins a new file.
     full_at: u64,
@@ -79,7 +83,8 @@ impl Spool {
         (figures.committed_bytes, figures.committed_offset) = (bytes, offset.unwrap_or(0));
     }
 
-    /// Reads bytes that one call has written, and leaves them in the queue.
+    /// Reads bytes without removing them from the queue. They must come from a single `write`, so that they are in one
+    /// file.
     pub(crate) fn read_at(&self, position: u64, buffer: &mut [u8]) -> io::Result<()> {
         let queue = self.queue.lock();
         let (start, file) = queue.files.iter().rfind(|(start, _)| *start <= position).ok_or(io::ErrorKind::NotFound)?;
@@ -95,7 +100,8 @@ impl Spool {
         }
     }
 
-    /// Either side may close it. The reader still gets what has been written.
+    /// Marks the end of the data. The writer or the reader may call this. The reader still gets all bytes that were
+    /// written.
     #[doc(hidden)]
     pub fn close(&self) {
         self.queue.lock().figures.is_closed = true;
@@ -118,7 +124,7 @@ impl Read for &Spool {
             files.pop_front();
         }
         let Some((start, file)) = files.front() else { return Ok(0) };
-        // A write that has failed may have left more in the file.
+        // Read only up to `written_bytes`: a failed write may have left extra bytes in the file.
         let wanted = (figures.written_bytes - figures.read_bytes).min(buffer.len() as u64) as usize;
         let count = file.read_at(&mut buffer[..wanted], figures.read_bytes - start)?;
         figures.read_bytes += count as u64;

@@ -1,6 +1,7 @@
-//! The task that updates the parts of a server's `ControlPlane`. It receives leader sightings, hints, connection changes
-//! and topologies. It starts the replicas that the topology assigns to this node, and stops those that it removes.
-//! `leaders.rs` tracks the leaders and builds the route table, and `log_release.rs` keeps the log within its limit.
+//! The task that updates the parts of a server's `ControlPlane`. It receives leader sightings, hints, connection
+//! changes and topologies. It starts the replicas that the topology assigns to this node, and stops those that it
+//! removes. `leaders.rs` tracks the leaders and builds the route table, and `log_release.rs` keeps the log within its
+//! limit.
 
 mod leaders;
 mod log_release;
@@ -105,7 +106,7 @@ struct StartRest {
 
 type StartedReplica = (GroupId, ReplicaId, io::Result<Replica>);
 
-/// Capacity of the channel for started replicas. Further replicas wait for room in it.
+/// Capacity of the channel for started replicas. Further replicas wait while it is full.
 const STARTING_MAX: usize = 64;
 
 fn founding_of_meta(topology: &Topology, initializer: ReplicaId) -> Founding {

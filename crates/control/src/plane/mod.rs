@@ -20,8 +20,7 @@
 //!
 //! `failure`, `polling`, `long_messages` and `trailers` lie below all parts. On top, `answers` hands each question of a
 //! peer to its part, and `gauges` samples the metrics. Only `coordinator` on a server, or `proxy_router` on a proxy,
-//! changes
-//! `replicas` and `routes`.
+//! changes `replicas` and `routes`.
 //!
 //! # Tasks
 //!
@@ -37,7 +36,7 @@
 //! | `settings/streams` | routes, 100 ms while following | has led groups begin, end or void followed streams |
 //! | `settings/zone_record` | a timer | logs this node's `availability-zone` |
 //! | `settings/key_rollout` | a timer | in an upgraded cluster, logs a cluster key and then requires it |
-//! | `supply/parcels` | a timer, while it has any | drops what a standby does not fetch |
+//! | `supply/downloads` | a timer, while it has any | drops what a standby does not fetch |
 //! | `reports/stalls` | a timer | notices replicas that make no progress |
 //! | `reports/distances` | a timer | notices peers that are too far for the election timeouts |
 //! | `reports/memory_reports` | a timer, memory pressure | sends memory use and access hints, and gets credit |

@@ -259,8 +259,8 @@ impl Balance {
         }
     }
 
-    /// Keeps the total request rate and the nodes' room current for `rests`, even when no slot is due to move. Call
-    /// this every round.
+    /// Tells `rests` the current total request rate and whether any node's memory is nearly full, even when no slot is
+    /// due to move. Call this every round.
     ///
     /// Without it, a meta leader that takes over from a draining node would move all of that node's data as if there
     /// were no clients, and steps would keep yielding to a heavy load that ended long ago.

@@ -1,8 +1,8 @@
 //! The pauses (*rests*) that the scheduler makes between its steps to leave capacity for clients. The higher the
 //! request rate, the longer the rests.
 //!
-//! § There are none while a node is nearly full. Only moves give it room, and its clients would otherwise have their
-//! writes refused for as long as the rests take.
+//! § There are no rests while a node is nearly full. Only moves free its memory, and its clients would otherwise have
+//! their writes refused for as long as the rests take.
 
 use std::time::Duration;
 

@@ -32,7 +32,7 @@ const FROZEN_CALLS: u32 = 4;
 /// If sending the slot took less than this, its access marks are not sent again. The marks only have a resolution of
 /// seconds.
 const MARKS_AGE_MS_MAX: i64 = 250;
-/// Writers may come to wait for a move that keeps more than this part of the working room alive.
+/// Writers may have to wait for a move that keeps more replaced data alive than the working memory divided by this.
 const BURDEN_PART: u64 = 8;
 /// Other tasks run after so many parts, which may be too small to fill a page.
 const PARTS_AT_ONCE: usize = 32;
@@ -81,7 +81,8 @@ pub struct Sending<'a> {
     /// The parts of a frozen slot. They hold the last references to overwritten data, and clients should not wait while
     /// that data is freed.
     last_parts: Vec<Delta>,
-    /// It counts bytes instead of keys, so that writers also get room while one large key is sent.
+    /// Its progress is counted in bytes instead of keys, so that it also releases memory to writers while one large key
+    /// is sent.
     reservation: TransferReservation,
     /// The number of keys already reported to `Group::note_moved`.
     told: u64,
@@ -219,7 +220,7 @@ impl<'a> Sending<'a> {
         if is_endangered || is_in_the_way { Err(SendingError::NoMemory) } else { Ok(()) }
     }
 
-    /// The node's ledger, if writers have made this move keep much of the working room.
+    /// The node's ledger, if writers have made this move hold a large part of the working memory.
     fn burdened_ledger(&self) -> Option<&'a Ledger> {
         let ledger = self.control.replicas.ledger();
         let is_burden = self.pace == Pace::Limited && self.unsent.kept_bytes() > ledger.working_bytes() / BURDEN_PART;

@@ -278,8 +278,8 @@ impl<'a> Plan<'a> {
     }
 
     /// Picks from `slots` so that the number of ranges stays low. It prefers a slot next to a range of `to`. Otherwise
-    /// it starts a new range as far as possible from the other groups that are to get slots, so that each has room to
-    /// grow.
+    /// it starts a new range as far as possible from the other groups that are to get slots, so that each range has
+    /// adjacent slots to grow into.
     fn nearest(&self, slots: impl Iterator<Item = Slot> + Clone, to: GroupId) -> Option<Slot> {
         slots.clone().find(|slot| distance(*slot, &self.slots[&to]) == Some(1)).or_else(|| {
             let growing = self.loads.iter().filter(|(group, load)| **group != to && **load < self.share);

@@ -1,12 +1,13 @@
-//! The source's entries that a link has fetched, and not yet logged. There is one *lane* for each of the source's
-//! groups.
+//! The source's entries that a link has fetched, and not yet logged. There is one queue, a *lane*, for each of the
+//! source's groups. A lane holds *extracts*: portions of that group's log, reduced to the ops that concern the link's
+//! slots.
 //!
-//! § The source may keep little log, so the fetcher goes on while the link loads a copy or waits for room. What the
-//! link does not take promptly is spooled. One copy is then enough, however long it takes. Without a disk that takes
-//! more, the entries wait in the source's log.
+//! § The source may keep little log, so the fetcher keeps polling while the link loads a copy or waits for memory or
+//! disk space. Entries that the link does not take promptly are spooled to disk. One copy is then enough, however long
+//! it takes. If the disk cannot take more, the entries wait in the source's log.
 //!
-//! § A lane has every entry between its `base` and its `end`. It begins anew whenever the link's track is outside that
-//! range, so no entry is ever skipped. Nothing here outlasts the leadership.
+//! § A lane has every entry between its `base` and its `end`. Whenever the link's track is outside that range, the lane
+//! is reset to the track's position, so no entry is ever skipped. The backlog is dropped when the leadership ends.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -30,9 +31,9 @@ use super::source::Site;
 use crate::files::Spool;
 use crate::plane::Delay;
 
-/// Fewer bytes are not spooled, which keeps the list of the spooled extracts short.
+/// Extracts stay in memory until they total at least this size, which keeps the list of spooled extracts short.
 const SPOOLED_BYTES_MIN: usize = 128 << 10;
-/// A longer extract is not copied to join it to another.
+/// The largest extract that is appended to the previous one in memory. Appending copies the bytes.
 const JOINED_BYTES_MAX: usize = 256 << 10;
 /// The backlog is full with this many extracts in a lane.
 const EXTRACT_COUNT_MAX: usize = 1 << 17;
@@ -44,15 +45,15 @@ pub(super) struct Backlog {
     planned: Notify,
 }
 
-/// What one poll has brought.
+/// The result of one poll of the source.
 pub(super) struct Poll {
     pub asked_at: Timestamp,
-    /// Any other group below `next_group` is dissolved.
+    /// The source's groups. A group that is not listed and has an id below `next_group` has been dissolved.
     pub groups: Vec<GroupId>,
     pub next_group: GroupId,
-    /// Only the lanes that the link has used up may take more.
+    /// The backlog is full, so only lanes without unplanned entries accept new entries.
     pub is_full: bool,
-    /// Each with the place behind which it was asked for.
+    /// For each polled group: the log position after which entries were requested, and the result.
     pub pieces: Vec<(GroupId, LogPlace, Result<Fetched, SupplyError>)>,
 }
 
@@ -64,7 +65,7 @@ pub(super) struct Fetched {
     pub is_cut: bool,
 }
 
-/// What the link plans next.
+/// The input for one pass of the link's planner: at most one extract from each lane, and the lanes' status.
 #[derive(Default)]
 pub(super) struct Round {
     pub extracts: Vec<(GroupId, Bytes)>,
@@ -75,7 +76,8 @@ pub(super) struct Round {
     pub dissolved: Vec<GroupId>,
     /// A poll has begun and ended since the entries of the last round were fetched.
     pub is_fresh: bool,
-    /// The extracts that were read from the spool, and the batches that are made of all extracts.
+    /// Accounts for the memory of the extracts that were read from the spool, and of the batches made from all
+    /// extracts.
     _reservation: Option<Reservation>,
 }
 
@@ -85,19 +87,20 @@ struct Queue {
     next_group: GroupId,
     freshness: Freshness,
     spool: Option<Arc<Spool>>,
-    /// How often extracts have been spooled.
+    /// How many times extracts have been spooled. Each new extract is tagged with this number.
     turn: u64,
-    /// The outcome of the last poll, until the link has heard of it.
+    /// The outcome of the last poll, until the link takes it.
     outcome: Option<Result<(), LinkError>>,
-    /// The link's last batch has found no room.
+    /// The link's last attempt ended for lack of memory or disk space (`LinkError::Delayed`).
     is_held: bool,
     reservation: Reservation,
 }
 
 #[derive(Default)]
 struct Lane {
+    /// The index after which the lane's entries begin.
     base: u64,
-    /// The link has made batches of the entries up to this one.
+    /// The index of the last entry that the link has planned into batches.
     planned: u64,
     end: LogPlace,
     anchor: Option<Anchor>,
@@ -109,7 +112,7 @@ struct Lane {
 }
 
 struct Extract {
-    /// Extracts of the same turn cover about the same time.
+    /// `Queue::turn` when the extract was added. Extracts with the same value cover about the same period of time.
     turn: u64,
     last_index: u64,
     content: Content,
@@ -130,13 +133,14 @@ impl Backlog {
         *self.queue.lock() = Queue::new(&self.site);
     }
 
-    /// How many bytes one poll should bring.
+    /// The target size of one poll: the node's budget, divided among the groups that it leads.
     pub fn poll_bytes_max(&self) -> usize {
         let control = &self.site.control;
         control.supply.budget_bytes() / control.replicas.led_groups().len().max(1)
     }
 
-    /// Makes the lanes continue the tracks that the link has planned.
+    /// Aligns the lanes with the planner's tracks: marks entries as planned, drops the lanes of closed tracks, and
+    /// resets any lane that does not contain its track's position.
     pub fn follow(&self, state: &PairState) {
         if state.tracks.is_empty() || state.halt.is_some() {
             return self.clear();
@@ -179,7 +183,7 @@ impl Backlog {
         self.queue.lock().freshness.complete_at(state)
     }
 
-    /// They cover all that has been fetched.
+    /// Each lane's newest anchor. No fetched entry or copy depends on a later entry of that group.
     pub fn anchors(&self) -> Vec<(GroupId, Anchor)> {
         self.queue.lock().lanes.iter().filter_map(|(group, lane)| Some((*group, lane.anchor?))).collect()
     }
@@ -188,8 +192,8 @@ impl Backlog {
         self.queue.lock().lanes.entry(group).and_modify(|lane| lane.anchor = lane.anchor.max(anchor));
     }
 
-    /// Where the next poll begins, in the lanes for which `asks` holds. That is told whether a lane has unplanned
-    /// entries.
+    /// The log position at which the next poll begins, for each lane that `asks` selects. The argument of `asks` is
+    /// whether the lane has unplanned entries.
     pub fn cursors(&self, asks: &dyn Fn(bool) -> bool) -> Vec<(GroupId, LogPlace)> {
         let lanes = &self.queue.lock().lanes;
         let asked = lanes.iter().filter(|(_, lane)| !lane.is_dissolved && asks(lane.has_unplanned()));
@@ -207,7 +211,7 @@ impl Backlog {
             (lane.is_finished, lane.is_dissolved) = (false, *group < poll.next_group && !poll.groups.contains(group));
         }
         for (group, after, fetched) in poll.pieces {
-            // The lane may have begun anew during the poll.
+            // The lane may have been reset during the poll.
             let Some(lane) = queue.lanes.get_mut(&group).filter(|lane| lane.end == after) else { continue };
             lane.failure = fetched.as_ref().err().copied();
             if let Some(fetched) = fetched.ok().filter(|_| !poll.is_full || !lane.has_unplanned()) {
@@ -225,8 +229,8 @@ impl Backlog {
         self.polled.notify_one();
     }
 
-    /// Spools the unplanned extracts, if they take `bytes_max` and the link does not come for them. False if they have
-    /// to stay in memory.
+    /// Frees memory by spooling the unplanned extracts, if they total `bytes_max` or more and the link does not plan
+    /// them promptly. Returns false if spooling was needed but not possible.
     pub async fn make_room(&self, bytes_max: usize) -> bool {
         let has_capacity = || {
             let unplanned = self.queue.lock().unplanned_in_memory();
@@ -238,8 +242,9 @@ impl Backlog {
         has_capacity() || self.spool_unplanned().await.is_some()
     }
 
-    /// § The spool leaves as much of the disk free as it takes, since its entries will be logged there too. While the
-    /// link is held up, it is no longer than the source's own log would be, so that a copy can end the wait.
+    /// § The spool leaves as much of the disk free as it takes itself, since its entries will be logged on that disk
+    /// too. While the link lacks memory or disk space (`is_held`), the spool is also limited to `standby-log-bytes`,
+    /// like the source's own log. Once the source has purged the next entries, a new copy can end the wait.
     async fn spool_unplanned(&self) -> Option<()> {
         let (directory, free_bytes_min) = (self.site.directory.clone(), self.site.free_bytes_min);
         let (spool, extracts, bytes_max) = {
@@ -273,7 +278,8 @@ impl Backlog {
         Some(())
     }
 
-    /// Waits until there are entries to plan, or a poll has ended. `waits` are those of the last round.
+    /// Waits until there are entries to plan, or a poll has ended. `waits` is the planner's result for the last round;
+    /// lanes that are named there do not count as having entries to plan.
     pub async fn next_round(&self, state: &PairState, waits: &[Wait]) -> Result<Round, LinkError> {
         self.follow(state);
         let (mut round, extracts, spool) = loop {
@@ -328,10 +334,12 @@ impl Queue {
         }
     }
 
-    /// `None` if there is nothing new. A failed poll is reported only after all entries that can be planned.
+    /// Takes the next round, or returns `None` if there is nothing new. A failed poll is reported only after all
+    /// entries that can be planned.
     fn take(&mut self, state: &PairState, waits: &[Wait]) -> Result<Option<Taken>, LinkError> {
         let may_advance = |group: GroupId| group < state.next_group && waits.iter().all(|wait| wait.group != group);
-        // Lanes advance together, so that a cache's evictions keep pace with the writes of its other groups.
+        // Lanes advance together. If the source evicts keys, one group's evictions may free the memory for another
+        // group's writes, so they must be applied at about the same time.
         let ready = self.lanes.iter().filter(|(group, _)| may_advance(**group));
         let turn = ready.filter_map(|(_, lane)| Some(lane.next()?.turn)).min();
         let is_fresh = self.outcome.take_if(|outcome| outcome.is_ok() || turn.is_none()).transpose()?.is_some();
@@ -349,7 +357,7 @@ impl Queue {
             let has_more = next.map_or(lane.planned, |next| next.last_index) < lane.end.index;
             round.unfinished.extend((has_more || !(lane.is_finished || lane.is_dissolved)).then_some(group));
             round.dissolved.extend((lane.is_dissolved && !lane.has_unplanned()).then_some(group));
-            // What has been fetched is applied ahead of a new copy, in case that never arrives.
+            // Apply the fetched entries before `Purged` triggers a new copy, in case that copy never arrives.
             let is_due =
                 |failure: &SupplyError| *failure != SupplyError::Purged || !lane.has_unplanned() || self.is_held;
             round.failures.extend(lane.failure.filter(|failure| is_due(failure) && !lane.is_dissolved));
@@ -361,7 +369,8 @@ impl Queue {
         self.lanes.values().filter_map(|lane| lane.extracts.iter().find_map(Extract::position)).min()
     }
 
-    /// Each with its last index, and in the order of its lane.
+    /// The unplanned extracts that are in memory, each with its group and last index. Each lane's extracts are in log
+    /// order.
     fn unplanned_in_memory(&self) -> Vec<(GroupId, u64, Bytes)> {
         let mut found = Vec::new();
         for (group, lane) in &self.lanes {
@@ -398,7 +407,8 @@ impl Lane {
         self.extracts.get(self.planned_count())
     }
 
-    /// Joins the entries to the last extract while that waits in memory, so that they share a batch.
+    /// Adds fetched entries to the lane. If they are small, and the last extract is unplanned and in memory, they are
+    /// appended to that extract, so that they share a batch.
     fn add(&mut self, Fetched { mut bytes, end, anchor, commit_index, is_cut }: Fetched, turn: u64) {
         (self.anchor, self.is_finished) = (self.anchor.max(anchor), commit_index.is_some() && !is_cut);
         if bytes.is_empty() {
@@ -425,13 +435,13 @@ impl Extract {
         if let Content::Spooled { position, .. } = self.content { Some(position) } else { None }
     }
 
-    /// Whether these are its very bytes, and not only equal ones.
+    /// Whether `bytes` is the same memory as this extract's content, and not merely equal to it.
     fn is(&self, bytes: &Bytes) -> bool {
         self.in_memory().is_some_and(|own| std::ptr::eq(&own[..], &bytes[..]))
     }
 }
 
-/// The extract's entries behind `index`.
+/// The extract's entries after `index`.
 fn behind(extract: &Bytes, index: u64) -> Bytes {
     let mut rest = &extract[..];
     loop {

@@ -1,8 +1,9 @@
 //! Whether the standby has the memory for a new copy, and whether a copy would free some.
 //!
-//! § Whole data is not given up for a copy that cannot fit. A node's groups share its memory and fall behind together,
-//! so the growth of all of them counts. A group that shrinks frees its memory only when it is copied, which may never
-//! happen, so that is not counted on. It needs no room either, and goes first.
+//! § The standby does not delete complete data for a copy that cannot fit. A node's groups share its memory and tend to
+//! lag at the same time, so the check adds up the growth of all of them. It does not count on memory from a group that
+//! has shrunk at the source: that memory is freed only when the group is copied, which may never happen. Such a group's
+//! own copy needs no additional memory, so it passes the check at once.
 
 use kvorum_protocol::slot::{SLOT_COUNT, SlotSet};
 use kvorum_runtime::ledger::signed;
@@ -13,10 +14,10 @@ use super::source::Source;
 use super::writer::Writer;
 use crate::plane::{Call, GroupCall, Label};
 
-/// A copy that frees less memory than this relieves no node.
+/// The least memory that a new copy must free for `would_relieve` to consider it worth taking.
 const FREED_BYTES_MIN: u64 = 256 << 10;
 
-/// The memory of each slot at the source. `None` if that is of release 0.5, which does not tell them.
+/// The memory usage of each slot at the source. `None` if the source is at release 0.5, which does not report it.
 pub(super) struct SourceSizes(Option<Vec<u64>>);
 
 impl SourceSizes {
@@ -40,8 +41,8 @@ impl SourceSizes {
         Some(slots.iter().map(|slot| sizes[slot.index()]).fold(0, u64::saturating_add))
     }
 
-    /// Fails unless a copy of `slots` fits beside the other groups' copies. `copy_bytes` is its size, or 0 before it
-    /// has arrived.
+    /// Fails unless a copy of `slots` fits in memory together with the other groups' copies. `copy_bytes` is the copy's
+    /// size, or 0 before the copy has arrived.
     pub async fn check_capacity(&self, writer: &Writer, slots: SlotSet, copy_bytes: u64) -> Result<(), LinkError> {
         let held_bytes = slots.iter().map(|slot| writer.group.slot_bytes(slot)).sum();
         let new_bytes = self.bytes_of(slots).unwrap_or(0).max(copy_bytes);
@@ -55,7 +56,8 @@ impl SourceSizes {
                 |bytes: u64| (bytes / slots.iter().count() as u64).saturating_mul(theirs.iter().count() as u64);
             match self.bytes_of(theirs) {
                 Some(bytes) => bytes.saturating_sub(held_bytes),
-                // Each of their slots is taken to grow like those of the copy, up to the same size.
+                // The source reports no sizes. Assume that each slot of the other group grows by as much as an average
+                // slot of this copy, but to no larger a size.
                 None => scaled(own_bytes).min(scaled(new_bytes).saturating_sub(held_bytes)),
             }
         };
@@ -72,8 +74,9 @@ impl SourceSizes {
     /// Whether the group's slots now take less than `bytes` at the source, and all of this node's groups would fit if
     /// they were current.
     ///
-    /// § Groups that stand at different times can fill a node, although the source's data never would. One of them is
-    /// then larger than at the source, and a new copy of it ends the wait.
+    /// § Groups that have replicated up to different times can together fill a node, although the source's data at any
+    /// one time never would. One of those groups is then larger than at the source, and copying it again frees the
+    /// memory that the links wait for.
     pub fn would_relieve(&self, writer: &Writer, bytes: u64) -> bool {
         let topology = writer.site.topology();
         let bytes_of = |group: GroupId| self.bytes_of(topology.slots_of(group).collect());

@@ -1,8 +1,8 @@
-//! Replaces the slots that the logs do not continue by a copy (`group/replica/slot_copy.rs`).
+//! Copies slots from the source when its logs cannot bring them up to date (`group/replica/slot_copy.rs`).
 //!
-//! § The copy is spooled whole before the old keys go, so a source that is lost meanwhile costs the standby nothing.
-//! § It is newer than all tracks, so the logs continue it even if its slots move at the source. The link's
-//! backlog takes the entries meanwhile.
+//! § The whole copy is spooled before the old keys are deleted, so the standby loses nothing if the source fails during
+//! the transfer. § The copy is newer than the positions of all tracks, so the logs have every later write, even if its
+//! slots move at the source. The link's backlog collects the entries meanwhile.
 
 use std::io::{self, Read};
 use std::sync::Arc;
@@ -24,8 +24,9 @@ use super::writer::Writer;
 use crate::files::Spool;
 use crate::plane::{Call, Delay, GroupCall, Label, Piece, RequestTrailer};
 
+/// Pages are added to a batch until it has this size.
 const BATCH_BYTES_MIN: usize = 128 << 10;
-/// One change in a page holds a key and as many bytes of its value.
+/// The largest valid page. One change in a page can hold a key of the maximum length, and as many bytes of its value.
 const PAGE_BYTES_MAX: usize = 2 * KEY_BYTES_MAX + (1 << 20);
 
 /// The slots that one of the source's groups has sent.
@@ -36,7 +37,7 @@ struct Spooled {
     spool: Arc<Spool>,
 }
 
-/// The planner must have no batches left.
+/// Copies all slots that are missing or stale. The planner must have no unlogged batches.
 pub(super) async fn copy_wanted(
     source: &mut Source,
     backlog: &Backlog,
@@ -46,7 +47,8 @@ pub(super) async fn copy_wanted(
     let (mut wanted, state) = (planner.state.wanted_slots(), &planner.state);
     let holders = state.tracks.iter().filter(|(_, track)| wanted.iter().any(|slot| track.table.owns(slot)));
     let holders: Vec<_> = holders.map(|(group, _)| *group).collect();
-    // § Old keys go all at once, or one group's copy could wait for ever for the memory of another's.
+    // § Old keys are deleted all at once. Otherwise the copy from one of the source's groups could wait for ever for
+    // memory that the old keys from another group still occupy.
     let has_old_keys = holds_keys(writer, wanted);
     let has_whole_keys = holds_keys(writer, wanted.without(&state.missing_slots()));
     let sizes = SourceSizes::ask(source).await?;
@@ -105,7 +107,8 @@ async fn receive(
         return Err(LinkError::Damaged);
     };
     backlog.note_anchor(group, anchor);
-    // Only now, because this state keeps an operator from promoting the standby of a lost source.
+    // Report `Sync` only once the source has answered, because that state blocks a promotion, and the standby of a lost
+    // source must remain promotable.
     site.note(writer.group.id(), &|note| (note.state, note.trouble) = (LinkState::Sync, None));
     let named = head.slots.iter().map(|(slot, _)| Slot::new(slot.get()).filter(|slot| wanted.contains(*slot)));
     let slots = named.collect::<Option<_>>().ok_or(LinkError::Damaged)?;
@@ -146,8 +149,8 @@ async fn load(
     writer.write_all(planner.take_batches()).await
 }
 
-/// Returns if a load has waited for long, and a newer copy would fit. § Otherwise the spooled copy is kept, since it
-/// may be the last that the source sends.
+/// Checks every `HELD_MAX` whether a newer, smaller copy would fit, and returns if so. The caller then abandons the
+/// batch that is waiting. § Otherwise the spooled copy is kept, since it may be the last that the source sends.
 async fn await_smaller(planned_bytes: u64, source: &mut Source, writer: &Writer) {
     loop {
         tokio::time::sleep(HELD_MAX).await;
@@ -157,7 +160,8 @@ async fn await_smaller(planned_bytes: u64, source: &mut Source, writer: &Writer)
     }
 }
 
-/// Blocks. § The pages are checked here, because a damaged page in the log would stop every replica.
+/// Reads the next batch of pages from the spool. Blocks. § The pages are checked here, because a damaged page in the
+/// log would stop every replica.
 fn next_batch(mut spool: &Spool, slots: SlotSet, state: &GroupState) -> io::Result<Batch> {
     let (mut batch, mut page, mut head) = (Batch::default(), Vec::new(), [0; 6]);
     while batch.ops.bytes.len() < BATCH_BYTES_MIN && !spool.figures().is_drained() {

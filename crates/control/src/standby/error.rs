@@ -4,7 +4,8 @@ use kvorum_group::SupplyError;
 
 use crate::plane::{Delay, Failure};
 
-/// The link tries again after each of these, from what its group has logged.
+/// Why an attempt of the standby's link has failed. After any of these errors, the link retries from the state that its
+/// group has logged.
 #[derive(Debug, thiserror::Error)]
 pub enum LinkError {
     #[error("cannot reach {address}: {reason}")]

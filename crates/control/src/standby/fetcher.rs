@@ -17,18 +17,19 @@ use super::link::{RETRY_PAUSE_MAX, RETRY_PAUSE_MIN};
 use super::source::{Site, Source};
 use crate::plane::{Call, Delay, GroupCall, Label, Piece, RequestTrailer};
 
-/// Each poll costs the source a message per group, however little it brings.
+/// The usual interval between polls. Each poll costs the source a message per group, even if it returns no entries.
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(70);
-/// While a promotion keeps the source's clients waiting, and while the backlog is full.
+/// The interval during a promotion, when the source's clients are waiting. Also how often a full backlog is rechecked.
 const SHORT_POLL_INTERVAL: Duration = Duration::from_millis(10);
-/// A full backlog still learns this often whether the source has purged the next entries.
+/// While the backlog is full, all lanes are still polled this often, to learn whether the source has purged their next
+/// entries.
 const PROBE_INTERVAL: Duration = Duration::from_secs(2);
 
 pub(super) struct Fetcher<'a> {
     pub site: &'a Site,
     pub source: Source,
     pub backlog: &'a Backlog,
-    /// Those of the link's group.
+    /// The slots of the link's group.
     pub slots: SlotSet,
 }
 
@@ -62,14 +63,15 @@ impl Fetcher<'_> {
         }
     }
 
-    /// Also returns the time from the beginning of this poll to that of the next.
+    /// Polls the source once. Also returns the time from the start of this poll to the start of the next.
     async fn poll(&mut self, cursors: &[(GroupId, LogPlace)], bytes_max: usize) -> Result<(Poll, Duration), LinkError> {
         let calls = cursors.iter().map(|(group, place)| (*group, GroupCall::Entries(*place))).collect();
         let (trailer, asked_at) =
             (RequestTrailer { anchors: self.backlog.anchors(), lag_ms: None }, Timestamp::wall_now());
         let has_anchors = !trailer.anchors.is_empty();
         let mut answer = self.source.call_with(Call::Groups { calls, slots: self.slots, bytes_max }, trailer).await?;
-        // § A source that has given an anchor runs release 0.5 only if it has gone back to an older directory.
+        // § Release 0.5 does not check anchors. A source that once sent an anchor can run that release only if it was
+        // restored from an older data directory, so treat its log as diverged.
         if has_anchors && !answer.checks_anchors() {
             let served = answer.pieces.iter_mut().filter(|piece| matches!(piece, Ok(_) | Err(SupplyError::Purged)));
             served.for_each(|piece| *piece = Err(SupplyError::Diverged));
@@ -89,7 +91,7 @@ impl Fetcher<'_> {
                     continue;
                 }
             };
-            // The extract, and the batches that will be made of it.
+            // Count the size twice: for the extract, and for the batches that will be made from it.
             let held_bytes = reservation.bytes().saturating_add((total_bytes as u64).saturating_mul(2));
             if is_large(total_bytes, bytes_max) && !reservation.try_resize(held_bytes) {
                 if !has_large {
@@ -105,7 +107,7 @@ impl Fetcher<'_> {
             }
             reservation.record(reservation.settled_bytes() + bytes.len() as u64);
             has_large |= bytes.len() > bytes_max;
-            // A busy source with its log in memory may keep little more than one poll's worth.
+            // Poll a busy source again at once: if its log is in memory, it may keep little more than one poll's worth.
             is_hurried |= is_cut || total_bytes > bytes_max / 4 / cursors.len();
             let end = end_of(&bytes, after).ok_or(LinkError::Damaged)?;
             poll.pieces.push((group, after, Ok(Fetched { bytes, end, anchor, commit_index, is_cut })));
@@ -119,12 +121,14 @@ impl Fetcher<'_> {
     }
 }
 
-/// Whether an extract exceeds the size of a poll by so much that it needs memory of its own.
+/// Whether an extract exceeds the size of a poll by so much that it must get a reservation before it is read into
+/// memory.
 pub(super) fn is_large(extract_bytes: usize, bytes_max: usize) -> bool {
     extract_bytes > 2 * bytes_max + BATCH_BYTES_MAX
 }
 
-/// The place of the extract's last entry. `None` unless its entries are whole, and in order behind `after`.
+/// The log position of the extract's last entry. `None` unless all entries are complete, in ascending order, and later
+/// than `after`.
 fn end_of(mut extract: &[u8], mut after: LogPlace) -> Option<LogPlace> {
     while !extract.is_empty() {
         after = ExtractedEntry::take(&mut extract).filter(|entry| entry.place.index > after.index)?.place;

@@ -1,7 +1,8 @@
-//! Up to which time a group has all of the source's writes. Pure.
+//! Computes the time up to which a standby's group has all of the source's writes. Pure.
 //!
 //! § A leader of the source reports its commit index under a confirmed leadership. Once that entry is applied, the
-//! standby has every write that the group had acknowledged when the report was asked for. No clocks are compared.
+//! standby has every write that the source's group had acknowledged when the standby requested the report. No clocks
+//! are compared.
 
 use std::collections::VecDeque;
 
@@ -10,7 +11,7 @@ use kvorum_runtime::clock::Timestamp;
 use kvorum_runtime::collections::SortedMap;
 use kvorum_topology::GroupId;
 
-/// Beyond this, every other report of a group is dropped.
+/// When a group has this many reports, every second report is dropped.
 const REPORTS_MAX: usize = 256;
 
 #[derive(Default)]
@@ -25,7 +26,8 @@ impl Freshness {
         reports.push_back((commit_index, asked_at));
     }
 
-    /// `None` while slots need a copy, or some group has not been followed up to any of its reports.
+    /// The time up to which all of the source's writes are in `state`. `None` while slots need a copy, the link is
+    /// halted, or some track has not reached any commit index that its group has reported.
     pub fn complete_at(&mut self, state: &PairState) -> Option<Timestamp> {
         let times = state.tracks.iter().map(|(group, track)| {
             let reports = self.0.get_mut(group)?;

@@ -17,15 +17,18 @@ use super::error::{LinkError, OrderError};
 use crate::plane::ANSWER_BYTES_MAX;
 
 const CONNECT_WAIT_MAX: Duration = Duration::from_secs(3);
-/// Longer than the source waits for one of its own nodes.
+/// How long a call waits for the next bytes of its reply. Longer than the source waits for one of its own nodes
+/// (`WAIT_MAX` in `plane/supply/relay.rs`).
 const SILENCE_MAX: Duration = Duration::from_secs(10);
 const LINE_BYTES_MAX: u64 = 1024;
 
-/// Makes a line, which connects at its first call. The simulation has lines of its own.
+/// Creates a [`Line`], which connects at its first call. The simulation supplies its own implementation.
 pub type Dial = Arc<dyn Fn(&Login, &Address) -> Box<dyn Line> + Send + Sync>;
 
+/// A connection to one address of the other cluster.
 pub trait Line: Send + Sync {
-    /// The reply to `STANDBY CALL request`. A line whose call has failed or was dropped is not used again.
+    /// Sends `STANDBY CALL request` and returns the reply. A line whose call has failed or was dropped is not used
+    /// again.
     fn call(&mut self, request: Vec<u8>) -> BoxFuture<'_, Result<Vec<u8>, LinkError>>;
 }
 
@@ -68,7 +71,7 @@ impl Line for TcpLine {
 }
 
 impl TcpLine {
-    /// The inner error is an error reply.
+    /// Connects and logs in if necessary, then sends the request. The inner `Err` is the text of an error reply.
     async fn exchange(&mut self, request: &[u8]) -> io::Result<Result<Vec<u8>, String>> {
         if self.stream.is_none() {
             let mut stream = BufReader::new(in_time(CONNECT_WAIT_MAX, Box::pin(self.connect())).await?);
@@ -84,7 +87,8 @@ impl TcpLine {
         send(self.stream.as_mut().expect("it was just connected"), &[b"STANDBY", b"CALL", request]).await
     }
 
-    /// TLS uses this node's authorities and client certificate, as their files are now.
+    /// Opens the connection. TLS uses this node's certificate authorities and client certificate, whose files are read
+    /// again for each connection.
     async fn connect(&self) -> io::Result<Stream> {
         let (config, Address { host, port }) = (self.config.clone(), &self.address);
         let read_files = move || {

@@ -22,15 +22,17 @@ use crate::plane::{Call, Delay, GroupCall, Label, Piece};
 const IDLE_LOG_INTERVAL: Duration = Duration::from_secs(1);
 pub(super) const RETRY_PAUSE_MIN: Duration = Duration::from_millis(50);
 pub(super) const RETRY_PAUSE_MAX: Duration = Duration::from_secs(1);
-/// Copies burden the source, so they become this rare while the link does not catch up.
+/// The longest pause between two copies. Copies are expensive for the source, so the pause doubles after each copy
+/// until the link catches up.
 const COPY_PAUSE_MAX: Duration = Duration::from_secs(30);
-/// § An entry needs several times its size on both sides, and a copy comes in small pages. So a copy replaces an entry
-/// that has lacked room for this long, unless the standby's data itself is too large.
+/// How long the next entry may lack memory before the link takes a new copy instead. § An entry needs several times its
+/// size in memory on both clusters, whereas a copy arrives in small pages. No copy is taken if the standby's data
+/// itself is too large, unless the copy would shrink it enough.
 pub(super) const HELD_MAX: Duration = Duration::from_secs(8);
 const DIVERGED_ADVICE: &str =
     "run `kvorum cluster promote --force` to keep them, or `kvorum cluster follow --discard` to copy the source again";
 
-/// What outlasts a failed attempt.
+/// The state of a link that is kept from one attempt to the next.
 struct Link<'a> {
     site: &'a Site,
     group: &'a Arc<Group>,
@@ -42,7 +44,7 @@ struct Link<'a> {
     copy_pause: Duration,
     next_copy: Instant,
     copy_trouble: Option<String>,
-    /// Since when the next entries have lacked memory, on either side.
+    /// Since when the next entries have lacked memory, at the source or on the standby.
     held_since: Option<Instant>,
 }
 
@@ -83,13 +85,13 @@ impl Link<'_> {
         }
     }
 
-    /// Follows the source from what the group has logged, until something fails.
+    /// Replicates from the source, starting at the state that the group has logged, until something fails.
     async fn attempt(&mut self) -> LinkError {
         let (mut writer, state) = match Writer::begin(self.site, self.group).await {
             Ok(begun) => begun,
             Err(error) => return error,
         };
-        // § Another leader may have opened other tracks meanwhile.
+        // § Another leader may have opened other tracks meanwhile, so the backlog is kept only at the same version.
         if self.version != Some(writer.version) {
             self.backlog.clear();
         }
@@ -205,7 +207,8 @@ impl Link<'_> {
     }
 }
 
-/// Plans a round's entries, and follows the source's list of groups. `earlier` are the waits of the round before.
+/// Plans a round's entries, opens tracks for the source's new groups, and closes the tracks of dissolved groups.
+/// `earlier` holds the waits of the previous round.
 fn plan(planner: &mut Planner, round: &Round, earlier: &[Wait]) -> Result<Vec<Wait>, LinkError> {
     if round.failures.contains(&SupplyError::Diverged) {
         planner.change(PairChange::Halt(format!("{}; {DIVERGED_ADVICE}", SupplyError::Diverged)));
@@ -223,8 +226,8 @@ fn plan(planner: &mut Planner, round: &Round, earlier: &[Wait]) -> Result<Vec<Wa
     if !round.new.is_empty() {
         planner.change(PairChange::Open(round.new.iter().map(|group| (*group, Track::default())).collect()));
     } else if round.is_fresh && round.failures.is_empty() && round.unfinished.iter().all(is_read) {
-        // § The giver's `Freeze` was committed before the last round saw the wait, so this round would have brought
-        // it. It was in the log of a group that is dissolved.
+        // § The previous owner's `Freeze` was committed before the last round saw the wait, so this round would have
+        // fetched it. It must have been in the log of a dissolved group, so the slot needs a new copy.
         waits.iter().filter(|wait| earlier.contains(wait)).for_each(|wait| planner.change(PairChange::Lose(wait.slot)));
     }
     round.dissolved.iter().for_each(|group| planner.change(PairChange::Close(*group)));

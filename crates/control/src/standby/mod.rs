@@ -1,20 +1,22 @@
 //! A standby: a cluster that follows another Kvorum cluster, its *source*, and can take its place.
 //!
-//! The standby reads the source's own log entries. Their ops are deterministic, their indexes survive failovers, and
-//! the log is already a backlog on disk. The leader of each of the standby's groups holds a *link*, which polls all of
-//! the source's groups for the ops on its own slots. So the standby's groups never wait for each other, and the source
-//! remembers nothing about them.
+//! The standby reads the source's own Raft log entries. Their ops are deterministic, their indexes survive failovers,
+//! and the log is already a backlog on disk. The leader of each of the standby's groups runs a *link*: a replication
+//! client that polls all of the source's groups for the ops on its own group's slots. So the standby's groups never
+//! wait for each other, and the source keeps no state about them. A link logs one *track* for each of the source's
+//! groups. The track says how far the link has replicated that group's log, and holds that group's slot table at that
+//! point.
 //!
 //! | file | holds |
 //! |---|---|
-//! | `supervisor` | the node's task: has led groups log their role, and runs their links and the errands |
+//! | `supervisor` | the node's task: logs role changes in the groups that it leads; runs links and remote tasks |
 //! | `link` | one group's loop: read, plan, log |
 //! | `fetcher`, `backlog` | polling the source, and the entries that wait to be logged |
-//! | `planner`, `freshness` | which of the source's ops count, and how far behind the group is. Pure |
+//! | `planner`, `freshness` | which of the source's ops to apply, and how far the group lags. Pure |
 //! | `copying`, `copy_memory` | replacing slots by a copy, if all groups' copies fit |
-//! | `writer` | logging a batch when there is room |
+//! | `writer` | logging a batch once there is memory and disk space for it |
 //! | `remote_tasks` | on the meta leader: copying definitions, and the steps of a promotion |
-//! | `orders`, `way_back` | what an operator asks for, and the check ahead of a promotion |
+//! | `orders`, `way_back` | operator commands, and the check before a promotion that the source can connect back |
 //! | `source`, `line` | calls to the other cluster, and their connection |
 //!
 //! `topology/pairing.rs` has the roles, `group/state_machine/tracks.rs` a group's replicated state, and

@@ -1,4 +1,4 @@
-//! What an operator asks of a pair. Each order changes only the meta group's record, and is safe to repeat.
+//! Operator commands for a source and its standby. Each changes only the meta group's `Pairing`, and is safe to repeat.
 
 use kvorum_topology::{
     Counterpart, LinkState, Login, Pairing, Promotion, RemoteTask, Role, StandbyStatus, Task, Topology,
@@ -25,7 +25,7 @@ impl Site {
         self.record(&topology, &|next| next.copy(&source)).await
     }
 
-    /// Replaces this cluster's data by a copy of another's, and follows it.
+    /// Replaces this cluster's data by a copy of another's, and makes it that cluster's standby.
     pub async fn follow_anew(&self, login: Login) -> Result<(), OrderError> {
         let topology = self.topology();
         if topology.pairing().source().is_some() && topology.pairing().remote_task.is_some() {
@@ -45,7 +45,7 @@ impl Site {
         self.record(&topology, &|next| next.role = Role::Standby(Counterpart { login: login.clone(), lineage })).await
     }
 
-    /// Stops keeping log for a standby, until one asks again.
+    /// Stops keeping log for a standby, until a standby polls this cluster again.
     pub async fn forget_standby(&self) -> Result<(), OrderError> {
         let topology = self.topology();
         if matches!(topology.pairing().role, Role::Sealed(_)) {
@@ -56,7 +56,8 @@ impl Site {
         self.record(&topology, &|next| (next.has_standby, next.remote_task) = (false, None)).await
     }
 
-    /// Begins a planned promotion, after which the source follows this cluster by the login `back`.
+    /// Begins a planned promotion, after which the source becomes this cluster's standby and connects with the login
+    /// `back`.
     pub async fn promote(&self, back: Option<Login>) -> Result<(), OrderError> {
         let topology = self.topology();
         let pairing = topology.pairing();
@@ -72,7 +73,7 @@ impl Site {
         self.record(&topology, &|next| next.remote_task = Some(remote_task.clone())).await
     }
 
-    /// Takes writes without asking the other cluster, which the operator knows to be lost.
+    /// Makes this cluster the primary without contacting the other cluster, which the operator knows to be lost.
     pub async fn promote_by_force(&self) -> Result<(), OrderError> {
         let topology = self.topology();
         if topology.pairing().source().is_some() {
@@ -81,7 +82,8 @@ impl Site {
         self.force(&topology).await
     }
 
-    /// Like [`Self::promote_by_force`], even if slots are missing. Each group empties those as it logs its new role.
+    /// Like [`Self::promote_by_force`], even if slots are missing. Each group empties its missing slots when it logs
+    /// its new role.
     pub async fn promote_without_missing(&self) -> Result<(), OrderError> {
         let topology = self.topology();
         if topology.pairing().source().is_some() {
@@ -93,7 +95,7 @@ impl Site {
     async fn force(&self, topology: &Topology) -> Result<(), OrderError> {
         let raise = match topology.pairing().role {
             Role::Primary => return self.confirm_promoted(topology).await,
-            // The lost standby may have begun the next era.
+            // The lost standby may have committed its promotion and begun the next era, so skip that era.
             Role::Sealed(_) => 2,
             Role::Standby(_) => 1,
         };
@@ -117,7 +119,8 @@ impl Site {
         }
     }
 
-    /// § Fails unless every group is known to have whole slots, and is not about to replace them.
+    /// Returns the standby's status. § Fails unless every group is known to have the complete data of its slots, and is
+    /// not about to replace that data by a copy.
     async fn whole_link(&self) -> Result<StandbyStatus, OrderError> {
         let link = self.settled_link().await?;
         match (link.state == LinkState::Sync, link.missing_slots.is_empty()) {

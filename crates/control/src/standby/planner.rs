@@ -1,9 +1,9 @@
 //! Turns extracts of the source's logs into batches for one group of the standby.
 //!
-//! § It replays the slot table of each of the source's groups, and drops the ops that did nothing there: those on a
-//! frozen slot, a flush during a move, and all ops under a seal. An entry with transactions is never divided between
-//! batches, so readers see all of a transaction or none of it. Any other entry may be divided between two ops, as the
-//! source itself divides a pipeline.
+//! § The planner replays the slot table of each of the source's groups, and drops the ops that did nothing there: those
+//! on a frozen slot, a flush during a move, and all ops under a seal. An entry with transactions is never divided
+//! between batches, so readers see all of a transaction or none of it. Any other entry may be divided between two ops,
+//! as the source itself divides a pipeline.
 
 use std::sync::Arc;
 
@@ -22,7 +22,8 @@ use super::error::LinkError;
 const ONE_GROUP: &str = "the source has one group, whose commands may span all slots, and this standby has several; give \
                          the source more groups and run `kvorum cluster follow --discard`, or found a standby with --groups 1";
 
-/// § One entry of the standby, so that the ops and the cursor behind them are applied together or not at all.
+/// Ops, and the changes to the tracks that go with them. § A batch is one entry in the standby's log, so that the ops
+/// and the new replication position are applied together or not at all.
 #[derive(Debug, Default)]
 pub(super) struct Batch {
     pub ops: StandbyOps,
@@ -30,21 +31,22 @@ pub(super) struct Batch {
 }
 
 pub(super) struct Planner {
-    /// As it will be when all batches are applied.
+    /// The group's state as it will be when all planned batches are applied.
     pub state: PairState,
     pub own: SlotSet,
     /// The standby's feature level.
     pub level: u16,
-    /// § With `--spread`, a source with one group keeps to the rules of several.
+    /// § With `--spread`, a source with one group restricts commands across slots as if it had several groups.
     has_spread: bool,
     group: Arc<Group>,
-    /// Has the ops of `open`.
+    /// Sums up the memory that the ops of `open` need.
     sizer: BatchSizer,
     full: Vec<Batch>,
     open: Batch,
 }
 
-/// The source's `group` takes `slot` over in the entry `index`, and the giver's log has not got that far.
+/// A track that cannot advance yet: the source's `group` takes `slot` over in the entry `index`, but the track of the
+/// slot's previous owner has not reached that move's `Freeze`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Wait {
     pub group: GroupId,
@@ -66,7 +68,8 @@ impl Planner {
         }
     }
 
-    /// § Call it ahead of the ops or pages that the anchors cover.
+    /// Adds the anchors that are newer than the planned ones. § Call this before planning the ops or pages that the
+    /// anchors cover.
     pub fn anchor(&mut self, anchors: Vec<(GroupId, Anchor)>) {
         for (group, anchor) in anchors {
             let is_tracked = self.state.tracks.iter().any(|(own, _)| *own == group);
@@ -83,14 +86,15 @@ impl Planner {
             |change: &PairChange| if let PairChange::Advance { group, .. } = change { Some(*group) } else { None };
         self.open.changes.pop_if(|last| advanced(last).is_some() && advanced(last) == advanced(&change));
         self.open.changes.push(change);
-        // § One group can run commands and compaction rules across slots, which several groups cannot repeat.
+        // § A source with one group can run commands and compaction rules across slots. A standby with several groups
+        // cannot replay those, so the link halts.
         let is_united = || self.state.tracks.iter().any(|(_, track)| Slot::all().all(|slot| track.table.owns(slot)));
         if may_unite && !self.has_spread && self.own != SlotSet::ALL && is_united() {
             self.change(PairChange::Halt(ONE_GROUP.to_owned()));
         }
     }
 
-    /// Whether there is more to log than that time has passed.
+    /// Whether the planned batches hold any ops, or any changes besides `Advance` and `Anchor`.
     pub fn has_news(&self) -> bool {
         let is_news = |change: &PairChange| !matches!(change, PairChange::Advance { .. } | PairChange::Anchor { .. });
         !self.full.is_empty() || !self.open.ops.bytes.is_empty() || self.open.changes.iter().any(is_news)
@@ -101,8 +105,8 @@ impl Planner {
         std::mem::take(&mut self.full)
     }
 
-    /// Takes entries off the extracts until all are empty or wait. The oldest entry goes first, so that a cache's
-    /// evictions keep pace with the writes of its other groups.
+    /// Plans the extracts' entries until each extract is exhausted or blocked by a slot move, and returns the blocked
+    /// ones. The oldest entry goes first, so that one group's evictions keep pace with the other groups' writes.
     pub fn plan(&mut self, extracts: &[(GroupId, Bytes)]) -> Result<Vec<Wait>, LinkError> {
         let mut queues = Vec::new();
         for (group, bytes) in extracts {
@@ -198,7 +202,8 @@ impl Planner {
         entry.ops().all(|(_, op, _)| !op.is_known() || self.sizer.add(op))
     }
 
-    /// Whether all of an op over several key slots counts. If only some of them do, this adds their part of the op.
+    /// Whether an op over several key slots is to be applied whole. If it applies to only some of them, this adds the
+    /// part of the op for those key slots to the batch, and returns false.
     fn takes_joint(&mut self, group: GroupId, op: Outline<'_>, position: (u64, u32), facts: EntryFacts) -> bool {
         let mut key_slots: Vec<_> =
             if op.concerns_all_keys() { KeySlot::all().collect() } else { op.named_key_slots().collect() };
@@ -210,13 +215,13 @@ impl Planner {
         }
         match op.part(&key_slots) {
             Some(part) => self.open.ops.push_replayed(facts, position.1, op.header.code, &part),
-            // § It needs all its keys as they were at the source.
+            // § The op cannot be split, since it needs all its keys as they were at the source. Copy all slots again.
             None => self.change(PairChange::LoseAll),
         }
         false
     }
 
-    /// `None` if the op is damaged.
+    /// Plans an op that concerns the source's whole group, such as a move step or a flush. `None` if the op is damaged.
     fn add_group_wide(&mut self, group: GroupId, op: Outline<'_>, position: (u64, u32)) -> Option<()> {
         match op.header.code {
             OpCode::MOVE => {
@@ -232,7 +237,7 @@ impl Planner {
                     _ => PairChange::LoseAll,
                 }),
                 FollowOp::End | FollowOp::Stream(StreamStep::End { .. }) => (),
-                // § The ops of a group that follows a Redis have another meaning.
+                // § Ops mean something else while their group replicates from a Redis, so copy all slots again.
                 FollowOp::Start(_)
                 | FollowOp::Load
                 | FollowOp::Advance(_)

@@ -1,8 +1,8 @@
 //! The meta leader's work at the other cluster: copying its definitions, reporting the lag, and the steps of a
 //! planned promotion.
 //!
-//! Each step is in the meta group's record and can be repeated, so a promotion goes on without its operator and
-//! through any failover.
+//! Each step is recorded in the meta group's `Pairing` and can be repeated, so a promotion continues after the operator
+//! disconnects, and through any failover.
 
 use std::time::Duration;
 
@@ -26,9 +26,9 @@ struct RemoteTasks<'a> {
     source: Source,
     /// When the source was last known to take writes, as far as this leader has seen.
     open_at: Instant,
-    /// The source's answer once it is sealed.
+    /// The source's last answer to `Call::Seal`.
     sealed: Option<Answer>,
-    /// When the source should next hear of the lag.
+    /// When the next lag report to the source is due.
     next_report: Instant,
 }
 
@@ -61,7 +61,8 @@ fn counterpart_of(pairing: &Pairing) -> Option<&Counterpart> {
 }
 
 impl RemoteTasks<'_> {
-    /// Returns the pause before the next step.
+    /// Runs the next step of the pending remote task, or copies the definitions if there is no task. Returns the pause
+    /// before the following step.
     async fn step(&mut self, topology: &Topology) -> Result<Duration, LinkError> {
         let pairing = topology.pairing();
         let call = match &pairing.remote_task {
@@ -92,7 +93,7 @@ impl RemoteTasks<'_> {
                 self.site.control.meta.propose_anywhere(&op).await?;
             }
         }
-        // § A later forced promotion of this standby must go beyond the source's era.
+        // § Adopt the source's era, so that a later forced promotion of this standby begins a higher era.
         if lineage.era > pairing.era {
             self.site.control.settings.change_pairing(pairing, &|next| next.era = lineage.era).await?;
         } else if let Some(definitions) = definitions {
@@ -102,7 +103,7 @@ impl RemoteTasks<'_> {
         Ok(())
     }
 
-    /// The lag, if it is time to report it and every group has told its own.
+    /// The standby's lag in milliseconds, if a report is due and every group has reported its own lag.
     async fn due_report(&mut self) -> Option<u64> {
         if Instant::now() < self.next_report {
             return None;
@@ -112,7 +113,8 @@ impl RemoteTasks<'_> {
         Some(status.link?.lag_ms)
     }
 
-    /// § Commits the promotion only when every group has applied the source's seals, and the definitions are final.
+    /// Asks the source to seal itself (refuse writes), and then commits the promotion. § It commits only when every
+    /// group has applied the source's seals, and the definitions are final.
     async fn seal(&mut self, topology: &Topology, promotion: Promotion, back: &Login) -> Result<Duration, LinkError> {
         let (settings, pairing) = (&self.site.control.settings, topology.pairing());
         let Some(sealed) = self.sealed.as_ref().filter(|answer| answer.seal == Some(promotion)) else {
@@ -124,7 +126,7 @@ impl RemoteTasks<'_> {
                 );
                 self.site.cancel(pairing).await?;
             }
-            // Until then the source is finishing its slot moves, and takes writes.
+            // Until the source reports the seal, it is finishing its slot moves and still takes writes.
             let is_sealed = answer.seal == Some(promotion);
             self.open_at = Instant::now();
             return Ok(if is_sealed { Duration::ZERO } else { 5 * SEALS_POLL });
@@ -157,7 +159,8 @@ impl RemoteTasks<'_> {
 }
 
 impl Site {
-    /// § The source hears of this only once it is logged, since another leader may be about to commit the promotion.
+    /// Cancels the planned promotion. § The source is told to lift its seal only after the cancellation is logged,
+    /// since another meta leader may be about to commit the promotion.
     pub(super) async fn cancel(&self, pairing: &Pairing) -> Result<(), crate::plane::Failure> {
         if let Some(RemoteTask { at, promotion, .. }) =
             pairing.remote_task.as_ref().filter(|_| planted::is(Bug::SealLiftedEarly))

@@ -12,7 +12,7 @@ use super::error::LinkError;
 use super::line::{Dial, Line};
 use crate::plane::{Answer, Call, ControlPlane, LinkNote, Piece, Request, RequestTrailer, Rest};
 
-/// What the standby's code needs of its node.
+/// The parts and settings of the local node that the standby's code uses.
 #[derive(Clone)]
 pub struct Site {
     pub(super) control: Arc<ControlPlane>,
@@ -29,7 +29,7 @@ pub struct Site {
 pub(super) struct Source {
     site: Site,
     pub counterpart: Counterpart,
-    /// Calls end when the cluster takes another role.
+    /// The `Pairing::generation` at creation. Calls fail with `LinkError::Ended` once the cluster takes another role.
     generation: u64,
     caller: Caller,
 }
@@ -37,7 +37,7 @@ pub(super) struct Source {
 #[derive(Default)]
 struct Caller {
     line: Option<Box<dyn Line>>,
-    /// Selects the address.
+    /// The index of the address to use, modulo the number of addresses. Incremented after each failed call.
     turn: usize,
 }
 
@@ -63,7 +63,7 @@ impl Site {
         self.control.replicas.newest_topology()
     }
 
-    /// Changes the status of a group's link, and logs a new trouble.
+    /// Changes the status of a group's link. Logs a warning if the status has a new `trouble`.
     pub(super) fn note(&self, group: GroupId, change: &dyn Fn(&mut LinkNote)) {
         let mut notes = self.control.settings.link_notes.lock();
         let note = notes.entry(group).or_default();
@@ -74,7 +74,7 @@ impl Site {
         }
     }
 
-    /// Sleeps, unless the meta group's record changes first.
+    /// Sleeps for `duration`, or until the cluster's `Pairing` changes.
     pub(super) async fn pause(&self, duration: Duration) {
         let (mut topologies, version) = (self.control.replicas.newest_topologies(), self.topology().pairing().version);
         let changes =
@@ -95,7 +95,7 @@ impl Source {
         is_current(&self.site, &self.counterpart, self.generation)
     }
 
-    /// The same source, over a line of its own.
+    /// Returns a handle to the same source that uses a separate connection.
     pub fn twin(&self) -> Self {
         let caller = Caller { line: None, turn: self.caller.turn };
         Self { site: self.site.clone(), counterpart: self.counterpart.clone(), generation: self.generation, caller }
@@ -130,10 +130,11 @@ fn is_current(site: &Site, counterpart: &Counterpart, generation: u64) -> bool {
 }
 
 impl Caller {
-    /// Tries each address once. A refusal says more than a failed connection, so it is preferred as the error.
+    /// Tries each address once. If all fail, a refusal is returned in preference to a connection error, because it is
+    /// more informative.
     async fn call(&mut self, dial: &Dial, login: &Login, request: &Request) -> Result<Answer, LinkError> {
         let mut failure = None;
-        // The source may have closed an idle line.
+        // An existing connection gets an extra attempt, because the source may have closed it while it was idle.
         for _ in 0..login.addresses.len() + usize::from(self.line.is_some()) {
             let address = &login.addresses[self.turn % login.addresses.len()];
             let mut line = self.line.take().unwrap_or_else(|| dial(login, address));

@@ -1,4 +1,4 @@
-//! Keeps the groups that this node leads in line with the meta group's record, and runs their links.
+//! Makes the groups that this node leads log the cluster's role (`Pairing`), and runs their links to the source.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,7 +18,8 @@ const LOOK_INTERVAL: Duration = Duration::from_millis(100);
 const RETRY_PAUSE: Duration = Duration::from_millis(20);
 
 impl Site {
-    /// Runs until aborted. It sleeps for as long as the cluster has never changed its role.
+    /// Starts the links and role changes of the groups that this node leads, and on the meta leader the remote tasks.
+    /// Runs until aborted. It wakes only for new topologies as long as the cluster has never changed its role.
     pub async fn supervise(self) {
         let replicas = &self.control.replicas;
         let (mut topologies, mut routes) = (replicas.newest_topologies(), self.control.routes.changes());
@@ -26,7 +27,7 @@ impl Site {
         loop {
             let topology = self.topology();
             let pairing = topology.pairing();
-            // A standby that never reports must show as one that lags.
+            // The first call starts the lag's clock, so that a standby that never reports shows as lagging.
             self.control.settings.standby_lag_ms();
             for group in replicas.led_groups().into_iter().filter(|_| pairing.generation > 0) {
                 let follows = topology.is_read_only() && pairing.source().is_some() && topology.is_in_use(group.id());
@@ -53,7 +54,8 @@ impl Site {
         }
     }
 
-    /// § The same task logs a turn and runs the link, so a promotion waits for a spooled copy to be loaded.
+    /// Runs the group's link, or logs its new role (`PairChange::Turn`). § The same task does both, so a promotion
+    /// waits for a spooled copy to be loaded.
     async fn lead(&self, group: Arc<Group>) -> GroupId {
         let topology = self.topology();
         let pairing = topology.pairing();
@@ -86,10 +88,11 @@ fn turn(topology: &Topology, group: &Group) -> Vec<PairChange> {
     };
     let mut changes = vec![PairChange::Turn { generation: pairing.generation, mode }];
     if mode.is_standby() && pairing.is_as_sealed && before.mode.seal().is_some() {
-        // § The new source has taken writes since the seal, however late this cluster has heard of that.
+        // § The new source has taken writes since the seal, however late this cluster learned of the promotion. So the
+        // data counts as complete only up to the time of the seal.
         changes.push(PairChange::Complete(before.complete_at));
     } else if mode.is_standby() {
-        // § These keys are no earlier state of the source, so they must neither be served nor be promoted.
+        // § The group's keys are not an earlier state of the source, so they must be neither served nor promoted.
         changes.push(PairChange::Clear(topology.slots_of(group.id()).collect()));
     }
     changes

@@ -1,4 +1,5 @@
-//! How the old source will reach its standby after a promotion, and a trial of that before anything is sealed.
+//! The *way back*: the login with which the old source will connect to this cluster after a promotion. It is tested
+//! before the source is sealed.
 
 use std::time::Duration;
 
@@ -11,10 +12,11 @@ use super::line::Dial;
 use super::source::{Site, Source, introduce};
 use crate::plane::{Call, SourceRefusal};
 
-/// Shorter than the standby waits for the source's answer.
+/// The time limit of the test. Shorter than the standby waits for the source's answer (`SILENCE_MAX` in `line.rs`).
 const TRIAL_TIME_MAX: Duration = Duration::from_secs(6);
 
-/// The source's part: calls the standby at all of its addresses at once. Gives a reason unless one leads there.
+/// Runs on the source: calls the standby at all of its addresses at once. Returns `None` if any address reaches the
+/// standby, and otherwise the reason for the failure.
 pub async fn try_way_back(dial: Dial, login: Login, standby: Lineage) -> Option<String> {
     let try_address = async |address: Address| {
         match introduce(&dial, &Login { addresses: vec![address], ..login.clone() }, Some(standby)).await {
@@ -31,8 +33,8 @@ pub async fn try_way_back(dial: Dial, login: Login, standby: Lineage) -> Option<
 }
 
 impl Site {
-    /// `standby-address` or else this cluster's nodes, with the user and password that it uses at its source. `None`
-    /// unless it is a standby.
+    /// The default way back: `standby-address` or else the addresses of this cluster's nodes, with the user and
+    /// password that this cluster uses at its source. `None` unless this cluster is a standby.
     pub fn usual_way_back(&self) -> Option<Login> {
         let topology = self.topology();
         let addresses = match self.addresses.clone() {
@@ -46,7 +48,8 @@ impl Site {
         })
     }
 
-    /// Fails if the source could not follow this cluster by the login `back`. A source of release 0.5 cannot try.
+    /// Fails if the source could not replicate from this cluster with the login `back`. A source of release 0.5 cannot
+    /// test the login, so only its feature level is checked.
     pub async fn check_way_back(&self, back: Option<Login>) -> Result<(), OrderError> {
         let topology = self.topology();
         let counterpart = topology.pairing().source().ok_or(OrderError::NoStandby)?;

@@ -1,7 +1,7 @@
 //! Logs a link's batches in its group, one at a time.
 //!
-//! § Each batch names the version of the group's state that it extends, and does nothing at any other. After an unknown
-//! outcome the link begins again from what the group has logged, so no op is applied twice.
+//! § Each batch names the version of the group's state that it extends, and has no effect at any other version. After
+//! an unknown outcome the link restarts from the state that the group has logged, so no op is applied twice.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,18 +20,24 @@ use super::planner::Batch;
 use super::source::Site;
 use crate::plane::Delay;
 
-/// Doubles with each look, since a look may rehearse the batch.
+/// The first pause before a batch that did not fit is checked again. The pause doubles each time, because a check may
+/// run the whole batch on a scratch copy of its keys.
 const MEMORY_PAUSE_MIN: Duration = Duration::from_millis(5);
 const MEMORY_PAUSE_MAX: Duration = Duration::from_millis(640);
-/// The link then begins again, and so learns whether the source has purged the batch meanwhile.
+/// How long a batch of entries waits for memory or disk space. The link then restarts its attempt, and so learns
+/// whether the source has purged the next entries meanwhile.
 const MEMORY_WAIT_MAX: Duration = Duration::from_secs(2);
-/// § A cache exceeds `maxmemory` a little before it evicts, and those evictions come later in its log. So a standby
-/// with the same setting waits only beyond this margin.
+/// The standby may exceed `maxmemory` by `maxmemory` divided by this, plus `MAXMEMORY_MARGIN_BYTES`. § A source with an
+/// eviction policy exceeds `maxmemory` a little before it evicts, and those evictions come later in its log. So a
+/// standby with the same setting waits only beyond this margin.
 const MAXMEMORY_MARGIN_PART: u64 = 8;
+/// The fixed part of the margin by which the standby may exceed `maxmemory`.
 const MAXMEMORY_MARGIN_BYTES: u64 = 2 << 20;
-/// A group counts as behind another by this much of the source's time. An idle link logs its time only once a second.
+/// A group counts as lagging if it trails another group by more than this, in the source's time. An idle link logs its
+/// time only once a second, so the threshold must be well above that.
 const BEHIND_MS_MIN: i64 = 3000;
-/// Groups that are behind are left this part of the working room, and half of the margin of `maxmemory`.
+/// A group that is ahead leaves the working memory divided by this for the lagging groups. It also leaves them half of
+/// the proportional margin of `maxmemory`.
 const LEFT_PART: u64 = 8;
 const GIVE_WAY_PAUSE: Duration = Duration::from_millis(50);
 
@@ -39,13 +45,13 @@ const GIVE_WAY_PAUSE: Duration = Duration::from_millis(50);
 pub(super) struct Writer {
     pub site: Site,
     pub group: Arc<Group>,
-    /// That of the group's state, once the last batch is applied.
+    /// The version that the group's state will have once the last batch is applied.
     pub version: u64,
     generation: u64,
 }
 
 impl Writer {
-    /// Also returns the state that the first batch will extend.
+    /// Confirms the leadership and creates a writer. Also returns the state that the first batch will extend.
     pub async fn begin(site: &Site, group: &Arc<Group>) -> Result<(Self, PairState), LinkError> {
         group.read_index().await.map_err(|_| LinkError::Ended)?;
         let (version, state) = {
@@ -70,10 +76,10 @@ impl Writer {
         self.log(BytesMut::new(), changes, false).await
     }
 
-    /// Returns when the node has room to spare beside what its groups need that load a copy or are behind.
+    /// Waits until the node has free memory beyond the needs of its other groups that are loading a copy or lagging.
     ///
-    /// § The evictions that pay for one group's writes may be in another group's backlog. If the group that is ahead
-    /// took the last room, the other could neither finish its copy nor reach those evictions.
+    /// § The evictions that free the memory for one group's writes may be in another group's backlog. If the group that
+    /// is ahead took all remaining memory, the other group could neither finish its copy nor reach those evictions.
     pub async fn give_way(&self) -> Result<(), LinkError> {
         let control = &self.site.control;
         let time_of = |pair: &PairState| pair.tracks.iter().map(|(_, track)| track.stamp.0).max().unwrap_or(i64::MIN);
@@ -99,7 +105,7 @@ impl Writer {
         }
     }
 
-    /// Fails unless the data fits after it has grown by this much, which may be negative.
+    /// Fails unless the data still fits in memory after growing by `bytes`, which may be negative.
     pub fn check_growth(&self, bytes: i64) -> Result<(), Delay> {
         if self.exceeds_maxmemory(bytes) {
             return Err(Delay::Maxmemory);
@@ -127,7 +133,8 @@ impl Writer {
             .ok_or(LinkError::Ended)
     }
 
-    /// § A standby neither evicts nor refuses, so the source's writes wait in the link's backlog and the source's log.
+    /// Waits until there is memory and disk space for `ops`. § A standby neither evicts keys nor refuses the source's
+    /// writes, so those writes wait in the link's backlog and the source's log.
     async fn await_memory(&self, mut ops: BytesMut) -> Result<BytesMut, LinkError> {
         let (replicas, group, mut pause) = (&self.site.control.replicas, &self.group, MEMORY_PAUSE_MIN);
         let (began, is_copy) =

@@ -157,7 +157,8 @@ impl LeaseGuard<'_> {
     }
 }
 
-/// The length of the leader's lease: half of the followers' lease, which leaves room for clock drift and late timers.
+/// The length of the leader's lease: half of the followers' lease, which leaves a margin for clock drift and late
+/// timers.
 pub fn lease_of(election_timeout_max: Duration) -> Duration {
     election_timeout_max / 2
 }

@@ -101,7 +101,7 @@ fn sync(file: &dyn DiskFile, lsn: u64) -> io::Result<Synced> {
 impl Drop for BackgroundSync {
     fn drop(&mut self) {
         self.requests = None;
-        // The result channel has room for a running sync's result, so the thread ends after that sync.
+        // The result channel has capacity for a running sync's result, so the thread ends after that sync.
         if let Some(thread) = self.thread.take() {
             let _ = thread.join();
         }

@@ -97,7 +97,7 @@ impl History {
         let stored = fs::read_to_string(history.since_path()).ok().filter(|_| history.folders[0].is_dir());
         match stored.and_then(|text| text.parse().ok()) {
             Some(since) => history.since = Timestamp(since),
-            // `trim` stores the new time, after it has made room on a full disk.
+            // `trim` stores the new time, after it has freed space on a full disk.
             None if history.since_path().exists() => fs::remove_file(history.since_path())?,
             None => (),
         }

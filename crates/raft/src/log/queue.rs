@@ -1,8 +1,8 @@
 //! The writer's input queue. Each replica has its own lane and the lanes are served in turn, so that one group's 512 MB
 //! entry does not delay another group's vote. Hot path.
 //!
-//! The queue holds at most about `QUEUE_BYTES_MAX`, and less under a low memory limit; `append` waits for room beyond
-//! that. Votes, truncations and purges never wait: they are few and small.
+//! The queue holds at most about `QUEUE_BYTES_MAX`, and less under a low memory limit; `append` waits while the queue
+//! is full. Votes, truncations and purges never wait: they are few and small.
 
 use std::collections::VecDeque;
 use std::io;
@@ -213,7 +213,7 @@ impl Queue {
         self.bytes.load(Ordering::Relaxed) >= bytes_max.min(QUEUE_BYTES_MAX)
     }
 
-    /// Waits until there is room for another append.
+    /// Waits until the queue has capacity for another append.
     pub async fn capacity(&self) {
         while self.is_full() {
             self.full.increment(1);
@@ -225,7 +225,8 @@ impl Queue {
         }
     }
 
-    /// Records that the writer has written `bytes` of entries, and wakes waiting appends if there is room again.
+    /// Records that the writer has written `bytes` of entries, and wakes waiting appends if the queue is no longer
+    /// full.
     pub fn written(&self, bytes: u64) {
         let before = self.bytes.fetch_sub(bytes, Ordering::Relaxed);
         if before == bytes {
@@ -281,7 +282,7 @@ impl Queue {
                 Item::Entry(_) | Item::Rest { .. } | Item::Again { .. } | Item::Record(_) => (),
             }
         }
-        // Wake the appends that wait for room, so that they see that the log has ended.
+        // Wake the appends that wait for capacity, so that they see that the log has ended.
         self.bytes.store(0, Ordering::Relaxed);
         self.capacity.notify_waiters();
     }

@@ -1,8 +1,8 @@
 //! The log's files: writing batches, syncing, beginning a new segment, deleting old ones.
 //!
 //! § A disk may be full for hours, and votes, memberships and in-flight entries must still be written. So space is
-//! preallocated before it is needed, with a reserve on top. When preallocation fails, [`DiskState`] reports it, and this
-//! node stops accepting writes from clients and entries from leaders. Whatever must still be written goes into the
+//! preallocated before it is needed, with a reserve on top. When preallocation fails, [`DiskState`] reports it, and
+//! this node stops accepting writes from clients and entries from leaders. Whatever must still be written goes into the
 //! reserve, and the current segment grows beyond its normal size.
 
 use std::collections::VecDeque;
@@ -98,7 +98,7 @@ pub struct Segments {
     /// In `Fsync::EverySec` only.
     background: Option<BackgroundSync>,
     disk_state: Arc<DiskState>,
-    /// When the last attempt to get space or a new segment failed. `None` once space is granted again.
+    /// When the last attempt to get space or a new segment failed. `None` once an attempt succeeds again.
     refused: Option<Boottime>,
     /// A new segment that could not be started for lack of space, and whose file is not yet removed.
     unbegun: Option<PathBuf>,
@@ -228,8 +228,8 @@ impl Segments {
         Ok(granted)
     }
 
-    /// § If a write fails for lack of space, `DiskState` must report it, even if the space was preallocated. NFS does not
-    /// really reserve space, and btrfs needs extra space to write into a reserved range.
+    /// § If a write fails for lack of space, `DiskState` must report it, even if the space was preallocated. NFS does
+    /// not really reserve space, and btrfs needs extra space to write into a reserved range.
     fn note_unwritten(&mut self, error: LogError) -> LogError {
         if matches!(error, LogError::Full { .. }) {
             let current = self.current.as_mut().expect("a segment is open");
@@ -259,7 +259,7 @@ impl Segments {
         *self.old_contents.lock() = self.old.iter().map(|segment| segment.highest.clone()).collect();
     }
 
-    /// Writes a batch: `batch` has room for its header at the start, then its records.
+    /// Writes a batch: `batch` has space for its header at the start, then its records.
     ///
     /// § After `LogError::Full` the batch may be written again, because bytes past the last complete batch are ignored
     /// and none of them were synced. A failed sync is different: it leaves the contents of the disk unknown.

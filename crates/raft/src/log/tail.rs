@@ -229,8 +229,8 @@ impl Tail {
         }
     }
 
-    /// If nothing was appended since the last call, drops the payloads of up to `entries` applied entries, and the room
-    /// that purged entries have left.
+    /// If nothing was appended since the last call, drops the payloads of up to `entries` applied entries, and frees
+    /// the spare capacity that purged entries have left in the deque.
     pub fn release_if_idle(&mut self, entries: usize) {
         if std::mem::take(&mut self.is_active) {
             return;

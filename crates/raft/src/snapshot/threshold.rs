@@ -17,7 +17,7 @@ const SNAPSHOT_BYTES_PER_ENTRY: u64 = 2048;
 pub struct SnapshotThreshold {
     /// The size of the newest snapshot file, or 0 if there is none.
     file_bytes: AtomicU64,
-    /// The highest threshold that the disk has room for; see [`DiskPlan`].
+    /// The highest threshold that the disk has space for; see [`DiskPlan`].
     cap_bytes: AtomicU64,
     bytes: AtomicU64,
 }

@@ -26,7 +26,7 @@ const CHANNEL_COUNT_MAX: usize = 1 << 18;
 const UNREAD_COUNT_MAX: usize = 16;
 /// Pieces of a message that are joined before yielding to other tasks.
 const JOINED_COUNT_MAX: usize = 8;
-/// From this feature level on, a peer asks for room before it sends a large call.
+/// From this feature level on, a peer announces a large call, and asks for the memory for it, before sending it.
 const ANNOUNCING_LEVEL: u16 = 5;
 
 /// One end of a channel. Dropping it closes the channel.
@@ -249,7 +249,7 @@ impl Link {
             Piece::Last | Piece::More => {
                 // The local end of the channel may have been dropped meanwhile.
                 let Some(inbox) = state.inboxes.get_mut(&id) else { return Ok(None) };
-                // § An unannounced call is cut off once there is no room to join its pieces.
+                // § An unannounced call is cut off once there is not enough critical free memory to join its pieces.
                 let is_unannounced = inbox.partial_bytes > 0 && !id.is_opened_here && !self.carries(ANNOUNCING_LEVEL);
                 let is_short_of_memory = || signed(inbox.partial_bytes as u64) > ledger.measure().critical_free_bytes();
                 if (is_unannounced && is_short_of_memory()) || !inbox.take_in(frame) {

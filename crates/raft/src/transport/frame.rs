@@ -17,7 +17,7 @@
 //!
 //! § A lagging follower has given no credit for the entries that it is sent. A large append that does not fit into the
 //! node's memory is read past, and refused. If it barely fits, its buffer is allocated once, because growing copies.
-//! The room is measured again at each fragment: a node that is starting, or another append, may have taken it since.
+//! Free memory is measured again at each fragment: a node that is starting, or another append, may have taken it since.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry as MapEntry;
@@ -362,7 +362,7 @@ impl Assembly {
         self.header.kind == Kind::Append && self.total > ASSEMBLY_BYTES_MIN && self.skipped.is_none()
     }
 
-    /// The room that would be left after the rest of the message.
+    /// The critical free memory that would be left after the rest of the message.
     fn spare_bytes(&self, ledger: &Ledger) -> i64 {
         let held_bytes = self.bytes.len() as u64;
         ledger.measure().critical_free_bytes_beside(held_bytes) - signed(self.total as u64)

@@ -24,7 +24,7 @@ use crate::failpoints;
 pub const PUBLISHED_BYTES_MAX: usize = 65 << 20;
 /// Limit on the send queue for each peer, and on the receive queue that all peers share.
 const QUEUE_BYTES_MAX: usize = 128 << 20;
-/// While memory is low, a queue grows only up to this part of the working room.
+/// While memory is low, a queue grows only up to the working memory divided by this.
 const LOW_QUEUE_PART: u64 = 8;
 /// Bytes charged per queue entry, in addition to its contents.
 const ENTRY_BYTES: usize = 64;
@@ -91,7 +91,7 @@ impl MessageQueue {
             return false;
         }
         if after > self.reservation.as_ref().map_or(ASKED_BYTES_MIN, Reservation::bytes) {
-            // § A peer that reads nothing must not take the room that writes wait for.
+            // § A peer that reads nothing must not take the memory that writes wait for.
             if before > ledger.working_bytes() / LOW_QUEUE_PART && ledger.balance().is_low() {
                 return false;
             }
@@ -166,7 +166,7 @@ impl RecordReader {
 }
 
 impl MessageInbox {
-    /// Returns how many records were dropped for lack of room.
+    /// Returns how many records were dropped because the queue was full or memory was low.
     pub(super) fn offer(&self, records: Records, ledger: &Arc<Ledger>) -> usize {
         if !self.queue.lock().push(records.0.clone(), ledger) {
             return records.bodies().count();

@@ -171,8 +171,8 @@ impl PeerNetwork {
         requests.then(move |request| network.clone().enqueue_append(request)).buffered(APPENDS_IN_FLIGHT_MAX)
     }
 
-    /// Waits for room in the window and queues an append. The inner future yields the answer. Appends are queued one
-    /// after another, so they reach the wire in log order.
+    /// Waits until the window has capacity, and queues an append. The inner future yields the answer. Appends are
+    /// queued one after another, so they reach the wire in log order.
     async fn enqueue_append(self, mut request: AppendRequest) -> impl Future<Output = Answer> + Send + use<> {
         if let Some(progress) = &self.progress {
             request.leader_commit = progress.commit_to_tell(request.leader_commit);

@@ -144,7 +144,8 @@ impl Incoming {
     }
 
     /// The chunks that arrive before the keys are dropped: usually one. § A leader of release 0.4 that has purged
-    /// nothing meets no demand. While that release may lead, the keys are kept as long as the chunks have room.
+    /// nothing meets no demand. While that release may lead, the keys are kept until the buffered chunks make memory
+    /// low.
     async fn first_chunks(&mut self, replica: &dyn LiveReplica, reservation: &mut Reservation) -> Option<Vec<Bytes>> {
         let mut chunks = Vec::new();
         while let Arrival::Chunk(request, bytes) = self.next().await? {

@@ -260,8 +260,8 @@ impl Incoming {
     }
 }
 
-/// Advice on what can be deleted to make room. § The set-aside data is safe to delete. A node is readmitted only after
-/// each group that had a replica on it has committed an entry without it (`plane/members/joins.rs`), so the other
+/// Advice on what can be deleted to free disk space. § The set-aside data is safe to delete. A node is readmitted only
+/// after each group that had a replica on it has committed an entry without it (`plane/members/joins.rs`), so the other
 /// nodes have every write acknowledged before that.
 fn advice(set_aside: &Path) -> String {
     if !set_aside.is_dir() {

@@ -82,7 +82,8 @@ async fn send_all(
     let opened = blocking(move || disk.open(&opening)).await.flatten();
     let file = opened.map_err(|error| NetworkError::new(&error))?;
     let (mut transfer, _) = Transfer::begin(network, len + behind_bytes, vote, snapshot.meta).await?;
-    // Hold entries only once the transfer has begun: openraft retries for ever if the follower is down or has no room.
+    // Hold entries only once the transfer has begun: openraft retries for ever if the follower is down or lacks disk
+    // space.
     let _hold = network.hold_entries_behind(covered);
     let mut source = Source { file, read: 0, len, behind };
     loop {
@@ -295,7 +296,7 @@ async fn call(network: &PeerNetwork, kind: Kind, body: Body, wait_max: Duration)
     enqueue(network, kind, body, wait_max).await?.await
 }
 
-/// Queues a frame, waiting for room in the queue if necessary. The returned future yields the answer.
+/// Queues a frame, waiting while the queue is full. The returned future yields the answer.
 async fn enqueue(
     network: &PeerNetwork,
     kind: Kind,

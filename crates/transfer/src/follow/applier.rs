@@ -1,7 +1,7 @@
-//! Takes the snapshot and the stream from the spool into the group's log. Hot path.
+//! Reads Redis's snapshot and replication stream from the spool, and proposes them to the group's log. Hot path.
 //!
-//! One entry is in flight while the next is collected. § The next is proposed, and an offset acknowledged, only when no
-//! write before it has failed.
+//! One entry is in flight while the next is collected. § The next entry is proposed, and an offset is acknowledged to
+//! Redis, only if no earlier write has failed.
 
 use std::io::BufReader;
 use std::sync::Arc;
@@ -36,7 +36,8 @@ pub struct Applier<'a> {
 
 /// Where the batches go.
 pub enum Sink {
-    /// With the version of the group's `FollowState`, once the entry in flight is applied.
+    /// The link's own group. `version` is the version that its `FollowState` will have once the entry in flight is
+    /// applied.
     Group {
         version: u64,
     },
@@ -55,7 +56,8 @@ impl<'a> Applier<'a> {
         Self { link, spool, intake, sink, in_flight: None }
     }
 
-    /// Returns when the spool is closed and all its whole units are committed.
+    /// Returns when the spool is closed and all complete units in it are committed. A *unit* is one command, or a whole
+    /// MULTI/EXEC block.
     pub fn run(mut self, start: Start, dialect: JsonDialect) -> Result<(), LinkError> {
         let mut source = BufReader::with_capacity(BUFFER_BYTES.min(self.link.batch_bytes_max()), self.intake);
         let mut writes =
@@ -91,7 +93,7 @@ impl<'a> Applier<'a> {
         }
     }
 
-    /// Adds units until the batch is full or no more are at hand. False at the end of the spool.
+    /// Adds units until the batch is full or all received bytes are used. Returns false at the end of the closed spool.
     fn collect(
         &self,
         reader: &mut CommandReader<BufReader<&Intake<'_>>>,
@@ -117,7 +119,7 @@ impl<'a> Applier<'a> {
 
     /// Replaces all keys and libraries, and returns the database in which the stream begins.
     fn load(&mut self, source: &mut BufReader<&Intake<'_>>, writes: &mut Writes) -> Result<u64, LinkError> {
-        // § Readers get LOADING before the first key goes. These two entries need no room.
+        // § Readers get LOADING before the first key is deleted. These two entries skip the check for free memory.
         let key_slots = writes.share.as_ref().map(|share| share.key_slots.clone());
         self.submit(writes.take(), key_slots.map_or(BatchPlace::Load, BatchPlace::Copy));
         writes.add_words(&[b"FLUSHALL"])?;
@@ -212,7 +214,7 @@ impl<'a> Applier<'a> {
         Ok(())
     }
 
-    /// Like the libraries, the definitions of indexes change ahead of the offset.
+    /// Applies a change to the search indexes. As with the libraries, the change is made before its offset is logged.
     fn change_indexes(&self, step: &IndexStep) -> Result<(), LinkError> {
         let Link { shared, group, .. } = &**self.link;
         while let Some(edit) = step.edit(shared.local.control.replicas.newest_topology().indexes()) {
@@ -231,7 +233,8 @@ impl<'a> Applier<'a> {
         Ok(())
     }
 
-    /// § The meta group holds the libraries, so they change ahead of the offset. A new leader then repeats the steps.
+    /// § The libraries are in the meta group, so they cannot change in the entry that logs the offset. They change
+    /// first, and a new leader that resumes at the older offset repeats the steps.
     fn change_libraries(&self, steps: Vec<LibraryStep>) -> Result<(), LinkError> {
         let Link { shared, group, .. } = &**self.link;
         let known = shared.local.control.settings.libraries_blocking();

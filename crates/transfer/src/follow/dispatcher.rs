@@ -1,7 +1,8 @@
 //! Divides a stream's batches among the groups that own its key slots or the home keys, and delivers them.
 //!
-//! Every such group gets every batch, even without ops, and the next batch waits for all of them. After a break the
-//! cursors may still differ. § The link then resumes at the lowest, and leaves out what each group has already.
+//! Every such group gets every batch, even without ops, and the next batch waits for all of them. After a disconnect
+//! the groups' cursors (replication offsets) may still differ. § The link then resumes at the lowest offset, and skips
+//! for each group the batches that it already has.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -19,21 +20,22 @@ use kvorum_topology::{GroupId, Stream, Topology};
 use super::link::{Link, LinkError, pause_for};
 use crate::replay::Share;
 
-/// An election is no trouble.
+/// A group without a leader is reported as trouble only after this long, so that an ordinary election is not reported.
 const UNREPORTED_WAIT_MAX: Duration = Duration::from_secs(2);
 
 pub struct Dispatcher {
     pub share: Arc<Share>,
     stream: u64,
     recipients: SortedMap<GroupId, Recipient>,
-    /// Where the next batch begins.
+    /// The replication offset at which the next batch begins.
     pub offset: u64,
 }
 
 /// A group's cursor, once the batch in flight is applied.
 struct Recipient {
     tag: Option<u64>,
-    /// As the connection has found it; `None` unless it can be resumed.
+    /// The group's resume point when this connection began. `None` if the group cannot resume, or once the stream has
+    /// reached that point.
     found: Option<ResumePoint>,
 }
 
@@ -70,7 +72,7 @@ impl Dispatcher {
         Ok(Self { share, stream: stream.id, recipients, offset: 0 })
     }
 
-    /// The different points of the groups, the lowest first. Empty if any group needs a new copy.
+    /// The groups' distinct resume points, the lowest first. Empty if any group needs a full resync.
     pub fn points(&self) -> Vec<ResumePoint> {
         let points: Option<Vec<_>> = self.recipients.values().map(|recipient| recipient.found.clone()).collect();
         let mut points = points.unwrap_or_default();
@@ -79,13 +81,13 @@ impl Dispatcher {
         points
     }
 
-    /// § The next batch must not go beyond this offset, where another group joins in.
+    /// The lowest offset ahead at which another group resumes. § The next batch must not go beyond it.
     pub fn offset_max(&self) -> u64 {
         let offsets = self.recipients.values().filter_map(|recipient| Some(recipient.found.as_ref()?.offset));
         offsets.filter(|offset| *offset > self.offset).min().unwrap_or(u64::MAX)
     }
 
-    /// The result ends when all groups have applied the batch.
+    /// Sends each group its part of the batch. The returned future completes when all groups have applied their parts.
     pub fn deliver(
         &mut self,
         link: Arc<Link>,
@@ -134,7 +136,7 @@ impl Dispatcher {
     }
 }
 
-/// Repeats the call through elections, and until the group has room.
+/// Retries the call through elections, and until the group has enough memory and disk space.
 async fn call(link: &Link, call: &StreamCall, ops: &[u8]) -> Result<StreamAnswer, LinkError> {
     let began = Instant::now();
     while link.is_wanted() {

@@ -1,7 +1,7 @@
 //! Reads the source's socket into the spool as fast as bytes come, and acknowledges what has been committed.
 //!
-//! The source hangs up on a replica that lets too much pile up, or that is silent for a minute. Each new offset is
-//! acknowledged at once, so `REPLCONF GETACK` needs no answer of its own.
+//! Redis disconnects a replica whose output buffer grows too large, or that is silent for a minute. Each new offset is
+//! acknowledged at once, so `REPLCONF GETACK` needs no separate answer.
 
 use std::io::{self, ErrorKind, Read};
 use std::time::{Duration, Instant};
@@ -18,7 +18,7 @@ const CLOSED: &str = "the source closed the link; if that repeats, raise its cli
 
 /// A reader whose bytes also go to the spool. It ends only with an error.
 pub struct Feed<'a> {
-    /// Any snapshot has been received.
+    /// True once the snapshot has been received, or if there is none. Offsets are acknowledged only from then on.
     pub is_streaming: bool,
     link: &'a Link,
     connection: Connection,
@@ -31,8 +31,8 @@ impl<'a> Feed<'a> {
         Self { is_streaming: false, link, connection, spool, acknowledged: None }
     }
 
-    /// § The source's WAIT counts this, so the offset is a committed one. While a snapshot is loaded it is 0, which
-    /// also makes the source begin its stream.
+    /// Sends `REPLCONF ACK`. § Redis counts this towards WAIT, so `offset` must be committed. While a snapshot is being
+    /// loaded the offset is 0; that acknowledgement also makes Redis begin its stream.
     fn acknowledge(&mut self, offset: u64) -> io::Result<()> {
         if self.acknowledged.is_some_and(|(last, at)| last == offset && at.elapsed() < ACKNOWLEDGE_INTERVAL) {
             return Ok(());

@@ -33,10 +33,11 @@ pub fn check_kind(connection: &mut Connection) -> Result<(), LinkError> {
     }
 }
 
-/// Resumes at the first of `points`, which is the lowest. Afterwards a read waits no longer than [`POLL`].
+/// Connects and resumes at the first of `points`, which is the lowest, or else begins a full resync. Reads on the
+/// returned connection time out after [`POLL`].
 ///
-/// § The source must be able to resume at each of them. After a failover, a group that is ahead may have writes that
-/// the new primary never got.
+/// § The source must be able to resume at each of the points, so each is tried with PSYNC, the highest first. After a
+/// failover, a group that is ahead may have writes that the new primary never got.
 pub fn shake_hands(link: &Link, mut points: Vec<ResumePoint>) -> Result<(Connection, Start, JsonDialect), LinkError> {
     let mut history = None;
     loop {
@@ -86,7 +87,7 @@ fn ask_for_stream(link: &Link, point: Option<&ResumePoint>) -> Result<(Connectio
     }
     let line = String::from_utf8_lossy(&line);
     if let Some(message) = line.strip_prefix('-') {
-        // Other codes, such as LOADING, pass by themselves.
+        // Other error codes, such as LOADING, are temporary.
         let (refusal, is_forbidden) =
             (connection.refused(message), matches!(message.split(' ').next(), Some("ERR" | "NOPERM")));
         return Err(if is_forbidden { LinkError::Psync(refusal) } else { advise(refusal) });
@@ -104,7 +105,7 @@ fn ask_for_stream(link: &Link, point: Option<&ResumePoint>) -> Result<(Connectio
     Ok((connection, start, dialect))
 }
 
-/// HELLO lists the modules, and no ACL rule forbids it.
+/// Finds out which JSON module the source runs. Uses HELLO, which lists the modules and which no ACL rule can forbid.
 fn json_dialect(connection: &mut Connection) -> Result<JsonDialect, ClientError> {
     fn field<'a>(map: &'a Frame, name: &str) -> Option<&'a Frame> {
         let Frame::Array(words) = map else { return None };
@@ -133,7 +134,8 @@ fn parse_start(line: &str, point: Option<&ResumePoint>) -> Option<Start> {
     })
 }
 
-/// As in Redis, TLS uses the node's own authorities and client certificate. § The cluster's password is never sent.
+/// The credentials and TLS settings for the source. As in Redis, TLS uses the node's own certificate authorities and
+/// client certificate. § The cluster's password is never sent.
 pub fn access(Link { shared, source, .. }: &Link) -> Result<Access, LinkError> {
     let (config, given) = (&shared.config, |text: &str| (!text.is_empty()).then(|| text.to_owned()));
     let connector = || {

@@ -1,4 +1,4 @@
-//! Takes the memory for a large key or command from the ledger, while it is read from the spool.
+//! Reserves memory in the ledger for a large key or command while it is read from the spool.
 
 use std::cell::{Cell, RefCell};
 use std::io::{self, Read};
@@ -9,15 +9,16 @@ use kvorum_runtime::ledger::{Part, Reservation};
 
 use super::link::{Link, LinkError, RETRY_PAUSE};
 
-/// Up to this size a key or command counts among the link's buffers.
+/// A key or command up to this size needs no reservation: it counts as part of the link's buffers.
 const SMALL_BYTES_MAX: u64 = 512 << 10;
-/// What has been read is copied while its buffer grows, and again on its way into an op.
+/// The reservation is this multiple of the bytes read. They are copied when their buffer grows, and again when they are
+/// encoded as an op.
 const COPY_COUNT: u64 = 2;
 
 pub(super) struct Intake<'a> {
     link: &'a Link,
     spool: &'a Spool,
-    /// Of the present key or command.
+    /// The bytes read so far for the current key or command.
     read_bytes: Cell<u64>,
     reservation: RefCell<Reservation>,
 }
@@ -28,10 +29,10 @@ impl<'a> Intake<'a> {
         Self { link, spool, read_bytes: Cell::new(0), reservation }
     }
 
-    /// Waits for the memory to turn this many bytes into ops.
+    /// Blocks until the memory to turn this many bytes into ops is reserved.
     pub fn reserve(&self, bytes: u64) -> Result<(), LinkError> {
         while bytes > SMALL_BYTES_MAX && !self.reservation.borrow_mut().try_resize(bytes.saturating_mul(COPY_COUNT)) {
-            // Two links must not wait for each other's promises.
+            // Release the reservation while waiting, so that two links cannot wait for each other's reserved memory.
             self.reservation.borrow_mut().record(0);
             self.link.report_trouble(&Delay::Memory.to_string());
             self.link.pause(RETRY_PAUSE)?;
@@ -39,7 +40,8 @@ impl<'a> Intake<'a> {
         Ok(())
     }
 
-    /// The copies have been made, so the node's charge stands for them.
+    /// Releases the reservation. Call this once the copies are allocated, since the node's measured memory usage then
+    /// includes them.
     pub fn release(&self) {
         self.read_bytes.set(0);
         self.reservation.borrow_mut().record(0);

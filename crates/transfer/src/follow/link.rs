@@ -1,5 +1,5 @@
-//! What the parts of a link share. A link lasts for one leadership and one REPLICAOF, through any number of
-//! connections.
+//! The state that the parts of a link to Redis share. A link lasts for one leadership and one REPLICAOF, through any
+//! number of connections.
 
 use std::io;
 use std::sync::Arc;
@@ -23,11 +23,14 @@ use crate::survey::Sentinel;
 /// How often a thread that waits checks whether the link is still wanted, or has a new offset to acknowledge.
 pub const POLL: Duration = Duration::from_millis(10);
 pub const RETRY_PAUSE: Duration = Duration::from_millis(100);
-/// Finding out whether writes fit can take as long as applying them.
+/// The pause before a batch that lacked memory is checked again. It is long because the check can take as long as
+/// applying the writes.
 const MEASURING_PAUSE: Duration = Duration::from_secs(1);
 const REASON_CHARS_MAX: usize = 1024;
-/// The batches of all links take at most this part of the working room, before they are copied.
+/// One batch from each link totals at most the working memory divided by this, not counting later copies of the
+/// batches.
 const WORKING_PART: usize = 16;
+/// The lower bound of a batch's size limit, however small the working memory is.
 const BATCH_BYTES_MIN: usize = 16 << 10;
 
 pub(super) struct Link {
@@ -40,10 +43,12 @@ pub(super) struct Link {
 }
 
 pub(super) enum Job {
-    /// All of one Redis goes into the only group, whose own state records the source.
+    /// Replicates a whole Redis into the cluster's only group, whose own state records the source.
     Whole,
-    /// With the topology at the link's start. The link ends if a group is reset.
+    /// Replicates one stream into the groups that own its keys. Holds the topology as of the link's start. The link
+    /// ends if a group is reset.
     Stream(Stream, Arc<Topology>),
+    /// Watches the shards of a Redis Cluster (`surveyor.rs`).
     Survey,
 }
 
@@ -72,7 +77,7 @@ pub enum LinkError {
     Kvorum,
     #[error("the source is a replica that has lost its primary")]
     Detached,
-    /// As `FollowState::failure` has it.
+    /// The text of a failure, in the form that `FollowState::failure` holds.
     #[error("{0}")]
     Failed(String),
     #[error("the cluster did not commit the source's writes")]
@@ -84,7 +89,7 @@ pub enum LinkError {
 }
 
 impl Link {
-    /// Once false, it stays false.
+    /// Whether the link should keep running. Once false, it stays false.
     pub fn is_wanted(&self) -> bool {
         let is_replaced = || self.group.read_following(|state| state.generation) != self.generation;
         let is_over = !self.group.leads() || (matches!(self.job, Job::Whole) && is_replaced());
@@ -115,22 +120,23 @@ impl Link {
         }
     }
 
-    /// The size of a batch, by the memory that the node has for its links.
+    /// The size limit of a batch: this link's share of the node's working memory.
     pub fn batch_bytes_max(&self) -> usize {
         let count = if let Job::Stream(_, topology) = &self.job { topology.followed().streams.len() } else { 1 };
         (self.shared.local.control.replicas.ledger().working_bytes() as usize / WORKING_PART / count)
             .max(BATCH_BYTES_MIN)
     }
 
-    /// Runs `work` on the group's worker. § A link's thread must not poll it, because timers panic there once the node
-    /// stops.
+    /// Runs `work` on the group's worker. § A link's thread must not poll the future itself, because timers panic on
+    /// that thread once the node stops.
     pub fn start<T: Send + 'static>(&self, work: impl Future<Output = T> + Send + 'static) -> oneshot::Receiver<T> {
         let (sender, result) = oneshot::channel();
         task::spawn_on(&self.group.runtime, async move { drop(sender.send(work.await)) });
         result
     }
 
-    /// Blocks. § The record must still be that of this link's REPLICAOF.
+    /// Changes the meta group's `Followed` record. Blocks. § Fails unless `known` still belongs to this link's
+    /// REPLICAOF.
     pub fn change_followed(&self, known: &Followed, change: &dyn Fn(&mut Followed)) -> Result<(), LinkError> {
         let (settings, next) = (self.shared.local.control.settings.clone(), known.with(change));
         let recording = async move { settings.record_followed(&next).await.is_ok() };
@@ -140,7 +146,7 @@ impl Link {
         is_changed.then_some(()).ok_or(LinkError::Uncommitted)
     }
 
-    /// Logs each trouble once.
+    /// Sets the status's `trouble`, and logs a warning if it has changed.
     pub fn report_trouble(&self, trouble: &str) {
         self.report(|status| {
             if status.trouble.replace(trouble.to_owned()).as_deref() != Some(trouble) {
@@ -149,7 +155,7 @@ impl Link {
         });
     }
 
-    /// Fails as soon as the link is no longer wanted.
+    /// Sleeps for `duration`. Fails as soon as the link is no longer wanted.
     pub fn pause(&self, duration: Duration) -> Result<(), LinkError> {
         let began = Instant::now();
         while self.is_wanted() {
@@ -167,7 +173,7 @@ pub fn pause_for(delay: Delay) -> Duration {
 }
 
 impl LinkError {
-    /// One line of bounded length.
+    /// The error's text, as one line of bounded length.
     pub fn reason(&self) -> String {
         self.to_string().replace(char::is_control, " ").chars().take(REASON_CHARS_MAX).collect()
     }
@@ -176,7 +182,8 @@ impl LinkError {
         matches!(self, Self::Replay(ReplayError::SlotMove | ReplayError::Rdb(FileError::SlotImport)))
     }
 
-    /// § Another attempt would fail alike, and might make the source fork each time.
+    /// Whether the error is permanent. § The link then stops, because a retry would fail in the same way, and might
+    /// make the source fork each time.
     pub fn is_lasting(&self) -> bool {
         match self {
             Self::Replay(ReplayError::Rdb(error)) => !matches!(error, FileError::Io(_) | FileError::Truncated { .. }),

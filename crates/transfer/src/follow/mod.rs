@@ -1,16 +1,18 @@
-//! The link by which a cluster follows a Redis, its *source*, as one of that server's replicas.
+//! Replication from a Redis. The cluster *follows* that server, its *source*, by connecting as one of its replicas. A
+//! *link* is the replication client.
 //!
-//! A group's leader holds the link, on two threads:
+//! A group's leader runs the link, on two threads:
 //!
 //! ```text
 //! source ──► feed ──► spool (disk) ──► applier ──► the group's log
 //!        ◄── acknowledgements ◄── committed offset ──┘
 //! ```
-//! `supervisor` starts and retries `link`s, `handshake` asks for the stream, and `snapshot` reads what may precede it.
-//! `intake` takes the memory for large values.
+//! `supervisor` starts and retries `link`s, `handshake` asks for the replication stream, and `snapshot` reads the RDB
+//! file that precedes the stream in a full resync. `intake` reserves the memory for large values.
 //!
-//! With several groups, or for a Redis Cluster, there is one link for each stream (`topology/followed.rs`). Its
-//! `dispatcher` brings each batch to the groups' leaders, and one `surveyor` watches the source's shards.
+//! With several groups, or for a Redis Cluster, there is one link for each shard's replication stream
+//! (`topology/followed.rs`). The link's `dispatcher` sends each batch to the groups' leaders, and one `surveyor`
+//! watches the source's shards.
 //!
 //! The replicated side is in `group/state_machine/following.rs` and `group/replica/following.rs`.
 

@@ -20,7 +20,7 @@ pub enum Values {
     PassedOver,
 }
 
-/// Verifies the checksum, and that Kvorum has all types and databases.
+/// Verifies the checksum, and that Kvorum supports all of the snapshot's value types and database numbers.
 pub fn check_snapshot(source: &mut impl BufRead) -> Result<(), LinkError> {
     read_snapshot(source, Values::PassedOver, |record| match record {
         Record::Key(key) if key.database >= DATABASE_COUNT as u64 => Err(ReplayError::Database(key.database).into()),
@@ -33,7 +33,7 @@ pub fn check_snapshot(source: &mut impl BufRead) -> Result<(), LinkError> {
     })
 }
 
-/// Leaves `source` at the first byte of the stream.
+/// Calls `visit` for each record of the snapshot. Leaves `source` at the first byte of the replication stream.
 pub fn read_snapshot(
     source: &mut impl BufRead,
     values: Values,

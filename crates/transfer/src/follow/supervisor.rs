@@ -1,4 +1,4 @@
-//! Keeps the links of the groups that this node leads, and connects again whenever a connection ends.
+//! Runs the links to Redis for the groups that this node leads, and reconnects whenever a connection ends.
 
 use std::io::{self, BufReader};
 use std::sync::Arc;
@@ -26,14 +26,16 @@ use super::surveyor::survey;
 
 const PAUSE_MIN: Duration = Duration::from_millis(50);
 const PAUSE_MAX: Duration = Duration::from_secs(1);
-/// While connections end soon after the source has forked for them.
+/// The longest pause before reconnecting after a connection that began with a snapshot. It is long because each
+/// snapshot makes the source fork.
 const SNAPSHOT_PAUSE_MAX: Duration = Duration::from_secs(60);
+/// How often `Group::hide_due_keys` is called for each led group that follows Redis.
 const HIDING_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Ends the link when it is dropped, as when the node stops.
 struct Held(Arc<Link>);
 
-/// Runs until aborted.
+/// Starts and ends this node's links as leaderships and sources change. Runs until aborted.
 pub async fn keep_link(shared: Arc<Shared>) {
     let (mut changes, mut threads, mut held) =
         (shared.local.control.routes.changes(), JoinSet::new(), Vec::<Held>::new());
@@ -61,8 +63,8 @@ pub async fn keep_link(shared: Arc<Shared>) {
     }
 }
 
-/// The links that the group's leader holds: those of the streams that begin in its key slots. The survey goes with the
-/// first key slot.
+/// The links that the group's leader should run: one for each stream whose first key slot the group owns. The owner of
+/// key slot 0 also runs the survey of a Redis Cluster.
 fn links_of(shared: &Arc<Shared>, group: &Arc<Group>) -> Vec<Link> {
     let link = |source, generation, job| Link {
         shared: shared.clone(),
@@ -135,7 +137,7 @@ fn connect_and_follow(link: &Arc<Link>, pause_max: &mut Duration) -> Result<(), 
         BufReader::with_capacity(BUFFER_BYTES.min(link.batch_bytes_max()), Feed::new(link, connection, &spool));
     if matches!(start, Start::Snapshot(_)) {
         *pause_max = SNAPSHOT_PAUSE_MAX;
-        // § The old keys stay until the new snapshot is here, whole and fit to be loaded.
+        // § The old keys are kept until the whole snapshot is spooled and has been verified.
         check_snapshot(&mut feed)?;
     }
     feed.get_mut().is_streaming = true;
@@ -148,7 +150,7 @@ fn connect_and_follow(link: &Arc<Link>, pause_max: &mut Duration) -> Result<(), 
         let applier = std::thread::Builder::new().name("follow".to_owned()).spawn_scoped(scope, apply)?;
         let received = io::copy(&mut feed, &mut io::sink());
         drop(feed);
-        // What has been received is still applied, since the source may be gone for good.
+        // The bytes already received are still applied, since the source may be gone for good.
         spool.close();
         applier.join().expect("a panic ends the process")?;
         Ok(received.map(drop)?)
@@ -159,7 +161,8 @@ fn log_stop(link: &Link, error: &LinkError) -> bool {
     if let Some(id) = link.id() {
         let halt = if error.is_slot_move() { Halt::Void } else { Halt::Stopped(error.reason()) };
         let topology = || link.shared.local.control.replicas.newest_topology();
-        // Other links may change the record at the same time, and a new connection might make the source fork.
+        // Other links may change the record at the same time. Retry here instead of reconnecting, because a new
+        // connection might make the source fork.
         while link.change_followed(topology().followed(), &|next| next.halt(id, &halt)).is_err()
             && link.pause(PAUSE_MIN).is_ok()
         {}

@@ -1,7 +1,8 @@
 //! Keeps the streams of a followed Redis Cluster in line with its shards, through failovers and slot moves.
 //!
-//! § Slot moves are not replayed, because the streams have no common order, and the giver's delete could erase the key
-//! that was moved. The shards concerned become void, and are copied again when the source is stable.
+//! § Slot moves are not replayed, because the streams have no common order, and the old shard's delete could erase the
+//! key that was moved. The streams of the affected shards are marked *void* (`Halt::Void`), and get a full resync once
+//! the source is stable.
 
 use std::time::{Duration, Instant};
 
@@ -14,13 +15,14 @@ use crate::layout::{Layout, LayoutError, SourceCluster, dialled, recorded};
 use crate::survey::is_moving_slots;
 
 const INTERVAL: Duration = Duration::from_millis(250);
-/// A resharding is many moves, and each new copy makes a primary fork. So the source must stay as it is for this long.
+/// How long the source's layout must stay unchanged before shards are resynced. A resharding consists of many moves,
+/// and each full resync makes a primary fork.
 const QUIET_MIN: Duration = Duration::from_secs(2);
 
 struct Surveyor<'a> {
     link: &'a Link,
     cluster: SourceCluster,
-    /// The last stable layout, and since when every look has found it.
+    /// The last stable layout, and since when every poll has returned it.
     quiet: Option<(Layout, Instant)>,
 }
 
@@ -33,7 +35,8 @@ pub fn survey(link: &Link) -> Result<(), LinkError> {
         let (known, cluster) = (topology.followed(), &mut surveyor.cluster);
         cluster.ids = known.nodes.iter().map(|(id, _)| id.clone()).collect();
         cluster.addresses = known.nodes.iter().map(|(_, address)| dialled(address)).chain([given.clone()]).collect();
-        // Any single node may be cut off, and go on naming a former primary.
+        // Ask a different node first in each round: any single node may be partitioned, and keep naming a former
+        // primary.
         cluster.addresses.rotate_left(round % (known.nodes.len() + 1));
         match surveyor.look(known) {
             Ok(()) => link.report(|status| status.trouble = None),
@@ -59,7 +62,7 @@ impl Surveyor<'_> {
                 .change_followed(known, &|next| moving.iter().for_each(|stream| next.halt(stream.id, &Halt::Void)));
         }
         let layout = match self.cluster.stable_layout() {
-            // The void streams say so themselves.
+            // Not reported as trouble, because the status of the void streams already shows the move.
             Err(LayoutError::Moving) if known.streams.iter().any(Stream::is_void) => return Ok(()),
             layout => layout?,
         };
@@ -73,7 +76,8 @@ impl Surveyor<'_> {
         self.link.change_followed(known, &|next| *next = wanted.clone())
     }
 
-    /// Only the shard's primary is believed. If that has no key slots, it may just have failed over.
+    /// Whether the shard's key slots have changed or are moving. Only the shard's primary is trusted. A primary without
+    /// key slots does not count as a move, since it may just have failed over.
     fn has_moved(&mut self, stream: &Stream) -> bool {
         let primary = dialled(&stream.primary);
         self.cluster.layout_at(&primary).is_ok_and(|Layout { own_key_slots, .. }| {
@@ -83,7 +87,8 @@ impl Surveyor<'_> {
     }
 }
 
-/// Views may differ in how they name a replica's host, so that alone changes nothing.
+/// `known`, updated to `layout`. Redis nodes may name a replica's host differently, so a changed replica address alone
+/// does not change the record.
 fn with_layout(known: &Followed, layout: &Layout) -> Followed {
     let mut next = known.clone();
     next.set_shards(layout.primaries().iter().map(|node| (node.key_slots.clone(), recorded(&node.address))).collect());

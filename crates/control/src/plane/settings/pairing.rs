@@ -21,7 +21,8 @@ use crate::plane::trailers::decode_with_trailer;
 const WAIT_MAX: Duration = Duration::from_millis(500);
 const NO_LEADER: &str = "a group of this standby has no leader that answers";
 
-/// What only the node of a link knows. The meta leader keeps one for its errands, under the meta group's id.
+/// The status of a standby's link that only the node running the link knows. The meta leader also keeps a note for its
+/// remote tasks, under the meta group's id.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct LinkNote {
     pub state: LinkState,

@@ -98,8 +98,8 @@ impl ClusterSettings {
             .ok_or(Delay::Leader)
     }
 
-    /// Fails unless the group's nodes have room for these writes. No entry may be in flight. § This may block for as
-    /// long as the writes take.
+    /// Fails unless the group's nodes have the memory and disk space for these writes. No entry may be in flight.
+    /// § This may block for as long as the writes take.
     pub fn check_capacity(&self, group: &Group, ops: &[u8]) -> Result<(), Delay> {
         self.check_bounds(group, ops.len())?;
         group.has_memory_for(ops).then_some(()).ok_or(Delay::Memory)
@@ -144,7 +144,8 @@ impl ClusterSettings {
         postcard::from_bytes(&answer).unwrap_or(Err(Delay::Leader))
     }
 
-    /// With room for the step that follows the ops. § A short batch needs no grant, since it may be a flush.
+    /// Allocates a buffer for the ops, with extra capacity for the step that follows them. § A short batch needs no
+    /// reservation, since it may be a flush.
     fn buffer_for(&self, bytes: usize) -> Result<(BytesMut, Reservation), Delay> {
         const SHORT_BYTES_MAX: usize = 4096;
         let mut reservation = Reservation::new(self.replicas.ledger(), Part::Writes);

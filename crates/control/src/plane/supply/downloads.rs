@@ -1,6 +1,7 @@
-//! A replica's answers for a standby. What does not fit into one message waits here as a *parcel*.
+//! A replica's answers to a standby. The part of an answer that does not fit into one message is kept here as a
+//! *download*, which the standby fetches piece by piece.
 //!
-//! § A parcel is dropped when nobody fetches it, and sooner if writes need its memory.
+//! § A download is dropped when nobody has fetched from it for `IDLE_MAX`, and sooner if writes need its memory.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -26,11 +27,13 @@ use crate::plane::routes::Routes;
 use crate::plane::settings::ClusterSettings;
 use crate::plane::trailers::decode_with_trailer;
 
-/// Leaves room for the label in one answer to a peer.
+/// The largest payload of a piece. Small enough that the payload and its label fit into one answer to a peer.
 const PIECE_BYTES_MAX: usize = 224 << 10;
 const IDLE_MAX: Duration = Duration::from_secs(30);
+/// Limit on the downloads that a node keeps. Further requests fail with `SupplyError::Memory`.
 const DOWNLOAD_COUNT_MAX: usize = 1024;
-/// Writers save a replaced record for each image of its slot.
+/// Limit on concurrent copies. Each has a point-in-time image of its slots, and a write must keep the record that it
+/// replaces for every image of that slot.
 const IMAGE_COUNT_MAX: usize = 16;
 
 /// Gives this cluster's entries and keys to a standby.
@@ -52,7 +55,7 @@ pub(super) enum Order {
 
 struct Download {
     parts: VecDeque<Bytes>,
-    /// Yields further parts.
+    /// For a copy: the image from which further parts are encoded once `parts` is empty.
     image: Option<Box<SlotImage>>,
     reservation: Reservation,
 }
@@ -73,7 +76,7 @@ impl Supply {
         (self.replicas.ledger().balance().reservable_bytes() / 16).clamp(64 << 10, 4 << 20) as usize
     }
 
-    /// Runs until aborted.
+    /// Drops the downloads that the standby has stopped fetching. Runs until aborted.
     pub async fn drop_idle_downloads(self: Arc<Self>) {
         loop {
             if self.downloads.lock().is_empty() {
@@ -100,7 +103,8 @@ impl Supply {
         (piece, anchor)
     }
 
-    /// `known` is the standby's anchor in the group.
+    /// Returns the first or next piece for `order`, and keeps the remainder as a download. `known` is the standby's
+    /// anchor for the group.
     pub(super) async fn fill(&self, order: Order, known: Option<Anchor>) -> Result<Piece, SupplyError> {
         let ((label, mut download, anchor), bytes_max) = match order {
             Order::Begin { group, call, slots, bytes_max } => {
@@ -162,7 +166,8 @@ impl Supply {
                 (Label::Track(group.present_track().await?), empty, group.anchor_up_to(u64::MAX).await)
             }
             GroupCall::Origin => {
-                // This fails until the group has logged its promotion. A younger group is followed from its start.
+                // This fails until the group has logged its promotion. A group that was created later has no origin,
+                // and is replicated from the start of its log.
                 group.present_track().await?;
                 (Label::Track(group.pair().origin.clone().unwrap_or_default()), empty, None)
             }

@@ -1,7 +1,7 @@
 //! What a standby and its source tell each other, as the argument and the reply of `STANDBY CALL`.
 //!
-//! Each is postcard behind its CRC-32. A request begins with the standby's feature level, so that a later release can
-//! refuse it before it reads the rest. Both end with a trailer (`trailers.rs`).
+//! Each message is a CRC-32 followed by postcard. A request begins with the standby's feature level, so that a later
+//! release can refuse it without decoding the rest. Requests and answers both end with a trailer (`trailers.rs`).
 
 use bytes::Bytes;
 use kvorum_group::{Anchor, CopyHead, LogPlace, SupplyError, Track};
@@ -14,13 +14,14 @@ use serde::{Deserialize, Serialize};
 
 use crate::plane::trailers::decode_with_trailer;
 
-/// Above the largest budget, and above the definitions or the tracks of all groups.
+/// The largest answer that a standby accepts. It exceeds the maximum of `Supply::budget_bytes`, and the size of the
+/// definitions or of all groups' tracks.
 pub(crate) const ANSWER_BYTES_MAX: usize = 32 << 20;
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Request {
     pub level: u16,
-    /// `None` only for the first `Hello`.
+    /// The lineage that the standby expects its source to have. `None` only for the first `Hello`.
     pub expected: Option<Lineage>,
     pub call: Call,
     #[serde(skip)]
@@ -40,7 +41,7 @@ pub(crate) enum Call {
     Hello,
     /// Asks for the definitions if they are newer than this version.
     Definitions(u64),
-    /// Gives one piece for each call. Together they have about `bytes_max`.
+    /// Asks for one piece per element of `calls`. The pieces total about `bytes_max`.
     Groups {
         calls: Vec<(GroupId, GroupCall)>,
         slots: SlotSet,
@@ -53,12 +54,14 @@ pub(crate) enum Call {
     Seal(Promotion),
     Lift(Promotion),
     GiveWay(Promotion, Counterpart),
-    /// Has the source try to reach the standby, which has this lineage, as it would after a promotion.
+    /// Makes the source try to connect to the standby with this login, as it would after a promotion. The lineage is
+    /// the standby's.
     TryWayBack(Login, Lineage),
 }
 
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 pub(crate) enum GroupCall {
+    /// The track as of now.
     Present,
     /// The track as of the group's promotion.
     Origin,
@@ -70,7 +73,7 @@ pub(crate) enum GroupCall {
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Answer {
     pub lineage: Lineage,
-    /// Any other group below `next_group` is dissolved.
+    /// The source's groups. A group that is not listed and has an id below `next_group` has been dissolved.
     pub groups: Vec<GroupId>,
     pub next_group: GroupId,
     /// The promotion for which the source refuses writes. Its functions and indexes are final then.
@@ -78,7 +81,7 @@ pub struct Answer {
     /// The promotion for which the source is sealed, or will be once its slot moves have ended.
     pub promised_seal: Option<Promotion>,
     pub definitions_version: u64,
-    /// For `Hello`.
+    /// Set only in the answer to `Hello`.
     pub hashing: Option<KeyHashing>,
     pub definitions: Option<Box<Definitions>>,
     pub pieces: Vec<Result<Piece, SupplyError>>,
@@ -90,7 +93,7 @@ pub struct Answer {
 pub struct AnswerTrailer {
     /// The source's feature level. See [`Answer::level`].
     pub(super) level: u16,
-    /// One for each piece.
+    /// The anchor of each piece, in the order of `Answer::pieces`.
     pub(super) anchors: Vec<Option<Anchor>>,
     /// The cluster-wide settings, for `Definitions`.
     pub settings: Option<ConfigValues>,
@@ -104,7 +107,7 @@ pub struct Piece {
     pub label: Label,
     pub bytes: Bytes,
     pub rest: Option<Rest>,
-    /// Covers all that the replica's answer depends on. It travels in the trailer.
+    /// The replica's answer depends on no log entry after this anchor. It is sent in the trailer.
     #[serde(skip)]
     pub anchor: Option<Anchor>,
 }
@@ -123,7 +126,8 @@ pub enum Label {
     Sizes(Vec<(Slot, u64)>),
 }
 
-/// Names what a node holds for the next `Fetch`. § It counts once, so a lost piece ends the transfer.
+/// Identifies the download that a node keeps for the next `Fetch`. § It is valid for only one `Fetch`, so a lost piece
+/// ends the transfer.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 pub struct Rest {
     pub(super) node: NodeId,
@@ -196,7 +200,8 @@ impl Label {
 }
 
 impl Answer {
-    /// After `Hello`: whether the source's ops may join any key slots, which a standby cannot divide among groups.
+    /// After `Hello`: whether the source's ops may span arbitrary key slots. A standby cannot divide such ops among
+    /// groups.
     pub fn needs_one_group(&self) -> bool {
         self.groups.len() == 1 && self.hashing.as_ref().is_none_or(|hashing| hashing.spread.is_empty())
     }
@@ -206,7 +211,7 @@ impl Answer {
         self.trailer.level.max(STANDBY_LEVEL)
     }
 
-    /// False for a node of release 0.5, which ignores them.
+    /// Whether the source checks the request's anchors. False for a node of release 0.5, which ignores them.
     pub(crate) fn checks_anchors(&self) -> bool {
         self.trailer.level > 0
     }
@@ -224,7 +229,8 @@ impl Answer {
     }
 }
 
-/// Leaves room for the labels beside `piece_bytes`, so that a large buffer does not double.
+/// Encodes a message with its checksum. The buffer gets capacity for the labels in addition to `piece_bytes`, so that a
+/// large buffer does not have to grow and double its size.
 fn encode(message: &impl Serialize, piece_bytes: usize) -> Vec<u8> {
     let buffer = Vec::with_capacity(piece_bytes + piece_bytes / 32 + 512);
     let mut bytes = postcard::to_io(&([0_u8; 4], message), buffer).expect("numbers and texts encode");
@@ -233,7 +239,7 @@ fn encode(message: &impl Serialize, piece_bytes: usize) -> Vec<u8> {
     bytes
 }
 
-/// The message behind the checksum, if that is right.
+/// The message that follows the checksum. `None` if the checksum does not match.
 fn verified(bytes: &[u8]) -> Option<&[u8]> {
     let (checksum, message) = bytes.split_first_chunk()?;
     (crc32fast::hash(message) == u32::from_le_bytes(*checksum)).then_some(message)

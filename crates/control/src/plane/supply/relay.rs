@@ -18,15 +18,17 @@ use crate::plane::trailers::decode_with_trailer;
 
 const REQUEST_BYTES_MAX: usize = 64 << 10;
 const GATHER_TIME_MAX: Duration = Duration::from_millis(500);
+/// The most bytes that `gather` joins, except for the first piece of an extract of entries.
 const FETCHED_BYTES_MAX: usize = 2 << 20;
-/// The joined pieces, the encoded answer and the reply.
+/// How many copies of an answer's bytes to reserve memory for: the joined pieces, the encoded answer and the reply.
 const ANSWER_COPIES: u64 = 3;
 const CALLS_AT_ONCE: usize = 8;
 const PIECE_BYTES_MIN: usize = 1 << 10;
-/// Long enough to read the largest entry from a disk. A call ends sooner when its group has another leader.
+/// How long to wait for a replica's piece: long enough to read the largest entry from disk. A call ends sooner if its
+/// group changes leader.
 const WAIT_MAX: Duration = Duration::from_secs(8);
 
-/// Calls the standby that has this lineage. Gives the reason if that fails.
+/// Calls the standby that has this lineage. Returns the reason if that fails.
 type TryWayBack<'a> = &'a (dyn Fn(Login, Lineage) -> BoxFuture<'static, Option<String>> + Sync);
 
 impl Supply {
@@ -66,7 +68,8 @@ impl Supply {
             Call::GiveWay(promotion, ref source) => self.record(&|next| next.give_way(promotion, source)).await?,
             Call::TryWayBack(ref login, lineage) => way_back_trouble = try_way_back(login.clone(), lineage).await,
         }
-        // § The list of groups must not show a reset that the check has not seen.
+        // § Check again with the topology that the answer uses, so that its list of groups cannot reflect a reset that
+        // the check has not seen.
         let topology = self.replicas.newest_topology();
         check(&topology, expected, &call)?;
         let (definitions_version, role) = (topology.definitions_version(), &topology.pairing().role);
@@ -103,7 +106,8 @@ impl Supply {
             .map_err(|failure| SourceRefusal::Unconfirmed(failure.0))
     }
 
-    /// Asks the leader. § Entries count as purged only if no replica has them: the leader may be a new replica.
+    /// Asks the group's leader, and the other replicas if the leader has purged the entries or lacks memory. § Entries
+    /// count as purged only if no replica has them: the leader may be a new replica.
     async fn call_group(
         &self,
         (group, call, anchor): (GroupId, GroupCall, Option<Anchor>),
@@ -136,13 +140,13 @@ impl Supply {
         Err(error)
     }
 
-    /// Joins pieces up to the order's size, since each round trip to the standby is long.
+    /// Fetches pieces from `node` and joins them up to the order's size, because round trips to the standby are slow.
     async fn gather(&self, node: NodeId, order: Order, known: Option<Anchor>) -> Result<Piece, SupplyError> {
         let (Order::Begin { bytes_max, .. } | Order::Continue { bytes_max, .. }) = order;
         let (began, Piece { label, bytes, mut rest, anchor }) =
             (Instant::now(), self.order_from(node, order, known).await?);
         let bytes_max = match label {
-            // An extract ends with the entry that exceeds its size.
+            // Allow some excess, because an extract includes the entry that crosses its size limit.
             Label::Entries { total_bytes, .. } => total_bytes.min(bytes_max + bytes_max / 2),
             Label::Track(_) | Label::Copy(_) | Label::Continued | Label::Sizes(_) => bytes_max.min(FETCHED_BYTES_MAX),
         };
@@ -175,7 +179,8 @@ impl Supply {
     }
 }
 
-/// § Another cluster, a lower era or a reset group stops the link, and never empties the standby.
+/// Validates a request. § If this is the wrong cluster, its era is too low or a group was reset, the request is
+/// refused. That stops the standby's link, and never empties the standby.
 fn check(topology: &Topology, expected: Option<Lineage>, call: &Call) -> Result<(), SourceRefusal> {
     let own = topology.lineage();
     let expected = expected.or(matches!(call, Call::Hello).then_some(own)).ok_or(SourceRefusal::Damaged)?;
