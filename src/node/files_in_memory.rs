@@ -1,7 +1,7 @@
 //! Fits a node's files into its memory, if its data directory is on tmpfs.
 //!
 //! The defaults suit a disk, and would let the log alone fill a small container. So they are lowered to a part of the
-//! memory. That costs few further snapshots, because a group's log still grows with its data while there is room.
+//! memory. That costs few further snapshots, because a group's log still grows with its data while there is free space.
 
 use kvorum_config::{ByteSize, Config, ConfigTable, Storage};
 use kvorum_runtime::ledger::Ledger;
@@ -9,7 +9,7 @@ use kvorum_runtime::platform;
 
 const DEFAULT_PART: u64 = 128;
 const DEFAULT_BYTES_MIN: u64 = 1 << 20;
-/// A `memory-limit` up to this part of the host's memory leaves room for the files outside it.
+/// A `memory-limit` up to this part of the host's memory leaves enough memory for the files outside the limit.
 const SMALL_SHARE_PART: u64 = 4;
 
 /// Lowers the defaults that apply before the node knows its cluster's storage.
@@ -19,7 +19,7 @@ pub(super) fn lower_defaults(config: &mut Config) {
     config.disk_free_min = lowered(config, |config| config.disk_free_min, memory_bytes);
 }
 
-/// Has the ledger keep room for the files, if they need it. Returns the `log-bytes-max` to use.
+/// Has the ledger keep memory free for the files, if they count against the limit. Returns the `log-bytes-max` to use.
 pub(super) fn make_room(config: &Config, storage: Storage, parameters: &ConfigTable, ledger: &Ledger) -> u64 {
     // A simulation must not depend on the machine that it runs on.
     let applies = storage == Storage::Disk && parameters.knows_memory();

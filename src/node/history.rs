@@ -34,7 +34,7 @@ async fn maintain(local: &LocalNode) -> io::Result<()> {
     let mut history = blocking(move || History::open(&directory, span, Timestamp::wall_now())).await??;
     let gauge = NodeMetrics::history_seconds();
     loop {
-        // There must be room for new snapshots of all data.
+        // There must be free disk space for new snapshots of all data.
         let free_bytes_min = (config.disk_free_min.0 + control.replicas.memory().used_bytes) / 4 * 5;
         history = blocking(move || history.trim(Timestamp::wall_now(), free_bytes_min).map(|()| history)).await??;
         let seconds = (Timestamp::wall_now().as_ms() - history.since().as_ms()).max(0).unsigned_abs() / 1000;

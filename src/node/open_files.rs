@@ -1,4 +1,4 @@
-//! How many files and sockets the process may have open, and how many clients that leaves room for.
+//! How many files and sockets the process may have open, and how many clients that limit allows.
 //!
 //! Without free file descriptors the node could not begin a log segment, write a snapshot or accept a peer. So some are
 //! reserved for that, and clients get the rest. As in Redis the soft limit is raised to the hard one, and `maxclients`

@@ -18,9 +18,9 @@ use crate::web::{Health, tell_waits};
 
 /// For the entries of all replicas together. A follower that is further behind is fed from the log's files.
 const LOG_MEMORY_BYTES: u64 = 16 << 20;
-/// Under a low memory limit, those entries take this part of the working room.
+/// Under a low memory limit, those entries take this part of the working memory.
 const LOG_MEMORY_PART: u64 = 8;
-/// The part of the working room for entries that wait for a slow disk.
+/// The part of the working memory for entries that wait for a slow disk.
 const LOG_BACKLOG_PART: u64 = 2;
 
 /// Replays the log on another thread, so that this thread keeps answering probes and signals. `None` if the node is

@@ -1,13 +1,14 @@
 //! Keeps the node's resident size close to the size of its data.
 //!
-//! One task compares the two a few times a second. It has the log drop what idle replicas hold, has every worker return
-//! its free pages, defragments the keyspaces when `policy` expects a gain, and asks for huge pages where they waste
-//! nothing. None of this changes anything that is replicated.
+//! One task compares the two sizes several times a second. It has the log drop the entries that idle replicas hold in
+//! memory, has every worker return its free pages, defragments the keyspaces when `policy` expects a gain, and asks for
+//! huge pages where they waste nothing. None of this changes anything that is replicated.
 //!
-//! Outside Linux the resident size cannot be read, so a pass runs whenever the data has shrunk.
+//! Outside Linux the resident size cannot be read, so a defragmentation pass runs whenever the data has shrunk.
 //!
-//! § Writers wait while the ledger has no free memory, and a cache evicts for gaps only after a pass has failed to
-//! close them. So whenever memory is short and the gaps are large, a pass must run and report its end to the ledger.
+//! § Writers wait while the ledger has no free memory, and a cache evicts to make up for fragmentation only after a
+//! pass has failed to remove it. So whenever memory is short and fragmentation is high, a pass must run and report its
+//! end to the ledger.
 
 mod pass;
 mod policy;
@@ -27,15 +28,16 @@ use tokio::runtime::Handle;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
+/// How often the task compares the resident size with the size of the data.
 const TICK: Duration = Duration::from_millis(100);
 /// The tick while memory is short.
 const SHORT_TICK: Duration = Duration::from_millis(20);
 /// Work that is never urgent is done at this interval.
 const SLOW_INTERVAL: Duration = Duration::from_millis(450);
-/// Time spent on huge pages per slow tick.
+/// The most time that is spent on huge pages in each `SLOW_INTERVAL`.
 const SWEEP_TIME_MAX: Duration = Duration::from_millis(20);
 
-/// Runs until it is aborted.
+/// The background task that defragments and returns free memory to the kernel. It runs until it is aborted.
 pub async fn keep_small(shared: Arc<Shared>, log: Option<NodeLog>, workers: Vec<Handle>) {
     let mut policy = Policy::new(read(&shared.local), Instant::now());
     let (mut huge_pages, mut pass) = (HugePages::new(), None::<Pass>);
@@ -74,7 +76,8 @@ pub async fn keep_small(shared: Arc<Shared>, log: Option<NodeLog>, workers: Vec<
         if is_slow_tick && let Some(log) = &log {
             log.release_idle();
         }
-        // A pass empties most pages only towards its end, and loses time while it waits for the workers.
+        // During a pass, pressure counts only on slow ticks, because a pass empties most pages only towards its end,
+        // and loses time while it waits for the workers to return theirs.
         let is_pressed = policy.is_pressed(reading) && (pass.is_none() || is_slow_tick);
         let (is_awaited, is_starved) = (ledger.take_awaited(), ledger.take_starved());
         is_short = policy::is_short(&ledger.balance(), is_awaited);
@@ -115,7 +118,8 @@ fn read(local: &LocalNode) -> Reading {
     reading
 }
 
-/// A sum that rises by about the keys that are deleted, evicted or spilled.
+/// A running total that rises by about the size of the keys that are deleted, evicted or spilled. Only the difference
+/// between two calls has a meaning.
 fn freed_bytes(local: &LocalNode) -> u64 {
     // Keys that grow lower the sum, so it starts high.
     local.control.replicas.groups().iter().fold(u64::MAX / 2, |sum, group| {
@@ -124,10 +128,11 @@ fn freed_bytes(local: &LocalNode) -> u64 {
     })
 }
 
-/// The bulk goes back to the kernel on a thread of its own, because the workers have heartbeats to answer.
+/// Returns the allocator's free pages to the kernel. Most of that work runs on a separate thread, because the workers
+/// have heartbeats to answer.
 async fn release_free_memory(workers: &[Handle]) {
     on_every_thread(workers, platform::collect_empty_pages).await;
-    // A panic ends the process.
+    // The error can be ignored, since a panic ends the process.
     let _ = kvorum_raft::blocking(platform::release_free_memory).await;
     on_every_thread(workers, platform::release_free_memory).await;
 }

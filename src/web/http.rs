@@ -29,7 +29,7 @@ use tokio::time::Instant;
 
 /// Connections served at a time. A further one takes the place of an idle one.
 pub const HTTP_CONNECTIONS_MAX: usize = 64;
-/// A connection has this long to send its request before it can be closed to make room.
+/// A connection has this long to send its request before it can be closed to admit another connection.
 const IDLE_TIME_MIN: Duration = Duration::from_millis(25);
 const HEADER_TIME_MAX: Duration = Duration::from_secs(5);
 /// How long open connections may take to finish after a stop.
@@ -97,7 +97,7 @@ pub async fn serve_requests(
     let _ = tokio::time::timeout(DRAIN_TIME_MAX, drained).await;
 }
 
-/// The next connection, once there is room for it.
+/// The next connection, once the limit on open connections allows it.
 async fn accept(listener: &TcpListener, open: &mut Vec<OpenConnection>) -> TcpStream {
     loop {
         match listener.accept().await {

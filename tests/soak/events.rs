@@ -114,7 +114,8 @@ fn print_outcome(node: &Node, words: &[&str]) {
     println!("          {}: {outcome:.100}", words[0]);
 }
 
-/// Repeats the requests that fail. Under `noeviction` the writers make room, since their smaller writes would always win.
+/// Repeats the requests that fail. Under `noeviction` the writers delete keys to free memory, since their smaller
+/// writes would always win.
 pub fn store(site: &mut Site, mut requests: Vec<Vec<u8>>) {
     site.wait("the event's data is stored", |site| {
         let replies = exchange(&mut connect(site.proxy()), &requests);
@@ -205,7 +206,8 @@ fn move_slots(site: &mut Site, node: usize, mut keys: Random) {
     let groups = group_count(&site.cluster.nodes[0]);
     for _ in (0..MOVED_SLOT_COUNT).filter(|_| groups > 1) {
         site.wait("a move starts", |site| {
-            // With `--spread`, any other key would name the home slot, and no node has room for a second copy of it.
+            // With `--spread`, any other key would name the home slot, and no node has the memory for a second copy of
+            // it.
             let key = format!("cache:{{{}}}", keys.next());
             let Some((slot, group)) = place(&site.cluster, node, &key) else { return false };
             let target = group.parse::<usize>().expect("a group") % groups + 1;

@@ -28,7 +28,7 @@ const RETRY_PAUSE: Duration = Duration::from_millis(20);
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Policy {
     Cache,
-    /// A cache that has room for all keys, and so must keep them.
+    /// A cache that has the capacity for all keys, and so must keep them.
     RoomyCache,
     NoEviction,
 }
@@ -48,7 +48,7 @@ pub struct Shared {
     pub is_revisiting: AtomicBool,
     /// Counts the starts and ends of faults, so it is odd during a fault.
     pub fault_edges: AtomicU64,
-    /// While an event waits for room, the writers only delete, and this much is left to delete.
+    /// While an event waits for free memory, the writers only delete, and this much is left to delete.
     pub owed_bytes: Mutex<Option<usize>>,
     /// 0 ends the writers.
     value_bytes: AtomicUsize,

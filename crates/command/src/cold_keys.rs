@@ -79,7 +79,7 @@ mod tests {
     use super::*;
     use crate::{Forecast, WorstCase, op};
 
-    /// The peak of an entry on a leader that has the megabyte at `k` in memory, in whole megabytes.
+    /// The worst case of an entry on a leader that has the megabyte at `k` in memory, in whole megabytes.
     fn peak_megabytes(requests: &[&str]) -> u64 {
         let (keyspace, key_slot, mut ops) = (Keyspace::new(HashSecret([1; 4])), KeySlot::of_key(b"k"), BytesMut::new());
         keyspace.set_state(key_slot.slot(), SlotState::Owned);

@@ -1,11 +1,12 @@
-//! The second worst case of a write: what it copies if another version of its value exists.
+//! The second worst case of a write: the memory that the write copies if another version of its value exists.
 //!
 //! Values are copied on write. So while a scratch keyspace, a snapshot or a long read holds a value, an op copies each
-//! node that it changes, and frees nothing. § That is a leaf for each element that the op touches, and at most the
-//! whole value. Deletions are no exception: a tenth of a sorted set's members lie in nearly all of its leaves.
+//! node that it changes, and frees nothing. § The copies amount to a leaf for each element that the op touches, and at
+//! most the whole value. Deletions are no exception: a tenth of a sorted set's members lie in nearly all of its leaves.
 //!
 //! `group/proposal/evaluation/memory.rs` reserves these bytes on a scratch keyspace, and
-//! `group/state_machine/copies.rs` makes room for them at apply. `allocation_tests` checks them.
+//! `group/state_machine/copies.rs` makes sure at apply that the copies fit in memory. `allocation_tests` checks the
+//! bounds.
 
 use std::cell::OnceCell;
 use std::collections::BTreeMap;
@@ -26,20 +27,22 @@ use crate::parse::{database_argument, parse_integer};
 use crate::spec::{Growth, Precision, Row};
 use crate::{index_worst_case, table};
 
-/// About what the words of one edit at a large offset take in a body, as `SET u1 1048576 1` does in a BITFIELD.
+/// About how many bytes of an op's body one edit at a large offset takes, such as `SET u1 1048576 1` in a BITFIELD.
 pub(crate) const EDIT_BYTES_MIN: usize = 32;
-/// A smaller value lies in its sub-table, and is copied with that.
+/// A value up to this size is stored in its sub-table, and is copied with the sub-table.
 const INLINE_BYTES_MAX: u64 = 512;
-/// The places that an op touches in each key if it has several keys, or if it works at the ends of a sequence.
+/// The number of *places* (positions in a tree) that an op is taken to change in each key, if the op has several keys
+/// or works at the ends of a sequence.
 const FEW_PLACES: u64 = 4;
-/// The places through which a new leader of a top-k sketch may move in its heap.
+/// The number of places through which an item that enters a top-k sketch's list may move in the sketch's heap.
 const HEAP_PLACES: u64 = 32;
-/// If more values than this come to one name, the others count whole. That keeps the work for each op bounded.
+/// The most values that are tracked as possibly moved to one key name. Further values count as copied in full, which
+/// keeps the work for each op bounded.
 const ORIGINS_MAX: usize = 8;
 /// Stands for every element of a value.
 const ALL_PLACES: u64 = u64::MAX;
 
-/// What some ops may copy of each value.
+/// For each value, the memory that a sequence of ops may copy.
 #[derive(Debug, Default)]
 pub struct Copies(BTreeMap<KeyAddress, Copied>);
 
@@ -52,34 +55,37 @@ struct Copied {
 
 #[derive(Debug, Default)]
 struct Bound {
-    /// These add up, since the next op may touch other nodes.
+    /// The bytes that are copied anywhere in the value. They add up over ops, since the next op may touch other nodes.
     scattered_bytes: u64,
-    /// What is copied at the ends of a sequence. The next op finds those copies, or frees them.
+    /// The bytes that are copied at the ends of a sequence. They do not add up, since the next op reuses those copies
+    /// or frees them.
     end_bytes: u64,
 }
 
 /// Where in a collection an op changes something.
 #[derive(Debug, Clone, Copy)]
 enum Touched {
-    /// So many places in each of its trees.
+    /// This many places in each of the collection's trees.
     Places(u64),
     Ends,
-    /// One range of its first tree, and so many places in each other tree.
+    /// One range of its first tree, and this many places in each other tree.
     RangeAndPlaces(u64),
 }
 
-/// Where the values that the next op finds are stored now, after the ops ahead of it have moved some.
+/// Maps the keys that the next op names to the keys under which their values are stored now. The two differ if earlier
+/// ops, which are not applied yet, move values.
 struct Origins<'a> {
-    /// By a name in any database, the large values that may have come to it. A move can fail, so none is taken out.
+    /// For each key name, in any database: the large values that earlier ops may have moved to that name. A move can
+    /// fail, so no value is ever removed from a list.
     of_name: BTreeMap<&'a [u8], Vec<Stored<'a>>>,
-    /// By a database's number, the number that it has now.
+    /// For each database number that the next op may use: the database's number before the earlier ops' SWAPDBs.
     of_database: [u8; DATABASE_COUNT],
 }
 
 /// A key and its database.
 type Stored<'a> = (&'a [u8], u8);
 
-/// One op on the data that it is about to be applied to.
+/// One op, together with the data that it is about to be applied to.
 struct Case<'a> {
     op: Outline<'a>,
     row: &'static Row,
@@ -88,7 +94,8 @@ struct Case<'a> {
     known: Known,
 }
 
-/// § What takes a look at all of an op's words is found once, since the op may have as many keys as words.
+/// § Facts that need a look at all of an op's arguments are computed once, since the op may have as many keys as
+/// arguments.
 #[derive(Default)]
 struct Known {
     extent: OnceCell<Option<Extent>>,
@@ -97,7 +104,8 @@ struct Known {
 }
 
 impl Copies {
-    /// For `ops` that are next to be applied to `keyspace`, at `stamp`. [`Precision::Exact`] may walk a list.
+    /// The bounds for `ops`, which are next to be applied to `keyspace`, at `stamp`. [`Precision::Exact`] may walk a
+    /// list.
     pub fn of<'a>(
         ops: impl IntoIterator<Item = Outline<'a>>,
         keyspace: &Keyspace,
@@ -129,7 +137,7 @@ impl Copies {
         self.0.iter().map(|(address, copied)| copied.bytes().min(keyspace.shared_bytes_at(*address))).sum()
     }
 
-    /// In ascending order.
+    /// The addresses of the values that may be copied, in ascending order.
     pub fn addresses(&self) -> impl Iterator<Item = KeyAddress> {
         self.0.keys().copied()
     }
@@ -182,13 +190,14 @@ impl Copies {
 }
 
 impl<'a> Origins<'a> {
-    /// § An op may change a value under a name that is missing now.
+    /// The stored keys whose value an op on `key` may find. § An op may change a value under a name that does not exist
+    /// yet, because an earlier op moves the value there.
     fn of(&self, key: &'a [u8], database: u8) -> impl Iterator<Item = Stored<'a>> {
         let moved = self.of_name.get(key).into_iter().flatten().copied();
         std::iter::once((key, self.of_database[usize::from(database)])).chain(moved)
     }
 
-    /// Takes in an op that moves or copies values. Returns those that it follows no further.
+    /// Records an op that moves or copies values. Returns the values beyond `ORIGINS_MAX`, which are no longer tracked.
     fn follow(&mut self, case: &Case<'a>) -> Vec<Stored<'a>> {
         let mut words = case.op.words();
         let (Some(first), Some(second)) = (words.next(), words.next()) else { return Vec::new() };
@@ -218,7 +227,7 @@ impl Copied {
 }
 
 impl Case<'_> {
-    /// The value's address, its size and its collection, unless it is missing or lies in its sub-table.
+    /// The value's address, its size and its collection, unless the value is missing or is stored in its sub-table.
     fn large_value(&self, (key, database): Stored<'_>) -> Option<(KeyAddress, u64, Option<Collection>)> {
         self.keyspace.read_owned(KeySlot::of_key(key), database, |bucket| {
             let Lookup::Hit(entry) = bucket.peek(key, Time::new(Timestamp(0), Timestamp(0))) else { return None };
@@ -239,7 +248,7 @@ impl Case<'_> {
         }
     }
 
-    /// An edit copies the pieces that it begins and ends in.
+    /// An edit of a string copies the pieces that the edit begins and ends in.
     fn string_bytes(&self) -> u64 {
         let piece_count = match self.row.name {
             "append" | "setbit" | "pfadd" => 1,
@@ -289,7 +298,7 @@ impl Case<'_> {
         }
     }
 
-    /// A stream's first tree has its entries, and the others what it knows about groups and producers.
+    /// A stream's first tree holds its entries, and its other trees hold the state of consumer groups and producers.
     fn touched_of_stream(&self, word_count: u64) -> Touched {
         let has_word = |wanted: &[&str]| {
             let is_wanted = |word: &[u8]| wanted.iter().any(|wanted| word.eq_ignore_ascii_case(wanted.as_bytes()));
@@ -313,7 +322,7 @@ impl Case<'_> {
         streams.iter().rev().take(streams.len() / 2).all(|id| *id == b">")
     }
 
-    /// A pop's count is its last word, if it has one.
+    /// A pop's count is its last argument, if the pop has a count.
     fn popped_count(&self) -> u64 {
         *self.known.popped_count.get_or_init(|| {
             let last = self.op.words().skip(1).last().filter(|_| !self.row.name.starts_with("bzpop"));

@@ -16,22 +16,25 @@ use crate::parse::Argv;
 use crate::spec::{Effects, Flag, Growth, KEY_BYTES_MAX, Precision, SLACK_BYTES, Size, Sizing, WorstCase, WorstCaseFn};
 use crate::{index_worst_case, table};
 
-/// The words of a shorter body are not counted, since each takes at least four bytes of it.
+/// An op whose body is no longer than this is bounded by its length, without counting its arguments. Each argument
+/// takes at least four bytes of the body.
 const SHORT_BODY_BYTES_MAX: u64 = 256;
-/// What a stored word takes beside its bytes: a record for a key, or a share of one in a collection.
+/// The memory that a stored argument takes in addition to its bytes: a record if it is a key, or a share of a record if
+/// it is an element of a collection.
 const STORED_WORD_BYTES: u64 = 64;
-/// A longer word is stored in an allocation of its own, and a shorter one in a leaf that may be a third empty.
+/// An argument above this length is stored in an allocation of its own. A shorter argument is stored in a leaf, which
+/// may be a third empty.
 const PACKED_BYTES_MAX: u64 = 1024;
-/// What a command needs for each of its words while it runs.
+/// The temporary memory that a command needs for each of its arguments while it runs.
 const WORKING_WORD_BYTES: u64 = 128;
-/// A shorter op on a hash names too few fields to copy much of it.
+/// An op on a hash that is no longer than this names too few fields to copy much of the hash.
 const FEW_FIELDS_BYTES_MAX: usize = 4 << 10;
 
-/// Follows the ops of one entry.
+/// Computes the worst cases of one entry's ops in order, and tracks their effects on the later ops.
 #[derive(Debug)]
 pub struct Forecast {
     level: u16,
-    /// The effects of the entries that may not be applied yet.
+    /// The effects of the earlier entries that may not be applied yet.
     earlier: SmallVec<[Arc<Effects>; 4]>,
     effects: Effects,
     counts_indexes: bool,
@@ -67,25 +70,27 @@ impl Forecast {
         }
     }
 
-    /// For a committed entry. § Apply never waits for index entries, since their index can be suspended instead.
-    /// Fetches are left out too, because a replica knows what is cold there.
+    /// A forecast for a committed entry. § Apply never waits for the memory of search index entries, since their index
+    /// can be suspended instead. Fetches are left out too, because each replica knows which of its own strings are
+    /// cold.
     pub fn without_indexes(level: u16) -> Self {
         Self { counts_indexes: false, short_bytes_max: 0, ..Self::new(level, []) }
     }
 
-    /// Bounds short ops by their words too. That takes longer, and gives a far lower sum for many of them.
+    /// Bounds short ops by their arguments too, instead of by their length. That takes longer, but gives a far lower
+    /// sum for many short ops.
     pub fn count_all_words(&mut self) {
         self.short_bytes_max = 0;
     }
 
-    /// Bounds the entry's next op. `keyspace` may lack the ops ahead of it. An op that no client's command makes, such
-    /// as an eviction or a step of a slot move, counts as nothing.
+    /// Bounds the entry's next op. `keyspace` need not reflect the earlier ops yet. An op that no client's command
+    /// makes, such as an eviction or a step of a slot move, counts as nothing.
     #[inline]
     pub fn add(&mut self, op: Outline<'_>, keyspace: &Keyspace) -> WorstCase {
         self.bound(op, keyspace, None)
     }
 
-    /// Like [`Self::add`], for a keyspace that holds all the ops ahead.
+    /// Like [`Self::add`], for a keyspace to which all earlier ops have been applied.
     #[inline]
     pub fn add_next(&mut self, op: Outline<'_>, keyspace: &Keyspace, precision: Precision) -> WorstCase {
         self.bound(op, keyspace, Some(precision))
@@ -99,7 +104,8 @@ impl Forecast {
     fn bound(&mut self, op: Outline<'_>, keyspace: &Keyspace, current: Option<Precision>) -> WorstCase {
         let mut worst_case = self.of_row(op, keyspace, current);
         if keyspace.has_schemas() && self.counts_indexes {
-            // `used_memory` is left out, because eviction scales a write by the indexes' real ratio.
+            // Index entries are not added to `counted_bytes`, because eviction scales a write by the indexes' real
+            // ratio.
             worst_case.kept_bytes += index_worst_case::entry_bytes(op, keyspace, current.unwrap_or(Precision::Quick));
             worst_case = worst_case.and_working(document_copy_bytes(op, keyspace));
         }
@@ -109,7 +115,8 @@ impl Forecast {
         worst_case
     }
 
-    /// § A string counts even if it is hot here: one appended byte can cost a follower all of it. 0 for a blind op.
+    /// The size of the strings that a replica may have to fetch for the entry so far; 0 if this op reads none. § A
+    /// string counts even if it is hot on this node: to append one byte, a follower may have to fetch all of it.
     #[inline(never)]
     fn add_fetches(&mut self, op: Outline<'_>, keyspace: &Keyspace) -> u64 {
         let ((keys, sum), mut may_fetch) = (&mut self.fetched, false);
@@ -177,8 +184,8 @@ impl Forecast {
     }
 }
 
-/// § An index keeps the old version of a document until the op is applied, so apply cannot wait for it to let go. The
-/// copy is part of the op's own bound instead.
+/// § An index keeps the old version of a document until the op is applied, so apply cannot wait for the index to
+/// release that version. The document's copy is part of the op's own bound instead.
 #[inline(never)]
 fn document_copy_bytes(op: Outline<'_>, keyspace: &Keyspace) -> u64 {
     let may_copy_much = op.body.len() > FEW_FIELDS_BYTES_MAX || op.extent() == Some(Extent::Search);
@@ -197,7 +204,8 @@ fn of_words(op: Outline<'_>, stored: u64, copied: u64) -> WorstCase {
     WorstCase { logged_bytes: op.body.len() as u64, ..worst_case }
 }
 
-/// A word that is longer than any key is a value, and stays in the memory of its entry.
+/// Leaves long values out of `kept_bytes`. An argument that is longer than any key is a value, and shares the memory of
+/// its log entry.
 #[inline]
 fn without_shared_strings(op: Outline<'_>, worst_case: WorstCase) -> WorstCase {
     if op.body.len() <= KEY_BYTES_MAX {
@@ -207,7 +215,7 @@ fn without_shared_strings(op: Outline<'_>, worst_case: WorstCase) -> WorstCase {
     WorstCase { kept_bytes: worst_case.kept_bytes - shared_bytes as u64, ..worst_case }
 }
 
-/// The new element is built from the old one, and then stored. It may go to the second key.
+/// The new element is built from the old one, and then stored. It may be stored under the second key.
 fn element_worst_case(mut args: Argv<'_>, sizing: &mut Sizing<'_>) -> Option<WorstCase> {
     let bytes = sizing.element_bytes_max(args.next()?);
     sizing.grow(args.next()?, Size { bytes, len: 1 });

@@ -18,7 +18,7 @@ use crate::table;
 /// What a new key may take beyond the body of its op: its record, and the allocator's rounding.
 const KEY_OVERHEAD_BYTES: u64 = 32;
 
-/// A smaller SET counts as a new key. Looking its key up would cost more than the room that is then made too early.
+/// A smaller SET counts as a new key. Looking its key up would cost more than freeing its memory too early does.
 const LOOKED_UP_BYTES_MIN: usize = 16 << 10;
 
 /// By op code: whether its command is refused when memory is full.

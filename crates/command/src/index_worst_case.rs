@@ -57,7 +57,8 @@ pub(super) fn entry_bytes(op: Outline<'_>, keyspace: &Keyspace, precision: Preci
     (schemas.iter().filter(|one| one.key_type == key_type).map(of_index).sum::<usize>() as u64).min(UNBOUNDED)
 }
 
-/// The entries of a value that the op brings under a key as a whole. `sizing` has the op's notes, and `own` its peak.
+/// The entries of a value that the op brings under a key as a whole. `sizing` has the op's notes, and `own` its worst
+/// case.
 #[inline(never)]
 pub(super) fn whole_value_bytes(op: Outline<'_>, sizing: &Sizing<'_>, own: WorstCase) -> u64 {
     let (name, word) = (name_of(op), |position| op.words().nth(position).unwrap_or_default());

@@ -1,8 +1,8 @@
 //! Estimates the replies of writes that answer with elements, as pops, SORT and XAUTOCLAIM do.
 //!
 //! A pipeline of them can ask for far more than is stored, and their replies are built at apply, where they cannot wait
-//! for the client. The connection therefore ends its batch by this estimate, and takes a grant for it before the
-//! writes are proposed. GETDEL and its kind need none, since a reply shares a long string.
+//! for the client. The connection therefore ends its batch by this estimate, and reserves that much memory before the
+//! writes are proposed. GETDEL and its kind need no reservation, since a reply shares a long string.
 
 use kvorum_keyspace::types::list::{End, List};
 use kvorum_keyspace::types::stream::Stream;

@@ -19,7 +19,7 @@ use crate::store::Keyspace;
 
 /// The most memory that untaken changes may hold: about a million events on short keys.
 pub const JOURNAL_BYTES_MAX: usize = 64 << 20;
-/// The room for changes that is kept between ops.
+/// The capacity of the list of changes that is kept between ops.
 const KEPT_CHANGES_MAX: usize = 1024;
 
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -62,8 +62,8 @@ impl Scratch {
         }
     }
 
-    /// § An op must follow the same links on the copy as on the source; see `links.rs`. Its peak must include
-    /// the same fetches.
+    /// § An op must follow the same links on the copy as on the source; see `links.rs`. The op's worst case must
+    /// include the same fetches.
     #[doc(hidden)]
     pub fn link_like(&self, source: &Keyspace) {
         self.keyspace.is_copy_of_part.store(!source.links_across_slots(), Relaxed);

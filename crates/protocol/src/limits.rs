@@ -22,8 +22,8 @@ pub const NUMBER_LINE_BYTES_MAX_UNAUTHENTICATED: usize = 64;
 pub const LINE_BYTES_MAX: usize = 64 * 1024;
 /// One request, line breaks and announced lengths included: offsets of words are 32 bits wide.
 pub const REQUEST_BYTES_MAX: usize = u32::MAX as usize;
-/// Room for words that a reader and its `Requests` keep between turns; more is given back, or one huge MSET would cost
-/// its connection 8 MiB for ever.
+/// The capacity, in words, that a reader and its `Requests` keep between turns; more is given back, or one huge MSET
+/// would cost its connection 8 MiB for ever.
 pub const KEPT_WORD_COUNT_MAX: usize = 16 * 1024;
 /// The most words, keys or channels that a worker handles in one step. Each takes up to a microsecond.
 pub const WORKER_WORD_COUNT_MAX: usize = 16 * 1024;

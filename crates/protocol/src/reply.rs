@@ -54,7 +54,8 @@ struct Large {
 }
 
 /// § A large value is not copied while its bucket is locked: it is kept by reference count until `fill_in` or
-/// [`Replies::append_to`], which the caller runs when the lock is gone, and a connection when there is room for it.
+/// [`Replies::append_to`], which the caller runs when the lock is gone, and a connection when its buffer has space for
+/// the value.
 #[derive(Debug, Default)]
 pub struct Reply {
     buffer: BytesMut,
@@ -80,7 +81,7 @@ enum Limit {
 
 /// Counts a reply's memory while it is built. The budget of clients implements this from a higher layer.
 pub trait ReplyMeter: std::fmt::Debug + Send + Sync {
-    /// Asks for bytes that are about to be used. This may block until there is room. False if there is none.
+    /// Asks for bytes that are about to be used. This may block until memory is free. False if the memory is refused.
     fn add(&self, bytes: usize) -> bool;
 
     /// The capacity for a buffer that has to grow to `bytes`. It takes memory only as it is filled.
@@ -176,7 +177,7 @@ impl Replies {
     }
 }
 
-/// The number of bytes that there was room for.
+/// Returns the number of bytes that fit into the `available` space.
 fn put_some(out: &mut BytesMut, bytes: &[u8], available: &mut usize) -> usize {
     let count = bytes.len().min(*available);
     out.put_slice(&bytes[..count]);
@@ -301,7 +302,7 @@ impl Reply {
         let mut large = self.large.split_off(kept);
         self.large_bytes -= large.iter().map(|large| large.value.len()).sum::<usize>();
         large.iter_mut().for_each(|large| large.at -= start);
-        // A copy of a few bytes leaves the buffer its room.
+        // Copying the few bytes lets the buffer keep its capacity.
         let bytes = BytesMut::from(&self.buffer[start..]);
         self.buffer.truncate(start);
         Replies { bytes, large }
@@ -345,7 +346,7 @@ impl Reply {
         self.buffer
     }
 
-    /// Makes room for replies of `bytes` and a header, so that the buffer does not grow in small steps.
+    /// Reserves buffer space for replies of `bytes` and a header, so that the buffer does not grow in small steps.
     #[doc(hidden)]
     pub fn reserve(&mut self, bytes: usize) {
         self.buffer.reserve(bytes + 16);

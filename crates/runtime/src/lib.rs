@@ -10,7 +10,7 @@
 //! | `metrics` | the names and handles of all metrics |
 //! | `workers`, `task` | worker threads; starting tasks, and measuring how long each keeps its worker |
 //! | `meter` | the allocator that counts each thread's bytes |
-//! | `ledger` | the node's memory limit, and the grants that are taken from it |
+//! | `ledger` | the node's memory limit, and the reservations that are taken from it |
 //!
 //! This crate is a part of Kvorum and promises no stable interface. Other programs use the crate `kvorum`.
 

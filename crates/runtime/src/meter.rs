@@ -1,10 +1,10 @@
 //! The meter: an allocator that counts each thread's bytes. Hot path.
 //!
 //! § Only the binary and the tests install it, because a program that uses the library has its own allocator. Without
-//! the meter every [`Span`] reads 0, and the declared bounds decide alone.
+//! the meter every [`Span`] reads 0, and only the declared worst cases limit memory.
 //!
-//! The meter sees requested sizes. It knows nothing of size classes, of gaps or of frees on other threads, so it only
-//! decides when to ask the ledger (`ledger/metered.rs`).
+//! The meter sees requested sizes. It knows nothing of size classes, of fragmentation or of frees on other threads, so
+//! it only decides when to ask the ledger (`ledger/metered.rs`).
 
 #![allow(unsafe_code, reason = "an allocator cannot be written without it")]
 
@@ -25,10 +25,10 @@ thread_local! {
     static PEAK_BYTES: Cell<i64> = const { Cell::new(0) };
 }
 
-/// One thread's work from some moment on.
+/// Measures one thread's net allocations from the moment of [`Span::begin`].
 ///
-/// § A span crosses no `await`, since the worker's other tasks would count too. clippy.toml refuses a task that
-/// holds one there. The type is `Send` because the public `Evaluation` contains it.
+/// § A span must not be held across an `await`, since the allocations of the worker's other tasks would count too.
+/// clippy.toml enforces this. The type is `Send` because the public `Evaluation` contains it.
 #[derive(Debug)]
 pub struct Span {
     start_bytes: i64,
@@ -128,7 +128,8 @@ unsafe impl<A: GlobalAlloc> GlobalAlloc for Metered<A> {
         unsafe { self.0.dealloc(pointer, layout) }
     }
 
-    /// A buffer that doubles is resident twice while it is copied, which is its new size.
+    /// Only the new size counts. That also covers a buffer that doubles: while it is copied, its old content is
+    /// resident twice, which equals the new size.
     #[inline]
     unsafe fn realloc(&self, pointer: *mut u8, layout: Layout, new_size: usize) -> *mut u8 {
         // SAFETY: as above.

@@ -116,7 +116,7 @@ pub enum Bug {
     /// A string leaves memory although its write has failed.
     StubBeforeItsWrite,
     ColdChecksumIsIgnored,
-    /// A write's peak leaves out the strings that only a follower has to fetch.
+    /// A write's worst case leaves out the strings that only a follower has to fetch.
     PeakWithoutFetch,
     /// A standby logs the source's ops and its cursor in two entries.
     BatchAppliedTwice,

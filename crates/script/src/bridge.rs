@@ -42,8 +42,9 @@ pub struct Bridge {
     is_resp3: AtomicBool,
     work: AtomicUsize,
     memory_bytes: AtomicUsize,
-    /// The largest heap that the run's limit allows, and the largest that the host has room for now.
+    /// The largest heap that the run's limit allows.
     ceiling_bytes: AtomicUsize,
+    /// The largest heap that the host has memory for now.
     heap_bytes_max: AtomicUsize,
     /// The heap after the last collection.
     live_bytes: AtomicUsize,
@@ -98,7 +99,7 @@ impl Bridge {
         outcome
     }
 
-    /// Stops the run unless a heap of `heap_bytes` has room for `bytes` more.
+    /// Stops the run unless a heap of `heap_bytes` may grow by `bytes`.
     pub fn check_heap(&self, heap_bytes: usize, bytes: usize) -> mlua::Result<()> {
         let wanted_bytes = heap_bytes.saturating_add(bytes);
         if wanted_bytes > self.heap_bytes_max.load(Relaxed) && wanted_bytes <= self.ceiling_bytes.load(Relaxed) {
@@ -121,7 +122,7 @@ impl Bridge {
     pub(crate) fn tick(&self, stack: &mut Stack<'_>) -> mlua::Result<()> {
         let heap_bytes = stack.heap_bytes();
         self.follow_reservation(heap_bytes, 0)?;
-        // Lua 5.1 does not collect when an allocation fails, so collect whenever half of the remaining room is used.
+        // Lua 5.1 does not collect when an allocation fails, so collect whenever half of the remaining memory is used.
         if heap_bytes > self.collect_at_bytes.load(Relaxed) {
             stack.collect_garbage();
             self.follow_reservation(stack.heap_bytes(), 0)?;
@@ -136,7 +137,7 @@ impl Bridge {
         self.collect_at_bytes.store(live_bytes.midpoint(self.heap_bytes_max.load(Relaxed)), Relaxed);
     }
 
-    /// § Makes Lua's own limit follow the room that the host has reserved, because one instruction can allocate any
+    /// § Makes Lua's own limit follow the memory that the host has reserved, because one instruction can allocate any
     /// amount. The script is about to need `bytes`.
     #[inline]
     fn follow_reservation(&self, heap_bytes: usize, bytes: usize) -> mlua::Result<()> {

@@ -55,7 +55,7 @@ impl Cache {
         Some(Arc::clone(&entry.script))
     }
 
-    /// If pinned scripts leave no room, SCRIPT LOAD fails and EVAL gets its script back uncached.
+    /// If pinned scripts fill the cache, SCRIPT LOAD fails and EVAL gets its script back uncached.
     pub fn insert(
         &mut self,
         sha: Sha,

@@ -22,7 +22,7 @@ const IDLE_INTERPRETERS_MAX: usize = 16;
 /// A larger heap takes too long to collect or to free on a worker.
 const LIGHT_HEAP_BYTES_MAX: usize = 8 << 20;
 /// The cache and the idle interpreters may each take this part of the node's memory limit. They last, so they count as
-/// overhead and take no grant.
+/// overhead and need no reservation.
 const LIMIT_PART: u64 = 32;
 
 /// Tells which version of Redis the node announces now.

@@ -198,7 +198,7 @@ impl<'a> Stack<'a> {
     pub(crate) fn argument(&self, position: usize) -> mlua::Result<Value<'_>> {
         let Some(slot) = self.slot_of(position) else { return Ok(Value::Nil) };
         self.reserve(READ_SLOTS)?;
-        // SAFETY: the slot holds an argument, and there is room.
+        // SAFETY: the slot holds an argument, and the stack has free slots.
         Ok(unsafe { self.read(slot) })
     }
 
@@ -248,7 +248,7 @@ impl<'a> Stack<'a> {
     pub(crate) fn apply(&mut self, steps: &[Step<'_>]) -> mlua::Result<()> {
         let state = self.state;
         // SAFETY: no table is being read. Two slots are reserved, and numbers and booleans need no allocation. `replay`
-        // gets the results and `steps`, and returns the new results and three values that only make room.
+        // gets the results and `steps`, and returns the new results and three values that only make the stack grow.
         unsafe {
             ffi::lua_settop(state, self.results_end);
             self.reserve(2)?;
@@ -339,7 +339,7 @@ impl<'a> Stack<'a> {
 
     /// Takes over the table that the caller has pushed. One slot must be free.
     unsafe fn open_table(&self) -> Value<'_> {
-        // SAFETY: the caller has made room.
+        // SAFETY: the caller has reserved a stack slot.
         unsafe {
             ffi::lua_pushnil(self.state);
             Value::Table(Table { stack: self, slot: ffi::lua_gettop(self.state) - 1 })
@@ -357,7 +357,7 @@ impl<'s> Table<'s> {
     pub(crate) fn element(&self, index: usize) -> mlua::Result<Value<'s>> {
         let Ok(index) = c_int::try_from(index) else { return Ok(Value::Nil) };
         self.stack.reserve(READ_SLOTS)?;
-        // SAFETY: the slot holds the table, and there is room.
+        // SAFETY: the slot holds the table, and the stack has free slots.
         unsafe {
             ffi::lua_rawgeti_(self.stack.state, self.slot, index);
             Ok(self.stack.pop())
@@ -369,7 +369,7 @@ impl<'s> Table<'s> {
     pub(crate) fn field(&self, name: &'static str) -> mlua::Result<Value<'s>> {
         let index = NAMES.iter().position(|known| *known == name).expect("the name is listed");
         self.stack.reserve(READ_SLOTS)?;
-        // SAFETY: the slot holds the table, and there is room.
+        // SAFETY: the slot holds the table, and the stack has free slots.
         unsafe {
             ffi::lua_rawgeti_(self.stack.state, LUA_REGISTRYINDEX, FIRST_NAME - index as c_int);
             ffi::lua_rawget_(self.stack.state, self.slot);
@@ -379,7 +379,7 @@ impl<'s> Table<'s> {
 
     pub(crate) fn metatable(&self) -> mlua::Result<Value<'s>> {
         self.stack.reserve(READ_SLOTS)?;
-        // SAFETY: the slot holds the table, and there is room.
+        // SAFETY: the slot holds the table, and the stack has free slots.
         unsafe {
             Ok(if ffi::lua_getmetatable(self.stack.state, self.slot) == 0 { Value::Nil } else { self.stack.pop() })
         }
@@ -389,7 +389,8 @@ impl<'s> Table<'s> {
     pub(crate) fn next_entry(&self) -> mlua::Result<Option<(Value<'s>, Value<'s>)>> {
         let (state, key_slot) = (self.stack.state, self.slot + 1);
         self.stack.reserve(READ_SLOTS)?;
-        // SAFETY: there is room. `lua_next` raises no error, as its key is nil or came from this unchanged table.
+        // SAFETY: the stack has free slots. `lua_next` raises no error, as its key is nil or came from this unchanged
+        // table.
         unsafe {
             ffi::lua_pushvalue(state, key_slot);
             if ffi::lua_next(state, self.slot) == 0 {

@@ -25,7 +25,7 @@ pub enum SearchError {
     Timeout,
     #[error("Limit exceeded: at most {max} {what}")]
     Limit { what: &'static str, max: usize },
-    /// Never sent to a client: the query is repeated with more room. The number is an estimate.
+    /// Never sent to a client: the query is repeated with more memory. The number is an estimate.
     #[error("The results need {0} bytes")]
     NeedsMemory(usize),
     /// Never sent to a client: the query is repeated when the fields that FT.ALTER has added are filled.

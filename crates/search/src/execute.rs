@@ -66,7 +66,8 @@ impl<C: Content> Index<C> {
     }
 
     /// The encoded part of the documents in `slots`. The request must have been parsed with this index's definition.
-    /// `note` gets the key of each row. Fails with [`SearchError::NeedsMemory`] as soon as the rows exceed `available_bytes`.
+    /// `note` gets the key of each row. Fails with [`SearchError::NeedsMemory`] as soon as the rows exceed
+    /// `available_bytes`.
     pub fn search_within(
         &self,
         available_bytes: usize,
@@ -117,8 +118,8 @@ impl<C: Content> Index<C> {
         Ok(part.finish())
     }
 
-    /// Hands each match in `slots` to `visit`, in any order, and returns their number. The request has no KNN
-    /// clause. If `visit` needs more room, the error has an estimate for all matches.
+    /// Hands each match in `slots` to `visit`, in any order, and returns their number. The request has no KNN clause.
+    /// If `visit` needs more memory, the error has an estimate for all matches.
     pub(super) fn scan(
         &self,
         request: &Request,
@@ -210,7 +211,8 @@ impl<'a, C: Content> Evaluation<'a, C> {
         let compare = |one: &Candidate<'_>, other: &Candidate<'_>| order.compare(&one.rank(), &other.rank());
         let listed_max = count + (count / 4).max(SPARE_CANDIDATES_MIN);
         let capacity = listed_max.min(ids.len() as usize);
-        // The least spare room is small and the same for every query, so a short page works on a full node.
+        // The minimum spare capacity is not counted, since it is small and the same for every query. So a short page
+        // works on a full node.
         self.meter.budget.memory.spend(capacity.min(count + count / 4) * size_of::<Candidate<'_>>())?;
         let mut best: Vec<Candidate<'a>> = Vec::with_capacity(capacity);
         // Once pruned, `best[count - 1]` is the worst candidate that can still be a row.

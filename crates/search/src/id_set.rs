@@ -85,7 +85,7 @@ impl IdSet {
                 let removed = usize::from(many.ids.remove(id));
                 many.count -= removed;
                 many.removals += removed;
-                // A bitmap never shrinks its allocations, but its clone has no spare room.
+                // A bitmap never shrinks its allocations, but its clone has no spare capacity.
                 if many.removals > many.count / 4 {
                     *self = Self::of(many.ids.clone());
                 }

@@ -58,8 +58,8 @@ pub(super) const fn heap_bytes(size: usize) -> usize {
     (size + size / 8).next_multiple_of(16)
 }
 
-/// A B-tree of `count` entries of type `T`. A node has room for 11 entries, and ascending insertions leave 6 in it.
-/// An emptied tree keeps its root.
+/// A B-tree of `count` entries of type `T`. A node has a capacity of 11 entries, and ascending insertions leave 6 in
+/// it. An emptied tree keeps its root.
 pub(super) const fn tree_bytes<T>(count: usize) -> usize {
     (count + 6) * (2 * size_of::<T>() + 6)
 }

@@ -13,18 +13,19 @@ use tokio::time::Instant;
 
 use crate::node::resident::policy::Pace;
 
-/// How long `advance` works and rests before it returns.
+/// How long one call of `advance` lasts, including its rests.
 const STINT: Duration = Duration::from_millis(100);
-/// The longest that a worker's other tasks wait. Both are well below the heartbeat interval.
+/// The longest that a gentle pass keeps a worker's other tasks waiting. It is well below the heartbeat interval.
 const GENTLE_WORK_MAX: Duration = Duration::from_millis(1);
+/// The longest that an urgent pass keeps a worker's other tasks waiting. It is also well below the heartbeat interval.
 const URGENT_WORK_MAX: Duration = Duration::from_millis(20);
-/// The charge is measured whenever this much has moved.
+/// A pass measures the charge each time it has moved this many bytes, to see whether it must stop.
 const MEASURED_BYTES: u64 = 1 << 20;
 
 pub struct Pass {
     pub pace_if_pressed: Pace,
     pub freed_bytes_before: u64,
-    /// The groups that are left in this walk; the cursor is in the last.
+    /// The groups that this walk over the keys has yet to finish. The cursor points into the last group of the list.
     groups: Vec<GroupId>,
     progress: Progress,
     began: Instant,
@@ -32,20 +33,20 @@ pub struct Pass {
 
 pub enum Outcome {
     Completed,
-    /// It has moved records, and has then run out of memory.
+    /// The pass moved some records, and then ran out of memory.
     CutShort,
     NotBegun,
 }
 
-/// What goes to a group's worker for a stint.
+/// The state of a pass, which is handed to a group's worker for each stint.
 struct Progress {
     cursor: DefragmentCursor,
     relocation: Relocation,
     /// § Moving a record takes memory before it returns any. The pass ends if the charge stays above this.
     charge_bytes_max: u64,
-    /// By how much more its own work may raise the charge, before the pass is divided; see `relocation.rs`.
+    /// How much further the pass's own work may raise the charge before the pass is divided; see `relocation.rs`.
     growth_bytes: i64,
-    /// When it last stopped working.
+    /// When the pass last stopped working.
     paused: Instant,
 }
 
@@ -57,7 +58,7 @@ impl Pass {
         Self { pace_if_pressed, freed_bytes_before, groups: group_ids(local), progress, began: Instant::now() }
     }
 
-    /// For a pass that is over.
+    /// How the pass has ended. Call this only after `advance` has returned false.
     pub fn outcome(&self) -> Outcome {
         match (self.groups.is_empty(), self.progress.relocation.moved_bytes()) {
             (true, _) => Outcome::Completed,
@@ -66,7 +67,7 @@ impl Pass {
         }
     }
 
-    /// False when the pass is over.
+    /// Defragments for about one `STINT`. Returns false when the pass is over.
     pub async fn advance(&mut self, local: &LocalNode, pace: Pace) -> bool {
         let (ends, progress) = (Instant::now() + STINT, &mut self.progress);
         let charge_bytes = local.control.replicas.ledger().measure().charge_bytes;
@@ -74,7 +75,7 @@ impl Pass {
         if progress.growth_bytes < 0 {
             // A pass is divided only once.
             progress.growth_bytes = i64::MAX / 2;
-            // The other half is for the writes meanwhile.
+            // The pass takes half of the available memory, and leaves the other half to concurrent writes.
             if progress.relocation.divide(charge_bytes, available_bytes / 2) {
                 (self.groups, progress.cursor) = (group_ids(local), DefragmentCursor::default());
             }
@@ -95,7 +96,7 @@ impl Pass {
         false
     }
 
-    /// False when the group is done, or gone.
+    /// Defragments one group on its worker until `ends`. Returns false when the group is done, or no longer exists.
     async fn advance_in(&mut self, local: &LocalNode, id: GroupId, pace: Pace, ends: Instant) -> bool {
         let Some(group) = local.control.replicas.group(id) else { return false };
         let (mut progress, runtime) = (std::mem::take(&mut self.progress), group.runtime.clone());
@@ -112,7 +113,7 @@ impl Pass {
         };
         let mut task = JoinSet::new();
         task.start_on(stint, &runtime);
-        // It fails only when the worker is stopping.
+        // The task fails only when the worker is stopping.
         let Some(Ok((goes_on, progress))) = task.join_next().await else { return false };
         self.progress = progress;
         goes_on
@@ -155,8 +156,9 @@ fn group_ids(local: &LocalNode) -> Vec<GroupId> {
     local.control.replicas.groups().iter().map(|group| group.id()).collect()
 }
 
-/// A gentle pass takes at most a fifth of a worker. An urgent one takes three quarters, also when apply has kept the
-/// worker for long: one large value can evict thousands of small ones, and the pass must not fall behind that.
+/// How long to work after a rest of `rested`. A gentle pass takes at most a fifth of a worker's time. An urgent pass
+/// takes three quarters, even when apply has kept the worker busy for long: one large value can evict thousands of
+/// small ones, and the pass must keep up with the fragmentation that this causes.
 fn work_time(pace: Pace, rested: Duration) -> Duration {
     match pace {
         Pace::Gentle => (rested / 4).min(GENTLE_WORK_MAX),

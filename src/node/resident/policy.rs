@@ -1,34 +1,40 @@
 //! When a node returns free memory and when it defragments, decided from its resident size and the size of its data.
 //!
 //! The allocator does not say how full its pages are. The *excess*, resident bytes less data bytes, also counts buffers
-//! that come and go, so it alone would start useless passes. Holes stay only where freed records are not replaced by
-//! records of the same size, and that shows in the data: its bytes or its keys fall, as when large values evict small
-//! ones.
+//! that come and go, so going by the excess alone would start useless passes. Fragmentation lasts only where freed
+//! records are not replaced by records of the same size. That shows in the data, which is then *reshaped*: its size or
+//! its number of keys falls, as when large values evict small ones.
 
 use std::time::Duration;
 
 use kvorum_runtime::ledger::{Balance, Part, signed};
 use tokio::time::Instant;
 
-/// An excess above this, plus a tenth of the data, is urgent.
+/// The node is *pressed* when its excess is above this plus a tenth of the data. It then returns free memory even while
+/// it is busy, and defragments reshaped data urgently.
 const PRESSED_BYTES: u64 = 48 << 20;
-/// Less than this, plus `GAIN_PART` of the data, is not worth a pass.
+/// A gentle pass runs only if it may gain more than this plus the data's size divided by `GAIN_PART`.
 const GAIN_BYTES_MIN: u64 = 2 << 20;
+/// Makes the least gain of a gentle pass grow with the data; see `GAIN_BYTES_MIN`.
 const GAIN_PART: u64 = 16;
-/// The data has changed its shape when its bytes or its keys have fallen by this part.
+/// The data counts as reshaped, and so may be worth another pass, once its size or its number of keys has fallen by
+/// more than its highest value divided by this.
 const RESHAPED_PART: u64 = 32;
-/// Between two gentle passes, if the data has changed its shape and if only the excess has grown.
+/// The least time from the last pass to a gentle one, if the data is reshaped.
 const RESHAPED_PAUSE: Duration = Duration::from_secs(3);
+/// The least time from the last pass to a gentle one, if only the excess has grown.
 const GROWN_PAUSE: Duration = Duration::from_secs(20);
-/// Between two urgent passes during a transfer, which may share what they would move.
+/// The least time between two passes for lack of memory during a transfer. The transfer may share the records, and a
+/// pass cannot move shared records.
 const TRANSFER_PAUSE: Duration = Duration::from_millis(250);
-/// Gaps of this part of the working room are closed when memory is short, and of that part when an asker starves.
+/// When memory is short, a pass runs if the fragmentation exceeds the working memory divided by this.
 const FRAGMENTED_PART: u64 = 4;
+/// Replaces `FRAGMENTED_PART` when a caller has waited long for memory; see `Policy::needs_pass`.
 const STARVING_FRAGMENTED_PART: u64 = 32;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Reading {
-    /// Without the program's own file. 0 where the system does not say.
+    /// The resident size, without the pages of the program's own file. 0 where the system does not say.
     pub resident_bytes: u64,
     pub data_bytes: u64,
     pub keys: u64,
@@ -43,17 +49,21 @@ pub enum Pace {
 
 #[derive(Debug)]
 pub struct Policy {
-    /// The excess of the node without data, and the lowest excess since the last pass.
+    /// The lowest excess so far, which stands for the excess of the node without data.
     fixed_bytes: u64,
+    /// The lowest excess since the last pass.
     excess_bytes_min: u64,
-    /// The most data and the most keys since the last pass began.
+    /// The data's largest size since the last pass began.
     data_bytes_max: u64,
+    /// The largest number of keys since the last pass began.
     keys_max: u64,
+    /// When the last pass ended.
     passed: Instant,
-    /// The reading of the last `has_settled`, and how many checks since have found the same data.
+    /// The reading at the last call of `has_settled`.
     checked: Reading,
+    /// How many calls of `has_settled` in a row have found the node quiet.
     quiet_checks: u32,
-    /// The size of the data when a pass was last cut short, unless one has got through since.
+    /// The size of the data when a pass was last cut short, or `None` if a pass has completed since.
     cut_short_bytes: Option<u64>,
 }
 
@@ -82,8 +92,8 @@ impl Policy {
         reading.excess_bytes() > PRESSED_BYTES + reading.data_bytes / 10
     }
 
-    /// Whether the node has become quiet and may have free memory. The allocator returns pages by itself only in the
-    /// course of allocating. Buffers are freed some seconds late, so this is true again at doubling intervals.
+    /// Whether the node has become quiet and may have free memory. The allocator returns pages by itself only while it
+    /// allocates. Buffers are freed some seconds late, so this returns true again at doubling intervals.
     pub fn has_settled(&mut self, reading: Reading) -> bool {
         let before = std::mem::replace(&mut self.checked, reading);
         let is_quiet = (before.data_bytes, before.keys) == (reading.data_bytes, reading.keys)
@@ -114,10 +124,11 @@ impl Policy {
         is_wanted.then_some(Pace::Gentle)
     }
 
-    /// Whether the gaps are what makes memory short, now that the free pages are returned.
+    /// Whether memory is short because of fragmentation. The caller has returned the free pages already.
     ///
-    /// § A cache evicts for a request until half of the working room is left. The log and the margin of the clients
-    /// take much of that half, so even small gaps can keep the request waiting for good: it `is_starved`.
+    /// § A cache evicts for a request only until the request fits with half of the working memory left. The log and the
+    /// clients' margin take much of that half, so even slight fragmentation can keep the request waiting for ever.
+    /// `is_starved` reports such a wait, and lowers the threshold.
     pub fn needs_pass(&self, balance: &Balance, is_awaited: bool, is_starved: bool, now: Instant) -> bool {
         let fragmented_bytes_max =
             balance.working_bytes / if is_starved { STARVING_FRAGMENTED_PART } else { FRAGMENTED_PART };
@@ -125,17 +136,18 @@ impl Policy {
         is_short(balance, is_awaited) && balance.fragmented_bytes > fragmented_bytes_max && !is_pausing
     }
 
-    /// The charge at which a pass that begins now has to end. It may take half of the reserve, or half of what is left.
+    /// The charge at which a pass that begins now has to end. The pass may use half of the reserve, or half of the
+    /// memory that is left below the limit if that is more.
     ///
-    /// § The last quarter of the reserve is not for passes, or several that are cut short in turn would take the node
-    /// to its limit. If the charge is there already, a pass may go on while it adds nothing. That is tried again only
-    /// when the data has shrunk.
+    /// § Passes never use the last quarter of the reserve. Otherwise several passes in a row that are cut short would
+    /// take the node to its limit. If the charge has reached that quarter already, a pass may run as long as it does
+    /// not raise the charge. After a pass was cut short, that is tried again only when the data has shrunk.
     pub fn charge_bytes_max(&self, balance: &Balance, reading: Reading) -> u64 {
         let Balance { limit_bytes, reserve_bytes, charge_bytes, .. } = *balance;
         let bytes = (limit_bytes - reserve_bytes / 2).max(charge_bytes.midpoint(limit_bytes));
         let bytes = bytes.min(limit_bytes - reserve_bytes / 4);
         let has_failed = self.cut_short_bytes.is_some_and(|then| reading.data_bytes > then - then / RESHAPED_PART);
-        // A node that lives above its limit has none that the kernel enforces.
+        // If the node is running above its limit, the kernel does not enforce that limit, so a pass may always try.
         if has_failed && charge_bytes <= limit_bytes { bytes } else { bytes.max(charge_bytes) }
     }
 

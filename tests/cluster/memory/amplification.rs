@@ -100,7 +100,7 @@ fn deferred_commands_run_once_and_in_order_at_any_node() {
     for node in &cluster.nodes {
         let mut connection = node.connect();
         run(&mut connection, "FLUSHALL; SETRANGE v 5999999 x");
-        // Each copy passes the limit, and the delete behind it makes room again.
+        // Each copy passes the limit, and the delete after it frees the memory again.
         for (template, width) in
             [("COPY v c; STRLEN c; DEL c; INCR a", 4), ("COPY v c; STRLEN c; DEL c; INCR b; PING", 5)]
         {

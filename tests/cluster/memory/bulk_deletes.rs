@@ -113,7 +113,8 @@ fn a_script_that_is_sent_to_a_follower_deletes_keys_by_a_pattern_from_a_full_cac
     check_flush_by_pattern(3, LIMIT_MIB);
 }
 
-/// Other threads have applied the large requests, so the defragmentation that follows cannot reuse their gaps at once.
+/// Other threads have applied the large requests, so the defragmentation that follows cannot reuse the free blocks in
+/// those threads' pages at once.
 #[test]
 #[ignore = "long"]
 fn a_script_deletes_keys_by_a_pattern_from_a_large_cache_during_its_defragmentation() {
@@ -285,7 +286,7 @@ fn check_large_transaction(node_count: usize) {
     let mut cluster = start(node_count, LIMIT_MIB, "allkeys-lru");
     let (leader, value) = (&cluster.nodes[0], "v".repeat(4096));
     let client = &mut connect(leader);
-    // Each round leaves other gaps for the next.
+    // Each round leaves different fragmentation for the next.
     for round in 0..4 {
         let filled_at = info(leader, "evicted_keys");
         let pair = |number: usize| format!("old:{round}:{number} {value}");

@@ -221,7 +221,7 @@ fn a_full_leader_refuses_a_large_call_that_an_earlier_release_has_not_announced(
     let requests = [&["SREM", "k", &word][..], &["EVAL", "return 0", "1", "k", &word]];
     fill(node);
     for reply in requests.map(|words| call(client, words)) {
-        // A call without room even to arrive is cut off, until its origin gives up.
+        // A call that finds no free memory even to be received is cut off, until its origin gives up.
         assert!(reply == NO_MEMORY || reply.starts_with("CLUSTERDOWN"), "{reply}");
     }
     assert_eq!(call(client, &["SREM", "k", &word[..200_000]]), "0");

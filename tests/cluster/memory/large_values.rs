@@ -21,7 +21,8 @@ fn neither_the_other_values_of_an_mset_nor_the_log_keep_a_removed_value() {
     assert!(key_count > 400, "only {key_count} keys are left");
 
     assert_eq!(call(node, &["SET", "large", &"v".repeat(10 << 20)]), "OK");
-    // Some of these requests fit the room that the last one has left, and only their writes need an eviction.
+    // Some of these requests fit the free memory that the last request has left, and only their writes need an
+    // eviction.
     for mib in [12, 14, 16, 18] {
         call(node, &["DEL", "large"]);
         eventually(LONG_WAIT, || "the log drops the entry".to_owned(), || figure(node, "memory_log") < 4 << 20);

@@ -64,7 +64,7 @@ fn a_full_cache_evicts_for_a_wide_wait() {
     check_within_limit(node);
 }
 
-/// The cache waits for room as if it could evict, and would answer OOM long after these timeouts.
+/// The cache waits for free memory as if it could evict, and would answer OOM long after these timeouts.
 #[test]
 #[ignore = "long"]
 fn a_wait_that_finds_no_memory_ends_at_its_timeout_with_what_is_there() {

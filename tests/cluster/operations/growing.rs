@@ -595,7 +595,7 @@ fn a_fourth_node_relieves_a_full_store_without_rests_however_busy_it_is() {
             }
         });
         cluster.nodes[index].start();
-        // More data than one batch of slots makes room for, and then no refusal.
+        // More data than moving one batch of slots frees memory for, and then no refusal.
         let mut stored_count = 0;
         let is_relieved = holds_within(LIMIT, || {
             let count = count_stored();

@@ -293,7 +293,7 @@ fn a_change_that_a_full_queue_loses_drops_the_cache() {
         value.map_or(0.0, |value| value.parse::<f64>().unwrap())
     };
     let before = dropped();
-    // The queue takes 128 MiB. These leave room for the small records, but not for the key.
+    // The queue takes 128 MiB. These messages leave space in it for the small records, but not for the key.
     let (message, key) = ("m".repeat(1 << 20), "k".repeat(2 << 20));
     for _ in 0..127 {
         assert_eq!(writer.call(&["PUBLISH", "c", &message]).unwrap().text(), "0");

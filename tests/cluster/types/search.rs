@@ -215,7 +215,7 @@ fn large_values_and_large_results_arrive_whole() {
     let cluster = three_groups(PLAIN);
     let client = &mut connect(&cluster.nodes[0]);
     check(client, &[(CREATE, "OK")]);
-    // Each group has more than a query's first room.
+    // Each group has more rows than fit in the memory that a query gets at first.
     let (count, value) = (120, "v".repeat(40_000));
     for number in 0..count {
         client.call(&["HSET", &format!("d:{number}"), "t", "x", "v", &value]).unwrap();

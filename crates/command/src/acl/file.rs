@@ -19,7 +19,7 @@ use super::error::{FileError, Mistake, RuleError};
 use super::user::{User, check_name, split_words};
 use crate::WireError;
 
-/// Leaves room for comments.
+/// Larger than the limit on the users themselves, to allow for comments.
 const FILE_BYTES_MAX: u64 = 4 * USERS_BYTES_MAX as u64;
 
 #[derive(Debug, Clone, Default)]

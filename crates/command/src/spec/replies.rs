@@ -25,7 +25,7 @@ pub fn check_reply_size(reply: &Reply, more: usize) -> Result<(), WireError> {
 }
 
 /// An error if the node has no memory for `bytes` of scratch. § A read calls this before it allocates in proportion to
-/// a value. A write has declared its peak instead, and passes [`Reply::discard`], which admits everything.
+/// a value. A write has declared its worst case instead, and passes [`Reply::discard`], which admits everything.
 pub(crate) fn check_scratch(reply: &mut Reply, bytes: usize) -> Result<(), WireError> {
     if reply.admit_scratch(bytes) { Ok(()) } else { Err(WireError::NoMemoryLeft) }
 }

@@ -22,7 +22,7 @@ const EXPANDED_ELEMENT_BYTES: u64 = 32;
 const SMALL_LEN_MAX: u64 = 512;
 /// Copying a shorter element is not worth a look at the key.
 const SHORT_ELEMENT_BYTES_MAX: u64 = 64 << 10;
-/// An entry in a string's table of pieces, with the table's room to grow.
+/// An entry in a string's table of pieces, with the table's spare capacity.
 const PIECE_ENTRY_BYTES: u64 = 128;
 
 /// Upper bounds of a value, or of what is added to one.
@@ -203,8 +203,8 @@ impl Sizing<'_> {
         self.notes.anywhere = Pending { added: Size { bytes, len: bytes / 2 }, is_replaced: true };
     }
 
-    /// The peak of writing `written_bytes` into the key's string, which then has at least `end` bytes. The edits begin
-    /// or end at `offsets`, which ascend.
+    /// The worst case of writing `written_bytes` into the key's string, which then has at least `end` bytes. The edits
+    /// begin or end at `offsets`, which ascend.
     pub fn edit_string(&mut self, key: &[u8], end: u64, offsets: &[usize], written_bytes: u64) -> WorstCase {
         let (noted, piece_bytes) = (self.noted(key), PIECE_BYTES as u64);
         let read = |entry: Entry<'_>| match (entry.is_string() && entry.place().is_none()).then(|| entry.value()) {

@@ -1,31 +1,34 @@
-//! How much memory a write may allocate while it is applied, and how a row declares that. Hot path.
+//! How much memory a write may allocate while it is applied, and how a row of the command table declares that bound.
+//! Hot path.
 //!
 //! § A write that exhausts memory is in the log, so it kills every replica, and kills them again at each start. Every
 //! write's row therefore states a bound, which the leader checks before it logs the write. There is no default, and
 //! `command/allocation_tests` compares the bounds with real allocations.
 //!
 //! A bound leaves out the copies of shared values, which `command/copies.rs` bounds. Only the leader builds a whole
-//! reply, and takes a grant for that by `command/listing.rs`.
+//! reply, and reserves its memory by the estimate in `command/listing.rs`.
 
 use crate::parse::Argv;
 use crate::spec::sizing::Sizing;
 
-/// What any write may need for a moment: new tree nodes, a larger table for its bucket, a change of encoding, or a
-/// piece of a string.
+/// Added to every bound, for the memory that any write may need briefly: new tree nodes, a larger table for its bucket,
+/// a change of encoding, or a piece of a string.
 pub(crate) const SLACK_BYTES: u64 = 512 << 10;
-/// No node has this much memory, and sums of a few such figures do not overflow.
+/// Stands for a write without a bound. No node has this much memory, and sums of a few such figures do not overflow.
 pub(crate) const UNBOUNDED: u64 = 1 << 50;
 
-/// What bounds a write's memory.
+/// How the bound of a write's memory is computed.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Growth {
-    /// Its request. Each argument is stored at most `stored` times, and the longest is copied `copied` more times.
+    /// From the request alone. Each argument is stored at most `stored` times, and the longest is copied `copied` more
+    /// times.
     Request { stored: u8, copied: u8 },
-    /// Its request, which holds keys and whole strings. A long string shares the memory of its log entry.
+    /// From the request, which holds keys and whole strings. A long string shares the memory of its log entry.
     Strings,
-    /// Its request, and one element of its first key at a time, which it copies.
+    /// From the request, plus the elements of its first key, which the write copies one at a time.
     Element,
-    /// A function of its keys. It returns `None` if the request is malformed, and so changes nothing.
+    /// By a function that looks at the write's keys. The function returns `None` if the request is malformed, and so
+    /// changes nothing.
     Keys(WorstCaseFn),
 }
 
@@ -36,15 +39,16 @@ pub(crate) type WorstCaseFn = fn(Argv<'_>, &mut Sizing<'_>) -> Option<WorstCase>
 pub struct WorstCase {
     /// Allocated, and still in use afterwards.
     pub kept_bytes: u64,
-    /// Allocated beside those, and freed before the op ends.
+    /// Allocated in addition to `kept_bytes`, and freed before the op ends.
     pub working_bytes: u64,
-    /// Shared with another value for now. A change of either value, or a restart from a snapshot, allocates them.
+    /// Shared with another value for now. A change of either value, or a restart from a snapshot, allocates these
+    /// bytes.
     pub shared_bytes: u64,
     /// The growth of `used_memory`, which also counts zeros that take no memory.
     pub counted_bytes: u64,
     /// The size of the ops themselves.
     pub logged_bytes: u64,
-    /// The strings that a replica may have to fetch for this op and for those ahead of it in its entry.
+    /// The size of the cold strings that a replica may have to fetch for this op and for the earlier ops of its entry.
     pub fetched_bytes: u64,
 }
 
@@ -62,12 +66,12 @@ impl WorstCase {
         Self { working_bytes: self.working_bytes.saturating_add(bytes).min(UNBOUNDED), ..self }
     }
 
-    /// Two parts of one op, which may hold their working memory at the same time.
+    /// The bound of two parts of one op, which may hold their working memory at the same time.
     pub(crate) fn and(self, other: Self) -> Self {
         Self { working_bytes: self.working_bytes, ..self.then(other) }.and_working(other.working_bytes)
     }
 
-    /// This op or these ops, followed by `next`.
+    /// The bound of this op or these ops, followed by `next`.
     #[inline]
     pub fn then(self, next: Self) -> Self {
         Self {
@@ -80,7 +84,7 @@ impl WorstCase {
         }
     }
 
-    /// The memory that applying needs, beside the log entry.
+    /// The memory that applying needs, in addition to the log entry.
     pub fn bytes(self) -> u64 {
         [self.kept_bytes, self.working_bytes, self.shared_bytes, self.fetched_bytes]
             .into_iter()

@@ -1,4 +1,4 @@
-//! Reads cold strings side by side. A worker awaits a fetch, and any other thread may sleep on it.
+//! Reads cold strings concurrently. A worker awaits a fetch, and any other thread may block on it.
 //!
 //! The sweep writes keys in the order in which snapshots, backups and compaction visit them. So neighbours in a file
 //! are read together, as a *run*.
@@ -16,11 +16,13 @@ use crate::cold::place::{Place, Segment};
 
 /// Work on many cold strings reads about this much at a time.
 pub const FETCHED_BYTES_AT_ONCE: usize = 1 << 20;
-/// Reading across a smaller gap costs less than another read.
+/// Strings that are at most this far apart in a file share a read, since reading the bytes between them costs less than
+/// another read.
 const GAP_BYTES_MAX: usize = 16 << 10;
+/// A run of several strings spans at most this many bytes of its segment.
 const RUN_BYTES_MAX: usize = 120 << 10;
 
-/// Yields the strings in the order of their places.
+/// A read of cold strings that is under way. It yields the strings in the order in which their places were given.
 #[must_use]
 pub struct Fetch {
     progress: Arc<Progress>,
@@ -37,7 +39,7 @@ pub enum Urgency {
 /// Strings that lie close together in one segment, by ascending offset.
 pub(crate) struct Run {
     pub urgency: Urgency,
-    /// Each with its index in the fetch, and what has been read of it.
+    /// For each string: its index in the fetch, its place, and the bytes that have been read so far.
     strings: Vec<(usize, Place, Vec<u8>)>,
     progress: Arc<Progress>,
 }
@@ -54,7 +56,8 @@ struct Results {
 }
 
 impl Fetch {
-    /// The strings are allocated here. Otherwise each reading thread would retain pages of every size.
+    /// Starts the reads. The strings' buffers are allocated on the calling thread. Otherwise each reader thread would
+    /// retain allocator pages of every size class.
     pub fn begin(places: Vec<Place>, urgency: Urgency) -> Self {
         let results = Results { values: vec![Bytes::new(); places.len()], missing_count: places.len(), waker: None };
         let progress = Arc::new(Progress { results: Mutex::new(results), ended: Condvar::new() });
@@ -73,7 +76,7 @@ impl Fetch {
         Self { progress, any_segment }
     }
 
-    /// Blocks. § Never on a worker, where this counts as a *stall*.
+    /// Blocks until all strings are read. § Never call this on a worker, where it counts as a *stall*.
     pub fn wait(self) -> Vec<Bytes> {
         self.any_segment.iter().for_each(|segment| segment.note_wait());
         let mut results = self.progress.results.lock();
@@ -111,7 +114,7 @@ impl Run {
         }
     }
 
-    /// Hands the strings over. § False, and nothing is handed over, if a checksum is wrong.
+    /// Hands the strings to the fetch. § Returns false, and hands over nothing, if a checksum is wrong.
     #[must_use]
     pub fn finish(self) -> bool {
         let is_intact = self.strings.iter().all(|(_, place, value)| crc32fast::hash(value) == place.crc32);

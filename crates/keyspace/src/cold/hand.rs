@@ -1,7 +1,7 @@
-//! Two hands that go round the keyspace: one samples the strings that could spill, and one finds the stubs of the
-//! segments that are being compacted.
+//! Two cursors that go round the keyspace, like the *hands* of the CLOCK algorithm: one samples the strings that could
+//! spill, and one finds the stubs of the segments that are being compacted.
 //!
-//! § They skip sub-tables that an export shares. A swap there would copy the sub-table, and free nothing.
+//! § Both hands skip sub-tables that an export shares. A swap there would copy the sub-table, and free nothing.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -34,14 +34,14 @@ struct Hand {
 struct Search<'a> {
     may_be_in: fn(ColdSize) -> bool,
     is_wanted: &'a dyn Fn(&Record) -> bool,
-    /// The length of the strings that are still to be found.
+    /// The total length of the strings that are still to be found.
     bytes: usize,
     look_count: usize,
     found: Vec<Picked>,
 }
 
 impl Keyspace {
-    /// The next strings that could spill, of about `bytes` or less, each with its coldness.
+    /// The next strings that could spill, each with its coldness. Together they have about `bytes` or less.
     #[doc(hidden)]
     pub fn sample_spillable(&self, bytes: usize, now: Timestamp) -> Vec<(u64, Picked)> {
         let (cold, ages) = (&self.context.cold, self.context.marks.ages(now));
@@ -60,7 +60,8 @@ impl Keyspace {
         (search.found, is_round)
     }
 
-    /// True if the hand has passed the last bucket, and starts anew.
+    /// Advances the hand until the search is satisfied. Returns true if the hand has passed the last bucket, and starts
+    /// anew.
     fn turn(&self, hand: &mut Hand, search: &mut Search<'_>) -> bool {
         let has_only_owned_keys = self.moving_bytes() == 0;
         while let Some(cell) = self.cells.get(hand.key_slot) {
@@ -82,7 +83,7 @@ impl<'a> Search<'a> {
         Self { may_be_in, is_wanted, bytes, look_count: 0, found: Vec::new() }
     }
 
-    /// Returns where to go on; `None` if the bucket is done.
+    /// Searches one sub-table. Returns the hand's next position, or `None` if the bucket is done.
     fn visit_table(&mut self, outer: &Bucket, hand: Hand) -> Option<Hand> {
         let bucket =
             outer.databases().find(|one| one.database >= hand.database && (self.may_be_in)(one.cold_size()))?;

@@ -1,6 +1,6 @@
 //! Strings that have left memory for a local file. A *cold* string's record is a *stub* (`storage/stub.rs`).
 //!
-//! § No reply, op result, digest or stored byte depends on what is cold, since that differs between replicas.
+//! § No reply, op result, digest or stored byte depends on what is cold, since replicas spill different strings.
 //!
 //! | file | holds |
 //! |---|---|

@@ -1,7 +1,7 @@
 //! Where a cold string lies.
 //!
-//! § A segment's bytes are never overwritten, and it stays open while any place refers to it. So a cloned record keeps
-//! its value, whatever becomes of its key.
+//! § A segment's bytes are never overwritten, and the segment stays open while any `Place` refers to it. So a cloned
+//! record keeps its value, whatever becomes of its key.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -13,17 +13,17 @@ use crate::cold::fetch::Run;
 pub(crate) trait Segment: std::fmt::Debug + Send + Sync {
     fn usage(&self) -> &Usage;
 
-    /// Reads and finishes the run, usually on another thread. § If that fails, the node stops: there is no other copy
-    /// of the strings here, and no caller may go on without them.
+    /// Reads the run's strings and calls `Run::finish`, usually on another thread. § If that fails, the node stops:
+    /// there is no other copy of the strings on this node, and no caller may go on without them.
     fn submit(self: Arc<Self>, run: Run);
 
-    /// The calling thread is about to sleep until a read ends.
+    /// Notes that the calling thread is about to sleep until a read ends.
     fn note_wait(&self);
 }
 
 #[derive(Debug, Default)]
 pub(crate) struct Usage {
-    /// The length of all places, with their clones.
+    /// The total length of all places in the segment. Each clone of a place counts again.
     pub live_bytes: AtomicU64,
     /// Compaction is moving the strings to another segment.
     pub is_emptying: AtomicBool,
@@ -47,7 +47,7 @@ impl Place {
         self.offset as usize..(self.offset + self.len) as usize
     }
 
-    /// Whether compaction is moving the segment's strings to another.
+    /// Whether compaction is moving the segment's strings to another segment.
     pub(crate) fn is_emptying(&self) -> bool {
         self.segment.usage().is_emptying.load(Relaxed)
     }

@@ -1,4 +1,5 @@
-//! Counts what is cold in a keyspace, and what could be. The node's capacity rests on both. Hot path.
+//! Counts the strings of a keyspace that are cold, and those that could spill. The node's capacity depends on both. Hot
+//! path.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::Relaxed};
 
@@ -11,10 +12,11 @@ use crate::cold::swap::Returns;
 use crate::storage::{Bucket, Record};
 use crate::store::Keyspace;
 
-/// A stub saves too little of a shorter string, and one appended byte would have to fetch all of a longer one.
+/// The length of the shortest string that spills. A stub would save too little memory for a shorter string.
 pub const SPILLED_BYTES_MIN: usize = 512;
+/// The length of the longest string that spills. Appending one byte to a cold string has to fetch all of it.
 pub const SPILLED_BYTES_MAX: usize = 1 << 20;
-/// The key stays in memory, and each clone of its stub copies it.
+/// A string with a longer key does not spill, because the key stays in memory and each clone of the stub copies it.
 pub(crate) const SPILLED_KEY_BYTES_MAX: usize = 1024;
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -22,23 +24,25 @@ pub struct ColdSize {
     pub keys: u64,
     /// The part of the keyspace's bytes that is not in memory.
     pub bytes: u64,
-    /// What spilling all other strings would add to that.
+    /// By how much `bytes` would grow if every string that can spill did so.
     pub spillable_bytes: u64,
-    /// The strings that are cold or can spill, those of them that expire, and the memory that they keep as stubs.
+    /// The number of strings that are cold or can spill.
     pub string_count: u64,
+    /// How many of those strings have an expiry.
     pub volatile_count: u64,
+    /// The memory that the stubs of those strings take, or would take after spilling.
     pub stub_bytes: u64,
 }
 
-/// Of one database of a bucket.
+/// The cold sizes of one database of a bucket.
 #[derive(Debug, Default)]
 pub(crate) struct BucketSizes {
     pub now: ColdSize,
-    /// What the keyspace's totals include.
+    /// The value of `now` that was last added to the keyspace's totals.
     reported: ColdSize,
 }
 
-/// What all buckets of a keyspace share.
+/// The state of spilling that all buckets of a keyspace share.
 #[derive(Debug, Default)]
 pub(crate) struct ColdContext {
     /// The length of the shortest string that spills; 0 if none does.
@@ -46,9 +50,10 @@ pub(crate) struct ColdContext {
     does_any_replica_spill: AtomicBool,
     /// See [`Keyspace::set_spares_strings`].
     spares_strings: AtomicBool,
-    /// The fields of a [`ColdSize`], of owned and other buckets alike.
+    /// The fields of a [`ColdSize`], summed over all buckets, whether or not the group owns their slots.
     totals: [AtomicU64; 6],
-    /// The hash of the string that has last received a part of a snapshot, with bit 32 set.
+    /// The key hash, with bit 32 set, of the string to which a loading snapshot has last appended a part; 0 if there is
+    /// none.
     pub growing: AtomicU64,
     pub(super) hands: Mutex<Hands>,
     pub(super) returns: Mutex<Returns>,
@@ -104,7 +109,8 @@ impl ColdContext {
         self.spares_strings.load(Relaxed) && self.size_of(record).string_count > 0
     }
 
-    /// § Such a string must not spill: the snapshot's next part would have to read it back, on a worker.
+    /// Whether a loading snapshot may still append to this string. § Such a string must not spill: appending the next
+    /// part would have to read the string back, on a worker.
     pub(super) fn is_growing(&self, record: &Record) -> bool {
         self.growing.load(Relaxed) == 1 << 32 | u64::from(record.hash)
     }
@@ -145,7 +151,7 @@ impl Keyspace {
         self.context.cold.does_any_replica_spill.store(spills, Relaxed);
     }
 
-    /// Always false for a scratch copy, which counts nothing.
+    /// Whether any string is cold. Always false for a scratch copy, which keeps no such counts.
     #[inline]
     #[doc(hidden)]
     pub fn has_stubs(&self) -> bool {
@@ -157,7 +163,7 @@ impl Keyspace {
         self.context.cold.total()
     }
 
-    /// The size of the data, and of the part that cannot spill. Each has its own bound.
+    /// The size of the data, and of the part that cannot spill. Each of the two has its own limit.
     #[doc(hidden)]
     pub fn whole_and_fixed_bytes(&self) -> [u64; 2] {
         [self.bytes(), self.bytes().saturating_sub(self.cold_size().movable_bytes())]
@@ -176,14 +182,15 @@ impl Keyspace {
         self.context.cold.spares_strings.store(spares && self.context.cold.spills(), Relaxed);
     }
 
-    /// The counters of the keys that are not spared.
+    /// The counters without the strings that [`Self::set_spares_strings`] exempts from eviction.
     #[doc(hidden)]
     pub fn unspared_counters(&self) -> Counters {
         let all = self.counters();
         if !self.context.cold.spares_strings.load(Relaxed) {
             return all;
         }
-        // The strings include those of moving slots, and must not hide the last other key.
+        // The string counts include moving slots, unlike `all`. Subtracting them must not give 0 while another key may
+        // be left.
         let (strings, moving_bytes) = (self.cold_size(), self.moving_bytes());
         let others = |count: u64, spared| count.saturating_sub(spared).max(count.min(moving_bytes).min(1));
         Counters {

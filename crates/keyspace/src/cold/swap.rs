@@ -2,7 +2,7 @@
 //!
 //! The disk is read or written without a lock, so the key may change meanwhile. § A swap happens only if the record
 //! still holds the very string or place that was picked, and the record keeps its present expiry. § A swap changes
-//! nothing that is replicated: it raises no event, position or mark.
+//! nothing that is replicated: it raises no event, and changes no log position or access mark.
 
 use std::sync::Arc;
 
@@ -19,9 +19,11 @@ use crate::storage::{Bucket, Record};
 use crate::store::Keyspace;
 use crate::terms::Value;
 
-/// A period of reads ends when it has fetched this part of the hot strings' size, or of the cold strings' if that is
-/// more. A string that is read less often would spill again before its next read.
+/// Cold reads are counted in periods, and a string returns to memory if it is read again in the same period or the
+/// next. A period ends after fetching max(spillable bytes / `PERIOD_HOT_PART`, cold bytes / `PERIOD_COLD_PART`). A
+/// string that is read less often would spill again before its next read.
 const PERIOD_HOT_PART: u64 = 8;
+/// Keeps a period from becoming too short when few strings are hot; see `PERIOD_HOT_PART`.
 const PERIOD_COLD_PART: u64 = 64;
 
 /// A clone of a string's record or of a stub, and where it was found.
@@ -38,7 +40,8 @@ pub struct Swap {
     new: Record,
 }
 
-/// The strings that return to memory, because they were read twice within two periods. A scan returns none.
+/// The strings that are to return to memory, because they were read twice within two periods. A scan reads each string
+/// only once, and so brings none back.
 #[derive(Debug, Default)]
 pub(super) struct Returns {
     period: u16,
@@ -69,7 +72,7 @@ impl Picked {
         self.record.memory_bytes() as u64
     }
 
-    /// § Only once the string has been written to `place`.
+    /// The swap that replaces the string by a stub. § Call this only once the string has been written to `place`.
     pub fn cooled(self, place: Place) -> Swap {
         Swap { new: self.record.cooled(place), old: self }
     }
@@ -80,7 +83,7 @@ impl Picked {
 }
 
 impl Keyspace {
-    /// Adds the key's stubs in all databases.
+    /// Appends the key's stubs from all databases to `stubs`.
     #[doc(hidden)]
     pub fn pick_stubs(&self, key: &[u8], stubs: &mut Vec<Picked>) {
         self.visit_records(key, &mut |record, bucket| {
@@ -108,15 +111,15 @@ impl Keyspace {
         }
     }
 
-    /// Blocks.
+    /// Reads the stubs' strings and puts them back into memory. Blocks the thread.
     #[doc(hidden)]
     pub fn fetch_and_make_hot(&self, stubs: Vec<Picked>) {
         let values = Picked::fetch(&stubs, Urgency::Awaited).wait();
         self.make_hot(stubs, values);
     }
 
-    /// Leaves the swap out if its bucket is busy or its sub-table is shared. § The caller holds the apply turn, so that
-    /// no string spills between apply's fetch and its op.
+    /// Performs the swap, or skips it if its bucket is busy or its sub-table is shared. § The caller holds the apply
+    /// turn, so that no string spills between apply's fetch and its op.
     #[doc(hidden)]
     pub fn try_swap(&self, Swap { old, new }: Swap) {
         let cell = &self.cells[old.key_slot.index()];
@@ -168,7 +171,8 @@ impl Entry<'_> {
 }
 
 impl Bucket {
-    /// For a detached bucket: replaces the key's stub by its string. If `returns`, so will the keyspace.
+    /// Replaces the key's stub by its string in a detached bucket. If `returns` is set, also queues the same swap for
+    /// the keyspace, unless the queue is full.
     #[doc(hidden)]
     pub fn fill_in(&mut self, key: &[u8], value: Bytes, returns: bool) {
         let index = self.find(self.hash(key), key).expect("the stub was cloned into this bucket");

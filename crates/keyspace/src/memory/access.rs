@@ -7,8 +7,9 @@
 //! A timed mark serves LRU and LFU as in Redis, with `lfu-log-factor` 10 and `lfu-decay-time` 1. A tick is the time in
 //! which a sixteenth of the cache is replaced, and the count is the number of ticks in which the key was used.
 //!
-//! A mark shows its own form, so the policy can change at any time: a key gets the new form when it is next used. Marks
-//! are read and written relaxed under the read lock. § They are not replicated state, and apply never depends on them.
+//! A mark's bits show whether it is timed or weighted, so the policy can change at any time: a key gets the new form
+//! when it is next used. Marks are read and written relaxed under the read lock. § They are not replicated state, and
+//! apply never depends on them.
 
 use std::cell::Cell;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering::Relaxed};
@@ -32,21 +33,24 @@ const TICK_SHIFT: u32 = 12;
 const TICK_MASK: u32 = 0xF_FFFF;
 const COUNT_SHIFT: u32 = 8;
 const COUNT_MAX: u32 = 15;
-/// A mark from another node may be so many ticks ahead. One that is further ahead is from before a restart.
+/// A mark from another node may be this many ticks ahead. A mark that is further ahead is from before a restart.
 const TICKS_AHEAD_MAX: u32 = 16;
-/// `Marks::fresh` while marks are timed. No weighted mark has this value.
+/// The value of `Marks::fresh` while marks are timed. No weighted mark has this value.
 const TIMED: u32 = 1;
 
-/// A weighted mark is hinted again when its tick enters another run of this many.
+/// A read sends followers another hint for a weighted mark when the mark's tick enters the next block of this many
+/// ticks.
 const HINT_TICKS: u32 = 32;
-/// A timed mark is hinted again in each period, which ends after this many ticks or seconds.
+/// A read sends followers another hint for a timed mark in each hint period. A period ends after this many ticks.
 const HINT_PERIOD_TICKS: u64 = 4;
+/// A hint period also ends after this many seconds.
 const HINT_PERIOD_SECONDS: u32 = 60;
-/// Hints that wait to be sent. More are dropped.
+/// The most hints that may wait to be sent. Further hints are dropped.
 const HINTS_MAX: usize = 4096;
 
 thread_local! {
-    /// Fixed seed: the draws only thin out increments, and nothing may depend on them.
+    /// The state of the random generator. Its seed is fixed: the draws only decide which uses raise a counter, and
+    /// nothing else may depend on them.
     static DRAW: Cell<u32> = const { Cell::new(SEED) };
 }
 
@@ -58,7 +62,7 @@ pub struct AccessMark(AtomicU32);
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct MarkSettings {
     pub is_weighted: bool,
-    /// Reads leave hints for the other replicas.
+    /// Whether reads queue hints, which tell the other replicas about the new marks.
     pub collects_hints: bool,
     pub tick: u64,
 }
@@ -70,7 +74,7 @@ pub struct Turnover {
     pub evicted_bytes: u64,
 }
 
-/// What the marks of one keyspace are made from.
+/// The clocks and settings from which one keyspace computes its marks.
 #[derive(Debug)]
 pub struct Marks {
     /// The weighted mark of a key that is created now, or [`TIMED`].
@@ -80,8 +84,9 @@ pub struct Marks {
     collects_hints: AtomicBool,
     /// Unix seconds at which the present period of hints began.
     hint_period: AtomicU32,
-    /// Only apply writes these two, so they need no locked instruction.
+    /// The bytes of all keys that were created. Only apply writes this, so it needs no locked instruction.
     created_bytes: AtomicU64,
+    /// The bytes of all keys that were evicted. Only apply writes this too.
     evicted_bytes: AtomicU64,
     moments: Mutex<Moments>,
     hints: Mutex<Vec<AccessHint>>,
@@ -108,8 +113,9 @@ struct Moments {
 pub struct Ages {
     seconds: u32,
     tick: u32,
-    /// Seconds and ticks since the moments of these names.
+    /// Seconds and ticks since `Moments::switched`.
     switched: (u32, u32),
+    /// Seconds and ticks since `Moments::forgotten`.
     forgotten: (u32, u32),
 }
 
@@ -134,7 +140,7 @@ impl Marks {
     #[inline]
     pub fn advance_clock(&self, now: Timestamp) {
         let seconds = seconds(now);
-        // A locked instruction waits for all memory that is on its way, so it runs only once a second.
+        // A locked instruction waits for all outstanding memory accesses, so it runs only once a second.
         if seconds > self.seconds.load(Relaxed) {
             self.seconds.fetch_max(seconds, Relaxed);
         }
@@ -150,8 +156,8 @@ impl Marks {
         })
     }
 
-    /// Followers apply writes too, so a write leaves no hint. Writes within one second count as one: a draw for each
-    /// would be 7 % of a SET.
+    /// Updates a key's mark for a write. Followers apply writes too, so a write leaves no hint. Writes within one
+    /// second count as one use: a random draw for each write would take 7 % of a SET's time.
     #[inline]
     pub fn note_write(&self, mark: &AccessMark, stamp: Timestamp) {
         let (old, seconds) = (mark.bits(), seconds(stamp));
@@ -255,7 +261,8 @@ impl Ages {
         }
     }
 
-    /// Ranks keys for spilling. The count matters too: a follower hears of a hot key only once in a period.
+    /// Ranks keys for spilling. The use count matters as well as the idle time, because a follower gets a hint about a
+    /// hot key only once in a period.
     pub(crate) fn coldness(&self, mark: u32) -> u64 {
         let idle = if is_weighted(mark) { self.idle_ticks(mark) } else { self.idle_seconds(mark) };
         ((u64::from(idle) + 1) << 8) / u64::from(count(mark) + 1).pow(2)
@@ -289,7 +296,8 @@ impl AccessMark {
         self.0.store(bits, Relaxed);
     }
 
-    /// Sets a timed mark as RESTORE's IDLETIME and FREQ ask. A weighted mark has room for neither and stays as it is.
+    /// Sets a timed mark as RESTORE's IDLETIME and FREQ ask. A weighted mark has no bits for either, and stays as it
+    /// is.
     pub fn restore(&self, now: Timestamp, idle_seconds: u64, frequency: Option<u8>) {
         if !is_weighted(self.bits()) {
             let used_at = seconds(now).wrapping_sub(idle_seconds.min((SECONDS_MASK / 2).into()) as u32);
@@ -309,12 +317,13 @@ impl AccessMark {
         (if is_weighted(bits) { count(bits) } else { decayed(bits, seconds(now)) }) as u8
     }
 
-    /// Whether the key was used in the second of `since` or later. A weighted mark holds no time and never was.
+    /// Whether the key was used in the second of `since` or later. Always false for a weighted mark, which holds no
+    /// time.
     pub fn is_since(&self, since: Timestamp) -> bool {
         !is_weighted(self.bits()) && self.idle_seconds(since) == 0
     }
 
-    /// 0 for a weighted mark.
+    /// The seconds since the key was last used; 0 for a weighted mark.
     pub fn idle_seconds(&self, now: Timestamp) -> u32 {
         let bits = self.bits();
         if is_weighted(bits) { 0 } else { idle_seconds(bits, seconds(now)) }
@@ -334,13 +343,14 @@ impl KeyAddress {
     }
 }
 
-/// Marks are in snapshots, so a simulation that runs again on a thread sends the same bytes only if it draws the same.
+/// Resets this thread's random generator. Marks are stored in snapshots, so a simulation that runs again on the same
+/// thread sends the same bytes only if it draws the same numbers.
 #[cfg(debug_assertions)]
 pub fn draw_anew() {
     DRAW.set(SEED);
 }
 
-/// The count of a weighted mark. For a timed mark it is what the counter has gained.
+/// The count of a weighted mark. For a timed mark it is how far the counter has risen above its initial value.
 pub fn count(mark: u32) -> u32 {
     if is_weighted(mark) {
         mark >> COUNT_SHIFT & COUNT_MAX
@@ -362,7 +372,8 @@ fn seconds(now: Timestamp) -> u32 {
     (now.as_ms().max(0).unsigned_abs() / 1000) as u32
 }
 
-/// Wraps after 194 days. A mark that is ahead, as another node's clock may be, counts as not idle.
+/// The idle time of a timed mark, whose clock wraps after 194 days. A mark that is ahead, as another node's clock may
+/// be, counts as not idle.
 fn idle_seconds(timed: u32, seconds: u32) -> u32 {
     let idle = seconds.wrapping_sub(timed >> 8) & SECONDS_MASK;
     if idle > SECONDS_MASK / 2 { 0 } else { idle }

@@ -1,7 +1,8 @@
-//! A pass over a keyspace that moves its allocations together, in short steps. `relocation.rs` decides what moves.
+//! A pass over a keyspace that packs its allocations into fewer pages, in short steps. `relocation.rs` decides what
+//! moves.
 //!
-//! § It changes addresses and nothing else: no position, no counter, no access mark, nothing that is replicated. Keys
-//! that are written during a pass may be visited twice or not at all.
+//! § A pass changes addresses and nothing else: no position, no counter, no access mark, nothing that is replicated.
+//! Keys that are written during a pass may be visited twice or not at all.
 
 use crate::locked::LOCK_POLL;
 use crate::memory::relocation::{Relocation, STEP_BYTES};
@@ -9,18 +10,18 @@ use crate::storage::{Bucket, INDEXED};
 use crate::store::Keyspace;
 use crate::terms::SlotState;
 
-/// Where a pass goes on.
+/// The position at which a pass continues.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct DefragmentCursor {
     key_slot: usize,
     database: u8,
     hash: u32,
-    /// Records with this hash that are done.
+    /// How many records with this hash are done.
     done: usize,
     element: ElementCursor,
 }
 
-/// Where a pass goes on within a large collection.
+/// The position at which a pass continues within a large collection.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct ElementCursor {
     pub part: usize,
@@ -28,8 +29,9 @@ pub(crate) struct ElementCursor {
 }
 
 impl Keyspace {
-    /// Takes one step, of a fraction of a millisecond; false when the pass is over. To be called on the thread that
-    /// applies ops, because the allocator offers the gaps in a page only to the thread that owns it.
+    /// Takes one step, which lasts a fraction of a millisecond. Returns false when the pass is over. Call this on the
+    /// thread that applies ops, because the allocator offers the free blocks of a page only to the thread that owns the
+    /// page.
     pub fn defragment(&self, cursor: &mut DefragmentCursor, relocation: &mut Relocation) -> bool {
         relocation.begin_step();
         while let Some(cell) = self.cells.get(cursor.key_slot) {
@@ -63,13 +65,13 @@ impl DefragmentCursor {
 }
 
 impl Bucket {
-    /// Goes on in this database until the step is over; true if the database is done.
+    /// Continues in this database until the step is over. Returns true if the database is done.
     fn defragment(&mut self, cursor: &mut DefragmentCursor, relocation: &mut Relocation) -> bool {
         let first = self.table_of(cursor.hash);
         let is_indexed = *self.hooks.get_mut() & INDEXED != 0 && self.state == SlotState::Owned;
         let marks = Some(&self.context.index_marks).filter(|_| is_indexed);
         for reference in &mut self.tables[first..] {
-            // An export shares it.
+            // A sub-table that an export shares is skipped.
             let Some(table) = relocation.relocate_arc(&mut reference.table) else { continue };
             let start = table.records().partition_point(|record| record.hash < cursor.hash);
             let same_hash = table.records()[start..].iter().take_while(|record| record.hash == cursor.hash);
@@ -83,7 +85,8 @@ impl Bucket {
                     *cursor = DefragmentCursor::at(cursor.key_slot, cursor.database, record.hash);
                 }
                 let marks = marks.filter(|_| record.memory_bytes() <= STEP_BYTES);
-                // Most records stay, and fetching their keys would take most of the pass's time.
+                // The key is checked last: most records do not move, and loading all their keys from memory would take
+                // most of the pass's time.
                 relocation.is_at_document =
                     marks.is_some_and(|marks| record.can_be_shared() && marks.covers(record.key()));
                 let (moved_bytes, is_done) =

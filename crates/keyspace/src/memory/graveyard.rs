@@ -17,7 +17,8 @@ use crate::tree::Tree;
 
 /// A larger tree is freed subtree by subtree.
 const TREE_BYTES_AT_ONCE: usize = 4 << 20;
-/// Per replica. An old version of a collection counts in full, even where it shares nodes with the new one.
+/// The garbage that one replica may hold before its ops have to free some. An old version of a collection counts in
+/// full, even where it shares nodes with the new version.
 const GARBAGE_BYTES_MAX: usize = 4 << 20;
 
 #[derive(Debug, Default)]
@@ -28,19 +29,20 @@ pub struct Graveyard {
 
 #[derive(Debug, Default)]
 struct Graves {
-    /// Taken apart as soon as the op that discarded them has released its lock.
+    /// Discarded values. They are taken apart as soon as the op that discarded them has released its lock.
     values: Vec<Discarded>,
-    /// Freed one per step, like the trees. Each has an equal share of its bucket's bytes.
+    /// Sub-tables, which are freed one per step, like the trees. Each is paired with an equal share of its bucket's
+    /// bytes.
     tables: Vec<(Arc<SubTable>, usize)>,
     trees: Vec<Tree>,
-    /// Of the tables and the trees.
+    /// The total size of `tables` and `trees`.
     bytes: usize,
-    /// The values, and the keys of the tables, that have been taken out to be freed.
+    /// How many values, and keys of sub-tables, have been taken out to be freed.
     freed_count: u64,
 }
 
 impl Graveyard {
-    /// Frees what is small at once, and keeps the rest.
+    /// Frees a small value at once, and keeps a value that is slow to free for later.
     #[inline]
     pub fn bury(&self, discarded: Discarded) {
         if discarded.is_slow_to_free() {
@@ -48,7 +50,7 @@ impl Graveyard {
         }
     }
 
-    /// `bytes` is what the tables' records take together.
+    /// Keeps sub-tables to be freed later. `bytes` is the total size of their records.
     pub fn bury_tables(&self, tables: impl ExactSizeIterator<Item = Arc<SubTable>>, bytes: usize) {
         let share = bytes / tables.len().max(1);
         self.edit(|graves| {
@@ -67,7 +69,8 @@ impl Graveyard {
         self.is_occupied() && self.bytes() > GARBAGE_BYTES_MAX
     }
 
-    /// To be called after an op that has changed the size of the data by `growth_bytes`, without any bucket's lock.
+    /// Frees garbage in step with an op that has changed the size of the data by `growth_bytes`. The caller holds no
+    /// bucket's lock.
     pub fn keep_pace(&self, growth_bytes: i64) {
         // The values that the op has discarded are not counted yet.
         let goal = self.bytes().saturating_add_signed(-growth_bytes as isize).max(GARBAGE_BYTES_MAX);

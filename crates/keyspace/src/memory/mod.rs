@@ -1,7 +1,7 @@
 //! Tracks the memory that keys take, and gives it back.
 //!
-//! `access` marks the keys that are used, `defragment` and `relocation` move allocations together, and `graveyard`
-//! frees large values in steps.
+//! `access` marks the keys that are used, `defragment` and `relocation` pack allocations into fewer pages, and
+//! `graveyard` frees large values in steps.
 
 pub mod access;
 mod defragment;

@@ -1,15 +1,17 @@
-//! Moving single allocations, so that the allocator's sparse pages become empty. `defragment.rs` finds them.
+//! Moves single allocations, so that the allocator's sparse pages become empty. `defragment.rs` finds the allocations.
 //!
 //! The allocator fills one page of a size class before it turns to the next. So a page that has received a copy during
-//! a pass is full, or about to be, and what lies in it stays. Everything else is copied. After the pass, each page is
-//! either full or empty, and the fuller the pages were, the less has been copied.
+//! a pass is full, or about to be, and the allocations in that page stay. All other allocations are copied. After the
+//! pass, each page is either full or empty, and the fuller the pages were, the less has been copied.
 //!
-//! § The gaps in a full page that another thread has filled are not reused until an eighth of the page is free. Moving
-//! from all such pages at once therefore takes an eighth of the data before it returns anything. A pass that lacks this
-//! room is *divided*: it walks the keys several times, and moves from one share of the pages each time.
+//! § The free blocks of a full page that another thread has filled are not reused until an eighth of the page is free.
+//! Moving allocations out of all such pages at once therefore needs extra memory of an eighth of the data before it
+//! returns any. A pass that lacks this much free memory is *divided*: it walks the keys several times, and empties one
+//! share of the pages in each walk.
 //!
 //! § Nothing that is shared moves. A slot move recognises unchanged data by its address, and a copy would save nothing.
-//! The exception is a document of a search index: it is marked as changed, so that the index lets go of the old copy.
+//! The exception is a document of a search index: the document moves and is marked as changed, so that the index lets
+//! go of the old copy.
 
 use std::collections::HashSet;
 use std::hash::BuildHasherDefault;
@@ -21,13 +23,15 @@ use crate::memory::size_class::ARC_BYTES;
 
 /// mimalloc's largest block for each of its page sizes. A larger allocation has pages of its own.
 const PAGE_BYTES: [(usize, usize); 3] = [(10 << 10, 64 << 10), (80 << 10, 512 << 10), (512 << 10, 4 << 20)];
-/// § The work of one step, and the most that is copied under a bucket's lock at once.
+/// § The work of one step, in bytes copied. It is also the most that is copied under a bucket's lock at once.
 pub(super) const STEP_BYTES: usize = 256 << 10;
-/// Looking at an allocation and moving it take about as long as copying this many bytes, beside its own.
+/// Looking at an allocation takes about as long as copying this many bytes.
 const LOOK_BYTES: usize = 64;
+/// Moving an allocation takes about as long as copying this many bytes, in addition to the allocation's own.
 const MOVE_BYTES: usize = 256;
-/// This part of a page can be free before the allocator lets other threads use it.
+/// Up to a page's size divided by this can be free before the allocator lets other threads use the page.
 const UNUSED_PART: u64 = 8;
+/// The most shares, and so walks over the keys, that a pass is divided into.
 const SHARE_COUNT_MAX: u64 = 64;
 
 /// The state of one pass over all keyspaces of a process, which share the allocator's pages.
@@ -38,12 +42,13 @@ pub struct Relocation {
     work_bytes: usize,
     moved_bytes: u64,
     large: Large,
-    /// The pages are divided into `last_share + 1` shares, and only those of `share` are moved from.
+    /// The share of the pages that the present walk moves allocations out of.
     share: usize,
+    /// The pages are divided into `last_share + 1` shares, which is a power of two.
     last_share: usize,
-    /// The record at hand is a document, which moves although the indexes share it.
+    /// The present record is a document of a search index, and so moves although the indexes share it.
     pub(super) is_at_document: bool,
-    /// Unit tests run on another allocator, whose pages say nothing.
+    /// Unit tests run on another allocator, whose addresses do not follow mimalloc's pages, so they move everything.
     #[cfg(test)]
     pub(crate) moves_everything: bool,
 }
@@ -66,8 +71,8 @@ impl Relocation {
         self.moved_bytes
     }
 
-    /// Divides the pages so that the moves from one share take at most `available_bytes` more than `resident_bytes`. False
-    /// if they fit anyway. Otherwise the caller begins its walk again.
+    /// Divides the pages into shares, so that emptying one share raises the memory by at most `available_bytes` above
+    /// `resident_bytes`. Returns false if one share is enough. Otherwise the caller begins its walk again.
     #[doc(hidden)]
     pub fn divide(&mut self, resident_bytes: u64, available_bytes: u64) -> bool {
         let count = (resident_bytes / UNUSED_PART).div_ceil(available_bytes.max(1)).clamp(1, SHARE_COUNT_MAX);
@@ -75,14 +80,14 @@ impl Relocation {
         self.last_share > 0
     }
 
-    /// To be called after a walk over all keys. False if it was the last.
+    /// Turns to the next share, after a walk over all keys. Returns false if that walk was the last.
     #[doc(hidden)]
     pub fn next_share(&mut self) -> bool {
         self.share = (self.share + 1) & self.last_share;
         self.share > 0
     }
 
-    /// To be called without a lock.
+    /// Begins a step, and copies the large string that the last step has asked for. The caller must hold no lock.
     pub(crate) fn begin_step(&mut self) {
         self.work_bytes = 0;
         self.large = match std::mem::take(&mut self.large) {
@@ -150,7 +155,7 @@ impl Relocation {
     }
 
     pub(crate) fn relocate_slice(&mut self, slice: &mut Arc<[u8]>) {
-        // The address comes first: the reference count is in memory that would have to be fetched.
+        // The address is checked first, because reading the reference count would cost a cache miss.
         let (address, bytes) = arc_span(slice);
         if self.should_move(address, bytes) && (self.is_at_document || Arc::strong_count(slice) == 1) {
             *slice = Arc::from(&slice[..]);

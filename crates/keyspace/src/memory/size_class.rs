@@ -1,11 +1,12 @@
 //! What an allocation really takes: the allocator rounds each request up to one of its size classes. Hot path.
 
-/// Up to here the classes are 16 bytes apart.
+/// Up to this size, the size classes are 16 bytes apart.
 const SMALL_BYTES_MAX: usize = 128;
-/// Above this, only the pages that are touched count. Up to here a whole block does, because blocks are reused.
+/// Up to this size an allocation counts as a whole block of its class, because blocks are reused. Of a larger
+/// allocation, only the pages that are touched count.
 const CLASS_BYTES_MAX: usize = 512 << 10;
 const PAGE_BYTES: usize = 4096;
-/// The two counts in front of an `Arc`'s content.
+/// The two reference counts in front of an `Arc`'s content.
 pub const ARC_BYTES: usize = 2 * size_of::<usize>();
 
 /// The bytes that an allocation of `bytes` takes. Between the small classes and whole pages there are four classes for

@@ -1,7 +1,7 @@
-//! The threads that read segments, and the one that watches for a hung disk. They last as long as the process.
+//! The threads that read segments, and the thread that watches for a hung disk. They all run as long as the process.
 //!
-//! § A read that fails twice, has a wrong checksum or hangs stops the node. It must not answer nil, skip an op or
-//! finish a snapshot without the string. A hung write stops it too, or its groups' writers would wait for ever.
+//! § A read that fails twice, has a wrong checksum or hangs stops the node. The node must not answer nil, skip an op or
+//! finish a snapshot without the string. A hung write stops the node too, or its groups' writers would wait for ever.
 
 use std::collections::VecDeque;
 use std::fmt::{self, Display};
@@ -19,10 +19,13 @@ use crate::{Run, Segment, Urgency, Usage};
 const READER_COUNT: usize = 16;
 /// The writer's index in `SpillDisk::busy_seconds`.
 pub(super) const WRITER: usize = READER_COUNT;
-/// Background work takes at most this many readers, and may always have one.
+/// Background work occupies at most this many reader threads. It may always use one thread, even while clients' reads
+/// are queued.
 const BACKGROUND_COUNT_MAX: usize = 8;
+/// The size of each reader thread's buffer, and so of the largest single read.
 const READ_BYTES_MAX: usize = 128 << 10;
 const STACK_BYTES: usize = 256 << 10;
+/// The disk counts as hung, and the node stops, when a system call takes longer than this.
 const BUSY_SECONDS_MAX: u64 = 10;
 
 pub struct SpillDisk {
@@ -30,7 +33,7 @@ pub struct SpillDisk {
     pub figures: DiskFigures,
     queue: Mutex<Queue>,
     queued: Condvar,
-    /// For each thread: 0 while it is idle, and otherwise the second that its system call is in.
+    /// For each thread: 0 while it is idle, and otherwise how many seconds its system call has lasted, counted from 1.
     busy_seconds: [AtomicU64; READER_COUNT + 1],
 }
 
@@ -38,7 +41,7 @@ pub struct SpillDisk {
 pub struct DiskFigures {
     pub file_bytes: AtomicU64,
     pub read_count: AtomicU64,
-    /// With the time in the queue.
+    /// The total duration of the reads, including their time in the queue.
     pub read_microseconds: AtomicU64,
     pub written_bytes: AtomicU64,
     /// The part of `written_bytes` that compaction has moved.
@@ -51,7 +54,7 @@ pub struct DiskFigures {
 
 pub(super) struct FileSegment {
     disk: Arc<SpillDisk>,
-    /// `None` only while it is dropped.
+    /// `None` only while the segment is being dropped.
     file: Option<SpillFile>,
     pub usage: Usage,
     pub bytes: AtomicU64,
@@ -61,13 +64,14 @@ pub(super) struct FileSegment {
 struct Queue {
     awaited: VecDeque<Work>,
     background: VecDeque<Work>,
-    /// The readers that are at background work.
+    /// The number of reader threads that are doing background work.
     background_count: usize,
 }
 
 enum Work {
     Read(Arc<FileSegment>, Run, Instant),
-    /// § Freeing a file's blocks can take long, and its last stub may be dropped on a worker.
+    /// § A reader thread closes the file, because freeing its blocks can take long and its last stub may be dropped on
+    /// a worker.
     Close(SpillFile),
 }
 
@@ -141,7 +145,8 @@ impl SpillDisk {
         }
     }
 
-    /// Time is counted in ticks, so that a pause of this process does not count against the disk.
+    /// Stops the node if a system call hangs. Time is counted in ticks, so that a pause of this process does not count
+    /// against the disk.
     fn watch(&self) {
         loop {
             std::thread::sleep(Duration::from_secs(1));
@@ -154,7 +159,8 @@ impl SpillDisk {
         }
     }
 
-    /// Exits at once, as an orderly stop could wait for the very string. The log is safe against that.
+    /// Ends the process at once, since an orderly shutdown could wait for the string that cannot be read. The log
+    /// survives such an exit, as it does a crash.
     pub fn stop(&self, reason: &dyn Display) -> ! {
         let text = format!(
             "stopping, because the spill disk at {} is faulty: {reason}. Its files hold only copies: check the disk \

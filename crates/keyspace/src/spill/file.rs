@@ -1,7 +1,7 @@
 //! Unlinked files with direct I/O.
 //!
-//! § The page cache is bypassed. A full cgroup has no room for it, and a buffered write could fail after its strings
-//! have left memory.
+//! § The page cache is bypassed. A full cgroup has no free memory for cached pages, and a buffered write could fail
+//! after its strings have left memory.
 
 use std::fs::{self, File, OpenOptions};
 use std::io;
@@ -28,7 +28,7 @@ pub enum SpillError {
 pub struct Directory {
     pub path: PathBuf,
     pub(super) sector_bytes: usize,
-    /// Files are kept in memory instead, and have these faults.
+    /// If this is set, files are simulated in memory, and have these faults.
     #[cfg(debug_assertions)]
     pub(super) simulated: Option<Arc<Faults>>,
 }
@@ -47,11 +47,12 @@ pub(super) enum SpillFile {
     Simulated(parking_lot::Mutex<Vec<u8>>, Arc<Faults>),
 }
 
-/// Its pages take memory only once they are used.
+/// A buffer that is aligned for direct I/O. Its pages take memory only once they are used.
 pub(super) struct AlignedBuffer(Vec<u8>);
 
 impl Directory {
-    /// Creates the directory, and tries a write and a read there. A full disk passes, since it may get room later.
+    /// Creates the directory, and tries a write and a read there. A full disk is accepted, since space may become free
+    /// later.
     pub fn open(path: &Path) -> Result<Self, SpillError> {
         let mut directory = Self {
             path: path.to_owned(),
@@ -96,7 +97,7 @@ impl Directory {
         device(self.path.as_path()) == device(other)
     }
 
-    /// A disk that cannot be measured sets no limit.
+    /// The free disk space, or `u64::MAX` if it cannot be measured.
     pub(super) fn free_bytes(&self) -> u64 {
         let measured = rustix::fs::statvfs(&self.path).ok().filter(|_| !self.is_simulated());
         measured.map_or(u64::MAX, |disk| disk.f_bavail.saturating_mul(disk.f_frsize))
@@ -107,7 +108,7 @@ impl Directory {
         if let Some(faults) = &self.simulated {
             return Ok(SpillFile::Simulated(parking_lot::Mutex::default(), faults.clone()));
         }
-        // The directory always looks empty, so a cleaner may have removed it.
+        // The files are unlinked, so the directory always looks empty, and a cleanup job may have removed it.
         fs::create_dir_all(&self.path)?;
         let path = self.path.join(format!("{:016x}.spill", kvorum_runtime::random::draw_u64()));
         let file = OpenOptions::new().read(true).write(true).create_new(true).mode(0o600).open(&path)?;

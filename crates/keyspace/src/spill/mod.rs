@@ -4,7 +4,7 @@
 //! memory are its only index, and a restart rebuilds everything from the log or from a peer.
 //!
 //! `file` opens segments for direct I/O, `disk` reads them and stops the node if that fails, and `writer` appends to
-//! them, keeps them within their space and chooses those to compact.
+//! them, keeps them within their allowed disk space and chooses the segments to compact.
 
 mod disk;
 mod file;

@@ -1,7 +1,8 @@
-//! Appends strings to segments, within the space that they may take.
+//! Appends strings to segments, within the disk space that the segments may use.
 //!
-//! Compaction empties the segments that are under half live. It thus at most doubles the writes, and the strings may
-//! take half of the space. § A part of the space is reserved for compaction, which has to write before it frees.
+//! Compaction empties the segments in which less than half of the bytes are live. It thus at most doubles the writes,
+//! and live strings may take half of the space. § A part of the space is reserved for compaction, which has to write
+//! before it frees.
 
 use std::io;
 use std::sync::atomic::Ordering::Relaxed;
@@ -13,14 +14,18 @@ use crate::spill::disk::{FileSegment, SpillDisk, WRITER};
 use crate::spill::file::{AlignedBuffer, BLOCK_BYTES, is_full};
 use crate::{FETCHED_BYTES_AT_ONCE, Place, SPILLED_BYTES_MAX, Value};
 
+/// A segment's size is `spill-max` divided by this, within the two bounds below.
 const SEGMENT_PART: u64 = 1000;
 const SEGMENT_BYTES_MIN: u64 = 8 << 20;
-/// Offsets have 32 bits.
+/// Offsets in a segment have 32 bits.
 const SEGMENT_BYTES_MAX: u64 = 2 << 30;
+/// The allowed disk space divided by this, and at least two segments, is reserved for compaction.
 const RESERVE_PART: u64 = 32;
-/// Finding a segment's stubs takes a walk over all keys, so compaction waits until it frees this part of the files.
+/// Finding a segment's stubs takes a walk over all keys, so compaction waits until it can free the files' size divided
+/// by this.
 const GAIN_PART: u64 = 16;
-/// A batch ends with the string that fills it.
+/// The size of the write buffer. A batch ends with the string that takes it past `FETCHED_BYTES_AT_ONCE`, and that
+/// string may have the largest size.
 const BATCH_BYTES_MAX: usize = FETCHED_BYTES_AT_ONCE + SPILLED_BYTES_MAX;
 
 pub struct SegmentWriter {
@@ -30,17 +35,18 @@ pub struct SegmentWriter {
     open: Option<Arc<FileSegment>>,
     full: Vec<Weak<FileSegment>>,
     buffer: AlignedBuffer,
-    /// What the files may take for good, and for a while, by the last measurement.
+    /// The disk space that the files may use permanently, as of the last measurement.
     lasting_bytes: u64,
+    /// The disk space that the files may use temporarily, during compaction, as of the last measurement.
     passing_bytes: u64,
 }
 
 /// The space that spilling leaves free on its disk.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Allowance {
-    /// Never taken.
+    /// The disk space that spilling never uses.
     pub free_bytes_min: u64,
-    /// Beside that, for the log and the next snapshots. Compaction may borrow from it.
+    /// Further space that is kept for the log and the next snapshots. Compaction may borrow from it.
     pub kept_bytes: u64,
 }
 
@@ -68,14 +74,14 @@ impl SegmentWriter {
         }
     }
 
-    /// Measures the disk. § The log and the snapshots come first.
+    /// Measures the free disk space. § The log and the snapshots have priority over spilling.
     pub fn measure(&mut self, Allowance { free_bytes_min, kept_bytes }: Allowance) {
         let free_bytes = self.disk.watched(WRITER, || self.disk.directory.free_bytes()).saturating_sub(free_bytes_min);
         let with = |bytes: u64| self.file_bytes().saturating_add(bytes).min(self.bytes_max);
         (self.lasting_bytes, self.passing_bytes) = (with(free_bytes.saturating_sub(kept_bytes)), with(free_bytes));
     }
 
-    /// How much may be cold.
+    /// How many bytes of strings may be cold.
     pub fn available_bytes(&self) -> u64 {
         let reserve_bytes = (2 * self.segment_bytes).max(self.lasting_bytes / RESERVE_PART);
         self.lasting_bytes.saturating_sub(reserve_bytes) / 2
@@ -86,17 +92,18 @@ impl SegmentWriter {
         self.lasting_bytes < self.bytes_max
     }
 
-    /// Whether the files have reached the reserve.
+    /// Whether the files have grown into the space that is reserved for compaction.
     pub fn is_tight(&self) -> bool {
         self.file_bytes() >= 2 * self.available_bytes()
     }
 
-    /// What may still be written at all.
+    /// How many more bytes may be written, including the space that compaction may borrow.
     pub fn spare_bytes(&self) -> u64 {
         self.passing_bytes.saturating_sub(self.file_bytes() + BATCH_BYTES_MAX as u64)
     }
 
-    /// Writes the first values, as far as they fit one batch. § Their places exist only once the write has succeeded.
+    /// Writes as many of the first values as fit into one batch. § Their places are returned only if the write has
+    /// succeeded.
     pub fn append(&mut self, values: &[Value<'_>]) -> io::Result<Vec<Place>> {
         let segment = match &self.open {
             Some(open) => open.clone(),
@@ -119,14 +126,14 @@ impl SegmentWriter {
                 count.fetch_add(bytes.len() as u64, Relaxed);
             }
         }
-        // A bad block would fail again.
+        // A segment is also ended after a write error other than a full disk, because a bad block would fail again.
         if segment.bytes.load(Relaxed) >= self.segment_bytes || written.as_ref().is_err_and(|error| !is_full(error)) {
             self.full.extend(self.open.take().as_ref().map(Arc::downgrade));
         }
         if planted::is(Bug::StubBeforeItsWrite) { Ok(places) } else { written.map(|()| places) }
     }
 
-    /// Marks the segments that compaction should empty. False if that is not worth it yet.
+    /// Marks the segments that compaction should empty. Returns false if compaction would not free enough yet.
     pub fn choose_sparse(&mut self) -> bool {
         self.full.retain(|segment| segment.strong_count() > 0);
         let with_size = |segment: Arc<FileSegment>| (segment.usage.live_bytes.load(Relaxed), segment);
@@ -144,7 +151,7 @@ impl SegmentWriter {
                 (spare_bytes, gain_bytes) = (spare_bytes - live_bytes, gain_bytes + bytes - live_bytes);
             }
         }
-        // Close to the limit, the space that is left decides.
+        // Close to the limit a smaller gain is enough: half of the space that is left.
         gain_bytes
             > (self.file_bytes() / GAIN_PART).min((2 * self.available_bytes()).saturating_sub(self.file_bytes()) / 2)
     }

@@ -138,7 +138,8 @@ impl Body {
         }
     }
 
-    /// The leaf of an inline or packed collection. A packed one is shared, and an inline one copied with room to grow.
+    /// The leaf of an inline or packed collection. A packed one is shared, and an inline one copied with spare
+    /// capacity.
     pub(super) fn leaf(&self, spare_bytes: usize) -> Leaf {
         match (self, self.view()) {
             (Self::Large(large), _) if let Large::Packed(block) = &large[0] => Leaf(block.clone()),
@@ -300,7 +301,7 @@ fn big_bytes(key: &[u8]) -> usize {
     allocated(size_of::<Big>()) + COUNTS_BYTES + allocated(key.len())
 }
 
-/// Room for an expiry is always counted, so setting one never changes the answer.
+/// Space for an expiry is always counted, so setting one never changes the answer.
 fn fits_packed(key: &[u8], value_bytes: usize) -> bool {
     PACKED_HEADER_BYTES + key.len() + EXPIRY_BYTES + value_bytes <= PACKED_BYTES_MAX
 }

@@ -19,7 +19,7 @@ use crate::storage::stub::Stub;
 use crate::terms::Value;
 use crate::tree::{Packed, Tree};
 
-/// Room for a typical element, which a write to an inline collection may add to its copy.
+/// Spare capacity for a typical element, which a write to an inline collection may add to its copy.
 const WRITE_SPARE_BYTES: usize = 96;
 /// A record's place in its sub-table, with its share of the spare places there.
 pub(super) const PLACE_BYTES: usize = size_of::<Record>() + 3;

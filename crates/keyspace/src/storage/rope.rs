@@ -3,7 +3,7 @@
 //! ```text
 //! whole    one run of bytes, of any length, as it came
 //! pieces   128 KiB each but the last, so that division finds the piece of an offset; a piece is a slice of the run
-//!          the value came in, or of zeros, or has its own memory and, if it is the last, room to grow
+//!          the value came in, or of zeros, or has its own memory and, if it is the last, spare capacity
 //! ```
 //! § Under a bucket's lock an edit copies at most the two pieces at its ends. The whole pieces between them are copied
 //! into the [`Patch`] before the lock is taken, and what they replace is dropped after it.
@@ -131,7 +131,7 @@ impl SharedValue {
         self.slices(range.clone()).zip(other.slices(range)).all(|(own, other)| std::ptr::eq(own, other))
     }
 
-    /// The bytes, with this room to grow.
+    /// The bytes, with `spare_bytes` of spare capacity.
     pub(crate) fn with_spare(bytes: Bytes, spare_bytes: usize) -> Self {
         if spare_bytes == 0 {
             return bytes.into();
@@ -156,7 +156,7 @@ impl SharedValue {
         }
     }
 
-    /// Bytes of the value with its room to grow.
+    /// Bytes of the value with its spare capacity.
     pub fn memory_bytes(&self) -> usize {
         match &self.0 {
             Form::Whole(bytes) => bytes.len(),
@@ -361,7 +361,7 @@ impl Piece {
     }
 }
 
-/// Room for a growing piece, as Redis's SDS has: as much again.
+/// The capacity for a growing piece: twice its length, as in Redis's SDS.
 fn with_spare(length: usize) -> usize {
     (2 * length).min(PIECE_BYTES)
 }

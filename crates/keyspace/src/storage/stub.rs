@@ -23,7 +23,7 @@ pub(super) struct Stub {
     /// The key, and the expiry if the body's flags say so.
     pub head: FixedArray<u8, u16>,
     pub place: Place,
-    /// An edited string's room to grow, which counts as its memory.
+    /// An edited string's spare capacity, which counts as its memory.
     pub spare_bytes: u32,
     read_period: AtomicU16,
 }

@@ -39,7 +39,7 @@ impl<'a> Restored<'a> {
         let traits = Traits { shape, ..Traits::of_flags(flags, expire_at) };
         Ok(match (traits.shape, flags & FLAG_PART) {
             (Shape::STRING, 0) => {
-                // § The gaps of a sparse bitmap took no memory before the restart either.
+                // § The untouched zero pages of a sparse bitmap took no memory before the restart either.
                 let value = SharedValue::sparse(value).map_or(Value::Slice(value), Value::Shared);
                 Self::Whole(Record::new(context.hash(key), mark, key, value, traits))
             }

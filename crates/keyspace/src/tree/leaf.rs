@@ -1,7 +1,7 @@
 //! A leaf: short elements packed into one allocation. Hot path.
 //!
 //! ```text
-//! length of the head u16 | head | count u16 | end of each element u16 ... | elements | spare room
+//! length of the head u16 | head | count u16 | end of each element u16 ... | elements | spare space
 //! ```
 //! Integers are little-endian, and ends count from the first element. The layout is never stored or sent.
 //!
@@ -17,7 +17,7 @@ use crate::storage::prefetch;
 
 /// Without the head. With its reference counts, a full leaf takes one allocation of 4 KiB.
 pub const LEAF_BYTES_MAX: usize = 4096 - ARC_BYTES - FIELD_BYTES;
-/// A longer element gets a node of its own. Either half of a split leaf has room for a shorter one.
+/// A longer element gets a node of its own. Either half of a split leaf has space for a shorter element.
 pub const PACKED_ELEMENT_BYTES_MAX: usize = 1024;
 const FIELD_BYTES: usize = 2;
 /// A search fetches this many elements on either side of its guess at once.
@@ -30,7 +30,7 @@ pub struct Leaf(pub(crate) Arc<[u8]>);
 #[derive(Debug, Clone, Copy)]
 pub struct Packed<'a> {
     ends: &'a [[u8; FIELD_BYTES]],
-    /// With the spare room behind them.
+    /// The elements, followed by the leaf's spare space.
     elements: &'a [u8],
 }
 
@@ -61,7 +61,7 @@ impl Leaf {
         &self.0[FIELD_BYTES..][..field(&self.0, 0)]
     }
 
-    /// The leaf without its head and its spare room.
+    /// The leaf without its head and its spare space.
     #[inline]
     pub fn packed(&self) -> &[u8] {
         Packed::trim(self.body())
@@ -141,19 +141,19 @@ impl Leaf {
         body.copy_within(to..used, from - fields);
         set_field(body, 0, count - range.len());
         shift_ends(body, range.start..count - range.len(), ((to - from) as u16).wrapping_neg());
-        // Give back the room of a leaf that has shrunk by a third.
+        // Give back the spare space of a leaf that has shrunk by a third.
         let (head, packed) = (self.head(), self.packed());
         if 3 * (head.len() + packed.len()) < 2 * self.0.len() && self.0.len() > 128 {
             *self = Self::with_capacity(head, packed, packed.len());
         }
     }
 
-    /// Replaces an element with one of any length. False if the leaf has no room for that.
+    /// Replaces an element with one of any length. False if the leaf has no space for the new element.
     pub fn replace(&mut self, index: usize, element: &[u8]) -> bool {
         let old = self.elements();
         let (count, from, to, used) = (old.len(), old.start_of(index), old.start_of(index + 1), old.bytes());
         let (end, needed) = (from + element.len(), used - (to - from) + element.len());
-        // A leaf that shrinks much goes through `remove`, which gives its room back.
+        // A leaf that shrinks much goes through `remove`, which gives its spare space back.
         if element.len() > PACKED_ELEMENT_BYTES_MAX
             || needed > LEAF_BYTES_MAX
             || (end < to && 3 * needed < 2 * self.0.len())
@@ -198,7 +198,7 @@ impl Leaf {
         &self.0[FIELD_BYTES + field(&self.0, 0)..]
     }
 
-    /// The same for writing, copied first if the block is shared or has no room for `bytes`.
+    /// The same for writing, copied first if the block is shared or has no space for `bytes`.
     #[inline]
     fn body_for(&mut self, bytes: usize) -> &mut [u8] {
         if self.body().len() < bytes || Arc::strong_count(&self.0) > 1 {
@@ -217,7 +217,7 @@ impl<'a> Packed<'a> {
         Self { ends: ends.as_chunks().0, elements }
     }
 
-    /// What lies behind a leaf's head, without the spare room.
+    /// The bytes after a leaf's head, without the spare space.
     #[inline]
     pub fn trim(body: &'a [u8]) -> &'a [u8] {
         &body[..Self::new(body).bytes()]

@@ -230,7 +230,7 @@ impl Tree {
             Node::Leaf(leaf) if is_short && site == Site::Middle => {
                 let mut upper = Self::of_node(Node::Leaf(leaf.split()));
                 self.recount();
-                // Either half has room now.
+                // Either half has space for the element now.
                 match rank.checked_sub(self.len) {
                     Some(rank) => upper.insert_into_lowest(rank, element, site),
                     None => self.insert_into_lowest(rank, element, site),

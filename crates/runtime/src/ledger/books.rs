@@ -11,15 +11,19 @@ use crate::ledger::others::{Others, Sharing};
 use crate::ledger::reservation::{Held, Part};
 use crate::platform::{GaugeReading, Taken};
 
-/// How long the gaps and buffers of a transfer may outlast it, and the pages of data that is flushed.
+/// How long memory may stay resident after its use: the fragmentation and buffers of a transfer that has ended, and the
+/// pages of flushed data. A defragmentation pass that ends within this time is not judged; see `can_judge_pass`.
 pub(super) const AFTERMATH: Duration = Duration::from_secs(2);
-/// Writers are stuck when less than this part of the working room has been free for so long. A transfer that keeps them
-/// waiting is abandoned sooner.
+/// Writers count as stuck when less than the working memory divided by this has been free for `STUCK_MIN`.
 const STUCK_PART: u64 = 8;
+/// How long memory must be that short before writers count as stuck. A stalled transfer that keeps them waiting is
+/// abandoned sooner.
 pub(super) const STUCK_MIN: Duration = Duration::from_secs(1);
-/// The loss of this part of the data counts as a flush, if it exceeds the working room.
+/// A decrease of the data counts as a flush if it exceeds both the data's largest size divided by this and the working
+/// memory.
 const FLUSHED_PART: u64 = 4;
-/// With its files in memory, the data gets this part of its room. The rest is for two snapshots and the log.
+/// If the node's files are in memory (tmpfs), the data gets at most its usual capacity divided by this. The rest is for
+/// two snapshots and the log.
 const BESIDE_FILES_PART: u64 = 4;
 /// Stands for the limit of a node that knows none. Sums of a few such figures do not overflow.
 pub(super) const UNLIMITED_BYTES: u64 = 1 << 60;
@@ -28,7 +32,8 @@ pub(super) const UNLIMITED_BYTES: u64 = 1 << 60;
 pub(super) struct Books {
     measured: Option<Instant>,
     limit_bytes: u64,
-    /// The process's own charge. `None` where the system does not say. The data and the grants then stand in.
+    /// The process's own charge. `None` where the system does not say. The sum of the data and the settled reservations
+    /// is then used instead.
     charge_bytes: Option<u64>,
     taken: Taken,
     others: Others,
@@ -38,13 +43,15 @@ pub(super) struct Books {
     data_bytes: u64,
     shared_bytes: u64,
     pub spilled: Spilled,
-    /// Zeros count as data, but take no memory. § Gaps would hide them, so only a pass lowers this figure.
+    /// The data that consists of untouched zero pages, which count as data but take no memory. § Fragmentation would
+    /// hide these pages from a measurement, so they are estimated anew only after a defragmentation pass.
     untouched_bytes: u64,
-    /// The data's growth since the measurement. Only that can be hollow: a size that has fallen may be noted late.
+    /// The data's growth since the last measurement. Only this growth can add untouched pages. A decrease may be
+    /// reported late, and the missing memory must not be mistaken for such pages.
     grown_bytes: u64,
     part_bytes: [u64; Part::ALL.len()],
     promised_bytes: u64,
-    /// Memory that has come into use since the measurement.
+    /// Memory that has come into use since the last measurement.
     unmeasured_bytes: u64,
     wanted_bytes: u64,
     pub connection_count: u64,
@@ -56,7 +63,7 @@ pub(super) struct Books {
 }
 
 impl Books {
-    /// A limit of 0 is none.
+    /// A `limit_bytes` of 0 means no limit.
     pub fn new(limit_bytes: u64) -> Self {
         Self { limit_bytes: if limit_bytes == 0 { UNLIMITED_BYTES } else { limit_bytes }, ..Self::default() }
     }
@@ -78,7 +85,7 @@ impl Books {
             || self.measured.is_none_or(|measured| now - measured >= age_max)
     }
 
-    /// Sets the size of the data. Returns whether so much of it has gone that this counts as a flush.
+    /// Sets the size of the data. Returns whether the data has shrunk so much that the change counts as a flush.
     pub fn note_size(&mut self, data_bytes: u64, shared_bytes: u64) -> bool {
         let grown_bytes = data_bytes.saturating_sub(self.data_bytes);
         self.unmeasured_bytes = self.unmeasured_bytes.saturating_add(grown_bytes);
@@ -90,20 +97,21 @@ impl Books {
         is_flush
     }
 
-    /// A transfer has ended, or data was flushed. § A defragmentation pass can end before their pages have gone back,
-    /// and counting those pages as lasting overhead would leave an empty node no capacity.
+    /// Notes that a transfer has ended, or that data was flushed. § A defragmentation pass can end before the freed
+    /// pages have gone back to the kernel, and counting those pages as lasting overhead would leave an empty node no
+    /// capacity.
     pub fn begin_aftermath(&mut self, now: Instant) {
         self.aftermath_began = Some(now);
     }
 
-    /// Whether the overhead that a pass leaves now will last. § A pass cannot move the records that a transfer's image
-    /// shares, so its failure says nothing about the time after the transfer.
+    /// Whether the overhead left by a defragmentation pass that ends now may count as lasting. § A pass cannot move the
+    /// records that a transfer's image shares, so a failed pass says nothing about the time after the transfer.
     pub fn can_judge_pass(&self, now: Instant) -> bool {
         self.part_bytes[Part::Transfers as usize] == 0
             && self.aftermath_began.is_none_or(|began| now - began >= AFTERMATH)
     }
 
-    /// Whether writers have long had hardly any free memory, although transfers hold little.
+    /// Whether writers have had hardly any free memory for `STUCK_MIN`, although transfers hold little memory.
     pub fn are_writers_stuck(&self, now: Instant) -> bool {
         self.part_bytes[Part::Transfers as usize] < self.working_bytes() / STUCK_PART
             && self.stuck_since.is_some_and(|since| now - since >= STUCK_MIN)
@@ -114,12 +122,14 @@ impl Books {
         (self.untouched_bytes, self.grown_bytes) = (0, u64::MAX);
     }
 
-    /// Counts the present overhead as lasting, except for what the `freed_bytes` of data may have left during the pass.
+    /// Counts the present overhead as lasting, except for the fragmentation that freeing `freed_bytes` of data during
+    /// the pass may have caused.
     pub fn note_pass(&mut self, freed_bytes: u64) {
         self.lasting.note_pass(self.balance().overhead_bytes, freed_bytes, self.limit_bytes);
     }
 
-    /// Takes in a reading; a simulation has none. Returns true when other processes have slowed writers for a period.
+    /// Takes in a reading of the gauge, which is `None` in a simulation. Returns true when other processes have slowed
+    /// the writers for a whole period (`others.rs`).
     pub fn measure(&mut self, reading: Option<GaugeReading>, now: Instant) -> bool {
         if let Some(reading) = reading {
             self.limit_bytes = reading.limit_bytes.unwrap_or(UNLIMITED_BYTES).min(UNLIMITED_BYTES);
@@ -127,7 +137,8 @@ impl Books {
         }
         let elapsed = self.measured.replace(now).map_or(Duration::ZERO, |before| now - before);
         self.unmeasured_bytes = 0;
-        // § Shared copies take their memory at a restart, so they are not hollow.
+        // § A copy that shares its source's memory needs memory of its own after a restart, so it does not count as
+        // untouched.
         let solid_bytes = self.charge_bytes.unwrap_or(u64::MAX).saturating_add(self.shared_bytes + self.spilled.bytes);
         let bytes_max = self.untouched_bytes.saturating_add(std::mem::take(&mut self.grown_bytes));
         self.untouched_bytes =
@@ -146,22 +157,22 @@ impl Books {
         if self.is_cache { cache_working_bytes(self.limit_bytes) } else { working_bytes(self.limit_bytes) }
     }
 
-    /// What the data and the others may take together, beside this overhead.
+    /// The memory that the data and the other processes may use together, given this overhead.
     fn available_bytes(&self, overhead_bytes: u64) -> u64 {
         let (reserve_bytes, working_bytes) = (reserve_bytes(self.limit_bytes), self.working_bytes());
         let kept_bytes = reserve_bytes + working_bytes + kept_free_bytes(self.connection_count, working_bytes);
         self.limit_bytes.saturating_sub(kept_bytes + overhead_bytes)
     }
 
-    /// The capacity in memory, beside this overhead.
+    /// The capacity for data in memory, given this overhead.
     fn hot_bytes(&self, overhead_bytes: u64) -> u64 {
         let available_bytes = self.available_bytes(overhead_bytes);
         let left_bytes = available_bytes.saturating_sub(self.others.allowed_bytes());
         if self.has_files_in_memory { (left_bytes / 2).min(available_bytes / BESIDE_FILES_PART) } else { left_bytes }
     }
 
-    /// § With its files in memory, a node withholds the room for its next snapshots from the writers. Nothing else
-    /// would let it shorten the log that they wait for.
+    /// § If its files are in memory, a node withholds the memory for its next snapshots from the writers. Without a
+    /// snapshot it could not shorten the log, whose memory the writers wait for.
     fn next_snapshot_bytes(&self) -> u64 {
         if self.has_files_in_memory { self.data_bytes } else { 0 }
     }
@@ -174,7 +185,8 @@ impl Books {
         change(&mut self.part_bytes[part as usize], |held| held.bytes);
         change(&mut self.promised_bytes, |held| held.promised_bytes);
         change(&mut self.wanted_bytes, |held| held.wanted_bytes);
-        // A promise that has ended may have been used, and its pages may not have gone back yet.
+        // Bytes that are no longer promised may have been used, and their pages may still be resident. They count as
+        // used until the next measurement.
         let used_bytes = before.promised_bytes + after.bytes.saturating_sub(before.bytes);
         self.unmeasured_bytes = self.unmeasured_bytes.saturating_add(used_bytes.saturating_sub(after.promised_bytes));
     }
@@ -242,7 +254,8 @@ mod tests {
         let (alone, none) = (Taken::default(), Held::default());
         let in_cgroup = Taken { in_cgroup_bytes: 200 * MB, on_machine_bytes: 0 };
         let on_machine = Taken { in_cgroup_bytes: 0, on_machine_bytes: 200 * MB };
-        // In MiB: the data and the own charge, and then the free memory, that for apply, the capacity and the overhead.
+        // In MiB: the data and the own charge; then the expected free memory, critical free memory, capacity and
+        // overhead.
         for (case, (data, own), taken, reserved, expected) in [
             ("empty", (0, 16), alone, none, [976, 992, 888, 16]),
             ("full", (888, 904), alone, none, [88, 104, 888, 16]),

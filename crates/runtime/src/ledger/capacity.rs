@@ -1,37 +1,42 @@
-//! How a limit is divided, and how much of it a node's lasting overhead takes from the data. Pure.
+//! How the memory limit is divided, and by how much a node's lasting overhead lowers its capacity. Pure.
 //!
-//! The *overhead* is the charge less the data and the grants. Most of it is gaps and free pages, which a
-//! defragmentation pass returns. § It counts as lasting only after a pass has failed to return it. Evictions are
-//! scattered and leave gaps themselves, so evicting for every gap would empty the cache.
+//! The *overhead* is the charge less the data and the reservations. Most of it is fragmentation and free pages, which a
+//! defragmentation pass returns. § Overhead counts as *lasting* only after a pass has failed to return it. Evictions
+//! are scattered and cause fragmentation themselves, so evicting for all fragmentation would empty the cache.
 
 use std::time::Duration;
 
-/// What even an empty node holds: its tables, stacks and sockets.
+/// The least overhead that the capacity allows for. Even an empty node has its tables, stacks and sockets.
 const OVERHEAD_BYTES_MIN: u64 = 16 << 20;
-/// The working room of a limit of 256 MiB. Buffers of fixed size take much of it, so a cache has no less.
+/// A cache's working memory is not halved to below this, because buffers of fixed size take much of it. The value is
+/// the working memory under a limit of 256 MiB.
 const CACHE_WORKING_BYTES_MIN: u64 = 40 << 20;
-/// The capacity takes this long to rise by one working room.
+/// Limits how fast the capacity recovers: it takes this long to rise by the size of the working memory.
 const RISE_TIME: Duration = Duration::from_secs(8);
-/// The settled overhead rises this many times more slowly.
+/// The settled overhead (`Lasting::settled_bytes`) rises this many times more slowly than the capacity may.
 const SETTLING_FACTOR: u64 = 4;
-/// A pass that leaves the node short takes at least this part of the working room from the capacity.
+/// A defragmentation pass that fails to return the overhead lowers the capacity by at least the working memory divided
+/// by this, as far as the overhead is that large.
 const STEP_PART: u64 = 8;
 
-/// This part of the memory for data stays for the hot ones among the strings that can spill.
+/// The capacity in memory, divided by this, is set aside for hot strings that could spill.
 const HOT_PART: u64 = 4;
-/// Stubs that take less than this part of the memory for data are not worth evicting.
+/// Stubs are not worth evicting while they take less than the capacity in memory divided by this.
 const STUB_PART: u64 = 8;
-/// While what cannot spill takes less than this part of that memory, it says little about the data to come.
+/// The data that cannot spill is used to predict the capacity only once it exceeds the capacity in memory divided by
+/// this. A smaller sample says little about the data to come.
 const TELLING_PART: u64 = 16;
 
 /// The data that is on the spill disk, or could go there.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Spilled {
+    /// The data that is on the spill disk.
     pub bytes: u64,
+    /// The data that is in memory and could spill.
     pub spillable_bytes: u64,
     /// How large `bytes` may become.
     pub available_bytes: u64,
-    /// What all these strings keep in memory as stubs.
+    /// The memory that the stubs of all these strings take, or would take after spilling.
     pub stub_bytes: u64,
 }
 
@@ -39,38 +44,40 @@ pub struct Spilled {
 #[derive(Debug, Default)]
 pub(super) struct Lasting {
     bytes: u64,
-    /// Follows `bytes` upwards slowly, and only while the overhead stays that high.
+    /// The *settled* overhead. It follows `bytes` upwards slowly, and only while the measured overhead stays that high.
     settled_bytes: u64,
 }
 
-/// Never granted: it is for the program's own file, for votes and deletions, and for errors of measurement.
+/// The reserve, which ordinary reservations never get. It is for the program's own file, for votes and deletions, and
+/// for errors of measurement.
 pub(super) fn reserve_bytes(limit_bytes: u64) -> u64 {
     ((16 << 20) + limit_bytes / 64).min(limit_bytes / 8)
 }
 
-/// What a full node keeps free for grants and for new gaps.
+/// The working memory: what a full node keeps free for reservations and for new fragmentation.
 pub(super) fn working_bytes(limit_bytes: u64) -> u64 {
     ((24 << 20) + limit_bytes / 16).min(limit_bytes / 6)
 }
 
-/// The same for a cache that may evict any key, and so can make more room when a write needs it. § A store keeps all of
-/// its working room, since that is what it is cleaned with.
+/// The working memory of a cache that may evict any key. It is smaller, because such a cache can free more memory when
+/// a write needs it. § A store keeps all of its working memory, since the requests that delete its data need that
+/// memory.
 pub(super) fn cache_working_bytes(limit_bytes: u64) -> u64 {
     let bytes = working_bytes(limit_bytes);
     (bytes / 2).max(bytes.min(CACHE_WORKING_BYTES_MIN))
 }
 
-/// By how much the capacity may rise in this time.
+/// The most that the capacity may rise in the time `elapsed`.
 pub(super) fn rise_bytes(working_bytes: u64, elapsed: Duration) -> u64 {
     (working_bytes as f64 * elapsed.div_duration_f64(RISE_TIME)) as u64
 }
 
 impl Spilled {
-    /// What spilling adds to a capacity in memory of `hot_bytes`, which has lately fallen by `fallen_bytes`. It does
-    /// not depend on how far the sweep has come.
+    /// What spilling adds to a capacity in memory of `hot_bytes`, which has lately fallen by `fallen_bytes`. The result
+    /// does not depend on how many strings have spilled so far.
     ///
     /// § Evicting a cold key frees only its stub, so a short rise of the overhead would empty a cache. Hot strings
-    /// give way to that rise instead, and then writers wait.
+    /// spill to make up for that rise instead, and if that is not enough, writers wait.
     pub(super) fn capacity_bytes(self, hot_bytes: u64, fallen_bytes: u64) -> u64 {
         let fallen_bytes = fallen_bytes.min(self.bytes);
         let bytes =
@@ -82,7 +89,8 @@ impl Spilled {
         self.stub_bytes < hot_bytes / STUB_PART
     }
 
-    /// The size at which data like the present would fill the memory with what cannot spill.
+    /// The data size at which the part that cannot spill would fill the memory, if further data resembles the present
+    /// data. `u64::MAX` while that part is too small for a prediction.
     pub(super) fn filling_bytes(self, data_bytes: u64, hot_bytes: u64) -> u64 {
         let fixed_bytes = data_bytes.saturating_sub(self.bytes + self.spillable_bytes);
         let factor = (hot_bytes - hot_bytes / HOT_PART) as f64 / fixed_bytes as f64;
@@ -99,7 +107,8 @@ impl Lasting {
         self.settled_bytes.max(Self::default().bytes(limit_bytes))
     }
 
-    /// Follows a lower overhead, slowly.
+    /// Takes in a measured overhead. The lasting overhead falls slowly towards a lower measurement, and the settled
+    /// overhead rises slowly towards the lasting one.
     pub fn note_overhead(&mut self, overhead_bytes: u64, limit_bytes: u64, elapsed: Duration) {
         let fall_bytes = rise_bytes(working_bytes(limit_bytes), elapsed);
         self.bytes = self.bytes.min(overhead_bytes.max(self.bytes.saturating_sub(fall_bytes)));
@@ -107,7 +116,8 @@ impl Lasting {
         self.settled_bytes = self.settled_bytes.max(risen_bytes).min(self.bytes(limit_bytes));
     }
 
-    /// A pass has left this overhead. Of the data, `freed_bytes` went while it ran, and may have left new gaps.
+    /// Raises the lasting overhead after a defragmentation pass that has left `overhead_bytes`. The `freed_bytes` of
+    /// data that were freed during the pass are discounted, since they may have caused new fragmentation.
     pub fn note_pass(&mut self, overhead_bytes: u64, freed_bytes: u64, limit_bytes: u64) {
         let stepped_bytes = self.bytes(limit_bytes) + working_bytes(limit_bytes) / STEP_PART;
         self.bytes = overhead_bytes.saturating_sub(freed_bytes).max(stepped_bytes.min(overhead_bytes)).max(self.bytes);

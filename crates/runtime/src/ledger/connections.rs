@@ -1,7 +1,7 @@
-//! The memory of connections, which are too small to ask one by one and too many to ignore.
+//! Accounts for the memory of connections, which are too small for a reservation each and too many to ignore.
 //!
-//! What an idle connection takes is overhead. § Each may also become busy at any moment, so the node keeps some memory
-//! free for it, and takes no connection for which it has none.
+//! The memory of an idle connection is overhead. § Any connection may also become busy at any moment, so the node keeps
+//! some memory free for each, and accepts no connection for which it lacks that memory.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -12,11 +12,11 @@ use tokio::time::Instant;
 use crate::ledger::balance::Balance;
 use crate::ledger::node::Ledger;
 
-/// What a small request adds to its connection while it runs or blocks.
+/// The memory that is kept free for each connection: what a small request needs while it runs or blocks.
 pub const CONNECTION_BYTES: u64 = 8 << 10;
-/// This part of the working room is for busy connections. Further ones lower the capacity.
+/// The working memory divided by this is for busy connections. Connections that need more than that lower the capacity.
 const WORKING_PART: u64 = 4;
-/// How long new connections wait for a cache to make room, counted from the first of them.
+/// How long new connections wait for a cache to free memory, counted from when the first of them began to wait.
 const PATIENCE: Duration = Duration::from_secs(3);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
@@ -38,7 +38,8 @@ impl Drop for CountedConnection {
 }
 
 impl Ledger {
-    /// Waits until there is room for another connection. False if none comes. Cancel-safe.
+    /// Waits until there is memory for another connection. Returns false if there is none within `PATIENCE`.
+    /// Cancel-safe.
     pub async fn admits_connection(&self) -> bool {
         while !self.has_memory_for_connection() {
             self.note_awaited();
@@ -51,8 +52,9 @@ impl Ledger {
         true
     }
 
-    /// The first few hundred always have room, so that an operator can reach a node that is short of memory. Grants
-    /// pass, and so count only when the node is far into its reserve.
+    /// The first few hundred connections are always admitted, so that an operator can reach a node that is short of
+    /// memory. Reservations are temporary, so they count against a connection only when the node has used half of its
+    /// reserve.
     fn has_memory_for_connection(&self) -> bool {
         let (busy_bytes, part_bytes) =
             (self.connection_count.load(Relaxed) * CONNECTION_BYTES, self.working_bytes() / WORKING_PART);
@@ -66,7 +68,7 @@ impl Ledger {
     }
 }
 
-/// What `count` connections take from the capacity.
+/// By how much `count` connections lower the capacity.
 pub(super) fn kept_free_bytes(count: u64, working_bytes: u64) -> u64 {
     (count * CONNECTION_BYTES).saturating_sub(working_bytes / WORKING_PART)
 }

@@ -1,10 +1,11 @@
-//! The memory of work whose need is unknown and that can be abandoned, such as a script. Hot path.
+//! Reserves memory for work whose need is unknown and that can be abandoned, such as a script. Hot path.
 //!
-//! The work calls [`MeteredReservation::reserve`] at its checkpoints, with the most that its next step may allocate. That
-//! reads the meter (`meter.rs`), and goes to the ledger once for every [`STEP_BYTES`] or so.
+//! The work calls [`MeteredReservation::reserve`] at its checkpoints, with the most that its next step may allocate.
+//! The call reads the meter (`meter.rs`), and asks the ledger once for every [`STEP_BYTES`] or so.
 //!
-//! § The meter decides when to ask and who pays. The kernel's charge decides whether there is room, which covers size
-//! classes, gaps and frees on other threads. § What the meter has counted is a grant, and so never lasting overhead.
+//! § The meter decides when to ask the ledger, and which work the memory is attributed to. The kernel's charge decides
+//! whether memory is free, because only the charge covers size classes, fragmentation and frees on other threads. § The
+//! bytes that the meter has counted are a reservation, and so never count as lasting overhead.
 
 use std::sync::Arc;
 
@@ -13,17 +14,20 @@ use crate::ledger::reservation::{Part, Reservation};
 use crate::meter::{self, Span};
 use crate::platform;
 
+/// The work asks the ledger again after it has allocated this much, and reserves at least this much ahead.
 const STEP_BYTES: u64 = 256 << 10;
 /// § Work gets this much even from a node that has nothing free, so a small script is never refused.
 const ASSURED_BYTES: u64 = 2 << 20;
 
-/// It belongs to the thread that has made it.
+/// A reservation that grows with its work's allocations. It must stay on the thread that has created it, because the
+/// meter counts per thread.
 #[derive(Debug)]
 pub struct MeteredReservation {
     reservation: Reservation,
-    /// `None` without the meter. Only the announced bytes count then.
+    /// `None` if the meter is not in use. Only the bytes that the work announces count then.
     span: Option<Span>,
-    /// What the work's result will need beside the present allocations, such as the copy of a buffer.
+    /// The memory that the work's result will need in addition to the present allocations, such as the copy of a
+    /// buffer.
     pub later_bytes: u64,
     /// The work frees more than it keeps, and so may use the deletions' part of the reserve.
     pub is_freeing: bool,
@@ -31,17 +35,18 @@ pub struct MeteredReservation {
     pub may_block: bool,
     /// See [`Self::keep_ahead`].
     ahead: Option<(Share, u64)>,
-    /// The work may use this much in all, and asks again when it has used `due_bytes`.
+    /// The total that the work may use.
     covered_bytes: u64,
+    /// The work asks the ledger again when it has used this much.
     due_bytes: u64,
-    /// What the ledger has refused at the last call, with what the work had used by then.
+    /// The total that the ledger refused when it was last asked, including the memory that the work had used by then.
     refused_bytes: Option<u64>,
 }
 
 /// How much of the free memory is kept for steps that cannot announce their size.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Share {
-    /// A full node is not low on memory without this part of its working room.
+    /// A third. A full node that has reserved this share of its working memory is not yet low on memory.
     Third,
     All,
 }
@@ -82,7 +87,8 @@ impl MeteredReservation {
         self.covered_bytes.checked_sub(used_bytes).filter(|available_bytes| *available_bytes >= bytes)
     }
 
-    /// From now on, also reserves a share of the free memory, up to `bytes_max`. Returns the room that the work has.
+    /// From now on, also reserves a share of the free memory, up to `bytes_max`. Returns how much the work may still
+    /// allocate.
     pub fn keep_ahead(&mut self, share: Share, bytes_max: u64) -> u64 {
         self.ahead = Some((share, bytes_max));
         self.ask(0);
@@ -93,7 +99,7 @@ impl MeteredReservation {
         matches!(self.ahead, Some((Share::All, _)))
     }
 
-    /// Ends [`Self::keep_ahead`], and returns what is reserved beyond the allocations.
+    /// Ends [`Self::keep_ahead`], and gives back the memory that is reserved but not allocated.
     pub fn end_ahead(&mut self) {
         (self.ahead, self.due_bytes) = (None, 0);
         self.reservation.record(self.used_bytes() - self.later_bytes);
@@ -104,12 +110,12 @@ impl MeteredReservation {
         self.reservation.evict_for(bytes);
     }
 
-    /// Whether the ledger has refused at the last call.
+    /// Whether the ledger refused when it was last asked.
     pub fn is_short(&self) -> bool {
         self.refused_bytes.is_some()
     }
 
-    /// What work that has just run out of room needs at least.
+    /// The least memory that the work needs in total, if it has just run out of memory.
     pub fn needed_bytes(&self) -> u64 {
         self.refused_bytes.unwrap_or(self.covered_bytes)
     }
@@ -167,7 +173,7 @@ mod tests {
         ledger
     }
 
-    /// Allocates without announcing it, and returns how many megabytes that were when a checkpoint failed.
+    /// Allocates without announcing it, and returns how many megabytes had been allocated when a checkpoint failed.
     fn run_until_short(reservation: &mut MeteredReservation) -> u64 {
         let mut blocks = Vec::new();
         while reservation.reserve(0).is_some() {

@@ -12,14 +12,16 @@ use crate::ledger::capacity::Spilled;
 use crate::ledger::reservation::{Held, Part};
 use crate::platform::MemoryGauge;
 
-/// Less memory than this needs no grant of its own. Many small things ask in batches of this size.
+/// An allocation below this size needs no reservation of its own. Holders of many small allocations reserve in steps of
+/// this size.
 pub const ASKED_BYTES_MIN: u64 = 64 << 10;
-/// How long a measurement holds, and so how often to look again while waiting for room.
+/// How long a measurement stays valid, and so how often to check again while waiting for free memory.
 pub const POLL_INTERVAL: Duration = Duration::from_millis(10);
-/// Other holders, and the evictions for an asker, usually make room sooner than this.
+/// A caller that has waited this long for memory counts as starved. Other holders usually release memory sooner, or
+/// evictions free it.
 const STARVED_MIN: Duration = Duration::from_millis(300);
 
-/// One node's memory. The default has no limit, and grants everything.
+/// One node's memory. The default has no limit, and refuses no reservation.
 #[derive(Debug)]
 pub struct Ledger {
     state: Mutex<State>,
@@ -45,7 +47,8 @@ impl Default for Ledger {
 }
 
 impl Ledger {
-    /// A gauge's limit replaces `limit_bytes`, of which 0 is none. A simulation has no gauge.
+    /// A `limit_bytes` of 0 means no limit. If there is a gauge, its limit replaces `limit_bytes`. A simulation has no
+    /// gauge.
     pub fn new(limit_bytes: u64, gauge: Option<MemoryGauge>) -> Self {
         let mut state = State { gauge, books: Books::new(limit_bytes) };
         state.measure();
@@ -61,7 +64,7 @@ impl Ledger {
         }
     }
 
-    /// Larger than any memory if the node knows no limit. Hot path.
+    /// The memory limit, or a figure larger than any real memory if the node knows no limit. Hot path.
     pub fn limit_bytes(&self) -> u64 {
         self.limit_bytes.load(Relaxed)
     }
@@ -70,17 +73,18 @@ impl Ledger {
         self.limit_bytes() < UNLIMITED_BYTES
     }
 
-    /// What a full node keeps free for all grants and gaps together. Buffers take their caps from it. Hot path.
+    /// The working memory: what a full node keeps free for all reservations and fragmentation together. The caps of
+    /// buffers are derived from it. Hot path.
     pub fn working_bytes(&self) -> u64 {
         self.working_bytes.load(Relaxed)
     }
 
-    /// By a measurement that is at most [`POLL_INTERVAL`] old.
+    /// The balance, from a measurement that is at most [`POLL_INTERVAL`] old.
     pub fn balance(&self) -> Balance {
         self.measured_within(POLL_INTERVAL).books.balance()
     }
 
-    /// By a new measurement, which takes a few microseconds.
+    /// The balance, from a new measurement, which takes a few microseconds.
     pub fn measure(&self) -> Balance {
         self.measured_within(Duration::ZERO).books.balance()
     }
@@ -97,19 +101,21 @@ impl Ledger {
         self.state.lock().books.spilled = spilled;
     }
 
-    /// Says that the log and the snapshots are on a file system in memory, where they count among the others.
+    /// Says that the log and the snapshots are on a file system in memory, where they count as the memory of others
+    /// (`others.rs`).
     pub fn note_files_in_memory(&self) {
         self.state.lock().books.has_files_in_memory = true;
     }
 
-    /// Says whether the node may evict any key. Such a cache gives a part of its working room to the data.
+    /// Says whether the node may evict any key. Such a cache gives a part of its working memory to the data.
     pub fn note_cache(&self, is_cache: bool) {
         let books = &mut self.state.lock().books;
         books.is_cache = is_cache;
         self.working_bytes.store(books.working_bytes(), Relaxed);
     }
 
-    /// A defragmentation pass has ended, and the free pages are returned. `freed_bytes` of data went while it ran.
+    /// Notes that a defragmentation pass has ended and that the free pages have been returned. `freed_bytes` of data
+    /// were freed while the pass ran.
     pub fn note_pass(&self, freed_bytes: u64) {
         let (mut state, now) = (self.state.lock(), Instant::now());
         if state.books.can_judge_pass(now) {
@@ -117,13 +123,14 @@ impl Ledger {
             state.measure();
             state.books.note_pass(freed_bytes);
         } else if state.books.are_writers_stuck(now) {
-            // § Moves and copies that lack memory begin again and again, and must not keep writers waiting for as long.
-            // The capacity falls by one step, so that a cache evicts and a store answers.
+            // § Slot moves and copies that lack memory restart again and again, so no pass might ever be judged, and
+            // writers must not wait all that time. The capacity falls by one step, so that a cache evicts and a store
+            // refuses the writes.
             state.books.note_pass(u64::MAX);
         }
     }
 
-    /// Says that something waits for memory, so that the node returns its free pages and closes its gaps.
+    /// Says that something waits for memory, so that the node returns its free pages and defragments.
     pub fn note_awaited(&self) {
         self.is_awaited.store(true, Relaxed);
     }
@@ -133,13 +140,15 @@ impl Ledger {
         self.is_awaited.swap(false, Relaxed)
     }
 
-    /// Like [`Self::note_awaited`], for one asker that has waited for so long.
+    /// Like [`Self::note_awaited`], for a caller that has been waiting for `waited`. A long wait marks the node as
+    /// starved.
     pub fn note_awaited_for(&self, waited: Duration) {
         self.note_awaited();
         self.is_starved.fetch_or(waited >= STARVED_MIN, Relaxed);
     }
 
-    /// Whether an asker has waited since the last call, and for so long that even small gaps are worth a pass.
+    /// Whether, since the last call, a caller has reported so long a wait that even slight fragmentation is worth a
+    /// defragmentation pass.
     pub fn take_starved(&self) -> bool {
         self.is_starved.swap(false, Relaxed)
     }
@@ -180,7 +189,7 @@ impl Ledger {
 }
 
 impl Drop for Ledger {
-    /// § Each reservation keeps its ledger alive, so by now all have been returned.
+    /// § Each reservation keeps its ledger alive, so by now all reservations have been returned.
     fn drop(&mut self) {
         debug_assert!(!self.state.get_mut().books.has_reservations(), "the sums differ from the reservations");
     }
@@ -216,7 +225,7 @@ mod tests {
         ledger
     }
 
-    /// The reading holds until the next one, since these ledgers have no gauge.
+    /// The reading holds until the next call, since these ledgers have no gauge.
     fn read(ledger: &Ledger, own_bytes: Option<u64>, taken: Taken) {
         let reading = GaugeReading { limit_bytes: Some(ledger.limit_bytes()), own_bytes, taken, block_bytes: None };
         ledger.state.lock().books.measure(Some(reading), Instant::now());

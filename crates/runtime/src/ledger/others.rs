@@ -1,8 +1,8 @@
-//! How much the capacity allows for the memory that others take of the node's limit. Pure.
+//! How far the capacity is lowered for the memory that other processes and files take of the node's limit. Pure.
 //!
-//! The *others* are the processes and files in the node's cgroup or, without one, the rest of the machine. What they
-//! take is missing from the free memory at once, which delays writes. It also takes the unused capacity at once, so
-//! that a cache beside a steady neighbour stops growing before it has no working room left.
+//! The *others* are the processes and files in the node's cgroup or, without a cgroup, the rest of the machine. Their
+//! memory is subtracted from the free memory at once, which delays writes. It is also subtracted from the unused
+//! capacity at once, so that a cache beside a steady neighbour stops growing before it has no working memory left.
 //!
 //! § The others displace data only after they have held the memory for a minute. A leader evicts for its fullest node,
 //! so a compiler beside one follower would otherwise empty the whole cache.
@@ -12,14 +12,17 @@ use std::time::Duration;
 
 use crate::ledger::capacity::rise_bytes;
 
+/// Measurements are summarised in periods of this length.
 const PERIOD: Duration = Duration::from_secs(10);
-/// The present period, and a minute before it.
+/// The number of periods that are kept: the present one, and the minute before it.
 const PERIOD_COUNT: usize = 7;
-/// Clients' writes pass the capacity by less than this part of the working room. Only a load goes further.
+/// Clients' writes exceed the capacity by less than the working memory divided by this. Only loading data, as at a
+/// start, goes further.
 const OVERSHOOT_PART: u64 = 8;
 
 #[derive(Debug, Default)]
 pub(super) struct Others {
+    /// The memory that is subtracted from the capacity for the others.
     allowed_bytes: u64,
     /// The newest first.
     periods: VecDeque<Period>,
@@ -29,10 +32,11 @@ pub(super) struct Others {
 /// One measurement.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Sharing {
+    /// The memory that the others use.
     pub taken_bytes: u64,
     /// The memory that the data needs.
     pub held_bytes: u64,
-    /// What the data could have without the others.
+    /// The memory that the data could use if there were no others.
     pub available_bytes: u64,
     pub working_bytes: u64,
 }
@@ -48,7 +52,8 @@ impl Others {
         self.allowed_bytes
     }
 
-    /// Returns true once in each period throughout which the others have slowed the writers.
+    /// Takes in a measurement. Returns true at the end of each period throughout which the others have slowed the
+    /// writers.
     pub fn note(&mut self, sharing: Sharing, elapsed: Duration) -> bool {
         let Sharing { taken_bytes, held_bytes, available_bytes, working_bytes } = sharing;
         let held_bytes_max = self.periods.iter().map(|period| period.held_bytes_max).max().unwrap_or(0);
@@ -69,10 +74,12 @@ impl Others {
         let fallen_bytes = self.allowed_bytes.saturating_sub(rise_bytes(working_bytes, elapsed));
         let mut bytes = self.allowed_bytes.min(taken_bytes).max(fallen_bytes);
         if held_bytes > held_bytes_max {
-            // § The capacity only looked unused, as at a start. Data that is loaded gets its minute too.
+            // § The data has grown into capacity that only looked unused, as at a start. The others must wait their
+            // minute before they displace loaded data too.
             bytes = bytes.min((available_bytes + working_bytes / OVERSHOOT_PART).saturating_sub(held_bytes));
         }
-        // § By the data's recent peak. A cache stays a little below its capacity, which must not follow it downwards.
+        // § The unused capacity is measured from the data's recent peak. A cache stays a little below its capacity, so
+        // a capacity that followed the present size would keep falling.
         let unused_bytes = available_bytes.saturating_sub(held_bytes_max.max(held_bytes));
         let lasting_bytes = self.periods.iter().map(|period| period.taken_bytes_min).min();
         let lasting_bytes = lasting_bytes.filter(|_| self.periods.len() == PERIOD_COUNT).unwrap_or(0);
@@ -87,7 +94,7 @@ mod tests {
 
     #[test]
     fn others_take_the_unused_capacity_at_once_and_displace_data_only_after_a_minute() {
-        // Each step lasts so many seconds, with what the others take, the data, and the capacity at its end.
+        // Each step is: its length in seconds, the others' memory, the data, and the capacity expected at its end.
         let cases: [(&str, &[[u64; 4]]); 6] = [
             ("a steady neighbour", &[[1, 80, 0, 100], [5, 80, 102, 100], [90, 80, 98, 100]]),
             ("a compiler", &[[90, 0, 150, 180], [1, 170, 150, 150], [58, 170, 145, 150], [8, 0, 145, 180]]),

@@ -5,12 +5,12 @@ use std::sync::Arc;
 use crate::ledger::balance::Balance;
 use crate::ledger::node::Ledger;
 
-/// What a grant is for. INFO and the metrics show the sum of each part.
+/// What a reservation is for. INFO and the metrics show the sum of each part.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Part {
     /// Requests, replies, mailboxes and tracking.
     Clients,
-    /// The peaks of large writes.
+    /// The worst-case allocations of large writes.
     Writes,
     Log,
     /// Snapshots, backups and slot moves, with the replaced records that they keep alive.
@@ -20,10 +20,11 @@ pub enum Part {
     Search,
 }
 
-/// Returned when it is dropped.
+/// Memory that is set aside for one holder. Dropping the reservation returns the memory to the ledger.
 ///
-/// New bytes are *promised*: they lower the free memory by themselves. Once the holder has filled them it calls
-/// [`Self::settle`], and the charge stands for them. Until then they may count twice, which is safe.
+/// Newly reserved bytes are *promised*: the ledger subtracts them from the free memory, since the charge does not
+/// include them yet. Once the holder has filled them it calls [`Self::settle`], and from then on they count only as a
+/// part of the charge. Until that call they may count twice, which is safe.
 #[derive(Debug)]
 pub struct Reservation {
     ledger: Arc<Ledger>,
@@ -36,7 +37,7 @@ pub(super) struct Held {
     pub bytes: u64,
     /// The part of `bytes` that is not settled.
     pub promised_bytes: u64,
-    /// What a cache should evict for; see [`Reservation::evict_for`].
+    /// The memory that a cache should free by evicting; see [`Reservation::evict_for`].
     pub wanted_bytes: u64,
 }
 
@@ -56,7 +57,7 @@ impl Part {
 }
 
 impl Reservation {
-    /// A grant of no bytes.
+    /// A reservation of no bytes.
     pub fn new(ledger: &Arc<Ledger>, part: Part) -> Self {
         Self { ledger: ledger.clone(), part, held: Held::default() }
     }
@@ -65,7 +66,7 @@ impl Reservation {
         self.held.bytes
     }
 
-    /// The part of [`Self::bytes`] that the charge stands for.
+    /// The part of [`Self::bytes`] that is in use, and so counts as a part of the charge.
     pub fn settled_bytes(&self) -> u64 {
         self.held.bytes - self.held.promised_bytes
     }
@@ -74,12 +75,13 @@ impl Reservation {
         &self.ledger
     }
 
-    /// Makes the grant `bytes` large. False, and nothing changes, if it would grow by more than is free.
+    /// Resizes the reservation to `bytes`. Returns false, and changes nothing, if it would grow by more than is free.
     pub fn try_resize(&mut self, bytes: u64) -> bool {
         self.try_resize_within(bytes, Balance::reservable_bytes)
     }
 
-    /// The same for a write that frees as much as it takes, which may use a part of the reserve.
+    /// Like [`Self::try_resize`], for a write that frees as much as it allocates. Such a write may use a part of the
+    /// reserve.
     pub fn try_resize_for_freeing(&mut self, bytes: u64) -> bool {
         self.try_resize_within(bytes, Balance::reservable_for_freeing_bytes)
     }
@@ -94,20 +96,20 @@ impl Reservation {
         is_granted
     }
 
-    /// The granted memory is in use by now.
+    /// Declares that all the reserved memory is now in use.
     pub fn settle(&mut self) {
         self.record(self.held.bytes);
     }
 
-    /// Sets the grant to memory that is in use already, whether or not there is room.
+    /// Sets the reservation to `bytes` that are in use already, whether or not that much memory is free.
     pub fn record(&mut self, bytes: u64) {
         self.book(Held { bytes, promised_bytes: 0, ..self.held });
     }
 
-    /// Has a cache evict until `bytes` fit beside its data, for as long as this grant lives.
+    /// Has a cache evict until `bytes` fit beside its data, for as long as this reservation lives.
     ///
-    /// § Only for a write and its request. An image keeps evicted records alive, so evicting for it would repeat until
-    /// the cache is empty.
+    /// § Call this only for a write and its request. A snapshot's image keeps evicted records alive, so evicting for an
+    /// image would repeat until the cache is empty.
     pub fn evict_for(&mut self, bytes: u64) {
         self.book(Held { wanted_bytes: bytes, ..self.held });
     }

@@ -1,8 +1,8 @@
 //! The memory of a transfer: a snapshot that is being sent, a backup, or a moving slot.
 //!
-//! A transfer keeps alive what writers replace or log meanwhile, so on a full node the writers end up waiting for it.
-//! Two rules keep each wait short. A transfer withholds some room at its start and releases it as it advances. A
-//! transfer that does not advance is abandoned.
+//! A transfer keeps alive the records that writers replace and the entries that they log meanwhile, so on a full node
+//! the writers end up waiting for the transfer. Two rules keep each wait short. A transfer withholds some free memory
+//! at its start, and releases that memory to the writers as it advances. A transfer that does not advance is abandoned.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -13,11 +13,12 @@ use crate::ledger::balance::{Balance, signed};
 use crate::ledger::node::{ASKED_BYTES_MIN, Ledger};
 use crate::ledger::reservation::{Part, Reservation};
 
-/// A transfer of all the node's data withholds this part of the working room.
+/// A transfer of all the node's data withholds the working memory divided by this. A smaller transfer withholds
+/// proportionally less.
 const WITHHELD_PART: u64 = 4;
-/// With less than this part of the working room free, writers are about to stop.
+/// Writers are about to stop when less than the working memory divided by this is free.
 const SPENT_PART: u64 = 4;
-/// A stall may last this many times longer while memory is merely low.
+/// A transfer may stall this many times longer while memory is low (`is_low`) but not yet spent (`is_spent`).
 const LOW_FACTOR: u32 = 8;
 /// How often a waiting transfer looks at the free memory.
 pub const STALL_POLL: Duration = Duration::from_millis(50);
@@ -49,14 +50,15 @@ impl Balance {
         self.free_bytes < signed(self.working_bytes / SPENT_PART)
     }
 
-    /// Whether writers stand still, and are not merely slowed.
+    /// Whether so little memory is free that writers are stopped, and not merely slowed.
     pub fn stops_writers(&self) -> bool {
         self.free_bytes < signed(self.wanted_bytes.max(ASKED_BYTES_MIN))
     }
 }
 
 impl Ledger {
-    /// § Whether a transfer that has stood still for `stalled` must release its memory. Never on a node with room.
+    /// § Whether a transfer that has stood still for `stalled` must release its memory. A stall alone never ends a
+    /// transfer on a node with enough free memory.
     pub fn abandons(&self, stalled: Duration, patience: Patience) -> bool {
         let stalled_max = match patience {
             Patience::Step => Duration::from_millis(750),
@@ -69,7 +71,8 @@ impl Ledger {
         self.release_demand_count.load(Relaxed) > 0 || (stalled >= stalled_max && is_in_the_way())
     }
 
-    /// For a replica that has waited too long for a transfer to release a value, and has no room to copy it.
+    /// Has all transfers abandoned while the result lives. A replica calls this when it has waited too long for a
+    /// transfer to release a value, and has no free memory to copy the value.
     pub fn demand_release(&self) -> ReleaseDemand<'_> {
         self.release_demand_count.fetch_add(1, Relaxed);
         ReleaseDemand(self)
@@ -77,7 +80,7 @@ impl Ledger {
 
     /// Awaits one step of a transfer. `None` if the transfer is to be abandoned.
     pub async fn unless_stalled<T>(&self, patience: Patience, step: impl Future<Output = T>) -> Option<T> {
-        // Time is counted in polls, so that a pause of this process does not count against the other side.
+        // Time is counted in polls, so that a pause of this process does not count against the transfer's receiver.
         let (mut step, mut stalled) = (pin!(step), Duration::ZERO);
         while !self.abandons(stalled, patience) {
             if let Ok(result) = tokio::time::timeout(STALL_POLL, &mut step).await {
@@ -90,13 +93,13 @@ impl Ledger {
 }
 
 impl TransferReservation {
-    /// For a transfer that passes `key_count` keys of a group with `data_bytes`.
+    /// Reserves memory for a transfer that visits `key_count` keys of a group whose size is `data_bytes`.
     pub fn new(ledger: &Arc<Ledger>, key_count: u64, data_bytes: u64) -> Self {
         let balance = ledger.balance();
         let available_bytes = balance.working_bytes.min(balance.free_bytes.try_into().unwrap_or(0));
         let share = data_bytes as f64 / balance.capacity_bytes.max(data_bytes).max(1) as f64;
         let [mut kept, mut withheld] = [(); 2].map(|()| Reservation::new(ledger, Part::Transfers));
-        // Without room there is nothing to withhold.
+        // If no memory is free, there is nothing to withhold, so a refusal is ignored.
         withheld.try_resize(((available_bytes / WITHHELD_PART) as f64 * share) as u64);
         kept.record(ASKED_BYTES_MIN);
         let withheld_bytes_per_key = withheld.bytes() as f64 / key_count.max(1) as f64;

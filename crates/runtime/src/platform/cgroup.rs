@@ -19,7 +19,7 @@ pub(super) struct Cgroup {
 /// What the kernel cannot reclaim from a cgroup's processes, or only by swapping.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct CgroupCharge {
-    /// § Swapped pages are included. Otherwise a node would fill the room that they leave, and then live on its swap.
+    /// § Swapped pages are included. Otherwise a node would fill the memory that they free, and then live on its swap.
     pub anonymous_bytes: u64,
     /// Shared memory, and files on tmpfs.
     pub shared_bytes: u64,

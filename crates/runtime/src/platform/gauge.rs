@@ -1,7 +1,8 @@
 //! Measures this process's *charge*: the memory that counts against its limit, and that the kernel cannot reclaim.
 //!
 //! The process's resident anonymous pages are cheap to read and change quickly, so every reading has them. Its swapped
-//! pages, its sockets and kernel memory, and what others take of the same cgroup or machine are read less often.
+//! pages, its sockets and kernel memory, and the memory that other processes and files use in the same cgroup or
+//! machine are read less often.
 
 use std::fs::File;
 use std::os::unix::fs::FileExt;
@@ -12,15 +13,16 @@ use super::linux::{is_native, proc_text};
 use super::memory::{Pool, addressable_bytes_max, block_bytes_max, kilobytes_field};
 use super::resident::anonymous_bytes_in;
 
-/// A container's limit can change while it runs.
+/// How often the limit is read again, since a container's limit can change while it runs.
 const LIMIT_INTERVAL: Duration = Duration::from_secs(1);
+/// How often the figures in `Beside` are read again. They cost more to read than the resident size.
 const BESIDE_INTERVAL: Duration = Duration::from_millis(50);
 
 #[derive(Debug)]
 pub struct MemoryGauge {
     /// `memory-limit`; 0 if it is not set.
     set_bytes: u64,
-    /// Kept open, so that a node without spare file descriptors can still measure.
+    /// `/proc/self/statm`. It is kept open, so that a node without spare file descriptors can still measure.
     statm: Option<File>,
     bounds: Bounds,
     beside: Beside,
@@ -41,20 +43,22 @@ pub(crate) struct GaugeReading {
 /// The part of the limit that this process cannot have, because others use it.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct Taken {
-    /// By other processes and files in its cgroup. The kernel kills a process when they fill the limit together.
+    /// The memory of other processes and files in this process's cgroup. The kernel kills a process when they all fill
+    /// the limit together.
     pub in_cgroup_bytes: u64,
-    /// By the rest of the machine. This is an estimate, and the kernel may find more memory if it must.
+    /// The part that the rest of the machine has taken. This is an estimate, and the kernel may find more memory if it
+    /// must.
     pub on_machine_bytes: u64,
 }
 
 #[derive(Debug)]
 struct Bounds {
     limit_bytes: Option<u64>,
-    /// What is watched for the use of others.
+    /// The cgroup or machine in which the memory of other processes is measured.
     pool: Option<Pool>,
 }
 
-/// What counts beside the process's resident anonymous pages.
+/// The memory that counts against the limit in addition to the process's resident anonymous pages.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 struct Beside {
     own_bytes: u64,
@@ -62,7 +66,7 @@ struct Beside {
 }
 
 impl MemoryGauge {
-    /// The limit is the least of `set_bytes`, unless that is 0, and of what the system allows.
+    /// The limit is the lower of `set_bytes` and the system's limit. A `set_bytes` of 0 is ignored.
     pub fn new(set_bytes: u64) -> Self {
         let (bounds, now) = (Bounds::new(set_bytes, Pool::find(), &proc_text), Instant::now());
         let statm = File::open("/proc/self/statm").ok().filter(|_| is_native());
@@ -114,7 +118,8 @@ impl Bounds {
         let limits =
             [(set_bytes > 0).then_some(set_bytes), pool.as_ref().map(Pool::bytes_max), addressable_bytes_max()];
         let pool = match pool {
-            // The operator vouches for this share of the machine. It may stand for a limit that a container cannot see.
+            // With a `memory-limit` below the machine's memory, the operator vouches for that share, so the rest of the
+            // machine is not watched. The setting may stand for a limit that a container cannot see.
             Some(Pool::Machine { total_bytes }) if (1..total_bytes).contains(&set_bytes) => {
                 Cgroup::of_container(read).map(Pool::Cgroup)
             }
@@ -126,7 +131,8 @@ impl Bounds {
     /// `None` if a figure cannot be read now.
     fn beside(&self, resident: &dyn Fn() -> Option<u64>, read: ReadFile<'_>) -> Option<Beside> {
         let (limit_bytes, before_bytes) = (self.limit_bytes?, resident()?);
-        // The process's size may change while its pool is read, and that must not pass for the use of others.
+        // The process's size may change while its pool is read, and the difference must not be mistaken for the memory
+        // of other processes.
         let resident = || Some(resident()?.max(before_bytes));
         let swapped_bytes = kilobytes_field(&read("/proc/self/status"), "VmSwap:").unwrap_or(0);
         let mut beside = Beside { own_bytes: swapped_bytes, taken: Taken::default() };
@@ -139,7 +145,8 @@ impl Bounds {
                 let (charge, anonymous_bytes) = (cgroup.charge(read)?, resident()? + swapped_bytes);
                 // A lower limit of another kind is this process's share of the cgroup. The rest is for the others.
                 let rest_bytes = cgroup.limit_bytes - limit_bytes;
-                // The kernel does not say whose these are, so each process gets a part by its size.
+                // The kernel does not say which process owns socket and kernel memory, so each process is assigned a
+                // part in proportion to its size.
                 let common_bytes = charge.socket_bytes + if rest_bytes == 0 { charge.kernel_bytes } else { 0 };
                 let part = anonymous_bytes as f64 / charge.anonymous_bytes.max(anonymous_bytes).max(1) as f64;
                 let part_bytes = (common_bytes as f64 * part) as u64;

@@ -81,8 +81,8 @@ pub(super) mod kernel {
     pub fn resident_bytes(range: Range<usize>) -> io::Result<usize> {
         let page_bytes = rustix::param::page_size();
         let mut pages = vec![0u8; range.len().div_ceil(page_bytes)];
-        // SAFETY: the kernel writes one byte per page of the range, which `pages` has room for. It does not access the
-        // range, and reports an unmapped one as an error.
+        // SAFETY: the kernel writes one byte per page of the range, and `pages` is long enough for that. The kernel
+        // does not access the range, and reports an unmapped one as an error.
         check(unsafe { mincore(std::ptr::without_provenance_mut(range.start), range.len(), pages.as_mut_ptr()) })?;
         Ok(pages.iter().filter(|page| **page & 1 != 0).count() * page_bytes)
     }

@@ -76,7 +76,8 @@ impl Linker<'_> {
         for neighbour in &chosen {
             is_reached |= self.link_back(neighbour.node, layer);
         }
-        // An outlier may be refused by all its neighbours. The nearest node with ample room then takes the edge.
+        // An outlier may be refused by all its neighbours. The nearest node with fewer than M edges then takes the
+        // edge.
         if layer == 0
             && !is_reached
             && let Some(host) = candidates.iter().find(|hit| graph.edges(hit.node, 0).len() < graph.m())

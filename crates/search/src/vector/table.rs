@@ -47,7 +47,7 @@ impl<T: Copy + Default> Table<T> {
         self.position_by_key.get(key).is_some()
     }
 
-    /// The memory in use if only `row_count` of the rows are counted. The last chunk's spare room counts as a whole
+    /// The memory in use if only `row_count` of the rows are counted. The last chunk's spare capacity counts as a whole
     /// chunk, so that the figure falls with every row.
     pub(super) fn bytes_of(&self, row_count: usize) -> usize {
         let spare_count = row_count.min(1 << self.chunk_shift);

@@ -39,7 +39,7 @@ const LINKING_WORK_PER_BYTE: usize = 1024;
 const SERIES_WORK_PER_BYTE: usize = 1024;
 /// What a vector's links take, in the graph and in the payload, for each of the set's `M`.
 const LINK_BYTES: usize = 32;
-/// Room for a payload's trailer, and for the lengths that pass its limit.
+/// Buffer space for a payload's trailer, and for the lengths that pass its limit.
 const SPARE_BYTES: usize = 256;
 /// So much of a payload is looked at before it is logged.
 const MEASURED_BYTES_MAX: usize = 256 << 10;
@@ -197,7 +197,8 @@ fn dumped_bytes(entry: Entry<'_>) -> (usize, usize) {
     (bytes, bytes)
 }
 
-/// The buffer is granted before it is filled, so a payload that outgrows it is begun again in a larger one.
+/// The buffer's memory is reserved before it is filled, so a payload that outgrows the buffer is begun again in a
+/// larger one.
 fn seal(value: &AnyValue, likely_bytes: usize, reply: &mut Reply) -> Result<Vec<u8>, WireError> {
     let mut bytes_max = (likely_bytes + likely_bytes / 8 + SPARE_BYTES).min(REPLY_BYTES_MAX);
     loop {

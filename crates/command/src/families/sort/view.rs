@@ -29,7 +29,7 @@ pub trait View {
     /// Runs `work`, which waits for the disk, where that holds up no worker.
     fn wait(&mut self, work: impl FnOnce()) -> Result<(), WireError>;
 
-    /// Asks for a read's scratch memory. A write has declared its peak.
+    /// Asks for a read's scratch memory. A write has declared its worst case.
     fn admit(&mut self, _bytes: impl FnOnce() -> usize) -> Result<(), WireError> {
         Ok(())
     }

@@ -103,7 +103,7 @@ fn append_worst_case(mut args: Argv<'_>, sizing: &mut Sizing<'_>) -> Option<Wors
     let (key, bytes) = (args.next()?, args.next()?.len() as u64);
     let stored = sizing.stored(key, |entry| if entry.is_string() { entry.value_len() } else { 0 }).unwrap_or(0);
     let start = stored as u64 + sizing.noted(key).added.bytes;
-    // The last piece has room to grow, which may be as much again.
+    // The last piece has spare capacity, which may be as much again.
     let available_bytes = bytes.min(PIECE_BYTES as u64);
     let worst_case = sizing.edit_string(key, start + bytes, &[stored.saturating_sub(1)], bytes + available_bytes);
     Some(WorstCase { counted_bytes: bytes, ..worst_case })

@@ -24,7 +24,7 @@ const DEFAULT_COMPRESSION: u32 = 100;
 const MERGED_COUNT_MAX: usize = 1 << 26;
 /// A centroid in its leaf. Leaves are filled in order.
 const STORED_CENTROID_BYTES: u64 = 20;
-/// A decoded digest, a sort's scratch space and a vector's room to grow take at most this many times the stored size.
+/// A decoded digest, a sort's scratch space and a vector's spare capacity take at most this many times the stored size.
 const WORKING_PER_STORED_BYTE: u64 = 3;
 
 #[derive(Debug, Default)]

@@ -68,7 +68,7 @@ pub fn read_chunk(
     Ok(())
 }
 
-/// The chunk has no spare room, so Redis puts the next sample into a new one.
+/// The chunk has no spare capacity, so Redis puts the next sample into a new one.
 pub fn write_chunk(mut samples: impl Iterator<Item = Sample>, output: &mut Output) -> Option<()> {
     let first = samples.next();
     let (time_ms, value_bits) = first.map_or((0, 0), |first| (first.time_ms, first.value.to_bits()));

@@ -150,7 +150,7 @@ impl<'a> Linker<'a> {
     }
 
     /// Links the node to those candidates that lie in different directions, and to the nearest others if they are few.
-    /// If all candidates are full, the layer's previous node has room.
+    /// If all candidates are full, the layer's previous node has capacity for another link.
     fn connect(&mut self, node: usize, layer: usize, candidates: &[Hit]) {
         let (spare, links_max) =
             (std::mem::replace(&mut self.newest[layer], node), self.chosen_max * LINKS_PER_CHOSEN_MAX);

@@ -4,7 +4,7 @@
 //! vectorset 0   dimensions | elements | M << 8 + quantization | flags | [input dimensions | matrix] | element...
 //! element       name | [attributes] | components | count of the numbers that follow
 //!               id | version << 24 + level | layer... | range << 32 + norm              both as the bits of an f32
-//! layer         links | room for links | id... | [the farthest link, from version 1 on]
+//! layer         links | capacity for links | id... | [the farthest link, from version 1 on]
 //! ```
 //! Links are skipped when a set is read, and made anew when it is written (`vector_links.rs`). They are written in
 //! version 0, which every Redis 8 reads.

@@ -143,7 +143,7 @@ impl BloomFilter {
         let hashes = Hashes::of(item);
         let (mut index, mut layer) = self.layers().next_back().expect("the filter exists");
         let is_full = layer.item_count >= layer.capacity;
-        // In a layer with room, setting the bits also tests them.
+        // In a layer that is not full, setting the bits also tests them.
         if self.layers().rev().skip(usize::from(!is_full)).any(|(index, layer)| self.has(index, &layer, hashes)) {
             return Ok(false);
         }

@@ -66,7 +66,7 @@ fn ci_no_item_is_lost_by_displacement_growth_deletion_or_compaction() {
 fn a_compaction_that_runs_out_of_probes_keeps_every_item() {
     let mut filter = filter_of(Dimensions { bucket_count: 256, bucket_size: 2, displacement_count: 5, expansion: 2 });
     assert!((0..700).all(|item| filter.insert(fingerprint(item), &mut 0) == Insertion::Inserted));
-    // An empty first layer has room for all that the second one holds.
+    // An empty first layer has the capacity for all that the second one holds.
     filter.write_layer(0, 0, &[0; 512]);
     let kept: Vec<_> = (0..700).filter(|item| filter.contains(fingerprint(*item))).collect();
     let before = bytes_of(&filter);

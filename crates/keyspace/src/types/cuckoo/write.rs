@@ -73,8 +73,8 @@ impl CuckooFilter {
         self.set_header(&Header { delete_count: 0, ..header });
     }
 
-    /// Moves each fingerprint of a layer into the oldest layer that has room for it, and says whether all have moved.
-    /// The newest layer is then dropped. A compaction that runs out of probes leaves a valid filter.
+    /// Moves each fingerprint of a layer into the oldest layer that has a free place for it, and says whether all have
+    /// moved. The newest layer is then dropped. A compaction that runs out of probes leaves a valid filter.
     fn drain(&mut self, index: usize, header: &mut Header, probe_count: &mut usize) -> bool {
         let (layer, mut is_drained, mut page) = (header.layer(index), true, Vec::new());
         for number in 0..layer.array.stored_ranks(self.tree()).len() {
@@ -108,7 +108,7 @@ impl CuckooFilter {
         offset.map(|offset| self.exchange(layer, offset, fingerprint.byte)).is_some()
     }
 
-    /// Makes room in the newest layer, where both of the fingerprint's buckets are full. The fingerprint displaces
+    /// Frees a place in the newest layer, where both of the fingerprint's buckets are full. The fingerprint displaces
     /// another, which goes to its own other bucket, and so on. If no free place turns up, all steps are undone.
     #[cold]
     fn displace(&mut self, header: &Header, mut homeless: Fingerprint, probe_count: &mut usize) -> bool {

@@ -19,7 +19,7 @@ pub struct Footprint {
     /// The length of its canonical text.
     pub text_bytes: u64,
     pub stored_bytes: u64,
-    /// The peak while it is parsed, with the canonical text.
+    /// The worst-case allocation while the value is parsed, including the canonical text.
     pub parsing_bytes: u64,
     /// The values inside it.
     pub inner_count: u64,

@@ -135,7 +135,7 @@ impl TopK {
         }
         let (path, expelled) = self.0.part(ITEMS).locate_number(lowest.id);
         answer(expelled.map(|element| &element[ITEM_HEAD_BYTES..]));
-        // Items leave only to make room, so either number is one that no other item has.
+        // Items leave only when a new item takes their place, so either number is one that no other item has.
         let serial = if expelled.is_some() {
             self.0.part_mut(ITEMS).remove_at(&path);
             lowest.id as u32

@@ -8,7 +8,7 @@ use crate::libraries::error::LibraryError;
 use crate::libraries::limits::Output;
 use crate::stack::Stack;
 
-/// Room for the longest number, such as `-1.2345678901234e-308`.
+/// Space for the longest number, such as `-1.2345678901234e-308`.
 type Buffer = [u8; 32];
 
 /// Writes a finite number with at most `precision` (1 to 14) significant digits.

@@ -18,7 +18,7 @@ const PART_BYTES_MAX: usize = 256 << 20;
 /// What a series counts for beside its key, its labels and its samples, and what a label does beside its text.
 const SERIES_BYTES: usize = 256;
 const LABEL_BYTES: usize = 64;
-/// A part with more series gets a list for as many as its room holds.
+/// A part with more series allocates its list at once for as many series as its available memory can hold.
 const FEW_SERIES_MAX: usize = 4096;
 
 /// A series as it goes into the reply. Leaders send it to the client's node.
@@ -42,7 +42,7 @@ pub struct LabelPart {
     /// § A slot was left out because one of its series is due by the clock. Only the log may declare it expired, so the
     /// caller has to log the time.
     pub needs_stamp: bool,
-    /// The series did not fit their room, and are incomplete. This estimates what all of them take.
+    /// The series did not fit the available memory, and are incomplete. This estimates what all of them take.
     pub needed_bytes: Option<usize>,
     bytes: usize,
 }
@@ -187,7 +187,8 @@ impl LabelQuery {
         Ok(Some(Matched { key: entry.shared_key(), series, latest: None }))
     }
 
-    /// `None` if the series belongs to no group of GROUPBY, or if its samples alone take `part` beyond its room.
+    /// `None` if the series belongs to no group of GROUPBY, or if its samples alone take `part` beyond its available
+    /// memory.
     fn read(
         &self,
         Matched { key, series, latest }: Matched,
