@@ -1,5 +1,6 @@
 //! The memory that one group's writes may use. Hot path.
 
+use kvorum_command::table::row_of;
 use kvorum_command::{OpCode, Outline, WorstCase, grows};
 use kvorum_runtime::ledger::{Balance, signed};
 use serde::{Deserialize, Serialize};
@@ -9,8 +10,8 @@ const FREEING_BYTES_MAX: i64 = 4 << 20;
 /// How far small writes may take the data beyond the capacity. As under `maxmemory`, they are accepted until the data
 /// exceeds it.
 const OVERSHOOT_BYTES_MAX: i64 = 2 << 20;
-/// An EXPIRE or RENAME of ordinary keys keeps at most this much. Up to this size, such an op is not limited by the
-/// capacity.
+/// An EXPIRE, RENAME or JSON.DEL of ordinary keys keeps at most this much. Up to this size, such an op is not limited
+/// by the capacity.
 const SLIGHT_BYTES_MAX: u64 = 8 << 10;
 /// A node holds this many copies of an entry while it is received, logged and applied.
 const ENTRY_COPIES: u64 = 2;
@@ -136,15 +137,14 @@ impl Headroom {
     ///
     /// § An op that is allowed when memory is full may still add data, as XREADGROUP does. So may a script that has
     /// deleted first or has `allow-oom`. Such ops may take the data only a little beyond the capacity, or together they
-    /// would exceed the limit. Expiries and renames are exempt for as long as memory is free: they add only a few bytes
-    /// for each key, and fragmentation can lower the capacity far below the size of the data.
+    /// would exceed the limit. Expiries, renames and small removals are exempt for as long as memory is free: they add
+    /// only a few bytes for each key, and fragmentation can lower the capacity far below the size of the data.
     pub fn admits(self, op: Outline<'_>, ahead: WorstCase, own: WorstCase) -> bool {
         let (grows, worst_case) = (grows(op.header.code), ahead.then(own));
+        let is_slight = !grows && own.kept_bytes <= SLIGHT_BYTES_MAX && !adds_pending_entries(op.header.code);
         let overshoot_bytes = match lasting_bytes(own) {
             0 => i64::MAX,
-            _ if is_expiry_or_rename(op.header.code) && self.fits(worst_case) && own.kept_bytes <= SLIGHT_BYTES_MAX => {
-                i64::MAX
-            }
+            _ if is_slight && self.fits(worst_case) => i64::MAX,
             OVERSHOOT_BYTES_MAX.. if grows => 0,
             _ if grows && !self.is_for_evaluation => OVERSHOOT_BYTES_MAX,
             _ => 2 * FREEING_BYTES_MAX,
@@ -216,9 +216,9 @@ fn lasting_bytes(worst_case: WorstCase) -> i64 {
     )
 }
 
-fn is_expiry_or_rename(code: OpCode) -> bool {
-    use OpCode as C;
-    matches!(code, C::EXPIRE | C::PEXPIRE | C::EXPIREAT | C::PEXPIREAT | C::PERSIST | C::RENAME | C::RENAMENX)
+/// Whether every repetition of the command may add more: a pending entry or a consumer.
+fn adds_pending_entries(code: OpCode) -> bool {
+    row_of(code).is_some_and(|row| matches!(row.name, "xreadgroup" | "xclaim" | "xautoclaim" | "xnack"))
 }
 
 #[cfg(test)]
@@ -229,20 +229,29 @@ mod tests {
 
     use super::*;
 
+    /// The codes of all ops that the command can become.
+    fn codes_of(name: &str) -> Vec<OpCode> {
+        let codes = (0..1000).map(OpCode).filter(|code| row_of(*code).is_some_and(|row| row.name == name));
+        Some(Vec::from_iter(codes)).filter(|codes| !codes.is_empty()).expect("the command writes")
+    }
+
     #[test]
-    fn a_store_far_beyond_its_capacity_takes_expiries_while_memory_is_free() {
+    fn a_store_far_beyond_its_capacity_takes_small_changes_while_memory_is_free() {
         let admits = |code, free_bytes| {
             let spare =
                 Spare { free_bytes, growth_bytes: -(20 << 20), hoped_bytes: 0, is_low: false, replica_count: 1 };
             let mut ops = BytesMut::new();
-            encode(&mut ops, code, KeySlot::of_key(b"k"), |_| Ok(())).unwrap();
-            Headroom::local(spare).admits(
-                Outline::all(&ops).next().unwrap(),
-                WorstCase::default(),
-                WorstCase::keeping(500),
-            )
+            encode(&mut ops, OpCode::EXPIRE, KeySlot::of_key(b"k"), |_| Ok(())).unwrap();
+            let mut op = Outline::all(&ops).next().unwrap();
+            op.header.code = code;
+            Headroom::local(spare).admits(op, WorstCase::default(), WorstCase::keeping(500))
         };
-        assert!(admits(OpCode::EXPIRE, 8 << 20) && admits(OpCode::RENAME, 8 << 20));
-        assert!(!admits(OpCode::EXPIRE, 0) && !admits(OpCode::SET, 8 << 20));
+        assert_eq!(codes_of("rename").len(), 2, "keys of different key slots have an op of their own");
+        for name in ["expire", "getex", "rename", "renamenx", "move", "smove", "json.del", "ts.del", "cf.del"] {
+            assert!(codes_of(name).into_iter().all(|code| admits(code, 8 << 20) && !admits(code, 0)), "{name}");
+        }
+        for name in ["set", "xreadgroup", "xclaim"] {
+            assert!(!codes_of(name).into_iter().any(|code| admits(code, 8 << 20)), "{name}");
+        }
     }
 }
