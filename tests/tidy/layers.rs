@@ -30,7 +30,7 @@ const LAYERS: &[(&str, &[&str])] = &[
     ),
     ("config", &[REST, "tls", "daemon"]),
     ("keyspace", &[REST, "rdb", "spill"]),
-    ("control", &["bootstrap", "plane", "files", "rebalance", "standby"]),
+    ("control", &["resp_client", "bootstrap", "plane", "files", "rebalance", "standby"]),
     ("transfer", &["client", REST]),
     (ROOT_CRATE, &["web", "node", "admin", "main", "released"]),
     (

@@ -9,6 +9,7 @@
 //! | `files` | configuration files, records of what a node was started with, spools |
 //! | `plane` | all replicas of a node: routes, peers, members, cluster-wide settings, proxies |
 //! | `bootstrap` | founding or joining a cluster; questions at other nodes' client ports |
+//! | `resp_client` | sending a command to another node's client port |
 //!
 //! This crate is a part of Kvorum and promises no stable interface. Other programs use the crate `kvorum`.
 
@@ -16,6 +17,7 @@ pub mod bootstrap;
 pub mod files;
 pub mod plane;
 pub mod rebalance;
+mod resp_client;
 pub mod standby;
 
 #[cfg(test)]

@@ -7,20 +7,18 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use kvorum_config::tls::{Connector, IdentityFiles, Stream};
 use kvorum_config::{Config, SourceUrl};
-use kvorum_protocol::encode_command;
 use kvorum_raft::blocking;
 use kvorum_topology::{Address, Login};
-use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
 
 use super::error::{LinkError, OrderError};
 use crate::plane::ANSWER_BYTES_MAX;
+use crate::resp_client::{RespClient, in_time};
 
 const CONNECT_WAIT_MAX: Duration = Duration::from_secs(3);
 /// How long a call waits for the next bytes of its reply. Longer than the source waits for one of its own nodes
 /// (`WAIT_MAX` in `plane/supply/relay.rs`).
 const SILENCE_MAX: Duration = Duration::from_secs(10);
-const LINE_BYTES_MAX: u64 = 1024;
 
 /// Creates a [`Line`], which connects at its first call. The simulation supplies its own implementation.
 pub type Dial = Arc<dyn Fn(&Login, &Address) -> Box<dyn Line> + Send + Sync>;
@@ -36,13 +34,13 @@ struct TcpLine {
     config: Arc<Config>,
     login: Login,
     address: Address,
-    stream: Option<BufReader<Stream>>,
+    client: Option<RespClient>,
 }
 
 pub fn dial_by_tcp(config: &Config) -> Dial {
     let config = Arc::new(config.clone());
     Arc::new(move |login, address| {
-        Box::new(TcpLine { config: config.clone(), login: login.clone(), address: address.clone(), stream: None })
+        Box::new(TcpLine { config: config.clone(), login: login.clone(), address: address.clone(), client: None })
     })
 }
 
@@ -73,18 +71,19 @@ impl Line for TcpLine {
 impl TcpLine {
     /// Connects and logs in if necessary, then sends the request. The inner `Err` is the text of an error reply.
     async fn exchange(&mut self, request: &[u8]) -> io::Result<Result<Vec<u8>, String>> {
-        if self.stream.is_none() {
-            let mut stream = BufReader::new(in_time(CONNECT_WAIT_MAX, Box::pin(self.connect())).await?);
+        if self.client.is_none() {
+            let stream = in_time(CONNECT_WAIT_MAX, Box::pin(self.connect())).await?;
+            let mut client = RespClient::new(stream, ANSWER_BYTES_MAX, SILENCE_MAX);
             let Login { user, password, .. } = &self.login;
             let words = ["AUTH", user.as_deref().unwrap_or("default"), password.as_deref().unwrap_or("")];
             if (user.is_some() || password.is_some())
-                && let refusal @ Err(_) = send(&mut stream, &words.map(str::as_bytes)).await?
+                && let refusal @ Err(_) = client.request(&words.map(str::as_bytes)).await?
             {
                 return Ok(refusal);
             }
-            self.stream = Some(stream);
+            self.client = Some(client);
         }
-        send(self.stream.as_mut().expect("it was just connected"), &[b"STANDBY", b"CALL", request]).await
+        self.client.as_mut().expect("it was just connected").request(&[b"STANDBY", b"CALL", request]).await
     }
 
     /// Opens the connection. TLS uses this node's certificate authorities and client certificate, whose files are read
@@ -107,36 +106,4 @@ impl TcpLine {
         socket.set_nodelay(true)?;
         connector.secure_without_blocking(host, socket).await
     }
-}
-
-async fn send(stream: &mut BufReader<Stream>, words: &[&[u8]]) -> io::Result<Result<Vec<u8>, String>> {
-    let (mut command, mut line) = (Vec::new(), Vec::new());
-    encode_command(words, &mut command);
-    let begin = async {
-        stream.write_all(&command).await?;
-        stream.flush().await?;
-        (&mut *stream).take(LINE_BYTES_MAX).read_until(b'\n', &mut line).await
-    };
-    in_time(SILENCE_MAX, Box::pin(begin)).await?;
-    // § The text appears in INFO, where a line break would forge a field.
-    let text =
-        String::from_utf8_lossy(line.get(1..).unwrap_or_default().trim_ascii_end()).replace(char::is_control, " ");
-    let closed = || io::Error::other("the connection was closed");
-    let length = match (line.first().ok_or_else(closed)?, text.parse()) {
-        (b'+', _) => return Ok(Ok(Vec::new())),
-        (b'-', _) => return Ok(Err(text)),
-        (b'$', Ok(length @ 0..=ANSWER_BYTES_MAX)) => length,
-        (_, _) => return Err(io::Error::other("the answer is not that of a Kvorum node")),
-    };
-    let (mut reply, mut filled) = (vec![0; length + 2], 0);
-    while filled < reply.len() {
-        let count = in_time(SILENCE_MAX, Box::pin(stream.read(&mut reply[filled..]))).await?;
-        filled += Some(count).filter(|count| *count > 0).ok_or_else(closed)?;
-    }
-    reply.truncate(length);
-    Ok(Ok(reply))
-}
-
-async fn in_time<T>(wait_max: Duration, work: BoxFuture<'_, io::Result<T>>) -> io::Result<T> {
-    tokio::time::timeout(wait_max, work).await.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
 }

@@ -1,17 +1,18 @@
 //! The calling node's side: chooses a proof, seals the question and opens the answer. Callers set the time limit.
 
 use std::io;
+use std::time::Duration;
 
 use kvorum_command::WireError;
 use kvorum_config::Secret;
-use kvorum_config::tls::{Stream, Tls};
-use kvorum_protocol::{Frame, decode_frame, encode_command};
+use kvorum_config::tls::Tls;
+use kvorum_protocol::FRAME_BYTES_MAX;
 use kvorum_raft::known_level;
 use kvorum_topology::{Address, KEY_LEVEL, KeyState};
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use super::callee::WRONG_KEY;
 use super::seal::{Answer, Direction, KeyPair, Proof};
+use crate::resp_client::RespClient;
 
 /// How release 0.1 answers `CLUSTER PEER`: first if it may have a password, then if it certainly has none.
 const REPLIES_OF_0_1: [&str; 2] = ["ERR unknown subcommand", "NOAUTH"];
@@ -32,8 +33,6 @@ pub struct Caller {
     /// Whether the other node may run release 0.1, which takes the question and the password in clear.
     pub may_call_0_1: bool,
 }
-
-struct Connection(Stream);
 
 impl Caller {
     /// Asks a question. `words` are the arguments that would follow `CLUSTER KVORUM`. A refused proof is returned as an
@@ -64,7 +63,7 @@ impl Caller {
         let theirs = match connection.request(&[b"CLUSTER", b"PEER", b"HELLO", &mine.public]).await? {
             Ok(theirs) => theirs.try_into().map_err(|_| io::Error::other("not a Kvorum node"))?,
             // § Redis refuses the call as release 0.1 does, and must not be sent the password.
-            Err(text) if connection.is_foreign(&text).await? => return Ok(Err(NOT_KVORUM.to_owned()).into()),
+            Err(text) if is_foreign(&mut connection, &text).await? => return Ok(Err(NOT_KVORUM.to_owned()).into()),
             Err(text) if self.may_call_0_1 => return self.call_0_1(text, address, words).await,
             Err(text) => return Ok(Err(text).into()),
         };
@@ -98,50 +97,25 @@ impl Caller {
         Ok(connection.request(&[&[&b"CLUSTER"[..], b"KVORUM"], words].concat()).await?.into())
     }
 
-    async fn connect(&self, address: &Address) -> io::Result<Connection> {
-        self.tls.connect(&address.host, address.port).await.map(Connection)
+    async fn connect(&self, address: &Address) -> io::Result<RespClient> {
+        Ok(RespClient::new(self.tls.connect(&address.host, address.port).await?, FRAME_BYTES_MAX, Duration::MAX))
     }
 }
 
-impl Connection {
-    /// Whether the server that has answered `CLUSTER PEER` with `refusal` is not Kvorum. Needs no password.
-    async fn is_foreign(&mut self, refusal: &str) -> io::Result<bool> {
-        if refusal.starts_with("DENIED") {
-            return Ok(FOREIGN_DENIALS.iter().any(|start| refusal.starts_with(start)));
-        }
-        let asked = async {
-            // A serving node of any release checks the number of arguments before the password, and names the command.
-            if self.request(&[b"CLUSTER", b"KVORUM"]).await?.is_err_and(|text| text.contains("'cluster|kvorum'")) {
-                return Ok(false);
-            }
-            // A starting node refuses QUIT, which Redis accepts unless it was renamed.
-            Ok(self.request(&[b"QUIT"]).await?.err().is_none_or(|text| text.starts_with("ERR unknown command")))
-        };
-        // A server that has closed the connection stays unidentified, so it gets no password.
-        let would_get_password = REPLIES_OF_0_1.iter().any(|start| refusal.starts_with(start));
-        asked.await.or_else(|error| if would_get_password { Err(error) } else { Ok(false) })
+/// Whether the server that has answered `CLUSTER PEER` with `refusal` is not Kvorum. Needs no password.
+async fn is_foreign(connection: &mut RespClient, refusal: &str) -> io::Result<bool> {
+    if refusal.starts_with("DENIED") {
+        return Ok(FOREIGN_DENIALS.iter().any(|start| refusal.starts_with(start)));
     }
-
-    /// Sends a command. Returns the reply's string, or the text of its error.
-    async fn request(&mut self, words: &[&[u8]]) -> io::Result<Result<Vec<u8>, String>> {
-        let mut buffer = Vec::new();
-        encode_command(words, &mut buffer);
-        self.0.write_all(&buffer).await?;
-        self.0.flush().await?;
-        buffer.clear();
-        // An array is refused at its first byte, before its items take memory.
-        while self.0.read_buf(&mut buffer).await? > 0 && !buffer.starts_with(b"*") {
-            match decode_frame(&buffer).map_err(io::Error::other)?.map(|(frame, _)| frame) {
-                Some(Frame::Bulk(bytes) | Frame::Simple(bytes)) => return Ok(Ok(bytes)),
-                Some(Frame::Error(text)) => return Ok(Err(text)),
-                Some(Frame::Integer(_) | Frame::Array(_) | Frame::Null) => break,
-                None => (),
-            }
+    let asked = async {
+        // A serving node of any release checks the number of arguments before the password, and names the command.
+        if connection.request(&[b"CLUSTER", b"KVORUM"]).await?.is_err_and(|text| text.contains("'cluster|kvorum'")) {
+            return Ok(false);
         }
-        Err(if buffer.is_empty() {
-            io::ErrorKind::UnexpectedEof.into()
-        } else {
-            io::Error::other("an unexpected reply")
-        })
-    }
+        // A starting node refuses QUIT, which Redis accepts unless it was renamed.
+        Ok(connection.request(&[b"QUIT"]).await?.err().is_none_or(|text| text.starts_with("ERR unknown command")))
+    };
+    // A server that has closed the connection stays unidentified, so it gets no password.
+    let would_get_password = REPLIES_OF_0_1.iter().any(|start| refusal.starts_with(start));
+    asked.await.or_else(|error| if would_get_password { Err(error) } else { Ok(false) })
 }
