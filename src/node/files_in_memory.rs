@@ -29,7 +29,7 @@ pub(super) fn make_room(config: &Config, storage: Storage, parameters: &ConfigTa
     if ledger.limit_bytes() > memory_bytes / SMALL_SHARE_PART {
         tracing::warn!(
             "the data directory is in memory, so the log and the snapshots leave the data a quarter of its usual \
-             room; --storage memory needs no such files"
+             capacity; --storage memory needs no such files"
         );
         ledger.note_files_in_memory();
     }

@@ -102,7 +102,7 @@ mod tests {
         assert_eq!(reading.map(|request| peak_megabytes(&[request])), [1; 6]);
         assert_eq!(peak_megabytes(&reading), 1);
         assert_eq!(peak_megabytes(&["SET k v NX", "MSET k v", "DEL k", "EXPIRE k 1", "LPUSH k v"]), 0);
-        plant(Some(Bug::PeakWithoutFetch));
+        plant(Some(Bug::BoundWithoutFetch));
         assert_eq!(peak_megabytes(&reading), 0);
         plant(None);
     }

@@ -109,7 +109,7 @@ impl Forecast {
             worst_case.kept_bytes += index_worst_case::entry_bytes(op, keyspace, current.unwrap_or(Precision::Quick));
             worst_case = worst_case.and_working(document_copy_bytes(op, keyspace));
         }
-        if keyspace.does_any_replica_spill() && self.counts_indexes && !planted::is(Bug::PeakWithoutFetch) {
+        if keyspace.does_any_replica_spill() && self.counts_indexes && !planted::is(Bug::BoundWithoutFetch) {
             worst_case.fetched_bytes = self.add_fetches(op, keyspace);
         }
         worst_case

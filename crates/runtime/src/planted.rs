@@ -117,7 +117,7 @@ pub enum Bug {
     StubBeforeItsWrite,
     ColdChecksumIsIgnored,
     /// A write's worst case leaves out the strings that only a follower has to fetch.
-    PeakWithoutFetch,
+    BoundWithoutFetch,
     /// A standby logs the source's ops and its cursor in two entries.
     BatchAppliedTwice,
     /// A standby applies the ops of a slot's taker before the giver's last ops.

@@ -27,9 +27,8 @@
 //!
 //! | task in | one per | wakes on | does |
 //! |---|---|---|---|
-//! | `connection/listener` | listener | sockets | starts connections |
+//! | `connection/listener` | listener | sockets, 100 ms | starts connections, and closes the largest stalled clients |
 //! | `connection/serving` | client | its socket | runs pipelines |
-//! | `clients/budget/eviction` | node | 100 ms, or 20 ms near the limit | closes the largest stalled clients |
 //! | `remote/accept` | node | peers' channels | starts and ends remote sessions |
 //! | `remote/session` | client of another node | its channel | answers calls |
 //! | `sentinel/listener` | Sentinel port | sockets | starts Sentinel connections |

@@ -147,7 +147,7 @@ struct Connection<'a> {
     may_be_kept: bool,
     /// Whether the socket is kept, so that the client's CLUSTER MEET is answered after the restart.
     is_kept: bool,
-    /// While the node stops: when the client will have been silent for [`QUIET`]. Pushes do not postpone this time.
+    /// While the node stops: when the client will have been silent for [`QUIET`]. Messages do not postpone this time.
     quiet_at: Option<tokio::time::Instant>,
 }
 

@@ -95,7 +95,7 @@ impl Dispatcher {
         has_transaction: bool,
         place: BatchPlace,
     ) -> impl Future<Output = Result<(), LinkError>> + use<> {
-        let (mut downloads, tag, stream) = (SortedMap::new(), random::draw_u64(), self.stream);
+        let (mut batches, tag, stream) = (SortedMap::new(), random::draw_u64(), self.stream);
         let end = if let BatchPlace::Advance(point) = &place { point.offset } else { 0 };
         let is_aligned = end <= self.offset_max();
         for (group, recipient) in self.recipients.iter_mut() {
@@ -103,7 +103,7 @@ impl Dispatcher {
             if recipient.found.is_none() {
                 let (generation, extends, place) = (link.generation, recipient.tag.replace(tag), place.clone());
                 let step = Some(StreamStep::Batch { generation, stream, extends, tag, place });
-                downloads.insert(*group, (StreamCall { group: *group, stream, step, has_transaction }, Vec::new()));
+                batches.insert(*group, (StreamCall { group: *group, stream, step, has_transaction }, Vec::new()));
             }
         }
         self.offset = end;
@@ -111,8 +111,8 @@ impl Dispatcher {
         for Outline { header, body } in Outline::all(&ops) {
             let op = rest.split_off(..HEADER_BYTES + body.len()).expect("the op was found in these bytes");
             if header.code.is_group_wide() {
-                downloads.values_mut().for_each(|(_, ops)| ops.extend_from_slice(op));
-            } else if let Some((_, ops)) = downloads.get_mut(&self.share.topology.group_of(header.key_slot.slot())) {
+                batches.values_mut().for_each(|(_, ops)| ops.extend_from_slice(op));
+            } else if let Some((_, ops)) = batches.get_mut(&self.share.topology.group_of(header.key_slot.slot())) {
                 ops.extend_from_slice(op);
             }
         }
@@ -122,7 +122,7 @@ impl Dispatcher {
                     "the source has resumed with other commands than it sent before".to_owned(),
                 ));
             }
-            let calls: Vec<_> = downloads.values().map(|(own, ops)| call(&link, own, ops)).collect();
+            let calls: Vec<_> = batches.values().map(|(own, ops)| call(&link, own, ops)).collect();
             let answers = join_all(calls).await;
             link.report(|status| status.trouble = None);
             answers.into_iter().try_for_each(|answer| {
