@@ -28,13 +28,17 @@ use tokio::runtime::Handle;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-/// How often the task compares the resident size with the size of the data.
+/// How often the task compares the resident size with the size of the data. A shorter tick costs an idle node more CPU,
+/// and a longer one lets fragmentation grow unnoticed.
 const TICK: Duration = Duration::from_millis(100);
-/// The tick while memory is short.
+/// The tick while memory is short. Writers may be waiting for this task, but each such tick interrupts every worker to
+/// return its pages.
 const SHORT_TICK: Duration = Duration::from_millis(20);
-/// Work that is never urgent is done at this interval.
+/// Work that is never urgent is done at this interval. It ends between two ticks, so that jitter does not change which
+/// tick does the work.
 const SLOW_INTERVAL: Duration = Duration::from_millis(450);
-/// The most time that is spent on huge pages in each `SLOW_INTERVAL`.
+/// The most time that is spent on huge pages in each `SLOW_INTERVAL`. The task does nothing else meanwhile, so more
+/// time would delay its response to a shortage.
 const SWEEP_TIME_MAX: Duration = Duration::from_millis(20);
 
 /// The background task that defragments and returns free memory to the kernel. It runs until it is aborted.

@@ -13,13 +13,17 @@ use tokio::time::Instant;
 
 use crate::node::resident::policy::Pace;
 
-/// How long one call of `advance` lasts, including its rests.
+/// How long one call of `advance` lasts, including its rests. The pace is chosen anew only between calls, so a longer
+/// stint responds later to a shortage.
 const STINT: Duration = Duration::from_millis(100);
-/// The longest that a gentle pass keeps a worker's other tasks waiting. It is well below the heartbeat interval.
+/// The longest that a gentle pass keeps a worker's other tasks waiting. It is well below the heartbeat interval. A
+/// longer time would show in the clients' latency.
 const GENTLE_WORK_MAX: Duration = Duration::from_millis(1);
 /// The longest that an urgent pass keeps a worker's other tasks waiting. It is also well below the heartbeat interval.
+/// A much shorter time would not keep up with a busy worker's writes.
 const URGENT_WORK_MAX: Duration = Duration::from_millis(20);
-/// A pass measures the charge each time it has moved this many bytes, to see whether it must stop.
+/// A pass measures the charge each time it has moved this many bytes, to see whether it must stop. Smaller steps cost
+/// more measurements, and larger ones let the pass overshoot its bound further.
 const MEASURED_BYTES: u64 = 1 << 20;
 
 pub struct Pass {

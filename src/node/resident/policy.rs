@@ -11,26 +11,37 @@ use kvorum_runtime::ledger::{Balance, Part, signed};
 use tokio::time::Instant;
 
 /// The node is *pressed* when its excess is above this plus a tenth of the data. It then returns free memory even while
-/// it is busy, and defragments reshaped data urgently.
+/// it is busy, and defragments reshaped data urgently. A lower figure would take the ordinary buffers of a busy node
+/// for fragmentation.
 const PRESSED_BYTES: u64 = 48 << 20;
-/// A gentle pass runs only if it may gain more than this plus the data's size divided by `GAIN_PART`.
+/// A gentle pass runs only if it may gain more than this plus the data's size divided by `GAIN_PART`. A lower figure
+/// would start passes for the noise in a small node's resident size.
 const GAIN_BYTES_MIN: u64 = 2 << 20;
-/// Makes the least gain of a gentle pass grow with the data; see `GAIN_BYTES_MIN`.
+/// Makes the least gain of a gentle pass grow with the data; see `GAIN_BYTES_MIN`. A pass visits every key, so its cost
+/// grows with the data too.
 const GAIN_PART: u64 = 16;
 /// The data counts as reshaped, and so may be worth another pass, once its size or its number of keys has fallen by
-/// more than its highest value divided by this.
+/// more than its highest value divided by this. A smaller fraction starts passes on ordinary churn, and a larger one
+/// leaves more fragmentation.
 const RESHAPED_PART: u64 = 32;
-/// The least time from the last pass to a gentle one, if the data is reshaped.
+/// The least time from the last pass to a gentle one, if the data is reshaped. A shorter pause repeats passes
+/// throughout a long deletion, and a longer one returns memory later.
 const RESHAPED_PAUSE: Duration = Duration::from_secs(3);
-/// The least time from the last pass to a gentle one, if only the excess has grown.
+/// The least time from the last pass to a gentle one, if only the excess has grown. Such growth is often only buffers,
+/// so the pause is much longer than `RESHAPED_PAUSE`.
 const GROWN_PAUSE: Duration = Duration::from_secs(20);
 /// The least time between two passes for lack of memory during a transfer. The transfer may share the records, and a
-/// pass cannot move shared records.
+/// pass cannot move shared records. The pause is short because writers may be waiting for the next pass.
 const TRANSFER_PAUSE: Duration = Duration::from_millis(250);
-/// When memory is short, a pass runs if the fragmentation exceeds the working memory divided by this.
+/// When memory is short, a pass runs if the fragmentation exceeds the working memory divided by this. A lower threshold
+/// runs passes that gain little, and a higher one lets fragmentation slow the writers.
 const FRAGMENTED_PART: u64 = 4;
-/// Replaces `FRAGMENTED_PART` when a caller has waited long for memory; see `Policy::needs_pass`.
+/// Replaces `FRAGMENTED_PART` when a caller has waited long for memory; see `Policy::needs_pass`. The threshold is low
+/// because even slight fragmentation can prolong that wait.
 const STARVING_FRAGMENTED_PART: u64 = 32;
+
+// A starved caller must lower the threshold for a pass, or it could wait for ever.
+const _: () = assert!(STARVING_FRAGMENTED_PART > FRAGMENTED_PART);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Reading {

@@ -5,16 +5,20 @@ use kvorum_command::{OpCode, Outline, WorstCase, grows};
 use kvorum_runtime::ledger::{Balance, signed};
 use serde::{Deserialize, Serialize};
 
-/// How much of a full node's reserve a write that frees memory may use.
+/// How much of a full node's reserve a write that frees memory may use. Less would refuse larger deletions on a full
+/// node, and more would leave too little of the reserve for applying them.
 const FREEING_BYTES_MAX: i64 = 4 << 20;
 /// How far small writes may take the data beyond the capacity. As under `maxmemory`, they are accepted until the data
-/// exceeds it.
+/// exceeds it. The excess comes out of the working memory, so it is kept small.
 const OVERSHOOT_BYTES_MAX: i64 = 2 << 20;
 /// An EXPIRE, RENAME or JSON.DEL of ordinary keys keeps at most this much. Up to this size, such an op is not limited
-/// by the capacity.
+/// by the capacity. A larger size would exempt ops that add real data.
 const SLIGHT_BYTES_MAX: u64 = 8 << 10;
 /// A node holds this many copies of an entry while it is received, logged and applied.
 const ENTRY_COPIES: u64 = 2;
+
+// Ops that are allowed when memory is full must still fit after other writes have used up their overshoot.
+const _: () = assert!(OVERSHOOT_BYTES_MAX < 2 * FREEING_BYTES_MAX);
 
 /// The memory that one node has for further writes. Any figure may be negative.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]

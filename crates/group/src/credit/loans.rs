@@ -8,7 +8,8 @@ use kvorum_topology::{GroupId, NodeId};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-/// A loan ends when its leader has not repeated the request for this long.
+/// A loan ends when its leader has not repeated the request for this long. A shorter time would end loans over a few
+/// late reports, and a longer one would keep memory reserved for a dead leader.
 const AGE_MAX: Duration = Duration::from_secs(3);
 
 /// What the leader of one group asks of its followers.

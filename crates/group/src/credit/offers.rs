@@ -13,18 +13,27 @@ use tokio::time::Instant;
 use crate::credit::headroom::{Headroom, Spare};
 use crate::credit::loans::Application;
 
-/// A peer is silent when a report has had no answer for this long.
+/// A peer is silent when a report has had no answer for this long. Loans wait this long for a hung peer, but a much
+/// shorter time would disregard the free memory of a peer that is only busy.
 const SILENCE: Duration = Duration::from_millis(300);
 /// § A loan waits this long for a peer that has made no offer, as under a new leader. Only an offer tells which writes
-/// the peer could never hold, and such a write would stall its replica for good.
+/// the peer could never hold, and such a write would stall its replica for good. The wait outlasts the second between
+/// an idle node's reports.
 const UNOFFERED_SILENCE: Duration = Duration::from_millis(1500);
-/// An offer that is older than this is ignored.
+/// An offer that is older than this is ignored. An idle node reports once a second, so an offer survives a missed
+/// report.
 const OFFER_AGE_MAX: Duration = Duration::from_secs(3);
-/// The leader asks for a new offer once `1 / RENEWED_PART` of the offered free memory is spent.
+/// The leader asks for a new offer once `1 / RENEWED_PART` of the offered free memory is spent. Asking sooner costs
+/// more reports, and asking later lets the credit run out before the answer arrives.
 const RENEWED_PART: i64 = 8;
 /// Limit on the credit while some peer has made no offer. § That peer may be far smaller than this node, so a larger
-/// write has to ask for a loan first.
+/// write has to ask for a loan first. A lower limit would make more writes wait for loans after an election.
 const UNOFFERED_CREDIT_BYTES_MAX: i64 = 32 << 20;
+
+// A silent peer's offer must still be valid, since it rules out the writes that the peer could never hold.
+const _: () = assert!(SILENCE.as_millis() < OFFER_AGE_MAX.as_millis());
+// Going on without a peer is riskier if it has made no offer, so that peer gets more time.
+const _: () = assert!(SILENCE.as_millis() < UNOFFERED_SILENCE.as_millis());
 
 /// A node's answer to a leader's report.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -7,10 +7,12 @@ use kvorum_protocol::slot::KeySlot;
 use kvorum_runtime::clock::Timestamp;
 
 /// The most that loading one key allocates: the clone of a record that is stored inline in its sub-table, and the key's
-/// entries in the scratch keyspace.
+/// entries in the scratch keyspace. Too low a figure would let a rehearsal allocate more than is free, and too high a
+/// figure only ends it sooner.
 const LOADED_KEY_BYTES_MAX: u64 = 384;
 /// Up to this size, the bound on an op's copies is used as it is. Only a larger bound is worth lowering by a search for
-/// the parts of the values that are really shared.
+/// the parts of the values that are really shared. A lower threshold costs more searches, and a higher one asks for
+/// more memory that is not needed.
 const SEARCHED_BYTES_MIN: u64 = 1 << 20;
 
 /// The most that [`load_keys`] allocates.

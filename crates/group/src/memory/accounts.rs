@@ -24,24 +24,33 @@ use crate::indexing::Suspensions;
 use crate::memory::shares::{self, Demand, GroupUse, NodeUse};
 use crate::state_machine::{CatchUp, GroupState, Sweep};
 
-/// A peer that has not reported for this long is left out, since it is down or cut off.
+/// A peer that has not reported for this long is left out, since it is down or cut off. This is twice the interval of
+/// an idle node's reports; a longer time would keep leaders evicting for a dead peer.
 const REPORT_AGE_MAX: Duration = Duration::from_secs(2);
-/// After `maxmemory` has changed here, peers may still report the old one for this long.
+/// After `maxmemory` has changed here, peers may still report the old one for this long. It spans several reports, and
+/// is short because the peers' limits are ignored meanwhile.
 const LIMIT_SETTLING: Duration = Duration::from_millis(300);
-/// The tick advances whenever `1 / TICKS_PER_CAPACITY` of the capacity has been replaced by new data.
+/// The tick advances whenever `1 / TICKS_PER_CAPACITY` of the capacity has been replaced by new data. More ticks rank
+/// idle keys more finely, but cause more access hints.
 const TICKS_PER_CAPACITY: u64 = 16;
 /// On a node without a limit, the size of the data stands in for the capacity that paces the tick, but is taken to be
-/// at least this.
+/// at least this. Otherwise nearly every write to an almost empty node would advance the tick.
 const CAPACITY_BYTES_MIN: u64 = 1 << 20;
 /// A write must leave `1 / SPARE_PART` of the limit free. Otherwise it would be evicted at once to restore the
-/// headroom.
+/// headroom. The fraction is a little larger than that headroom.
 const SPARE_PART: u64 = 64;
 /// A cache's eviction target (`cache_bytes`) is rounded down to a multiple of `1 / STEP_PART` of the node's limit.
+/// Finer steps would pass on every wobble of the capacity, and coarser ones would leave memory unused.
 const STEP_PART: u64 = 512;
-/// Evictions for waiting writes stop when the evictable data is down to `1 / KEPT_PART` of the capacity.
+/// Evictions for waiting writes stop when the evictable data is down to `1 / KEPT_PART` of the capacity. Keeping more
+/// would refuse large writes that could fit, and keeping less would let one write empty the cache.
 const KEPT_PART: u64 = 16;
-/// A follower that is more entries than this behind its leader is lagging.
+/// A follower that is more entries than this behind its leader is lagging. Leaders ignore its memory, so a much lower
+/// limit would leave a follower that is only busy unprotected.
 const LAG_ENTRIES_MAX: u64 = 1024;
+
+// The largest write that is accepted must leave the headroom free.
+const _: () = assert!(SPARE_PART <= shares::HEADROOM_PART);
 
 /// The memory report that a node sends to its peers.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]

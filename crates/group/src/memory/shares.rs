@@ -12,16 +12,21 @@ use kvorum_topology::GroupId;
 use serde::{Deserialize, Serialize};
 
 /// A node with several groups keeps `1 / HEADROOM_PART` of its limit free, so that one group can write while another
-/// evicts.
-const HEADROOM_PART: u64 = 100;
-/// A group is light below this fraction of the weight of the node's heaviest group.
+/// evicts. More headroom holds fewer keys, and less makes writes wait for other groups' evictions more often.
+pub(super) const HEADROOM_PART: u64 = 100;
+/// A group is light below this fraction of the weight of the node's heaviest group. A lower fraction evicts warmer
+/// keys, and a higher one makes more groups' writes wait for the heaviest group.
 const LIGHT_WEIGHT: f64 = 0.25;
 /// Beyond the evictions for writes, one entry evicts at most `1 / STEP_PART` of a node's data. Leaders see each other's
-/// evictions late, so larger steps would together evict too much.
+/// evictions late, so larger steps would together evict too much. Smaller steps take more entries to reach a lowered
+/// limit.
 const STEP_PART: u64 = 64;
 /// To free memory for waiting writes, one entry evicts at most `1 / WRITES_PART` of a group's evictable data, since the
-/// group may be light after that.
+/// group may be light after that. A smaller fraction makes a large write wait for more entries.
 const WRITES_PART: u64 = 4;
+
+// The heaviest group, of weight 1, must evict, and a group with nothing to evict, of weight 0, must be light.
+const _: () = assert!(LIGHT_WEIGHT > 0.0 && LIGHT_WEIGHT <= 1.0);
 
 /// The limit of one node, and its replicas.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]

@@ -37,15 +37,24 @@ use crate::state_machine::need::{bounded_bytes, guessed_bytes, measured_bytes};
 use crate::state_machine::stall::{LoadedFile, STALL_MIN};
 use crate::state_machine::sweep::Sweep;
 
-/// After this time a wait counts as *lasting*, and the replica reports the memory limit that it needs.
+/// After this time a wait counts as *lasting*, and the replica reports the memory limit that it needs. A shorter time
+/// would raise the alarm for waits that a defragmentation pass ends.
 const LASTING_MIN: Duration = Duration::from_secs(1);
-/// A waiting entry is measured again at doubling intervals, up to this one.
+/// A waiting entry is measured again at doubling intervals, up to this one. Measuring may cost as much as applying the
+/// entry, but a longer interval prolongs a wait that is due to an overestimate.
 const MEASURING_INTERVAL_MAX: Duration = Duration::from_secs(30);
 /// A replica uses at most `1 / UNMEASURED_PART` of the available memory before it measures again, because the node's
-/// other replicas do the same.
+/// other replicas do the same. A larger fraction saves measurements, but lets fewer replicas use up the memory
+/// together.
 const UNMEASURED_PART: u64 = 8;
-/// Steps of a defragmentation pass between two turns of the worker's other tasks.
+/// Steps of a defragmentation pass between two turns of the worker's other tasks. More steps delay those tasks, and
+/// fewer measure the memory more often.
 const STEPS_AT_ONCE: usize = 16;
+
+// Only a lasting wait is checked for a stall, so a stall would otherwise be noticed late.
+const _: () = assert!(LASTING_MIN.as_millis() <= STALL_MIN.as_millis());
+// These are the bounds of a `clamp`, which panics if they are out of order.
+const _: () = assert!(POLL_INTERVAL.as_millis() <= MEASURING_INTERVAL_MAX.as_millis());
 
 /// One replica's view of its node's memory. The default never waits.
 #[derive(Debug, Default)]

@@ -27,20 +27,30 @@ use tokio::time::Instant;
 use crate::state_machine::apply_memory::Thread;
 use crate::state_machine::group_state::GroupState;
 
-/// A replica may grow by this much before it compares its stamp with the others' again.
+/// A replica may grow by this much before it compares its stamp with the others' again. Each replica may be a step
+/// ahead, so larger steps cost memory; smaller ones take the node's lock more often.
 pub(super) const STEP_BYTES: u64 = 1 << 20;
-/// A replica counts as catching up if it has more than this many committed entries to apply.
+/// A replica counts as catching up if it has more than this many committed entries to apply. A much lower limit would
+/// make replicas wait for each other under ordinary load.
 const BACKLOG_ENTRIES_MAX: u64 = 64;
-/// A node is overfull when its data exceeds the limit by more than the limit divided by this.
+/// A node is overfull when its data exceeds the limit by more than the limit divided by this. The margin keeps a cache
+/// that hovers around its limit from causing the long waits of an overfull node.
 const OVERFULL_PART: u64 = 16;
 /// Without `maxmemory`, replicas wait for each other only once they hold more than `1 / IN_STEP_PART` of the capacity.
+/// A higher threshold lets more nodes replay at full speed, but leaves less memory for replicas that are out of step.
 const IN_STEP_PART: u64 = 8;
-/// How long to wait for a replica that makes no progress: long enough for its leader to reconnect.
+/// How long to wait for a replica that makes no progress: long enough for its leader to reconnect. A longer wait lets a
+/// group without a leader hold up the others for longer.
 const STALL_MAX: Duration = Duration::from_secs(3);
-/// Replaces `STALL_MAX` on an overfull node: long enough for a snapshot to arrive.
+/// Replaces `STALL_MAX` on an overfull node: long enough for a snapshot to arrive. The wait is bounded because that
+/// group may have no leader to send a snapshot.
 const OVERFULL_STALL_MAX: Duration = Duration::from_secs(30);
-/// How often a waiting replica checks whether it may go on.
+/// How often a waiting replica checks whether it may go on. Replicas take turns at every `STEP_BYTES`, so a longer
+/// interval would slow a replay.
 const POLL: Duration = Duration::from_millis(2);
+
+// A replica must not give up waiting sooner because its node has become overfull.
+const _: () = assert!(STALL_MAX.as_millis() <= OVERFULL_STALL_MAX.as_millis());
 
 /// The replicas of one node.
 #[derive(Debug)]

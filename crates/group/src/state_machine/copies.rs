@@ -24,16 +24,21 @@ use crate::state_machine::apply::{APPLIED_AT_ONCE, is_long_to_size};
 use crate::state_machine::apply_memory::{Claim, Thread};
 use crate::state_machine::group_state::GroupState;
 
-/// How long the group's writes wait for a capture to pass a value on.
+/// How long the group's writes wait for a capture to pass a value on. A shorter time abandons transfers that are only
+/// slow, and a longer one stalls the writes for longer.
 const PATIENCE: Duration = Duration::from_secs(5);
 /// After this time the entry is applied even without memory for its copies. A read cannot be abandoned, and the holder
-/// may not be a read at all.
+/// may not be a read at all. Going on risks exceeding the limit, so the time is far longer than a read should take.
 const WAIT_MAX: Duration = Duration::from_secs(30);
 /// Copies may use the reserve, as deletions may, but must leave `1 / KEPT_RESERVE_PART` of it in critical free memory.
+/// Keeping more makes writes wait for captures sooner, and keeping less leaves no memory for the entry itself.
 const KEPT_RESERVE_PART: u64 = 4;
 /// Without a capture, copies up to this size are made at once. They are not worth waiting for a holder that may not
-/// exist.
+/// exist. No memory is claimed for them, so the size must be small beside the reserve.
 const SMALL_BYTES_MAX: u64 = 256 << 10;
+
+// Captures are abandoned, which frees their values, before an entry is applied without memory.
+const _: () = assert!(PATIENCE.as_millis() < WAIT_MAX.as_millis());
 
 /// Flags by which apply tells the replica's snapshot, and the reads that it answers, that it lacks memory for copies.
 #[derive(Debug, Default)]

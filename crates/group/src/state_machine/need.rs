@@ -9,14 +9,17 @@ use kvorum_raft::{Batch, batch};
 use crate::credit::{copying_bytes, load_keys, loading_bytes};
 
 /// The most memory that one byte of a snapshot turns into, or one byte of an op whose work is proportional to its
-/// encoded size.
+/// encoded size. The factor is generous: too high a guess only costs a closer estimate, but too low a guess skips the
+/// wait for memory.
 const BYTES_PER_BYTE_MAX: u64 = 16;
 /// The most that an op allocates for each unit of its extra work (`extra_ops_max`). Filling memory takes time, so the
-/// work bounds the allocation.
+/// work bounds the allocation. Like `BYTES_PER_BYTE_MAX`, the figure errs on the high side.
 const BYTES_PER_EXTRA_OP_MAX: u64 = 16 << 10;
-/// A step of a slot move whose body is longer than this is taken to carry keys.
+/// A step of a slot move whose body is longer than this is taken to carry keys. A lower limit would make the steps
+/// without keys wait for memory too.
 const MOVE_STEP_BYTES_MAX: u64 = 256;
-/// The memory that must be free before an empty scratch keyspace is created.
+/// The memory that must be free before an empty scratch keyspace is created. With less, the entry is not measured, so a
+/// much higher figure would leave a full node only the entry's loose bound.
 const SCRATCH_BYTES: u64 = 4 << 20;
 
 /// A generous estimate of the memory for an entry or a block of `bytes`, made without decoding any op. Hot path.

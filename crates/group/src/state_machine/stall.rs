@@ -20,7 +20,8 @@ use openraft::storage::RaftLogStorage;
 use crate::state_machine::group_state::GroupState;
 use crate::state_machine::snapshot::drop_keys;
 
-/// A wait for memory counts as stalled after this time. A shorter wait is not worth the transfer of another snapshot.
+/// A wait for memory counts as stalled after this time. A shorter wait is not worth the transfer of another snapshot. A
+/// longer time delays the recovery of a replica whose snapshot can never fit.
 pub(super) const STALL_MIN: Duration = Duration::from_secs(3);
 
 /// The snapshot file that is being loaded.

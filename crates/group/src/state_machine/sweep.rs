@@ -21,7 +21,8 @@ use parking_lot::Mutex;
 use self::sweeper::Sweeper;
 use crate::state_machine::group_state::GroupState;
 
-/// A load pauses when the data in memory exceeds its capacity by more than `1 / AHEAD_PART` of the working memory.
+/// A load pauses when the data in memory exceeds its capacity by more than `1 / AHEAD_PART` of the working memory. A
+/// smaller lead pauses the load more often, and a larger one leaves more fragmentation when it spills.
 const AHEAD_PART: u64 = 4;
 
 #[derive(Debug, Clone, Copy)]

@@ -12,21 +12,26 @@ use crate::ledger::reservation::{Held, Part};
 use crate::platform::{GaugeReading, Taken};
 
 /// How long memory may stay resident after its use: the fragmentation and buffers of a transfer that has ended, and the
-/// pages of flushed data. A defragmentation pass that ends within this time is not judged; see `can_judge_pass`.
+/// pages of flushed data. A defragmentation pass that ends within this time is not judged; see `can_judge_pass`. A
+/// shorter time would lower the capacity for memory that is about to return, and a longer one delays a needed decrease.
 pub(super) const AFTERMATH: Duration = Duration::from_secs(2);
-/// Writers count as stuck when less than the working memory divided by this has been free for `STUCK_MIN`.
-const STUCK_PART: u64 = 8;
+/// Writers count as stuck when less than the working memory divided by this has been free for `STUCK_MIN`. A higher
+/// threshold would lower the capacity while writers are only slowed.
+pub(super) const STUCK_PART: u64 = 8;
 /// How long memory must be that short before writers count as stuck. A stalled transfer that keeps them waiting is
-/// abandoned sooner.
+/// abandoned sooner. The time is a little above the patience for one step of a transfer (`transfers.rs`).
 pub(super) const STUCK_MIN: Duration = Duration::from_secs(1);
 /// A decrease of the data counts as a flush if it exceeds both the data's largest size divided by this and the working
-/// memory.
+/// memory. With a much smaller fraction, ordinary deletions would keep passes from being judged.
 const FLUSHED_PART: u64 = 4;
 /// If the node's files are in memory (tmpfs), the data gets at most its usual capacity divided by this. The rest is for
-/// two snapshots and the log.
+/// two snapshots and the log. The data, each snapshot and the log get about a quarter each.
 const BESIDE_FILES_PART: u64 = 4;
 /// Stands for the limit of a node that knows none. Sums of a few such figures do not overflow.
 pub(super) const UNLIMITED_BYTES: u64 = 1 << 60;
+
+// The balance is computed in `i64`, and adds a few figures that may each be as large as the limit.
+const _: () = assert!(UNLIMITED_BYTES <= i64::MAX as u64 / 4);
 
 #[derive(Debug, Default)]
 pub(super) struct Books {

@@ -6,25 +6,31 @@
 
 use std::time::Duration;
 
-/// The least overhead that the capacity allows for. Even an empty node has its tables, stacks and sockets.
+/// The least overhead that the capacity allows for. Even an empty node has its tables, stacks and sockets. A lower
+/// figure would promise capacity that the first pass takes back, and a higher one wastes a small node's memory.
 const OVERHEAD_BYTES_MIN: u64 = 16 << 20;
 /// A cache's working memory is not halved to below this, because buffers of fixed size take much of it. The value is
 /// the working memory under a limit of 256 MiB.
 const CACHE_WORKING_BYTES_MIN: u64 = 40 << 20;
-/// Limits how fast the capacity recovers: it takes this long to rise by the size of the working memory.
+/// Limits how fast the capacity recovers: it takes this long to rise by the size of the working memory. A faster rise
+/// would make a cache fill and evict in turns, and a slower one leaves memory unused.
 const RISE_TIME: Duration = Duration::from_secs(8);
-/// The settled overhead (`Lasting::settled_bytes`) rises this many times more slowly than the capacity may.
+/// The settled overhead (`Lasting::settled_bytes`) rises this many times more slowly than the capacity may. A lower
+/// factor lets a brief overhead evict cold keys, and a higher one makes writers wait longer under a lasting overhead.
 const SETTLING_FACTOR: u64 = 4;
 /// A defragmentation pass that fails to return the overhead lowers the capacity by at least the working memory divided
-/// by this, as far as the overhead is that large.
+/// by this, as far as the overhead is that large. Smaller steps take more passes to unblock writers, and larger ones
+/// evict more than is needed.
 const STEP_PART: u64 = 8;
 
-/// The capacity in memory, divided by this, is set aside for hot strings that could spill.
+/// The capacity in memory, divided by this, is set aside for hot strings that could spill. A larger share serves more
+/// reads from memory, but leaves less memory for stubs and for data that cannot spill.
 const HOT_PART: u64 = 4;
-/// Stubs are not worth evicting while they take less than the capacity in memory divided by this.
+/// Stubs are not worth evicting while they take less than the capacity in memory divided by this. A lower threshold
+/// evicts many cold keys for little memory, and a higher one lets stubs displace the other keys.
 const STUB_PART: u64 = 8;
 /// The data that cannot spill is used to predict the capacity only once it exceeds the capacity in memory divided by
-/// this. A smaller sample says little about the data to come.
+/// this. A smaller sample says little about the data to come. A higher threshold delays the prediction.
 const TELLING_PART: u64 = 16;
 
 /// The data that is on the spill disk, or could go there.

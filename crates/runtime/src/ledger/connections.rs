@@ -12,12 +12,17 @@ use tokio::time::Instant;
 use crate::ledger::balance::Balance;
 use crate::ledger::node::Ledger;
 
-/// The memory that is kept free for each connection: what a small request needs while it runs or blocks.
+/// The memory that is kept free for each connection: what a small request needs while it runs or blocks. A higher
+/// figure admits fewer connections, and a lower one lets a burst on all of them exceed the limit.
 pub const CONNECTION_BYTES: u64 = 8 << 10;
 /// The working memory divided by this is for busy connections. Connections that need more than that lower the capacity.
+/// A larger share would leave too little for writes and fragmentation.
 const WORKING_PART: u64 = 4;
-/// How long new connections wait for a cache to free memory, counted from when the first of them began to wait.
+/// How long new connections wait for a cache to free memory, counted from when the first of them began to wait. A
+/// shorter wait refuses connections that evictions would admit, and a longer one delays the refusal.
 const PATIENCE: Duration = Duration::from_secs(3);
+/// How often a waiting connection checks for memory. Each check takes a new measurement, so it is slower than the
+/// ledger's own poll.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Counts one client's connection, or its session at a leader, until it is dropped.

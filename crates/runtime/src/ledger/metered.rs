@@ -14,9 +14,11 @@ use crate::ledger::reservation::{Part, Reservation};
 use crate::meter::{self, Span};
 use crate::platform;
 
-/// The work asks the ledger again after it has allocated this much, and reserves at least this much ahead.
+/// The work asks the ledger again after it has allocated this much, and reserves at least this much ahead. Smaller
+/// steps take the ledger's lock more often, and larger ones refuse work that would just fit.
 const STEP_BYTES: u64 = 256 << 10;
-/// § Work gets this much even from a node that has nothing free, so a small script is never refused.
+/// § Work gets this much even from a node that has nothing free, so a small script is never refused. The memory may
+/// come out of the reserve, so it must be small beside the reserve.
 const ASSURED_BYTES: u64 = 2 << 20;
 
 /// A reservation that grows with its work's allocations. It must stay on the thread that has created it, because the

@@ -13,12 +13,13 @@ use crate::ledger::reservation::{Held, Part};
 use crate::platform::MemoryGauge;
 
 /// An allocation below this size needs no reservation of its own. Holders of many small allocations reserve in steps of
-/// this size.
+/// this size. A smaller size takes the ledger's lock more often, and a larger one hides more memory from the ledger.
 pub const ASKED_BYTES_MIN: u64 = 64 << 10;
-/// How long a measurement stays valid, and so how often to check again while waiting for free memory.
+/// How long a measurement stays valid, and so how often to check again while waiting for free memory. A shorter
+/// interval costs more measurements, and a longer one grants memory on older figures.
 pub const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// A caller that has waited this long for memory counts as starved. Other holders usually release memory sooner, or
-/// evictions free it.
+/// evictions free it. A shorter time would start passes that gain little.
 const STARVED_MIN: Duration = Duration::from_millis(300);
 
 /// One node's memory. The default has no limit, and refuses no reservation.

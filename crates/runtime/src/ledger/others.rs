@@ -12,13 +12,18 @@ use std::time::Duration;
 
 use crate::ledger::capacity::rise_bytes;
 
-/// Measurements are summarised in periods of this length.
+/// Measurements are summarised in periods of this length. Shorter periods follow the minute more exactly, but repeat
+/// the warning more often.
 const PERIOD: Duration = Duration::from_secs(10);
-/// The number of periods that are kept: the present one, and the minute before it.
+/// The number of periods that are kept: the present one, and the minute before it. A shorter span lets a brief
+/// neighbour evict data, and a longer one keeps writers waiting beside a lasting neighbour.
 const PERIOD_COUNT: usize = 7;
 /// Clients' writes exceed the capacity by less than the working memory divided by this. Only loading data, as at a
-/// start, goes further.
+/// start, goes further. With a smaller margin, ordinary writes would pass for a load and raise the capacity.
 const OVERSHOOT_PART: u64 = 8;
+
+// The ledger's warning tells the operator that the capacity falls after a minute.
+const _: () = assert!((PERIOD_COUNT as u64 - 1) * PERIOD.as_secs() == 60);
 
 #[derive(Debug, Default)]
 pub(super) struct Others {

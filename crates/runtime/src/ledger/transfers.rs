@@ -10,18 +10,26 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use crate::ledger::balance::{Balance, signed};
+use crate::ledger::books::STUCK_PART;
 use crate::ledger::node::{ASKED_BYTES_MIN, Ledger};
 use crate::ledger::reservation::{Part, Reservation};
 
 /// A transfer of all the node's data withholds the working memory divided by this. A smaller transfer withholds
-/// proportionally less.
+/// proportionally less. Withholding more slows the writers from the start, and withholding less leaves little to
+/// release.
 const WITHHELD_PART: u64 = 4;
-/// Writers are about to stop when less than the working memory divided by this is free.
+/// Writers are about to stop when less than the working memory divided by this is free. This is half of the level at
+/// which memory is low; a higher level would abandon transfers while writers still advance.
 const SPENT_PART: u64 = 4;
-/// A transfer may stall this many times longer while memory is low (`is_low`) but not yet spent (`is_spent`).
+/// A transfer may stall this many times longer while memory is low (`is_low`) but not yet spent (`is_spent`). Writers
+/// are then only slowed, which costs less than repeating the transfer.
 const LOW_FACTOR: u32 = 8;
-/// How often a waiting transfer looks at the free memory.
+/// How often a waiting transfer looks at the free memory. Stalls are counted in these steps, so the interval is well
+/// below the shortest patience.
 pub const STALL_POLL: Duration = Duration::from_millis(50);
+
+// Memory is spent before writers count as stuck, so that a stalled transfer is abandoned before the capacity falls.
+const _: () = assert!(SPENT_PART <= STUCK_PART);
 
 /// How long a transfer may stand still while writers wait for its memory.
 #[derive(Debug, Clone, Copy)]

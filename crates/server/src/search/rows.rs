@@ -13,18 +13,28 @@ use kvorum_search::SearchError;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 
-/// How long a query waits for free memory before it fails.
+/// How long a query waits for free memory before it fails. A shorter wait fails queries before a defragmentation pass
+/// can help, and a longer one holds up the queries behind it.
 pub(crate) const MEMORY_WAIT_MAX: Duration = Duration::from_secs(2);
 /// Rows are in memory three times: in the groups' answers, in decoded form, and in the reply.
 const COPIES: usize = 3;
-/// On a small node, the allowances of all queries together are at most the working memory divided by this.
+/// On a small node, the allowances of all queries together are at most the working memory divided by this. With their
+/// `COPIES`, the rows then take three quarters of it.
 const WORKING_PART: usize = 4;
-/// The limit on the allowances of all queries together. A query that needs more runs alone.
+/// The limit on the allowances of all queries together. A query that needs more runs alone. A lower limit runs fewer
+/// large queries at once, and a higher one takes memory from writes.
 const ROWS_BYTES_MAX: usize = 32 << 20;
-/// Every query may take this much from each group without waiting.
+/// Every query may take this much from each group without waiting. Nothing bounds the sum of these allowances, so they
+/// are small; much less would make ordinary queries run twice.
 const FREE_BYTES: usize = 128 << 10;
-/// While memory is plentiful, a query starts with this much for each group, so that few queries have to run twice.
+/// While memory is plentiful, a query starts with this much for each group, so that few queries have to run twice. More
+/// would let fewer queries at once start with this allowance.
 const FIRST_BYTES: usize = 1 << 20;
+
+// The copies of all allowances must fit in the working memory, which is all that a full node has free.
+const _: () = assert!(COPIES <= WORKING_PART);
+// Allowances are counted in semaphore permits, which are acquired as a `u32`.
+const _: () = assert!(ROWS_BYTES_MAX <= u32::MAX as usize);
 
 pub(crate) struct SearchRows {
     turns: Arc<Semaphore>,

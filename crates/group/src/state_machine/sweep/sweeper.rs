@@ -17,23 +17,35 @@ use tokio::time::Instant;
 use super::{Sweep, SweepSettings, bytes_of};
 use crate::state_machine::group_state::GroupState;
 
-/// The coldest of this many sampled strings spills.
+/// The coldest of this many sampled strings spills. A larger sample finds colder strings, but takes longer for each
+/// batch.
 const SAMPLE_FACTOR: usize = 8;
-/// A follower answers few reads, so its strings count as this many times colder.
+/// A follower answers few reads, so its strings count as this many times colder. A much higher factor would leave a new
+/// leader with all its hot strings on the disk.
 const FOLLOWER_FACTOR: u64 = 4;
-/// How often the disk is measured. This is also the pause between steps on a node with much free memory.
+/// How often the disk is measured. This is also the pause between steps on a node with much free memory. A shorter
+/// interval costs an idle node more system calls, and a longer one notices a full disk later.
 const SLOW_INTERVAL: Duration = Duration::from_millis(100);
-/// After a failed write, nothing is written to the disk for this long.
+/// After a failed write, nothing is written to the disk for this long. A shorter pause retries a broken disk in a tight
+/// loop, and a longer one keeps the capacity low after a brief fault.
 const FAILURE_PAUSE: Duration = Duration::from_secs(1);
 /// The longest wait for a group's apply turn, so that one group's long entry does not hold up the sweep of the others.
+/// A batch that misses the turn is dropped, so a much shorter wait would waste disk writes.
 const TURN_WAIT_MAX: Duration = Duration::from_millis(250);
-/// A shortage of disk space counts as transient for this long; see `Sweep::is_interrupted`.
+/// A shortage of disk space counts as transient for this long; see `Sweep::is_interrupted`. A shorter time lets a brief
+/// fault evict keys on every node, and a longer one keeps a cache refusing writes.
 const INTERRUPTION_MAX: Duration = Duration::from_secs(60);
-/// After this many failures in a row, a damaged disk stops the node.
+/// After this many failures in a row, a damaged disk stops the node. The tries are `FAILURE_PAUSE` apart, so the node
+/// survives a fault of a few seconds.
 const DAMAGE_COUNT_MAX: u32 = 5;
-/// The sweep counts as stuck when it has had to spill for this long and has spilled nothing.
+/// The sweep counts as stuck when it has had to spill for this long and has spilled nothing. A shorter time lets loads
+/// outrun a slow sweep, and a longer one holds them up when nothing can spill.
 const STUCK_MIN: Duration = Duration::from_secs(1);
+/// The least time between two warnings of a full disk. The condition lasts, so it would otherwise flood the log.
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
+
+// A damaged disk stops its node before the shortage counts as lasting, and so before caches evict for it.
+const _: () = assert!(DAMAGE_COUNT_MAX as u128 * FAILURE_PAUSE.as_millis() < INTERRUPTION_MAX.as_millis());
 
 pub(super) struct Sweeper {
     sweep: Arc<Sweep>,

@@ -18,13 +18,16 @@ use parking_lot::Mutex;
 
 use crate::clients::budget::pool::{MemoryPool, Use};
 
-/// Replies of at least this size must be admitted by the budget. Smaller replies never wait for it.
+/// Replies of at least this size must be admitted by the budget. Smaller replies never wait for it. A lower threshold
+/// lets slow readers delay ordinary replies, and a higher one lets many clients exceed the budget further.
 pub const ADMITTED_BYTES_MIN: usize = 256 << 10;
 
-/// The reply bytes that a client may hold without waiting when memory is tight; see [`Budget::part_bytes`].
+/// The reply bytes that a client may hold without waiting when memory is tight; see [`Budget::part_bytes`]. Every
+/// client may hold this much, so it is small; much less would split pipelines into many small writes.
 const TIGHT_PART_BYTES: usize = 16 << 10;
 /// How often a client that waits for memory checks again. It is also the time between the reviews in `eviction.rs`
-/// while the budget is crowded.
+/// while the budget is crowded. A review visits every client, so a shorter interval costs CPU; a longer one adds
+/// latency.
 pub(super) const CROWDED_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The address and length of a stored value, or of a piece of one.

@@ -22,26 +22,40 @@ use crate::clients::budget::account::{Activity, Buffer, CROWDED_INTERVAL};
 use crate::clients::client::{Client, Clients, Signal};
 use crate::stats::Stats;
 
-/// The time between reviews while less than half of the budget is in use.
-const CALM_INTERVAL: Duration = Duration::from_millis(100);
-/// How long a client may take to begin reading.
+/// The time between reviews while less than half of the budget is in use. A shorter interval wakes an idle node more
+/// often, and a longer one notices a burst later.
+pub(super) const CALM_INTERVAL: Duration = Duration::from_millis(100);
+/// How long a client may take to begin reading. Less would close clients that are only busy, and more lets a client
+/// that never reads keep others waiting.
 const GRACE: Duration = Duration::from_secs(2);
 /// Progress does not count for this long after the node begins to wait for a client, because the kernel's buffers
-/// accept megabytes even if the client reads nothing.
+/// accept megabytes even if the client reads nothing. A shorter time would take the filling of those buffers for
+/// reading.
 const SETTLING: Duration = Duration::from_millis(500);
-/// How long a client that has made progress may pause.
+/// How long a client that has made progress may pause. A shorter time closes clients that read in bursts, and a longer
+/// one lets a hung client keep its memory.
 const PAUSE_MAX: Duration = Duration::from_secs(10);
-/// The slowest rate of progress that a client is allowed while other clients wait for memory.
+/// The slowest rate of progress that a client is allowed while other clients wait for memory. A higher rate closes
+/// clients on slow links, and a lower one lets a trickling client hold up the others.
 const BYTES_PER_SECOND_MIN: u64 = 1 << 20;
-/// How far a client may fall behind `BYTES_PER_SECOND_MIN` on a node that is short of memory.
-const STALL_MAX: Duration = Duration::from_millis(500);
+/// How far a client may fall behind `BYTES_PER_SECOND_MIN` on a node that is short of memory. Writes wait meanwhile, so
+/// the time is short; much less would close a client over one retransmission.
+pub(super) const STALL_MAX: Duration = Duration::from_millis(500);
 /// How long the client with priority may wait for another node before one waiting reply gets a *pass*: permission to
-/// proceed although the budget is full.
+/// proceed although the budget is full. Each pass exceeds the budget, so the interval is well above an ordinary round
+/// trip between nodes.
 const PASS_INTERVAL: Duration = Duration::from_millis(100);
-/// On a node that is short of memory, stalled clients together may keep the working memory divided by this.
+/// On a node that is short of memory, stalled clients together may keep the working memory divided by this. Less would
+/// close clients that hold next to nothing, and more would keep writes waiting.
 const STALLED_PART: u64 = 16;
-/// The most unsent bytes that the kernel may queue for one client when memory is tight.
+/// The most unsent bytes that the kernel may queue for one client when memory is tight. Less lowers a connection's
+/// throughput, and more lets each stalled client hold more of the node's memory.
 pub const SOCKET_BYTES: usize = 256 << 10;
+
+// A new client's progress must begin to count before its first deadline.
+const _: () = assert!(SETTLING.as_millis() < GRACE.as_millis());
+// Progress caps a deadline at `PAUSE_MAX` from now, which must not cut the grace short.
+const _: () = assert!(GRACE.as_millis() <= PAUSE_MAX.as_millis());
 
 #[derive(Debug, Default)]
 pub struct Eviction {

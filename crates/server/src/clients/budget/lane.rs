@@ -16,12 +16,15 @@ use crate::clients::budget::pool::MemoryPool;
 /// The upper bound of a lane's *window*: the bytes of its requests that may be under way at once. This is enough to
 /// keep the entries of several groups in flight. Further requests would only wait in memory.
 pub(super) const WINDOW_BYTES_MAX: usize = 24 << 20;
-/// On a small node, the window is the working memory divided by this.
+/// On a small node, the window is the working memory divided by this. A larger window would leave too little memory for
+/// writing the requests.
 const WINDOW_PART: u64 = 3;
-/// A lane may use the working memory divided by this, whatever the other lanes hold.
+/// A lane may use the working memory divided by this, whatever the other lanes hold. All lanes may do so at once,
+/// beyond the clients' share, so the fraction is small.
 const ASSURED_PART: u64 = 32;
 /// § If no request of a lane finishes for this long, the requests under way no longer count towards the window. Clients
-/// that send slowly, or whose group has no quorum, must not stop others while there is memory.
+/// that send slowly, or whose group has no quorum, must not stop others while there is memory. A much shorter time
+/// would open the window whenever a commit is slow.
 pub(super) const STALL_MAX: Duration = Duration::from_millis(500);
 
 #[derive(Debug, Default)]

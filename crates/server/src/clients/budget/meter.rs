@@ -13,18 +13,29 @@ use kvorum_runtime::ledger::Reservation;
 use parking_lot::Mutex;
 
 use crate::clients::budget::account::{Buffer, CROWDED_INTERVAL};
+use crate::clients::budget::eviction::{CALM_INTERVAL, STALL_MAX};
 use crate::clients::budget::pool::PATIENCE;
 use crate::clients::client::Client;
 
-/// A reply is large if it exceeds the budget divided by this.
+/// A reply is large if it exceeds the budget divided by this. A lower threshold makes more replies take turns, and a
+/// higher one lets a few replies together exceed the budget.
 const LARGE_PART: usize = 8;
-/// For this long a reply also waits for the client that is exempt from the limit, which usually reads quickly.
+/// For this long a reply also waits for the client that is exempt from the limit, which usually reads quickly. A longer
+/// wait would let one slow reader delay every large reply.
 const EXEMPT_WAIT_MAX: Duration = Duration::from_secs(2);
-/// After this long a reply stops waiting for other clients, because it holds one of the threads that compute replies.
+/// After this long a reply stops waiting for other clients, because it holds one of the threads that compute replies. A
+/// shorter wait would exceed the budget before clients that have paused are closed.
 const WAIT_MAX: Duration = Duration::from_secs(10);
 /// How long a reply of more than half the working memory waits for free memory, unless spilling can free more. This is
 /// enough for stalled clients to be closed, and for free pages to be returned.
 const LARGE_WAIT_MAX: Duration = Duration::from_millis(700);
+
+// A reply must get to disregard the exempt client before it stops waiting for all clients.
+const _: () = assert!(EXEMPT_WAIT_MAX.as_millis() < WAIT_MAX.as_millis());
+// A large reply must outlast a stalled client, which may be noticed one review late.
+const _: () = assert!(STALL_MAX.as_millis() + CALM_INTERVAL.as_millis() < LARGE_WAIT_MAX.as_millis());
+// Every reply gives up after `PATIENCE`, so a longer `LARGE_WAIT_MAX` would have no effect.
+const _: () = assert!(LARGE_WAIT_MAX.as_millis() < PATIENCE.as_millis());
 
 /// Meters one reply. The reply's bytes count in its client's account until the meter is dropped.
 #[derive(Debug)]

@@ -14,15 +14,22 @@ use tokio::time::Instant;
 
 use crate::clients::budget::reads::ReadQueues;
 
-/// The working memory divided by this is both the smallest share and the margin.
+/// The working memory divided by this is both the smallest share and the margin. Less would throttle the clients of a
+/// full node, and more could not be covered by the node's reserve.
 const LEAST_PART: u64 = 8;
-/// Memory is *tight* if the share is below both the working memory and this size.
+/// Memory is *tight* if the share is below both the working memory and this size. The cap keeps a large node, whose
+/// working memory is large too, from shrinking buffers while it has plenty free.
 const TIGHT_BYTES_MAX: u64 = 128 << 20;
-/// How long a caller waits for a reservation when nothing suggests that memory will be freed.
+/// How long a caller waits for a reservation when nothing suggests that memory will be freed. A shorter wait refuses
+/// requests before stalled clients are closed, and a longer one only delays the refusal.
 pub(super) const PATIENCE: Duration = Duration::from_secs(3);
 /// The longest wait for a reservation. It applies while evictions or spilling free memory, and when only fragmentation
-/// and other reservations take the memory.
+/// and other reservations take the memory. A shorter wait would refuse large writes that many evictions could still
+/// fit.
 pub(super) const WAIT_MAX: Duration = Duration::from_secs(30);
+
+// The first deadline is `PATIENCE` away, and is not capped by `WAIT_MAX`.
+const _: () = assert!(PATIENCE.as_millis() <= WAIT_MAX.as_millis());
 
 #[derive(Debug)]
 pub(crate) struct MemoryPool {

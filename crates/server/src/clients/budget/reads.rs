@@ -21,6 +21,9 @@ use crate::clients::client::Client;
 /// A read's strings are in memory twice at most: in their records, and in the reply.
 const COPIES: usize = 2;
 
+// `admit_read` lets reads below `CONNECTION_BYTES` through uncounted, so none of them may be large.
+const _: () = assert!(CONNECTION_BYTES <= ADMITTED_BYTES_MIN as u64);
+
 /// Queues that give large reads their memory in order of arrival. Otherwise a client that has just been answered could
 /// take the memory that it has just released, again and again.
 #[derive(Debug)]

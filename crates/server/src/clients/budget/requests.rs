@@ -16,11 +16,13 @@ use crate::clients::budget::account::Account;
 use crate::clients::budget::lane::{Ending, Lane, window_bytes};
 use crate::clients::budget::pool::Use;
 
-/// Smaller requests do not count towards `maxmemory-clients`.
+/// Smaller requests do not count towards `maxmemory-clients`. A lower threshold sends ordinary requests through the
+/// lanes, and a higher one leaves more memory uncounted on each connection.
 pub const LARGE_BYTES_MIN: usize = 128 << 10;
 /// A request is in memory twice: in the read buffer, and as an op or a forwarded call.
 const COPIES: usize = 2;
-/// How often a waiting request checks whether all its bytes have arrived in the socket.
+/// How often a waiting request checks whether all its bytes have arrived in the socket. A shorter interval costs more
+/// checks, and a longer one keeps a complete request behind stalled clients.
 const ARRIVAL_POLL: Duration = Duration::from_millis(100);
 
 #[derive(Debug, Default)]

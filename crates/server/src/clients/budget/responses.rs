@@ -12,11 +12,14 @@ use kvorum_raft::{Channel, ChannelLoad};
 
 use crate::clients::budget::account::Budget;
 
-/// The responses queued for all origins together may take the clients' share divided by this.
+/// The responses queued for all origins together may take the clients' share divided by this. A smaller queue makes
+/// remote sessions wait sooner, and a larger one takes memory from the node's own clients.
 const QUEUED_PART: usize = 4;
-/// The bytes that may be queued for each origin, however much is queued for the others.
+/// The bytes that may be queued for each origin, however much is queued for the others. Less would let one stalled
+/// origin throttle the others, and more weakens the bound in a large cluster.
 const ASSURED_BYTES: usize = 128 << 10;
-/// How often a waiting session checks whether the share has grown, or its channel has ended.
+/// How often a waiting session checks whether the share has grown, or its channel has ended. A draining queue wakes the
+/// sessions itself, so this interval can be long.
 const POLL: Duration = Duration::from_millis(200);
 
 /// A response that counts as queued until the connection to the peer has written it or has closed.
