@@ -1,6 +1,6 @@
 //! The keyspace: 16384 buckets behind their locks, and their counters.
 //!
-//! Hot path. `apply` is the only way to change keys; it is called from `raft/` alone.
+//! Hot path. `apply` is the only way to change keys; it is called from `group/` alone.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
