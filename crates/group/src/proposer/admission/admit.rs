@@ -73,3 +73,37 @@ impl Admission {
         !passes && (self.state.is_short_of_space() || !self.space.still_fits(bytes as u64))
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use kvorum_command::{OpCode, op, table};
+    use kvorum_keyspace::Marking;
+    use kvorum_protocol::slot::KeySlot;
+    use kvorum_protocol::{Args, OwnedArgs, Protocol};
+    use kvorum_topology::DiskSpace;
+
+    use super::*;
+    use crate::proposal::Chunk;
+    use crate::proposer::admission::test_node::TestNode;
+
+    #[test]
+    fn a_short_disk_turns_back_only_large_chunks_that_are_not_all_reads() {
+        let (node, key_slot) = (TestNode::store(), KeySlot::of_key(b"key"));
+        for (case, space, logged_bytes, is_read, is_rerouted) in [
+            ("enough space", DiskSpace::Enough, LARGE_BYTES_MIN, false, false),
+            ("a large chunk", DiskSpace::Low, LARGE_BYTES_MIN, false, true),
+            ("a small chunk", DiskSpace::Low, LARGE_BYTES_MIN - 1, false, false),
+            ("a read that found expired keys", DiskSpace::Low, LARGE_BYTES_MIN, true, false),
+        ] {
+            // The key's length takes four bytes.
+            let (mut chunk, key) = (Chunk::new(Protocol::Resp2), vec![0; logged_bytes - op::HEADER_BYTES - 4]);
+            chunk.push_silent(OpCode::EXPIRE_DUE, key_slot, |writer| writer.bytes(&key));
+            if is_read {
+                let get = table::lookup(b"get").unwrap();
+                chunk.push_read(get, OwnedArgs::copy(&Args::new(&[], &[])), key_slot, Marking::default());
+            }
+            node.admission.state.take_note_of_space(space);
+            assert_eq!(node.admission.finds_no_space(&Submission::unanswered(chunk)), is_rerouted, "{case}");
+        }
+    }
+}

@@ -19,18 +19,22 @@ use crate::proposal::{Submission, reroute};
 use crate::proposer::admission::Admission;
 use crate::proposer::round::Round;
 
-/// The longest that an entry waits for evictions. Its clients give up after `OUTCOME_WAIT_MAX`.
+/// The longest that an entry waits for evictions. The group logs nothing else meanwhile.
 const WAIT_MAX: Duration = Duration::from_secs(2);
-/// If the other groups free nothing for this long, they are assumed to have no leader.
+/// If the other groups free nothing for this long, they are assumed to have no leader. It is half of `WAIT_MAX`, which
+/// leaves the entry time to evict for itself.
 const HELP_WAIT_MAX: Duration = Duration::from_secs(1);
 /// After `HELP_WAIT_MAX` has passed, this group evicts for its own writes for this long, however little data it holds.
+/// A longer time repeats that wait less often, but takes more keys from this group than its share.
 const ALONE: Duration = Duration::from_secs(5);
 /// The longest that an entry waits for the eviction of an excess that it did not cause, such as a newly arrived
-/// replica's data.
+/// replica's data. A longer wait brings the nodes back within their limits sooner, but delays the group's writes.
 const CATCH_UP_MAX: Duration = Duration::from_millis(250);
-/// How often a waiting entry checks whether other groups have evicted.
+/// How often a waiting entry checks whether other groups have evicted. A shorter interval lets the entry go on sooner,
+/// but computes the demand more often.
 const HELP_POLL: Duration = Duration::from_millis(2);
-/// Unannounced growth below this size does not make the next entry wait. Ordinary evictions make up for it.
+/// Unannounced growth below this size does not make the next entry wait. Ordinary evictions make up for it. A lower
+/// value keeps the data closer to the limit, but makes more entries wait for those in flight.
 const OVERDRAFT_BYTES_MIN: u64 = 256 << 10;
 
 /// What the proposer remembers from one entry to the next.
@@ -245,5 +249,48 @@ impl EvictionState {
         let tolerated = before.min(excess).max(0);
         self.tolerated = Some((limit, tolerated));
         tolerated
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use kvorum_protocol::Protocol;
+
+    use super::*;
+    use crate::proposal::Chunk;
+    use crate::proposer::admission::test_node::{MB, TestNode};
+
+    #[test]
+    fn the_tolerated_excess_only_falls_until_the_limit_changes() {
+        let mut state = EvictionState::default();
+        for (case, limit, excess, tolerated) in [
+            ("the first excess", 1000, 500, 500),
+            ("the excess has risen", 1000, 700, 500),
+            ("the excess has fallen", 1000, 200, 200),
+            ("within the limit", 1000, -50, 0),
+            ("above the same limit again", 1000, 300, 0),
+            ("a lower limit", 400, 900, 900),
+            ("the first limit again", 1000, 300, 300),
+        ] {
+            assert_eq!(state.tolerate(limit, excess), tolerated, "{case}");
+        }
+    }
+
+    #[test]
+    fn writes_are_refused_only_above_the_limit_without_victims_and_under_a_policy_that_spares_keys() {
+        for (policy, excess_before, has_victims, is_refused) in [
+            ("noeviction", 0, false, false),
+            ("noeviction", 1, false, true),
+            ("volatile-lru", 1, false, true),
+            ("volatile-lru", 1, true, false),
+            ("allkeys-lru", 1, false, false),
+        ] {
+            let (mut node, mut evictions) = (TestNode::new(1024 * MB, policy), Evictions::default());
+            evictions.chunk = has_victims.then(|| Chunk::new(Protocol::Resp2));
+            node.admission.eviction.tolerated = Some((1000, 0));
+            let is_exhausted = matches!(node.admission.give_up(evictions, excess_before), EvictionOutcome::Exhausted);
+            assert_eq!(is_exhausted, is_refused, "{policy}, excess {excess_before}, victims {has_victims}");
+            assert_eq!(node.admission.eviction.tolerated, None, "the next entry tolerates the excess that it finds");
+        }
     }
 }

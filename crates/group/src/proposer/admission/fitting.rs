@@ -29,17 +29,22 @@ use crate::proposer::admission::waiting::LARGE_BYTES_MIN;
 use crate::proposer::round::Round;
 
 /// However full the node is, the ops before an entry's last op may add `1 / UNANNOUNCED_PART` of the limit in
-/// unannounced growth.
+/// unannounced growth. A smaller part overshoots the limit less, but divides such ops among more entries.
 const UNANNOUNCED_PART: u64 = 64;
-/// An entry with less unannounced growth than this does not wait for the entries in flight.
+/// An entry with less unannounced growth than this does not wait for the entries in flight. A higher value lets more
+/// entries overlap, but no eviction allows for their unannounced growth meanwhile.
 const OVERLAPPED_BYTES_MAX: u64 = 64 << 10;
-/// How far a running transaction or script may exceed `maxmemory`. Redis lets it write on without any bound.
+/// How far a running transaction or script may exceed `maxmemory`. Redis lets it write on without any bound. A higher
+/// value lets more scripts finish on a full node, but takes the data further above the limit.
 const OVERSHOOT_BYTES_MAX: u64 = 16 << 20;
-/// While memory is low, writes go at the rate that would use up the free memory in this time.
+/// While memory is low, writes go at the rate that would use up the free memory in this time. A longer time lets the
+/// defragmenter free more before the writers have to stop, but slows them more.
 const PACE_TIME: Duration = Duration::from_millis(500);
 /// The proposer sleeps for pacing only once the pauses have added up to this. It also polls a loan at this interval.
+/// Tokio's timer counts whole milliseconds, so a shorter sleep would be mostly rounding.
 const PAUSE_MIN: Duration = Duration::from_millis(2);
-/// Limit on the pause that one entry causes, and so on how long pacing delays a deletion after that entry.
+/// Limit on the pause that one entry causes, and so on how long pacing delays a deletion after that entry. A lower
+/// limit delays deletions less, but lets large entries outrun the pace.
 const PAUSE_MAX: Duration = Duration::from_millis(50);
 /// Limit on the work for one entry's late time-series samples, in bytes copied. This is about 16 ms.
 const LATE_SAMPLE_BYTES_MAX: usize = 16 << 20;
@@ -319,4 +324,60 @@ fn end_entry_before(round: &mut Round<'_>, Place { submission, op }: Place, subm
         submissions[submission].chunk.defer_behind(op);
     }
     round.put_back(submissions.drain(submission + usize::from(op > 0)..));
+}
+
+#[cfg(test)]
+mod tests {
+    use kvorum_command::OpCode;
+
+    use super::*;
+    use crate::proposer::admission::test_node::{MB, TestNode};
+
+    const OOM: &str = "-OOM command not allowed when it may need more memory than a node has left.\r\n";
+
+    #[test]
+    fn a_refusal_covers_the_first_write_and_those_directly_after_it_that_can_never_fit() {
+        // Every write needs half a MiB, so only deletions fit a limit of a quarter. The last column is the number of
+        // OOM replies up to each command. A command that adds none is sent again.
+        let (set, del, append) = (OpCode::SET, OpCode::DEL, OpCode::APPEND);
+        for (case, limit_bytes, codes, oom_counts) in [
+            ("later writes may fit", 1024 * MB, [set, set, set], [1, 1, 1]),
+            ("no write can fit", MB / 4, [set, set, set], [1, 2, 3]),
+            ("a deletion ends the refusal", MB / 4, [set, del, set], [1, 1, 1]),
+            ("a write that can be measured ends the refusal", MB / 4, [set, set, append], [1, 2, 2]),
+        ] {
+            let mut node = TestNode::new(limit_bytes, "noeviction");
+            let submission = node.submission(&codes);
+            node.admission.refuse(submission);
+            let Ok(ChunkOutcome::Replied { replies, ends, .. }) = node.outcomes[0].try_recv() else {
+                panic!("{case}: the chunk has no replies");
+            };
+            assert_eq!(ends, oom_counts.map(|count: usize| (count * OOM.len()) as u32), "{case}");
+            assert_eq!(String::from_utf8_lossy(replies.bytes()), OOM.repeat(oom_counts[2]), "{case}");
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn while_memory_is_low_each_entry_adds_a_limited_pause_for_its_part_of_the_free_memory() {
+        // Memory is low below 44 MiB. An entry that takes a sixteenth of the free memory pauses for 500 / 16 ms.
+        for (case, free_bytes, entries_bytes, pause_us) in [
+            ("memory is not low", 64 * MB, vec![2 * MB], None),
+            ("one entry", 32 * MB, vec![2 * MB], Some(31_250)),
+            ("pauses add up", 32 * MB, vec![2 * MB, 2 * MB], Some(62_500)),
+            ("a large entry", 32 * MB, vec![16 * MB], Some(50_000)),
+            ("nothing is free", 0, vec![1000], Some(50_000)),
+        ] {
+            let mut node = TestNode::store();
+            node.leave_free(free_bytes);
+            let admission = &mut node.admission;
+            for bytes in entries_bytes {
+                let forecast = Forecast::new(admission.state.present_level(), []);
+                let mut fitting = Fitting::new(forecast, admission.headroom());
+                fitting.worst_case = WorstCase { logged_bytes: bytes, ..WorstCase::keeping(bytes) };
+                admission.spend(fitting, None);
+            }
+            let expected = pause_us.map(|us| Instant::now() + Duration::from_micros(us));
+            assert_eq!(admission.paced_until, expected, "{case}");
+        }
+    }
 }

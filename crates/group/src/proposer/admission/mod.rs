@@ -7,6 +7,8 @@
 mod admit;
 mod eviction;
 mod fitting;
+#[cfg(test)]
+mod test_node;
 mod waiting;
 mod whole;
 

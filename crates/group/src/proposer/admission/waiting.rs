@@ -20,14 +20,18 @@ use crate::proposal::Submission;
 /// needs no loan and no eviction, and waits without a deadline.
 pub(super) const LARGE_BYTES_MIN: u64 = 4 << 20;
 /// In a cache that can still evict, a large write that has waited this long counts as one that can never fit, as when
-/// the address space is fragmented.
+/// the address space is fragmented. A longer wait refuses fewer writes that would fit in the end, but evicts for longer
+/// for those that never will.
 const EVICTING_WAIT_MAX: Duration = Duration::from_secs(30);
 /// Replaces `EVICTING_WAIT_MAX` on a node without an eviction policy, and in a cache that has evicted all that it may.
+/// It is shorter because no eviction will free memory, so a longer wait would mostly delay the OOM reply.
 const WAIT_MAX: Duration = Duration::from_secs(5);
 /// Limit on the random pause before a large write is tried again. The pause is random so that two leaders whose loans
-/// have competed for the same memory do not collide again.
+/// have competed for the same memory do not collide again. A higher limit makes a collision less likely, but delays
+/// every large write that waits.
 const PAUSE_MS_MAX: u64 = 50;
-/// The pause of a write grows by this much each time its exact bound is measured and does not fit.
+/// The pause of a write grows by this much each time its exact bound is measured and does not fit. A larger step holds
+/// up the group's other writes less often, but finds freed memory later.
 const PAUSE_STEP: Duration = Duration::from_millis(100);
 /// A write is refused after this many retries of its measurement. Their pauses add up to about `EVICTING_WAIT_MAX`.
 const VAIN_MEASUREMENTS_MAX: u8 = 25;
@@ -220,5 +224,109 @@ impl Waiting {
         self.memory.refresh();
         self.memory.report_due.notify_one();
         ready
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use kvorum_command::OpCode;
+
+    use super::*;
+    use crate::proposer::admission::test_node::{MB, TestNode};
+
+    /// Every random pause is shorter than this.
+    const PAUSE: Duration = Duration::from_millis(PAUSE_MS_MAX);
+    const NONE: [u64; 0] = [];
+
+    /// A store in which one SET waits for each size in `kept_bytes`.
+    fn waiting_for(kept_bytes: &[u64], free_bytes: u64) -> TestNode {
+        let mut node = TestNode::store();
+        node.leave_free(free_bytes);
+        for bytes in kept_bytes {
+            let submission = node.submission(&[OpCode::SET]);
+            node.admission.waiting.add(submission, WorstCase::keeping(*bytes));
+        }
+        node
+    }
+
+    fn numbers(submissions: &[Submission]) -> Vec<u64> {
+        submissions.iter().map(|submission| submission.chunk.follows.expect("the node has numbered it")).collect()
+    }
+
+    async fn released_after(node: &mut TestNode, time: Duration) -> Vec<u64> {
+        tokio::time::advance(time).await;
+        numbers(&node.admission.waiting.take_ready())
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn only_deletions_pass_a_small_waiting_write_and_all_writes_pass_a_large_one() {
+        for (kept_bytes, passing, released) in [(1000, vec![2], vec![0, 1, 3]), (100 * MB, vec![1, 2, 3], vec![0])] {
+            let mut node = waiting_for(&[kept_bytes], 0);
+            let mut new = Vec::from([OpCode::SET, OpCode::DEL, OpCode::APPEND].map(|code| node.submission(&[code])));
+            node.admission.waiting.line_up(&mut new);
+            assert_eq!(numbers(&new), passing, "{kept_bytes} bytes");
+            assert_eq!(released_after(&mut node, PAUSE).await, NONE, "{kept_bytes} bytes");
+            node.leave_free(200 * MB);
+            assert_eq!(released_after(&mut node, POLL_INTERVAL).await, released, "{kept_bytes} bytes");
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_small_write_overtakes_a_large_write_but_not_another_small_one() {
+        // 2 MiB are free, and each write needs half a MiB more than it keeps.
+        for (case, kept_bytes, released) in [
+            ("both fit", [1000, 1000], vec![0, 1]),
+            ("the first is large", [100 * MB, 1000], vec![1]),
+            ("the first is small and does not fit", [3 * MB, 1000], vec![]),
+            ("the first leaves too little for the second", [MB, MB], vec![0]),
+        ] {
+            let mut node = waiting_for(&kept_bytes, 2 * MB);
+            assert_eq!(released_after(&mut node, PAUSE).await, released, "{case}");
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_write_is_released_to_be_refused_only_if_it_can_never_fit_or_is_large_and_overdue() {
+        let mut node = waiting_for(&[1000, 500 * MB, 1000 * MB], 0);
+        for (case, time, released, awaited_bytes_max) in [
+            ("more than the node can ever free", PAUSE, vec![2], u64::MAX),
+            ("just before the deadline", WAIT_MAX - PAUSE - POLL_INTERVAL, vec![], u64::MAX),
+            ("after the deadline", POLL_INTERVAL + PAUSE, vec![1], LARGE_BYTES_MIN),
+            ("a small write has no deadline", 2 * EVICTING_WAIT_MAX, vec![], u64::MAX),
+        ] {
+            assert_eq!(released_after(&mut node, time).await, released, "{case}");
+            assert_eq!(node.admission.waiting.awaited_bytes_max(), awaited_bytes_max, "{case}");
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_write_stops_waiting_and_wanting_memory_when_its_client_or_the_leadership_is_gone() {
+        let mut node = waiting_for(&[1000, 1000], 0);
+        let ledger = node.admission.evictor.memory.ledger.clone();
+        assert_eq!(released_after(&mut node, POLL_INTERVAL).await, NONE);
+        assert_eq!(ledger.balance().wanted_bytes, WorstCase::keeping(1000).bytes());
+        node.outcomes.truncate(1);
+        assert_eq!(released_after(&mut node, POLL_INTERVAL).await, [1]);
+        node.leads.send_replace(false);
+        assert_eq!(released_after(&mut node, POLL_INTERVAL).await, [0]);
+        assert_eq!(ledger.balance().wanted_bytes, 0);
+        assert!(node.admission.waiting.is_idle());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_large_write_that_is_measured_in_vain_pauses_longer_each_time_until_its_last_try() {
+        let (mut node, large) = (TestNode::store(), WorstCase::keeping(100 * MB));
+        let mut submission = node.submission(&[OpCode::APPEND]);
+        let waiting = &mut node.admission.waiting;
+        for count in 0..u32::from(VAIN_MEASUREMENTS_MAX) {
+            assert!(waiting.add_measured(submission, large).is_none(), "try {count}");
+            let (held, need) = waiting.writes.pop().unwrap();
+            let earliest = Instant::now() + PAUSE_STEP * count;
+            assert!((earliest..earliest + PAUSE).contains(&need.from), "try {count}");
+            submission = held;
+        }
+        let refused = waiting.add_measured(submission, large).unwrap();
+        assert!(waiting.writes.is_empty());
+        assert!(waiting.add_measured(refused, WorstCase::keeping(1000)).is_none(), "a small write has no last try");
     }
 }
