@@ -20,7 +20,7 @@ const SURVEYS_AT_ONCE: usize = 64;
 /// Runs until aborted. A question that is dropped tells its asker that there will be no answer.
 pub async fn answer_peers(shared: Arc<Shared>) {
     let mut questions = shared.local.control.peers.server_questions();
-    let (mut loads, mut surveys) = (JoinSet::new(), JoinSet::new());
+    let (diagnostics, mut loads, mut surveys) = (shared.diagnostics(), JoinSet::new(), JoinSet::new());
     let (flushes, scripts, pubsub) = (&shared.script_flushes, &shared.scripts, &shared.pubsub);
     while let Some(asked) = questions.recv().await {
         let Ok(question) = postcard::from_bytes(&asked.body) else { continue };
@@ -31,14 +31,12 @@ pub async fn answer_peers(shared: Arc<Shared>) {
             {
                 continue;
             }
-            Question::ListClients { filter, after } => {
-                encode(&client_search::page(&filter, after, &shared.diagnostics()))
-            }
-            Question::KillClients(filter) => encode(&client_search::kill_here(&filter, &shared.diagnostics())),
-            Question::UnblockClient { id, how } => encode(&client_search::unblock_here(id, how, &shared.diagnostics())),
+            Question::ListClients { filter, after } => encode(&client_search::page(&filter, after, &diagnostics)),
+            Question::KillClients(filter) => encode(&client_search::kill_here(&filter, &diagnostics)),
+            Question::UnblockClient { id, how } => encode(&client_search::unblock_here(id, how, &diagnostics)),
             Question::KillScripts(kind) => encode(&shared.running_scripts.kill(kind)),
-            Question::Traffic => encode(&traffic::traffic_here(&shared.diagnostics())),
-            Question::Commits => encode(&traffic::commits_here(&shared.diagnostics())),
+            Question::Traffic => encode(&traffic::traffic_here(&diagnostics)),
+            Question::Commits => encode(&traffic::commits_here(&diagnostics)),
             Question::Audience { audience, kind, channel } => encode(&pubsub.own_count(audience, kind, &channel)),
             Question::Names { kind, pattern, after } => {
                 encode(&names_here(&shared.messaging(), kind, pattern.as_deref(), after.as_deref()).unwrap_or_default())
@@ -70,10 +68,8 @@ pub async fn answer_peers(shared: Arc<Shared>) {
             Question::Keys(survey) => {
                 while surveys.try_join_next().is_some() {}
                 if surveys.len() < SURVEYS_AT_ONCE {
-                    let shared = shared.clone();
-                    surveys.start(async move {
-                        survey.answer(&shared.diagnostics()).await.map(|answer| asked.reply.send(&answer))
-                    });
+                    let (shared, send) = (shared.clone(), move |answer: Vec<u8>| asked.reply.send(&answer));
+                    surveys.start(async move { survey.answer(&shared.diagnostics()).await.map(send) });
                 }
                 continue;
             }

@@ -69,7 +69,8 @@ pub async fn run_at_top_level(command: NodeCommand, args: &Args<'_>, context: &m
 
 /// Answers a command that stands between two batches. It may wait; whether the connection goes on is the result.
 pub async fn run_barrier(command: NodeCommand, args: &Args<'_>, context: &mut CommandContext<'_>) -> Flow {
-    if let Some(refusal) = refusal(command, args, &context.shared.local).await {
+    let shared = context.shared;
+    if let Some(refusal) = refusal(command, args, &shared.local).await {
         context.reply.error(&refusal);
         return Flow::Continue;
     }
@@ -83,16 +84,14 @@ pub async fn run_barrier(command: NodeCommand, args: &Args<'_>, context: &mut Co
         NodeCommand::Watch => watch::watch(args, context).await,
         NodeCommand::Unwatch => watch::unwatch(context),
         NodeCommand::Transaction(_) | NodeCommand::Eval(_) => {
-            unreachable!("`execute/pipeline/mixed_run.rs` answers these")
+            unreachable!("a pipeline evaluates these")
         }
         NodeCommand::Readonly => connection::set_readonly(context, true),
         NodeCommand::Readwrite => connection::set_readonly(context, false),
         NodeCommand::Quit => return quit(context),
         NodeCommand::Acl(which) => return acl::run(which, args, context).await,
         NodeCommand::Client(which) => return client::run(which, args, context).await,
-        NodeCommand::Command(which) => {
-            command_reply_with(&context.shared.local.command_names, which, args, context.reply)
-        }
+        NodeCommand::Command(which) => command_reply_with(&shared.local.command_names, which, args, context.reply),
         NodeCommand::Keys => keyspace::keys(args, context).await,
         NodeCommand::Scan => scan::scan(args, context).await,
         NodeCommand::Clusterscan => scan::clusterscan(args, context).await,
@@ -116,20 +115,15 @@ pub async fn run_barrier(command: NodeCommand, args: &Args<'_>, context: &mut Co
         NodeCommand::HotKeys(which) => Box::pin(hot_keys::run(which, args, context)).await,
         NodeCommand::Memory(which) => memory::run(which, context),
         NodeCommand::Debug => observe::debug(args, context).await,
-        NodeCommand::Save => backup::save(&context.shared.backups(), &context.session.client, context.reply).await,
-        NodeCommand::Bgsave => backup::background_save(args, &context.shared.backups(), context.reply),
-        NodeCommand::Bgrewriteaof => backup::background_rewrite(&context.shared.backups(), context.reply),
-        NodeCommand::Replconf => backup::replconf(args, &context.shared.local, context.session, context.reply).await,
+        NodeCommand::Save => backup::save(&shared.backups(), &context.session.client, context.reply).await,
+        NodeCommand::Bgsave => backup::background_save(args, &shared.backups(), context.reply),
+        NodeCommand::Bgrewriteaof => backup::background_rewrite(&shared.backups(), context.reply),
+        NodeCommand::Replconf => backup::replconf(args, &shared.local, context.session, context.reply).await,
         // A connection's pipeline answers SYNC itself, because the reply is a stream.
         NodeCommand::Sync => context.reply.error(&kvorum_command::BackupError::NoReplicas.to_string()),
         NodeCommand::Shutdown => return observe::shutdown(args, context),
         NodeCommand::Publish(kind) => {
-            await_earlier_messages(
-                context.shared.local.control.replicas.node(),
-                &context.shared.executor(),
-                context.session,
-            )
-            .await;
+            await_earlier_messages(shared.local.control.replicas.node(), &shared.executor(), context.session).await;
             Box::pin(pubsub::publish_asking(kind, args, context)).await;
         }
         NodeCommand::Ping

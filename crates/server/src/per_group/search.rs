@@ -160,15 +160,8 @@ pub(super) async fn search_group(
         let (ids, group_id) = (queries.iter().map(|(query, _)| IndexId(query.id)).collect(), group.id());
         let (queries, memory) = (queries.clone(), MemoryBudget::new(&executor.searches.ledger));
         let reading = group.read_indexes_of(ids, (wanted, fields), wait_max, move |indexes, slots| {
-            let run = Run {
-                group: group_id,
-                slots,
-                began: Boottime::now(),
-                memory,
-                available_bytes,
-                bytes: 0,
-                keys: Vec::new(),
-            };
+            let began = Boottime::now();
+            let run = Run { group: group_id, slots, began, memory, available_bytes, bytes: 0, keys: Vec::new() };
             run.answer_all(&queries, indexes)
         });
         match reading.await {

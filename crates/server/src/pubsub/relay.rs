@@ -22,7 +22,7 @@ pub async fn relay_messages(messaging: &Messaging<'_>) {
         // Not biased: neither a stream of messages nor a stream of subscriptions may starve the other.
         let is_sweep_due = tokio::select! {
             records = messaging.local.control.peers.published() => {
-                receive(&records, &mut feeds, &mut burst, &messaging).await;
+                receive(&records, &mut feeds, &mut burst, messaging).await;
                 continue;
             }
             () = messaging.relay.wake.notified() => false,
@@ -31,7 +31,7 @@ pub async fn relay_messages(messaging: &Messaging<'_>) {
         };
         let reachable = messaging.local.control.peers.reachable_with_proxies();
         if is_sweep_due {
-            messaging.remote_listeners.sweep(&reachable, &messaging);
+            messaging.remote_listeners.sweep(&reachable, messaging);
         }
         if !messaging.local.config.cluster_enabled {
             feeds.send_updates(&reachable);

@@ -57,12 +57,12 @@ pub async fn keep_view(local: &LocalNode, clients: &Clients, views: watch::Sende
     let (mut cut_off_since, mut may_have_clients) = (None, false);
     loop {
         let reached = control.peers.responsive_peers().into_iter().chain([control.replicas.node()]).collect_tree();
-        directory.refresh(&local).await;
+        directory.refresh(local).await;
         cut_off_since = is_cut_off(&groups(control), &reached).then(|| cut_off_since.unwrap_or_else(Instant::now));
         let has_lasted = |count: u32| cut_off_since.is_some_and(|since| since.elapsed() >= count * timeout);
         may_have_clients |= cut_off_since.is_none();
         let answers = may_have_clients && !has_lasted(SILENT_AFTER_TIMEOUTS);
-        let view = current_view(&local, &directory, &reached).filter(|_| answers);
+        let view = current_view(local, &directory, &reached).filter(|_| answers);
         if *views.borrow() != view {
             views.send_replace(view);
         }

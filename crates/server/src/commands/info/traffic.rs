@@ -39,13 +39,13 @@ struct Totals {
 
 /// Takes a sample at the end of each period. Runs until aborted.
 pub async fn record_traffic(diagnostics: &Diagnostics<'_>) {
-    let mut before = Totals::read(&diagnostics, None);
+    let mut before = Totals::read(diagnostics, None);
     loop {
         // Half a period is skipped, so a timer that fires early cannot sample the same period twice.
         let (now_ms, period_ms) = (Timestamp::wall_now().as_ms(), TrafficSample::PERIOD_MS);
         let time_ms = ((now_ms + period_ms / 2) / period_ms + 1) * period_ms;
         tokio::time::sleep(Duration::from_millis(time_ms.abs_diff(now_ms))).await;
-        let now = Totals::read(&diagnostics, Some(&before));
+        let now = Totals::read(diagnostics, Some(&before));
         diagnostics.stats.history.push(TrafficSample {
             time_ms,
             requests_per_second: now.requests.saturating_sub(before.requests) as f64

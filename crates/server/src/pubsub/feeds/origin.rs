@@ -153,7 +153,7 @@ impl<'a> Feeds<'a> {
                 FeedItem::Interrupted => observations.push(Observation::Interrupted),
                 FeedItem::Notification { channel, message } => {
                     messaging.subscriptions.publish_here(channel, message);
-                    burst.count(channel, &messaging).await;
+                    burst.count(channel, messaging).await;
                 }
                 FeedItem::MonitorLine(line) => messaging.monitors.show_here(line),
                 FeedItem::Recount => feed.owes_recount = true,
