@@ -122,10 +122,7 @@ pub async fn run_barrier(command: NodeCommand, args: &Args<'_>, context: &mut Co
         // A connection's pipeline answers SYNC itself, because the reply is a stream.
         NodeCommand::Sync => context.reply.error(&kvorum_command::BackupError::NoReplicas.to_string()),
         NodeCommand::Shutdown => return observe::shutdown(args, context),
-        NodeCommand::Publish(kind) => {
-            await_earlier_messages(shared.local.control.replicas.node(), &shared.executor(), context.session).await;
-            Box::pin(pubsub::publish_asking(kind, args, context)).await;
-        }
+        NodeCommand::Publish(kind) => Box::pin(publish_in_order(kind, args, context)).await,
         NodeCommand::Ping
         | NodeCommand::Echo
         | NodeCommand::Time
@@ -139,6 +136,13 @@ pub async fn run_barrier(command: NodeCommand, args: &Args<'_>, context: &mut Co
         | NodeCommand::Help => run(command, args, context),
     }
     Flow::Continue
+}
+
+/// Publishes once the connection's earlier messages, which other nodes may have published, have reached all nodes.
+async fn publish_in_order(kind: ChannelKind, args: &Args<'_>, context: &mut CommandContext<'_>) {
+    let executor = context.shared.executor();
+    await_earlier_messages(executor.local.control.replicas.node(), &executor, context.session).await;
+    pubsub::publish_asking(kind, args, context).await;
 }
 
 async fn refusal(command: NodeCommand, args: &Args<'_>, local: &LocalNode) -> Option<String> {
