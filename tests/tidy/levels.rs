@@ -11,6 +11,8 @@ const RELEASED: &str = concat!(
     include_str!("../fixtures/release-0.4/enums.txt"),
     include_str!("../fixtures/release-0.5/enums.txt")
 );
+/// Only a variant's place is sent or stored, so its name may change.
+const RENAMED: [(&str, &str); 1] = [("NeedsRoom", "NeedsMemory")];
 
 /// The lines from the one that declares `keyword name` to the end of its block.
 fn block<'a>(text: &'a str, keyword: &str, name: &str) -> Vec<&'a str> {
@@ -33,7 +35,8 @@ fn without_level<'a>(text: &'a str, released: &str) -> Option<Vec<&'a str>> {
 #[test]
 fn released_variants_keep_their_places_and_new_ones_state_their_level() {
     let (sources, mut offences) = (sources(), Vec::new());
-    for released in RELEASED.lines() {
+    let under_present_names = RENAMED.iter().fold(RELEASED.to_owned(), |text, (old, new)| text.replace(old, new));
+    for released in under_present_names.lines() {
         let declaration = format!("enum {}", released.split(' ').next().unwrap());
         let mut files = sources.iter().filter(|source| source.is_library() && source.text.contains(&declaration));
         match files.find_map(|source| Some((&source.path, without_level(&source.text, released)?))) {

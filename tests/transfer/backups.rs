@@ -133,6 +133,7 @@ fn a_transfer_that_breaks_off_leaves_the_earlier_backup() {
             b"+OK\r\n",
             b"+OK\r\n",
             b"+OK\r\n",
+            b"+OK\r\n",
             &[b"$99\r\n", &rdb(&string_record("k", "v"))[..22]].concat(),
         ] {
             assert!(stream.read(&mut [0; 256]).unwrap() > 0);
