@@ -48,6 +48,7 @@ impl Loans {
             earlier.reservation.evict_for(0);
         }
         let known = self.0.extract_if(.., |lent| (lent.borrower, lent.number) == (borrower, number)).next();
+        debug_assert!(self.0.iter().all(|lent| (lent.borrower, lent.number) != (borrower, number)), "lent twice");
         let mut reservation = known.map_or_else(|| Reservation::new(ledger, Part::Writes), |lent| lent.reservation);
         reservation.evict_for(wanted_bytes);
         let is_granted = reservation.try_resize(bytes);

@@ -118,6 +118,7 @@ impl Credit {
         let mut books = self.0.lock();
         books.tally.number += 1;
         let number = books.tally.number;
+        debug_assert!(books.peers.values().all(|peer| peer.tally.number < number), "an old answer counts for a loan");
         let application = books.applications.entry(group).or_default();
         (application.number, application.bytes) = (number, bytes);
         Loan { credit: self.clone(), group, number, asked: Instant::now(), _local: local }

@@ -176,6 +176,7 @@ impl OutcomeTable {
 
 impl State {
     fn forget(&mut self, is_old: impl Fn(&Kept) -> bool) {
+        debug_assert_eq!(self.bytes, self.cells.values().map(|kept| kept.outcome.bytes()).sum::<usize>());
         for (_, kept) in self.cells.extract_if(.., |_, kept| is_old(kept)) {
             self.horizon = self.horizon.max(kept.index);
             self.bytes -= kept.outcome.bytes();

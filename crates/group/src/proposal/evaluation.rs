@@ -194,6 +194,7 @@ impl<'a> Evaluation<'a> {
                 evaluation.apply(&op, number, &mut Reply::discard());
             }
         }
+        debug_assert!(evictions.is_empty(), "an eviction was not run on the scratch copy");
         evaluation.keep();
         evaluation
     }
@@ -297,6 +298,7 @@ impl<'a> Evaluation<'a> {
     }
 
     pub(super) fn begin_chunk(&mut self) {
+        debug_assert!(!self.is_spoiled, "a request would see discarded writes");
         (self.chunk_start, self.needs_entry, self.needs_plan) = ((self.op_count(), self.cues.len()), false, false);
     }
 

@@ -72,12 +72,17 @@ impl Overlay {
 
     /// Call this before evaluating an entry for `window`. Drops the keys that the evaluation must not see.
     pub fn begin_entry(&mut self, window: &Arc<Window>, source: &Keyspace) {
+        debug_assert!(
+            self.window.as_ref().is_none_or(|own| Arc::ptr_eq(own, window)) || window.in_flight().0 == 0,
+            "the overlay has outlived its leadership"
+        );
         self.window = Some(window.clone());
         self.forget_applied(source);
     }
 
     /// Call this after evaluating entry `seq`.
     pub fn end_entry(&mut self, window: &Arc<Window>, seq: u64) {
+        debug_assert!(seq > self.last_seq, "entries are evaluated out of order");
         self.last_seq = seq;
         if self.scratch.as_ref().is_none_or(|scratch| scratch.is_empty()) {
             (self.window, self.first_seq) = (None, seq + 1);

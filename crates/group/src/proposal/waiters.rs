@@ -198,6 +198,7 @@ impl Waiters {
             let _ = registered.send(wait.timeout_ms);
         }
         let Some(waiter) = registry.waiters.get_mut(&id) else { return };
+        debug_assert!(waiter.idle.is_none(), "a waiter has two channels to its connection");
         waiter.idle = Some(outcome);
         leave_if_idle(&mut registry, id);
         let mut keys = to_mark.iter().flat_map(|wait| &wait.keys);
@@ -411,6 +412,7 @@ impl Registry {
     /// Adds the waiter's attempt to the round, unless one is under way.
     fn attempt(&mut self, id: WaiterId, round: &mut Round<'_>) {
         let waiter = self.waiters.get_mut(&id).expect("a queue holds only registered waiters");
+        debug_assert!(waiter.wait.is_some(), "a waiter is queued before its first attempt has ended");
         // § Nothing is taken for a client that is known to have gone.
         let Some(outcome) = waiter.idle.take_if(|outcome| !outcome.is_closed()) else { return };
         let chunk = Chunk::of_attempt(id, &waiter.request, round.level, round.stock.stamp);

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use kvorum_command::Outline;
 use kvorum_command::op::EntryFacts;
 use kvorum_raft::batch::{self, BatchHeader, BatchKind};
 use kvorum_raft::{Batch, Completion, GroupLog, LeaderId, LogId, TypeConfig};
@@ -74,6 +75,12 @@ impl Appender {
             proposal;
         // § An evaluated entry must find the data that its evaluation saw.
         assert_eq!(seq, self.seq, "another entry was begun after this one");
+        debug_assert!(direct_id.is_none() || leadership.window.in_flight().0 == 0, "a direct write overtakes an entry");
+        for Submission { chunk, .. } in &submissions {
+            debug_assert!(!chunk.has_requests(), "a request is proposed without its evaluation");
+            debug_assert!(chunk.fence.is_none(), "a chunk is proposed without a check of its fence");
+            debug_assert!(!chunk.is_whole || kind == BatchKind::Isolated, "a transaction is not isolated");
+        }
         let (leader, origin) = (leadership.leader, self.state.origin);
         let count = submissions.iter().map(|submission| submission.chunk.op_count).sum();
         self.state.metrics.ops.increment(u64::from(count));
@@ -83,6 +90,7 @@ impl Appender {
         let has_attempts = submissions.iter().any(|submission| submission.chunk.waiter.is_some());
         let batch = encode(&header, &mut submissions);
         let (_, ops) = batch::decode(&batch).expect("it was just encoded");
+        debug_assert_eq!(Outline::all(&ops).count(), count as usize, "the header miscounts the ops");
         let bytes_max = load.as_ref().map_or(u64::MAX, |load| load.worst_case.bytes());
         let in_flight = InFlight { seq, bytes: batch.0.len(), ops: ops.clone(), evaluated_bytes, has_attempts, load };
         let place = (leadership.window.enter(in_flight), self.cycle.enter(self.state.id));

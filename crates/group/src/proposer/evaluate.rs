@@ -261,6 +261,8 @@ impl Evaluator {
         admission: &mut Admission,
         job: Job,
     ) -> Option<Evaluated> {
+        assert_eq!(round.in_flight_count(), 0, "an entry in flight would change the data during the evaluation");
+        assert!(job.blocked.is_empty(), "a long evaluation has blocked key slots");
         let (state, scratch, abandon) =
             (self.state.clone(), self.state.overlay.lock().scratch.take(), Abandon::default());
         let is_abandoned = abandon.0.clone();

@@ -74,6 +74,9 @@ impl Opening {
     pub fn add(&mut self, log_id: LogId, header: &BatchHeader, ops: &[u8]) {
         let empty = || OpenEntry { log_id, header: BatchHeader { count: 0, ..*header }, ops: BytesMut::new() };
         let entry = self.entry.get_or_insert_with(empty);
+        debug_assert_eq!(entry.log_id, log_id, "the ops were applied in another entry");
+        debug_assert_eq!(entry.header.stamp, header.stamp, "a replay would give the ops another stamp");
+        debug_assert_eq!(entry.header.level, header.level, "a replay would give the ops another level");
         entry.header.count += header.count;
         entry.ops.extend_from_slice(ops);
         self.timer.get_or_insert_with(|| Box::pin(tokio::time::sleep_until(Instant::now() + OPEN_MAX)));

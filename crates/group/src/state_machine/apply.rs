@@ -190,6 +190,7 @@ fn apply_batch(state: &GroupState, log_id: LogId, batch: &Batch, place: Option<E
             }
             // § The leader goes by its chunks and the followers by the header. Both must apply the same ops.
             assert_eq!(entry_run.next_op - first_op, header.count, "the chunks of entry {log_id} differ from its ops");
+            debug_assert!(entry_run.ops.is_empty(), "entry {log_id} has ops that were not applied");
             if let Some(excess_bytes @ 1..) =
                 span.net_bytes().checked_sub(entry.bytes_max.saturating_add(entry_run.reply_bytes))
             {

@@ -64,6 +64,11 @@ impl GroupState {
             if self.applied_id().is_none_or(|last| last.index + 1 != place.log_id.index) {
                 return false;
             }
+            debug_assert_eq!(place.first_op, 0, "an entry begins in its middle");
+            debug_assert!(
+                ahead.back().is_none_or(|(last, _)| last.index + 1 == place.log_id.index),
+                "an index is skipped"
+            );
             ahead.push_back((place.log_id, place.seq));
         }
         drop(ahead);

@@ -19,6 +19,8 @@ impl Admission {
     /// Takes the only submission, and proposes it, makes it wait for memory or re-routes it. `None` if the leadership
     /// has ended or is being handed over; the submission may then be left to the caller. No entry may be in flight.
     pub async fn propose_whole(&mut self, round: &mut Round<'_>, submissions: &mut Vec<Submission>) -> Option<()> {
+        assert_eq!(round.in_flight_count(), 0, "an entry in flight could take a transaction's slots away");
+        assert!(submissions.len() <= 1, "a whole transaction shares its entry with another chunk");
         self.evictor.memory.ledger.measure();
         let (mut fitting, state, submission) = (self.begin_fitting(round), self.state.clone(), submissions.pop()?);
         let (growth_bytes_max, is_long) = (self.allowance().request_bytes, submission.chunk.bytes() > BATCH_BYTES_MAX);
