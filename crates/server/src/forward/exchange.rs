@@ -167,6 +167,10 @@ impl Exchange {
 
     /// `None` if the call was not sent.
     pub fn send(mut self, call: Call, commands: CallWriter, session: &Session) -> Option<Self> {
+        debug_assert!(
+            self.ticket().is_none_or(|ticket| self.purpose == Purpose::Write(ticket.group)),
+            "a call has the ticket of another group"
+        );
         if matches!(call, Call::Watch) {
             // § The watch lives in this channel's remote session.
             self.line.channel.pin();
@@ -289,6 +293,7 @@ impl Exchange {
 
     /// Gives the channel back to the session. § No response must be outstanding.
     pub fn keep(self, session: &mut Session) {
+        debug_assert!(!self.is_lost, "a late response would answer the channel's next call");
         session.channels.push(self.into_channel());
     }
 }

@@ -53,6 +53,7 @@ impl Tickets {
         let calls = groups.get_mut(&group)?;
         let (floor, ..) =
             calls.floor.filter(|(_, node, learnt)| *node == leader && learnt.elapsed() < FLOOR_AGE_MAX)?;
+        debug_assert!(calls.free_cells.len() <= calls.cell_count as usize, "a cell was freed twice");
         let cell = calls.free_cells.pop().unwrap_or_else(|| {
             calls.cell_count += 1;
             calls.cell_count

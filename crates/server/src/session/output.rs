@@ -165,6 +165,7 @@ impl<'a> Output<'a> {
 
     /// Sends what the socket takes without waiting; keeps the rest.
     pub fn send(&mut self) -> io::Result<()> {
+        debug_assert!(!self.waiting.is_empty() || self.waiting_bytes + self.sent_bytes == 0, "output is miscounted");
         // § The kernel would queue megabytes for each client that reads nothing, and charge them to the node's cgroup.
         if !self.is_socket_limited && self.account().budget().pool.is_tight() {
             self.stream.limit_unsent(SOCKET_BYTES);

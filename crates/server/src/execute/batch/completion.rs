@@ -38,6 +38,7 @@ impl RequestBatch {
                 (*deadline, backoff) = (Deadline::default(), Backoff::NONE);
             }
             self.cut.take().into_iter().for_each(|cut| self.steps.truncate(cut));
+            debug_assert!(self.jobs.is_empty(), "a read with a job would be routed again");
             let mut again: Vec<usize> = Vec::new();
             again.extend((0..self.steps.len()).filter(|step| self.steps[*step].location == ReplyLocation::Pending));
             if again.first().is_none_or(|first| (has_answers || self.has_forwarded) && self.cut_at(*first)) {
@@ -79,6 +80,10 @@ impl RequestBatch {
         if !self.jobs.is_empty() {
             Box::pin(self.finish_jobs(pass)).await;
         }
+        debug_assert!(
+            self.cut.is_none_or(|cut| self.steps.iter().skip(cut).all(|step| step.changes_nothing())),
+            "a write is both submitted and left for the next batch"
+        );
         let has_answers = self.submit(pass.session).await;
         if !self.jobs.is_empty() {
             Box::pin(self.finish_jobs(pass)).await;
@@ -174,6 +179,7 @@ impl RequestBatch {
     }
 
     pub fn place_replies(&mut self, replies: Replies, ends: &[u32], items: &[usize]) {
+        debug_assert!(ends.len() <= items.len(), "there are more replies than commands");
         let buffer = self.buffers.len() as u32;
         let mut start = 0;
         for (step, end) in items.iter().zip(ends.iter().copied()) {

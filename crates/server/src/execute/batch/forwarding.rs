@@ -29,6 +29,10 @@ impl RequestBatch {
     pub async fn forward(&mut self, pass: &mut Pass<'_>) -> Vec<Forwarded> {
         let mut sent = Vec::new();
         for (node, purpose, steps) in self.divide_into_calls(pass) {
+            debug_assert!(
+                purpose != Purpose::Read || steps.iter().all(|step| self.steps[*step].changes_nothing()),
+                "a write is forwarded in a call that may be repeated"
+            );
             let Some(mut exchange) = Exchange::begin(node, purpose, &pass.shared.forwarder(), pass.session).await
             else {
                 continue;

@@ -23,6 +23,7 @@ impl RequestBatch {
     /// To be called before the first pass.
     pub fn prepare_marking(&mut self, pass: &Pass<'_>) {
         let Some(first_write) = self.steps.iter().position(|step| !step.changes_nothing()) else { return };
+        debug_assert!(self.loads.iter().all(|load| load.group.id() == self.loads[0].group.id()), "a call spans groups");
         let (load, mut bytes) = (&mut self.loads[0], 0);
         let is_small = |step: &Step| {
             let Some(target) = step.task.target() else { return true };

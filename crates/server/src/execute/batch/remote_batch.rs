@@ -175,6 +175,7 @@ impl RequestBatch {
             replies.append_to(&mut data, range);
             ends.push(u32::try_from(data.len()).expect("at most two replies' worth of bytes"));
         }
+        debug_assert!(ends.len() >= needed_count || remainder == Remainder::Unknown, "a write is reported as not done");
         let long = (!tails.is_empty()).then(|| (tails, Outgoing::new(std::mem::take(&mut self.buffers), &spans)));
         BatchReplies { data, ends, remainder, long }
     }

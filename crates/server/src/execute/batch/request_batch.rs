@@ -231,6 +231,7 @@ impl RequestBatch {
 
     /// Every load so far has been submitted and answered; steps that are still pending get new ones.
     pub fn close_loads(&mut self) {
+        debug_assert!(self.loads.iter().all(|load| load.chunk.is_empty()), "a chunk was never submitted");
         self.first_open_load = self.loads.len();
     }
 
@@ -339,6 +340,7 @@ impl RequestBatch {
     /// Runs the trailing commands of a settled batch. § Those behind a step whose outcome is unknown do not run.
     pub fn run_trailing(&mut self, pass: &mut Pass<'_>) {
         for step in self.steps.iter_mut().take_while(|step| step.location != ReplyLocation::Unknown) {
+            debug_assert!(step.location != ReplyLocation::Pending, "the batch is not settled");
             let Task::Trailing { command, .. } = step.task else { continue };
             let (args, start) = (pass.requests.get(step.request, pass.bytes), pass.reply.len());
             let mut context =
@@ -378,6 +380,11 @@ impl RequestBatch {
     /// § Forgets what the pass did for this group, so that after a ReadIndex all of it is done again in order. Planning
     /// has no effects, so nothing else has to be undone.
     fn doubt(&mut self, doubtful: usize) {
+        let is_unsent = |step: &Step| matches!(step.location, ReplyLocation::Pending | ReplyLocation::Own { .. });
+        debug_assert!(
+            self.steps.iter().filter(|step| is_of_load(step, doubtful)).all(is_unsent),
+            "a step that may have had an effect would run again"
+        );
         let load = &mut self.loads[doubtful];
         load.trust = Trust::Doubtful;
         load.chunk = load.new_chunk();

@@ -213,6 +213,10 @@ impl<'a> Rounds<'a> {
                 Box::pin(await_earlier_messages(publisher, &shared.executor(), session)).await;
             }
         }
+        for Call { series, .. } in calls.iter().skip(1) {
+            debug_assert_eq!(series.publishing_count, 0, "only the first call may publish");
+            debug_assert!(series.all().all(|request| request.watched().is_none()), "only the first call has watches");
+        }
         let (mut local, mut forwarded) = (Few::new(), Vec::new());
         for Call { leader, group, places, series } in calls {
             let series = Arc::new(series);
@@ -259,6 +263,7 @@ impl<'a> Rounds<'a> {
         series: &Series,
         waiting: &mut VecDeque<Waiting>,
     ) -> Result<(), UnknownOutcome> {
+        debug_assert_eq!(places.len(), series.requests.len(), "each request has one place");
         let answers = match attempt {
             Attempt::Done(answers) => answers,
             Attempt::NotDone => Vec::new(),
@@ -267,6 +272,7 @@ impl<'a> Rounds<'a> {
         let left = series.requests.get(answers.len()).filter(|_| answers.len() >= series.publishing_count);
         self.is_publishing |= left.is_some_and(|(request, _)| request.may_publish());
         for ((answer, place), (request, _)) in answers.into_iter().zip(places).zip(&series.requests) {
+            debug_assert!(matches!(waiting[*place].state, State::Open(_)), "a request is answered twice");
             waiting[*place].state = State::Answered(request.clone(), answer);
         }
         Ok(())
