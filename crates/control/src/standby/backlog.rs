@@ -165,6 +165,7 @@ impl Backlog {
     pub fn release(&self) {
         let queue = &mut *self.queue.lock();
         for lane in queue.lanes.values_mut() {
+            assert!(lane.base <= lane.planned, "a lane would claim entries that it has dropped");
             lane.base = lane.planned;
             lane.extracts.drain(..lane.planned_count());
         }

@@ -44,6 +44,7 @@ pub(super) async fn copy_wanted(
     planner: &mut Planner,
     writer: &mut Writer,
 ) -> Result<(), LinkError> {
+    assert!(!planner.has_news(), "a copy begins before the planned batches are logged");
     let (mut wanted, state) = (planner.state.wanted_slots(), &planner.state);
     let holders = state.tracks.iter().filter(|(_, track)| wanted.iter().any(|slot| track.table.owns(slot)));
     let holders: Vec<_> = holders.map(|(group, _)| *group).collect();

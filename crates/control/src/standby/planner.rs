@@ -102,6 +102,7 @@ impl Planner {
 
     pub fn take_batches(&mut self) -> Vec<Batch> {
         self.close_batch();
+        debug_assert!(self.open.ops.bytes.is_empty(), "ops are planned without their position");
         std::mem::take(&mut self.full)
     }
 
