@@ -56,10 +56,15 @@ pub struct SourceCluster {
 }
 
 impl Layout {
+    /// Reads at most one node more than can be followed, so that the caller can tell a cluster that is too large.
     pub fn read(connection: &mut Connection) -> Result<Self, ClientError> {
+        Self::read_up_to(connection, NODE_COUNT_MAX + 1)
+    }
+
+    pub fn read_up_to(connection: &mut Connection, node_count_max: usize) -> Result<Self, ClientError> {
         let (lines, mut layout) = (connection.request(&["CLUSTER", "NODES"])?, Self::default());
         let slots = connection.call(&[b"CLUSTER", b"SLOTS"])?;
-        for line in lines.lines().take(NODE_COUNT_MAX + 1) {
+        for line in lines.lines().take(node_count_max) {
             let (node, flags) =
                 parse_node(line, &slots, &connection.address.host).ok_or_else(|| connection.malformed())?;
             if flags.contains("myself") {
@@ -74,6 +79,12 @@ impl Layout {
 
     pub fn primaries(&self) -> &[SourceNode] {
         &self.nodes[..self.nodes.partition_point(|node| node.key_slots.iter().next().is_some())]
+    }
+
+    pub fn serves_each_key_slot_once(&self) -> bool {
+        let mut served: Vec<_> = self.primaries().iter().flat_map(|node| node.key_slots.iter()).collect();
+        served.sort_unstable();
+        served.into_iter().eq(KeySlot::all())
     }
 
     /// Addresses are left out, since a node may name itself otherwise than its peers do.
@@ -145,9 +156,7 @@ impl SourceCluster {
     }
 
     fn check_stable(&mut self, layout: &Layout) -> Result<(), LayoutError> {
-        let mut served: Vec<_> = layout.primaries().iter().flat_map(|node| node.key_slots.iter()).collect();
-        served.sort_unstable();
-        let mut is_settled = served.into_iter().eq(KeySlot::all());
+        let mut is_settled = layout.serves_each_key_slot_once();
         for primary in layout.primaries() {
             if self.at(&primary.address, &is_moving_slots)? {
                 return Err(LayoutError::Moving);

@@ -10,8 +10,7 @@ use kvorum_config::tls::{Connector, IdentityFiles};
 use kvorum_config::{HostPort, Secret, SourceUrl};
 use kvorum_control::files::temporary_file;
 use kvorum_keyspace::rdb::file::IndexNames;
-use kvorum_protocol::Frame;
-use kvorum_protocol::slot::KeySlot;
+use kvorum_protocol::slot::KEY_SLOT_COUNT;
 
 use super::download::{SILENCE_MAX, receive_file, request_file};
 use super::dump::Dump;
@@ -20,8 +19,11 @@ use super::indexes::FoundIndexes;
 use super::scan::scan_to_file;
 use super::survey::{SourceKind, is_moving_slots, source_kind};
 use crate::client::{Access, ClientError, Connection, progress};
+use crate::layout::Layout;
 
 const HEADING: &str = "Running source";
+/// Enough for a primary and a replica for each key slot. An import takes clusters that are too large to be followed.
+const REDIS_NODE_COUNT_MAX: usize = 2 * KEY_SLOT_COUNT;
 
 #[derive(Debug, Clone, Args)]
 pub struct SourceLogin {
@@ -49,14 +51,6 @@ pub struct SourceFlags {
     /// Copy key by key with SCAN and DUMP, so that the source need not fork [default: only if it refuses SYNC].
     #[arg(long, help_heading = HEADING)]
     scan: bool,
-}
-
-/// Key slots of a Redis Cluster, and their primary.
-#[derive(Debug, PartialEq)]
-struct SlotRange {
-    first: u16,
-    last: u16,
-    primary: HostPort,
 }
 
 struct Source<'a> {
@@ -155,49 +149,23 @@ impl Source<'_> {
     /// § The primaries are copied one after the other, so a key that moved between them could be missed.
     fn copy_cluster(&self) -> Result<Vec<Dump>, TransferError> {
         let (layout, mut dumps) = (self.stable_layout()?, Vec::new());
-        for primary in primaries(&layout) {
-            match self.copy(primary)? {
+        for primary in layout.primaries() {
+            match self.copy(&primary.address)? {
                 // The source is a Kvorum cluster that forbids INFO.
                 whole if whole.is_backup() => return Ok(vec![whole]),
                 part => dumps.push(part),
             }
         }
-        if self.stable_layout()? == layout { Ok(dumps) } else { Err(TransferError::UnstableSource) }
+        if self.stable_layout()?.has_shards_of(&layout) { Ok(dumps) } else { Err(TransferError::UnstableSource) }
     }
 
     /// Fails unless every key slot has a primary and none is being moved.
-    fn stable_layout(&self) -> Result<Vec<SlotRange>, TransferError> {
-        let mut connection = self.connect(&self.url.address)?;
-        let Frame::Array(ranges) = connection.call(&[b"CLUSTER", b"SLOTS"])? else {
-            return Err(connection.malformed().into());
-        };
-        let layout: Option<Vec<_>> = ranges.iter().map(|range| self.parse_range(range)).collect();
-        let mut layout = layout.ok_or_else(|| connection.malformed())?;
-        layout.sort_by_key(|range| range.first);
-        let mut is_stable =
-            layout.iter().flat_map(|range| range.first..=range.last).eq(KeySlot::all().map(KeySlot::get));
-        for primary in primaries(&layout) {
-            is_stable &= !is_moving_slots(&mut self.connect(primary)?)?;
+    fn stable_layout(&self) -> Result<Layout, TransferError> {
+        let layout = Layout::read_up_to(&mut self.connect(&self.url.address)?, REDIS_NODE_COUNT_MAX)?;
+        let mut is_stable = layout.serves_each_key_slot_once();
+        for primary in layout.primaries() {
+            is_stable &= !is_moving_slots(&mut self.connect(&primary.address)?)?;
         }
         if is_stable { Ok(layout) } else { Err(TransferError::UnstableSource) }
     }
-
-    fn parse_range(&self, range: &Frame) -> Option<SlotRange> {
-        let Frame::Array(range) = range else { return None };
-        let [Frame::Integer(first), Frame::Integer(last), Frame::Array(primary), ..] = &range[..] else { return None };
-        let (host, port) = match &primary[..] {
-            [Frame::Bulk(host), Frame::Integer(port), ..] if !host.is_empty() => (str::from_utf8(host).ok()?, port),
-            [_, Frame::Integer(port), ..] => (self.url.address.host.as_str(), port),
-            _ => return None,
-        };
-        let [first, last, port] = [first, last, port].map(|number| u16::try_from(*number).ok());
-        Some(SlotRange { first: first?, last: last?, primary: HostPort { host: host.to_owned(), port: port? } })
-    }
-}
-
-fn primaries(layout: &[SlotRange]) -> Vec<&HostPort> {
-    let mut primaries: Vec<_> = layout.iter().map(|range| &range.primary).collect();
-    primaries.sort_by_key(|primary| (&primary.host, primary.port));
-    primaries.dedup();
-    primaries
 }
