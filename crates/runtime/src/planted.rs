@@ -74,6 +74,8 @@ pub enum Bug {
     CallIsNotFenced,
     /// A marker's reads are not answered, so the origin runs them again behind the call's writes.
     ReadRunAgainBehindWrite,
+    /// A write stays in its chunk although the reads ahead of it wait for a ReadIndex, so it is planned twice.
+    DoubtedWriteStaysPlanned,
     /// A watched EXEC runs although the remote session that held its watch has ended.
     WatchOutlivesRemoteSession,
     /// An origin goes on waiting for a silent leader although it knows a newer one.

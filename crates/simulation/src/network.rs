@@ -154,6 +154,15 @@ impl Network {
         }
     }
 
+    /// Closes the connections from a node, and loses all that it has sent and that has not yet arrived.
+    pub fn lose_sent(&self, from: Node, to: Node) {
+        let mut state = self.0.lock();
+        let due_ms = state.now_ms + 1;
+        for pipe in state.pipes.values_mut().filter(|pipe| (pipe.from, pipe.to) == (from, to)) {
+            (pipe.under_way, pipe.broken) = (VecDeque::from([(due_ms, Vec::new())]), true);
+        }
+    }
+
     pub fn mend(&self) {
         let mut state = self.0.lock();
         state.cuts.clear();

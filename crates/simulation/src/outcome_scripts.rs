@@ -1,6 +1,6 @@
 //! Scripts for exact outcomes (`group/outcomes/`). Leaders fail, while the clients' own node, the origin, lives.
 
-use kvorum_config::Storage;
+use kvorum_config::{ReadMode, Storage};
 use kvorum_control::plane::UserFailure;
 use kvorum_protocol::slot::KeySlot;
 use kvorum_topology::{GroupId, UserEdits, UserRules};
@@ -29,6 +29,14 @@ pub const BURIED_CALL: Scenario = Scenario { name: "buried-call", disturb: burie
 pub const LATE_CALL: Scenario = Scenario { name: "late-call", disturb: late_call, ..EXACT_OUTCOMES };
 /// The link breaks, and the origin asks the same leader before that has applied the call.
 pub const OVERTAKEN_CALL: Scenario = Scenario { name: "overtaken-call", disturb: overtaken_call, ..EXACT_OUTCOMES };
+/// The origin of a long pipeline of reads and a write becomes the leader itself, and has no lease for the reads.
+pub const RETURNED_CALL: Scenario = Scenario {
+    name: "returned-call",
+    disturb: returned_call,
+    nodes: 3,
+    read_mode: ReadMode::ReadIndex,
+    ..EXACT_OUTCOMES
+};
 /// A pop waits while both followers restart from snapshots, and while its key has another type. Then its leader dies.
 pub const LONG_WAIT: Scenario = Scenario { name: "long-wait", disturb: long_wait, ..EXACT_OUTCOMES };
 /// The origin has not yet put a change of the users into force.
@@ -41,6 +49,8 @@ const COMMIT_MS: u64 = 300;
 /// Time enough for every floor to be renewed.
 const CALM_MS: u64 = 2000;
 const WAIT_MS_MAX: u64 = 60_000;
+/// More reads than one pass over a batch leaves pending.
+const READ_COUNT: usize = 200;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Fault {
@@ -143,6 +153,8 @@ fn buried_call(world: &mut World) -> Result<(), String> {
         let replicas = [vec![leader], others(world, &[origin, leader])].concat();
         restart_from_snapshots(world, leader, &replicas[..restart_count])?;
         hand_over(world, FIRST, leader)?;
+        // The cut only holds the response back. If it arrived, the origin would have nothing to ask.
+        world.network.lose_sent(leader, origin);
         world.network.mend();
         world.resume(origin);
         client.finish(world)?;
@@ -176,6 +188,24 @@ fn overtaken_call(world: &mut World) -> Result<(), String> {
     world.network.reset(origin, leader);
     client.finish(world)?;
     client.call("GET overtaken", "2", world)
+}
+
+fn returned_call(world: &mut World) -> Result<(), String> {
+    world.idle(CALM_MS)?;
+    let leader = world.leader(FIRST).ok_or("the group has no leader although there is no fault")?;
+    // Either follower may be elected, so both have a client.
+    let mut clients = Vec::new();
+    for origin in others(world, &[leader]) {
+        let mut client = ExactClient::at(origin, world);
+        client.call(&format!("INCR k{origin}"), "1", world)?;
+        clients.push((origin, client));
+    }
+    Fault::Isolation.hit(leader, leader, world);
+    for (origin, client) in &mut clients {
+        let reads = format!("GET k{origin} ; ").repeat(READ_COUNT);
+        client.send(&format!("{reads}INCR k{origin}"), &format!("{}2", "1 ; ".repeat(READ_COUNT)));
+    }
+    clients.iter_mut().try_for_each(|(_, client)| client.finish(world))
 }
 
 fn long_wait(world: &mut World) -> Result<(), String> {

@@ -17,7 +17,8 @@ use crate::mixed_scripts::{
 };
 use crate::move_scripts::{META_OUTAGE, MOVE_CRASHES, MOVE_CUT};
 use crate::outcome_scripts::{
-    BURIED_CALL, EXACT_OUTCOMES, LATE_CALL, LONG_WAIT, MEMORY_OUTCOMES, MOVING_OUTCOMES, OVERTAKEN_CALL, STALE_USERS,
+    BURIED_CALL, EXACT_OUTCOMES, LATE_CALL, LONG_WAIT, MEMORY_OUTCOMES, MOVING_OUTCOMES, OVERTAKEN_CALL, RETURNED_CALL,
+    STALE_USERS,
 };
 use crate::plain_scripts::{BROKEN_LINKS, BROKEN_WATCH, PLAIN_HAND_OVERS};
 use crate::replica_reads::{REPLICA_READS, STALE_REPLICA_READS, UNLEASED_REPLICA_READS};
@@ -39,7 +40,7 @@ use crate::standby_scripts::{
 };
 
 /// Without a planted bug, none of them finds anything.
-pub const SCRIPTS: [Scenario; 88] = [
+pub const SCRIPTS: [Scenario; 89] = [
     WIPE,
     LONE_LEADER,
     LOST_LEASE,
@@ -93,6 +94,7 @@ pub const SCRIPTS: [Scenario; 88] = [
     MEMORY_OUTCOMES,
     MOVING_OUTCOMES,
     OVERTAKEN_CALL,
+    RETURNED_CALL,
     STALE_USERS,
     SLOW_DISKS,
     UNLEASED_SLOW_DISKS,

@@ -18,7 +18,8 @@ use crate::mixed_scripts::{
     UNLEASED_DEPOSED_READS,
 };
 use crate::outcome_scripts::{
-    BURIED_CALL, EXACT_OUTCOMES, LATE_CALL, LONG_WAIT, MEMORY_OUTCOMES, MOVING_OUTCOMES, OVERTAKEN_CALL, STALE_USERS,
+    BURIED_CALL, EXACT_OUTCOMES, LATE_CALL, LONG_WAIT, MEMORY_OUTCOMES, MOVING_OUTCOMES, OVERTAKEN_CALL, RETURNED_CALL,
+    STALE_USERS,
 };
 use crate::plain_scripts::{BROKEN_LINKS, BROKEN_WATCH, PLAIN_HAND_OVERS};
 use crate::scenario::{ByLength, DRAWN, Scenario};
@@ -164,6 +165,11 @@ fn clients_of_a_living_node_get_exact_outcomes() {
 fn a_call_counts_as_not_done_only_with_proof_and_never_runs_afterwards() {
     [BURIED_CALL, LATE_CALL, OVERTAKEN_CALL, LONG_WAIT].iter().for_each(|script| run_seed(1, script.name));
     print();
+}
+
+#[test]
+fn a_write_behind_many_reads_is_applied_once_when_its_origin_becomes_the_leader() {
+    run_seed(1, RETURNED_CALL.name);
 }
 
 #[test]

@@ -12,6 +12,7 @@ use kvorum_keyspace::WARMED_AT_ONCE;
 use kvorum_protocol::{Args, Protocol, Replies, Reply, Requests};
 use kvorum_raft::CHUNK_BYTES_MAX;
 use kvorum_runtime::clock::Boottime;
+use kvorum_runtime::planted::{self, Bug};
 use kvorum_topology::NodeId;
 use smallvec::SmallVec;
 
@@ -334,6 +335,13 @@ impl RequestBatch {
         let mut ran = 0;
         while ran < steps.len() {
             ran += self.execute(steps[ran..].iter().copied(), pass);
+        }
+        // § A later pass may have planned writes for a group that an earlier pass has doubted. They would overtake the
+        // pending reads, and be planned a second time after the ReadIndex.
+        for load in self.first_open_load..self.loads.len() {
+            if self.loads[load].trust == Trust::Doubtful && !planted::is(Bug::DoubtedWriteStaysPlanned) {
+                self.doubt(load);
+            }
         }
     }
 
