@@ -141,7 +141,7 @@ fn pop_a_large_list(site: &mut Site, node: usize) {
     store(site, vec![encode(&["DEL", "large"])]);
 }
 
-/// At a node and at the proxy: large replies, large values, wide commands, and very many commands.
+/// At a node and at the proxy: large replies, large values, wide commands, listings of keys, and very many commands.
 fn send_split_transactions(site: &mut Site, node: usize) {
     let keys: Vec<String> = (0..SPLIT_KEY_COUNT).map(|number| format!("cache:{number}")).collect();
     let (large, few) = ("v".repeat(VALUE_BYTES_MAX), &keys[..site.limit_bytes as usize / 16 / VALUE_BYTES_MAX]);
@@ -152,6 +152,8 @@ fn send_split_transactions(site: &mut Site, node: usize) {
         ("large replies", vec![request(format!("MGET {}", few.join(" "))); 2]),
         ("large values", large_sets),
         ("a wide MSET", vec![request(format!("MSET {} 1", keys.join(" 1 ")))]),
+        ("a wide MSETEX", vec![request(format!("MSETEX {} {} 1 EX 600", keys.len(), keys.join(" 1 ")))]),
+        ("the keys at home", vec![request("KEYS doc:*".to_owned()), request("SCAN 0 MATCH doc:*".to_owned())]),
         ("a wide MGET", vec![request(format!("MGET {}", keys.join(" ")))]),
         ("many SETs", keys.iter().map(|key| request(format!("SET {key} 2"))).collect()),
         ("a wide DEL", vec![request(format!("DEL {}", keys.join(" ")))]),
