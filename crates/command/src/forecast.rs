@@ -37,7 +37,8 @@ pub struct Forecast {
     /// The effects of the earlier entries that may not be applied yet.
     earlier: SmallVec<[Arc<Effects>; 4]>,
     effects: Effects,
-    counts_indexes: bool,
+    /// Whether search index entries and fetches of cold strings count; see [`Self::of_committed_entry`].
+    is_for_proposal: bool,
     /// Ops up to this length are bounded by their length alone.
     short_bytes_max: u64,
     /// The keys whose strings a replica may have to fetch, and the memory of those strings.
@@ -64,7 +65,7 @@ impl Forecast {
             level,
             earlier: earlier.into_iter().collect(),
             effects: Effects::default(),
-            counts_indexes: true,
+            is_for_proposal: true,
             short_bytes_max: SHORT_BODY_BYTES_MAX,
             fetched: Default::default(),
         }
@@ -73,8 +74,8 @@ impl Forecast {
     /// A forecast for a committed entry. § Apply never waits for the memory of search index entries, since their index
     /// can be suspended instead. Fetches are left out too, because each replica knows which of its own strings are
     /// cold.
-    pub fn without_indexes(level: u16) -> Self {
-        Self { counts_indexes: false, short_bytes_max: 0, ..Self::new(level, []) }
+    pub fn of_committed_entry(level: u16) -> Self {
+        Self { is_for_proposal: false, short_bytes_max: 0, ..Self::new(level, []) }
     }
 
     /// Bounds short ops by their arguments too, instead of by their length. That takes longer, but gives a far lower
@@ -103,13 +104,13 @@ impl Forecast {
     #[inline]
     fn bound(&mut self, op: Outline<'_>, keyspace: &Keyspace, current: Option<Precision>) -> WorstCase {
         let mut worst_case = self.of_row(op, keyspace, current);
-        if keyspace.has_schemas() && self.counts_indexes {
+        if keyspace.has_schemas() && self.is_for_proposal {
             // Index entries are not added to `counted_bytes`, because eviction scales a write by the indexes' real
             // ratio.
             worst_case.kept_bytes += index_worst_case::entry_bytes(op, keyspace, current.unwrap_or(Precision::Quick));
             worst_case = worst_case.and_working(document_copy_bytes(op, keyspace));
         }
-        if keyspace.does_any_replica_spill() && self.counts_indexes && !planted::is(Bug::BoundWithoutFetch) {
+        if keyspace.does_any_replica_spill() && self.is_for_proposal && !planted::is(Bug::BoundWithoutFetch) {
             worst_case.fetched_bytes = self.add_fetches(op, keyspace);
         }
         worst_case
@@ -165,7 +166,7 @@ impl Forecast {
             key_bytes: 0,
         };
         let mut worst_case = op.with_args(|args| function(args, &mut sizing)).unwrap_or_default();
-        if keyspace.has_schemas() && self.counts_indexes {
+        if keyspace.has_schemas() && self.is_for_proposal {
             worst_case.kept_bytes += index_worst_case::whole_value_bytes(op, &sizing, worst_case);
         }
         let Sizing { notes, key_bytes, .. } = sizing;

@@ -229,7 +229,7 @@ pub struct Config {
     #[arg(long, default_value = "64mb", value_name = "SIZE", help_heading = "Storage")]
     pub log_segment_bytes: ByteSize,
     /// Snapshot a group after it has logged this much, or as much as its last snapshot's size if that is more and the
-    /// disk has room. With --storage memory, the most log that a leader keeps for a follower that is behind.
+    /// disk has the space. With --storage memory, the most log that a leader keeps for a follower that is behind.
     #[arg(long, default_value = "256mb", value_name = "SIZE", help_heading = "Storage")]
     pub log_bytes_max: ByteSize,
     /// With less free disk space than this, the node hands leadership to other nodes. If most of a group's nodes are

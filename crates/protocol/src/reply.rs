@@ -22,11 +22,11 @@ pub enum Protocol {
 }
 
 /// A shared bulk this large is not copied when it is written, but when the reply is filled in.
-const LARGE_BYTES_MIN: usize = 16 * 1024;
-/// Behind so many bytes smaller ones are not copied either, since a single command may ask for a gigabyte of them: ...
+const UNCOPIED_BYTES_MIN: usize = 16 * 1024;
+/// A reply of this many bytes is *long*.
 const LONG_BYTES_MIN: usize = 1 << 20;
-/// ... from this size on.
-const LARGE_BYTES_MIN_IN_LONG: usize = 1024;
+/// Replaces `UNCOPIED_BYTES_MIN` in a long reply, since a single command may ask for a gigabyte of smaller bulks.
+const UNCOPIED_BYTES_MIN_IN_LONG: usize = 1024;
 /// A metered reply asks for at least this much at a time.
 const METERED_BYTES_MIN: usize = 64 << 10;
 /// Limit on the replies of one command, or of the commands that are answered together. Redis has no such limit and can
@@ -430,7 +430,8 @@ impl Reply {
     /// Writes a bulk string of `length` bytes that come in pieces. A large string is kept by reference count until the
     /// reply is filled in.
     pub fn bulk_pieces(&mut self, length: usize, pieces: impl IntoIterator<Item = Bytes>) {
-        let large_min = if self.buffer.len() >= LONG_BYTES_MIN { LARGE_BYTES_MIN_IN_LONG } else { LARGE_BYTES_MIN };
+        let large_min =
+            if self.buffer.len() >= LONG_BYTES_MIN { UNCOPIED_BYTES_MIN_IN_LONG } else { UNCOPIED_BYTES_MIN };
         if !self.make_room(if length < large_min { length + 32 } else { 32 }) {
             return;
         }

@@ -336,7 +336,7 @@ impl Value {
 
 #[test]
 fn large_shared_bulks_are_filled_in_where_they_belong() {
-    let (large, small) = (Bytes::from(vec![b'x'; LARGE_BYTES_MIN]), Bytes::from(vec![b'y'; LARGE_BYTES_MIN - 1]));
+    let (large, small) = (Bytes::from(vec![b'x'; UNCOPIED_BYTES_MIN]), Bytes::from(vec![b'y'; UNCOPIED_BYTES_MIN - 1]));
     let write = |reply: &mut Reply| {
         reply.integer(1);
         let first = reply.len();
@@ -353,13 +353,13 @@ fn large_shared_bulks_are_filled_in_where_they_belong() {
     let mut reply = Reply::new(Protocol::Resp2);
     let (first, second) = write(&mut reply);
     assert_eq!(reply.total_len(), expected.len());
-    assert!(reply.len() < 2 * LARGE_BYTES_MIN, "nothing large is copied yet");
+    assert!(reply.len() < 2 * UNCOPIED_BYTES_MIN, "nothing large is copied yet");
     let end = reply.len();
     let parts = reply.take_replies();
     let mut out = BytesMut::new();
     [0..first, first..second, second..end].into_iter().for_each(|range| parts.append_to(&mut out, range));
     assert_eq!(out, expected);
-    for bytes_max in [1, 7, LARGE_BYTES_MIN] {
+    for bytes_max in [1, 7, UNCOPIED_BYTES_MIN] {
         let (mut some, mut cursor) = (BytesMut::new(), parts.cursor(0));
         while !parts.append_some(&mut some, &mut cursor, end, bytes_max) {
             assert_eq!(some.len() % bytes_max, 0);

@@ -14,7 +14,7 @@ const CHUNKS_MAX: usize = 4096;
 /// Limit on the total bytes of queued large chunks. A chunk above this size waits until no other large chunk is queued.
 const BYTES_MAX: u32 = 64 << 20;
 /// Smaller chunks do not count towards `BYTES_MAX`, since `CHUNKS_MAX` bounds them well enough.
-const LARGE_BYTES_MIN: usize = 16 << 10;
+const COUNTED_BYTES_MIN: usize = 16 << 10;
 
 /// A chunk, and the channel for its outcome.
 #[derive(Debug)]
@@ -67,7 +67,7 @@ pub fn channel() -> (Submissions, mpsc::Receiver<Submission>) {
 impl Submissions {
     /// Like [`Self::enqueue`], but never waits. Returns the chunk if it is large or the queue is full.
     pub fn try_enqueue(&self, chunk: Chunk) -> Result<oneshot::Receiver<ChunkOutcome>, Box<Chunk>> {
-        let place = (chunk.bytes() < LARGE_BYTES_MIN).then(|| self.queue.try_reserve().ok()).flatten();
+        let place = (chunk.bytes() < COUNTED_BYTES_MIN).then(|| self.queue.try_reserve().ok()).flatten();
         let Some(place) = place else { return Err(Box::new(chunk)) };
         let (outcome, receiver) = oneshot::channel();
         place.send(Submission::new(chunk, outcome));
@@ -77,7 +77,7 @@ impl Submissions {
     /// Queues the chunk once the queue has space, and returns the receiver for its outcome. `None` if the proposer has
     /// ended. Cancel-safe: the chunk is not queued until this returns.
     pub async fn enqueue(&self, chunk: Chunk) -> Option<oneshot::Receiver<ChunkOutcome>> {
-        let capacity = if chunk.bytes() < LARGE_BYTES_MIN {
+        let capacity = if chunk.bytes() < COUNTED_BYTES_MIN {
             None
         } else {
             let bytes = u32::try_from(chunk.bytes()).unwrap_or(BYTES_MAX).min(BYTES_MAX);
@@ -133,7 +133,7 @@ mod tests {
         let (submissions, mut queued) = channel();
         for _ in 0..2 {
             let receiver = submissions.enqueue(chunk(BYTES_MAX as usize + 1)).await;
-            assert!(poll!(pin!(submissions.enqueue(chunk(LARGE_BYTES_MIN)))).is_pending(), "it has all room");
+            assert!(poll!(pin!(submissions.enqueue(chunk(COUNTED_BYTES_MIN)))).is_pending(), "it has all room");
             drop(receiver);
             assert!(queued.try_recv().expect("it found room").is_abandoned());
         }

@@ -31,7 +31,7 @@ pub(super) fn guessed_bytes(bytes: usize, extra_ops: usize) -> u64 {
 /// too high. 0 if the entry stores nothing.
 pub(super) fn bounded_bytes(keyspace: &Keyspace, index: u64, batch: &Batch) -> u64 {
     let Ok((header, ops)) = batch::decode(batch) else { return 0 };
-    let (mut forecast, mut worst_case) = (Forecast::without_indexes(header.level), WorstCase::default());
+    let (mut forecast, mut worst_case) = (Forecast::of_committed_entry(header.level), WorstCase::default());
     for (op, number) in Outline::all(&ops).zip(0..) {
         if !is_restored(keyspace, op, Position { index, op: number }) {
             worst_case = worst_case.then(moved(op)).then(forecast.add(op, keyspace));
@@ -54,7 +54,7 @@ pub(super) fn measured_bytes(
     let (header, mut ops) = batch::decode(batch).ok()?;
     let entry = EntryFacts { stamp: header.stamp, seq: header.seq, level: header.level, op_shift: 0 };
     let measure = |op: Outline<'_>, keyspace: &Keyspace| {
-        Forecast::without_indexes(header.level).add_next(op, keyspace, Precision::Exact { bytes_max: available(0) })
+        Forecast::of_committed_entry(header.level).add_next(op, keyspace, Precision::Exact { bytes_max: available(0) })
     };
     if header.count == 1 {
         return Outline::all(&ops).next().map(|op| moved(op).then(measure(op, keyspace)).bytes());

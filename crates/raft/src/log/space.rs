@@ -32,7 +32,7 @@ use crate::log::{Disk, DiskState, RealDisk};
 use crate::types::StoredMembership;
 
 /// Requests below this size are not checked against the free space, because the log's reserve covers them.
-const LARGE_BYTES_MIN: u64 = 1 << 20;
+const CHECKED_BYTES_MIN: u64 = 1 << 20;
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);
 /// How often a refused snapshot is logged. The leader retries it twice a second.
 const REFUSAL_SAID_INTERVAL: Duration = Duration::from_secs(60);
@@ -114,13 +114,13 @@ impl Space {
     /// Whether a request of this size may be logged. § A value that fills the disk would block every record queued
     /// after it, including votes, and nothing would ever free the space.
     pub fn fits(&self, bytes: u64) -> bool {
-        bytes < LARGE_BYTES_MIN || bytes < self.disk_state.free() / 2
+        bytes < CHECKED_BYTES_MIN || bytes < self.disk_state.free() / 2
     }
 
     /// Like `fits`, for a chunk that has waited while earlier chunks were written. This check is looser than `fits`, so
     /// a chunk that fails it and is sent back has a request that then fails `fits` and gets an error reply.
     pub fn still_fits(&self, bytes: u64) -> bool {
-        bytes.saturating_sub(CHUNK_BYTES_MAX as u64 + LARGE_BYTES_MIN) <= self.disk_state.free() / 4 * 3
+        bytes.saturating_sub(CHUNK_BYTES_MAX as u64 + CHECKED_BYTES_MIN) <= self.disk_state.free() / 4 * 3
     }
 
     /// True if this node is short or tight, and so should get no new replicas.
@@ -323,7 +323,7 @@ mod tests {
         let space = Space::new(Arc::default());
         for free in [0, 1 << 20, 3 << 20, 100 << 20] {
             space.take_note(free, 0);
-            for request in [700_000, LARGE_BYTES_MIN, 10 << 20, 50 << 20, 200 << 20] {
+            for request in [700_000, CHECKED_BYTES_MIN, 10 << 20, 50 << 20, 200 << 20] {
                 let chunk = CHUNK_BYTES_MAX as u64 + request;
                 assert!(space.still_fits(chunk) || !space.fits(request), "{request} bytes, {free} free");
             }

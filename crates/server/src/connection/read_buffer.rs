@@ -5,7 +5,7 @@ use std::io;
 use bytes::{BufMut, BytesMut};
 use tokio::io::AsyncReadExt;
 
-use crate::clients::{Account, LARGE_BYTES_MIN, Need};
+use crate::clients::{Account, LARGE_REQUEST_BYTES_MIN, Need};
 use crate::connection::input::Input;
 
 /// The usual size of a read. Reads become larger once a client has filled a buffer of this size.
@@ -61,7 +61,7 @@ pub(super) async fn fill_word(
     if buffer.capacity() == buffer.len() {
         buffer.reserve(wanted + READ_BYTES_MIN);
     }
-    let is_in_line = end == 0 && buffer.len() >= LARGE_BYTES_MIN;
+    let is_in_line = end == 0 && buffer.len() >= LARGE_REQUEST_BYTES_MIN;
     let bytes_max = if is_in_line { 1 } else { end.saturating_sub(buffer.len()) + READ_BYTES_MIN };
     input.read_buf(&mut buffer.limit(bytes_max)).await
 }

@@ -24,7 +24,7 @@ use kvorum_runtime::task::{self, Place};
 use tokio::io::AsyncReadExt;
 use tokio::sync::broadcast::{self, error::RecvError};
 
-use crate::clients::{Activity, Buffer, Client, LARGE_BYTES_MIN, RequestReservation, Signal};
+use crate::clients::{Activity, Buffer, Client, LARGE_REQUEST_BYTES_MIN, RequestReservation, Signal};
 use crate::connection::input::Input;
 use crate::connection::read_buffer::{READ_BYTES_MIN, fill, fill_word, next_read_bytes, reserve_expected};
 use crate::connection::{handshake, size_limits};
@@ -270,13 +270,13 @@ impl Connection<'_> {
                 self.lacks_memory = !Box::pin(self.reservation.ask(need, &has_arrived)).await;
             }
             let is_small =
-                announced < LARGE_BYTES_MIN && !(needs_reservation && client.account.budget().pool.is_tight());
+                announced < LARGE_REQUEST_BYTES_MIN && !(needs_reservation && client.account.budget().pool.is_tight());
             let (wanted, end) = if self.lacks_memory {
                 (READ_BYTES_MIN, announced.min(self.buffer.len()))
             } else {
                 (wanted, announced)
             };
-            if self.buffer.len() < LARGE_BYTES_MIN && (is_small || self.lacks_memory) {
+            if self.buffer.len() < LARGE_REQUEST_BYTES_MIN && (is_small || self.lacks_memory) {
                 return fill(&mut self.input, &mut self.buffer, wanted).await;
             }
             if let Some(need) = need.filter(|_| !self.lacks_memory) {
@@ -300,7 +300,7 @@ impl Connection<'_> {
         let (before, awaited) = (self.buffer.len(), self.reader.wanted());
         if !(GATHERED_REQUEST_BYTES_MIN..=before).contains(&awaited)
             || !(READ_BYTES_MIN..GATHERED_BYTES_MAX / 2).contains(&before)
-            || awaited >= LARGE_BYTES_MIN
+            || awaited >= LARGE_REQUEST_BYTES_MIN
             || self.session.must_authenticate(&self.shared.access())
             || !self.output.account().has_capacity()
             || !self.output.account().budget().may_gather()
@@ -546,7 +546,7 @@ impl Connection<'_> {
         let transaction_bytes = self.session.transaction_bytes();
         memory.transaction_bytes.store(transaction_bytes, Ordering::Relaxed);
         let bytes = self.buffer.len() + transaction_bytes;
-        self.output.account().set(Buffer::Requests, if bytes < LARGE_BYTES_MIN { 0 } else { bytes });
+        self.output.account().set(Buffer::Requests, if bytes < LARGE_REQUEST_BYTES_MIN { 0 } else { bytes });
     }
 
     /// Frees the buffers that an idle connection does not need.

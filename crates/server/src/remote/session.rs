@@ -20,7 +20,7 @@ use kvorum_topology::{GroupId, NodeId};
 use tokio::time::Instant;
 
 use crate::backup::serve_part;
-use crate::clients::{Buffer, Client, LARGE_BYTES_MIN, Need, RequestReservation, Use, node_of_client};
+use crate::clients::{Buffer, Client, LARGE_REQUEST_BYTES_MIN, Need, RequestReservation, Use, node_of_client};
 use crate::commands;
 use crate::execute::{
     Answer, BatchReplies, Pass, Patience, QUORUM_CHECK_INTERVAL, Request, RequestBatch, Series, Waited, Waiter,
@@ -153,11 +153,11 @@ impl RemoteSession<'_> {
         if budget.is_backed_up(&self.channel) && !data.is_empty() && !is_plain_write {
             Box::pin(budget.wait_to_respond(&self.channel)).await;
         }
-        if data.len() >= LARGE_BYTES_MIN {
+        if data.len() >= LARGE_REQUEST_BYTES_MIN {
             self.session.client.account.set(Buffer::Requests, data.len());
         }
         let only = (commands.len() == 1).then(|| commands.get(0, &data));
-        let is_unannounced = data.len() >= LARGE_BYTES_MIN && !self.channel.carries(ANNOUNCE_LEVEL);
+        let is_unannounced = data.len() >= LARGE_REQUEST_BYTES_MIN && !self.channel.carries(ANNOUNCE_LEVEL);
         let is_short_of_memory = is_unannounced && !Box::pin(self.admit_unannounced(data.len())).await;
         // The rare calls are boxed, because their state would make every session's task larger.
         let responded = match head.call {

@@ -37,8 +37,8 @@ pub struct MigrateFlags {
     /// Compare neither the keys nor their number.
     #[arg(long)]
     skip_comparison: bool,
-    /// Only list the source's largest key prefixes, to choose a value for --spread. Needs no cluster, but room for a
-    /// snapshot of the source in TMPDIR.
+    /// Only list the source's largest key prefixes, to choose a value for --spread. Needs no cluster, but disk space
+    /// in TMPDIR for a snapshot of the source.
     #[arg(long, conflicts_with = "yes")]
     list_prefixes: bool,
     #[command(flatten)]

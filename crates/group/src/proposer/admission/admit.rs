@@ -13,7 +13,7 @@ use crate::proposer::round::Round;
 use crate::state_machine::GroupState;
 
 /// Chunks below this size are proposed even when disk space is short, because the log's reserve is enough for them.
-const LARGE_BYTES_MIN: usize = 64 << 10;
+const SPACE_CHECKED_BYTES_MIN: usize = 64 << 10;
 
 pub struct Admission {
     pub(super) state: Arc<GroupState>,
@@ -69,7 +69,7 @@ impl Admission {
     /// because re-routed reads would find the same expired keys again.
     pub fn finds_no_space(&self, submission: &Submission) -> bool {
         let bytes = submission.chunk.logged_bytes();
-        let passes = bytes < LARGE_BYTES_MIN || submission.chunk.only_reads();
+        let passes = bytes < SPACE_CHECKED_BYTES_MIN || submission.chunk.only_reads();
         !passes && (self.state.is_short_of_space() || !self.space.still_fits(bytes as u64))
     }
 }
@@ -90,10 +90,10 @@ mod tests {
     fn a_short_disk_turns_back_only_large_chunks_that_are_not_all_reads() {
         let (node, key_slot) = (TestNode::store(), KeySlot::of_key(b"key"));
         for (case, space, logged_bytes, is_read, is_rerouted) in [
-            ("enough space", DiskSpace::Enough, LARGE_BYTES_MIN, false, false),
-            ("a large chunk", DiskSpace::Low, LARGE_BYTES_MIN, false, true),
-            ("a small chunk", DiskSpace::Low, LARGE_BYTES_MIN - 1, false, false),
-            ("a read that found expired keys", DiskSpace::Low, LARGE_BYTES_MIN, true, false),
+            ("enough space", DiskSpace::Enough, SPACE_CHECKED_BYTES_MIN, false, false),
+            ("a large chunk", DiskSpace::Low, SPACE_CHECKED_BYTES_MIN, false, true),
+            ("a small chunk", DiskSpace::Low, SPACE_CHECKED_BYTES_MIN - 1, false, false),
+            ("a read that found expired keys", DiskSpace::Low, SPACE_CHECKED_BYTES_MIN, true, false),
         ] {
             // The key's length takes four bytes.
             let (mut chunk, key) = (Chunk::new(Protocol::Resp2), vec![0; logged_bytes - op::HEADER_BYTES - 4]);

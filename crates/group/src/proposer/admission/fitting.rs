@@ -25,7 +25,7 @@ use tokio::time::Instant;
 use crate::credit::{Fitting, Headroom, Loan, needed_bytes};
 use crate::proposal::{Allowance, Chunk, ChunkOutcome, Item, Load, Submission};
 use crate::proposer::admission::Admission;
-use crate::proposer::admission::waiting::LARGE_BYTES_MIN;
+use crate::proposer::admission::waiting::SMALL_WRITE_BYTES_MAX;
 use crate::proposer::round::Round;
 
 /// However full the node is, the ops before an entry's last op may add `1 / UNANNOUNCED_PART` of the limit in
@@ -124,7 +124,7 @@ impl Admission {
     /// Borrows `worst_case` on the group's nodes, if it exceeds the credit. The result says whether the ops may be
     /// logged, and is `None` if the leadership has ended.
     pub async fn borrow(&self, round: &mut Round<'_>, worst_case: WorstCase) -> Option<(bool, Option<Loan>)> {
-        if needed_bytes(worst_case) <= LARGE_BYTES_MIN || self.headroom().is_within_credit(worst_case) {
+        if needed_bytes(worst_case) <= SMALL_WRITE_BYTES_MAX || self.headroom().is_within_credit(worst_case) {
             return Some((true, None));
         }
         let memory = &self.evictor.memory;
@@ -267,7 +267,7 @@ impl Admission {
             // § Return the pages that measuring has used. They could otherwise cause the write's loan to be refused,
             // and the write would be measured again.
             let bytes = fitting.worst_case.bytes();
-            if is_long && fits && bytes > LARGE_BYTES_MIN && signed(bytes) > ledger.measure().reservable_bytes() {
+            if is_long && fits && bytes > SMALL_WRITE_BYTES_MAX && signed(bytes) > ledger.measure().reservable_bytes() {
                 platform::release_free_memory();
                 ledger.measure();
             }

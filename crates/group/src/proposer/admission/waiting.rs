@@ -18,7 +18,7 @@ use crate::proposal::Submission;
 
 /// A write that needs more than this is *large*. Every node's working memory covers a smaller write, which therefore
 /// needs no loan and no eviction, and waits without a deadline.
-pub(super) const LARGE_BYTES_MIN: u64 = 4 << 20;
+pub(super) const SMALL_WRITE_BYTES_MAX: u64 = 4 << 20;
 /// In a cache that can still evict, a large write that has waited this long counts as one that can never fit, as when
 /// the address space is fragmented. A longer wait refuses fewer writes that would fit in the end, but evicts for longer
 /// for those that never will.
@@ -139,7 +139,7 @@ impl Waiting {
 
     /// The most memory that a write may wait for. A write that needs more and does not fit is refused.
     pub fn awaited_bytes_max(&self) -> u64 {
-        if self.is_overdue { LARGE_BYTES_MIN } else { u64::MAX }
+        if self.is_overdue { SMALL_WRITE_BYTES_MAX } else { u64::MAX }
     }
 
     /// Returns when [`Self::take_ready`] should be called. Cancel-safe.
@@ -159,7 +159,7 @@ impl Waiting {
     }
 
     fn need(worst_case: WorstCase) -> Need {
-        let (now, is_large) = (Instant::now(), needed_bytes(worst_case) > LARGE_BYTES_MIN);
+        let (now, is_large) = (Instant::now(), needed_bytes(worst_case) > SMALL_WRITE_BYTES_MAX);
         let pause = Duration::from_millis(if is_large { kvorum_runtime::random::draw_u64() % PAUSE_MS_MAX } else { 0 });
         Need { worst_case, from: now + pause, is_large }
     }
@@ -291,7 +291,7 @@ mod tests {
         for (case, time, released, awaited_bytes_max) in [
             ("more than the node can ever free", PAUSE, vec![2], u64::MAX),
             ("just before the deadline", WAIT_MAX - PAUSE - POLL_INTERVAL, vec![], u64::MAX),
-            ("after the deadline", POLL_INTERVAL + PAUSE, vec![1], LARGE_BYTES_MIN),
+            ("after the deadline", POLL_INTERVAL + PAUSE, vec![1], SMALL_WRITE_BYTES_MAX),
             ("a small write has no deadline", 2 * EVICTING_WAIT_MAX, vec![], u64::MAX),
         ] {
             assert_eq!(released_after(&mut node, time).await, released, "{case}");

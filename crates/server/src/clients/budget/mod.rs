@@ -34,4 +34,4 @@ pub(crate) use meter::Meter;
 pub(crate) use pool::Use;
 pub(crate) use reads::{ReadReservation, Refusal, Shortage};
 pub(crate) use registration::Registration;
-pub(crate) use requests::{LARGE_BYTES_MIN, LargeRequests, Need, RequestReservation};
+pub(crate) use requests::{LARGE_REQUEST_BYTES_MIN, LargeRequests, Need, RequestReservation};

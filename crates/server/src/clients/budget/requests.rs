@@ -18,7 +18,7 @@ use crate::clients::budget::pool::Use;
 
 /// Smaller requests do not count towards `maxmemory-clients`. A lower threshold sends ordinary requests through the
 /// lanes, and a higher one leaves more memory uncounted on each connection.
-pub const LARGE_BYTES_MIN: usize = 128 << 10;
+pub const LARGE_REQUEST_BYTES_MIN: usize = 128 << 10;
 /// A request is in memory twice: in the read buffer, and as an op or a forwarded call.
 const COPIES: usize = 2;
 /// How often a waiting request checks whether all its bytes have arrived in the socket. A shorter interval costs more
@@ -190,7 +190,7 @@ mod tests {
     async fn stalled_requests_hold_up_large_ones_for_a_bounded_time_and_small_ones_not_at_all() {
         let (requests, account, began) = (LargeRequests::default(), Account::default(), Instant::now());
         let _stalled = join_all((0..10).map(|_| granted(&requests, &account, WINDOW_BYTES_MAX))).await;
-        granted(&requests, &account, LARGE_BYTES_MIN).await;
+        granted(&requests, &account, LARGE_REQUEST_BYTES_MIN).await;
         assert_eq!(began.elapsed(), STALL_MAX);
     }
 
