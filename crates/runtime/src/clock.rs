@@ -177,6 +177,7 @@ impl GroupClock {
             alarm = alarm_unless_near(wall.0 - expected);
             stamp = stamp.min(expected.saturating_add(STAMP_LEAD_MS_MAX)).max(last.stamp.0);
         }
+        assert!(stamp >= last.stamp.0, "the group's clock starts before the log's last stamp");
         self.offset_ms.store(stamp - now.as_ms(), Ordering::Release);
         alarm
     }

@@ -170,6 +170,7 @@ impl Acks {
             }
             Ordering::Less => (),
         }
+        debug_assert!(known.sent <= known.promised, "a follower's promise is older than its acknowledgement");
     }
 
     /// Records that `replica` has answered a heartbeat while its disk is behind (`transport/heartbeats.rs`). § The

@@ -73,6 +73,7 @@ impl BackgroundSync {
     pub fn poll(&mut self) -> io::Result<Option<Synced>> {
         match self.results.try_recv() {
             Ok(result) => {
+                assert!(self.under_way, "a sync has finished that was not requested");
                 self.under_way = false;
                 result.map(Some)
             }

@@ -186,6 +186,7 @@ impl Queue {
     }
 
     pub fn push(&self, key: LogKey, item: Item) -> Result<(), Arc<LogError>> {
+        debug_assert_eq!(item.entry_bytes(), 0, "only `push_all` counts the bytes of entries");
         self.enter(|lanes| lanes.push(key, item))
     }
 
@@ -229,6 +230,7 @@ impl Queue {
     /// full.
     pub fn written(&self, bytes: u64) {
         let before = self.bytes.fetch_sub(bytes, Ordering::Relaxed);
+        assert!(before >= bytes, "{bytes} bytes were written, but only {before} were queued");
         if before == bytes {
             self.largest_bytes.store(0, Ordering::Relaxed);
         }

@@ -264,6 +264,8 @@ impl Segments {
     /// § After `LogError::Full` the batch may be written again, because bytes past the last complete batch are ignored
     /// and none of them were synced. A failed sync is different: it leaves the contents of the disk unknown.
     pub fn write(&mut self, batch: &mut [u8], records: u64) -> Result<(), LogError> {
+        assert!(records > 0 && batch.len() > BATCH_HEADER_BYTES, "a batch has no records");
+        assert!(self.durable_lsn <= self.lsn, "the durable LSN is beyond the written LSN");
         self.withdraw().map_err(|error| self.note_unwritten(error))?;
         self.take_space(batch.len() as u64)?;
         let current = self.current.as_mut().expect("a segment is open");
@@ -323,6 +325,7 @@ impl Segments {
             background.finish().map_err(failed)?;
         }
         if self.dirty_since.is_none() {
+            assert_eq!(self.durable_lsn, self.lsn, "a sync is skipped although batches are not durable");
             return Ok(());
         }
         let started = Instant::now();
@@ -352,6 +355,7 @@ impl Segments {
 
     /// Removes the spares and updates the durable LSN file a last time, when the log stops.
     pub fn note_stop(&mut self) -> Result<(), LogError> {
+        assert_eq!(self.durable_lsn, self.lsn, "the log stops cleanly with batches that are not durable");
         self.spares.trim(0);
         // Release 0.4 would take the old bytes for a torn tail, and warn. On a full disk they are the reserve.
         if let Some(current) = self.current.as_ref().filter(|_| self.start.is_reused && self.spare_count_max() > 0) {
@@ -380,6 +384,7 @@ impl Segments {
         }
         let finished = background.poll().map_err(|error| LogError::unsynced(&current.path, error))?;
         if let Some(Synced { lsn, took }) = finished {
+            assert!(lsn <= self.lsn, "a background sync covers batches that are not written");
             self.metrics.fsync_seconds.record(took.as_secs_f64());
             self.durable_lsn = self.durable_lsn.max(lsn);
         }
@@ -468,6 +473,7 @@ impl Segments {
         path: PathBuf,
         marks: &Marks,
     ) -> Result<(Current, u32), LogError> {
+        assert_eq!(self.durable_lsn, self.lsn, "a segment starts before the previous segment is durable");
         let salt = Salt::random();
         let mut batch = start_batch(&self.start, marks);
         let header = BatchHeader { lsn: self.lsn + 1, previous_crc: self.crc, durable_lsn: self.durable_lsn };
@@ -522,6 +528,7 @@ impl Segments {
     /// Deletes unneeded segments. § The oldest goes first, and each removal is durable before the next, so a power loss
     /// always leaves a contiguous suffix of the log. `marks` must reflect only records that are already durable.
     fn delete_old(&mut self, marks: &Marks) -> Result<(), LogError> {
+        assert_eq!(self.durable_lsn, self.lsn, "segments are deleted on the basis of records that are not durable");
         for _ in 0..DELETED_AT_ONCE_MAX {
             let Some(oldest) = self.old.front() else { break };
             if oldest.is_needed(marks) {

@@ -140,6 +140,7 @@ impl Tail {
         let covered = self.snapshot?.index + 1;
         let keep_from = self.end_of(covered).saturating_sub(bytes);
         let count = self.entries.partition_point(|kept| kept.log_id().index < covered && kept.end <= keep_from);
+        assert!(count == 0 || first + count as u64 <= covered, "a purge would go beyond the snapshot");
         (count > 0).then(|| first + count.min(entries) as u64 - 1)
     }
 
@@ -222,6 +223,7 @@ impl Tail {
                 return;
             }
             if let Some(moved) = kept.held.moved(self.moved.checked_sub(1).map(|before| &self.entries[before].held)) {
+                debug_assert_eq!(moved.log_id(), kept.log_id(), "an entry changes its id when it leaves memory");
                 self.memory_bytes -= kept.held.memory_bytes();
                 self.entries[self.moved].held = moved;
             }
@@ -266,6 +268,7 @@ impl Tail {
             self.memory_bytes -= dropped.held.memory_bytes();
         }
         self.moved = self.moved.min(self.entries.len());
+        self.assert_consistent();
     }
 
     /// Drops entries up to `log_id`.
@@ -284,6 +287,14 @@ impl Tail {
         if self.purged.is_none_or(|purged| purged.index <= log_id.index) {
             self.purged = Some(log_id);
         }
+        self.assert_consistent();
+    }
+
+    fn assert_consistent(&self) {
+        let span = self.first_index().zip(self.last_here()).map_or(0, |(first, last)| last - first + 1);
+        assert_eq!(span, self.entry_count(), "the log's indexes are not contiguous");
+        assert!(self.moved <= self.entries.len(), "more entries have left memory than the log holds");
+        assert!(!self.entries.is_empty() || self.memory_bytes == 0, "an empty log counts payload bytes");
     }
 
     /// The entries in [start, end) that the tail holds.

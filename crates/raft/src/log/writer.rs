@@ -195,6 +195,8 @@ impl Writer {
     }
 
     fn begin_batch(&mut self) {
+        assert!(self.records == 0 && self.placed.is_empty(), "a batch is discarded before it is written");
+        assert!(self.waiters.is_empty(), "a batch begins before the previous batch is acknowledged");
         // Free the buffer if a huge record has enlarged it.
         if self.batch.capacity() > 2 * (BATCH_BYTES + PART_BYTES) {
             self.batch = BytesMut::new();
@@ -231,6 +233,7 @@ impl Writer {
     }
 
     fn acknowledge_batch(&mut self) -> Result<(), LogError> {
+        assert_eq!(self.records, 0, "a batch is acknowledged before it is written");
         let acknowledges = self.entry_bytes > 0 || !self.waiters.is_empty();
         let promised = self.fsync == Fsync::Always && !planted::is(Bug::AcknowledgeBeforeSync);
         if self.must_sync || (promised && acknowledges) {
@@ -359,6 +362,11 @@ impl Writer {
     }
 
     fn entry_is_written(&mut self, key: LogKey, entry: &Entry) {
+        debug_assert!(
+            self.marks.get(&key).and_then(|mark| mark.last).is_none_or(|last| last.index + 1 == entry.log_id.index),
+            "entry {} does not follow the last written entry",
+            entry.log_id
+        );
         self.records += 1;
         self.entry_bytes += entry_bytes(entry);
         self.segments.holds(key, entry.log_id.index);

@@ -146,6 +146,7 @@ impl Lanes {
             first.take(out);
             frames += 1;
             if first.taken == first.body.len {
+                debug_assert_eq!(first.part, first.body.parts.len(), "a message ends before its last part");
                 self.bulk_bytes -= first.body.len;
                 self.bulk_frames -= 1;
                 queue.pop_front();
@@ -157,6 +158,11 @@ impl Lanes {
                 break;
             }
         }
+        debug_assert!(!self.control.is_empty() || self.control_bytes == 0, "an empty control lane counts bytes");
+        debug_assert!(
+            !self.bulk.is_empty() || self.bulk_bytes + self.bulk_frames == 0,
+            "an empty bulk lane counts messages"
+        );
         self.channels.take(|frame| {
             Header::of_node(Kind::Channel, frame.channel.number).encode_whole(1 + frame.bytes.len(), &mut out.copied);
             out.copied.extend_from_slice(&[frame.tag()]);
