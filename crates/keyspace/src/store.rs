@@ -469,6 +469,11 @@ impl Keyspace {
                 self.moving_bytes.fetch_add(sign * std::mem::take(&mut size.bytes) as i64, Relaxed);
             }
         }
+        debug_assert!(
+            cell.keys.load(Relaxed) >= before.keys as usize,
+            "a key slot counts fewer keys than its database"
+        );
+        debug_assert!(size.keys_with_ttl <= size.keys, "more keys expire than exist");
         cell.keys.store(cell.keys.load(Relaxed) + size.keys as usize - before.keys as usize, Relaxed);
         let totals = &self.totals[usize::from(bucket.database)];
         let changes = [

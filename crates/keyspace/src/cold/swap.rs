@@ -74,6 +74,7 @@ impl Picked {
 
     /// The swap that replaces the string by a stub. § Call this only once the string has been written to `place`.
     pub fn cooled(self, place: Place) -> Swap {
+        debug_assert_eq!(place.bytes().len(), self.value_len(), "a string gets the place of another string");
         Swap { new: self.record.cooled(place), old: self }
     }
 

@@ -121,6 +121,7 @@ impl Graveyard {
         let mut graves = self.graves.lock();
         let result = edit(&mut graves);
         let is_empty = graves.values.is_empty() && graves.tables.is_empty() && graves.trees.is_empty();
+        debug_assert!(!is_empty || graves.bytes == 0, "an empty graveyard counts bytes");
         self.is_occupied.store(!is_empty, Relaxed);
         result
     }

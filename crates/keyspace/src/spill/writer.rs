@@ -110,6 +110,7 @@ impl SegmentWriter {
             None => self.open.insert(FileSegment::create(&self.disk)?).clone(),
         };
         let (buffer, offset) = (self.buffer.get(), segment.bytes.load(Relaxed) as usize);
+        assert!(offset.is_multiple_of(BLOCK_BYTES), "a write to a spill file starts inside a block");
         let (mut places, mut end) = (Vec::with_capacity(values.len()), 0);
         for value in values {
             let Some(copy) = buffer.get_mut(end..end + value.len()) else { break };

@@ -499,6 +499,7 @@ impl Bucket {
     }
 
     pub(crate) fn insert_at(&mut self, index: RecordIndex, record: Record) {
+        debug_assert_eq!(self.table_of(record.hash), index.table, "a record goes into the wrong sub-table");
         if *self.hooks.get_mut() != 0 {
             self.run_hooks(&record);
         }
@@ -536,6 +537,8 @@ impl Bucket {
         }
         self.context.graveyard.bury(record.discard());
         if self.is_empty() {
+            debug_assert!(self.tables.iter().all(|one| one.table.is_empty()), "dropped sub-tables still have records");
+            debug_assert_eq!(self.size.keys_with_ttl, 0, "an empty database counts keys that expire");
             self.before_losing_tables();
             self.tables = SmallVec::new();
         } else if len < MERGE_RECORDS_MAX / 2 {

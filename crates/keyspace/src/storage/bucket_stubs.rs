@@ -8,6 +8,7 @@ use crate::storage::record::Record;
 impl Bucket {
     /// § The key's content stays, so snapshots, moves and indexes need not hear of this.
     pub(crate) fn replace_form(&mut self, index: RecordIndex, new: Record) {
+        debug_assert!(self.record(index).key() == new.key(), "a swap replaces the record of another key");
         self.count_cold(index, u64::wrapping_sub);
         self.size.add(&new);
         let table = Arc::make_mut(&mut self.tables[index.table].table);

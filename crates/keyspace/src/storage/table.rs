@@ -44,6 +44,7 @@ impl Clone for SubTable {
 impl SubTable {
     /// The records must be in ascending order of hash.
     pub(crate) fn of_records(records: Vec<Record>) -> Self {
+        debug_assert!(records.is_sorted_by_key(|record| record.hash), "records are not in order of hash");
         Self { records }
     }
 
@@ -116,6 +117,11 @@ impl SubTable {
     }
 
     pub(crate) fn insert(&mut self, index: usize, record: Record) {
+        debug_assert!(index == 0 || self.records[index - 1].hash <= record.hash, "a record follows a higher hash");
+        debug_assert!(
+            self.records.get(index).is_none_or(|next| record.hash <= next.hash),
+            "a record precedes a lower hash"
+        );
         if self.records.len() == self.records.capacity() {
             // As many records as the next size class holds.
             let places = allocated((self.records.len() + 2) * size_of::<Record>()) / size_of::<Record>();
@@ -150,6 +156,10 @@ impl SubTable {
     }
 
     pub(crate) fn append(&mut self, mut upper: Self) {
+        debug_assert!(
+            self.records.last().zip(upper.records.first()).is_none_or(|(last, first)| last.hash < first.hash),
+            "the hashes of merged sub-tables overlap"
+        );
         self.records.append(&mut upper.records);
     }
 

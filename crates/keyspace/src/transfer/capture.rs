@@ -233,6 +233,7 @@ impl SnapshotCapture<'_> {
         self.keyspace.read(key_slot, |bucket| {
             let is_small = bucket.databases().map(|database| database.size.bytes).sum::<u64>() <= STEP_BYTES as u64;
             self.progress(|progress| {
+                debug_assert_eq!(progress.next, key_slot.get(), "a bucket is captured out of turn");
                 let whole = (is_small && !progress.has_begun(bucket)).then(|| BucketExport::of(bucket));
                 if whole.is_none() {
                     progress.begin(bucket);
@@ -249,6 +250,10 @@ impl SnapshotCapture<'_> {
                 let (step, is_done) = progress.scans.get_mut(&key).expect("only this call ends a scan").step(bucket);
                 if is_done {
                     progress.table_bytes -= progress.scans.remove(&key).map_or(0, |scan| scan.table_bytes);
+                    debug_assert!(
+                        !progress.scans.is_empty() || progress.table_bytes == 0,
+                        "ended scans still count bytes"
+                    );
                 }
                 let stubs = progress.stubs.take_passed(key, &step.changed);
                 for (scan, stub) in progress.stubs.take_obstacles() {
@@ -289,7 +294,10 @@ impl Iterator for SnapshotCapture<'_> {
                     }
                 }
                 (_, _) => {
-                    let (origin, mut records) = self.progress(Progress::take_saved)?;
+                    let saved = self.progress(Progress::take_saved);
+                    let is_whole = scan.is_none() && next.is_none();
+                    assert!(saved.is_some() || is_whole, "a snapshot ends before all buckets are captured");
+                    let (origin, mut records) = saved?;
                     records.sort_by_key(|record| record.hash);
                     return Some(self.export(origin, Some(Arc::new(SubTable::of_records(records)))));
                 }
@@ -367,6 +375,7 @@ impl Scan {
             self.tables.as_mut().map(VecDeque::pop_front);
         }
         let cursor = records.get(end).map(|record| record.hash).or(next_table);
+        assert!(cursor.is_none_or(|cursor| cursor > self.cursor), "a scan's cursor does not advance");
         let later = cursor.map_or_else(BTreeSet::new, |cursor| self.changed.split_off(&cursor));
         let changed = std::mem::replace(&mut self.changed, later);
         self.cursor = cursor.unwrap_or(u32::MAX);
