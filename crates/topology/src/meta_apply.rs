@@ -29,6 +29,9 @@ pub fn apply_meta(state: &mut Option<Topology>, op: &MetaOp, at: Timestamp) -> R
                 has_changed || before.as_ref() == Some(topology),
                 "{outcome:?} must leave the topology as it was"
             );
+            if let Some(before) = before.as_ref().filter(|_| has_changed) {
+                topology.assert_follows(before, op);
+            }
             outcome?
         }
     };
@@ -132,6 +135,24 @@ impl Topology {
             assert_eq!(self.validate(), Ok(()), "a meta entry must leave a consistent topology");
         }
         outcome
+    }
+
+    /// Checks the rules that relate a topology to its predecessor, which `validate` cannot see.
+    fn assert_follows(&self, before: &Self, op: &MetaOp) {
+        assert_eq!(self.epoch.0, before.epoch.0 + 1, "a change must raise the epoch by one");
+        assert!(self.level >= before.level, "the feature level must not fall");
+        assert!(self.next_replica_id >= before.next_replica_id, "replica ids must not be reused");
+        assert!(self.next_group >= before.next_group, "group ids must not be reused");
+        assert!(self.next_move >= before.next_move, "move ids must not be reused");
+        debug_assert!(self.forgotten.is_superset(&before.forgotten), "a forgotten node must stay forgotten");
+        debug_assert!(
+            self.groups.keys().all(|group| self.is_fenced(*group) || !before.is_fenced(*group)),
+            "a fence must not be lifted"
+        );
+        debug_assert!(
+            self.slots == before.slots || matches!(op, MetaOp::CommitMove { .. } | MetaOp::ResetGroup { .. }),
+            "only a committed move or a reset may change a slot's owner"
+        );
     }
 
     fn join(&mut self, node: NodeId, info: &NodeInfo, settings: WantedSettings) -> Result<MetaOutcome, MetaError> {

@@ -178,6 +178,7 @@ impl Topology {
             MoveState::Started => {
                 slot_move.state = MoveState::Committed;
                 let Move { slot, from, to, by_hand, .. } = *slot_move;
+                debug_assert_eq!(self.slots[slot.index()], from, "a move takes a slot that its source does not own");
                 self.slots[slot.index()] = to;
                 self.note_placed(slot, from, to, by_hand);
                 Ok(MetaOutcome::Moves)
