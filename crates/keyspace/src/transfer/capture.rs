@@ -284,7 +284,9 @@ impl Iterator for SnapshotCapture<'_> {
         loop {
             let (next, scan, are_saved_due) = self.progress(|progress| {
                 let scan = progress.scans.keys().next().copied().filter(|(key_slot, _)| key_slot.get() < progress.next);
-                (KeySlot::new(progress.next), scan, progress.saved_bytes >= STEP_BYTES || progress.is_awaited)
+                // § The snapshot ends when no saved record is left, so only existing records may be due.
+                let is_due = progress.saved_bytes >= STEP_BYTES || progress.is_awaited;
+                (KeySlot::new(progress.next), scan, is_due && !progress.saved.is_empty())
             });
             match (scan, next) {
                 (Some(key), _) if !are_saved_due => return Some(self.advance(key)),
