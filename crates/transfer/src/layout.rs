@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use kvorum_config::HostPort;
 use kvorum_protocol::Frame;
-use kvorum_protocol::slot::{KeySlot, KeySlotRanges};
+use kvorum_protocol::slot::{KEY_SLOT_COUNT, KeySlot, KeySlotRanges};
 use kvorum_topology::{Address, NODE_COUNT_MAX, STREAM_COUNT_MAX};
 
 use super::survey::is_moving_slots;
@@ -187,9 +187,11 @@ fn parse_node<'a>(line: &'a str, slots: &Frame, asked_host: &str) -> Option<(Sou
     for range in ranges.iter().filter(|range| !range.starts_with('[')) {
         let (first, last) = range.split_once('-').unwrap_or((range, range));
         let [first, last] = [first, last].map(|number| KeySlot::new(number.parse().ok()?));
-        (key_slots.last().copied() < first).then_some(())?;
         key_slots.extend(first?.up_to(last?));
+        (key_slots.len() <= KEY_SLOT_COUNT).then_some(())?;
     }
+    key_slots.sort_unstable();
+    key_slots.is_sorted_by(|one, next| one < next).then_some(())?;
     let is_name = |name: &str| name.len() <= NAME_BYTES_MAX && name.bytes().all(|byte| byte.is_ascii_graphic());
     let (address, key_slots) = (HostPort { host: host.to_owned(), port }, key_slots.into_iter().collect());
     (is_name(id) && is_name(host)).then(|| (SourceNode { id: (*id).to_owned(), address, key_slots }, *flags))
@@ -205,4 +207,24 @@ fn endpoint_of<'a>(id: &str, slots: &'a Frame) -> Option<(&'a str, u16)> {
         }
         _ => None,
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_node_may_list_its_ranges_in_any_order_but_no_key_slot_twice() {
+        for (ranges, expected) in [
+            ("0-5 7 [8->-other]", Some("0-5,7-7")),
+            ("7 0-5 6", Some("0-7")),
+            ("0-5 5", None),
+            ("0-16383 0-16383", None),
+            ("16384", None),
+        ] {
+            let line = format!("id 127.0.0.1:7000@17000 master - 0 0 1 connected {ranges}");
+            let parsed = parse_node(&line, &Frame::Integer(0), "asked").map(|(node, _)| node.key_slots.to_string());
+            assert_eq!(parsed.as_deref(), expected, "{ranges}");
+        }
+    }
 }
