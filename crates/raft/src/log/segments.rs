@@ -283,13 +283,13 @@ impl Segments {
         };
         // Start at a block boundary: the rest of the batch's last block is already zeros.
         let begin = end.next_multiple_of(BLOCK_BYTES);
-        let disk_state = self.options.segment_bytes.min(current.reserved).saturating_sub(begin).min(ZEROS.len() as u64);
-        let disk_state = disk_state / BLOCK_BYTES * BLOCK_BYTES;
-        if prepare && disk_state > 0 {
+        let zero_bytes = self.options.segment_bytes.min(current.reserved).saturating_sub(begin).min(ZEROS.len() as u64);
+        let zero_bytes = zero_bytes / BLOCK_BYTES * BLOCK_BYTES;
+        if prepare && zero_bytes > 0 {
             // Fill the space for later batches with zeros now. A batch that changes neither the file's length nor its
             // extents can be synced without a journal commit, which is most of a small batch's cost.
-            match current.file.write_at(&ZEROS[..disk_state as usize], begin).map_err(failed) {
-                Ok(()) => current.prepared = begin + disk_state,
+            match current.file.write_at(&ZEROS[..zero_bytes as usize], begin).map_err(failed) {
+                Ok(()) => current.prepared = begin + zero_bytes,
                 // This file system cannot preallocate. The batch is written, and the zeros are optional.
                 Err(LogError::Full { .. }) => (),
                 Err(error) => return Err(error),
@@ -369,11 +369,11 @@ impl Segments {
         let waits = self.background.as_ref().and(self.dirty_since);
         let left = |since: Boottime, interval| since.saturating_add(interval).saturating_since(Boottime::now());
         let sync = waits.map(|since| left(since, SYNC_INTERVAL));
-        let disk_state = self.refused.map(|refused| left(refused, DISK_CHECK_INTERVAL));
+        let retry = self.refused.map(|refused| left(refused, DISK_CHECK_INTERVAL));
         // Wake up regularly while `free_space` may have work.
         let may_free = self.disk_state.is_low() || self.spares.count() > 0 || self.has_unneeded(SURPLUS_COUNT, marks);
         let low = may_free.then_some(SYNC_INTERVAL);
-        sync.into_iter().chain(disk_state).chain(low).chain(self.noted.patience()).min()
+        sync.into_iter().chain(retry).chain(low).chain(self.noted.patience()).min()
     }
 
     /// In `Fsync::EverySec`: starts a sync when one is due, and takes note of one that has finished.
