@@ -49,8 +49,8 @@ const COMMIT_MS: u64 = 300;
 /// Time enough for every floor to be renewed.
 const CALM_MS: u64 = 2000;
 const WAIT_MS_MAX: u64 = 60_000;
-/// More reads than one pass over a batch leaves pending.
-const READ_COUNT: usize = 200;
+/// As many GETs as one pass over a batch leaves pending, so that the next pass begins with the write.
+const READ_COUNT: usize = 128;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Fault {
