@@ -353,8 +353,9 @@ pub struct Config {
     /// closed.
     #[arg(long, default_value = "256mb", value_name = "SIZE|PERCENT", help_heading = "Limits")]
     pub maxmemory_clients: MemoryLimit,
-    /// Most memory that this process may take. The node evicts, waits or refuses to stay below it. 0 means the least of
-    /// its container's limit, its address space and the machine's memory, which also cap any other value.
+    /// Most memory that this process may take. To stay below it, the node evicts keys, delays writes or refuses them. 0
+    /// means the least of its container's limit, its address space and the machine's memory, which also cap any other
+    /// value.
     #[arg(long, default_value = "0", value_name = "SIZE", help_heading = "Limits")]
     pub memory_limit: ByteSize,
     /// Most memory that data may take on each node: a size, or a percentage (60%) of the node's memory limit. 0 means
