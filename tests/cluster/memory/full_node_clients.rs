@@ -4,6 +4,7 @@ use std::io::BufRead;
 use std::time::Duration;
 
 use crate::harness::cgroup::{Cgroup, check_within_limit, start_limited};
+use crate::harness::flags::STEADY;
 use crate::harness::proxies::prepare_proxy;
 use crate::harness::queries::wait_ready;
 use crate::harness::requests::{receive, say};
@@ -291,4 +292,23 @@ fn scripts_and_their_cache_stay_within_a_full_nodes_limit() {
     assert_eq!((0..100).find(|number| load(*number).starts_with("OOM")), Some(8));
     assert_eq!(call(client, &["EVAL", "return 7", "0"]), "7");
     check_within_limit(node);
+}
+
+#[test]
+#[ignore = "ci"]
+fn ci_a_store_with_a_full_follower_takes_writes_as_soon_as_it_has_an_eviction_policy() {
+    let mut cluster = Cluster::prepare(3, &[STEADY, &["--groups", "1", "--storage", "memory"]].concat());
+    for (node, limit) in cluster.nodes.iter_mut().zip(["128mb", "96mb", "96mb"]) {
+        node.flags.extend(["--memory-limit", limit].map(str::to_owned));
+        node.start();
+    }
+    cluster.wait_ready();
+    eventually(WAIT, || cluster.nodes[0].log(), || cluster.leader_of("k") == 0);
+    let (client, value) = (&mut connect(&cluster.nodes[0]), "v".repeat(100_000));
+    let replies = (0..2000).map(|number| call(client, &["SET", &format!("old{number}"), &value]));
+    assert_eq!(replies.filter(|reply| reply.starts_with("OOM")).take(20).count(), 20);
+    assert_eq!(say(client, "CONFIG SET maxmemory-policy allkeys-lru"), "OK");
+    for number in 0..50 {
+        assert_eq!(call(client, &["SET", &format!("new{number}"), &value]), "OK", "write {number}");
+    }
 }

@@ -179,6 +179,12 @@ impl Headroom {
         }
     }
 
+    /// The headroom if every node could hold as much more data as the node of `spare`. The free memory and the credit
+    /// stay, so a write that exceeds the credit still asks the followers.
+    pub fn with_capacity_of(self, spare: Spare) -> Self {
+        Self { growth_bytes: spare.growth_bytes, hoped_bytes: spare.hoped_bytes, ..self }
+    }
+
     /// The headroom that waiting and evicting could reach.
     pub fn hoped(self) -> Self {
         Self { local_bytes: self.hoped_bytes, remote_bytes: self.hoped_bytes, ..self }

@@ -27,8 +27,8 @@ use crate::state_machine::{CatchUp, GroupState, Sweep};
 /// A peer that has not reported for this long is left out, since it is down or cut off. This is twice the interval of
 /// an idle node's reports; a longer time would keep leaders evicting for a dead peer.
 const REPORT_AGE_MAX: Duration = Duration::from_secs(2);
-/// After `maxmemory` has changed here, peers may still report the old one for this long. It spans several reports, and
-/// is short because the peers' limits are ignored meanwhile.
+/// After `maxmemory` or the eviction policy has changed here, the peers' figures may still be those of the old setting
+/// for this long. It spans several reports, and is short because the peers' limits are ignored meanwhile.
 const LIMIT_SETTLING: Duration = Duration::from_millis(300);
 /// The tick advances whenever `1 / TICKS_PER_CAPACITY` of the capacity has been replaced by new data. More ticks rank
 /// idle keys more finely, but cause more access hints.
@@ -116,6 +116,8 @@ struct Books {
     spill_spaces: SortedMap<NodeId, u64>,
     loans: Loans,
     maxmemory_bytes: u64,
+    policy: Option<Policy>,
+    /// When `maxmemory_bytes` or `policy` last changed.
     limit_changed: Option<Instant>,
     tick: u64,
     /// The turnover since the current tick began.
@@ -150,12 +152,16 @@ impl MemoryAccounts {
 
     /// The memory that the group's writes may use before one of its nodes reaches its limit.
     pub(crate) fn headroom(&self, group: GroupId) -> Headroom {
-        let books = self.books.lock();
+        let mut books = self.books.lock();
         let (spare, data_bytes) = self.weigh(&books);
         if !self.ledger.is_limited() {
             return Headroom::local(spare);
         }
-        let (headroom, is_due) = self.credit.headroom(group, spare, data_bytes);
+        let (mut headroom, is_due) = self.credit.headroom(group, spare, data_bytes);
+        // § A store that has just become a cache refuses no write because of its followers' offers from before.
+        if headroom.is_nearly_full() && self.policy().is_some() && books.is_settling(self, Instant::now()) {
+            headroom = headroom.with_capacity_of(spare);
+        }
         if let Some((account, _)) = books.accounts.get(&group) {
             account.is_nearly_full.store(headroom.is_nearly_full(), Relaxed);
         }
@@ -545,18 +551,25 @@ impl Books {
         self.loans.end_due(&|group| self.accounts.get(&group).map_or(u64::MAX, |(account, _)| account.applied_index()));
     }
 
+    /// Notes the present settings, and returns whether they have changed within `LIMIT_SETTLING`.
+    fn is_settling(&mut self, memory: &MemoryAccounts, now: Instant) -> bool {
+        let settings = (memory.maxmemory_bytes(), memory.policy());
+        if settings != (self.maxmemory_bytes, self.policy) {
+            ((self.maxmemory_bytes, self.policy), self.limit_changed) = (settings, Some(now));
+        }
+        self.limit_changed.is_some_and(|changed| now.duration_since(changed) <= LIMIT_SETTLING)
+    }
+
     /// The memory use of this node, then of its peers. For a group that has a replica here, the local size replaces the
     /// older size in a peer's report.
     fn nodes(&mut self, memory: &MemoryAccounts) -> Vec<NodeUse> {
         let (now, limit_bytes, policy) = (Instant::now(), memory.limit_bytes(), memory.policy());
-        if std::mem::replace(&mut self.maxmemory_bytes, memory.maxmemory_bytes()) != self.maxmemory_bytes {
-            self.limit_changed = Some(now);
-        }
+        let is_settling = self.is_settling(memory, now);
         self.peers.retain(|_, (heard, ..)| now.duration_since(*heard) < REPORT_AGE_MAX);
         let groups = self.accounts.values().map(|(account, _)| self.group_use(account, policy)).collect();
         let hot_bytes = memory.does_any_node_spill().then(|| memory.ledger.balance().hot_capacity_bytes());
         let mut nodes = vec![NodeUse { limit_bytes, groups, hot_bytes }];
-        if limit_bytes > 0 && self.limit_changed.is_none_or(|changed| now.duration_since(changed) > LIMIT_SETTLING) {
+        if limit_bytes > 0 && !is_settling {
             for (id, (_, peer, _)) in self.peers.iter() {
                 let newest = |held: &GroupUse| *nodes[0].find(held.group).unwrap_or(held);
                 let groups = peer.groups.iter().map(newest).collect();
