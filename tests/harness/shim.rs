@@ -202,7 +202,7 @@ fn missing(written: &[u8], left: &[u8]) -> u64 {
 }
 
 #[test]
-fn what_a_log_loses_with_the_power_is_what_was_written_and_not_room_for_more() {
+fn what_a_log_loses_with_the_power_is_what_was_written_and_not_its_preallocated_space() {
     assert_eq!(missing(&[1, 2, 3, 0, 0], &[1, 0]), 2);
     assert_eq!(missing(&[1, 2], &[1, 2, 3]), 0);
 }

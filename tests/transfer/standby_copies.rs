@@ -45,7 +45,7 @@ fn no_group_gives_up_its_keys_unless_the_copies_of_all_groups_fit() {
 
 #[test]
 #[ignore = "long"]
-fn a_new_copy_takes_the_room_of_all_old_keys_and_leaves_them_if_it_cannot_fit() {
+fn a_new_copy_takes_the_memory_of_all_old_keys_and_leaves_them_if_it_cannot_fit() {
     let source = Cluster::start(1, &[FORGETFUL, &["--groups", "2"]].concat());
     let (node, value) = (&source.nodes[0], "v".repeat(5 << 20));
     let key_in =
@@ -138,7 +138,7 @@ fn one_copy_is_enough_although_it_outlasts_standby_log_bytes() {
 
 #[test]
 #[ignore = "long"]
-fn a_group_that_is_ahead_leaves_the_room_that_another_needs_for_its_copy() {
+fn a_group_that_is_ahead_leaves_the_memory_that_another_needs_for_its_copy() {
     let flags = ["--groups", "2", "--maxmemory", "48mb", "--maxmemory-policy", "allkeys-lru"];
     let source = Cluster::start(1, &flags);
     let tag_in =

@@ -25,7 +25,7 @@ const DELAY_MS: u64 = 4000;
 const WAIT_MS_MAX: u64 = 15_000;
 
 fn shortages(world: &mut World) -> Result<(), String> {
-    for step in [apply_beside_promises, delete_without_room, wait_as_followers, wait_as_leader] {
+    for step in [apply_beside_promises, delete_without_free_memory, wait_as_followers, wait_as_leader] {
         world.pass(500)?;
         world.rest()?;
         step(world)?;
@@ -53,7 +53,7 @@ fn apply_beside_promises(world: &mut World) -> Result<(), String> {
     expect(world, "apply waits for itself", |world| group_of(world, follower).applied_index() >= index)
 }
 
-fn delete_without_room(world: &mut World) -> Result<(), String> {
+fn delete_without_free_memory(world: &mut World) -> Result<(), String> {
     let (_, [follower, _], index) = commit_unapplied(world, &[b"DEL", b"short"])?;
     let _all = take_all(world, follower);
     expect(world, "a deletion waits for room", |world| group_of(world, follower).applied_index() >= index)

@@ -207,7 +207,7 @@ mod tests {
     }
 
     #[test]
-    fn small_gaps_are_closed_only_for_an_asker_that_starves() {
+    fn slight_fragmentation_is_removed_only_for_a_request_that_starves() {
         let now = Instant::now();
         for (gap_mb, is_starved, is_needed) in [(9, false, false), (11, false, true), (9, true, true), (1, true, false)]
         {

@@ -144,7 +144,7 @@ fn web_pages_cannot_reach_keys_and_values_cannot_become_pages() {
 }
 
 #[test]
-fn requests_that_wait_leave_room_for_probes() {
+fn requests_that_wait_leave_connections_for_probes() {
     let cluster = Cluster::start(1, FLAGS);
     let node = &cluster.nodes[0];
     node.ask(&["CLIENT", "PAUSE", "600000", "WRITE"]);

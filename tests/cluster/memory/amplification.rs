@@ -136,7 +136,7 @@ fn a_transaction_or_script_that_outgrows_the_limit_is_refused_whole() {
 }
 
 #[test]
-fn edits_within_a_string_need_no_room() {
+fn edits_within_a_string_need_no_free_memory() {
     let cluster = start(1, "noeviction");
     let mut connection = cluster.nodes[0].connect();
     run(&mut connection, &format!("SET v {}", "x".repeat(7 * MB)));

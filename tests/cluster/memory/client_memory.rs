@@ -111,7 +111,7 @@ fn runs_again(leader: &Node, origin: &Node, read: &str, write: &str) -> bool {
 
 #[test]
 #[ignore = "long"]
-fn a_long_read_that_waits_for_room_holds_no_clone_and_is_not_overtaken() {
+fn a_long_read_that_waits_for_memory_holds_no_clone_and_is_not_overtaken() {
     let (cluster, leader, origin) = start(&[]);
     let nodes = [&cluster.nodes[leader], &cluster.nodes[origin]];
     store_list(nodes[0]);

@@ -64,7 +64,7 @@ fn a_full_node_leaves_little_in_the_socket_of_a_client_that_does_not_read() {
 
 #[test]
 #[ignore = "long"]
-fn a_reply_of_integers_is_refused_if_it_has_no_room() {
+fn a_reply_of_integers_is_refused_if_it_does_not_fit() {
     let mut cluster = start(128, "noeviction");
     let node = &mut cluster.nodes[0];
     let (client, push) = (&mut connect(node), [&["RPUSH", "list"][..], &vec!["1"; 50_000]].concat());

@@ -194,7 +194,7 @@ fn noeviction_answers_oom_while_reads_and_deletes_go_on() {
 
 #[test]
 #[ignore = "long"]
-fn a_value_larger_than_the_limit_is_refused_and_one_that_fits_takes_room_from_all_groups() {
+fn a_value_larger_than_the_limit_is_refused_and_one_that_fits_takes_memory_from_all_groups() {
     let cluster = start(3, "allkeys-lru", &[]);
     write(&cluster, "key", 0..CAPACITY * 3 / 4, &[]);
     let (too_large, offset) = ("v".repeat(LIMIT as usize + 1), LIMIT.to_string());
@@ -225,7 +225,7 @@ fn overwriting_a_large_value_evicts_nothing() {
 }
 
 #[test]
-fn a_delete_makes_room_for_a_write_behind_it_in_the_same_pipeline() {
+fn a_delete_frees_memory_for_a_write_behind_it_in_the_same_pipeline() {
     let cluster = start(1, "noeviction", &[]);
     assert_eq!(say(&cluster, &["SET", "large", &"v".repeat(LIMIT as usize / 2)]), "OK");
     assert_eq!(try_write(&cluster, "key", 0..CAPACITY, &[]).last().unwrap().text(), OOM);
@@ -275,7 +275,7 @@ fn a_hash_tag_may_use_the_whole_limit_and_gives_it_up_to_another_group() {
 
 #[test]
 #[ignore = "long"]
-fn a_group_makes_room_on_a_node_that_holds_other_groups_than_its_leader() {
+fn a_group_frees_memory_on_a_node_that_holds_other_groups_than_its_leader() {
     let cluster = start(4, "allkeys-lfu", &["--replicas", "2"]);
     write(&cluster, "key", 0..4 * CAPACITY, &[]);
     let used = || cluster.nodes.iter().map(used_bytes).collect::<Vec<_>>();
@@ -399,7 +399,7 @@ fn an_indexed_cache_takes_ten_times_its_size_and_stays_full() {
 }
 
 #[test]
-fn a_large_value_outside_an_index_evicts_nothing_while_there_is_room() {
+fn a_large_value_outside_an_index_evicts_nothing_while_memory_is_free() {
     let cluster = start(1, "allkeys-lru", &[]);
     assert_eq!(say(&cluster, &["FT.CREATE", "i", "PREFIX", "1", "d", "SCHEMA", "t", "TEXT"]), "OK");
     let words = |number| (0..20).map(|word| format!("w{number}x{word} ")).collect();

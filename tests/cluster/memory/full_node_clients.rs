@@ -101,7 +101,7 @@ fn a_store_at_its_capacity_refuses_what_redis_refuses_at_maxmemory() {
 
 #[test]
 #[ignore = "long"]
-fn a_full_store_refuses_connections_without_room_and_a_cache_evicts_for_them() {
+fn a_full_store_refuses_connections_without_free_memory_and_a_cache_evicts_for_them() {
     use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
     let maximum = getrlimit(Resource::Nofile).maximum;
     if maximum.is_some_and(|count| count < 8000)
@@ -156,7 +156,7 @@ fn a_full_cache_evicts_for_the_reply_of_a_transaction_that_writes() {
 
 #[test]
 #[ignore = "long"]
-fn a_committed_write_whose_reply_has_no_room_closes_its_connection() {
+fn a_committed_write_whose_reply_does_not_fit_closes_its_connection() {
     let mut cluster = start(128, "noeviction");
     let node = &mut cluster.nodes[0];
     store_list(node, 45);
@@ -193,7 +193,7 @@ fn a_full_cache_takes_the_writes_of_hundreds_of_clients_and_evicts_for_a_large_o
 
 #[test]
 #[ignore = "long"]
-fn a_full_leader_makes_room_for_a_large_forwarded_request_or_refuses_it_unsent() {
+fn a_full_leader_frees_memory_for_a_large_forwarded_request_or_refuses_it_unsent() {
     let mut cluster = start(128, "allkeys-lru");
     let (proxy, node) = (start_proxy(&cluster), &mut cluster.nodes[0]);
     fill(node);

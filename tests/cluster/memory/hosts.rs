@@ -88,7 +88,7 @@ fn write_megabytes(node: &Node, megabytes: Range<usize>) {
 
 #[test]
 #[ignore = "long"]
-fn a_cache_leaves_room_for_a_steady_neighbour() {
+fn a_cache_leaves_memory_for_a_steady_neighbour() {
     let Some(cgroup) = real_cgroup(256) else { return };
     let mut cluster = prepare_cache(1, "--storage memory");
     let _neighbour = Neighbour::start(cgroup.memory_directory().unwrap(), 80);

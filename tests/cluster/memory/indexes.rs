@@ -175,7 +175,7 @@ fn a_document_that_cannot_be_indexed_suspends_its_index_until_it_is_deleted() {
 
 #[test]
 #[ignore = "long"]
-fn an_index_that_cannot_fit_is_suspended_and_resumes_when_there_is_room() {
+fn an_index_that_cannot_fit_is_suspended_and_resumes_when_memory_is_free() {
     for (has_cgroup, count) in cases([(true, 3400), (false, 6000)]) {
         let mut cluster = if has_cgroup { in_cgroup(&["--groups", "3"]) } else { under_ulimit(1, &[]) };
         let client = &mut connect(&cluster.nodes[0]);
@@ -271,7 +271,7 @@ fn a_full_cache_evicts_for_a_new_index_and_keeps_it_while_its_documents_are_repl
 
 #[test]
 #[ignore = "long"]
-fn a_vector_set_without_room_for_its_graph_is_scanned_until_there_is_room() {
+fn a_vector_set_without_memory_for_its_graph_is_scanned_until_memory_is_free() {
     let mut cluster = in_cgroup(&[]);
     let client = &mut connect(&cluster.nodes[0]);
     let used_bytes = || field(&cluster.nodes[0].ask(&["INFO"]).text(), "used_memory").parse::<usize>().unwrap();

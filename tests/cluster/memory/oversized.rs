@@ -196,7 +196,7 @@ fn padded_replies_stay_within_the_limit_of_clients() {
 
 #[test]
 #[ignore = "long"]
-fn a_full_cache_makes_room_for_large_writes_and_scripts_on_its_smallest_node() {
+fn a_full_cache_evicts_for_large_writes_and_scripts_on_its_smallest_node() {
     let mut cluster = Cluster::prepare(3, &["--cluster-enabled", "no", "--maxmemory-policy", "allkeys-lru"]);
     for (node, mib) in cluster.nodes.iter_mut().zip([400, 400, 160]) {
         node.cgroup = Some(Cgroup::new(mib));

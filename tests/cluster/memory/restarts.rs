@@ -69,7 +69,7 @@ fn under_a_lower_limit_a_node_stays_alive_and_names_the_limit_that_it_needs() {
 
 #[test]
 #[ignore = "long"]
-fn a_replay_closes_the_gaps_that_it_leaves() {
+fn a_replay_removes_the_fragmentation_that_it_causes() {
     let mut cluster = Cluster::start(1, &["--threads", "2"]);
     let node = &mut cluster.nodes[0];
     write(node, "SET", "a", 0..600, 100_000);
@@ -219,7 +219,7 @@ fn a_newer_snapshot_is_loaded_after_an_older_group_has_shrunk() {
 
 #[test]
 #[ignore = "long"]
-fn a_group_that_has_given_its_room_to_another_takes_a_snapshot() {
+fn a_group_that_has_given_its_memory_to_another_takes_a_snapshot() {
     let mut cluster = start_limited(1, 160, &TWO_GROUPS);
     let node = &mut cluster.nodes[0];
     for tag in TAGS {

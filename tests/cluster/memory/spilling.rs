@@ -272,7 +272,7 @@ fn a_restart_and_an_offline_backup_need_less_memory_than_their_data() {
 
 #[test]
 #[ignore = "long"]
-fn a_full_spill_disk_refuses_writes_until_it_has_room_again() {
+fn a_full_spill_disk_refuses_writes_until_it_has_space_again() {
     let mut cluster = prepare("1gb", &["--storage", "memory", "--maxmemory-policy", "allkeys-lru"]);
     let Some(shim) = Shim::build(cluster.directory(), "shim") else { return };
     shim.load_into(&mut cluster.nodes[0]);

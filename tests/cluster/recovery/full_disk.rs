@@ -198,7 +198,7 @@ fn a_disk_that_the_log_alone_has_filled_is_cleared_of_it() {
 /// The disk holds two snapshots, but not twice as much log beside them.
 #[test]
 #[ignore = "long"]
-fn a_log_does_not_grow_with_the_data_where_the_disk_has_no_room_for_that() {
+fn a_log_does_not_grow_with_the_data_where_the_disk_has_no_space_for_that() {
     let flags = ["--groups", "1", "--log-segment-bytes", "1mb", "--log-bytes-max", "2mb", "--disk-free-min", "4mb"];
     let Some((cluster, _disks)) = start_with(1, "174m", &flags) else { return };
     let (node, value) = (&cluster.nodes[0], "x".repeat(500_000));

@@ -169,7 +169,7 @@ fn ci_libraries_are_limited_in_size_and_in_the_time_and_memory_that_loading_take
 }
 
 #[test]
-fn without_room_for_any_write_neither_a_library_is_loaded_nor_a_writing_function_started() {
+fn without_memory_for_any_write_neither_a_library_is_loaded_nor_a_writing_function_started() {
     let cluster = Cluster::start(1, &[]);
     let node = &cluster.nodes[0];
     assert_eq!(load(node, &library("f", "return redis.call('set', keys[1], 1)")), "f");

@@ -147,7 +147,7 @@ fn queries_follow_every_way_in_which_a_key_changes_and_respect_key_patterns() {
 }
 
 #[test]
-fn a_result_that_outgrows_its_first_room_is_complete() {
+fn a_result_that_outgrows_its_first_allowance_is_complete() {
     let cluster = Cluster::start(1, PLAIN);
     let (client, long) = (&mut connect(&cluster.nodes[0]), "x".repeat(400_000));
     (0..5).for_each(|key| check(client, &[(&format!("TS.CREATE {key} LABELS k v long {long}"), "OK")]));

@@ -127,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn a_message_that_begins_anew_and_old_ones_leave_room() {
+    fn a_message_that_begins_anew_and_old_ones_free_their_memory() {
         let (parts, [one, other], now) = (LongMessages::new(), [1, 2], Instant::now());
         let half = vec![0; BYTES_MAX / 2];
         for offset in [0, 0, half.len()] {

@@ -119,7 +119,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_node_that_is_short_of_room_ends_a_rest_and_gets_whole_batches() {
+    async fn a_node_that_is_short_of_memory_ends_a_rest_and_gets_whole_batches() {
         let mut rests = Rests::new();
         rests.note_rate(100_000.0, 0.1);
         rests.note_arrival(Duration::from_secs(1));

@@ -386,7 +386,7 @@ fn no_slot_moves_to_where_it_would_have_fewer_copies() {
 }
 
 #[test]
-fn batches_are_smaller_where_clients_leave_little_room() {
+fn batches_are_smaller_where_clients_leave_little_capacity() {
     let mut topology = fixture_topology(4, 0, 3);
     apply(&mut topology, &MetaOp::Drain { node: node(4), successor: None, gone: false });
     let sizes = [false, true].map(|crowded| {

@@ -133,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn reserved_room_counts_like_the_index_that_will_take_it() {
+    fn reserved_memory_counts_like_the_index_that_will_take_it() {
         let footprint = Footprint::default();
         footprint.note(sizes(100, 1000).reserving(1400));
         assert_eq!([1000, 1200].map(|bytes| footprint.used_bytes(bytes)), [2500, 3000]);

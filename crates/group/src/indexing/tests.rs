@@ -471,7 +471,7 @@ fn a_key_that_is_due_by_the_clock_alone_needs_a_stamp() {
 }
 
 #[test]
-fn a_backfill_without_room_pauses_and_goes_on_later() {
+fn a_backfill_without_free_memory_pauses_and_goes_on_later() {
     let mut replica = Replica::new();
     replica.write(["HSET h:{a} t red", "HSET h:{b} t red"]);
     [HASHES, DOCUMENTS].into_iter().for_each(|id| replica.toggle(id));
@@ -488,7 +488,7 @@ fn a_backfill_without_room_pauses_and_goes_on_later() {
 }
 
 #[test]
-fn a_backfill_tells_how_much_room_it_still_needs() {
+fn a_backfill_tells_how_much_memory_it_still_needs() {
     let mut replica = Replica::new();
     replica.write((0..4000).map(|number| format!("HSET h:{{a}}{number} t red n {number}")));
     replica.toggle(HASHES);

@@ -199,7 +199,7 @@ mod tests {
     }
 
     #[test]
-    fn room_that_another_group_awaits_is_made() {
+    fn memory_that_another_group_awaits_is_freed() {
         let mut full = node(&[(800_000, 1.0), (0, 1.0)]);
         full.groups[1].wanted_bytes = 500_000;
         assert!(full.is_pressed());

@@ -109,7 +109,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn large_chunks_wait_for_room_and_small_ones_do_not() {
+    async fn large_chunks_wait_for_space_in_the_queue_and_small_ones_do_not() {
         let (submissions, mut queued) = channel();
         let mut waiting: Vec<_> = (0..10).map(|_| Box::pin(submissions.enqueue(chunk(8 << 20)))).collect();
         let mut receivers = Vec::new();
@@ -129,7 +129,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_chunk_larger_than_all_room_has_its_turn_and_gives_the_room_back_when_abandoned() {
+    async fn a_chunk_larger_than_the_queue_has_its_turn_and_gives_the_space_back_when_abandoned() {
         let (submissions, mut queued) = channel();
         for _ in 0..2 {
             let receiver = submissions.enqueue(chunk(BYTES_MAX as usize + 1)).await;

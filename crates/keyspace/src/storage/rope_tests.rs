@@ -88,7 +88,7 @@ fn what_is_replaced_is_handed_out_not_freed() {
 }
 
 #[test]
-fn nothing_of_an_edit_is_pinned_and_room_is_bounded() {
+fn nothing_of_an_edit_is_pinned_and_spare_capacity_is_bounded() {
     let mut value = SharedValue::from(Bytes::new());
     let mut length = 0;
     while length < 3 * P {

@@ -324,7 +324,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lowered_limit_leaves_room_beside_one_large_entry() {
+    fn a_lowered_limit_leaves_space_beside_one_large_entry() {
         let queue = Queue::new();
         queue.lower_limit(10_000);
         let is_full_after = |bytes| {

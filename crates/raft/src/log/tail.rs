@@ -366,7 +366,7 @@ mod tests {
     }
 
     #[test]
-    fn of_the_newest_large_entries_as_many_stay_in_memory_as_have_room() {
+    fn of_the_newest_large_entries_as_many_stay_in_memory_as_fit() {
         let in_memory = |part: u64| {
             let mut tail = Tail::default();
             for index in 0..LARGE_KEPT as u64 + 4 {

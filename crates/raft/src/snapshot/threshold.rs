@@ -123,7 +123,7 @@ mod tests {
     }
 
     #[test]
-    fn full_logs_leave_room_for_a_snapshot_of_every_replica() {
+    fn full_logs_leave_disk_space_for_a_snapshot_of_every_replica() {
         let replicas = [800 * MB, 160 * MB, 0];
         let data_bytes: u64 = replicas.iter().sum();
         for disk_state in (1300..6000).step_by(100).map(|disk_state| disk_state * MB) {
@@ -143,7 +143,7 @@ mod tests {
     }
 
     #[test]
-    fn a_disk_without_room_for_snapshots_allows_no_longer_log() {
+    fn a_disk_without_space_for_snapshots_allows_no_longer_log() {
         let cap = |spare_bytes, log_bytes| {
             DiskPlan { spare_bytes, log_bytes, log_bytes_max: 50, data_bytes: 800 }.cap_for(800)
         };

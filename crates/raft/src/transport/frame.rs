@@ -450,7 +450,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_large_append_is_skipped_if_the_start_or_other_work_takes_its_room() {
+    async fn a_large_append_is_skipped_if_the_start_or_other_work_takes_its_memory() {
         // Of 64 MiB, 4 are never used, and every node comes to hold 8.
         for (mib, taken_mib, is_kept) in [(3, 0, true), (3, 60, false), (56, 0, false)] {
             let ledger = Arc::new(Ledger::new(64 << 20, None));

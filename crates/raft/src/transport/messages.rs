@@ -215,7 +215,7 @@ mod tests {
     }
 
     #[test]
-    fn a_queue_leaves_a_full_node_room_for_writes_and_returns_its_memory() {
+    fn a_queue_leaves_a_full_node_free_memory_for_writes_and_returns_its_memory() {
         let (ledger, mut queue) = (Arc::new(Ledger::new(256 << 20, None)), MessageQueue::default());
         ledger.note_size(ledger.balance().capacity_bytes, 0);
         let (before, record) = (ledger.balance().free_bytes, encode_record(&[&vec![0; 1 << 20]]));

@@ -278,7 +278,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn who_has_no_room_is_told_of_what_was_set_aside_if_it_is_there() {
+    fn a_node_without_disk_space_is_told_of_the_data_that_was_set_aside() {
         let directory = tempfile::tempdir().unwrap();
         let set_aside = directory.path().join("set-aside");
         assert_eq!(advice(&set_aside), "");

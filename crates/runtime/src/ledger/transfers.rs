@@ -154,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn writers_that_have_used_up_the_room_get_more_as_the_transfer_advances() {
+    fn writers_that_have_used_up_the_free_memory_get_more_as_the_transfer_advances() {
         let ledger = full();
         let mut transfer = TransferReservation::new(&ledger, 1024, ledger.balance().data_bytes);
         let _log = take_all_memory(&ledger);
@@ -165,7 +165,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_stalled_transfer_is_abandoned_only_for_lack_of_room() {
+    async fn a_stalled_transfer_is_abandoned_only_for_lack_of_memory() {
         let ledger = full();
         let step_of = |ms| ledger.unless_stalled(Patience::Step, tokio::time::sleep(Duration::from_millis(ms)));
         assert!(step_of(60_000).await.is_some());

@@ -124,7 +124,7 @@ fn a_search_sees_every_write_however_far_the_graph_lags() {
 
 #[test]
 #[ignore = "long"]
-fn a_graph_needs_room_is_rebuilt_for_another_set_and_goes_with_its_key() {
+fn a_graph_needs_free_memory_is_rebuilt_for_another_set_and_goes_with_its_key() {
     let mut replica = Replica::new(Quantization::Int8);
     let (empty_bytes, vector) = (replica.catch_up(100_000), replica.draw());
     assert_eq!(replica.search(query(&vector)), None);
