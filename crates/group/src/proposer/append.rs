@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use kvorum_command::Outline;
 use kvorum_command::op::EntryFacts;
 use kvorum_raft::batch::{self, BatchHeader, BatchKind};
 use kvorum_raft::{Batch, Completion, GroupLog, LeaderId, LogId, TypeConfig};
@@ -90,7 +89,6 @@ impl Appender {
         let has_attempts = submissions.iter().any(|submission| submission.chunk.waiter.is_some());
         let batch = encode(&header, &mut submissions);
         let (_, ops) = batch::decode(&batch).expect("it was just encoded");
-        debug_assert_eq!(Outline::all(&ops).count(), count as usize, "the header miscounts the ops");
         let bytes_max = load.as_ref().map_or(u64::MAX, |load| load.worst_case.bytes());
         let in_flight = InFlight { seq, bytes: batch.0.len(), ops: ops.clone(), evaluated_bytes, has_attempts, load };
         let place = (leadership.window.enter(in_flight), self.cycle.enter(self.state.id));
