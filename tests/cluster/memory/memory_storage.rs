@@ -340,7 +340,7 @@ fn a_lone_nodes_writes_share_entries_that_replay_to_what_their_clients_were_told
 fn the_preferred_leader_takes_its_group_back_only_after_a_refill() {
     use crate::harness::launch::failpoints_of;
     use crate::harness::membership::take_leadership;
-    use crate::harness::{LONG_WAIT, holds_within, requests};
+    use crate::harness::{LONG_WAIT, requests};
 
     let mut cluster = Cluster::prepare(3, &[&MEMORY[..], &["--groups", "1", "--log-bytes-max", "1mb"]].concat());
     for node in &mut cluster.nodes {
@@ -364,8 +364,11 @@ fn the_preferred_leader_takes_its_group_back_only_after_a_refill() {
     follower.signal("CONT");
     eventually(LONG_WAIT, || follower.log(), || halt.with_extension("reached").exists());
 
-    // Otherwise a group goes back after 12 seconds and a turn.
-    assert!(!holds_within(Duration::from_secs(16), || leads(preferred)), "{}", leader.log());
+    // Otherwise a group goes back after 12 seconds and a turn. This time must not stretch on a busy host, because the
+    // leader gives up a refill that has stood still for 20 seconds.
+    let held_until = Instant::now() + Duration::from_secs(16);
+    eventually(LONG_WAIT, || leader.log(), || leads(preferred) || Instant::now() >= held_until);
+    assert!(!leads(preferred), "{}", leader.log());
     std::fs::remove_file(&halt).unwrap();
     eventually(LONG_WAIT, || leader.log(), || leads(preferred));
     assert_eq!(follower.log().matches("dropping the keys for a snapshot").count(), 1, "{}", follower.log());
