@@ -148,7 +148,7 @@ pub async fn start_replication(config: &Config, ground: Ground) -> Result<Runnin
     let (known, storage) = (Arc::new(OnceLock::<Weak<ControlPlane>>::new()), topology.storage());
     let (slots_known, is_known) = (known.clone(), Arc::new(membership_test(known.clone(), topology.clone())));
     // Groups in memory take no notice of a full disk.
-    let disk_state = if storage == Storage::Disk { log.disk_state() } else { Arc::default() };
+    let disk_state = if storage == Storage::Disk { log.room() } else { Arc::default() };
     let (identity, timers) = ((file.record.node, file.record.key_state()), timers(config));
     let peers = transport_config(config, parameters.clone(), disk_state.clone(), identity, &topology, disk.clone());
     let (level, peers) = (peers.level.clone(), TransportConfig { workers: runtimes.clone(), ..peers });
@@ -293,7 +293,7 @@ pub(super) fn transport_config(
         hash_vector: HashSecret(topology.hash_secret()).hash(HASH_TEST_TEXT),
         level: Arc::new(AtomicU16::new(topology.level())),
         parameters,
-        disk_state,
+        room: disk_state,
         settings_fingerprint: (groups.unwrap_or(0) << 16 | replicas) ^ topology.spread().checksum(),
         election_timeout: config.election_timeout_max(),
         silent_max: PEER_SILENT_MAX,

@@ -144,6 +144,7 @@ pub struct Config {
     /// Name a master even while the cluster is a standby and refuses writes, for clients that only read.
     #[arg(long, default_value = "no", value_name = "YES|NO", action = clap::ArgAction::Set,
           value_parser = parse_yes_no, help_heading = "Sentinel")]
+    #[doc(hidden)]
     pub sentinel_standby_as_master: bool,
     /// Password of the Sentinel port, where --requirepass and ACL users do not apply.
     #[arg(long, default_value = "", value_name = "PASSWORD", hide_default_value = true, help_heading = "Sentinel")]
@@ -250,6 +251,7 @@ pub struct Config {
     /// Where the other cluster of a pair reaches this one: `HOST:PORT[,HOST:PORT...]`. After a promotion, the old
     /// source follows these addresses [default: the nodes' announced addresses].
     #[arg(long, default_value = "", value_name = "ADDRESSES", hide_default_value = true, help_heading = "Storage")]
+    #[doc(hidden)]
     pub standby_address: String,
     /// Log that each replica keeps while the cluster has a standby, as far as disk and memory allow. A standby that
     /// falls further behind is copied again.

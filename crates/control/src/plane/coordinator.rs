@@ -177,7 +177,7 @@ impl Coordinator {
         let mut interval = tokio::time::interval(HINT_INTERVAL);
         let mut late_interval = tokio::time::interval(LATE_INTERVAL);
         late_interval.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let disk_state = self.start.seed.space.disk_state();
+        let disk_state = self.start.seed.space.room();
         let mut first_replica = self.control.members.watch_first_replica();
         let mut ended = self.control.members.watch_ended();
         self.forget_removed();

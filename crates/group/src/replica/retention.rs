@@ -35,7 +35,7 @@ pub fn plan_log<'a>(groups: impl Iterator<Item = &'a Group>, space: &Space, log_
     let replicas: Vec<(&Group, u64)> = groups.map(|group| (group, group.keyspace().counters().bytes)).collect();
     let plan = DiskPlan {
         spare_bytes: space.spare_bytes(),
-        log_bytes: space.disk_state().log_bytes(),
+        log_bytes: space.room().log_bytes(),
         log_bytes_max,
         data_bytes: replicas.iter().map(|(_, data_bytes)| data_bytes).sum(),
     };

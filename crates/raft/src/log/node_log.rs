@@ -270,7 +270,7 @@ impl NodeLog {
         self.tails_in_memory.lock().len()
     }
 
-    pub fn disk_state(&self) -> Arc<DiskState> {
+    pub fn room(&self) -> Arc<DiskState> {
         self.disk_state.clone()
     }
 

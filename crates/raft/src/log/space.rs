@@ -73,7 +73,7 @@ impl Space {
         Self { disk_state, folders_free: u64::MAX.into(), refused, peers, history_seconds }
     }
 
-    pub fn disk_state(&self) -> Arc<DiskState> {
+    pub fn room(&self) -> Arc<DiskState> {
         self.disk_state.clone()
     }
 

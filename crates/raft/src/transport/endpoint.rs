@@ -72,7 +72,7 @@ pub struct TransportConfig {
     /// The live configuration, from which each handshake reads the current password.
     pub parameters: Arc<ConfigTable>,
     /// The disk space of this node's log.
-    pub disk_state: Arc<DiskState>,
+    pub room: Arc<DiskState>,
     /// A connection that receives nothing for this long, despite pings, is dropped and dialled again.
     pub silent_max: Duration,
     /// The disk that holds the snapshots.
@@ -180,7 +180,7 @@ impl Transport {
             unlimited: Arc::default(),
             hash_secret: config.hash_secret,
             parameters: config.parameters,
-            disk_state: config.disk_state,
+            disk_state: config.room,
             silent_max: config.silent_max,
             disk: config.disk,
             receiver,

@@ -14,7 +14,7 @@ async fn fill(node_log: &NodeLog, replica: &mut Replica) -> u64 {
 
 async fn fill_from(node_log: &NodeLog, replica: &mut Replica, first: u64) -> u64 {
     for index in first.. {
-        if node_log.disk_state().has_ended() {
+        if node_log.room().has_ended() {
             return index;
         }
         replica.append(vec![entry(log_id(1, index), vec![1; 300])], Fsync::Always).await.expect("queued");
@@ -48,7 +48,7 @@ async fn on_a_full_disk_votes_and_what_is_under_way_find_a_place_and_later_entri
     disk.limit_free(None);
     replica.listen_to_all().await;
     assert!(replica.durable + 1 == replica.states.len(), "written when there was space");
-    while node_log.disk_state().has_ended() {
+    while node_log.room().has_ended() {
         tokio::task::yield_now().await;
     }
     node_log.close();
@@ -102,10 +102,10 @@ async fn a_log_that_opened_on_a_full_disk_notices_space_without_another_write() 
     let place = Path::new(DIRECTORY);
     let (node_log, _) =
         NodeLog::open_on(Arc::new(disk.clone()), place, options, b"boot".to_vec(), None).expect("opens");
-    assert!(node_log.disk_state().has_ended());
+    assert!(node_log.room().has_ended());
     disk.limit_free(None);
     let deadline = Instant::now() + Duration::from_secs(20);
-    while node_log.disk_state().has_ended() {
+    while node_log.room().has_ended() {
         assert!(Instant::now() < deadline, "it stays full");
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
@@ -123,14 +123,14 @@ async fn a_disk_that_keeps_no_space_is_known_to_be_full_while_a_batch_waits() {
     let large = vec![7; 100_000];
     replica.append(vec![entry(log_id(1, 0), large)], Fsync::Always).await.expect("queued");
     let deadline = Instant::now() + Duration::from_secs(20);
-    while !(node_log.disk_state().has_ended() && node_log.disk_state().is_spent()) {
+    while !(node_log.room().has_ended() && node_log.room().is_spent()) {
         assert!(Instant::now() < deadline, "nobody is told");
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
     disk.limit_free(None);
     replica.listen_to_all().await;
     assert!(replica.durable + 1 == replica.states.len(), "written when there was space");
-    while node_log.disk_state().has_ended() {
+    while node_log.room().has_ended() {
         assert!(Instant::now() < deadline, "it stays full");
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
@@ -189,7 +189,7 @@ async fn without_a_file_descriptor_the_log_goes_on_in_its_segment_until_there_is
         replica.append(vec![entry(log_id(1, index), vec![1; 300])], Fsync::Always).await.expect("queued");
         replica.listen_to_all().await;
     }
-    assert!(node_log.failure().now_or_never().is_none() && !node_log.disk_state().has_ended());
+    assert!(node_log.failure().now_or_never().is_none() && !node_log.room().has_ended());
     assert_eq!(segments(), before);
     disk.fail_at(u64::MAX, Fault::Crowded);
     let deadline = Instant::now() + Duration::from_secs(20);

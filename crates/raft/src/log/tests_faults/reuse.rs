@@ -80,13 +80,13 @@ async fn spares_go_for_a_refused_snapshot_and_before_the_disk_is_low() {
     let mut replica = Replica::new(&node_log, KEYS[1]);
     churn(&mut replica, 0..30).await.unwrap();
     assert!(!spares(&disk, DIRECTORY).is_empty());
-    node_log.disk_state().set_tight(true);
+    node_log.room().set_tight(true);
     replica.log.flush().await.unwrap();
     assert!(spares(&disk, DIRECTORY).is_empty());
-    node_log.disk_state().set_tight(false);
+    node_log.room().set_tight(false);
     churn(&mut replica, 30..60).await.unwrap();
     assert!(!spares(&disk, DIRECTORY).is_empty());
-    node_log.disk_state().look(1000 + REUSED_BYTES, 1000);
+    node_log.room().look(1000 + REUSED_BYTES, 1000);
     replica.log.flush().await.unwrap();
     assert!(spares(&disk, DIRECTORY).is_empty());
 }

@@ -70,7 +70,7 @@ pub(super) fn config(number: u8) -> TransportConfig {
         election_timeout: Duration::from_millis(400),
         hash_secret: HashSecret([1; 4]),
         parameters: Arc::new(ConfigTable::new(&Config::default())),
-        disk_state: Arc::default(),
+        room: Arc::default(),
         silent_max: Duration::from_secs(5),
         disk: Arc::new(RealDisk),
     }
