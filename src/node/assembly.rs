@@ -15,8 +15,7 @@ use kvorum_group::{MemoryAccounts, Reads, ReplicaSeed, Timers};
 use kvorum_keyspace::HashSecret;
 use kvorum_protocol::slot::{Slot, Spread};
 use kvorum_raft::{
-    Disk, DiskState, Fsync, NodeFile, NodeLog, SnapshotTurns, Space, Transport, TransportConfig, Wire,
-    restart_vote_delay,
+    Disk, Fsync, NodeFile, NodeLog, Room, SnapshotTurns, Space, Transport, TransportConfig, Wire, restart_vote_delay,
 };
 use kvorum_runtime::collections::CollectTree;
 use kvorum_runtime::random;
@@ -278,7 +277,7 @@ pub(super) fn timers(config: &Config) -> Timers {
 pub(super) fn transport_config(
     config: &Config,
     parameters: Arc<ConfigTable>,
-    disk_state: Arc<DiskState>,
+    disk_state: Arc<Room>,
     (node, key): (NodeId, KeyState),
     topology: &Topology,
     disk: Arc<dyn Disk>,

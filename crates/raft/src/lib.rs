@@ -44,7 +44,7 @@ pub use election::LeaderSighting;
 pub use lease::{Acks, DISK_WAIT_MAX, LeaseCell, LeaseGuard, Progress, Walls, lease_of, restart_vote_delay};
 pub use level::{check_level, known_level, newer_format, version_in_magic};
 pub use log::{
-    Disk, DiskState, Fsync, GroupLog, History, LogError, LogOptions, NodeLog, RealDisk, Recovered, Space, Suspect,
+    Disk, Fsync, GroupLog, History, LogError, LogOptions, NodeLog, RealDisk, Recovered, Room, Space, Suspect,
     WRITTEN_AGAIN_MAX, WriteTrace, retire_replica, watch_space,
 };
 #[cfg(debug_assertions)]

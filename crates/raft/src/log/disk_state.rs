@@ -4,9 +4,10 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use tokio::sync::Notify;
 
-/// Whether the log could reserve more space at its last attempt, and how much free space the disk has.
+/// The state of the disk: whether the log could reserve more space at its last attempt, and how much space is free. The
+/// name is part of released signatures.
 #[derive(Debug)]
-pub struct DiskState {
+pub struct Room {
     ended: AtomicBool,
     spent: AtomicBool,
     low: AtomicBool,
@@ -23,7 +24,7 @@ pub struct DiskState {
     lowered: Notify,
 }
 
-impl Default for DiskState {
+impl Default for Room {
     fn default() -> Self {
         Self {
             ended: false.into(),
@@ -39,7 +40,7 @@ impl Default for DiskState {
     }
 }
 
-impl DiskState {
+impl Room {
     #[cfg(test)]
     pub(crate) fn spent() -> Self {
         Self { ended: true.into(), spent: true.into(), ..Self::default() }
@@ -150,7 +151,7 @@ mod tests {
 
     #[test]
     fn what_the_log_takes_between_two_looks_counts_at_once() {
-        let disk_state = DiskState::default();
+        let disk_state = Room::default();
         disk_state.take(1 << 40);
         assert!(!disk_state.is_low(), "nobody has looked yet");
         disk_state.look(1000, 100);

@@ -75,7 +75,7 @@ pub use apply_marks::{ReplicaMarks, Suspect};
 pub use committed::Committed;
 pub(crate) use disk::DiskFile;
 pub use disk::{Disk, RealDisk};
-pub use disk_state::DiskState;
+pub use disk_state::Room;
 pub use durable_lsn::read as read_durable_lsn;
 pub use error::LogError;
 pub use format::{LogKey, Record, entries_of};

@@ -18,7 +18,7 @@ use tokio::sync::watch;
 use crate::disk::{create_directory, private_file, sync_directory};
 use crate::log::apply_marks::ApplyMarks;
 use crate::log::disk::{Disk, RealDisk};
-use crate::log::disk_state::DiskState;
+use crate::log::disk_state::Room;
 use crate::log::error::LogError;
 use crate::log::format::{LogKey, Record, StartMark};
 use crate::log::marks::{Mark, Marks, OldContents};
@@ -104,7 +104,7 @@ pub struct NodeLog {
     /// The logs that exist only in memory. The writer never sees them.
     tails_in_memory: Arc<Mutex<Tails>>,
     old_contents: OldContents,
-    disk_state: Arc<DiskState>,
+    disk_state: Arc<Room>,
     segment_bytes: u64,
     queue: Arc<Queue>,
     failed: watch::Receiver<Option<Arc<LogError>>>,
@@ -270,7 +270,7 @@ impl NodeLog {
         self.tails_in_memory.lock().len()
     }
 
-    pub fn room(&self) -> Arc<DiskState> {
+    pub fn room(&self) -> Arc<Room> {
         self.disk_state.clone()
     }
 

@@ -1,7 +1,7 @@
 //! The log's files: writing batches, syncing, beginning a new segment, deleting old ones.
 //!
 //! § A disk may be full for hours, and votes, memberships and in-flight entries must still be written. So space is
-//! preallocated before it is needed, with a reserve on top. When preallocation fails, [`DiskState`] reports it, and
+//! preallocated before it is needed, with a reserve on top. When preallocation fails, [`Room`] reports it, and
 //! this node stops accepting writes from clients and entries from leaders. Whatever must still be written goes into the
 //! reserve, and the current segment grows beyond its normal size.
 
@@ -22,7 +22,7 @@ use crate::disk::is_crowded;
 use crate::log::background_sync::{BackgroundSync, Synced};
 use crate::log::direct::BLOCK_BYTES;
 use crate::log::disk::{Disk, DiskFile};
-use crate::log::disk_state::DiskState;
+use crate::log::disk_state::Room;
 use crate::log::durable_lsn::DurableLsn;
 use crate::log::error::LogError;
 use crate::log::failed_sync;
@@ -97,7 +97,7 @@ pub struct Segments {
     dirty_since: Option<Boottime>,
     /// In `Fsync::EverySec` only.
     background: Option<BackgroundSync>,
-    disk_state: Arc<DiskState>,
+    disk_state: Arc<Room>,
     /// When the last attempt to get space or a new segment failed. `None` once an attempt succeeds again.
     refused: Option<Boottime>,
     /// A new segment that could not be started for lack of space, and whose file is not yet removed.
@@ -147,7 +147,7 @@ impl Segments {
         self.old_contents.clone()
     }
 
-    pub fn disk_state(&self) -> Arc<DiskState> {
+    pub fn disk_state(&self) -> Arc<Room> {
         self.disk_state.clone()
     }
 
@@ -228,7 +228,7 @@ impl Segments {
         Ok(granted)
     }
 
-    /// § If a write fails for lack of space, `DiskState` must report it, even if the space was preallocated. NFS does
+    /// § If a write fails for lack of space, `Room` must report it, even if the space was preallocated. NFS does
     /// not really reserve space, and btrfs needs extra space to write into a reserved range.
     fn note_unwritten(&mut self, error: LogError) -> LogError {
         if matches!(error, LogError::Full { .. }) {

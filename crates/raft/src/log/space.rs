@@ -28,7 +28,7 @@ use tokio::time::Instant;
 use crate::batch::CHUNK_BYTES_MAX;
 use crate::blocking::blocking;
 use crate::disk::{GROUPS_DIRECTORY, LOG_DIRECTORY};
-use crate::log::{Disk, DiskState, RealDisk};
+use crate::log::{Disk, RealDisk, Room};
 use crate::types::StoredMembership;
 
 /// Requests below this size are not checked against the free space, because the log's reserve covers them.
@@ -42,7 +42,7 @@ const REFUSAL_HOLDS: Duration = Duration::from_secs(300);
 
 #[derive(Debug)]
 pub struct Space {
-    disk_state: Arc<DiskState>,
+    disk_state: Arc<Room>,
     /// Free bytes in the log's folder or the snapshots', whichever has fewer. Each may be a file system of its own.
     folders_free: AtomicU64,
     /// Snapshots that did not fit.
@@ -68,12 +68,12 @@ impl Refused {
 }
 
 impl Space {
-    pub fn new(disk_state: Arc<DiskState>) -> Self {
+    pub fn new(disk_state: Arc<Room>) -> Self {
         let (refused, peers, history_seconds) = Default::default();
         Self { disk_state, folders_free: u64::MAX.into(), refused, peers, history_seconds }
     }
 
-    pub fn room(&self) -> Arc<DiskState> {
+    pub fn room(&self) -> Arc<Room> {
         self.disk_state.clone()
     }
 
@@ -209,7 +209,7 @@ impl Space {
         membership.get_joint_config().iter().map(of_set).max().unwrap_or_default()
     }
 
-    /// See [`DiskState::look`].
+    /// See [`Room::look`].
     fn take_note(&self, free: u64, least: u64) {
         self.disk_state.look(free, least);
         let now = Instant::now();

@@ -8,7 +8,7 @@
 //! * § A spare is written only after its renaming is durable, and gets a segment's name only after its new first batch
 //!   is. So recovery never finds an old header under a new name, or a new header under an old name.
 //! * § A file that a reader still has open, or that has a second link, is not written over.
-//! * § Spares are given up long before the disk is low (`DiskState::reusable_bytes`).
+//! * § Spares are given up long before the disk is low (`Room::reusable_bytes`).
 
 use std::collections::VecDeque;
 use std::path::{Path, PathBuf};

@@ -126,16 +126,16 @@ mod tests {
     fn full_logs_leave_disk_space_for_a_snapshot_of_every_replica() {
         let replicas = [800 * MB, 160 * MB, 0];
         let data_bytes: u64 = replicas.iter().sum();
-        for disk_state in (1300..6000).step_by(100).map(|disk_state| disk_state * MB) {
+        for disk_bytes in (1300..6000).step_by(100).map(|disk_bytes| disk_bytes * MB) {
             let caps_at = |log_bytes| {
                 let plan =
-                    DiskPlan { spare_bytes: disk_state - log_bytes, log_bytes, log_bytes_max: 10 * MB, data_bytes };
+                    DiskPlan { spare_bytes: disk_bytes - log_bytes, log_bytes, log_bytes_max: 10 * MB, data_bytes };
                 replicas.map(|bytes| plan.cap_for(bytes))
             };
             let caps = caps_at(0);
             assert!(
-                2 * caps.iter().sum::<u64>() + data_bytes + data_bytes / 4 + 20 * MB <= disk_state,
-                "{disk_state}: {caps:?}"
+                2 * caps.iter().sum::<u64>() + data_bytes + data_bytes / 4 + 20 * MB <= disk_bytes,
+                "{disk_bytes}: {caps:?}"
             );
             assert!(caps[1] > 0 && caps[0] / caps[1] == 5, "in proportion to the data: {caps:?}");
             assert_eq!(caps_at(100 * MB), caps, "a growing log does not lower its own cap");

@@ -41,7 +41,7 @@ use super::wire::Wire;
 use crate::batch::level_of;
 use crate::lease::{Acks, Progress};
 use crate::level::known_level;
-use crate::log::{Disk, DiskState};
+use crate::log::{Disk, Room};
 use crate::snapshot::SnapshotFile;
 use crate::types::{Entry, TypeConfig};
 
@@ -72,7 +72,7 @@ pub struct TransportConfig {
     /// The live configuration, from which each handshake reads the current password.
     pub parameters: Arc<ConfigTable>,
     /// The disk space of this node's log.
-    pub room: Arc<DiskState>,
+    pub room: Arc<Room>,
     /// A connection that receives nothing for this long, despite pings, is dropped and dialled again.
     pub silent_max: Duration,
     /// The disk that holds the snapshots.
@@ -125,7 +125,7 @@ pub struct Shared {
     unlimited: Arc<Ledger>,
     hash_secret: HashSecret,
     parameters: Arc<ConfigTable>,
-    pub(super) disk_state: Arc<DiskState>,
+    pub(super) disk_state: Arc<Room>,
     pub(super) silent_max: Duration,
     pub(super) disk: Arc<dyn Disk>,
     pub(super) receiver: Arc<dyn Receiver>,

@@ -9,7 +9,7 @@ use tokio::sync::{Semaphore, mpsc, watch};
 
 use super::fakes::{FakeReplica, GROUP, REPLICA, append, client, option, vote};
 use super::nodes::*;
-use crate::log::DiskState;
+use crate::log::Room;
 use crate::transport::ReplicaPlace;
 use crate::transport::codec::AppendRequest;
 use crate::types::{LogId, Member, Vote};
@@ -168,7 +168,7 @@ async fn a_read_of_the_log_is_completed_although_the_follower_is_stuck() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_without_space_takes_no_ops_but_heartbeats_votes_and_what_elects_a_leader() {
-    let nodes = [config(1), TransportConfig { room: Arc::new(DiskState::spent()), ..config(2) }]
+    let nodes = [config(1), TransportConfig { room: Arc::new(Room::spent()), ..config(2) }]
         .map(|config| start_with(config, Seen::default()));
     introduce(&nodes[0], &nodes[1]);
     introduce(&nodes[1], &nodes[0]);
