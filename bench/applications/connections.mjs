@@ -1,8 +1,8 @@
-// Connections with the ioredis that tests/applications pins and installs.
+// Connections with ioredis, and `require` for the libraries that tests/applications pins and installs.
 
 import { createRequire } from 'node:module';
 
-const require = createRequire(new URL('../../tests/applications/', import.meta.url));
+export const require = createRequire(new URL('../../tests/applications/', import.meta.url));
 const Redis = require('ioredis');
 
 /** Makes the 'error' events of a library's object end the process, even those that the library would recover from. */
