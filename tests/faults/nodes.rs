@@ -64,7 +64,8 @@ impl Nodes {
             (ClientKind::Cluster, Groups::Several) => &[],
             (ClientKind::Cluster, Groups::One) => &["--groups", "1"],
             (ClientKind::Plain, Groups::Several) => &["--cluster-enabled", "no", "--groups", "3"],
-            (ClientKind::Plain, Groups::One) => &["--cluster-enabled", "no"],
+            // With four workers, connections move between them whenever their node becomes the leader.
+            (ClientKind::Plain, Groups::One) => &["--cluster-enabled", "no", "--threads", "4"],
         };
         Self { clients: layout.clients, ..Self::kvorum_in(FOUNDERS, flags) }
     }

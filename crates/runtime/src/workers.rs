@@ -1,7 +1,8 @@
 //! The threads that serve clients and groups: one current-thread runtime each.
 //!
 //! Current-thread runtimes took about half the CPU per entry of one multi-thread runtime (better batches, no work
-//! stealing between the tasks of one group). A group's tasks live on one of them, connections are spread over all.
+//! stealing between the tasks of one group). A group's tasks live on one of them, and connections are spread over
+//! them by `server/connection/placement.rs`.
 
 use std::cell::Cell;
 use std::io;

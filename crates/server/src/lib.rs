@@ -28,7 +28,7 @@
 //! | task in | one per | wakes on | does |
 //! |---|---|---|---|
 //! | `connection/listener` | listener | sockets, 100 ms | starts connections, and closes the largest stalled clients |
-//! | `connection/serving` | client | its socket | runs pipelines |
+//! | `connection/lifetime` | client | its socket | runs pipelines, on another worker after a move |
 //! | `remote/accept` | node | peers' channels | starts and ends remote sessions |
 //! | `remote/session` | client of another node | its channel | answers calls |
 //! | `sentinel/listener` | Sentinel port | sockets | starts Sentinel connections |

@@ -11,3 +11,4 @@ mod scan_cursors;
 mod transcripts;
 mod unix_socket;
 mod valkey_commands;
+mod workers;

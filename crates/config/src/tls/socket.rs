@@ -4,6 +4,7 @@
 //! neither, so this file moves the bytes between rustls and the socket once the handshake is over.
 
 use std::io::{self, BufRead, ErrorKind, IoSlice, Read, Write};
+use std::os::fd::AsFd;
 use std::task::{Context, Poll, ready};
 
 use parking_lot::Mutex;
@@ -41,6 +42,16 @@ impl TlsSocket {
         let TlsStream::Server(stream) = *stream else { return None };
         let (socket, session) = stream.into_inner();
         Some(Self { socket, state: Mutex::new(State { session, unreported_bytes: 0 }) })
+    }
+
+    /// Makes the current runtime watch the socket, in place of the runtime that did so far.
+    #[doc(hidden)]
+    pub fn move_here(mut self) -> io::Result<Self> {
+        // A copy of the descriptor stands in meanwhile. If there is none to spare, the former runtime keeps watching.
+        let Ok(copy) = self.socket.as_fd().try_clone_to_owned() else { return Ok(self) };
+        let own = std::mem::replace(&mut self.socket, TcpStream::from_std(copy.into())?);
+        self.socket = TcpStream::from_std(own.into_std()?)?;
+        Ok(self)
     }
 
     pub fn socket(&self) -> &TcpStream {

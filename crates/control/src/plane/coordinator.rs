@@ -408,7 +408,7 @@ impl Coordinator {
         }
         for (group, replica, info) in new {
             let founding = Founding { initializer: info.initializer, members: info.founding.clone() };
-            let runtime = self.start.runtimes[group.0 as usize % self.start.runtimes.len()].clone();
+            let runtime = self.start.runtimes[worker_of(group, self.start.runtimes.len())].clone();
             let (mut seed, started) = (self.start.seed.clone(), self.started.0.clone());
             // § A leader's lease may rest on answers given until the replica stopped, so the vote delay counts from
             // then.
@@ -452,4 +452,9 @@ impl Coordinator {
         let groups = self.replicas.iter().map(|(group, (_, replica))| (*group, replica.group.clone())).collect();
         self.control.replicas.set_running(groups);
     }
+}
+
+/// The number of the worker that runs a data group's replica.
+pub fn worker_of(group: GroupId, worker_count: usize) -> usize {
+    group.0 as usize % worker_count
 }

@@ -72,7 +72,7 @@ mod supply;
 mod trailers;
 
 pub use answers::answer_questions;
-pub use coordinator::{Coordinator, Start};
+pub use coordinator::{Coordinator, Start, worker_of};
 pub use failure::Failure;
 pub use gauges::sample_metrics;
 pub use long_messages::PART_BYTES;

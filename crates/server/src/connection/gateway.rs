@@ -14,7 +14,7 @@ use tokio::net::UnixStream;
 use tokio::runtime::Handle;
 use tokio::task::JoinSet;
 
-use crate::connection::serving;
+use crate::connection::lifetime::{self, Registered};
 use crate::session::Accepted;
 use crate::shared::Shared;
 
@@ -55,9 +55,9 @@ impl GatewayConnection {
         client.switches.never_redirected.store(true, Ordering::Relaxed);
         // The guard is created outside the task, so that the client is unregistered even if its task is aborted before
         // it has started.
-        let registered = serving::Registered { client, shared };
+        let registered = Registered { client, shared };
         let mut task = JoinSet::new();
-        task.start_on(serving::serve_registered(Accepted::Unix(served), registered, password_needed), runtime);
+        task.start_on(lifetime::serve(Accepted::Unix(served), registered, password_needed, None), runtime);
         Ok(Self { socket, task })
     }
 }

@@ -1,10 +1,9 @@
-//! Accepts clients: one loop per bound address, one task per client, spread over the runtimes in turn.
+//! Accepts clients: one loop per bound address, one task per client, on the worker that `placement` chooses.
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::os::fd::{AsFd, AsRawFd};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use kvorum_command::WireError;
@@ -23,7 +22,9 @@ use tokio::task::JoinSet;
 
 use crate::clients::{Eviction, Signal};
 use crate::commands::{PROTECTED_MODE_TEXT, QUESTIONERS_MAX, node_questions};
-use crate::connection::{handshake, serving};
+use crate::connection::handshake;
+use crate::connection::lifetime::{self, Registered};
+use crate::connection::placement::Placement;
 use crate::session::Accepted;
 use crate::shared::Shared;
 
@@ -79,8 +80,7 @@ impl Listener {
     /// `drain_max`. All connections are closed when this returns.
     pub async fn run(self, mut stop: watch::Receiver<bool>, drain_max: Duration) -> io::Result<()> {
         let connections = Arc::new(AcceptedBy {
-            next_runtime: AtomicUsize::new(0),
-            runtimes: self.runtimes,
+            placement: Arc::new(Placement::new(self.runtimes)),
             questioners: Arc::new(Semaphore::new(QUESTIONERS_MAX)),
             refusals: Arc::new(Semaphore::new(handshake::REFUSAL_COUNT_MAX)),
         });
@@ -100,17 +100,19 @@ impl Listener {
         let (mut eviction, mut next_review) = (Eviction::default(), Duration::ZERO);
         loop {
             tokio::select! {
-                () = stopped(&mut stop) => break,
-                () = tokio::time::sleep(next_review) => next_review = eviction.review(&self.shared.clients, &self.shared.stats),
-                _ = sweep.tick() => {
-                    sweep.reset_after(until_tick(SWEEP_INTERVAL));
-                    let timeout_s = self.shared.parameters.tunables().timeout_s;
-                    self.shared.clients.sweep(u64::from(timeout_s) * 1000);
-                    self.shared.sample_rates();
-                    self.shared.hot_keys.end_due();
-                    self.shared.searches.expire_cursors();
-                }
-            }
+                           () = stopped(&mut stop) => break,
+                           () = tokio::time::sleep(next_review) => next_review = eviction.review(&self.shared.clients, &self.shared.stats),
+                           _ = sweep.tick() => {
+                               sweep.reset_after(until_tick(SWEEP_INTERVAL));
+                               let timeout_s = self.shared.parameters.tunables().timeout_s;
+                               self.shared.clients.sweep(u64::from(timeout_s) * 1000);
+                               let groups = self.shared.local.control.replicas.groups();
+            connections.placement.review(groups.iter().filter(|group| group.leads()).map(|group| group.id()));
+                               self.shared.sample_rates();
+                               self.shared.hot_keys.end_due();
+                               self.shared.searches.expire_cursors();
+                           }
+                       }
         }
         // The loops hand back their connections' tasks once they have stopped accepting.
         while let Some(accepted) = loops.join_next().await {
@@ -193,8 +195,7 @@ impl Arrival {
 /// The state that the accept loops share: the runtime for the next connection, and the limits on connections that are
 /// not admitted as clients.
 struct AcceptedBy {
-    next_runtime: AtomicUsize,
-    runtimes: Vec<Handle>,
+    placement: Arc<Placement>,
     /// Permits for connections that protected mode admits only as possible nodes; see
     /// `server/commands/cluster/node_questions.rs`.
     questioners: Arc<Semaphore>,
@@ -248,13 +249,13 @@ impl AcceptedBy {
         stop: &watch::Receiver<bool>,
         tasks: &mut JoinSet<()>,
     ) {
-        let next = self.next_runtime.fetch_add(1, Ordering::Relaxed);
-        let runtime = &self.runtimes[next % self.runtimes.len()];
+        let runtime = self.placement.next_runtime();
         let admission = if has_capacity { self.admit(&stream, addr, shared) } else { reject(shared) };
         match (admission, stream) {
             (Admission::Client(client), stream) => {
                 let password_needed = shared.has_password() && !has_logged_in;
-                tasks.start_on(serving::serve(stream, client, shared.clone(), password_needed), runtime);
+                let (registered, placement) = (Registered { client, shared: shared.clone() }, self.placement.clone());
+                tasks.start_on(lifetime::serve(stream, registered, password_needed, Some(placement)), runtime);
             }
             (Admission::PerhapsNode(place), Accepted::Tcp(stream)) => {
                 tasks.start_on(node_questions::serve(stream, shared.clone(), stop.clone(), place), runtime);
@@ -299,7 +300,7 @@ pub async fn serve_again(stream: std::net::TcpStream, shared: Arc<Shared>) {
     if let Admission::Client(client) = admit_client(&stream, addr, &shared) {
         // The cluster that this node has joined may have closed the default user.
         let password_needed = !shared.users.is_default_open();
-        serving::serve(stream, client, shared, password_needed).await;
+        lifetime::serve(stream, Registered { client, shared }, password_needed, None).await;
     }
 }
 

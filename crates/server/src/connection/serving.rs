@@ -26,11 +26,12 @@ use tokio::sync::broadcast::{self, error::RecvError};
 
 use crate::clients::{Activity, Buffer, Client, LARGE_REQUEST_BYTES_MIN, RequestReservation, Signal};
 use crate::connection::input::Input;
+use crate::connection::placement::Placement;
 use crate::connection::read_buffer::{READ_BYTES_MIN, fill, fill_word, next_read_bytes, reserve_expected};
-use crate::connection::{handshake, size_limits};
+use crate::connection::size_limits;
 use crate::execute::{Pipeline, RequestBatch};
-use crate::session::{Accepted, Flow, Output, ReplyMode, Session};
-use crate::shared::{Meeting, Shared};
+use crate::session::{Flow, Output, ReplyMode, Session, Stream};
+use crate::shared::Shared;
 use crate::stats::Verdict;
 
 /// The most requests in one pipeline. Further requests that have arrived form the next pipeline.
@@ -58,74 +59,62 @@ const LAST_LOOKS: usize = 20;
 /// How long a connection that is being closed may take to read its last replies.
 const FAREWELL_WAIT_MAX: Duration = Duration::from_secs(5);
 
-/// Serves one client until either side ends it.
-pub async fn serve(accepted: Accepted, client: Arc<Client>, shared: Arc<Shared>, password_needed: bool) {
-    task::movable(Box::pin(serve_registered(accepted, Registered { client, shared }, password_needed))).await;
+/// The state of a connection that outlasts its stay on one worker.
+pub(super) struct Conversation {
+    pub session: Session,
+    /// The bytes that were read and are not answered yet.
+    pub buffer: BytesMut,
+    pub reader: RequestReader,
 }
 
-pub(super) async fn serve_registered(accepted: Accepted, registered: Registered, password_needed: bool) {
-    let (client, shared) = (registered.client.clone(), registered.shared.clone());
-    let Some(mut stream) = handshake::open(accepted, &client, shared.local.tls()).await else { return };
+/// Why a connection is no longer served on this worker.
+pub(super) enum Ending {
+    /// `is_kept`: the socket is kept, so that the client's CLUSTER MEET is answered after the restart.
+    Closes {
+        is_kept: bool,
+    },
+    Moves,
+}
+
+/// Serves a client on this worker, until either side ends the connection or `placement` wants it elsewhere.
+pub(super) async fn serve(
+    Conversation { session, buffer, reader }: &mut Conversation,
+    stream: &mut Stream,
+    client: &Client,
+    shared: &Arc<Shared>,
+    placement: Option<&Placement>,
+) -> Ending {
     let may_be_kept = stream.is_tcp() && !shared.config.exit_with_parent;
     let (read_half, write_half) = stream.split();
-    let output = Output::new(write_half, &shared.output_bytes, &registered.client);
-    let session = Session::new(client, password_needed);
+    let mut output = Output::new(write_half, &shared.output_bytes, client);
+    output.reply.set_protocol(session.protocol);
     let mut connection = Connection {
-        shared: &shared,
+        shared,
         session,
-        input: Input::new(read_half, &registered.client.account),
+        input: Input::new(read_half, &client.account),
         output,
-        buffer: BytesMut::new(),
+        buffer: std::mem::take(buffer),
         read_bytes: READ_BYTES_MIN,
         brought: 0,
-        reservation: RequestReservation::new(&shared.large_requests, &registered.client.account),
+        reservation: RequestReservation::new(&shared.large_requests, &client.account),
         lacks_memory: false,
         unread_unauthenticated: 0,
-        reader: RequestReader::new(ReadLimits::default()),
+        reader,
         requests: Requests::default(),
         batch: RequestBatch::default(),
         may_be_kept,
-        is_kept: false,
+        ending: Ending::Closes { is_kept: false },
         quiet_at: None,
     };
     // An I/O error is ignored: the connection is broken, so the client cannot be told.
-    let _ = connection.run().await;
-    if connection.session.holds_many_names() {
-        task::move_to(Place::Aside).await;
-    }
-    let (meets, is_kept) = (connection.session.meets.take(), connection.is_kept);
-    drop(connection);
-    if let Some(address) = meets {
-        let asker = stream.into_tcp().filter(|_| is_kept);
-        shared.meeting.send_replace(Some(Meeting { address, asker }));
-    }
-}
-
-/// Keeps a client in the registry for as long as its task lives, however that ends.
-pub(super) struct Registered {
-    pub client: Arc<Client>,
-    pub shared: Arc<Shared>,
-}
-
-impl Drop for Registered {
-    fn drop(&mut self) {
-        self.shared.clients.remove(self.client.id);
-        self.shared.pubsub.forget(&self.client);
-        self.shared.monitors.remove(&self.client);
-        self.shared.tracker.stop(&self.client);
-        self.client.account.release_all();
-        if self.client.mailbox.has_overflowed() {
-            tracing::info!(client = %self.client.addr, "closed a client that passed client-output-buffer-limit");
-            self.shared.stats.mailbox_overflows.fetch_add(1, Ordering::Relaxed);
-            self.shared.pubsub.metrics.mailbox_overflows.increment(1);
-        }
-        self.shared.stats.node.connections.decrement(1.0);
-    }
+    let _ = connection.run(placement).await;
+    *buffer = connection.buffer;
+    connection.ending
 }
 
 struct Connection<'a> {
     shared: &'a Arc<Shared>,
-    session: Session,
+    session: &'a mut Session,
     input: Input<'a>,
     output: Output<'a>,
     buffer: BytesMut,
@@ -140,13 +129,12 @@ struct Connection<'a> {
     /// How many of the waiting reply bytes were made while the client was not authenticated. Replies from before a
     /// RESET do not count.
     unread_unauthenticated: usize,
-    reader: RequestReader,
+    reader: &'a mut RequestReader,
     requests: Requests,
     batch: RequestBatch,
     /// Whether the socket can be kept across a restart of the node, as the new process's standard input.
     may_be_kept: bool,
-    /// Whether the socket is kept, so that the client's CLUSTER MEET is answered after the restart.
-    is_kept: bool,
+    ending: Ending,
     /// While the node stops: when the client will have been silent for [`QUIET`]. Messages do not postpone this time.
     quiet_at: Option<tokio::time::Instant>,
 }
@@ -162,7 +150,7 @@ enum Event {
 }
 
 impl Connection<'_> {
-    async fn run(&mut self) -> io::Result<()> {
+    async fn run(&mut self, placement: Option<&Placement>) -> io::Result<()> {
         loop {
             if !self.session.client.mailbox.is_empty() {
                 self.send_pushes().await?;
@@ -188,6 +176,10 @@ impl Connection<'_> {
                     None if self.input.has_unread() => continue,
                     None => return self.farewell().await,
                 },
+                Signal::None if placement.is_some_and(Placement::avoids_this_worker) && self.is_at_rest() => {
+                    self.ending = Ending::Moves;
+                    return Ok(());
+                }
                 Signal::None | Signal::Trim => self.wait().await,
             };
             match event {
@@ -223,6 +215,15 @@ impl Connection<'_> {
         }
     }
 
+    /// § Whether a [`Conversation`] holds all of the connection's state. A move would lose anything else.
+    fn is_at_rest(&self) -> bool {
+        self.output.reply.is_empty()
+            && self.output.waiting_bytes() == 0
+            && !self.input.is_ahead()
+            && !self.reservation.is_held()
+            && !self.lacks_memory
+    }
+
     async fn send_pushes(&mut self) -> io::Result<()> {
         self.output.take_some_pushes(&self.session.client);
         let had_backlog = self.output.waiting_bytes() > 0;
@@ -255,9 +256,9 @@ impl Connection<'_> {
         let need = (needs_reservation && !self.reservation.covers(bytes)).then(|| {
             // This may be the connection's first request.
             self.session.refresh_permissions(&self.shared.users);
-            size_limits::need_of(self.reader.awaited_word(&self.buffer), announced, &self.session, &self.shared.local)
+            size_limits::need_of(self.reader.awaited_word(&self.buffer), announced, self.session, &self.shared.local)
         });
-        let Session { client, notifications, .. } = &mut self.session;
+        let Session { client, notifications, .. } = &mut *self.session;
         let read = async {
             if client.account.bytes_in(Buffer::Requests) > 0 {
                 let _served = client.account.enter(Activity::Served);
@@ -353,7 +354,8 @@ impl Connection<'_> {
                 // § After the restart the connection belongs to the default user, so no other user's connection is
                 // kept.
                 let is_default = self.session.client.user() == DEFAULT_USER;
-                self.is_kept = is_plain && is_default && self.may_be_kept && self.output.withhold(b"+OK\r\n");
+                let is_kept = is_plain && is_default && self.may_be_kept && self.output.withhold(b"+OK\r\n");
+                self.ending = Ending::Closes { is_kept };
                 return Ok(Flow::Close);
             }
             let discards = last && self.refuse_oversized();
@@ -474,7 +476,7 @@ impl Connection<'_> {
         }
         let pipeline = Pipeline {
             shared: self.shared,
-            session: &mut self.session,
+            session: self.session,
             output: &mut self.output,
             requests: &self.requests,
             bytes: &self.buffer,

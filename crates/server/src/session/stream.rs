@@ -66,6 +66,15 @@ impl Stream {
         }
     }
 
+    /// Makes the current runtime watch the socket, in place of the runtime that did so far.
+    pub fn move_here(self) -> io::Result<Self> {
+        Ok(match self {
+            Self::Tcp(stream) => Self::Tcp(TcpStream::from_std(stream.into_std()?)?),
+            Self::Unix(stream) => Self::Unix(UnixStream::from_std(stream.into_std()?)?),
+            Self::Tls(tls) => Self::Tls(Box::new(tls.move_here()?)),
+        })
+    }
+
     /// True for TCP without TLS.
     pub fn is_tcp(&self) -> bool {
         matches!(self, Self::Tcp(_))
