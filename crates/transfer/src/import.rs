@@ -71,25 +71,24 @@ pub fn import(flags: &ImportFlags, access: &Access) -> Result<String, String> {
         return Ok(text);
     }
     let library_count = load_libraries(&findings, flags.existing(), &mut target).map_err(untouched)?;
+    let flag = if flags.replace { "--replace" } else { "--keep-existing" };
+    let advice = format!("Remove the cause, then run it again with {flag}.");
     let mut tally = Tally::default();
     for dump in &dumps {
-        load_keys(dump, &findings, flags.existing(), &mut target, &mut tally).map_err(|error| {
-            let (done, flag) = (keys(tally.written), if flags.replace { "--replace" } else { "--keep-existing" });
-            format!("{error}\nThe import stopped after {done}. Remove the cause, then run it again with {flag}.")
-        })?;
+        load_keys(dump, &findings, flags.existing(), &mut target, &mut tally)
+            .map_err(|error| format!("{error}\nThe import stopped after {}. {advice}", keys(tally.written)))?;
     }
     let mut text = report("Imported", &tally, library_count, &findings);
     if tally.kept > 0 && flags.existing() == Existing::Refuse {
         text += "The kept keys came twice, or were written during the import. Each has its first value.\n";
     }
-    text += &findings.indexes.create(flags.existing(), &mut target).map_err(|error| {
-        format!("{error}\n{text}Some search indexes may be missing. Run the import again with --keep-existing.")
-    })?;
+    text += &findings
+        .indexes
+        .create(flags.existing(), &mut target)
+        .map_err(|error| format!("{error}\n{text}The import may have left out some search indexes. {advice}"))?;
     if let Some(settings) = settings {
-        restore_settings(&settings, access, &mut target).map_err(|error| {
-            let advice = "Remove the cause, then run the import again with --keep-existing.";
-            format!("{error}\n{text}Some users or settings may be missing. {advice}")
-        })?;
+        restore_settings(&settings, access, &mut target)
+            .map_err(|error| format!("{error}\n{text}The import may have left out some users or settings. {advice}"))?;
         text += &report_settings("Restored", &settings);
     }
     Ok(text)
