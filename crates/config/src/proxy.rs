@@ -117,7 +117,7 @@ pub fn proxy_help(flag: Arg) -> Arg {
         "bind" => "IP addresses to listen on; * means every IPv4 address, and a leading - makes an address optional",
         "port" => "Port for clients. With 0 and --unixsocket, the proxy listens on that socket alone",
         "sentinel-port" => "Port at which Sentinel clients are told the address of this proxy; 0 turns it off",
-        "requirepass" => "The servers' password. The proxy joins with it, and asks its own clients for it",
+        "requirepass" => "The servers' password. The proxy joins with it. Its clients log in with it, or as ACL users",
         "park-ms-max" => {
             "How long a request waits for a leader before it gets CLUSTERDOWN; 0 means four times the servers' --election-timeout-max-ms"
         }
