@@ -100,19 +100,19 @@ impl Listener {
         let (mut eviction, mut next_review) = (Eviction::default(), Duration::ZERO);
         loop {
             tokio::select! {
-                           () = stopped(&mut stop) => break,
-                           () = tokio::time::sleep(next_review) => next_review = eviction.review(&self.shared.clients, &self.shared.stats),
-                           _ = sweep.tick() => {
-                               sweep.reset_after(until_tick(SWEEP_INTERVAL));
-                               let timeout_s = self.shared.parameters.tunables().timeout_s;
-                               self.shared.clients.sweep(u64::from(timeout_s) * 1000);
-                               let groups = self.shared.local.control.replicas.groups();
-            connections.placement.review(groups.iter().filter(|group| group.leads()).map(|group| group.id()));
-                               self.shared.sample_rates();
-                               self.shared.hot_keys.end_due();
-                               self.shared.searches.expire_cursors();
-                           }
-                       }
+                () = stopped(&mut stop) => break,
+                () = tokio::time::sleep(next_review) => next_review = eviction.review(&self.shared.clients, &self.shared.stats),
+                _ = sweep.tick() => {
+                    sweep.reset_after(until_tick(SWEEP_INTERVAL));
+                    let timeout_s = self.shared.parameters.tunables().timeout_s;
+                    self.shared.clients.sweep(u64::from(timeout_s) * 1000);
+                    let groups = self.shared.local.control.replicas.groups();
+                    connections.placement.review(groups.iter().filter(|group| group.leads()).map(|group| group.id()));
+                    self.shared.sample_rates();
+                    self.shared.hot_keys.end_due();
+                    self.shared.searches.expire_cursors();
+                }
+            }
         }
         // The loops hand back their connections' tasks once they have stopped accepting.
         while let Some(accepted) = loops.join_next().await {

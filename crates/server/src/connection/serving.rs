@@ -86,13 +86,11 @@ pub(super) async fn serve(
 ) -> Ending {
     let may_be_kept = stream.is_tcp() && !shared.config.exit_with_parent;
     let (read_half, write_half) = stream.split();
-    let mut output = Output::new(write_half, &shared.output_bytes, client);
-    output.reply.set_protocol(session.protocol);
     let mut connection = Connection {
         shared,
         session,
         input: Input::new(read_half, &client.account),
-        output,
+        output: Output::new(write_half, &shared.output_bytes, client),
         buffer: std::mem::take(buffer),
         read_bytes: READ_BYTES_MIN,
         brought: 0,
@@ -106,6 +104,7 @@ pub(super) async fn serve(
         ending: Ending::Closes { is_kept: false },
         quiet_at: None,
     };
+    connection.output.reply.set_protocol(connection.session.protocol);
     // An I/O error is ignored: the connection is broken, so the client cannot be told.
     let _ = connection.run(placement).await;
     *buffer = connection.buffer;
