@@ -443,11 +443,12 @@ mod tests {
             form_front(&acks, &membership(&[&[1, 2, 3]]), &[2, 3]);
             acks.acked_without(ReplicaId(replica), leader(3)).is_none()
         };
-        record(2, 30, 1);
+        // The times are long, so that a pause of this thread hardly changes them.
+        record(2, 9000, 1);
         assert!(is_front(2), "nothing is known of the other");
-        record(3, 1, 1);
+        record(3, 300, 1);
         assert!(is_front(3), "it took a thirtieth of the time");
-        (2..50).for_each(|last| record(2, 1, last));
+        (2..50).for_each(|last| record(2, 300, last));
         assert!(is_front(2));
     }
 }

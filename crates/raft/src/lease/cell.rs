@@ -192,9 +192,10 @@ mod tests {
     #[test]
     fn a_pause_between_check_and_read_is_noticed_by_the_second_check() {
         let cell = LeaseCell::default();
-        cell.extend(leader(1), Some(Boottime::now().saturating_add(Duration::from_millis(5))));
+        cell.extend(leader(1), soon());
         let guard = cell.get().expect("holds");
-        std::thread::sleep(Duration::from_millis(10));
+        // Moving the deadline stands for the pause. A short lease could expire before the first check.
+        guard.lease.as_ref().expect("was taken").deadline.store(Boottime::now().0, Ordering::Release);
         assert!(!guard.confirm());
     }
 
