@@ -2,17 +2,18 @@
 
 # A row's name has its storage, groups, policy and memory limit in MiB, and then what else it turns on. Any such name
 # can be run, also one that is not listed below.
-SOAK_ROW='^soak-(disk|memory)-([0-9]+)-(cache|store)-([0-9]+)(-half)?(-spread)?(-spill)?(-standby)?$'
+SOAK_ROW='^soak-(disk|memory)-([0-9]+)-(cache|store)-([0-9]+)(-half)?(-spread)?(-spill)?(-standby)?(-threads)?$'
 
-# The rows of 256 MiB have every pair of values of any two settings, except `spread` with one group.
+# The rows of 256 MiB have every pair of values of any two settings, except `spread` with one group, and `threads`.
+# With `threads`, a node has enough workers to move its clients when it becomes a leader.
 for row in \
   disk-1-cache-256-half \
-  disk-1-store-256-spill-standby \
+  disk-1-store-256-spill-standby-threads \
   disk-3-cache-256 \
   disk-3-cache-256-half-spread-spill \
   disk-3-store-256-spread \
   memory-1-store-256-spill \
-  memory-3-cache-256 \
+  memory-3-cache-256-threads \
   memory-3-cache-256-half-spread-standby \
   memory-3-store-256-half-spread \
   disk-3-cache-1024; do
@@ -31,6 +32,7 @@ check_soak_row() {
   for setting in half:HALF_CORE spread:SPREAD spill:SPILL standby:STANDBY; do
     if [[ "$1" == *"-${setting%:*}"* ]]; then export "KVORUM_SOAK_${setting#*:}=true"; fi
   done
+  if [[ "$1" == *-threads ]]; then export KVORUM_SOAK_FLAGS="--threads 4 ${KVORUM_SOAK_FLAGS:-}"; fi
   # A release build, because faster writers leave the defragmenter less time.
   build_release
   step "$1, with KVORUM_SOAK_SEED=$KVORUM_SOAK_SEED"
