@@ -79,7 +79,7 @@ use kvorum_runtime::clock::until_tick;
 use kvorum_runtime::metrics::Rendered;
 use kvorum_runtime::platform;
 use kvorum_runtime::task::{self, Spawn};
-use kvorum_runtime::workers::Workers;
+use kvorum_runtime::workers::{Workers, new_runtime};
 use kvorum_server::{Shared, end_moved_subscriptions, notify_clients, relay_messages};
 use opening::{check_settings, find_unless_stopped, open_log, open_unless_stopped};
 use stopping::{RunningNode, wait_for_end};
@@ -113,7 +113,7 @@ pub fn run(mut loaded: LoadedConfig) -> Result<(), NodeError> {
     surroundings::settle(&mut loaded)?;
     let rendered = kvorum_runtime::metrics::install();
     let workers = Workers::start(loaded.config.thread_count())?;
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    let runtime = new_runtime()?;
     let result = if loaded.config.is_proxy {
         runtime.block_on(proxy::serve(loaded, logs, rendered, &workers))
     } else {

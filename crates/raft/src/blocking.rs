@@ -30,7 +30,7 @@ pub async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'stat
 /// has ended when this returns.
 ///
 /// Until a thread ends, the allocator reuses the free space in its pages only for that thread. A pooled thread lives as
-/// long as the node is busy, so a worker that replaced such data would need the same memory a second time.
+/// long as the node is busy, and would keep a page of each size class from the workers.
 pub async fn blocking_on_new_thread<T: Send + 'static>(
     work: impl Future<Output = T> + Send + 'static,
 ) -> io::Result<T> {

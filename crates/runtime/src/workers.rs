@@ -9,10 +9,12 @@ use std::io;
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use tokio::runtime::{Builder, Handle};
+use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::sync::oneshot;
 
-/// Memory that a blocking thread allocated and another thread freed stays resident until the blocking thread ends.
+use crate::platform::mark_thread_as_pooled;
+
+/// A blocking thread's stack and its last page of each size class stay resident until the thread ends.
 const BLOCKING_THREAD_IDLE_MAX: Duration = Duration::from_secs(1);
 
 thread_local! {
@@ -29,8 +31,7 @@ impl Workers {
     pub fn start(count: usize) -> io::Result<Self> {
         let mut workers = Self { handles: Vec::new(), threads: Vec::new() };
         for index in 0..count.max(1) {
-            let runtime =
-                Builder::new_current_thread().enable_all().thread_keep_alive(BLOCKING_THREAD_IDLE_MAX).build()?;
+            let runtime = new_runtime()?;
             workers.handles.push(runtime.handle().clone());
             let (stop, stopped) = oneshot::channel::<()>();
             let run = move || {
@@ -57,6 +58,12 @@ impl Workers {
             let _ = thread.join();
         }
     }
+}
+
+/// A runtime for one thread of a node, with a pool of blocking threads that hold little memory.
+pub fn new_runtime() -> io::Result<Runtime> {
+    let mut builder = Builder::new_current_thread();
+    builder.enable_all().thread_keep_alive(BLOCKING_THREAD_IDLE_MAX).on_thread_start(mark_thread_as_pooled).build()
 }
 
 /// The number of the worker that runs this code; `None` on any other thread.

@@ -6,14 +6,36 @@
 
 #![allow(unsafe_code)]
 
-// Links the library that defines `mi_collect`.
+use std::ffi::{c_int, c_long};
+use std::sync::Once;
+
+// Links the library that defines the functions below.
 use mimalloc as _;
 
 use crate::platform::linux::proc_text;
 
 unsafe extern "C" {
-    // SAFETY: the signature is that of mimalloc.h, and any thread may call the function at any time.
+    // SAFETY: the signatures are those of mimalloc.h, and any thread may call the safe functions at any time.
     safe fn mi_collect(force: bool);
+    safe fn mi_thread_set_in_threadpool();
+    fn mi_option_set(option: c_int, value: c_long);
+}
+
+/// `mi_option_page_cross_thread_max_reclaim`: how many more pages of each size class a pooled thread may take back. The
+/// default of 32 adds up to tens of megabytes.
+const POOLED_PAGES_OPTION: c_int = 42;
+
+/// Keeps this thread from owning more than about one page of each size class. By default, a thread takes back every
+/// page that it once filled as soon as it frees a block there.
+///
+/// § A thread that waits in a pool cannot be asked to [`collect_empty_pages`]. The pages that a defragmentation pass
+/// has emptied would therefore stay resident and count as lasting overhead, for which a cache evicts.
+pub fn mark_thread_as_pooled() {
+    static SET: Once = Once::new();
+    // SAFETY: the function must not run while another thread reads the option. Only threads that are marked below read
+    // it, and `SET` makes them wait.
+    SET.call_once(|| unsafe { mi_option_set(POOLED_PAGES_OPTION, 0) });
+    mi_thread_set_in_threadpool();
 }
 
 /// Returns this thread's empty pages to the allocator. A page that other threads have emptied is noticed only by the
@@ -35,10 +57,10 @@ pub fn release_free_memory() {
 pub fn use_one_libc_arena() {
     #[cfg(all(target_os = "linux", target_env = "gnu"))]
     {
-        const M_ARENA_MAX: std::ffi::c_int = -8;
+        const M_ARENA_MAX: c_int = -8;
         unsafe extern "C" {
             // SAFETY: the signature is that of malloc.h, and the function only stores a setting.
-            safe fn mallopt(parameter: std::ffi::c_int, value: std::ffi::c_int) -> std::ffi::c_int;
+            safe fn mallopt(parameter: c_int, value: c_int) -> c_int;
         }
         mallopt(M_ARENA_MAX, 1);
     }
@@ -119,5 +141,59 @@ pub(super) mod kernel {
 
     pub fn collapse(_: Range<usize>) -> io::Result<()> {
         Err(io::ErrorKind::Unsupported.into())
+    }
+}
+
+#[cfg(test)]
+#[cfg(target_os = "linux")]
+mod tests {
+    use std::alloc::{GlobalAlloc, Layout};
+    use std::sync::mpsc::sync_channel;
+    use std::time::{Duration, Instant};
+
+    use mimalloc::MiMalloc;
+
+    use super::*;
+
+    const BLOCK: Layout = Layout::new::<[u8; 1024]>();
+    const BLOCK_COUNT: usize = 4096;
+
+    /// A block of mimalloc, which is not the allocator of unit tests.
+    struct Block(usize);
+
+    impl Block {
+        fn new() -> Self {
+            // SAFETY: the layout is not empty.
+            Self(unsafe { MiMalloc.alloc(BLOCK) }.expose_provenance())
+        }
+    }
+
+    impl Drop for Block {
+        fn drop(&mut self) {
+            // SAFETY: `new` has allocated the block with this layout.
+            unsafe { MiMalloc.dealloc(std::ptr::with_exposed_provenance_mut(self.0), BLOCK) };
+        }
+    }
+
+    #[test]
+    fn the_pages_that_a_pooled_thread_has_filled_are_returned_while_it_sleeps() {
+        let (sender, filled) = sync_channel(1);
+        let (_keeps_asleep, sleep) = sync_channel::<()>(1);
+        std::thread::spawn(move || {
+            mark_thread_as_pooled();
+            let blocks: Vec<Block> = (0..BLOCK_COUNT).map(|_| Block::new()).collect();
+            sender.send(blocks.into_iter().step_by(2).collect::<Vec<_>>()).unwrap();
+            sleep.recv()
+        });
+        let page_bytes = rustix::param::page_size();
+        let pages: Vec<usize> = filled.recv().unwrap().iter().map(|block| block.0 / page_bytes * page_bytes).collect();
+        let is_resident = |page: &&usize| kernel::resident_bytes(**page..**page + page_bytes).unwrap() > 0;
+        // The allocator ignores a thread that has not used it, and one that asks while another returns pages.
+        drop(Block::new());
+        let deadline = Instant::now() + Duration::from_secs(20);
+        while pages.iter().filter(is_resident).count() > pages.len() / 8 {
+            assert!(Instant::now() < deadline, "the pages stay resident");
+            release_free_memory();
+        }
     }
 }
