@@ -1,6 +1,6 @@
 """Replays traces cache-aside against Kvorum, Valkey and Redis with equal memory for data, beside an exact LRU.
 
-Each request is a GET, and a miss is followed by a SET. docs/reference/performance.md describes the method.
+Each request is a GET, and a miss is followed by a SET. bench/README.md describes the method.
 """
 # mypy: allow-untyped-calls
 
