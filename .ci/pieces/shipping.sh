@@ -41,7 +41,7 @@ check_packages() {
 }
 
 check_install() {
-  local crate folder patches=()
+  local crate folder patches=() first_write="$PWD/tests/deployment/first-write"
   work="$(mktemp -d)"
   trap 'rm -rf "$work"' EXIT
   cargo package --quiet --workspace --no-verify --allow-dirty --target-dir "$work"
@@ -63,27 +63,9 @@ check_install() {
   done
   # Unoptimised, to save time.
   cargo install --quiet --debug --root crate --path crates/kvorum-[0-9]* "${patches[@]}"
-  check_local_cluster crate
+  PATH="$work/crate/bin:$PATH" "$first_write" 7580
 
   step "cargo install, from a git URL"
   cargo install --quiet --debug --root git --git "file://$work/repository" kvorum
-  check_local_cluster git
-}
-
-# Usage: check_local_cluster ROOT; the binary that is installed there runs `kvorum local`.
-check_local_cluster() {
-  local kvorum="$1/bin/kvorum" port=7580 deadline=$((SECONDS + 120)) pid
-  "$kvorum" --version
-  "$kvorum" local --nodes 3 --port "$port" --dir "$1/data" >"$1/log" 2>&1 &
-  pid=$!
-  until redis-cli -h 127.0.0.1 -p "$port" CLUSTER INFO 2>/dev/null | grep -q cluster_state:ok; do
-    if ! kill -0 "$pid" || [ "$SECONDS" -ge "$deadline" ]; then
-      kill "$pid" || true
-      cat "$1/log" >&2
-      return 1
-    fi
-    sleep 0.2
-  done
-  kill "$pid"
-  wait "$pid"
+  PATH="$work/git/bin:$PATH" "$first_write" 7580
 }

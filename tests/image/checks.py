@@ -127,6 +127,10 @@ def check(licences: Path) -> None:
     stop("assigned")
     ok("the node is healthy as another user in group 0, on another port and with a read-only root")
 
+    script = (ROOT / "tests/deployment/first-write").read_text()
+    run("podman", "run", "--rm", "--pull=never", "--entrypoint=bash", IMAGE, "-c", script)
+    ok("the image runs `kvorum local --plain`, and takes a write")
+
 
 def run_inside(state: Path) -> int:
     isolation.enter(state)
