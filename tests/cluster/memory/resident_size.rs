@@ -3,6 +3,8 @@
 use std::ops::Range;
 use std::time::Duration;
 
+use crate::harness::queries::wait_ready;
+use crate::harness::spilling::let_spill;
 use crate::harness::{Cluster, Connection, Node, Reply, encode, eventually, holds_within, skip};
 
 const MB: u64 = 1 << 20;
@@ -106,6 +108,32 @@ fn memory_freed_by_scattered_deletes_goes_back_to_the_system() {
             );
         }
     }
+}
+
+/// A node that spills keeps a few counters for each key slot, in as many bytes as these keys have with their values.
+#[test]
+#[ignore = "long"]
+fn the_memory_of_deleted_keys_goes_back_to_the_system_although_they_came_from_a_snapshot() {
+    const KEY_COUNT: usize = 500_000;
+    let mut cluster = Cluster::prepare(1, &["--threads", "2", "--memory-limit", "1gb"]);
+    let node = &mut cluster.nodes[0];
+    let_spill(node, "1gb");
+    node.start();
+    wait_ready(node);
+    let empty = resident_bytes(node);
+    fill(&mut node.connect(), 0..KEY_COUNT, 96);
+    let snapshot_count = |node: &Node| node.log().matches("wrote a snapshot").count();
+    let before = snapshot_count(node);
+    eventually(
+        WAIT,
+        || node.log_tail(),
+        || !node.ask(&["BGREWRITEAOF"]).text().is_empty() && snapshot_count(node) > before,
+    );
+    node.stop();
+    node.start();
+    wait_ready(node);
+    pipeline(&mut node.connect(), (0..KEY_COUNT).map(|number| vec!["DEL".to_owned(), format!("key:{number}")]));
+    wait_until_below(node, empty + 25 * MB);
 }
 
 #[test]

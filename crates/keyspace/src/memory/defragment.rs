@@ -5,7 +5,7 @@
 //! Keys that are written during a pass may be visited twice or not at all.
 
 use crate::locked::LOCK_POLL;
-use crate::memory::relocation::{Relocation, STEP_BYTES};
+use crate::memory::relocation::{Relocation, STEP_BYTES, span_of};
 use crate::storage::{Bucket, INDEXED};
 use crate::store::Keyspace;
 use crate::terms::SlotState;
@@ -67,6 +67,9 @@ impl DefragmentCursor {
 impl Bucket {
     /// Continues in this database until the step is over. Returns true if the database is done.
     fn defragment(&mut self, cursor: &mut DefragmentCursor, relocation: &mut Relocation) -> bool {
+        if (cursor.hash, cursor.done) == (0, 0) {
+            self.relocate_bookkeeping(relocation);
+        }
         let first = self.table_of(cursor.hash);
         let is_indexed = *self.hooks.get_mut() & INDEXED != 0 && self.state == SlotState::Owned;
         let marks = Some(&self.context.index_marks).filter(|_| is_indexed);
@@ -104,6 +107,23 @@ impl Bucket {
             }
         }
         true
+    }
+
+    /// Moves what the bucket allocates besides its sub-tables. § These allocations are small, but a snapshot is loaded
+    /// bucket by bucket, so each lies among its own bucket's records. They would keep up to 16384 pages resident after
+    /// those records have gone.
+    fn relocate_bookkeeping(&mut self, relocation: &mut Relocation) {
+        if self.tables.spilled() {
+            relocation.relocate(&mut self.tables, |tables| span_of(&tables[..]), |tables| tables.drain(..).collect());
+        }
+        if let Some(sizes) = &mut self.cold {
+            relocation.relocate_box(sizes);
+        }
+        if let Some(others) = &mut self.others {
+            relocation.relocate_box(others);
+            relocation.relocate_vec(others);
+        }
+        self.relocate_series_list(relocation);
     }
 }
 

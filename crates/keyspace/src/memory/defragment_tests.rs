@@ -68,10 +68,28 @@ fn a_pass_moves_every_kind_of_value_in_bounded_steps_and_changes_nothing_else() 
 }
 
 #[test]
+fn a_pass_moves_what_a_bucket_allocates_besides_its_records() {
+    let (keyspace, key_slot) = (keyspace_with(|_| ()), KeySlot::of_key(b"t"));
+    keyspace.allow_spilling(512);
+    assert_eq!(keyspace.apply(key_slot, Position { index: 2, op: 0 }, strings(6000, 600)), Applied::Done(()));
+    let addresses = || {
+        keyspace.read(key_slot, |bucket| {
+            let (sizes, others) = (bucket.cold.as_deref().unwrap(), bucket.others.as_deref().unwrap());
+            [span_of(&bucket.tables[..]), span_of(sizes), span_of(others), span_of(&others[..])]
+        })
+    };
+    let (before, state) = (addresses(), (keyspace.digest(), keyspace.cold_size()));
+    pass(&keyspace);
+    assert!(addresses().iter().zip(before).all(|(after, before)| *after != before), "{before:?}");
+    assert_eq!((keyspace.digest(), keyspace.cold_size()), state);
+}
+
+#[test]
 fn what_an_export_shares_stays_where_it_is() {
     let (keyspace, key_slot) = (keyspace_with(strings(30, 10_000)), KeySlot::of_key(b"t"));
     let older = keyspace.export(key_slot);
-    assert_eq!(pass(&keyspace).0, 0);
+    let own_bytes = size_of::<Vec<Bucket>>() + 2 * size_of::<Bucket>();
+    assert_eq!(pass(&keyspace).0, own_bytes as u64, "only the list of the two other databases moves");
     assert!(Arc::ptr_eq(&older.tables()[0], &keyspace.export(key_slot).tables()[0]));
     // A write copies the table, and the copy shares the values.
     let applied = keyspace.apply(key_slot, Position { index: 2, op: 0 }, |bucket| bucket.set_expire(b"{t}0", None));

@@ -133,6 +133,11 @@ impl Relocation {
         });
     }
 
+    /// Moves the `Box`'s own allocation.
+    pub(crate) fn relocate_box<T: Default>(&mut self, boxed: &mut Box<T>) {
+        self.relocate(boxed, |boxed| span_of(&**boxed), |boxed| Box::new(std::mem::take(&mut **boxed)));
+    }
+
     /// Moves the `Arc`'s own allocation and returns its content; `None` if it is shared.
     pub(crate) fn relocate_arc<'a, T: Default>(&mut self, arc: &'a mut Arc<T>) -> Option<&'a mut T> {
         Arc::get_mut(arc)?;

@@ -10,6 +10,7 @@ use std::collections::BTreeMap;
 use std::sync::OnceLock;
 
 use crate::entry::Entry;
+use crate::memory::{Relocation, span_of};
 use crate::murmur::murmur_hash_64a;
 use crate::shape::ValueType;
 use crate::storage::bucket::Bucket;
@@ -18,6 +19,8 @@ use crate::types::time_series::TimeSeries;
 
 /// One step of a walk visits so many key hashes, which bounds the time for which it holds the bucket's lock.
 const STEP_COUNT_MAX: usize = 256;
+/// A longer list stays where it is, because it would be copied at once under the bucket's lock.
+const RELOCATED_COUNT_MAX: usize = 4096;
 const BITS_PER_LABEL: u32 = 3;
 
 /// Series whose keys have the same hash share an entry.
@@ -84,6 +87,16 @@ impl Bucket {
             }
         }
         listed.next().map(|(hash, _)| *hash)
+    }
+
+    /// Moves the list for a defragmentation pass. The page of its first node decides for all of its nodes.
+    pub(crate) fn relocate_series_list(&mut self, relocation: &mut Relocation) {
+        let Some(list) = &mut self.series else { return };
+        relocation.relocate_box(list);
+        if list.len() <= RELOCATED_COUNT_MAX {
+            let span = |list: &SeriesList| span_of(list.values().next().expect("a bucket has no empty list"));
+            relocation.relocate(&mut **list, span, |list| list.clone());
+        }
     }
 
     /// § To be called after a series with this key hash was inserted, replaced or removed.
