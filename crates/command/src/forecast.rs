@@ -13,7 +13,9 @@ use crate::copies::Copies;
 use crate::families::Extent;
 use crate::outline::Outline;
 use crate::parse::Argv;
-use crate::spec::{Effects, Flag, Growth, KEY_BYTES_MAX, Precision, SLACK_BYTES, Size, Sizing, WorstCase, WorstCaseFn};
+use crate::spec::{
+    Effects, Flag, Growth, KEY_BYTES_MAX, Precision, SLACK_BYTES, ScoresFn, Size, Sizing, WorstCase, WorstCaseFn,
+};
 use crate::{index_worst_case, table};
 
 /// An op whose body is no longer than this is bounded by its length, without counting its arguments. Each argument
@@ -136,12 +138,26 @@ impl Forecast {
         let worst_case = match growth {
             Growth::Request { stored, copied } => self.of_request(op, stored, copied),
             Growth::Strings => without_shared_strings(op, self.of_request(op, 1, 0)),
+            Growth::Scores(function) => self.of_scores(op, function),
             Growth::Element => self.of_request(op, 1, 1).and(self.of_keys(op, element_worst_case, keyspace, current)),
             Growth::Keys(function) => {
                 return self.of_request(op, 0, 0).and(self.of_keys(op, function, keyspace, current));
             }
         };
         self.effects.add_request((!op.header.is_joint).then_some(op.header.key_slot), worst_case.counted_bytes);
+        worst_case
+    }
+
+    /// Only a short op's scores are noted, because that takes a part of the time of applying the op.
+    #[inline(never)]
+    fn of_scores(&mut self, op: Outline<'_>, function: ScoresFn) -> WorstCase {
+        let worst_case = self.of_request(op, 2, 2);
+        if op.body.len() as u64 <= self.short_bytes_max && !op.header.is_joint {
+            op.with_args(|args| {
+                let scores = function(args).unwrap_or_default();
+                self.effects.add_scores(op.header.key_slot, worst_case.counted_bytes, &scores);
+            });
+        }
         worst_case
     }
 

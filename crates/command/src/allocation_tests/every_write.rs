@@ -149,6 +149,21 @@ fn check_shared(template: &str, values: &[Op], faults: &mut Vec<String>) {
     }
 }
 
+#[test]
+fn a_search_around_a_member_that_is_being_added_is_bounded_by_that_members_neighbours() {
+    let mut replica = Replica::new();
+    let fill = replica.plan(&expand("GEOADD @g *30000(13.# 38.# p#)")[0]);
+    assert!(replica.apply(&fill));
+    let kept_bytes = |place: &str| {
+        let template = format!("GEOADD @g {place} new ; GEOSEARCHSTORE @new @g FROMMEMBER new BYRADIUS 200 km");
+        let (mut forecast, requests) = (Forecast::new(LATEST_LEVEL, []), expand(&template));
+        let ops: Vec<Op> = requests.iter().map(|words| replica.plan(words)).collect();
+        ops.iter().map(|op| forecast.add(Outline::of(op), &replica.keyspace).kept_bytes).sum::<u64>()
+    };
+    let (remote_bytes, crowded_bytes) = (kept_bytes("-70 -30"), kept_bytes("13 38"));
+    assert!(remote_bytes < crowded_bytes / 2, "{remote_bytes} and {crowded_bytes}");
+}
+
 fn check_all(name: &str) {
     let seed = std::env::var("KVORUM_ALLOCATION_SEED").map_or(1, |seed| seed.parse().expect("the seed is a number"));
     let templates =

@@ -158,6 +158,9 @@ pub const REQUESTS: &[(&str, &[&str])] = &[
             "GEORADIUS @g 13 38 500 km STOREDIST @new",
             "GEOADD @g 13 38 new ; GEORADIUSBYMEMBER @g new 500 km ASC STORE @new",
             "GEOADD @g 13 38 far ; GEOSEARCHSTORE @new @g FROMMEMBER far BYRADIUS 500 km ASC",
+            "GEOADD @g NX 0 0 p1 ; GEOSEARCHSTORE @new @g FROMMEMBER p1 BYRADIUS 500 km ASC",
+            "GEOADD @g 1 1 far ; ZADD @g 3479099956230698 far ; GEORADIUSBYMEMBER @g far 500 km ASC STORE @new",
+            "GEOADD @g 1 1 far 2 2 far 3 3 far 4 4 far 13 38 far ; GEORADIUSBYMEMBER @g far 500 km ASC STORE @new",
         ],
     ),
     (

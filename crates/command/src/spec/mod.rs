@@ -54,5 +54,5 @@ pub(crate) use sizing::{Size, Sizing};
 pub use syntax::{Argument, ArgumentType};
 pub use wait::Wait;
 pub use worst_case::WorstCase;
-pub(crate) use worst_case::{Growth, SLACK_BYTES, UNBOUNDED, WorstCaseFn};
+pub(crate) use worst_case::{Growth, SLACK_BYTES, Scores, ScoresFn, UNBOUNDED, WorstCaseFn};
 pub use write_view::{DbMut, Expiry, Occasion};

@@ -3,15 +3,16 @@
 //! A leader bounds an op before the ops ahead of it are applied. § So a function must not trust the stored value alone:
 //! [`Sizing::size`] includes what those ops may add, and the function notes what its own op may do to its keys.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use kvorum_keyspace::types::set::Set;
 use kvorum_keyspace::{CollectionType, Entry, Keyspace, Lookup, PIECE_BYTES, Time, Tree, Value, ValueType};
 use kvorum_protocol::slot::KeySlot;
 use kvorum_runtime::clock::Timestamp;
+use smallvec::SmallVec;
 
-use crate::spec::worst_case::{UNBOUNDED, WorstCase};
+use crate::spec::worst_case::{Scores, UNBOUNDED, WorstCase};
 
 /// Ops that are bounded by their requests are summed by key slot, modulo this, which is cheaper than by key.
 const LANE_COUNT: usize = 32;
@@ -24,6 +25,8 @@ const SMALL_LEN_MAX: u64 = 512;
 const SHORT_ELEMENT_BYTES_MAX: u64 = 64 << 10;
 /// An entry in a string's table of pieces, with the table's spare capacity.
 const PIECE_ENTRY_BYTES: u64 = 128;
+/// A member with more pending scores than this counts as having any score, since each score costs a later op a lookup.
+const PENDING_SCORE_COUNT_MAX: usize = 4;
 
 /// Upper bounds of a value, or of what is added to one.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -48,6 +51,16 @@ pub struct Effects {
     anywhere: Pending,
     /// By the CRC-32 of the key. Two keys with one checksum only make their bounds looser.
     keys: BTreeMap<u32, Pending>,
+    scored: Option<Box<Scored>>,
+}
+
+/// The ops whose only effect is to give known scores to members of sorted sets.
+#[derive(Debug, Default)]
+struct Scored {
+    /// Their part of [`Effects::lanes`].
+    lanes: [u64; LANE_COUNT],
+    /// The CRC-32 of a member of any key, and the bits of a score that the member may get.
+    scores: BTreeSet<(u32, u64)>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -107,9 +120,17 @@ impl Effects {
     #[inline]
     pub(crate) fn add_request(&mut self, key_slot: Option<KeySlot>, bytes: u64) {
         match key_slot {
-            Some(key_slot) => self.lanes[usize::from(key_slot.get()) % LANE_COUNT] += bytes,
+            Some(key_slot) => self.lanes[lane_of(key_slot)] += bytes,
             None => self.lanes.iter_mut().for_each(|lane| *lane += bytes),
         }
+    }
+
+    /// Notes that an op sets these scores, and no others. § The op must also be noted by [`Self::add_request`], with the
+    /// same key slot and `bytes`.
+    pub(crate) fn add_scores(&mut self, key_slot: KeySlot, bytes: u64, scores: &Scores<'_>) {
+        let scored = self.scored.get_or_insert_default();
+        scored.lanes[lane_of(key_slot)] += bytes;
+        scored.scores.extend(scores.iter().map(|(member, score)| (crc32fast::hash(member), score.to_bits())));
     }
 
     pub(crate) fn add_notes(&mut self, notes: Self) {
@@ -134,9 +155,22 @@ impl Sizing<'_> {
     }
 
     pub fn pending(&self, key: &[u8]) -> Pending {
-        let lane = usize::from(KeySlot::of_key(key).get()) % LANE_COUNT;
+        let lane = lane_of(KeySlot::of_key(key));
         let bytes = self.all_effects().map(|effects| effects.lanes[lane]).sum();
         self.noted(key).plus(Pending { added: Size { bytes, len: bytes / ELEMENT_BYTES_MIN }, is_replaced: false })
+    }
+
+    /// The scores that the ops ahead may give to this member of the key. `None` if they may give it any score.
+    pub fn pending_scores(&self, key: &[u8], member: &[u8]) -> Option<SmallVec<[f64; PENDING_SCORE_COUNT_MAX + 1]>> {
+        let (pending, lane, checksum) = (self.pending(key), lane_of(KeySlot::of_key(key)), crc32fast::hash(member));
+        let all = || self.all_effects().filter_map(|effects| effects.scored.as_deref());
+        if pending.is_replaced || pending.added.bytes > all().map(|scored| scored.lanes[lane]).sum() {
+            return None;
+        }
+        let own = all().flat_map(|scored| scored.scores.range((checksum, 0)..=(checksum, u64::MAX)));
+        let scores: SmallVec<_> =
+            own.map(|(_, bits)| f64::from_bits(*bits)).take(PENDING_SCORE_COUNT_MAX + 1).collect();
+        (scores.len() <= PENDING_SCORE_COUNT_MAX).then_some(scores)
     }
 
     /// Like [`Self::pending`], without the ops that are bounded by their requests. Those cannot grow a JSON document or
@@ -227,4 +261,9 @@ impl Sizing<'_> {
     fn all_effects(&self) -> impl Iterator<Item = &Effects> {
         self.earlier.iter().map(Arc::as_ref).chain(self.ahead).chain([&self.notes])
     }
+}
+
+#[inline]
+fn lane_of(key_slot: KeySlot) -> usize {
+    usize::from(key_slot.get()) % LANE_COUNT
 }

@@ -8,6 +8,8 @@
 //! A bound leaves out the copies of shared values, which `command/copies.rs` bounds. Only the leader builds a whole
 //! reply, and reserves its memory by the estimate in `command/listing.rs`.
 
+use smallvec::SmallVec;
+
 use crate::parse::Argv;
 use crate::spec::sizing::Sizing;
 
@@ -25,6 +27,9 @@ pub(crate) enum Growth {
     Request { stored: u8, copied: u8 },
     /// From the request, which holds keys and whole strings. A long string shares the memory of its log entry.
     Strings,
+    /// From the request, which sets the scores of a sorted set's members. The function lists them, for the bounds of
+    /// later ops that start from a member's score.
+    Scores(ScoresFn),
     /// From the request, plus the elements of its first key, which the write copies one at a time.
     Element,
     /// By a function that looks at the write's keys. The function returns `None` if the request is malformed, and so
@@ -33,6 +38,10 @@ pub(crate) enum Growth {
 }
 
 pub(crate) type WorstCaseFn = fn(Argv<'_>, &mut Sizing<'_>) -> Option<WorstCase>;
+/// Returns `None` if the request is malformed, and so changes nothing.
+pub(crate) type ScoresFn = for<'a> fn(Argv<'a>) -> Option<Scores<'a>>;
+/// Members with their scores.
+pub(crate) type Scores<'a> = SmallVec<[(&'a [u8], f64); 4]>;
 
 /// Upper bounds of the memory of one op, or of several ops that are applied in turn.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]

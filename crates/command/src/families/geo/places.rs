@@ -2,22 +2,30 @@
 
 use kvorum_keyspace::types::zset::SortedSet;
 use kvorum_protocol::Reply;
-use smallvec::SmallVec;
 
 use crate::errors::WireError;
 use crate::families::geo::point::{Point, Unit};
 use crate::families::zset::{AddOptions, add_members, reply_per_member};
 use crate::parse::{Argv, Keyword};
-use crate::spec::{Db, DbMut, commands};
+use crate::spec::{Db, DbMut, Scores, commands};
 
 commands! { [Geo]
-    "geoadd" -5 [Write DenyOom] key(1, Edit) write(270, geoadd) by_request(2, 2);
+    "geoadd" -5 [Write DenyOom] key(1, Edit) write(270, geoadd) by_scores(geoadd_scores);
     "geopos" -2 [Readonly] key(1, Read) long_read(geopos);
     "geohash" -2 [Readonly] key(1, Read) long_read(geohash);
     "geodist" -4 [Readonly] key(1, Read) long_read(geodist);
 }
 
-fn geoadd(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {
+fn geoadd(args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {
+    let (key, options, places) = parse_geoadd(args)?;
+    add_members(key, &places, options, db, reply)
+}
+
+fn geoadd_scores(args: Argv<'_>) -> Option<Scores<'_>> {
+    parse_geoadd(args).ok().map(|(.., places)| places)
+}
+
+fn parse_geoadd(mut args: Argv<'_>) -> Result<(&[u8], AddOptions, Scores<'_>), WireError> {
     let (key, mut options) = (args.word()?, AddOptions::default());
     while let Some(word) = args.clone().next() {
         match Keyword::new(word).as_bytes() {
@@ -31,12 +39,12 @@ fn geoadd(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Resu
     if args.is_empty() || !args.len().is_multiple_of(3) || (options.only_new && options.only_existing) {
         return Err(WireError::Syntax);
     }
-    let mut places = SmallVec::<[_; 4]>::new();
+    let mut places = Scores::new();
     while !args.is_empty() {
         let score = Point::parse(&mut args)?.score();
         places.push((args.word()?, score));
     }
-    add_members(key, &places, options, db, reply)
+    Ok((key, options, places))
 }
 
 fn geopos(args: Argv<'_>, db: &mut Db<'_>, reply: &mut Reply) -> Result<(), WireError> {

@@ -34,6 +34,8 @@ pub enum Order {
 pub struct Query<'a> {
     /// How the center was given, and the center unless it is a member of a missing key.
     center: Option<(Center, Option<Point>)>,
+    /// The member at the center.
+    pub member: Option<&'a [u8]>,
     shape: Option<(Shape, Unit)>,
     pub order: Option<Order>,
     pub count: Option<usize>,
@@ -47,9 +49,24 @@ pub struct Query<'a> {
     pub stores_distance: bool,
 }
 
+/// Finds a member's score. `None` stands for a missing key.
+type Source<'a> = Option<&'a dyn Fn(&[u8]) -> Option<f64>>;
+
 impl<'a> Query<'a> {
     /// Parses the words behind the source key, which holds `source`.
-    pub fn parse(mut args: Argv<'a>, form: Form, source: Option<&SortedSet>) -> Result<Self, WireError> {
+    pub fn parse(args: Argv<'a>, form: Form, source: Option<&SortedSet>) -> Result<Self, WireError> {
+        match source {
+            Some(zset) => Self::parse_with(args, form, Some(&|member| zset.score(member))),
+            None => Self::parse_with(args, form, None),
+        }
+    }
+
+    /// Like [`Self::parse`], for a source in which the member at the center has this score.
+    pub fn parse_around(args: Argv<'a>, form: Form, score: f64) -> Result<Self, WireError> {
+        Self::parse_with(args, form, Some(&|_| Some(score)))
+    }
+
+    fn parse_with(mut args: Argv<'a>, form: Form, source: Source<'_>) -> Result<Self, WireError> {
         let mut query = Self::default();
         if let Form::Radius(center) | Form::RadiusReadOnly(center) = form {
             if query.parse_center(&mut args, center, source)?.is_some() {
@@ -75,10 +92,6 @@ impl<'a> Query<'a> {
         Some(Area { center, shape: self.shape.as_ref()?.0.clone() })
     }
 
-    pub fn is_around_member(&self) -> bool {
-        matches!(self.center, Some((Center::Member, _)))
-    }
-
     pub fn polygon(&self) -> Option<&Polygon> {
         if let Some((Shape::Polygon(polygon), _)) = &self.shape { Some(polygon) } else { None }
     }
@@ -98,7 +111,7 @@ impl<'a> Query<'a> {
         keyword: Keyword,
         args: &mut Argv<'a>,
         form: Form,
-        source: Option<&SortedSet>,
+        source: Source<'_>,
     ) -> Result<(), WireError> {
         let is_search = matches!(form, Form::Search | Form::SearchStore);
         let takes_center =
@@ -142,15 +155,15 @@ impl<'a> Query<'a> {
 
     fn parse_center(
         &mut self,
-        args: &mut Argv<'_>,
+        args: &mut Argv<'a>,
         center: Center,
-        source: Option<&SortedSet>,
+        source: Source<'_>,
     ) -> Result<Option<Point>, WireError> {
         let point = match center {
             Center::Point => Some(Point::parse(args)?),
             Center::Member => {
-                let member = args.word()?;
-                source.map(|zset| zset.score(member).ok_or(GeoError::NoSuchMember)).transpose()?.map(Point::of_score)
+                let member = *self.member.insert(args.word()?);
+                source.map(|score_of| score_of(member).ok_or(GeoError::NoSuchMember)).transpose()?.map(Point::of_score)
             }
         };
         self.center = Some((center, point));

@@ -161,11 +161,17 @@ fn write_worst_case(mut args: Argv<'_>, form: Form, sizing: &mut Sizing<'_>) -> 
     let source = args.next()?;
     let (zset, pending) = (sizing.collection::<SortedSet>(source), sizing.pending(source));
     let query = Query::parse(args.clone(), form, None).ok()?;
-    // § If an op ahead may add or move the member at the center, any member may be found.
-    let is_known = !pending.is_replaced && (!query.is_around_member() || pending.added.bytes == 0);
-    let found = Query::parse(args, form, zset.as_ref()).ok().filter(|_| is_known);
-    let candidates = match (&found, &zset) {
-        (Some(query), Some(zset)) => Search::new(query, zset).ok()?.candidates,
+    let candidates = match (&zset, query.member) {
+        (Some(zset), None) if !pending.is_replaced => Search::new(&query, zset).ok()?.candidates,
+        // § An op ahead may add or move the member at the center, so the areas around all its possible places count.
+        (Some(zset), Some(member)) if let Some(scores) = sizing.pending_scores(source, member) => {
+            let mut candidates = SmallVec::new();
+            for score in scores.into_iter().chain(zset.score(member)) {
+                let query = Query::parse_around(args.clone(), form, score).ok()?;
+                candidates.extend(Search::new(&query, zset).ok()?.candidates);
+            }
+            candidates
+        }
         (_, _) => std::iter::once(0..zset.as_ref().map_or(0, SortedSet::len)).collect(),
     };
     let (count_max, candidate_count) =
