@@ -259,6 +259,8 @@ fn check_trim_during_backup(node_count: usize) {
     // The connection may end with a reset.
     let _ = reader.reader().read_to_end(&mut file);
     assert!(!file.ends_with(mark.as_bytes()));
+    let log = cluster.nodes[0].log();
+    assert!(!log.contains("no memory to copy what transfers hold"), "the trim has waited as for a slow backup\n{log}");
 
     // One that is read may end first, and must then be of the time before the removal.
     let (mut reader, mark) = begin_backup(&cluster);

@@ -4,10 +4,10 @@
 //! those values at once and passes them on first, and a move sends them anew. No new holder takes them meanwhile. This
 //! rule covers deletions too, and the entries that a leader has admitted itself.
 //!
-//! § Apply waits only for captures and reads, and abandons the captures that take longer than `PATIENCE`. Other holders
-//! cannot release a value until apply goes on. So apply first empties the proposer's overlay (`proposal/overlay.rs`),
-//! and the copy of an index's document is part of the op's own bound. The bytes that a COPY shares already count as
-//! data, so copying them needs no further memory.
+//! § Apply waits only for captures and reads. It abandons the captures that stand still (`ledger/transfers.rs`), or
+//! that take longer than `PATIENCE`. Other holders cannot release a value until apply goes on. So apply first empties
+//! the proposer's overlay (`proposal/overlay.rs`), and the copy of an index's document is part of the op's own bound.
+//! The bytes that a COPY shares already count as data, so copying them needs no further memory.
 
 use std::io;
 use std::sync::Arc;
@@ -120,6 +120,7 @@ impl GroupState {
         let _isolation = self.keyspace.isolate(key_slots);
         self.overlay.lock().release(&self.keyspace);
         let (began, mut demand, mut has_asked) = (Instant::now(), None, false);
+        let mut _wait = None;
         loop {
             let (state, copies, must_ask) = (self.clone(), copies.clone(), !std::mem::replace(&mut has_asked, true));
             let shared_bytes = move || {
@@ -144,6 +145,7 @@ impl GroupState {
                 demand = Some(self.apply_memory.ledger.demand_release());
             }
             demand.take_if(|_| !has_captures);
+            _wait = has_captures.then(|| self.apply_memory.ledger.await_release());
             self.apply_memory.ledger.note_awaited();
             self.apply_memory.sleep(Thread::Worker).await?;
         }

@@ -35,4 +35,4 @@ pub use connections::{CONNECTION_BYTES, CountedConnection};
 pub use metered::{MeteredReservation, Share};
 pub use node::{ASKED_BYTES_MIN, Ledger, POLL_INTERVAL};
 pub use reservation::{Part, Reservation};
-pub use transfers::{Patience, ReleaseDemand, STALL_POLL, TransferReservation};
+pub use transfers::{Patience, ReleaseRequest, STALL_POLL, TransferReservation};

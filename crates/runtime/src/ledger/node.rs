@@ -32,6 +32,7 @@ pub struct Ledger {
     is_starved: AtomicBool,
     pub(super) connection_count: AtomicU64,
     pub(super) connections_wait_since: Mutex<Option<Instant>>,
+    pub(super) release_wait_count: AtomicU64,
     pub(super) release_demand_count: AtomicU64,
 }
 
@@ -61,6 +62,7 @@ impl Ledger {
             is_starved: AtomicBool::new(false),
             connection_count: AtomicU64::new(0),
             connections_wait_since: Mutex::new(None),
+            release_wait_count: AtomicU64::new(0),
             release_demand_count: AtomicU64::new(0),
         }
     }

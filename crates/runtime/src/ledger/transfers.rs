@@ -6,7 +6,7 @@
 
 use std::pin::pin;
 use std::sync::Arc;
-use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
 use crate::ledger::balance::{Balance, signed};
@@ -49,22 +49,23 @@ pub struct TransferReservation {
     left_key_count: u64,
 }
 
-/// While this lives, every transfer of the node is abandoned at its next step.
+/// A replica's wait for a value that a transfer holds, or its demand for that value. Dropping this withdraws it.
 #[derive(Debug)]
-pub struct ReleaseDemand<'a>(&'a Ledger);
+pub struct ReleaseRequest<'a>(&'a AtomicU64);
 
 impl Balance {
     pub fn is_spent(&self) -> bool {
         self.free_bytes < signed(self.working_bytes / SPENT_PART)
     }
-
-    /// Whether so little memory is free that writers are stopped, and not merely slowed.
-    pub fn stops_writers(&self) -> bool {
-        self.free_bytes < signed(self.wanted_bytes.max(ASKED_BYTES_MIN))
-    }
 }
 
 impl Ledger {
+    /// Whether writers are stopped for lack of memory, and not merely slowed.
+    pub fn stops_writers(&self) -> bool {
+        let balance = self.balance();
+        self.is_release_awaited() || balance.free_bytes < signed(balance.wanted_bytes.max(ASKED_BYTES_MIN))
+    }
+
     /// § Whether a transfer that has stood still for `stalled` must release its memory. A stall alone never ends a
     /// transfer on a node with enough free memory.
     pub fn abandons(&self, stalled: Duration, patience: Patience) -> bool {
@@ -74,16 +75,21 @@ impl Ledger {
         };
         let is_in_the_way = || {
             let balance = self.balance();
-            balance.is_spent() || (balance.is_low() && stalled >= stalled_max * LOW_FACTOR)
+            self.is_release_awaited() || balance.is_spent() || (balance.is_low() && stalled >= stalled_max * LOW_FACTOR)
         };
         self.release_demand_count.load(Relaxed) > 0 || (stalled >= stalled_max && is_in_the_way())
     }
 
+    /// Has stalled transfers abandoned while the result lives. A replica calls this when it waits for a transfer to
+    /// release a value. § That wait stops the group's writes, even if the node has free memory for smaller values.
+    pub fn await_release(&self) -> ReleaseRequest<'_> {
+        ReleaseRequest::new(&self.release_wait_count)
+    }
+
     /// Has all transfers abandoned while the result lives. A replica calls this when it has waited too long for a
     /// transfer to release a value, and has no free memory to copy the value.
-    pub fn demand_release(&self) -> ReleaseDemand<'_> {
-        self.release_demand_count.fetch_add(1, Relaxed);
-        ReleaseDemand(self)
+    pub fn demand_release(&self) -> ReleaseRequest<'_> {
+        ReleaseRequest::new(&self.release_demand_count)
     }
 
     /// Awaits one step of a transfer. `None` if the transfer is to be abandoned.
@@ -97,6 +103,10 @@ impl Ledger {
             stalled += STALL_POLL;
         }
         None
+    }
+
+    fn is_release_awaited(&self) -> bool {
+        self.release_wait_count.load(Relaxed) > 0
     }
 }
 
@@ -123,9 +133,16 @@ impl TransferReservation {
     }
 }
 
-impl Drop for ReleaseDemand<'_> {
+impl<'a> ReleaseRequest<'a> {
+    fn new(count: &'a AtomicU64) -> Self {
+        count.fetch_add(1, Relaxed);
+        Self(count)
+    }
+}
+
+impl Drop for ReleaseRequest<'_> {
     fn drop(&mut self) {
-        self.0.release_demand_count.fetch_sub(1, Relaxed);
+        self.0.fetch_sub(1, Relaxed);
     }
 }
 
@@ -172,6 +189,10 @@ mod tests {
         let demand = ledger.demand_release();
         assert!(step_of(1).await.is_none());
         drop(demand);
+        let wait = ledger.await_release();
+        assert!(ledger.stops_writers() && step_of(500).await.is_some() && step_of(1000).await.is_none());
+        drop(wait);
+        assert!(!ledger.stops_writers() && step_of(1000).await.is_some());
         let _log = take_all_memory(&ledger);
         assert!(step_of(500).await.is_some() && step_of(1000).await.is_none());
     }

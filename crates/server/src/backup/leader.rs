@@ -200,7 +200,7 @@ impl Outlet {
                 [stalled, awaited] = [Duration::ZERO; 2];
             } else {
                 stalled += STALL_POLL;
-                awaited += STALL_POLL * u32::from(self.ledger.balance().stops_writers());
+                awaited += STALL_POLL * u32::from(self.ledger.stops_writers());
             }
         }
         self.piece_count.set(self.piece_count.get() + 1);
