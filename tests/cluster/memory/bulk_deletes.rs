@@ -307,6 +307,22 @@ fn check_large_transaction(node_count: usize) {
 
 #[test]
 #[ignore = "long"]
+fn a_cache_evicts_for_the_reply_of_a_large_pop_in_a_transaction() {
+    const POPPED_COUNT: usize = 50_000;
+    let mut cluster = start(1, 2 * LIMIT_MIB, "allkeys-lru");
+    let (leader, value, element) = (&cluster.nodes[0], "v".repeat(4096), "e".repeat(1000));
+    let client = &mut connect(leader);
+    store_until(client, "MSET", |number| format!("old:{number} {value}"), || info(leader, "evicted_keys") > 0);
+    let push = format!("RPUSH list {}", vec![element; 1000].join(" "));
+    (1..=POPPED_COUNT / 1000).for_each(|round| assert_eq!(say(client, &push), (round * 1000).to_string()));
+    let requests = [encode(&["MULTI"]), encode(&["LPOP", "list", &POPPED_COUNT.to_string()]), encode(&["EXEC"])];
+    assert_eq!(exchange(client, &requests)[2].items()[0].items().len(), POPPED_COUNT);
+    assert!(info(leader, "used_memory") as u64 > (LIMIT_MIB << 20) / 2, "the cache keeps over a quarter of its limit");
+    check_alive_and_equal(&mut cluster);
+}
+
+#[test]
+#[ignore = "long"]
 fn a_large_transaction_evicts_little_more_than_its_size() {
     check_large_transaction(1);
 }

@@ -63,6 +63,15 @@ impl Running<'_, '_> {
         if waits { Interruption::Reroute } else { self.lack_of_memory() }
     }
 
+    /// Like [`Self::lack_of`], for a write whose reply was refused more memory when it had `reply_bytes`. § The refused
+    /// step was larger than the free memory, so that memory counts too. The request would otherwise wait for no more than
+    /// it has just had, and be evaluated again without end.
+    pub fn lack_for_reply(&mut self, reply_bytes: usize) -> Interruption {
+        let free_bytes = self.caller.shared.local.control.replicas.ledger().balance().reservable_bytes();
+        let bytes = self.reservation().needed_bytes().saturating_add_signed(free_bytes.max(0));
+        self.lack_of(reply_bytes.saturating_add(usize::try_from(bytes).unwrap_or(usize::MAX)))
+    }
+
     /// The request waits for memory and runs once more. If it lacks memory again, it is refused.
     pub fn lack_of_memory(&self) -> Interruption {
         if self.caller.client.account.defer() {
