@@ -6,6 +6,7 @@
 
 use std::sync::Arc;
 
+use bytes::{Bytes, BytesMut};
 use kvorum_keyspace::{Bucket, Delta, Encoded, ParkedCapture, ReadAhead};
 use kvorum_protocol::slot::{Slot, SlotSet};
 use kvorum_runtime::ledger::TransferReservation;
@@ -24,6 +25,10 @@ pub struct SlotImage {
     capture: Option<ParkedCapture>,
     ahead: ReadAhead,
     begun: Option<(Slot, Delta)>,
+    /// § Both buffers are reused. A new buffer for each call would leave megabytes of freed blocks behind on every
+    /// blocking thread that has had a turn.
+    page: Vec<u8>,
+    frames: BytesMut,
     reservation: TransferReservation,
 }
 
@@ -66,6 +71,8 @@ impl Group {
                 capture: Some(keyspace.begin_capture_of_keys(slots).park()),
                 ahead: ReadAhead::default(),
                 begun: None,
+                page: Vec::new(),
+                frames: BytesMut::new(),
                 reservation: TransferReservation::new(&ledger, key_count, bytes),
             };
             let head = CopyHead { position: (last.index, last.op), stamp: state.stamp(), slots: moves, bytes };
@@ -80,12 +87,12 @@ impl Group {
 
 impl SlotImage {
     /// Frames of at least `bytes_min`, or fewer at the end, and then none. `None` if the replica has dropped its keys.
-    /// Blocks.
-    pub fn next_frames(&mut self, bytes_min: usize) -> Option<Vec<u8>> {
+    /// Blocks. The caller should drop the result before the next call, so that its buffer can be reused.
+    pub fn next_frames(&mut self, bytes_min: usize) -> Option<Bytes> {
         let mut capture = self.state.keyspace.resume_capture(self.capture.take()?);
-        // Buffers that grow leave a freed block of each size behind, on each thread that has its turn here.
-        let mut frames = Vec::with_capacity(bytes_min + FRAME_HEAD_BYTES + PAGE_BYTES_MAX);
-        let mut page = Vec::with_capacity(PAGE_BYTES_MAX);
+        let Self { page, frames, .. } = self;
+        frames.reserve(bytes_min + FRAME_HEAD_BYTES + PAGE_BYTES_MAX);
+        page.reserve(PAGE_BYTES_MAX);
         while frames.len() < bytes_min {
             if self.begun.is_none() {
                 let Some(export) = self.ahead.next_of(&mut capture) else { break };
@@ -95,17 +102,18 @@ impl SlotImage {
             let (slot, delta) = self.begun.as_mut()?;
             let mut encoded = Encoded::Paused;
             while encoded == Encoded::Paused {
-                encoded = delta.encode_into(&mut page, PAGE_BYTES_MAX);
+                encoded = delta.encode_into(page, PAGE_BYTES_MAX);
             }
             assert_ne!(encoded, Encoded::Cold, "the export was read ahead");
             if !page.is_empty() {
                 frames.extend(slot.get().to_le_bytes().into_iter().chain((page.len() as u32).to_le_bytes()));
-                frames.append(&mut page);
+                frames.extend_from_slice(page);
+                page.clear();
             }
             self.begun.take_if(|_| encoded == Encoded::All);
         }
         self.capture = Some(capture.park());
-        (self.state.progress.installs() == self.installs).then_some(frames)
+        (self.state.progress.installs() == self.installs).then(|| frames.split().freeze())
     }
 }
 

@@ -126,8 +126,9 @@ impl Supply {
                 Some(((!frames.is_empty()).then_some(image), frames))
             };
             let (image, frames) = blocking(encode).await.ok().flatten().ok_or(SupplyError::Dropped)?;
-            download.reservation.record(frames.capacity() as u64);
-            (download.image, download.parts) = (image, [frames.into()].into());
+            // The image keeps two buffers.
+            download.reservation.record(2 * frames.len().max(PIECE_BYTES_MAX) as u64);
+            (download.image, download.parts) = (image, [frames].into());
         }
         let (mut bytes, bytes_max) = (BytesMut::new(), bytes_max.min(PIECE_BYTES_MAX));
         while let Some(part) = download.parts.front_mut().filter(|_| bytes.len() < bytes_max) {
