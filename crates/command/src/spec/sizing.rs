@@ -125,8 +125,8 @@ impl Effects {
         }
     }
 
-    /// Notes that an op sets these scores, and no others. § The op must also be noted by [`Self::add_request`], with the
-    /// same key slot and `bytes`.
+    /// Notes that an op sets these scores, and no others. § The op must also be noted by [`Self::add_request`], with
+    /// the same key slot and `bytes`.
     pub(crate) fn add_scores(&mut self, key_slot: KeySlot, bytes: u64, scores: &Scores<'_>) {
         let scored = self.scored.get_or_insert_default();
         scored.lanes[lane_of(key_slot)] += bytes;

@@ -64,8 +64,8 @@ impl Running<'_, '_> {
     }
 
     /// Like [`Self::lack_of`], for a write whose reply was refused more memory when it had `reply_bytes`. § The refused
-    /// step was larger than the free memory, so that memory counts too. The request would otherwise wait for no more than
-    /// it has just had, and be evaluated again without end.
+    /// step was larger than the free memory, so that memory counts too. The request would otherwise wait for no more
+    /// than it has just had, and be evaluated again without end.
     pub fn lack_for_reply(&mut self, reply_bytes: usize) -> Interruption {
         let free_bytes = self.caller.shared.local.control.replicas.ledger().balance().reservable_bytes();
         let bytes = self.reservation().needed_bytes().saturating_add_signed(free_bytes.max(0));
