@@ -154,14 +154,15 @@ fn a_search_around_a_member_that_is_being_added_is_bounded_by_that_members_neigh
     let mut replica = Replica::new();
     let fill = replica.plan(&expand("GEOADD @g *30000(13.# 38.# p#)")[0]);
     assert!(replica.apply(&fill));
-    let kept_bytes = |place: &str| {
+    // Not the kept bytes, which depend on the longest element that any test of this process has stored.
+    let working_bytes = |place: &str| {
         let template = format!("GEOADD @g {place} new ; GEOSEARCHSTORE @new @g FROMMEMBER new BYRADIUS 200 km");
         let (mut forecast, requests) = (Forecast::new(LATEST_LEVEL, []), expand(&template));
         let ops: Vec<Op> = requests.iter().map(|words| replica.plan(words)).collect();
-        ops.iter().map(|op| forecast.add(Outline::of(op), &replica.keyspace).kept_bytes).sum::<u64>()
+        ops.iter().map(|op| forecast.add(Outline::of(op), &replica.keyspace).working_bytes).sum::<u64>()
     };
-    let (remote_bytes, crowded_bytes) = (kept_bytes("-70 -30"), kept_bytes("13 38"));
-    assert!(remote_bytes < crowded_bytes / 2, "{remote_bytes} and {crowded_bytes}");
+    let (remote_bytes, crowded_bytes) = (working_bytes("-70 -30"), working_bytes("13 38"));
+    assert!(remote_bytes + 30_000 * 64 < crowded_bytes, "{remote_bytes} and {crowded_bytes}");
 }
 
 fn check_all(name: &str) {
