@@ -316,7 +316,8 @@ pub(super) fn zone_warnings(status: &ClusterStatus) -> Vec<String> {
     let unnamed: Vec<&str> =
         status.nodes.iter().filter(|node| node.zone.is_none()).map(|node| &*node.address).collect();
     if !zones.is_empty() && !unnamed.is_empty() {
-        warnings.push(format!("to spread replicas over zones, set availability-zone on {}", unnamed.join(", ")));
+        // A node that has just started may have the setting, and not have logged it yet.
+        warnings.push(format!("waiting for an availability-zone from {}, to spread replicas", unnamed.join(", ")));
     }
     warnings
 }

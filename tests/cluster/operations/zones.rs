@@ -84,7 +84,7 @@ fn a_running_cluster_spreads_once_its_nodes_name_their_zones() {
     assert_eq!([name(0, "a"), name(1, "a"), name(2, "b")], ["OK"; 3]);
     let asked = &cluster.nodes[2];
     let (risk, advice) =
-        ("the loss of zone a would stop group(s) meta, 1", format!("-zone on {}\n", address(&cluster.nodes[3])));
+        ("the loss of zone a would stop group(s) meta, 1", format!("-zone from {},", address(&cluster.nodes[3])));
     wait_for_status(asked, |table| table.contains(risk) && table.contains(&advice));
     eventually(LIMIT, || asked.ask_http("/api/v1/cluster"), || asked.ask_http("/api/v1/cluster").contains(risk));
 
