@@ -63,6 +63,8 @@ pub struct Reply {
     large_bytes: usize,
     protocol: Protocol,
     discarded: bool,
+    /// About how long the strings and doubles are that came after the reply was discarded.
+    lost_bytes: usize,
     limit: Limit,
     /// Scratch memory that the meter has not been asked for yet.
     scratch_bytes: u32,
@@ -217,7 +219,7 @@ impl Reply {
     #[must_use]
     #[doc(hidden)]
     pub fn end_meter(&mut self, start: usize) -> bool {
-        (self.limit, self.scratch_bytes) = (Limit::None, 0);
+        (self.limit, self.scratch_bytes, self.lost_bytes) = (Limit::None, 0, 0);
         let is_refused = std::mem::take(&mut self.discarded);
         if is_refused {
             self.take_back(start);
@@ -262,6 +264,12 @@ impl Reply {
     /// Bytes written so far, with large values.
     pub fn total_len(&self) -> usize {
         self.buffer.len() + self.large_bytes
+    }
+
+    /// About how long the reply would be if nothing had been discarded. It is less if the command has stopped writing.
+    #[doc(hidden)]
+    pub fn wanted_len(&self) -> usize {
+        self.total_len() + self.lost_bytes
     }
 
     /// The length of `range` with its large values.
@@ -387,11 +395,15 @@ impl Reply {
 
     pub fn bulk(&mut self, bytes: &[u8]) {
         if !self.make_room(bytes.len() + 32) {
-            return;
+            return self.lose(bytes.len());
         }
         self.put_number(b'$', bytes.len() as i64);
         self.buffer.extend_from_slice(bytes);
         self.buffer.extend_from_slice(b"\r\n");
+    }
+
+    fn lose(&mut self, text_bytes: usize) {
+        self.lost_bytes = self.lost_bytes.saturating_add(text_bytes + "$100\r\n\r\n".len());
     }
 
     /// False if the reply is discarded instead. § Every element asks, since millions of small ones make a large reply.
@@ -433,7 +445,7 @@ impl Reply {
         let large_min =
             if self.buffer.len() >= LONG_BYTES_MIN { UNCOPIED_BYTES_MIN_IN_LONG } else { UNCOPIED_BYTES_MIN };
         if !self.make_room(if length < large_min { length + 32 } else { 32 }) {
-            return;
+            return self.lose(length);
         }
         self.put_number(b'$', length as i64);
         for value in pieces {
@@ -507,7 +519,7 @@ impl Reply {
     /// The shortest decimal form that reads back as `value`, spelt as Redis spells it.
     pub fn double(&mut self, value: f64) {
         if self.discarded {
-            return;
+            return self.lose(size_of::<f64>());
         }
         let text = double_text(value);
         match self.protocol {

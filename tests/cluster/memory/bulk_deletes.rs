@@ -6,7 +6,7 @@ use super::full_node_clients::{WAIT, call, connect, info};
 use crate::harness::cgroup::{check_within_limit, start_limited};
 use crate::harness::pushes::{check, tracker};
 use crate::harness::requests::{exchange, receive, say};
-use crate::harness::{Cluster, Connection, encode, eventually};
+use crate::harness::{Cluster, Connection, Reply, encode, eventually};
 
 const LIMIT_MIB: u64 = 256;
 
@@ -307,16 +307,28 @@ fn check_large_transaction(node_count: usize) {
 
 #[test]
 #[ignore = "long"]
-fn a_cache_evicts_for_the_reply_of_a_large_pop_in_a_transaction() {
+fn a_cache_evicts_for_the_reply_of_a_large_pop_in_a_transaction_unless_it_refuses_the_pop() {
+    const ELEMENT_COUNT: usize = 80_000;
     const POPPED_COUNT: usize = 50_000;
     let mut cluster = start(1, 2 * LIMIT_MIB, "allkeys-lru");
     let (leader, value, element) = (&cluster.nodes[0], "v".repeat(4096), "e".repeat(1000));
     let client = &mut connect(leader);
     store_until(client, "MSET", |number| format!("old:{number} {value}"), || info(leader, "evicted_keys") > 0);
     let push = format!("RPUSH list {}", vec![element; 1000].join(" "));
-    (1..=POPPED_COUNT / 1000).for_each(|round| assert_eq!(say(client, &push), (round * 1000).to_string()));
-    let requests = [encode(&["MULTI"]), encode(&["LPOP", "list", &POPPED_COUNT.to_string()]), encode(&["EXEC"])];
-    assert_eq!(exchange(client, &requests)[2].items()[0].items().len(), POPPED_COUNT);
+    (1..=ELEMENT_COUNT / 1000).for_each(|round| assert_eq!(say(client, &push), (round * 1000).to_string()));
+    let mut pop = |count: usize| {
+        let requests = [encode(&["MULTI"]), encode(&["LPOP", "list", &count.to_string()]), encode(&["EXEC"])];
+        exchange(client, &requests).remove(2)
+    };
+
+    let evicted_count = info(leader, "evicted_keys");
+    for _ in 0..2 {
+        assert!(matches!(pop(ELEMENT_COUNT), Reply::Error(error) if error.contains("OOM")));
+    }
+    let lost_count = info(leader, "evicted_keys") - evicted_count;
+    assert!(lost_count < 2000, "{lost_count} keys were evicted for pops that were refused");
+
+    assert_eq!(pop(POPPED_COUNT).items()[0].items().len(), POPPED_COUNT);
     assert!(info(leader, "used_memory") as u64 > (LIMIT_MIB << 20) / 2, "the cache keeps over a quarter of its limit");
     check_alive_and_equal(&mut cluster);
 }

@@ -69,7 +69,18 @@ impl Evaluation<'_> {
     /// that a script that allocates without end does not empty a cache.
     #[doc(hidden)]
     pub fn awaits_more_than(&mut self, bytes: u64) -> bool {
-        let may_wait = bytes <= (self.fitting.headroom.hoped_bytes() / 3).min(self.fitting.awaited_bytes_max);
+        self.awaits(bytes, self.fitting.headroom.hoped_bytes() / 3)
+    }
+
+    /// Like [`Self::awaits_more_than`], for a reply and its copy, whose size is known. § They may take half of the
+    /// memory that evictions could free, which leaves room for the value that the reply is made from.
+    #[doc(hidden)]
+    pub fn awaits_for_reply(&mut self, bytes: u64) -> bool {
+        self.awaits(bytes, self.fitting.headroom.hoped_bytes() / 2)
+    }
+
+    fn awaits(&mut self, bytes: u64, bytes_max: u64) -> bool {
+        let may_wait = bytes <= bytes_max.min(self.fitting.awaited_bytes_max);
         if may_wait {
             (self.fitting.lacked, self.has_overrun) = (Some(WorstCase::working(bytes)), true);
         }

@@ -348,9 +348,14 @@ impl Running<'_, '_> {
         let first_op = evaluation.op_count();
         reply.set_meter(reply_memory);
         let ran = evaluation.run(target, args, (self.database, self.caller.marking), reply);
-        let (reply_bytes, has_written) = (reply.total_len(), evaluation.op_count() > first_op);
+        let (reply_bytes, wanted_bytes) = (reply.total_len(), reply.wanted_len());
+        let has_written = evaluation.op_count() > first_op;
         if !reply.end_meter(0) {
-            return Err(if has_written { self.lack_for_reply(reply_bytes) } else { self.lack_of_memory() });
+            return Err(if has_written {
+                self.lack_for_reply(reply_bytes, wanted_bytes)
+            } else {
+                self.lack_of_memory()
+            });
         } else if ran.is_err() {
             return Err(self.interruption());
         }

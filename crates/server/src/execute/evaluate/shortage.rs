@@ -56,20 +56,24 @@ impl Running<'_, '_> {
         self.with_advice(interruption)
     }
 
-    /// Like [`Self::lack_of_memory`], but a cache evicts `bytes` for a request that writes.
+    /// Like [`Self::lack_of_memory`], but a cache evicts `bytes` for the reply of a request that writes.
     pub fn lack_of(&mut self, bytes: usize) -> Interruption {
         let writing = self.place.as_mut().filter(|place| place.evaluation.logged_bytes() > 0);
-        let waits = writing.is_some_and(|place| place.evaluation.awaits_more_than(bytes as u64));
+        let waits = writing.is_some_and(|place| place.evaluation.awaits_for_reply(bytes as u64));
         if waits { Interruption::Reroute } else { self.lack_of_memory() }
     }
 
-    /// Like [`Self::lack_of`], for a write whose reply was refused more memory when it had `reply_bytes`. § The refused
-    /// step was larger than the free memory, so that memory counts too. The request would otherwise wait for no more
-    /// than it has just had, and be evaluated again without end.
-    pub fn lack_for_reply(&mut self, reply_bytes: usize) -> Interruption {
+    /// Like [`Self::lack_of`], for a write whose reply was refused more memory when it had `reply_bytes` of its
+    /// `wanted_bytes`.
+    ///
+    /// § The whole reply and its copy count at once, so that a cache does not evict step by step for a request that it
+    /// refuses in the end. § The request also waits for more than it has just had, or it could be evaluated again
+    /// without end.
+    pub fn lack_for_reply(&mut self, reply_bytes: usize, wanted_bytes: usize) -> Interruption {
         let free_bytes = self.caller.shared.local.control.replicas.ledger().balance().reservable_bytes();
-        let bytes = self.reservation().needed_bytes().saturating_add_signed(free_bytes.max(0));
-        self.lack_of(reply_bytes.saturating_add(usize::try_from(bytes).unwrap_or(usize::MAX)))
+        let had_bytes = (reply_bytes as u64).saturating_add_signed(free_bytes.max(0));
+        let bytes = self.reservation().needed_bytes().saturating_add(had_bytes.max(2 * wanted_bytes as u64));
+        self.lack_of(usize::try_from(bytes).unwrap_or(usize::MAX))
     }
 
     /// The request waits for memory and runs once more. If it lacks memory again, it is refused.
