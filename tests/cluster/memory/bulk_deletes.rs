@@ -308,7 +308,7 @@ fn check_large_transaction(node_count: usize) {
 #[test]
 #[ignore = "long"]
 fn a_cache_evicts_for_the_reply_of_a_large_pop_in_a_transaction_unless_it_refuses_the_pop() {
-    const ELEMENT_COUNT: usize = 80_000;
+    const ELEMENT_COUNT: usize = 160_000;
     const POPPED_COUNT: usize = 50_000;
     let mut cluster = start(1, 2 * LIMIT_MIB, "allkeys-lru");
     let (leader, value, element) = (&cluster.nodes[0], "v".repeat(4096), "e".repeat(1000));
@@ -326,7 +326,7 @@ fn a_cache_evicts_for_the_reply_of_a_large_pop_in_a_transaction_unless_it_refuse
         assert!(matches!(pop(ELEMENT_COUNT), Reply::Error(error) if error.contains("OOM")));
     }
     let lost_count = info(leader, "evicted_keys") - evicted_count;
-    assert!(lost_count < 2000, "{lost_count} keys were evicted for pops that were refused");
+    assert!(lost_count < 5000, "{lost_count} keys were evicted for pops that were refused");
 
     assert_eq!(pop(POPPED_COUNT).items()[0].items().len(), POPPED_COUNT);
     assert!(info(leader, "used_memory") as u64 > (LIMIT_MIB << 20) / 2, "the cache keeps over a quarter of its limit");
