@@ -141,7 +141,7 @@ fn a_transfer_that_breaks_off_leaves_the_earlier_backup() {
         }
     });
     let earlier = fs::read(cluster.directory().join("b.rdb")).unwrap();
-    fail(&cluster, &["backup", "b.rdb"], "cut off");
+    fail(&cluster, &["backup", "b.rdb"], "cut off after byte 22. The server has stopped, or has abandoned");
     node.join().unwrap();
     assert_eq!(fs::read(cluster.directory().join("b.rdb")).unwrap(), earlier);
     assert!(!cluster.directory().join("b.rdb.partial").exists());

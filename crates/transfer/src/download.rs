@@ -58,6 +58,7 @@ pub fn receive_file(connection: Connection, file: impl Write, path: &Path) -> Re
     match read_to_end(&mut tee, &name) {
         Ok(downloaded) => tee.copy.flush().map(|()| downloaded).map_err(TransferError::of_file(path)),
         Err(FileError::Io(error)) if tee.has_copy_failed => Err(TransferError::of_file(path)(error)),
+        Err(source @ FileError::Truncated { .. }) => Err(TransferError::Interrupted { name, source }),
         Err(source) => Err(TransferError::Rdb { name, source }),
     }
 }

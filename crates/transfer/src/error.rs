@@ -28,6 +28,11 @@ pub enum TransferError {
     File { path: PathBuf, source: io::Error },
     #[error("{name}: {source}")]
     Rdb { name: String, source: FileError },
+    #[error(
+        "{name}: {source}. The server has stopped, or has abandoned the transfer, as it may when it is short of \
+         memory. Look at its log, and try again"
+    )]
+    Interrupted { name: String, source: FileError },
     #[error("{0}: more data follows the dump; if this is an append-only file, give it a name that ends in .aof")]
     Trailing(String),
     #[error("{0} is only a part of an append-only file; name its directory or its manifest")]
