@@ -29,6 +29,7 @@ use kvorum_topology::{GroupId, ReplicaId};
 use tokio::io::{AsyncRead, AsyncReadExt};
 
 use super::errors::LinkError;
+use super::turns::pay_for;
 
 /// The largest body of one frame. Larger messages are fragmented.
 pub const FRAGMENT_BYTES_MAX: usize = 256 * 1024;
@@ -236,6 +237,7 @@ pub struct FrameReader {
     assemblies: BTreeMap<GroupId, Assembly>,
     /// The sum of the announced lengths of the open assemblies.
     assemblies_total: usize,
+    last_read_bytes: usize,
     pub ledger: Option<Arc<Ledger>>,
     /// The header and length of each append that found no memory. The caller takes and refuses them.
     pub skipped: Vec<(Header, usize)>,
@@ -244,10 +246,13 @@ pub struct FrameReader {
 impl FrameReader {
     /// Reads once and returns the number of bytes read, which is 0 at the end of the stream. Cancel-safe.
     pub async fn fill(&mut self, stream: &mut (impl AsyncRead + Unpin)) -> Result<usize, LinkError> {
+        // The previous read is paid for only now, so that its messages have not waited and none of its bytes are lost.
+        pay_for(std::mem::take(&mut self.last_read_bytes)).await;
         let Some(Own { header, body, missing }) = &mut self.own else {
             // The buffer is never frozen, so once it has grown, `reserve` only moves the unread bytes to its front.
             self.shared.reserve(READ_BYTES);
-            return Ok(stream.read_buf(&mut self.shared).await?);
+            self.last_read_bytes = stream.read_buf(&mut self.shared).await?;
+            return Ok(self.last_read_bytes);
         };
         let read = match body {
             OwnBody::Whole(bytes) => stream.read_buf(&mut bytes.limit(*missing)).await?,
@@ -257,6 +262,7 @@ impl FrameReader {
             }
         };
         *missing -= read;
+        self.last_read_bytes = read;
         Ok(read)
     }
 

@@ -27,6 +27,7 @@ use super::handshake::protocol_of;
 use super::lanes::{Body, Lanes, Outgoing};
 use super::side_links::SideLinks;
 use super::stats::PeerStats;
+use super::turns::pay_for;
 
 /// Slices per vectored write; the kernel's limit is 1024.
 const WRITE_SLICES_MAX: usize = 64;
@@ -311,6 +312,7 @@ impl Link {
             write_all(stream, &mut out).await?;
             out.clear();
             self.stats.sent(bytes, frames);
+            pay_for(bytes).await;
         }
     }
 

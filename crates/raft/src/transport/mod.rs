@@ -9,6 +9,7 @@
 //! | `dial`, `whereabouts` | dialling a peer at its registered address, and where hints suggest |
 //! | `challenge`, `handshake` | a connection's first bytes: proofs of the cluster key, then identities |
 //! | `link` | one live connection: queue, pending requests, write loop, dead-peer detection |
+//! | `turns` | how much a link reads or writes before its worker's other tasks run |
 //! | `side_links` | further connections, for the entries and calls of busy workers |
 //! | `lanes` | the send queue: control overtakes bulk, groups take turns, large messages are fragmented |
 //! | `frame`, `codec` | the wire format of frames and of their bodies |
@@ -59,6 +60,7 @@ mod stand_in;
 mod stats;
 mod tasks;
 mod throttle;
+mod turns;
 mod whereabouts;
 mod wire;
 
