@@ -1,11 +1,11 @@
-//! Plain SETs on a full cache: a sudden change of size, no `maxmemory`, a backup and an upgrade.
+//! Plain SETs on a full cache: a sudden change of size, no `maxmemory`, a backup, a digest and an upgrade.
 
 use super::events::back_up;
 use super::load::Policy;
 use super::site::{FILL_BYTES, NODE_COUNT, Site};
 use crate::harness::builds::{Build, start_as, wait_for_latest_level};
 use crate::harness::length::ByLength;
-use crate::harness::queries::wait_for_reply;
+use crate::harness::queries::{call, wait_for_reply};
 
 const LIMIT_MIB: ByLength<u64> = ByLength { short: 128, long: 400 };
 
@@ -37,6 +37,19 @@ fn a_cache_without_maxmemory_fills_its_limit_and_evicts_nothing_for_a_backup() {
     // Each new key replaces one of the same size. Evictions come in batches, and the capacity moves in steps.
     let count_min = site.key_count() * 9 / 10;
     back_up(&mut site, |site| assert!(site.key_count() >= count_min, "fewer than {count_min} keys are left"));
+}
+
+#[test]
+#[ignore = "long"]
+fn a_full_cache_whose_keys_share_one_slot_survives_digests_under_load() {
+    let mut site = Site::start(256, Policy::Cache, "--storage memory --groups 3 --spread cache:");
+    site.write(300, 70);
+    site.begin("digests under load");
+    let count_min = site.key_count() * 9 / 10;
+    for node in (0..NODE_COUNT).cycle().take(2 * NODE_COUNT) {
+        assert_eq!(call(&site.cluster.nodes[node], &["DEBUG", "DIGEST"]).len(), 40);
+        assert!(site.key_count() >= count_min, "fewer than {count_min} keys are left");
+    }
 }
 
 #[test]

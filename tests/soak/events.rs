@@ -31,6 +31,7 @@ pub enum Event {
     IndexBuild,
     StalledReaders,
     Backup,
+    Digest,
     SlotMoves,
     Pause,
     Kill,
@@ -43,12 +44,13 @@ pub enum Event {
 }
 
 impl Event {
-    pub const ALL: [Self; 9] = [
+    pub const ALL: [Self; 10] = [
         Self::LargePop,
         Self::LargeScript,
         Self::IndexBuild,
         Self::StalledReaders,
         Self::Backup,
+        Self::Digest,
         Self::SlotMoves,
         Self::Pause,
         Self::Kill,
@@ -69,6 +71,7 @@ impl Event {
             Self::IndexBuild => build_an_index(site, node, random),
             Self::StalledReaders => stall_readers(site),
             Self::Backup => back_up(site, |_| ()),
+            Self::Digest => print_outcome(&site.cluster.nodes[node], &["DEBUG", "DIGEST"]),
             Self::SlotMoves => move_slots(site, node, Random::new(random.next())),
             Self::Pause => site.with_fault(|site| {
                 site.cluster.nodes[node].signal("STOP");

@@ -2,23 +2,26 @@
 //!
 //! For telling replicas that have diverged, not for defence: who chooses the data can make two keyspaces look alike.
 
-use kvorum_protocol::slot::KeySlot;
-
 use crate::collection::MemberHasher;
 use crate::dice::mix;
 use crate::storage::Record;
 use crate::store::Keyspace;
 use crate::terms::{SlotState, Value};
+use crate::transfer::SnapshotCapture;
 
 impl Keyspace {
     /// A digest of the owned data, computed bucket by bucket outside the locks. It takes about as long as a snapshot,
     /// and describes a single state only if nothing is applied meanwhile.
     pub fn digest(&self) -> u64 {
-        KeySlot::all().fold(0u64, |sum, key_slot| {
-            let export = self.export(key_slot);
-            if export.state() != SlotState::Owned {
-                return sum;
-            }
+        self.begin_snapshot().digest()
+    }
+}
+
+impl SnapshotCapture<'_> {
+    /// § A digest reads a capture. One bucket may hold all keys, and an export of it would make writers copy them all.
+    #[doc(hidden)]
+    pub fn digest(self) -> u64 {
+        self.filter(|export| export.state() == SlotState::Owned).fold(0, |sum, export| {
             let digests =
                 export.records().map(|(database, record)| digest_of(record, database, export.member_hasher()));
             digests.fold(sum, u64::wrapping_add)
@@ -93,5 +96,13 @@ mod tests {
         ];
         others.iter().for_each(|other| assert_ne!(digest(1, other), same, "{:?}", other.len()));
         assert_eq!(digest(1, &[]), 0);
+    }
+
+    #[test]
+    fn a_bucket_that_is_read_in_steps_has_the_sum_of_its_keys_digests() {
+        let (keys, value): (Vec<_>, _) = ((0..5).map(|number| format!("{{t}}{number}")).collect(), vec![7; 200_000]);
+        let records: Vec<_> = keys.iter().map(|key| (key.as_str(), &value[..], None)).collect();
+        let sum = records.iter().map(|record| digest(1, &[*record])).fold(0, u64::wrapping_add);
+        assert_eq!(digest(2, &records), sum);
     }
 }

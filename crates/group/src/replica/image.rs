@@ -1,12 +1,13 @@
-//! Takes an image of a group's data for a backup.
+//! Reads all of a group's data, as an image for a backup or as a digest.
 
+use std::io;
 use std::sync::Arc;
 
-use kvorum_keyspace::{Image, ImageKey, ParkedCapture, ReadAhead};
+use kvorum_keyspace::{Image, ImageKey, ParkedCapture, ReadAhead, SnapshotCapture};
 use kvorum_protocol::slot::{Slot, SlotSet};
 use kvorum_raft::blocking;
 use kvorum_runtime::clock::Timestamp;
-use kvorum_runtime::ledger::TransferReservation;
+use kvorum_runtime::ledger::{POLL_INTERVAL, TransferReservation};
 
 use crate::replica::handle::Group;
 use crate::state_machine::GroupState;
@@ -74,6 +75,18 @@ impl Group {
             ),
         };
         self.between_entries(wanted, take).await
+    }
+
+    /// The digest of this replica's keys, within the node's memory limit. Fails if the node is stopping.
+    #[doc(hidden)]
+    pub async fn digest(&self) -> io::Result<u64> {
+        loop {
+            let state = self.state.clone();
+            if let Some(digest) = blocking(move || state.try_begin_capture().map(SnapshotCapture::digest)).await? {
+                return Ok(digest);
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
     }
 
     pub(super) async fn between_entries<T: Send + 'static>(

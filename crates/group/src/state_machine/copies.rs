@@ -15,6 +15,7 @@ use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::time::Duration;
 
 use kvorum_command::{Copies, Outline, Precision};
+use kvorum_keyspace::SnapshotCapture;
 use kvorum_protocol::slot::KeySlot;
 use kvorum_raft::{Batch, Entry, batch, blocking};
 use openraft::EntryPayload;
@@ -71,6 +72,13 @@ impl CopyWait {
 }
 
 impl GroupState {
+    /// Begins a capture without the apply turn. § Returns `None` while apply lacks the memory to copy a value, because
+    /// the capture would take that value.
+    pub(crate) fn try_begin_capture(&self) -> Option<SnapshotCapture<'_>> {
+        let capture = self.keyspace.begin_snapshot();
+        (!self.apply_memory.copies.is_short_of_memory()).then_some(capture)
+    }
+
     /// Whether an entry with these `extra_ops` has to check that its copies fit.
     ///
     /// Reads that hold values are not tracked, so a short entry is checked only during a capture or without spare

@@ -470,14 +470,11 @@ impl RaftSnapshotBuilder<TypeConfig> for GroupSnapshotBuilder {
     }
 }
 
-/// § A capture that begins while apply lacks the memory to copy a value would take that value.
 async fn begin_capture(state: &GroupState) -> SnapshotCapture<'_> {
     loop {
-        let capture = state.keyspace.begin_snapshot();
-        if !state.apply_memory.copies.is_short_of_memory() {
+        if let Some(capture) = state.try_begin_capture() {
             return capture;
         }
-        drop(capture);
         rest(REST_AT_ONCE);
         pause().await;
     }

@@ -137,6 +137,5 @@ async fn flush(
 
 async fn digest(group: Arc<Group>) -> Result<u64, NoLeader> {
     read_leading(&group, |_| ()).await?;
-    // The work is dropped only when the node stops.
-    kvorum_raft::blocking(move || group.keyspace().digest()).await.map_err(|_| NoLeader)
+    group.digest().await.map_err(|_| NoLeader)
 }

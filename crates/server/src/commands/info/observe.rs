@@ -1,10 +1,8 @@
 //! SLOWLOG, LATENCY, DEBUG SLEEP and DIGEST, and SHUTDOWN.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use kvorum_command::{LatencyCommand, SlowlogCommand, WireError, integer_argument};
-use kvorum_group::Group;
 use kvorum_protocol::{Args, Reply};
 use kvorum_runtime::clock::Timestamp;
 use kvorum_runtime::collections::SortedMap;
@@ -197,23 +195,20 @@ pub async fn debug(args: &Args<'_>, context: &mut CommandContext<'_>) {
 /// Covers every replica on this node, led or not, so nodes that have applied the same entries of the same groups agree.
 /// With `--cluster-enabled no` it covers the other groups too.
 async fn digest(context: &mut CommandContext<'_>) {
-    let mut elsewhere = 0;
+    let mut sum = 0;
     if !context.shared.config.cluster_enabled {
         match digest_elsewhere(&context.shared.executor(), context.session).await {
-            Ok(digest) => elsewhere = digest,
+            Ok(digest) => sum = digest,
             Err(error) => return error.reply(context.reply),
         }
     }
-    let groups = context.shared.local.control.replicas.groups();
-    // Turned, so that a key in another group makes a difference.
-    let of_group = |group: &Arc<Group>| group.keyspace().digest().rotate_left(group.id().0);
-    let sum = move || groups.iter().map(of_group).fold(elsewhere, u64::wrapping_add);
-    match kvorum_raft::blocking(sum).await {
-        // As many digits as Redis's SHA-1 has.
-        Ok(digest) => context.reply.simple(&format!("{digest:040x}")),
-        // A panic ends the process; a runtime that is being stopped leaves the work.
-        Err(_) => WireError::ClusterDown.reply(context.reply),
+    for group in context.shared.local.control.replicas.groups().iter() {
+        let Ok(digest) = group.digest().await else { return WireError::ClusterDown.reply(context.reply) };
+        // Turned, so that a key in another group makes a difference.
+        sum = sum.wrapping_add(digest.rotate_left(group.id().0));
     }
+    // As many digits as Redis's SHA-1 has.
+    context.reply.simple(&format!("{sum:040x}"));
 }
 
 #[derive(Debug, PartialEq)]
