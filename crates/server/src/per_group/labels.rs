@@ -1,6 +1,7 @@
 //! One group's part of a query of time series by label, at the group's leader. The question is a `Task::Labels` and the
 //! command's words.
 
+use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,7 +12,8 @@ use kvorum_protocol::slot::SlotSet;
 use kvorum_protocol::{Args, OwnedArgs};
 use kvorum_runtime::clock::Boottime;
 use kvorum_runtime::task;
-use serde::{Deserialize, Serialize};
+use serde::de::{SeqAccess, Visitor};
+use serde::{Deserialize, Deserializer, Serialize};
 
 use crate::clients::ReplyLimits;
 use crate::per_group::keyed::Failure;
@@ -21,10 +23,12 @@ use crate::session::Session;
 
 /// How long a query may run in one group. It holds up no write meanwhile.
 const QUERY_TIME_MAX: Duration = Duration::from_secs(30);
+/// A list is allocated for at most so many series before they are read. The limit on a group's part allows no more.
+const SERIES_COUNT_MAX: usize = 1 << 20;
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum Labelled {
-    Found(Vec<FoundSeries>),
+    Found(#[serde(deserialize_with = "deserialize_series")] Vec<FoundSeries>),
     /// The series would take about so many bytes. The origin has to ask again with a larger memory allowance.
     NeedsMemory(usize),
     /// Only in answer to a `Task::LabelGroups`.
@@ -38,6 +42,29 @@ impl Labelled {
             Self::Grouped(_) => PARTIAL_RESULTS_LEVEL,
         }
     }
+}
+
+/// Allocates the list once. serde's own list keeps doubling, which leaves as much freed memory behind as it takes.
+fn deserialize_series<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<FoundSeries>, D::Error> {
+    struct List;
+
+    impl<'de> Visitor<'de> for List {
+        type Value = Vec<FoundSeries>;
+
+        fn expecting(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+            formatter.write_str("a list of series")
+        }
+
+        fn visit_seq<A: SeqAccess<'de>>(self, mut input: A) -> Result<Self::Value, A::Error> {
+            let mut list = Vec::with_capacity(input.size_hint().unwrap_or(0).min(SERIES_COUNT_MAX));
+            while let Some(series) = input.next_element()? {
+                list.push(series);
+            }
+            Ok(list)
+        }
+    }
+
+    deserializer.deserialize_seq(List)
 }
 
 /// § Once the leadership is confirmed, the replica has every write that was acknowledged before the call, and its

@@ -75,16 +75,18 @@ impl LabelQuery {
     pub fn find(&self, wanted: &SlotSet, scope: &LabelScope<'_>) -> Result<LabelPart, WireError> {
         let mut part = LabelPart::default();
         for (index, slot) in wanted.iter().enumerate() {
-            if let Some(matches) = self.matches_in(slot, scope, &mut part)? {
-                for matched in matches {
-                    scope.check_time()?;
-                    if part.bytes <= scope.available_bytes
-                        && let Some(found) = self.read(matched, scope.available_bytes, &mut part)?
-                    {
-                        self.keep(found, scope, &mut part)?;
-                    }
-                }
+            // § What was read of a slot that cannot be covered is taken back, or a second request would count it twice.
+            let (series_count, bytes, groups) = (part.series.len(), part.bytes, std::mem::take(&mut part.groups));
+            let is_covered = self.read_slot(slot, scope, &mut part)?;
+            let added = std::mem::replace(&mut part.groups, groups);
+            if is_covered {
                 part.slots.insert(slot);
+                if let Some(grouping) = self.grouping() {
+                    part.bytes = part.bytes.saturating_add_signed(part.groups.merge(added, grouping.reducer));
+                }
+            } else {
+                part.series.truncate(series_count);
+                part.bytes = bytes;
             }
             if part.bytes > scope.available_bytes {
                 part.needed_bytes = Some(part.bytes.saturating_mul(wanted.iter().count()) / (index + 1));
@@ -96,12 +98,11 @@ impl LabelQuery {
 
     fn keep(&self, found: FoundSeries, scope: &LabelScope<'_>, part: &mut LabelPart) -> Result<(), LabelError> {
         if let (true, Some(grouping)) = (scope.reduces, self.grouping()) {
-            let matched_bytes = SERIES_BYTES + found.key.len();
             let bytes = found.join(&mut part.groups, grouping.reducer);
-            part.bytes = (part.bytes - matched_bytes).saturating_add_signed(bytes);
+            part.bytes = part.bytes.saturating_add_signed(bytes);
             return part.charge(0);
         }
-        part.charge(found.content_bytes())?;
+        part.charge(SERIES_BYTES + found.key.len() + found.content_bytes())?;
         // A list that keeps doubling leaves as much freed memory behind as it takes.
         if part.series.len() == FEW_SERIES_MAX {
             part.series
@@ -111,18 +112,14 @@ impl LabelQuery {
         Ok(())
     }
 
-    /// `None` if the slot cannot be covered now.
-    fn matches_in(
-        &self,
-        slot: Slot,
-        scope: &LabelScope<'_>,
-        part: &mut LabelPart,
-    ) -> Result<Option<Vec<Matched>>, WireError> {
+    /// Adds the slot's series to `part` step by step, because one slot may have all series. False if the slot cannot be
+    /// covered now.
+    fn read_slot(&self, slot: Slot, scope: &LabelScope<'_>, part: &mut LabelPart) -> Result<bool, WireError> {
         let mut matches: Vec<Matched> = Vec::new();
         for key_slot in slot.key_slots() {
             let mut next = Some(0);
             while let Some(from) = next.filter(|_| part.bytes <= scope.available_bytes) {
-                let (count_before, mut candidate_count, mut is_due) = (matches.len(), 0, false);
+                let (mut candidate_count, mut is_due) = (0, false);
                 let step = |bucket: &Bucket| {
                     let visit = |entry: Entry<'_>| {
                         candidate_count += 1;
@@ -135,28 +132,40 @@ impl LabelQuery {
                 };
                 let stepped = scope.keyspace.read_isolated(key_slot, scope.database, step);
                 part.needs_stamp |= is_due;
-                let Some(resume) = stepped.filter(|_| !is_due) else { return Ok(None) };
+                let Some(resume) = stepped.filter(|_| !is_due) else { return Ok(false) };
                 if candidate_count > 0 || resume.is_some() {
                     scope.check_time()?;
-                    part.charge(matches[count_before..].iter().map(|matched| SERIES_BYTES + matched.key.len()).sum())?;
+                }
+                for matched in matches.drain(..) {
+                    if part.bytes <= scope.available_bytes && !self.add(matched, scope, part)? {
+                        return Ok(false);
+                    }
                 }
                 next = resume;
             }
         }
+        Ok(true)
+    }
+
+    /// False if the series cannot be read now.
+    fn add(&self, mut matched: Matched, scope: &LabelScope<'_>, part: &mut LabelPart) -> Result<bool, WireError> {
+        scope.check_time()?;
         let is_latest = match &self.wanted {
             Wanted::Key => false,
             Wanted::Last { is_latest } => *is_latest,
             Wanted::Range(range, _) => range.is_latest,
         };
-        for matched in matches.iter_mut().filter(|matched| is_latest && matched.series.source().is_some()) {
-            scope.check_time()?;
+        if is_latest && matched.series.source().is_some() {
             let key = matched.key.clone();
             let read =
-                scope.keyspace.read_linked(&key, scope.database, |all| self.add_latest(matched, all, scope.time));
+                scope.keyspace.read_linked(&key, scope.database, |all| self.add_latest(&mut matched, all, scope.time));
             part.needs_stamp |= matches!(read, Some(Err(Due)));
-            let Some(Ok(())) = read else { return Ok(None) };
+            let Some(Ok(())) = read else { return Ok(false) };
         }
-        Ok(Some(matches))
+        if let Some(found) = self.read(matched, scope.available_bytes, part)? {
+            self.keep(found, scope, part)?;
+        }
+        Ok(true)
     }
 
     /// § The destination is read again beside its source, or a bucket that was closed meanwhile would be in neither.
@@ -204,7 +213,9 @@ impl LabelQuery {
         };
         let (times_ms, values) = match &self.wanted {
             Wanted::Key => Default::default(),
-            Wanted::Last { .. } => latest.or(series.last()).iter().map(|last| (last.time_ms, last.value)).unzip(),
+            Wanted::Last { .. } => {
+                latest.or(series.last()).map(|last| (vec![last.time_ms], vec![last.value])).unwrap_or_default()
+            }
             Wanted::Range(range, _) => match range.run(&series, latest, &mut |bytes| bytes / 2 <= available_bytes) {
                 Err(WireError::NoMemoryLeft) => return Ok(part.charge(available_bytes + 1).map(|()| None)?),
                 rows => rows.map(|rows| (rows.times_ms, rows.values))?,

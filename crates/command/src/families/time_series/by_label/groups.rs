@@ -67,18 +67,23 @@ impl FoundGroups {
         (named_bytes + group.sample_bytes()).cast_signed() - before.cast_signed()
     }
 
-    pub(super) fn merge(&mut self, other: Self, reducer: Aggregator) {
+    /// Returns how much more memory the groups take together than they took apart, which is usually negative.
+    pub(super) fn merge(&mut self, other: Self, reducer: Aggregator) -> isize {
+        let mut added_bytes = 0;
         for (value, other) in other.0 {
             let Some(group) = self.0.get_mut(&value) else {
                 self.0.insert(value, other);
                 continue;
             };
+            let before = group.sample_bytes() + other.sample_bytes() + GROUP_BYTES + value.len();
             group.keys.extend(other.keys);
             for (time_ms, reduction) in other.reduced {
                 group.reduced.entry(time_ms).or_default().merge(&reduction);
             }
             group.add(other.listed.into_iter(), reducer);
+            added_bytes += group.sample_bytes().cast_signed() - before.cast_signed();
         }
+        added_bytes
     }
 
     pub fn keys(&self) -> impl Iterator<Item = &Bytes> {

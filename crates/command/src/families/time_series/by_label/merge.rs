@@ -46,7 +46,7 @@ impl LabelQuery {
             }),
             Wanted::Range(range, Some(grouping)) => {
                 let mut groups = FoundGroups::default();
-                reduced.into_iter().for_each(|part| groups.merge(part, grouping.reducer));
+                reduced.into_iter().for_each(|part| _ = groups.merge(part, grouping.reducer));
                 found.into_iter().for_each(|series| _ = series.join(&mut groups, grouping.reducer));
                 let groups = groups.0.into_iter().collect();
                 reply_each(groups, reply, |group, reply| self.reply_group(group, range, grouping, reply))

@@ -158,7 +158,12 @@ impl Shown {
     ) -> Vec<(Vec<u8>, Option<Vec<u8>>)> {
         let owned = |(name, value): (&[u8], &[u8])| (name.to_vec(), Some(value.to_vec()));
         match self {
-            Self::All => labels.map(owned).collect(),
+            Self::All => {
+                // `collect` would leave space for four labels with each of many series.
+                let mut all = Vec::with_capacity(labels.clone().count());
+                all.extend(labels.map(owned));
+                all
+            }
             Self::Named(names) => {
                 let find = |wanted: &[u8]| labels.clone().find(|(name, _)| name.eq_ignore_ascii_case(wanted));
                 names.iter().map(|name| find(name).map_or_else(|| (name.clone(), None), owned)).collect()

@@ -153,9 +153,31 @@ fn a_bucket_with_many_series_is_read_in_steps_that_miss_none() {
     let query = parse(LabelCommand::QueryIndex, "a=x").unwrap();
     let scope = || store.scope(Time::new(NOW, NOW));
     let cramped = query.find(&SlotSet::ALL, &LabelScope { available_bytes: 1000, ..scope() }).unwrap();
-    assert!(cramped.series.is_empty() && cramped.needed_bytes.is_some_and(|bytes| bytes > 1000));
+    assert!(cramped.series.len() <= 4 && cramped.needed_bytes.is_some_and(|bytes| bytes > 1000));
     let stopped = query.find(&SlotSet::ALL, &LabelScope { is_over: &|| true, ..scope() });
     assert!(stopped.is_err_and(|error| error.to_string().contains("takes too long")));
+}
+
+#[test]
+fn a_slot_that_fails_in_its_last_step_leaves_nothing_behind() {
+    let (mut store, later) = (Store::new(), Timestamp(2000));
+    (0..2500).for_each(|number| store.put(&format!("{{t}}{number}"), &Labels::from([("a", "x")]), None));
+    let mut last_key = String::new();
+    store.apply(|bucket| {
+        let mut next = Some(0);
+        while let Some(from) = next {
+            next = bucket.walk_series(from, |_| true, |entry| last_key = String::from_utf8_lossy(entry.key()).into());
+        }
+    });
+    store.put(&last_key, &Labels::from([("a", "x")]), Some(later));
+    for words in ["- + FILTER a=x", "- + FILTER a=x GROUPBY a REDUCE sum"] {
+        let query = parse(LabelCommand::Mrange, words).unwrap();
+        let count_at = |clock| {
+            let part = query.find(&SlotSet::ALL, &store.scope(Time::new(NOW, clock))).unwrap();
+            part.series.len() + part.groups.keys().count()
+        };
+        assert_eq!([count_at(NOW), count_at(later)], [2500, 0], "{words}");
+    }
 }
 
 #[test]
