@@ -122,3 +122,35 @@ impl Drop for SlotImage {
         drop(self.capture.take().map(|parked| self.state.keyspace.resume_capture(parked)));
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use kvorum_keyspace::types::list::{End, List};
+    use kvorum_keyspace::{HashSecret, Keyspace, Position, SlotState, ValueType};
+    use kvorum_protocol::slot::KeySlot;
+    use kvorum_runtime::clock::Timestamp;
+    use kvorum_runtime::meter::PeakSpan;
+
+    use super::*;
+
+    #[test]
+    fn the_pages_of_a_large_collection_need_no_second_buffer() {
+        let (keyspace, key_slot) = (Keyspace::new(HashSecret([1; 4])), KeySlot::of_key(b"k"));
+        keyspace.set_state(key_slot.slot(), SlotState::Owned);
+        let _ = keyspace.apply(key_slot, Position { index: 1, op: 0 }, |bucket| {
+            bucket.update_collection(b"k", Timestamp(0), ValueType::List, &mut |collection| {
+                let mut list = List::from(collection);
+                (0..1000).for_each(|_| list.push(End::Right, &[7; 1000]));
+                list.into()
+            })
+        });
+        let (mut delta, mut page) = (Delta::new(None, keyspace.export(key_slot)), Vec::with_capacity(PAGE_BYTES_MAX));
+        let (span, mut bytes, mut is_done) = (PeakSpan::begin(), 0, false);
+        while !is_done {
+            is_done = delta.encode_into(&mut page, PAGE_BYTES_MAX) == Encoded::All;
+            bytes += page.len();
+            page.clear();
+        }
+        assert!(bytes > 1_000_000 && span.peak_bytes() < 32 << 10, "{} bytes were allocated", span.peak_bytes());
+    }
+}

@@ -321,16 +321,20 @@ impl Delta {
         let older = older.and_then(|older| self.older_record(older).collection(hasher));
         let part = if begun.is_some() || older.is_some() { FLAG_PART } else { 0 };
         let collection = || record.collection(hasher).expect("the record is no string");
-        let (mut splices, mut bytes) = (begun.unwrap_or_else(|| Splices::new(older, collection())), Vec::new());
-        splices.encode_into(&mut bytes, splice_budget(record));
-        self.head(record, part, 0..bytes.len(), page);
-        page.extend_from_slice(&bytes);
+        let mut splices = begun.unwrap_or_else(|| Splices::new(older, collection()));
+        // § Straight into the page. A buffer that grows for each part would leave megabytes of freed blocks behind on
+        // every blocking thread that has had a turn.
+        let length_at = self.head(record, part, 0..0, page);
+        let start = page.len();
+        splices.encode_into(page, splice_budget(record));
+        let length = u32::try_from(page.len() - start).expect("a budget is far below 4 GiB");
+        page[length_at].copy_from_slice(&length.to_le_bytes());
         self.splices = (!splices.is_done()).then_some(splices);
         self.splices.is_none()
     }
 
-    /// Appends a change up to its `bytes`, which are given as a range of the value.
-    fn head(&self, record: &Record, flags: u8, bytes: Range<usize>, page: &mut Vec<u8>) {
+    /// Appends a change up to its `bytes`, which are given as a range of the value. Returns where their length is.
+    fn head(&self, record: &Record, flags: u8, bytes: Range<usize>, page: &mut Vec<u8>) -> Range<usize> {
         let traits = record.traits();
         let number = |number: usize| u32::try_from(number).expect("strings are limited to 512 MB");
         traits.store_flags(flags, page);
@@ -338,10 +342,12 @@ impl Delta {
         for field in [key_field, record.mark.bits(), number(bytes.start), number(bytes.len())] {
             page.extend_from_slice(&field.to_le_bytes());
         }
+        let length_at = page.len() - size_of::<u32>()..page.len();
         if let Some(at) = traits.expire_at {
             page.extend_from_slice(&at.0.to_le_bytes());
         }
         page.extend_from_slice(record.key());
+        length_at
     }
 }
 
