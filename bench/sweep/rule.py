@@ -22,8 +22,6 @@ REFUSALS = {
     "OOM ": "docs/operate/memory.md",
     "ERR what the patterns of SORT_RO look up exceeds": "docs/reference/compatibility.md",
 }
-# What a split transaction puts before the refusal of one of its parts, as docs/use/plain-mode.md describes.
-PARTLY_DONE = "ERR 'exec' was applied to only some of its keys; the others were refused: "
 # A process closes its sockets before its parent learns of its end.
 EXIT_SECONDS_MAX = 5
 
@@ -50,4 +48,4 @@ def judge_growth(seconds: float, seconds_for_a_tenth: float) -> list[str]:
 
 def judge_errors(errors: Iterable[str]) -> list[str]:
     """EXECABORT only follows the error of a queued command, which is judged itself."""
-    return [error for error in errors if not error.removeprefix(PARTLY_DONE).startswith((*REFUSALS, "EXECABORT"))][:1]
+    return [error for error in errors if not error.startswith((*REFUSALS, "EXECABORT"))][:1]
