@@ -7,7 +7,8 @@
 //! | 3 | 0.3 | up to 400 | `KVSNAP03` | 8 |
 //! | 4 | 0.4 | up to 590 | `KVSNAP04` | 9 |
 //! | 5 | 0.5 | up to 899 | `KVSNAP05` | 10 |
-//! | 6 | 0.6 | 900 to 999 | `KVSNAP06` | 11 |
+//! | 6 | 0.6 | up to 899 | `KVSNAP06` | 11 |
+//! | 7 | 0.7 | 900 to 999 | `KVSNAP07` | 12 |
 //!
 //! The topology holds the cluster's level. A cluster is founded at the highest level that all founding nodes know, and
 //! the meta leader raises the level when every member is connected and knows a higher one. It never falls.

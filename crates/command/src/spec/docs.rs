@@ -39,6 +39,7 @@ impl Docs {
             "0.3.0" => 3,
             "0.4.0" => 4,
             "0.5.0" => 5,
+            "0.6.0" => 6,
             _ => kvorum_topology::LATEST_LEVEL,
         }
     }
