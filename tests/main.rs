@@ -11,5 +11,7 @@ mod harness;
 mod public_paths;
 #[cfg(target_os = "linux")]
 mod soak;
+#[cfg(target_os = "linux")]
+mod swarm;
 mod tidy;
 mod transfer;

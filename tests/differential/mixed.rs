@@ -13,7 +13,7 @@
 
 use std::collections::{BTreeSet, VecDeque};
 
-use super::servers::{SEED, Servers, show_request};
+use super::servers::{SEED, Servers};
 use crate::harness::flags::{PLAIN, SPREAD, STEADY};
 use crate::harness::length::ByLength;
 use crate::harness::membership::wait_linked;
@@ -23,7 +23,7 @@ use crate::harness::queries::wait_for_reply;
 use crate::harness::random::Random;
 use crate::harness::random_commands::cases::{FAMILIES, Pool};
 use crate::harness::random_commands::reply::{Reply, exact};
-use crate::harness::random_commands::template::{Request, Templates};
+use crate::harness::random_commands::template::{Request, Templates, show_request};
 use crate::harness::{Cluster, Connection, LONG_WAIT, Node, encode, eventually};
 
 /// For each test, which divides them among its ways to the leader and the two protocols.
@@ -344,6 +344,6 @@ impl Generator {
     }
 
     fn pick<T: Copy>(&mut self, choices: &[T]) -> T {
-        choices[self.below(choices.len())]
+        self.templates.random.pick(choices)
     }
 }

@@ -4,8 +4,8 @@ use std::collections::VecDeque;
 
 use super::events::{self, Subscribers};
 use crate::harness::random_commands::cases::Family;
-use crate::harness::random_commands::reply::{Compare, Reply, SHOWN_ITEMS_MAX, exact, show, unordered};
-use crate::harness::random_commands::template::{Request, Templates};
+use crate::harness::random_commands::reply::{Compare, Reply, exact, unordered};
+use crate::harness::random_commands::template::{Request, Templates, show_request};
 use crate::harness::{Connection, encode};
 
 pub const SEED: u64 = 1;
@@ -84,10 +84,4 @@ impl Servers {
         );
         ours
     }
-}
-
-pub fn show_request(request: &Request) -> String {
-    let shown: Vec<_> = request.iter().take(SHOWN_ITEMS_MAX).map(|word| show(word)).collect();
-    let rest = if request.len() > shown.len() { format!(" ..({} words)", request.len()) } else { String::new() };
-    shown.join(" ") + &rest
 }

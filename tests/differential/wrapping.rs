@@ -4,7 +4,7 @@
 use super::servers::Servers;
 use crate::harness::encode;
 use crate::harness::random::Random;
-use crate::harness::random_commands::reply::{Compare, Reply, exact};
+use crate::harness::random_commands::reply::{Compare, Reply, exact, in_common_words};
 use crate::harness::random_commands::template::Request;
 
 /// One pipeline in so many is a transaction, and as many go through [`SCRIPT`].
@@ -44,13 +44,4 @@ impl Servers {
 
 fn words(words: &[&str]) -> Request {
     words.iter().map(|word| word.as_bytes().to_vec()).collect()
-}
-
-/// Where Redis says "Redis command", Valkey says "command". Valkey alone names an unknown subcommand.
-fn in_common_words(reply: &mut Reply) {
-    if reply.kind == b'-' && reply.text.starts_with(b"ERR unknown subcommand '") {
-        reply.text = b"ERR Unknown command called from script".to_vec();
-    } else if reply.kind == b'-' && reply.text.ends_with(b" from script") {
-        reply.text = String::from_utf8_lossy(&reply.text).replace("Redis ", "").into_bytes();
-    }
 }

@@ -1,5 +1,6 @@
 //! `kvorum cluster`, and the members, replicas and leaders that a node reports.
 
+use std::collections::BTreeMap;
 use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::process::Command;
@@ -140,4 +141,14 @@ pub fn call_and_say_removed(node: &Node) {
         })
     };
     eventually(LIMIT, || node.log(), has_asked);
+}
+
+/// The index that each group has applied. Empty if the node does not answer.
+pub fn applied_indexes(node: &Node) -> BTreeMap<String, u64> {
+    let entry = |line: &str| {
+        let (group, fields) = line.strip_prefix("group_")?.split_once(':')?;
+        let index = fields.split(',').find_map(|field| field.strip_prefix("applied="))?;
+        Some((group.to_owned(), index.parse().ok()?))
+    };
+    say(node, "INFO").lines().filter_map(entry).collect()
 }

@@ -18,7 +18,7 @@ pub struct Oracle {
 }
 
 /// A server with its major and minor version.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Version {
     Redis(u32, u32),
     Valkey(u32, u32),

@@ -1,6 +1,6 @@
 //! Three nodes and a proxy, each within a limit of its own. Every wait here also checks that all of them live.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::str::FromStr;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
@@ -12,6 +12,7 @@ use crate::harness::copies::field;
 use crate::harness::flags::{AT_EASE, PLAIN};
 use crate::harness::host::VIOLATION;
 use crate::harness::length::ByLength;
+use crate::harness::membership::applied_indexes;
 use crate::harness::proxies::prepare_proxy;
 use crate::harness::queries::{call, say};
 use crate::harness::standby::{catch_up, url_of};
@@ -232,14 +233,4 @@ impl Drop for Site {
 pub fn variable<T: FromStr>(name: &str, default: T) -> T {
     let parse = |text: String| text.parse().unwrap_or_else(|_| panic!("KVORUM_SOAK_{name} cannot be {text}"));
     std::env::var(format!("KVORUM_SOAK_{name}")).map_or(default, parse)
-}
-
-/// By group. Empty if the node does not answer.
-fn applied_indexes(node: &Node) -> BTreeMap<String, u64> {
-    let entry = |line: &str| {
-        let (group, fields) = line.strip_prefix("group_")?.split_once(':')?;
-        let index = fields.split(',').find_map(|field| field.strip_prefix("applied="))?;
-        Some((group.to_owned(), index.parse().ok()?))
-    };
-    say(node, "INFO").lines().filter_map(entry).collect()
 }

@@ -1,7 +1,7 @@
 //! Replies in RESP2 or RESP3, and the ways to compare them.
 
 use std::fmt;
-use std::io::{BufRead, Read};
+use std::io::{self, BufRead, ErrorKind, Read};
 
 /// The most bytes of a string and the most elements of a list that a failure shows.
 const SHOWN_BYTES_MAX: usize = 100;
@@ -45,25 +45,47 @@ pub fn shape(reply: &mut Reply) {
     reply.items.iter_mut().for_each(shape);
 }
 
+/// Where Redis says "Redis command", Valkey says "command". Valkey alone names an unknown subcommand.
+pub fn in_common_words(reply: &mut Reply) {
+    if reply.kind == b'-' && reply.text.starts_with(b"ERR unknown subcommand '") {
+        reply.text = b"ERR Unknown command called from script".to_vec();
+    } else if reply.kind == b'-' && reply.text.ends_with(b" from script") {
+        reply.text = String::from_utf8_lossy(&reply.text).replace("Redis ", "").into_bytes();
+    }
+}
+
 impl Reply {
-    /// RESP2's null string gets the kind `N`, so that it differs from the string "-1".
     pub fn read(input: &mut impl BufRead) -> Self {
+        Self::try_read(input).expect("answers")
+    }
+
+    /// RESP2's null string gets the kind `N`, so that it differs from the string "-1". Bytes that are no reply give
+    /// `InvalidData`.
+    pub fn try_read(input: &mut impl BufRead) -> io::Result<Self> {
+        let invalid = |line: &[u8]| io::Error::new(ErrorKind::InvalidData, format!("no reply: {}", show(line)));
         let mut line = Vec::new();
-        input.read_until(b'\n', &mut line).expect("answers");
-        let [kind, text @ .., b'\r', b'\n'] = &line[..] else { panic!("not a reply: \"{}\"", line.escape_ascii()) };
-        let mut reply = Self { kind: *kind, text: text.to_vec(), items: Vec::new() };
+        input.read_until(b'\n', &mut line)?;
+        let (kind, text) = match &line[..] {
+            [kind, text @ .., b'\r', b'\n'] => (*kind, text),
+            [.., b'\n'] => return Err(invalid(&line)),
+            _ => return Err(ErrorKind::UnexpectedEof.into()),
+        };
+        let mut reply = Self { kind, text: text.to_vec(), items: Vec::new() };
+        let mut read_items = |count: usize| (0..count).map(|_| Self::try_read(input)).collect::<io::Result<_>>();
         match (kind, String::from_utf8_lossy(text).parse::<usize>()) {
             (b'$', Err(_)) => reply.kind = b'N',
             (b'$' | b'=', Ok(length)) => {
                 reply.text = vec![0; length + 2];
-                Read::read_exact(input, &mut reply.text).expect("answers");
-                assert_eq!(reply.text.split_off(length), b"\r\n");
+                Read::read_exact(input, &mut reply.text)?;
+                if reply.text.split_off(length) != b"\r\n" {
+                    return Err(invalid(&reply.text));
+                }
             }
-            (b'*' | b'~' | b'>', Ok(count)) => reply.items = (0..count).map(|_| Self::read(input)).collect(),
-            (b'%', Ok(count)) => reply.items = (0..2 * count).map(|_| Self::read(input)).collect(),
+            (b'*' | b'~' | b'>', Ok(count)) => reply.items = read_items(count)?,
+            (b'%', Ok(count)) => reply.items = read_items(2 * count)?,
             _ => (),
         }
-        reply
+        Ok(reply)
     }
 
     /// Says where two unequal replies first differ, which may lie beyond what is shown of them.

@@ -12,6 +12,7 @@
 //! Now and then the first request is spoiled, so that errors and their order are compared too.
 
 use super::cases::{FAMILIES, POOLS, Pool};
+use super::reply::{SHOWN_ITEMS_MAX, show};
 use crate::harness::random::Random;
 
 /// One request in so many is spoiled.
@@ -92,6 +93,12 @@ impl Templates {
 }
 
 pub type Request = Vec<Vec<u8>>;
+
+pub fn show_request(request: &Request) -> String {
+    let shown: Vec<_> = request.iter().take(SHOWN_ITEMS_MAX).map(|word| show(word)).collect();
+    let rest = if request.len() > shown.len() { format!(" ..({} words)", request.len()) } else { String::new() };
+    shown.join(" ") + &rest
+}
 
 #[test]
 fn the_notation_expands_as_documented() {

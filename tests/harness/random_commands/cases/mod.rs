@@ -128,6 +128,7 @@ pub struct Family {
 
 /// Templates that are compared in the same way and need the same of an oracle. Every template of a family is equally
 /// likely.
+#[derive(Clone, Copy)]
 pub struct Cases {
     pub templates: &'static [&'static str],
     pub compare: Compare,

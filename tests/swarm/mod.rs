@@ -1,0 +1,61 @@
+//! The swarm: each seed turns features on or off, and runs random commands on real nodes with the features that are on.
+//!
+//! A run with every feature spends little time on any pair of them, so leaving features out finds more faults (Groce and
+//! others, "Swarm Testing", 2012). A seed repeats its draws, but not the operating system's timing.
+//!
+//! `plan` draws the features, `site` starts the nodes, and `events` disturbs them. Each `client` sends the `pipelines`
+//! that it draws from the `families`, on `keys` of its own, and `verdicts` compares the replies with an oracle's.
+//! To add a feature, draw it in `plan`.
+//!
+//! | Variable | Sets |
+//! |---|---|
+//! | `KVORUM_SWARM_SEED` | The seeds, with commas between them |
+//! | `KVORUM_SWARM_MINUTES` | Goes on with the following seeds for this long. The first seed is fresh by default |
+//! | `KVORUM_SWARM_SECONDS` | How long the clients of one seed run |
+//! | `KVORUM_SWARM_BINARY` | Another binary than this build's |
+//! | `KVORUM_SWARM_FLAGS` | Further flags of the nodes |
+//! | `KVORUM_SWARM_NAME` | Forces the draw `NAME`. Each seed prints its draws in this form |
+
+mod client;
+mod companion;
+mod events;
+mod evictions;
+mod families;
+mod journal;
+mod keys;
+mod pipelines;
+mod plan;
+mod run;
+mod shared;
+mod site;
+mod verdicts;
+mod wire;
+
+use std::time::{Duration, Instant, SystemTime};
+
+use self::plan::variable;
+
+/// The seeds that `.ci/run` checks.
+const FIXED_SEEDS: &str = "1,2";
+
+#[test]
+#[ignore = "long"]
+fn features_that_work_alone_also_work_together() {
+    let minutes: Option<u64> = variable("MINUTES");
+    let fresh = || SystemTime::UNIX_EPOCH.elapsed().expect("the clock is set").as_secs().to_string();
+    let listed = variable("SEED").unwrap_or_else(|| if minutes.is_some() { fresh() } else { FIXED_SEEDS.to_owned() });
+    let listed: Vec<u64> = listed.split(',').map(|seed| seed.parse().expect("a seed is a number")).collect();
+    let (began, time) = (Instant::now(), Duration::from_secs(60 * minutes.unwrap_or(0)));
+    let following = (listed[listed.len() - 1] + 1..).take_while(|_| began.elapsed() < time);
+
+    let (mut count, mut failed) = (0, Vec::new());
+    for seed in listed.iter().copied().chain(following) {
+        count += 1;
+        if std::panic::catch_unwind(|| run::run_seed(seed)).is_err() {
+            println!("seed {seed} FAILED, {} s after the start", began.elapsed().as_secs());
+            failed.push(seed);
+        }
+    }
+    println!("{count} seeds ran for {} s", began.elapsed().as_secs());
+    assert!(failed.is_empty(), "these seeds have failed: {failed:?}");
+}

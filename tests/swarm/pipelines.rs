@@ -1,0 +1,277 @@
+//! Draws a client's pipelines. A pipeline consists of *units*, whose requests make sense only together: the requests
+//! of one template, or a transaction.
+
+use std::collections::{BTreeSet, HashMap};
+
+use kvorum::command::Flag;
+
+use super::families::row_of;
+use super::keys::Keys;
+use super::plan::LoadPlan;
+use crate::harness::random::Random;
+use crate::harness::random_commands::cases::{BACKGROUND, Family};
+use crate::harness::random_commands::reply::{Compare, Reply, exact};
+use crate::harness::random_commands::template::{Request, Templates};
+
+/// Pipelines often end near these lengths, where the server's buffers and batches do.
+const EDGES: [usize; 10] = [16, 32, 64, 128, 256, 512, 1024, 2048, 4096, 5000];
+/// What a word or an element of a reply counts in the size of a pipeline, beside its bytes.
+const WORD_BYTES: usize = 100;
+/// The reply that is expected of a template which has not been answered yet.
+const UNKNOWN_REPLY_BYTES: usize = 256 << 10;
+/// What a command without keys counts, since it may look at all keys.
+const KEYLESS_BYTES: usize = 128 << 10;
+/// One template in so many comes from [`BACKGROUND`].
+const BACKGROUND_ONE_IN: usize = 24;
+/// Lua's `unpack` takes no more.
+const SCRIPT_WORDS_MAX: usize = 7000;
+const SCRIPT: &str = "return redis.pcall(unpack(ARGV))";
+
+pub struct Unit {
+    pub purpose: Purpose,
+    pub steps: Vec<Step>,
+    /// The key sets that the unit uses, as indexes into [`Keys::sets`].
+    pub sets: BTreeSet<usize>,
+    /// The unit's keys lie in several key slots of a cluster that minds that.
+    pub is_scattered: bool,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Purpose {
+    /// Drawn from templates, or reads the contents of keys.
+    Commands,
+    /// Appends this number to the journal of this prefix.
+    Journal { prefix: usize, number: u64 },
+    /// What the client's companion waits for.
+    Trigger,
+    /// Deletes keys that are no longer compared.
+    Garbage,
+}
+
+pub struct Step {
+    pub request: Request,
+    pub compare: Compare,
+    /// The words that may be keys.
+    pub keys: BTreeSet<Vec<u8>>,
+    template: Option<&'static str>,
+}
+
+/// One key set's template.
+type Choice = (usize, &'static str, Compare);
+
+pub struct Generator<'a> {
+    load: &'a LoadPlan,
+    pub keys: Keys,
+    pub random: Random,
+    /// The size of each template's recent replies, by the template's address.
+    reply_bytes: HashMap<usize, usize>,
+}
+
+impl<'a> Generator<'a> {
+    pub fn new(load: &'a LoadPlan, keys: Keys, random: Random) -> Self {
+        Self { load, keys, random, reply_bytes: HashMap::new() }
+    }
+
+    /// A pipeline on the key sets of these prefixes. Half of the pipelines repeat a few templates.
+    pub fn pipeline(&mut self, prefixes: &[usize]) -> Vec<Unit> {
+        let sets = self.keys.sets.iter().enumerate().filter(|(_, set)| prefixes.contains(&set.prefix));
+        let mut choices: Vec<Choice> = sets
+            .flat_map(|(index, set)| {
+                set.selection.templates.iter().map(move |(text, compare)| (index, *text, *compare))
+            })
+            .collect();
+        if self.random.below(2) == 0 {
+            choices = (0..self.random.pick(&[1, 2, 2, 3, 6])).map(|_| self.random.pick(&choices)).collect();
+        }
+        let len = match self.random.below(4) {
+            0 => self.random.pick(&EDGES) + self.random.below(5) - 2,
+            1 => 1 + self.random.below(self.load.pipeline_len_max),
+            _ => 1 + self.random.below(24),
+        };
+        let len = if len > self.load.pipeline_len_max { 1 + len % self.load.pipeline_len_max } else { len };
+        self.draw_units(&choices, len, self.load.pipeline_bytes_max)
+    }
+
+    /// A pipeline that only adds data to the first key set.
+    pub fn filling(&mut self, filler: &'static str) -> Vec<Unit> {
+        let mut units = Vec::new();
+        let mut bytes = 0;
+        while bytes < 1 << 20 {
+            units.push(self.unit((0, filler, exact)));
+            bytes += units[units.len() - 1].request_bytes();
+        }
+        units
+    }
+
+    /// Reads all of these keys of a key set.
+    pub fn audit(&mut self, set: usize, keys: &[Vec<u8>]) -> Vec<Unit> {
+        let contents = self.keys.sets[set].selection.family.contents.iter().map(|(_, text, compare)| (*text, *compare));
+        let reads: Vec<_> = contents.chain([("TYPE $same", exact as Compare), ("PEXPIRETIME $same", exact)]).collect();
+        let mut templates = Templates { pools: &[], random: Random::new(0) };
+        let mut units = Vec::new();
+        for (key, (template, compare)) in keys.iter().flat_map(|key| reads.iter().map(move |read| (key, read))) {
+            let step = Step { compare: *compare, ..Step::new(templates.expand(template, key)) };
+            units.push(Unit { sets: [set].into(), ..Unit::new(Purpose::Commands, vec![step]) });
+        }
+        units
+    }
+
+    /// One request on `key`, in any of the seed's forms.
+    pub fn in_any_form(&mut self, purpose: Purpose, request: Request, key: &[u8]) -> Unit {
+        let mut step = Step { keys: [key.to_vec()].into(), ..Step::new(request) };
+        if self.load.has_scripts && self.random.below(4) == 0 {
+            step.put_into_script();
+        }
+        let mut unit = Unit::new(purpose, vec![step]);
+        if self.load.has_transactions && self.random.below(4) == 0 {
+            unit.put_into_transaction();
+        }
+        unit
+    }
+
+    /// Notes the size of a reply, so that later pipelines stay within their size.
+    pub fn note_reply(&mut self, step: &Step, reply: &Reply) {
+        if let Some(template) = step.template {
+            let bytes = self.reply_bytes.entry(template.as_ptr() as usize).or_default();
+            *bytes = size_of_reply(reply).max(*bytes - *bytes / 64);
+        }
+    }
+
+    fn draw_units(&mut self, choices: &[Choice], len: usize, bytes_max: usize) -> Vec<Unit> {
+        // The share of units in each form differs from pipeline to pipeline.
+        let mut percent = |is_on| if is_on { self.random.pick(&[0, 0, 5, 30, 100]) } else { 0 };
+        let (transactions, scripts) = (percent(self.load.has_transactions), percent(self.load.has_scripts));
+        let (mut units, mut count, mut bytes) = (Vec::new(), 0, 0);
+        while count < len && bytes < bytes_max {
+            let choice = self.random.pick(choices);
+            let mut unit = self.unit(choice);
+            if unit.has_only_keyed_steps() && self.random.below(100) < scripts {
+                unit.steps.iter_mut().for_each(Step::put_into_script);
+            }
+            if unit.has_only_keyed_steps() && self.random.below(100) < transactions {
+                self.extend_to_transaction(&mut unit, choices, len - count, bytes_max - bytes);
+            }
+            count += unit.steps.len().max(1);
+            bytes += self.expected_bytes(&unit);
+            units.push(unit);
+        }
+        units.retain(|unit| !unit.steps.is_empty());
+        units
+    }
+
+    /// Adds further templates on keys of the same prefix, and perhaps a watch.
+    fn extend_to_transaction(&mut self, unit: &mut Unit, choices: &[Choice], len_max: usize, bytes_max: usize) {
+        let kind_of = |keys: &Keys, set: usize| (keys.sets[set].prefix, keys.sets[set].selection.is_compared);
+        let kind = kind_of(&self.keys, *unit.sets.first().expect("a unit of commands has a key set"));
+        let related: Vec<Choice> = choices.iter().copied().filter(|one| kind_of(&self.keys, one.0) == kind).collect();
+        let len = self.random.pick(&[1, 2, 5, 5, len_max]);
+        let mut bytes = self.expected_bytes(unit);
+        for _ in (1..len).take_while(|_| !related.is_empty()) {
+            let choice = self.random.pick(&related);
+            let next = self.unit(choice);
+            bytes += self.expected_bytes(&next);
+            if bytes > bytes_max {
+                break;
+            }
+            if next.has_only_keyed_steps() {
+                unit.steps.extend(next.steps);
+                unit.sets.extend(next.sets);
+            }
+        }
+        let keys: BTreeSet<Vec<u8>> = unit.steps.iter().flat_map(|step| step.keys.iter().cloned()).collect();
+        unit.is_scattered = self.keys.prefixes[kind.0].is_scattered && keys.len() > 1;
+        unit.put_into_transaction();
+        if let Some(key) = keys.first().filter(|_| self.random.below(4) == 0) {
+            let names = if self.random.below(4) == 0 { &["WATCH", "DEL"][..] } else { &["WATCH"] };
+            let steps = names.iter().map(|name| Step::new(vec![name.as_bytes().to_vec(), key.clone()]));
+            unit.steps.splice(..0, steps);
+        }
+    }
+
+    /// The unit has no steps if the oracles disagree about one of its requests.
+    fn unit(&mut self, (index, mut template, mut compare): Choice) -> Unit {
+        let set = &mut self.keys.sets[index];
+        if set.selection.filler.is_none() && self.random.below(BACKGROUND_ONE_IN) == 0 {
+            (template, compare) = (self.random.pick(BACKGROUND.templates), BACKGROUND.compare);
+        }
+        let mut templates = Templates { pools: set.selection.pools, random: Random::new(self.random.next()) };
+        let mut requests = templates.draw(template);
+        if requests.iter().any(|request| is_disputed(set.selection.family, request)) {
+            requests.clear();
+        }
+        let adopt = |mut request| Step { keys: set.adopt(&mut request), request, compare, template: Some(template) };
+        let steps: Vec<Step> = requests.into_iter().map(adopt).collect();
+        let is_scattered = self.keys.prefixes[set.prefix].is_scattered && steps.iter().any(|step| step.keys.len() > 1);
+        Unit { purpose: Purpose::Commands, steps, sets: [index].into(), is_scattered }
+    }
+
+    fn expected_bytes(&self, unit: &Unit) -> usize {
+        let reply_bytes = |step: &Step| match step.template {
+            Some(template) => *self.reply_bytes.get(&(template.as_ptr() as usize)).unwrap_or(&UNKNOWN_REPLY_BYTES),
+            None => 0,
+        };
+        let keyless = unit.steps.iter().filter(|step| step.template.is_some() && !step.has_keys()).count();
+        unit.request_bytes() + unit.steps.iter().map(reply_bytes).sum::<usize>() + keyless * KEYLESS_BYTES
+    }
+}
+
+impl Unit {
+    pub fn new(purpose: Purpose, steps: Vec<Step>) -> Self {
+        Self { purpose, steps, sets: BTreeSet::new(), is_scattered: false }
+    }
+
+    /// The index of the unit's MULTI. Its last step is then EXEC.
+    pub fn transaction_start(&self) -> Option<usize> {
+        self.steps.iter().position(|step| step.request[0] == b"MULTI")
+    }
+
+    pub fn may_write(&self) -> bool {
+        let may_write = |step: &Step| row_of(&step.request).is_some_and(|row| !row.has(Flag::Readonly));
+        self.steps.iter().any(may_write)
+    }
+
+    pub fn request_bytes(&self) -> usize {
+        self.steps.iter().flat_map(|step| &step.request).map(|word| word.len() + WORD_BYTES).sum()
+    }
+
+    /// With several groups, a transaction or script refuses most commands without keys.
+    fn has_only_keyed_steps(&self) -> bool {
+        !self.steps.is_empty() && self.steps.iter().all(Step::has_keys)
+    }
+
+    fn put_into_transaction(&mut self) {
+        self.steps.insert(0, Step::new(words(&["MULTI"])));
+        self.steps.push(Step::new(words(&["EXEC"])));
+    }
+}
+
+impl Step {
+    pub fn new(request: Request) -> Self {
+        Self { request, compare: exact, keys: BTreeSet::new(), template: None }
+    }
+
+    pub fn has_keys(&self) -> bool {
+        !self.keys.is_empty() && row_of(&self.request).is_some_and(|row| !row.key_specs.is_empty())
+    }
+
+    fn put_into_script(&mut self) {
+        if self.request.len() < SCRIPT_WORDS_MAX && row_of(&self.request).is_some_and(|row| !row.has(Flag::Noscript)) {
+            let start = words(&["EVAL", SCRIPT, &self.keys.len().to_string()]);
+            self.request.splice(..0, start.into_iter().chain(self.keys.iter().cloned()));
+        }
+    }
+}
+
+fn is_disputed(family: &Family, request: &Request) -> bool {
+    let words: Vec<&[u8]> = request.iter().map(Vec::as_slice).collect();
+    // The error of a vector set's filter quotes a part of the junk, which depends on the key set's name.
+    (family.is_disputed)(&words) || words.windows(2).any(|pair| matches!(pair, [b"FILTER", b"{t}junk"]))
+}
+
+pub fn words(words: &[&str]) -> Request {
+    words.iter().map(|word| word.as_bytes().to_vec()).collect()
+}
+
+fn size_of_reply(reply: &Reply) -> usize {
+    WORD_BYTES + reply.text.len() + reply.items.iter().map(size_of_reply).sum::<usize>()
+}

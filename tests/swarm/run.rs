@@ -1,0 +1,156 @@
+//! The course of one seed, and the report of its failure.
+
+use std::fs;
+use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
+use std::path::Path;
+use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
+use std::time::{Duration, Instant};
+
+use super::client::Client;
+use super::events::{let_pass, run_event};
+use super::families::{select, select_hoard};
+use super::plan::Plan;
+use super::shared::{Shared, Tally};
+use super::site::Site;
+use crate::harness::random_commands::template::show_request;
+use crate::harness::{Node, encode};
+
+/// Outlasts the lives of the fleeting keys.
+const EXPIRY_WAIT: Duration = Duration::from_millis(1500);
+/// A failure prints so many requests of each client. The files have all of them.
+const SHOWN_REQUESTS_MAX: usize = 12;
+
+pub fn run_seed(seed: u64) {
+    let (plan, began) = (Plan::draw(seed), Instant::now());
+    println!("\nKVORUM_SWARM_SEED={seed} has drawn {}", plan.text);
+    let mut site = Site::prepare(&plan);
+    let (nodes, proxy) =
+        (site.cluster.nodes.iter().map(Node::address).collect(), site.proxy.as_ref().map(Node::address));
+    let shared = Shared::new(&plan, nodes, proxy, site.oracle_address());
+
+    let selections = select(&plan, site.oracle_version());
+    println!("families: {}", selections.iter().map(|one| one.family.name).collect::<Vec<_>>().join(","));
+    let mut clients: Vec<Client<'_>> =
+        (0..plan.load.clients).map(|number| Client::new(&shared, number, &selections)).collect();
+    if let Some(bytes) = plan.memory.filled_bytes() {
+        clients[0] = Client::new(&shared, 0, &[select_hoard(&plan, bytes)]);
+    }
+
+    let outcome = catch_unwind(AssertUnwindSafe(|| run_and_check(&mut site, &shared, &mut clients)));
+    let Tally { compared, uncompared, unanswered, refused } = &*shared.tally.lock();
+    let refused_count: usize = refused.values().sum();
+    println!(
+        "in {} s: {compared} commands compared, {uncompared} only answered, {unanswered} unanswered, \
+         {refused_count} refused {refused:?}",
+        began.elapsed().as_secs()
+    );
+    if let Err(panic) = outcome {
+        report(&mut site, &clients);
+        resume_unwind(panic);
+    }
+    assert!(*compared > 0 && refused_count <= compared + uncompared, "the seed has checked too little");
+}
+
+fn run_and_check<'a>(site: &mut Site<'_>, shared: &Shared<'_>, clients: &mut [Client<'a>]) {
+    let plan = site.plan;
+    site.start();
+    if plan.standby.as_ref().is_some_and(|standby| !standby.is_late) {
+        site.start_standby();
+    }
+    let mut time = plan.time;
+    if site.follows() {
+        time /= 2;
+        beside(clients, Client::step_at_source, shared, || {
+            let_pass(time / 8, site, shared);
+            site.start_following();
+            run_events(time, site, shared);
+        });
+        let_pass(EXPIRY_WAIT, site, shared);
+        site.cut_over();
+        clients.iter_mut().for_each(Client::note_cut_over);
+    }
+    site.open_for_writes();
+    if plan.memory.policy.is_some() {
+        shared.nodes.iter().for_each(|node| shared.evictions.watch(*node));
+    }
+    beside(clients, Client::step, shared, || {
+        site.wait("the data fills the limit", |_| shared.is_filled.load(SeqCst) || shared.has_failed());
+        run_events(time, site, shared);
+    });
+    beside_once(clients, |client| client.finish(), shared, || ());
+    site.check_copies(shared.has_fault_since(0));
+    site.check_logs();
+}
+
+/// Also starts a standby that is late.
+fn run_events(time: Duration, site: &mut Site<'_>, shared: &Shared<'_>) {
+    let (began, mut random) = (Instant::now(), site.plan.random("events"));
+    while began.elapsed() < time && !shared.has_failed() {
+        let_pass(Duration::from_millis(random.pick(&[200, 1000, 2500])), site, shared);
+        if site.standby.is_none() && began.elapsed() >= time / 4 {
+            site.start_standby();
+        }
+        if !site.plan.events.is_empty() && began.elapsed() < time && !shared.has_failed() {
+            let event = random.pick(&site.plan.events);
+            println!("{:5.1} s: {event:?}", began.elapsed().as_secs_f64());
+            run_event(event, site, shared, &mut random);
+        }
+    }
+}
+
+/// Each client repeats `step` on a thread of its own, for as long as `main` runs.
+fn beside<'a>(clients: &mut [Client<'a>], step: fn(&mut Client<'a>), shared: &Shared<'_>, main: impl FnOnce()) {
+    let is_over = AtomicBool::new(false);
+    let repeat = |client: &mut Client<'a>| {
+        while !is_over.load(SeqCst) && !shared.has_failed() {
+            step(client);
+        }
+    };
+    beside_once(clients, repeat, shared, || {
+        main();
+        is_over.store(true, SeqCst);
+    });
+}
+
+/// A failure of any thread ends the others, and then the run.
+fn beside_once<'a>(
+    clients: &mut [Client<'a>],
+    work: impl Fn(&mut Client<'a>) + Sync,
+    shared: &Shared<'_>,
+    main: impl FnOnce(),
+) {
+    let note = |outcome: std::thread::Result<()>| {
+        if outcome.is_err() {
+            shared.note_failure();
+        }
+    };
+    std::thread::scope(|scope| {
+        for (number, client) in clients.iter_mut().enumerate() {
+            let thread = std::thread::Builder::new().name(format!("client {number}"));
+            thread
+                .spawn_scoped(scope, || note(catch_unwind(AssertUnwindSafe(|| work(client)))))
+                .expect("a thread starts");
+        }
+        note(catch_unwind(AssertUnwindSafe(main)));
+    });
+    assert!(!shared.has_failed(), "the first failure above has ended the run");
+}
+
+/// Prints the start of each client's last pipeline and the end of each log, and keeps all of them in files.
+fn report(site: &mut Site<'_>, clients: &[Client<'_>]) {
+    let directory = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("swarm-{}", site.plan.seed));
+    let _ = fs::remove_dir_all(&directory);
+    fs::create_dir_all(&directory).expect("a directory for the report");
+    for (number, client) in clients.iter().enumerate() {
+        let (about, requests) = client.last_pipeline();
+        println!("client {number} has last sent {} requests {about}:", requests.len());
+        requests.iter().take(SHOWN_REQUESTS_MAX).for_each(|request| println!("    {:.300}", show_request(request)));
+        let bytes: Vec<Vec<u8>> = requests.iter().map(|request| encode(request)).collect();
+        fs::write(directory.join(format!("client-{number}.resp")), bytes.concat()).expect("the file is written");
+    }
+    for node in site.processes() {
+        println!("the {} at port {} has last logged:\n{}", node.program[1], node.port, node.log_tail());
+        fs::write(directory.join(format!("{}.log", node.port)), node.log()).expect("the file is written");
+    }
+    println!("the pipelines and logs are in {}", directory.display());
+}
