@@ -3,7 +3,7 @@
 use crate::harness::flags::{PLAIN, STEADY};
 use crate::harness::pushes::{next, send, subscriber};
 use crate::harness::requests::{connect, receive, say};
-use crate::harness::{Cluster, Connection, Node, Reply, WAIT, encode, eventually};
+use crate::harness::{Cluster, Connection, LONG_WAIT, Node, Reply, WAIT, encode, eventually};
 
 /// Three nodes with one group: the leader's index, and the two others'.
 fn start() -> (Cluster, usize, [usize; 2]) {
@@ -69,6 +69,33 @@ fn ci_large_values_pass_in_both_directions_and_reads_see_the_writes_before_them(
     resp3.send_raw(b"HELLO 3\r\nHGETALL h\r\nQUIT\r\n").expect("sends");
     let replies = std::io::read_to_string(resp3.reader()).expect("answers");
     assert!(replies.ends_with("%1\r\n$1\r\nf\r\n$1\r\nv\r\n+OK\r\n"), "{replies}");
+}
+
+/// The leader of `b` answers the large read on its own, so the batch needs a second call for `INCR b`. By then the
+/// second `LRANGE` was left for the next batch, together with the long reply that the leader of `c` has begun to send.
+#[test]
+#[ignore = "ci"]
+fn ci_a_long_forwarded_reply_is_dropped_with_a_step_that_is_left_for_the_next_batch() {
+    let cluster = Cluster::start(3, &[PLAIN, STEADY, &["--groups", "3"]].concat());
+    let tag_led_by = |node: usize| {
+        let mut found = None;
+        let is_found = || {
+            found = (0..30).map(|tag| format!("{{{tag}}}")).find(|tag| cluster.leader_of(tag) == node);
+            found.is_some()
+        };
+        eventually(LONG_WAIT, || format!("node {node} leads a group"), is_found);
+        found.expect("it was found")
+    };
+    let [a, b, c] = [0, 1, 2].map(tag_led_by);
+    let client = &mut connect(&cluster.nodes[0]);
+    let (small, large, elements) = ("s".repeat(10_000), "l".repeat(600_000), vec!["e".repeat(1000); 1200].join(" "));
+    assert_eq!(say(client, &format!("SET {b} {small} ; SET {c} {large} ; RPUSH {a} {elements}")), "OK ; OK ; 1200");
+
+    let pipeline = format!("GET {b} ; INCR {b}n ; INCR {a}n ; LRANGE {a} 0 -1 ; LRANGE {a} 0 -1 ; GET {c}");
+    for count in 1..=2 {
+        let replies = say(client, &pipeline);
+        assert!(replies == format!("{small} ; {count} ; {count} ; {elements} ; {elements} ; {large}"), "{replies:.99}");
+    }
 }
 
 #[test]

@@ -6,7 +6,7 @@ use kvorum_keyspace::Time;
 
 use crate::execute::batch::keyed_step::{LocalRead, read_from};
 use crate::execute::batch::large_reads::{bytes_of_job, within_memory};
-use crate::execute::batch::request_batch::{Job, LOCAL_BYTES_MAX, Pass, RequestBatch, Task};
+use crate::execute::batch::request_batch::{LOCAL_BYTES_MAX, Pass, RequestBatch, Task};
 use crate::session::ReplyLocation;
 
 impl RequestBatch {
@@ -14,7 +14,7 @@ impl RequestBatch {
     pub fn execute_at_replicas(&mut self, pass: &mut Pass<'_>) -> usize {
         let (mark, marking) = (pass.reply.total_len(), self.marking(pass));
         let (mut ran, mut answered, mut declined, mut job_bytes) = (0, 0, 0, 0);
-        for (index, step) in self.steps.iter_mut().enumerate() {
+        for step in &mut self.steps {
             if pass.reply.total_len() - mark + job_bytes > LOCAL_BYTES_MAX {
                 break;
             }
@@ -37,7 +37,8 @@ impl RequestBatch {
                 Some(LocalRead::Answered) => step.location = ReplyLocation::Own { start, end: pass.reply.len() },
                 Some(LocalRead::Compute(mut job)) => {
                     job_bytes += bytes_of_job(&mut job);
-                    self.jobs.push(Job { step: index, job });
+                    step.job = Some(job);
+                    self.has_jobs = true;
                 }
                 // § Only the leader's log expires a key or a field. A slot that is frozen or gone, a bucket inside a
                 // transaction and a replica that installs a snapshot have nothing to answer with. The batch ends

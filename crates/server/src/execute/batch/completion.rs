@@ -11,7 +11,7 @@ use kvorum_topology::GroupId;
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
-use crate::execute::batch::request_batch::{Job, Load, Pass, RequestBatch, Task, Trust, is_of_load};
+use crate::execute::batch::request_batch::{Load, Pass, RequestBatch, Task, Trust, is_of_load};
 use crate::forward::{Backoff, Deadline, Leader, Subject, find_leader, refusal_at};
 use crate::local_node::LocalNode;
 use crate::per_group::Merge;
@@ -37,8 +37,10 @@ impl RequestBatch {
                 // A leader may answer a part of a call or chunk, which is progress and no reason to wait.
                 (*deadline, backoff) = (Deadline::default(), Backoff::NONE);
             }
-            self.cut.take().into_iter().for_each(|cut| self.steps.truncate(cut));
-            debug_assert!(self.jobs.is_empty(), "a read with a job would be routed again");
+            if let Some(cut) = self.cut {
+                self.truncate(cut);
+            }
+            debug_assert!(!self.has_jobs, "a read with a job would be routed again");
             let mut again: Vec<usize> = Vec::new();
             again.extend((0..self.steps.len()).filter(|step| self.steps[*step].location == ReplyLocation::Pending));
             if again.first().is_none_or(|first| (has_answers || self.has_forwarded) && self.cut_at(*first)) {
@@ -70,14 +72,16 @@ impl RequestBatch {
         self.dispel_doubts(pass, &mut Deadline::default()).await;
         self.mark(pass);
         self.answer_locally(pass).await;
-        self.cut.take().into_iter().for_each(|cut| self.steps.truncate(cut));
+        if let Some(cut) = self.cut {
+            self.truncate(cut);
+        }
     }
 
     /// Finishes the jobs and the chunks. Returns whether a chunk has answered any step.
     ///
     /// § The jobs so far go first. A write may wait for memory, and for the very records that they hold.
     async fn answer_locally(&mut self, pass: &mut Pass<'_>) -> bool {
-        if !self.jobs.is_empty() {
+        if self.has_jobs {
             Box::pin(self.finish_jobs(pass)).await;
         }
         debug_assert!(
@@ -85,7 +89,7 @@ impl RequestBatch {
             "a write is both submitted and left for the next batch"
         );
         let has_answers = self.submit(pass.session).await;
-        if !self.jobs.is_empty() {
+        if self.has_jobs {
             Box::pin(self.finish_jobs(pass)).await;
         }
         has_answers
@@ -169,7 +173,10 @@ impl RequestBatch {
                 session.note_answer(group, entry);
                 debug_assert_eq!(ends.len(), items.len());
                 self.place_replies(replies, &ends, items);
-                self.jobs.extend(jobs.into_iter().map(|ChunkJob { item, job }| Job { step: items[item], job }));
+                for ChunkJob { item, job } in jobs {
+                    self.steps[items[item]].job = Some(job);
+                    self.has_jobs = true;
+                }
             }
             // § None of it happened: all of the chunk stays pending and is routed again, in order, and planned again.
             ChunkOutcome::Reroute | ChunkOutcome::FoundNothing { .. } | ChunkOutcome::Unlogged { .. } => (),
@@ -216,7 +223,7 @@ impl RequestBatch {
         let is_joint = target.is_joint && !local.config.cluster_enabled && Merge::of(target.row).is_some();
         let cuts = is_joint && !local.has_single_group() && self.can_be_repeated_from(step);
         if cuts {
-            self.steps.truncate(step);
+            self.cut_ahead_of(step);
         }
         cuts
     }

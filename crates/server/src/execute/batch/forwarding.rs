@@ -99,7 +99,7 @@ impl RequestBatch {
                     if tails.iter().all(|tail| tail.reply < steps.len()) =>
                 {
                     note_written(&written, pass.session);
-                    self.long_replies.add(exchange, &tails, &steps, pass.session);
+                    self.add_tails(exchange, &tails, &steps, pass.session);
                     // § `assemble` would send a batch's only buffer as it is, without the tails in between.
                     self.buffers.push(Replies::default());
                     (data, Response::Batch { ends, remainder, written })
@@ -141,7 +141,7 @@ impl RequestBatch {
     pub fn cut_at(&mut self, pending: usize) -> bool {
         let can_cut = pending > 0 && self.can_be_repeated_from(pending);
         if can_cut {
-            self.steps.truncate(pending);
+            self.cut_ahead_of(pending);
         }
         can_cut
     }

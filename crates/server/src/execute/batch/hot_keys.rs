@@ -18,7 +18,7 @@ impl RequestBatch {
         each: Duration,
         hot_keys: &HotKeys,
     ) {
-        hot_keys.note(self.steps.iter().enumerate().filter_map(|(index, step)| {
+        hot_keys.note(self.steps.iter().filter_map(|step| {
             let row = step.task.target()?.row;
             let reply_bytes = match step.location {
                 ReplyLocation::Pending | ReplyLocation::Unknown => 0,
@@ -27,7 +27,7 @@ impl RequestBatch {
                     self.buffers[buffer as usize].total_len_of(&(start as usize..end as usize))
                 }
             };
-            let reply_bytes = reply_bytes + self.long_replies.tail_bytes(index);
+            let reply_bytes = reply_bytes + step.tail_bytes();
             let has_run = !bytes_of(reply, &step.location, &self.buffers).starts_with(b"-MOVED ");
             has_run.then(|| Ran::of_client(row, requests.get(step.request, bytes), each, reply_bytes))
         }));

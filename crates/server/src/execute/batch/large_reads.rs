@@ -17,7 +17,7 @@ use kvorum_runtime::planted::{self, Bug};
 use kvorum_runtime::task;
 
 use crate::clients::{ADMITTED_BYTES_MIN, ReadReservation, ReplyLimits, Shortage};
-use crate::execute::batch::request_batch::{Job, LATER_WORDS_MAX, LOCAL_BYTES_MAX, Load, Pass, RequestBatch, Task};
+use crate::execute::batch::request_batch::{LATER_WORDS_MAX, LOCAL_BYTES_MAX, Load, Pass, RequestBatch, Task};
 use crate::session::{Admitted, ReplyLocation};
 
 /// Once a batch has this many bytes of computed replies, the reads at its end are left for the next batch.
@@ -25,6 +25,12 @@ const COMPUTED_BYTES: usize = 1 << 20;
 /// Commands with at least this many arguments have their replies metered. A read with fewer arguments becomes a job if
 /// its reply copies much. MGET and similar commands do not become jobs, nor does SORT_RO with patterns.
 const METERED_WORDS_MIN: usize = 256;
+
+/// A job that [`RequestBatch::finish_jobs`] has taken out of its step. No step is removed while that function runs.
+struct Job {
+    step: usize,
+    job: Box<kvorum_command::Job>,
+}
 
 /// Runs a command under its bucket's lock, and replaces a reply for which the node has no memory by an error.
 #[inline]
@@ -132,16 +138,17 @@ impl RequestBatch {
             return ran - 1;
         }
         account.reserve_deferred().await;
-        self.steps.truncate(1);
+        self.truncate(1);
         self.begin(pass)
     }
 
     /// Runs the batch's jobs, the long ones on other threads. Reads at the end of the batch may be left undone, and
     /// `cut` is then the first such step.
     pub async fn finish_jobs(&mut self, pass: &Pass<'_>) {
-        let mut jobs = VecDeque::from(std::mem::take(&mut self.jobs));
-        jobs.retain(|job| self.cut.is_none_or(|cut| job.step < cut));
-        jobs.make_contiguous().sort_unstable_by_key(|job| job.step);
+        let mut jobs = self.take_jobs();
+        if jobs.is_empty() {
+            return;
+        }
         // § Only the steps after the last write can run again. A write may be under way although its step is pending.
         let repeatable_from = self.steps.iter().rposition(|step| !step.changes_nothing()).map_or(0, |last| last + 1);
         let (client, mut reserved, mut bytes) = (&pass.session.client, self.reservation.take().map(|own| *own), 0);
@@ -177,6 +184,14 @@ impl RequestBatch {
                 }
             }
         }
+    }
+
+    /// The jobs in the order of their steps. Those of the steps that are left for the next batch are dropped.
+    fn take_jobs(&mut self) -> VecDeque<Job> {
+        self.has_jobs = false;
+        let kept_count = self.cut.unwrap_or(self.steps.len());
+        let jobs = self.steps.iter_mut().enumerate().filter_map(|(step, own)| Some(Job { step, job: own.job.take()? }));
+        jobs.filter(|job| job.step < kept_count).collect()
     }
 
     /// Returns the length of the reply.

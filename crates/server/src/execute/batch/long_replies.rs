@@ -9,16 +9,25 @@ use bytes::BytesMut;
 use kvorum_raft::Channel;
 use kvorum_topology::NodeId;
 
-use crate::execute::batch::request_batch::{Pass, RequestBatch};
+use crate::execute::batch::request_batch::{Pass, RequestBatch, Step};
 use crate::forward::{Exchange, Incoming, Tail};
 use crate::session::{Output, ReplyLocation, Rest, Session, bytes_of};
 
-/// The tails of one request batch.
+/// The calls of one request batch that have tails. Each step holds its own tail.
 #[derive(Debug, Default)]
 pub struct LongReplies {
     sources: Vec<Source>,
-    /// In the order of their steps.
-    tails: Vec<StepTail>,
+}
+
+/// The part of a step's reply that another node still holds.
+///
+/// § A source sends its tails in the order of their steps, and a batch loses steps only at its end. So the tails of the
+/// steps that were cut off come last, and are discarded when the source is closed.
+#[derive(Debug, Clone, Copy)]
+pub struct StepTail {
+    /// An index into `LongReplies::sources`.
+    source: u32,
+    bytes: u32,
 }
 
 #[derive(Debug)]
@@ -28,11 +37,11 @@ struct Source {
     incoming: Incoming,
 }
 
-#[derive(Debug, Clone, Copy)]
-struct StepTail {
-    step: usize,
-    source: usize,
-    bytes: usize,
+impl Step {
+    /// How much of the step's reply another node still holds.
+    pub(super) fn tail_bytes(&self) -> usize {
+        self.tail.map_or(0, |tail| tail.bytes as usize)
+    }
 }
 
 impl LongReplies {
@@ -41,31 +50,21 @@ impl LongReplies {
         self.sources.is_empty()
     }
 
-    /// How much of this step's reply another node still holds.
-    pub(super) fn tail_bytes(&self, step: usize) -> usize {
-        self.tails.binary_search_by_key(&step, |tail| tail.step).map_or(0, |at| self.tails[at].bytes)
-    }
-
-    /// Takes over the channel of a call for `steps`, whose response has announced `tails`.
-    pub fn add(&mut self, exchange: Exchange, tails: &[Tail], steps: &[usize], session: &Session) {
-        let ((node, channel), source) = (exchange.into_channel(), self.sources.len());
-        let incoming = Incoming::open(tails.iter().map(|tail| tail.bytes as usize).sum(), &channel, &session.client);
-        self.sources.push(Source { node, channel, incoming });
-        self.tails.extend(tails.iter().map(|tail| StepTail {
-            step: steps[tail.reply],
-            source,
-            bytes: tail.bytes as usize,
-        }));
-        self.tails.sort_unstable_by_key(|tail| tail.step);
-    }
-
-    /// Sends the rest of a batch's replies as the client reads, each followed by its tail.
-    pub async fn send(&mut self, mut rest: Rest<'_>, output: &mut Output<'_>, bytes_max: usize) -> io::Result<()> {
+    /// Sends the rest of the replies to `steps` as the client reads, each followed by its tail.
+    pub async fn send(
+        &mut self,
+        steps: &[Step],
+        mut rest: Rest<'_>,
+        output: &mut Output<'_>,
+        bytes_max: usize,
+    ) -> io::Result<()> {
         let _pinned = output.account().hold(rest.buffers());
         let count = rest.count();
-        for &StepTail { step, source, mut bytes } in self.tails.iter().take_while(|tail| tail.step < count) {
-            output.append_until(&mut rest, step + 1, bytes_max).await?;
-            let Source { channel, incoming, .. } = &mut self.sources[source];
+        for (index, step) in steps.iter().enumerate().take(count) {
+            let Some(tail) = step.tail else { continue };
+            output.append_until(&mut rest, index + 1, bytes_max).await?;
+            let Source { channel, incoming, .. } = &mut self.sources[tail.source as usize];
+            let mut bytes = tail.bytes as usize;
             while bytes > 0 {
                 tokio::select! {
                     biased;
@@ -80,38 +79,54 @@ impl LongReplies {
         }
         output.append_until(&mut rest, count, bytes_max).await
     }
-
-    /// Gives the channels back to the session, whose watches depend on them.
-    pub fn close(&mut self, session: &mut Session) {
-        for Source { node, channel, incoming } in std::mem::take(self).sources {
-            if incoming.close(&channel) {
-                session.channels.push((node, channel));
-            }
-        }
-    }
 }
 
 impl RequestBatch {
+    /// Takes over the channel of a call for `steps`, whose response has announced `tails`.
+    pub(super) fn add_tails(&mut self, exchange: Exchange, tails: &[Tail], steps: &[usize], session: &Session) {
+        let (node, channel) = exchange.into_channel();
+        let source = self.long_replies.sources.len() as u32;
+        let incoming = Incoming::open(tails.iter().map(|tail| tail.bytes as usize).sum(), &channel, &session.client);
+        self.long_replies.sources.push(Source { node, channel, incoming });
+        for tail in tails {
+            self.steps[steps[tail.reply]].tail = Some(StepTail { source, bytes: tail.bytes });
+        }
+    }
+
     /// Fetches all tails into memory. A batch that needs further calls does this first, to free its channels.
     pub async fn gather_tails(&mut self, pass: &mut Pass<'_>) {
-        let LongReplies { sources, tails } = &mut self.long_replies;
-        sources.iter_mut().for_each(|source| source.incoming.park(&source.channel));
-        let reservation = pass.session.client.account.admit(tails.iter().map(|tail| tail.bytes).sum(), 1).await;
-        for tail in tails {
-            let (Source { channel, incoming, .. }, place) =
-                (&mut sources[tail.source], &mut self.steps[tail.step].location);
+        let sources = &mut self.long_replies.sources;
+        for source in sources.iter_mut() {
+            source.incoming.park(&source.channel);
+        }
+        let reservation = pass.session.client.account.admit(self.steps.iter().map(Step::tail_bytes).sum(), 1).await;
+        for step in &mut self.steps {
+            let Some(tail) = step.tail else { continue };
             if reservation.is_none() {
-                *place = ReplyLocation::Unknown;
+                step.location = ReplyLocation::Unknown;
                 continue;
             }
-            let mut reply = BytesMut::from(bytes_of(pass.reply, place, &self.buffers));
-            let length = reply.len() + tail.bytes;
-            *place = match (incoming.fill(&mut reply, length, channel).await, u32::try_from(length)) {
+            let Source { channel, incoming, .. } = &mut sources[tail.source as usize];
+            let mut reply = BytesMut::from(bytes_of(pass.reply, &step.location, &self.buffers));
+            let length = reply.len() + tail.bytes as usize;
+            step.location = match (incoming.fill(&mut reply, length, channel).await, u32::try_from(length)) {
                 (Some(()), Ok(end)) => ReplyLocation::Foreign { buffer: self.buffers.len() as u32, start: 0, end },
                 (None, _) | (_, Err(_)) => ReplyLocation::Unknown,
             };
             self.buffers.push(reply.into());
         }
-        self.long_replies.close(pass.session);
+        self.close_tails(pass.session);
+    }
+
+    /// Forgets all tails, and gives their channels back to the session, whose watches depend on them.
+    pub fn close_tails(&mut self, session: &mut Session) {
+        for step in &mut self.steps {
+            step.tail = None;
+        }
+        for Source { node, channel, incoming } in std::mem::take(&mut self.long_replies.sources) {
+            if incoming.close(&channel) {
+                session.channels.push((node, channel));
+            }
+        }
     }
 }

@@ -37,7 +37,7 @@ impl RequestBatch {
         };
         load.logs_reads = self.steps[..first_write].iter().all(is_small);
         if !load.logs_reads {
-            self.steps.truncate(first_write);
+            self.truncate(first_write);
         }
     }
 

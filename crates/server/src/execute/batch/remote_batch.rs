@@ -86,7 +86,7 @@ impl RequestBatch {
         if pass.reply.total_len() >= ADMITTED_BYTES_MIN {
             ran = Box::pin(self.admit_last_read(ran, pass)).await;
         }
-        self.steps.truncate(ran);
+        self.truncate(ran);
         if let Some(worked) = worked {
             self.note_forwarded_time(worked, pass);
         }

@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use kvorum_command::{NodeCommand, Row, Run, Target, WireError};
+use kvorum_command::{Job, NodeCommand, Row, Run, Target, WireError};
 use kvorum_config::ReadMode;
 use kvorum_group::{Chunk, Confirmation, Cue, Group};
 use kvorum_keyspace::WARMED_AT_ONCE;
@@ -21,7 +21,7 @@ use crate::commands;
 use crate::commands::CommandContext;
 use crate::execute::batch::keyed_step::{KeyedOutcome, KeyedStep, Lease, run_keyed};
 use crate::execute::batch::large_reads::{bytes_of_job, later_words_of, within_memory};
-use crate::execute::batch::long_replies::LongReplies;
+use crate::execute::batch::long_replies::{LongReplies, StepTail};
 use crate::execute::dispatch::Keyed;
 use crate::local_node::LocalNode;
 use crate::session::{Cueing, ReplyLocation, Session};
@@ -81,12 +81,16 @@ pub enum Task {
     },
 }
 
+/// § A batch can lose its last steps whenever it has waited. So whatever belongs to a step is kept in the step.
 #[derive(Debug)]
 pub struct Step {
     /// Index in the pipeline's requests.
     pub request: usize,
     pub task: Task,
     pub location: ReplyLocation,
+    /// The work that is still to be done for a read whose values were taken under the lock.
+    pub(super) job: Option<Box<Job>>,
+    pub(super) tail: Option<StepTail>,
 }
 
 /// How far reads from the local replica may be trusted.
@@ -107,7 +111,8 @@ pub enum Trust {
 pub struct Load {
     pub group: Arc<Group>,
     pub chunk: Chunk,
-    /// The step behind each item of the chunk that is answered.
+    /// The step behind each item of the chunk that is answered, ascending. [`RequestBatch::truncate`] checks that
+    /// these steps stay.
     pub items: Vec<usize>,
     pub trust: Trust,
     /// The chunk holds, or held, a client's write.
@@ -120,18 +125,13 @@ pub struct Load {
     pub database: u8,
 }
 
-/// A read whose values were taken under the lock and whose work is still to be done.
-#[derive(Debug)]
-pub struct Job {
-    pub step: usize,
-    pub job: Box<kvorum_command::Job>,
-}
-
 #[derive(Debug, Default)]
 pub struct RequestBatch {
+    /// § Only [`Self::truncate`] and [`Self::clear`] remove steps.
     pub steps: Vec<Step>,
     pub loads: Vec<Load>,
-    pub jobs: Vec<Job>,
+    /// Some step may have a job.
+    pub(super) has_jobs: bool,
     /// Replies made elsewhere; see [`ReplyLocation::Foreign`].
     pub buffers: Vec<Replies>,
     /// Replies of which other nodes still hold the larger part.
@@ -167,7 +167,8 @@ impl RequestBatch {
     pub fn clear(&mut self) {
         self.steps.clear();
         self.loads.clear();
-        self.jobs.clear();
+        self.has_jobs = false;
+        self.cut = None;
         self.buffers.clear();
         self.listed_bytes = 0;
         (self.first_open_load, self.has_forwarded, self.has_trailing) = (0, false, false);
@@ -177,10 +178,28 @@ impl RequestBatch {
         }
     }
 
+    /// Leaves the steps from `count` on for the next batch. Their jobs and tails are dropped with them.
+    #[inline]
+    pub fn truncate(&mut self, count: usize) {
+        if count < self.steps.len() {
+            let mut last_items = self.loads.iter().filter_map(|load| load.items.last());
+            assert!(last_items.all(|step| *step < count), "a step is both in a chunk and left for the next batch");
+            self.steps.truncate(count);
+        }
+        self.cut = self.cut.filter(|cut| *cut < count);
+    }
+
+    /// Ends the batch ahead of a step that has to be routed again. Any shortage is that of a later step, so the next
+    /// batch does not wait for it.
+    pub(super) fn cut_ahead_of(&mut self, step: usize) {
+        self.truncate(step);
+        self.shortage = None;
+    }
+
     pub fn push(&mut self, request: usize, task: Task) {
         self.has_forwarded |= matches!(task, Task::Forwarded { .. });
         self.has_trailing |= matches!(task, Task::Trailing { .. });
-        self.steps.push(Step { request, task, location: ReplyLocation::Pending });
+        self.steps.push(Step { request, task, location: ReplyLocation::Pending, job: None, tail: None });
     }
 
     /// Returns the request's handle to its group, if the batch has one already.
@@ -257,10 +276,7 @@ impl RequestBatch {
             match &step.task {
                 Task::Refused { error, .. } => error.reply(pass.reply),
                 Task::Inline { command, .. } => {
-                    let args = pass.requests.get(step.request, pass.bytes);
-                    let mut context =
-                        CommandContext { shared: pass.shared, session: &mut *pass.session, reply: &mut *pass.reply };
-                    commands::run(*command, &args, &mut context);
+                    pass.run_inline(*command, step.request);
                     // It may have been CONFIG SET or CLIENT NO-TOUCH.
                     marking = pass.session.marking(&pass.shared.local);
                 }
@@ -300,7 +316,8 @@ impl RequestBatch {
                         }
                         KeyedOutcome::Compute(mut job) => {
                             chunk_bytes += JOB_FACTOR * bytes_of_job(&mut job);
-                            self.jobs.push(Job { step: index, job });
+                            step.job = Some(job);
+                            self.has_jobs = true;
                             continue;
                         }
                     }
@@ -350,10 +367,8 @@ impl RequestBatch {
         for step in self.steps.iter_mut().take_while(|step| step.location != ReplyLocation::Unknown) {
             debug_assert!(step.location != ReplyLocation::Pending, "the batch is not settled");
             let Task::Trailing { command, .. } = step.task else { continue };
-            let (args, start) = (pass.requests.get(step.request, pass.bytes), pass.reply.len());
-            let mut context =
-                CommandContext { shared: pass.shared, session: &mut *pass.session, reply: &mut *pass.reply };
-            commands::run(command, &args, &mut context);
+            let start = pass.reply.len();
+            pass.run_inline(command, step.request);
             step.location = ReplyLocation::Own { start, end: pass.reply.len() };
         }
     }
@@ -397,12 +412,20 @@ impl RequestBatch {
         load.trust = Trust::Doubtful;
         load.chunk = load.new_chunk();
         load.items.clear();
-        let steps = &mut self.steps;
-        self.jobs.retain(|job| !is_of_load(&steps[job.step], doubtful));
-        steps
-            .iter_mut()
-            .filter(|step| is_of_load(step, doubtful))
-            .for_each(|step| step.location = ReplyLocation::Pending);
+        for step in self.steps.iter_mut().filter(|step| is_of_load(step, doubtful)) {
+            step.location = ReplyLocation::Pending;
+            step.job = None;
+        }
+    }
+}
+
+impl Pass<'_> {
+    /// Appends the reply of a command without keys.
+    #[inline]
+    fn run_inline(&mut self, command: NodeCommand, request: usize) {
+        let args = self.requests.get(request, self.bytes);
+        let mut context = CommandContext { shared: self.shared, session: self.session, reply: self.reply };
+        commands::run(command, &args, &mut context);
     }
 }
 

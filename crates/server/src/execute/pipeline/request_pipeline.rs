@@ -277,7 +277,7 @@ impl Pipeline<'_, '_> {
         if pass.reply.total_len() - mark >= ADMITTED_BYTES_MIN {
             answered = Box::pin(self.batch.admit_last_read(answered, &mut pass)).await;
         }
-        self.batch.steps.truncate(answered);
+        self.batch.truncate(answered);
         let reservation =
             if self.batch.lists_much() { Box::pin(self.batch.admit_listed(&mut pass)).await } else { None };
         if self.batch.steps.iter().any(|step| !matches!(step.location, ReplyLocation::Own { .. })) {
@@ -311,7 +311,7 @@ impl Pipeline<'_, '_> {
                         self.output.account().has_backlog.store(true, Ordering::Relaxed);
                     }
                     let bytes_max = self.shared.parameters.tunables().client_output_limit;
-                    Box::pin(long_replies.send(rest, self.output, bytes_max)).await?;
+                    Box::pin(long_replies.send(steps, rest, self.output, bytes_max)).await?;
                 }
             }
             // The request whose reply is to be skipped has not run yet.
@@ -319,7 +319,7 @@ impl Pipeline<'_, '_> {
             ReplyMode::Off | ReplyMode::SkipNext | ReplyMode::SkipThis => self.mute(mark),
         }
         if !self.batch.long_replies.is_empty() {
-            self.batch.long_replies.close(self.session);
+            self.batch.close_tails(self.session);
         }
         self.batch.buffers.clear();
         match assembled {
