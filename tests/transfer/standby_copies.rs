@@ -64,6 +64,7 @@ fn a_new_copy_takes_the_memory_of_all_old_keys_and_leaves_them_if_it_cannot_fit(
     };
     copy_after(&[&["DEL", &second], &["SET", &first, &value]]);
     assert_eq!(check_equal(&source, &standby), 2 * ONE_COPY);
+    assert!(standby.nodes[0].log().contains("needs a new copy"), "{}", standby.nodes[0].log_tail());
 
     copy_after(&[&["SET", &second, &value]]);
     wait_for_trouble(&standby.nodes[0], "exceeds maxmemory");

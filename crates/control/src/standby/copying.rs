@@ -18,6 +18,7 @@ use super::backlog::Backlog;
 use super::copy_memory::SourceSizes;
 use super::error::LinkError;
 use super::link::HELD_MAX;
+use super::loss::reason_of_copy;
 use super::planner::{Batch, Planner};
 use super::source::Source;
 use super::writer::Writer;
@@ -52,6 +53,7 @@ pub(super) async fn copy_wanted(
     // memory that the old keys from another group still occupy.
     let has_old_keys = holds_keys(writer, wanted);
     let has_whole_keys = holds_keys(writer, wanted.without(&state.missing_slots()));
+    let reason = reason_of_copy(state);
     let sizes = SourceSizes::ask(source).await?;
     if has_whole_keys {
         sizes.check_capacity(writer, wanted, 0).await?;
@@ -78,7 +80,8 @@ pub(super) async fn copy_wanted(
             [loaded_bytes, sizes.bytes_of(slots).unwrap_or(0).max(bytes), sizes.bytes_of(wanted).unwrap_or(0)];
         let planned_bytes = planned.into_iter().fold(0, u64::saturating_add);
         note_plan(writer, planned_bytes);
-        tracing::info!(group = %writer.group.id(), slot_count = slots.iter().count(), bytes, "loading a copy from the source");
+        let slot_count = slots.iter().count();
+        tracing::info!(group = %writer.group.id(), slot_count, bytes, reason, "loading a copy from the source");
         planner.anchor(backlog.anchors());
         planner.change(PairChange::Clear(slots));
         writer.write_all(planner.take_batches()).await?;

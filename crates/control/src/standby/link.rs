@@ -13,6 +13,7 @@ use super::copy_memory::SourceSizes;
 use super::copying::copy_wanted;
 use super::error::LinkError;
 use super::fetcher::Fetcher;
+use super::loss::Loss;
 use super::planner::{Planner, Wait};
 use super::source::{Site, Source};
 use super::writer::Writer;
@@ -140,8 +141,7 @@ impl Link<'_> {
             && (writer.check_growth(0).is_ok()
                 || SourceSizes::ask(&mut self.source).await?.would_relieve(writer, self.group.all_slot_bytes()))
         {
-            tracing::warn!("the next writes lack memory at the source or here, so the standby is copied again");
-            planner.change(PairChange::LoseAll);
+            planner.lose(Loss::LackOfMemory);
         }
         self.backlog.follow(&planner.state);
         if planner.state.tracks.is_empty() && planner.state.halt.is_none() {
@@ -213,10 +213,7 @@ fn plan(planner: &mut Planner, round: &Round, earlier: &[Wait]) -> Result<Vec<Wa
     if round.failures.contains(&SupplyError::Diverged) {
         planner.change(PairChange::Halt(format!("{}; {DIVERGED_ADVICE}", SupplyError::Diverged)));
     } else if round.failures.contains(&SupplyError::Purged) {
-        tracing::warn!(
-            "the source's log no longer continues this standby, which is copied again; it keeps at most standby-log-bytes, and less if it lacks memory or disk space"
-        );
-        planner.change(PairChange::LoseAll);
+        planner.lose(Loss::PurgedLog);
     }
     let waits = planner.plan(&round.extracts)?;
     if planner.state.tracks.is_empty() {
@@ -228,8 +225,12 @@ fn plan(planner: &mut Planner, round: &Round, earlier: &[Wait]) -> Result<Vec<Wa
     } else if round.is_fresh && round.failures.is_empty() && round.unfinished.iter().all(is_read) {
         // § The previous owner's `Freeze` was committed before the last round saw the wait, so this round would have
         // fetched it. It must have been in the log of a dissolved group, so the slot needs a new copy.
-        waits.iter().filter(|wait| earlier.contains(wait)).for_each(|wait| planner.change(PairChange::Lose(wait.slot)));
+        for wait in waits.iter().filter(|wait| earlier.contains(wait)) {
+            planner.lose(Loss::MissedMove(wait.slot));
+        }
     }
-    round.dissolved.iter().for_each(|group| planner.change(PairChange::Close(*group)));
+    for group in &round.dissolved {
+        planner.close_track(*group);
+    }
     Ok(waits)
 }

@@ -14,6 +14,7 @@
 //! | `fetcher`, `backlog` | polling the source, and the entries that wait to be logged |
 //! | `planner`, `freshness` | which of the source's ops to apply, and how far the group lags. Pure |
 //! | `copying`, `copy_memory` | replacing slots by a copy, if all groups' copies fit |
+//! | `loss` | why slots need a copy |
 //! | `writer` | logging a batch once there is memory and disk space for it |
 //! | `remote_tasks` | on the meta leader: copying definitions, and the steps of a promotion |
 //! | `orders`, `way_back` | operator commands, and the check before a promotion that the source can connect back |
@@ -30,6 +31,7 @@ mod fetcher;
 mod freshness;
 mod line;
 mod link;
+mod loss;
 mod orders;
 mod planner;
 mod remote_tasks;

@@ -18,6 +18,7 @@ use kvorum_protocol::slot::{KeySlot, Slot, SlotSet};
 use kvorum_topology::{GroupId, STANDBY_ADDITIONS_LEVEL, Topology};
 
 use super::error::LinkError;
+use super::loss::Loss;
 
 const ONE_GROUP: &str = "the source has one group, whose commands may span all slots, and this standby has several; give \
                          the source more groups and run `kvorum cluster follow --discard`, or found a standby with --groups 1";
@@ -79,6 +80,23 @@ impl Planner {
         }
     }
 
+    /// Gives up slots, which are then copied again. Each loss is logged here, so that no copy lacks its reason.
+    pub fn lose(&mut self, loss: Loss) {
+        tracing::warn!(group = %self.group.id(), reason = %loss, "the standby needs a new copy");
+        self.change(loss.change());
+    }
+
+    /// Closes the track of a group that the source has dissolved. The track has normally given all its slots away.
+    pub fn close_track(&mut self, group: GroupId) {
+        let table = &self.state.track(group).table;
+        if self.own.without(&self.state.wanted_slots()).iter().any(|slot| table.owns(slot)) {
+            self.lose(Loss::DissolvedGroup(group));
+        } else {
+            self.change(PairChange::Close(group));
+        }
+    }
+
+    /// A change that makes slots stale goes through [`Self::lose`].
     pub fn change(&mut self, change: PairChange) {
         self.state.apply(&change);
         let may_unite = matches!(change, PairChange::Open(_) | PairChange::Move { step: MoveOp::Settle { .. }, .. });
@@ -216,8 +234,8 @@ impl Planner {
         }
         match op.part(&key_slots) {
             Some(part) => self.open.ops.push_replayed(facts, position.1, op.header.code, &part),
-            // § The op cannot be split, since it needs all its keys as they were at the source. Copy all slots again.
-            None => self.change(PairChange::LoseAll),
+            // § The op cannot be divided, since it needs all its keys as they were at the source.
+            None => self.lose(Loss::IndivisibleOp(op.shown())),
         }
         false
     }
@@ -231,21 +249,19 @@ impl Planner {
             // A track begins after the founding, unless its group is new and has no slots.
             OpCode::FOUND => (),
             OpCode::FOLLOW => match postcard::from_bytes(op.words().next()?).ok()? {
-                FollowOp::Pair(changes) => self.change(match changes[..] {
+                FollowOp::Pair(changes) => match changes[..] {
                     [PairChange::Turn { mode, .. }] if !mode.is_standby() => {
-                        PairChange::Seal { group, seal: mode.seal() }
+                        self.change(PairChange::Seal { group, seal: mode.seal() });
                     }
-                    _ => PairChange::LoseAll,
-                }),
+                    _ => self.lose(Loss::SourceWasStandby),
+                },
                 FollowOp::End | FollowOp::Stream(StreamStep::End { .. }) => (),
                 // § Ops mean something else while their group replicates from a Redis, so copy all slots again.
                 FollowOp::Start(_)
                 | FollowOp::Load
                 | FollowOp::Advance(_)
                 | FollowOp::Stop(_)
-                | FollowOp::Stream(_) => {
-                    self.change(PairChange::LoseAll);
-                }
+                | FollowOp::Stream(_) => self.lose(Loss::SourceFollowedRedis),
             },
             _ => {
                 let (slots, database) = flushed_slots(op, &self.state.track(group).table)?;
