@@ -97,8 +97,10 @@ FAMILIES = {
         small="MULTI; INCR cache:{r}; SET cache:a{i} VALUE; MGET cache:{i} cache:a{i}; EXEC",
         bulk="""
             MULTI; MSET [cache:{r} VALUE]; MGET [cache:{j}]; DEL [cache:{j}]; EXEC
-            MSETEX 1000 [cache:{r} VALUE] EX 9999; MULTI; MSETEX 1000 [cache:{j} VALUE] KEEPTTL; EXEC""",
+            MSETEX 1000 [cache:{r} VALUE] EX 9999; MULTI; MSETEX 1000 [cache:{j} VALUE] KEEPTTL; EXEC
+            JSON.MSET [cache:d{r} $ {j}]; MULTI; JSON.MSET [cache:d{j} $ {j}]; EXEC""",
         amplifying="""
+            JSON.MSET [[cache:d{r} $ {j}]]
             MULTI; * SET cache:{r} VALUE EX 9999; EXEC
             MULTI; MSET [[cache:{r} VALUE]]; MGET [[cache:{j}]]; DEL [[cache:{j}]]; EXEC
             MULTI; SET cache:a{i} LARGE; MSET cache:b{i} LARGE cache:c{i} LARGE; EXEC

@@ -21,6 +21,7 @@ mod search;
 mod settings;
 mod shards;
 mod sources;
+mod split_writes;
 mod spread;
 mod standby_contents;
 mod standby_copies;

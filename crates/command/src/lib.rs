@@ -67,8 +67,7 @@ pub use errors::{
 };
 pub use families::{
     FoundGroups, FoundSeries, JSON_PATH_BYTES_MAX, LabelPart, LabelQuery, LabelScope, VectorGraphs, dump_libraries,
-    eviction_code, hyperloglog_registers, msetex_is_unconditional, open_libraries, plan_eviction, plan_expire_due,
-    sort_lookup_option,
+    eviction_code, hyperloglog_registers, open_libraries, plan_eviction, plan_expire_due, sort_lookup_option,
 };
 #[cfg(fuzzing)]
 pub use families::{check_json, check_label_filter, check_vector_filter};
@@ -91,12 +90,14 @@ pub use request::Target;
 pub use spec::{
     AclCommand, Apply, ApplyFn, Audience, Category, ChannelKind, ClientCommand, ClusterChange, ClusterCommand,
     ClusterMigration, ClusterSlots, CommandCommand, ConfigCommand, Db, Effects, Flag, FunctionCommand, Group,
-    HotKeysCommand, Job, KeyFlag, KeyRange, LabelCommand, LatencyCommand, MemoryCommand, NodeCommand, OpCode, PlanFn,
-    Precision, PubsubCommand, ReadFn, ReadOutcome, Row, Run, ScriptCommand, ScriptSource, SearchCommand,
-    SlowlogCommand, SubscriptionKind, TransactionCommand, ViewFn, Wait, WorstCase, check_reach, check_reply_size,
-    key_positions, key_slot_of, key_slots_of, keys_of,
+    HotKeysCommand, Job, KeyFlag, KeyRange, LabelCommand, LatencyCommand, MemoryCommand, Merge, NodeCommand, OpCode,
+    Parts, PlanFn, Precision, PubsubCommand, ReadFn, ReadOutcome, Row, Run, ScriptCommand, ScriptSource, SearchCommand,
+    SlowlogCommand, Split, SubscriptionKind, TransactionCommand, ViewFn, Wait, WorstCase, check_reach,
+    check_reply_size, key_positions, key_slot_of, key_slots_of, keys_of,
 };
 
+#[cfg(test)]
+mod split_tests;
 #[cfg(test)]
 mod transcripts;
 

@@ -9,7 +9,7 @@ use smallvec::SmallVec;
 
 use crate::families::Extent;
 use crate::parse::Argv;
-use crate::spec::{Applier, Duration, HEADER_BYTES, Op, OpCode, OpHeader, encode};
+use crate::spec::{Applier, Duration, HEADER_BYTES, Layout, Op, OpCode, OpHeader, encode};
 use crate::table;
 
 /// A longer word is hardly a key, and hashing it would take long.
@@ -78,24 +78,41 @@ impl<'a> Outline<'a> {
         }
     }
 
-    /// The same joint op with only the keys of `key_slots`, which are some of those that it names. `None` unless its
-    /// command treats each key by itself, as those do that plain mode splits among groups.
+    /// The same joint op with only the keys of `key_slots`, which are some of those that it names. § `None` unless its
+    /// row says that it is divisible, and its options leave the keys independent.
+    ///
+    /// The op may have millions of keys, so its words are never collected.
     #[doc(hidden)]
     pub fn part(self, key_slots: &[KeySlot]) -> Option<BytesMut> {
-        let row =
-            table::row_of(self.header.code).filter(|row| matches!(row.name, "mset" | "del" | "unlink" | "ts.madd"))?;
-        let (width, mut is_kept, mut part) = (row.keys.step as usize, false, BytesMut::new());
-        self.words().count().is_multiple_of(width).then_some(())?;
+        let split = table::row_of(self.header.code).filter(|row| row.is_divisible)?.split?;
+        // These indexes count the command's name, which the op lacks.
+        let keyed = split.keyed_words_of(1 + self.words().count(), self.words().next()?);
+        let keyed_words = || self.words().skip(keyed.start - 1).take(keyed.len());
+        let options = || self.words().skip(keyed.end - 1);
+        let are_independent = split.are_independent.is_none_or(|are_independent| are_independent(&mut options()));
+        if !are_independent || !keyed.len().is_multiple_of(split.words_per_key) {
+            return None;
+        }
+        let is_wanted = |key: &[u8]| key_slots.binary_search(&KeySlot::of_key(key)).is_ok();
+        let mut part = BytesMut::new();
         let encoded = encode(&mut part, self.header.code, *key_slots.first()?, |writer| {
             writer.set_database(self.header.database);
             writer.name_key_slots(key_slots);
-            for (at, word) in self.words().enumerate() {
-                if at % width == 0 {
-                    is_kept = key_slots.binary_search(&KeySlot::of_key(word)).is_ok();
+            if split.layout == Layout::Counted {
+                let key_count = keyed_words().step_by(split.words_per_key).filter(|key| is_wanted(key)).count();
+                writer.bytes(key_count.to_string().as_bytes());
+            }
+            let mut is_kept = false;
+            for (at, word) in keyed_words().enumerate() {
+                if at % split.words_per_key == 0 {
+                    is_kept = is_wanted(word);
                 }
                 if is_kept {
                     writer.bytes(word);
                 }
+            }
+            for word in options() {
+                writer.bytes(word);
             }
             Ok(())
         });

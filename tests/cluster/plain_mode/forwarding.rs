@@ -100,6 +100,17 @@ fn ci_a_long_forwarded_reply_is_dropped_with_a_step_that_is_left_for_the_next_ba
 
 #[test]
 #[ignore = "ci"]
+fn ci_json_mset_with_more_parts_than_one_round_takes_reaches_all_leaders_in_the_order_of_its_pipeline() {
+    let cluster = Cluster::start(3, &[PLAIN, STEADY, &["--groups", "3"]].concat());
+    let (client, large) = (&mut connect(&cluster.nodes[0]), format!("\"{}\"", "l".repeat(1 << 20)));
+    let triples: String = (0..1200).map(|number| format!(" k{number} $ {number}")).collect();
+    let requests = format!("JSON.SET k7 $ 0 ; JSON.MSET large $ {large}{triples} ; JSON.NUMINCRBY k7 . 1 ; DBSIZE");
+    assert_eq!(say(client, &requests), "OK ; OK ; 8 ; 1201");
+    assert_eq!(say(client, "JSON.MGET k0 k1199 . ; JSON.STRLEN large"), format!("0 1199 ; {}", 1 << 20));
+}
+
+#[test]
+#[ignore = "ci"]
 fn ci_transactions_and_scripts_run_once_at_the_leader_and_count_at_the_origin() {
     let (cluster, leader, [origin, _]) = start();
     let client = &mut cluster.nodes[origin].connect();

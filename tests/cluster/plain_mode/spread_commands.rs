@@ -17,8 +17,9 @@ use crate::harness::{Cluster, Connection, LONG_WAIT, Node, Reply, eventually};
 const KEYS: [&str; 5] = ["a", "b", "cache:a", "cache:c", "cache:e"];
 
 /// A line of requests, and then a line of their replies without `QUEUED`. Each transcript begins without keys.
-const TRANSCRIPTS: [&str; 8] = [AT_HOME, SPLIT, SPLIT_MSETEX, MISTAKES, MIXES, SCRIPTS, HOME_SCANS, WHOLE_KEYSPACE];
-const ABBREVIATIONS: [(&str, &str); 9] = [
+const TRANSCRIPTS: [&str; 9] =
+    [AT_HOME, SPLIT, SPLIT_MSETEX, SPLIT_JSON_MSET, MISTAKES, MIXES, SCRIPTS, HOME_SCANS, WHOLE_KEYSPACE];
+const ABBREVIATIONS: [(&str, &str); 11] = [
     (
         "<whole>",
         "<cross>: \"cache:c\" and \"cache:d\" are spread, without a common hash tag, in a transaction with WATCH, a \
@@ -34,6 +35,8 @@ const ABBREVIATIONS: [(&str, &str); 9] = [
         "<ruled out>",
         "in a transaction or script needs a cluster with a single group; the setting spread rules this out",
     ),
+    ("<partly>", "ERR 'json.mset' was applied to only some of its keys; the others were refused:"),
+    ("<no root>", "ERR new objects must be created at the root"),
     ("<denied>", "option of SORT denied in Cluster mode when keys formed by the pattern may be in different slots."),
 ];
 
@@ -78,6 +81,28 @@ const SPLIT_MSETEX: &str = "
     OK ; ERR syntax error ; 5 7
     MSETEX 2 cache:c 1 cache:d 1 NX ; MULTI ; MSETEX 2 cache:c 1 cache:d 1 EX 9 xx ; EXEC
     <apart> ; OK ; <apart> ; <aborted>";
+
+/// `cache:c` and `cache:d` lie in one group. The words of one key slot stay one command, which resolves its paths first
+/// and fails as a whole.
+const SPLIT_JSON_MSET: &str = r#"
+    JSON.MSET a $ [1] cache:a $ [2] cache:e $ [3] b $ [4] cache:c $ [5] ; JSON.MGET a b cache:a cache:c cache:e [0]
+    OK ; 1 4 2 5 3
+    JSON.MSET cache:a $[0] 6 cache:e $[0] 7 cache:a $[?@==2] 0 ; JSON.MGET cache:a cache:e [0]
+    OK ; 0 7
+    MULTI ; JSON.MSET cache:a $[0] 8 cache:e $[0] 9 cache:a $[?@==0] 5 ; JSON.MGET cache:a cache:e [0] ; EXEC
+    OK ; OK 5 9
+    JSON.MSET cache:c $[0] 1 cache:d $.x 1 ; JSON.MSET a $[0] 0 cache:e $[0] 1 none $.x 1
+    <partly> <no root> ; <partly> <no root>
+    JSON.MGET a cache:c cache:d cache:e [0] ; JSON.MSET cache:d $.x 1 none $.x 1
+    1 1 (nil) 1 ; <no root>
+    MULTI ; JSON.MSET cache:c $[0] 2 cache:d $.x 1 cache:{t}1 $ [2] cache:{t}2 $.x 1 ; JSON.MSET cache:d $.x 1 cache:f $.x 1
+    OK
+    EXEC ; JSON.MGET cache:c cache:{t}1 [0]
+    <partly> <no root> <no root> ; 2 (nil)
+    JSON.MSET cache:c $ 0 cache:e $ 0 cache:a ; MULTI ; JSON.MSET cache:c $ 0 cache:e $ ; EXEC ; JSON.GET cache:c
+    ERR wrong number of arguments for 'json.mset' command ; OK ; ERR wrong number of arguments for 'json.mset' command ; [2]
+    MULTI ; JSON.MSET a $ 0 cache:c $ 0 ; EXEC
+    OK ; <mixed> ; <aborted>"#;
 
 const MISTAKES: &str = "
     MULTI ; SET cache:a 1 ; SET cache:e 1 ; GET ; EXEC ; DBSIZE
@@ -189,6 +214,19 @@ fn msetex_is_split_only_when_every_leader_knows_its_parts() {
     cluster.wait_ready();
     let replies = run(&mut connect(&cluster.nodes[0]), "MSETEX 2 cache:a 1 cache:e 1 ; DBSIZE");
     assert!(replies.contains("feature level 6") && replies.ends_with(" ; 0"), "{replies}");
+}
+
+#[test]
+#[cfg(debug_assertions)]
+fn json_mset_is_split_only_when_every_node_splits_it() {
+    let mut cluster = Cluster::prepare(1, SPREAD);
+    cluster.nodes[0].set_environment("_KVORUM_LEVEL", "6");
+    cluster.nodes[0].start();
+    cluster.wait_ready();
+    let (client, request) = (&mut connect(&cluster.nodes[0]), "JSON.MSET cache:a $ 1 cache:e $ 1");
+    assert!(run(client, request).starts_with("CROSSSLOT"));
+    assert!(run(client, &format!("MULTI ; {request} ; EXEC")).starts_with("OK ; CROSSSLOT"));
+    check(client, "DBSIZE", &["0"]);
 }
 
 #[test]

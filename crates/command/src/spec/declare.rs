@@ -30,6 +30,10 @@
 //! | `reach(check)` | options can make it read keys that are not named; see `Row::check_reach` |
 //! | `raw_read(function)`, `planned(CODE, plan, apply)` | a hand-made path: GET, and ops 1 to 30 |
 //! | `joint(code, function)` | beside `planned`: a `write` function for keys of several key slots |
+//! | `split(Merge, level)` | from that feature level on, a request is split into one part for each group (`split.rs`) |
+//! | `split_by_key_slot(level)` | the same with one part for each key slot, for a write that is not `divisible` |
+//! | `split_if(function)` | beside `split`: whether a request's options leave its keys independent |
+//! | `divisible()` | beside `split`: a standby may divide the logged op by key; see `Row::is_divisible` |
 //! | `node(NodeCommand)` | the server layer answers it; `work.rs` says how its work is bounded |
 //!
 //! A line without a function is a container, and `"object|freq"` is a subcommand of `"object"`. Every command also has
@@ -43,6 +47,7 @@ use crate::spec::flags::{Category, Flag, Tip};
 use crate::spec::keys::{Access, KeyBegin, KeyFind, KeyFlag, KeyRange, KeySpec};
 use crate::spec::read_view::ViewFn;
 use crate::spec::row::{CheckFn, Row, Run, RunApplier, WriteFn};
+use crate::spec::split::{OptionsFn, Parts, Split};
 use crate::spec::work::Work;
 use crate::spec::worst_case::Growth;
 
@@ -68,6 +73,8 @@ pub struct Declaration {
     joint: Option<(OpCode, WriteFn)>,
     growth: Option<Growth>,
     run_applier: Option<RunApplier>,
+    split: Option<Split>,
+    is_divisible: bool,
     is_long_read: bool,
     run: Run,
 }
@@ -153,6 +160,18 @@ macro_rules! clause {
     ($line:ident $name:literal joint($code:literal, $function:path)) => {
         $line.joint(spec::OpCode($code), $function)
     };
+    ($line:ident $name:literal split($merge:ident, $level:literal)) => {
+        $line.split(spec::Parts::PerGroup(spec::Merge::$merge), $level)
+    };
+    ($line:ident $name:literal split_by_key_slot($level:literal)) => {
+        $line.split(spec::Parts::PerKeySlot, $level)
+    };
+    ($line:ident $name:literal split_if($function:path)) => {
+        $line.split_if($function)
+    };
+    ($line:ident $name:literal divisible()) => {
+        $line.divisible()
+    };
     ($line:ident $name:literal by_request($stored:literal, $copied:literal)) => {
         $line.growth(spec::Growth::Request { stored: $stored, copied: $copied })
     };
@@ -210,6 +229,8 @@ impl Declaration {
             joint: None,
             growth: None,
             run_applier: None,
+            split: None,
+            is_divisible: false,
             is_long_read: false,
             run: Run::Container,
         }
@@ -250,6 +271,20 @@ impl Declaration {
 
     pub(crate) fn run_applier(self, applier: RunApplier) -> Self {
         Self { run_applier: Some(applier), ..self }
+    }
+
+    pub(crate) fn split(self, parts: Parts, level: u16) -> Self {
+        let split = Split::new(&self.key_specs, parts, level).expect("split follows a clause with one run of keys");
+        Self { split: Some(split), ..self }
+    }
+
+    pub(crate) fn split_if(mut self, are_independent: OptionsFn) -> Self {
+        self.split.as_mut().expect("split_if follows split").are_independent = Some(are_independent);
+        self
+    }
+
+    pub(crate) fn divisible(self) -> Self {
+        Self { is_divisible: true, ..self }
     }
 
     pub(crate) fn long_read(self) -> Self {
@@ -299,6 +334,10 @@ impl Declaration {
             "{}: writes, and only they, have a bound",
             self.name
         );
+        // § A group's part is a joint op, and a standby that cannot divide it has to copy everything again.
+        let logs_joint_parts =
+            self.run.plan().is_some() && self.split.is_some_and(|split| matches!(split.parts, Parts::PerGroup(_)));
+        assert_eq!(logs_joint_parts, self.is_divisible, "{}: a write is split by group if it is divisible", self.name);
         if let Some(spec) = self.key_specs.first_mut() {
             spec.notes = docs.key_note;
         }
@@ -318,6 +357,8 @@ impl Declaration {
             joint: self.joint,
             check_reach: self.check_reach,
             follows_links: self.name.starts_with("ts.") || matches!(self.name, "rename" | "renamenx"),
+            split: self.split,
+            is_divisible: self.is_divisible,
             growth: self.growth,
             run_applier: self.run_applier,
             work: match self.run {

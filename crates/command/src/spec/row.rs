@@ -14,6 +14,7 @@ use crate::spec::flags::{Category, Flag};
 use crate::spec::keys::{KeyRange, KeySpec};
 use crate::spec::node_command::NodeCommand;
 use crate::spec::read_view::{ReadOutcome, ViewFn};
+use crate::spec::split::Split;
 use crate::spec::work::Work;
 use crate::spec::worst_case::Growth;
 use crate::spec::write_view::DbMut;
@@ -46,6 +47,14 @@ pub struct Row {
     /// The command may use keys that a time series among its keys is linked to by a compaction rule.
     #[doc(hidden)]
     pub follows_links: bool,
+    /// Set if a request with keys of several groups can be split, instead of getting CROSSSLOT.
+    #[doc(hidden)]
+    pub split: Option<Split>,
+    /// § A joint op of the command may be divided by key after it was logged, as a standby with other groups does. That
+    /// is right only if what the op does to one key never depends on the data of its other keys. JSON.MSET can be
+    /// split, but its op is not divisible: the op fails as a whole on one bad document, and a standby would apply its
+    /// good parts.
+    pub(crate) is_divisible: bool,
     /// Every write has one.
     pub(crate) growth: Option<Growth>,
     pub(crate) run_applier: Option<RunApplier>,

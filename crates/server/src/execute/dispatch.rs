@@ -6,8 +6,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use kvorum_command::{
-    Category, ClusterCommand, ConfigCommand, Flag, NodeCommand, Row, Run, ScriptSource, Target, TransactionCommand,
-    WireError,
+    Category, ClusterCommand, ConfigCommand, Flag, NodeCommand, Parts, Row, Run, ScriptSource, Target,
+    TransactionCommand, WireError,
 };
 use kvorum_control::plane::Route;
 use kvorum_group::Group;
@@ -19,8 +19,7 @@ use kvorum_topology::NodeId;
 use crate::clients::Paused;
 use crate::commands;
 use crate::forward::{Detour, argument_bytes, refusal_at, target_of};
-use crate::local_node::moved;
-use crate::per_group::Merge;
+use crate::local_node::{LocalNode, moved};
 use crate::pubsub::{ShardRoute, route_shard_command};
 use crate::session::{Queued, Session, Transaction};
 use crate::shared::Shared;
@@ -174,7 +173,7 @@ fn dispatch_row(row: &'static Row, args: &Args<'_>, shared: &Shared, session: &S
         Run::Read(_) | Run::Write { .. } | Run::Logged { .. } => {
             match dispatch_keyed(row, args, shared, session, spare) {
                 Dispatch::Refused { error, .. }
-                    if !shared.config.cluster_enabled && is_splittable(row, args, &error) =>
+                    if !shared.config.cluster_enabled && is_splittable(row, args, &error, &shared.local) =>
                 {
                     Dispatch::Split(row)
                 }
@@ -325,6 +324,13 @@ fn may_block(row: &Row, args: &Args<'_>) -> bool {
 }
 
 /// Whether a node with `--cluster-enabled no` splits the command instead of refusing it with `error`.
-pub fn is_splittable(row: &Row, args: &Args<'_>, error: &WireError) -> bool {
-    error.is_cross_slot() && Merge::of(row).is_some_and(|merge| merge.can_split(args))
+pub fn is_splittable(row: &Row, args: &Args<'_>, error: &WireError, local: &LocalNode) -> bool {
+    let Some(split) = row.split.filter(|_| error.is_cross_slot()) else { return false };
+    let is_in_force = match split.parts {
+        // Below the rule's level, the split itself answers with the level that it needs.
+        Parts::PerGroup(_) => true,
+        // § A leader leaves a splittable command to its origin, which must therefore know the rule too.
+        Parts::PerKeySlot => local.control.replicas.topology().level() >= split.level,
+    };
+    is_in_force && split.allows(args)
 }

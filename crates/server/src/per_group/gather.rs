@@ -16,7 +16,6 @@ use crate::forward::{Attempt, Detour, Retry, Subject, find_leader};
 use crate::local_node::LocalNode;
 use crate::per_group::asking::ask_each;
 use crate::per_group::executor::Executor;
-use crate::per_group::merge::Merge;
 use crate::per_group::question::{Covered, decode_answer};
 use crate::session::{Session, offload_if_long};
 
@@ -91,7 +90,7 @@ async fn gather<T: DeserializeOwned + Send + 'static>(
         let (mut refusal, before) = (None, left);
         for (group, outcome) in ask_each(executor, session, questions, is_write, retry.deadline).await {
             // Decoding copies an answer. Queries have their own memory allowance, and the other answers are small.
-            if let (Attempt::Done(reply), false, Some(_)) = (&outcome, is_write, Merge::of(row)) {
+            if let (Attempt::Done(reply), false, Some(_)) = (&outcome, is_write, row.split) {
                 session.client.account.admit_read_copies(reply.len()).await.map_err(WriteError::Refused)?;
             }
             match outcome {

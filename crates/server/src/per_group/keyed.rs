@@ -1,22 +1,21 @@
-//! One group's part of MGET, JSON.MGET, MSET, MSETEX, TS.MADD, DEL, UNLINK, EXISTS or TOUCH.
+//! One group's part of a command that is split by group, such as MGET, MSET or DEL.
 //!
 //! The part is the same command with only this group's keys. It runs as one joint op or one joint read, so it is
 //! atomic.
 
 use bytes::{Bytes, BytesMut};
 use kvorum_command::op::OpWriter;
-use kvorum_command::{Job, OpCode, ReadOutcome, Run, Target, WireError};
+use kvorum_command::{Job, OpCode, Parts, ReadOutcome, Row, Run, Target, WireError};
 use kvorum_group::{Chunk, ChunkOutcome, Group, NoLeader};
 use kvorum_keyspace::{Marking, Time};
 use kvorum_protocol::slot::{KeySlot, SlotSet};
 use kvorum_protocol::{Args, OwnedArgs, REPLY_BYTES_MAX, Replies, Reply};
 use tokio::time::Instant;
 
-use crate::clients::{ADMITTED_BYTES_MIN, ReadReservation, Refusal};
+use crate::clients::{ADMITTED_BYTES_MIN, ReadReservation, Refusal, ReplyLimits, Use};
 use crate::forward::refusal_at;
 use crate::local_node::LocalNode;
 use crate::per_group::executor::Executor;
-use crate::per_group::merge::Merge;
 use crate::per_group::question::{Covered, check_reply, owned_among};
 use crate::per_group::reads::{ReadAllError, read_leading};
 use crate::session::{Admitted, Session};
@@ -50,6 +49,13 @@ impl From<ReadAllError> for Failure {
     }
 }
 
+/// Waits for memory for the parts of a command: a copy of its words, and the lists from which they are built.
+pub(crate) async fn admit_parts(row: &Row, args: &Args<'_>, limits: &ReplyLimits<'_>) -> Result<(), WireError> {
+    let (purpose, copies) = if matches!(row.run, Run::Read(_)) { (Use::Other, 2) } else { (Use::Write, 3) };
+    // The request's reservation is settled, so its call or op counts again. An op doubles, and leaves a copy behind.
+    limits.budget.admit_copies(copies * args.span() + 2 * size_of::<&[u8]>() * args.len(), purpose).await
+}
+
 /// Runs the command on its keys in the slots that the group owns now. Keys of a slot that is being handed to another
 /// group are left out, so that a long run of moves cannot hold up a command with many keys.
 pub(super) async fn run_command(
@@ -61,12 +67,14 @@ pub(super) async fn run_command(
 ) -> Result<Covered<Bytes>, Failure> {
     let row = kvorum_command::table::resolve(args)?;
     let slots = owned_among(wanted, group);
-    let (merge, part) = (Merge::of(row).ok_or(WireError::Misunderstood)?, &mut None);
+    let split = row.split.filter(|split| matches!(split.parts, Parts::PerGroup(_))).ok_or(WireError::Misunderstood)?;
+    let part;
     let args = if kvorum_command::keys_of(row, args).all(|key| slots.contains_key(key)) {
         *args
     } else {
-        Merge::admit_parts(row, args, &executor.limits).await?;
-        part.insert(merge.part(args, &slots, |words| OwnedArgs::from_words(words))).args()
+        admit_parts(row, args, &executor.limits).await?;
+        part = split.with_slots(args, &slots, |words| OwnedArgs::from_words(words));
+        part.args()
     };
     if !row.accepts(args.len()) {
         // The group owns none of the keys any more.

@@ -138,7 +138,7 @@ pub fn decode_answer<T: DeserializeOwned>(reply: &[u8]) -> Result<T, WireError> 
 }
 
 /// Turns an error reply back into an error.
-pub(super) fn check_reply(reply: &[u8]) -> Result<(), WireError> {
+pub(crate) fn check_reply(reply: &[u8]) -> Result<(), WireError> {
     match reply.strip_prefix(b"-") {
         Some(text) => Err(WireError::Relayed(String::from_utf8_lossy(text.trim_ascii_end()).into_owned())),
         None => Ok(()),

@@ -2,11 +2,10 @@
 
 use std::sync::Arc;
 
-use kvorum_command::Row;
+use kvorum_command::{Parts, Row};
 use kvorum_protocol::slot::{KeySlot, KeySlotRanges};
 use kvorum_protocol::{Args, OwnedArgs};
-use kvorum_runtime::collections::SortedMap;
-use kvorum_topology::{GroupId, Topology};
+use kvorum_topology::Topology;
 
 use super::error::ReplayError;
 
@@ -34,19 +33,23 @@ impl Share {
                 .any(|name| args[0].eq_ignore_ascii_case(name.as_bytes()))
     }
 
-    /// One command for each group, for a write whose keys are independent. § Any other write across key slots fails,
-    /// wherever they happen to lie, as it would for the application after the cut-over.
+    /// The parts of a write, as its row splits it for a client. § Any other write across key slots fails, wherever they
+    /// happen to lie, as it would for the application after the cut-over. That includes MSETEX with NX or XX.
+    ///
+    /// The parts are ordinary ops, so they need no higher feature level than the whole write.
     pub(super) fn divide(&self, row: &Row, args: &Args<'_>) -> Result<Vec<OwnedArgs>, ReplayError> {
-        if !matches!(row.name, "del" | "unlink" | "mset" | "json.mset" | "ts.madd") {
+        let Some(split) = row.split.filter(|split| split.allows(args)) else {
             let error =
                 if self.topology.spread().is_empty() { ReplayError::AcrossSlots } else { ReplayError::KeysApart };
             return Err(error(row.name.to_uppercase()));
-        }
-        let (words, mut parts) = (args.iter().collect::<Vec<_>>(), SortedMap::<GroupId, Vec<&[u8]>>::new());
-        for of_key in words[1..].chunks(row.keys.step as usize) {
-            let group = self.topology.group_of(KeySlot::of_key(of_key[0]).slot());
-            parts.entry(group).or_insert_with(|| vec![words[0]]).extend(of_key);
-        }
-        Ok(parts.values().map(|words| OwnedArgs::from_words(words)).collect())
+        };
+        let part = |places: Vec<usize>| split.with_keys(args, places.into_iter(), |words| OwnedArgs::from_words(words));
+        Ok(match split.parts {
+            Parts::PerGroup(_) => {
+                let group_of = |key_slot: KeySlot| self.topology.group_of(key_slot.slot());
+                split.key_places_by(args, group_of).into_values().map(part).collect()
+            }
+            Parts::PerKeySlot => split.key_places_by(args, |key_slot| key_slot).into_values().map(part).collect(),
+        })
     }
 }

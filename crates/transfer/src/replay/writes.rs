@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytes::BytesMut;
 use kvorum_command::op::{self, BODY_BYTES_MAX, OpWriter};
-use kvorum_command::{ChannelKind, NodeCommand, OpCode, Row, Run, Target, WireError, parse_integer, table};
+use kvorum_command::{ChannelKind, NodeCommand, OpCode, Parts, Row, Run, Target, WireError, parse_integer, table};
 use kvorum_group::plan_flush_of;
 use kvorum_keyspace::rdb::file::StoredKey;
 use kvorum_keyspace::{DATABASE_COUNT, NOTHING_DUE};
@@ -153,7 +153,10 @@ impl Writes {
                 let Some(share) = self.share.as_ref().filter(|_| is_divided) else {
                     return self.add_write(target, args, now);
                 };
-                for part in share.divide(row, args)? {
+                let parts = share.divide(row, args)?;
+                // Readers see a group's share of the write at once, also if that share is several ops.
+                self.has_transaction |= row.split.is_some_and(|split| split.parts == Parts::PerKeySlot);
+                for part in parts {
                     let target = target_of(row, &part.args()).map_err(|error| ReplayError::failed(row.name, error))?;
                     self.add_write(target, &part.args(), now)?;
                 }

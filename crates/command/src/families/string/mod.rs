@@ -14,7 +14,6 @@ use crate::spec::Family;
 
 pub use conditional::{SET_IF, SET_IF_EQUAL, set_if};
 pub use edit::large_patch;
-pub use mset::msetex_is_unconditional;
 pub(crate) use set::set_returns_old_value;
 
 pub const FAMILY: Family = Family {

@@ -11,11 +11,11 @@ use crate::spec::{Apply, DamagedBody, DbMut, Expiry, OpReader, OpWriter, command
 
 commands! { [String]
     "mset"   -3 [Write DenyOom] keys(1, -1, 2, Replace) tips(Split AllOk) planned(MSET, plan_mset, apply_mset) joint(48, mset)
-        by_strings();
+        split(Same, 1) divisible() by_strings();
     "msetnx" -3 [Write DenyOom] keys(1, -1, 2, Create) planned(MSETNX, plan_msetnx, apply_msetnx) joint(49, msetnx)
         by_strings();
     "msetex" -4 [Write DenyOom] counted_keys(1, 2, Replace, pair_count) tips(Split AllOk) write(36, msetex)
-        by_strings();
+        split(Same, 6) split_if(is_unconditional) divisible() by_strings();
 }
 
 fn plan_mset(args: &Args<'_>, _now: Timestamp, op: &mut OpWriter<'_>) -> Result<(), WireError> {
@@ -99,10 +99,11 @@ fn pair_count(args: &mut Argv<'_>) -> Result<usize, WireError> {
     if count > args.len() / 2 { Err(WireError::TooFewPairs) } else { Ok(count) }
 }
 
-/// Whether MSETEX with these options sets each key whatever the others hold, so that it can be split.
-pub fn msetex_is_unconditional(options: &Args<'_>) -> bool {
+/// Whether MSETEX with these options sets each key whatever the others hold. § NX and XX make each key depend on all
+/// the others. They stay in the logged op, and in what Redis and Valkey send to their replicas.
+fn is_unconditional(options: &mut dyn Iterator<Item = &[u8]>) -> bool {
     // With a syntax error, every part fails alike.
-    Options::parse(options.iter(), Form::Msetex).ok().is_none_or(|options| !options.has(NX | XX))
+    Options::parse(options, Form::Msetex).ok().is_none_or(|options| !options.has(NX | XX))
 }
 
 fn msetex(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {

@@ -1,22 +1,21 @@
-//! MGET, JSON.MGET, MSET, MSETEX, TS.MADD, DEL, UNLINK, EXISTS and TOUCH with keys in several groups: one part for each
-//! group, and one merged reply.
+//! A command such as MGET, MSET or DEL with keys in several groups: one part for each group, and one merged reply.
 
 use bytes::Bytes;
-use kvorum_command::{Row, Run, WireError, parse_integer};
+use kvorum_command::{Merge, Row, Run, WireError, parse_integer};
 use kvorum_protocol::slot::{KeySlot, SlotSet};
 use kvorum_protocol::{Args, REPLY_BYTES_MAX, Reply, value_length};
 
 use crate::commands::context::CommandContext;
-use crate::per_group::{Covered, Merge, Question, Task, WriteError, read_slots, write_slots};
+use crate::per_group::{Covered, Question, Task, WriteError, admit_parts, read_slots, write_slots};
 use crate::session::Flow;
 
-/// Answers a command that has a [`Merge`], with any number of groups.
-pub async fn run_split(row: &'static Row, args: &Args<'_>, context: &mut CommandContext<'_>) -> Flow {
+/// Answers a command whose row has `Parts::PerGroup(merge)`, with any number of groups.
+pub async fn run_split(row: &'static Row, merge: Merge, args: &Args<'_>, context: &mut CommandContext<'_>) -> Flow {
     let mark = context.reply.len();
-    let answered = if matches!(Merge::of(row), Some(Merge::Values | Merge::ValuesAtPath)) {
-        answer_within_memory(row, args, context).await
+    let answered = if merge == Merge::Array && matches!(row.run, Run::Read(_)) {
+        answer_within_memory(row, merge, args, context).await
     } else {
-        answer(row, args, context).await
+        answer(row, merge, args, context).await
     };
     match answered {
         Ok(()) => (),
@@ -33,6 +32,7 @@ pub async fn run_split(row: &'static Row, args: &Args<'_>, context: &mut Command
 /// such reads would fill the memory with parts, and none of them could finish.
 async fn answer_within_memory(
     row: &'static Row,
+    merge: Merge,
     args: &Args<'_>,
     context: &mut CommandContext<'_>,
 ) -> Result<(), WriteError> {
@@ -40,7 +40,7 @@ async fn answer_within_memory(
     let (client, has_watches) = (context.session.client.clone(), context.session.watched.is_some());
     tokio::select! {
         biased;
-        answered = answer(row, args, context) => match answered {
+        answered = answer(row, merge, args, context) => match answered {
             Err(WriteError::Refused(WireError::NoMemoryLeft)) => (),
             Ok(()) | Err(WriteError::Refused(_) | WriteError::Unknown) => return answered,
         },
@@ -48,24 +48,31 @@ async fn answer_within_memory(
     }
     client.account.release_replies();
     let _turn = client.account.wait_to_gather().await;
-    answer(row, args, context).await
+    answer(row, merge, args, context).await
 }
 
-async fn answer(row: &'static Row, args: &Args<'_>, context: &mut CommandContext<'_>) -> Result<(), WriteError> {
-    let merge = Merge::of(row).expect("the command is splittable");
+async fn answer(
+    row: &'static Row,
+    merge: Merge,
+    args: &Args<'_>,
+    context: &mut CommandContext<'_>,
+) -> Result<(), WriteError> {
+    let split = row.split.expect("the command is splittable");
     // § A malformed command is refused before any part of it runs.
-    if !merge.has_whole_keys(args) {
+    if !split.has_whole_keys(args) {
         return Err(WriteError::Refused(WireError::WrongArity(row.name)));
     }
-    let (needed, current) = (merge.level(), context.shared.local.control.replicas.topology().level());
+    let (needed, current) = (split.level, context.shared.local.control.replicas.topology().level());
     if needed > current.max(1) {
         return Err(WriteError::Refused(WireError::FeatureLevel { needed, current }));
     }
-    Merge::admit_parts(row, args, &context.shared.reply_limits()).await.map_err(WriteError::Refused)?;
+    admit_parts(row, args, &context.shared.reply_limits()).await.map_err(WriteError::Refused)?;
     let slots =
         kvorum_command::key_slots_of(row, args).map_err(WriteError::Refused)?.into_iter().map(KeySlot::slot).collect();
-    let words = |slots: SlotSet| merge.part(args, &slots, |part| Question::Slots(slots, Task::Command).words(part));
-    let parts: Vec<Covered<Bytes>> = if matches!(row.run, Run::Read(_)) {
+    let words =
+        |slots: SlotSet| split.with_slots(args, &slots, |part| Question::Slots(slots, Task::Command).words(part));
+    let is_read = matches!(row.run, Run::Read(_));
+    let parts: Vec<Covered<Bytes>> = if is_read {
         read_slots(&context.shared.executor(), context.session, (row, args), slots, words)
             .await
             .map_err(WriteError::Refused)?
@@ -74,12 +81,11 @@ async fn answer(row: &'static Row, args: &Args<'_>, context: &mut CommandContext
     };
     let keys = || kvorum_command::keys_of(row, args).collect::<Vec<_>>();
     match merge {
-        Merge::Ok => context.reply.ok(),
-        Merge::Counted => context.reply.append_raw(&parts.first().ok_or(WriteError::Unknown)?.value),
+        Merge::Same => context.reply.append_raw(&parts.first().ok_or(WriteError::Unknown)?.value),
         // The parts have happened, so an error would be untrue.
         Merge::Sum => context.reply.integer(sum(&parts).ok_or(WriteError::Unknown)?),
-        Merge::Samples => merge_values(&keys(), &parts, context.reply).or(Err(WriteError::Unknown))?,
-        Merge::Values | Merge::ValuesAtPath => {
+        Merge::Array if !is_read => merge_values(&keys(), &parts, context.reply).or(Err(WriteError::Unknown))?,
+        Merge::Array => {
             let bytes = total_bytes(&parts).min(REPLY_BYTES_MAX) + size_of::<&[u8]>() * args.len();
             context.session.client.account.admit_read_copies(bytes).await.map_err(WriteError::Refused)?;
             merge_values(&keys(), &parts, context.reply).map_err(WriteError::Refused)?;

@@ -18,7 +18,7 @@ use kvorum_topology::{INDEXES_BYTES_MAX, IndexEdit, IndexRefusal, SEARCH_LEVEL};
 use crate::commands::context::CommandContext;
 use crate::commands::search::call::{Call, Failure, Named, decode};
 use crate::local_node::LocalNode;
-use crate::per_group::{Executor, IndexReport, Merge, QueryKind, Question, Task, WriteError, write_slots};
+use crate::per_group::{Executor, IndexReport, QueryKind, Question, Task, WriteError, write_slots};
 use crate::session::Session;
 
 /// How long a change waits behind other clients' changes.
@@ -114,10 +114,11 @@ async fn delete_keys(
 
 async fn unlink(keys: &[&[u8]], executor: &Executor<'_>, session: &mut Session) -> Result<(), WireError> {
     let row = kvorum_command::table::lookup(b"unlink").expect("the table has this command");
+    let split = row.split.expect("UNLINK can be split");
     let request = OwnedArgs::from_words(&[&[&b"unlink"[..]], keys].concat());
     let (args, slots) = (request.args(), keys.iter().map(|key| KeySlot::of_key(key).slot()).collect());
     let words =
-        |slots: SlotSet| Merge::Sum.part(&args, &slots, |part| Question::Slots(slots, Task::Command).words(part));
+        |slots: SlotSet| split.with_slots(&args, &slots, |part| Question::Slots(slots, Task::Command).words(part));
     match write_slots::<Bytes>(executor, session, (row, &args), slots, words).await {
         Ok(_) => Ok(()),
         Err(WriteError::Refused(error)) => Err(error),

@@ -14,7 +14,6 @@ use tokio::time::Instant;
 use crate::execute::batch::request_batch::{Load, Pass, RequestBatch, Task, Trust, is_of_load};
 use crate::forward::{Backoff, Deadline, Leader, Subject, find_leader, refusal_at};
 use crate::local_node::LocalNode;
-use crate::per_group::Merge;
 use crate::session::{ReplyLocation, Session};
 
 impl RequestBatch {
@@ -220,7 +219,7 @@ impl RequestBatch {
     /// § It is not cut if a later write has happened, which the split command would overtake. The step gets CROSSSLOT
     /// then.
     fn cut_for_split(&mut self, step: usize, target: Target, local: &LocalNode) -> bool {
-        let is_joint = target.is_joint && !local.config.cluster_enabled && Merge::of(target.row).is_some();
+        let is_joint = target.is_joint && !local.config.cluster_enabled && target.row.split.is_some();
         let cuts = is_joint && !local.has_single_group() && self.can_be_repeated_from(step);
         if cuts {
             self.cut_ahead_of(step);

@@ -112,7 +112,11 @@ impl RequestBatch {
             match dispatch {
                 Dispatch::Refused { error: WireError::Moved { .. } | WireError::ClusterDown, .. } => return,
                 // The origin splits it, once it knows that there are several groups.
-                Dispatch::Refused { row: Some(row), error } if is_splittable(row, &args, &error) => return,
+                Dispatch::Refused { row: Some(row), error }
+                    if is_splittable(row, &args, &error, &pass.shared.local) =>
+                {
+                    return;
+                }
                 // A delete ahead of it may free enough memory.
                 Dispatch::Refused { error: WireError::OutOfMemory, .. } if has_write => return,
                 Dispatch::Refused { row, error } => self.push(request, Task::Refused { row, error }),

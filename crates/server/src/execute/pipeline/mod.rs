@@ -10,9 +10,11 @@
 //! | `transaction_parts` | dividing a transaction on spread keys, and joining its replies |
 //! | `replica_reads` | reads at followers |
 //! | `splitting` | commands and transactions that are divided among several groups |
+//! | `key_slot_parts` | a write that is split into one command for each key slot |
 //! | `hot_keys` | counting the requests outside batches for HOTKEYS |
 
 mod hot_keys;
+mod key_slot_parts;
 mod mixed_run;
 mod replica_reads;
 mod request_pipeline;

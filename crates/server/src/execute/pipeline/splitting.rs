@@ -1,14 +1,16 @@
-//! Commands that are split among several groups, with `--cluster-enabled no`. `server/commands/across/` does the work.
+//! Commands that are split among several groups, with `--cluster-enabled no`. `server/commands/across/` does the work,
+//! or `key_slot_parts.rs` if the command's row asks for one part for each key slot.
 //!
 //! Such a command stands between two request batches, so its parts can neither overtake earlier requests nor be
 //! overtaken. While the cluster has one group it is an ordinary joint op instead.
 
 use std::time::Duration;
 
-use kvorum_command::{Row, TransactionError};
+use kvorum_command::{Parts, Row, TransactionError};
 use kvorum_runtime::clock::Boottime;
 use kvorum_runtime::task;
 
+use super::key_slot_parts::run_by_key_slot;
 use super::mixed_run::{Open, State};
 use super::round::Rounds;
 use super::transaction_parts::Division;
@@ -31,7 +33,10 @@ impl Pipeline<'_, '_> {
         self.show_to_monitors(request);
         let mut context = CommandContext { shared: self.shared, session: self.session, reply: &mut self.output.reply };
         // Boxed, because its state would make every connection's task larger.
-        let flow = Box::pin(commands::run_split(row, &args, &mut context)).await;
+        let flow = match row.split.expect("the command is splittable").parts {
+            Parts::PerGroup(merge) => Box::pin(commands::run_split(row, merge, &args, &mut context)).await,
+            Parts::PerKeySlot => Box::pin(run_by_key_slot(row, &args, &mut context)).await,
+        };
         self.shared.stats.count_reply(row, &self.output.reply.buffer()[mark..], Duration::ZERO);
         self.note_hot_command(request, row, self.output.reply.total_len_of(&(mark..self.output.reply.len())));
         self.note_slow(0, std::iter::once((request, row)));

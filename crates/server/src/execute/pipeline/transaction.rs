@@ -143,7 +143,7 @@ impl Pipeline<'_, '_> {
                 // EXEC waits for a leader, or is forwarded.
                 Route::Moved(_) | Route::Park => (),
             },
-            Err(error) if Spread::is_on() && is_splittable(row, args, &error) => {
+            Err(error) if Spread::is_on() && is_splittable(row, args, &error, &self.shared.local) => {
                 let mix = KeyMix::of(kvorum_command::keys_of(row, args));
                 if mix.has_home() {
                     return Err(mix.error());

@@ -1,25 +1,27 @@
 //! A transaction of plain commands on spread keys, as one transaction for each group. Pure; `splitting.rs` sends them.
 //!
-//! A command with keys of several key slots, such as MSET, becomes one *step* for each key. Any other command is one
-//! step. § The steps of a key slot stay in one part and in their order, so every reply is what one Redis could give.
+//! A command with keys of several key slots, such as MSET, becomes one *step* for each key, or for each key slot if its
+//! row says so. Any other command is one step. § The steps of a key slot stay in one part and in their order, so every
+//! reply is what one Redis could give.
 //!
 //! § If one part has happened and another is refused, EXEC still answers with an array. Only the commands with a step
 //! that has certainly not happened get an error.
 
 use std::collections::VecDeque;
+use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::{Buf, BytesMut};
-use kvorum_command::WireError;
 use kvorum_command::acl::Permissions;
+use kvorum_command::{Merge, Parts, Row, Split, WireError};
 use kvorum_protocol::slot::{KeySlot, SlotSet};
 use kvorum_protocol::{OwnedArgs, Protocol, Reply, parse_integer, value_length};
 use kvorum_runtime::collections::SortedMap;
 use kvorum_topology::Topology;
 
+use super::key_slot_parts::{check_whole, join_key_slot_parts};
 use super::mixed_run::{Open, State, Waiting};
 use crate::execute::evaluate::{Answer, Piece, Request, Work};
-use crate::per_group::Merge;
 use crate::session::{Queued, QueuedList};
 
 /// What a step takes here and as a queued command, beside its words.
@@ -30,6 +32,8 @@ const WORD_BYTES: usize = 8;
 pub(super) struct Division {
     whole: Arc<Request>,
     steps: Vec<Step>,
+    /// The indexes of the steps' keys among their commands' words.
+    key_places: Vec<u32>,
     /// The steps of each part that is under way.
     sent: Vec<Vec<usize>>,
     open_count: usize,
@@ -41,9 +45,9 @@ pub(super) struct Division {
 }
 
 struct Step {
-    command: usize,
-    /// The index of its key among the command's words; 0 for a whole command.
-    key_at: u32,
+    command: u32,
+    /// Its range of `Division::key_places`; empty for a whole command.
+    keys: Range<u32>,
     key_slot: KeySlot,
     /// Empty until it has happened.
     reply: BytesMut,
@@ -53,36 +57,44 @@ impl Division {
     /// A bound on the size of all parts together.
     pub fn bytes_of(whole: &Request) -> usize {
         let added = whole.commands().iter().filter_map(|command| {
-            let (merge, args) = (merge_of(command)?, command.args.args());
-            let repeated_bytes: usize = merge.repeated_words(&args).iter().map(|word| WORD_BYTES + word.len()).sum();
-            Some(merge.key_places(&args).len() * (STEP_BYTES + repeated_bytes))
+            let (split, args) = (split_of(command)?, command.args.args());
+            let repeated_bytes: usize = split.repeated_words(&args).iter().map(|word| WORD_BYTES + word.len()).sum();
+            Some(split.key_places(&args).len() * (STEP_BYTES + repeated_bytes))
         });
         whole.bytes + added.sum::<usize>()
     }
 
     pub fn new(whole: Arc<Request>) -> Self {
         let mut steps = Vec::with_capacity(whole.commands().len());
-        for (command, queued) in whole.commands().iter().enumerate() {
+        let mut key_places = Vec::new();
+        for (command, queued) in (0..).zip(whole.commands()) {
             let (row, args) = (queued.row, queued.args.args());
-            let step = |key_at: usize, key: &[u8]| Step {
-                command,
-                key_at: key_at as u32,
-                key_slot: KeySlot::of_key(key),
-                reply: BytesMut::new(),
+            let mut step = |key_slot: KeySlot, places: &[usize]| {
+                let start = key_places.len() as u32;
+                key_places.extend(places.iter().map(|place| *place as u32));
+                Step { command, keys: start..key_places.len() as u32, key_slot, reply: BytesMut::new() }
             };
-            match (merge_of(queued), kvorum_command::keys_of(row, &args).next().unwrap_or_default()) {
-                (None, key) => steps.push(step(0, key)),
+            let first = KeySlot::of_key(kvorum_command::keys_of(row, &args).next().unwrap_or_default());
+            match split_of(queued) {
+                None => steps.push(step(first, &[])),
                 // § No key of a malformed command is written.
-                (Some(merge), key) if let Err(error) = check(queued, merge) => {
+                Some(split) if let Err(error) = check_whole(row, split, &args) => {
                     let mut reply = Reply::default();
                     error.reply(&mut reply);
-                    steps.push(Step { reply: reply.take(), ..step(0, key) });
+                    steps.push(Step { reply: reply.take(), ..step(first, &[]) });
                 }
-                (Some(merge), _) => steps.extend(merge.key_places(&args).map(|at| step(at, &args[at]))),
+                Some(split @ Split { parts: Parts::PerGroup(_), .. }) => {
+                    steps.extend(split.key_places(&args).map(|place| step(KeySlot::of_key(&args[place]), &[place])));
+                }
+                Some(split @ Split { parts: Parts::PerKeySlot, .. }) => {
+                    let parts = split.key_places_by(&args, |key_slot| key_slot);
+                    steps.extend(parts.iter().map(|(key_slot, places)| step(*key_slot, places)));
+                }
             }
         }
         let open_count = steps.iter().filter(|step| step.reply.is_empty()).count();
-        Self { whole, steps, sent: Vec::new(), open_count, refusal: None, answer: Answer::default(), reply_bytes: 0 }
+        let answer = Answer::default();
+        Self { whole, steps, key_places, sent: Vec::new(), open_count, refusal: None, answer, reply_bytes: 0 }
     }
 
     pub fn is_settled(&self) -> bool {
@@ -152,7 +164,7 @@ impl Division {
             if steps.iter().any(|step| step.reply.is_empty()) {
                 refusal.reply(&mut reply);
             } else {
-                join(Merge::of(row).filter(|_| steps[0].key_at > 0), steps, &mut reply);
+                join(row, steps, &mut reply);
             }
             answer.tally.count_reply(row, &reply.buffer()[mark..]);
         }
@@ -161,33 +173,32 @@ impl Division {
     }
 
     fn command_of(&self, step: &Step) -> Queued {
-        let (Queued { row, args }, key_at) = (&self.whole.commands()[step.command], step.key_at as usize);
+        let Queued { row, args } = &self.whole.commands()[step.command as usize];
         let args = args.args();
-        let Some(merge) = Merge::of(row).filter(|_| key_at > 0) else { return Queued::new(row, &args) };
-        merge.with_keys(&args, std::iter::once(key_at), |words| Queued { row, args: OwnedArgs::from_words(words) })
+        let Some(split) = row.split.filter(|_| !step.keys.is_empty()) else { return Queued::new(row, &args) };
+        let places = step.keys.clone().map(|key| self.key_places[key as usize] as usize);
+        split.with_keys(&args, places, |words| Queued { row, args: OwnedArgs::from_words(words) })
     }
 }
 
-/// `None` unless the command has to be divided.
-fn merge_of(Queued { row, args }: &Queued) -> Option<Merge> {
-    Merge::of(row).filter(|_| kvorum_command::key_slot_of(row, &args.args()) == Err(WireError::CrossSlot))
-}
-
-fn check(Queued { row, args }: &Queued, merge: Merge) -> Result<(), WireError> {
-    if !merge.has_whole_keys(&args.args()) {
-        return Err(WireError::WrongArity(row.name));
-    }
-    kvorum_command::key_slots_of(row, &args.args()).map(drop)
+/// `None` unless the command has to be divided. A command that must not be divided was refused when it was queued.
+fn split_of(Queued { row, args }: &Queued) -> Option<Split> {
+    row.split.filter(|_| kvorum_command::key_slot_of(row, &args.args()) == Err(WireError::CrossSlot))
 }
 
 /// Appends one command's reply.
-fn join(merge: Option<Merge>, steps: &[Step], reply: &mut Reply) {
+fn join(row: &Row, steps: &[Step], reply: &mut Reply) {
     let replies = || steps.iter().map(|step| &step.reply[..]);
+    let merge = match row.split.filter(|_| !steps[0].keys.is_empty()).map(|split| split.parts) {
+        None => Merge::Same,
+        Some(Parts::PerGroup(merge)) => merge,
+        Some(Parts::PerKeySlot) => return join_key_slot_parts(row, replies(), reply),
+    };
     match merge {
         _ if let Some(error) = replies().find(|one| one.starts_with(b"-")) => reply.append_raw(error),
-        None | Some(Merge::Ok | Merge::Counted) => reply.append_raw(&steps[0].reply),
-        Some(Merge::Sum) => reply.integer(replies().filter_map(|one| parse_integer(one[1..].trim_ascii_end())).sum()),
-        Some(Merge::Values | Merge::ValuesAtPath | Merge::Samples) => {
+        Merge::Same => reply.append_raw(&steps[0].reply),
+        Merge::Sum => reply.integer(replies().filter_map(|one| parse_integer(one[1..].trim_ascii_end())).sum()),
+        Merge::Array => {
             reply.array(steps.len());
             replies().for_each(|one| reply.append_raw(one.strip_prefix(b"*1\r\n").unwrap_or(one)));
         }
