@@ -50,6 +50,19 @@ pub fn unpack_archive(fixture: &str, node_count: usize, flags: &[&str]) -> (Clus
     (cluster, listings)
 }
 
+/// Like [`unpack_archive`], for a fixture in which each directory is a cluster of one node.
+pub fn unpack_clusters<const COUNT: usize>(fixture: &str, flags: &[&str]) -> ([Cluster; COUNT], Listings) {
+    let (mut unpacked, listings) = unpack_archive(fixture, COUNT, flags);
+    unpacked.nodes.iter_mut().for_each(|node| node.remove_flag("--initial-cluster"));
+    let mut clusters = [(); COUNT].map(|()| Cluster::prepare(0, &[]));
+    for (cluster, node) in clusters[1..].iter_mut().zip(unpacked.nodes.drain(1..)) {
+        cluster.nodes.push(node);
+    }
+    // The first cluster owns all directories, and removes them when it is dropped.
+    clusters[0] = unpacked;
+    (clusters, listings)
+}
+
 /// Listens where the nodes of a fixture look for their source. Waits while another run of the tests has that port.
 pub fn listen_at(port: u16) -> TcpListener {
     let mut listener = None;

@@ -9,7 +9,8 @@ const RELEASED: &str = concat!(
     include_str!("../fixtures/release-0.2/enums.txt"),
     include_str!("../fixtures/release-0.3/enums.txt"),
     include_str!("../fixtures/release-0.4/enums.txt"),
-    include_str!("../fixtures/release-0.5/enums.txt")
+    include_str!("../fixtures/release-0.5/enums.txt"),
+    include_str!("../fixtures/release-0.6/enums.txt")
 );
 /// Only a variant's place is sent or stored, so its name may change.
 const RENAMED: [(&str, &str); 1] = [("NeedsRoom", "NeedsMemory")];

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use super::stored_data::{check_backup, check_recorded_fixture_with, check_rules_and_indexes};
 use crate::harness::builds::wait_for_latest_level;
-use crate::harness::fixtures::{check_answers, listen_at, unpack_archive};
+use crate::harness::fixtures::{check_answers, listen_at, unpack_archive, unpack_clusters};
 use crate::harness::flags::{PLAIN, STEADY};
 use crate::harness::membership::{operate, status};
 use crate::harness::queries::{say, wait_for_reply};
@@ -75,10 +75,7 @@ fn a_backup_from_the_directories_of_release_0_5_has_what_their_nodes_serve() {
 #[ignore = "long"]
 fn a_standby_of_release_0_5_resumes_without_a_copy_and_can_be_promoted() {
     let relay = Relay::cut_at(listen_at(SOURCE_PORT), Duration::ZERO);
-    let (mut source, listings) = unpack_archive("release-0.5/pair.tar.xz", 2, &[]);
-    source.nodes.iter_mut().for_each(|node| node.remove_flag("--initial-cluster"));
-    let mut standby = Cluster::prepare(0, &[]);
-    standby.nodes.extend(source.nodes.pop());
+    let ([mut source, mut standby], listings) = unpack_clusters("release-0.5/pair.tar.xz", &[]);
 
     // The standby is upgraded first. It serves what it had, while its source is away.
     for (cluster, answers) in [(&mut standby, "standby.resp"), (&mut source, "answers.resp")] {

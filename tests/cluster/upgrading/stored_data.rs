@@ -12,7 +12,7 @@ use crate::harness::{Cluster, LONG_WAIT, Node, encode, eventually, read_reply};
 
 /// Where the nodes of `release-0.3/following.tar.xz` look for their source.
 const SOURCE_PORT: u16 = 9904;
-/// The prefixes of the keys, indexes and aliases in the fixtures of releases 0.4 and 0.5.
+/// The prefixes of the keys, indexes and aliases in the fixtures of releases 0.4 to 0.6.
 const PREFIXES: [&str; 4] = ["{a}before-small:", "{b}before-large:", "{c}after-small:", "{d}after-large:"];
 
 fn check_fixture(fixture: &str, node_count: usize, key_count_min: usize) {
