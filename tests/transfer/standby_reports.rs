@@ -80,6 +80,12 @@ fn a_source_that_goes_back_to_release_0_5_stops_its_standby() {
     check_going_back(Build::Release05);
 }
 
+#[test]
+#[ignore = "long"]
+fn a_source_that_goes_back_to_release_0_6_stops_its_standby() {
+    check_going_back(Build::Release06);
+}
+
 /// The source runs `build` before the copy of its directory is made, and after it is put back.
 fn check_going_back(build: Build) {
     let mut source = start_cluster(&[build]);

@@ -9,9 +9,19 @@ use crate::harness::{Cluster, Node};
 #[test]
 #[ignore = "long"]
 fn a_pair_of_release_0_5_upgrades_standby_first_without_a_copy() {
-    let source = start_release(&["--groups", "2"]);
+    check_pair_upgrade(Build::Release05);
+}
+
+#[test]
+#[ignore = "long"]
+fn a_pair_of_release_0_6_upgrades_standby_first_without_a_copy() {
+    check_pair_upgrade(Build::Release06);
+}
+
+fn check_pair_upgrade(old: Build) {
+    let source = start_release(old, &["--groups", "2"]);
     append(&source, "copied");
-    let standby = start_release(&["--standby-of", &url_of(source.nodes.iter().map(Node::address))]);
+    let standby = start_release(old, &["--standby-of", &url_of(source.nodes.iter().map(Node::address))]);
     let mut sides = [source, standby];
     for side in [1, 0] {
         for node in 0..3 {
@@ -29,9 +39,9 @@ fn a_pair_of_release_0_5_upgrades_standby_first_without_a_copy() {
     assert_eq!(check_equal(&sides[1], &sides[0]), 0);
 }
 
-fn start_release(flags: &[&str]) -> Cluster {
+fn start_release(old: Build, flags: &[&str]) -> Cluster {
     let mut cluster = Cluster::prepare(3, flags);
-    cluster.nodes.iter_mut().for_each(|node| start_as(node, Build::Release05));
+    cluster.nodes.iter_mut().for_each(|node| start_as(node, old));
     wait_all_ready(&cluster);
     cluster
 }
