@@ -8,9 +8,9 @@ use std::time::Duration;
 use super::companion::Companion;
 use super::families::Selection;
 use super::journal::Journal;
-use super::keys::Keys;
+use super::keys::{Keys, spans_key_slots};
 use super::pipelines::{Generator, Purpose, Step, Unit, words};
-use super::plan::Habit;
+use super::plan::{ClusterPlan, Habit};
 use super::shared::Shared;
 use super::site::metric_at;
 use super::verdicts::{Entrance, Refusal, Verdict, difference, is_aborted, is_split, judge};
@@ -134,7 +134,7 @@ impl<'a> Client<'a> {
             return std::thread::sleep(RETRY_PAUSE);
         }
         let mut units = self.draw_pipeline(set, &(0..self.journals.len()).collect::<Vec<_>>());
-        units.retain(can_be_followed);
+        units.retain(|unit| can_be_followed(unit, &self.shared.plan.cluster));
         self.last = (Some(self.shared.oracle), units);
         let steps: Vec<&Step> = self.last.1.iter().flat_map(|unit| &unit.steps).collect();
         for (step, reply) in steps.iter().zip(ask_oracle(&mut self.oracle, &steps)) {
@@ -433,8 +433,8 @@ fn note_in_journal(journals: &mut [Journal], unit: &Unit, verdict: Verdict) {
 }
 
 /// False for the writes that stop a link or leave a difference, by docs/operate/migrating.md.
-fn can_be_followed(unit: &Unit) -> bool {
+fn can_be_followed(unit: &Unit, cluster: &ClusterPlan) -> bool {
     let has_word = |word: &[u8]| unit.steps.iter().any(|step| step.request.iter().any(|other| other == word));
-    let is_divisible = !unit.is_scattered || unit.steps.iter().all(|step| step.keys.len() <= 1 || is_split(step));
+    let is_divisible = unit.steps.iter().all(|step| !spans_key_slots(cluster, &step.keys) || is_split(step));
     is_divisible && !has_word(b"FAIL") && !has_word(b"VADD")
 }

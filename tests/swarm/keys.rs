@@ -6,8 +6,11 @@
 
 use std::collections::BTreeSet;
 
-use super::families::Selection;
-use super::plan::{Plan, SPREAD_PREFIX};
+use kvorum::protocol::OwnedArgs;
+use kvorum::slot::KeySlot;
+
+use super::families::{Selection, row_of};
+use super::plan::{ClusterPlan, Plan, SPREAD_PREFIX};
 use crate::harness::random::Random;
 use crate::harness::random_commands::template::Request;
 
@@ -23,8 +26,6 @@ pub struct Keys {
 
 pub struct Prefix {
     pub text: String,
-    /// Its keys lie in different key slots, and the cluster splits or refuses a request over several of them.
-    pub is_scattered: bool,
     /// The keys of replaced key sets, which are still to be deleted.
     pub garbage: Vec<Vec<u8>>,
 }
@@ -49,8 +50,7 @@ impl Keys {
             let is_spread = plan.cluster.is_spread && random.below(3) > 0;
             let start = if is_spread { SPREAD_PREFIX } else { "" };
             let text = if is_untagged { format!("{start}{id:x}:") } else { format!("{start}{{{id:x}}}") };
-            let has_own_slots = if plan.cluster.is_spread { is_spread } else { plan.cluster.groups > 1 };
-            Prefix { text, is_scattered: is_untagged && has_own_slots, garbage: Vec::new() }
+            Prefix { text, garbage: Vec::new() }
         };
         let mut keys = Self { prefixes: (0..count).map(draw_prefix).collect(), sets: Vec::new() };
         for (prefix, Prefix { text, .. }) in keys.prefixes.iter().enumerate() {
@@ -89,7 +89,7 @@ impl KeySet {
     /// Puts this set's name into a template's request. Returns the words that may be keys.
     pub fn adopt(&mut self, request: &mut Request) -> BTreeSet<Vec<u8>> {
         let mut keys = BTreeSet::new();
-        for word in request {
+        for word in request.iter_mut() {
             // A filter by label has the mark behind the label's name.
             let at = if word.starts_with(b"owner=") { b"owner=".len() } else { 0 };
             if word[at..].starts_with(MARK) {
@@ -100,6 +100,20 @@ impl KeySet {
         if self.selection.filler.is_none() {
             self.used.extend(keys.iter().cloned());
         }
+        // A malformed request can have other words in the places of keys.
+        let words = OwnedArgs::from_words(request);
+        let specs = row_of(request).map_or(&[][..], |row| row.key_specs);
+        keys.extend(
+            specs.iter().filter_map(|spec| spec.positions(&words.args())).flatten().map(|at| request[at].clone()),
+        );
         keys
     }
+}
+
+/// Whether the cluster has to split or refuse one request on all these keys.
+pub fn spans_key_slots<'a>(cluster: &ClusterPlan, keys: impl IntoIterator<Item = &'a Vec<u8>>) -> bool {
+    let is_at_home = |key: &[u8]| cluster.is_spread && !key.starts_with(SPREAD_PREFIX.as_bytes());
+    let key_slots: BTreeSet<_> =
+        keys.into_iter().map(|key| (!is_at_home(key)).then(|| KeySlot::of_key(key).get())).collect();
+    cluster.has_key_slot_rules() && key_slots.len() > 1
 }

@@ -32,8 +32,6 @@ pub struct Unit {
     pub steps: Vec<Step>,
     /// The key sets that the unit uses, as indexes into [`Keys::sets`].
     pub sets: BTreeSet<usize>,
-    /// The unit's keys lie in several key slots of a cluster that minds that.
-    pub is_scattered: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -178,10 +176,9 @@ impl<'a> Generator<'a> {
                 unit.sets.extend(next.sets);
             }
         }
-        let keys: BTreeSet<Vec<u8>> = unit.steps.iter().flat_map(|step| step.keys.iter().cloned()).collect();
-        unit.is_scattered = self.keys.prefixes[kind.0].is_scattered && keys.len() > 1;
+        let first_key = unit.keys().next().cloned();
         unit.put_into_transaction();
-        if let Some(key) = keys.first().filter(|_| self.random.below(4) == 0) {
+        if let Some(key) = first_key.filter(|_| self.random.below(4) == 0) {
             let names = if self.random.below(4) == 0 { &["WATCH", "DEL"][..] } else { &["WATCH"] };
             let steps = names.iter().map(|name| Step::new(vec![name.as_bytes().to_vec(), key.clone()]));
             unit.steps.splice(..0, steps);
@@ -201,8 +198,7 @@ impl<'a> Generator<'a> {
         }
         let adopt = |mut request| Step { keys: set.adopt(&mut request), request, compare, template: Some(template) };
         let steps: Vec<Step> = requests.into_iter().map(adopt).collect();
-        let is_scattered = self.keys.prefixes[set.prefix].is_scattered && steps.iter().any(|step| step.keys.len() > 1);
-        Unit { purpose: Purpose::Commands, steps, sets: [index].into(), is_scattered }
+        Unit { purpose: Purpose::Commands, steps, sets: [index].into() }
     }
 
     fn expected_bytes(&self, unit: &Unit) -> usize {
@@ -217,12 +213,16 @@ impl<'a> Generator<'a> {
 
 impl Unit {
     pub fn new(purpose: Purpose, steps: Vec<Step>) -> Self {
-        Self { purpose, steps, sets: BTreeSet::new(), is_scattered: false }
+        Self { purpose, steps, sets: BTreeSet::new() }
     }
 
     /// The index of the unit's MULTI. Its last step is then EXEC.
     pub fn transaction_start(&self) -> Option<usize> {
         self.steps.iter().position(|step| step.request[0] == b"MULTI")
+    }
+
+    pub fn keys(&self) -> impl Iterator<Item = &Vec<u8>> {
+        self.steps.iter().flat_map(|step| &step.keys)
     }
 
     pub fn may_write(&self) -> bool {

@@ -207,7 +207,12 @@ impl<'a> Site<'a> {
 
 /// No entry has taken more memory than its bound since the process started.
 pub fn check_bounds(node: &Node) {
-    let count = metric_at(node.address(), BOUNDS_EXCEEDED);
+    let mut count = None;
+    let is_read = || {
+        count = metric_at(node.address(), BOUNDS_EXCEEDED);
+        count.is_some()
+    };
+    eventually_with_backoff(LONG_WAIT, || format!("port {} serves its metrics", node.port), is_read);
     assert_eq!(count, Some(0), "{VIOLATION}{BOUNDS_EXCEEDED} at port {}", node.port);
 }
 

@@ -3,6 +3,7 @@
 //! The oracle gets a unit only after Kvorum has answered it. § A unit that Kvorum has refused is left out there, so a
 //! refused write that has happened all the same shows as a difference later.
 
+use super::keys::spans_key_slots;
 use super::pipelines::{Step, Unit};
 use super::plan::Plan;
 use crate::harness::host::VIOLATION;
@@ -90,10 +91,12 @@ pub fn judge(unit: &Unit, replies: &[Reply], plan: &Plan, entrance: Entrance) ->
             None | Some(Refusal::Unavailable | Refusal::NoScript) => true,
             Some(Refusal::Memory) => plan.memory.filled_bytes().is_some(),
             Some(Refusal::Moved) => entrance == Entrance::Redirecting && plan.cluster.nodes > 1,
-            Some(Refusal::Partial) => unit.is_scattered,
+            Some(Refusal::Partial) => spans_key_slots(&plan.cluster, unit.keys()),
+            Some(Refusal::KeySlots) if unit.transaction_start().is_some() => {
+                spans_key_slots(&plan.cluster, unit.keys())
+            }
             Some(Refusal::KeySlots) => {
-                let must_be_split = entrance == Entrance::Forwarding && unit.transaction_start().is_none();
-                unit.is_scattered && !(must_be_split && is_split(step))
+                spans_key_slots(&plan.cluster, &step.keys) && !(entrance == Entrance::Forwarding && is_split(step))
             }
         };
         assert!(is_allowed, "{VIOLATION}nothing explains {reply}, the reply to {}", show_request(&step.request));
