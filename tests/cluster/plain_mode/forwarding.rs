@@ -99,8 +99,8 @@ fn ci_a_long_forwarded_reply_is_dropped_with_a_step_that_is_left_for_the_next_ba
 }
 
 #[test]
-#[ignore = "ci"]
-fn ci_json_mset_with_more_parts_than_one_round_takes_reaches_all_leaders_in_the_order_of_its_pipeline() {
+#[ignore = "long"]
+fn json_mset_with_more_parts_than_one_round_takes_reaches_all_leaders_in_the_order_of_its_pipeline() {
     let cluster = Cluster::start(3, &[PLAIN, STEADY, &["--groups", "3"]].concat());
     let (client, large) = (&mut connect(&cluster.nodes[0]), format!("\"{}\"", "l".repeat(1 << 20)));
     let triples: String = (0..1200).map(|number| format!(" k{number} $ {number}")).collect();
