@@ -28,6 +28,8 @@ const AUDIT_ONE_IN: usize = 20;
 const AUDITED_KEYS_MAX: usize = 30;
 /// The most keys that one pipeline deletes beside its own work.
 const GARBAGE_MAX: usize = 200;
+/// What is added to a full cache between two pipelines on its hoard.
+const REFILL_BYTES: usize = 2 << 20;
 
 pub struct Client<'a> {
     shared: &'a Shared<'a>,
@@ -44,8 +46,8 @@ pub struct Client<'a> {
     journals: Vec<Journal>,
     /// The last number that was used for a journal or a companion.
     number: u64,
-    /// What a client that fills the memory limit has written, or `None` once it has been refused.
-    filled_bytes: Option<usize>,
+    /// For the client that fills the memory limit: what it adds before its next other pipeline, unless it is refused.
+    unfilled_bytes: usize,
     last: (Option<SocketAddr>, Vec<Unit>),
 }
 
@@ -76,8 +78,9 @@ impl<'a> Client<'a> {
         shared.keys.lock().extend(keys.sets.iter().map(|set| format!("{}|a", set.name)));
         let journals = keys.prefixes.iter().map(|_| Journal::default()).collect();
         let home = proxy.unwrap_or_else(|| random.pick(&shared.nodes));
-        let generator = Generator::new(&plan.load, keys, random);
-        let (wires, filled_bytes, last) = (HashMap::new(), Some(0), (None, Vec::new()));
+        let generator = Generator::new(plan, keys, random);
+        let unfilled_bytes = plan.memory.filled_bytes().unwrap_or(0) / 2 * 3;
+        let (wires, last) = (HashMap::new(), (None, Vec::new()));
         Self {
             shared,
             generator,
@@ -89,7 +92,7 @@ impl<'a> Client<'a> {
             oracle,
             journals,
             number: 0,
-            filled_bytes,
+            unfilled_bytes,
             last,
         }
     }
@@ -103,10 +106,13 @@ impl<'a> Client<'a> {
         let Some((address, prefixes)) = self.route(self.generator.keys.sets[set].prefix) else {
             return std::thread::sleep(RETRY_PAUSE);
         };
-        if let Some(filler) = self.generator.keys.sets[set].selection.filler
-            && (!self.shared.is_filled.load(SeqCst) || self.generator.random.below(3) == 0)
-        {
-            return self.fill(address, filler);
+        if let Some(filler) = self.generator.keys.sets[set].selection.filler {
+            if self.unfilled_bytes > 0 {
+                return self.fill(address, filler);
+            }
+            // The pipeline may remove much. A store says when it is full again, but a cache refuses nothing.
+            let memory = &self.shared.plan.memory;
+            self.unfilled_bytes = if memory.policy.is_some() { REFILL_BYTES } else { usize::MAX };
         }
         let mut units = self.draw_pipeline(set, &prefixes);
         let mut companion = self.start_companion(address, &prefixes);
@@ -181,9 +187,8 @@ impl<'a> Client<'a> {
         let units = self.generator.filling(filler);
         let bytes: usize = units.iter().map(Unit::request_bytes).sum();
         let is_refused = self.run(address, units, Pace::default()).contains(&Verdict::Refused(Refusal::Memory));
-        self.filled_bytes = self.filled_bytes.filter(|_| !is_refused).map(|sum| sum + bytes);
-        // A cache refuses nothing.
-        if self.filled_bytes.is_none_or(|sum| Some(sum / 3 * 2) > self.shared.plan.memory.filled_bytes()) {
+        self.unfilled_bytes = if is_refused { 0 } else { self.unfilled_bytes.saturating_sub(bytes) };
+        if self.unfilled_bytes == 0 {
             self.shared.is_filled.store(true, SeqCst);
         }
     }
@@ -291,12 +296,15 @@ impl<'a> Client<'a> {
         (end.is_none() && replies.iter().all(|reply| reply.kind != b'-')).then_some(wire)
     }
 
-    /// Without a fault, a node closes a client only for lack of memory, and counts that.
+    /// Without a fault, a node closes a client only for lack of memory: for the clients' buffers, or on a full node for
+    /// the reply to a committed write. The node counts both.
     fn check_closed(&self, wire: &Wire<'_>) {
+        let has_counted = |name| metric_at(wire.address, name).is_some_and(|count| count > 0);
         let is_explained = || {
             wire.is_disturbed()
                 || self.shared.has_failed()
-                || metric_at(wire.address, "kvorum_evicted_clients_total").is_some_and(|count| count > 0)
+                || has_counted("kvorum_evicted_clients_total")
+                || (self.shared.plan.memory.limit_mib.is_some() && has_counted("kvorum_unknown_outcomes_total"))
         };
         assert!(holds_within(COUNTER_WAIT, is_explained), "{VIOLATION}{} has closed a connection", wire.address);
     }

@@ -3,11 +3,11 @@
 
 use std::collections::{BTreeSet, HashMap};
 
-use kvorum::command::Flag;
+use kvorum::command::{Flag, table};
 
 use super::families::row_of;
 use super::keys::Keys;
-use super::plan::LoadPlan;
+use super::plan::{LoadPlan, Plan};
 use crate::harness::random::Random;
 use crate::harness::random_commands::cases::{BACKGROUND, Family};
 use crate::harness::random_commands::reply::{Compare, Reply, exact};
@@ -55,10 +55,20 @@ pub struct Step {
 }
 
 /// One key set's template.
-type Choice = (usize, &'static str, Compare);
+#[derive(Clone, Copy)]
+struct Choice {
+    set: usize,
+    template: &'static str,
+    compare: Compare,
+    /// Makes the template expand to the same requests each time.
+    seed: Option<u64>,
+}
 
 pub struct Generator<'a> {
     load: &'a LoadPlan,
+    /// The most requests in a pipeline, and the most bytes in its requests and expected replies.
+    len_max: usize,
+    bytes_max: usize,
     pub keys: Keys,
     pub random: Random,
     /// The size of each template's recent replies, by the template's address.
@@ -66,28 +76,41 @@ pub struct Generator<'a> {
 }
 
 impl<'a> Generator<'a> {
-    pub fn new(load: &'a LoadPlan, keys: Keys, random: Random) -> Self {
-        Self { load, keys, random, reply_bytes: HashMap::new() }
+    /// A pipeline on the data that fills a node can ask for about as much as the node holds.
+    pub fn new(plan: &'a Plan, keys: Keys, random: Random) -> Self {
+        let load = &plan.load;
+        let (len_max, bytes_max) = match plan.memory.filled_bytes().filter(|_| keys.sets[0].selection.filler.is_some())
+        {
+            Some(filled_bytes) => (EDGES[EDGES.len() - 1], filled_bytes),
+            None => (load.pipeline_len_max, load.pipeline_bytes_max),
+        };
+        Self { load, len_max, bytes_max, keys, random, reply_bytes: HashMap::new() }
     }
 
-    /// A pipeline on the key sets of these prefixes. Half of the pipelines repeat a few templates.
+    /// A pipeline on the key sets of these prefixes. Half of the pipelines mostly read. Half repeat a few templates, or
+    /// the very same requests.
     pub fn pipeline(&mut self, prefixes: &[usize]) -> Vec<Unit> {
-        let sets = self.keys.sets.iter().enumerate().filter(|(_, set)| prefixes.contains(&set.prefix));
-        let mut choices: Vec<Choice> = sets
-            .flat_map(|(index, set)| {
-                set.selection.templates.iter().map(move |(text, compare)| (index, *text, *compare))
-            })
-            .collect();
+        let mut choices = Vec::new();
+        for (set, own) in self.keys.sets.iter().enumerate().filter(|(_, own)| prefixes.contains(&own.prefix)) {
+            let templates = own.selection.templates.iter().copied();
+            choices.extend(templates.map(|(template, compare)| Choice { set, template, compare, seed: None }));
+        }
         if self.random.below(2) == 0 {
-            choices = (0..self.random.pick(&[1, 2, 2, 3, 6])).map(|_| self.random.pick(&choices)).collect();
+            let reads: Vec<Choice> = choices.iter().copied().filter(|choice| only_reads(choice.template)).collect();
+            choices.extend(reads.repeat(self.random.pick(&[2, 8])));
+        }
+        if self.random.below(2) == 0 {
+            let (count, is_fixed) = (self.random.pick(&[1, 2, 2, 3, 6]), self.random.below(3) > 0);
+            let draw = |_| Choice { seed: is_fixed.then(|| self.random.next()), ..self.random.pick(&choices) };
+            choices = (0..count).map(draw).collect();
         }
         let len = match self.random.below(4) {
             0 => self.random.pick(&EDGES) + self.random.below(5) - 2,
-            1 => 1 + self.random.below(self.load.pipeline_len_max),
+            1 => 1 + self.random.below(self.len_max),
             _ => 1 + self.random.below(24),
         };
-        let len = if len > self.load.pipeline_len_max { 1 + len % self.load.pipeline_len_max } else { len };
-        self.draw_units(&choices, len, self.load.pipeline_bytes_max)
+        let len = if len > self.len_max { 1 + len % self.len_max } else { len };
+        self.draw_units(&choices, len)
     }
 
     /// A pipeline that only adds data to the first key set.
@@ -95,7 +118,7 @@ impl<'a> Generator<'a> {
         let mut units = Vec::new();
         let mut bytes = 0;
         while bytes < 1 << 20 {
-            units.push(self.unit((0, filler, exact)));
+            units.push(self.unit(Choice { set: 0, template: filler, compare: exact, seed: None }));
             bytes += units[units.len() - 1].request_bytes();
         }
         units
@@ -135,19 +158,19 @@ impl<'a> Generator<'a> {
         }
     }
 
-    fn draw_units(&mut self, choices: &[Choice], len: usize, bytes_max: usize) -> Vec<Unit> {
+    fn draw_units(&mut self, choices: &[Choice], len: usize) -> Vec<Unit> {
         // The share of units in each form differs from pipeline to pipeline.
         let mut percent = |is_on| if is_on { self.random.pick(&[0, 0, 5, 30, 100]) } else { 0 };
         let (transactions, scripts) = (percent(self.load.has_transactions), percent(self.load.has_scripts));
         let (mut units, mut count, mut bytes) = (Vec::new(), 0, 0);
-        while count < len && bytes < bytes_max {
+        while count < len && bytes < self.bytes_max {
             let choice = self.random.pick(choices);
             let mut unit = self.unit(choice);
             if unit.has_only_keyed_steps() && self.random.below(100) < scripts {
                 unit.steps.iter_mut().for_each(Step::put_into_script);
             }
             if unit.has_only_keyed_steps() && self.random.below(100) < transactions {
-                self.extend_to_transaction(&mut unit, choices, len - count, bytes_max - bytes);
+                self.extend_to_transaction(&mut unit, choices, len - count, self.bytes_max - bytes);
             }
             count += unit.steps.len().max(1);
             bytes += self.expected_bytes(&unit);
@@ -161,7 +184,7 @@ impl<'a> Generator<'a> {
     fn extend_to_transaction(&mut self, unit: &mut Unit, choices: &[Choice], len_max: usize, bytes_max: usize) {
         let kind_of = |keys: &Keys, set: usize| (keys.sets[set].prefix, keys.sets[set].selection.is_compared);
         let kind = kind_of(&self.keys, *unit.sets.first().expect("a unit of commands has a key set"));
-        let related: Vec<Choice> = choices.iter().copied().filter(|one| kind_of(&self.keys, one.0) == kind).collect();
+        let related: Vec<Choice> = choices.iter().copied().filter(|one| kind_of(&self.keys, one.set) == kind).collect();
         let len = self.random.pick(&[1, 2, 5, 5, len_max]);
         let mut bytes = self.expected_bytes(unit);
         for _ in (1..len).take_while(|_| !related.is_empty()) {
@@ -186,12 +209,13 @@ impl<'a> Generator<'a> {
     }
 
     /// The unit has no steps if the oracles disagree about one of its requests.
-    fn unit(&mut self, (index, mut template, mut compare): Choice) -> Unit {
+    fn unit(&mut self, Choice { set: index, mut template, mut compare, seed }: Choice) -> Unit {
         let set = &mut self.keys.sets[index];
-        if set.selection.filler.is_none() && self.random.below(BACKGROUND_ONE_IN) == 0 {
+        if seed.is_none() && set.selection.filler.is_none() && self.random.below(BACKGROUND_ONE_IN) == 0 {
             (template, compare) = (self.random.pick(BACKGROUND.templates), BACKGROUND.compare);
         }
-        let mut templates = Templates { pools: set.selection.pools, random: Random::new(self.random.next()) };
+        let mut templates =
+            Templates { pools: set.selection.pools, random: Random::new(seed.unwrap_or_else(|| self.random.next())) };
         let mut requests = templates.draw(template);
         if requests.iter().any(|request| is_disputed(set.selection.family, request)) {
             requests.clear();
@@ -260,6 +284,11 @@ impl Step {
             self.request.splice(..0, start.into_iter().chain(self.keys.iter().cloned()));
         }
     }
+}
+
+fn only_reads(template: &str) -> bool {
+    let is_read = |part: &str| table::lookup(part.split(' ').next()?.as_bytes()).map(|row| row.has(Flag::Readonly));
+    template.split(" ; ").all(|part| is_read(part) == Some(true))
 }
 
 fn is_disputed(family: &Family, request: &Request) -> bool {

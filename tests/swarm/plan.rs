@@ -185,7 +185,7 @@ impl Draws {
         let mut hoard = (String::new(), 0);
         if is_limited {
             hoard.0 = self.word("HOARD", &["string", "string", "zset", "list", "hash", "set", "stream"]);
-            hoard.1 = self.choice("HOARD_BYTES", &[100, 1000, 1000, 20_000]);
+            hoard.1 = self.choice("HOARD_BYTES", &[100, 100, 1000, 20_000]);
         }
         MemoryPlan { limit_mib, maxmemory_mib, policy, spills, is_cold, hoard }
     }

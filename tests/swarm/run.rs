@@ -4,7 +4,9 @@ use std::fs;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime};
+
+use kvorum::clock::Timestamp;
 
 use super::client::Client;
 use super::events::{let_pass, run_event};
@@ -12,6 +14,7 @@ use super::families::{select, select_hoard};
 use super::plan::Plan;
 use super::shared::{Shared, Tally};
 use super::site::Site;
+use crate::harness::random::Random;
 use crate::harness::random_commands::template::show_request;
 use crate::harness::{Node, encode};
 
@@ -37,11 +40,11 @@ pub fn run_seed(seed: u64) {
     }
 
     let outcome = catch_unwind(AssertUnwindSafe(|| run_and_check(&mut site, &shared, &mut clients)));
-    let Tally { compared, uncompared, unanswered, refused } = &*shared.tally.lock();
+    let Tally { compared, uncompared, unanswered, refused, wait_max } = &*shared.tally.lock();
     let refused_count: usize = refused.values().sum();
     println!(
         "in {} s: {compared} commands compared, {uncompared} only answered, {unanswered} unanswered, \
-         {refused_count} refused {refused:?}",
+         {refused_count} refused {refused:?}; the longest calm wait took {wait_max:.1?}",
         began.elapsed().as_secs()
     );
     if let Err(panic) = outcome {
@@ -54,46 +57,48 @@ pub fn run_seed(seed: u64) {
 fn run_and_check<'a>(site: &mut Site<'_>, shared: &Shared<'_>, clients: &mut [Client<'a>]) {
     let plan = site.plan;
     site.start();
-    if plan.standby.as_ref().is_some_and(|standby| !standby.is_late) {
-        site.start_standby();
-    }
-    let mut time = plan.time;
+    let (mut time, mut random) = (plan.time, plan.random("events"));
     if site.follows() {
         time /= 2;
         beside(clients, Client::step_at_source, shared, || {
             let_pass(time / 8, site, shared);
             site.start_following();
-            run_events(time, site, shared);
+            run_events(time, site, shared, &mut random);
         });
         let_pass(EXPIRY_WAIT, site, shared);
         site.cut_over();
         clients.iter_mut().for_each(Client::note_cut_over);
     }
     site.open_for_writes();
+    let is_standby_late = plan.standby.as_ref().is_some_and(|standby| standby.is_late);
+    if !is_standby_late {
+        site.start_standby();
+    }
     if plan.memory.policy.is_some() {
         shared.nodes.iter().for_each(|node| shared.evictions.watch(*node));
     }
     beside(clients, Client::step, shared, || {
         site.wait("the data fills the limit", |_| shared.is_filled.load(SeqCst) || shared.has_failed());
-        run_events(time, site, shared);
+        run_events(time / 4, site, shared, &mut random);
+        if is_standby_late {
+            site.start_standby();
+        }
+        run_events(time - time / 4, site, shared, &mut random);
     });
     beside_once(clients, |client| client.finish(), shared, || ());
     site.check_copies(shared.has_fault_since(0));
     site.check_logs();
 }
 
-/// Also starts a standby that is late.
-fn run_events(time: Duration, site: &mut Site<'_>, shared: &Shared<'_>) {
-    let (began, mut random) = (Instant::now(), site.plan.random("events"));
+fn run_events(time: Duration, site: &mut Site<'_>, shared: &Shared<'_>, random: &mut Random) {
+    let began = Instant::now();
     while began.elapsed() < time && !shared.has_failed() {
         let_pass(Duration::from_millis(random.pick(&[200, 1000, 2500])), site, shared);
-        if site.standby.is_none() && began.elapsed() >= time / 4 {
-            site.start_standby();
-        }
         if !site.plan.events.is_empty() && began.elapsed() < time && !shared.has_failed() {
             let event = random.pick(&site.plan.events);
-            println!("{:5.1} s: {event:?}", began.elapsed().as_secs_f64());
-            run_event(event, site, shared, &mut random);
+            let now_ms = SystemTime::UNIX_EPOCH.elapsed().expect("the clock is set").as_millis();
+            println!("{}  {event:?}", Timestamp(now_ms as i64).to_rfc3339());
+            run_event(event, site, shared, random);
         }
     }
 }

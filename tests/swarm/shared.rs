@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
+use std::time::Duration;
 
 use parking_lot::Mutex;
 
@@ -25,7 +26,7 @@ pub struct Shared<'a> {
     has_failed: AtomicBool,
 }
 
-/// Counts of commands.
+/// The counts are of commands.
 #[derive(Debug, Default)]
 pub struct Tally {
     pub compared: usize,
@@ -34,6 +35,8 @@ pub struct Tally {
     pub unanswered: usize,
     /// By the kind of refusal.
     pub refused: BTreeMap<&'static str, usize>,
+    /// The longest wait for a reply without a fault.
+    pub wait_max: Duration,
 }
 
 impl<'a> Shared<'a> {

@@ -165,6 +165,10 @@ impl Read for Socket<'_> {
                 let is_disturbed = self.shared.has_fault_since(self.mark);
                 let limit = if is_disturbed { LIMIT } else { self.shared.plan.reply_wait_max() };
                 let waited = waited.get_or_insert_with(Stopwatch::start);
+                if !is_disturbed {
+                    let wait_max = &mut self.shared.tally.lock().wait_max;
+                    *wait_max = waited.elapsed().max(*wait_max);
+                }
                 assert!(!waited.is_over(limit), "{VIOLATION}no reply for {limit:?} at {:?}", self.stream.peer_addr());
             }
         }

@@ -66,7 +66,10 @@ pub fn select_hoard(plan: &Plan, filled_bytes: usize) -> Selection {
     let (shape, element_bytes) = &plan.memory.hoard;
     let family = sized::hoard(shape, *element_bytes, filled_bytes);
     let templates: Vec<_> = all_templates(family);
-    Selection { family, pools: family.pools, filler: Some(templates[0].0), templates, is_compared: true }
+    // A `volatile-*` policy evicts only keys with an expiry.
+    let expiring = templates.iter().find(|(template, _)| plan.memory.policy.is_some() && template.contains(" PXAT "));
+    let filler = Some(expiring.unwrap_or(&templates[0]).0);
+    Selection { family, pools: family.pools, filler, templates, is_compared: true }
 }
 
 /// The row of a request, if it names a command.

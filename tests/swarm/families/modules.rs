@@ -11,6 +11,7 @@ pub const FAMILIES: &[Family] = &[
     Family { pools: SKETCH_POOLS, contents: SKETCH_CONTENTS, ..Family::new("sketch", SKETCHES) },
     Family {
         pools: SERIES_POOLS,
+        is_disputed: takes_time_from_clock,
         contents: &[("TSDB-TYPE", "TS.RANGE $same - +", exact)],
         ..Family::new("series", SERIES)
     },
@@ -189,6 +190,11 @@ const SERIES_POOLS: &[Pool] = &[
     ("aggregator", &["avg", "sum", "max", "count", "twa"]),
     ("aggregation", &["AGGREGATION $aggregator <1..500>"]),
 ];
+
+/// Time series skip unknown words, so a spoiled increment can lack its TIMESTAMP.
+fn takes_time_from_clock(request: &[&[u8]]) -> bool {
+    matches!(request[0], b"TS.INCRBY" | b"TS.DECRBY") && request[3] != b"TIMESTAMP"
+}
 
 fn only_errors(reply: &mut Reply) {
     if reply.kind != b'-' {

@@ -108,7 +108,7 @@ pub fn hoard(shape: &str, element_bytes: usize, filled_bytes: usize) -> &'static
 
 fn hoard_cases(name: &str) -> &'static [Cases] {
     const STRING: &[Cases] =
-        &[Cases::new(&["SET $key $element PXAT $far", "SET $key $element", "GET $key", "MGET $keys", "DEL $keys"])];
+        &[Cases::new(&["SET $key $element", "SET $key $element PXAT $far", "GET $key", "MGET $keys", "DEL $keys"])];
     const ZSET: &[Cases] = &[Cases::new(&[
         "ZADD $key $scored_elements",
         "ZRANGE $key 0 $span",
