@@ -11,6 +11,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 
 use bytes::Bytes;
+use kvorum_runtime::meter;
 use parking_lot::Mutex;
 
 use crate::event::Event;
@@ -122,8 +123,11 @@ impl Journal {
             return;
         }
         untaken.bytes += size_of::<Change>() + key_bytes;
-        let change = if untaken.bytes > JOURNAL_BYTES_MAX { Change::Overflowed } else { change() };
-        untaken.changes.push(change);
+        // `JOURNAL_BYTES_MAX` limits the changes, and apply passes them on and frees them.
+        meter::set_aside(|| {
+            let change = if untaken.bytes > JOURNAL_BYTES_MAX { Change::Overflowed } else { change() };
+            untaken.changes.push(change);
+        });
         self.has_changes.store(true, Relaxed);
     }
 }

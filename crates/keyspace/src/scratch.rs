@@ -33,6 +33,10 @@ pub struct Scratch {
     loaded_counts: [u64; DATABASE_COUNT],
     /// What the records took when the entry began, or when it loaded them.
     loaded_bytes: i64,
+    /// The memory of the entry's strings that some replica may have spilled.
+    maybe_cold_bytes: u64,
+    /// The graveyard's `sliced_bytes` when the entry began.
+    start_sliced_bytes: u64,
     /// The number of the entry that is being evaluated.
     entry: u64,
 }
@@ -50,13 +54,24 @@ impl Scratch {
         let keyspace = Keyspace::of_context(context);
         Slot::all().for_each(|slot| keyspace.set_state(slot, SlotState::Owned));
         let (loaded, shared, loaded_counts) = Default::default();
-        Self { keyspace, loaded, shared, has_all: false, loaded_counts, loaded_bytes: 0, entry: 0 }
+        Self {
+            keyspace,
+            loaded,
+            shared,
+            has_all: false,
+            loaded_counts,
+            loaded_bytes: 0,
+            maybe_cold_bytes: 0,
+            start_sliced_bytes: 0,
+            entry: 0,
+        }
     }
 
     /// Begins the evaluation of another entry. Its number ascends, and is the index of its ops' positions.
     #[doc(hidden)]
     pub fn begin_entry(&mut self, entry: u64) {
         (self.entry, self.loaded_bytes) = (entry, self.keyspace.bytes().cast_signed());
+        self.forget_uncounted();
         if self.is_empty() {
             self.loaded_counts = Default::default();
         }
@@ -85,6 +100,15 @@ impl Scratch {
         self.keyspace.bytes().saturating_add_signed(-self.loaded_bytes)
     }
 
+    /// The most memory that the entry's ops so far keep on a replica. § This exceeds the growth where an op replaces
+    /// bytes that count as data, but whose removal frees nothing: a spilled string, or a piece of a string that is
+    /// all zeros or is a slice of the whole.
+    #[doc(hidden)]
+    pub fn kept_bytes_max(&self) -> u64 {
+        let sliced_bytes = self.keyspace.context.graveyard.sliced_bytes() - self.start_sliced_bytes;
+        (self.keyspace.bytes() + sliced_bytes + self.maybe_cold_bytes).saturating_add_signed(-self.loaded_bytes)
+    }
+
     /// Whether the key is available, and so may differ from the source's.
     #[doc(hidden)]
     pub fn holds(&self, key: &[u8]) -> bool {
@@ -96,6 +120,9 @@ impl Scratch {
         let (key_slot, hash) = (KeySlot::of_key(key), source.context.hash(key));
         if self.is_whole(key_slot) {
             return Ok(());
+        }
+        if source.does_any_replica_spill() && self.loaded.get(&(key_slot, hash)) != Some(&self.entry) {
+            self.maybe_cold_bytes += source.maybe_cold_bytes(key);
         }
         match self.loaded.entry((key_slot, hash)) {
             btree_map::Entry::Occupied(mut known) => *known.get_mut() = self.entry,
@@ -195,6 +222,7 @@ impl Scratch {
         let loaded = std::mem::take(&mut self.loaded).into_keys().map(|(key_slot, _)| key_slot);
         loaded.chain(std::mem::take(&mut self.shared)).for_each(clear);
         (self.loaded_bytes, self.loaded_counts) = Default::default();
+        self.forget_uncounted();
         self.keyspace.reclaim(usize::MAX);
         self.pass_on_lookups(source);
     }
@@ -210,6 +238,11 @@ impl Scratch {
     #[doc(hidden)]
     pub fn take_lookups(&self) -> (u64, u64) {
         self.keyspace.context.lookups.take()
+    }
+
+    fn forget_uncounted(&mut self) {
+        self.maybe_cold_bytes = 0;
+        self.start_sliced_bytes = self.keyspace.context.graveyard.sliced_bytes();
     }
 
     fn is_whole(&self, key_slot: KeySlot) -> bool {

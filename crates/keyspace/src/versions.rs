@@ -1,4 +1,8 @@
 //! Who else holds a value, so that a write to it has to copy. `group/state_machine/copies.rs` waits for them.
+//!
+//! § No write's bound includes the copies of shared nodes, nor the old versions that their holders keep from being
+//! freed. Apply claims memory for them in `copies.rs`, unless the node has that much to spare, and each holder reserves
+//! what it keeps. So the code that copies or drops a shared node sets those bytes aside in the meter.
 
 use std::sync::Arc;
 

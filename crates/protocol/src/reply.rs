@@ -266,6 +266,12 @@ impl Reply {
         self.buffer.len() + self.large_bytes
     }
 
+    /// What the reply has allocated. Its large values are shared, and do not count.
+    #[doc(hidden)]
+    pub fn memory_bytes(&self) -> usize {
+        self.buffer.capacity() + self.large.capacity() * size_of::<Large>()
+    }
+
     /// About how long the reply would be if nothing had been discarded. It is less if the command has stopped writing.
     #[doc(hidden)]
     pub fn wanted_len(&self) -> usize {

@@ -5,6 +5,10 @@
 //!
 //! The meter sees requested sizes. It knows nothing of size classes, of fragmentation or of frees on other threads, so
 //! it only decides when to ask the ledger (`ledger/metered.rs`).
+//!
+//! A leader compares each entry's allocations with the entry's bound (`group/state_machine/apply/excess.rs`). Memory
+//! that something else covers is left out of that comparison by [`set_aside`] and [`note_unfreed`]. § Each call of
+//! these two names the reservation or the limit that covers its bytes.
 
 #![allow(unsafe_code, reason = "an allocator cannot be written without it")]
 
@@ -20,6 +24,8 @@ pub struct Metered<A>(pub A);
 thread_local! {
     /// What the thread has allocated, less what it has freed.
     static NET_BYTES: Cell<i64> = const { Cell::new(0) };
+    /// The part of `NET_BYTES` that no entry's bound has to cover.
+    static ASIDE_BYTES: Cell<i64> = const { Cell::new(0) };
     /// The most that `NET_BYTES` has been in the innermost [`PeakSpan`].
     #[cfg(debug_assertions)]
     static PEAK_BYTES: Cell<i64> = const { Cell::new(0) };
@@ -32,6 +38,7 @@ thread_local! {
 #[derive(Debug)]
 pub struct Span {
     start_bytes: i64,
+    start_aside_bytes: i64,
 }
 
 /// A span that also knows its peak, for checking bounds. Such spans may nest.
@@ -52,16 +59,38 @@ pub fn is_installed() -> bool {
     *IS_INSTALLED
 }
 
+/// Runs `work`, and leaves all that it allocates and frees out of [`Span::bounded_bytes`].
+#[inline]
+pub fn set_aside<T>(work: impl FnOnce() -> T) -> T {
+    let bounded_bytes = NET_BYTES.get().wrapping_sub(ASIDE_BYTES.get());
+    let result = work();
+    ASIDE_BYTES.set(NET_BYTES.get().wrapping_sub(bounded_bytes));
+    result
+}
+
+/// Makes [`Span::bounded_bytes`] count `bytes` as freed. The caller has given them up, but another holder keeps them.
+#[inline]
+pub fn note_unfreed(bytes: usize) {
+    ASIDE_BYTES.set(ASIDE_BYTES.get().wrapping_add(bytes as i64));
+}
+
 impl Span {
     #[inline]
     pub fn begin() -> Self {
-        Self { start_bytes: NET_BYTES.get() }
+        Self { start_bytes: NET_BYTES.get(), start_aside_bytes: ASIDE_BYTES.get() }
     }
 
     /// How much more is allocated than at the start; 0 if it is less.
     #[inline]
     pub fn net_bytes(&self) -> u64 {
         (NET_BYTES.get() - self.start_bytes).max(0).unsigned_abs()
+    }
+
+    /// Like [`Self::net_bytes`], without the memory that was set aside or noted as unfreed.
+    #[inline]
+    pub fn bounded_bytes(&self) -> u64 {
+        let aside_bytes = ASIDE_BYTES.get().wrapping_sub(self.start_aside_bytes);
+        (NET_BYTES.get() - self.start_bytes - aside_bytes).max(0).unsigned_abs()
     }
 }
 
@@ -140,6 +169,16 @@ unsafe impl<A: GlobalAlloc> GlobalAlloc for Metered<A> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn nested_work_is_set_aside_once() {
+        let (span, allocate) = (Span::begin(), |bytes| black_box(vec![1_u8; bytes]));
+        let kept = (allocate(1000), set_aside(|| (allocate(200), set_aside(|| allocate(30)))));
+        assert_eq!((span.net_bytes(), span.bounded_bytes()), (1230, 1000));
+        set_aside(|| drop(kept.1));
+        note_unfreed(4);
+        assert_eq!((span.net_bytes(), span.bounded_bytes()), (1000, 996));
+    }
 
     #[test]
     fn a_span_counts_only_its_own_thread_and_an_inner_peak_is_part_of_the_outer_one() {

@@ -6,10 +6,13 @@
 //! § Freeing keeps pace with writing. While the graveyard holds more than [`GARBAGE_BYTES_MAX`], every op frees at
 //! least as much as it has allocated. So data and garbage together never exceed the data's own peak by more than that
 //! bound, even in a replay, where no background task runs.
+//!
+//! The meter counts as freed what waits here, within that bound, and what another holder keeps (`versions.rs`).
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 
+use kvorum_runtime::meter;
 use parking_lot::Mutex;
 
 use crate::storage::{Discarded, Record, SubTable};
@@ -25,6 +28,8 @@ const GARBAGE_BYTES_MAX: usize = 4 << 20;
 pub struct Graveyard {
     graves: Mutex<Graves>,
     is_occupied: AtomicBool,
+    /// The sum of [`Discarded::sliced_bytes`] so far.
+    sliced_bytes: AtomicU64,
 }
 
 #[derive(Debug, Default)]
@@ -46,12 +51,18 @@ impl Graveyard {
     #[inline]
     pub fn bury(&self, discarded: Discarded) {
         if discarded.is_slow_to_free() {
+            if let bytes @ 1.. = discarded.sliced_bytes() {
+                self.sliced_bytes.fetch_add(bytes as u64, Relaxed);
+            }
             self.edit(|graves| graves.values.push(discarded));
+        } else {
+            meter::note_unfreed(discarded.unfreed_bytes());
         }
     }
 
     /// Keeps sub-tables to be freed later. `bytes` is the total size of their records.
     pub fn bury_tables(&self, tables: impl ExactSizeIterator<Item = Arc<SubTable>>, bytes: usize) {
+        meter::note_unfreed(bytes);
         let share = bytes / tables.len().max(1);
         self.edit(|graves| {
             graves.bytes += share * tables.len();
@@ -90,10 +101,17 @@ impl Graveyard {
             (std::mem::take(&mut graves.values), tree, table)
         });
         let is_large = |tree: &Tree| tree.memory_bytes() > TREE_BYTES_AT_ONCE;
+        let unfreed_bytes = |tree: &Tree| if is_large(tree) { tree.memory_bytes() } else { tree.shared_bytes() };
         let records = table.and_then(Arc::into_inner).into_iter().flat_map(SubTable::into_records);
         let mut trees = tree.filter(is_large).map_or_else(Vec::new, Tree::into_subtrees);
-        for collection in values.into_iter().chain(records.map(Record::discard)).filter_map(Discarded::into_collection)
-        {
+        for value in values {
+            meter::note_unfreed(value.unfreed_bytes());
+            if let Some(collection) = value.into_collection() {
+                meter::note_unfreed(collection.parts().iter().map(unfreed_bytes).sum());
+                trees.extend(collection.into_parts().filter(is_large));
+            }
+        }
+        for collection in records.map(Record::discard).filter_map(Discarded::into_collection) {
             trees.extend(collection.into_parts().filter(is_large));
         }
         if !trees.is_empty() {
@@ -111,6 +129,11 @@ impl Graveyard {
 
     pub fn freed_count(&self) -> u64 {
         self.graves.lock().freed_count
+    }
+
+    /// How much memory the edits of strings have allocated in place of pieces that took none.
+    pub fn sliced_bytes(&self) -> u64 {
+        self.sliced_bytes.load(Relaxed)
     }
 
     fn bytes(&self) -> usize {

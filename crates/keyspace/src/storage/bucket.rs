@@ -13,6 +13,7 @@ use ahash::RandomState;
 use kvorum_protocol::slot::KeySlot;
 use kvorum_runtime::clock::Timestamp;
 use kvorum_runtime::hash_secret::HashSecret;
+use kvorum_runtime::meter;
 use smallvec::SmallVec;
 
 use crate::cold::{BucketSizes, ColdContext, ColdSize};
@@ -441,15 +442,18 @@ impl Bucket {
     #[inline(never)]
     fn run_hooks(&self, record: &Record) {
         let hooks = self.hooks.load(Relaxed);
-        if hooks & SCANNED != 0 {
-            self.save_records(record.hash);
-        }
-        if hooks & INDEXED != 0 {
-            self.mark_dirty(record);
-        }
-        if hooks & MOVING != 0 {
-            self.note_unsent(record.hash);
-        }
+        // A capture and a move reserve their `kept_bytes`, and `index_marks.rs` limits the number and size of marks.
+        meter::set_aside(|| {
+            if hooks & SCANNED != 0 {
+                self.save_records(record.hash);
+            }
+            if hooks & INDEXED != 0 {
+                self.mark_dirty(record);
+            }
+            if hooks & MOVING != 0 {
+                self.note_unsent(record.hash);
+            }
+        });
     }
 
     /// Every change of an existing record goes through here.

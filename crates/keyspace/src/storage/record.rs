@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use kvorum_runtime::clock::Timestamp;
+use kvorum_runtime::meter;
 use small_fixed_array::FixedArray;
 use smallvec::SmallVec;
 
@@ -281,6 +282,8 @@ impl Record {
         } else if let Some(place) = self.place() {
             self.body = self.cold_body(place.clone(), traits);
         } else {
+            // The holder pays for the old body; see `versions.rs`.
+            meter::note_unfreed(self.shared_bytes());
             self.body = Body::new(self.key(), self.value(), traits);
         }
     }
@@ -372,6 +375,30 @@ impl Discarded {
         match &self.0 {
             Parts::Body(body) => matches!(body.view(), View::Big(_)),
             Parts::Pieces(pieces) => !pieces.is_empty(),
+        }
+    }
+
+    /// The memory that another holder keeps when this is dropped. A big collection's trees are left out.
+    #[inline]
+    pub fn unfreed_bytes(&self) -> usize {
+        match &self.0 {
+            Parts::Body(Body::Large(large)) => match &large[0] {
+                Large::Packed(block) => block.len() * usize::from(Arc::strong_count(block) > 1),
+                Large::Big(big) => match &big.content {
+                    Content::String(string) => string.unfreed_bytes(),
+                    Content::Collection(_) => 0,
+                },
+            },
+            Parts::Body(Body::Inline { .. } | Body::Cold { .. }) => 0,
+            Parts::Pieces(pieces) => pieces.iter().map(Piece::shared_bytes).sum(),
+        }
+    }
+
+    /// The length of the pieces that an edit has replaced, and that had no memory of their own.
+    pub fn sliced_bytes(&self) -> usize {
+        match &self.0 {
+            Parts::Body(_) => 0,
+            Parts::Pieces(pieces) => pieces.iter().map(Piece::sliced_bytes).sum(),
         }
     }
 

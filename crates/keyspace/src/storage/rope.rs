@@ -17,6 +17,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use kvorum_runtime::meter;
 
 use crate::memory::Relocation;
 use crate::terms::Value;
@@ -188,7 +189,8 @@ impl SharedValue {
             self.0 = Form::Pieces(Arc::new(cut(bytes)));
         }
         let Form::Pieces(pieces) = &mut self.0 else { unreachable!("it was cut just now") };
-        patch.write_to(Arc::make_mut(pieces))
+        // The holder of the list pays for its copy; see `versions.rs`.
+        patch.write_to(meter::set_aside(|| Arc::make_mut(pieces)))
     }
 
     /// A copy of `bytes` in which whole pieces of zeros take no memory; `None` if there is no such piece.
@@ -206,6 +208,17 @@ impl SharedValue {
         let Form::Pieces(pieces) = &self.0 else { return 0 };
         let is_shared = |piece: &&Piece| matches!(piece, Piece::Own(bytes) if Arc::strong_count(bytes) > 1 || Arc::strong_count(pieces) > 1);
         pieces.iter().filter(is_shared).count() * PIECE_BYTES
+    }
+
+    /// The memory that dropping the value does not free, because another version or a log entry holds it too.
+    pub(crate) fn unfreed_bytes(&self) -> usize {
+        match &self.0 {
+            Form::Whole(bytes) if bytes.is_unique() => 0,
+            Form::Pieces(pieces) if Arc::strong_count(pieces) == 1 => {
+                pieces.iter().map(|piece| piece.shared_bytes() + piece.sliced_bytes()).sum()
+            }
+            Form::Whole(_) | Form::Pieces(_) => self.memory_bytes(),
+        }
     }
 
     /// Whether an edit at `offset` has to allocate a piece. `self` must be the caller's only clone of a stored value.
@@ -319,6 +332,22 @@ fn overwrite(value: &mut Vec<u8>, offset: usize, bytes: &[u8]) {
 }
 
 impl Piece {
+    /// The piece's own memory, if another version holds it too.
+    pub(super) fn shared_bytes(&self) -> usize {
+        match self {
+            Self::Own(bytes) if Arc::strong_count(bytes) > 1 => bytes.capacity(),
+            Self::Own(_) | Self::Slice(_) => 0,
+        }
+    }
+
+    /// The piece's length, if it has no memory of its own.
+    pub(super) fn sliced_bytes(&self) -> usize {
+        match self {
+            Self::Slice(bytes) => bytes.len(),
+            Self::Own(_) => 0,
+        }
+    }
+
     fn as_slice(&self) -> &[u8] {
         match self {
             Self::Slice(bytes) => bytes,

@@ -4,6 +4,8 @@
 //! of the right one; SCAN and splits need the order anyway; and there are no empty slots to pay for (the spare places
 //! are those that the allocator's size class has anyway).
 
+use kvorum_runtime::meter;
+
 use crate::memory::allocated;
 use crate::storage::record::Record;
 
@@ -37,7 +39,8 @@ impl Clone for SubTable {
     fn clone(&self) -> Self {
         #[cfg(debug_assertions)]
         COPIED_TABLE_BYTES.set(COPIED_TABLE_BYTES.get() + self.clone_bytes() as u64);
-        Self { records: self.records.clone() }
+        // The holder of the table pays for this copy; see `versions.rs`.
+        meter::set_aside(|| Self { records: self.records.clone() })
     }
 }
 

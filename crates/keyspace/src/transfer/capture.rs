@@ -18,6 +18,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 use kvorum_protocol::slot::{KeySlot, SlotSet};
+use kvorum_runtime::meter;
 use kvorum_runtime::planted::{self, Bug};
 use parking_lot::Mutex;
 
@@ -149,7 +150,8 @@ impl Captures {
     pub(crate) fn before_joint_change<'a>(&self, buckets: impl Iterator<Item = &'a Bucket> + Clone) {
         for progress in self.0.lock().values_mut() {
             if buckets.clone().any(|bucket| progress.has_begun(bucket)) && !planted::is(Bug::JointOpSkipsCapture) {
-                buckets.clone().for_each(|bucket| progress.begin(bucket));
+                // The scans belong to the capture, which begins each bucket only once.
+                meter::set_aside(|| buckets.clone().for_each(|bucket| progress.begin(bucket)));
             }
         }
     }
@@ -160,7 +162,8 @@ impl Bucket {
     #[inline]
     pub(crate) fn before_losing_tables(&mut self) {
         if *self.hooks.get_mut() & SCANNED != 0 {
-            self.hand_over_tables();
+            // The capture reserves the tables as a part of its `kept_bytes`.
+            meter::set_aside(|| self.hand_over_tables());
         }
     }
 

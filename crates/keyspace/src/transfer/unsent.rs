@@ -18,6 +18,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use kvorum_protocol::slot::{KeySlot, Slot};
 use kvorum_runtime::clock::Timestamp;
 use kvorum_runtime::collections::CollectTree;
+use kvorum_runtime::meter;
 use parking_lot::Mutex;
 use smallvec::SmallVec;
 
@@ -298,7 +299,8 @@ impl Bucket {
         if own.peek().is_none() {
             self.hooks.fetch_and(!MOVING, Relaxed);
         }
-        own.for_each(visit);
+        // The move reserves its backlog's `kept_bytes`.
+        meter::set_aside(|| own.for_each(visit));
     }
 }
 

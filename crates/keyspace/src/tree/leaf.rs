@@ -12,6 +12,8 @@
 use std::ops::{Deref, Range};
 use std::sync::Arc;
 
+use kvorum_runtime::meter;
+
 use crate::memory::{ARC_BYTES, allocated};
 use crate::storage::prefetch;
 
@@ -201,7 +203,10 @@ impl Leaf {
     /// The same for writing, copied first if the block is shared or has no space for `bytes`.
     #[inline]
     fn body_for(&mut self, bytes: usize) -> &mut [u8] {
-        if self.body().len() < bytes || Arc::strong_count(&self.0) > 1 {
+        let is_shared = Arc::strong_count(&self.0) > 1;
+        if self.body().len() < bytes || is_shared {
+            // The holder pays for the old block; see `versions.rs`.
+            meter::note_unfreed(if is_shared { ARC_BYTES + self.0.len() } else { 0 });
             let head = Some(self.head()).filter(|head| head.len() + bytes <= LEAF_BYTES_MAX);
             *self = Self::with_capacity(head.unwrap_or_default(), self.packed(), bytes);
         }

@@ -1,7 +1,11 @@
 //! Changing a tree. Hot path. A node that a clone shares is copied before it is changed.
+//!
+//! `versions.rs` says what covers the memory of those copies, and of the shared nodes that a change cannot free.
 
 use std::ops::{Deref, Range};
 use std::sync::Arc;
+
+use kvorum_runtime::meter;
 
 use crate::tree::leaf::{LEAF_BYTES_MAX, PACKED_ELEMENT_BYTES_MAX};
 use crate::tree::node::{Node, Tree, child_at};
@@ -115,6 +119,7 @@ impl Tree {
         let is_done = self.edit(path.turns(), &mut |lowest| match lowest {
             Node::Leaf(leaf) => leaf.replace(path.index, element),
             Node::Single(old) if element.len() > PACKED_ELEMENT_BYTES_MAX => {
+                meter::note_unfreed(if Arc::strong_count(old) > 1 { old.len() } else { 0 });
                 *old = Arc::new(element.to_vec());
                 true
             }
@@ -132,7 +137,7 @@ impl Tree {
         self.edit(path.turns(), &mut |lowest| {
             let element = match lowest {
                 Node::Leaf(leaf) => leaf.get_mut(path.index),
-                Node::Single(element) => Arc::make_mut(element).as_mut_slice(),
+                Node::Single(element) => unshared(element).as_mut_slice(),
                 Node::Empty | Node::Inner(_) => unreachable!("the path leads to an element"),
             };
             change(element);
@@ -149,7 +154,7 @@ impl Tree {
         }
         self.edit(self.path_to(rank).turns(), &mut |lowest| {
             if let Node::Single(element) = lowest {
-                let element = Arc::make_mut(element);
+                let element = unshared(element);
                 if element.capacity() < element.len() + bytes.len() {
                     element.reserve_exact(bytes.len().max(element.len() / 8));
                 }
@@ -167,7 +172,7 @@ impl Tree {
             self.recount();
             return is_done;
         };
-        let child = &mut Arc::make_mut(children)[usize::from(*turn)];
+        let child = &mut unshared(children)[usize::from(*turn)];
         let (len, memory_bytes) = (self.len - child.len, self.memory_bytes - child.memory_bytes);
         let is_done = child.edit(rest, change);
         (self.len, self.memory_bytes) = (len + child.len, memory_bytes + child.memory_bytes);
@@ -198,7 +203,7 @@ impl Tree {
     /// Returns the new nodes that belong behind this one, at its depth.
     fn insert_below(&mut self, rank: usize, element: &[u8], site: Site) -> Vec<Self> {
         let Node::Inner(children) = &mut self.node else { return self.insert_into_lowest(rank, element, site) };
-        let children = Arc::make_mut(children);
+        let children = unshared(children);
         let (index, start) = child_at(children, self.len, rank);
         let bytes_before = children[index].memory_bytes;
         let siblings = children[index].insert_below(rank - start, element, site);
@@ -253,10 +258,13 @@ impl Tree {
 
     fn remove_below(&mut self, range: Range<usize>) {
         match &mut self.node {
-            _ if range.len() == self.len => self.node = Node::Empty,
+            _ if range.len() == self.len => {
+                meter::note_unfreed(self.shared_bytes());
+                self.node = Node::Empty;
+            }
             Node::Leaf(leaf) => leaf.remove(range),
             Node::Inner(children) => {
-                let children = Arc::make_mut(children);
+                let children = unshared(children);
                 let (first, mut start) = child_at(children, self.len, range.start);
                 let mut index = first;
                 while start < range.end {
@@ -284,9 +292,12 @@ impl Tree {
 
     fn absorb(&mut self, upper: Self) {
         match (&mut self.node, upper.node) {
-            (Node::Leaf(lower), Node::Leaf(upper)) => lower.append(&upper),
-            (Node::Inner(lower), Node::Inner(upper)) => {
-                let (children, seam) = (Arc::make_mut(lower), Arc::unwrap_or_clone(upper));
+            (Node::Leaf(lower), Node::Leaf(upper)) => {
+                meter::note_unfreed(if Arc::strong_count(&upper.0) > 1 { upper.0.len() } else { 0 });
+                lower.append(&upper);
+            }
+            (Node::Inner(lower), Node::Inner(mut upper)) => {
+                let (children, seam) = (unshared(lower), std::mem::take(unshared(&mut upper)));
                 let at = children.len();
                 children.extend(seam);
                 merge_neighbours(children, at..at);
@@ -295,6 +306,15 @@ impl Tree {
         }
         self.recount();
     }
+}
+
+/// Like [`Arc::make_mut`], and sets the copy aside in the meter.
+#[inline]
+fn unshared<T: Clone>(node: &mut Arc<T>) -> &mut T {
+    if Arc::strong_count(node) > 1 {
+        *node = meter::set_aside(|| Arc::new(T::clone(node)));
+    }
+    Arc::make_mut(node)
 }
 
 /// Merges the children in `changed`, and those next to them, where two neighbours are small.
