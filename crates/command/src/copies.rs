@@ -17,7 +17,7 @@ use kvorum_keyspace::types::cuckoo::CuckooFilter;
 use kvorum_keyspace::types::list::List;
 use kvorum_keyspace::types::time_series::TimeSeries;
 use kvorum_keyspace::types::top_k::TopK;
-use kvorum_keyspace::{Collection, DATABASE_COUNT, KeyAddress, Keyspace, Lookup, PIECE_BYTES, Time, ValueType};
+use kvorum_keyspace::{Collection, DATABASE_COUNT, KeyAddress, Keyspace, Lookup, PIECE_BYTES, Time, Tree, ValueType};
 use kvorum_protocol::slot::KeySlot;
 use kvorum_runtime::clock::Timestamp;
 
@@ -29,6 +29,8 @@ use crate::{index_worst_case, table};
 
 /// About how many bytes of an op's body one edit at a large offset takes, such as `SET u1 1048576 1` in a BITFIELD.
 pub(crate) const EDIT_BYTES_MIN: usize = 32;
+/// The size of a leaf, which the bound of each place includes. A longer element is not covered by that.
+const LEAF_BYTES: usize = 4096;
 /// A value up to this size is stored in its sub-table, and is copied with the sub-table.
 const INLINE_BYTES_MAX: u64 = 512;
 /// The number of *places* (positions in a tree) that an op is taken to change in each key, if the op has several keys
@@ -239,13 +241,28 @@ impl Case<'_> {
     fn bound(&self, value: Option<&Collection>, has_one_key: bool) -> Bound {
         let Some(value) = value else { return Bound { scattered_bytes: self.string_bytes(), end_bytes: 0 } };
         let word_count = if has_one_key { self.op.words().skip(1).count().max(1) as u64 } else { FEW_PLACES };
-        match self.touched(value, word_count) {
+        let mut bound = match self.touched(value, word_count) {
             Touched::Places(count) => at_places(Some(value), count),
             Touched::Ends => Bound { scattered_bytes: 0, end_bytes: value.copied_bytes_max(FEW_PLACES, FEW_PLACES) },
             Touched::RangeAndPlaces(count) => {
                 Bound { scattered_bytes: value.copied_bytes_max(FEW_PLACES, count), end_bytes: 0 }
             }
+        };
+        // § An op that rewrites or moves a long element allocates it anew, and the holder keeps the old one.
+        if matches!(table::growth(self.op.header.code), Some(Growth::Element)) {
+            let element_count = if has_one_key { word_count } else { 1 };
+            bound.scattered_bytes += element_count * self.long_element_bytes(value);
         }
+        bound
+    }
+
+    /// A bound on the length of the collection's elements, or 0 if none is longer than a leaf.
+    fn long_element_bytes(&self, value: &Collection) -> u64 {
+        let bytes = match (Tree::any_element_bytes_max(), self.precision) {
+            (bytes @ ..=LEAF_BYTES, _) | (bytes, Precision::Quick) => bytes,
+            (_, Precision::Exact { .. }) => value.part(0).longest_bytes(LEAF_BYTES),
+        };
+        if bytes > LEAF_BYTES { bytes as u64 } else { 0 }
     }
 
     /// An edit of a string copies the pieces that the edit begins and ends in.

@@ -12,7 +12,7 @@ use crate::cold_keys::read_keys;
 use crate::copies::Copies;
 use crate::families::Extent;
 use crate::outline::Outline;
-use crate::parse::Argv;
+use crate::parse::{Argv, SHARED_VALUE_BYTES_MIN, is_stored_as_slice};
 use crate::spec::{
     Effects, Flag, Growth, KEY_BYTES_MAX, Precision, SLACK_BYTES, ScoresFn, Size, Sizing, WorstCase, WorstCaseFn,
 };
@@ -58,6 +58,29 @@ pub fn is_amplifying(op: Outline<'_>) -> bool {
 /// Whether [`Precision::Exact`] can give the op a lower bound than [`Precision::Quick`].
 pub fn can_be_measured(op: Outline<'_>) -> bool {
     matches!(table::growth(op.header.code), Some(Growth::Keys(_) | Growth::Element)) || index_worst_case::is_long(op)
+}
+
+/// The size of the long values that the op's bound leaves out, because they share the memory of their log entry. An
+/// argument that is longer than any key is such a value. § The caller adds them if apply copies the op.
+#[inline]
+pub fn long_string_bytes(op: Outline<'_>) -> u64 {
+    if op.body.len() <= KEY_BYTES_MAX || !matches!(table::growth(op.header.code), Some(Growth::Strings)) {
+        return 0;
+    }
+    op.words().map(<[u8]>::len).filter(|length| *length > KEY_BYTES_MAX).sum::<usize>() as u64
+}
+
+/// The part of the op's body that stays in memory only because a value is stored as a slice of that body. The other
+/// keys and values of an MSET then take their memory twice, and only their copies count as data.
+#[inline]
+pub fn pinned_bytes(op: Outline<'_>) -> u64 {
+    if op.body.len() < SHARED_VALUE_BYTES_MIN || !matches!(table::growth(op.header.code), Some(Growth::Strings)) {
+        return 0;
+    }
+    match op.words().filter(|word| is_stored_as_slice(op.body, word)).map(<[u8]>::len).sum() {
+        0 => 0,
+        sliced_bytes => op.body.len().saturating_sub(sliced_bytes) as u64,
+    }
 }
 
 impl Forecast {
@@ -137,7 +160,7 @@ impl Forecast {
         let Some(growth) = table::growth(op.header.code) else { return WorstCase::default() };
         let worst_case = match growth {
             Growth::Request { stored, copied } => self.of_request(op, stored, copied),
-            Growth::Strings => without_shared_strings(op, self.of_request(op, 1, 0)),
+            Growth::Strings => with_sliced_strings(op, self.of_request(op, 1, 0)),
             Growth::Scores(function) => self.of_scores(op, function),
             Growth::Element => self.of_request(op, 1, 1).and(self.of_keys(op, element_worst_case, keyspace, current)),
             Growth::Keys(function) => {
@@ -221,15 +244,13 @@ fn of_words(op: Outline<'_>, stored: u64, copied: u64) -> WorstCase {
     WorstCase { logged_bytes: op.body.len() as u64, ..worst_case }
 }
 
-/// Leaves long values out of `kept_bytes`. An argument that is longer than any key is a value, and shares the memory of
-/// its log entry.
+/// Corrects `kept_bytes` for the values that are stored as slices of the op.
 #[inline]
-fn without_shared_strings(op: Outline<'_>, worst_case: WorstCase) -> WorstCase {
-    if op.body.len() <= KEY_BYTES_MAX {
+fn with_sliced_strings(op: Outline<'_>, worst_case: WorstCase) -> WorstCase {
+    if op.body.len() < SHARED_VALUE_BYTES_MIN {
         return worst_case;
     }
-    let shared_bytes: usize = op.words().map(<[u8]>::len).filter(|length| *length > KEY_BYTES_MAX).sum();
-    WorstCase { kept_bytes: worst_case.kept_bytes - shared_bytes as u64, ..worst_case }
+    WorstCase { kept_bytes: worst_case.kept_bytes + pinned_bytes(op) - long_string_bytes(op), ..worst_case }
 }
 
 /// The new element is built from the old one, and then stored. It may be stored under the second key.

@@ -72,7 +72,7 @@ pub use families::{
 #[cfg(fuzzing)]
 pub use families::{check_json, check_label_filter, check_vector_filter};
 pub use feed::Feed;
-pub use forecast::{Forecast, can_be_measured, is_amplifying};
+pub use forecast::{Forecast, can_be_measured, is_amplifying, long_string_bytes, pinned_bytes};
 pub use growth::{grows, growth_bytes, needed_bytes, replaced_bytes};
 pub use index_content::{ContentReader, check_index_path};
 pub use index_worst_case::Schemas;

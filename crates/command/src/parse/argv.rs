@@ -133,13 +133,15 @@ const COPIED_VALUE_BYTES_MAX: usize = 4 << 20;
 /// `bytes`, a part of `body`, as a value to store. § A large one is shared, not copied under the bucket's lock.
 #[inline]
 pub fn stored_value<'a>(body: &Bytes, bytes: &'a [u8]) -> Value<'a> {
+    if is_stored_as_slice(body, bytes) { Value::Shared(body.slice_ref(bytes).into()) } else { Value::Slice(bytes) }
+}
+
+/// Whether the stored value shares the memory of `body`, and so keeps all of it.
+#[inline]
+pub(crate) fn is_stored_as_slice(body: &[u8], bytes: &[u8]) -> bool {
     // One value of an MSET would keep all the others in memory after they are evicted.
     let is_one_of_several = || bytes.len() <= COPIED_VALUE_BYTES_MAX && body.len() - bytes.len() > bytes.len() / 4;
-    if bytes.len() >= SHARED_VALUE_BYTES_MIN && !is_one_of_several() {
-        Value::Shared(body.slice_ref(bytes).into())
-    } else {
-        Value::Slice(bytes)
-    }
+    bytes.len() >= SHARED_VALUE_BYTES_MIN && !is_one_of_several()
 }
 
 #[cfg(test)]

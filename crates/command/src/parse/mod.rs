@@ -9,8 +9,8 @@ mod number;
 mod pop;
 mod ranks;
 
-#[cfg(test)]
 pub use argv::SHARED_VALUE_BYTES_MIN;
+pub(crate) use argv::is_stored_as_slice;
 pub use argv::{Argv, Keyword, stored_value};
 pub use double::{double_argument, parse_double, parse_lax_double};
 pub use expire_time::ExpireUnit;

@@ -4,12 +4,13 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use kvorum_command::op::{self, EntryFacts};
-use kvorum_command::{Forecast, Outline, Precision, WorstCase, grows, is_amplifying};
+use kvorum_command::{Forecast, Outline, Precision, WorstCase, grows, is_amplifying, pinned_bytes};
 use kvorum_keyspace::{Keyspace, Position, Scratch};
 use kvorum_protocol::Reply;
 use kvorum_runtime::ledger::{Ledger, MeteredReservation, Part};
 
 use crate::credit::headroom::{Headroom, needed_bytes};
+use crate::credit::long_strings::UncopiedOp;
 use crate::credit::rehearsal::{copying_bytes, load_keys, loading_bytes};
 
 /// An entry that is being formed. An op that was not added may still make the bounds of later ops higher.
@@ -20,6 +21,9 @@ pub(crate) struct Fitting {
     pub headroom: Headroom,
     pub worst_case: WorstCase,
     last: WorstCase,
+    uncopied: UncopiedOp,
+    /// The sum of the ops' [`pinned_bytes`], if they are added one at a time.
+    pinned_bytes: u64,
     /// How much the ops may add to the data beyond the size of their requests.
     pub unannounced_bytes: u64,
     /// Set when an op did not fit but may fit after a wait: the entry's worst case including that op.
@@ -30,37 +34,53 @@ pub(crate) struct Fitting {
 
 impl Fitting {
     pub fn new(forecast: Forecast, headroom: Headroom) -> Self {
-        let (worst_case, last) = Default::default();
-        Self { forecast, headroom, worst_case, last, unannounced_bytes: 0, lacked: None, awaited_bytes_max: 0 }
+        let (worst_case, last, uncopied) = Default::default();
+        Self {
+            forecast,
+            headroom,
+            worst_case,
+            last,
+            uncopied,
+            pinned_bytes: 0,
+            unannounced_bytes: 0,
+            lacked: None,
+            awaited_bytes_max: 0,
+        }
     }
 
     /// Adds the ops if they all fit without a loan.
     #[inline]
     pub fn try_add(&mut self, ops: &[u8], keyspace: &Keyspace) -> bool {
         let (mut worst_case, mut unannounced_bytes) = (self.worst_case, self.unannounced_bytes);
+        let mut uncopied = self.uncopied;
         for op in Outline::all(ops) {
-            let own = self.forecast.add(op, keyspace);
+            let mut own = self.forecast.add(op, keyspace);
+            uncopied = uncopied.follow(op, worst_case, &mut own);
             (worst_case, unannounced_bytes) =
                 (worst_case.then(own), unannounced_bytes.saturating_add(unannounced_by(op, own)));
         }
         let fits = self.headroom.is_within_credit(worst_case);
         if fits {
             (self.worst_case, self.unannounced_bytes) = (worst_case, unannounced_bytes);
+            self.uncopied = uncopied;
         }
         fits
     }
 
     /// Adds the op if it fits with a loan, or does not come from a client's command.
     pub fn try_add_lent(&mut self, op: Outline<'_>, keyspace: &Keyspace) -> bool {
-        let own = self.forecast.add(op, keyspace);
-        self.keep_if(own == WorstCase::default() || self.headroom.admits(op, self.worst_case, own), op, own)
+        let mut own = self.forecast.add(op, keyspace);
+        let is_from_client = own != WorstCase::default();
+        let uncopied = self.uncopied.follow(op, self.worst_case, &mut own);
+        self.keep_if(!is_from_client || self.headroom.admits(op, self.worst_case, own), op, own, uncopied)
     }
 
     /// Like [`Self::try_add`], for one op and a keyspace to which all earlier ops have been applied.
     #[inline]
     pub fn try_add_next(&mut self, op: Outline<'_>, keyspace: &Keyspace) -> bool {
-        let own = self.forecast.add_next(op, keyspace, Precision::Quick);
-        self.keep_if(self.headroom.is_within_credit(self.worst_case.then(own)), op, own)
+        let mut own = self.forecast.add_next(op, keyspace, Precision::Quick);
+        let uncopied = self.uncopied.follow(op, self.worst_case, &mut own);
+        self.keep_if(self.headroom.is_within_credit(self.worst_case.then(own)), op, own, uncopied)
     }
 
     /// Like [`Self::try_add_next`], with a loan and by the exact bound. This may take as long as the op.
@@ -68,6 +88,7 @@ impl Fitting {
         let precision =
             Precision::Exact { bytes_max: self.headroom.behind(self.worst_case).for_freeing().free_bytes() };
         let mut own = self.forecast.add_next(op, keyspace, precision);
+        let uncopied = self.uncopied.follow(op, self.worst_case, &mut own);
         // A deletion needs working memory only in an evaluation, which copies each key into its scratch keyspace.
         if op.deletes_keys() && !self.headroom.is_for_evaluation {
             own.working_bytes = 0;
@@ -76,14 +97,14 @@ impl Fitting {
         let may_wait = needed_bytes(worst_case) <= self.awaited_bytes_max
             && self.headroom.hoped().admits(op, self.worst_case, own);
         self.lacked = (!fits && may_wait).then_some(worst_case);
-        self.keep_if(fits, op, own)
+        self.keep_if(fits, op, own, uncopied)
     }
 
-    /// Lowers the bounds of the ops so far to `growth_bytes`, which they really added to the data when they ran.
+    /// Lowers the bounds of the ops so far to what they really kept when they ran on `scratch`.
     #[inline]
-    pub fn limit_kept(&mut self, growth_bytes: u64) {
-        self.worst_case.kept_bytes = self.worst_case.kept_bytes.min(growth_bytes);
-        self.worst_case.shared_bytes = self.worst_case.shared_bytes.min(growth_bytes);
+    pub fn limit_kept(&mut self, scratch: &Scratch) {
+        self.worst_case.kept_bytes = self.worst_case.kept_bytes.min(scratch.kept_bytes_max() + self.pinned_bytes);
+        self.worst_case.shared_bytes = self.worst_case.shared_bytes.min(scratch.growth_bytes());
     }
 
     /// Adds ops that must stay in one entry, by their quick bounds and with a loan. They must be the entry's only ops.
@@ -99,7 +120,7 @@ impl Fitting {
             } else if op.deletes_keys() {
                 own.working_bytes = 0;
             }
-            self.keep_if(true, op, own);
+            self.keep_if(true, op, own, UncopiedOp::default());
         }
         let Some(op) = strictest.or_else(|| Outline::all(ops).next()) else { return true };
         let admits = |headroom: Headroom| headroom.admits(op, WorstCase::default(), self.worst_case);
@@ -139,7 +160,7 @@ impl Fitting {
                 reservation.reserve(loading_bytes(&scratch, keyspace, outline))?;
                 load_keys(&mut scratch, keyspace, outline).is_ok()
             };
-            self.limit_kept(scratch.growth_bytes());
+            self.limit_kept(&scratch);
             if !self.try_add_measured(outline, scratch.keyspace()) {
                 return Some(false);
             }
@@ -161,8 +182,10 @@ impl Fitting {
     }
 
     #[inline]
-    fn keep_if(&mut self, fits: bool, op: Outline<'_>, own: WorstCase) -> bool {
+    fn keep_if(&mut self, fits: bool, op: Outline<'_>, own: WorstCase, uncopied: UncopiedOp) -> bool {
         if fits {
+            self.uncopied = uncopied;
+            self.pinned_bytes += pinned_bytes(op);
             (self.worst_case, self.last) = (self.worst_case.then(own), own);
             self.unannounced_bytes = self.unannounced_bytes.saturating_add(unannounced_by(op, own));
         }

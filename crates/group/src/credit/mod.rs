@@ -10,11 +10,13 @@
 //!
 //! `offers` is the leader's side and `loans` the follower's. `headroom` is the memory that the offers leave for one
 //! group. `fitting` sums the worst-case allocations of an entry's ops, and may run the ops on a scratch keyspace to
-//! measure them (`rehearsal`). The proposer uses all this in `group/proposer/admission/`.
+//! measure them (`rehearsal`). `long_strings` adds the strings that apply copies out of their entry. The proposer uses
+//! all this in `group/proposer/admission/`.
 
 mod fitting;
 mod headroom;
 mod loans;
+mod long_strings;
 mod offers;
 mod rehearsal;
 
@@ -22,6 +24,7 @@ pub(crate) use fitting::Fitting;
 pub(crate) use headroom::{Headroom, Spare, needed_bytes};
 pub use loans::Application;
 pub(crate) use loans::Loans;
+pub(crate) use long_strings::is_nearly_whole_entry;
 pub(crate) use offers::{Credit, Loan};
 pub use offers::{Offer, Tally};
 pub(crate) use rehearsal::{copying_bytes, load_keys, loading_bytes};

@@ -1,12 +1,12 @@
 //! How much memory a committed entry needs on a replica that did not propose it. `apply_memory.rs` waits for that much.
 
 use kvorum_command::op::{self, EntryFacts};
-use kvorum_command::{Forecast, OpCode, Outline, Precision, WorstCase};
+use kvorum_command::{Forecast, OpCode, Outline, Precision, WorstCase, long_string_bytes, pinned_bytes};
 use kvorum_keyspace::{Bucket, Keyspace, Position, Scratch};
 use kvorum_protocol::Reply;
 use kvorum_raft::{Batch, batch};
 
-use crate::credit::{copying_bytes, load_keys, loading_bytes};
+use crate::credit::{copying_bytes, is_nearly_whole_entry, load_keys, loading_bytes};
 
 /// The most memory that one byte of a snapshot turns into, or one byte of an op whose work is proportional to its
 /// encoded size. The factor is generous: too high a guess only costs a closer estimate, but too low a guess skips the
@@ -34,7 +34,7 @@ pub(super) fn bounded_bytes(keyspace: &Keyspace, index: u64, batch: &Batch) -> u
     let (mut forecast, mut worst_case) = (Forecast::of_committed_entry(header.level), WorstCase::default());
     for (op, number) in Outline::all(&ops).zip(0..) {
         if !is_restored(keyspace, op, Position { index, op: number }) {
-            worst_case = worst_case.then(moved(op)).then(forecast.add(op, keyspace));
+            worst_case = worst_case.then(moved(op)).then(copied(op, ops.len())).then(forecast.add(op, keyspace));
         }
     }
     if worst_case.counted_bytes == 0 { 0 } else { worst_case.bytes() }
@@ -53,8 +53,10 @@ pub(super) fn measured_bytes(
 ) -> Option<u64> {
     let (header, mut ops) = batch::decode(batch).ok()?;
     let entry = EntryFacts { stamp: header.stamp, seq: header.seq, level: header.level, op_shift: 0 };
+    let entry_bytes = ops.len();
     let measure = |op: Outline<'_>, keyspace: &Keyspace| {
-        Forecast::of_committed_entry(header.level).add_next(op, keyspace, Precision::Exact { bytes_max: available(0) })
+        let precision = Precision::Exact { bytes_max: available(0) };
+        Forecast::of_committed_entry(header.level).add_next(op, keyspace, precision).then(copied(op, entry_bytes))
     };
     if header.count == 1 {
         return Outline::all(&ops).next().map(|op| moved(op).then(measure(op, keyspace)).bytes());
@@ -62,6 +64,7 @@ pub(super) fn measured_bytes(
     let mut scratch = (available(SCRATCH_BYTES) >= SCRATCH_BYTES).then(|| Scratch::new(keyspace))?;
     scratch.link_like(keyspace);
     let (mut moved_bytes, mut kept_bytes, mut peak_bytes) = (0, 0_u64, 0);
+    let mut all_pinned_bytes = 0;
     for number in 0..header.count {
         let (op, position) = (op::decode(&mut ops).ok()??, Position { index, op: number });
         let outline = Outline::of(&op);
@@ -78,13 +81,15 @@ pub(super) fn measured_bytes(
         let own = measure(outline, scratch.keyspace());
         peak_bytes = peak_bytes.max(kept_bytes + own.bytes());
         if number + 1 < header.count {
+            all_pinned_bytes += pinned_bytes(outline);
             let bytes = own.bytes() + copying_bytes(&scratch, outline, header.stamp);
             if available(bytes) < bytes {
                 return None;
             }
             let _ = op::apply_or_wait(&op, position, entry, scratch.keyspace(), &mut Reply::discard(), &mut None);
             scratch.keyspace().reclaim(usize::MAX);
-            kept_bytes = scratch.growth_bytes().min(kept_bytes + own.kept_bytes + own.shared_bytes);
+            kept_bytes =
+                (scratch.kept_bytes_max() + all_pinned_bytes).min(kept_bytes + own.kept_bytes + own.shared_bytes);
         }
     }
     Some(peak_bytes + moved_bytes)
@@ -94,6 +99,12 @@ pub(super) fn measured_bytes(
 fn moved(op: Outline<'_>) -> WorstCase {
     let bytes = op.body.len() as u64;
     WorstCase::keeping(if op.header.code == OpCode::MOVE && bytes > MOVE_STEP_BYTES_MAX { bytes } else { 0 })
+}
+
+/// The memory for the op's long strings, if apply copies them out of an entry whose ops take `entry_bytes`.
+fn copied(op: Outline<'_>, entry_bytes: usize) -> WorstCase {
+    let kept_bytes = if is_nearly_whole_entry(op, entry_bytes as u64) { 0 } else { long_string_bytes(op) };
+    WorstCase { kept_bytes, ..WorstCase::default() }
 }
 
 /// Whether apply will skip the op, because its bucket has come from a newer snapshot.

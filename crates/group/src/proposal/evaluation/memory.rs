@@ -161,7 +161,7 @@ impl Evaluation<'_> {
             }
         }
         let op = Outline::all(&self.chunk.ops[start..]).next().expect("it was just encoded");
-        self.fitting.limit_kept(self.scratch.growth_bytes());
+        self.fitting.limit_kept(self.scratch);
         if self.fitting.try_add_next(op, self.scratch.keyspace()) {
             return Ok(());
         }
