@@ -10,9 +10,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 
 use bytes::{Bytes, BytesMut};
-use kvorum_protocol::{Protocol, Replies, Reply};
+use kvorum_protocol::{Protocol, Replies, Reply, ReplyMeter};
 use kvorum_runtime::clock::Timestamp;
-use kvorum_runtime::ledger::Ledger;
+use kvorum_runtime::ledger::{ASKED_BYTES_MIN, Ledger};
 use kvorum_runtime::planted::{self, Bug};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
@@ -82,13 +82,13 @@ struct Kept {
 }
 
 impl CallOutcome {
-    /// Keeps as many of the first replies as fit in `OUTCOME_BYTES_MAX`. A complete outcome has `count` replies.
-    pub(crate) fn new(note: Option<Bytes>, replies: &Replies, ends: &[u32], count: usize) -> Self {
+    /// Keeps as many of the first replies as fit in `bytes_max`. A complete outcome has `count` replies.
+    fn new(note: Option<Bytes>, replies: &Replies, ends: &[u32], count: usize, bytes_max: usize) -> Self {
         let Some(note) = note else { return Self::default() };
         let (mut start, mut bytes, mut kept_ends) = (0, 0, Vec::with_capacity(count));
         for end in ends.iter().take(count).map(|end| *end as usize) {
             bytes += replies.total_len_of(&(start..end));
-            if bytes > OUTCOME_BYTES_MAX {
+            if bytes > bytes_max {
                 break;
             }
             kept_ends.push(bytes as u32);
@@ -124,6 +124,16 @@ impl OutcomeTable {
     /// For a read's reply, which can still be an error.
     pub(crate) fn refusable_memory(&self) -> Arc<ReplyMemory> {
         Arc::new(ReplyMemory::Refusable(self.memory.ledger().clone()))
+    }
+
+    /// Copies a call's first replies, which end at `ends`. A complete outcome has `count` replies.
+    ///
+    /// § No entry's bound includes this copy, so a large one asks the ledger. If too little memory is free, the outcome
+    /// keeps only the replies that need no reservation, and the others become unknown.
+    pub(crate) fn outcome_of(&self, note: Option<Bytes>, replies: &Replies, ends: &[u32], count: usize) -> CallOutcome {
+        let bytes = replies.total_len_of(&(0..ends.last().map_or(0, |end| *end as usize))).min(OUTCOME_BYTES_MAX);
+        let has_memory = bytes as u64 <= ASKED_BYTES_MIN || self.refusable_memory().add(bytes);
+        CallOutcome::new(note, replies, ends, count, if has_memory { bytes } else { ASKED_BYTES_MIN as usize })
     }
 
     /// Records a call's outcome. Call this while entry `index` is applied.
@@ -200,10 +210,23 @@ impl State {
 
 #[cfg(test)]
 mod tests {
+    use kvorum_runtime::ledger::{Part, Reservation};
+
     use super::*;
 
     fn outcome(bytes: usize) -> CallOutcome {
-        CallOutcome::new(Some(Bytes::new()), &BytesMut::zeroed(bytes).into(), &[bytes as u32], 1)
+        OutcomeTable::default().outcome_of(Some(Bytes::new()), &BytesMut::zeroed(bytes).into(), &[bytes as u32], 1)
+    }
+
+    #[test]
+    fn a_full_node_keeps_only_the_small_replies_of_a_call() {
+        let ledger = Arc::new(Ledger::new(256 << 20, None));
+        let (table, replies) = (OutcomeTable::new(ledger.clone()), BytesMut::zeroed(1 << 20).into());
+        let kept_ends = || table.outcome_of(Some(Bytes::new()), &replies, &[5, 1 << 20], 2).ends;
+        assert_eq!(kept_ends(), [5, 1 << 20]);
+        let mut taken = Reservation::new(&ledger, Part::Clients);
+        taken.record(ledger.measure().free_bytes.unsigned_abs());
+        assert_eq!(kept_ends(), [5]);
     }
 
     fn record(table: &OutcomeTable, origin: u64, number: u64, index: u64, bytes: usize) {

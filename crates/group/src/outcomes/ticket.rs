@@ -40,7 +40,7 @@ pub fn ballot_of(leader: LeaderId) -> Ballot {
 
 #[cfg(test)]
 impl CallTicket {
-    pub(super) fn example(origin: u64, number: u64, index: u64) -> Self {
+    pub(crate) fn example(origin: u64, number: u64, index: u64) -> Self {
         let floor = Floor { ballot: Ballot::default(), index };
         Self { id: CallId { origin, cell: 0, number }, group: GroupId(1), floor }
     }

@@ -24,6 +24,7 @@ mod waiters;
 mod watches;
 
 pub use cadence::Cadence;
+pub(crate) use chunk::Mark;
 pub use chunk::{Chunk, ChunkJob, ChunkOutcome, FollowFence, Item, Reach, WaiterId};
 pub use cue::Cue;
 pub use cycle::Cycle;

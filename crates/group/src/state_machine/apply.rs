@@ -3,6 +3,9 @@
 //! Runs on every replica, reads no clock and is deterministic: everything it needs is in the entry. A panic here ends
 //! the process (see `node.rs`): a replica that may have diverged must stop.
 
+mod excess;
+#[cfg(test)]
+mod excess_tests;
 mod marked;
 #[cfg(test)]
 mod run_tests;
@@ -15,17 +18,19 @@ use kvorum_command::op::{self, DecodeError, EntryFacts, Op};
 use kvorum_command::{Flag, Job, OpRuns, Outline, ReadOutcome, Target, Wait, WireError, table};
 use kvorum_keyspace::{Applied, Marking, Position, SHARE_BYTES_MIN, Time, WARMED_AT_ONCE};
 use kvorum_protocol::slot::Spread;
-use kvorum_protocol::{OwnedArgs, Protocol, REPLY_BYTES_MAX, Reply};
+use kvorum_protocol::{OwnedArgs, Protocol, REPLY_BYTES_MAX, Replies, Reply};
 use kvorum_raft::batch::{self, BatchKind};
 use kvorum_raft::log::{READ_BYTES_MAX, ReplicaMarks};
 use kvorum_raft::{Batch, Entry, LogId, StoredMembership};
 use kvorum_runtime::clock::Timestamp;
-use kvorum_runtime::meter::Span;
+use kvorum_runtime::meter::{self, Span};
 use kvorum_runtime::planted::{self, Bug};
 use openraft::EntryPayload;
 
-use crate::outcomes::{Awaited, CallOutcome, Marker};
-use crate::proposal::{Chunk, ChunkJob, ChunkOutcome, Item, Submission};
+use self::excess::EntryMemory;
+use crate::credit::is_nearly_whole_entry;
+use crate::outcomes::{Awaited, Marker};
+use crate::proposal::{Chunk, ChunkJob, ChunkOutcome, Item, Mark, Submission};
 use crate::state_machine::group_state::GroupState;
 use crate::state_machine::observer::Report;
 use crate::state_machine::standby_ops::replayed_facts;
@@ -181,7 +186,7 @@ fn apply_batch(state: &GroupState, log_id: LogId, batch: &Batch, place: Option<E
             let commit_time = entry.proposed.elapsed();
             state.metrics.commit_seconds.record(commit_time);
             kvorum_runtime::metrics::COMMIT_TIMES.record(commit_time);
-            let span = Span::begin();
+            entry_run.memory = EntryMemory::begin(entry.bytes_max);
             for submission in entry.submissions {
                 // End the isolation before the attempts of blocked clients, which come after all transactions and may
                 // be reads.
@@ -191,9 +196,7 @@ fn apply_batch(state: &GroupState, log_id: LogId, batch: &Batch, place: Option<E
             // § The leader goes by its chunks and the followers by the header. Both must apply the same ops.
             assert_eq!(entry_run.next_op - first_op, header.count, "the chunks of entry {log_id} differ from its ops");
             debug_assert!(entry_run.ops.is_empty(), "entry {log_id} has ops that were not applied");
-            if let Some(excess_bytes @ 1..) =
-                span.net_bytes().checked_sub(entry.bytes_max.saturating_add(entry_run.reply_bytes))
-            {
+            if let excess_bytes @ 1.. = entry_run.memory.excess_bytes() {
                 state.note_excess(first_row.map_or("", |row| row.name), excess_bytes);
             }
         }
@@ -213,9 +216,10 @@ fn apply_batch(state: &GroupState, log_id: LogId, batch: &Batch, place: Option<E
 /// value is stored as a slice of its op, and would otherwise keep the whole entry in memory, or on a follower the whole
 /// message.
 #[cold]
-fn unpinned(body: Bytes, entry_bytes: usize) -> Bytes {
-    let is_alone = body.len() as u64 >= READ_BYTES_MAX && entry_bytes - body.len() <= body.len() / 16;
-    if is_alone { body } else { Bytes::copy_from_slice(&body) }
+fn unpin(op: &mut Op, entry_bytes: usize) {
+    if !is_nearly_whole_entry(Outline::of(op), entry_bytes as u64) {
+        op.body = Bytes::copy_from_slice(&op.body);
+    }
 }
 
 fn corrupt(log_id: LogId, error: &dyn std::fmt::Display) -> io::Error {
@@ -233,8 +237,7 @@ struct EntryRun<'a> {
     /// This process proposed the entry.
     is_own: bool,
     entry_bytes: usize,
-    /// The memory of the replies so far, which no bound includes.
-    reply_bytes: u64,
+    memory: EntryMemory,
     /// The ops that are not applied yet.
     ops: Bytes,
     /// Number of ops of the entry applied so far.
@@ -255,7 +258,7 @@ impl<'a> EntryRun<'a> {
             is_own: false,
             replayed: None,
             entry_bytes: ops.len(),
-            reply_bytes: 0,
+            memory: EntryMemory::begin(u64::MAX),
             ops,
             next_op: 0,
             warm_at: 0,
@@ -312,19 +315,20 @@ impl<'a> EntryRun<'a> {
             ends.push(reply.len() as u32);
         }
         self.report.send();
-        // A forwarded call's replies are kept a second time.
-        self.reply_bytes += 2 * (reply.buffer_mut().capacity() + size_of_val(&ends[..])) as u64;
+        self.memory.reply_bytes += (reply.memory_bytes() + size_of_val(&ends[..])) as u64;
         let (waiters, wait) = (&self.state.waiters, self.wait.take());
         match (waiter, wait) {
-            (Some(id), Some(wait)) => waiters.keep_waiting(id, outcome, Some((*wait, reply.take()))),
+            (Some(id), Some(wait)) => {
+                // The connection has reserved the memory of its registration.
+                meter::set_aside(|| waiters.keep_waiting(id, outcome, Some((*wait, reply.take()))));
+            }
             (Some(id), None) if self.ignores(awaited.as_deref(), &reply) => waiters.keep_waiting(id, outcome, None),
             (_, _) => {
                 waiter.into_iter().for_each(|id| waiters.note_served(id));
                 let (is_lost, replies) = (reply.is_discarded(), reply.into_replies());
                 if let Some(mark) = mark {
                     let known_count = if is_lost { 0 } else { jobs.first().map_or(ends.len(), |job| job.item) };
-                    let kept = CallOutcome::new(mark.note, &replies, &ends[..known_count], mark.reply_count);
-                    self.state.outcomes.record(mark.ticket.id, self.index, self.facts.stamp, kept);
+                    self.keep_outcome(*mark, &replies, &ends[..known_count]);
                 }
                 if let Some(trace) = trace {
                     trace.note_applied();
@@ -335,6 +339,16 @@ impl<'a> EntryRun<'a> {
             }
         }
         Ok(())
+    }
+
+    /// Keeps the replies of a forwarded call, in case its response is lost.
+    fn keep_outcome(&self, mark: Mark, replies: &Replies, ends: &[u32]) {
+        let outcomes = &self.state.outcomes;
+        // A large outcome asks the ledger, and the table limits the sum of all outcomes.
+        meter::set_aside(|| {
+            let kept = outcomes.outcome_of(mark.note, replies, ends, mark.reply_count);
+            outcomes.record(mark.ticket.id, self.index, self.facts.stamp, kept);
+        });
     }
 
     /// Whether a waiter goes on waiting although its attempt has failed.
@@ -373,7 +387,7 @@ impl<'a> EntryRun<'a> {
         }
         let mut op = op::decode(&mut self.ops)?.ok_or(DecodeError::Short { have: 0, need: op::HEADER_BYTES })?;
         if op.body.len() >= SHARE_BYTES_MIN {
-            op.body = unpinned(op.body, self.entry_bytes);
+            unpin(&mut op, self.entry_bytes);
         }
         let number = if planted::is(Bug::PositionWithoutOpNumber) { 0 } else { self.next_op };
         let position = Position { index: self.index, op: number };
@@ -395,10 +409,12 @@ impl<'a> EntryRun<'a> {
             let _ = self.apply_to_bucket(&op, position, reply);
         }
         if self.state.keyspace.has_changes() {
-            self.publish_changes();
+            // `observer.rs` names the limits on this memory.
+            meter::set_aside(|| self.publish_changes());
         }
         if self.state.waiters.is_in_use() && self.wait.is_none() {
-            self.state.waiters.note_applied(Outline::of(&op));
+            // Only awaited keys are marked, and their waiters have reserved that memory.
+            meter::set_aside(|| self.state.waiters.note_applied(Outline::of(&op)));
         }
         #[cfg(debug_assertions)]
         if self.is_own {
@@ -466,7 +482,12 @@ impl<'a> EntryRun<'a> {
         // If there is no outcome, the slot has left the group, and the empty reply re-routes the read.
         let outcome;
         if target.row.has(Flag::Blocking) {
+            let span = Span::begin();
             (outcome, self.wait) = target.read_or_wait(&args.args(), keyspace, database, time, reply)?;
+            if self.wait.is_some() {
+                // The answer is the list of awaited keys, which the connection has reserved with its registration.
+                self.memory.reply_bytes += span.net_bytes();
+            }
         } else if target.may_lock_for_long(&args.args()) {
             outcome = self.refusably(reply, |reply| target.read(&args.args(), keyspace, database, time, reply))??;
         } else {
@@ -476,12 +497,19 @@ impl<'a> EntryRun<'a> {
             ReadOutcome::Done => None,
             ReadOutcome::Due => unreachable!("nothing is due at clock = stamp"),
             // § The job's clones would make the entry's later ops copy, and there is no memory for those copies.
-            ReadOutcome::Compute(job) if self.state.apply_memory.copies.is_short_of_memory() => {
+            ReadOutcome::Compute(job) if self.lacks_memory_to_copy(reply) => {
                 self.refusably(reply, |reply| job.run(reply));
                 None
             }
             ReadOutcome::Compute(job) => Some(job),
         }
+    }
+
+    /// § `copies.rs` finds the memory to copy each value once. But every job holds a version of its own, so an entry in
+    /// which reads and writes alternate copies a value again and again. Those copies may take only the spare memory.
+    fn lacks_memory_to_copy(&self, reply: &Reply) -> bool {
+        self.state.apply_memory.copies.is_short_of_memory()
+            || self.memory.unbounded_bytes(reply) > self.state.keyspace.spare_bytes()
     }
 
     /// Runs a read that can take much memory. A lack of that is the read's error, and does not close the connection.

@@ -63,8 +63,6 @@ pub(crate) struct ApplyMemory {
     pub(super) copies: CopyWait,
     /// How many of the entries that this replica has admitted as leader have taken more memory than their bounds.
     excess_count: AtomicU64,
-    /// The excess that was attributed to values which no longer share their memory.
-    unshared_bytes: AtomicU64,
     pub(super) node: OnceLock<Arc<CatchUp>>,
     pub(super) sweep: OnceLock<Arc<Sweep>>,
     pub(super) course: Course,
@@ -278,14 +276,6 @@ impl GroupState {
     /// an op of `command`.
     #[cold]
     pub(super) fn note_excess(&self, command: &str, bytes: u64) {
-        // Two kinds of excess are expected. Copies of values that a transfer holds are accounted to the transfer. The
-        // bytes that a COPY shares have counted as data all along, but each of them can be allocated only once.
-        let unshare = |sum: u64| Some(sum + bytes).filter(|sum| *sum <= self.keyspace.shared_bytes_max());
-        if self.keyspace.has_old_versions()
-            || self.apply_memory.unshared_bytes.fetch_update(Relaxed, Relaxed, unshare).is_ok()
-        {
-            return;
-        }
         self.metrics.bounds_exceeded.increment(1);
         let count = self.apply_memory.excess_count.fetch_add(1, Relaxed) + 1;
         if count.is_power_of_two() {

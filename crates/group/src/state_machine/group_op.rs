@@ -9,6 +9,7 @@ use kvorum_command::{OpCode, Outline, WireError};
 use kvorum_keyspace::{Position, SlotState};
 use kvorum_protocol::Reply;
 use kvorum_protocol::slot::{KEY_SLOT_COUNT, KeySlot, KeySlotRanges, SLOT_COUNT, Slot, SlotSet};
+use kvorum_runtime::meter;
 
 use crate::proposal::Chunk;
 use crate::state_machine::group_state::GroupState;
@@ -104,7 +105,8 @@ fn any_key_slot() -> KeySlot {
 pub fn apply(state: &GroupState, op: &Op, position: Position, reply: &mut Reply) -> Result<(), DamagedBody> {
     match op.code {
         OpCode::FOUND => found(state, OpReader::new(&op.body).bytes()?)?,
-        OpCode::MOVE => move_op::apply(state, op, position)?,
+        // A step of a move has no bound. `Group::spend_on_page` has taken the memory for its keys from the credit.
+        OpCode::MOVE => meter::set_aside(|| move_op::apply(state, op, position))?,
         OpCode::FOLLOW => following::apply(state, op, position)?,
         OpCode::REPLAY => (),
         // § The keys of a slot that waits for a move's outcome would survive the flush. So do nothing; the empty reply

@@ -2,12 +2,17 @@
 //!
 //! § Only entries that this process has proposed are reported, so nothing is reported on a follower or during replay.
 //! Whenever a replica may stop seeing a change of a key that it has served, it reports an interruption instead.
+//!
+//! No entry's bound includes the memory of reports, so the meter sets it aside. `OBSERVATIONS_MAX` limits a report.
+//! What the observer keeps has its limits in the server: the clients' budget for mailboxes, the tracking table's size,
+//! and the queue of messages to each peer.
 
 use std::sync::{Arc, OnceLock, Weak};
 
 use bytes::Bytes;
 use kvorum_keyspace::{Bucket, Change, Event, Keyspace, Listening, Lookup, Time};
 use kvorum_protocol::slot::KeySlot;
+use kvorum_runtime::meter;
 use parking_lot::Mutex;
 
 use crate::proposal::Cue;
@@ -94,7 +99,7 @@ impl Reporter {
 
     fn send(&self, observations: Vec<Observation>) {
         if let Some(observer) = self.observer() {
-            observer.observe(observations);
+            meter::set_aside(|| observer.observe(observations));
         }
     }
 
@@ -117,6 +122,10 @@ impl Report<'_> {
 
     /// Adds a cue that stands ahead of the op with this number.
     pub fn add_cue(&mut self, cue: Cue, next_op: u32, keyspace: &Keyspace, time: Time) {
+        meter::set_aside(|| self.take_cue(cue, next_op, keyspace, time));
+    }
+
+    fn take_cue(&mut self, cue: Cue, next_op: u32, keyspace: &Keyspace, time: Time) {
         match cue {
             Cue::Author(client) => self.author = Some((next_op, client)),
             Cue::Read { client, keys } => self.observations.push(Observation::Read { client, keys }),

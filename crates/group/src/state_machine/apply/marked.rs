@@ -6,7 +6,7 @@ use kvorum_protocol::{Protocol, Reply};
 use kvorum_runtime::planted::{self, Bug};
 
 use super::{EntryRun, USUAL_REPLY_BYTES};
-use crate::outcomes::{CallOutcome, MarkedRead, Marker, MarkerKind, OUTCOME_BYTES_MAX};
+use crate::outcomes::{MarkedRead, Marker, MarkerKind, OUTCOME_BYTES_MAX};
 
 /// With a margin, so that only `OUTCOME_BYTES_MAX` decides which replies are kept.
 const KEPT_BYTES_MAX: usize = OUTCOME_BYTES_MAX + 1024;
@@ -40,7 +40,7 @@ impl EntryRun<'_> {
             MarkerKind::Attempt(awaited) => self.wait.is_some() || self.ignores(awaited.as_deref(), &reply),
         };
         if !goes_on_waiting {
-            let outcome = CallOutcome::new(note, &reply.into_replies(), &ends, count);
+            let outcome = self.state.outcomes.outcome_of(note, &reply.into_replies(), &ends, count);
             self.state.outcomes.record(call, self.index, self.facts.stamp, outcome);
         }
         Ok(())
