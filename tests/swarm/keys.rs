@@ -44,7 +44,7 @@ impl Keys {
     /// A client that `is_routed` goes to a key's leader, so with several groups its keys need hash tags.
     pub fn draw(plan: &Plan, selections: &[Selection], is_routed: bool, random: &mut Random) -> Self {
         let may_be_untagged = plan.load.has_untagged_keys && !(is_routed && plan.cluster.groups > 1);
-        let count = if selections[0].filler.is_some() { 1 } else { random.pick(&[1, 2, 4, 4]) };
+        let count = if selections[0].filler.is_some() { 1 } else { random.pick(&[1, 3, 4, 6]) };
         let draw_prefix = |_| {
             let (id, is_untagged) = (random.next() >> 16, may_be_untagged && random.below(2) == 0);
             let is_spread = plan.cluster.is_spread && random.below(3) > 0;

@@ -1,11 +1,11 @@
 //! Draws a client's pipelines. A pipeline consists of *units*, whose requests make sense only together: the requests
 //! of one template, or a transaction.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeSet, HashMap, HashSet};
 
 use kvorum::command::{Flag, table};
 
-use super::families::row_of;
+use super::families::{CUT, row_of};
 use super::keys::Keys;
 use super::plan::{LoadPlan, Plan};
 use crate::harness::random::Random;
@@ -21,6 +21,9 @@ const WORD_BYTES: usize = 100;
 const UNKNOWN_REPLY_BYTES: usize = 256 << 10;
 /// What a command without keys counts, since it may look at all keys.
 const KEYLESS_BYTES: usize = 128 << 10;
+/// The most removals from a hoard in one pipeline. More would empty it, and the run would mostly refill it.
+const CUTS_MAX: usize = 6;
+const SMALL_REQUEST_BYTES_MAX: usize = 32 << 10;
 /// One template in so many comes from [`BACKGROUND`].
 const BACKGROUND_ONE_IN: usize = 24;
 /// Lua's `unpack` takes no more.
@@ -73,6 +76,8 @@ pub struct Generator<'a> {
     pub random: Random,
     /// The size of each template's recent replies, by the template's address.
     reply_bytes: HashMap<usize, usize>,
+    /// The addresses of the templates that have expanded to more than [`SMALL_REQUEST_BYTES_MAX`].
+    large_templates: HashSet<usize>,
 }
 
 impl<'a> Generator<'a> {
@@ -84,25 +89,20 @@ impl<'a> Generator<'a> {
             Some(filled_bytes) => (EDGES[EDGES.len() - 1], filled_bytes),
             None => (load.pipeline_len_max, load.pipeline_bytes_max),
         };
-        Self { load, len_max, bytes_max, keys, random, reply_bytes: HashMap::new() }
+        Self { load, len_max, bytes_max, keys, random, reply_bytes: HashMap::new(), large_templates: HashSet::new() }
     }
 
-    /// A pipeline on the key sets of these prefixes. Half of the pipelines mostly read. Half repeat a few templates, or
-    /// the very same requests.
+    /// A pipeline on the key sets of these prefixes. It mixes the prefixes, or takes one after another, as an application
+    /// does that works through its records. Most pipelines have only small requests, which reach the server together.
     pub fn pipeline(&mut self, prefixes: &[usize]) -> Vec<Unit> {
         let mut choices = Vec::new();
         for (set, own) in self.keys.sets.iter().enumerate().filter(|(_, own)| prefixes.contains(&own.prefix)) {
             let templates = own.selection.templates.iter().copied();
             choices.extend(templates.map(|(template, compare)| Choice { set, template, compare, seed: None }));
         }
-        if self.random.below(2) == 0 {
-            let reads: Vec<Choice> = choices.iter().copied().filter(|choice| only_reads(choice.template)).collect();
-            choices.extend(reads.repeat(self.random.pick(&[2, 8])));
-        }
-        if self.random.below(2) == 0 {
-            let (count, is_fixed) = (self.random.pick(&[1, 2, 2, 3, 6]), self.random.below(3) > 0);
-            let draw = |_| Choice { seed: is_fixed.then(|| self.random.next()), ..self.random.pick(&choices) };
-            choices = (0..count).map(draw).collect();
+        let is_small = |choice: &Choice| !self.large_templates.contains(&(choice.template.as_ptr() as usize));
+        if self.random.below(6) > 0 && choices.iter().any(is_small) {
+            choices.retain(is_small);
         }
         let len = match self.random.below(4) {
             0 => self.random.pick(&EDGES) + self.random.below(5) - 2,
@@ -110,7 +110,17 @@ impl<'a> Generator<'a> {
             _ => 1 + self.random.below(24),
         };
         let len = if len > self.len_max { 1 + len % self.len_max } else { len };
-        self.draw_units(&choices, len)
+        if self.random.below(2) == 0 {
+            return self.draw_run(&choices, len, self.bytes_max);
+        }
+        let (first, mut units) = (self.random.below(prefixes.len()), Vec::new());
+        let count = prefixes.len().min(len).min(self.random.pick(&[2, 3, 4]));
+        for (number, prefix) in prefixes.iter().cycle().skip(first).take(count).enumerate() {
+            let own: Vec<Choice> =
+                choices.iter().copied().filter(|one| self.keys.sets[one.set].prefix == *prefix).collect();
+            units.extend(self.draw_run(&own, (len + number) / count, self.bytes_max / count));
+        }
+        units
     }
 
     /// A pipeline that only adds data to the first key set.
@@ -158,19 +168,41 @@ impl<'a> Generator<'a> {
         }
     }
 
-    fn draw_units(&mut self, choices: &[Choice], len: usize) -> Vec<Unit> {
+    /// Draws `len` requests. Often the last ones only read, or all of them.
+    fn draw_run(&mut self, choices: &[Choice], len: usize, bytes_max: usize) -> Vec<Unit> {
+        let reads: Vec<Choice> = choices.iter().copied().filter(|choice| only_reads(choice.template)).collect();
+        let read_count = if reads.is_empty() { 0 } else { self.random.pick(&[0, 0, len / 2, len / 2, len]) };
+        let (choices, reads) = (self.narrow(choices.to_vec()), self.narrow(reads));
+        let mut units = self.draw_units(&choices, len - read_count, bytes_max);
+        let left_bytes = bytes_max.saturating_sub(units.iter().map(|unit| self.expected_bytes(unit)).sum());
+        units.extend(self.draw_units(&reads, read_count, left_bytes));
+        units
+    }
+
+    /// Often keeps only a few templates, which may then expand to the very same requests each time.
+    fn narrow(&mut self, choices: Vec<Choice>) -> Vec<Choice> {
+        if choices.is_empty() || self.random.below(2) == 0 {
+            return choices;
+        }
+        let (count, is_fixed) = (self.random.pick(&[1, 2, 2, 3, 6]), self.random.below(3) > 0);
+        (0..count)
+            .map(|_| Choice { seed: is_fixed.then(|| self.random.next()), ..self.random.pick(&choices) })
+            .collect()
+    }
+
+    fn draw_units(&mut self, choices: &[Choice], len: usize, bytes_max: usize) -> Vec<Unit> {
         // The share of units in each form differs from pipeline to pipeline.
         let mut percent = |is_on| if is_on { self.random.pick(&[0, 0, 5, 30, 100]) } else { 0 };
         let (transactions, scripts) = (percent(self.load.has_transactions), percent(self.load.has_scripts));
         let (mut units, mut count, mut bytes) = (Vec::new(), 0, 0);
-        while count < len && bytes < self.bytes_max {
+        while count < len && bytes < bytes_max {
             let choice = self.random.pick(choices);
             let mut unit = self.unit(choice);
             if unit.has_only_keyed_steps() && self.random.below(100) < scripts {
                 unit.steps.iter_mut().for_each(Step::put_into_script);
             }
             if unit.has_only_keyed_steps() && self.random.below(100) < transactions {
-                self.extend_to_transaction(&mut unit, choices, len - count, self.bytes_max - bytes);
+                self.extend_to_transaction(&mut unit, choices, len - count, bytes_max - bytes);
             }
             count += unit.steps.len().max(1);
             bytes += self.expected_bytes(&unit);
@@ -222,7 +254,11 @@ impl<'a> Generator<'a> {
         }
         let adopt = |mut request| Step { keys: set.adopt(&mut request), request, compare, template: Some(template) };
         let steps: Vec<Step> = requests.into_iter().map(adopt).collect();
-        Unit { purpose: Purpose::Commands, steps, sets: [index].into() }
+        let unit = Unit { purpose: Purpose::Commands, steps, sets: [index].into() };
+        if unit.request_bytes() > SMALL_REQUEST_BYTES_MAX {
+            self.large_templates.insert(template.as_ptr() as usize);
+        }
+        unit
     }
 
     fn expected_bytes(&self, unit: &Unit) -> usize {
@@ -231,7 +267,9 @@ impl<'a> Generator<'a> {
             None => 0,
         };
         let keyless = unit.steps.iter().filter(|step| step.template.is_some() && !step.has_keys()).count();
-        unit.request_bytes() + unit.steps.iter().map(reply_bytes).sum::<usize>() + keyless * KEYLESS_BYTES
+        let cuts = unit.steps.iter().filter(|step| step.template.is_some_and(|text| text.contains(CUT))).count();
+        let counted_bytes = keyless * KEYLESS_BYTES + cuts * self.bytes_max / CUTS_MAX;
+        unit.request_bytes() + unit.steps.iter().map(reply_bytes).sum::<usize>() + counted_bytes
     }
 }
 

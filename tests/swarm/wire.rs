@@ -123,6 +123,18 @@ impl Socket<'_> {
         sent.is_ok()
     }
 
+    /// `stopwatch` knows how much of the processor the machine's host has taken during the wait.
+    fn check_wait(&self, wait: Duration, stopwatch: &Stopwatch) {
+        let mut limit = LIMIT;
+        if !self.shared.has_fault_since(self.mark) {
+            limit = self.shared.plan.reply_wait_max();
+            let wait_max = &mut self.shared.tally.lock().wait_max;
+            *wait_max = wait.max(*wait_max);
+        }
+        let is_late = wait > limit && wait > stopwatch.stretched(limit);
+        assert!(!is_late, "{VIOLATION}no reply for {wait:.1?} at {:?}", self.stream.peer_addr());
+    }
+
     fn receive_some(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let mut len = buffer.len().min(self.pace.leave_after_bytes.unwrap_or(usize::MAX));
         if len == 0 {
@@ -142,7 +154,7 @@ impl Socket<'_> {
 
 impl Read for Socket<'_> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        let mut waited = None;
+        let (mut since, mut stopwatch) = (Instant::now(), None);
         while !self.shared.has_failed() {
             let is_sending = self.sent_bytes < self.unsent.len();
             self.stream.set_nonblocking(is_sending)?;
@@ -156,20 +168,13 @@ impl Read for Socket<'_> {
                     return done;
                 }
             }
-            if has_sent {
-                waited = None;
-            } else if is_deaf || is_sending {
-                std::thread::sleep(IDLE_PAUSE);
+            if has_sent || is_deaf {
+                (since, stopwatch) = (Instant::now(), None);
+            } else {
+                self.check_wait(since.elapsed(), stopwatch.get_or_insert_with(Stopwatch::start));
             }
-            if !has_sent && !is_deaf {
-                let is_disturbed = self.shared.has_fault_since(self.mark);
-                let limit = if is_disturbed { LIMIT } else { self.shared.plan.reply_wait_max() };
-                let waited = waited.get_or_insert_with(Stopwatch::start);
-                if !is_disturbed {
-                    let wait_max = &mut self.shared.tally.lock().wait_max;
-                    *wait_max = waited.elapsed().max(*wait_max);
-                }
-                assert!(!waited.is_over(limit), "{VIOLATION}no reply for {limit:?} at {:?}", self.stream.peer_addr());
+            if !has_sent && (is_deaf || is_sending) {
+                std::thread::sleep(IDLE_PAUSE);
             }
         }
         Err(io::Error::other("the run has failed"))

@@ -11,6 +11,7 @@ use std::collections::BTreeSet;
 use kvorum::command::{Row, table};
 
 pub use self::further::LIBRARY;
+pub use self::sized::CUT;
 use super::plan::Plan;
 use crate::harness::oracle::Version;
 use crate::harness::random::Random;
@@ -64,7 +65,7 @@ pub fn select(plan: &Plan, oracle: Option<Version>) -> Vec<Selection> {
 /// The family of the client that fills the memory limit.
 pub fn select_hoard(plan: &Plan, filled_bytes: usize) -> Selection {
     let (shape, element_bytes) = &plan.memory.hoard;
-    let family = sized::hoard(shape, *element_bytes, filled_bytes);
+    let family = sized::hoard(shape, *element_bytes, filled_bytes, &plan.load.value_bytes);
     let templates: Vec<_> = all_templates(family);
     // A `volatile-*` policy evicts only keys with an expiry.
     let expiring = templates.iter().find(|(template, _)| plan.memory.policy.is_some() && template.contains(" PXAT "));

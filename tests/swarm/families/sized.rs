@@ -4,6 +4,9 @@ use crate::harness::oracle::Version::{Redis, Valkey};
 use crate::harness::random_commands::cases::{Cases, Contents, Family, Pool};
 use crate::harness::random_commands::reply::{exact, shape, unordered, unordered_pairs};
 
+/// Is part of each template that removes much from a hoard.
+pub const CUT: &str = "$cut";
+
 /// The commands that are split among groups, with up to hundreds of keys.
 pub const WIDE: Family = Family { pools: WIDE_POOLS, is_disputed, ..Family::new("wide", WIDE_CASES) };
 
@@ -86,7 +89,7 @@ pub fn bulk(value_bytes: &[usize]) -> &'static Family {
 }
 
 /// Many strings or one collection, with elements of `element_bytes`. The first template adds data.
-pub fn hoard(shape: &str, element_bytes: usize, filled_bytes: usize) -> &'static Family {
+pub fn hoard(shape: &str, element_bytes: usize, filled_bytes: usize, reply_bytes: &[usize]) -> &'static Family {
     let count = |bytes: usize| bytes.div_ceil(element_bytes);
     let repeated = |name: &str| vec![format!("${name}{{{0}..{0}}}", count(40_000))];
     let key = if shape == "string" { format!("{{t}}k<0..{}>", count(3 * filled_bytes)) } else { "{t}all".to_owned() };
@@ -99,7 +102,9 @@ pub fn hoard(shape: &str, element_bytes: usize, filled_bytes: usize) -> &'static
         pool("scored_elements", repeated("scored")),
         pool("fields", repeated("field")),
         pool("keys", repeated("key")),
-        pool("span", [1, 100_000, 1 << 20, 1 << 20, filled_bytes / 20].map(|bytes| count(bytes).to_string()).into()),
+        pool("span", reply_bytes.iter().map(|bytes| count(*bytes).to_string()).collect()),
+        pool("cut", [1, 100_000, 1 << 20, filled_bytes / 20].map(|bytes| count(bytes).to_string()).into()),
+        ("cut_keys", &["$keys"]),
         ("far", &["410000000<1000..9999>"]),
     ];
     let cases = [hoard_cases(shape), const { &[Cases::new(&["PEXPIREAT $key $far", "PERSIST $key"])] }].concat();
@@ -108,19 +113,19 @@ pub fn hoard(shape: &str, element_bytes: usize, filled_bytes: usize) -> &'static
 
 fn hoard_cases(name: &str) -> &'static [Cases] {
     const STRING: &[Cases] =
-        &[Cases::new(&["SET $key $element", "SET $key $element PXAT $far", "GET $key", "MGET $keys", "DEL $keys"])];
+        &[Cases::new(&["SET $key $element", "SET $key $element PXAT $far", "GET $key", "MGET $keys", "DEL $cut_keys"])];
     const ZSET: &[Cases] = &[Cases::new(&[
         "ZADD $key $scored_elements",
         "ZRANGE $key 0 $span",
         "ZREVRANGE $key 0 $span WITHSCORES",
-        "ZREMRANGEBYRANK $key 0 $span",
-        "ZPOPMIN $key $span",
+        "ZREMRANGEBYRANK $key 0 $cut",
+        "ZPOPMIN $key $cut",
     ])];
     const LIST: &[Cases] = &[Cases::new(&[
         "RPUSH $key $elements",
         "LRANGE $key 0 $span",
-        "LTRIM $key $span -1",
-        "LPOP $key $span",
+        "LTRIM $key $cut -1",
+        "LPOP $key $cut",
         "LSET $key <0..999> $element",
     ])];
     const HASH: &[Cases] = &[
@@ -130,7 +135,7 @@ fn hoard_cases(name: &str) -> &'static [Cases] {
     const SET: &[Cases] = &[
         Cases::new(&["SADD $key $elements", "SCARD $key", "SADD {t}few $element"]),
         Cases::new(&["SINTER $key {t}few"]).compared(unordered),
-        Cases::new(&["SRANDMEMBER $key $span", "SPOP $key $span"]).compared(shape),
+        Cases::new(&["SRANDMEMBER $key $span", "SPOP $key $cut"]).compared(shape),
     ];
     const STREAM: &[Cases] = &[Cases::new(&[
         "XADD $key 1-* $fields",
