@@ -208,7 +208,7 @@ impl<'a> Client<'a> {
             units.retain(|unit| unit.steps[0].request[0] != b"KEYS");
         }
         let mut places: Vec<usize> =
-            (0..generator.random.below(4)).map(|_| generator.random.below(units.len() + 1)).collect();
+            (0..generator.random.pick(&[0, 0, 0, 1, 3])).map(|_| generator.random.below(units.len() + 1)).collect();
         places.sort_unstable();
         for (earlier, place) in places.into_iter().enumerate() {
             self.number += 1;

@@ -23,6 +23,8 @@ const UNKNOWN_REPLY_BYTES: usize = 256 << 10;
 const KEYLESS_BYTES: usize = 128 << 10;
 /// The most removals from a hoard in one pipeline. More would empty it, and the run would mostly refill it.
 const CUTS_MAX: usize = 6;
+/// So many pipelines may all have large requests, so that the later ones find data.
+const FIRST_PIPELINES: usize = 40;
 const SMALL_REQUEST_BYTES_MAX: usize = 32 << 10;
 /// One template in so many comes from [`BACKGROUND`].
 const BACKGROUND_ONE_IN: usize = 24;
@@ -76,6 +78,7 @@ pub struct Generator<'a> {
     pub random: Random,
     /// The size of each template's recent replies, by the template's address.
     reply_bytes: HashMap<usize, usize>,
+    pipeline_count: usize,
     /// The addresses of the templates that have expanded to more than [`SMALL_REQUEST_BYTES_MAX`].
     large_templates: HashSet<usize>,
 }
@@ -89,7 +92,16 @@ impl<'a> Generator<'a> {
             Some(filled_bytes) => (EDGES[EDGES.len() - 1], filled_bytes),
             None => (load.pipeline_len_max, load.pipeline_bytes_max),
         };
-        Self { load, len_max, bytes_max, keys, random, reply_bytes: HashMap::new(), large_templates: HashSet::new() }
+        Self {
+            load,
+            len_max,
+            bytes_max,
+            keys,
+            random,
+            reply_bytes: HashMap::new(),
+            pipeline_count: 0,
+            large_templates: HashSet::new(),
+        }
     }
 
     /// A pipeline on the key sets of these prefixes. It mixes the prefixes, or takes one after another, as an application
@@ -101,7 +113,8 @@ impl<'a> Generator<'a> {
             choices.extend(templates.map(|(template, compare)| Choice { set, template, compare, seed: None }));
         }
         let is_small = |choice: &Choice| !self.large_templates.contains(&(choice.template.as_ptr() as usize));
-        if self.random.below(6) > 0 && choices.iter().any(is_small) {
+        self.pipeline_count += 1;
+        if self.pipeline_count > FIRST_PIPELINES && self.random.below(8) > 0 && choices.iter().any(is_small) {
             choices.retain(is_small);
         }
         let len = match self.random.below(4) {
@@ -113,11 +126,12 @@ impl<'a> Generator<'a> {
         if self.random.below(2) == 0 {
             return self.draw_run(&choices, len, self.bytes_max);
         }
-        let (first, mut units) = (self.random.below(prefixes.len()), Vec::new());
-        let count = prefixes.len().min(len).min(self.random.pick(&[2, 3, 4]));
-        for (number, prefix) in prefixes.iter().cycle().skip(first).take(count).enumerate() {
+        let (mut left, mut units) = (prefixes.to_vec(), Vec::new());
+        let count = prefixes.len().min(len).min(self.random.pick(&[2, 3, 3, 4]));
+        for number in 0..count {
+            let prefix = left.swap_remove(self.random.below(left.len()));
             let own: Vec<Choice> =
-                choices.iter().copied().filter(|one| self.keys.sets[one.set].prefix == *prefix).collect();
+                choices.iter().copied().filter(|one| self.keys.sets[one.set].prefix == prefix).collect();
             units.extend(self.draw_run(&own, (len + number) / count, self.bytes_max / count));
         }
         units
@@ -171,7 +185,7 @@ impl<'a> Generator<'a> {
     /// Draws `len` requests. Often the last ones only read, or all of them.
     fn draw_run(&mut self, choices: &[Choice], len: usize, bytes_max: usize) -> Vec<Unit> {
         let reads: Vec<Choice> = choices.iter().copied().filter(|choice| only_reads(choice.template)).collect();
-        let read_count = if reads.is_empty() { 0 } else { self.random.pick(&[0, 0, len / 2, len / 2, len]) };
+        let read_count = if reads.is_empty() { 0 } else { self.random.pick(&[0, len / 2, len]) };
         let (choices, reads) = (self.narrow(choices.to_vec()), self.narrow(reads));
         let mut units = self.draw_units(&choices, len - read_count, bytes_max);
         let left_bytes = bytes_max.saturating_sub(units.iter().map(|unit| self.expected_bytes(unit)).sum());

@@ -76,6 +76,8 @@ pub struct LoadPlan {
     pub clients: usize,
     /// Names with commas between them, `few`, or `all`, which takes a few commands of every family.
     pub families: String,
+    /// Which commands of those families are sent: names with commas between them, `half` or `all`.
+    pub commands: String,
     pub value_bytes: Vec<usize>,
     pub pipeline_len_max: usize,
     /// The size of a pipeline's requests and expected replies.
@@ -202,6 +204,7 @@ impl Draws {
         LoadPlan {
             clients: self.choice("CLIENTS", &[2, 3, 4, 5, 6, 8]),
             families: self.word("FAMILIES", &["few", "few", "all"]),
+            commands: self.word("COMMANDS", &["half", "all"]),
             value_bytes: ["VALUE_1", "VALUE_2", "VALUE_3"].map(|name| self.choice(name, &VALUE_BYTES)).into(),
             pipeline_len_max: self.choice("PIPELINE", &[1, 12, 40, 300, 1100, 5000, 5000]),
             pipeline_bytes_max: self.choice("PIPELINE_MIB", &[2, 8, 32]) << 20,

@@ -58,7 +58,11 @@ pub fn select(plan: &Plan, oracle: Option<Version>) -> Vec<Selection> {
         }
         names => all.retain(|selection| names.split(',').any(|name| name == selection.family.name)),
     }
-    assert!(!all.is_empty(), "the oracle knows none of the families {}", plan.load.families);
+    for selection in &mut all {
+        selection.keep_commands(&plan.load.commands, &mut random);
+    }
+    all.retain(|selection| !selection.templates.is_empty());
+    assert!(!all.is_empty(), "the oracle knows none of the chosen families and commands");
     all
 }
 
@@ -87,6 +91,16 @@ impl Selection {
         }
         let pools = [&[TIMEOUTS], family.pools].concat().leak();
         Some(Self { family, pools, templates, is_compared: !family.contents.is_empty(), filler: None })
+    }
+
+    fn keep_commands(&mut self, commands: &str, random: &mut Random) {
+        let first = self.templates[0].0;
+        let is_named = |part: &str| commands.split(',').any(|name| part.split(' ').next() == Some(name));
+        self.templates.retain(|(template, _)| match commands {
+            "all" => true,
+            "half" => *template == first || random.below(2) == 0,
+            _ => template.split(" ; ").all(is_named),
+        });
     }
 }
 
