@@ -1,13 +1,11 @@
-# The pieces that search at random for longer than a test does: faults on real nodes, fuzzing, and the differential test.
+# The pieces that search at random for longer than a test does: faults on real nodes, fuzzing, and the swarm.
 
 piece faults-transactions check_transaction_faults
 piece faults-memory check_memory_faults
 piece faults-applications check_application_faults
 piece fuzz-1 check_fuzz 1 2
 piece fuzz-2 check_fuzz 2 2
-piece differential-replies check_differential differential:: --skip differential::mixed:: --skip with_every_string_cold
-piece differential-cold check_differential replies_with_every_string_cold
-piece differential-mixed check_differential differential::mixed::
+piece swarm check_swarm 30
 
 check_transaction_faults() {
   step "transactions and scripts on real nodes, through faults"
@@ -49,8 +47,8 @@ check_fuzz() {
   tests/fuzz/run 60 "${targets[@]}"
 }
 
-check_differential() {
-  local seed="${KVORUM_DIFFERENTIAL_SEED:-$(date +%s)}"
-  step "differential test, with KVORUM_DIFFERENTIAL_SEED=$seed"
-  KVORUM_DIFFERENTIAL_SEED="$seed" KVORUM_DIFFERENTIAL_COMMANDS=60000 main_tests "$@"
+# Usage: check_swarm MINUTES
+check_swarm() {
+  step "the swarm, with fresh seeds for $1 minutes"
+  KVORUM_SWARM_MINUTES="${KVORUM_SWARM_MINUTES:-$1}" .ci/test --suite main --tier long --nocapture swarm::
 }

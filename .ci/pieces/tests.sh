@@ -3,7 +3,7 @@
 piece nodes-units check_long_tier --suite units
 piece nodes-cluster check_long_tier --suite main cluster:: --skip an_arm_node_
 pages=docs/operate/standby.md piece nodes-others check_long_tier --suite main \
-  --skip cluster:: --skip soak::drift:: --skip the_control_finds
+  --skip cluster:: --skip soak::drift:: --skip swarm:: --skip the_control_finds
 piece simulation-scripts check_simulation replay::
 piece simulation-bugs check_simulation planted_bugs::
 piece simulation-seeds check_simulation --skip replay:: --skip planted_bugs::
@@ -17,7 +17,7 @@ piece tests-soak main_tests --test-threads=2 soak::cases::
 piece tests-spilling main_tests --test-threads=2 soak::spilling::
 piece tests-differential main_tests --test-threads=4 differential::
 
-# Usage: check_long_tier OPTION...; the pieces `soak-*`, `faults-memory` and `arm` run the tests that are left out.
+# Usage: check_long_tier OPTION...; the pieces `soak-*`, `swarm`, `faults-memory` and `arm` run the tests that are left out.
 check_long_tier() {
   install_browser
   step "the long tier: $*"

@@ -1,28 +1,25 @@
-//! One client: it sends pipelines to Kvorum, and then what Kvorum has answered to the oracle.
+//! One client: what it sends next, and what it checks at the end.
 
-use std::collections::{BTreeSet, HashMap};
 use std::net::SocketAddr;
 use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
 use super::companion::Companion;
+use super::connections::{Connections, RETRY_PAUSE};
 use super::families::Selection;
 use super::journal::Journal;
 use super::keys::{Keys, spans_key_slots};
-use super::pipelines::{Generator, Purpose, Step, Unit, words};
+use super::mirror::{Mirror, Outcome};
+use super::pipelines::Generator;
 use super::plan::{ClusterPlan, Habit};
 use super::shared::Shared;
-use super::site::metric_at;
-use super::verdicts::{Entrance, Refusal, Verdict, difference, is_aborted, is_split, judge};
+use super::units::{Purpose, Step, Unit, words};
+use super::verdicts::{Entrance, Refusal, Verdict, is_split, judge};
 use super::wire::{End, Pace, Wire};
-use crate::harness::host::VIOLATION;
 use crate::harness::random_commands::reply::Reply;
 use crate::harness::random_commands::template::Request;
-use crate::harness::{Connection, LIMIT, encode, eventually, holds_within};
+use crate::harness::{LIMIT, eventually};
 
-const RETRY_PAUSE: Duration = Duration::from_millis(50);
-/// A node counts a closed client a moment after the client has noticed.
-const COUNTER_WAIT: Duration = Duration::from_secs(3);
 /// One pipeline in so many reads the contents of a key set.
 const AUDIT_ONE_IN: usize = 20;
 const AUDITED_KEYS_MAX: usize = 30;
@@ -35,13 +32,8 @@ pub struct Client<'a> {
     shared: &'a Shared<'a>,
     generator: Generator<'a>,
     habits: Vec<Habit>,
-    entrance: Entrance,
-    /// The client's node or proxy. A client that is redirected only asks it for the leaders.
-    home: SocketAddr,
-    /// What every connection sends first.
-    greeting: Vec<Request>,
-    wires: HashMap<SocketAddr, Wire<'a>>,
-    oracle: Connection,
+    connections: Connections<'a>,
+    mirror: Mirror<'a>,
     /// One for each prefix.
     journals: Vec<Journal>,
     /// The last number that was used for a journal or a companion.
@@ -54,19 +46,10 @@ pub struct Client<'a> {
 impl<'a> Client<'a> {
     pub fn new(shared: &'a Shared<'a>, number: usize, selections: &[Selection]) -> Self {
         let (plan, mut random) = (shared.plan, shared.plan.random(&format!("client {number}")));
-        let proxy = shared.proxy.filter(|_| random.below(2) == 0);
-        let entrance =
-            if proxy.is_some() || plan.cluster.is_plain { Entrance::Forwarding } else { Entrance::Redirecting };
         let habits: Vec<Habit> = plan.load.habits.iter().copied().filter(|_| random.below(2) == 0).collect();
         let (protocol, database) = (random.pick(&["2", "3"]), random.pick(&["0", "0", "0", "3"]));
         let mut greeting = vec![words(&["HELLO", protocol]), words(&["SELECT", database])];
-
-        let mut oracle = Connection::open_at(shared.oracle).expect("the oracle accepts");
-        oracle.set_timeout(LIMIT);
-        for request in &greeting {
-            oracle.send(request).expect("the oracle reads");
-            assert_ne!(Reply::read(oracle.reader()).kind, b'-');
-        }
+        let mirror = Mirror::connect(shared, &greeting);
         if habits.contains(&Habit::ReadsAtReplicas) {
             greeting.push(words(&["READONLY"]));
         }
@@ -74,36 +57,24 @@ impl<'a> Client<'a> {
             greeting.push(words(&["CLIENT", "TRACKING", "ON"]));
         }
 
-        let keys = Keys::draw(plan, selections, entrance == Entrance::Redirecting, &mut random);
+        let connections = Connections::draw(shared, greeting, &mut random);
+
+        let keys = Keys::draw(plan, selections, connections.entrance == Entrance::Redirecting, &mut random);
         shared.keys.lock().extend(keys.sets.iter().map(|set| format!("{}|a", set.name)));
         let journals = keys.prefixes.iter().map(|_| Journal::default()).collect();
-        let home = proxy.unwrap_or_else(|| random.pick(&shared.nodes));
         let generator = Generator::new(plan, keys, random);
         let unfilled_bytes = plan.memory.filled_bytes().unwrap_or(0) / 2 * 3;
-        let (wires, last) = (HashMap::new(), (None, Vec::new()));
-        Self {
-            shared,
-            generator,
-            habits,
-            entrance,
-            home,
-            greeting,
-            wires,
-            oracle,
-            journals,
-            number: 0,
-            unfilled_bytes,
-            last,
-        }
+        let last = (None, Vec::new());
+        Self { shared, generator, habits, connections, mirror, journals, number: 0, unfilled_bytes, last }
     }
 
     /// Sends one pipeline.
     pub fn step(&mut self) {
-        if self.generator.random.below(50) == 0 && Some(self.home) != self.shared.proxy {
-            self.home = self.generator.random.pick(&self.shared.nodes);
-        }
+        self.connections.perhaps_move(&mut self.generator.random);
         let set = self.generator.random.below(self.generator.keys.sets.len());
-        let Some((address, prefixes)) = self.route(self.generator.keys.sets[set].prefix) else {
+        let Some((address, prefixes)) =
+            self.connections.route(&self.generator.keys, self.generator.keys.sets[set].prefix)
+        else {
             return std::thread::sleep(RETRY_PAUSE);
         };
         if let Some(filler) = self.generator.keys.sets[set].selection.filler {
@@ -123,13 +94,15 @@ impl<'a> Client<'a> {
         }
         let pace = self.draw_pace();
         let verdicts = self.run(address, units, pace);
+        if verdicts.is_empty() {
+            return;
+        }
         let mut triggers = self.last.1.iter().zip(verdicts).filter(|(unit, _)| unit.purpose == Purpose::Trigger);
-        // Messages and invalidations can be lost in a fault.
         if let Some(companion) =
             companion.as_mut().filter(|_| triggers.all(|(_, verdict)| verdict == Verdict::Answered))
             && companion.finish(self.shared.plan.events.is_empty()) == Err(End::Closed)
         {
-            self.check_closed(&companion.wire);
+            self.connections.check_closed(&companion.wire);
         }
     }
 
@@ -142,11 +115,8 @@ impl<'a> Client<'a> {
         let mut units = self.draw_pipeline(set, &(0..self.journals.len()).collect::<Vec<_>>());
         units.retain(|unit| can_be_followed(unit, &self.shared.plan.cluster));
         self.last = (Some(self.shared.oracle), units);
-        let steps: Vec<&Step> = self.last.1.iter().flat_map(|unit| &unit.steps).collect();
-        for (step, reply) in steps.iter().zip(ask_oracle(&mut self.oracle, &steps)) {
-            self.generator.note_reply(step, &reply);
-        }
-        for unit in &self.last.1 {
+        for (unit, replies) in self.last.1.iter().zip(self.mirror.ask(&self.last.1.iter().collect::<Vec<_>>())) {
+            self.generator.note_replies(unit, &replies);
             note_in_journal(&mut self.journals, unit, Verdict::Answered);
         }
         // The cluster applies writes more slowly than Redis takes them.
@@ -168,7 +138,7 @@ impl<'a> Client<'a> {
     pub fn finish(&mut self) {
         for set in 0..self.generator.keys.sets.len() {
             let keys: Vec<Vec<u8>> = self.generator.keys.sets[set].used.iter().cloned().collect();
-            let (address, _) = self.wait_for_route(self.generator.keys.sets[set].prefix);
+            let address = self.connections.wait_for_route(&self.generator.keys, self.generator.keys.sets[set].prefix);
             let units = self.generator.audit(set, &keys);
             self.run(address, units, Pace::default());
         }
@@ -178,7 +148,7 @@ impl<'a> Client<'a> {
     /// Where the client's last pipeline went, and its requests.
     pub fn last_pipeline(&self) -> (String, Vec<&Request>) {
         let (address, units) = &self.last;
-        let greeting = self.greeting.iter().map(|request| request.join(&b' ').escape_ascii().to_string());
+        let greeting = self.connections.greeting.iter().map(|request| request.join(&b' ').escape_ascii().to_string());
         let about = format!("at {address:?}, after {:?}, {:?}", greeting.collect::<Vec<_>>(), self.habits);
         (about, units.iter().flat_map(|unit| &unit.steps).map(|step| &step.request).collect())
     }
@@ -203,7 +173,7 @@ impl<'a> Client<'a> {
         } else {
             generator.pipeline(prefixes)
         };
-        if self.entrance == Entrance::Redirecting {
+        if self.connections.entrance == Entrance::Redirecting {
             // In cluster mode, KEYS covers only the groups that the node leads at that moment.
             units.retain(|unit| unit.steps[0].request[0] != b"KEYS");
         }
@@ -247,121 +217,31 @@ impl<'a> Client<'a> {
         let address = if self.shared.plan.cluster.is_plain { random.pick(&self.shared.nodes) } else { address };
         self.number += 1;
         let mut wire = Wire::open(address, self.shared).ok()?;
-        let (_, end) = wire.exchange(&[&self.greeting[1]], Pace::default());
+        let (_, end) = wire.exchange(&[&self.connections.greeting[1]], Pace::default());
         Companion::start(end.is_none().then_some(wire)?, habit, prefix.key(&format!("awaited{}", self.number)), random)
     }
 
-    /// Where a pipeline with this prefix goes, and all prefixes that it may use there.
-    fn route(&mut self, prefix: usize) -> Option<(SocketAddr, Vec<usize>)> {
-        let prefixes = 0..self.journals.len();
-        if self.entrance == Entrance::Forwarding {
-            return Some((self.home, prefixes.collect()));
-        }
-        let ask = |prefix: usize| [words(&["CLUSTER", "HASHSLOT"]), vec![self.generator.keys.prefixes[prefix].key("")]];
-        let requests: Vec<Request> = prefixes.clone().map(|prefix| ask(prefix).concat()).collect();
-        let replies = self.exchange(self.home, &requests.iter().collect::<Vec<_>>(), Pace::default());
-        let leader_of = |prefix: usize| str::from_utf8(&replies.get(prefix)?.items.last()?.text).ok()?.parse().ok();
-        let leader: SocketAddr = leader_of(prefix)?;
-        Some((leader, prefixes.filter(|other| leader_of(*other) == Some(leader)).collect()))
-    }
-
-    fn wait_for_route(&mut self, prefix: usize) -> (SocketAddr, Vec<usize>) {
-        let (shared, mut route) = (self.shared, None);
-        let is_found = || {
-            route = self.route(prefix);
-            route.is_some() || shared.has_failed()
-        };
-        eventually(LIMIT, || "a key's leader is known".to_owned(), is_found);
-        route.unwrap_or((self.home, Vec::new()))
-    }
-
-    /// Returns the replies that came before the connection ended.
-    fn exchange(&mut self, address: SocketAddr, requests: &[&Request], pace: Pace) -> Vec<Reply> {
-        let Some(mut wire) = self.wires.remove(&address).or_else(|| self.connect(address)) else {
-            std::thread::sleep(RETRY_PAUSE);
-            return Vec::new();
-        };
-        let (replies, end) = wire.exchange(requests, pace);
-        match end {
-            None => drop(self.wires.insert(address, wire)),
-            Some(End::Closed) => self.check_closed(&wire),
-            Some(End::Left) => (),
-        }
-        replies
-    }
-
-    fn connect(&self, address: SocketAddr) -> Option<Wire<'a>> {
-        let mut wire = Wire::open(address, self.shared).ok()?;
-        let (replies, end) = wire.exchange(&self.greeting.iter().collect::<Vec<_>>(), Pace::default());
-        (end.is_none() && replies.iter().all(|reply| reply.kind != b'-')).then_some(wire)
-    }
-
-    /// Without a fault, a node closes a client only for lack of memory: for the clients' buffers, or on a full node for
-    /// the reply to a committed write. The node counts both.
-    fn check_closed(&self, wire: &Wire<'_>) {
-        let has_counted = |name| metric_at(wire.address, name).is_some_and(|count| count > 0);
-        let is_explained = || {
-            wire.is_disturbed()
-                || self.shared.has_failed()
-                || has_counted("kvorum_evicted_clients_total")
-                || (self.shared.plan.memory.limit_mib.is_some() && has_counted("kvorum_unknown_outcomes_total"))
-        };
-        assert!(holds_within(COUNTER_WAIT, is_explained), "{VIOLATION}{} has closed a connection", wire.address);
-    }
-
-    /// Sends a pipeline and checks its replies. Returns each unit's verdict.
+    /// Sends a pipeline and checks its replies. Returns each unit's verdict, or none if nothing could be sent.
     fn run(&mut self, address: SocketAddr, units: Vec<Unit>, pace: Pace) -> Vec<Verdict> {
-        if self.shared.has_failed() || (!self.wires.contains_key(&address) && !self.reconnect(address)) {
+        if !self.connections.connect(address) {
             return Vec::new();
         }
         self.last = (Some(address), units);
-        let mut wire = self.wires.remove(&address).expect("the client is connected");
         let requests: Vec<&Request> =
             self.last.1.iter().flat_map(|unit| &unit.steps).map(|step| &step.request).collect();
-        let (replies, end) = wire.exchange(&requests, pace);
-        match end {
-            None => drop(self.wires.insert(address, wire)),
-            Some(End::Closed) => self.check_closed(&wire),
-            Some(End::Left) => drop(wire),
-        }
-        self.settle(replies)
-    }
-
-    fn reconnect(&mut self, address: SocketAddr) -> bool {
-        self.exchange(address, &[], Pace::default());
-        self.wires.contains_key(&address)
-    }
-
-    /// Judges the replies to the last pipeline, and replaces the key sets whose contents have become uncertain.
-    fn settle(&mut self, replies: Vec<Reply>) -> Vec<Verdict> {
-        let (mut replies, mut verdicts) = (replies.into_iter(), Vec::new());
-        let (mut uncertain, mut comparable) = (BTreeSet::new(), Vec::new());
+        let mut replies = self.connections.exchange(address, &requests, pace).into_iter();
+        let mut outcomes = Vec::new();
         for unit in &self.last.1 {
-            let own: Vec<Reply> = replies.by_ref().take(unit.steps.len()).collect();
-            let verdict = judge(unit, &own, self.shared.plan, self.entrance);
-            note_replies(&mut self.generator, unit, &own);
+            let replies: Vec<Reply> = replies.by_ref().take(unit.steps.len()).collect();
+            let verdict = judge(unit, &replies, self.shared.plan, self.connections.entrance);
+            self.generator.note_replies(unit, &replies);
             note_in_journal(&mut self.journals, unit, verdict);
-            let is_known =
-                |set: &usize| self.generator.keys.sets[*set].selection.is_compared && !uncertain.contains(set);
-            let is_compared =
-                unit.sets.iter().all(is_known) && matches!(unit.purpose, Purpose::Commands | Purpose::Garbage);
-            let (mut tally, count) = (self.shared.tally.lock(), unit.steps.len());
-            match verdict {
-                Verdict::Answered if is_compared => comparable.push((unit, own)),
-                Verdict::Answered => tally.uncompared += count,
-                Verdict::Unanswered => tally.unanswered += count,
-                Verdict::Refused(refusal) | Verdict::PartlyRefused(refusal) => {
-                    *tally.refused.entry(refusal.name()).or_default() += count;
-                }
-            }
-            let is_mirrored = matches!(verdict, Verdict::Refused(_)) || (verdict == Verdict::Answered && is_compared);
-            if !is_mirrored && unit.may_write() {
-                uncertain.extend(&unit.sets);
-            }
-            verdicts.push(verdict);
+            outcomes.push(Outcome { unit, verdict, replies });
         }
-        uncertain.extend(compare(self.shared, &self.generator.keys, &mut self.oracle, comparable));
-        uncertain.into_iter().for_each(|set| self.generator.keys.replace(set));
+        let verdicts = outcomes.iter().map(|outcome| outcome.verdict).collect();
+        for set in self.mirror.repeat(outcomes, &self.generator.keys) {
+            self.generator.keys.replace(set);
+        }
         verdicts
     }
 
@@ -369,8 +249,12 @@ impl<'a> Client<'a> {
         let key = self.generator.keys.prefixes[prefix].key("journal");
         let (request, mut list) = ([words(&["LRANGE"]), vec![key.clone()], words(&["0", "-1"])].concat(), None);
         let is_read = || {
-            let (address, _) = self.wait_for_route(prefix);
-            list = self.exchange(address, &[&request], Pace::default()).pop().filter(|reply| reply.kind == b'*');
+            let address = self.connections.wait_for_route(&self.generator.keys, prefix);
+            list = self
+                .connections
+                .exchange(address, &[&request], Pace::default())
+                .pop()
+                .filter(|reply| reply.kind == b'*');
             list.is_some() || self.shared.has_failed()
         };
         eventually(LIMIT, || "the journal is read".to_owned(), is_read);
@@ -383,52 +267,6 @@ impl<'a> Client<'a> {
             assert!(is_evicted && finding.ends_with("lost"), "{finding} in {}", key.escape_ascii());
         }
     }
-}
-
-/// Sends the units to the oracle, and compares the replies. Returns the key sets that differ for a documented reason.
-fn compare(
-    shared: &Shared<'_>,
-    keys: &Keys,
-    oracle: &mut Connection,
-    units: Vec<(&Unit, Vec<Reply>)>,
-) -> BTreeSet<usize> {
-    let steps: Vec<&Step> = units.iter().flat_map(|(unit, _)| &unit.steps).collect();
-    let (mut replies, mut differing) = (ask_oracle(oracle, &steps).into_iter(), BTreeSet::new());
-    for (unit, mut ours) in units {
-        let mut theirs: Vec<Reply> = replies.by_ref().take(ours.len()).collect();
-        if unit.purpose == Purpose::Garbage || !differing.is_disjoint(&unit.sets) {
-            differing.extend(&unit.sets);
-            continue;
-        }
-        let Some(text) = difference(unit, &mut ours, &mut theirs) else {
-            shared.tally.lock().compared += unit.steps.len();
-            continue;
-        };
-        // A watch also ends when its group gets another leader or loses a slot.
-        let cluster = &shared.plan.cluster;
-        let has_lost_watch = is_aborted(unit, &ours) && (cluster.nodes > 1 || cluster.groups > 1);
-        let names: Vec<&[u8]> = unit.sets.iter().map(|set| keys.sets[*set].name.as_bytes()).collect();
-        let is_explained =
-            has_lost_watch || (shared.plan.memory.policy.is_some() && shared.evictions.may_include(&names));
-        assert!(is_explained, "{VIOLATION}the replies differ to {text}");
-        differing.extend(&unit.sets);
-    }
-    differing
-}
-
-/// The oracle reads all requests before the client has read any reply.
-fn ask_oracle(oracle: &mut Connection, steps: &[&Step]) -> Vec<Reply> {
-    let requests: Vec<Vec<u8>> = steps.iter().map(|step| encode(&step.request)).collect();
-    oracle.send_raw(&requests.concat()).expect("the oracle reads");
-    steps.iter().map(|_| Reply::read(oracle.reader())).collect()
-}
-
-fn note_replies(generator: &mut Generator<'_>, unit: &Unit, replies: &[Reply]) {
-    let (steps, replies) = match (unit.transaction_start(), replies.last()) {
-        (Some(start), Some(results)) => (&unit.steps[start + 1..], &results.items[..]),
-        _ => (&unit.steps[..], replies),
-    };
-    steps.iter().zip(replies).for_each(|(step, reply)| generator.note_reply(step, reply));
 }
 
 fn note_in_journal(journals: &mut [Journal], unit: &Unit, verdict: Verdict) {

@@ -1,8 +1,8 @@
 //! A client's second connection, which blocks, subscribes or tracks a key. The client's next pipeline holds the
 //! *triggers* that the companion waits for.
 
-use super::pipelines::words;
 use super::plan::Habit;
+use super::units::words;
 use super::verdicts::refusal_in;
 use super::wire::{End, Pace, Wire};
 use crate::harness::host::VIOLATION;
@@ -17,7 +17,7 @@ pub struct Companion<'a> {
     pub wire: Wire<'a>,
     habit: Habit,
     /// The name of the list, channel or tracked key.
-    pub key: Vec<u8>,
+    key: Vec<u8>,
     pub triggers: Vec<Request>,
     /// The request that ends a subscription.
     farewell: Option<Request>,
@@ -59,7 +59,8 @@ impl<'a> Companion<'a> {
         if self.habit == Habit::Subscribes {
             return self.finish_subscription(is_ordered);
         }
-        let reply = self.wire.receive()?;
+        let reply =
+            if self.habit == Habit::Blocks { self.wire.receive() } else { self.wire.receive_unless_disturbed() }?;
         let is_right = match (self.habit, &reply.items[..]) {
             (Habit::Blocks, [key, element]) => key.text == self.key && element.text == b"element",
             (Habit::Blocks, _) => refusal_in(&reply).is_some(),
@@ -74,10 +75,13 @@ impl<'a> Companion<'a> {
         let text_of = |reply: Reply| reply.items.last().map(|item| item.text.clone()).unwrap_or_default();
         let mut messages = Vec::new();
         for _ in &self.triggers {
-            messages.push(text_of(self.wire.receive()?));
+            messages.push(text_of(self.wire.receive_unless_disturbed()?));
         }
         if !is_ordered {
             messages.sort();
+        }
+        if self.wire.is_disturbed() {
+            return Ok(());
         }
         assert_eq!(messages, [b"0", b"1", b"2"], "{VIOLATION}a subscriber got other messages");
         self.wire.send(self.farewell.as_ref().expect("a subscriber has a farewell"))?;

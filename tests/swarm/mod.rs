@@ -4,7 +4,7 @@
 //! others, "Swarm Testing", 2012). A seed repeats its draws, but not the operating system's timing.
 //!
 //! `plan` draws the features, `site` starts the nodes, and `events` disturbs them. Each `client` sends the `pipelines`
-//! that it draws from the `families`, on `keys` of its own, and `verdicts` compares the replies with an oracle's.
+//! that it draws from the `families`, on `keys` of its own, and its `mirror` compares the replies with an oracle's.
 //! To add a feature, draw it in `plan`.
 //!
 //! | Variable | Sets |
@@ -18,16 +18,19 @@
 
 mod client;
 mod companion;
+mod connections;
 mod events;
 mod evictions;
 mod families;
 mod journal;
 mod keys;
+mod mirror;
 mod pipelines;
 mod plan;
 mod run;
 mod shared;
 mod site;
+mod units;
 mod verdicts;
 mod wire;
 

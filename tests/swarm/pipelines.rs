@@ -1,13 +1,13 @@
-//! Draws a client's pipelines. A pipeline consists of *units*, whose requests make sense only together: the requests
-//! of one template, or a transaction.
+//! Draws a client's pipelines.
 
-use std::collections::{BTreeSet, HashMap, HashSet};
+use std::collections::{HashMap, HashSet};
 
 use kvorum::command::{Flag, table};
 
-use super::families::{CUT, row_of};
+use super::families::CUT;
 use super::keys::Keys;
 use super::plan::{LoadPlan, Plan};
+use super::units::{Purpose, Step, Unit, WORD_BYTES};
 use crate::harness::random::Random;
 use crate::harness::random_commands::cases::{BACKGROUND, Family};
 use crate::harness::random_commands::reply::{Compare, Reply, exact};
@@ -15,8 +15,6 @@ use crate::harness::random_commands::template::{Request, Templates};
 
 /// Pipelines often end near these lengths, where the server's buffers and batches do.
 const EDGES: [usize; 10] = [16, 32, 64, 128, 256, 512, 1024, 2048, 4096, 5000];
-/// What a word or an element of a reply counts in the size of a pipeline, beside its bytes.
-const WORD_BYTES: usize = 100;
 /// The reply that is expected of a template which has not been answered yet.
 const UNKNOWN_REPLY_BYTES: usize = 256 << 10;
 /// What a command without keys counts, since it may look at all keys.
@@ -28,36 +26,6 @@ const FIRST_PIPELINES: usize = 40;
 const SMALL_REQUEST_BYTES_MAX: usize = 32 << 10;
 /// One template in so many comes from [`BACKGROUND`].
 const BACKGROUND_ONE_IN: usize = 24;
-/// Lua's `unpack` takes no more.
-const SCRIPT_WORDS_MAX: usize = 7000;
-const SCRIPT: &str = "return redis.pcall(unpack(ARGV))";
-
-pub struct Unit {
-    pub purpose: Purpose,
-    pub steps: Vec<Step>,
-    /// The key sets that the unit uses, as indexes into [`Keys::sets`].
-    pub sets: BTreeSet<usize>,
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Purpose {
-    /// Drawn from templates, or reads the contents of keys.
-    Commands,
-    /// Appends this number to the journal of this prefix.
-    Journal { prefix: usize, number: u64 },
-    /// What the client's companion waits for.
-    Trigger,
-    /// Deletes keys that are no longer compared.
-    Garbage,
-}
-
-pub struct Step {
-    pub request: Request,
-    pub compare: Compare,
-    /// The words that may be keys.
-    pub keys: BTreeSet<Vec<u8>>,
-    template: Option<&'static str>,
-}
 
 /// One key set's template.
 #[derive(Clone, Copy)]
@@ -174,19 +142,28 @@ impl<'a> Generator<'a> {
         unit
     }
 
-    /// Notes the size of a reply, so that later pipelines stay within their size.
-    pub fn note_reply(&mut self, step: &Step, reply: &Reply) {
-        if let Some(template) = step.template {
+    /// Notes the size of the replies, so that later pipelines stay within their size.
+    pub fn note_replies(&mut self, unit: &Unit, replies: &[Reply]) {
+        let (steps, replies) = match (unit.transaction_start(), replies.last()) {
+            (Some(start), Some(results)) => (&unit.steps[start + 1..], &results.items[..]),
+            _ => (&unit.steps[..], replies),
+        };
+        for (template, reply) in steps.iter().zip(replies).filter_map(|(step, reply)| Some((step.template?, reply))) {
             let bytes = self.reply_bytes.entry(template.as_ptr() as usize).or_default();
             *bytes = size_of_reply(reply).max(*bytes - *bytes / 64);
         }
     }
 
-    /// Draws `len` requests. Often the last ones only read, or all of them.
+    /// Draws `len` requests: a mix, writes that are then read back, or only reads.
     fn draw_run(&mut self, choices: &[Choice], len: usize, bytes_max: usize) -> Vec<Unit> {
-        let reads: Vec<Choice> = choices.iter().copied().filter(|choice| only_reads(choice.template)).collect();
-        let read_count = if reads.is_empty() { 0 } else { self.random.pick(&[0, len / 2, len]) };
-        let (choices, reads) = (self.narrow(choices.to_vec()), self.narrow(reads));
+        let (reads, writes): (Vec<Choice>, Vec<Choice>) =
+            choices.iter().partition(|choice| only_reads(choice.template));
+        let (choices, read_count) = match self.random.below(3) {
+            0 if !reads.is_empty() => (Vec::new(), len),
+            1 if !reads.is_empty() && !writes.is_empty() => (writes, len * 3 / 4),
+            _ => (choices.to_vec(), 0),
+        };
+        let (choices, reads) = (self.narrow(choices), self.narrow(reads));
         let mut units = self.draw_units(&choices, len - read_count, bytes_max);
         let left_bytes = bytes_max.saturating_sub(units.iter().map(|unit| self.expected_bytes(unit)).sum());
         units.extend(self.draw_units(&reads, read_count, left_bytes));
@@ -287,57 +264,6 @@ impl<'a> Generator<'a> {
     }
 }
 
-impl Unit {
-    pub fn new(purpose: Purpose, steps: Vec<Step>) -> Self {
-        Self { purpose, steps, sets: BTreeSet::new() }
-    }
-
-    /// The index of the unit's MULTI. Its last step is then EXEC.
-    pub fn transaction_start(&self) -> Option<usize> {
-        self.steps.iter().position(|step| step.request[0] == b"MULTI")
-    }
-
-    pub fn keys(&self) -> impl Iterator<Item = &Vec<u8>> {
-        self.steps.iter().flat_map(|step| &step.keys)
-    }
-
-    pub fn may_write(&self) -> bool {
-        let may_write = |step: &Step| row_of(&step.request).is_some_and(|row| !row.has(Flag::Readonly));
-        self.steps.iter().any(may_write)
-    }
-
-    pub fn request_bytes(&self) -> usize {
-        self.steps.iter().flat_map(|step| &step.request).map(|word| word.len() + WORD_BYTES).sum()
-    }
-
-    /// With several groups, a transaction or script refuses most commands without keys.
-    fn has_only_keyed_steps(&self) -> bool {
-        !self.steps.is_empty() && self.steps.iter().all(Step::has_keys)
-    }
-
-    fn put_into_transaction(&mut self) {
-        self.steps.insert(0, Step::new(words(&["MULTI"])));
-        self.steps.push(Step::new(words(&["EXEC"])));
-    }
-}
-
-impl Step {
-    pub fn new(request: Request) -> Self {
-        Self { request, compare: exact, keys: BTreeSet::new(), template: None }
-    }
-
-    pub fn has_keys(&self) -> bool {
-        !self.keys.is_empty() && row_of(&self.request).is_some_and(|row| !row.key_specs.is_empty())
-    }
-
-    fn put_into_script(&mut self) {
-        if self.request.len() < SCRIPT_WORDS_MAX && row_of(&self.request).is_some_and(|row| !row.has(Flag::Noscript)) {
-            let start = words(&["EVAL", SCRIPT, &self.keys.len().to_string()]);
-            self.request.splice(..0, start.into_iter().chain(self.keys.iter().cloned()));
-        }
-    }
-}
-
 fn only_reads(template: &str) -> bool {
     let is_read = |part: &str| table::lookup(part.split(' ').next()?.as_bytes()).map(|row| row.has(Flag::Readonly));
     template.split(" ; ").all(|part| is_read(part) == Some(true))
@@ -347,10 +273,6 @@ fn is_disputed(family: &Family, request: &Request) -> bool {
     let words: Vec<&[u8]> = request.iter().map(Vec::as_slice).collect();
     // The error of a vector set's filter quotes a part of the junk, which depends on the key set's name.
     (family.is_disputed)(&words) || words.windows(2).any(|pair| matches!(pair, [b"FILTER", b"{t}junk"]))
-}
-
-pub fn words(words: &[&str]) -> Request {
-    words.iter().map(|word| word.as_bytes().to_vec()).collect()
 }
 
 fn size_of_reply(reply: &Reply) -> usize {

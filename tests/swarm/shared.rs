@@ -9,6 +9,7 @@ use parking_lot::Mutex;
 
 use super::evictions::Evictions;
 use super::plan::Plan;
+use super::verdicts::{Refusal, Verdict};
 
 pub struct Shared<'a> {
     pub plan: &'a Plan,
@@ -33,10 +34,22 @@ pub struct Tally {
     /// Answered, but on keys whose contents the oracle does not know.
     pub uncompared: usize,
     pub unanswered: usize,
-    /// By the kind of refusal.
-    pub refused: BTreeMap<&'static str, usize>,
+    pub refused: BTreeMap<Refusal, usize>,
     /// The longest wait for a reply without a fault.
     pub wait_max: Duration,
+}
+
+impl Tally {
+    /// Counts commands that are not compared.
+    pub fn count(&mut self, verdict: Verdict, count: usize) {
+        match verdict {
+            Verdict::Answered => self.uncompared += count,
+            Verdict::Unanswered => self.unanswered += count,
+            Verdict::Refused(refusal) | Verdict::PartlyRefused(refusal) => {
+                *self.refused.entry(refusal).or_default() += count
+            }
+        }
+    }
 }
 
 impl<'a> Shared<'a> {

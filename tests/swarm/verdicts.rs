@@ -1,13 +1,10 @@
-//! Decides what the replies to a unit mean, and compares them with the oracle's.
-//!
-//! The oracle gets a unit only after Kvorum has answered it. § A unit that Kvorum has refused is left out there, so a
-//! refused write that has happened all the same shows as a difference later.
+//! Decides what the replies to a unit mean, and whether the manual allows their refusals.
 
 use super::keys::spans_key_slots;
-use super::pipelines::{Step, Unit};
 use super::plan::Plan;
+use super::units::{Step, Unit};
 use crate::harness::host::VIOLATION;
-use crate::harness::random_commands::reply::{Reply, in_common_words};
+use crate::harness::random_commands::reply::Reply;
 use crate::harness::random_commands::template::show_request;
 
 /// The commands that the manual promises to split among groups.
@@ -32,7 +29,7 @@ const REFUSALS: [(&str, Refusal); 14] = [
     ("do not hash to the same slot", Refusal::KeySlots),
 ];
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Refusal {
     Partial,
     Memory,
@@ -59,19 +56,6 @@ pub enum Entrance {
     /// A proxy, or a node in plain mode.
     Forwarding,
     Redirecting,
-}
-
-impl Refusal {
-    pub fn name(self) -> &'static str {
-        match self {
-            Self::Partial => "in part",
-            Self::Memory => "OOM",
-            Self::Moved => "MOVED",
-            Self::Unavailable => "unavailable",
-            Self::NoScript => "NOSCRIPT",
-            Self::KeySlots => "CROSSSLOT",
-        }
-    }
 }
 
 /// The refusal that is the reply, or one of its elements.
@@ -119,36 +103,4 @@ pub fn is_split(step: &Step) -> bool {
     let is_conditional =
         step.request.iter().any(|word| word.eq_ignore_ascii_case(b"nx") || word.eq_ignore_ascii_case(b"xx"));
     !is_conditional && SPLIT_COMMANDS.iter().any(|name| name.as_bytes() == step.request[0])
-}
-
-/// Whether the unit's EXEC has run nothing because of a watch.
-pub fn is_aborted(unit: &Unit, replies: &[Reply]) -> bool {
-    let last = &replies[replies.len() - 1];
-    unit.transaction_start().is_some() && (last.kind == b'_' || last.text == b"-1")
-}
-
-/// Describes the first difference that the unit's comparisons do not remove.
-pub fn difference(unit: &Unit, ours: &mut [Reply], theirs: &mut [Reply]) -> Option<String> {
-    for replies in [&mut *ours, &mut *theirs] {
-        let queued = unit.transaction_start().map_or(0..0, |start| start + 1..unit.steps.len() - 1);
-        for (at, (step, reply)) in unit.steps.iter().zip(replies.iter_mut()).enumerate() {
-            if !queued.contains(&at) || reply.kind == b'-' {
-                normalise(step, reply);
-            }
-        }
-        if let Some(results) = replies.last_mut().filter(|_| !queued.is_empty()) {
-            unit.steps[queued].iter().zip(&mut results.items).for_each(|(step, result)| normalise(step, result));
-        }
-    }
-    let at = (0..ours.len()).find(|at| ours[*at] != theirs[*at])?;
-    let (ours, theirs) = (&ours[at], &theirs[at]);
-    let element = ours.items.iter().zip(&theirs.items).position(|(ours, theirs)| ours != theirs);
-    let queued = unit.transaction_start().zip(element).map(|(start, element)| start + 1 + element);
-    let request = show_request(&unit.steps[queued.unwrap_or(at).min(at)].request);
-    Some(format!("{request}\nKvorum: {ours}\noracle: {theirs}\nfirst at {}", ours.first_difference(theirs)))
-}
-
-fn normalise(step: &Step, reply: &mut Reply) {
-    in_common_words(reply);
-    (step.compare)(reply);
 }

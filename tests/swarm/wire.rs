@@ -33,6 +33,7 @@ pub struct Pace {
     pub piece_bytes: Option<usize>,
     /// The client leaves once it has read this much, unless it has all replies by then.
     pub leave_after_bytes: Option<usize>,
+    leaves_at_fault: bool,
 }
 
 /// Why replies are missing.
@@ -85,6 +86,12 @@ impl<'a> Wire<'a> {
     pub fn send(&mut self, request: &Request) -> Result<(), End> {
         self.queue(&[], Pace::default());
         self.reader.get_mut().stream.write_all(&encode(request)).map_err(|_| End::Closed)
+    }
+
+    /// The next message or invalidation. Those can be lost in a fault, so the client leaves when a fault begins.
+    pub fn receive_unless_disturbed(&mut self) -> Result<Reply, End> {
+        self.reader.get_mut().pace.leaves_at_fault = true;
+        self.receive()
     }
 
     /// The next reply or push.
@@ -155,7 +162,7 @@ impl Socket<'_> {
 impl Read for Socket<'_> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let (mut since, mut stopwatch) = (Instant::now(), None);
-        while !self.shared.has_failed() {
+        while !(self.shared.has_failed() || (self.pace.leaves_at_fault && self.shared.has_fault_since(self.mark))) {
             let is_sending = self.sent_bytes < self.unsent.len();
             self.stream.set_nonblocking(is_sending)?;
             let has_sent = is_sending && self.send_some();
@@ -177,6 +184,6 @@ impl Read for Socket<'_> {
                 std::thread::sleep(IDLE_PAUSE);
             }
         }
-        Err(io::Error::other("the run has failed"))
+        Err(io::Error::other("the client gives up"))
     }
 }

@@ -74,7 +74,7 @@ pub fn select_hoard(plan: &Plan, filled_bytes: usize) -> Selection {
     // A `volatile-*` policy evicts only keys with an expiry.
     let expiring = templates.iter().find(|(template, _)| plan.memory.policy.is_some() && template.contains(" PXAT "));
     let filler = Some(expiring.unwrap_or(&templates[0]).0);
-    Selection { family, pools: family.pools, filler, templates, is_compared: true }
+    Selection { family, pools: family.pools, filler, templates, is_compared: !family.contents.is_empty() }
 }
 
 /// The row of a request, if it names a command.

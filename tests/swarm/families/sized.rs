@@ -2,7 +2,7 @@
 
 use crate::harness::oracle::Version::{Redis, Valkey};
 use crate::harness::random_commands::cases::{Cases, Contents, Family, Pool};
-use crate::harness::random_commands::reply::{exact, shape, unordered, unordered_pairs};
+use crate::harness::random_commands::reply::{exact, shape, unordered_pairs};
 
 /// Is part of each template that removes much from a hoard.
 pub const CUT: &str = "$cut";
@@ -107,8 +107,10 @@ pub fn hoard(shape: &str, element_bytes: usize, filled_bytes: usize, reply_bytes
         ("cut_keys", &["$keys"]),
         ("far", &["410000000<1000..9999>"]),
     ];
+    // Each server pops other members of a set, so its replies are not compared.
+    let contents = if shape == "set" { &[] } else { HOARD_CONTENTS };
     let cases = [hoard_cases(shape), const { &[Cases::new(&["PEXPIREAT $key $far", "PERSIST $key"])] }].concat();
-    Box::leak(Box::new(Family { pools: pools.leak(), contents: HOARD_CONTENTS, ..Family::new("hoard", cases.leak()) }))
+    Box::leak(Box::new(Family { pools: pools.leak(), contents, ..Family::new("hoard", cases.leak()) }))
 }
 
 fn hoard_cases(name: &str) -> &'static [Cases] {
@@ -132,11 +134,8 @@ fn hoard_cases(name: &str) -> &'static [Cases] {
         Cases::new(&["HSET $key $fields", "HLEN $key", "HSET $key f<0..99> $element", "HDEL $key f<0..99>"]),
         Cases::new(&["HRANDFIELD $key $span WITHVALUES"]).compared(shape),
     ];
-    const SET: &[Cases] = &[
-        Cases::new(&["SADD $key $elements", "SCARD $key", "SADD {t}few $element"]),
-        Cases::new(&["SINTER $key {t}few"]).compared(unordered),
-        Cases::new(&["SRANDMEMBER $key $span", "SPOP $key $cut"]).compared(shape),
-    ];
+    const SET: &[Cases] =
+        &[Cases::new(&["SADD $key $elements", "SCARD $key", "SRANDMEMBER $key $span", "SPOP $key $cut"])];
     const STREAM: &[Cases] = &[Cases::new(&[
         "XADD $key 1-* $fields",
         "XRANGE $key - + COUNT <1..30>",
