@@ -51,10 +51,12 @@ pub fn select(plan: &Plan, oracle: Option<Version>) -> Vec<Selection> {
             }
         }
         "few" => {
-            // These two reach the code for large replies and for several groups, which all commands share.
-            let is_common = |selection: &Selection| ["bulk", "wide"].contains(&selection.family.name);
-            let names: Vec<_> = (0..=random.below(3)).map(|_| all[random.below(all.len())].family.name).collect();
-            all.retain(|one| names.contains(&one.family.name) || (is_common(one) && random.below(2) == 0));
+            let compared: Vec<&str> = all.iter().filter(|one| one.is_compared).map(|one| one.family.name).collect();
+            let mut names: Vec<&str> = (0..=random.below(3)).map(|_| random.pick(&compared)).collect();
+            // These reach the code for large replies, for several groups and for expiry, which all commands share.
+            names.extend(["bulk", "wide"].into_iter().filter(|_| random.below(2) == 0));
+            names.extend((random.below(4) == 0).then_some("fleeting"));
+            all.retain(|selection| names.contains(&selection.family.name));
         }
         names => all.retain(|selection| names.split(',').any(|name| name == selection.family.name)),
     }
