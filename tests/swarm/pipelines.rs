@@ -19,8 +19,9 @@ const EDGES: [usize; 10] = [16, 32, 64, 128, 256, 512, 1024, 2048, 4096, 5000];
 const UNKNOWN_REPLY_BYTES: usize = 256 << 10;
 /// What a command without keys counts, since it may look at all keys.
 const KEYLESS_BYTES: usize = 128 << 10;
-/// The most removals from a hoard in one pipeline. More would empty it, and the run would mostly refill it.
-const CUTS_MAX: usize = 6;
+/// A pipeline has at most one of these numbers of removals from a hoard. More would empty the hoard, and the run would
+/// mostly refill it.
+const CUTS_MAX: [usize; 4] = [0, 1, 2, 6];
 /// So many pipelines may all have large requests, so that the later ones find data.
 const FIRST_PIPELINES: usize = 40;
 const SMALL_REQUEST_BYTES_MAX: usize = 32 << 10;
@@ -47,6 +48,8 @@ pub struct Generator<'a> {
     /// The size of each template's recent replies, by the template's address.
     reply_bytes: HashMap<usize, usize>,
     pipeline_count: usize,
+    /// How many more removals from a hoard the present pipeline may have.
+    cuts_left: usize,
     /// The addresses of the templates that have expanded to more than [`SMALL_REQUEST_BYTES_MAX`].
     large_templates: HashSet<usize>,
 }
@@ -68,6 +71,7 @@ impl<'a> Generator<'a> {
             random,
             reply_bytes: HashMap::new(),
             pipeline_count: 0,
+            cuts_left: 0,
             large_templates: HashSet::new(),
         }
     }
@@ -82,6 +86,7 @@ impl<'a> Generator<'a> {
         }
         let is_small = |choice: &Choice| !self.large_templates.contains(&(choice.template.as_ptr() as usize));
         self.pipeline_count += 1;
+        self.cuts_left = self.random.pick(&CUTS_MAX);
         if self.pipeline_count > FIRST_PIPELINES && self.random.below(8) > 0 && choices.iter().any(is_small) {
             choices.retain(is_small);
         }
@@ -231,8 +236,12 @@ impl<'a> Generator<'a> {
         }
     }
 
-    /// The unit has no steps if the oracles disagree about one of its requests.
+    /// The unit has no steps if the oracles disagree about one of its requests, or if it is a removal too many.
     fn unit(&mut self, Choice { set: index, mut template, mut compare, seed }: Choice) -> Unit {
+        if template.contains(CUT) {
+            let Some(left) = self.cuts_left.checked_sub(1) else { return Unit::new(Purpose::Commands, Vec::new()) };
+            self.cuts_left = left;
+        }
         let set = &mut self.keys.sets[index];
         if seed.is_none() && set.selection.filler.is_none() && self.random.below(BACKGROUND_ONE_IN) == 0 {
             (template, compare) = (self.random.pick(BACKGROUND.templates), BACKGROUND.compare);
@@ -258,9 +267,7 @@ impl<'a> Generator<'a> {
             None => 0,
         };
         let keyless = unit.steps.iter().filter(|step| step.template.is_some() && !step.has_keys()).count();
-        let cuts = unit.steps.iter().filter(|step| step.template.is_some_and(|text| text.contains(CUT))).count();
-        let counted_bytes = keyless * KEYLESS_BYTES + cuts * self.bytes_max / CUTS_MAX;
-        unit.request_bytes() + unit.steps.iter().map(reply_bytes).sum::<usize>() + counted_bytes
+        unit.request_bytes() + unit.steps.iter().map(reply_bytes).sum::<usize>() + keyless * KEYLESS_BYTES
     }
 }
 
