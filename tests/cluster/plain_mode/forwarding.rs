@@ -111,6 +111,41 @@ fn json_mset_with_more_parts_than_one_round_takes_reaches_all_leaders_in_the_ord
 
 #[test]
 #[ignore = "ci"]
+fn ci_a_wrong_path_in_a_slow_json_mset_holds_no_other_document_back() {
+    let cluster = Cluster::start(1, &[PLAIN, &["--groups", "3", "--park-ms-max", "20"]].concat());
+    let client = &mut connect(&cluster.nodes[0]);
+    let triples: String = (0..5000).map(|number| format!(" k{number} $ {number}")).collect();
+    // This tag's key slot is 0, so its part is sent first.
+    let reply = say(client, &format!("JSON.MSET {{06S}} $.x 1{triples}"));
+    assert!(reply.contains("only some of its keys") && reply.contains("at the root"), "{reply}");
+    assert_eq!(say(client, "DBSIZE"), "5000");
+}
+
+#[test]
+#[ignore = "long"]
+fn a_json_mset_that_is_given_up_says_whether_any_part_has_happened() {
+    let mut cluster =
+        Cluster::start(3, &[PLAIN, &["--groups", "3", "--replicas", "1", "--park-ms-max", "300"]].concat());
+    let keys: Vec<String> = (0..300).map(|number| format!("k{number}")).collect();
+    let triples: String = keys.iter().map(|key| format!(" {key} $ 1")).collect();
+    let lost = cluster.leader_of("{06S}");
+    let kept: Vec<&String> = keys.iter().filter(|key| cluster.leader_of(key) != lost).collect();
+    cluster.nodes[lost].kill();
+    let client = &mut connect(&cluster.nodes[(lost + 1) % 3]);
+    let is_missed = || say(client, "GET {06S}").starts_with("CLUSTERDOWN");
+    eventually(WAIT, || "the node is missed".to_owned(), is_missed);
+
+    for first in ["{06S}", kept[0]] {
+        let reply = say(client, &format!("JSON.MSET {first} $ 1{triples}"));
+        let has_written = kept.iter().any(|key| say(client, &format!("DEL {key}")) == "1");
+        assert!(reply.contains("CLUSTERDOWN"), "{reply}");
+        assert_eq!(reply.contains("only some of its keys"), has_written, "{reply}");
+        kept.iter().for_each(|key| drop(say(client, &format!("DEL {key}"))));
+    }
+}
+
+#[test]
+#[ignore = "ci"]
 fn ci_transactions_and_scripts_run_once_at_the_leader_and_count_at_the_origin() {
     let (cluster, leader, [origin, _]) = start();
     let client = &mut cluster.nodes[origin].connect();

@@ -23,6 +23,10 @@ use crate::execute::evaluate::{Piece, Request, Work};
 use crate::per_group::{admit_parts, check_reply};
 use crate::session::{Flow, Queued};
 
+/// The codes of the errors that a part gets after it has waited in vain, for a leader or for memory. A part is never a
+/// script, so it cannot make them up.
+const WAIT_ERROR_CODES: [&[u8]; 2] = [b"-CLUSTERDOWN ", b"-OOM "];
+
 /// Answers a command whose row has `Parts::PerKeySlot`.
 pub(super) async fn run_by_key_slot(row: &'static Row, args: &Args<'_>, context: &mut CommandContext<'_>) -> Flow {
     let split = row.split.expect("the command is splittable");
@@ -51,23 +55,21 @@ pub(super) fn check_whole(row: &Row, split: Split, args: &Args<'_>) -> Result<()
 }
 
 /// Appends the command's reply. § Clients take a part's own error to mean that nothing has happened, so they get it
-/// only if no part has succeeded.
-pub(super) fn join_key_slot_parts<'a>(
-    row: &Row,
-    mut replies: impl Iterator<Item = &'a [u8]> + Clone,
-    reply: &mut Reply,
-) {
+/// only if no part has succeeded. A wait's error is named before an error of the data, since it may have ended the
+/// command early.
+pub(super) fn join_key_slot_parts<'a>(row: &Row, replies: impl Iterator<Item = &'a [u8]> + Clone, reply: &mut Reply) {
     let has_effect = replies.clone().any(|part| !part.starts_with(b"-"));
-    match replies.find_map(|part| check_reply(part).err()) {
+    let waits = replies.clone().filter(|part| has_waited_in_vain(part));
+    match waits.chain(replies).find_map(|part| check_reply(part).err()) {
         None => reply.ok(),
         Some(reason) if has_effect => WireError::PartlyDone { command: row.name, reason: reason.into() }.reply(reply),
         Some(error) => error.reply(reply),
     }
 }
 
-/// Returns the replies of the parts that were answered. A part that fails on its data does not hold the others back.
-/// But each of them might wait anew for a missing leader or for memory, so a command that has failed is given up once
-/// it has taken as long as a request may be parked.
+/// Returns the replies of the parts that were answered. § A part that fails on its data holds no other part back. But
+/// each part might wait anew for a missing leader or for memory, so after one such wait the command is given up once it
+/// has taken as long as a request may be parked.
 async fn send_parts(
     row: &'static Row,
     split: Split,
@@ -82,13 +84,13 @@ async fn send_parts(
     let mut rounds = Rounds::new(context.shared, true);
     let give_up = Instant::now() + context.shared.config.park_time_max();
     let mut replies = Vec::new();
-    let mut has_failed = false;
+    let mut may_give_up = false;
     let mut waiting = next_run(&mut unsent);
-    while !waiting.is_empty() && (!has_failed || Instant::now() < give_up) {
+    while !waiting.is_empty() && (!may_give_up || Instant::now() < give_up) {
         rounds.attempt(&mut waiting, context.session).await?;
         while let Some(part) = waiting.pop_front_if(|part| !matches!(part.state, State::Open(_))) {
             let reply = reply_of(part).ok_or(UnknownOutcome)?;
-            has_failed |= reply.starts_with(b"-");
+            may_give_up |= has_waited_in_vain(&reply);
             replies.push(reply);
         }
         if waiting.is_empty() {
@@ -102,6 +104,10 @@ async fn send_parts(
         replies.push(reply_of(part).ok_or(UnknownOutcome)?);
     }
     Ok(replies)
+}
+
+fn has_waited_in_vain(reply: &[u8]) -> bool {
+    WAIT_ERROR_CODES.iter().any(|code| reply.starts_with(code))
 }
 
 /// `None` if the answer makes no sense.
