@@ -14,7 +14,7 @@ use super::pipelines::Generator;
 use super::plan::{ClusterPlan, Habit};
 use super::shared::Shared;
 use super::units::{Purpose, Step, Unit, words};
-use super::verdicts::{Entrance, Refusal, Verdict, is_split, judge};
+use super::verdicts::{Circumstances, Entrance, Refusal, Verdict, is_split, judge};
 use super::wire::{End, Pace, Wire};
 use crate::harness::random_commands::reply::Reply;
 use crate::harness::random_commands::template::Request;
@@ -229,11 +229,14 @@ impl<'a> Client<'a> {
         self.last = (Some(address), units);
         let requests: Vec<&Request> =
             self.last.1.iter().flat_map(|unit| &unit.steps).map(|step| &step.request).collect();
+        let mark = self.shared.fault_mark();
         let mut replies = self.connections.exchange(address, &requests, pace).into_iter();
+        let (plan, entrance) = (self.shared.plan, self.connections.entrance);
+        let circumstances = Circumstances { plan, entrance, has_fault: self.shared.has_fault_since(mark) };
         let mut outcomes = Vec::new();
         for unit in &self.last.1 {
             let replies: Vec<Reply> = replies.by_ref().take(unit.steps.len()).collect();
-            let verdict = judge(unit, &replies, self.shared.plan, self.connections.entrance);
+            let verdict = judge(unit, &replies, circumstances);
             self.generator.note_replies(unit, &replies);
             note_in_journal(&mut self.journals, unit, verdict);
             outcomes.push(Outcome { unit, verdict, replies });

@@ -98,13 +98,17 @@ impl<'a> Connections<'a> {
     /// Without a fault, a node closes a client only for lack of memory: for the clients' buffers, or on a full node for
     /// the reply to a committed write. The node counts both.
     pub fn check_closed(&self, wire: &Wire<'_>) {
-        let has_counted = |name| metric_at(wire.address, name).is_some_and(|count| count > 0);
-        let is_explained = || {
-            wire.is_disturbed()
-                || self.shared.has_failed()
-                || has_counted("kvorum_evicted_clients_total")
-                || (self.shared.plan.memory.limit_mib.is_some() && has_counted("kvorum_unknown_outcomes_total"))
+        let is_full = self.shared.plan.memory.limit_mib.is_some();
+        let is_counted = || {
+            let unknown = if is_full { metric_at(wire.address, "kvorum_unknown_outcomes_total") } else { None };
+            let count = metric_at(wire.address, "kvorum_evicted_clients_total").unwrap_or(0) + unknown.unwrap_or(0);
+            let mut closings = self.shared.closings.lock();
+            let explained = closings.entry(wire.address).or_default();
+            let is_counted = count > *explained;
+            *explained += u64::from(is_counted);
+            is_counted
         };
+        let is_explained = || wire.is_disturbed() || self.shared.has_failed() || is_counted();
         assert!(holds_within(COUNTER_WAIT, is_explained), "{VIOLATION}{} has closed a connection", wire.address);
     }
 

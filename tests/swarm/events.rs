@@ -17,6 +17,7 @@ const OUTAGES_MS: [u64; 4] = [0, 300, 3000, 6000];
 
 pub fn run_event(event: Event, site: &mut Site<'_>, shared: &Shared<'_>, random: &mut Random) {
     let node = random.below(site.cluster.nodes.len());
+    shared.tally.lock().events += 1;
     match event {
         Event::Backup => {
             // A full node abandons a backup that holds memory which a write needs. A cluster that is loading has none.
@@ -65,6 +66,7 @@ fn with_fault(site: &mut Site<'_>, shared: &Shared<'_>, random: &mut Random, beg
     let process = site.processes().nth(number).expect("the process exists");
     end(process);
     drop(process.connect());
+    shared.closings.lock().remove(&process.address());
     site.killed = None;
 
     // A node that was paused says that it is ready before it learns how far it is behind.

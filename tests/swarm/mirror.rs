@@ -70,27 +70,29 @@ impl<'a> Mirror<'a> {
     /// Returns the key sets that differ for a documented reason.
     fn compare(&mut self, outcomes: Vec<Outcome<'_>>, keys: &Keys) -> BTreeSet<usize> {
         let all_theirs = self.ask(&outcomes.iter().map(|outcome| outcome.unit).collect::<Vec<_>>());
-        let mut differing = BTreeSet::new();
+        let (mut differing, mut has_lost_watch) = (BTreeSet::new(), false);
         for (Outcome { unit, replies: mut ours, .. }, mut theirs) in outcomes.into_iter().zip(all_theirs) {
             if unit.purpose == Purpose::Commands && differing.is_disjoint(&unit.sets) {
                 let Some(text) = difference(unit, &mut ours, &mut theirs) else {
                     self.shared.tally.lock().compared += unit.steps.len();
                     continue;
                 };
-                assert!(self.may_differ(unit, &ours, keys), "{VIOLATION}the replies differ to {text}");
+                // A watch also ends when its group gets another leader or loses a slot. The tally limits how often.
+                let cluster = &self.shared.plan.cluster;
+                let is_lost = is_aborted(unit, &ours) && (cluster.nodes > 1 || cluster.groups > 1);
+                assert!(is_lost || self.may_be_evicted(unit, keys), "{VIOLATION}the replies differ to {text}");
+                has_lost_watch |= is_lost && self.shared.plan.memory.policy.is_none();
             }
             self.shared.tally.lock().uncompared += unit.steps.len();
             differing.extend(&unit.sets);
         }
+        self.shared.tally.lock().lost_watches += usize::from(has_lost_watch);
         differing
     }
 
-    /// A watch also ends when its group gets another leader or loses a slot, and a cache evicts.
-    fn may_differ(&self, unit: &Unit, ours: &[Reply], keys: &Keys) -> bool {
-        let plan = self.shared.plan;
+    fn may_be_evicted(&self, unit: &Unit, keys: &Keys) -> bool {
         let names: Vec<&[u8]> = unit.sets.iter().map(|set| keys.sets[*set].name.as_bytes()).collect();
-        (is_aborted(unit, ours) && (plan.cluster.nodes > 1 || plan.cluster.groups > 1))
-            || (plan.memory.policy.is_some() && self.shared.evictions.may_include(&names))
+        self.shared.plan.memory.policy.is_some() && self.shared.evictions.may_include(&names)
     }
 }
 

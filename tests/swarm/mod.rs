@@ -38,8 +38,9 @@ use std::time::{Duration, Instant, SystemTime};
 
 use self::plan::variable;
 
-/// The seeds that `.ci/run` checks.
-const FIXED_SEEDS: &str = "1,2";
+/// The seeds that `.ci/run` checks. The first has `--spread` and a standby with other groups. The second has cluster mode,
+/// a proxy, a followed Valkey and kills. Both have three nodes, scripts, transactions and commands of every family.
+const FIXED_SEEDS: &str = "217148,17818";
 
 #[test]
 #[ignore = "long"]

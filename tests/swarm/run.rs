@@ -40,7 +40,8 @@ pub fn run_seed(seed: u64) {
     }
 
     let outcome = catch_unwind(AssertUnwindSafe(|| run_and_check(&mut site, &shared, &mut clients)));
-    let Tally { compared, uncompared, unanswered, refused, wait_max } = &*shared.tally.lock();
+    let tally = shared.tally.lock();
+    let Tally { compared, uncompared, unanswered, refused, wait_max, .. } = &*tally;
     let refused_count: usize = refused.values().sum();
     println!(
         "in {} s: {compared} commands compared, {uncompared} only answered, {unanswered} unanswered, \
@@ -51,7 +52,7 @@ pub fn run_seed(seed: u64) {
         report(&mut site, &clients);
         resume_unwind(panic);
     }
-    assert!(*compared > 0 && refused_count <= compared + uncompared, "the seed has checked too little");
+    tally.check(&plan);
 }
 
 fn run_and_check<'a>(site: &mut Site<'_>, shared: &Shared<'_>, clients: &mut [Client<'a>]) {

@@ -8,8 +8,11 @@ use std::time::Duration;
 use parking_lot::Mutex;
 
 use super::evictions::Evictions;
-use super::plan::Plan;
+use super::plan::{Habit, Plan};
 use super::verdicts::{Refusal, Verdict};
+use crate::harness::host::VIOLATION;
+
+const COMPARED_MIN: usize = 100;
 
 pub struct Shared<'a> {
     pub plan: &'a Plan,
@@ -18,6 +21,8 @@ pub struct Shared<'a> {
     pub oracle: SocketAddr,
     pub evictions: Evictions,
     pub tally: Mutex<Tally>,
+    /// How many closed connections each process has explained by its counters since its start.
+    pub closings: Mutex<BTreeMap<SocketAddr, u64>>,
     /// Keys that the clients use, for the events that move slots.
     pub keys: Mutex<Vec<String>>,
     /// The data has reached the memory limit, or the seed has no limit.
@@ -27,7 +32,7 @@ pub struct Shared<'a> {
     has_failed: AtomicBool,
 }
 
-/// The counts are of commands.
+/// The first four counts are of commands.
 #[derive(Debug, Default)]
 pub struct Tally {
     pub compared: usize,
@@ -37,9 +42,22 @@ pub struct Tally {
     pub refused: BTreeMap<Refusal, usize>,
     /// The longest wait for a reply without a fault.
     pub wait_max: Duration,
+    /// Pipelines in which a watch has ended although its key had not changed.
+    pub lost_watches: usize,
+    pub events: usize,
 }
 
 impl Tally {
+    /// Fails if the seed has checked too little, or if the nodes have ended more watches than its events explain.
+    pub fn check(&self, plan: &Plan) {
+        let unanswered = if plan.load.habits.contains(&Habit::Leaves) { 0 } else { self.unanswered };
+        let is_mostly_answered = self.refused.values().sum::<usize>() + unanswered <= self.compared + self.uncompared;
+        assert!(self.compared >= COMPARED_MIN && is_mostly_answered, "the seed has checked too little");
+        // Each group can get another leader at the start, at each event, and again when the leaders spread out.
+        let changes = plan.cluster.groups * (1 + 2 * self.events);
+        assert!(self.lost_watches <= plan.load.clients * changes, "{VIOLATION}{} watches were lost", self.lost_watches);
+    }
+
     /// Counts commands that are not compared.
     pub fn count(&mut self, verdict: Verdict, count: usize) {
         match verdict {
@@ -61,6 +79,7 @@ impl<'a> Shared<'a> {
             oracle,
             evictions: Evictions::default(),
             tally: Mutex::default(),
+            closings: Mutex::default(),
             keys: Mutex::default(),
             is_filled: AtomicBool::new(plan.memory.filled_bytes().is_none()),
             fault_edges: AtomicU64::new(0),

@@ -11,15 +11,16 @@ use crate::harness::random_commands::template::show_request;
 const SPLIT_COMMANDS: [&str; 10] =
     ["MGET", "MSET", "MSETEX", "JSON.MGET", "JSON.MSET", "TS.MADD", "DEL", "UNLINK", "EXISTS", "TOUCH"];
 
+/// Is part of the error of a write that has happened in part. The cause follows it.
+const PARTIAL: &str = "was applied to only some of its keys";
 /// The errors of docs/reference/errors.md that the swarm can cause, by a part of their text. The first match counts.
-const REFUSALS: [(&str, Refusal); 14] = [
-    ("was applied to only some of its keys", Refusal::Partial),
+const REFUSALS: [(&str, Refusal); 13] = [
     ("OOM ", Refusal::Memory),
     ("MOVED ", Refusal::Moved),
     ("CLUSTERDOWN ", Refusal::Unavailable),
     ("LOADING ", Refusal::Unavailable),
     ("TRYAGAIN ", Refusal::Unavailable),
-    ("the groups led by this node changed meanwhile", Refusal::Unavailable),
+    ("the groups led by this node changed meanwhile", Refusal::Moved),
     ("NOSCRIPT ", Refusal::NoScript),
     ("CROSSSLOT ", Refusal::KeySlots),
     ("needs a cluster with a single group", Refusal::KeySlots),
@@ -58,33 +59,60 @@ pub enum Entrance {
     Redirecting,
 }
 
+/// What decides which refusals a pipeline may get.
+#[derive(Clone, Copy)]
+pub struct Circumstances<'a> {
+    pub plan: &'a Plan,
+    pub entrance: Entrance,
+    /// A pause or a kill has overlapped the pipeline.
+    pub has_fault: bool,
+}
+
+impl Circumstances<'_> {
+    fn allows(self, refusal: Refusal, error: &Reply, unit: &Unit, step: &Step) -> bool {
+        let cluster = &self.plan.cluster;
+        match refusal {
+            Refusal::NoScript => true,
+            Refusal::Unavailable => self.has_fault,
+            Refusal::Memory => self.plan.memory.filled_bytes().is_some(),
+            Refusal::Moved => self.entrance == Entrance::Redirecting && (cluster.nodes > 1 || cluster.groups > 1),
+            Refusal::Partial => {
+                // Only JSON.MSET can fail in part on its data.
+                let has_json = || unit.steps.iter().any(|step| step.request[0] == b"JSON.MSET");
+                spans_key_slots(cluster, unit.keys())
+                    && cause_of(error).map_or_else(has_json, |cause| self.allows(cause, error, unit, step))
+            }
+            Refusal::KeySlots if unit.transaction_start().is_some() => spans_key_slots(cluster, unit.keys()),
+            Refusal::KeySlots => {
+                spans_key_slots(cluster, &step.keys) && !(self.entrance == Entrance::Forwarding && is_split(step))
+            }
+        }
+    }
+}
+
 /// The refusal that is the reply, or one of its elements.
 pub fn refusal_in(reply: &Reply) -> Option<Refusal> {
     if reply.kind != b'-' {
         return reply.items.iter().find_map(refusal_in);
     }
-    let text = String::from_utf8_lossy(&reply.text);
+    if String::from_utf8_lossy(&reply.text).contains(PARTIAL) { Some(Refusal::Partial) } else { cause_of(reply) }
+}
+
+/// The refusal that an error names, also as the cause of a partial failure.
+fn cause_of(error: &Reply) -> Option<Refusal> {
+    let text = String::from_utf8_lossy(&error.text);
     REFUSALS.iter().find(|(part, _)| text.contains(part)).map(|(_, refusal)| *refusal)
 }
 
 /// Fails if the manual does not allow a refusal here. `replies` may end early.
-pub fn judge(unit: &Unit, replies: &[Reply], plan: &Plan, entrance: Entrance) -> Verdict {
-    let refusals: Vec<Option<Refusal>> = replies.iter().map(refusal_in).collect();
-    for ((step, reply), refusal) in unit.steps.iter().zip(replies).zip(&refusals) {
-        let is_allowed = match refusal {
-            None | Some(Refusal::Unavailable | Refusal::NoScript) => true,
-            Some(Refusal::Memory) => plan.memory.filled_bytes().is_some(),
-            Some(Refusal::Moved) => entrance == Entrance::Redirecting && plan.cluster.nodes > 1,
-            Some(Refusal::Partial) => spans_key_slots(&plan.cluster, unit.keys()),
-            Some(Refusal::KeySlots) if unit.transaction_start().is_some() => {
-                spans_key_slots(&plan.cluster, unit.keys())
-            }
-            Some(Refusal::KeySlots) => {
-                spans_key_slots(&plan.cluster, &step.keys) && !(entrance == Entrance::Forwarding && is_split(step))
-            }
-        };
-        assert!(is_allowed, "{VIOLATION}nothing explains {reply}, the reply to {}", show_request(&step.request));
+pub fn judge(unit: &Unit, replies: &[Reply], circumstances: Circumstances<'_>) -> Verdict {
+    for (step, reply) in unit.steps.iter().zip(replies) {
+        for error in reply.items.iter().chain([reply]).filter(|error| error.kind == b'-') {
+            let is_allowed = refusal_in(error).is_none_or(|refusal| circumstances.allows(refusal, error, unit, step));
+            assert!(is_allowed, "{VIOLATION}nothing explains {error}, in the reply to {}", show_request(&step.request));
+        }
     }
+    let refusals: Vec<Option<Refusal>> = replies.iter().map(refusal_in).collect();
     if replies.len() < unit.steps.len() {
         return Verdict::Unanswered;
     }
