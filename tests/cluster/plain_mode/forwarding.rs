@@ -1,7 +1,10 @@
 //! Nodes with `--cluster-enabled no` forward their clients' requests to the leader.
 
+use kvorum::slot::KeySlot;
+
 use crate::harness::flags::{PLAIN, STEADY};
 use crate::harness::pushes::{next, send, subscriber};
+use crate::harness::queries::wait_for_reply;
 use crate::harness::requests::{connect, receive, say};
 use crate::harness::{Cluster, Connection, LONG_WAIT, Node, Reply, WAIT, encode, eventually};
 
@@ -113,9 +116,11 @@ fn json_mset_with_more_parts_than_one_round_takes_reaches_all_leaders_in_the_ord
 #[ignore = "ci"]
 fn ci_a_wrong_path_in_a_slow_json_mset_holds_no_other_document_back() {
     let cluster = Cluster::start(1, &[PLAIN, &["--groups", "3", "--park-ms-max", "20"]].concat());
+    wait_for_reply(&cluster.nodes[0], "FLUSHALL", "OK");
     let client = &mut connect(&cluster.nodes[0]);
-    let triples: String = (0..5000).map(|number| format!(" k{number} $ {number}")).collect();
-    // This tag's key slot is 0, so its part is sent first.
+    // The wrong path's key slot is 0, so its part is sent first. No other key lies there.
+    let keys = (0..).map(|number| format!("k{number}")).filter(|key| KeySlot::of_key(key.as_bytes()).get() > 0);
+    let triples: String = keys.take(5000).map(|key| format!(" {key} $ 1")).collect();
     let reply = say(client, &format!("JSON.MSET {{06S}} $.x 1{triples}"));
     assert!(reply.contains("only some of its keys") && reply.contains("at the root"), "{reply}");
     assert_eq!(say(client, "DBSIZE"), "5000");
