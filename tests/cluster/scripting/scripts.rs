@@ -21,6 +21,19 @@ fn start_endless(node: &Node) -> Connection {
     runner
 }
 
+/// While a key is watched, an evaluation records its changes. A node with debug assertions ends if a write takes more
+/// memory than its bound, as it would when the list of all the script's changes doubles.
+#[test]
+#[ignore = "ci"]
+fn ci_a_script_with_many_writes_stays_within_their_bounds_and_breaks_a_watch() {
+    let cluster = Cluster::start(1, &["--script-time-limit-ms", "60000"]);
+    let [mut watcher, mut writer] = [(); 2].map(|()| connect(&cluster.nodes[0]));
+    assert_eq!(say(&mut watcher, "WATCH k"), "OK");
+    let script = "for i = 1, 17000 do redis.call('incr', KEYS[1]) end return redis.call('get', KEYS[1])";
+    assert_eq!(eval(&mut writer, script, &["k"]), "17000");
+    assert_eq!(say(&mut watcher, "MULTI ; INCR k ; EXEC"), "OK ; QUEUED ; (nil)");
+}
+
 #[test]
 #[ignore = "ci"]
 fn ci_followers_get_the_effects_of_a_script_that_is_not_deterministic() {

@@ -331,10 +331,7 @@ impl<'a> Evaluation<'a> {
         self.kept = (self.chunk.op_count, self.chunk.ops.len());
         self.kept_worst_case = self.fitting.worst_case;
         self.kept_cues = (self.cues.len(), self.cue_bytes);
-        // § A watching transaction later in this entry must see that a key has changed.
-        if let Some(changes) = self.take_changes() {
-            self.foreseen.note(changes, self.watches);
-        }
+        self.foresee_changes();
         if self.is_brief {
             self.scratch.pass_on_lookups(self.source);
         }
@@ -379,7 +376,17 @@ impl<'a> Evaluation<'a> {
     fn apply(&mut self, op: &Op, number: u32, reply: &mut Reply) -> bool {
         let (keyspace, mut wait) = (self.scratch.keyspace(), None);
         let _ = op::apply_or_wait(op, self.position(number), self.entry, keyspace, reply, &mut wait);
+        // § No reservation covers a list of changes that doubles, so the list holds only one op's changes. If the
+        // request is discarded after a write, the entry takes no further request that could see them.
+        self.foresee_changes();
         wait.is_some()
+    }
+
+    /// § A watching transaction later in this entry must see that a key has changed.
+    fn foresee_changes(&mut self) {
+        if let Some(changes) = self.take_changes() {
+            self.foreseen.note(changes, self.watches);
+        }
     }
 
     fn take_changes(&self) -> Option<Vec<Change>> {
