@@ -17,37 +17,40 @@ pub const FAMILIES: &[Family] = &[
     },
 ];
 
-const JSON: &[Cases] = &[Cases::new(&[
-    "JSON.SET $key $ $document",
-    "JSON.SET $key $ $document",
-    "JSON.SET $key $path $json $condition?",
-    "JSON.MSET $key $ $document $key $ $document",
-    "JSON.MSET $key $path $json $key $path $json",
-    "JSON.MERGE $key $path $json",
-    "JSON.GET $key $path*",
-    "JSON.MGET $key $key* $path",
-    "JSON.RESP $key $path?",
-    "JSON.DEL $key $path",
-    "JSON.FORGET $key $path",
-    "JSON.CLEAR $key $path",
-    "JSON.NUMINCRBY $key $path <-9..9>",
-    "JSON.NUMMULTBY $key $path <-2..2>.5",
-    "JSON.NUMPOWBY $key $path <0..2>",
-    "JSON.TOGGLE $key $path",
-    "JSON.STRAPPEND $key $path \"<0..99>\"",
-    "JSON.ARRAPPEND $key $path $json $json*",
-    "JSON.ARRINSERT $key $path <-2..2> $json",
-    "JSON.ARRPOP $key $path <-2..2>",
-    "JSON.ARRTRIM $key $path <-2..2> <-2..4>",
-    "JSON.ARRINDEX $key $path $json",
-    "JSON.ARRLEN $key $path?",
-    "JSON.OBJLEN $key $path?",
-    "JSON.OBJKEYS $key $path?",
-    "JSON.STRLEN $key $path?",
-    "JSON.TYPE $key $path?",
-    "JSON.DEBUG MEMORY $key $path?",
-])
-.since(&[])];
+const JSON: &[Cases] = &[
+    Cases::new(&[
+        "JSON.SET $key $ $document",
+        "JSON.SET $key $ $document",
+        "JSON.SET $key $path $json $condition?",
+        "JSON.MERGE $key $path $json",
+        "JSON.GET $key $path*",
+        "JSON.MGET $key $key* $path",
+        "JSON.RESP $key $path?",
+        "JSON.DEL $key $path",
+        "JSON.FORGET $key $path",
+        "JSON.CLEAR $key $path",
+        "JSON.NUMINCRBY $key $path <-9..9>",
+        "JSON.NUMMULTBY $key $path <-2..2>.5",
+        "JSON.NUMPOWBY $key $path <0..2>",
+        "JSON.TOGGLE $key $path",
+        "JSON.STRAPPEND $key $path \"<0..99>\"",
+        "JSON.ARRAPPEND $key $path $json $json*",
+        "JSON.ARRINSERT $key $path <-2..2> $json",
+        "JSON.ARRPOP $key $path <-2..2>",
+        "JSON.ARRTRIM $key $path <-2..2> <-2..4>",
+        "JSON.ARRINDEX $key $path $json",
+        "JSON.ARRLEN $key $path?",
+        "JSON.OBJLEN $key $path?",
+        "JSON.OBJKEYS $key $path?",
+        "JSON.STRLEN $key $path?",
+        "JSON.TYPE $key $path?",
+        "JSON.DEBUG MEMORY $key $path?",
+    ])
+    .since(&[]),
+    Cases::new(&["JSON.MSET $key $ $document $key $ $document", "JSON.MSET $key $path $json $key $path $json"])
+        .compared(any_error)
+        .since(&[]),
+];
 
 const JSON_POOLS: &[Pool] = &[
     (
@@ -194,6 +197,13 @@ const SERIES_POOLS: &[Pool] = &[
 /// Time series skip unknown words, so a spoiled increment can lack its TIMESTAMP.
 fn takes_time_from_clock(request: &[&[u8]]) -> bool {
     matches!(request[0], b"TS.INCRBY" | b"TS.DECRBY") && request[3] != b"TIMESTAMP"
+}
+
+/// If all parts of a split JSON.MSET fail, the reply is the error of any of them.
+pub fn any_error(reply: &mut Reply) {
+    if reply.kind == b'-' {
+        reply.text.clear();
+    }
 }
 
 fn only_errors(reply: &mut Reply) {
