@@ -26,6 +26,13 @@ fn the_directory_of_a_real_server_is_loaded_at_the_first_start_and_by_an_import(
         eventually(LONG_WAIT, || "the rewrite".to_owned(), || say(redis, "INFO").contains("aof_rewrite_in_progress:0"));
         // Without a preamble, the file cannot express a pending entry that has been deleted.
         assert_eq!(say(redis, "DEBUG LOADAOF"), "OK");
+        // A load makes Redis 7.4.7 forget an HPERSIST whose field has expired since. Reading the field makes Redis
+        // delete it, and log that, before the node reads the file.
+        let read_fields = "for _, key in ipairs(redis.call('KEYS', '*:fields')) do redis.call('HGET', key, 'f') end";
+        for database in ["3", "0"] {
+            redis.call(&["SELECT", database]).unwrap();
+            redis.call(&["EVAL", read_fields, "0"]).unwrap();
+        }
         cluster.nodes[0].flags.extend(flags.map(str::to_owned));
         cluster.nodes[0].start();
         cluster.wait_ready();
