@@ -113,7 +113,8 @@ impl<'a> Client<'a> {
             return std::thread::sleep(RETRY_PAUSE);
         }
         let mut units = self.draw_pipeline(set, &(0..self.journals.len()).collect::<Vec<_>>());
-        units.retain(|unit| can_be_followed(unit, &self.shared.plan.cluster));
+        // Valkey 9.1.0 can stop reading a long pipeline after one of its commands has blocked.
+        units.retain(|unit| can_be_followed(unit, &self.shared.plan.cluster) && !may_block(unit));
         self.last = (Some(self.shared.oracle), units);
         for (unit, replies) in self.last.1.iter().zip(self.mirror.ask(&self.last.1.iter().collect::<Vec<_>>())) {
             self.generator.note_replies(unit, &replies);
@@ -286,4 +287,9 @@ fn can_be_followed(unit: &Unit, cluster: &ClusterPlan) -> bool {
     let has_word = |word: &[u8]| unit.steps.iter().any(|step| step.request.iter().any(|other| other == word));
     let is_divisible = unit.steps.iter().all(|step| !spans_key_slots(cluster, &step.keys) || is_split(step));
     is_divisible && !has_word(b"FAIL") && !has_word(b"VADD")
+}
+
+/// The templates with several requests push an element before they wait for one.
+fn may_block(unit: &Unit) -> bool {
+    matches!(&unit.steps[..], [step] if step.request.iter().any(|word| word == b"BLPOP" || word == b"BLOCK"))
 }
