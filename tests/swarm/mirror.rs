@@ -5,7 +5,8 @@
 
 use std::collections::BTreeSet;
 
-use super::keys::Keys;
+use super::keys::{Keys, spans_key_slots};
+use super::plan::ClusterPlan;
 use super::shared::Shared;
 use super::units::{Purpose, Step, Unit};
 use super::verdicts::Verdict;
@@ -73,7 +74,7 @@ impl<'a> Mirror<'a> {
         let (mut differing, mut has_lost_watch) = (BTreeSet::new(), false);
         for (Outcome { unit, replies: mut ours, .. }, mut theirs) in outcomes.into_iter().zip(all_theirs) {
             if unit.purpose == Purpose::Commands && differing.is_disjoint(&unit.sets) {
-                let Some(text) = difference(unit, &mut ours, &mut theirs) else {
+                let Some(text) = difference(unit, &mut ours, &mut theirs, &self.shared.plan.cluster) else {
                     self.shared.tally.lock().compared += unit.steps.len();
                     continue;
                 };
@@ -103,16 +104,19 @@ fn is_aborted(unit: &Unit, replies: &[Reply]) -> bool {
 }
 
 /// Describes the first difference that the unit's comparisons do not remove.
-fn difference(unit: &Unit, ours: &mut [Reply], theirs: &mut [Reply]) -> Option<String> {
+fn difference(unit: &Unit, ours: &mut [Reply], theirs: &mut [Reply], cluster: &ClusterPlan) -> Option<String> {
     for replies in [&mut *ours, &mut *theirs] {
         let queued = unit.transaction_start().map_or(0..0, |start| start + 1..unit.steps.len() - 1);
         for (at, (step, reply)) in unit.steps.iter().zip(replies.iter_mut()).enumerate() {
             if !queued.contains(&at) || reply.kind == b'-' {
-                normalise(step, reply);
+                normalise(step, reply, cluster);
             }
         }
         if let Some(results) = replies.last_mut().filter(|_| !queued.is_empty()) {
-            unit.steps[queued].iter().zip(&mut results.items).for_each(|(step, result)| normalise(step, result));
+            unit.steps[queued]
+                .iter()
+                .zip(&mut results.items)
+                .for_each(|(step, result)| normalise(step, result, cluster));
         }
     }
     let at = (0..ours.len()).find(|at| ours[*at] != theirs[*at])?;
@@ -123,7 +127,11 @@ fn difference(unit: &Unit, ours: &mut [Reply], theirs: &mut [Reply]) -> Option<S
     Some(format!("{request}\nKvorum: {ours}\noracle: {theirs}\nfirst at {}", ours.first_difference(theirs)))
 }
 
-fn normalise(step: &Step, reply: &mut Reply) {
+fn normalise(step: &Step, reply: &mut Reply, cluster: &ClusterPlan) {
+    // If all parts of a split JSON.MSET fail, the reply is the error of any of them.
+    if reply.kind == b'-' && step.request[0] == b"JSON.MSET" && spans_key_slots(cluster, &step.keys) {
+        reply.text.clear();
+    }
     in_common_words(reply);
     (step.compare)(reply);
 }

@@ -182,9 +182,7 @@ impl<'a> Site<'a> {
             keys.is_empty()
         });
         assert!(standby_agrees, "{VIOLATION}the standby differs in {keys:?}");
-        // A full source keeps only as much log for its standby as its memory allows.
-        let may_copy_again = has_had_fault || (self.plan.memory.limit_mib.is_some() && !self.plan.cluster.is_on_disk);
-        assert!(may_copy_again || copied_slots == ONE_COPY, "{VIOLATION}the standby has copied {copied_slots} slots");
+        assert!(has_had_fault || copied_slots == ONE_COPY, "{VIOLATION}the standby has copied {copied_slots} slots");
     }
 
     pub fn check_logs(&mut self) {

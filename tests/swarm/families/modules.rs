@@ -48,7 +48,6 @@ const JSON: &[Cases] = &[
     ])
     .since(&[]),
     Cases::new(&["JSON.MSET $key $ $document $key $ $document", "JSON.MSET $key $path $json $key $path $json"])
-        .compared(any_error)
         .since(&[]),
 ];
 
@@ -197,13 +196,6 @@ const SERIES_POOLS: &[Pool] = &[
 /// Time series skip unknown words, so a spoiled increment can lack its TIMESTAMP.
 fn takes_time_from_clock(request: &[&[u8]]) -> bool {
     matches!(request[0], b"TS.INCRBY" | b"TS.DECRBY") && request[3] != b"TIMESTAMP"
-}
-
-/// If all parts of a split JSON.MSET fail, the reply is the error of any of them.
-pub fn any_error(reply: &mut Reply) {
-    if reply.kind == b'-' {
-        reply.text.clear();
-    }
 }
 
 fn only_errors(reply: &mut Reply) {

@@ -1,6 +1,5 @@
 //! Families whose point is a size: many keys in one command, large values and replies, and data that fills a node.
 
-use super::modules::any_error;
 use crate::harness::oracle::Version::{Redis, Valkey};
 use crate::harness::random_commands::cases::{Cases, Contents, Family, Pool};
 use crate::harness::random_commands::reply::{exact, shape, unordered_pairs};
@@ -26,7 +25,7 @@ const WIDE_CASES: &[Cases] = &[
     ]),
     Cases::new(&["MSETEX $counted_pairs $expiry?", "MSETEX $counted_pairs $condition $expiry?"])
         .since(&[Redis(8, 4), Valkey(9, 1)]),
-    Cases::new(&["JSON.MSET $document{2..40}"]).compared(any_error).since(&[]),
+    Cases::new(&["JSON.MSET $document{2..40}"]).since(&[]),
     Cases::new(&["JSON.MGET $document_key{2..40} $"]).since(&[]),
 ];
 
