@@ -3,6 +3,7 @@
 //! The cgroups are made below the test's own, and no other cgroup is changed. Version 2 gives no controllers to the
 //! children of a cgroup that has processes, so there `KVORUM_TEST_CGROUP` may name a delegated directory instead.
 //! Where no cgroup can be made, the node gets `--memory-limit`, and only its sampled resident size is judged.
+//! With `CI=true` the test fails instead.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -44,7 +45,7 @@ impl Cgroup {
         let limit_bytes = limit_mib << 20;
         let memory = Directory::make("memory").filter(|directory| directory.limit_memory(limit_bytes));
         if memory.is_none() {
-            println!("no memory cgroup can be made: the node gets --memory-limit, and its resident size is sampled");
+            skip("a memory cgroup, so a node gets --memory-limit and its resident size is sampled");
         }
         let samples = Arc::new(Samples::default());
         let (shared, path) = (Arc::downgrade(&samples), memory.as_ref().map(|directory| directory.0.clone()));

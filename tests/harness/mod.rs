@@ -15,6 +15,7 @@ pub mod http_client;
 pub mod launch;
 pub mod length;
 pub mod membership;
+pub mod metrics;
 pub mod moves;
 mod nodes;
 pub mod oracle;

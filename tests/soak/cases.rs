@@ -37,6 +37,7 @@ fn a_cache_without_maxmemory_fills_its_limit_and_evicts_nothing_for_a_backup() {
     // Each new key replaces one of the same size. Evictions come in batches, and the capacity moves in steps.
     let count_min = site.key_count() * 9 / 10;
     back_up(&mut site, |site| assert!(site.key_count() >= count_min, "fewer than {count_min} keys are left"));
+    site.check_bounds();
 }
 
 #[test]
@@ -50,6 +51,7 @@ fn a_full_cache_whose_keys_share_one_slot_survives_digests_under_load() {
         assert_eq!(call(&site.cluster.nodes[node], &["DEBUG", "DIGEST"]).len(), 40);
         assert!(site.key_count() >= count_min, "fewer than {count_min} keys are left");
     }
+    site.check_bounds();
 }
 
 #[test]

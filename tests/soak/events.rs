@@ -11,6 +11,7 @@ use super::site::Site;
 use crate::harness::every_type::SCHEMA;
 use crate::harness::host::VIOLATION;
 use crate::harness::membership::{group_count, status};
+use crate::harness::metrics::check_bounds;
 use crate::harness::moves::place;
 use crate::harness::queries::say;
 use crate::harness::random::Random;
@@ -79,11 +80,13 @@ impl Event {
                 site.cluster.nodes[node].signal("CONT");
             }),
             Self::Kill => site.with_fault(|site| {
+                check_bounds(&site.cluster.nodes[node]);
                 site.cluster.nodes[node].kill();
                 let_the_outage_pass(site);
                 site.cluster.nodes[node].start();
             }),
             Self::Refill => site.with_fault(|site| {
+                check_bounds(&site.cluster.nodes[node]);
                 site.cluster.nodes[node].stop();
                 site.cluster.nodes[node].wipe();
                 site.cluster.nodes[node].start();

@@ -1,4 +1,5 @@
-//! Keeps clusters full within real memory limits. No process may be killed, and a cache may refuse no small write.
+//! Keeps clusters full within real memory limits. No process may be killed, a cache may refuse no small write, and no
+//! entry may exceed its memory bound.
 //!
 //! `drift` is the soak itself, and `cases` has short loads of one kind each. Both run a `site` of limited nodes under a
 //! `load`. A seed repeats the requests and the order of the `events`, but not the operating system's timing.

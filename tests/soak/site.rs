@@ -13,6 +13,7 @@ use crate::harness::flags::{AT_EASE, PLAIN};
 use crate::harness::host::VIOLATION;
 use crate::harness::length::ByLength;
 use crate::harness::membership::applied_indexes;
+use crate::harness::metrics::check_bounds;
 use crate::harness::proxies::prepare_proxy;
 use crate::harness::queries::{call, say};
 use crate::harness::standby::{catch_up, url_of};
@@ -170,6 +171,7 @@ impl Site {
         self.wait("the writers end", |site| site.load.try_stop());
         self.wait_for_equal_digests();
         for node in 0..NODE_COUNT {
+            self.check_bounds();
             self.begin(&format!("restart of node {node} without load"));
             self.with_fault(|site| {
                 site.cluster.nodes[node].kill();
@@ -186,6 +188,13 @@ impl Site {
                 digests_of(standby) == digests_of(&site.cluster)
             })
         });
+        self.check_bounds();
+    }
+
+    /// A restart clears the counter, so this is also called before each one.
+    pub fn check_bounds(&self) {
+        let standby = self.standby.iter().flat_map(|standby| &standby.nodes);
+        self.cluster.nodes.iter().chain(standby).for_each(check_bounds);
     }
 
     fn wait_for_equal_digests(&mut self) {

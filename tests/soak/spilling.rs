@@ -23,6 +23,7 @@ fn a_cache_in_memory_holds_more_than_its_limit_through_faults() {
 #[ignore = "long"]
 fn a_cache_on_disk_holds_more_than_its_limit_through_faults_and_a_restart_of_all() {
     let mut site = disturb("disk", &[Event::Refill]);
+    site.check_bounds();
     site.begin("restart of all");
     site.with_fault(|site| {
         site.cluster.nodes.iter_mut().for_each(Node::kill);

@@ -6,11 +6,11 @@ use std::time::Duration;
 
 use super::keys::{Keys, Prefix};
 use super::shared::Shared;
-use super::site::metric_at;
 use super::units::words;
 use super::verdicts::Entrance;
 use super::wire::{End, Pace, Wire};
 use crate::harness::host::VIOLATION;
+use crate::harness::metrics::metric_at;
 use crate::harness::random::Random;
 use crate::harness::random_commands::reply::Reply;
 use crate::harness::random_commands::template::Request;

@@ -4,10 +4,11 @@ use std::time::{Duration, Instant};
 
 use super::plan::Event;
 use super::shared::Shared;
-use super::site::{Site, back_up, check_bounds};
+use super::site::{Site, back_up};
 use crate::harness::Node;
 use crate::harness::host::VIOLATION;
 use crate::harness::membership::applied_indexes;
+use crate::harness::metrics::check_bounds;
 use crate::harness::moves::place;
 use crate::harness::queries::say;
 use crate::harness::random::Random;

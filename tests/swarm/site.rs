@@ -1,7 +1,6 @@
 //! The processes of one seed, and the checks that look at them instead of at a client's replies.
 
 use std::collections::BTreeSet;
-use std::io::Read;
 use std::net::SocketAddr;
 
 use super::evictions::NOTIFICATIONS;
@@ -11,13 +10,14 @@ use crate::harness::cgroup::Cgroup;
 use crate::harness::copies::{assert_equal, await_copy, follow};
 use crate::harness::flags::{AT_EASE, PLAIN};
 use crate::harness::host::VIOLATION;
+use crate::harness::metrics::check_bounds;
 use crate::harness::oracle::{Oracle, Version};
 use crate::harness::proxies::prepare_proxy;
 use crate::harness::queries::{call, say};
 use crate::harness::spilling::let_spill;
 use crate::harness::standby::{ONE_COPY, catch_up, differing_keys, url_of};
 use crate::harness::transfer::{Digests, digests_in, kvorum};
-use crate::harness::{Cluster, Connection, HTTP_OFFSET, LIMIT, LONG_WAIT, Node, eventually_with_backoff, holds_within};
+use crate::harness::{Cluster, Connection, LIMIT, LONG_WAIT, Node, eventually_with_backoff, holds_within};
 
 const PROXY_LIMIT_MIB: u64 = 128;
 /// The link to a follower never breaks because the follower is slow.
@@ -30,7 +30,6 @@ const ORACLE_FLAGS: [&str; 6] = [
     "replica 0 0 0",
 ];
 const INDEX: &str = "FT.CREATE swarm ON HASH SCHEMA a TEXT b TAG c NUMERIC m1 TEXT f0 TAG";
-const BOUNDS_EXCEEDED: &str = "kvorum_memory_bounds_exceeded_total";
 
 pub struct Site<'a> {
     pub plan: &'a Plan,
@@ -201,27 +200,6 @@ impl<'a> Site<'a> {
             Reference::LoneNode(_) => None,
         }
     }
-}
-
-/// No entry has taken more memory than its bound since the process started.
-pub fn check_bounds(node: &Node) {
-    let mut count = None;
-    let is_read = || {
-        count = metric_at(node.address(), BOUNDS_EXCEEDED);
-        count.is_some()
-    };
-    eventually_with_backoff(LONG_WAIT, || format!("port {} serves its metrics", node.port), is_read);
-    assert_eq!(count, Some(0), "{VIOLATION}{BOUNDS_EXCEEDED} at port {}", node.port);
-}
-
-/// The sum of a metric over all its labels, at the process with this client address. `None` if it does not answer.
-pub fn metric_at(address: SocketAddr, name: &str) -> Option<u64> {
-    let mut connection = Connection::open_at((address.ip(), address.port() + HTTP_OFFSET).into()).ok()?;
-    connection.send_raw(b"GET /metrics HTTP/1.0\r\n\r\n").ok()?;
-    let mut page = String::new();
-    connection.reader().read_to_string(&mut page).ok()?;
-    let series = page.lines().filter(|line| line.strip_prefix(name).is_some_and(|rest| rest.starts_with([' ', '{'])));
-    series.map(|line| line.rsplit(' ').next()?.parse::<u64>().ok()).sum()
 }
 
 /// The digests of what the cluster serves now, or the error of `kvorum backup`.
