@@ -7,6 +7,7 @@ use std::time::Duration;
 use super::bank::ClientKind;
 use super::net::{BadLink, Net};
 use crate::harness::disks::Disk;
+use crate::harness::flags::DEFAULT_TIMERS;
 use crate::harness::shim::Shim;
 use crate::harness::{Connection, Node, Reply, eventually, free_ports};
 
@@ -88,7 +89,11 @@ impl Nodes {
             let noted = ["--latency-monitor-threshold", NOTED_MS];
             let wanted = std::env::var("KVORUM_FAULT_FLAGS").unwrap_or_default();
             let wanted: Vec<&str> = wanted.split_whitespace().collect();
-            [&flags[..], &small, &noted, more_flags, &wanted].concat().into_iter().map(str::to_owned).collect()
+            [&flags[..], &small, &noted, DEFAULT_TIMERS, more_flags, &wanted]
+                .concat()
+                .into_iter()
+                .map(str::to_owned)
+                .collect()
         };
         let mut nodes = Self::place(places, "--data-dir", flags);
         for (index, node) in nodes.nodes.iter_mut().enumerate() {

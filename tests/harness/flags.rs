@@ -6,8 +6,11 @@ use super::length::ByLength;
 pub const AT_EASE: [&str; 6] =
     ["--heartbeat-ms", "200", "--election-timeout-min-ms", "1000", "--election-timeout-max-ms", "2000"];
 
-/// [`AT_EASE`] as environment variables, or nothing if `flags` name a timer themselves. With the default timers, an
-/// unoptimised node takes twice the processor time while it is idle, and loses its leaderships on a busy machine.
+/// For tests about timers. One timer is named with its default value, so the other timers keep their defaults too.
+pub const DEFAULT_TIMERS: &[&str] = &["--heartbeat-ms", "60"];
+
+/// [`AT_EASE`] as environment variables, or nothing if `flags` name a timer themselves. With the default timers, a node
+/// takes twice the processor time while it is idle, and loses its leaderships on a busy machine.
 pub fn timers_unless_named(flags: &[String]) -> Vec<(String, &'static str)> {
     if AT_EASE.chunks(2).any(|timer| flags.iter().any(|flag| flag == timer[0])) {
         return Vec::new();

@@ -3,7 +3,7 @@
 use std::fs;
 use std::time::{Duration, Instant};
 
-/// Begins the report of a broken guarantee, which a slow machine cannot explain.
+/// Begins the report of a broken guarantee, which a slow machine cannot explain. `.ci/test` never repeats such a test.
 pub const VIOLATION: &str = "VIOLATION: ";
 /// Waits end all the same, however little of the processor is to be had.
 const LONGER_MAX: u32 = 6;

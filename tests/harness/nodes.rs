@@ -5,12 +5,12 @@ use std::fs::File;
 use std::io::Read;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::Duration;
 
 use super::cgroup::Cgroup;
 use super::flags::timers_unless_named;
-use super::host::Stopwatch;
+use super::host::{Stopwatch, VIOLATION};
 use super::ports::{HTTP_OFFSET, LOOPBACK, free_ports};
 use super::waiting::eventually;
 use super::wire::{ClusterClient, Connection, Reply};
@@ -20,11 +20,6 @@ const TAIL_LINES: usize = 25;
 
 /// The binary under test.
 pub const KVORUM: &str = env!("CARGO_BIN_EXE_kvorum");
-
-/// Whether the binary is of the dev profile, and so about ten times slower than a release.
-fn is_unoptimised() -> bool {
-    Path::new(KVORUM).parent().is_some_and(|folder| folder.ends_with("debug"))
-}
 
 /// One node: its ports, its directory and its process.
 pub struct Node {
@@ -38,13 +33,16 @@ pub struct Node {
     pub cgroup: Option<Cgroup>,
     environment: HashMap<String, String>,
     child: Option<Child>,
+    /// How a process of this node has last ended without success, unless [`Self::kill`] ended it.
+    failure: Option<ExitStatus>,
 }
 
 impl Node {
     /// On this machine's own address.
     pub fn new(port: u16, directory: PathBuf, flags: Vec<String>) -> Self {
         let program = vec![KVORUM.to_owned(), "server".to_owned()];
-        Self { host: LOOPBACK, port, directory, program, flags, cgroup: None, environment: HashMap::new(), child: None }
+        let environment = HashMap::new();
+        Self { host: LOOPBACK, port, directory, program, flags, cgroup: None, environment, child: None, failure: None }
     }
 
     pub fn start(&mut self) {
@@ -60,7 +58,7 @@ impl Node {
         for (name, _) in std::env::vars_os().filter(|(name, _)| name.as_encoded_bytes().starts_with(b"KVORUM_")) {
             command.env_remove(name);
         }
-        if is_unoptimised() && self.program.iter().any(|word| word == "server") {
+        if self.program.iter().any(|word| word == "server") {
             command.envs(timers_unless_named(&self.flags));
         }
         let child = command
@@ -95,7 +93,7 @@ impl Node {
     }
 
     pub fn log(&self) -> String {
-        std::fs::read_to_string(self.log_path()).unwrap_or_default()
+        String::from_utf8_lossy(&std::fs::read(self.log_path()).unwrap_or_default()).into_owned()
     }
 
     pub fn log_tail(&self) -> String {
@@ -106,11 +104,20 @@ impl Node {
 
     /// Whether its process has ended by itself.
     pub fn has_ended(&mut self) -> bool {
-        let ended = self.child.as_mut().is_some_and(|child| child.try_wait().expect("a child").is_some());
-        if ended {
-            self.child = None;
+        self.try_wait().is_some()
+    }
+
+    fn try_wait(&mut self) -> Option<ExitStatus> {
+        let status = self.child.as_mut()?.try_wait().expect("a child")?;
+        Some(self.note_end(status))
+    }
+
+    fn note_end(&mut self, status: ExitStatus) -> ExitStatus {
+        self.child = None;
+        if !status.success() {
+            self.failure = Some(status);
         }
-        ended
+        status
     }
 
     pub fn pid(&self) -> u32 {
@@ -139,24 +146,28 @@ impl Node {
 
     /// kill -9.
     pub fn kill(&mut self) {
-        let mut child = self.child.take().expect("the node runs");
-        child.kill().expect("kills");
-        child.wait().expect("ends");
+        assert!(self.child.is_some(), "the node runs");
+        self.try_wait();
+        if let Some(mut child) = self.child.take() {
+            // A paused process takes the kill as well.
+            child.kill().expect("kills");
+            child.wait().expect("ends");
+        }
     }
 
     /// SIGTERM; the exit code.
     pub fn stop(&mut self) -> Option<i32> {
         self.signal("TERM");
-        self.child.take().expect("the node runs").wait().expect("ends").code()
+        let status = self.child.as_mut().expect("the node runs").wait().expect("ends");
+        self.note_end(status).code()
     }
 
     /// Waits for the process to end by itself; the exit code.
     pub fn wait(&mut self, limit: Duration) -> Option<i32> {
         let waited = Stopwatch::start();
-        let child = self.child.as_mut().expect("the node runs");
+        assert!(self.child.is_some(), "the node runs");
         loop {
-            if let Some(status) = child.try_wait().expect("a child") {
-                self.child = None;
+            if let Some(status) = self.try_wait() {
                 return status.code();
             }
             assert!(!waited.is_over(limit), "the node did not end:\n{}", self.log());
@@ -219,11 +230,19 @@ impl Node {
 }
 
 impl Drop for Node {
+    /// § A node's death or failed assertion must not pass for a slow machine, after which `.ci/test` repeats a test.
     fn drop(&mut self) {
-        if let Some(mut child) = self.child.take() {
-            // A paused process takes the kill as well.
-            let _ = child.kill();
-            let _ = child.wait();
+        if self.child.is_some() {
+            self.kill();
+        }
+        let (log, port) = (self.log(), self.port);
+        let panic = log.find("panicked at").map(|start| log[start..].lines().take(TAIL_LINES).collect::<Vec<_>>());
+        if !std::thread::panicking() {
+            assert!(panic.is_none(), "{VIOLATION}node {port} has {}", panic.unwrap_or_default().join("\n"));
+        } else if let Some(lines) = panic {
+            println!("{VIOLATION}node {port} has {}", lines.join("\n"));
+        } else if let Some(status) = self.failure {
+            println!("{VIOLATION}node {port} has ended with {status}\n{}", self.log_tail());
         }
     }
 }

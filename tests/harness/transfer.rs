@@ -9,6 +9,7 @@ use kvorum::keyspace::AnyValue;
 
 use super::host::VIOLATION;
 use super::oracle::Oracle;
+use super::waiting::note_data_read;
 use super::{Cluster, KVORUM};
 
 /// `kvorum WORDS --node` the cluster's first node, in the cluster's directory.
@@ -80,6 +81,7 @@ pub fn backed_up(cluster: &Cluster) -> BTreeMap<String, String> {
 pub type Digests = BTreeMap<String, u32>;
 
 pub fn digests_in(file: &[u8]) -> Digests {
+    note_data_read();
     let (mut reader, mut digests) = (FileReader::new(file).expect("an RDB file"), Digests::new());
     while let Some(record) = reader.next_record().expect("a sound file") {
         let (name, bytes) = match record {

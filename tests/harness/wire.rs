@@ -8,10 +8,13 @@ use std::time::Duration;
 
 use super::host::Stopwatch;
 use super::ports::LOOPBACK;
+use super::waiting::note_data_read;
 
 const CONNECT_WAIT: Duration = Duration::from_secs(10);
 /// For the kernel's report of a request that met a closed connection.
 const REPORT_WAIT: Duration = Duration::from_millis(200);
+/// The commands whose replies show a node's state, which may lag on a busy machine, and none of its data.
+const STATE_COMMANDS: [&str; 6] = ["CLIENT", "CLUSTER", "INFO", "PING", "ROLE", "SENTINEL"];
 
 /// One reply of the wire protocol.
 #[derive(Debug, Clone, PartialEq)]
@@ -111,7 +114,8 @@ impl Connection {
 
     pub fn call<A: AsRef<[u8]>>(&mut self, words: &[A]) -> std::io::Result<Reply> {
         self.send(words)?;
-        self.receive()
+        let is_about_state = |name: &A| STATE_COMMANDS.iter().any(|state| state.as_bytes() == name.as_ref());
+        if words.first().is_some_and(is_about_state) { read_reply(&mut self.stream) } else { self.receive() }
     }
 
     /// For those who read replies themselves.
@@ -120,7 +124,11 @@ impl Connection {
     }
 
     pub fn receive(&mut self) -> std::io::Result<Reply> {
-        read_reply(&mut self.stream)
+        let reply = read_reply(&mut self.stream)?;
+        if !matches!(reply, Reply::Error(_)) {
+            note_data_read();
+        }
+        Ok(reply)
     }
 }
 

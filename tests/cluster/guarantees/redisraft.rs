@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
+use crate::harness::flags::DEFAULT_TIMERS;
 use crate::harness::host::VIOLATION;
 use crate::harness::requests::read;
 use crate::harness::{Cluster, ClusterClient, Connection, LONG_WAIT, Node, Reply, eventually};
@@ -240,7 +241,7 @@ fn ci_a_node_alone_that_restarts_serves_no_state_of_its_snapshot() {
 #[test]
 #[ignore = "long"]
 fn an_error_never_belongs_to_a_write_that_took_effect() {
-    let cluster = Cluster::start(3, &[]);
+    let cluster = Cluster::start(3, DEFAULT_TIMERS);
     let stop = Arc::new(AtomicBool::new(false));
     let clients = append_until(&stop, &cluster.ports());
     change_leaders(&cluster);
@@ -274,7 +275,7 @@ fn change_leaders(cluster: &Cluster) {
 #[test]
 #[ignore = "long"]
 fn keys_are_renamed_and_copied_once_while_leaders_change() {
-    let cluster = Cluster::start(3, &[]);
+    let cluster = Cluster::start(3, DEFAULT_TIMERS);
     let stop = Arc::new(AtomicBool::new(false));
     let client = |name: usize| {
         let (stop, client) = (stop.clone(), cluster.client());

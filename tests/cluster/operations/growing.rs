@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use crate::harness::flags::{AT_EASE, REPLICAS_FOR_MANY_MOVES, SPREAD};
+use crate::harness::flags::{AT_EASE, DEFAULT_TIMERS, REPLICAS_FOR_MANY_MOVES, SPREAD};
 use crate::harness::host::VIOLATION;
 use crate::harness::length::ByLength;
 use crate::harness::membership::{address, homes, operate, wait_even, wait_spread};
@@ -105,7 +105,7 @@ fn a_node_whose_settings_do_not_fit_is_refused_at_once_and_not_registered() {
     for (flags, reason) in [
         (&["--groups", "8"][..], "groups 8 here, one per node in the cluster"),
         (&["--replicas", "1"], "replicas 1 here, 3 in the cluster"),
-        (&AT_EASE, "election-timeout-max-ms differs by more than half"),
+        (DEFAULT_TIMERS, "election-timeout-max-ms differs by more than half"),
     ] {
         let [alone, joiner] = [flags.to_vec(), [&["--join", &member], flags].concat()].map(|flags| {
             let node = cluster.add(&flags);
