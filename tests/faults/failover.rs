@@ -77,8 +77,8 @@ fn probe(node: SocketAddr, key: &str, stop: &AtomicBool) -> Vec<Instant> {
 }
 
 #[test]
-#[ignore = "long"]
-fn failover_table() {
+#[ignore = "timed"]
+fn timed_failover_table() {
     let trials = from_environment("KVORUM_FAILOVER_TRIALS").unwrap_or(1);
     let seed = seed();
     println!("replay: KVORUM_FAULT_SEED={seed} KVORUM_FAILOVER_TRIALS={trials}");

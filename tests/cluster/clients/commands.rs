@@ -3,6 +3,7 @@
 use std::io::BufRead;
 use std::time::Duration;
 
+use crate::harness::flags::DEFAULT_TIMERS;
 use crate::harness::host::Stopwatch;
 use crate::harness::{Cluster, Connection, Node, Reply, encode, eventually};
 
@@ -213,8 +214,8 @@ fn what_was_not_run_is_in_no_slow_log_and_counts_for_what_was_named() {
 }
 
 #[test]
-#[ignore = "long"]
-fn a_node_of_several_refuses_a_wrong_reset_at_once_and_counts_its_peers_bytes_anew() {
+#[ignore = "timed"]
+fn timed_a_node_of_several_refuses_a_wrong_reset_at_once_and_counts_its_peers_bytes_anew() {
     let cluster = Cluster::start(3, &[]);
     let node = &cluster.nodes[0];
     let asked = Stopwatch::start();
@@ -265,9 +266,9 @@ fn leader_of(slots: &Reply, key_slot: i64) -> u16 {
 }
 
 #[test]
-#[ignore = "long"]
-fn every_node_shows_the_same_topology_within_a_second_of_a_change_and_never_a_hole() {
-    let mut cluster = Cluster::start(3, &[]);
+#[ignore = "timed"]
+fn timed_every_node_shows_the_same_topology_within_a_second_of_a_change_and_never_a_hole() {
+    let mut cluster = Cluster::start(3, DEFAULT_TIMERS);
     let mut connections: Vec<Connection> = cluster.nodes.iter().map(Node::connect).collect();
     // Planned changes: to each node in turn.
     for _ in 0..3 {

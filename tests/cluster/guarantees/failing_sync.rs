@@ -12,8 +12,8 @@ const ERRORS_MAX: usize = 3;
 const STOP_MAX: Duration = Duration::from_secs(2);
 
 #[test]
-#[ignore = "long"]
-fn a_sync_that_fails_stops_the_node_which_says_why_once_and_comes_back_with_everything() {
+#[ignore = "timed"]
+fn timed_a_sync_that_fails_stops_the_node_which_says_why_once_and_comes_back_with_everything() {
     let mut cluster = Cluster::prepare(3, &[]);
     let Some(shim) = Shim::build(cluster.directory(), "control") else { return };
     shim.load_into(&mut cluster.nodes[0]);

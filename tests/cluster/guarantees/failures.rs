@@ -4,14 +4,15 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
+use crate::harness::flags::DEFAULT_TIMERS;
 use crate::harness::host::{Stopwatch, VIOLATION};
 use crate::harness::writers::{Written, check_nothing_lost, wait_for_writes, write_until};
 use crate::harness::{Cluster, ClusterClient, Connection, Node, Reply, eventually, eventually_with_backoff};
 
 #[test]
-#[ignore = "long"]
-fn a_killed_leader_is_replaced_in_time_and_nothing_acknowledged_is_lost() {
-    let mut cluster = Cluster::start(3, &[]);
+#[ignore = "timed"]
+fn timed_a_killed_leader_is_replaced_in_time_and_nothing_acknowledged_is_lost() {
+    let mut cluster = Cluster::start(3, DEFAULT_TIMERS);
     let stop = Arc::new(AtomicBool::new(false));
     let clients = write_until(&stop, &cluster.ports());
     wait_for_writes(&cluster);
@@ -39,8 +40,8 @@ fn a_killed_leader_is_replaced_in_time_and_nothing_acknowledged_is_lost() {
 }
 
 #[test]
-#[ignore = "long"]
-fn a_killed_leader_is_replaced_when_its_lease_is_over_and_not_a_random_time_later() {
+#[ignore = "timed"]
+fn timed_a_killed_leader_is_replaced_when_its_lease_is_over_and_not_a_random_time_later() {
     let timers = ["--election-timeout-min-ms", "4000", "--election-timeout-max-ms", "4001"];
     let mut cluster = Cluster::start(3, &[&timers[..], &["--latency-monitor-threshold", "100"]].concat());
     let victim = cluster.leader_of("k");

@@ -302,8 +302,8 @@ fn a_lone_node_hands_each_write_once_to_those_that_join_under_load() {
 }
 
 #[test]
-#[ignore = "long"]
-fn a_lone_nodes_writes_share_entries_that_replay_to_what_their_clients_were_told() {
+#[ignore = "timed"]
+fn timed_a_lone_nodes_writes_share_entries_that_replay_to_what_their_clients_were_told() {
     const ROUND_COUNT: usize = 400;
     let mut cluster = start(1, &["--groups", "1"]);
     let mut left: BTreeSet<String> = (0..2 * ROUND_COUNT).map(|member| member.to_string()).collect();

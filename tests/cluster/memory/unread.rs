@@ -2,6 +2,7 @@
 
 use std::time::{Duration, Instant};
 
+use crate::harness::flags::DEFAULT_TIMERS;
 use crate::harness::{Cluster, Reply};
 
 const VALUE_BYTES: usize = 20 << 20;
@@ -10,9 +11,9 @@ const WAIT_MAX: Duration = Duration::from_millis(1500);
 
 /// § What waits for them is made in parts, between which the others and the groups' heartbeats get their turn: no leader changes on a node that is well.
 #[test]
-#[ignore = "long"]
-fn clients_that_read_nothing_hold_up_nobody_else() {
-    let cluster = Cluster::start(3, &[]);
+#[ignore = "timed"]
+fn timed_clients_that_read_nothing_hold_up_nobody_else() {
+    let cluster = Cluster::start(3, DEFAULT_TIMERS);
     let node = &cluster.nodes[cluster.leader_of("{big}")];
     let value = "v".repeat(VALUE_BYTES);
     assert_eq!(node.ask(&["SET", "{big}", &value]), Reply::Simple("OK".into()));

@@ -72,8 +72,8 @@ fn sharing_a_commit() -> Vec<String> {
 }
 
 #[test]
-#[ignore = "long"]
-fn any_mix_takes_a_commit_or_two_at_the_leader_and_forwarded() {
+#[ignore = "timed"]
+fn timed_any_mix_takes_a_commit_or_two_at_the_leader_and_forwarded() {
     let cluster = Cluster::start(3, PLAIN);
     let (leader, proxy) = (cluster.leader_of("k"), start_proxy(&cluster, &[]));
     assert_eq!(proxy.ask(&["FUNCTION", "LOAD", LIBRARY]).text(), "counting");
@@ -88,8 +88,8 @@ fn any_mix_takes_a_commit_or_two_at_the_leader_and_forwarded() {
 }
 
 #[test]
-#[ignore = "long"]
-fn appends_to_short_strings_of_a_large_document_share_their_commits() {
+#[ignore = "timed"]
+fn timed_appends_to_short_strings_of_a_large_document_share_their_commits() {
     let cluster = Cluster::start(1, &["--memory-limit", "96mb"]);
     let client = &mut cluster.nodes[0].connect();
     let strings = format!(" \"{}\"", "s".repeat(400)).repeat(300);
@@ -100,8 +100,8 @@ fn appends_to_short_strings_of_a_large_document_share_their_commits() {
 }
 
 #[test]
-#[ignore = "long"]
-fn any_mix_takes_a_commit_or_two_in_each_of_several_groups() {
+#[ignore = "timed"]
+fn timed_any_mix_takes_a_commit_or_two_in_each_of_several_groups() {
     let cluster = Cluster::start(3, &["--cluster-enabled", "no", "--groups", "3"]);
     assert_eq!(cluster.nodes[0].ask(&["FUNCTION", "LOAD", LIBRARY]).text(), "counting");
     let client = &mut cluster.nodes[0].connect();
@@ -114,8 +114,8 @@ fn any_mix_takes_a_commit_or_two_in_each_of_several_groups() {
 }
 
 #[test]
-#[ignore = "long"]
-fn only_barriers_blocking_commands_and_sorts_take_a_commit_for_each_write_ahead_of_them() {
+#[ignore = "timed"]
+fn timed_only_barriers_blocking_commands_and_sorts_take_a_commit_for_each_write_ahead_of_them() {
     let cluster = Cluster::start(1, &[]);
     let client = &mut cluster.nodes[0].connect();
     for other in ["SELECT 0", "DBSIZE", "UNWATCH", "CLIENT ID", "SCRIPT EXISTS a", "WAIT 0 0", "SORT_RO list"] {
@@ -127,8 +127,8 @@ fn only_barriers_blocking_commands_and_sorts_take_a_commit_for_each_write_ahead_
 }
 
 #[test]
-#[ignore = "long"]
-fn large_values_of_one_pipeline_share_entries() {
+#[ignore = "timed"]
+fn timed_large_values_of_one_pipeline_share_entries() {
     let cluster = Cluster::start(1, &[]);
     let client = &mut cluster.nodes[0].connect();
     let pipeline = repeated(&format!("SET k# {}", "v".repeat(100_000)), 200);
@@ -280,8 +280,8 @@ fn a_monitor_sees_each_command_of_a_mixed_pipeline_once_and_in_order() {
 }
 
 #[test]
-#[ignore = "long"]
-fn a_blocked_client_is_served_between_a_plain_command_and_a_script() {
+#[ignore = "timed"]
+fn timed_a_blocked_client_is_served_between_a_plain_command_and_a_script() {
     let cluster = Cluster::start(1, &[]);
     let node = &cluster.nodes[0];
     let (waiter, client) = (&mut node.connect(), &mut node.connect());

@@ -234,8 +234,8 @@ async fn a_snapshot_that_found_no_space_waits_for_its_turn_however_full_the_log_
 }
 
 #[tokio::test]
-#[ignore = "long"]
-async fn a_snapshot_takes_no_rests_while_the_log_is_full() {
+#[ignore = "timed"]
+async fn timed_a_snapshot_takes_no_rests_while_the_log_is_full() {
     let mut replica = Replica::on(Arc::new(MemoryDisk::default()), "k", 50);
     replica.store.turns = SnapshotTurns::new(1);
     let entry = Entry { log_id: log_id(51), payload: EntryPayload::Normal(Batch::default()) };

@@ -97,8 +97,8 @@ async fn stop(nodes: Vec<Node>, replicas: Vec<Replica>) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "long"]
-async fn three_replicas_elect_replicate_and_transfer_leadership() {
+#[ignore = "timed"]
+async fn timed_three_replicas_elect_replicate_and_transfer_leadership() {
     let nodes = connected_nodes(3).await;
     let replicas = group(&nodes, 3).await;
     let first = leader(&replicas).await;
