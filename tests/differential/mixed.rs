@@ -14,7 +14,7 @@
 use std::collections::{BTreeSet, VecDeque};
 
 use super::servers::{SEED, Servers};
-use crate::harness::flags::{PLAIN, SPREAD, STEADY};
+use crate::harness::flags::{PLAIN, SPREAD};
 use crate::harness::length::ByLength;
 use crate::harness::membership::wait_linked;
 use crate::harness::oracle::Oracle;
@@ -206,7 +206,7 @@ fn mixed_pipelines_on_home_keys_get_the_oracles_replies_with_spread() {
 /// Moves of slots and leaderships break watches, so this pauses the former and waits until the leaders are spread.
 fn start(group_count: usize, mode: &[&str]) -> (Cluster, Node) {
     let flags = ["--appendfsync", "no", "--groups", &group_count.to_string()];
-    let cluster = Cluster::start(3, &[STEADY, mode, &flags].concat());
+    let cluster = Cluster::start(3, &[mode, &flags].concat());
     wait_linked(&cluster);
     wait_for_reply(&cluster.nodes[0], "CLUSTER KVORUM PAUSE", "OK");
     let status = || cluster.nodes[0].ask(&["CLUSTER", "KVORUM", "STATUS"]).text();

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
-use std::time::{Duration, Instant, SystemTime};
+use std::time::{Duration, Instant};
 
 use super::aftermath;
 use super::bank::ClientKind;
@@ -252,8 +252,7 @@ fn hot_keys(round: u64) -> HotKeys {
 }
 
 pub fn seed() -> u64 {
-    let since = SystemTime::UNIX_EPOCH.elapsed().expect("a clock after 1970");
-    from_environment("KVORUM_FAULT_SEED").unwrap_or(since.as_micros() as u64)
+    from_environment("KVORUM_FAULT_SEED").unwrap_or(1)
 }
 
 pub fn from_environment(name: &str) -> Option<u64> {

@@ -6,7 +6,6 @@
 
 use kvorum::raft::known_level;
 
-use super::flags::AT_EASE;
 use super::membership::status;
 use super::{Cluster, KVORUM, LIMIT, Node, eventually, eventually_with_backoff};
 
@@ -63,7 +62,7 @@ pub fn start_as(node: &mut Node, build: Build) {
 }
 
 pub fn start_cluster(builds: &[Build]) -> Cluster {
-    let mut cluster = Cluster::prepare(builds.len(), &[&AT_EASE[..], &["--log-bytes-max", "1mb"]].concat());
+    let mut cluster = Cluster::prepare(builds.len(), &["--log-bytes-max", "1mb"]);
     cluster.nodes.iter_mut().zip(builds).for_each(|(node, build)| start_as(node, *build));
     wait_all_ready(&cluster);
     cluster

@@ -9,7 +9,7 @@ use super::load::{Load, Policy};
 use super::recorder::Recorder;
 use crate::harness::cgroup::{Cgroup, check_within_limit};
 use crate::harness::copies::field;
-use crate::harness::flags::{AT_EASE, PLAIN};
+use crate::harness::flags::PLAIN;
 use crate::harness::host::VIOLATION;
 use crate::harness::length::ByLength;
 use crate::harness::membership::applied_indexes;
@@ -46,7 +46,7 @@ impl Site {
         let seed = variable("SEED", 1);
         println!("KVORUM_SOAK_SEED={seed}, {limit_mib} MiB, {flags}");
         let flags: Vec<&str> = flags.split_whitespace().collect();
-        let mut cluster = Cluster::prepare(NODE_COUNT, &[&AT_EASE, PLAIN, &flags].concat());
+        let mut cluster = Cluster::prepare(NODE_COUNT, &[PLAIN, &flags].concat());
         let mut proxy = prepare_proxy(&cluster, &[]);
         let mut addresses = Vec::new();
         for (node, mib) in cluster.nodes.iter_mut().map(|node| (node, limit_mib)).chain([(&mut proxy, PROXY_LIMIT_MIB)])

@@ -8,7 +8,7 @@ use super::families::LIBRARY;
 use super::plan::{LONE_NODE, Plan, SPREAD_PREFIX, variable};
 use crate::harness::cgroup::Cgroup;
 use crate::harness::copies::{assert_equal, await_copy, follow};
-use crate::harness::flags::{AT_EASE, PLAIN};
+use crate::harness::flags::PLAIN;
 use crate::harness::host::VIOLATION;
 use crate::harness::metrics::check_bounds;
 use crate::harness::oracle::{Oracle, Version};
@@ -232,7 +232,7 @@ fn prepare_cluster(plan: &Plan, nodes: usize, groups: usize, further: &[&str]) -
             flags = format!("{flags} {words}");
         }
     }
-    let flags: Vec<&str> = flags.split_whitespace().chain(AT_EASE).chain(further.iter().copied()).collect();
+    let flags: Vec<&str> = flags.split_whitespace().chain(further.iter().copied()).collect();
     let mut cluster = Cluster::prepare(nodes, &flags);
     for node in &mut cluster.nodes {
         node.program[0].clone_from(&plan.binary);

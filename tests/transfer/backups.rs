@@ -9,7 +9,6 @@ use std::process::Command;
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::SeqCst;
 
-use crate::harness::flags::STEADY;
 use crate::harness::host::VIOLATION;
 use crate::harness::moves::{place, start_move, wait_moved};
 use crate::harness::sample::{LIBRARY, ask, assert_same, contents, fill};
@@ -37,7 +36,7 @@ fn finish_sync((mut connection, mark): (Connection, String)) -> Option<Vec<u8>> 
 #[ignore = "long"]
 fn a_backup_has_each_key_once_and_each_group_as_of_one_instant_while_slots_move_under_writes() {
     const KEY_COUNT: usize = 24;
-    let cluster = Cluster::start(3, STEADY);
+    let cluster = Cluster::start(3, &[]);
     ask(&mut cluster.nodes[0].connect(), "CLUSTER KVORUM PAUSE");
     let keys: Vec<String> = (0..KEY_COUNT).map(|number| format!("key{number}")).collect();
     let places: Vec<(String, String)> = keys.iter().map(|key| place(&cluster, 0, key).unwrap()).collect();
@@ -85,7 +84,7 @@ fn a_backup_has_each_key_once_and_each_group_as_of_one_instant_while_slots_move_
 #[test]
 #[ignore = "long"]
 fn a_slow_reader_gets_the_data_of_before_a_flush_and_no_end_mark_after_a_crash() {
-    let mut cluster = Cluster::start(3, STEADY);
+    let mut cluster = Cluster::start(3, &[]);
     let mut client = cluster.client();
     // Far more than the sockets hold.
     for number in 0..36 {

@@ -4,13 +4,12 @@ use std::fs;
 use std::io::{BufRead, Read};
 use std::process::Command;
 
-use crate::harness::flags::STEADY;
 use crate::harness::transfer::keys_in;
 use crate::harness::{Cluster, LONG_WAIT, Node, eventually, skip};
 
 /// Three nodes, and their keys in ascending order.
 fn filled() -> (Cluster, Vec<String>) {
-    let cluster = Cluster::start(3, STEADY);
+    let cluster = Cluster::start(3, &[]);
     let (mut client, keys) = (cluster.client(), (10..50).map(|number| format!("key{number}")).collect::<Vec<_>>());
     keys.iter().for_each(|key| assert_eq!(client.call(&["SET", key, "v"]).expect("answers").text(), "OK"));
     (cluster, keys)

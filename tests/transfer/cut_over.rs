@@ -2,7 +2,7 @@
 
 use crate::harness::Cluster;
 use crate::harness::copies::{assert_equal, await_copy, await_info, follow, say, url};
-use crate::harness::flags::{PLAIN, STEADY};
+use crate::harness::flags::PLAIN;
 use crate::harness::sample::fill;
 use crate::harness::transfer::{fail, kvorum, start_oracle, succeed};
 
@@ -10,7 +10,7 @@ use crate::harness::transfer::{fail, kvorum, start_oracle, succeed};
 #[ignore = "long"]
 fn a_writer_loses_no_acknowledged_write_and_then_gets_readonly() {
     let Some(source) = start_oracle("redis-server-8.8", &[]) else { return };
-    let (cluster, mut writer) = (Cluster::start(3, &[&["--groups", "1"], STEADY].concat()), source.connect());
+    let (cluster, mut writer) = (Cluster::start(3, &["--groups", "1"]), source.connect());
     fill(&mut source.connect());
     let writing = std::thread::spawn(move || {
         let mut replies = (1..).map(|count| (count, say(&mut writer, "INCR count")));
@@ -98,7 +98,7 @@ fn a_copy_may_take_longer_than_the_sources_timeout() {
 #[ignore = "long"]
 fn a_migration_outlasts_a_restart_of_the_cluster() {
     let Some(source) = start_oracle("redis-server-7.4", &["--repl-diskless-sync-delay", "999"]) else { return };
-    let mut cluster = Cluster::start(3, &[PLAIN, STEADY].concat());
+    let mut cluster = Cluster::start(3, PLAIN);
     let mut command = kvorum(&cluster, &["migrate", &url(&source), "--yes"]);
     let migration = std::thread::spawn(move || command.output().unwrap());
     cluster.nodes.iter().for_each(|node| await_info(node, "master_link_state:sync"));

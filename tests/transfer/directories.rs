@@ -6,7 +6,7 @@ use std::process::Command;
 
 use kvorum::slot::KeySlot;
 
-use crate::harness::flags::{PLAIN, SMALL_FILES, STEADY};
+use crate::harness::flags::{PLAIN, SMALL_FILES};
 use crate::harness::host::VIOLATION;
 use crate::harness::length::ByLength;
 use crate::harness::sample::{ask, assert_same, contents, fill};
@@ -17,7 +17,7 @@ use crate::harness::{Cluster, KVORUM, LONG_WAIT, Node, eventually};
 #[test]
 #[ignore = "long"]
 fn the_only_survivor_gives_its_keys_functions_and_users_to_a_new_cluster() {
-    let mut old = Cluster::start(3, &[PLAIN, STEADY].concat());
+    let mut old = Cluster::start(3, PLAIN);
     let survivor = old.nodes[0].directory.clone();
     let connection = &mut old.nodes[0].connect();
     ask(connection, "ACL SETUSER reader on >secret +get");
@@ -42,7 +42,7 @@ fn the_only_survivor_gives_its_keys_functions_and_users_to_a_new_cluster() {
 #[test]
 #[ignore = "long"]
 fn a_write_of_a_deposed_leader_is_left_out_before_and_after_its_truncation() {
-    let mut cluster = Cluster::start(3, &[&["--groups", "1"], STEADY].concat());
+    let mut cluster = Cluster::start(3, &["--groups", "1"]);
     let leader = cluster.leader_of("key");
     cluster.nodes.swap(0, leader);
     let mut connections: Vec<_> = (0..20).map(|_| cluster.nodes[0].connect()).collect();

@@ -4,7 +4,7 @@ use std::io::{BufReader, Write};
 use std::net::{TcpListener, TcpStream};
 
 use crate::harness::copies::{await_copy, await_info, follow, say};
-use crate::harness::flags::{PLAIN, STEADY};
+use crate::harness::flags::PLAIN;
 use crate::harness::requests::commands;
 use crate::harness::sample::{assert_same, contents, fill, fill_collections};
 use crate::harness::tls::Site;
@@ -288,7 +288,7 @@ fn the_directives_follow_over_tls_once_and_show_the_password_nowhere() {
     let redis = &mut source.connect();
     say(redis, "SET k 1;ACL SETUSER copy on >sesame +psync +replconf +ping;CONFIG SET requirepass other");
     let line = format!("--replicaof localhost {port} --masteruser copy --masterauth sesame --tls-replication yes");
-    let mut cluster = Cluster::start(3, &[PLAIN, STEADY, &files, &line.split(' ').collect::<Vec<_>>()].concat());
+    let mut cluster = Cluster::start(3, &[PLAIN, &files, &line.split(' ').collect::<Vec<_>>()].concat());
     let node = &mut cluster.nodes[1];
     await_copy(node, redis);
     let lines = format!(

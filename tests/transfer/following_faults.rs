@@ -4,7 +4,7 @@
 
 use crate::harness::Cluster;
 use crate::harness::copies::{assert_equal, await_copy, field, follow, say, url};
-use crate::harness::flags::{PLAIN, STEADY};
+use crate::harness::flags::PLAIN;
 use crate::harness::oracle::Oracle;
 use crate::harness::random_commands::load::send_round;
 use crate::harness::transfer::{start_oracle, succeed};
@@ -16,7 +16,7 @@ fn after_every_kind_of_fault_the_cut_over_finds_all_values_and_expiry_times_equa
     let named = std::env::var("KVORUM_ORACLE").ok().map(|program| Oracle::start_program(&program, &flags).unwrap());
     let Some(source) = named.or_else(|| start_oracle("valkey-server", &flags)) else { return };
     let count = std::env::var("KVORUM_FOLLOW_ROUNDS").map_or(8, |text| text.parse().unwrap());
-    let mut cluster = Cluster::start(3, &[PLAIN, STEADY].concat());
+    let mut cluster = Cluster::start(3, PLAIN);
     let (redis, writer, version, mut rounds) = (&mut source.connect(), &mut source.connect(), source.version(), 0..);
     let mut write = || rounds.by_ref().take(count).for_each(|round| send_round(writer, version, round));
     write();

@@ -8,7 +8,7 @@ use kvorum::clock::Timestamp;
 use kvorum::slot::KeySlot;
 
 use crate::harness::disks::Disk;
-use crate::harness::flags::{SMALL_FILES, STEADY};
+use crate::harness::flags::SMALL_FILES;
 use crate::harness::sample::ask;
 use crate::harness::transfer::{digests_in, digests_of, directories_of, keys_in, recover, seeded, succeed};
 use crate::harness::{Cluster, LONG_WAIT, Node, eventually};
@@ -69,7 +69,7 @@ fn churn(cluster: &Cluster, mut is_done: impl FnMut() -> bool) {
 #[test]
 #[ignore = "long"]
 fn earlier_times_come_back_through_snapshots_moves_and_changes_of_leader() {
-    let flags = [SMALL_FILES, STEADY, &["--history", "1h", "--cluster-enabled", "no", "--groups", "2"]].concat();
+    let flags = [SMALL_FILES, &["--history", "1h", "--cluster-enabled", "no", "--groups", "2"]].concat();
     let (mut cluster, mut below, mut moments) = (Cluster::start(3, &flags), seeded(), Vec::new());
     for round in 0..6 {
         let connection = &mut cluster.nodes[0].connect();
@@ -108,7 +108,7 @@ fn earlier_times_come_back_through_snapshots_moves_and_changes_of_leader() {
 #[test]
 #[ignore = "long"]
 fn every_flush_and_swap_is_logged_with_a_time_that_brings_the_keys_back() {
-    let cluster = Cluster::start(3, &[STEADY, &["--history", "1h", "--cluster-enabled", "no"]].concat());
+    let cluster = Cluster::start(3, &["--history", "1h", "--cluster-enabled", "no"]);
     ask(&mut cluster.nodes[0].connect(), "ACL SETUSER intern on >secret +@all ~*");
     let mistakes = ["FLUSHALL", "FLUSHDB", "SWAPDB 0 1", "MULTI;FLUSHDB;EXEC", "EVAL redis.call('flushall') 0"];
     for node in &cluster.nodes[..2] {
@@ -234,7 +234,7 @@ fn ci_a_history_that_is_being_read_outlasts_a_small_shortage_of_space() {
 #[test]
 #[ignore = "long"]
 fn a_copy_that_does_not_go_past_the_time_comes_with_a_warning() {
-    let mut cluster = Cluster::start(3, &[STEADY, &["--cluster-enabled", "no"]].concat());
+    let mut cluster = Cluster::start(3, &["--cluster-enabled", "no"]);
     let leader = cluster.leader_of("key");
     cluster.nodes.swap(0, leader);
     let connection = &mut cluster.nodes[0].connect();

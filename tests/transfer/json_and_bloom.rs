@@ -1,6 +1,5 @@
 //! JSON documents, filters and sketches in backups and imports. The transcripts hold payloads in the modules' own bytes.
 
-use crate::harness::flags::STEADY;
 use crate::harness::sample::ask;
 use crate::harness::transfer::succeed;
 use crate::harness::{Cluster, Connection, LONG_WAIT, Reply};
@@ -8,7 +7,7 @@ use crate::harness::{Cluster, Connection, LONG_WAIT, Reply};
 #[test]
 #[ignore = "long"]
 fn small_and_large_values_go_through_a_backup_into_three_nodes_unchanged() {
-    let flags = [STEADY, &["--cluster-enabled", "no"]].concat();
+    let flags = ["--cluster-enabled", "no"];
     let (source, target) = (Cluster::start(1, &flags), Cluster::start(3, &flags));
     let long = format!("\"{}\"", "x".repeat(4000));
     let members: Vec<_> = (0..200).rev().map(|number| format!(r#""\"\\\n{number}":[null,{long}]"#)).collect();

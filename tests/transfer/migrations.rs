@@ -2,7 +2,6 @@
 
 use std::fs;
 
-use crate::harness::flags::STEADY;
 use crate::harness::sample::{LIBRARY, ask, assert_same, contents, fill, fill_collections};
 use crate::harness::transfer::{backed_up, fail, start_oracle, succeed};
 use crate::harness::{Cluster, ClusterClient, LONG_WAIT, eventually, free_ports};
@@ -10,7 +9,7 @@ use crate::harness::{Cluster, ClusterClient, LONG_WAIT, eventually, free_ports};
 #[test]
 #[ignore = "long"]
 fn dumps_of_every_type_arrive_whole_in_three_nodes_and_their_backup_loads_whole_in_redis() {
-    let cluster = Cluster::start(3, STEADY);
+    let cluster = Cluster::start(3, &[]);
     let directory = cluster.directory().to_str().unwrap();
     for (writer, reader, policy) in [
         ("redis-server", "redis-server", "allkeys-lru"),

@@ -8,7 +8,7 @@ use std::ops::Range;
 
 use kvorum::slot::KeySlot;
 
-use crate::harness::flags::{PLAIN, SMALL_FILES, STEADY};
+use crate::harness::flags::{PLAIN, SMALL_FILES};
 use crate::harness::length::is_long;
 use crate::harness::membership::status;
 use crate::harness::moves::place;
@@ -114,7 +114,7 @@ fn a_backup_of_any_time_has_the_keys_of_that_time() {
 #[test]
 #[ignore = "long"]
 fn a_slot_that_has_moved_to_a_group_whose_clock_is_ahead_is_in_the_backups_in_between() {
-    let mut cluster = Cluster::prepare(2, &[STEADY, PLAIN, FLAGS].concat());
+    let mut cluster = Cluster::prepare(2, &[PLAIN, FLAGS].concat());
     let Some(shim) = Shim::build(cluster.directory(), "control") else { return };
     shim.load_into(&mut cluster.nodes[1]);
     shim.shift_wall_clock(1);

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use crate::harness::cgroup::{check_within_limit, start_limited};
 use crate::harness::copies::{assert_equal, await_copy, await_info, describe, field, follow, say, url};
-use crate::harness::flags::{AT_EASE, PLAIN};
+use crate::harness::flags::PLAIN;
 use crate::harness::membership::operate;
 use crate::harness::redis_cluster::RedisCluster;
 use crate::harness::sample::{LIBRARY, ask, fill};
@@ -70,7 +70,7 @@ impl Load {
 }
 
 fn start(flags: &[&str]) -> Cluster {
-    Cluster::start(3, &[&AT_EASE, flags].concat())
+    Cluster::start(3, flags)
 }
 
 fn assert_has_shards(source: &RedisCluster, node: &Node) {

@@ -1,6 +1,5 @@
 //! Running sources that hide their INFO, or are moving slots.
 
-use crate::harness::flags::STEADY;
 use crate::harness::oracle::Oracle;
 use crate::harness::sample::ask;
 use crate::harness::transfer::{backed_up, fail, start_oracle, succeed};
@@ -50,7 +49,7 @@ fn every_database_is_copied_from_a_server_whose_info_is_forbidden_or_has_no_keys
 #[test]
 #[ignore = "long"]
 fn a_cluster_whose_info_is_forbidden_is_copied_whole_and_once() {
-    let (cluster, kvorum) = (Cluster::start(1, &[]), Cluster::start(2, STEADY));
+    let (cluster, kvorum) = (Cluster::start(1, &[]), Cluster::start(2, &[]));
     let import = |port: u16| succeed(&cluster, &["import", &format!("redis://u:p@127.0.0.1:{port}"), "--replace"]);
     add_keys(kvorum.nodes[0].port);
     ask(&mut kvorum.nodes[0].connect(), "ACL SETUSER u on >p ~* +@all -info");

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use crate::harness::cgroup::{check_within_limit, start_limited};
-use crate::harness::flags::{PLAIN, SMALL_FILES, STEADY};
+use crate::harness::flags::{PLAIN, SMALL_FILES};
 use crate::harness::launch::restart;
 use crate::harness::moves::{place, start_move, wait_moved};
 use crate::harness::queries::call;
@@ -21,7 +21,7 @@ const LIMIT_MIB: u64 = 128;
 #[test]
 #[ignore = "long"]
 fn a_standby_needs_no_copy_after_a_failover_slot_moves_and_restarts() {
-    let mut source = Cluster::start(3, &[STEADY, &["--groups", "2"]].concat());
+    let mut source = Cluster::start(3, &["--groups", "2"]);
     append(&source, "copied");
     let mut standby = start_standby(1, &url_of(source.nodes.iter().map(Node::address)), &["--groups", "3"]);
 

@@ -5,7 +5,6 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use crate::harness::flags::STEADY;
 use crate::harness::host::VIOLATION;
 use crate::harness::launch::restart;
 use crate::harness::membership::{operate, status};
@@ -29,9 +28,9 @@ struct Counter {
 #[test]
 #[ignore = "long"]
 fn counters_are_exact_across_three_planned_promotions_while_leaders_are_killed() {
-    let first = Cluster::start(3, &[STEADY, &["--groups", "2"]].concat());
+    let first = Cluster::start(3, &["--groups", "2"]);
     let (_first_relays, first_url) = reach_from_afar(&first);
-    let second = start_standby(3, &first_url, &[STEADY, &["--groups", "3"]].concat());
+    let second = start_standby(3, &first_url, &["--groups", "3"]);
     let (_second_relays, second_url) = reach_from_afar(&second);
     let (mut sides, mut urls) = ([first, second], [first_url, second_url]);
     let counters: Vec<Counter> = (0..COUNTER_COUNT).map(|number| Counter::start(number, &sides)).collect();

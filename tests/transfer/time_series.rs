@@ -2,7 +2,6 @@
 //! commands of [`history`], and `time_series_apart.rdb` with rules from `a` to `b` and `c`.
 
 use crate::harness::copies::say;
-use crate::harness::flags::STEADY;
 use crate::harness::length::is_long;
 use crate::harness::transfer::{fail, succeed};
 use crate::harness::{Cluster, Connection, LONG_WAIT};
@@ -12,7 +11,7 @@ const APART: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/transfer/time_se
 const AGGREGATORS: &str = "min max sum avg count first last range std.p std.s var.p var.s twa countnan countall";
 
 fn start(count: usize) -> (Cluster, Connection) {
-    let cluster = Cluster::start(count, &[STEADY, &["--cluster-enabled", "no"]].concat());
+    let cluster = Cluster::start(count, &["--cluster-enabled", "no"]);
     let connection = cluster.nodes[0].connect();
     connection.set_timeout(LONG_WAIT);
     (cluster, connection)

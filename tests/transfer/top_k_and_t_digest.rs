@@ -1,6 +1,5 @@
 //! Top-k sketches, t-digests and rate limiters in backups and imports. The transcripts hold payloads that Redis wrote.
 
-use crate::harness::flags::STEADY;
 use crate::harness::sample::ask;
 use crate::harness::transfer::succeed;
 use crate::harness::{Cluster, Connection, LONG_WAIT, Reply};
@@ -8,7 +7,7 @@ use crate::harness::{Cluster, Connection, LONG_WAIT, Reply};
 #[test]
 #[ignore = "long"]
 fn small_and_large_sketches_go_through_a_backup_into_three_nodes_unchanged() {
-    let flags = [STEADY, &["--cluster-enabled", "no"]].concat();
+    let flags = ["--cluster-enabled", "no"];
     let (source, target) = (Cluster::start(1, &flags), Cluster::start(3, &flags));
     let numbers = (0..700).map(|number| (number * number % 101).to_string()).collect::<Vec<_>>().join(" ");
     let connection = &mut source.nodes[0].connect();

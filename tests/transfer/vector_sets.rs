@@ -1,6 +1,5 @@
 //! Vector sets in backups and imports. tests/differential/exchange.rs exchanges payloads with Redis.
 
-use crate::harness::flags::STEADY;
 use crate::harness::sample::ask;
 use crate::harness::transfer::succeed;
 use crate::harness::{Cluster, Connection, LONG_WAIT, Reply};
@@ -8,7 +7,7 @@ use crate::harness::{Cluster, Connection, LONG_WAIT, Reply};
 #[test]
 #[ignore = "long"]
 fn small_and_large_sets_go_through_a_backup_into_three_nodes_unchanged() {
-    let flags = [STEADY, &["--cluster-enabled", "no"]].concat();
+    let flags = ["--cluster-enabled", "no"];
     let (source, target) = (Cluster::start(1, &flags), Cluster::start(3, &flags));
     let connection = &mut source.nodes[0].connect();
     for number in 0..40 {

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use crate::harness::builds::{Build, start_as};
-use crate::harness::flags::{AT_EASE, PLAIN};
+use crate::harness::flags::PLAIN;
 use crate::harness::launch::failpoints_of;
 use crate::harness::moves::{place, start_move, wait_moved};
 use crate::harness::pushes::{check, next, send};
@@ -20,7 +20,7 @@ struct Trio {
 
 impl Trio {
     fn start(flags: &[&str]) -> Self {
-        let mut cluster = Cluster::prepare(3, &[&AT_EASE[..], &["--groups", "1"], flags].concat());
+        let mut cluster = Cluster::prepare(3, &[&["--groups", "1"], flags].concat());
         for node in &mut cluster.nodes {
             let failpoints = failpoints_of(node);
             std::fs::create_dir(&failpoints).expect("a new directory");
@@ -265,7 +265,7 @@ fn reads_at_a_replica_see_all_of_a_transaction_or_none_of_it() {
 #[ignore = "long"]
 fn reads_at_replicas_follow_a_slot_to_its_new_group() {
     // A move is given up when its slot has been frozen for a third of the park time, which a busy machine may need.
-    let cluster = Cluster::start(3, &[&AT_EASE[..], &["--groups", "3", "--park-ms-max", "30000"], PLAIN].concat());
+    let cluster = Cluster::start(3, &[&["--groups", "3", "--park-ms-max", "30000"], PLAIN].concat());
     let mut readers: Vec<Connection> = cluster.nodes.iter().map(reader).collect();
     let (slot, group) = place(&cluster, 0, "n").expect("the node answers");
     let (target, mut writer) = (if group == "1" { "2" } else { "1" }, cluster.nodes[0].connect());
@@ -296,7 +296,7 @@ fn reads_at_replicas_follow_a_slot_to_its_new_group() {
 #[test]
 #[ignore = "ci"]
 fn ci_followers_answer_no_reads_until_the_last_node_is_upgraded() {
-    let mut cluster = Cluster::prepare(3, &[&AT_EASE[..], &["--groups", "1"]].concat());
+    let mut cluster = Cluster::prepare(3, &["--groups", "1"]);
     let builds = [Build::Current, Build::Current, Build::Release01];
     cluster.nodes.iter_mut().zip(builds).for_each(|(node, build)| start_as(node, build));
     cluster.wait_ready();

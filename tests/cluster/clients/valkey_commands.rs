@@ -2,7 +2,6 @@
 
 use std::collections::BTreeSet;
 
-use crate::harness::flags::AT_EASE;
 use crate::harness::{Cluster, LIMIT, Node, Reply, eventually};
 
 fn ask(node: &Node, line: &str) -> Reply {
@@ -35,7 +34,7 @@ fn scan(cluster: &mut Cluster, options: &str, disturb: impl Fn(&mut Cluster, usi
 #[test]
 #[ignore = "long"]
 fn clusterscan_and_slot_stats_cover_every_key_of_the_cluster_once() {
-    let mut cluster = Cluster::start(3, &AT_EASE);
+    let mut cluster = Cluster::start(3, &[]);
     let tagged: BTreeSet<_> = (0..30).map(|number| format!("{{b}}{number}")).collect();
     // The key slots of the last two are on either side of 3300, which is the tag's.
     let all: BTreeSet<_> = (0..60)

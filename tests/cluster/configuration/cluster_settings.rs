@@ -3,7 +3,6 @@
 use std::fs;
 
 use crate::harness::builds::{Build, start_as};
-use crate::harness::flags::AT_EASE;
 use crate::harness::launch::restart;
 use crate::harness::membership::{address, operate};
 use crate::harness::queries::{setting, wait_ready};
@@ -33,7 +32,7 @@ fn start_all(cluster: &mut Cluster) {
 #[test]
 #[ignore = "long"]
 fn config_set_on_any_node_is_in_force_on_all_when_it_returns() {
-    let cluster = Cluster::start(3, &[&AT_EASE[..], &["--lua-time-limit", "7000"]].concat());
+    let cluster = Cluster::start(3, &["--lua-time-limit", "7000"]);
     check_everywhere(&cluster, "lua-time-limit", "7000");
     assert_eq!(set(&cluster.nodes[1], &["lua-time-limit", "60000"]), "OK");
     check_everywhere(&cluster, "lua-time-limit", "60000");
@@ -61,7 +60,7 @@ fn config_set_on_any_node_is_in_force_on_all_when_it_returns() {
 #[test]
 #[ignore = "long"]
 fn a_restarted_node_answers_with_the_clusters_values_from_its_first_reply() {
-    let mut cluster = Cluster::prepare(3, &[&AT_EASE[..], &["--maxmemory-policy", "allkeys-lru"]].concat());
+    let mut cluster = Cluster::prepare(3, &["--maxmemory-policy", "allkeys-lru"]);
     start_all(&mut cluster);
     cluster.nodes[2].kill();
     assert_eq!(set(&cluster.nodes[0], &["maxmemory-policy", "allkeys-weighted"]), "OK");
@@ -84,7 +83,7 @@ fn a_restarted_node_answers_with_the_clusters_values_from_its_first_reply() {
 #[test]
 #[ignore = "long"]
 fn without_a_quorum_nothing_changes_and_the_error_says_so() {
-    let mut cluster = Cluster::start(3, &AT_EASE);
+    let mut cluster = Cluster::start(3, &[]);
     // The first node founded the meta group, so it leads and would keep an entry in its log.
     cluster.nodes[1..].iter_mut().for_each(Node::kill);
     let error = set(&cluster.nodes[0], &["timeout", "77", "maxmemory", "1gb"]);
@@ -101,7 +100,7 @@ fn without_a_quorum_nothing_changes_and_the_error_says_so() {
 #[test]
 #[ignore = "long"]
 fn a_flag_counts_at_founding_and_when_it_changes_but_not_when_it_is_repeated_absent_or_a_joiners() {
-    let mut cluster = Cluster::prepare(3, &AT_EASE);
+    let mut cluster = Cluster::prepare(3, &[]);
     add_flags(&mut cluster.nodes[2], &["--maxmemory", "1000"]);
     start_all(&mut cluster);
     check_everywhere(&cluster, "maxmemory", "1000");
@@ -119,7 +118,7 @@ fn a_flag_counts_at_founding_and_when_it_changes_but_not_when_it_is_repeated_abs
     check_everywhere(&cluster, "maxmemory", "3000");
 
     let flags = ["--join", &address(&cluster.nodes[0]), "--maxmemory", "4000", "--maxmemory-samples", "9"];
-    let joiner = cluster.add(&[&AT_EASE[..], &flags].concat());
+    let joiner = cluster.add(&flags);
     cluster.nodes[joiner].start();
     wait_ready(&cluster.nodes[joiner]);
     restart(&mut cluster.nodes[joiner]);
@@ -135,7 +134,7 @@ fn a_flag_counts_at_founding_and_when_it_changes_but_not_when_it_is_repeated_abs
 #[test]
 #[ignore = "ci"]
 fn ci_a_changed_flag_survives_a_crash_before_it_could_be_logged() {
-    let mut cluster = Cluster::prepare(2, &AT_EASE);
+    let mut cluster = Cluster::prepare(2, &[]);
     start_all(&mut cluster);
     cluster.nodes.iter_mut().for_each(Node::kill);
     add_flags(&mut cluster.nodes[0], &["--maxmemory", "1000"]);
@@ -176,7 +175,7 @@ fn ci_a_rewritten_file_keeps_the_percentage_and_does_not_undo_a_later_change() {
 #[test]
 #[ignore = "ci"]
 fn ci_below_level_2_settings_are_each_nodes_own_and_at_the_rise_the_meta_leaders_count() {
-    let mut cluster = Cluster::prepare(3, &AT_EASE);
+    let mut cluster = Cluster::prepare(3, &[]);
     let builds = [Build::Current, Build::Current, Build::Release01];
     add_flags(&mut cluster.nodes[0], &["--maxmemory", "1000"]);
     cluster.nodes.iter_mut().zip(builds).for_each(|(node, build)| start_as(node, build));

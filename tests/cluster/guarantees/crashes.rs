@@ -12,7 +12,6 @@ use std::time::Duration;
 
 use serde_json::Value;
 
-use crate::harness::flags::AT_EASE;
 use crate::harness::host::VIOLATION;
 use crate::harness::length::ByLength;
 use crate::harness::membership::{homes, operate, wait_even, wait_spread};
@@ -377,7 +376,7 @@ fn a_node_that_is_away_as_it_joins_is_not_passed_over_for_a_later_one() {
 #[test]
 #[ignore = "ci"]
 fn ci_requests_for_a_slot_that_moves_wait_however_large_they_are() {
-    let cluster = Cluster::prepare(3, &[&["--park-bytes-max", "64kb"], &AT_EASE[..]].concat());
+    let cluster = Cluster::prepare(3, &["--park-bytes-max", "64kb"]);
     let mut trial = Trial { cluster, stop: Stop(Arc::default()), clients: Vec::new() };
     (0..3).for_each(|node| trial.start_node(node));
     trial.cluster.wait_ready();
@@ -399,9 +398,9 @@ fn ci_requests_for_a_slot_that_moves_wait_however_large_they_are() {
 
 #[test]
 fn a_node_that_is_forgotten_as_it_was_to_get_a_vote_gets_none() {
-    let mut cluster = Cluster::prepare(1, &[&["--replicas", "1"], &AT_EASE[..]].concat());
+    let mut cluster = Cluster::prepare(1, &["--replicas", "1"]);
     let join = cluster.nodes[0].address().to_string();
-    let joiner = cluster.add(&[&["--join", &join], &AT_EASE[..]].concat());
+    let joiner = cluster.add(&["--join", &join]);
     let mut trial = Trial { cluster, stop: Stop(Arc::default()), clients: Vec::new() };
     trial.halt("meta-learner");
     (0..2).for_each(|node| trial.start_node(node));

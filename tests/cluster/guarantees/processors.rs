@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use crate::harness::builds::{Build, start_as, wait_all_ready};
 use crate::harness::every_type::{self, TEMPLATES};
-use crate::harness::flags::{AT_EASE, PLAIN};
+use crate::harness::flags::PLAIN;
 use crate::harness::host::VIOLATION;
 use crate::harness::length::ByLength;
 use crate::harness::membership::take_leadership;
@@ -42,7 +42,7 @@ const ARITHMETIC: [&str; 8] = [
 #[test]
 #[ignore = "long"]
 fn an_arm_node_agrees_with_two_others_through_moves_a_refill_and_swapped_directories() {
-    let mut cluster = Cluster::prepare(3, &[&AT_EASE, PLAIN, &["--groups", "2"]].concat());
+    let mut cluster = Cluster::prepare(3, &[PLAIN, &["--groups", "2"]].concat());
     let builds = [Build::Arm, Build::Current, Build::Current];
     cluster.nodes.iter_mut().zip(builds).for_each(|(node, build)| start_as(node, build));
     wait_all_ready(&cluster);

@@ -4,7 +4,6 @@ use std::io::BufRead;
 use std::time::Duration;
 
 use crate::harness::cgroup::{Cgroup, check_within_limit, start_limited};
-use crate::harness::flags::STEADY;
 use crate::harness::proxies::prepare_proxy;
 use crate::harness::queries::wait_ready;
 use crate::harness::requests::{receive, say};
@@ -297,7 +296,7 @@ fn scripts_and_their_cache_stay_within_a_full_nodes_limit() {
 #[test]
 #[ignore = "ci"]
 fn ci_a_store_with_a_full_follower_takes_writes_as_soon_as_it_has_an_eviction_policy() {
-    let mut cluster = Cluster::prepare(3, &[STEADY, &["--groups", "1", "--storage", "memory"]].concat());
+    let mut cluster = Cluster::prepare(3, &["--groups", "1", "--storage", "memory"]);
     for (node, limit) in cluster.nodes.iter_mut().zip(["128mb", "96mb", "96mb"]) {
         node.flags.extend(["--memory-limit", limit].map(str::to_owned));
         node.start();

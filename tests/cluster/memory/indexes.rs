@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use crate::harness::cgroup::{check_within_limit, start_limited};
 use crate::harness::copies::field;
-use crate::harness::flags::{AT_EASE, PLAIN};
+use crate::harness::flags::PLAIN;
 use crate::harness::length::is_long;
 use crate::harness::queries::wait_for_page;
 use crate::harness::requests::{check, connect, say};
@@ -18,12 +18,12 @@ const COUNT: &str = "FT.SEARCH i * LIMIT 0 0";
 const SUSPENDED: &str = "OOM index `i` is suspended";
 
 fn in_cgroup(flags: &[&str]) -> Cluster {
-    start_limited(1, LIMIT_MIB, &[PLAIN, &AT_EASE, flags].concat())
+    start_limited(1, LIMIT_MIB, &[PLAIN, flags].concat())
 }
 
 /// Each node holds about 125 MB of data.
 fn under_ulimit(count: usize, flags: &[&str]) -> Cluster {
-    let mut cluster = Cluster::prepare(count, &[PLAIN, &AT_EASE, flags].concat());
+    let mut cluster = Cluster::prepare(count, &[PLAIN, flags].concat());
     for node in &mut cluster.nodes {
         node.program.splice(..0, ["sh", "-c", "ulimit -v 393216 && exec \"$@\"", "sh"].map(str::to_owned));
         node.start();

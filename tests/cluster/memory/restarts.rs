@@ -4,7 +4,6 @@ use std::ops::Range;
 
 use crate::harness::cgroup::{Cgroup, check_within_limit, start_limited};
 use crate::harness::copies::field;
-use crate::harness::flags::AT_EASE;
 use crate::harness::queries::{call, peak_memory_mib, say, wait_for_page, wait_ready};
 use crate::harness::requests::{check, connect};
 use crate::harness::snapshots::take_snapshot;
@@ -117,7 +116,7 @@ fn a_follower_that_was_away_waits_before_a_small_entry_with_a_large_result() {
 #[test]
 #[ignore = "long"]
 fn a_follower_that_was_away_refuses_an_entry_that_it_cannot_hold() {
-    let mut cluster = Cluster::start(3, &[&ONE_GROUP[..], &AT_EASE].concat());
+    let mut cluster = Cluster::start(3, &ONE_GROUP);
     let leader = cluster.leader_of("a");
     let [leader, follower] = cluster.nodes.get_disjoint_mut([leader, (leader + 1) % 3]).expect("two nodes");
     follower.kill();
@@ -130,7 +129,7 @@ fn a_follower_that_was_away_refuses_an_entry_that_it_cannot_hold() {
 #[test]
 #[ignore = "long"]
 fn a_follower_waits_before_an_entry_whose_ops_build_on_each_other_and_then_takes_a_snapshot() {
-    let mut cluster = Cluster::start(3, &[&ONE_GROUP[..], &AT_EASE].concat());
+    let mut cluster = Cluster::start(3, &ONE_GROUP);
     let leader = cluster.leader_of("a");
     let [leader, follower] = cluster.nodes.get_disjoint_mut([leader, (leader + 1) % 3]).expect("two nodes");
     follower.kill();
@@ -143,7 +142,7 @@ fn a_follower_waits_before_an_entry_whose_ops_build_on_each_other_and_then_takes
 
 /// A follower cannot load its snapshot, until the keys are deleted. `leave` makes that snapshot and kills the follower.
 fn check_takes_a_smaller_snapshot(leave: fn(&Node, &mut Node)) {
-    let mut cluster = Cluster::start(3, &[&ONE_GROUP[..], &AT_EASE].concat());
+    let mut cluster = Cluster::start(3, &ONE_GROUP);
     let leader = cluster.leader_of("a");
     let [leader, follower] = cluster.nodes.get_disjoint_mut([leader, (leader + 1) % 3]).expect("two nodes");
     leave(leader, follower);

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
 use crate::harness::cgroup::{Cgroup, check_within_limit};
-use crate::harness::flags::{AT_EASE, PLAIN};
+use crate::harness::flags::PLAIN;
 use crate::harness::launch::check_refused;
 use crate::harness::membership::operate;
 use crate::harness::moves::place;
@@ -145,8 +145,7 @@ fn a_crowd_of_large_cold_reads_is_served_and_holds_up_no_small_write() {
 
 /// The crowd is spread over three nodes, and then goes through a proxy.
 fn check_crowd_on_three_nodes(group_count: &str) {
-    let mut cluster =
-        Cluster::prepare(3, &[PLAIN, &AT_EASE, &["--storage", "memory", "--groups", group_count]].concat());
+    let mut cluster = Cluster::prepare(3, &[PLAIN, &["--storage", "memory", "--groups", group_count]].concat());
     for node in &mut cluster.nodes {
         node.cgroup = Some(Cgroup::new(LIMIT_MIB));
         let_spill(node, "1gb");
@@ -299,7 +298,7 @@ fn a_full_spill_disk_refuses_writes_until_it_has_space_again() {
 #[ignore = "long"]
 fn a_full_spill_disk_costs_the_other_nodes_no_keys_and_no_capacity() {
     let flags = ["--storage", "memory", "--maxmemory-policy", "allkeys-lru"];
-    let mut cluster = Cluster::prepare(3, &[PLAIN, &AT_EASE, &flags].concat());
+    let mut cluster = Cluster::prepare(3, &[PLAIN, &flags].concat());
     let shims = ["0", "1", "2"].into_iter().map(|name| Shim::build(cluster.directory(), name));
     let Some(shims) = shims.collect::<Option<Vec<_>>>() else { return };
     for (shim, node) in shims.iter().zip(&mut cluster.nodes) {
@@ -323,7 +322,7 @@ fn a_full_spill_disk_costs_the_other_nodes_no_keys_and_no_capacity() {
 #[test]
 #[ignore = "long"]
 fn a_faulty_spill_disk_stops_its_node_alone_and_gives_no_wrong_answer() {
-    let Some(mut cluster) = prepare_cold(3, &[PLAIN, &AT_EASE].concat()) else { return };
+    let Some(mut cluster) = prepare_cold(3, PLAIN) else { return };
     let shims = ["0", "1", "2"].into_iter().map(|name| Shim::build(cluster.directory(), name));
     let Some(shims) = shims.collect::<Option<Vec<_>>>() else { return };
     shims.iter().zip(&mut cluster.nodes).for_each(|(shim, node)| shim.load_into(node));

@@ -185,9 +185,9 @@ fn a_refill_ends_under_a_leader_of_release_0_4_that_has_never_purged_its_log() {
 #[cfg(debug_assertions)]
 fn check_refill_outlasts_its_leader(earlier_count: usize) {
     use crate::harness::builds::{Build, start_as};
-    use crate::harness::{flags, holds_within, membership, requests};
+    use crate::harness::{holds_within, membership, requests};
 
-    let mut cluster = Cluster::prepare(3, &[&flags::AT_EASE[..], &["--storage", "memory", "--groups", "1"]].concat());
+    let mut cluster = Cluster::prepare(3, &["--storage", "memory", "--groups", "1"]);
     // The other nodes keep 8 MiB of their logs.
     cluster.nodes[0].flags.extend(["--log-bytes-max", "1mb"].map(str::to_owned));
     for (node, build) in cluster.nodes.iter_mut().zip([Build::Release04, Build::Release04, Build::Current]) {

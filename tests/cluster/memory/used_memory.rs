@@ -1,6 +1,5 @@
 //! What INFO, MEMORY, /metrics and the cluster's status say about a real node's memory and hit ratio.
 
-use crate::harness::flags::AT_EASE;
 use crate::harness::membership::operate;
 use crate::harness::proxies::start_proxy;
 use crate::harness::queries::setting;
@@ -22,7 +21,7 @@ fn metric(node: &Node, name: &str) -> f64 {
 #[test]
 #[ignore = "long"]
 fn used_memory_follows_the_data_on_every_replica_and_its_peak_stays() {
-    let cluster = Cluster::start(3, &[&AT_EASE[..], &["--maxmemory", "100mb"]].concat());
+    let cluster = Cluster::start(3, &["--maxmemory", "100mb"]);
     let (mut client, value) = (cluster.client(), "x".repeat(100_000));
     for number in 0..100 {
         assert_eq!(client.call(&["SET", &format!("key:{number}"), &value]).unwrap().text(), "OK");
@@ -87,7 +86,7 @@ fn ci_a_store_that_refuses_writes_looks_full_in_info_also_through_a_proxy() {
 #[test]
 #[ignore = "long"]
 fn a_proxy_shows_the_memory_of_the_fullest_server() {
-    let mut cluster = Cluster::prepare(3, &[&AT_EASE[..], &["--memory-limit", "1gb"]].concat());
+    let mut cluster = Cluster::prepare(3, &["--memory-limit", "1gb"]);
     cluster.nodes[1].replace_flag("--memory-limit", "128mb");
     cluster.nodes.iter_mut().for_each(Node::start);
     cluster.wait_ready();

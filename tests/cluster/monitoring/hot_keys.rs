@@ -8,7 +8,7 @@ use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
 
 use crate::harness::builds::{Build, start_as};
-use crate::harness::flags::{AT_EASE, PLAIN};
+use crate::harness::flags::PLAIN;
 use crate::harness::http_client::{Response, send};
 use crate::harness::proxies::start_proxy;
 use crate::harness::pushes::next;
@@ -67,7 +67,7 @@ fn largest_keys(node: &Node, credentials: Option<&str>, key_count: usize) -> Val
 #[test]
 #[ignore = "long"]
 fn every_request_counts_once_whichever_server_or_proxy_takes_it() {
-    let mut cluster = Cluster::start(3, &[&AT_EASE[..], PLAIN, &["--groups", "3"]].concat());
+    let mut cluster = Cluster::start(3, &[PLAIN, &["--groups", "3"]].concat());
     let proxy = start_proxy(&cluster, &[]);
     // The replies are inline, shared, and pulled from the leader in pieces.
     let values = [("small", 10), ("shared", 100_000), ("long", 1_500_000)].map(|(key, bytes)| (key, "v".repeat(bytes)));
@@ -158,7 +158,7 @@ fn options_and_errors_are_those_of_redis() {
 #[test]
 #[ignore = "long"]
 fn a_user_is_shown_only_the_keys_that_it_may_read() {
-    let cluster = Cluster::start(3, &[&AT_EASE[..], &["--appendfsync", "no"]].concat());
+    let cluster = Cluster::start(3, &["--appendfsync", "no"]);
     let (mut client, node) = (cluster.client(), &cluster.nodes[0]);
     let long = format!("app:{}", "k".repeat(2000));
     start_everywhere(node, "METRICS 1 NET COUNT 3");
@@ -204,7 +204,7 @@ fn a_user_is_shown_only_the_keys_that_it_may_read() {
 
 #[test]
 fn beside_a_node_of_release_0_3_a_node_covers_its_own_clients_and_says_so() {
-    let mut cluster = Cluster::prepare(2, &[&AT_EASE[..], PLAIN].concat());
+    let mut cluster = Cluster::prepare(2, PLAIN);
     start_as(&mut cluster.nodes[0], Build::Current);
     start_as(&mut cluster.nodes[1], Build::Release03);
     cluster.wait_ready();

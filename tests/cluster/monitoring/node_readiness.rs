@@ -2,7 +2,6 @@
 
 use std::process::Command;
 
-use crate::harness::flags::AT_EASE;
 use crate::harness::http_client::get;
 use crate::harness::proxies::prepare_proxy;
 use crate::harness::queries::{wait_for_page, wait_node_ready};
@@ -58,7 +57,7 @@ fn a_restarted_node_becomes_ready_although_one_of_its_groups_has_no_quorum() {
 #[cfg(debug_assertions)]
 #[ignore = "long"]
 fn a_node_that_has_lost_its_directory_is_not_ready_until_it_votes_in_every_group() {
-    let mut cluster = Cluster::prepare(3, &[&["--groups", "1"], &AT_EASE[..]].concat());
+    let mut cluster = Cluster::prepare(3, &["--groups", "1"]);
     let halts = cluster.directory().to_owned();
     for node in &mut cluster.nodes {
         node.set_environment("_KVORUM_HALTS", &halts.display().to_string());

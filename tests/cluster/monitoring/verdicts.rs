@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use crate::harness::flags::{AT_EASE, PLAIN};
+use crate::harness::flags::PLAIN;
 use crate::harness::http_client::get;
 use crate::harness::launch::{kvorum, outcome};
 use crate::harness::membership::{address, operate};
@@ -38,10 +38,9 @@ fn check_split(cluster: &Cluster, node: &Node) {
 
 /// Nodes that have each founded a cluster of one.
 fn start_apart(count: usize) -> Cluster {
-    let flags = [PLAIN, &AT_EASE].concat();
-    let mut cluster = Cluster::prepare(1, &flags);
+    let mut cluster = Cluster::prepare(1, PLAIN);
     for _ in 1..count {
-        cluster.add(&flags);
+        cluster.add(PLAIN);
     }
     cluster.nodes.iter_mut().for_each(Node::start);
     cluster.nodes.iter().for_each(wait_ready);
@@ -92,7 +91,7 @@ fn ci_a_lone_node_or_a_proxy_whose_join_names_another_cluster_is_unready() {
 #[test]
 #[ignore = "long"]
 fn a_store_at_maxmemory_is_critical_and_a_full_cache_is_well() {
-    let cluster = Cluster::start(3, &[PLAIN, &AT_EASE, &["--maxmemory", "2mb"]].concat());
+    let cluster = Cluster::start(3, &[PLAIN, &["--maxmemory", "2mb"]].concat());
     let (node, value) = (&cluster.nodes[0], "v".repeat(50_000));
     assert!((0..200).any(|key| say(node, &format!("SET {key} {value}")).starts_with("OOM")));
     for (setting, severity, text, sample) in [
@@ -110,7 +109,7 @@ fn a_store_at_maxmemory_is_critical_and_a_full_cache_is_well() {
 #[test]
 #[ignore = "ci"]
 fn ci_a_store_at_its_capacity_is_critical_without_maxmemory() {
-    let cluster = Cluster::start(1, &[PLAIN, &AT_EASE, &["--memory-limit", "128mb", "--threads", "2"]].concat());
+    let cluster = Cluster::start(1, &[PLAIN, &["--memory-limit", "128mb", "--threads", "2"]].concat());
     let (node, value) = (&cluster.nodes[0], "v".repeat(250_000));
     let (mut client, mut keys) = (connect(node), 0..10_000);
     let table = || operate(node, &["status"]).unwrap_or_else(|error| error);

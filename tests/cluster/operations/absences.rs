@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use crate::harness::flags::AT_EASE;
 use crate::harness::host::VIOLATION;
 use crate::harness::length::is_long;
 use crate::harness::membership::{address, call_and_say_removed, homes, operate, wait_spread};
@@ -13,7 +12,7 @@ use crate::harness::{Cluster, ClusterClient, LIMIT, Node, eventually, eventually
 #[test]
 #[ignore = "long"]
 fn a_node_that_stays_away_is_rebuilt_elsewhere_and_is_brought_up_to_date_when_it_is_back() {
-    let flags = [&["--node-down-after", "3"], &AT_EASE[..]].concat();
+    let flags = ["--node-down-after", "3"];
     let mut cluster = Cluster::start(4, &flags);
     let mut client = cluster.client();
     let keys: Vec<String> = (0..100).map(|index| format!("k{index}")).collect();
@@ -41,7 +40,7 @@ fn a_node_that_stays_away_is_rebuilt_elsewhere_and_is_brought_up_to_date_when_it
 #[test]
 #[ignore = "long"]
 fn every_founder_is_lost_in_turn_and_the_nodes_that_join_meanwhile_get_their_votes() {
-    let flags = [&["--node-down-after", "3", "--groups", "1"], &AT_EASE[..]].concat();
+    let flags = ["--node-down-after", "3", "--groups", "1"];
     let mut cluster = Cluster::start(3, &flags);
     assert_eq!(cluster.client().call(&["SET", "k", "v"]).expect("answers").text(), "OK");
     for lost in 0..3 {
@@ -62,7 +61,7 @@ fn every_founder_is_lost_in_turn_and_the_nodes_that_join_meanwhile_get_their_vot
 #[test]
 #[ignore = "ci"]
 fn ci_a_voter_leaves_also_when_only_a_lost_node_could_take_its_vote() {
-    let flags = [&["--node-down-after", "3", "--groups", "1", "--replicas", "1"], &AT_EASE[..]].concat();
+    let flags = ["--node-down-after", "3", "--groups", "1", "--replicas", "1"];
     let mut cluster = Cluster::start(4, &flags);
     cluster.nodes[3].kill();
     let member = &cluster.nodes[0];
@@ -73,7 +72,7 @@ fn ci_a_voter_leaves_also_when_only_a_lost_node_could_take_its_vote() {
 #[test]
 #[ignore = "long"]
 fn a_vote_that_is_one_too_many_is_taken_from_a_node_that_is_away_and_not_from_one_that_is_there() {
-    let mut cluster = Cluster::start(5, &[&["--groups", "1"], &AT_EASE[..]].concat());
+    let mut cluster = Cluster::start(5, &["--groups", "1"]);
     let voters = |cluster: &Cluster| BTreeSet::from_iter(homes(&cluster.nodes[2], 0, true));
     let status = |cluster: &Cluster| operate(&cluster.nodes[2], &["status"]).unwrap_or_else(|error| error);
     eventually_with_backoff(
@@ -100,7 +99,7 @@ fn a_vote_that_is_one_too_many_is_taken_from_a_node_that_is_away_and_not_from_on
 #[test]
 #[ignore = "ci"]
 fn ci_votes_are_not_left_to_nodes_that_are_silent_and_not_yet_missed() {
-    let mut cluster = Cluster::start(5, &[&["--groups", "1"], &AT_EASE[..]].concat());
+    let mut cluster = Cluster::start(5, &["--groups", "1"]);
     let status = |cluster: &Cluster| operate(&cluster.nodes[0], &["status"]).unwrap_or_else(|error| error);
     eventually_with_backoff(LIMIT, || status(&cluster), || status(&cluster).contains("all well"));
     for node in &cluster.nodes[2..4] {
@@ -119,7 +118,7 @@ fn ci_votes_are_not_left_to_nodes_that_are_silent_and_not_yet_missed() {
 #[test]
 #[ignore = "ci"]
 fn ci_a_voter_that_is_silent_and_not_yet_missed_does_not_keep_its_vote_instead_of_one_that_is_there() {
-    let cluster = Cluster::start(5, &[&["--groups", "1"], &AT_EASE[..]].concat());
+    let cluster = Cluster::start(5, &["--groups", "1"]);
     let status = || operate(&cluster.nodes[0], &["status"]).unwrap_or_else(|error| error);
     eventually_with_backoff(LIMIT, status, || status().contains("all well"));
     cluster.nodes[1].signal("STOP");
@@ -144,7 +143,7 @@ fn start_with_disk_of(node: usize, cluster: &mut Cluster) -> Option<Shim> {
 #[test]
 #[ignore = "long"]
 fn writes_do_not_wait_for_a_preferred_leader_whose_disk_hangs() {
-    let mut cluster = Cluster::prepare(3, &[&["--groups", "1"], &AT_EASE[..]].concat());
+    let mut cluster = Cluster::prepare(3, &["--groups", "1"]);
     let Some(shim) = start_with_disk_of(0, &mut cluster) else { return };
     let leader = &cluster.nodes[1];
     let set = || leader.ask(&["SET", "k", "v"]).text() == "OK";
@@ -159,7 +158,7 @@ fn writes_do_not_wait_for_a_preferred_leader_whose_disk_hangs() {
 #[test]
 #[ignore = "long"]
 fn a_learner_whose_disk_hangs_gets_no_vote() {
-    let flags = [&["--groups", "1"], &AT_EASE[..]].concat();
+    let flags = ["--groups", "1"];
     let mut cluster = Cluster::start(3, &flags);
     let Some(shim) = Shim::build(cluster.directory(), "control") else { return };
     let status = |cluster: &Cluster| operate(&cluster.nodes[0], &["status"]).unwrap_or_else(|error| error);
@@ -185,7 +184,7 @@ fn a_learner_whose_disk_hangs_gets_no_vote() {
 #[test]
 #[ignore = "long"]
 fn a_voter_whose_disk_hangs_does_not_keep_its_vote_instead_of_one_that_answers() {
-    let mut cluster = Cluster::prepare(5, &[&["--groups", "1"], &AT_EASE[..]].concat());
+    let mut cluster = Cluster::prepare(5, &["--groups", "1"]);
     let Some(shim) = start_with_disk_of(3, &mut cluster) else { return };
     let status = || operate(&cluster.nodes[1], &["status"]).unwrap_or_else(|error| error);
     eventually_with_backoff(LIMIT, status, || status().contains("all well"));
@@ -201,7 +200,7 @@ fn a_voter_whose_disk_hangs_does_not_keep_its_vote_instead_of_one_that_answers()
 #[test]
 #[ignore = "long"]
 fn the_meta_group_is_not_handed_to_a_voter_whose_disk_hangs() {
-    let flags = [&["--groups", "1"], &AT_EASE[..]].concat();
+    let flags = ["--groups", "1"];
     let mut cluster = Cluster::prepare(3, &flags);
     let Some(shim) = start_with_disk_of(1, &mut cluster) else { return };
     let status = |cluster: &Cluster| operate(&cluster.nodes[3], &["status"]).unwrap_or_else(|error| error);
@@ -223,7 +222,7 @@ fn the_meta_group_is_not_handed_to_a_voter_whose_disk_hangs() {
 #[test]
 #[ignore = "long"]
 fn a_learner_that_is_away_holds_up_no_vote_that_goes_to_another() {
-    let flags = [&["--groups", "1"], &AT_EASE[..]].concat();
+    let flags = ["--groups", "1"];
     let mut cluster = Cluster::start(3, &flags);
     let status = |cluster: &Cluster| operate(&cluster.nodes[2], &["status"]).unwrap_or_else(|error| error);
     let join = address(&cluster.nodes[2]);
@@ -253,7 +252,7 @@ fn a_learner_that_is_away_holds_up_no_vote_that_goes_to_another() {
 #[ignore = "ci"]
 fn ci_a_node_hears_of_its_removal_from_a_member_that_it_does_not_know() {
     // The stand-in for that member has no cluster key, so it speaks as release 0.1 does.
-    let mut cluster = Cluster::prepare(2, &AT_EASE);
+    let mut cluster = Cluster::prepare(2, &[]);
     cluster.nodes.iter_mut().for_each(|node| node.set_environment("_KVORUM_LEVEL", "1"));
     cluster.nodes.iter_mut().for_each(Node::start);
     cluster.wait_ready();
@@ -265,7 +264,7 @@ fn ci_a_node_hears_of_its_removal_from_a_member_that_it_does_not_know() {
 #[test]
 #[ignore = "ci"]
 fn ci_a_node_does_not_believe_its_removal_from_a_caller_without_the_key() {
-    let mut cluster = Cluster::start(2, &AT_EASE);
+    let mut cluster = Cluster::start(2, &[]);
     cluster.nodes[1].kill();
     // It could not ask a second time if it had believed the first answer.
     (0..2).for_each(|_| call_and_say_removed(&cluster.nodes[0]));
@@ -275,7 +274,7 @@ fn ci_a_node_does_not_believe_its_removal_from_a_caller_without_the_key() {
 #[test]
 #[ignore = "ci"]
 fn ci_a_node_that_has_only_just_died_is_forgotten_at_the_first_asking() {
-    let mut cluster = Cluster::start(4, &[&["--groups", "1"], &AT_EASE[..]].concat());
+    let mut cluster = Cluster::start(4, &["--groups", "1"]);
     let status = |cluster: &Cluster| operate(&cluster.nodes[0], &["status"]).unwrap_or_else(|error| error);
     eventually_with_backoff(LIMIT, || status(&cluster), || status(&cluster).contains("all well"));
     let id = cluster.nodes[3].ask(&["CLUSTER", "MYID"]).text();
@@ -288,7 +287,7 @@ fn ci_a_node_that_has_only_just_died_is_forgotten_at_the_first_asking() {
 #[test]
 #[ignore = "long"]
 fn a_dead_node_is_removed_by_force_and_told_so_when_it_is_back() {
-    let mut cluster = Cluster::start(4, &AT_EASE);
+    let mut cluster = Cluster::start(4, &[]);
     cluster.nodes[2].kill();
     let dead = address(&cluster.nodes[2]);
     let refusal = |cluster: &Cluster| operate(&cluster.nodes[0], &["remove-node", &dead]).unwrap_err();
@@ -319,7 +318,7 @@ fn a_dead_node_is_removed_by_force_and_told_so_when_it_is_back() {
 #[test]
 #[ignore = "long"]
 fn a_node_whose_peers_were_all_replaced_while_it_was_away_is_brought_up_to_date_or_told_that_it_was_removed() {
-    let flags = [&["--groups", "1", "--node-down-after", "2"], &AT_EASE[..]].concat();
+    let flags = ["--groups", "1", "--node-down-after", "2"];
     let mut cluster = Cluster::start(5, &flags);
     let set = || cluster.client().call(&["SET", "k", "v"]).is_ok_and(|reply| reply.text() == "OK");
     eventually(LIMIT, || "k is written".to_owned(), set);
@@ -360,7 +359,7 @@ fn a_node_whose_peers_were_all_replaced_while_it_was_away_is_brought_up_to_date_
 #[ignore = "long"]
 fn a_dead_node_that_its_groups_cannot_do_without_is_not_removed() {
     for replicas in ["1", "2"] {
-        let mut cluster = Cluster::start(3, &[&["--replicas", replicas], &AT_EASE[..]].concat());
+        let mut cluster = Cluster::start(3, &["--replicas", replicas]);
         cluster.nodes[2].kill();
         let dead = address(&cluster.nodes[2]);
         let ask = |words: &[&str]| cluster.nodes[0].ask(&[&["CLUSTER", "KVORUM", "REMOVE", &dead], words].concat());

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use crate::harness::flags::{AT_EASE, DEFAULT_TIMERS, REPLICAS_FOR_MANY_MOVES, SPREAD};
+use crate::harness::flags::{DEFAULT_TIMERS, REPLICAS_FOR_MANY_MOVES, SPREAD};
 use crate::harness::host::VIOLATION;
 use crate::harness::length::ByLength;
 use crate::harness::membership::{address, homes, operate, wait_even, wait_spread};
@@ -35,12 +35,12 @@ fn finish(cluster: &Cluster, stop: &AtomicBool, clients: Vec<std::thread::JoinHa
 #[test]
 #[ignore = "long"]
 fn three_nodes_grow_to_five_shrink_to_three_and_one_is_replaced_under_load() {
-    let mut cluster = Cluster::start(3, &AT_EASE);
+    let mut cluster = Cluster::start(3, &[]);
     let stop = Arc::new(AtomicBool::new(false));
     let clients = write_at_ease(&stop, &cluster.ports(), Duration::from_millis(ByLength { short: 100, long: 2 }.get()));
     let join = format!("127.0.0.1:1,{}", address(&cluster.nodes[1]));
     for _ in 0..2 {
-        let index = cluster.add(&[&["--join", &join], &AT_EASE[..]].concat());
+        let index = cluster.add(&["--join", &join]);
         cluster.nodes[index].start();
     }
     let all: Vec<&Node> = cluster.nodes.iter().collect();
@@ -62,7 +62,7 @@ fn three_nodes_grow_to_five_shrink_to_three_and_one_is_replaced_under_load() {
     let refusal = operate(left[0], &["remove-node", &address(left[2])]).unwrap_err();
     assert!(refusal.contains("2 node(s) that are up would be left for 3 replicas"), "{refusal}");
 
-    let index = cluster.add(&[&["--join", &join], &AT_EASE[..]].concat());
+    let index = cluster.add(&["--join", &join]);
     cluster.nodes[index].start();
     let (old, new) = (address(&cluster.nodes[2]), address(&cluster.nodes[index]));
     // It is a member before it is connected to the others.
@@ -128,20 +128,20 @@ fn a_node_whose_settings_do_not_fit_is_refused_at_once_and_not_registered() {
 #[test]
 #[ignore = "long"]
 fn a_node_that_would_connect_to_some_members_only_is_refused_and_one_that_does_is_told_of() {
-    let mut cluster = Cluster::prepare(3, &AT_EASE);
-    cluster.nodes[0].replace_flag("--election-timeout-max-ms", "3000");
+    let mut cluster = Cluster::prepare(3, &[]);
+    cluster.nodes[0].set_environment("KVORUM_ELECTION_TIMEOUT_MAX_MS", "3000");
     cluster.nodes.iter_mut().for_each(Node::start);
     cluster.wait_ready();
     let status = |cluster: &Cluster| operate(&cluster.nodes[0], &["status"]).expect("answers");
     eventually_with_backoff(LIMIT, || status(&cluster), || status(&cluster).contains("all well"));
-    let joiner = cluster.add(&[&["--join", &address(&cluster.nodes[0])], &AT_EASE[..]].concat());
-    cluster.nodes[joiner].replace_flag("--election-timeout-max-ms", "4500");
+    let joiner = cluster.add(&["--join", &address(&cluster.nodes[0])]);
+    cluster.nodes[joiner].set_environment("KVORUM_ELECTION_TIMEOUT_MAX_MS", "4500");
     cluster.nodes[joiner].start();
     assert_eq!(cluster.nodes[joiner].wait(LIMIT), Some(1));
     assert!(cluster.nodes[joiner].log().contains("4500 here, 2000 there"), "{}", cluster.nodes[joiner].log());
 
     assert_eq!(cluster.nodes[2].stop(), Some(0));
-    cluster.nodes[2].replace_flag("--election-timeout-max-ms", "4500");
+    cluster.nodes[2].set_environment("KVORUM_ELECTION_TIMEOUT_MAX_MS", "4500");
     cluster.nodes[2].start();
     eventually_with_backoff(
         LIMIT,
@@ -153,7 +153,7 @@ fn a_node_that_would_connect_to_some_members_only_is_refused_and_one_that_does_i
 #[test]
 #[ignore = "long"]
 fn a_removal_that_is_taken_back_leaves_the_cluster_as_it_was() {
-    let cluster = Cluster::start(4, &AT_EASE);
+    let cluster = Cluster::start(4, &[]);
     let all: Vec<&Node> = cluster.nodes.iter().collect();
     wait_spread(all[0], &all, &[3, 3, 3, 3]);
     let leaving = address(all[3]);
@@ -193,8 +193,8 @@ fn a_removal_that_is_taken_back_leaves_the_cluster_as_it_was() {
 #[test]
 #[ignore = "long"]
 fn a_node_that_is_alone_and_empty_is_taken_in_and_one_that_holds_a_key_is_not() {
-    let mut cluster = Cluster::start(1, &AT_EASE);
-    let index = cluster.add(&AT_EASE);
+    let mut cluster = Cluster::start(1, &[]);
+    let index = cluster.add(&[]);
     cluster.nodes[index].start();
     cluster.wait_ready();
     let [member, fresh] = &cluster.nodes[..] else { unreachable!("two nodes") };
@@ -251,9 +251,9 @@ fn a_node_that_is_alone_and_empty_is_taken_in_and_one_that_holds_a_key_is_not() 
 #[test]
 #[ignore = "long"]
 fn a_node_answers_its_meet_as_a_member_with_the_same_id_which_a_copy_of_it_does_not_get() {
-    let mut cluster = Cluster::start(1, &AT_EASE);
-    let [fresh, copy] = [(); 2].map(|()| cluster.add(&AT_EASE));
-    let refused = cluster.add(&[&["--replicas", "2"], &AT_EASE[..]].concat());
+    let mut cluster = Cluster::start(1, &[]);
+    let [fresh, copy] = [(); 2].map(|()| cluster.add(&[]));
+    let refused = cluster.add(&["--replicas", "2"]);
     let start = |node: &mut Node| {
         node.start();
         eventually(LIMIT, || node.log(), || node.is_ready());
@@ -279,7 +279,7 @@ fn a_node_answers_its_meet_as_a_member_with_the_same_id_which_a_copy_of_it_does_
 #[test]
 #[ignore = "long"]
 fn a_node_that_runs_alone_at_the_address_of_another_is_taken_in_when_that_is_lost() {
-    let mut cluster = Cluster::start(3, &[&["--node-down-after", "20"], &AT_EASE[..]].concat());
+    let mut cluster = Cluster::start(3, &["--node-down-after", "20"]);
     cluster.nodes[2].kill();
     cluster.nodes[2].wipe();
     cluster.nodes[2].remove_flag("--initial-cluster");
@@ -297,7 +297,7 @@ fn a_node_that_runs_alone_at_the_address_of_another_is_taken_in_when_that_is_los
 #[test]
 #[ignore = "long"]
 fn without_leases_a_node_joins_gets_its_share_and_leaves_too() {
-    let flags = [&["--read-mode", "read-index", "--replicas", "2"], &AT_EASE[..]].concat();
+    let flags = ["--read-mode", "read-index", "--replicas", "2"];
     let mut cluster = Cluster::start(2, &flags);
     let join = address(&cluster.nodes[1]);
     let index = cluster.add(&[&["--join", &join], &flags[..]].concat());
@@ -315,7 +315,7 @@ fn without_leases_a_node_joins_gets_its_share_and_leaves_too() {
 #[test]
 #[ignore = "long"]
 fn a_node_is_drained_also_when_the_one_that_was_to_take_its_place_dies() {
-    let flags = [&["--groups", "1", "--replicas", "3", "--node-down-after", "2"], &AT_EASE[..]].concat();
+    let flags = ["--groups", "1", "--replicas", "3", "--node-down-after", "2"];
     let mut cluster = Cluster::start(5, &flags);
     let set = || cluster.client().call(&["SET", "k", "v"]).is_ok_and(|reply| reply.text() == "OK");
     eventually(LIMIT, || "k is written".to_owned(), set);
@@ -344,7 +344,7 @@ fn a_node_is_drained_also_when_the_one_that_was_to_take_its_place_dies() {
 #[test]
 #[ignore = "long"]
 fn a_replacement_whose_new_node_dies_costs_no_copy_and_no_vote() {
-    let flags = [&["--node-down-after", "2"], &AT_EASE[..]].concat();
+    let flags = ["--node-down-after", "2"];
     let mut cluster = Cluster::start(3, &flags);
     let order =
         |cluster: &Cluster, words: &[&str]| cluster.nodes[0].ask(&[&["CLUSTER", "KVORUM"], words].concat()).text();
@@ -374,7 +374,7 @@ fn a_replacement_whose_new_node_dies_costs_no_copy_and_no_vote() {
 #[test]
 #[ignore = "long"]
 fn a_node_that_dies_as_it_gets_its_first_replica_holds_nobody_up_and_can_be_removed() {
-    let flags = [&["--node-down-after", "2"], &AT_EASE[..]].concat();
+    let flags = ["--node-down-after", "2"];
     let mut cluster = Cluster::start(3, &flags);
     let order = |cluster: &Cluster, words: &[&str]| {
         eventually(LIMIT, || format!("{words:?} is taken"), || operate(&cluster.nodes[0], words).is_ok());
@@ -412,7 +412,7 @@ fn slot_counts(member: &Node) -> Option<Vec<u64>> {
 #[test]
 #[ignore = "long"]
 fn rebalance_shows_what_it_would_do_and_why_and_then_does_it() {
-    let cluster = Cluster::start(3, &[&AT_EASE[..], &REPLICAS_FOR_MANY_MOVES.get()].concat());
+    let cluster = Cluster::start(3, &REPLICAS_FOR_MANY_MOVES.get());
     cluster.wait_ready();
     let member = &cluster.nodes[0];
     let told = |words: &[&str]| operate(member, words).unwrap_or_else(|error| panic!("{words:?}: {error}"));
@@ -449,7 +449,7 @@ fn rebalance_shows_what_it_would_do_and_why_and_then_does_it() {
 #[test]
 #[ignore = "long"]
 fn slots_are_weighed_by_their_requests_also_by_the_next_meta_leader() {
-    let mut cluster = Cluster::start(3, &AT_EASE);
+    let mut cluster = Cluster::start(3, &[]);
     cluster.wait_ready();
     let plan = |member: &Node| operate(member, &["rebalance", "--dry-run"]).unwrap_or_default();
     let is_uneven = |member: &Node| plan(member).contains("of its share of slots, bytes and requests");
@@ -485,13 +485,13 @@ fn slots_are_weighed_by_their_requests_also_by_the_next_meta_leader() {
 #[test]
 #[ignore = "long"]
 fn hundreds_of_decisions_are_all_told_also_by_a_node_that_joined_later() {
-    let mut cluster = Cluster::start(1, &AT_EASE);
+    let mut cluster = Cluster::start(1, &[]);
     cluster.wait_ready();
     for order in ["RESUME", "PAUSE"].repeat(200) {
         assert_eq!(cluster.nodes[0].ask(&["CLUSTER", "KVORUM", order]).text(), "OK");
     }
     let join = address(&cluster.nodes[0]);
-    let joined = cluster.add(&[&["--join", &join], &AT_EASE[..]].concat());
+    let joined = cluster.add(&["--join", &join]);
     cluster.nodes[joined].start();
     for node in &cluster.nodes {
         let events = || operate(node, &["events"]).unwrap_or_default();
@@ -503,7 +503,7 @@ fn hundreds_of_decisions_are_all_told_also_by_a_node_that_joined_later() {
 #[test]
 #[ignore = "long"]
 fn nobody_takes_the_place_of_a_lost_node_that_has_what_no_other_has() {
-    let flags = [&["--replicas", "1", "--node-down-after", "2"], &AT_EASE[..]].concat();
+    let flags = ["--replicas", "1", "--node-down-after", "2"];
     let mut cluster = Cluster::start(3, &flags);
     let keys: Vec<String> = (0..50).map(|number| format!("k{number}")).collect();
     let mut client = cluster.client();
@@ -533,7 +533,7 @@ fn nobody_takes_the_place_of_a_lost_node_that_has_what_no_other_has() {
 #[test]
 #[ignore = "long"]
 fn a_leader_that_comes_back_to_a_group_with_other_voters_neither_writes_nor_reads() {
-    let flags = [&["--groups", "1", "--replicas", "3", "--node-down-after", "2"], &AT_EASE[..]].concat();
+    let flags = ["--groups", "1", "--replicas", "3", "--node-down-after", "2"];
     let cluster = Cluster::start(4, &flags);
     let set = |value: &str, ports: &[u16]| {
         let mut client = ClusterClient::new(ports);
@@ -576,7 +576,7 @@ fn a_leader_that_comes_back_to_a_group_with_other_voters_neither_writes_nor_read
 #[test]
 #[ignore = "long"]
 fn a_fourth_node_relieves_a_full_store_without_rests_however_busy_it_is() {
-    let flags = [SPREAD, &AT_EASE, &["--maxmemory", "8mb"]].concat();
+    let flags = [SPREAD, &["--maxmemory", "8mb"]].concat();
     let mut cluster = Cluster::start(3, &flags);
     let (writer, value, mut numbers) = (&mut connect(&cluster.nodes[0]), "v".repeat(1000), 0..);
     let mut count_stored = || {

@@ -2,7 +2,6 @@
 
 use std::fs;
 
-use crate::harness::flags::AT_EASE;
 use crate::harness::membership::{address, operate, status};
 use crate::harness::queries::{wait_for_info, wait_ready};
 use crate::harness::{Cluster, KVORUM};
@@ -13,8 +12,8 @@ fn ci_a_node_whose_binary_was_replaced_restarts_with_the_program_that_it_runs() 
     let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
     let [installed, unpacked] = ["kvorum", "kvorum.new"].map(|name| folder.path().canonicalize().unwrap().join(name));
     fs::hard_link(KVORUM, &installed).unwrap();
-    let mut cluster = Cluster::start(1, &AT_EASE);
-    let added = cluster.add(&AT_EASE);
+    let mut cluster = Cluster::start(1, &[]);
+    let added = cluster.add(&[]);
     cluster.nodes[added].program[0] = installed.display().to_string();
     cluster.nodes[added].start();
     cluster.nodes.iter().for_each(wait_ready);

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use crate::harness::builds::{Build, start_as};
-use crate::harness::flags::{AT_EASE, REPLICAS_FOR_MANY_MOVES};
+use crate::harness::flags::REPLICAS_FOR_MANY_MOVES;
 use crate::harness::length::ByLength;
 use crate::harness::membership::{address, group_count, operate, status, wait_even};
 use crate::harness::queries::wait_ready;
@@ -30,7 +30,7 @@ fn meta_leader(cluster: &Cluster) -> Option<usize> {
 #[test]
 #[ignore = "long"]
 fn three_groups_become_one_and_three_again_under_load() {
-    let cluster = Cluster::start(3, &[&AT_EASE[..], &REPLICAS_FOR_MANY_MOVES.get()].concat());
+    let cluster = Cluster::start(3, &REPLICAS_FOR_MANY_MOVES.get());
     let (node, mut client) = (&cluster.nodes[1], cluster.client());
     let stop = Arc::new(AtomicBool::new(false));
     let writers = write_at_ease(&stop, &cluster.ports(), Duration::from_millis(ByLength { short: 50, long: 10 }.get()));
@@ -61,7 +61,7 @@ fn three_groups_become_one_and_three_again_under_load() {
 #[ignore = "long"]
 fn a_change_outlasts_the_meta_leader_and_a_restart_with_the_founding_flags() {
     // Many groups, so that few slots have to move.
-    let mut cluster = Cluster::start(3, &[&AT_EASE[..], &["--groups", "12"]].concat());
+    let mut cluster = Cluster::start(3, &["--groups", "12"]);
     cluster.nodes.iter().for_each(wait_ready);
     let keys: Vec<String> = (0..200).map(|number| format!("key{number}")).collect();
     let mut client = cluster.client();

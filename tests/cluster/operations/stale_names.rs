@@ -7,7 +7,6 @@ use std::net::Ipv4Addr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use crate::harness::flags::AT_EASE;
 use crate::harness::proxies::start_proxy;
 use crate::harness::queries::wait_node_ready;
 use crate::harness::{Cluster, Node};
@@ -17,7 +16,7 @@ fn name_of(index: usize) -> String {
 }
 
 fn start_named() -> Cluster {
-    let mut cluster = Cluster::prepare(3, &[&["--groups", "1"], &AT_EASE[..]].concat());
+    let mut cluster = Cluster::prepare(3, &["--groups", "1"]);
     let named = |(index, node): (usize, &Node)| format!("{}:{}", name_of(index), node.port);
     let list = cluster.nodes.iter().enumerate().map(named).collect::<Vec<_>>().join(",");
     for (index, node) in cluster.nodes.iter_mut().enumerate() {

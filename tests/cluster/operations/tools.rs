@@ -1,6 +1,5 @@
 //! What Redis's tools send to move slots: a slot moves whole, at the first node that is told so, and the others find it done.
 
-use crate::harness::flags::AT_EASE;
 use crate::harness::{Cluster, LONG_WAIT, Node, Reply, eventually};
 
 const KEYS: usize = 50;
@@ -58,7 +57,7 @@ impl<'a> Slots<'a> {
 #[test]
 #[ignore = "long"]
 fn a_slot_is_moved_by_what_redis_cli_sends_and_its_siblings_are_found_moved() {
-    let cluster = Cluster::start(3, &AT_EASE);
+    let cluster = Cluster::start(3, &[]);
     let slots = Slots::new(&cluster, 3);
     let (source, target, other) = (slots.source, slots.target, slots.other);
     let (key_slot, sibling) = (slots.key_slot.as_str(), slots.sibling.as_str());
@@ -101,7 +100,7 @@ fn a_slot_is_moved_by_what_redis_cli_sends_and_its_siblings_are_found_moved() {
 #[test]
 #[ignore = "long"]
 fn a_tool_goes_on_with_its_plan_when_a_leadership_has_gone_back_meanwhile() {
-    let cluster = Cluster::start(3, &AT_EASE);
+    let cluster = Cluster::start(3, &[]);
     let slots = Slots::new(&cluster, 3);
     let (for_now, target, key_slot) = (slots.other, slots.target, slots.key_slot.as_str());
     assert_eq!(slots.node(for_now).ask(&["CLUSTER", "FAILOVER"]).text(), "OK");
@@ -118,7 +117,7 @@ fn a_tool_goes_on_with_its_plan_when_a_leadership_has_gone_back_meanwhile() {
 #[test]
 #[ignore = "long"]
 fn an_intent_says_nothing_of_a_slot_that_has_left_and_come_back() {
-    let cluster = Cluster::start(3, &AT_EASE);
+    let cluster = Cluster::start(3, &[]);
     let slots = Slots::new(&cluster, 3);
     let (source, target, key_slot) = (slots.source, slots.target, slots.key_slot.as_str());
     assert_eq!(slots.set(source, key_slot, "MIGRATING", target), "OK");
@@ -134,7 +133,7 @@ fn an_intent_says_nothing_of_a_slot_that_has_left_and_come_back() {
 #[test]
 #[ignore = "long"]
 fn what_cannot_be_done_with_slots_is_refused_as_redis_does_or_says_what_to_do_instead() {
-    let cluster = Cluster::start(3, &AT_EASE);
+    let cluster = Cluster::start(3, &[]);
     let slots = Slots::new(&cluster, 3);
     let (source, target, key_slot) = (slots.source, slots.target, slots.key_slot.as_str());
     let nobody = "f".repeat(40);
@@ -175,7 +174,7 @@ fn what_cannot_be_done_with_slots_is_refused_as_redis_does_or_says_what_to_do_in
 #[test]
 #[ignore = "long"]
 fn a_node_that_leads_no_group_is_given_no_slots() {
-    let cluster = Cluster::start(3, &[&["--groups", "2"], &AT_EASE[..]].concat());
+    let cluster = Cluster::start(3, &["--groups", "2"]);
     let slots = Slots::new(&cluster, 2);
     let leads = |index: &usize| {
         let shown = slots.node(0).ask(&["CLUSTER", "NODES"]).text();
@@ -207,9 +206,9 @@ fn so_is_one_that_gets_no_new_group_but_another_nodes_leadership() {
 }
 
 fn check_given_slots_after_joining(flags: &[&str]) {
-    let mut cluster = Cluster::start(3, &[flags, &AT_EASE[..]].concat());
+    let mut cluster = Cluster::start(3, flags);
     let member = format!("127.0.0.1:{}", cluster.nodes[0].port);
-    let joined = cluster.add(&[&["--join", &member], &AT_EASE[..]].concat());
+    let joined = cluster.add(&["--join", &member]);
     cluster.nodes[joined].start();
     let holder = cluster.leader_of("k");
     let source = &cluster.nodes[holder];
@@ -259,7 +258,7 @@ fn block_of(key_slot: &str) -> (String, String) {
 #[test]
 #[ignore = "long"]
 fn the_commands_of_valkey_9_and_redis_8_4_start_the_same_moves_and_tell_what_became_of_them() {
-    let cluster = Cluster::start(3, &AT_EASE);
+    let cluster = Cluster::start(3, &[]);
     let slots = Slots::new(&cluster, 3);
     let (source, target, key_slot) = (slots.node(slots.source), slots.node(slots.target), slots.key_slot.as_str());
     let (source_id, target_id) = (slots.id(slots.source), slots.id(slots.target));
@@ -310,7 +309,7 @@ fn the_commands_of_valkey_9_and_redis_8_4_start_the_same_moves_and_tell_what_bec
 #[test]
 #[ignore = "long"]
 fn migrations_under_way_are_shown_and_cancelled() {
-    let cluster = Cluster::start(3, &[&["--move-rate-max", "1mb"], &AT_EASE[..]].concat());
+    let cluster = Cluster::start(3, &["--move-rate-max", "1mb"]);
     let slots = Slots::new(&cluster, 3);
     let (source, target_id) = (slots.node(slots.source), slots.id(slots.target));
     // Its move would take 12 s.
@@ -346,7 +345,7 @@ fn migrations_under_way_are_shown_and_cancelled() {
 #[test]
 #[ignore = "long"]
 fn migrations_that_make_no_sense_are_refused() {
-    let cluster = Cluster::start(3, &AT_EASE);
+    let cluster = Cluster::start(3, &[]);
     let slots = Slots::new(&cluster, 3);
     let source = slots.node(slots.source);
     let [own, target, other] = [slots.source, slots.target, slots.other].map(|index| slots.id(index));

@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 use kvorum::slot::{KeySlot, SLOT_COUNT};
 
 use crate::harness::builds::{Build, start_as};
-use crate::harness::flags::AT_EASE;
 use crate::harness::membership::{address, operate, status, wait_spread};
 use crate::harness::queries::{say, wait_ready};
 use crate::harness::{Cluster, Connection, LIMIT, Node, Reply, encode, eventually};
@@ -55,7 +54,7 @@ fn write_at(node: &Node, keys: &mut Vec<String>, round: usize) -> std::io::Resul
 #[test]
 #[ignore = "long"]
 fn six_nodes_in_three_zones_serve_every_slot_while_any_one_zone_is_down() {
-    let mut cluster = Cluster::prepare(6, &AT_EASE);
+    let mut cluster = Cluster::prepare(6, &[]);
     for (node, zone) in cluster.nodes.iter_mut().zip(["a", "a", "b", "b", "c", "c"]) {
         node.set_environment("KVORUM_AVAILABILITY_ZONE", zone);
         node.start();
@@ -77,7 +76,7 @@ fn six_nodes_in_three_zones_serve_every_slot_while_any_one_zone_is_down() {
 #[test]
 #[ignore = "long"]
 fn a_running_cluster_spreads_once_its_nodes_name_their_zones() {
-    let mut cluster = Cluster::start(4, &[&AT_EASE[..], &["--groups", "1"]].concat());
+    let mut cluster = Cluster::start(4, &["--groups", "1"]);
     cluster.nodes.sort_by_key(|node| node.port);
     write_every_slot(&cluster, 0);
     let name = |index: usize, zone| say(&cluster.nodes[index], &format!("CONFIG SET availability-zone {zone}"));

@@ -2,7 +2,7 @@
 
 use kvorum::slot::KeySlot;
 
-use crate::harness::flags::{PLAIN, STEADY};
+use crate::harness::flags::PLAIN;
 use crate::harness::pushes::{next, send, subscriber};
 use crate::harness::queries::wait_for_reply;
 use crate::harness::requests::{connect, receive, say};
@@ -79,7 +79,7 @@ fn ci_large_values_pass_in_both_directions_and_reads_see_the_writes_before_them(
 #[test]
 #[ignore = "ci"]
 fn ci_a_long_forwarded_reply_is_dropped_with_a_step_that_is_left_for_the_next_batch() {
-    let cluster = Cluster::start(3, &[PLAIN, STEADY, &["--groups", "3"]].concat());
+    let cluster = Cluster::start(3, &[PLAIN, &["--groups", "3"]].concat());
     let tag_led_by = |node: usize| {
         let mut found = None;
         let is_found = || {
@@ -104,7 +104,7 @@ fn ci_a_long_forwarded_reply_is_dropped_with_a_step_that_is_left_for_the_next_ba
 #[test]
 #[ignore = "long"]
 fn json_mset_with_more_parts_than_one_round_takes_reaches_all_leaders_in_the_order_of_its_pipeline() {
-    let cluster = Cluster::start(3, &[PLAIN, STEADY, &["--groups", "3"]].concat());
+    let cluster = Cluster::start(3, &[PLAIN, &["--groups", "3"]].concat());
     let (client, large) = (&mut connect(&cluster.nodes[0]), format!("\"{}\"", "l".repeat(1 << 20)));
     let triples: String = (0..1200).map(|number| format!(" k{number} $ {number}")).collect();
     let requests = format!("JSON.SET k7 $ 0 ; JSON.MSET large $ {large}{triples} ; JSON.NUMINCRBY k7 . 1 ; DBSIZE");
@@ -266,7 +266,7 @@ fn a_pipeline_of_pops_beyond_the_output_limit_loses_no_element() {
 #[test]
 #[ignore = "long"]
 fn a_watch_outlasts_an_attempt_at_exec_that_has_to_be_repeated() {
-    let cluster = Cluster::start(2, &[PLAIN, STEADY, &["--replicas", "1"]].concat());
+    let cluster = Cluster::start(2, &[PLAIN, &["--replicas", "1"]].concat());
     for places in [[0, 1], [1, 0]] {
         let [client, other] = &mut places.map(|place| connect(&cluster.nodes[place]));
         for _ in 0..40 {
@@ -285,7 +285,7 @@ fn a_watch_outlasts_an_attempt_at_exec_that_has_to_be_repeated() {
 fn ci_messages_of_commands_and_scripts_keep_their_order_in_transactions_and_pipelines() {
     const WAYS: [&str; 3] =
         ["PUBLISH c #", "EVAL redis.call('publish','c',#) 0", "EVAL redis.call('publish','c',#) 1 k"];
-    let cluster = Cluster::start(2, &[PLAIN, STEADY, &["--replicas", "1"]].concat());
+    let cluster = Cluster::start(2, &[PLAIN, &["--replicas", "1"]].concat());
     for node in &cluster.nodes {
         let (client, listener) = (&mut connect(node), &mut subscriber(node, "subscribe", "c"));
         for choice in 0..27 {

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::harness::flags::{AT_EASE, PLAIN};
+use crate::harness::flags::PLAIN;
 use crate::harness::launch::{kvorum, outcome};
 use crate::harness::membership::{address, group_count, operate, status, wait_spread};
 use crate::harness::queries::{call, wait_ready};
@@ -13,7 +13,7 @@ use crate::harness::{Cluster, Connection, LIMIT, Node, Reply, eventually, eventu
 const DISABLED: &str = "ERR This instance has cluster support disabled";
 
 fn start(count: usize, flags: &[&str]) -> Cluster {
-    let cluster = Cluster::start(count, &[PLAIN, &AT_EASE[..], flags].concat());
+    let cluster = Cluster::start(count, &[PLAIN, flags].concat());
     cluster.nodes.iter().for_each(wait_ready);
     wait_connected(&cluster);
     cluster
@@ -99,9 +99,9 @@ fn founders_that_disagree_about_the_groups_are_told_of_the_default() {
 #[test]
 #[ignore = "ci"]
 fn ci_a_cluster_gets_no_group_while_a_plain_node_is_a_member() {
-    let mut cluster = Cluster::start(1, &AT_EASE);
+    let mut cluster = Cluster::start(1, &[]);
     let member = address(&cluster.nodes[0]);
-    let joiner = cluster.add(&[&["--join", &member], PLAIN, &AT_EASE].concat());
+    let joiner = cluster.add(&[&["--join", &member], PLAIN].concat());
     cluster.nodes[joiner].start();
     wait_spread(&cluster.nodes[0], &[&cluster.nodes[0], &cluster.nodes[joiner]], &[1, 1]);
     let reason = format!("none is added, because --cluster-enabled is no on {}", address(&cluster.nodes[joiner]));
@@ -120,7 +120,7 @@ fn ci_a_cluster_gets_no_group_while_a_plain_node_is_a_member() {
 #[test]
 #[ignore = "long"]
 fn a_node_of_a_cluster_with_several_groups_restarts_and_rejoins_as_a_plain_one() {
-    let mut cluster = Cluster::start(3, &AT_EASE);
+    let mut cluster = Cluster::start(3, &[]);
     cluster.nodes.iter().for_each(wait_ready);
     let node = &mut cluster.nodes[2];
     node.flags.extend(PLAIN.iter().map(|flag| (*flag).to_owned()));

@@ -5,7 +5,7 @@
 
 use std::io::{ErrorKind, Read};
 
-use crate::harness::flags::{SPREAD, STEADY};
+use crate::harness::flags::SPREAD;
 use crate::harness::membership::wait_linked;
 use crate::harness::moves::place;
 use crate::harness::proxies::start_proxy;
@@ -169,7 +169,7 @@ const WHOLE_KEYSPACE: &str = "
 #[test]
 #[ignore = "long"]
 fn spread_has_the_same_rules_at_the_home_leader_another_node_and_a_proxy() {
-    let cluster = Cluster::start(3, &[SPREAD, STEADY, &["--notify-keyspace-events", "E$"]].concat());
+    let cluster = Cluster::start(3, &[SPREAD, &["--notify-keyspace-events", "E$"]].concat());
     wait_linked(&cluster);
     wait_for_reply(&cluster.nodes[0], "CLUSTER KVORUM PAUSE", "OK");
     assert_eq!(KEYS.map(|key| place(&cluster, 0, key).unwrap().1), ["3", "3", "2", "3", "1"]);
@@ -271,7 +271,7 @@ fn ci_a_spread_transaction_with_a_part_of_unknown_outcome_closes_the_connection(
 #[test]
 #[ignore = "long"]
 fn clients_that_hold_parts_of_large_spread_replies_do_not_wait_for_each_other_for_ever() {
-    let cluster = Cluster::start(3, &[SPREAD, STEADY, &["--maxmemory-clients", "2mb"]].concat());
+    let cluster = Cluster::start(3, &[SPREAD, &["--maxmemory-clients", "2mb"]].concat());
     let (keys, value) = (&KEYS[2..], "v".repeat(3 << 20));
     keys.iter().for_each(|key| wait_for_reply(&cluster.nodes[0], &format!("SET {key} {value}"), "OK"));
     let (read, expected) = (format!("MGET {}", keys.join(" ")), [&value[..]; 3].join(" "));

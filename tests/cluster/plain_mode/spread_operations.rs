@@ -1,6 +1,6 @@
 //! The prefixes of `--spread` are fixed at founding, and the home keys stay together while the cluster changes.
 
-use crate::harness::flags::{PLAIN, SPREAD, STEADY};
+use crate::harness::flags::{PLAIN, SPREAD};
 use crate::harness::launch::{check_refused, node_with_file, restart};
 use crate::harness::membership::{address, group_count, operate, status};
 use crate::harness::moves::place;
@@ -55,10 +55,10 @@ fn spread_prefixes_add_up_in_a_file_and_in_flags() {
 #[test]
 #[ignore = "long"]
 fn a_joining_node_takes_the_spread_brings_a_group_and_outlasts_the_founder() {
-    let mut cluster = Cluster::start(1, &[SPREAD, STEADY, &["--replicas", "1"]].concat());
+    let mut cluster = Cluster::start(1, &[SPREAD, &["--replicas", "1"]].concat());
     wait_for_reply(&cluster.nodes[0], FILL, "OK");
     let founder = address(&cluster.nodes[0]);
-    let join = [STEADY, &["--join", founder.as_str()]].concat();
+    let join = ["--join", founder.as_str()];
     let other = cluster.add(&[PLAIN, &join, &["--spread", "other:"]].concat());
     check_refused(&mut cluster.nodes[other], r#"spread is "other:" here and "cache:" in the cluster"#);
     let in_cluster_mode = cluster.add(&join);

@@ -2,7 +2,6 @@
 
 use kvorum::slot::KeySlot;
 
-use crate::harness::flags::AT_EASE;
 use crate::harness::membership::{address, homes, operate, status, wait_spread};
 use crate::harness::queries::{say, wait_ready};
 use crate::harness::{Cluster, LIMIT, Node, eventually, eventually_with_backoff};
@@ -11,7 +10,7 @@ const RESET: [&str; 4] = ["reset-groups", "--yes", "--groups", "1"];
 
 /// Group n has its replicas on node n - 1 and those after it.
 fn start(count: usize, flags: &[&str]) -> Cluster {
-    let mut cluster = Cluster::start(count, &[&AT_EASE[..], flags].concat());
+    let mut cluster = Cluster::start(count, flags);
     cluster.nodes.sort_by_key(|node| node.port);
     cluster.nodes.iter().for_each(wait_ready);
     cluster

@@ -1,7 +1,6 @@
 //! Function libraries and the script cache on real nodes.
 
 use crate::harness::builds::{Build, start_as};
-use crate::harness::flags::AT_EASE;
 use crate::harness::membership::{address, operate};
 use crate::harness::queries::{call, wait_ready};
 use crate::harness::requests::connect;
@@ -54,7 +53,7 @@ fn check_names(cluster: &Cluster, expected: &[&str]) {
 #[test]
 #[ignore = "long"]
 fn a_change_through_any_node_is_in_force_on_all_when_it_returns() {
-    let cluster = Cluster::start(3, &AT_EASE);
+    let cluster = Cluster::start(3, &[]);
     for round in 0..6 {
         let source = library("f", &format!("return {round}"));
         assert_eq!(call(&cluster.nodes[round % 3], &["FUNCTION", "LOAD", "REPLACE", &source]), "f");
@@ -77,7 +76,7 @@ fn a_change_through_any_node_is_in_force_on_all_when_it_returns() {
 #[test]
 #[ignore = "long"]
 fn libraries_survive_restarts_and_reach_absent_and_joining_nodes() {
-    let mut cluster = Cluster::start(3, &AT_EASE);
+    let mut cluster = Cluster::start(3, &[]);
     cluster.nodes[2].kill();
     // Longer than a message between nodes, and not sent to the meta leader.
     assert_eq!(load(&cluster.nodes[1], &padded("large", 1 << 20)), "large");
@@ -94,7 +93,7 @@ fn libraries_survive_restarts_and_reach_absent_and_joining_nodes() {
     for node in [0, 2] {
         cluster.nodes[node].start();
     }
-    let joiner = cluster.add(&[&AT_EASE[..], &["--join", &address(&cluster.nodes[0])]].concat());
+    let joiner = cluster.add(&["--join", &address(&cluster.nodes[0])]);
     cluster.nodes[joiner].start();
     cluster.nodes.iter().for_each(wait_ready);
     let listed = "library_name small engine LUA functions name small description text flags no-writes allow-oom";
@@ -106,7 +105,7 @@ fn libraries_survive_restarts_and_reach_absent_and_joining_nodes() {
 #[test]
 #[ignore = "long"]
 fn a_client_that_sends_each_change_to_every_primary_gets_the_replies_of_a_redis_cluster() {
-    let cluster = Cluster::start(3, &AT_EASE);
+    let cluster = Cluster::start(3, &[]);
     let source = library("f", "return 1");
     let at_once = |send: &(dyn Fn(&Node) -> String + Sync), expected: &str| {
         std::thread::scope(|scope| {
@@ -183,7 +182,7 @@ fn without_memory_for_any_write_neither_a_library_is_loaded_nor_a_writing_functi
 #[test]
 #[ignore = "long"]
 fn without_a_quorum_nothing_changes_and_the_error_says_so() {
-    let mut cluster = Cluster::start(3, &AT_EASE);
+    let mut cluster = Cluster::start(3, &[]);
     cluster.nodes[1..].iter_mut().for_each(Node::kill);
     let error = load(&cluster.nodes[0], &library("lost", "return 1"));
     assert!(error.contains("need a quorum of the meta group; nothing was changed"), "{error}");
@@ -196,7 +195,7 @@ fn without_a_quorum_nothing_changes_and_the_error_says_so() {
 #[test]
 #[ignore = "ci"]
 fn ci_below_level_2_no_library_is_loaded_and_flush_answers_ok() {
-    let mut cluster = Cluster::prepare(2, &AT_EASE);
+    let mut cluster = Cluster::prepare(2, &[]);
     cluster.nodes.iter_mut().zip([Build::Current, Build::Release01]).for_each(|(node, build)| start_as(node, build));
     cluster.nodes.iter().for_each(wait_ready);
     let (node, source) = (&cluster.nodes[0], library("f", "return 1"));
@@ -215,7 +214,7 @@ fn ci_below_level_2_no_library_is_loaded_and_flush_answers_ok() {
 #[test]
 fn each_node_has_its_own_script_cache() {
     const SHA: &str = "e0e1f9fabfc9d4800c877a703b823ac0578ff8db";
-    let cluster = Cluster::start(2, &AT_EASE);
+    let cluster = Cluster::start(2, &[]);
     let node = &cluster.nodes[0];
     assert_eq!(call(node, &["SCRIPT", "LOAD", "return 1"]), SHA);
     assert!(call(node, &["SCRIPT", "LOAD", "return +"]).starts_with("ERR Error compiling script"));

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use crate::harness::requests::{connect, say};
-use crate::harness::{Cluster, Connection, Node, encode, eventually, flags};
+use crate::harness::{Cluster, Connection, Node, encode, eventually};
 
 const ENDLESS: &str = "redis.call('set', KEYS[1], 'changed') while true do pcall(function() while true do end end) end";
 
@@ -189,7 +189,7 @@ fn lua_hashes_every_byte_of_a_long_string_wherever_it_comes_from() {
 #[test]
 #[ignore = "ci"]
 fn ci_a_script_that_a_cluster_client_loads_reaches_a_leader_that_its_map_lacks() {
-    let cluster = Cluster::start(3, &[&flags::AT_EASE[..], &["--groups", "1"]].concat());
+    let cluster = Cluster::start(3, &["--groups", "1"]);
     let leader = cluster.leader_of("k");
     let [leader, known] = [0, 1].map(|offset| &cluster.nodes[(leader + offset) % 3]);
     let sha = known.ask(&["SCRIPT", "LOAD", "return 7"]).text();

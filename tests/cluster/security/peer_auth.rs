@@ -8,7 +8,6 @@ use kvorum::raft::NodeFile;
 use parking_lot::Mutex;
 
 use crate::harness::builds::{Build, start_as};
-use crate::harness::flags::AT_EASE;
 use crate::harness::oracle::Oracle;
 use crate::harness::queries::wait_ready;
 use crate::harness::{Cluster, Connection, LIMIT, Node, Reply, encode, eventually, free_ports};
@@ -51,7 +50,7 @@ fn copy(mut source: &TcpStream, mut sink: &TcpStream, port: u16, recordings: &Re
 
 /// Two nodes found a cluster and a third joins it, all through relays.
 fn recorded_cluster() -> (Cluster, Recordings) {
-    let flags = [&["--requirepass", PASSWORD, "--cluster-enabled", "no"], &AT_EASE[..]].concat();
+    let flags = ["--requirepass", PASSWORD, "--cluster-enabled", "no"];
     let (mut cluster, relays, recordings) = (Cluster::prepare(2, &flags), free_ports(3), Recordings::default());
     let list = format!("127.0.0.1:{},127.0.0.1:{}", relays[0], relays[1]);
     cluster.nodes.iter_mut().for_each(|node| node.replace_flag("--initial-cluster", &list));
@@ -165,7 +164,7 @@ fn a_caller_without_the_key_or_the_password_is_told_nothing() {
 #[test]
 #[ignore = "long"]
 fn a_member_with_another_password_hears_of_its_removal_by_the_key() {
-    let mut cluster = Cluster::prepare(4, &[&["--requirepass", PASSWORD, "--groups", "1"], &AT_EASE[..]].concat());
+    let mut cluster = Cluster::prepare(4, &["--requirepass", PASSWORD, "--groups", "1"]);
     cluster.nodes.iter_mut().for_each(Node::start);
     cluster.nodes.iter().for_each(wait_ready);
     let id = log_in(&cluster.nodes[3], PASSWORD).call(&["CLUSTER", "MYID"]).unwrap().text();
@@ -216,7 +215,7 @@ fn an_invited_node_that_answers_like_release_0_1_is_not_sent_the_password() {
 #[test]
 #[ignore = "long"]
 fn an_upgraded_cluster_gets_a_key_and_demands_it() {
-    let flags = [&["--requirepass", PASSWORD], &AT_EASE[..]].concat();
+    let flags = ["--requirepass", PASSWORD];
     let mut cluster = Cluster::prepare(2, &flags);
     let seed = cluster.nodes[0].address().to_string();
     cluster.add(&[&flags[..], &["--join", &seed]].concat());

@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use crate::harness::flags::AT_EASE;
 use crate::harness::moves::{place, start_move};
 use crate::harness::proxies::start_proxy;
 use crate::harness::queries::say;
@@ -253,8 +252,7 @@ fn a_consumer_that_claims_is_woken_by_a_release_and_by_the_passing_of_time() {
 #[test]
 #[ignore = "long"]
 fn a_client_that_has_gone_takes_nothing_from_the_next_push() {
-    let cluster =
-        Cluster::start(3, &[&AT_EASE[..], &["--cluster-enabled", "no", "--groups", "1", "--threads", "1"]].concat());
+    let cluster = Cluster::start(3, &["--cluster-enabled", "no", "--groups", "1", "--threads", "1"]);
     let proxy = start_proxy(&cluster, &["--threads", "1"]);
     let cases = [
         ("BLPOP K 0", "RPUSH K a", "LLEN K"),

@@ -3,7 +3,7 @@
 
 use crate::harness::Cluster;
 use crate::harness::builds::{Build, start_as};
-use crate::harness::flags::{AT_EASE, PLAIN};
+use crate::harness::flags::PLAIN;
 use crate::harness::requests::check_contains;
 
 #[test]
@@ -40,7 +40,7 @@ fn limits_permissions_and_resp3_replies_hold_on_a_node() {
 
 #[test]
 fn writes_are_refused_while_a_node_of_release_0_3_is_a_member() {
-    let mut cluster = Cluster::prepare(2, &[&AT_EASE[..], PLAIN].concat());
+    let mut cluster = Cluster::prepare(2, PLAIN);
     start_as(&mut cluster.nodes[0], Build::Current);
     start_as(&mut cluster.nodes[1], Build::Release03);
     cluster.wait_ready();

@@ -1,7 +1,7 @@
 //! One key of each type of feature level 4 among the other features. The transcripts cover the types' own replies.
 
 use crate::harness::builds::{Build, start_as, wait_for_latest_level};
-use crate::harness::flags::{AT_EASE, PLAIN};
+use crate::harness::flags::PLAIN;
 use crate::harness::membership::operate;
 use crate::harness::moves::place;
 use crate::harness::requests::say;
@@ -131,7 +131,7 @@ fn ci_each_type_survives_a_slot_move_a_restart_and_a_backup_that_is_imported() {
 #[test]
 #[ignore = "long"]
 fn writes_and_payloads_are_refused_while_a_node_of_release_0_3_is_a_member() {
-    let (source, mut cluster) = (Cluster::start(1, PLAIN), Cluster::prepare(2, &[&AT_EASE[..], PLAIN].concat()));
+    let (source, mut cluster) = (Cluster::start(1, PLAIN), Cluster::prepare(2, PLAIN));
     start_as(&mut cluster.nodes[0], Build::Current);
     start_as(&mut cluster.nodes[1], Build::Release03);
     let maker = &mut source.nodes[0].connect();

@@ -1,7 +1,7 @@
 //! JSON documents and Bloom filters among the other features, and at their limits. The transcripts cover the replies.
 
 use crate::harness::builds::{Build, start_as, wait_for_latest_level};
-use crate::harness::flags::{AT_EASE, PLAIN};
+use crate::harness::flags::PLAIN;
 use crate::harness::requests::check_contains;
 use crate::harness::{Cluster, Connection};
 
@@ -132,7 +132,7 @@ fn resp3_replies_have_native_types() {
 #[test]
 #[ignore = "ci"]
 fn ci_writes_payloads_and_acl_rules_are_refused_while_a_node_of_release_0_2_is_a_member() {
-    let mut cluster = Cluster::prepare(2, &[&AT_EASE[..], PLAIN].concat());
+    let mut cluster = Cluster::prepare(2, PLAIN);
     start_as(&mut cluster.nodes[0], Build::Current);
     start_as(&mut cluster.nodes[1], Build::Release02);
     cluster.wait_ready();

@@ -6,7 +6,7 @@ use std::time::Duration;
 use kvorum::keyspace::Dice;
 
 use crate::harness::copies::field;
-use crate::harness::flags::{AT_EASE, PLAIN};
+use crate::harness::flags::PLAIN;
 use crate::harness::requests::{check, commands, connect, say};
 use crate::harness::{Cluster, Connection, LONG_WAIT, eventually};
 
@@ -101,7 +101,7 @@ fn check_reductions(cluster: &Cluster) {
 #[test]
 #[ignore = "long"]
 fn groups_reduce_their_own_rows_and_series_to_one_exact_result() {
-    check_reductions(&Cluster::start(3, &[&AT_EASE[..], &["--groups", "3"]].concat()));
+    check_reductions(&Cluster::start(3, &["--groups", "3"]));
 }
 
 #[test]
@@ -184,7 +184,7 @@ fn the_longest_stretch_names_its_command_until_the_statistics_are_reset() {
 #[test]
 #[ignore = "long"]
 fn a_sort_with_many_lookups_takes_an_entry_and_answers_like_the_write() {
-    let cluster = Cluster::start(3, &[PLAIN, &AT_EASE].concat());
+    let cluster = Cluster::start(3, PLAIN);
     let leader = &mut connect(&cluster.nodes[cluster.leader_of("absent")]);
     run_script(leader, "for n = 1, 20000 do redis.call('RPUSH', 'k', n) end");
     check(leader, &[("MSET w7 -2 w9 -1 v7 seven", "OK")]);
@@ -210,7 +210,7 @@ fn many_names(count: usize) -> String {
 fn a_read_of_many_keys_takes_an_entry_and_keeps_its_place_in_the_pipeline() {
     let (keys, large) = (many_names(40_000), "v".repeat(20_000));
     for groups in ["1", "2"] {
-        let cluster = Cluster::start(3, &[PLAIN, &AT_EASE, &["--groups", groups]].concat());
+        let cluster = Cluster::start(3, &[PLAIN, &["--groups", groups]].concat());
         for node in &cluster.nodes {
             let client = &mut connect(node);
             check(client, &[(&format!("MSET k1 old k2 {large}"), "OK")]);
@@ -227,7 +227,7 @@ fn a_read_of_many_keys_takes_an_entry_and_keeps_its_place_in_the_pipeline() {
 #[test]
 #[ignore = "long"]
 fn many_watches_and_subscriptions_hold_and_end_like_a_few() {
-    let (cluster, names) = (Cluster::start(3, &[PLAIN, &AT_EASE].concat()), many_names(20_000));
+    let (cluster, names) = (Cluster::start(3, PLAIN), many_names(20_000));
     for node in &cluster.nodes {
         let [mut client, mut other] = [(); 2].map(|()| connect(node));
         for (ending, result) in [("PING", "(nil)"), ("UNWATCH", "OK")] {

@@ -1,7 +1,7 @@
 //! Compaction rules between keys without a common hash tag. `time_series.rs` compares them with a model.
 
 use crate::harness::builds::{Build, start_as};
-use crate::harness::flags::{PLAIN, SMALL_FILES, STEADY};
+use crate::harness::flags::{PLAIN, SMALL_FILES};
 use crate::harness::membership::{address, group_count, operate};
 use crate::harness::requests::{check_contains, connect, say};
 use crate::harness::{Cluster, LONG_WAIT, eventually};
@@ -54,10 +54,10 @@ fn rules_are_replayed_exactly_over_snapshots_that_were_taken_among_their_writes(
 #[test]
 #[ignore = "ci"]
 fn ci_such_rules_keep_the_cluster_at_one_group_and_are_named() {
-    let mut cluster = Cluster::start(1, &[STEADY, &["--replicas", "1"]].concat());
+    let mut cluster = Cluster::start(1, &["--replicas", "1"]);
     let client = &mut connect(&cluster.nodes[0]);
     assert_eq!(say(client, RULE), "OK ; OK ; OK");
-    let joiner = cluster.add(&[STEADY, &["--join", &address(&cluster.nodes[0])]].concat());
+    let joiner = cluster.add(&["--join", &address(&cluster.nodes[0])]);
     cluster.nodes[joiner].start();
     let (first, named) = (&cluster.nodes[0], r#"need one group: "a" to "b""#);
     let events = || operate(first, &["events"]).unwrap_or_default();
@@ -76,7 +76,7 @@ fn ci_such_rules_keep_the_cluster_at_one_group_and_are_named() {
 
 #[test]
 fn while_a_node_of_release_0_4_is_a_member_writes_do_what_they_do_there() {
-    let mut cluster = Cluster::prepare(2, &[STEADY, PLAIN].concat());
+    let mut cluster = Cluster::prepare(2, PLAIN);
     start_as(&mut cluster.nodes[0], Build::Current);
     start_as(&mut cluster.nodes[1], Build::Release04);
     cluster.wait_ready();

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::io::Read;
 
 use crate::harness::builds::{Build, start_cluster};
-use crate::harness::flags::{AT_EASE, PLAIN};
+use crate::harness::flags::PLAIN;
 use crate::harness::host::Stopwatch;
 use crate::harness::length::is_long;
 use crate::harness::moves::{place, start_move, wait_moved};
@@ -26,7 +26,7 @@ fn fill(cluster: &Cluster, count: usize) {
 }
 
 fn three_groups(mode: &[&str]) -> Cluster {
-    Cluster::start(3, &[mode, &AT_EASE, &["--groups", "3", "--park-ms-max", "30000"]].concat())
+    Cluster::start(3, &[mode, &["--groups", "3", "--park-ms-max", "30000"]].concat())
 }
 
 fn one_node(count: usize) -> (Cluster, Connection) {

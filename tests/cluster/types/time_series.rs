@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use kvorum::keyspace::Dice;
 
 use crate::harness::builds::{Build, start_as};
-use crate::harness::flags::{AT_EASE, PLAIN};
+use crate::harness::flags::PLAIN;
 use crate::harness::length::is_long;
 use crate::harness::requests::check_contains;
 use crate::harness::{Cluster, Connection};
@@ -157,7 +157,7 @@ fn ci_limits_are_refused() {
 #[test]
 #[ignore = "ci"]
 fn ci_madd_is_split_among_groups_and_answers_in_the_order_of_its_samples() {
-    let cluster = Cluster::start(2, &[&AT_EASE[..], PLAIN, &["--groups", "4"]].concat());
+    let cluster = Cluster::start(2, &[PLAIN, &["--groups", "4"]].concat());
     let client = &mut cluster.nodes[1].connect();
     let keys = ["a", "b", "c", "d", "e", "f"];
     keys.iter().for_each(|key| check_contains(client, &[(&format!("TS.CREATE {key}"), "OK")]));
@@ -172,7 +172,7 @@ fn ci_madd_is_split_among_groups_and_answers_in_the_order_of_its_samples() {
 
 #[test]
 fn series_are_refused_while_a_node_of_release_0_3_is_a_member() {
-    let mut cluster = Cluster::prepare(2, &[&AT_EASE[..], PLAIN].concat());
+    let mut cluster = Cluster::prepare(2, PLAIN);
     start_as(&mut cluster.nodes[0], Build::Current);
     start_as(&mut cluster.nodes[1], Build::Release03);
     cluster.wait_ready();

@@ -3,7 +3,7 @@
 use std::io::Read;
 
 use crate::harness::builds::{Build, start_cluster};
-use crate::harness::flags::{AT_EASE, PLAIN};
+use crate::harness::flags::PLAIN;
 use crate::harness::moves::{place, start_move, wait_moved};
 use crate::harness::proxies::start_proxy;
 use crate::harness::requests::{check, connect, say};
@@ -12,7 +12,7 @@ use crate::harness::{Cluster, Connection, LIMIT, Node, eventually};
 
 /// Gives the series `s:10` to `s:29` their number at time 1, and the label `parity`.
 fn three_groups(mode: &[&str]) -> Cluster {
-    let cluster = Cluster::start(3, &[mode, &AT_EASE, &["--groups", "3", "--park-ms-max", "30000"]].concat());
+    let cluster = Cluster::start(3, &[mode, &["--groups", "3", "--park-ms-max", "30000"]].concat());
     let mut client = cluster.client();
     for number in 10..30 {
         let line = format!("TS.ADD s:{number} 1 {number} LABELS set all parity {}", ["even", "odd"][number % 2]);

@@ -9,7 +9,7 @@ use std::time::Duration;
 use super::stored_data::{check_backup, check_recorded_fixture_with, check_rules_and_indexes};
 use crate::harness::builds::wait_for_latest_level;
 use crate::harness::fixtures::{check_answers, listen_at, unpack_archive, unpack_clusters};
-use crate::harness::flags::{PLAIN, STEADY};
+use crate::harness::flags::PLAIN;
 use crate::harness::membership::{operate, status};
 use crate::harness::queries::{say, wait_for_reply};
 use crate::harness::relay::Relay;
@@ -37,7 +37,7 @@ fn check_rules_across_slots(cluster: &Cluster) {
 #[ignore = "ci"]
 fn ci_the_directories_of_a_spread_cluster_of_release_0_5_open_with_every_key_in_its_place() {
     // The nodes are given no prefixes, so those are the stored ones.
-    check_recorded_fixture_with("release-0.5/spread.tar.xz", 3, &[PLAIN, STEADY].concat(), |cluster| {
+    check_recorded_fixture_with("release-0.5/spread.tar.xz", 3, PLAIN, |cluster| {
         check_rules_and_indexes(cluster);
         check_rules_across_slots(cluster);
         let mut client = cluster.client();
@@ -105,7 +105,7 @@ fn a_standby_of_release_0_5_resumes_without_a_copy_and_can_be_promoted() {
 fn a_migration_from_a_redis_cluster_that_release_0_5_began_resumes_and_is_cut_over() {
     let listeners = SHARDS.map(|(port, _)| listen_at(port));
     listeners.iter().for_each(|listener| listener.set_nonblocking(true).unwrap());
-    let (mut cluster, listings) = unpack_archive("release-0.5/migration.tar.xz", 3, STEADY);
+    let (mut cluster, listings) = unpack_archive("release-0.5/migration.tar.xz", 3, &[]);
     cluster.nodes.iter_mut().for_each(Node::start);
     cluster.wait_ready();
     wait_for_latest_level(&cluster);

@@ -5,7 +5,6 @@ use std::net::TcpStream;
 
 use crate::harness::builds::wait_for_latest_level;
 use crate::harness::fixtures::{check_answers, check_keys, listen_at, unpack, unpack_archive};
-use crate::harness::flags::STEADY;
 use crate::harness::requests::read;
 use crate::harness::transfer::{digests_in, digests_of, directories_of, recover};
 use crate::harness::{Cluster, LONG_WAIT, Node, encode, eventually, read_reply};
@@ -143,7 +142,7 @@ fn the_history_that_release_0_3_kept_brings_back_each_earlier_time() {
 #[test]
 #[ignore = "long"]
 fn a_cluster_that_followed_a_redis_under_release_0_3_resumes_where_it_was() {
-    let flags = [STEADY, &["--cluster-enabled", "no"]].concat();
+    let flags = ["--cluster-enabled", "no"];
     let (mut cluster, listings) = unpack_archive("release-0.3/following.tar.xz", 3, &flags);
     let source = listen_at(SOURCE_PORT);
     source.set_nonblocking(true).unwrap();

@@ -10,7 +10,6 @@ use kvorum::raft::known_level;
 
 use crate::harness::builds::{Build, level_at, start_as, start_cluster, wait_all_ready, wait_for_latest_level};
 use crate::harness::fixtures::{check_keys, unpack};
-use crate::harness::flags::AT_EASE;
 use crate::harness::length::{ByLength, is_long};
 use crate::harness::membership::{address, operate};
 use crate::harness::proxies::prepare_proxy;
@@ -207,7 +206,7 @@ fn nodes_of_release_0_6_and_upgraded_ones_forward_requests_to_each_other() {
 }
 
 fn check_forwarding_during_an_upgrade(old: Build) {
-    let mut cluster = Cluster::prepare(3, &[&AT_EASE[..], &["--cluster-enabled", "no", "--groups", "3"]].concat());
+    let mut cluster = Cluster::prepare(3, &["--cluster-enabled", "no", "--groups", "3"]);
     cluster.nodes.iter_mut().for_each(|node| start_as(node, old));
     wait_all_ready(&cluster);
     let stop = Arc::new(AtomicBool::new(false));
@@ -350,7 +349,7 @@ fn check_level_waits_for_a_proxy(old: Build) {
 fn a_new_cluster_starts_at_the_latest_level_and_refuses_earlier_releases() {
     let mut cluster = start_cluster(&[Build::Current, Build::OtherHash, Build::Current]);
     assert_eq!(cluster.nodes.iter().map(level_at).collect::<Vec<_>>(), [Build::Current.level(); 3]);
-    let joiner = cluster.add(&[&["--join", &address(&cluster.nodes[0])], &AT_EASE[..]].concat());
+    let joiner = cluster.add(&["--join", &address(&cluster.nodes[0])]);
     assert_eq!(cluster.nodes[2].stop(), Some(0));
     for (node, old) in [joiner, 2].into_iter().flat_map(|node| RELEASES.map(|old| (node, old))) {
         let node = &mut cluster.nodes[node];
