@@ -1,7 +1,8 @@
 # The pieces that run real clients and applications, and the deployment files.
 
-pages="docs/use/recipes.md docs/use/search.md docs/operate/backup.md docs/operate/deployment.md" piece applications check_applications
-pages="docs/use/plain-mode.md" piece cache-libraries check_cache_libraries
+subject="tests/applications tests/clients tests/deployment conf docs/use/recipes.md docs/use/search.md \
+  docs/operate/backup.md docs/operate/deployment.md" piece applications check_applications
+subject=docs/use/plain-mode.md piece cache-libraries check_cache_libraries
 
 check_applications() {
   install_applications

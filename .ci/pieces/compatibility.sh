@@ -4,11 +4,21 @@
 declare -A RELEASES=([0.1]=9c42c5a [0.2]=d222bce [0.3]=b87c4d1 [0.4]=f4992b13 [0.5]=419a4c84 [0.6]=5f533bf4)
 mapfile -t VERSIONS < <(printf '%s\n' "${!RELEASES[@]}" | sort -V)
 
-piece public-api .ci/public-api
+# The code that writes or reads what nodes store and send.
+FORMATS="crates/raft/src/level.rs crates/raft/src/log/format.rs crates/raft/src/snapshot crates/raft/src/transport \
+  crates/control/src/files crates/group/src/state_machine/snapshot.rs crates/keyspace/src/shape.rs \
+  crates/command/src/op.rs crates/topology/src/meta.rs"
+# The hashes and floating-point arithmetic, whose results must not depend on the processor.
+ARITHMETIC="crates/runtime/src/hash_secret.rs crates/runtime/src/exact_sum.rs crates/keyspace/src/murmur.rs \
+  crates/keyspace/src/dice.rs crates/keyspace/src/types/t_digest crates/keyspace/src/types/vector_set \
+  crates/command/src/parse/double.rs crates/command/src/parse/float80.rs crates/command/src/families/geo \
+  crates/command/src/families/hyperloglog crates/search/src/vector crates/script/patches"
+
+subject=src/released.rs piece public-api .ci/public-api
 for version in "${VERSIONS[@]}"; do
-  pages=docs/use/recipes.md piece "upgrades-$version" check_upgrades "$version"
+  subject="$FORMATS" piece "upgrades-$version" check_upgrades "$version"
 done
-piece arm check_arm
+subject="$ARITHMETIC" piece arm check_arm
 
 # Usage: build_earlier VERSION; builds target/release-VERSION/kvorum, with assertions. The releases share their
 # dependencies, and take the settings that make a build quick.

@@ -1,11 +1,22 @@
 # The pieces that search at random for longer than a test does: faults on real nodes, fuzzing, and the swarm.
 
+# The code that reads bytes from clients, peers and files.
+PARSERS="tests/fuzz crates/protocol/src crates/keyspace/src/rdb crates/script/src/libraries crates/search/src/query \
+  crates/transfer/src/follow crates/*/pars* crates/*/format.rs crates/*/codec.rs crates/*frame*.rs crates/*/fuzzing.rs \
+  crates/config/src/syntax.rs crates/command/src/acl src/web/http.rs"
+
+piece faults-keys check_key_faults
 piece faults-transactions check_transaction_faults
 piece faults-memory check_memory_faults
 piece faults-applications check_application_faults
-piece fuzz-1 check_fuzz 1 2
-piece fuzz-2 check_fuzz 2 2
+subject="$PARSERS" piece fuzz-1 check_fuzz 1 2
+subject="$PARSERS" piece fuzz-2 check_fuzz 2 2
 piece swarm check_swarm 30
+
+check_key_faults() {
+  step "every key's history on real nodes, through faults, while a fourth node joins and leaves"
+  KVORUM_FAULT_SECONDS=300 main_tests --nocapture every_key_is_linearizable_through_every_fault
+}
 
 check_transaction_faults() {
   step "transactions and scripts on real nodes, through faults"
@@ -50,5 +61,5 @@ check_fuzz() {
 # Usage: check_swarm MINUTES
 check_swarm() {
   step "the swarm, with fresh seeds for $1 minutes"
-  KVORUM_SWARM_MINUTES="${KVORUM_SWARM_MINUTES:-$1}" .ci/test --suite main --tier long --nocapture swarm::
+  KVORUM_SWARM_SEED="$seed" KVORUM_SWARM_MINUTES="$1" .ci/test --suite main --tier long --nocapture swarm::
 }

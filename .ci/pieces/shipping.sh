@@ -1,11 +1,13 @@
 # The pieces for the ways in which Kvorum is installed: Kubernetes, the image, the packages and `cargo install`.
 
+SHIPPED="conf Dockerfile Cargo.lock *Cargo.toml docs/operate/deployment.md"
+
 for number in 1 2 3; do
-  pages=docs/operate/deployment.md piece "kubernetes-$number" check_kubernetes "$number" 3
+  subject="$SHIPPED" piece "kubernetes-$number" check_kubernetes "$number" 3
 done
-piece image check_image
-pages=docs/operate/deployment.md piece packages check_packages
-piece install check_install
+subject="$SHIPPED" piece image check_image
+subject="$SHIPPED" piece packages check_packages
+subject="$SHIPPED" piece install check_install
 
 # Usage: check_kubernetes NUMBER COUNT
 check_kubernetes() {

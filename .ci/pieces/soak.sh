@@ -21,13 +21,13 @@ for row in \
 done
 piece soak-assertions check_short_soak
 piece soak-django check_spilled_cache
-piece cgroup2 check_cgroup_version_2
+subject="tests/cgroup2 crates/runtime/src/platform" piece cgroup2 check_cgroup_version_2
 
 check_soak_row() {
   local setting test=a_full_cache_is_never_killed
   [[ "$1" =~ $SOAK_ROW ]]
   export KVORUM_SOAK_STORAGE="${BASH_REMATCH[1]}" KVORUM_SOAK_GROUPS="${BASH_REMATCH[2]}"
-  export KVORUM_SOAK_LIMIT_MIB="${BASH_REMATCH[4]}" KVORUM_SOAK_SEED="${KVORUM_SOAK_SEED:-$(date +%s)}"
+  export KVORUM_SOAK_LIMIT_MIB="${BASH_REMATCH[4]}"
   [ "${BASH_REMATCH[3]}" = cache ] || test=a_full_store_is_never_killed
   for setting in half:HALF_CORE spread:SPREAD spill:SPILL standby:STANDBY; do
     if [[ "$1" == *"-${setting%:*}"* ]]; then export "KVORUM_SOAK_${setting#*:}=true"; fi
@@ -35,13 +35,13 @@ check_soak_row() {
   if [[ "$1" == *-threads ]]; then export KVORUM_SOAK_FLAGS="--threads 4 ${KVORUM_SOAK_FLAGS:-}"; fi
   # A release build, because faster writers leave the defragmenter less time.
   build_release
-  step "$1, with KVORUM_SOAK_SEED=$KVORUM_SOAK_SEED"
+  step "$1"
   KVORUM_SOAK_BINARY="$target/release/kvorum" main_tests --nocapture "$test"
 }
 
 check_short_soak() {
   step "the short soak, on a build with every assertion"
-  .ci/test --suite main --nocapture --test-threads=1 soak::drift::
+  KVORUM_SOAK_SEED="$seed" .ci/test --suite main --nocapture --test-threads=1 soak::drift::
 }
 
 check_spilled_cache() {

@@ -1,0 +1,57 @@
+"""The file .ci/results, and the order in which the rotation takes its pieces."""
+
+from collections.abc import Callable
+from dataclasses import astuple, dataclass
+
+HEADER = """\
+# The last run of each piece, which `.ci/long` and `.ci/gate` write. Commit it, so that the rotation goes on from here.
+# A + after the commit means that the work tree differed from it. `.ci/long --seed SEED PIECE` repeats a run.
+"""
+COLUMNS = "{:<46} {:<7} {:<17} {:<10} {:>11} {:>8}"
+TITLES = COLUMNS.format("# piece", "result", "ended (UTC)", "commit", "seed", "minutes")
+
+
+@dataclass(frozen=True)
+class Run:
+    piece: str
+    result: str
+    # In a form that sorts by time.
+    ended: str
+    commit: str
+    # A hyphen stands for the fixed seeds of the gate.
+    seed: str
+    minutes: float
+
+    def __str__(self) -> str:
+        return COLUMNS.format(*astuple(self)[:-1], f"{self.minutes:.1f}")
+
+
+def parse(text: str) -> dict[str, Run]:
+    runs = {}
+    for number, line in enumerate(text.splitlines(), 1):
+        if line.strip() and not line.startswith("#"):
+            try:
+                piece, result, ended, commit, seed, minutes = line.split()
+                runs[piece] = Run(piece, result, ended, commit, seed, float(minutes))
+            except ValueError:
+                raise ValueError(f"line {number} of .ci/results is not a result: {line}") from None
+    return runs
+
+
+def render(runs: dict[str, Run]) -> str:
+    return HEADER + "".join(f"{line}\n" for line in [TITLES, *(runs[piece] for piece in sorted(runs))])
+
+
+def order(pieces: list[str], runs: dict[str, Run], has_subject_changed: Callable[[Run], bool]) -> list[str]:
+    """First the pieces whose subject has changed since their last run, and then those that have waited longest."""
+
+    def urgency(piece: str) -> tuple[bool, str]:
+        run = runs.get(piece)
+        return (True, "") if run is None else (not has_subject_changed(run), run.ended)
+
+    return sorted(pieces, key=urgency)
+
+
+def fits(last: Run | None, minutes_left: float) -> bool:
+    """Whether a piece may start. A piece that has not passed last time has no known length."""
+    return minutes_left > 0 and (last is None or last.result != "passed" or last.minutes <= minutes_left)
