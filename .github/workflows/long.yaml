@@ -1,7 +1,9 @@
-# Runs the pieces of `.ci/long` every week, each on a machine of its own.
+# Runs the pieces of `.ci/long` every week, each on a machine of its own and with a fresh seed. One job builds the
+# executables for all of them.
 #
 # The pieces for Kubernetes, the image, the packages and cgroup v2 need Debian 12, and the first two also cgroup v1, which
-# GitHub's machines lack. They run only if the repository's variable DEBIAN_RUNNER has the label of such a machine.
+# GitHub's machines lack. They run only if the repository's variable DEBIAN_RUNNER has the label of such a machine,
+# which builds for itself, because it has another path and an older glibc.
 name: Long checks
 
 on:
@@ -41,15 +43,31 @@ jobs:
           done <pieces
           echo "pieces=$(jq --slurp --compact-output . matrix)" >>"$GITHUB_OUTPUT"
 
+  build:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 90
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - uses: ./.github/actions/prepare
+      # An archive, because an artifact does not keep the modes of its files.
+      - run: .ci/piece pack executables.tar
+      - uses: actions/upload-artifact@v7
+        with:
+          name: executables
+          path: executables.tar
+          retention-days: 3
+
   piece:
-    needs: list
+    needs: [list, build]
     name: ${{ matrix.piece }}
     strategy:
       fail-fast: false
       matrix:
         include: ${{ fromJSON(needs.list.outputs.pieces) }}
     runs-on: ${{ matrix.runner }}
-    # A piece here also installs its programs and compiles from nothing.
+    # A piece here also installs its programs, and some pieces build other releases or for other targets.
     timeout-minutes: 120
     steps:
       - uses: actions/checkout@v5
@@ -57,28 +75,21 @@ jobs:
           # Earlier releases are built from their commits.
           fetch-depth: 0
           persist-credentials: false
-      - uses: actions/setup-python@v6
+      - uses: ./.github/actions/prepare
+      - if: runner.environment == 'github-hosted'
+        uses: actions/download-artifact@v8
         with:
-          python-version: "3.11"
-      - uses: actions/setup-node@v5
-        with:
-          node-version: 20
-      - uses: mamba-org/setup-micromamba@v2
-        with:
-          init-shell: none
-      - run: rustup toolchain install 1.95 --profile minimal --component clippy --target aarch64-unknown-linux-gnu
-      - name: Make a cgroup for the tests' memory and processor limits
-        if: runner.environment == 'github-hosted'
+          name: executables
+      - if: runner.environment == 'github-hosted'
+        name: Unpack the executables
         run: |
-          sudo mkdir /sys/fs/cgroup/kvorum-test
-          echo "+memory +cpu" | sudo tee /sys/fs/cgroup/kvorum-test/cgroup.subtree_control
-          echo KVORUM_TEST_CGROUP=/sys/fs/cgroup/kvorum-test >>"$GITHUB_ENV"
+          tar --extract --file executables.tar
+          rm executables.tar
+          echo CI_PREBUILT=true >>"$GITHUB_ENV"
       - name: Run the piece
         env:
           PIECE: ${{ matrix.piece }}
-          RUSTUP_TOOLCHAIN: "1.95"
-        # As root, for network namespaces, mounts and cgroups.
-        run: sudo --preserve-env env "PATH=$PATH" "HOME=$HOME" .ci/long "$PIECE"
+        run: as-root .ci/long "$PIECE"
       - name: Give the work tree back to the runner's user
         if: always() && runner.environment == 'self-hosted'
         run: sudo chown -R "$(id -u):$(id -g)" .
