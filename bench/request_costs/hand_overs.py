@@ -2,7 +2,8 @@
 
 Two nodes run under valgrind's callgrind, and one client sends SETs, each after the reply to the last. What the nodes do
 in the same time without a client is subtracted. Each poll follows one wake-up. The run fails if a count is above the
-one in hand_overs.json, beyond a tolerance for timers. It needs a release build, with its symbols.
+one in hand_overs.json, beyond a tolerance for timers. It also fails if a probe is broken, as happens when a function
+is renamed or inlined. It needs a release build, with its symbols.
 """
 
 import json
@@ -24,15 +25,16 @@ CALLGRIND = "valgrind -q --tool=callgrind --instr-atstart=no --fair-sched=yes --
 # A count may exceed the record by this part, plus this number.
 TOLERANCE = (0.1, 0.4)
 # The functions whose calls each row counts. The other polls are of openraft's tasks that send and receive appends.
+# Where possible these are functions that are called through a pointer, which the compiler cannot inline.
 ROWS = {
-    "polls": r"Watched<T> as core::future::future::Future>::poll",
+    "polls": r"tokio::runtime::task::raw::poll",
     "polls of openraft's core": r"RaftCore<.*>::runtime_loop",
     "polls of its state machine": r"Worker<.*>::worker_loop",
     "polls of its sync forwarder": r"io_completion_forwarder",
     "polls of the link": r"transport::peer::carry",
     "polls of the append stream": r"AppendStream::open",
     "polls of the proposer": r"Proposer::run",
-    "polls of the connection": r"connection::serve",
+    "polls of the connection": r"connection::lifetime::serve",
     "polls of the role's watchers": r"LeadershipTask::run|end_with_failure",
     "allocations": r"^mi_(m|z|re)alloc_aligned",
     "calls on sockets": r"^(send|recv|writev)",
@@ -85,24 +87,36 @@ def measure(binary: str, port: int) -> dict[str, list[float]]:
     return {row: [round(max(a[row] - b[row] * scale, 0) / SET_COUNT, 1) for a, b in pairs] for row in ROWS}
 
 
+def broken_probes(found: dict[str, list[float]], recorded: dict[str, list[float]]) -> list[str]:
+    """The rows that count nothing where the record has a count, and the total if it is below the sum of its parts."""
+    broken = []
+    for row, counts in found.items():
+        if not any(counts) or any(now == 0 < before for now, before in zip(counts, recorded[row], strict=True)):
+            broken.append(row)
+    parts = [counts for row, counts in found.items() if row.startswith("polls of")]
+    if any(total + TOLERANCE[1] < sum(own) for total, *own in zip(found["polls"], *parts, strict=True)):
+        broken.append("polls")
+    return broken
+
+
 def main() -> None:
     parser = make_parser(__doc__, port=7660)
     parser.add_argument("--record", action="store_true", help="writes the counts to hand_overs.json")
     options = parser.parse_args()
     found = measure(options.kvorum, options.port)
-    if options.record:
-        RECORD.write_text(json.dumps(found, indent=1) + "\n")
-    recorded, failures = json.loads(RECORD.read_text()), []
+    recorded, failures = found if options.record else json.loads(RECORD.read_text()), []
     print("| For one SET (recorded) | Leader | Follower |\n|---|--:|--:|")
     for row, counts in found.items():
         pairs = list(zip(counts, recorded[row], strict=True))
         print(f"| {row} | {' | '.join(f'{now} ({before})' for now, before in pairs)} |")
-        # A renamed function must not pass for a saving. That of a single task may be inlined, and is in the total.
-        is_missed = 0 in counts and not row.startswith("polls of")
-        if is_missed or any(now > before * (1 + TOLERANCE[0]) + TOLERANCE[1] for now, before in pairs):
+        if any(now > before * (1 + TOLERANCE[0]) + TOLERANCE[1] for now, before in pairs):
             failures.append(row)
+    if broken := broken_probes(found, recorded):
+        sys.exit(f"bench: not counted: {'; '.join(broken)}. Make ROWS name the functions of this build.")
     if failures:
-        sys.exit(f"bench: above the record, or not counted: {'; '.join(failures)}. If it has to be so, use --record.")
+        sys.exit(f"bench: above the record: {'; '.join(failures)}. If it has to be so, use --record.")
+    if options.record:
+        RECORD.write_text(json.dumps(found, indent=1) + "\n")
 
 
 if __name__ == "__main__":
