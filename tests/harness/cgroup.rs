@@ -98,7 +98,18 @@ impl Cgroup {
     pub fn summary(&self) -> String {
         let measure = if self.memory.is_some() { "charge" } else { "resident size (no cgroup)" };
         let (peak_mib, limit_mib) = (self.peak_bytes() >> 20, self.limit_bytes >> 20);
-        format!("peak {measure} {peak_mib} of {limit_mib} MiB, {} OOM kills", self.oom_kills())
+        let (kill_count, report) = (self.oom_kills(), self.kill_report().unwrap_or_default());
+        format!("peak {measure} {peak_mib} of {limit_mib} MiB, {kill_count} OOM kills{report}")
+    }
+
+    /// What the kernel has logged about its last kill here, if the log can be read. The samples miss a short peak, and
+    /// only this report shows the memory at the moment of the kill and the thread that asked for more.
+    fn kill_report(&self) -> Option<String> {
+        let name = self.memory_directory().filter(|_| self.oom_kills() > 0)?.file_name()?.to_str()?;
+        let log = String::from_utf8(Command::new("dmesg").arg("--notime").output().ok()?.stdout).ok()?;
+        let end = log.rfind(&format!("/{name},task="))?;
+        let start = log[..log[..end].rfind("invoked oom-killer")?].rfind('\n')?;
+        Some(log[start..end].to_owned())
     }
 
     /// The command that runs `words` within the limits.
@@ -233,6 +244,7 @@ fn a_process_above_its_limit_is_noticed_and_its_cgroup_is_removed() {
     node.cgroup = Some(cgroup);
     node.start();
     assert!(holds_within(WAIT, || node.cgroup.as_ref().unwrap().was_exceeded()), "{}", node.log());
+    println!("{}", node.cgroup.as_ref().unwrap().summary());
     drop(node);
     assert!(!made.iter().any(|path| path.exists()));
 }
