@@ -1,18 +1,15 @@
 """Starts Valkey, or three Kvorum nodes and a proxy, and reads their counters. They serve all loads and rounds."""
 
-import itertools
 from collections import Counter
 from dataclasses import dataclass, field
 from typing import Any
 
 import redis
-from harness.nodes import PEER_PORT_OFFSET, Host, Launcher, Node, is_free, wait_on
+from harness.nodes import Host, Launcher, Node, addresses_of, free_ports, wait_on
 
 from applications.measuring import Address, wait_until
 
 FIRST_PORT = 7600
-# The client ports of a deployment, and then their peer ports.
-PORT_COUNT = 2 * PEER_PORT_OFFSET
 
 
 @dataclass
@@ -69,12 +66,6 @@ class Deployment:
         )
 
 
-def free_ports() -> int:
-    """The first of PORT_COUNT free ports."""
-    firsts = itertools.count(FIRST_PORT, PORT_COUNT)
-    return next(first for first in firsts if all(map(is_free, range(first, first + PORT_COUNT))))
-
-
 def deploy(launch: Launcher, nodes: list[Node], proxy: Node | None = None) -> Deployment:
     """Returns when every server has served a write."""
     servers = [*nodes, *filter(None, [proxy])]
@@ -96,14 +87,13 @@ def deploy(launch: Launcher, nodes: list[Node], proxy: Node | None = None) -> De
 
 
 def deploy_valkey(launch: Launcher, binary: str, flags: list[str]) -> Deployment:
-    return deploy(launch, [launch.valkey(binary, free_ports(), flags)])
+    return deploy(launch, [launch.valkey(binary, free_ports(FIRST_PORT), flags)])
 
 
 def deploy_kvorum(launch: Launcher, command: list[str], hosts: list[Host]) -> Deployment:
     """`command` is a binary and flags for its nodes."""
     binary, *flags = command
-    port = free_ports()
+    port = free_ports(FIRST_PORT)
     nodes = launch.kvorum(binary, port, len(hosts), [*flags, "--cluster-enabled", "no", "--http-port", "0"], hosts)
-    members = ",".join(f"{node.host}:{node.port}" for node in nodes)
-    proxy = launch.spawn([binary, "proxy", "--join", members, "--http-port", "0"], port + len(nodes))
+    proxy = launch.spawn([binary, "proxy", "--join", addresses_of(nodes), "--http-port", "0"], port + len(nodes))
     return deploy(launch, nodes, proxy)

@@ -1,25 +1,29 @@
 """Starts Kvorum, Valkey and Redis servers, and reads what the kernel knows about their processes."""
 
+import http.client
 import re
 import socket
 import subprocess
 import sys
 import tempfile
 import time
-from collections.abc import Callable, Iterator, Sequence
-from contextlib import ExitStack, contextmanager, suppress
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import ExitStack, closing, contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
 
 from systems import System
 
-from harness.client import KEY_SLOTS, LOOPBACK, ask, cli, key_slots
+from harness.client import KEY_SLOTS, LOOPBACK, SILENT_SECONDS_MAX, ask, cli, key_slots
 
 MB = 1 << 20
 PEER_PORT_OFFSET = 10
 HTTP_PORT_OFFSET = 20
+# Kvorum's own offsets of the HTTP and peer ports, which `kvorum local` uses.
+DEFAULT_PORT_OFFSETS = (1000, 10000)
 PRIMARIES = 3
 WAIT_SECONDS_MAX = 120
+READY_SECONDS_MAX = 60
 SPREAD_SECONDS_MAX = 20
 STOP_SECONDS_MAX = 20
 
@@ -48,9 +52,19 @@ class Node:
 
     def kill(self) -> None:
         if self.process.poll() is None:
-            self.earlier_peak = self.peak()
+            with suppress(FileNotFoundError):  # Only Linux has /proc.
+                self.earlier_peak = self.peak()
             self.process.kill()
             self.process.wait()
+
+    def page(self, path: str) -> str:
+        """A page of Kvorum's HTTP port, or an empty text if the node does not serve the page now."""
+        connection = http.client.HTTPConnection(self.host, self.port + HTTP_PORT_OFFSET, SILENT_SECONDS_MAX)
+        with suppress(OSError), closing(connection):
+            connection.request("GET", path)
+            if (response := connection.getresponse()).status == 200:
+                return response.read().decode()
+        return ""
 
     def status(self, name: str) -> int:
         """A size in /proc/PID/status, in bytes. A process that is exiting has none."""
@@ -105,21 +119,33 @@ class Launcher:
         self.stack.callback(node.kill)
         return node
 
+    def member(self, binary: str, port: int, flags: Sequence[str] = (), host: Host | None = None) -> Node:
+        """One Kvorum node, by default on loopback. Returns at once."""
+        address, enter = host or (LOOPBACK, [])
+        words = [*flags, "--data-dir", str(self.place(port)), "--peer-port", str(port + PEER_PORT_OFFSET)]
+        words += [] if "--http-port" in flags else ["--http-port", str(port + HTTP_PORT_OFFSET)]
+        words += [] if address == LOOPBACK else ["--protected-mode", "no"]
+        return self.spawn([*enter, binary, "server", *words], port, address)
+
+    def founders(self, binary: str, port: int, flags: list[Sequence[str]], hosts: Sequence[Host] = ()) -> list[Node]:
+        """A new cluster on consecutive ports, with a node for each list in `flags`. Returns at once."""
+        members = list(enumerate(hosts or [(LOOPBACK, [])] * len(flags), port))
+        addresses = ",".join(f"{host}:{own}" for own, (host, _) in members)
+        founding = ["--initial-cluster", addresses] if len(members) > 1 else []
+        return [self.member(binary, own, [*flags[own - port], *founding], host) for own, host in members]
+
     def kvorum(
         self, binary: str, port: int, count: int, flags: Sequence[str] = (), hosts: Sequence[Host] = ()
     ) -> list[Node]:
         """A cluster on consecutive ports, by default on loopback. Returns when it has formed."""
-        members = list(enumerate(hosts or [(LOOPBACK, [])] * count, port))
-        addresses = ",".join(f"{host}:{own}" for own, (host, _) in members)
-        nodes = []
-        for own, (host, enter) in members:
-            words = [*flags, "--data-dir", str(self.place(own)), "--peer-port", str(own + PEER_PORT_OFFSET)]
-            words += [] if "--http-port" in flags else ["--http-port", str(own + HTTP_PORT_OFFSET)]
-            words += ["--initial-cluster", addresses] if count > 1 else []
-            words += [] if host == LOOPBACK else ["--protected-mode", "no"]
-            nodes.append(self.spawn([*enter, binary, "server", *words], own, host))
+        nodes = self.founders(binary, port, [flags] * count, hosts)
         wait_until_formed(nodes)
         return nodes
+
+    def proxy(self, binary: str, port: int, nodes: Iterable[Node]) -> Node:
+        """A proxy on loopback. Returns at once."""
+        flags = ["--join", addresses_of(nodes), "--http-port", str(port + HTTP_PORT_OFFSET)]
+        return self.spawn([binary, "proxy", *flags], port)
 
     def valkey(self, binary: str, port: int, flags: Sequence[str] = ()) -> Node:
         """One Valkey or Redis that takes no snapshots by itself. Returns when it answers."""
@@ -183,12 +209,25 @@ def cluster(binary: str, port: int, count: int, flags: Sequence[str] = ()) -> It
         yield launch.kvorum(binary, port, count, flags)
 
 
+def addresses_of(nodes: Iterable[Node]) -> str:
+    return ",".join(f"{node.host}:{node.port}" for node in nodes)
+
+
 def is_free(port: int) -> bool:
     try:
         socket.create_server((LOOPBACK, port)).close()
     except OSError:
         return False
     return True
+
+
+def free_ports(lowest: int) -> int:
+    """The first of ten free client ports whose peer and HTTP ports are free too."""
+    offsets = (0, PEER_PORT_OFFSET, HTTP_PORT_OFFSET, *DEFAULT_PORT_OFFSETS)
+    for first in range(lowest, 9000, 50):
+        if all(is_free(first + offset + index) for offset in offsets for index in range(PEER_PORT_OFFSET)):
+            return first
+    sys.exit("bench: no free ports")
 
 
 def wait_for(condition: Callable[[], bool], seconds: float) -> bool:
@@ -224,6 +263,11 @@ def wait_until_formed(nodes: list[Node]) -> None:
         return all("cluster_state:ok" in ask(node.port, "CLUSTER KVORUM INFO", host=node.host) for node in nodes)
 
     wait_on(nodes, is_formed, "form a cluster")
+
+
+def wait_until_ready(nodes: list[Node], seconds: float = READY_SECONDS_MAX) -> None:
+    """Asks Kvorum's nodes and proxies as a load balancer does."""
+    wait_on(nodes, lambda: all(node.page("/readyz") for node in nodes), "become ready", seconds)
 
 
 def wait_until_spread(nodes: list[Node]) -> None:
