@@ -11,6 +11,7 @@ import subprocess
 import tempfile
 
 import tools
+from harness.nodes import wait_until_ready
 
 TAG = "{failover}"
 # Longer than a program's own deadlines, which give better reports.
@@ -41,15 +42,16 @@ class Program:
         self.errors.close()
 
 
-def leader(ports):
-    """The port of the node that serves TAG, or None."""
-    return next((port for port in ports if tools.ask(port, "EXISTS", TAG) == "0"), None)
+def leader(cluster):
+    """The node that serves TAG, or None."""
+    return next((node for node in cluster if tools.ask(node.port, "EXISTS", TAG) == "0"), None)
 
 
 def failover_checks(check, cluster, commands):
     """`commands` maps each program's name to its command line, to which the nodes' ports are added."""
-    tools.spread(cluster.ports)
-    programs = [Program(name, [*command, *map(str, cluster.ports)]) for name, command in commands.items()]
+    ports = [node.port for node in cluster]
+    tools.spread(ports)
+    programs = [Program(name, [*command, *map(str, ports)]) for name, command in commands.items()]
     running = list(programs)
 
     def run_stage(stage, title):
@@ -60,14 +62,14 @@ def failover_checks(check, cluster, commands):
     try:
         run_stage("before", "on three nodes")
         victim = None
-        while victim is None and tools.until(lambda: leader(cluster.ports)):
-            victim = leader(cluster.ports)
-        cluster.end(victim, "SIGKILL")
+        while victim is None and tools.until(lambda: leader(cluster)):
+            victim = leader(cluster)
+        victim.kill()
         run_stage("down", "after kill -9 of the leader")
-        cluster.start(victim)
-        cluster.wait_ready()
+        victim.start()
+        wait_until_ready(cluster)
         # The leadership goes back to the restarted node, which has no scripts, subscribers or tracked keys.
-        tools.spread(cluster.ports)
+        tools.spread(ports)
         run_stage("back", "after its return")
     finally:
         for program in programs:

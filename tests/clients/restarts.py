@@ -3,9 +3,15 @@ import json
 import os
 import signal
 import subprocess
+import sys
 import threading
 import time
-import urllib.request
+
+# Also for `run` and failover.py, which import this module before the harness.
+sys.path.append(os.path.join(os.path.dirname(os.path.abspath(__file__)), "..", "..", "bench"))
+
+from harness.client import cli
+from harness.nodes import Node, wait_until_ready
 
 # What is promised of a release build: that no end of a node costs more, beside what the clients wait for without any fault.
 STOP_MS_PROMISED, KILL_MS_PROMISED = 100, 1000
@@ -48,52 +54,12 @@ def ticks():
     return sum(fields[:3]) + sum(fields[5:7]), fields[7]
 
 
-class Cluster:
-    def __init__(self, kvorum, base, directory):
-        self.kvorum, self.directory = kvorum, directory
-        self.ports = [base, base + 1, base + 2]
-        self.nodes = {}
-        for port in self.ports:
-            self.start(port)
-        self.wait_ready()
-
-    def start(self, port):
-        peers = ",".join(f"127.0.0.1:{port}" for port in self.ports)
-        data = os.path.join(self.directory, f"node-{port}")
-        log = open(data + ".log", "a")
-        self.nodes[port] = subprocess.Popen([self.kvorum, "server", "--port", str(port), "--data-dir", data, "--initial-cluster", peers],
-                                            stdout=log, stderr=subprocess.STDOUT)
-
-    def wait_ready(self):
-        deadline = time.monotonic() + READY_S
-        while not all(self.is_ready(port) for port in self.ports):
-            if time.monotonic() > deadline:
-                raise TimeoutError(f"the nodes of {self.directory} did not become ready")
-            time.sleep(0.1)
-
-    def is_ready(self, port):
-        try:
-            with urllib.request.urlopen(f"http://127.0.0.1:{port + 1000}/readyz", timeout=READY_S) as answer:
-                return answer.status == 200
-        except OSError:  # among them what it answers while it is not ready
-            return False
-
-    def end(self, port, how):
-        node = self.nodes.pop(port)
-        if how == "SHUTDOWN":
-            subprocess.run(["redis-cli", "-p", str(port), "SHUTDOWN"], capture_output=True)
-        else:
-            node.send_signal(signal.SIGTERM if how == "SIGTERM" else signal.SIGKILL)
-        return node.wait(30)
-
-    def led_group_count(self):
-        infos = [subprocess.run(["redis-cli", "-p", str(port), "INFO"], capture_output=True, text=True).stdout for port in self.nodes]
-        return sum(info.count("role=leader") for info in infos)
-
-    def close(self):
-        for node in self.nodes.values():
-            node.kill()
-            node.wait()
+def end(node: Node, how: str) -> int:
+    if how == "SHUTDOWN":
+        subprocess.run(["redis-cli", "-p", str(node.port), "SHUTDOWN"], capture_output=True)
+    else:
+        node.process.send_signal(signal.SIGTERM if how == "SIGTERM" else signal.SIGKILL)
+    return node.process.wait(30)
 
 
 class Load:
@@ -142,15 +108,15 @@ def restart_checks(check, name, cluster, command, faults, is_release):
     try:
         calm = load.settled()
         check(f"{name}: clients work", calm["requests"] > 100 and not calm["errors"], str(calm))
-        for how, ports in faults:
+        for how, nodes in faults:
             host = Host()
-            phases = [restart(check, name, cluster, load, how, port) for port in ports]
+            phases = [restart(check, name, cluster, load, how, node) for node in nodes]
             requests = sum(phase["requests"] for phase in phases)
             longest = [phase["longest_ms"] for phase in phases]
             errors = [error for phase in phases for error in phase["errors"]]
             keeps_time = host.keeps_time()
             is_in_time = in_time(how, longest, calm["longest_ms"], is_release)
-            check(f"{name}, {how} of {len(ports)} of 3 nodes, one after the other: {requests} requests, {len(errors)} errors, "
+            check(f"{name}, {how} of {len(nodes)} of 3 nodes, one after the other: {requests} requests, {len(errors)} errors, "
                   f"longest {longest} ms; before {calm['longest_ms']} ms", not errors and (is_in_time or not keeps_time), "\n".join(errors[:5]))
     finally:
         load.close()
@@ -162,9 +128,10 @@ def upgrade_checks(check, cluster, command, steps):
     try:
         calm = load.settled()
         check("upgrade: clients work", calm["requests"] > 100 and not calm["errors"], str(calm))
-        for release, ports in steps:
-            cluster.kvorum = release
-            phases = [restart(check, "upgrade", cluster, load, "SIGTERM", port) for port in ports]
+        for release, nodes in steps:
+            for node in nodes:
+                node.command[0] = release
+            phases = [restart(check, "upgrade", cluster, load, "SIGTERM", node) for node in nodes]
             errors = [error for phase in phases for error in phase["errors"]]
             requests = sum(phase["requests"] for phase in phases)
             check(f"upgrade, node by node, to {release}: {requests} requests, {len(errors)} errors, longest {[phase['longest_ms'] for phase in phases]} ms",
@@ -175,15 +142,15 @@ def upgrade_checks(check, cluster, command, steps):
         load.close()
 
 
-def restart(check, name, cluster, load, how, port):
-    code = cluster.end(port, how)
+def restart(check, name, cluster, load, how, node):
+    code = end(node, how)
     if how != "SIGKILL":
         check(f"{name}: {how} ends a node with 0", code == 0, str(code))
         # An election would begin only now.
-        count = cluster.led_group_count()
-        check(f"{name}: the node has handed its groups over", count >= len(cluster.ports), f"{count} groups have a leader")
+        count = sum(cli(other.port, "INFO").count("role=leader") for other in cluster if other is not node)
+        check(f"{name}: the node has handed its groups over", count >= len(cluster), f"{count} groups have a leader")
     time.sleep(CALM_S)
-    cluster.start(port)
-    cluster.wait_ready()
+    node.start()
+    wait_until_ready(cluster)
     time.sleep(CALM_S)
     return load.phase()

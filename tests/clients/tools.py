@@ -1,5 +1,4 @@
 """The stock tool, redis-cli --cluster, changes a cluster while twenty threads of redis-py write, read and check."""
-import os
 import subprocess
 import time
 
@@ -71,15 +70,12 @@ def reshard_checks(check, ports):
     check(f"redis-cli --cluster rebalance: {list(counts)}", code == 0 and even, out)
 
 
-def node_checks(check, cluster, ports, directory, port):
+def node_checks(check, launch, kvorum, ports, port):
     address = f"127.0.0.1:{ports[0]}"
     # The tool removes only nodes without slots, and the cluster would begin to give it some.
     ask(ports[0], "CLUSTER", "KVORUM", "PAUSE")
-    log = open(os.path.join(directory, f"added-{port}.log"), "a")
-    added = subprocess.Popen([cluster.kvorum, "server", "--port", str(port), "--data-dir", os.path.join(directory, f"added-{port}")],
-                             stdout=log, stderr=subprocess.STDOUT)
-    cluster.nodes[port] = added
-    until(lambda: cluster.is_ready(port))
+    added = launch.member(kvorum, port)
+    until(lambda: added.page("/readyz"))
     node = ask(port, "CLUSTER", "MYID")
     code, out = tool("add-node", f"127.0.0.1:{port}", address)
     known = ask(port, "CLUSTER", "MYID") == node and until(lambda: all(len(slots(each)) == 4 for each in [*ports, port]))
@@ -90,20 +86,19 @@ def node_checks(check, cluster, ports, directory, port):
     ask(ports[0], "CLUSTER", "KVORUM", "RESUME")
     code, out = tool("del-node", address, node)
     gone = any(node not in ask(each, "CLUSTER", "NODES") for each in ports)
-    ended = until(lambda: added.poll() is not None)
-    check("redis-cli --cluster del-node returns when the node has left", code == 0 and gone and ended and added.returncode == 0, out)
+    ended = until(lambda: added.process.poll() is not None)
+    check("redis-cli --cluster del-node returns when the node has left", code == 0 and gone and ended and added.process.returncode == 0, out)
     code, out = tool("info", address)
     check("redis-cli --cluster info after it", code == 0 and "in 3 masters" in out, out)
 
 
-def tools_checks(check, cluster, command, directory, port):
+def tools_checks(check, launch, kvorum, ports, command, port):
     """`port`: of the node that is added and removed."""
-    ports = cluster.ports
     load, host = restarts.Load(command), restarts.Host()
     try:
         load.settled()
         reshard_checks(check, ports)
-        node_checks(check, cluster, ports, directory, port)
+        node_checks(check, launch, kvorum, ports, port)
         phase, last, keeps_time = load.phase(), load.last(), host.keeps_time()
         errors = [*phase["errors"], *last["errors"]]
         check(f"redis-py beside redis-cli --cluster: {phase['requests']} requests, {len(errors)} errors, longest {phase['longest_ms']} ms, "
