@@ -1,18 +1,20 @@
 """Three servers on a private network, a proxy beside this program, and the faults that a server can suffer."""
 
-import http.client
 import os
 import signal
-import subprocess
-from contextlib import closing, contextmanager, suppress
+import sys
+from contextlib import contextmanager, suppress
 
 import redis
-from checking import PATIENCE, until
+from checking import PATIENCE
 from network import OWN_HOST, Network, enter
 
-SERVERS = ["198.18.0.1", "198.18.0.2", "198.18.0.3"]
-PROXY = "127.0.0.1"
-PORT, HTTP_PORT = 6379, 7379
+sys.path.append(os.path.join(os.path.dirname(os.path.abspath(__file__)), "..", "..", "bench"))
+
+from harness.nodes import Launcher, wait_until_ready
+
+HOSTS = ["198.18.0.1", "198.18.0.2", "198.18.0.3"]
+PROXY_PORT = 6379
 # How long an election takes on a busy machine must not decide the result. The caller's environment overrides these.
 PATIENT_NODES = {
     "KVORUM_ELECTION_TIMEOUT_MIN_MS": "500",
@@ -21,18 +23,8 @@ PATIENT_NODES = {
 }
 
 
-def page(host, path):
-    """A page of the node's HTTP port, or an empty text if the node does not serve it now."""
-    with suppress(OSError), closing(http.client.HTTPConnection(host, HTTP_PORT, timeout=PATIENCE)) as connection:
-        connection.request("GET", path)
-        response = connection.getresponse()
-        if response.status == 200:
-            return response.read().decode()
-    return ""
-
-
-def ask(host, *words):
-    connection = redis.Connection(host=host, port=PORT, socket_timeout=PATIENCE, decode_responses=True)
+def ask(node, *words):
+    connection = redis.Connection(host=node.host, port=node.port, socket_timeout=PATIENCE, decode_responses=True)
     try:
         connection.send_command(*words)
         return connection.read_response()
@@ -40,63 +32,48 @@ def ask(host, *words):
         connection.disconnect()
 
 
-def leads(host):
-    return "role=leader" in ask(host, "INFO", "everything")
+def leads(node):
+    return "role=leader" in ask(node, "INFO", "everything")
 
 
-def take_lead(host):
+def take_lead(node):
     """Asks a server to take the leadership over. Returns whether it leads."""
-    if not leads(host):
+    if not leads(node):
         with suppress(redis.ResponseError):
-            ask(host, "CLUSTER", "FAILOVER")
-    return leads(host)
+            ask(node, "CLUSTER", "FAILOVER")
+    return leads(node)
 
 
 class Cluster:
     """The nodes keep their files in the working directory, and run until `stack` is closed."""
 
     def __init__(self, stack, kvorum):
-        self.stack, self.kvorum, self.network = stack, kvorum, Network(stack, SERVERS)
-        self.nodes = {}
-        for hosts in (SERVERS, [PROXY]):
-            for host in hosts:
-                self.start(host)
-            until(self.is_ready, "the nodes are ready")
+        os.environ.update(PATIENT_NODES | os.environ)
+        self.network, launch = Network(stack, HOSTS), Launcher(stack, os.getcwd())
+        hosts = [(host, enter(self.network.pids[host])) for host in HOSTS]
+        self.servers = launch.founders(kvorum, PROXY_PORT + 1, [["--cluster-enabled", "no"]] * len(hosts), hosts)
+        wait_until_ready(self.servers, PATIENCE)
+        self.proxy = launch.proxy(kvorum, PROXY_PORT, self.servers)
+        self.wait_until_ready()
 
-    def start(self, host):
-        members = ",".join(f"{server}:{PORT}" for server in SERVERS)
-        if host == PROXY:
-            command = [self.kvorum, "proxy", "--join", members]
-        else:
-            command = [*enter(self.network.pids[host]), self.kvorum, "server", "--bind", host, "--data-dir", host]
-            command += ["--initial-cluster", members, "--cluster-enabled", "no", "--protected-mode", "no"]
-        with open("proxy.log" if host == PROXY else f"server-{host}.log", "a") as log:
-            env = PATIENT_NODES | os.environ
-            node = subprocess.Popen([*command, "--port", str(PORT)], env=env, stdout=log, stderr=log)
-        self.nodes[host] = self.stack.enter_context(node)
-        self.stack.callback(node.kill)
-
-    def is_ready(self):
-        for host, node in self.nodes.items():
-            assert node.poll() is None, f"the node at {host} has ended"
-        return all(page(host, "/readyz") for host in self.nodes)
+    def wait_until_ready(self) -> None:
+        wait_until_ready([*self.servers, self.proxy], PATIENCE)
 
     @contextmanager
-    def killed(self, host):
-        self.nodes[host].kill()
-        self.nodes[host].wait()
+    def killed(self, node):
+        node.kill()
         yield
-        self.start(host)
+        node.start()
 
     @contextmanager
-    def paused(self, host):
-        self.nodes[host].send_signal(signal.SIGSTOP)
+    def paused(self, node):
+        node.process.send_signal(signal.SIGSTOP)
         yield
-        self.nodes[host].send_signal(signal.SIGCONT)
+        node.process.send_signal(signal.SIGCONT)
 
-    def cut_off(self, host):
-        return self.network.cut(host, {OWN_HOST, *SERVERS} - {host})
+    def cut_off(self, node):
+        return self.network.cut(node.host, {OWN_HOST, *HOSTS} - {node.host})
 
-    def cut_off_from_servers(self, host):
+    def cut_off_from_servers(self, node):
         """The proxy still reaches the server, which takes requests that it cannot commit."""
-        return self.network.cut(host, set(SERVERS) - {host})
+        return self.network.cut(node.host, set(HOSTS) - {node.host})

@@ -17,7 +17,7 @@ from contextlib import ExitStack
 from checking import print_logs, until
 from loads import Loads
 from network import leave_machine_network
-from proxy_cluster import PORT, PROXY, SERVERS, Cluster, leads, page, take_lead
+from proxy_cluster import PROXY_PORT, Cluster, leads, take_lead
 
 CLIENT_LOOPS = ["single", "pipeline", "multi", "script", "push", "pop"]
 LOADS = {
@@ -29,34 +29,34 @@ LOADS = {
 FOLLOWER_PERIOD = 7
 
 
-def strike(number, fault, host, cluster, loads):
+def strike(number, fault, node, cluster, loads):
     """Returns whether the fault hit the leader."""
-    others = [server for server in SERVERS if server != host]
-    leader = host if number % FOLLOWER_PERIOD else others[0]
-    until(lambda: take_lead(leader), f"{leader} leads")
+    others = [server for server in cluster.servers if server is not node]
+    leader = node if number % FOLLOWER_PERIOD else others[0]
+    until(lambda: take_lead(leader), f"{leader.host} leads")
     loads.wait_for_progress()
-    was_leader = leads(host)
+    was_leader = leads(node)
     role, what = "leader" if was_leader else "follower", fault.__name__.replace("_", " ")
-    print(f"fault {number}: the {role} {host} is {what}", flush=True)
-    with fault(host):
+    print(f"fault {number}: the {role} {node.host} is {what}", flush=True)
+    with fault(node):
         until(lambda: any(map(leads, others)), "another server leads")
         loads.wait_for_progress()
-    until(cluster.is_ready, f"{host} is back")
+    cluster.wait_until_ready()
     return was_leader
 
 
 def run(stack, options):
     cluster = Cluster(stack, options.kvorum)
-    loads, leader_faults = Loads(stack, LOADS, PORT), 0
+    loads, leader_faults = Loads(stack, LOADS, PROXY_PORT), 0
     # Four faults and three servers, so every twelve turns cover all pairs.
     faults = itertools.cycle([cluster.killed, cluster.paused, cluster.cut_off, cluster.cut_off_from_servers])
-    for number, fault, host in zip(range(1, options.faults + 1), faults, itertools.cycle(SERVERS)):
+    for number, fault, node in zip(range(1, options.faults + 1), faults, itertools.cycle(cluster.servers)):
         loads.wait_for("celery.runs", options.tasks * number // options.faults)
-        leader_faults += strike(number, fault, host, cluster, loads)
+        leader_faults += strike(number, fault, node, cluster, loads)
     loads.wait_for_progress()
     summaries = loads.finish()
     # Celery's pools replace a closed connection without a trace in its logs.
-    unknown = re.findall(r"^kvorum_unknown_outcomes_total\S* (\d+)", page(PROXY, "/metrics"), re.MULTILINE)
+    unknown = re.findall(r"^kvorum_unknown_outcomes_total\S* (\d+)", cluster.proxy.page("/metrics"), re.MULTILINE)
     assert set(unknown) == {"0"}, f"the proxy's count of unknown outcomes is {unknown}"
     assert 2 * leader_faults > options.faults, f"only {leader_faults} faults hit the leader"
     print(f"{options.faults} faults, {leader_faults} at the leader", *summaries, sep="; ")

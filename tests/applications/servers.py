@@ -1,94 +1,98 @@
 """The servers that the applications run against: Kvorum's nodes, or one Redis as a control."""
 
+import argparse
 import os
-import socket
-import subprocess
 import sys
 import tempfile
+from contextlib import ExitStack
+from typing import Self
 
-sys.path.append(os.path.join(os.path.dirname(os.path.abspath(__file__)), "..", "clients"))
+from checking import PATIENCE
 
-import restarts  # noqa: E402
-import tools  # noqa: E402
+sys.path.append(os.path.join(os.path.dirname(os.path.abspath(__file__)), "..", "..", "bench"))
+
+from harness.client import ask, cli
+from harness.nodes import READY_SECONDS_MAX, Launcher, Node, addresses_of, free_ports, wait_on, wait_until_ready
 
 # Busy workers starve a debug build for longer than the default election timeout, and the checks need to know which
 # node leads. The caller's environment overrides these.
-PATIENT_ELECTIONS = {"KVORUM_ELECTION_TIMEOUT_MIN_MS": "1000", "KVORUM_ELECTION_TIMEOUT_MAX_MS": "2000"}
+PATIENT_ELECTIONS = [
+    *("--election-timeout-min-ms", os.environ.get("KVORUM_ELECTION_TIMEOUT_MIN_MS", "1000")),
+    *("--election-timeout-max-ms", os.environ.get("KVORUM_ELECTION_TIMEOUT_MAX_MS", "2000")),
+]
 
 
-def free_ports(count):
-    """The first of `count` free client ports whose HTTP and peer ports are free too."""
-    for base in range(7126, 9000, 50):
+def choose_port() -> int:
+    """Above the ports of tests/clients, so that both can run at once."""
+    return free_ports(7401)
+
+
+class Servers:
+    """Servers that run for the length of a `with` block. The block fails if one has ended without being killed."""
+
+    def __init__(self, options: argparse.Namespace) -> None:
+        self.launch = Launcher(ExitStack(), tempfile.mkdtemp(dir=options.directory))
+        self.running: list[Node] = []
+
+    def start(self) -> None:
+        raise NotImplementedError
+
+    def __enter__(self) -> Self:
         try:
-            for port in (base + index + offset for index in range(count) for offset in (0, 1000, 10000)):
-                with socket.socket() as probe:
-                    probe.bind(("127.0.0.1", port))
-            return base
-        except OSError:
-            continue
-    sys.exit("no free ports")
-
-
-class Nodes(restarts.Cluster):
-    """`count` new nodes, which run for the length of a `with` block."""
-
-    def __init__(self, options, count, flags):
-        self.kvorum, self.flags = os.path.abspath(options.kvorum), flags
-        self.directory = tempfile.mkdtemp(dir=options.directory)
-        self.ports = list(range(options.port, options.port + count))
-        self.nodes = {}
-
-    def __enter__(self):
-        try:
-            for port in self.ports:
-                self.start(port)
-            self.wait_ready()
+            self.start()
         except BaseException:
-            self.close()
-            print(*map(self.log, self.ports), sep="\n", file=sys.stderr)
+            self.launch.stack.close()
+            print(*map(log_of, self.running), sep="\n", file=sys.stderr)
             raise
         return self
 
-    def __exit__(self, *_):
-        crashed = [port for port, node in self.nodes.items() if node.poll() is not None]
-        self.close()
+    def __exit__(self, *_: object) -> None:
+        crashed = [node for node in self.running if node.process.poll() is not None]
+        self.launch.stack.close()
         if crashed:
-            raise RuntimeError(f"a node has ended\n{self.log(crashed[0])}")
+            raise RuntimeError(f"a node has ended\n{log_of(crashed[0])}")
 
-    def log(self, port):
-        with open(os.path.join(self.directory, f"node-{port}.log")) as log:
-            return f"--- the node on port {port}\n{log.read()[-4000:]}"
+
+def log_of(node: Node) -> str:
+    return f"--- the node on port {node.port}\n{node.log.read_text()[-4000:]}"
+
+
+class Nodes(Servers):
+    """`count` new nodes."""
+
+    def __init__(self, options, count, flags):
+        super().__init__(options)
+        self.kvorum = os.path.abspath(options.kvorum)
+        self.flags = [*flags, *PATIENT_ELECTIONS] if count > 1 else flags
+        self.ports = list(range(options.port, options.port + count))
 
     def flags_of(self, port):
         return self.flags
 
-    def start(self, port):
-        data = os.path.join(self.directory, f"node-{port}")
-        command = [self.kvorum, "server", "--port", str(port), "--data-dir", data, *self.flags_of(port)]
-        env = dict(os.environ)
-        if len(self.ports) > 1:
-            founders = ",".join(f"127.0.0.1:{port}" for port in self.ports)
-            command += ["--initial-cluster" if port in self.ports else "--join", founders]
-            env = {**PATIENT_ELECTIONS, **env}
-        with open(data + ".log", "a") as log:
-            self.nodes[port] = subprocess.Popen(command, env=env, stdout=log, stderr=log)
+    def start(self) -> None:
+        self.running = self.launch.founders(self.kvorum, self.ports[0], list(map(self.flags_of, self.ports)))
+        wait_until_ready(self.running)
 
-    def is_ready(self, port):
-        # Without this, a node that could not listen would be waited for, or mistaken for the port's owner.
-        if self.nodes[port].poll() is not None:
-            raise RuntimeError(f"the node on port {port} did not start")
-        return super().is_ready(port)
+    def add(self, node: Node) -> None:
+        """Takes a server that has just been started, and waits until it is ready."""
+        self.running.append(node)
+        wait_until_ready([node], PATIENCE)
+
+    def kill(self, port: int) -> Node:
+        node = next(node for node in self.running if node.port == port)
+        self.running.remove(node)
+        node.kill()
+        return node
 
     def leader(self):
         """The port of the node that leads the only group."""
         leaders: list[int] = []
 
         def has_one_leader():
-            leaders[:] = [port for port in self.nodes if "role=leader" in tools.ask(port, "INFO", "everything")]
+            leaders[:] = [port for port in self.ports if "role=leader" in cli(port, "INFO", "everything")]
             return len(leaders) == 1
 
-        if not has_one_leader() and not tools.until(has_one_leader):
-            raise TimeoutError(f"expected one leading node, found {leaders}")
+        wait_on(self.running, has_one_leader, "have one leader", READY_SECONDS_MAX)
         return leaders[0]
 
     def follower(self):
@@ -99,7 +103,7 @@ class Nodes(restarts.Cluster):
         """Returns False, and kills nothing, if the node on port `spare` leads."""
         leader = self.leader()
         if leader != spare:
-            self.end(leader, "SIGKILL")
+            self.kill(leader)
         return leader != spare
 
 
@@ -110,20 +114,25 @@ class SentinelNodes(Nodes):
 
     def __init__(self, options):
         super().__init__(options, 3, ["--cluster-enabled", "no", "--sentinel-password", self.PASSWORD])
-        self.sentinel_ports = {port: str(port + 3) for port in self.ports}
+        self.sentinel_ports = {port: port + 3 for port in self.ports}
 
     def flags_of(self, port):
-        return [*self.flags, "--sentinel-port", self.sentinel_ports[port]]
+        return [*self.flags, "--sentinel-port", str(self.sentinel_ports[port])]
 
-    def is_ready(self, port):
+    def start(self) -> None:
+        super().start()
         question = ["-a", self.PASSWORD, "SENTINEL", "CKQUORUM", "mymaster"]
-        return super().is_ready(port) and tools.ask(self.sentinel_ports[port], *question).startswith("OK 3 ")
+
+        def has_quorum() -> bool:
+            return all(cli(port, *question).startswith("OK 3 ") for port in self.sentinel_ports.values())
+
+        wait_on(self.running, has_quorum, "see three Sentinels", READY_SECONDS_MAX)
 
     def client_settings(self):
         """The leader comes first, so that a client loses its Sentinel together with its master."""
         leader = self.leader()
         ports = [self.sentinel_ports[port] for port in sorted(self.ports, key=lambda port: port != leader)]
-        return {"SENTINEL_PORTS": " ".join(ports), "SENTINEL_PASSWORD": self.PASSWORD}
+        return {"SENTINEL_PORTS": " ".join(map(str, ports)), "SENTINEL_PASSWORD": self.PASSWORD}
 
 
 class ProxiedNodes(Nodes):
@@ -133,39 +142,31 @@ class ProxiedNodes(Nodes):
         super().__init__(options, count, ["--cluster-enabled", "no", *flags])
         self.proxy_port = options.port + count
 
-    def start_proxy(self):
-        members = ",".join(f"127.0.0.1:{port}" for port in self.ports)
-        command = [self.kvorum, "proxy", "--port", str(self.proxy_port), "--join", members]
-        with open(os.path.join(self.directory, f"node-{self.proxy_port}.log"), "a") as log:
-            self.nodes[self.proxy_port] = subprocess.Popen(command, stdout=log, stderr=log)
-        if not tools.until(lambda: self.is_ready(self.proxy_port)):
-            raise TimeoutError(f"the proxy did not become ready\n{self.log(self.proxy_port)}")
+    def start(self) -> None:
+        super().start()
+        self.members = addresses_of(self.running)
+        self.running.append(self.launch.proxy(self.kvorum, self.proxy_port, self.running))
+        wait_until_ready(self.running)
+
+    def join(self, port: int) -> None:
+        self.add(self.launch.member(self.kvorum, port, [*self.flags, "--join", self.members]))
 
 
-class Redis:
+class Redis(Servers):
     """One Redis that syncs every write. Its "failover" is a `kill -9` and a restart."""
 
     def __init__(self, options):
-        self.port = options.port
-        self.command = [options.redis, "--port", str(self.port), "--bind", "127.0.0.1", "--save", ""]
-        self.command += ["--dir", tempfile.mkdtemp(dir=options.directory)]
-        self.command += ["--appendonly", "yes", "--appendfsync", "always"]
+        super().__init__(options)
+        self.binary, self.port = options.redis, options.port
 
-    def __enter__(self):
-        self.process = subprocess.Popen(self.command, stdout=subprocess.DEVNULL)
-        if not tools.until(lambda: tools.ask(self.port, "PING") == "PONG"):
-            self.__exit__()
-            raise TimeoutError("Redis did not start")
-        return self
-
-    def __exit__(self, *_):
-        self.process.kill()
-        self.process.wait()
+    def start(self) -> None:
+        self.running = [self.launch.valkey(self.binary, self.port, ["--appendonly", "yes", "--appendfsync", "always"])]
 
     def follower(self):
         return self.port
 
     def kill_leader(self, spare):
-        self.__exit__()
-        self.__enter__()
+        self.running[0].kill()
+        self.running[0].start()
+        wait_on(self.running, lambda: bool(ask(self.port, "PING")), "answer")
         return True
