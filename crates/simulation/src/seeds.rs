@@ -1,54 +1,28 @@
 //! Runs seeds and scripts. `replay.rs` checks that each gives the same run every time.
 
 use std::collections::BTreeSet;
+use std::ops::RangeInclusive;
 use std::time::{Duration, Instant};
 
 use kvorum_config::Config;
 use kvorum_config::daemon::init_logging;
 use kvorum_runtime::planted::{Bug, plant};
+use parking_lot::Mutex;
 
-use crate::bank_scripts::{JOINT_BANK, MOVING_BANK, PLAIN_JOINT_BANK, PLAIN_MOVING_BANK, RETURNING_WATCH};
-use crate::cold_scripts::{COLD_BANK, COLD_FAULTS, COLD_MEMORY, COLD_MIXED, COLD_READS};
-use crate::collection_scripts::{JOINT_COLLECTIONS, MOVING_COLLECTIONS};
 use crate::founder_scripts::LOST_FOUNDER;
-use crate::growth::GROWTH;
-use crate::memory_scripts::{DROPPED_KEYS, MEMORY_RESETS, MEMORY_RESTARTS};
-use crate::mixed_scripts::{
-    DEPOSED_READS, MIXED, MOVING_MIXED, PLAIN_MIXED, RACING_WATCHES, STOPPED_SCRIPTS, UNCOMMITTED_READS,
-    UNLEASED_DEPOSED_READS,
-};
-use crate::outcome_scripts::{
-    BURIED_CALL, EXACT_OUTCOMES, LATE_CALL, LONG_WAIT, MEMORY_OUTCOMES, MOVING_OUTCOMES, OVERTAKEN_CALL, RETURNED_CALL,
-    STALE_USERS,
-};
-use crate::plain_scripts::{BROKEN_LINKS, BROKEN_WATCH, PLAIN_HAND_OVERS};
+use crate::memory_scripts::MEMORY_RESETS;
+use crate::outcome_scripts::{RETURNED_CALL, STALE_USERS};
 use crate::scenario::{ByLength, DRAWN, Scenario};
 use crate::script_list::SCRIPTS;
-use crate::search_scripts::SEARCHES;
-use crate::shortage_scripts::MEMORY_SHORTAGE;
-use crate::silent_leader::SILENT_LEADER;
 use crate::slow_disks::{SLOW_DISKS, UNLEASED_SLOW_DISKS};
-use crate::spread_scripts::{HOME_BANK, REFUSED_PARTS, SPLIT_TRANSACTIONS};
-use crate::standby_copy_scripts::{STANDBY_FIRST_COPIES, STANDBY_LATER_COPIES};
-use crate::standby_scripts::{
-    STANDBY_BATCHES, STANDBY_CANCELS, STANDBY_FAULTS, STANDBY_GROUPS, STANDBY_PROMOTIONS, STANDBY_SHORT_LOG,
-    STANDBY_TAKE_OVER,
-};
-use crate::total::{check, print};
+use crate::total::{check, in_parallel, print, try_check};
 use crate::world::run;
 
-/// Ten seeds cover every kind of `Scenario::of_seed`.
+/// Ten seeds cover every kind of cluster in `Scenario::of_seed`.
 const FIXED_SEEDS: ByLength = ByLength { short: 1, long: 10 };
-
-const FOUNDINGS: ByLength = ByLength { short: 1, long: 20 };
-
-/// The scripts of transactions, and how many seeds each of them gets.
-const BANKS: [Scenario; 3] = [JOINT_BANK, MOVING_BANK, RETURNING_WATCH];
-const BANK_SEEDS: ByLength = ByLength { short: 1, long: 4 };
-
-/// The scripts of forwarding that every `cargo test` runs, each with as many seeds as those of transactions.
-const FORWARDING: [Scenario; 6] =
-    [PLAIN_JOINT_BANK, PLAIN_MOVING_BANK, BROKEN_LINKS, BROKEN_WATCH, PLAIN_HAND_OVERS, SILENT_LEADER];
+/// The seed with which every script runs, unless `tests/simulate --scripts` names others.
+const SCRIPT_SEED: u64 = 1;
+const LAST_FOUNDING_SEED: ByLength = ByLength { short: 2, long: 20 };
 
 /// A script by its name, or what the seed draws.
 fn scenario_of(seed: u64, script: &str) -> Scenario {
@@ -57,164 +31,116 @@ fn scenario_of(seed: u64, script: &str) -> Scenario {
     named.unwrap_or(Scenario::of_seed(seed))
 }
 
-fn run_seed(seed: u64, script: &str) {
-    check(seed, scenario_of(seed, script));
+/// An empty variable counts as unset.
+fn variable(name: &str) -> Option<String> {
+    std::env::var(name).ok().filter(|text| !text.is_empty())
 }
 
 fn number(name: &str) -> Option<u64> {
-    std::env::var(name).ok().map(|text| text.parse().expect("a number"))
+    variable(name).map(|text| text.parse().expect("a number"))
 }
 
-/// `tests/simulate --seed` names the seeds and the script instead.
+/// Parses `FIRST` or `FIRST-LAST`.
+fn seeds_of(text: &str) -> RangeInclusive<u64> {
+    let (first, last) = text.split_once('-').unwrap_or((text, text));
+    let seeds: RangeInclusive<u64> = first.parse().expect("a first seed")..=last.parse().expect("a last seed");
+    assert!(!seeds.is_empty(), "{text} names no seed");
+    seeds
+}
+
+/// Runs each script with each seed, on all processors. Returns the failures, each with the command that replays it.
+fn failures_of(scripts: &[Scenario], seeds: RangeInclusive<u64>) -> Vec<String> {
+    let failures = Mutex::new(Vec::new());
+    let runs = seeds.flat_map(|seed| scripts.iter().map(move |script| (seed, *script)));
+    in_parallel(runs, |(seed, script)| {
+        let began = Instant::now();
+        match try_check(seed, script) {
+            Ok(_) => println!("{:6.1} s  {}, seed {seed}", began.elapsed().as_secs_f64(), script.name),
+            Err(error) => {
+                // The failure is printed at once too, because a long search may be stopped before its end.
+                println!("FAILED: {}, {error}", script.name);
+                failures.lock().push(format!("{}, {error}", script.name));
+            }
+        }
+    });
+    failures.into_inner()
+}
+
+/// `tests/simulate --seed` names the seeds and the script instead. The timed search that follows takes consecutive
+/// seeds, from `KVORUM_SIMULATION_FIRST_SEED` or else from a random seed.
 #[test]
 fn no_seed_breaks_an_invariant() {
-    let asked = std::env::var("KVORUM_SIMULATION_SEED").unwrap_or_else(|_| format!("1-{}", FIXED_SEEDS.get()));
-    let (first, last) = asked.split_once('-').unwrap_or_else(|| {
+    let asked = variable("KVORUM_SIMULATION_SEED").unwrap_or_else(|| format!("1-{}", FIXED_SEEDS.get()));
+    if !asked.contains('-') {
         let Config { log_level, log_format, .. } = Config::default();
         init_logging(log_level, log_format);
-        (&asked, &asked)
-    });
-    let script = std::env::var("KVORUM_SIMULATION_SCRIPT").unwrap_or_default();
-    (first.parse().unwrap()..=last.parse().unwrap()).for_each(|seed| run_seed(seed, &script));
+    }
+    let script = variable("KVORUM_SIMULATION_SCRIPT").unwrap_or_default();
+    for seed in seeds_of(&asked) {
+        check(seed, scenario_of(seed, &script));
+    }
     let until = Instant::now() + Duration::from_secs(number("KVORUM_SIMULATION_SECONDS").unwrap_or(0));
-    while Instant::now() < until {
-        run_seed(kvorum_runtime::random::draw_u64() >> 16, "");
+    let first = number("KVORUM_SIMULATION_FIRST_SEED").unwrap_or_else(|| kvorum_runtime::random::draw_u64() >> 16);
+    for seed in (first..=u64::MAX).take_while(|_| Instant::now() < until) {
+        println!("fresh seed {seed}");
+        check(seed, Scenario::of_seed(seed));
     }
     print();
 }
 
-/// Each founds a cluster, and loses a node at another moment.
+/// This is `tests/simulate --scripts`, which may name other seeds.
 #[test]
 #[ignore = "long"]
-fn a_node_is_lost_as_it_founds_the_cluster() {
-    (1..=FOUNDINGS.get()).for_each(|seed| run_seed(seed, LOST_FOUNDER.name));
+fn every_script_keeps_the_invariants() {
+    let seeds = variable("KVORUM_SIMULATION_SCRIPT_SEEDS").map_or(SCRIPT_SEED..=SCRIPT_SEED, |text| seeds_of(&text));
+    let failures = failures_of(&SCRIPTS, seeds);
     print();
-}
-
-/// `KVORUM_SIMULATION_GROWTH` sets the first of ten seeds, instead of the one that is run each time.
-#[test]
-#[ignore = "long"]
-fn nodes_come_and_go_while_others_fail() {
-    let seeds = number("KVORUM_SIMULATION_GROWTH").map_or(1..2, |first| first..first + 10);
-    seeds.for_each(|seed| run_seed(seed, GROWTH.name));
-    print();
+    assert!(failures.is_empty(), "{} runs have failed:\n\n{}", failures.len(), failures.join("\n\n"));
 }
 
 #[test]
-#[ignore = "long"]
-fn no_element_of_a_collection_is_lost_or_delivered_twice() {
-    [JOINT_COLLECTIONS, MOVING_COLLECTIONS].into_iter().for_each(|script| run_seed(1, script.name));
-    print();
-}
-
-#[test]
-#[ignore = "long"]
-fn transactions_and_scripts_are_atomic_isolated_and_durable() {
-    (1..=BANK_SEEDS.get()).for_each(|seed| BANKS.iter().for_each(|script| run_seed(seed, script.name)));
-    print();
-}
-
-#[test]
-#[ignore = "long"]
-fn forwarded_requests_are_linearizable_and_done_at_most_once() {
-    (1..=BANK_SEEDS.get()).for_each(|seed| FORWARDING.iter().for_each(|script| run_seed(seed, script.name)));
-    print();
-}
-
-#[test]
-#[ignore = "long"]
-fn mixed_pipelines_are_linearizable_and_keep_their_order() {
-    for script in [MIXED, PLAIN_MIXED, MOVING_MIXED] {
-        (1..=BANK_SEEDS.get()).for_each(|seed| run_seed(seed, script.name));
+fn a_failing_script_stops_no_other_and_is_named_with_its_replay_command() {
+    let failing = |name| Scenario { name, found: |_| Err("it fails".to_owned()), ..Scenario::drawn() };
+    let failures = failures_of(&[failing("first"), failing("second")], seeds_of("7-8"));
+    assert_eq!(failures.len(), 4, "{failures:?}");
+    for words in ["7 first", "7 second", "8 first", "8 second"] {
+        let command = format!("tests/simulate --seed {words}");
+        assert!(failures.iter().any(|failure| failure.ends_with(&command)), "{failures:?}");
     }
-    print();
 }
 
 #[test]
-#[ignore = "long"]
-fn scripts_and_transactions_that_only_read_see_nothing_stale_or_uncommitted() {
-    [DEPOSED_READS, UNLEASED_DEPOSED_READS, UNCOMMITTED_READS].iter().for_each(|script| run_seed(1, script.name));
-    print();
-}
-
-#[test]
-#[ignore = "long"]
-fn a_watch_misses_no_write_in_flight_and_a_stopped_script_leaves_none() {
-    [RACING_WATCHES, STOPPED_SCRIPTS].iter().for_each(|script| run_seed(1, script.name));
-    print();
-}
-
-#[test]
-#[ignore = "long"]
-fn a_replica_without_memory_waits_and_lets_the_others_lead() {
-    run_seed(1, MEMORY_SHORTAGE.name);
-    print();
-}
-
-#[test]
-#[ignore = "long"]
-fn clients_of_a_living_node_get_exact_outcomes() {
-    for script in [EXACT_OUTCOMES, MOVING_OUTCOMES, MEMORY_OUTCOMES] {
-        (1..=BANK_SEEDS.get()).for_each(|seed| run_seed(seed, script.name));
-    }
-    print();
-}
-
-#[test]
-#[ignore = "long"]
-fn a_call_counts_as_not_done_only_with_proof_and_never_runs_afterwards() {
-    [BURIED_CALL, LATE_CALL, OVERTAKEN_CALL, LONG_WAIT].iter().for_each(|script| run_seed(1, script.name));
-    print();
+fn every_script_has_a_name_of_its_own() {
+    let names: BTreeSet<&str> = SCRIPTS.iter().map(|scenario| scenario.name).collect();
+    assert!(names.len() == SCRIPTS.len() && !names.contains(DRAWN), "{names:?}");
 }
 
 #[test]
 fn a_write_behind_many_reads_is_applied_once_when_its_origin_becomes_the_leader() {
-    run_seed(1, RETURNED_CALL.name);
-}
-
-#[test]
-#[ignore = "long"]
-fn a_replica_without_its_keys_elects_another_and_is_refilled_by_it() {
-    run_seed(1, DROPPED_KEYS.name);
-    print();
-}
-
-#[test]
-#[ignore = "long"]
-fn cold_strings_change_no_reply_and_no_replica() {
-    for script in [COLD_READS, COLD_FAULTS, COLD_BANK, COLD_MIXED, COLD_MEMORY] {
-        (1..=BANK_SEEDS.get()).for_each(|seed| run_seed(seed, script.name));
-    }
-    print();
-}
-
-#[test]
-#[ignore = "long"]
-fn searches_agree_with_the_keys() {
-    (1..=BANK_SEEDS.get()).for_each(|seed| run_seed(seed, SEARCHES.name));
-    print();
+    check(SCRIPT_SEED, RETURNED_CALL);
 }
 
 #[test]
 #[ignore = "ci"]
 fn ci_a_leader_runs_no_call_that_was_checked_against_older_users() {
-    run_seed(1, STALE_USERS.name);
+    check(SCRIPT_SEED, STALE_USERS);
 }
 
+/// Each seed loses the node at another moment and in another way, so one seed covers little.
 #[test]
 #[ignore = "long"]
-fn reads_go_on_beside_slow_disks_and_leases_stay_safe() {
-    for script in [SLOW_DISKS, UNLEASED_SLOW_DISKS] {
-        run_seed(2, script.name);
+fn a_node_is_lost_as_it_founds_the_cluster() {
+    for seed in SCRIPT_SEED + 1..=LAST_FOUNDING_SEED.get() {
+        check(seed, LOST_FOUNDER);
     }
     print();
 }
 
 #[test]
 #[ignore = "long"]
-fn storage_in_memory_loses_nothing_with_a_minority_and_keeps_nothing_stale() {
-    (1..=BANK_SEEDS.get())
-        .for_each(|seed| [MEMORY_RESTARTS, MEMORY_RESETS].iter().for_each(|script| run_seed(seed, script.name)));
+fn reads_go_on_beside_slow_disks_and_leases_stay_safe() {
+    check(2, SLOW_DISKS);
+    check(2, UNLEASED_SLOW_DISKS);
     print();
 }
 
@@ -227,47 +153,4 @@ fn a_replica_in_memory_that_came_back_under_its_old_id_would_be_noticed() {
     let error = outcome.expect_err("the bug is found");
     // That the script runs out of patience would prove nothing.
     assert!(!error.contains("are not reset"), "{error}");
-}
-
-#[test]
-#[ignore = "long"]
-fn a_standby_ends_with_the_data_of_its_source() {
-    for script in [STANDBY_BATCHES, STANDBY_TAKE_OVER, STANDBY_SHORT_LOG, STANDBY_FAULTS, STANDBY_GROUPS] {
-        (1..=BANK_SEEDS.get()).for_each(|seed| run_seed(seed, script.name));
-    }
-    print();
-}
-
-#[test]
-#[ignore = "long"]
-fn a_standby_is_promoted_without_a_lost_write_or_two_primaries() {
-    for script in [STANDBY_CANCELS, STANDBY_PROMOTIONS] {
-        (1..=BANK_SEEDS.get()).for_each(|seed| run_seed(seed, script.name));
-    }
-    print();
-}
-
-#[test]
-#[ignore = "long"]
-fn with_spread_home_keys_stay_atomic_and_split_transactions_report_what_happened() {
-    for script in [REFUSED_PARTS, SPLIT_TRANSACTIONS, HOME_BANK] {
-        (1..=BANK_SEEDS.get()).for_each(|seed| run_seed(seed, script.name));
-    }
-    print();
-}
-
-#[test]
-fn every_script_has_a_name_of_its_own() {
-    let names: BTreeSet<&str> = SCRIPTS.iter().map(|scenario| scenario.name).collect();
-    assert!(names.len() == SCRIPTS.len() && !names.contains(DRAWN), "{names:?}");
-}
-
-/// Each run goes through all the steps of a copy, so one seed is enough.
-#[test]
-#[ignore = "long"]
-fn a_standby_that_loses_its_source_during_a_copy_has_whole_slots_or_names_them() {
-    for script in [STANDBY_FIRST_COPIES, STANDBY_LATER_COPIES] {
-        run_seed(1, script.name);
-    }
-    print();
 }

@@ -11,12 +11,17 @@ static REPORTS: Mutex<Vec<Report>> = Mutex::new(Vec::new());
 
 /// Panics if an invariant does not hold, and says how to see it again.
 pub fn check(seed: u64, scenario: Scenario) -> Report {
+    try_check(seed, scenario).unwrap_or_else(|error| panic!("{error}"))
+}
+
+/// The error names the invariant that does not hold, and the command that replays the run.
+pub fn try_check(seed: u64, scenario: Scenario) -> Result<Report, String> {
     let script = if scenario.name == DRAWN { "" } else { scenario.name };
     let length = if is_long() { "" } else { "KVORUM_SIMULATION_LONG=0 " };
     let report = run(seed, scenario)
-        .unwrap_or_else(|error| panic!("{error}\nagain: {length}tests/simulate --seed {seed} {script}"));
+        .map_err(|error| format!("{error}\nagain: {length}tests/simulate --seed {seed} {script}"))?;
     REPORTS.lock().push(report.clone());
-    report
+    Ok(report)
 }
 
 /// Calls `run` with each item, on all processors. Each simulation takes only one.
