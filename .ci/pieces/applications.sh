@@ -1,8 +1,8 @@
 # The pieces that run real clients and applications, and the deployment files.
 
-subject="tests/applications tests/clients tests/deployment conf docs/use/recipes.md docs/use/search.md \
+subject="tests/applications tests/clients tests/deployment bench/harness conf docs/use/recipes.md docs/use/search.md \
   docs/operate/backup.md docs/operate/deployment.md" piece applications check_applications
-subject=docs/use/plain-mode.md piece cache-libraries check_cache_libraries
+subject="tests/applications bench/harness docs/use/plain-mode.md" piece cache-libraries check_cache_libraries
 
 check_applications() {
   install_applications
