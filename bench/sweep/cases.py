@@ -325,4 +325,6 @@ FAMILIES = {
         small="PFADD k a{i}; PFADD a{i} 1; PFMERGE c{i} k; PFDEBUG TODENSE a{i}",
         bulk="PFADD a{i} [{j}]; PFMERGE c [a{j}]",
     ),
+    # Quadratic on purpose: each of n / 200 requests looks at all n elements. See CONTROL in rule.py.
+    "control": Family("RPUSH k [{r}.0000000000000000000000001]", small="LINSERT k BEFORE none x"),
 }

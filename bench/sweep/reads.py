@@ -206,4 +206,7 @@ READS = {
         setup="EVAL for~j={i}*1000,{i}*1000+999~do~redis.call('HSET','c:'..j,'n',j,'v',('v'):rep(10000))~end 1 k",
         size_divisor=100,
     ),
+    # Quadratic on purpose: this load alone is repeated n / 200 times. See CONTROL in rule.py.
+    # Long elements that all match make the scan outweigh a request's fixed cost, which grows only ten times.
+    "control": Reads("LPOS k PAGE RANK {n} MAXLEN {tenth}", setup="RPUSH k [PAGE]", size_divisor=4),
 }

@@ -2,8 +2,8 @@
 
 Each family of reads.py runs on three nodes, at the leader and through a proxy, after it was timed on a tenth of the
 data. Loads are judged by rule.py. Most nodes have no memory limit here, so a load's limit is what the node had before,
-plus three times the reply and 32 MB. A load also fails if it causes an election, or if its commands claim to be bounded
-by their requests and take long. The exit status is 1 if anything is found. bench/sweep/run does the same for writes.
+plus three times the reply and 32 MB. A load also fails if its commands claim to be bounded by their requests and take
+long. The exit status is 1 if anything is found. bench/sweep/run does the same for writes.
 """
 
 import argparse
@@ -12,10 +12,8 @@ import re
 import socket
 import sys
 import threading
-import time
-from collections.abc import Callable
+from collections.abc import Iterator
 from dataclasses import dataclass
-from functools import partial
 
 from harness.client import LOOPBACK, ask, cli, encode
 from harness.nodes import MB, Launcher, Node, cluster, launcher, wait_for, wait_on
@@ -24,39 +22,35 @@ from harness.programs import find
 from harness.standby import becomes_equal
 
 from sweep.cases import FAMILIES
+from sweep.known import STANDBY_COPY, read_known
 from sweep.main import (
     BULK,
+    IDLE_SECONDS,
+    LONG_LOG,
     MEMORY_LIMIT,
     SPILLING,
+    SPILLING_LOG,
     ballast,
     expand,
     is_chosen,
     leader_first,
-    longest_stretch,
-    reset_peaks,
     send,
-    spilling_log,
     start_nodes,
     start_standby,
 )
-from sweep.reads import NOT_SWEPT, READS, Reads
-from sweep.rule import (
-    HELD_TIMES_MAX,
-    STRETCH_SECONDS_MAX,
-    judge_charge,
-    judge_deaths,
-    judge_errors,
-    judge_growth,
-    judge_stretch,
-)
+from sweep.probes import Health, Meter, explain, longest_stretch, reset_peaks, settle
+from sweep.reads import NOT_SWEPT, READS
+from sweep.rule import CONTROL, HELD_TIMES_MAX, judge_charge, judge_errors
+from sweep.verdict import Run, Verdict
 
 REPLY_COPIES_MAX = 3
 SPARE_BYTES = 32 * MB
 # The allocator returns free pages after a second.
-SETTLING_SECONDS = 1.5
-# A node that takes less processor time than this in a third of that time has no work left from before.
-IDLE_SECONDS_MAX = 0.03
-IDLE_WAIT_SECONDS_MAX = 30
+RETURN_SECONDS = 1.5
+# A node whose charge is within this much of its charge at rest has too few free pages to hide a load's memory.
+RESTING_BYTES = 2 * MB
+# A defragmentation makes pauses, so after MEMORY PURGE a node must be idle for longer.
+PURGED_IDLE_SECONDS = 0.25
 # With these commands a client asks the server to hold something.
 HOLDING = {"eval", "eval_ro", "watch", "subscribe", "psubscribe", "ssubscribe"}
 END = b"end of the load"
@@ -68,21 +62,6 @@ BLOBS = {b"VALUE": b"v" * 32, b"BLOCK": b"b" * 64_000, b"PAGE": b"p" * 1000}
 class Outcome:
     reply_bytes: int
     errors: list[str]
-
-
-@dataclass
-class Cost:
-    outcome: Outcome
-    # The processor time of the first node. The other figures are the highest of all nodes.
-    seconds: float
-    stretch: tuple[float, str]
-    peak_bytes: int
-    added_bytes: int
-
-    def cells(self) -> str:
-        times = f"{self.stretch[0] * 1000:.0f} | {self.seconds * 1000:.0f}"
-        is_refused = bool(self.outcome.errors) and not judge_errors(self.outcome.errors)
-        return f"{times} | {self.outcome.reply_bytes // MB}{' (refused)' * is_refused} | {self.added_bytes // MB}"
 
 
 def work_by_command(port: int) -> dict[str, str]:
@@ -105,9 +84,11 @@ def commands_without_a_load(options: argparse.Namespace) -> set[str]:
     return {name for name in known if not name.endswith("|help")} - writes - swept - NOT_SWEPT - {"config|resetstat"}
 
 
-def requests_of(line: str, size: int) -> list[bytes]:
+def requests_of(name: str, line: str, size: int) -> dict[str, bytes]:
     """One for the leader and one for the proxy. Each has its own repetition, so that a load can name something new."""
-    return expand(line.removeprefix("!"), "pair", size, BLOBS)
+    if name == CONTROL:
+        return {"leader": b"".join(expand(line, "small", size, BLOBS))}
+    return dict(zip(("leader", "proxy"), expand(line.removeprefix("!"), "pair", size, BLOBS), strict=True))
 
 
 def run_load(port: int, request: bytes) -> Outcome:
@@ -118,7 +99,7 @@ def run_load(port: int, request: bytes) -> Outcome:
         count, head, tail = 0, b"\n", b""
         while not tail.endswith(END + b"\r\n"):
             if not (more := connection.recv(MB)):
-                return Outcome(count, ["the connection was closed"])
+                raise ConnectionResetError("the connection was closed")
             count, head, tail = count + len(more), head + more[: 4096 - len(head)], (tail + more[-4096:])[-4096:]
         sender.join()
     return Outcome(count, [error.decode() for error in re.findall(rb"\n-([A-Z][ -~]*)\r", head + tail)])
@@ -132,28 +113,31 @@ def start_proxy(launch: Launcher, options: argparse.Namespace, leader: Node) -> 
     return proxy
 
 
-def settle(node: Node) -> None:
-    """Waits for the end of a defragmentation or a snapshot, whose processor time would count for the next load."""
+class Charges:
+    """Measures the memory that a load adds to nodes. Free pages from earlier work would hide a part of it."""
 
-    def is_idle() -> bool:
-        before = node.cpu_seconds()
-        time.sleep(SETTLING_SECONDS / 3)
-        return node.cpu_seconds() - before < IDLE_SECONDS_MAX
+    def __init__(self) -> None:
+        self.at_rest: dict[Node, int] = {}
+        self.before: dict[Node, int] = {}
 
-    time.sleep(SETTLING_SECONDS * 2 / 3)
-    wait_for(is_idle, IDLE_WAIT_SECONDS_MAX)
+    def begin(self, nodes: list[Node]) -> None:
+        """Also waits until the first node is idle."""
+        swollen = [node for node in nodes if not self.is_at_rest(node)]
+        for node in swollen:
+            ask(node.port, "MEMORY PURGE")
+        wait_for(lambda: all(map(self.is_at_rest, swollen)), RETURN_SECONDS)
+        settle(nodes[0], PURGED_IDLE_SECONDS if nodes[0] in swollen else IDLE_SECONDS)
+        reset_peaks(nodes)
+        self.before = {node: node.charge() for node in nodes}
+        for node, charge in self.before.items():
+            self.at_rest[node] = min(charge, self.at_rest[node]) if self.is_at_rest(node) else charge
 
+    def is_at_rest(self, node: Node) -> bool:
+        return node in self.at_rest and node.charge() <= self.at_rest[node] + RESTING_BYTES
 
-def measure(nodes: list[Node], run: Callable[[], Outcome]) -> Cost:
-    for node in nodes:
-        ask(node.port, "MEMORY PURGE")
-    settle(nodes[0])
-    reset_peaks(nodes)
-    charges, began = [node.charge() for node in nodes], nodes[0].cpu_seconds()
-    outcome = run()
-    seconds, peaks = nodes[0].cpu_seconds() - began, [node.peak_charge() for node in nodes]
-    added_bytes = max(peak - before for peak, before in zip(peaks, charges, strict=True))
-    return Cost(outcome, seconds, max(longest_stretch(node) for node in nodes), max(peaks), added_bytes)
+    def added_bytes(self) -> int:
+        """The most of all nodes, since `begin`."""
+        return max(node.peak_charge() - before for node, before in self.before.items())
 
 
 def fill(port: int, name: str, size: int, *, has_ballast: bool = False) -> None:
@@ -167,41 +151,52 @@ def fill(port: int, name: str, size: int, *, has_ballast: bool = False) -> None:
 
 
 class Sweep:
-    """The chosen loads of one family."""
+    """Runs loads of one family."""
 
-    def __init__(self, name: str, reads: Reads, options: argparse.Namespace, valkey_server: str) -> None:
-        self.name, self.reads, self.options, self.valkey_server = name, reads, options, valkey_server
-        self.lines = [line for line in reads.lines() if is_chosen(options, name, line)]
-        self.size = max(options.size // reads.size_divisor, BULK)
+    def __init__(self, name: str, options: argparse.Namespace, valkey_server: str) -> None:
+        self.name, self.options, self.valkey_server = name, options, valkey_server
+        self.size = max(options.size // READS[name].size_divisor, BULK)
         self.spills = name in FAMILIES and FAMILIES[name].spills
         limits = [*SPILLING, "--memory-limit", str(MEMORY_LIMIT)] * self.spills
-        self.flags = [*FLAGS, *limits, "--log-bytes-max", spilling_log(options)]
-        self.findings: list[str] = []
+        self.flags = [*FLAGS, *limits, "--log-bytes-max", SPILLING_LOG if self.spills else LONG_LOG]
+        self.health, self.charges = Health(), Charges()
 
-    def run(self) -> list[str]:
-        if not self.lines:
-            return []
-        seconds_for_a_tenth = self.time_a_tenth()
+    def run(self, loads: list[str]) -> Iterator[Run]:
+        if lines := [load for load in loads if load != STANDBY_COPY]:
+            yield from self.run_a_tenth(lines)
         with launcher() as launch:
             nodes = self.start(launch, self.size)
-            leader = nodes[0]
-            proxy, work = start_proxy(launch, self.options, leader), work_by_command(leader.port)
-            for line in self.lines:
-                ways = zip(("leader", "proxy"), ([leader], [leader, proxy]), requests_of(line, self.size), strict=True)
-                for way, watched, request in ways:
-                    label, term = f"`{line}` | {way}", leader.groups("term")
-                    try:
-                        cost = measure(watched, partial(run_load, watched[-1].port, request))
-                    except OSError as error:
-                        deaths = judge_deaths([*nodes, proxy], has_lost_connection=True)
-                        self.report(label, None, deaths or [str(error)])
-                        return self.findings
-                    found = judge_deaths(nodes) + self.judge(line, request, cost, work)
-                    found += judge_growth(cost.seconds, seconds_for_a_tenth[line]) * (way == "leader")
-                    self.report(label, cost, found + ["an election"] * (leader.groups("term") != term))
-            if self.options.standby:
-                self.copy_out(launch, nodes)
-        return self.findings
+            proxy, work = start_proxy(launch, self.options, nodes[0]), work_by_command(nodes[0].port)
+            for load in loads:
+                # An election during an earlier load may have moved the leader.
+                nodes = leader_first(nodes)
+                try:
+                    if load == STANDBY_COPY:
+                        yield self.copy_out(launch, nodes)
+                        continue
+                    for way, request in requests_of(self.name, load, self.size).items():
+                        run = Run(load, way, is_large=True)
+                        self.measure(run, [nodes[0], proxy] if way == "proxy" else [nodes[0]], request, work)
+                        run.faults += self.health.faults(nodes)
+                        yield run
+                except OSError as error:
+                    yield Run(load, "leader", is_large=True, faults=explain(error, [*nodes, proxy]))
+                    return
+
+    def run_a_tenth(self, lines: list[str]) -> Iterator[Run]:
+        size = math.ceil(self.size / 10 / BULK) * BULK
+        with launcher() as launch:
+            nodes = self.start(launch, size)
+            for line in lines:
+                nodes, request = leader_first(nodes), requests_of(self.name, line, size)["leader"]
+                try:
+                    settle(nodes[0], IDLE_SECONDS)
+                    meter = Meter(nodes[0])
+                    run_load(nodes[0].port, request)
+                    yield Run(line, "leader", is_large=False, amounts=meter.amounts(), faults=self.health.faults(nodes))
+                except OSError as error:
+                    yield Run(line, "leader", is_large=False, faults=explain(error, nodes))
+                    return
 
     def start(self, launch: Launcher, size: int) -> list[Node]:
         """The leader comes first."""
@@ -212,58 +207,56 @@ class Sweep:
     def fill(self, port: int, size: int) -> None:
         fill(port, self.name, size, has_ballast=self.spills and size < self.size)
 
-    def time_a_tenth(self) -> dict[str, float]:
-        """The leader's processor time for each load."""
-        size, seconds = math.ceil(self.size / 10 / BULK) * BULK, {}
-        with launcher() as launch:
-            leader = self.start(launch, size)[0]
-            settle(leader)
-            for line in self.lines:
-                request, began = requests_of(line, size)[0], leader.cpu_seconds()
-                run_load(leader.port, request)
-                seconds[line] = leader.cpu_seconds() - began
-        return seconds
+    def measure(self, run: Run, watched: list[Node], request: bytes, work: dict[str, str]) -> None:
+        """The first node is the leader, whose work is measured. The last node gets the request."""
+        self.charges.begin(watched)
+        meter = Meter(watched[0])
+        outcome = run_load(watched[-1].port, request)
+        amounts, added_bytes = meter.amounts(), self.charges.added_bytes()
+        # The small job has run only at the leader, so only there can work grow.
+        run.amounts = amounts if run.way == "leader" else {"elections": amounts["elections"]}
+        self.note_peaks(run, watched)
+        commands = commands_in(run.load, work)
+        if outcome.reply_bytes < MB and all(work[name] == "request" for name in commands):
+            run.amounts["bounded-time"] = amounts["time"]
+        run.notes += [f"reply {outcome.reply_bytes // MB} MB", f"added {added_bytes // MB} MB"]
+        run.notes += ["refused"] * (bool(outcome.errors) and not judge_errors(outcome.errors))
+        run.faults += judge_errors(outcome.errors) * (not run.load.startswith("!"))
+        added_bytes_max = REPLY_COPIES_MAX * outcome.reply_bytes + SPARE_BYTES
+        if commands & HOLDING and added_bytes > added_bytes_max:
+            in_valkey = self.added_bytes_in_valkey(request)
+            run.notes.append(f"Valkey adds {in_valkey // MB} MB")
+            added_bytes_max = max(added_bytes_max, HELD_TIMES_MAX * in_valkey)
+        run.faults += judge_charge(added_bytes, added_bytes_max)
 
-    def judge(self, line: str, request: bytes, cost: Cost, work: dict[str, str]) -> list[str]:
-        commands, reply_bytes = commands_in(line, work), cost.outcome.reply_bytes
-        added_bytes_max = REPLY_COPIES_MAX * reply_bytes + SPARE_BYTES
-        if commands & HOLDING and cost.added_bytes > added_bytes_max:
-            added_bytes_max = max(added_bytes_max, HELD_TIMES_MAX * self.added_bytes_in_valkey(request))
-        is_bounded = reply_bytes < MB and all(work[name] == "request" for name in commands)
-        found = judge_errors(cost.outcome.errors) * (not line.startswith("!"))
-        found += judge_stretch(*cost.stretch) + judge_charge(cost.added_bytes, added_bytes_max)
-        found += judge_charge(cost.peak_bytes, MEMORY_LIMIT) * self.spills
-        return found + ["not bounded by its request"] * (is_bounded and cost.seconds > STRETCH_SECONDS_MAX)
+    def note_peaks(self, run: Run, nodes: list[Node]) -> None:
+        run.amounts["stretch"], command = longest_stretch(nodes)
+        run.notes.append(f"stretch in {command}")
+        run.faults += judge_charge(max(node.peak_charge() for node in nodes), MEMORY_LIMIT) * self.spills
 
     def added_bytes_in_valkey(self, request: bytes) -> int:
         """A new server has no free pages from an earlier load, which would hide a part of this load's memory."""
         with launcher() as launch:
-            valkey = launch.valkey(self.valkey_server, self.options.port + 5)
+            valkey, charges = launch.valkey(self.valkey_server, self.options.port + 5), Charges()
             self.fill(valkey.port, self.size)
-            cost = measure([valkey], partial(run_load, valkey.port, request))
-        self.report("the next load | Valkey", cost, [])
-        return cost.added_bytes
+            charges.begin([valkey])
+            run_load(valkey.port, request)
+            return charges.added_bytes()
 
-    def copy_out(self, launch: Launcher, nodes: list[Node]) -> None:
-        """Judges the first copy of a standby."""
-        leader, term, standbys = nodes[0], nodes[0].groups("term"), []
-
-        def attach() -> Outcome:
-            standbys.append(start_standby(launch, self.options, [leader], self.flags))
-            return Outcome(0, [])
-
-        cost = measure([leader], attach)
-        cost.stretch = max(cost.stretch, longest_stretch(standbys[0]))
-        found = judge_deaths(nodes) + judge_stretch(*cost.stretch) + judge_charge(cost.added_bytes, SPARE_BYTES)
-        found += judge_charge(max(cost.peak_bytes, standbys[0].peak_charge()), MEMORY_LIMIT) * self.spills
-        found += ["an election"] * (leader.groups("term") != term)
-        found += ["the standby differs"] * (not becomes_equal(standbys[0], leader))
-        self.report("a standby's copy | leader", cost, found)
-
-    def report(self, label: str, cost: Cost | None, found: list[str]) -> None:
-        row = f"| {self.name} | {label} | {cost.cells() if cost else '| | |'} | {', '.join(found)} |"
-        print(row, flush=True)
-        self.findings += [row] * bool(found)
+    def copy_out(self, launch: Launcher, nodes: list[Node]) -> Run:
+        """Measures the first copy of a standby."""
+        leader = nodes[0]
+        self.charges.begin([leader])
+        meter = Meter(leader)
+        standby = start_standby(launch, self.options, [leader], self.flags)
+        run = Run(STANDBY_COPY, "leader", is_large=True, amounts={"elections": meter.amounts()["elections"]})
+        added_bytes = self.charges.added_bytes()
+        self.note_peaks(run, [leader, standby])
+        run.notes.append(f"added {added_bytes // MB} MB")
+        run.faults += judge_charge(added_bytes, SPARE_BYTES)
+        run.faults += ["the standby differs"] * (not becomes_equal(standby, leader))
+        run.faults += self.health.faults([*nodes, standby])
+        return run
 
 
 def main() -> None:
@@ -274,20 +267,22 @@ def main() -> None:
     parser.add_argument("--only", default="", metavar="REGEX", help="runs the loads whose family and line match")
     parser.add_argument("--standby", action="store_true", help="also copies the data of each family to a standby")
     parser.add_argument("--spread", action="store_true", help="runs at home in three groups, with split transactions")
-    parser.add_argument("--check", action="store_true", help="only checks that every command has a load")
+    parser.add_argument("--check", action="store_true", help="only checks .ci/known and the list of loads")
     options = parser.parse_args()
     if options.size <= 0 or options.size % BULK:
         parser.error("--size takes whole thousands")
+    verdict = Verdict("reads", read_known())
     if missing := commands_without_a_load(options):
         sys.exit(f"sweep: bench/sweep/reads.py has no load for {', '.join(sorted(missing))}")
     if options.check:
         return
     valkey_server = find("valkey-server", options.valkey_server).path
-    print("| Family | Load | At | Stretch ms | Leader's CPU ms | Reply MB | Added MB | Finding |")
-    print("|---|---|---|--:|--:|--:|--:|---|")
-    findings = [row for name, reads in READS.items() for row in Sweep(name, reads, options, valkey_server).run()]
-    print(f"\nFindings: {len(findings)}", *findings, sep="\n")
-    sys.exit(bool(findings))
+    verdict.begin()
+    for name, reads in READS.items():
+        if loads := [line for line in reads.lines() if is_chosen(options, name, line)]:
+            loads += [STANDBY_COPY] * (options.standby and name != CONTROL)
+            verdict.judge(name, loads, Sweep(name, options, valkey_server).run)
+    verdict.end()
 
 
 if __name__ == "__main__":

@@ -1,0 +1,57 @@
+"""Reads .ci/known, which lists the costs that may stay above their bounds. The file's head describes its format."""
+
+import math
+import sys
+from pathlib import Path
+
+from sweep.cases import FAMILIES
+from sweep.reads import READS
+from sweep.rule import CONTROL, MEASURES
+
+PATH = Path(__file__).resolve().parents[2] / ".ci" / "known"
+ENTRIES_MAX = 10
+# The load that the sweep of reads adds to each family of reads.py.
+STANDBY_COPY = "a standby's copy"
+
+# The figures by sweep, family and load, and then by measure.
+Known = dict[tuple[str, str, str], dict[str, float]]
+
+
+def read_known() -> Known:
+    """Ends the program if the file is wrong."""
+    try:
+        return parse(PATH.read_text())
+    except ValueError as error:
+        sys.exit(f"sweep: .ci/known: {error}")
+
+
+def parse(text: str) -> Known:
+    entries = [line.strip() for line in text.splitlines() if line.strip() and not line.lstrip().startswith("#")]
+    if len(entries) > ENTRIES_MAX:
+        raise ValueError(f"{len(entries)} costs are listed, and at most {ENTRIES_MAX} may be")
+    known: Known = {}
+    for entry in entries:
+        try:
+            sweep, measure, number, family, load = entry.split(maxsplit=4)
+            figure = float(number)
+        except ValueError:
+            raise ValueError(f"`{entry}` is not SWEEP MEASURE FIGURE FAMILY LOAD") from None
+        if load not in loads_of(sweep, family):
+            raise ValueError(f"`{entry}` names no load")
+        if measure not in MEASURES or measure == "elections" or (family, measure) == (CONTROL, "time"):
+            raise ValueError(f"`{entry}` names no measure that can be listed")
+        if not MEASURES[measure].bound < figure < math.inf:
+            raise ValueError(f"`{entry}` needs a figure above the bound of {MEASURES[measure].bound}")
+        figures = known.setdefault((sweep, family, load), {})
+        if measure in figures:
+            raise ValueError(f"`{entry}` repeats an entry")
+        figures[measure] = figure
+    return known
+
+
+def loads_of(sweep: str, family: str) -> list[str]:
+    if sweep == "writes" and family in FAMILIES:
+        return [template for _, template in FAMILIES[family].loads()]
+    if sweep == "reads" and family in READS:
+        return [*READS[family].lines(), STANDBY_COPY]
+    return []
