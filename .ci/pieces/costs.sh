@@ -5,7 +5,7 @@ declare -A WRITE_FAMILIES=([keys]='cold|keys|split' [hashes]='string|hash|set|zs
 declare -A READ_FAMILIES=([keys]='cold|keys|split')
 
 piece instructions check_instructions
-piece load-generator check_load_generator
+subject="bench/load bench/floor" piece load-generator check_load_generator
 for layout in plain spread; do
   for families in keys hashes lists others; do
     piece "sweep-writes-$layout-$families" check_sweep writes "$layout" "$families"
@@ -31,6 +31,17 @@ check_load_generator() {
   # They are workspaces of their own, which `cargo test` does not see.
   cargo clippy --all-targets --quiet --manifest-path bench/floor/Cargo.toml --target-dir "$target/load" -- -D warnings
   for crate in load floor; do cargo test --quiet --manifest-path "bench/$crate/Cargo.toml" --target-dir "$target/load"; done
+}
+
+# The gate's form of both sweeps: every load, on one node, with --spread, pipelined. The pieces are the wider form.
+check_gate_sweeps() {
+  local flags=(--nodes 1 --spread --kvorum "$target/release/kvorum") status=0
+  build_release || return
+  step "the sweep of writes, on one node"
+  bench/sweep/run --pipelined "${flags[@]}" || status=1
+  step "the sweep of reads, on one node"
+  bench/sweep/stalls "${flags[@]}" || status=1
+  return "$status"
 }
 
 # Usage: check_sweep writes|stalls plain|spread FAMILIES
