@@ -58,7 +58,7 @@ fn failures_of(scripts: &[Scenario], seeds: RangeInclusive<u64>) -> Vec<String> 
             Ok(_) => println!("{:6.1} s  {}, seed {seed}", began.elapsed().as_secs_f64(), script.name),
             Err(error) => {
                 // The failure is printed at once too, because a long search may be stopped before its end.
-                println!("FAILED: {}, {error}", script.name);
+                println!("failed: {}, {error}", script.name);
                 failures.lock().push(format!("{}, {error}", script.name));
             }
         }
@@ -100,7 +100,7 @@ fn every_script_keeps_the_invariants() {
 
 #[test]
 fn a_failing_script_stops_no_other_and_is_named_with_its_replay_command() {
-    let failing = |name| Scenario { name, found: |_| Err("it fails".to_owned()), ..Scenario::drawn() };
+    let failing = |name| Scenario { name, found: |_| Err("on purpose".to_owned()), ..Scenario::drawn() };
     let failures = failures_of(&[failing("first"), failing("second")], seeds_of("7-8"));
     assert_eq!(failures.len(), 4, "{failures:?}");
     for words in ["7 first", "7 second", "8 first", "8 second"] {
