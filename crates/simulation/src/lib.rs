@@ -32,6 +32,7 @@ mod member_scripts;
 mod memory_scripts;
 mod mixed_calls;
 mod mixed_clients;
+mod mixed_pipelines;
 mod mixed_scripts;
 mod move_scripts;
 mod network;

@@ -86,6 +86,10 @@ impl Kind {
         matches!(self, Self::PlannedAppend | Self::MultiAppend | Self::MultiGet | Self::StoppedMulti)
     }
 
+    pub fn command_count(self) -> usize {
+        Call { kind: self, key: String::new(), token: None, is_watched: false }.commands().len()
+    }
+
     fn appends(self) -> bool {
         matches!(self, Self::Append | Self::ScriptAppend | Self::PlannedAppend | Self::MultiAppend)
     }

@@ -9,18 +9,26 @@ use crate::bank_scripts::until;
 use crate::faults;
 use crate::mixed_calls::{Event, Kind};
 use crate::mixed_clients::MixedClients;
+use crate::mixed_pipelines::{READS, STOPS, WRITES, draw_long, draw_short};
 use crate::queue_calls::pick;
 use crate::scenario::{ByLength, Scenario};
 use crate::scripts::{FIRST, LEADER_WAIT_MS_MAX, others};
-use crate::world::World;
+use crate::world::{Later, World};
 
 const ONE_GROUP: Scenario = Scenario { groups: Some(1), ..Scenario::drawn() };
 
 /// Random pipelines and any faults: at the leader, forwarded, and with several groups between which slots move.
-pub const MIXED: Scenario = Scenario { name: "mixed", disturb: drawn, ..ONE_GROUP };
+pub const MIXED: Scenario = Scenario { name: "mixed", disturb: |world| drawn(world, faults::begin), ..ONE_GROUP };
 pub const PLAIN_MIXED: Scenario =
-    Scenario { name: "plain-mixed", disturb: drawn, groups: Some(1), ..Scenario::plain() };
-pub const MOVING_MIXED: Scenario = Scenario { name: "moving-mixed", disturb: drawn, ..Scenario::plain() };
+    Scenario { name: "plain-mixed", disturb: MIXED.disturb, groups: Some(1), ..Scenario::plain() };
+pub const MOVING_MIXED: Scenario = Scenario { name: "moving-mixed", disturb: MIXED.disturb, ..Scenario::plain() };
+/// Random pipelines are forwarded to one silent leader after another, and their origin often becomes the next leader.
+pub const FAILOVER_MIXED: Scenario = Scenario {
+    name: "failover-mixed",
+    disturb: |world| drawn(world, silence_leader),
+    read_mode: ReadMode::ReadIndex,
+    ..PLAIN_MIXED
+};
 /// A leader that has been replaced without knowing it gets scripts and transactions that only read.
 pub const DEPOSED_READS: Scenario = Scenario { name: "deposed-reads", disturb: deposed_reads, ..ONE_GROUP };
 pub const UNLEASED_DEPOSED_READS: Scenario =
@@ -32,12 +40,9 @@ pub const RACING_WATCHES: Scenario = Scenario { name: "racing-watches", disturb:
 /// While commits are slow, scripts write and are stopped, amid other calls on their key.
 pub const STOPPED_SCRIPTS: Scenario = Scenario { name: "stopped-scripts", disturb: stopped_scripts, ..ONE_GROUP };
 
-const WRITES: [Kind; 4] = [Kind::ScriptAppend, Kind::MultiAppend, Kind::Append, Kind::PlannedAppend];
-/// All but the last are evaluated.
-const READS: [Kind; 4] = [Kind::ScriptGet, Kind::ReadOnlyScriptGet, Kind::MultiGet, Kind::Get];
-const STOPS: [Kind; 3] = [Kind::Endless, Kind::Greedy, Kind::StoppedMulti];
 const CLIENT_COUNT: usize = 6;
-const PIPELINE_CALLS_MAX: u64 = 8;
+/// One pipeline in this many is long. A higher share would leave little time for the races between short pipelines.
+const LONG_ODDS: u64 = 100;
 /// The mean pause between a client's pipelines.
 const PAUSE_MS: u64 = 10;
 /// The keys in use at a time, and the calls until another key takes the place of the oldest.
@@ -50,14 +55,20 @@ const RACES: ByLength = ByLength { short: 48, long: 400 };
 /// With this delay, many calls arrive while an entry is in flight.
 const SLOW_NETWORK_MS: u64 = 12;
 
-fn drawn(world: &mut World) -> Result<(), String> {
+fn drawn(world: &mut World, begin_fault: fn(&mut World)) -> Result<(), String> {
     let mut mixed = MixedClients::default();
     let clients: Vec<_> = (0..CLIENT_COUNT).map(|client| mixed.add(client % world.scenario.nodes)).collect();
     let (until_ms, mut next_fault_ms) = (world.now_ms + FAULTS_MS.get(), world.now_ms + 1000);
     let wanted: Vec<_> = [WRITES, READS].concat().into_iter().map(Event::Answered).collect();
     while world.now_ms < until_ms || require(&mixed, &wanted).is_err() {
         if world.now_ms == next_fault_ms && world.now_ms < until_ms {
-            faults::begin(world);
+            begin_fault(world);
+            // A pipeline that is sent now is likely to be routed again. The other clients are rarely idle.
+            for node in 0..world.scenario.nodes {
+                let client = mixed.add(node);
+                let kinds = draw_long(&mut world.chance);
+                send_with_drawn_keys(&mut mixed, client, kinds, world);
+            }
             next_fault_ms += 300 + world.chance.below(2000);
         } else if world.now_ms == until_ms - 1 {
             // Every kind of call must succeed once more after the last fault has begun.
@@ -65,19 +76,20 @@ fn drawn(world: &mut World) -> Result<(), String> {
         } else if world.now_ms > until_ms + SETTLE_MS_MAX {
             return require(&mixed, &wanted);
         }
-        let oldest_key = (mixed.ledger.call_count() / KEY_CALLS) as u64;
-        let key = |world: &mut World| format!("mixed{}", oldest_key + world.chance.below(KEY_COUNT));
         if world.scenario.groups != Some(1) && world.chance.below(400) == 0 {
-            let (slot, group) = (KeySlot::of_key(key(world).as_bytes()).slot(), 1 + world.chance.below(3));
+            let slot = KeySlot::of_key(draw_key(mixed.ledger.call_count(), world).as_bytes()).slot();
+            let group = 1 + world.chance.below(3);
             world.begin_move(0, slot, GroupId(group as u32));
             world.count("move");
         }
         for &client in &clients {
             if mixed.is_idle(client) && world.chance.below(PAUSE_MS) == 0 {
-                let kinds = draw_pipeline(mixed.is_watching(client), world);
-                let keys: Vec<_> = kinds.iter().map(|_| key(world)).collect();
-                let pipeline: Vec<_> = kinds.into_iter().zip(keys.iter().map(String::as_str)).collect();
-                mixed.send(client, &pipeline, world);
+                let kinds = if world.chance.below(LONG_ODDS) == 0 {
+                    draw_long(&mut world.chance)
+                } else {
+                    draw_short(mixed.is_watching(client), &mut world.chance)
+                };
+                send_with_drawn_keys(&mut mixed, client, kinds, world);
             }
         }
         mixed.step(world)?;
@@ -85,20 +97,30 @@ fn drawn(world: &mut World) -> Result<(), String> {
     end(mixed, &[], world)
 }
 
-/// A third of the pipelines only read, since only those can be answered without an entry.
-fn draw_pipeline(is_watching: bool, world: &mut World) -> Vec<Kind> {
-    let chance = &mut world.chance;
-    let only_reads = chance.below(3) == 0;
-    let first = (is_watching && chance.below(2) == 0).then_some(Kind::MultiAppend);
-    let rest = (0..=chance.below(PIPELINE_CALLS_MAX)).map(|_| match chance.below(100) {
-        _ if only_reads => pick(&READS, chance),
-        0..50 => pick(&WRITES, chance),
-        50..84 => pick(&READS, chance),
-        84..92 => Kind::Watch,
-        92..98 => Kind::Publish,
-        _ => pick(&STOPS, chance),
-    });
-    first.into_iter().chain(rest).collect()
+/// Keys are replaced within a pipeline too, so that a long pipeline's values and replies stay small.
+fn send_with_drawn_keys(mixed: &mut MixedClients, client: usize, kinds: Vec<Kind>, world: &mut World) {
+    let first = mixed.ledger.call_count();
+    let keys: Vec<_> = (first..first + kinds.len()).map(|number| draw_key(number, world)).collect();
+    let pipeline: Vec<_> = kinds.into_iter().zip(keys.iter().map(String::as_str)).collect();
+    mixed.send(client, &pipeline, world);
+}
+
+fn draw_key(call_number: usize, world: &mut World) -> String {
+    format!("mixed{}", (call_number / KEY_CALLS) as u64 + world.chance.below(KEY_COUNT))
+}
+
+/// The leader falls silent while its links stay open, so the others go on forwarding calls to it.
+fn silence_leader(world: &mut World) {
+    let Some(leader) = world.leader(FIRST) else { return };
+    let end = if world.chance.below(2) == 0 {
+        world.isolate(leader);
+        Later::Mend
+    } else {
+        world.pause(leader);
+        Later::Resume(leader)
+    };
+    world.later(500, 500, end);
+    world.count("silent leader under pipelines");
 }
 
 fn deposed_reads(world: &mut World) -> Result<(), String> {

@@ -13,7 +13,7 @@ use crate::eviction_scripts::EVICTIONS;
 use crate::founder_scripts::LOST_FOUNDER;
 use crate::member_scripts::MEMBER_CRASHES;
 use crate::memory_scripts::DROPPED_KEYS;
-use crate::mixed_scripts::{DEPOSED_READS, RACING_WATCHES, STOPPED_SCRIPTS, UNCOMMITTED_READS};
+use crate::mixed_scripts::{DEPOSED_READS, FAILOVER_MIXED, RACING_WATCHES, STOPPED_SCRIPTS, UNCOMMITTED_READS};
 use crate::move_scripts::MOVE_CRASHES;
 use crate::outcome_scripts::{BURIED_CALL, EXACT_OUTCOMES, LATE_CALL, OVERTAKEN_CALL, RETURNED_CALL};
 use crate::plain_scripts::{BROKEN_LINKS, BROKEN_WATCH};
@@ -135,6 +135,7 @@ const BUGS: &[Row] = &[
     row(Bug::CallIsNotFenced, OVERTAKEN_CALL, 1, &[RAISED_TWICE]),
     row(Bug::ReadRunAgainBehindWrite, EXACT_OUTCOMES, 1, &[READ_OUT_OF_PLACE]),
     row(Bug::DoubtedWriteStaysPlanned, RETURNED_CALL, 1, &[" ; 3, not "]),
+    row(Bug::DoubtedWriteStaysPlanned, FAILOVER_MIXED, 2, &[TWICE, ": out of order: "]),
     row(Bug::WatchOutlivesRemoteSession, BROKEN_WATCH, 1, &[UNBALANCED]),
     row(Bug::SilentLeaderIsAwaited, SILENT_LEADER, 1, &[STILL_WAITING]),
     row(Bug::WipedNodeFounds, WIPE, 1, &[OTHER_TOPOLOGY]),

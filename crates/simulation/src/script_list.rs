@@ -12,8 +12,8 @@ use crate::load_scripts::HOT_SLOTS;
 use crate::member_scripts::{GROUP_CRASHES, MEMBER_CRASHES};
 use crate::memory_scripts::{DROPPED_KEYS, MEMORY_RESETS, MEMORY_RESTARTS, PLAIN_MEMORY_RESTARTS};
 use crate::mixed_scripts::{
-    DEPOSED_READS, MIXED, MOVING_MIXED, PLAIN_MIXED, RACING_WATCHES, STOPPED_SCRIPTS, UNCOMMITTED_READS,
-    UNLEASED_DEPOSED_READS,
+    DEPOSED_READS, FAILOVER_MIXED, MIXED, MOVING_MIXED, PLAIN_MIXED, RACING_WATCHES, STOPPED_SCRIPTS,
+    UNCOMMITTED_READS, UNLEASED_DEPOSED_READS,
 };
 use crate::move_scripts::{META_OUTAGE, MOVE_CRASHES, MOVE_CUT};
 use crate::outcome_scripts::{
@@ -40,7 +40,7 @@ use crate::standby_scripts::{
 };
 
 /// Without a planted bug, none of them finds anything.
-pub const SCRIPTS: [Scenario; 89] = [
+pub const SCRIPTS: [Scenario; 90] = [
     WIPE,
     LONE_LEADER,
     LOST_LEASE,
@@ -103,6 +103,7 @@ pub const SCRIPTS: [Scenario; 89] = [
     MEMORY_RESETS,
     DROPPED_KEYS,
     DEPOSED_READS,
+    FAILOVER_MIXED,
     MIXED,
     MOVING_MIXED,
     PLAIN_MIXED,
