@@ -3,6 +3,7 @@
 use kvorum_config::Storage;
 use kvorum_raft::Fsync;
 
+use crate::limit_scripts::begin_shortage;
 use crate::scenario::ByLength;
 use crate::world::{Later, World};
 
@@ -36,8 +37,11 @@ pub fn drawn(world: &mut World) -> Result<(), String> {
     Ok(())
 }
 
-/// Draws one fault, and plans its end.
+/// Draws one fault, and plans its end. Where nodes draw memory limits, a shortage begins with every other fault.
 pub fn begin(world: &mut World) {
+    if world.scenario.draws_memory && world.chance.below(2) == 0 {
+        begin_shortage(world);
+    }
     let nodes = world.machines.len();
     let node = world.chance.below(nodes as u64) as usize;
     let other = (node + 1 + world.chance.below(nodes as u64 - 1) as usize) % nodes;

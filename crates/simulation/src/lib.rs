@@ -27,6 +27,7 @@ mod history;
 mod invariants;
 mod kept_connection;
 mod late;
+mod limit_scripts;
 mod load_scripts;
 mod member_scripts;
 mod memory_scripts;

@@ -28,6 +28,7 @@ use tokio::time::Instant;
 
 use crate::bank::ClientKind;
 use crate::forming::Forming;
+use crate::limit_scripts::SCRIPT_BYTES_MAX;
 use crate::network::{Network, SimulatedWire, host_of};
 use crate::pair::Gateway;
 use crate::scenario::Scenario;
@@ -109,10 +110,16 @@ impl Machine {
         let Scenario { nodes, groups, replicas, election_ms_max, read_mode, node_down_after, .. } = self.scenario;
         let founders = || (0..nodes).map(address_of).map(|Address { host, port }| HostPort { host, port });
         let (maxmemory, maxmemory_policy) = self.scenario.eviction.unwrap_or((0, EvictionPolicy::Noeviction));
+        let default = Config::default();
         Config {
             maxmemory: maxmemory.to_string().parse().expect("a number of bytes"),
             maxmemory_policy,
             memory_limit: ByteSize(self.scenario.memory_limit),
+            script_memory_limit: if self.scenario.draws_memory {
+                ByteSize(SCRIPT_BYTES_MAX)
+            } else {
+                default.script_memory_limit
+            },
             spill_max: ByteSize(u64::from(self.scenario.spills) << 30),
             join: if self.index < nodes { Vec::new() } else { founders().collect() },
             cluster_enabled: self.scenario.clients == ClientKind::Cluster,
@@ -137,7 +144,7 @@ impl Machine {
             park_ms_max: self.scenario.park_ms_max,
             log_bytes_max: ByteSize(LOG_BYTES_MAX),
             standby_log_bytes: ByteSize(self.scenario.standby_log_bytes.unwrap_or(0)),
-            ..Config::default()
+            ..default
         }
     }
 

@@ -35,6 +35,8 @@ pub struct Scenario {
     pub eviction: Option<(u64, EvictionPolicy)>,
     /// `memory-limit`; 0 for none.
     pub memory_limit: u64,
+    /// Each node draws its `memory-limit` instead, and shortages are among the faults; see `limit_scripts.rs`.
+    pub draws_memory: bool,
     /// See `cold_scripts.rs`.
     pub spills: bool,
     /// `standby-log-bytes`, for a cluster of a pair. Only then do nodes run the standby's task.
@@ -85,6 +87,7 @@ impl Scenario {
             slow_ms: 4,
             eviction: None,
             memory_limit: 0,
+            draws_memory: false,
             spills: false,
             standby_log_bytes: None,
             found: World::until_well,
@@ -100,8 +103,8 @@ impl Scenario {
     /// The scenario for an exploratory seed. In every fifth seed the log is not synced before each acknowledgement, so
     /// a node that loses power may lose entries that only it has, and must join anew. Every tenth seed has no leases:
     /// the invariants about leases then hold trivially, and reads are judged only by the clients' replies. Three seeds
-    /// in ten have plain clients, one of them with a single group. In every third exploratory seed, strings
-    /// spill.
+    /// in ten have plain clients, one of them with a single group. In every third exploratory seed, strings spill.
+    /// Three exploratory seeds in seven draw memory limits.
     pub const fn of_seed(seed: u64) -> Self {
         let fsync = match seed % 10 {
             4 => Fsync::No,
@@ -114,6 +117,8 @@ impl Scenario {
             8 => Self { groups: Some(1), ..Self::plain() },
             _ => Self::drawn(),
         };
-        Self { fsync, read_mode, spills: seed > 10 && seed.is_multiple_of(3), ..cluster }
+        let spills = seed > 10 && seed.is_multiple_of(3);
+        let draws_memory = seed > 10 && seed % 7 < 3;
+        Self { fsync, read_mode, draws_memory, spills, ..cluster }
     }
 }

@@ -8,6 +8,7 @@ use crate::collection_scripts::{
 use crate::eviction_scripts::{EVICTIONS, VOLATILE_EVICTIONS};
 use crate::founder_scripts::LOST_FOUNDER;
 use crate::growth::GROWTH;
+use crate::limit_scripts::{LIMITED_BANK, LIMITED_FAULTS, LIMITED_MIXED};
 use crate::load_scripts::HOT_SLOTS;
 use crate::member_scripts::{GROUP_CRASHES, MEMBER_CRASHES};
 use crate::memory_scripts::{DROPPED_KEYS, MEMORY_RESETS, MEMORY_RESTARTS, PLAIN_MEMORY_RESTARTS};
@@ -40,7 +41,7 @@ use crate::standby_scripts::{
 };
 
 /// Without a planted bug, none of them finds anything.
-pub const SCRIPTS: [Scenario; 90] = [
+pub const SCRIPTS: [Scenario; 93] = [
     WIPE,
     LONE_LEADER,
     LOST_LEASE,
@@ -118,6 +119,9 @@ pub const SCRIPTS: [Scenario; 90] = [
     COLD_MEMORY,
     COLD_OUTCOMES,
     COLD_READS,
+    LIMITED_FAULTS,
+    LIMITED_BANK,
+    LIMITED_MIXED,
     STANDBY_BATCHES,
     STANDBY_CANCELS,
     STANDBY_FAULTS,

@@ -22,6 +22,7 @@ use crate::forming::ROUND_MS;
 use crate::history::Outcome;
 use crate::invariants::{Acknowledged, Invariants, Seen};
 use crate::late::OldMoves;
+use crate::limit_scripts::draw_limit_bytes;
 use crate::network::Network;
 use crate::node::{Machine, REMOVED};
 use crate::scenario::Scenario;
@@ -140,7 +141,11 @@ impl World {
         let network = Network::new(number ^ 0x5eed);
         let drift = |index: usize| if index == 0 { -scenario.slow_ms } else { index as i64 % 3 * 4 - 4 };
         let spills = scenario.spills || std::env::var_os("KVORUM_SIMULATION_COLD").is_some();
-        let own = |index: usize| Scenario { spills: spills && index as u64 % 3 != number / 3 % 3, ..scenario };
+        let own = |index: usize| Scenario {
+            spills: spills && index as u64 % 3 != number / 3 % 3,
+            memory_limit: if scenario.draws_memory { draw_limit_bytes(number, index) } else { scenario.memory_limit },
+            ..scenario
+        };
         let machine = |index| Machine::new(index, own(index), network.clone(), drift(index));
         let machines: Vec<Machine> = (0..scenario.nodes + scenario.spares).map(machine).collect();
         Self {
