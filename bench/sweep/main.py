@@ -173,11 +173,12 @@ class Site:
                     standby.kill()
                     shutil.rmtree(standby.place)
                 self.standbys = []
+                applied = [max(own) for own in zip(*(node.groups("applied") for node in self.nodes), strict=True)]
                 self.nodes[0].kill()
-                yield self.recover(self.nodes[0], Run(load, f"{self.way}, restart", self.is_large))
+                yield self.recover(self.nodes[0], applied, Run(load, f"{self.way}, restart", self.is_large))
                 for node in absent:
                     self.nodes.append(node)
-                    yield self.recover(node, Run(load, f"{self.way}, catching up", self.is_large))
+                    yield self.recover(node, applied, Run(load, f"{self.way}, catching up", self.is_large))
             except OSError as error:
                 yield Run(load, self.way, self.is_large, faults=explain(error, self.nodes + self.standbys))
 
@@ -239,17 +240,13 @@ class Site:
             run.faults += self.health.faults([standby, *self.nodes])
             yield run
 
-    def recover(self, node: Node, run: Run) -> Run:
-        """Starts the node, and waits until it has the cluster's data. A lone node has nothing to be compared with."""
+    def recover(self, node: Node, applied: list[int], run: Run) -> Run:
+        """Starts the node, and waits until its groups have applied so far. A lone node's data is not compared."""
         others = [other for other in self.nodes if other is not node][-1:]
         node.start()
         cap(node)
-        applied = [index for other in others for index in other.groups("applied")]
 
         def has_caught_up() -> bool:
-            if not others:
-                # The reply comes only when every group has applied its log.
-                return cli(node.port, "dbsize").strip().isdigit()
             pairs = itertools.zip_longest(node.groups("applied"), applied, fillvalue=-1)
             return all(own >= goal for own, goal in pairs)
 
