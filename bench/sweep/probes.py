@@ -112,7 +112,7 @@ def explain(error: OSError, nodes: list[Node]) -> list[str]:
 
 
 class Health:
-    """Finds the faults of a set of servers. An exceeded bound is reported once, at the first look after it."""
+    """Finds the faults of servers. An exceeded bound is reported at the next look, even if a setup caused it."""
 
     def __init__(self) -> None:
         self.reported: dict[int, float] = {}
@@ -124,6 +124,7 @@ class Health:
         for node in nodes:
             count = metrics(node)[BOUNDS_EXCEEDED]
             if count > self.reported.get(node.process.pid, 0):
-                faults.append(f"{BOUNDS_EXCEEDED} is {count:.0f} at port {node.port}")
+                logged = re.findall(r"more memory than its bound allows (.*)", node.log.read_text())[-1:]
+                faults.append(" ".join([f"{BOUNDS_EXCEEDED} is {count:.0f} at port {node.port}", *logged]))
             self.reported[node.process.pid] = count
         return faults
