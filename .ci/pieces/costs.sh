@@ -35,12 +35,17 @@ check_load_generator() {
 
 # The gate's form of both sweeps: every load, on one node, with --spread, pipelined. The pieces are the wider form.
 check_gate_sweeps() {
-  local flags=(--nodes 1 --spread --kvorum "$target/release/kvorum") status=0
+  local flags=(--nodes 1 --spread --kvorum "$target/release/kvorum") reads status=0 -
   build_release || return
-  step "the sweep of writes, on one node"
-  bench/sweep/run --pipelined "${flags[@]}" || status=1
-  step "the sweep of reads, on one node"
-  bench/sweep/stalls "${flags[@]}" || status=1
+  reads="$(mktemp)"
+  step "the sweep of writes, beside the sweep of reads"
+  # Each sweep needs about one core and judges processor time, so they run at once. The pipe carries nothing: it keeps
+  # both in the foreground, where an interrupt reaches them.
+  set -o pipefail
+  { bench/sweep/stalls --port 7631 "${flags[@]}" >"$reads" 2>&1; } | bench/sweep/run --pipelined "${flags[@]}" || status=1
+  step "the results of the sweep of reads"
+  cat "$reads"
+  rm "$reads"
   return "$status"
 }
 
