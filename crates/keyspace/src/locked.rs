@@ -6,6 +6,7 @@
 //! § A bulk write changes its value in place, and so holds its locks for milliseconds. A client's read does not wait
 //! for them, since its thread also answers heartbeats: it goes through the log, as it does behind a transaction.
 
+use std::cell::Cell;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
@@ -19,6 +20,11 @@ use crate::terms::{Applied, Position, SlotState};
 
 /// How often a read that waits for a lock checks whether the holder has turned out to be a bulk write.
 pub(super) const LOCK_POLL: Duration = Duration::from_micros(500);
+
+thread_local! {
+    /// See [`Keyspace::read_between_ops`].
+    static IS_BETWEEN_OPS: Cell<bool> = const { Cell::new(false) };
+}
 
 /// An op's buckets under their write locks.
 #[derive(Debug)]
@@ -98,12 +104,24 @@ impl Keyspace {
         self.is_in_wide_entry.store(is_in, Relaxed);
     }
 
+    /// Runs a read that has gone through the log, on the thread that applies its entry. § Such a read waits for every
+    /// lock, also in a wide entry. If it gave up, it would be sent again and see the later writes of its own pipeline.
+    #[inline]
+    #[doc(hidden)]
+    pub fn read_between_ops<R>(read: impl FnOnce() -> R) -> R {
+        IS_BETWEEN_OPS.set(true);
+        let result = read();
+        IS_BETWEEN_OPS.set(false);
+        result
+    }
+
     /// The bucket under its read lock; `None` if clients may not read it now.
     #[inline]
     pub(super) fn lock_for_client(&self, key_slot: KeySlot) -> Option<RwLockReadGuard<'_, Bucket>> {
         let lock = &self.cells[key_slot.index()].bucket;
         let mut guard = lock.try_read();
-        while guard.is_none() && !self.is_in_bulk_write.load(Relaxed) && !self.is_in_wide_entry() {
+        let may_be_held_long = || self.is_in_bulk_write.load(Relaxed) || self.is_in_wide_entry();
+        while guard.is_none() && (IS_BETWEEN_OPS.get() || !may_be_held_long()) {
             guard = lock.try_read_for(LOCK_POLL);
         }
         guard.filter(|bucket| bucket.is_readable())

@@ -16,7 +16,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use bytes::Bytes;
 use kvorum_command::op::{self, DecodeError, EntryFacts, Op};
 use kvorum_command::{Flag, Job, OpRuns, Outline, ReadOutcome, Target, Wait, WireError, table};
-use kvorum_keyspace::{Applied, Marking, Position, SHARE_BYTES_MIN, Time, WARMED_AT_ONCE};
+use kvorum_keyspace::{Applied, Keyspace, Marking, Position, SHARE_BYTES_MIN, Time, WARMED_AT_ONCE};
 use kvorum_protocol::slot::Spread;
 use kvorum_protocol::{OwnedArgs, Protocol, REPLY_BYTES_MAX, Replies, Reply};
 use kvorum_raft::batch::{self, BatchKind};
@@ -480,19 +480,22 @@ impl<'a> EntryRun<'a> {
         let (keyspace, time) =
             (&self.state.keyspace, Time { marking, ..Time::new(self.facts.stamp, self.facts.stamp) });
         // If there is no outcome, the slot has left the group, and the empty reply re-routes the read.
-        let outcome;
-        if target.row.has(Flag::Blocking) {
-            let span = Span::begin();
-            (outcome, self.wait) = target.read_or_wait(&args.args(), keyspace, database, time, reply)?;
-            if self.wait.is_some() {
-                // The answer is the list of awaited keys, which the connection has reserved with its registration.
-                self.memory.reply_bytes += span.net_bytes();
+        let outcome = Keyspace::read_between_ops(|| {
+            if target.row.has(Flag::Blocking) {
+                let span = Span::begin();
+                let (outcome, wait) = target.read_or_wait(&args.args(), keyspace, database, time, reply)?;
+                self.wait = wait;
+                if self.wait.is_some() {
+                    // The answer is the list of awaited keys, which the connection has reserved with its registration.
+                    self.memory.reply_bytes += span.net_bytes();
+                }
+                Some(outcome)
+            } else if target.may_lock_for_long(&args.args()) {
+                self.refusably(reply, |reply| target.read(&args.args(), keyspace, database, time, reply))?
+            } else {
+                target.read(&args.args(), keyspace, database, time, reply)
             }
-        } else if target.may_lock_for_long(&args.args()) {
-            outcome = self.refusably(reply, |reply| target.read(&args.args(), keyspace, database, time, reply))??;
-        } else {
-            outcome = target.read(&args.args(), keyspace, database, time, reply)?;
-        }
+        })?;
         match outcome {
             ReadOutcome::Done => None,
             ReadOutcome::Due => unreachable!("nothing is due at clock = stamp"),
@@ -528,7 +531,7 @@ impl<'a> EntryRun<'a> {
 
 #[cfg(test)]
 mod tests {
-    use kvorum_keyspace::{HashSecret, Keyspace};
+    use kvorum_keyspace::HashSecret;
     use kvorum_protocol::slot::KeySlot;
     use kvorum_runtime::clock::Timestamp;
     use kvorum_topology::{GroupId, MoveId, ReplicaId};

@@ -1,8 +1,11 @@
-//! A read between the ops of an entry sees no later op, although those ops could form one run.
+//! A read between the ops of an entry sees no later op, although those ops could form one run, or its bucket is locked.
+
+use std::sync::Barrier;
+use std::time::Duration;
 
 use bytes::BytesMut;
 use kvorum_command::table;
-use kvorum_keyspace::{HashSecret, Keyspace, SlotState};
+use kvorum_keyspace::{HashSecret, SlotState};
 use kvorum_protocol::slot::KeySlot;
 use kvorum_topology::{Ballot, GroupId, LATEST_LEVEL, ReplicaId};
 use tokio::sync::oneshot;
@@ -47,6 +50,28 @@ fn a_read_that_rides_along_sees_only_the_ops_ahead_of_it() {
         replied.extend_from_slice(replies.bytes());
     }
     assert_eq!(replied, ":1\r\n:2\r\n:2\r\n:3\r\n:4\r\n:5\r\n:6\r\n:6\r\n:7\r\n");
+}
+
+/// An empty reply would have the read sent again, behind the write.
+#[test]
+fn a_read_of_a_wide_entry_waits_for_a_lock_that_another_thread_holds() {
+    let (state, chunk, is_locked) = (new_state(), chunk_of(&[READ, PUSH]), Barrier::new(2));
+    let mut run = EntryRun::new(&state, 1, FACTS, Bytes::copy_from_slice(&chunk.ops));
+    let (sender, mut outcome) = oneshot::channel();
+    state.keyspace.set_in_wide_entry(true);
+    std::thread::scope(|scope| {
+        // The defragmenter and the spiller hold the lock like this. Nothing shows when the read has begun to wait.
+        scope.spawn(|| {
+            state.keyspace.apply(KeySlot::of_key(b"list"), Position { index: 0, op: 1 }, |_| {
+                is_locked.wait();
+                std::thread::sleep(Duration::from_millis(50));
+            })
+        });
+        is_locked.wait();
+        run.answer(Submission::new(chunk, sender)).unwrap();
+    });
+    let Ok(ChunkOutcome::Replied { replies, .. }) = outcome.try_recv() else { panic!("no replies") };
+    assert_eq!(replies.bytes(), &b":0\r\n:1\r\n"[..]);
 }
 
 #[test]
