@@ -181,6 +181,13 @@ impl Sizing<'_> {
         self.all_effects().map(of).fold(Pending::default(), Pending::plus)
     }
 
+    /// The bytes that the ops ahead in this entry have noted for the key. § A bound may leave out what these ops have
+    /// counted, but not what an earlier entry has. That entry's memory is released once it is applied.
+    pub fn noted_bytes_in_entry(&self, key: &[u8]) -> u64 {
+        let noted = self.ahead.and_then(|effects| effects.keys.get(&crc32fast::hash(key)));
+        noted.map_or(0, |noted| noted.added.bytes)
+    }
+
     /// Reads the key as it is now, even if it is due.
     pub fn stored<R>(&self, key: &[u8], read: impl FnOnce(Entry<'_>) -> R) -> Option<R> {
         self.keyspace.read_owned(KeySlot::of_key(key), self.database, |bucket| {

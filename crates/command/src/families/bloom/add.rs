@@ -129,9 +129,9 @@ fn items_worst_case(key: &[u8], item_count: u64, dimensions: Dimensions, sizing:
         let (first, all_count) =
             (growth.first_layer(dimensions.capacity.into(), dimensions.error_rate), noted.added.len + item_count);
         let in_stored = sizing.collection::<BloomFilter>(key).map_or(0, |filter| filter.new_pages_max(all_count));
-        // The ops ahead have counted the pages of their own items.
+        // The ops ahead in this entry have counted the pages of their own items.
         let all_pages = in_stored.max(BloomFilter::pages_max(first, growth, 0, all_count));
-        all_pages.saturating_sub(noted.added.bytes / STORED_PAGE_BYTES)
+        all_pages.saturating_sub(sizing.noted_bytes_in_entry(key) / STORED_PAGE_BYTES)
     };
     sizing.grow(key, Size { bytes: page_count * STORED_PAGE_BYTES, len: item_count });
     WorstCase::keeping(page_count * STORED_PAGE_BYTES)

@@ -6,11 +6,12 @@ use kvorum_protocol::{Reply, byte_char};
 use crate::errors::{HyperLogLogError, WireError};
 use crate::families::hyperloglog::sketch::{self, Layout, Sketch};
 use crate::families::hyperloglog::sparse;
+use crate::families::hyperloglog::worst_case::debug_worst_case;
 use crate::parse::{Argv, Keyword};
 use crate::spec::{DbMut, Expiry, commands};
 
 commands! { [HyperLogLog]
-    "pfdebug" 3 [Write DenyOom Admin] key(2, Convert) long_write(262, pfdebug) by_request(1, 1);
+    "pfdebug" 3 [Write DenyOom Admin] key(2, Convert) long_write(262, pfdebug) by_keys(debug_worst_case);
 }
 
 /// An error repeats at most this much of an unknown word.

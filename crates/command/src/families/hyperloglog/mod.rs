@@ -12,6 +12,7 @@ mod sparse;
 #[cfg(test)]
 mod tests;
 mod usage;
+mod worst_case;
 
 use crate::spec::Family;
 pub use sketch::hyperloglog_registers;

@@ -12,14 +12,15 @@ use crate::families::hyperloglog::registers::{Observation, Registers};
 use crate::families::hyperloglog::sketch::{
     self, HEADER_BYTES, Layout, SPARSE_BYTES_MAX, STALE_AT, STALE_BIT, Sketch, WORK_BYTES,
 };
+use crate::families::hyperloglog::worst_case::{add_worst_case, merge_worst_case};
 use crate::families::hyperloglog::{dense, sparse};
 use crate::parse::Argv;
 use crate::spec::{Db, DbMut, Expiry, commands, reply_or_error};
 
 commands! { [HyperLogLog]
-    "pfadd" -2 [Write DenyOom Fast] key(1, Grow) write(260, pfadd) by_request(1, 1);
+    "pfadd" -2 [Write DenyOom Fast] key(1, Grow) write(260, pfadd) by_keys(add_worst_case);
     "pfcount" -2 [Readonly] keys(1, -1, 1, Read) long_read(pfcount);
-    "pfmerge" -2 [Write DenyOom] key(1, Merge) keys(2, -1, 1, Read) long_write(261, pfmerge) by_request(0, 1);
+    "pfmerge" -2 [Write DenyOom] key(1, Merge) keys(2, -1, 1, Read) long_write(261, pfmerge) by_keys(merge_worst_case);
 }
 
 /// PFADD edits the sketch for each of so many elements. With more elements it is quicker to decode the sketch once.

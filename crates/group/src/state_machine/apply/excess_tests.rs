@@ -217,6 +217,42 @@ fn reads_between_writes_hold_versions_only_while_memory_is_spare() {
 }
 
 #[test]
+fn the_bound_includes_the_dense_sketches_that_short_requests_leave() {
+    let elements = |count: usize| (0..count).map(|number| format!(" e{number}")).collect::<String>();
+    let dense = repeated(1, "PFADD {k} a; PFDEBUG TODENSE {k}");
+    check_bounded(&Leader::with(&dense).apply(chunk_of(&repeated(200, "PFMERGE {k}# {k}"))), 2 * MB);
+    let sparse = repeated(200, "PFADD {k}# a");
+    check_bounded(&Leader::with(&sparse).apply(chunk_of(&repeated(200, "PFDEBUG TODENSE {k}#"))), 2 * MB);
+
+    // Each of these sketches is a few elements short of turning dense.
+    let mut leader = Leader::with(&repeated(1, &format!("PFADD {{k}}{}", elements(1500))));
+    let is_sparse = |leader: &Leader| leader.state.keyspace.stored_bytes(b"{k}", 0) < 12_000;
+    let mut count = 1500;
+    while is_sparse(&leader) {
+        leader.apply(chunk_of(&repeated(1, &format!("COPY {{k}} {{k}}full REPLACE; PFADD {{k}} e{count}"))));
+        count += 1;
+    }
+    leader.apply(chunk_of(&repeated(200, "COPY {k}full {k}#")));
+    check_bounded(&leader.apply(chunk_of(&repeated(200, &format!("PFADD {{k}}# e{}", count - 1)))), MB);
+}
+
+#[test]
+fn the_bound_of_a_filter_does_not_count_on_that_of_an_earlier_entry() {
+    let add = |name: &str| {
+        let items: String = (0..1000).map(|number| format!(" {name}{number}")).collect();
+        chunk_of(&[format!("BF.MADD {{k}}{items}")])
+    };
+    let mut leader = Leader::with(&repeated(1, "BF.RESERVE {k} 0.01 1000 EXPANSION 1500"));
+    let (mut first, mut second) = (new_fitting(), new_fitting());
+    // Ten requests for the same items might have filled the second layer, but they only fill the first.
+    assert!((0..10).all(|_| first.try_add(add("a").op_bytes(), &leader.state.keyspace)));
+    leader.apply(add("a"));
+    second.forecast = Forecast::new(LATEST_LEVEL, [Arc::new(first.forecast.into_effects())]);
+    assert!(second.try_add(add("b").op_bytes(), &leader.state.keyspace));
+    check_bounded(&leader.apply_within(add("b"), second.worst_case.bytes()), MB);
+}
+
+#[test]
 fn the_bound_includes_the_op_that_one_value_of_an_mset_keeps() {
     let requests = repeated(1, "MSET {k}a *5000000 {k}b *3000000 {k}c *3000000; SET {k}d *1000000; DEL {k}e");
     check_bounded(&Leader::with(&[]).apply(chunk_of(&requests)), 17 * MB);
