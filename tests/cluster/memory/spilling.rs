@@ -8,6 +8,7 @@ use crate::harness::cgroup::{Cgroup, check_within_limit};
 use crate::harness::flags::PLAIN;
 use crate::harness::launch::check_refused;
 use crate::harness::membership::operate;
+use crate::harness::metrics::check_bounds;
 use crate::harness::moves::place;
 use crate::harness::proxies::prepare_proxy;
 use crate::harness::queries::{call, wait_for_info, wait_for_page, wait_ready};
@@ -382,4 +383,16 @@ fn blind_commands_read_nothing_and_others_find_their_strings_in_any_database() {
     check("GET a ; SET a 7 ; MGET a b ; DEL b", "1 ; OK ; 7 2 ; 1");
     check("MULTI ; SWAPDB 0 1 ; SELECT 1 ; INCR c ; EXEC", "OK ; QUEUED ; QUEUED ; QUEUED ; OK OK 4");
     check("MOVE c 0 ; SELECT 0 ; GET c", "1 ; OK ; 4");
+}
+
+#[test]
+#[ignore = "long"]
+fn the_job_of_a_read_of_many_cold_strings_is_no_excess() {
+    let Some(cluster) = start_cold(1, PLAIN) else { return };
+    let (node, keys) = (&cluster.nodes[0], (0..20_000).map(|number| format!("k{number}")).collect::<Vec<_>>());
+    let mut client = connect(node);
+    assert_eq!(say(&mut client, &format!("MSET {} v", keys.join(" v "))), "OK");
+    wait_until_cold(node, &mut client);
+    assert_eq!(say(&mut client, &format!("MGET {}", keys.join(" "))), vec!["v"; keys.len()].join(" "));
+    check_bounds(node);
 }

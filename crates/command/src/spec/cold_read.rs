@@ -13,6 +13,9 @@ use crate::spec::read_view::{Db, ViewFn};
 
 /// A reply copies a string of up to this length each time that it is named.
 const COPIED_BYTES_MAX: usize = 4 << 10;
+/// What a job takes for each argument, beside a copy of it: a `Missing`, a place in the bucket of clones, and the lists
+/// from which both are made. About 70 bytes of that were measured to stay.
+const JOB_BYTES_PER_WORD: usize = 160;
 
 pub struct ColdRead {
     function: ViewFn,
@@ -36,6 +39,12 @@ struct Missing {
 }
 
 impl ColdRead {
+    /// The memory that [`Self::job`] may allocate. § The caller asks the reply's meter for it first.
+    #[cold]
+    pub(super) fn job_bytes_max(args: &Argv<'_>) -> usize {
+        args.clone().map(|word| JOB_BYTES_PER_WORD + word.len()).sum()
+    }
+
     /// `found` has the entries that the arguments name, each with the argument's index.
     #[cold]
     pub fn job(function: ViewFn, args: &Argv<'_>, mut found: Vec<(usize, Entry<'_>)>, mut time: Time) -> Job {

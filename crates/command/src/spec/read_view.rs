@@ -109,6 +109,9 @@ impl<'a> Db<'a> {
         reply_or_error(reply, |reply| function(args.clone(), self, reply));
         if self.needs_fetch {
             reply.truncate(mark);
+            if !reply.admit_scratch(ColdRead::job_bytes_max(&args)) {
+                return ReadOutcome::Done;
+            }
             self.job = Some(self.run_again_with_strings(function, &args));
         }
         // § The function saw a due key as missing. Its answer is thrown away, so no command can get this wrong.

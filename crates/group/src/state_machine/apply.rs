@@ -491,7 +491,14 @@ impl<'a> EntryRun<'a> {
                 }
                 Some(outcome)
             } else if target.may_lock_for_long(&args.args()) {
-                self.refusably(reply, |reply| target.read(&args.args(), keyspace, database, time, reply))?
+                let span = Span::begin();
+                let outcome =
+                    self.refusably(reply, |reply| target.read(&args.args(), keyspace, database, time, reply))?;
+                if let Some(ReadOutcome::Compute(_)) = outcome {
+                    // A job for many keys has asked the reply's meter for its memory.
+                    self.memory.reply_bytes += span.net_bytes();
+                }
+                outcome
             } else {
                 target.read(&args.args(), keyspace, database, time, reply)
             }

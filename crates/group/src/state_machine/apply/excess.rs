@@ -7,6 +7,7 @@
 //! | Memory | Covered by |
 //! |---|---|
 //! | Replies | The connection's reservation (`command/listing.rs`), and `outcomes/reply_memory.rs` |
+//! | The job of a read of many cold strings | The meter of its reply (`ColdRead::job_bytes_max`) |
 //! | The outcomes of forwarded calls | `OutcomeTable::outcome_of`, and the table's limit |
 //! | Copies and old versions of shared values | `copies.rs`, and their holders (`keyspace/versions.rs`) |
 //! | Notifications and tracking | The limits that `observer.rs` names |
