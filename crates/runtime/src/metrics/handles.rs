@@ -110,6 +110,8 @@ pub struct GroupMetrics {
     pub snapshots: Counter,
     #[doc(hidden)]
     pub bounds_exceeded: Counter,
+    #[doc(hidden)]
+    pub loans: Counter,
     pub slots: Gauge,
     pub lag_entries: Gauge,
     pub moved_keys: Counter,
@@ -243,6 +245,7 @@ impl GroupMetrics {
             stamps_clamped: counter!(names::GROUP_STAMPS_CLAMPED, &labels),
             snapshots: counter!(names::GROUP_SNAPSHOTS, &labels),
             bounds_exceeded: counter!(names::GROUP_BOUNDS_EXCEEDED, &labels),
+            loans: counter!(names::GROUP_LOANS, &labels),
             slots: gauge!(names::GROUP_SLOTS, &labels),
             lag_entries: gauge!(names::GROUP_LAG_ENTRIES, &labels),
             moved_keys: counter!(names::GROUP_MOVED_KEYS, &labels),

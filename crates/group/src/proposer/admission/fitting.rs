@@ -135,6 +135,7 @@ impl Admission {
             return Some((false, None));
         }
         let loan = memory.credit.borrow(self.state.id, needed_bytes(worst_case), local);
+        self.state.metrics.loans.increment(1);
         memory.report_due.notify_one();
         loop {
             if let Some(is_granted) = loan.is_granted() {
