@@ -230,7 +230,7 @@ fn without_a_quorum_a_node_claims_no_leadership_and_after_a_restart_no_number_of
     };
     eventually(Duration::from_secs(10), || format!("all agree: {:?}", state()), agree);
     let is_told = || node.log().contains("no leader that a majority follows");
-    eventually(Duration::from_secs(10), || format!("the log tells: {}", node.log()), is_told);
+    eventually(Duration::from_secs(30), || format!("the log tells: {}", node.log()), is_told);
 
     node.kill();
     node.start();

@@ -25,6 +25,8 @@ const LOST_HERE_ALONE_AFTER: Duration = Duration::from_secs(1);
 
 /// How long a group may be leaderless before a warning is logged. Elections take less.
 const LEADERLESS_TOLD_AFTER: Duration = Duration::from_secs(2);
+/// With raised election timeouts, the warning waits for this many of the longest timeout instead.
+const LEADERLESS_TIMEOUT_COUNT: u32 = 4;
 
 impl Coordinator {
     pub(super) fn learn_sighting(&mut self, sighting: LeaderSighting) {
@@ -156,8 +158,9 @@ impl Coordinator {
     }
 
     fn tell_leaderless(&mut self, topology: &Topology) {
+        let patience = LEADERLESS_TOLD_AFTER.max(LEADERLESS_TIMEOUT_COUNT * self.start.seed.timers.election_max);
         let (lost, back) =
-            leaderless_news(&mut self.leaderless_told, &self.control.routes.leaderless(), Instant::now());
+            leaderless_news(&mut self.leaderless_told, &self.control.routes.leaderless(), Instant::now(), patience);
         if !lost.is_empty() {
             let peers = self.control.peers.states();
             let away = peers.iter().filter(|peer| peer.connected_for.is_none());
@@ -313,9 +316,10 @@ fn leaderless_news(
     told: &mut BTreeSet<GroupId>,
     leaderless: &SortedMap<GroupId, Instant>,
     now: Instant,
+    patience: Duration,
 ) -> (Vec<GroupId>, Vec<GroupId>) {
     let back: Vec<GroupId> = told.extract_if(.., |group| !leaderless.contains_key(group)).collect();
-    let long = leaderless.iter().filter(|(_, since)| now.duration_since(**since) >= LEADERLESS_TOLD_AFTER);
+    let long = leaderless.iter().filter(|(_, since)| now.duration_since(**since) >= patience);
     let lost = long.filter_map(|(group, _)| told.insert(*group).then_some(*group)).collect();
     (lost, back)
 }
@@ -342,7 +346,7 @@ mod tests {
         let (mut told, start) = (BTreeSet::new(), Instant::now());
         let mut leaderless = SortedMap::from([(GroupId::META, start), (GroupId(2), start + LEADERLESS_TOLD_AFTER)]);
         let mut news = |leaderless: &SortedMap<GroupId, Instant>, after| {
-            let (lost, back) = leaderless_news(&mut told, leaderless, start + after);
+            let (lost, back) = leaderless_news(&mut told, leaderless, start + after, LEADERLESS_TOLD_AFTER);
             (named(&lost), named(&back))
         };
         let texts = |lost: &str, back: &str| (lost.to_owned(), back.to_owned());
