@@ -4,6 +4,7 @@ use std::fs;
 use std::io::{BufReader, Write};
 use std::os::unix::net::UnixStream;
 
+use crate::harness::flags::{DEFAULT_TIMERS, PLAIN};
 use crate::harness::launch::{check_refused, edit, node, node_with_file, restart};
 use crate::harness::queries::{setting, wait_ready};
 use crate::harness::requests::check;
@@ -43,7 +44,7 @@ fn redis_ha_takes_writes_once_there_is_a_replica() {
     check(&mut node.connect(), &[("GET k", "(nil)")]);
     assert_eq!(setting(&node, "min-slaves-to-write"), "1");
     for _ in 0..2 {
-        let joiner = others.add(&["--cluster-enabled", "no", "--join", &node.address().to_string()]);
+        let joiner = others.add(&[PLAIN, DEFAULT_TIMERS, &["--join", &node.address().to_string()]].concat());
         others.nodes[joiner].start();
     }
     eventually(WAIT, || node.log(), || node.ask(&["SET", "k", "v"]).text() == "OK");
