@@ -6,7 +6,7 @@ from pathlib import Path
 
 from sweep.cases import FAMILIES
 from sweep.reads import READS
-from sweep.rule import CONTROL, MEASURES
+from sweep.rule import ADDED, CONTROL, MB, MEASURES, SPARE_BYTES
 
 PATH = Path(__file__).resolve().parents[2] / ".ci" / "known"
 ENTRIES_MAX = 10
@@ -38,15 +38,23 @@ def parse(text: str) -> Known:
             raise ValueError(f"`{entry}` is not SWEEP MEASURE FIGURE FAMILY LOAD") from None
         if load not in loads_of(sweep, family):
             raise ValueError(f"`{entry}` names no load")
-        if measure not in MEASURES or measure == "elections" or (family, measure) == (CONTROL, "time"):
+        if (bound := bound_of(sweep, family, measure)) is None:
             raise ValueError(f"`{entry}` names no measure that can be listed")
-        if not MEASURES[measure].bound < figure < math.inf:
-            raise ValueError(f"`{entry}` needs a figure above the bound of {MEASURES[measure].bound}")
+        if not bound < figure < math.inf:
+            raise ValueError(f"`{entry}` needs a figure above the bound of {bound}")
         figures = known.setdefault((sweep, family, load), {})
         if measure in figures:
             raise ValueError(f"`{entry}` repeats an entry")
         figures[measure] = figure
     return known
+
+
+def bound_of(sweep: str, family: str, measure: str) -> float | None:
+    """None if the measure cannot be listed."""
+    if (sweep, measure) == ("reads", ADDED):
+        return SPARE_BYTES // MB
+    is_listable = measure in MEASURES and measure != "elections" and (family, measure) != (CONTROL, "time")
+    return MEASURES[measure].bound if is_listable else None
 
 
 def loads_of(sweep: str, family: str) -> list[str]:

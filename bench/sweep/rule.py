@@ -18,6 +18,11 @@ GROWTH_MAX = 50
 STRETCH_MS_MAX = 50
 # A cost that .ci/known lists may reach this multiple of its figure.
 KNOWN_TIMES_MAX = 1.25
+# A read may add this many copies of its reply to a node's charge, and the spare bytes.
+REPLY_COPIES_MAX = 3
+SPARE_BYTES = 32 * MB
+# The name of that memory in .ci/known. It is judged in the first run, unlike the costs in MEASURES.
+ADDED = "added"
 # In multiples of Valkey's memory, for a script's tables, watches and subscriptions.
 HELD_TIMES_MAX = 2
 # The family whose load is quadratic on purpose. A sweep fails if the rule lets that load pass.
@@ -96,6 +101,11 @@ def judge_control(costs: Costs, known: Mapping[str, float]) -> list[str]:
     if growth <= GROWTH_MAX:
         findings.append(f"the rule has missed this quadratic load, at {growth:.0f} {MEASURES['time'].unit}")
     return findings
+
+
+def added_bytes_max(reply_bytes: int, known: Mapping[str, float]) -> int:
+    """The memory that a read may add."""
+    return max(REPLY_COPIES_MAX * reply_bytes + SPARE_BYTES, int(known.get(ADDED, 0) * KNOWN_TIMES_MAX * MB))
 
 
 def judge_charge(charge_bytes: int, limit_bytes: int) -> list[str]:

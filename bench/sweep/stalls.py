@@ -22,7 +22,7 @@ from harness.programs import find
 from harness.standby import becomes_equal
 
 from sweep.cases import FAMILIES
-from sweep.known import STANDBY_COPY, read_known
+from sweep.known import STANDBY_COPY, Known, read_known
 from sweep.main import (
     BULK,
     IDLE_SECONDS,
@@ -40,11 +40,9 @@ from sweep.main import (
 )
 from sweep.probes import Health, Meter, explain, longest_stretch, reset_peaks, settle
 from sweep.reads import NOT_SWEPT, READS
-from sweep.rule import CONTROL, HELD_TIMES_MAX, judge_charge, judge_errors
+from sweep.rule import CONTROL, HELD_TIMES_MAX, SPARE_BYTES, added_bytes_max, judge_charge, judge_errors
 from sweep.verdict import Run, Verdict
 
-REPLY_COPIES_MAX = 3
-SPARE_BYTES = 32 * MB
 # The allocator returns free pages after a second.
 RETURN_SECONDS = 1.5
 # A node whose charge is within this much of its charge at rest has too few free pages to hide a load's memory.
@@ -153,8 +151,8 @@ def fill(port: int, name: str, size: int, *, has_ballast: bool = False) -> None:
 class Sweep:
     """Runs loads of one family."""
 
-    def __init__(self, name: str, options: argparse.Namespace, valkey_server: str) -> None:
-        self.name, self.options, self.valkey_server = name, options, valkey_server
+    def __init__(self, name: str, options: argparse.Namespace, valkey_server: str, known: Known) -> None:
+        self.name, self.options, self.valkey_server, self.known = name, options, valkey_server, known
         self.size = max(options.size // READS[name].size_divisor, BULK)
         self.spills = name in FAMILIES and FAMILIES[name].spills
         limits = [*SPILLING, "--memory-limit", str(MEMORY_LIMIT)] * self.spills
@@ -222,12 +220,12 @@ class Sweep:
         run.notes += [f"reply {outcome.reply_bytes // MB} MB", f"added {added_bytes // MB} MB"]
         run.notes += ["refused"] * (bool(outcome.errors) and not judge_errors(outcome.errors))
         run.faults += judge_errors(outcome.errors) * (not run.load.startswith("!"))
-        added_bytes_max = REPLY_COPIES_MAX * outcome.reply_bytes + SPARE_BYTES
-        if commands & HOLDING and added_bytes > added_bytes_max:
+        bytes_max = added_bytes_max(outcome.reply_bytes, self.known.get(("reads", self.name, run.load), {}))
+        if commands & HOLDING and added_bytes > bytes_max:
             in_valkey = self.added_bytes_in_valkey(request)
             run.notes.append(f"Valkey adds {in_valkey // MB} MB")
-            added_bytes_max = max(added_bytes_max, HELD_TIMES_MAX * in_valkey)
-        run.faults += judge_charge(added_bytes, added_bytes_max)
+            bytes_max = max(bytes_max, HELD_TIMES_MAX * in_valkey)
+        run.faults += judge_charge(added_bytes, bytes_max)
 
     def note_peaks(self, run: Run, nodes: list[Node]) -> None:
         run.amounts["stretch"], command = longest_stretch(nodes)
@@ -281,7 +279,7 @@ def main() -> None:
     for name, reads in READS.items():
         if loads := [line for line in reads.lines() if is_chosen(options, name, line)]:
             loads += [STANDBY_COPY] * (options.standby and name != CONTROL)
-            verdict.judge(name, loads, Sweep(name, options, valkey_server).run)
+            verdict.judge(name, loads, Sweep(name, options, valkey_server, verdict.known).run)
     verdict.end()
 
 

@@ -4,7 +4,7 @@ import unittest
 from collections.abc import Iterator
 
 from sweep.known import parse
-from sweep.rule import CONTROL, Amounts, judge_errors
+from sweep.rule import CONTROL, MB, Amounts, added_bytes_max, judge_errors
 from sweep.verdict import Run, Verdict
 
 LOAD = "SORT k BY nosort"
@@ -90,6 +90,10 @@ class KnownCosts(unittest.TestCase):
         for known in (f"writes stretch 80 list {LOAD}", "writes time 80 list SORT k STORE c{i}"):
             self.assertEqual(sweep(times((10, 600)), known=known), (False, 3))
 
+    def test_a_read_may_add_a_quarter_more_memory_than_is_listed(self) -> None:
+        (listed,) = parse("reads added 40 string GET k").values()
+        self.assertEqual([added_bytes_max(MB, known) // MB for known in ({}, listed)], [35, 50])
+
     def test_a_wrong_list_is_refused(self) -> None:
         entry = f"writes time 80 list {LOAD}\n"
         for text, reason in [
@@ -99,6 +103,7 @@ class KnownCosts(unittest.TestCase):
             (f"reads time 80 list {LOAD}", "names no load"),
             (f"writes time 80 hash {LOAD}", "names no load"),
             (f"writes memory 300 list {LOAD}", "no measure"),
+            (f"writes added 300 list {LOAD}", "no measure"),
             (f"writes elections 1 list {LOAD}", "no measure"),
             ("writes time 99 control LINSERT k BEFORE none x", "no measure"),
             (f"writes time 50 list {LOAD}", "above the bound"),
