@@ -198,8 +198,13 @@ fn without_a_limit_a_node_takes_only_what_the_machine_has_available_but_always_l
     show_available(0);
     eventually(WAIT, || node.log(), || info(node, "memory_free") == 0);
     restart(node);
-    assert!(call(&mut connect(node), &["DBSIZE"]).parse::<usize>().unwrap() > 300);
-    assert_eq!(call(&mut connect(node), &["DEL", "key399"]), "1");
+    // It loads all keys, and then evicts some of them, because no memory is free.
+    let key_count = || call(&mut connect(node), &["DBSIZE"]).parse::<usize>().unwrap();
+    eventually(WAIT, || node.log(), || key_count() + info(node, "evicted_keys") == 400);
+    assert!(key_count() > 300);
+    let keys: Vec<String> = (300..400).map(|number| format!("key{number}")).collect();
+    let deletion: Vec<&str> = ["DEL"].into_iter().chain(keys.iter().map(String::as_str)).collect();
+    assert!(call(&mut connect(node), &deletion).parse::<usize>().unwrap() > 0);
     show_available(300);
     eventually(WAIT, || node.log(), || info(node, "memory_free") > 0);
     write_megabytes(node, 40..50);
