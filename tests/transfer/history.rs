@@ -9,6 +9,7 @@ use kvorum::slot::KeySlot;
 
 use crate::harness::disks::Disk;
 use crate::harness::flags::SMALL_FILES;
+use crate::harness::queries::call;
 use crate::harness::sample::ask;
 use crate::harness::transfer::{digests_in, digests_of, directories_of, keys_in, recover, seeded, succeed};
 use crate::harness::{Cluster, LONG_WAIT, Node, eventually};
@@ -189,7 +190,8 @@ fn a_flush_that_reaches_only_some_groups_is_logged() {
     cluster.nodes[2].kill();
     let node = &cluster.nodes[0];
     eventually(LONG_WAIT, || node.log(), || node.log().contains("peer disconnected"));
-    assert!(node.ask(&["FLUSHALL"]).text().contains("only some of its keys"));
+    let reply = call(node, &["FLUSHALL"]);
+    assert!(reply.contains("only some of its keys"), "{reply}");
     eventually(LONG_WAIT, || node.log(), || node.log().contains("a client ran FLUSHALL"));
 }
 
