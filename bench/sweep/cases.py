@@ -322,7 +322,7 @@ FAMILIES = {
     ),
     "hyperloglog": Family(
         "PFADD k [{j}]",
-        small="PFADD k a{i}; PFADD a{i} 1; PFMERGE c{i} k; PFDEBUG TODENSE a{i}",
+        small="PFADD k a{i}; PFADD a{i} 1; PFMERGE c{i} k; PFDEBUG TODENSE a{i}; COPY k d{i}; PFADD d{i} {i}",
         bulk="PFADD a{i} [{j}]; PFMERGE c [a{j}]",
     ),
     # Quadratic on purpose: each of n / 200 requests looks at all n elements. See CONTROL in rule.py.

@@ -237,6 +237,16 @@ fn the_bound_includes_the_dense_sketches_that_short_requests_leave() {
 }
 
 #[test]
+fn the_bound_includes_the_first_edit_of_a_dense_sketch() {
+    // A header, and then registers of which none is set.
+    let dense = format!("HYLL{}", "\0".repeat(12 + 12_288));
+    let mut leader = Leader::with(&repeated(200, &format!("SET {{k}}# {dense}")));
+    let taken = leader.apply(chunk_of(&repeated(200, "PFADD {k}# a")));
+    check_bounded(&taken, 2 * MB);
+    assert!(leader.apply(chunk_of(&repeated(200, "PFADD {k}# b"))).bound_bytes < taken.bound_bytes / 4);
+}
+
+#[test]
 fn the_bound_of_a_filter_does_not_count_on_that_of_an_earlier_entry() {
     let add = |name: &str| {
         let items: String = (0..1000).map(|number| format!(" {name}{number}")).collect();
