@@ -12,7 +12,9 @@ VIOLATION = "VIOLATION: "
 # A wait of the harness has ended, or a socket's timeout has passed.
 TIMEOUT = re.compile(r"\Awithin \d|Os \{ code: \d+, kind: (WouldBlock|TimedOut)")
 # The errors that a node sends while it is not the leader, or knows no leader.
-ELECTION = re.compile(r"MOVED \d+ \S+:\d+|CLUSTERDOWN The cluster is down")
+ELECTION = r"(MOVED \d+ [\w.:]+|CLUSTERDOWN The cluster is down)"
+# `Node` prints this when it is dropped in a failed test, if it is a proxy or in plain mode.
+NO_REDIRECTS = " redirects no client\n"
 # A thread has passed on the panic of another thread, whose own message decides.
 PASSED_ON = re.compile(r"\Aa scoped thread panicked|: Any \{ \.\. \}\Z")
 
@@ -29,8 +31,17 @@ def failures_in(output: str) -> dict[str, str]:
 
 def is_noise(text: str) -> bool:
     """Whether the test that printed `text` has only run out of time or met an election."""
-    # Of a failed comparison, the second line has the value that the test has got.
-    panics = re.findall(r"panicked at [^\n]*\n([^\n]*)(?:\n  left: ([^\n]*))?", text)
-    causes = [left or first for first, left in panics if not PASSED_ON.search(first)]
-    are_known = all(TIMEOUT.search(cause) or ELECTION.search(cause) for cause in causes)
-    return bool(causes) and are_known and VIOLATION not in text
+    panics = re.findall(r"panicked at [^\n]*\n([^\n]*)(?:\n  left: ([^\n]*)\n right: ([^\n]*))?", text)
+    verdicts = [
+        has_met_election(got, expected, text) if got else bool(TIMEOUT.search(message))
+        for message, got, expected in panics
+        if not PASSED_ON.search(message)
+    ]
+    return bool(verdicts) and all(verdicts) and VIOLATION not in text
+
+
+def has_met_election(got: str, expected: str, text: str) -> bool:
+    """Whether a comparison has failed only because such an error has taken the place of another kind of reply."""
+    error = re.fullmatch(rf'(?:Error\()?"{ELECTION}"\)?', got)
+    is_leak = error is not None and error[1].startswith("MOVED") and NO_REDIRECTS in text
+    return error is not None and not is_leak and not re.search(ELECTION, expected)

@@ -245,6 +245,7 @@ fn a_process_above_its_limit_is_noticed_and_its_cgroup_is_removed() {
     node.start();
     assert!(holds_within(WAIT, || node.cgroup.as_ref().unwrap().was_exceeded()), "{}", node.log());
     println!("{}", node.cgroup.as_ref().unwrap().summary());
+    assert_eq!(node.wait(WAIT), None);
     drop(node);
     assert!(!made.iter().any(|path| path.exists()));
 }

@@ -2,6 +2,7 @@
 
 use std::io::Read;
 
+use super::waiting::note_data_read;
 use super::{Connection, Node, WAIT};
 
 pub struct Response {
@@ -12,6 +13,7 @@ pub struct Response {
 
 impl Response {
     pub fn read(mut connection: Connection) -> Self {
+        note_data_read();
         let mut bytes = Vec::new();
         // A server that refuses a body resets the connection after its response.
         let ending = connection.reader().read_to_end(&mut bytes);

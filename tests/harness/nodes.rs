@@ -35,6 +35,8 @@ pub struct Node {
     child: Option<Child>,
     /// How a process of this node has last ended without success, unless [`Self::kill`] ended it.
     failure: Option<ExitStatus>,
+    /// Only [`Self::kill`] has found out about that end, so the test did not expect it.
+    has_died_unnoticed: bool,
 }
 
 impl Node {
@@ -42,7 +44,18 @@ impl Node {
     pub fn new(port: u16, directory: PathBuf, flags: Vec<String>) -> Self {
         let program = vec![KVORUM.to_owned(), "server".to_owned()];
         let environment = HashMap::new();
-        Self { host: LOOPBACK, port, directory, program, flags, cgroup: None, environment, child: None, failure: None }
+        Self {
+            host: LOOPBACK,
+            port,
+            directory,
+            program,
+            flags,
+            cgroup: None,
+            environment,
+            child: None,
+            failure: None,
+            has_died_unnoticed: false,
+        }
     }
 
     pub fn start(&mut self) {
@@ -147,7 +160,7 @@ impl Node {
     /// kill -9.
     pub fn kill(&mut self) {
         assert!(self.child.is_some(), "the node runs");
-        self.try_wait();
+        self.has_died_unnoticed |= self.try_wait().is_some_and(|status| !status.success());
         if let Some(mut child) = self.child.take() {
             // A paused process takes the kill as well.
             child.kill().expect("kills");
@@ -235,14 +248,17 @@ impl Drop for Node {
         if self.child.is_some() {
             self.kill();
         }
-        let (log, port) = (self.log(), self.port);
+        let (log, port, has_test_failed) = (self.log(), self.port, std::thread::panicking());
         let panic = log.find("panicked at").map(|start| log[start..].lines().take(TAIL_LINES).collect::<Vec<_>>());
-        if !std::thread::panicking() {
-            assert!(panic.is_none(), "{VIOLATION}node {port} has {}", panic.unwrap_or_default().join("\n"));
-        } else if let Some(lines) = panic {
-            println!("{VIOLATION}node {port} has {}", lines.join("\n"));
-        } else if let Some(status) = self.failure {
-            println!("{VIOLATION}node {port} has ended with {status}\n{}", self.log_tail());
+        let death = self.failure.filter(|_| has_test_failed || self.has_died_unnoticed);
+        let ending = death.map(|status| format!("ended with {status}\n{}", self.log_tail()));
+        if let Some(what) = panic.map(|lines| lines.join("\n")).or(ending) {
+            assert!(has_test_failed, "{VIOLATION}node {port} has {what}");
+            println!("{VIOLATION}node {port} has {what}");
+        }
+        if has_test_failed && (self.is_plain() || self.program.iter().any(|word| word == "proxy")) {
+            // No election explains a MOVED then; see `.ci/noise.py`.
+            println!("node {port} redirects no client");
         }
     }
 }
@@ -336,4 +352,16 @@ impl Cluster {
 /// Says whether the signal was sent. A slim system has `kill` only as a part of its shell.
 pub fn send_signal(name: &str, pid: &str) -> bool {
     Command::new("sh").args(["-c", r#"kill -s "$0" "$1""#, name, pid]).status().expect("sh runs").success()
+}
+
+#[test]
+#[cfg(target_os = "linux")]
+fn a_death_that_no_test_has_looked_for_fails_the_test() {
+    let cluster = Cluster::start(1, &[]);
+    cluster.nodes[0].signal("KILL");
+    let state = format!("/proc/{}/status", cluster.nodes[0].pid());
+    let is_dead = |text: String| text.contains("(zombie)") && text.contains("Threads:\t1\n");
+    eventually(READY_WAIT, || "the node ends".to_owned(), || std::fs::read_to_string(&state).is_ok_and(is_dead));
+    let failure = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| drop(cluster))).expect_err("it is noticed");
+    assert!(failure.downcast_ref::<String>().is_some_and(|text| text.starts_with(VIOLATION)));
 }

@@ -9,6 +9,7 @@ use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
 
+use super::wire::read_reply_to;
 use super::{Cluster, LONG_WAIT, Node, Reply, encode, eventually, read_reply};
 
 pub struct Authority(CertifiedIssuer<'static, KeyPair>);
@@ -159,7 +160,7 @@ impl Client {
 
     pub fn try_call(&mut self, words: &[&str]) -> io::Result<Reply> {
         self.send_raw(&encode(words))?;
-        read_reply(&mut self.0)
+        read_reply_to(words, &mut self.0)
     }
 
     pub fn call(&mut self, words: &[&str]) -> String {

@@ -74,7 +74,8 @@ fn only_a_wait_that_has_seen_wrong_data_fails_as_a_violation() {
         (&["GET", "k"][..], "VIOLATION: within 0ns: late"),
         (&["DEBUG", "DIGEST"], "VIOLATION: within 0ns: late"),
         (&["INFO"], "within 0ns: late"),
-        (&["GET"], "within 0ns: late"),
+        (&["INFO", "keyspace"], "VIOLATION: within 0ns: late"),
+        (&["EVALSHA", "0", "0"], "VIOLATION: within 0ns: late"),
     ] {
         let is_answered_late = || cluster.nodes[0].ask(words).text() == "late";
         let wait = std::panic::AssertUnwindSafe(|| eventually(Duration::ZERO, || "late".to_owned(), is_answered_late));

@@ -15,6 +15,8 @@ const CONNECT_WAIT: Duration = Duration::from_secs(10);
 const REPORT_WAIT: Duration = Duration::from_millis(200);
 /// The commands whose replies show a node's state, which may lag on a busy machine, and none of its data.
 const STATE_COMMANDS: [&str; 6] = ["CLIENT", "CLUSTER", "INFO", "PING", "ROLE", "SENTINEL"];
+/// How the errors begin that say nothing about the data.
+const TRANSIENT_ERRORS: [&str; 4] = ["CLUSTERDOWN ", "LOADING ", "MOVED ", "TRYAGAIN "];
 
 /// One reply of the wire protocol.
 #[derive(Debug, Clone, PartialEq)]
@@ -114,8 +116,7 @@ impl Connection {
 
     pub fn call<A: AsRef<[u8]>>(&mut self, words: &[A]) -> std::io::Result<Reply> {
         self.send(words)?;
-        let is_about_state = |name: &A| STATE_COMMANDS.iter().any(|state| state.as_bytes() == name.as_ref());
-        if words.first().is_some_and(is_about_state) { read_reply(&mut self.stream) } else { self.receive() }
+        read_reply_to(words, &mut self.stream)
     }
 
     /// For those who read replies themselves.
@@ -124,11 +125,7 @@ impl Connection {
     }
 
     pub fn receive(&mut self) -> std::io::Result<Reply> {
-        let reply = read_reply(&mut self.stream)?;
-        if !matches!(reply, Reply::Error(_)) {
-            note_data_read();
-        }
-        Ok(reply)
+        read_reply(&mut self.stream)
     }
 }
 
@@ -191,7 +188,23 @@ impl ClusterClient {
     }
 }
 
+/// Any reply but a transient error counts as data; see `waiting.rs`.
 pub fn read_reply(stream: &mut impl BufRead) -> std::io::Result<Reply> {
+    let reply = decode(stream)?;
+    if !matches!(&reply, Reply::Error(text) if TRANSIENT_ERRORS.iter().any(|start| text.starts_with(start))) {
+        note_data_read();
+    }
+    Ok(reply)
+}
+
+/// Like [`read_reply`], but the reply to a question about a node's state does not count as data.
+pub(super) fn read_reply_to<A: AsRef<[u8]>>(words: &[A], stream: &mut impl BufRead) -> std::io::Result<Reply> {
+    let is_word = |at: usize, text: &str| words.get(at).is_some_and(|word| word.as_ref() == text.as_bytes());
+    let is_about_state = STATE_COMMANDS.iter().any(|name| is_word(0, name)) && !is_word(1, "keyspace");
+    if is_about_state { decode(stream) } else { read_reply(stream) }
+}
+
+fn decode(stream: &mut impl BufRead) -> std::io::Result<Reply> {
     let mut line = Vec::new();
     stream.read_until(b'\n', &mut line)?;
     if line.len() < 3 {
@@ -214,7 +227,7 @@ pub fn read_reply(stream: &mut impl BufRead) -> std::io::Result<Reply> {
         },
         b'*' => match count()? {
             -1 => Reply::Null,
-            length => Reply::Array((0..length).map(|_| read_reply(stream)).collect::<Result<_, _>>()?),
+            length => Reply::Array((0..length).map(|_| decode(stream)).collect::<Result<_, _>>()?),
         },
         other => return Err(std::io::Error::other(format!("a reply starts with {other}"))),
     })
