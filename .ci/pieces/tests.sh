@@ -17,7 +17,7 @@ check_timed_tier() {
   # An fsync behind gigabytes of compiler output takes half a second.
   sync
   step "the tests that bound a time or count commits, one at a time"
-  KVORUM_FAULT_SEED="$seed" .ci/test --tier timed --test-threads=1
+  KVORUM_FAULT_SEED="$seed" KVORUM_TEST_LONG=1 .ci/test --tier timed --test-threads=1
 }
 
 check_simulation_scripts() {

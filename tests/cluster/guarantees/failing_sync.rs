@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use crate::harness::host::{Stopwatch, VIOLATION};
 use crate::harness::shim::Shim;
-use crate::harness::{Cluster, ClusterClient, Node, eventually};
+use crate::harness::{Cluster, ClusterClient, LIMIT, Node, eventually};
 
 /// Error lines a human has to read: what is wrong and what to do, and that the node stops.
 const ERRORS_MAX: usize = 3;
@@ -12,8 +12,18 @@ const ERRORS_MAX: usize = 3;
 const STOP_MAX: Duration = Duration::from_secs(2);
 
 #[test]
+#[ignore = "long"]
+fn a_sync_that_fails_stops_the_node_which_says_why_once_and_comes_back_with_everything() {
+    fail_syncs(LIMIT);
+}
+
+#[test]
 #[ignore = "timed"]
-fn timed_a_sync_that_fails_stops_the_node_which_says_why_once_and_comes_back_with_everything() {
+fn timed_a_node_whose_sync_fails_stops_at_once() {
+    fail_syncs(STOP_MAX);
+}
+
+fn fail_syncs(stop_max: Duration) {
     let mut cluster = Cluster::prepare(3, &[]);
     let Some(shim) = Shim::build(cluster.directory(), "control") else { return };
     shim.load_into(&mut cluster.nodes[0]);
@@ -33,7 +43,7 @@ fn timed_a_sync_that_fails_stops_the_node_which_says_why_once_and_comes_back_wit
     let failing = Stopwatch::start();
     let code = cluster.nodes[0].wait(Duration::from_secs(20));
     assert!(code.is_some_and(|code| code != 0), "it stopped by itself, and not for good: {code:?}");
-    assert!(!failing.is_over(STOP_MAX), "it was of no use for {:?}", failing.elapsed());
+    assert!(!failing.is_over(stop_max), "it was of no use for {:?}", failing.elapsed());
     let log = cluster.nodes[0].log();
     let lines: Vec<&str> = log.lines().skip(lines_before).collect();
     let errors = lines.iter().filter(|line| line.contains("ERROR")).count();

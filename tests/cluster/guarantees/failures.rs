@@ -7,12 +7,22 @@ use std::time::{Duration, Instant};
 use crate::harness::flags::DEFAULT_TIMERS;
 use crate::harness::host::{Stopwatch, VIOLATION};
 use crate::harness::writers::{Written, check_nothing_lost, wait_for_writes, write_until};
-use crate::harness::{Cluster, ClusterClient, Connection, Node, Reply, eventually, eventually_with_backoff};
+use crate::harness::{Cluster, ClusterClient, Connection, LIMIT, Node, Reply, eventually, eventually_with_backoff};
+
+#[test]
+#[ignore = "long"]
+fn a_killed_leader_is_replaced_and_nothing_acknowledged_is_lost() {
+    kill_the_leader(&[], LIMIT);
+}
 
 #[test]
 #[ignore = "timed"]
-fn timed_a_killed_leader_is_replaced_in_time_and_nothing_acknowledged_is_lost() {
-    let mut cluster = Cluster::start(3, DEFAULT_TIMERS);
+fn timed_a_killed_leader_is_replaced_in_time() {
+    kill_the_leader(DEFAULT_TIMERS, Duration::from_millis(1500));
+}
+
+fn kill_the_leader(flags: &[&str], gap_max: Duration) {
+    let mut cluster = Cluster::start(3, flags);
     let stop = Arc::new(AtomicBool::new(false));
     let clients = write_until(&stop, &cluster.ports());
     wait_for_writes(&cluster);
@@ -30,7 +40,7 @@ fn timed_a_killed_leader_is_replaced_in_time_and_nothing_acknowledged_is_lost() 
     assert!(errors.is_empty(), "{errors:?}");
     let gap = written.iter().map(|written| written.longest_gap).max().expect("clients");
     println!("longest gap after kill -9: {gap:?}");
-    assert!(gap < killed.stretched(Duration::from_millis(1500)), "service was away for {gap:?}");
+    assert!(gap < killed.stretched(gap_max), "service was away for {gap:?}");
 
     // All three at once, without a chance to flush.
     cluster.nodes.iter_mut().for_each(|node| node.kill());

@@ -302,9 +302,20 @@ fn a_lone_node_hands_each_write_once_to_those_that_join_under_load() {
 }
 
 #[test]
+#[ignore = "long"]
+fn a_lone_nodes_entries_replay_to_what_their_clients_were_told() {
+    write_alone_and_replay(usize::MAX);
+}
+
+#[test]
 #[ignore = "timed"]
-fn timed_a_lone_nodes_writes_share_entries_that_replay_to_what_their_clients_were_told() {
-    const ROUND_COUNT: usize = 400;
+fn timed_a_lone_nodes_writes_share_entries() {
+    write_alone_and_replay(3 * ROUND_COUNT);
+}
+
+const ROUND_COUNT: usize = 400;
+
+fn write_alone_and_replay(entry_count_max: usize) {
     let mut cluster = start(1, &["--groups", "1"]);
     let mut left: BTreeSet<String> = (0..2 * ROUND_COUNT).map(|member| member.to_string()).collect();
     ask(&cluster, &[vec!["SADD", "set"], left.iter().map(String::as_str).collect()].concat());
@@ -320,7 +331,7 @@ fn timed_a_lone_nodes_writes_share_entries_that_replay_to_what_their_clients_wer
     }
     let metrics = cluster.nodes[0].ask_http("/metrics");
     let entry_count = metrics.lines().find(|line| line.starts_with("kvorum_batch_ops_count")).unwrap();
-    assert!(entry_count.rsplit(' ').next().unwrap().parse::<usize>().unwrap() < 3 * ROUND_COUNT, "{entry_count}");
+    assert!(entry_count.rsplit(' ').next().unwrap().parse::<usize>().unwrap() < entry_count_max, "{entry_count}");
     grow_to_three_voters(&mut cluster);
     assert!(!cluster.nodes[1].log().contains("installed a snapshot"), "the new replicas have replayed the log");
     assert_eq!(cluster.nodes[0].stop(), Some(0));

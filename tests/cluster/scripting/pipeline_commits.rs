@@ -280,8 +280,8 @@ fn a_monitor_sees_each_command_of_a_mixed_pipeline_once_and_in_order() {
 }
 
 #[test]
-#[ignore = "timed"]
-fn timed_a_blocked_client_is_served_between_a_plain_command_and_a_script() {
+#[ignore = "long"]
+fn a_blocked_client_is_served_between_a_plain_command_and_a_script() {
     let cluster = Cluster::start(1, &[]);
     let node = &cluster.nodes[0];
     let (waiter, client) = (&mut node.connect(), &mut node.connect());
@@ -296,7 +296,14 @@ fn timed_a_blocked_client_is_served_between_a_plain_command_and_a_script() {
         assert!(replies.ends_with(" ; 1 ; (nil)"), "{requests}: {replies}");
         assert_eq!(next(waiter), "q a");
     }
-    // Scripts that leave the key alone share their commit with the pushes.
+}
+
+#[test]
+#[ignore = "timed"]
+fn timed_scripts_that_leave_an_awaited_key_alone_share_their_commit_with_its_pushes() {
+    let cluster = Cluster::start(1, &[]);
+    let node = &cluster.nodes[0];
+    let (waiter, client) = (&mut node.connect(), &mut node.connect());
     let pipeline = repeated(&format!("RPUSH q a ; {INCREMENT} n"), PAIR_COUNT);
     let push_all = || {
         say(client, "DEL q");
