@@ -10,6 +10,8 @@ from sweep.rule import ADDED, CONTROL, MB, MEASURES, SPARE_BYTES
 
 PATH = Path(__file__).resolve().parents[2] / ".ci" / "known"
 ENTRIES_MAX = 10
+# Ends a measure whose figure holds only for the runs that wait for each reply.
+ONE_BY_ONE = "/one-by-one"
 # The load that the sweep of reads adds to each family of reads.py.
 STANDBY_COPY = "a standby's copy"
 
@@ -38,7 +40,7 @@ def parse(text: str) -> Known:
             raise ValueError(f"`{entry}` is not SWEEP MEASURE FIGURE FAMILY LOAD") from None
         if load not in loads_of(sweep, family):
             raise ValueError(f"`{entry}` names no load")
-        if (bound := bound_of(sweep, family, measure)) is None:
+        if (bound := bound_of(sweep, family, measure.removesuffix(ONE_BY_ONE))) is None:
             raise ValueError(f"`{entry}` names no measure that can be listed")
         if not bound < figure < math.inf:
             raise ValueError(f"`{entry}` needs a figure above the bound of {bound}")

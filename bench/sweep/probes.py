@@ -14,7 +14,6 @@ from harness.nodes import HTTP_PORT_OFFSET, Node, wait_for
 from sweep.rule import Amounts
 
 BOUNDS_EXCEEDED = "kvorum_memory_bounds_exceeded_total"
-# A node that lacks this metric is swept all the same, and the verdict says so.
 LOANS = "kvorum_memory_loans_total"
 # A process closes its sockets before its parent learns of its end.
 EXIT_SECONDS_MAX = 5
@@ -45,8 +44,8 @@ def metrics(node: Node) -> dict[str, float]:
     sums: dict[str, float] = defaultdict(float)
     for name, value in re.findall(r"(?m)^(kvorum_\w+)(?:\{.*\})? (\S+)$", text):
         sums[name] += float(value)
-    if BOUNDS_EXCEEDED not in sums:
-        sys.exit(f"sweep: the node at port {node.port} has no metric {BOUNDS_EXCEEDED}")
+    if missing := {BOUNDS_EXCEEDED, LOANS} - sums.keys():
+        sys.exit(f"sweep: the node at port {node.port} has no metric {' or '.join(sorted(missing))}")
     return dict(sums)
 
 
@@ -59,11 +58,10 @@ def counts(node: Node) -> Amounts:
     amounts: Amounts = {
         "entries": sum(int(group["applied"]) for group in groups),
         "elections": sum(int(group["term"]) for group in groups),
+        "loans": metrics(node)[LOANS],
     }
     if "--spill-max" in node.command:
         amounts["disk-reads"] = int(figures["spill_reads"])
-    if (loans := metrics(node).get(LOANS)) is not None:
-        amounts["loans"] = loans
     return amounts
 
 

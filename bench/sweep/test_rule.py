@@ -90,6 +90,11 @@ class KnownCosts(unittest.TestCase):
         for known in (f"writes stretch 80 list {LOAD}", "writes time 80 list SORT k STORE c{i}"):
             self.assertEqual(sweep(times((10, 600)), known=known), (False, 3))
 
+    def test_an_entry_for_single_requests_does_not_excuse_a_pipeline(self) -> None:
+        verdict = Verdict("writes", parse(f"writes time/one-by-one 80 list {LOAD}"))
+        listed = [verdict.listed("list", LOAD, way).get("time") for way in ("pipelined", "one by one")]
+        self.assertEqual(listed, [None, 80])
+
     def test_a_read_may_add_a_quarter_more_memory_than_is_listed(self) -> None:
         (listed,) = parse("reads added 40 string GET k").values()
         self.assertEqual([added_bytes_max(MB, known) // MB for known in ({}, listed)], [35, 50])

@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
 from typing import NoReturn
 
-from sweep.known import Known
+from sweep.known import ONE_BY_ONE, Known
 from sweep.rule import CONTROL, RUNS_MAX, Amounts, Costs, judge_control, judge_costs
 
 # The amounts that the table shows, with the heads of their columns.
@@ -51,7 +51,7 @@ class Verdict:
         for repetition in range(RUNS_MAX):
             # A control runs as often as a load that keeps failing, so that it passes through the whole rule.
             if repetition > 0 and family != CONTROL:
-                excesses = [(*key, excess) for key, own in costs.items() for excess in self.excess(family, key[0], own)]
+                excesses = [(*key, excess) for key, own in costs.items() for excess in self.excess(family, *key, own)]
                 self.remarks += [f"{family} `{load}`, {way}: repeated after {excess}" for load, way, excess in excesses]
                 loads = [load for load in loads if any(load == costly for costly, _, _ in excesses)]
             if not loads:
@@ -60,10 +60,10 @@ class Verdict:
                 self.record(family, run, costs[run.load, run.way])
         for (load, way), own in costs.items():
             label, figures = f"{family} `{load}`, {way}", own.figures()
-            self.findings += [f"{label}: {finding}" for finding in self.excess(family, load, own)]
+            self.findings += [f"{label}: {finding}" for finding in self.excess(family, load, way, own)]
             if family == CONTROL and "time" in figures:
                 self.remarks.append(f"{label}: {figures['time']:.0f} times the processor time")
-            for name, listed in self.known.get((self.sweep, family, load), {}).items():
+            for name, listed in self.listed(family, load, way).items():
                 if name in figures:
                     self.remarks.append(f"{label}: {name} is {figures[name]:.0f}, and listed with {listed:g}")
 
@@ -76,8 +76,14 @@ class Verdict:
         cells = [family, f"`{run.load}`", run.way, job, *amounts, ", ".join(run.notes), ", ".join(run.faults)]
         print(f"| {' | '.join(cells)} |", flush=True)
 
-    def excess(self, family: str, load: str, costs: Costs) -> list[str]:
-        known = self.known.get((self.sweep, family, load), {})
+    def listed(self, family: str, load: str, way: str) -> dict[str, float]:
+        """The load's figures in .ci/known that hold for this way of sending it."""
+        figures = self.known.get((self.sweep, family, load), {})
+        suffix = ONE_BY_ONE if way == "one by one" else ""
+        return {name.removesuffix(suffix): figure for name, figure in figures.items()}
+
+    def excess(self, family: str, load: str, way: str, costs: Costs) -> list[str]:
+        known = self.listed(family, load, way)
         # A control's other ways, such as the one to a standby, are not timed.
         is_control = family == CONTROL and "time" in costs.figures()
         return judge_control(costs, known) if is_control else judge_costs(costs, known)
@@ -85,8 +91,6 @@ class Verdict:
     def end(self) -> NoReturn:
         if not self.measured and not self.findings:
             sys.exit("sweep: no load was chosen")
-        if "loans" not in self.measured:
-            self.remarks.append("Loans were not judged, because the nodes do not count them.")
         print(f"\nRemarks: {len(self.remarks)}", *self.remarks, sep="\n")
         print(f"\nFindings: {len(self.findings)}", *self.findings, sep="\n")
         sys.exit(bool(self.findings))
