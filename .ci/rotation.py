@@ -1,5 +1,6 @@
 """The file .ci/results, and the order in which the rotation takes its pieces."""
 
+import re
 from collections.abc import Callable
 from dataclasses import astuple, dataclass
 
@@ -9,6 +10,7 @@ HEADER = """\
 """
 COLUMNS = "{:<46} {:<7} {:<17} {:<10} {:>11} {:>8}"
 TITLES = COLUMNS.format("# piece", "result", "ended (UTC)", "commit", "seed", "minutes")
+LINE = re.compile(r"(\S+) +(passed|failed) +([\dT:-]+) +(\S+) +(-|\d+) +(\d+(?:\.\d+)?)")
 
 
 @dataclass(frozen=True)
@@ -30,11 +32,10 @@ def parse(text: str) -> dict[str, Run]:
     runs = {}
     for number, line in enumerate(text.splitlines(), 1):
         if line.strip() and not line.startswith("#"):
-            try:
-                piece, result, ended, commit, seed, minutes = line.split()
-                runs[piece] = Run(piece, result, ended, commit, seed, float(minutes))
-            except ValueError:
-                raise ValueError(f"line {number} of .ci/results is not a result: {line}") from None
+            if not (fields := LINE.fullmatch(line.strip())):
+                raise ValueError(f"line {number} of .ci/results is not a result: {line}")
+            piece, result, ended, commit, seed, minutes = fields.groups()
+            runs[piece] = Run(piece, result, ended, commit, seed, float(minutes))
     return runs
 
 

@@ -46,6 +46,10 @@ class Noise(unittest.TestCase):
             WAIT + "thread 'worker' (9) panicked at crates/a.rs:1:2:\nindex out of bounds\n",
             WAIT + COMPARISON.format('"1"', '"2"'),
             COMPARISON.format('"OK"', MOVED),
+            COMPARISON.format(MOVED, MOVED.replace("7002", "7003")),
+            COMPARISON.format(f'["wrong", {MOVED}]', '["right", "OK"]'),
+            COMPARISON.format('"7 ; CLUSTERDOWN The cluster is down"', '"8 ; OK"'),
+            COMPARISON.format(MOVED, '"OK"') + "node 7001 redirects no client\n",
             PANIC + f'assertion `left == right` failed: {MOVED}\n  left: "1"\n right: "2"\n',
             PANIC + "answers: Kind(UnexpectedEof)\n",
             PANIC + "a scoped thread panicked\n",
@@ -106,10 +110,19 @@ class Rotation(unittest.TestCase):
     def test_a_run_is_remembered_with_its_seed_unless_a_variable_has_steered_it(self) -> None:
         self.assertEqual(self.run_long("--seed", "7", "old"), (0, ["old"]))
         self.assertEqual(self.run_long("--seed", "8", "old", KVORUM_SWARM_SECONDS="1"), (0, ["old"]))
+        self.assertEqual(self.run_long("--seed", "9", "old", CI_PREBUILT="true"), (0, ["old"]))
         self.assertEqual((self.results()["old"].seed, self.results()["old"].commit), ("7", self.commit))
 
 
 class Declarations(unittest.TestCase):
+    def test_an_empty_name_stands_for_no_piece(self) -> None:
+        self.assertEqual(subprocess.run([ROOT / ".ci/piece", "list", ""], capture_output=True).returncode, 2)
+
+    def test_a_damaged_result_is_refused(self) -> None:
+        for line in ["old passed", "old pased 2020-01-01T00:00 abc 1 3", "old passed 2020-01-01T00:00 abc 1 nan"]:
+            with self.assertRaisesRegex(ValueError, "line 1"):
+                rotation.parse(line)
+
     def test_every_subject_names_files_and_every_result_a_piece(self) -> None:
         lines = subprocess.check_output([ROOT / ".ci/piece", "subjects"], text=True).splitlines()
         pathspecs = {word for line in lines for word in line.split()[1:]}

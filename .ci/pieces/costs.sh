@@ -42,7 +42,8 @@ check_gate_sweeps() {
   # Each sweep needs about one core and judges processor time, so they run at once. The pipe carries nothing: it keeps
   # both in the foreground, where an interrupt reaches them.
   set -o pipefail
-  { bench/sweep/stalls --port 7631 "${flags[@]}" >"$reads" 2>&1; } | bench/sweep/run --pipelined "${flags[@]}" || status=1
+  { bench/sweep/stalls --port 7631 "${flags[@]}" >"$reads" 2>&1; } |
+    bench/sweep/run --pipelined "${flags[@]}" || status=1
   step "the results of the sweep of reads"
   cat "$reads"
   rm "$reads"

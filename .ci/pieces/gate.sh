@@ -48,7 +48,7 @@ check_gate_soak() {
 }
 
 check_gate_packages() {
-  local built package
+  local built package binary
   need dh debhelper --no-install-recommends
   build_release
   work="$(mktemp -d)"
@@ -62,6 +62,7 @@ check_gate_packages() {
       *.deb) dpkg --extract "$package" "$package.tree" ;;
       *) tar --extract --file "$package" --directory "$package.tree" ;;
     esac
-    PATH="$(dirname "$(realpath -e "$package".tree/*/bin/kvorum)"):$PATH" tests/deployment/first-write 7580
+    binary="$(realpath -e "$package".tree/*/bin/kvorum)"
+    PATH="${binary%/*}:$PATH" tests/deployment/first-write 7580
   done
 }
