@@ -6,6 +6,7 @@ use std::process::{Command, Output};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
+use crate::harness::metrics::metric_at;
 use crate::harness::{Cluster, KVORUM, Node, Reply, WAIT, eventually, eventually_with_backoff};
 
 const MEMORY: [&str; 2] = ["--storage", "memory"];
@@ -304,34 +305,33 @@ fn a_lone_node_hands_each_write_once_to_those_that_join_under_load() {
 #[test]
 #[ignore = "long"]
 fn a_lone_nodes_entries_replay_to_what_their_clients_were_told() {
-    write_alone_and_replay(usize::MAX);
+    write_alone_and_replay(u64::MAX);
 }
 
 #[test]
 #[ignore = "timed"]
 fn timed_a_lone_nodes_writes_share_entries() {
-    write_alone_and_replay(3 * ROUND_COUNT);
+    write_alone_and_replay(3 * ROUND_COUNT as u64);
 }
 
 const ROUND_COUNT: usize = 400;
 
-fn write_alone_and_replay(entry_count_max: usize) {
+fn write_alone_and_replay(entry_count_max: u64) {
     let mut cluster = start(1, &["--groups", "1"]);
     let mut left: BTreeSet<String> = (0..2 * ROUND_COUNT).map(|member| member.to_string()).collect();
     ask(&cluster, &[vec!["SADD", "set"], left.iter().map(String::as_str).collect()].concat());
     let (mut client, mut ids) = (cluster.client(), Vec::new());
     for round in 0..ROUND_COUNT {
         // What these two choose depends on the op's place in its entry, and on the entry's stamp.
-        assert!(left.remove(&client.call(&["SPOP", "set"]).unwrap().text()));
-        ids.push(client.call(&["XADD", "stream", "*", "field", "value"]).unwrap().text());
+        assert!(left.remove(&client.call(&["SPOP", "set"]).expect("answers").text()));
+        ids.push(client.call(&["XADD", "stream", "*", "field", "value"]).expect("answers").text());
         // A script has an entry of its own, between two open ones.
         let script = ["EVAL", "return redis.call('INCR', KEYS[1])", "1", "count"];
         let increment = if round % 50 == 0 { &script[..] } else { &["INCR", "count"] };
-        assert_eq!(client.call(increment).unwrap().text(), (round + 1).to_string());
+        assert_eq!(client.call(increment).expect("answers").text(), (round + 1).to_string());
     }
-    let metrics = cluster.nodes[0].ask_http("/metrics");
-    let entry_count = metrics.lines().find(|line| line.starts_with("kvorum_batch_ops_count")).unwrap();
-    assert!(entry_count.rsplit(' ').next().unwrap().parse::<usize>().unwrap() < entry_count_max, "{entry_count}");
+    let entry_count = metric_at(cluster.nodes[0].address(), "kvorum_batch_ops_count").expect("the node has metrics");
+    assert!(entry_count < entry_count_max, "{entry_count}");
     grow_to_three_voters(&mut cluster);
     assert!(!cluster.nodes[1].log().contains("installed a snapshot"), "the new replicas have replayed the log");
     assert_eq!(cluster.nodes[0].stop(), Some(0));
