@@ -94,6 +94,7 @@ fn founders_that_disagree_about_the_groups_are_told_of_the_default() {
     assert_eq!(cluster.nodes[0].wait(LIMIT), Some(1));
     let log = cluster.nodes[0].log();
     assert!(log.contains("a founding node with --cluster-enabled no asks for one group"), "{log}");
+    assert_eq!(cluster.nodes[1].wait(LIMIT), Some(1));
 }
 
 #[test]
