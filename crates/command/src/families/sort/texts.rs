@@ -99,6 +99,13 @@ impl Texts {
 
     pub fn reply(&self, reply: &mut Reply) {
         reply.array(self.len());
+        // A buffer that grew by steps would leave its outgrown copies resident beside the texts. If the memory is
+        // refused, the reply is discarded, as it would be halfway.
+        if reply.meter().is_some() {
+            let digit_count = |text: &[u8]| text.len().checked_ilog10().map_or(1, |log| log as usize + 1);
+            let framing_bytes: usize = self.iter().map(|text| "$\r\n\r\n".len() + digit_count(text)).sum();
+            reply.make_room(self.bytes.len() + framing_bytes);
+        }
         for index in 0..self.len() {
             match self.get(index) {
                 Some(text) => reply.bulk(text),
