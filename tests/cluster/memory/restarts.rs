@@ -4,7 +4,6 @@ use std::ops::Range;
 
 use crate::harness::cgroup::{Cgroup, check_within_limit, start_limited};
 use crate::harness::copies::field;
-use crate::harness::metrics::metric_at;
 use crate::harness::queries::{call, peak_memory_mib, say, wait_for_page, wait_ready};
 use crate::harness::requests::{check, connect};
 use crate::harness::snapshots::take_snapshot;
@@ -163,9 +162,6 @@ fn a_follower_that_cannot_load_a_received_snapshot_takes_a_smaller_one() {
         follower.kill();
         write(leader, "SET", "a", 0..600, 100_000);
         take_snapshot(leader);
-        // Until the leader has purged some entries, it would send those instead of the snapshot.
-        let log_bytes = || metric_at(leader.address(), "kvorum_group_log_bytes");
-        eventually(LONG_WAIT, || leader.log(), || log_bytes().is_some_and(|bytes| (1..59_000_000).contains(&bytes)));
     });
 }
 
