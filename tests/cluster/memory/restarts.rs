@@ -4,6 +4,7 @@ use std::ops::Range;
 
 use crate::harness::cgroup::{Cgroup, check_within_limit, start_limited};
 use crate::harness::copies::field;
+use crate::harness::host::VIOLATION;
 use crate::harness::queries::{call, peak_memory_mib, say, wait_for_page, wait_ready};
 use crate::harness::requests::{check, connect};
 use crate::harness::snapshots::take_snapshot;
@@ -140,25 +141,72 @@ fn a_follower_waits_before_an_entry_whose_ops_build_on_each_other_and_then_takes
     check_recovers_by_snapshot(leader, follower);
 }
 
-/// A follower cannot load its snapshot, until the keys are deleted. `leave` makes that snapshot and kills the follower.
-fn check_takes_a_smaller_snapshot(leave: fn(&Node, &mut Node)) {
-    let mut cluster = Cluster::start(3, &ONE_GROUP);
+#[test]
+#[ignore = "long"]
+fn a_follower_in_memory_that_cannot_apply_an_entry_takes_a_snapshot() {
+    let mut cluster = Cluster::start(3, &[&ONE_GROUP[..], &["--storage", "memory"]].concat());
+    let leader = cluster.leader_of("a");
+    let [leader, follower] = cluster.nodes.get_disjoint_mut([leader, (leader + 1) % 3]).expect("two nodes");
+    follower.kill();
+    start_within(follower, 64);
+    check_ready(follower);
+    follower.signal("STOP");
+    follower.wait_stopped();
+    // These writes are refused while the follower still counts for the leader's credit.
+    for request in ["SETRANGE {a}0 70000000 v", "BITOP NOT {a}1 {a}0"] {
+        eventually(LONG_WAIT, || leader.log(), || say(leader, request) == "70000001");
+    }
+    follower.signal("CONT");
+    await_shortage(follower);
+    check_recovers_by_snapshot(leader, follower);
+}
+
+/// A follower has no memory for its group's data, until the keys are deleted. `leave` writes them and kills the follower.
+fn check_takes_a_smaller_snapshot(flags: &[&str], leave: fn(&Node, &mut Node)) {
+    let mut cluster = Cluster::start(3, flags);
     let leader = cluster.leader_of("a");
     let [leader, follower] = cluster.nodes.get_disjoint_mut([leader, (leader + 1) % 3]).expect("two nodes");
     leave(leader, follower);
     start_within(follower, 64);
     await_shortage(follower);
     write(leader, "DEL", "a", 10..600, 0);
-    eventually(LONG_WAIT, || follower.log(), || follower.ask_http("/readyz/node").contains(" 200 "));
+    check_catches_up(leader, follower);
+}
+
+/// The leader is idle meanwhile. A follower that stays behind is stuck, which no second attempt may hide.
+fn check_catches_up(leader: &Node, follower: &mut Node) {
+    let what = || format!("{VIOLATION}{}", follower.log());
+    eventually(LONG_WAIT, what, || follower.ask_http("/readyz/node").contains(" 200 "));
     let digest = |node| say(node, "DEBUG DIGEST");
-    eventually(LONG_WAIT, || follower.log(), || digest(leader) == digest(follower));
+    eventually(LONG_WAIT, what, || digest(leader) == digest(follower));
     check_ready(follower);
 }
 
 #[test]
 #[ignore = "long"]
+fn a_follower_that_cannot_apply_received_entries_takes_a_snapshot_once_the_data_fits() {
+    check_takes_a_smaller_snapshot(&ONE_LONG_LOG, |leader, follower| {
+        follower.kill();
+        write(leader, "SET", "a", 0..600, 100_000);
+    });
+}
+
+#[test]
+#[ignore = "long"]
+fn a_follower_that_cannot_replay_its_own_log_takes_a_snapshot_once_the_data_fits() {
+    check_takes_a_smaller_snapshot(&ONE_LONG_LOG, |leader, follower| {
+        write(leader, "SET", "a", 0..600, 100_000);
+        write(leader, "DEL", "a", 10..600, 0);
+        let digest = |node| say(node, "DEBUG DIGEST");
+        eventually(LONG_WAIT, || follower.log(), || digest(leader) == digest(follower));
+        follower.kill();
+    });
+}
+
+#[test]
+#[ignore = "long"]
 fn a_follower_that_cannot_load_a_received_snapshot_takes_a_smaller_one() {
-    check_takes_a_smaller_snapshot(|leader, follower| {
+    check_takes_a_smaller_snapshot(&ONE_GROUP, |leader, follower| {
         follower.kill();
         write(leader, "SET", "a", 0..600, 100_000);
         take_snapshot(leader);
@@ -168,7 +216,7 @@ fn a_follower_that_cannot_load_a_received_snapshot_takes_a_smaller_one() {
 #[test]
 #[ignore = "long"]
 fn a_follower_that_cannot_load_its_own_snapshot_takes_a_smaller_one() {
-    check_takes_a_smaller_snapshot(|leader, follower| {
+    check_takes_a_smaller_snapshot(&ONE_GROUP, |leader, follower| {
         write(leader, "SET", "a", 0..600, 100_000);
         let used_bytes = || field(&follower.ask(&["INFO"]).text(), "used_memory").parse::<u64>().unwrap();
         eventually(LONG_WAIT, || follower.log(), || used_bytes() >= 60_000_000);
@@ -178,6 +226,8 @@ fn a_follower_that_cannot_load_its_own_snapshot_takes_a_smaller_one() {
 }
 
 const ONE_GROUP: [&str; 6] = ["--threads", "2", "--groups", "1", "--log-bytes-max", "80mb"];
+/// No snapshot is due within a test.
+const ONE_LONG_LOG: [&str; 6] = ["--threads", "2", "--groups", "1", "--log-bytes-max", "400mb"];
 
 fn await_shortage(node: &mut Node) {
     let is_short = || node.ask_http("/readyz/node").contains("needs a limit of at least");
@@ -185,14 +235,9 @@ fn await_shortage(node: &mut Node) {
     check_within_limit(node);
 }
 
-/// Empties the group, and logs enough for the leader to purge the entry that the follower has no memory for.
 fn check_recovers_by_snapshot(leader: &Node, follower: &mut Node) {
     assert_eq!(call(leader, &["FLUSHALL"]), "OK");
-    write(leader, "SET", "b", std::iter::repeat_n(0, 90), 500_000);
-    take_snapshot(leader);
-    check_ready(follower);
-    let digest = |node| say(node, "DEBUG DIGEST");
-    eventually(LONG_WAIT, || follower.log(), || digest(leader) == digest(follower));
+    check_catches_up(leader, follower);
 }
 
 const TWO_GROUPS: [&str; 4] = ["--threads", "2", "--groups", "2"];

@@ -170,10 +170,11 @@ impl Upkeep {
             if self.storage == Storage::Disk {
                 let bounds = self.update_bounds();
                 self.snapshot(bounds, &mut covered).await;
-                self.purge(bounds).await;
+                self.purge(bounds, &covered).await;
                 self.give_way_to_install().await;
                 log_memory.record(self.log.resident_bytes());
             }
+            self.group.state().publish_sizes();
             self.group.state().apply_memory.forget_measurement();
             free_flushed(self.group.keyspace()).await;
             if !more_due {
@@ -290,12 +291,14 @@ impl Upkeep {
 
     /// Purges the entries that a snapshot covers. openraft's own policy would keep a number of entries, whatever their
     /// size.
-    async fn purge(&self, bounds: LogBounds) {
+    async fn purge(&self, bounds: LogBounds, covered: &Covered) {
         // § Keep no covered entries when space is short, since the log alone may have filled the disk.
         let is_short = self.space.is_short();
         let entry_bytes = self.log.bytes() / self.log.entry_count().max(1);
         let demanded_index = self.group.state().progress.demanded_index.load(Ordering::Relaxed);
-        let keeps_none = is_short || self.log.purged_index().unwrap_or(0) < demanded_index;
+        // A purge makes openraft send the snapshot, so wait for the next one if that is being written.
+        let is_demanded = self.log.purged_index().unwrap_or(0) < demanded_index && covered.next_bytes_max.is_none();
+        let keeps_none = is_short || is_demanded;
         let for_followers = bounds.kept().min(entry_bytes.saturating_mul(bounds.entries_that_fit / 4));
         let for_standby = self.group.standby_log_bytes().saturating_sub(self.log.bytes_since_snapshot());
         let kept = if keeps_none { 0 } else { for_followers.max(for_standby) };

@@ -39,7 +39,7 @@ use crate::state_machine::sweep::Sweep;
 
 /// After this time a wait counts as *lasting*, and the replica reports the memory limit that it needs. A shorter time
 /// would raise the alarm for waits that a defragmentation pass ends.
-const LASTING_MIN: Duration = Duration::from_secs(1);
+pub(super) const LASTING_MIN: Duration = Duration::from_secs(1);
 /// A waiting entry is measured again at doubling intervals, up to this one. Measuring may cost as much as applying the
 /// entry, but a longer interval prolongs a wait that is due to an overestimate.
 const MEASURING_INTERVAL_MAX: Duration = Duration::from_secs(30);
@@ -137,11 +137,15 @@ impl ApplyMemory {
         let mut left = self.unmeasured_bytes.load(Relaxed);
         if left < guessed_bytes {
             let balance = self.ledger.measure();
-            let spare_bytes = self.available_bytes(&balance) - signed(self.margin_bytes(balance.reserve_bytes));
-            left = (spare_bytes.max(0).unsigned_abs() / UNMEASURED_PART).min(balance.reserve_bytes);
+            left = (self.spare_bytes(&balance) / UNMEASURED_PART).min(balance.reserve_bytes);
         }
         self.unmeasured_bytes.store(left.saturating_sub(guessed_bytes), Relaxed);
         left >= guessed_bytes
+    }
+
+    /// The available memory above the margin.
+    pub(super) fn spare_bytes(&self, balance: &Balance) -> u64 {
+        (self.available_bytes(balance) - signed(self.margin_bytes(balance.reserve_bytes))).max(0).unsigned_abs()
     }
 
     /// The available memory below which a replica frees what it can. The margin is larger on a node that spills,
@@ -384,10 +388,10 @@ impl GroupState {
         thread.return_pages().await
     }
 
-    /// About the least `memory-limit` at which the replica could receive an entry that the transport has long been
-    /// refusing for lack of memory.
-    pub(super) fn limit_to_receive(&self) -> Option<u64> {
-        let refused = self.progress.refused().filter(|refused| refused.since.elapsed() >= LASTING_MIN)?;
+    /// About the least `memory-limit` at which the replica could receive an entry that the transport has been
+    /// refusing for lack of memory, for at least `waited_min`.
+    pub(super) fn limit_to_receive(&self, waited_min: Duration) -> Option<u64> {
+        let refused = self.progress.refused().filter(|refused| refused.since.elapsed() >= waited_min)?;
         let last = self.apply_memory.log.as_ref()?.last_log_id().max(self.applied_id());
         // The entry counts twice: it is received, and then stored.
         (last <= refused.behind).then(|| self.limit_for(2 * refused.bytes))

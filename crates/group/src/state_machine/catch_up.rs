@@ -24,7 +24,7 @@ use kvorum_topology::GroupId;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use crate::state_machine::apply_memory::Thread;
+use crate::state_machine::apply_memory::{LASTING_MIN, Thread};
 use crate::state_machine::group_state::GroupState;
 
 /// A replica may grow by this much before it compares its stamp with the others' again. Each replica may be a step
@@ -153,7 +153,7 @@ impl CatchUp {
     /// A replica that has long waited for memory, and the limit that it needs.
     pub fn needed_limit(&self) -> Option<(GroupId, u64)> {
         self.states().iter().find_map(|state| {
-            Some((state.id, state.apply_memory.needed_limit_bytes().or_else(|| state.limit_to_receive())?))
+            Some((state.id, state.apply_memory.needed_limit_bytes().or_else(|| state.limit_to_receive(LASTING_MIN))?))
         })
     }
 

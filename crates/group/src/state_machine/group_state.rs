@@ -22,7 +22,7 @@ use tokio::time::Instant;
 use crate::indexing::Footprint;
 use crate::outcomes::{Fences, OutcomeTable};
 use crate::proposal::{Overlay, Pending, Waiters, Watches};
-use crate::state_machine::apply_memory::ApplyMemory;
+use crate::state_machine::apply_memory::{ApplyMemory, LASTING_MIN};
 use crate::state_machine::direct::DirectPath;
 use crate::state_machine::following::FollowState;
 use crate::state_machine::observer::Reporter;
@@ -278,7 +278,7 @@ impl GroupState {
 
     /// Whether the replica waits for memory before it receives, applies or loads more.
     pub(crate) fn is_short_of_memory(&self) -> bool {
-        self.progress.is_short_of_memory() || self.limit_to_receive().is_some()
+        self.progress.is_short_of_memory() || self.limit_to_receive(LASTING_MIN).is_some()
     }
 
     pub(crate) fn is_short_of_space(&self) -> bool {

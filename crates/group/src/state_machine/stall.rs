@@ -1,15 +1,19 @@
-//! Lets a replica whose snapshot file does not fit in memory take a later, smaller snapshot.
+//! Lets a replica that has no memory for its snapshot file, or for its next entry, take a later, smaller snapshot.
 //!
-//! 1. A load that has long waited for memory is *stalled*. It goes on waiting, in case memory is freed.
-//! 2. The transport then answers entries, and snapshots that are no smaller, with a demand for another snapshot.
+//! 1. A replica that has long waited for memory is *stalled*. It goes on waiting, in case memory is freed.
+//! 2. The transport then answers entries with a demand for a snapshot. During a load it refuses snapshots that are no
+//!    smaller. Otherwise the demand states how much data fits, and the leader meets it only when its own data does.
 //! 3. The leader purges those entries, and takes a new snapshot when its data has shrunk (`replica/maintenance.rs`).
-//! 4. The load gives way to the received snapshot. openraft installs it after the abandoned install. During a start,
-//!    where openraft does not run yet, the replica stores the snapshot itself and starts from it.
+//! 4. The wait gives way to the received snapshot. openraft installs it after the abandoned load or apply. During a
+//!    start, where openraft does not run yet, the replica stores the snapshot itself and starts from it.
+//!
+//! A quiet leader logs its time every few seconds, so there is always an entry to refuse.
 //!
 //! § The replica's files cover all that it has acknowledged at every step.
 
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use kvorum_raft::OfferedSnapshot;
@@ -24,6 +28,10 @@ use crate::state_machine::snapshot::drop_keys;
 /// longer time delays the recovery of a replica whose snapshot can never fit.
 pub(super) const STALL_MIN: Duration = Duration::from_secs(3);
 
+/// A stalled replica asks for data that leaves `1 / SPARE_PART` of its memory free. With less to spare, it would soon
+/// stall again and need one snapshot after another.
+const SPARE_PART: u64 = 16;
+
 /// The snapshot file that is being loaded.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct LoadedFile {
@@ -33,6 +41,18 @@ pub(super) struct LoadedFile {
 }
 
 impl GroupState {
+    /// Tells the transport the sizes by which a leader decides whether a snapshot would help a stalled follower.
+    pub(crate) fn publish_sizes(&self) {
+        let (apply_memory, [whole_bytes, fixed_bytes]) = (&self.apply_memory, self.keyspace.whole_and_fixed_bytes());
+        let sweep = apply_memory.sweep.get();
+        self.progress.set_data_bytes(if sweep.is_some() { fixed_bytes } else { whole_bytes });
+        let is_stalled = apply_memory.is_stalled.load(Relaxed) || self.limit_to_receive(STALL_MIN).is_some();
+        // A wait that ends by spilling needs no snapshot.
+        let wants_snapshot = is_stalled && !sweep.is_some_and(|sweep| sweep.is_worth_awaiting());
+        let bytes = wants_snapshot.then(|| whole_bytes + apply_memory.spare_bytes(&apply_memory.ledger.measure()));
+        self.progress.set_replacement_bytes_max(bytes.map(|bytes| bytes - bytes / SPARE_PART));
+    }
+
     /// Call this while a load waits: it marks the load as stalled once the wait is long enough. Fails if a later
     /// snapshot replaces the load.
     pub(super) fn note_load_waits(&self, waited: Duration) -> io::Result<()> {

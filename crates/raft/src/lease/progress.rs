@@ -32,7 +32,11 @@ pub struct Progress {
     lacks_keys: AtomicBool,
     /// The size of the snapshot file whose load has stalled for lack of memory, or 0.
     stalled_bytes: watch::Sender<u64>,
-    /// On a leader: a follower with a stalled load needs a snapshot in place of the entry with this index.
+    /// See [`Progress::set_replacement_bytes_max`].
+    replacement_bytes_max: Mutex<Option<u64>>,
+    /// See [`Progress::set_data_bytes`].
+    data_bytes: AtomicU64,
+    /// On a leader: a stalled follower needs a snapshot in place of the entry with this index.
     #[doc(hidden)]
     pub demanded_index: AtomicU64,
     /// On a leader: such a follower has refused the present snapshot as too large.
@@ -137,6 +141,29 @@ impl Progress {
     #[doc(hidden)]
     pub fn stalled_load_bytes(&self) -> Option<u64> {
         Some(*self.stalled_bytes.borrow()).filter(|bytes| *bytes > 0)
+    }
+
+    /// On a replica that has long lacked the memory for its next entry: the most data that it could hold in place of
+    /// its own. `None` on every other replica.
+    #[doc(hidden)]
+    pub fn set_replacement_bytes_max(&self, bytes: Option<u64>) {
+        *self.replacement_bytes_max.lock() = bytes;
+    }
+
+    pub(crate) fn replacement_bytes_max(&self) -> Option<u64> {
+        *self.replacement_bytes_max.lock()
+    }
+
+    /// The memory that another replica needs for this replica's data.
+    #[doc(hidden)]
+    pub fn set_data_bytes(&self, bytes: u64) {
+        self.data_bytes.store(bytes, Ordering::Relaxed);
+    }
+
+    /// Whether a snapshot of this replica would include entry `index`, and would take at most `data_bytes_max`.
+    pub(crate) fn can_replace(&self, index: u64, data_bytes_max: u64) -> bool {
+        self.applied().is_some_and(|applied| applied.index >= index)
+            && self.data_bytes.load(Ordering::Relaxed) <= data_bytes_max
     }
 
     /// Returns when the load of a file of at most `bytes_max` has stalled.

@@ -10,6 +10,7 @@
 //!                log id | 1 u8 | length u32 | batch         normal: the log's bytes, not encoded again
 //!                log id | 2 u8 | length u32 | postcard      membership
 //! reply          0 u8 | answer      or      1 u8 | refusal u8
+//!                2 u8 | data bytes max u64                  stalled, to an append; since protocol 12
 //!   to append    0 u8 | log id?  accepted up to;  1 u8 | log id  conflict;  2 u8 | vote  higher vote
 //! snapshot begin transfer u64 | length u64 | postcard of (vote, meta)          answer: empty
 //! snapshot chunk transfer u64 | offset u64 | bytes                             answer: empty
@@ -26,7 +27,7 @@ use openraft::{EntryPayload, Membership};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use super::errors::{LinkError, Refusal};
+use super::errors::{CallError, LinkError, Refusal};
 use super::lanes::Body;
 use crate::types::{Batch, Entry, LogId, Member, TypeConfig, Vote};
 
@@ -155,12 +156,20 @@ pub fn encode_refusal(refusal: Refusal) -> Bytes {
     Bytes::copy_from_slice(&[1, refusal as u8])
 }
 
+pub fn encode_stalled(data_bytes_max: u64) -> Bytes {
+    [&[2], &data_bytes_max.to_le_bytes()[..]].concat().into()
+}
+
 /// Decodes a reply's body into the answer or the peer's refusal.
-pub fn decode_reply(body: Bytes) -> Result<Result<Bytes, Refusal>, LinkError> {
+pub fn decode_reply(body: Bytes) -> Result<Result<Bytes, CallError>, LinkError> {
     let mut input = Input(body);
     match input.u8()? {
         0 => Ok(Ok(input.0)),
-        1 => Refusal::from_byte(input.u8()?).map(Err).ok_or(LinkError::Damaged("unknown refusal")),
+        1 => {
+            let refusal = Refusal::from_byte(input.u8()?).ok_or(LinkError::Damaged("unknown refusal"))?;
+            Ok(Err(CallError::Refused(refusal)))
+        }
+        2 => Ok(Err(CallError::Stalled { data_bytes_max: input.u64()? })),
         _ => Err(LinkError::Damaged("unknown reply")),
     }
 }

@@ -69,6 +69,9 @@ pub enum CallError {
     Unreadable(&'static str),
     #[error("the replica is too far behind to be sent entries")]
     Behind,
+    /// The replica has refused an append. It could hold a snapshot of data that takes this much memory.
+    #[error("the replica has no memory for its entries")]
+    Stalled { data_bytes_max: u64 },
 }
 
 impl CallError {
@@ -76,7 +79,7 @@ impl CallError {
     pub fn outcome_is_unknown(&self) -> bool {
         match self {
             Self::TimedOut | Self::Lost | Self::Unreadable(_) | Self::Behind => true,
-            Self::NotConnected | Self::QueueFull | Self::TooLarge => false,
+            Self::NotConnected | Self::QueueFull | Self::TooLarge | Self::Stalled { .. } => false,
             Self::Refused(refusal) => match refusal {
                 Refusal::NoSuchReplica | Refusal::Busy | Refusal::NoSpace => false,
                 Refusal::Stopped

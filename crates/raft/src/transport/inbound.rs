@@ -134,8 +134,9 @@ impl<'a> Inbound<'a> {
                 self.dispatch(frame)?;
             }
             while let Some((Header { group, target, request, .. }, bytes)) = reader.skipped.pop() {
-                self.link.refuse(request, Refusal::Busy);
-                if let Some(to) = self.shared.registry.find(group, target)
+                let to = self.shared.registry.find(group, target);
+                self.refuse_for_memory(request, to.as_deref());
+                if let Some(to) = to
                     && to
                         .progress
                         .get()
@@ -214,7 +215,7 @@ impl<'a> Inbound<'a> {
                     && brings_ops(&append.entries, registered.port.last_log_id())
                 {
                     // § The log of a replica that waits for memory must not grow meanwhile.
-                    self.link.refuse(request, Refusal::Busy);
+                    self.refuse_for_memory(request, Some(&registered));
                 } else {
                     self.append(registered, header, append);
                 }
@@ -270,6 +271,16 @@ impl<'a> Inbound<'a> {
             let _ = to.place.failed.try_send(reason);
         }
         is_other
+    }
+
+    /// Refuses an append. A stalled replica tells its leader which snapshot it could hold in place of the entries.
+    fn refuse_for_memory(&self, request: u64, to: Option<&Registered>) {
+        /// From this feature level on, leaders understand that answer.
+        const STALLED_LEVEL: u16 = 7;
+        match to.and_then(|to| to.progress.get()?.replacement_bytes_max()) {
+            Some(bytes) if self.link.carries(STALLED_LEVEL) => self.link.answer(request, codec::encode_stalled(bytes)),
+            _ => self.link.refuse(request, Refusal::Busy),
+        }
     }
 
     /// § A leader does not slow down for a replica that lags or gives no credit. While that replica's apply frees

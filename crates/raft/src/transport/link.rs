@@ -221,7 +221,7 @@ impl Link {
     pub fn complete(&self, request: u64, body: Bytes) -> Result<(), LinkError> {
         let pending = self.state.lock().pending.remove(&request);
         let Some(Pending { reply, .. }) = pending else { return Ok(()) };
-        let answer = decode_reply(body)?.map_err(CallError::Refused);
+        let answer = decode_reply(body)?;
         match reply {
             ReplyTo::Append(sender) => {
                 let answer = match answer {

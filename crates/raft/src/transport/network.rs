@@ -212,7 +212,7 @@ impl PeerNetwork {
                 // § This acknowledges no entry. openraft uses a heartbeat's answer only for its timing.
                 return Ok(Ok(None));
             }
-            if matches!(answer, Err(CallError::Refused(Refusal::NoTransfer))) && known_level() >= DEMAND_LEVEL {
+            if answer.as_ref().is_err_and(|error| self.note_refusal(error, begins)) {
                 self.meet_demand(Vote { leader_id: leader, committed: true }, sent, begins);
             }
             let result: AppendResult = answer.map_err(unreachable)?;
@@ -226,11 +226,25 @@ impl PeerNetwork {
         }
     }
 
-    /// Sends a snapshot to a replica that has refused the append of time `sent` because it lacks its keys.
+    /// Returns whether a replica that has refused the entries from `index` on needs a snapshot in their place.
+    #[cold]
+    fn note_refusal(&self, error: &CallError, index: u64) -> bool {
+        let CallError::Stalled { data_bytes_max } = *error else {
+            return *error == CallError::Refused(Refusal::NoTransfer) && known_level() >= DEMAND_LEVEL;
+        };
+        let would_help = self.progress.as_ref().is_some_and(|own| own.can_replace(index, data_bytes_max));
+        if would_help {
+            // The present snapshot file may date from before the data shrank.
+            self.note_smaller_demanded();
+        }
+        would_help
+    }
+
+    /// Sends a snapshot to a replica that has demanded one in answer to the append of time `sent`.
     ///
     /// § openraft sends a snapshot only in place of entries that are purged. A new leader may still have them, and may
     /// be unable to commit, and so to purge, without this replica. If the transfer fails, the next append repeats it.
-    /// A leader on disk purges the refused entry `index` instead, since a stalled load is of no use to its quorum.
+    /// A leader on disk purges the refused entry `index` instead, since a stalled replica is of no use to its quorum.
     #[cold]
     fn meet_demand(&self, vote: Vote, sent: Boottime, index: u64) {
         if self.leader(&vote).is_some_and(|leader| leader.place.live.is_none()) {
