@@ -53,6 +53,7 @@ struct Copied {
     bound: Bound,
     value_bytes: u64,
     is_document: bool,
+    is_string: bool,
 }
 
 #[derive(Debug, Default)]
@@ -139,6 +140,11 @@ impl Copies {
         self.0.iter().map(|(address, copied)| copied.bytes().min(keyspace.shared_bytes_at(*address))).sum()
     }
 
+    /// Whether any of the values is a string. Only strings are shared with replies.
+    pub fn has_strings(&self) -> bool {
+        self.0.values().any(|copied| copied.is_string)
+    }
+
     /// The addresses of the values that may be copied, in ascending order.
     pub fn addresses(&self) -> impl Iterator<Item = KeyAddress> {
         self.0.keys().copied()
@@ -185,6 +191,7 @@ impl Copies {
             copied.bound.scattered_bytes = copied.bound.scattered_bytes.saturating_add(scattered_bytes);
             copied.bound.end_bytes = copied.bound.end_bytes.max(end_bytes);
             copied.value_bytes = copied.value_bytes.max(value_bytes);
+            copied.is_string = value.is_none();
             copied.is_document = database == 0
                 && value.is_some_and(|value| index_worst_case::is_indexed(key, value.value_type(), case.keyspace));
         }

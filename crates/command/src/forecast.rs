@@ -14,7 +14,7 @@ use crate::families::Extent;
 use crate::outline::Outline;
 use crate::parse::{Argv, SHARED_VALUE_BYTES_MIN, is_stored_as_slice};
 use crate::spec::{
-    Effects, Flag, Growth, KEY_BYTES_MAX, Precision, SLACK_BYTES, ScoresFn, Size, Sizing, WorstCase, WorstCaseFn,
+    Effects, Flag, Growth, KEY_BYTES_MAX, Precision, Row, SLACK_BYTES, ScoresFn, Size, Sizing, WorstCase, WorstCaseFn,
 };
 use crate::{index_worst_case, table};
 
@@ -45,6 +45,25 @@ pub struct Forecast {
     short_bytes_max: u64,
     /// The keys whose strings a replica may have to fetch, and the memory of those strings.
     fetched: (BTreeSet<Vec<u8>>, u64),
+}
+
+/// The bound of a request that is not an op yet, from the lengths of its arguments. What the command adds by looking at
+/// its keys is left out. A command that may add data is taken to store its arguments at least once.
+pub fn request_worst_case(row: &Row, lengths: impl Iterator<Item = usize>) -> WorstCase {
+    let (stored, copied) = match row.run.plan().and_then(|(code, _)| table::growth(code)) {
+        _ if row.deletes_keys() => {
+            return WorstCase { logged_bytes: lengths.sum::<usize>() as u64, ..WorstCase::default() };
+        }
+        Some(Growth::Request { stored, copied }) => (stored.into(), copied.into()),
+        Some(Growth::Scores(_)) => (2, 2),
+        Some(Growth::Element) => (1, 1),
+        Some(Growth::Strings | Growth::Keys(_)) => (row.has(Flag::DenyOom).into(), 0),
+        // A script may store its arguments.
+        None => (1, 0),
+    };
+    let mut logged_bytes = 0;
+    let worst_case = of_words(lengths.inspect(|length| logged_bytes += *length as u64), stored, copied);
+    WorstCase { logged_bytes, ..worst_case }
 }
 
 /// Whether the op can add far more than its own size.
@@ -217,7 +236,7 @@ impl Forecast {
     fn of_request(&self, op: Outline<'_>, stored: u8, copied: u8) -> WorstCase {
         let logged_bytes = op.body.len() as u64;
         if logged_bytes > self.short_bytes_max {
-            return of_words(op, stored.into(), copied.into());
+            return WorstCase { logged_bytes, ..of_words(op.words().map(<[u8]>::len), stored.into(), copied.into()) };
         }
         let kept_bytes = u64::from(stored) * logged_bytes * (STORED_WORD_BYTES / 4);
         WorstCase { kept_bytes, counted_bytes: kept_bytes, logged_bytes, ..WorstCase::default() }
@@ -232,16 +251,14 @@ fn document_copy_bytes(op: Outline<'_>, keyspace: &Keyspace) -> u64 {
     if may_copy_much { Copies::of([op], keyspace, Timestamp(0), Precision::Quick).remove_documents() } else { 0 }
 }
 
-fn of_words(op: Outline<'_>, stored: u64, copied: u64) -> WorstCase {
+fn of_words(lengths: impl Iterator<Item = usize>, stored: u64, copied: u64) -> WorstCase {
     let (mut count, mut longest_bytes, mut bytes) = (0, 0, 0);
-    for length in op.words().map(|word| word.len() as u64) {
+    for length in lengths.map(|length| length as u64) {
         let unused_bytes = if length <= PACKED_BYTES_MAX { length / 2 } else { length / 8 };
         (count, longest_bytes) = (count + 1, longest_bytes.max(length));
         bytes += length + unused_bytes.min(SLACK_BYTES) + STORED_WORD_BYTES;
     }
-    let worst_case =
-        WorstCase::keeping(stored * bytes).and_working(copied * longest_bytes + count * WORKING_WORD_BYTES);
-    WorstCase { logged_bytes: op.body.len() as u64, ..worst_case }
+    WorstCase::keeping(stored * bytes).and_working(copied * longest_bytes + count * WORKING_WORD_BYTES)
 }
 
 /// Corrects `kept_bytes` for the values that are stored as slices of the op.

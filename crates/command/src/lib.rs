@@ -72,7 +72,7 @@ pub use families::{
 #[cfg(fuzzing)]
 pub use families::{check_json, check_label_filter, check_vector_filter};
 pub use feed::Feed;
-pub use forecast::{Forecast, can_be_measured, is_amplifying, long_string_bytes, pinned_bytes};
+pub use forecast::{Forecast, can_be_measured, is_amplifying, long_string_bytes, pinned_bytes, request_worst_case};
 pub use growth::{grows, growth_bytes, needed_bytes, replaced_bytes};
 pub use index_content::{ContentReader, check_index_path};
 pub use index_worst_case::Schemas;
@@ -91,8 +91,8 @@ pub use spec::{
     AclCommand, Apply, ApplyFn, Audience, Category, ChannelKind, ClientCommand, ClusterChange, ClusterCommand,
     ClusterMigration, ClusterSlots, CommandCommand, ConfigCommand, Db, Effects, Flag, FunctionCommand, Group,
     HotKeysCommand, Job, KeyFlag, KeyRange, LabelCommand, LatencyCommand, MemoryCommand, Merge, NodeCommand, OpCode,
-    Parts, PlanFn, Precision, PubsubCommand, ReadFn, ReadOutcome, Row, Run, ScriptCommand, ScriptSource, SearchCommand,
-    SlowlogCommand, Split, SubscriptionKind, TransactionCommand, ViewFn, Wait, WorstCase, check_reach,
+    Parts, PlanFn, Precision, PubsubCommand, ReadFn, ReadOutcome, Revocation, Row, Run, ScriptCommand, ScriptSource,
+    SearchCommand, SlowlogCommand, Split, SubscriptionKind, TransactionCommand, ViewFn, Wait, WorstCase, check_reach,
     check_reply_size, key_positions, key_slot_of, key_slots_of, keys_of,
 };
 

@@ -29,12 +29,13 @@ mod proposer;
 mod replica;
 mod state_machine;
 
-pub use credit::{Application, Offer, Tally};
+pub use credit::{Application, Offer, Tally, needed_bytes};
 pub use indexing::{Fields, IndexId, MemoryBudget};
 pub use memory::{MemoryAccounts, Report};
 pub use outcomes::{CallId, CallOutcome, CallTicket, Finding, Floor, OUTCOME_BYTES_MAX, ReplyMemory, TICKET_LEVEL};
 pub use proposal::{
-    BlockingRequest, Chunk, ChunkJob, ChunkOutcome, Cue, Cycle, Evaluation, FollowFence, Reach, Refusal,
+    BlockingRequest, Chunk, ChunkJob, ChunkOutcome, Cue, Cycle, Evaluation, FollowFence, MemoryWait, Reach, Refusal,
+    Relief,
 };
 #[cfg(debug_assertions)]
 pub use replica::TROUBLE_BYTES_MAX;

@@ -47,7 +47,7 @@ pub(super) fn fill(node: &Node) {
     assert!((0..count).take_while(|number| store(*number) == "OK").count() > count / 2);
 }
 
-fn start_proxy(cluster: &Cluster) -> Node {
+pub(super) fn start_proxy(cluster: &Cluster) -> Node {
     let mut proxy = prepare_proxy(cluster, &[]);
     proxy.cgroup = Some(Cgroup::new(256));
     proxy.start();

@@ -6,7 +6,11 @@ mod bulk_deletes;
 mod client_memory;
 #[cfg(target_os = "linux")]
 mod crowds;
+#[cfg(target_os = "linux")]
+mod deadlines;
 mod eviction;
+#[cfg(target_os = "linux")]
+mod eviction_for_requests;
 #[cfg(target_os = "linux")]
 mod full_node_clients;
 #[cfg(target_os = "linux")]
@@ -28,6 +32,8 @@ mod registrations;
 mod resident_size;
 #[cfg(target_os = "linux")]
 mod restarts;
+#[cfg(target_os = "linux")]
+mod revoking;
 mod spilling;
 #[cfg(target_os = "linux")]
 mod transfers;

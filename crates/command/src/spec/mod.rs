@@ -33,7 +33,7 @@ pub use declare::{Declaration, Family};
 pub(crate) use declare::{clause, commands};
 pub use docs::{DocsLine, Group};
 pub use flags::{Category, Flag, Tip};
-pub use job::{Job, LOCKED_BYTES_MAX, WORK_PER_BODY_BYTE};
+pub use job::{Job, LOCKED_BYTES_MAX, Revocation, WORK_PER_BODY_BYTE};
 pub use keys::{Access, KeyBegin, KeyFind, KeyFlag, KeyRange, KeySpec};
 pub use node_command::{
     AclCommand, ClientCommand, ClusterChange, ClusterCommand, ClusterMigration, ClusterSlots, CommandCommand,

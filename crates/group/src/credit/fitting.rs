@@ -9,7 +9,7 @@ use kvorum_keyspace::{Keyspace, Position, Scratch};
 use kvorum_protocol::Reply;
 use kvorum_runtime::ledger::{Ledger, MeteredReservation, Part};
 
-use crate::credit::headroom::{Headroom, needed_bytes};
+use crate::credit::headroom::Headroom;
 use crate::credit::long_strings::UncopiedOp;
 use crate::credit::rehearsal::{copying_bytes, load_keys, loading_bytes};
 
@@ -28,8 +28,8 @@ pub(crate) struct Fitting {
     pub unannounced_bytes: u64,
     /// Set when an op did not fit but may fit after a wait: the entry's worst case including that op.
     pub lacked: Option<WorstCase>,
-    /// Ops that need more than this may not wait, so `lacked` is not set for them.
-    pub awaited_bytes_max: u64,
+    /// The ops will not be logged, and are added to find out their size. So they only have to fit after a wait.
+    pub is_sizing: bool,
 }
 
 impl Fitting {
@@ -44,7 +44,7 @@ impl Fitting {
             pinned_bytes: 0,
             unannounced_bytes: 0,
             lacked: None,
-            awaited_bytes_max: 0,
+            is_sizing: false,
         }
     }
 
@@ -93,10 +93,9 @@ impl Fitting {
         if op.deletes_keys() && !self.headroom.is_for_evaluation {
             own.working_bytes = 0;
         }
-        let (fits, worst_case) = (self.headroom.admits(op, self.worst_case, own), self.worst_case.then(own));
-        let may_wait = needed_bytes(worst_case) <= self.awaited_bytes_max
-            && self.headroom.hoped().admits(op, self.worst_case, own);
-        self.lacked = (!fits && may_wait).then_some(worst_case);
+        let may_wait = self.headroom.hoped().admits(op, self.worst_case, own);
+        let fits = self.headroom.admits(op, self.worst_case, own) || (self.is_sizing && may_wait);
+        self.lacked = (!fits && may_wait).then(|| self.worst_case.then(own));
         self.keep_if(fits, op, own, uncopied)
     }
 
@@ -125,8 +124,7 @@ impl Fitting {
         let Some(op) = strictest.or_else(|| Outline::all(ops).next()) else { return true };
         let admits = |headroom: Headroom| headroom.admits(op, WorstCase::default(), self.worst_case);
         let fits = admits(self.headroom.for_built_entry(self.worst_case));
-        let may_wait = needed_bytes(self.worst_case) <= self.awaited_bytes_max && admits(self.headroom.hoped());
-        self.lacked = (!fits && may_wait).then_some(self.worst_case);
+        self.lacked = (!fits && admits(self.headroom.hoped())).then_some(self.worst_case);
         fits
     }
 

@@ -209,9 +209,10 @@ impl Headroom {
     }
 }
 
-/// The memory that a follower needs to receive and apply the ops.
+/// The memory that a follower needs to receive and apply the ops. § A cache evicts for a request only if this fits in
+/// `hoped_bytes`. The connection and the proposer both decide by it.
 #[inline]
-pub(crate) fn needed_bytes(worst_case: WorstCase) -> u64 {
+pub fn needed_bytes(worst_case: WorstCase) -> u64 {
     worst_case.bytes().saturating_add(ENTRY_COPIES * worst_case.logged_bytes)
 }
 

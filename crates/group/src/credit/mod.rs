@@ -21,7 +21,8 @@ mod offers;
 mod rehearsal;
 
 pub(crate) use fitting::Fitting;
-pub(crate) use headroom::{Headroom, Spare, needed_bytes};
+pub use headroom::needed_bytes;
+pub(crate) use headroom::{Headroom, Spare};
 pub use loans::Application;
 pub(crate) use loans::Loans;
 pub(crate) use long_strings::is_nearly_whole_entry;

@@ -23,6 +23,7 @@ use self::books::Books;
 use crate::credit::{Application, Credit, Headroom, Offer, Spare};
 use crate::indexing::Suspensions;
 use crate::memory::shares::{self, Demand, NodeUse};
+use crate::proposal::Relief;
 use crate::state_machine::{CatchUp, GroupState, Sweep};
 
 /// On a node without a limit, the size of the data stands in for the capacity that paces the tick, but is taken to be
@@ -219,15 +220,29 @@ impl MemoryAccounts {
         )
     }
 
-    /// Whether more can be evicted or spilled for a waiting write. False without an eviction policy, or once the
+    /// The most free memory that waiting and evicting could give one request, on all nodes of a group that this node
+    /// leads. It is the figure of the group that has the most, or of this node if it leads none.
+    #[doc(hidden)]
+    pub fn hoped_bytes(&self) -> u64 {
+        let books = self.books.lock();
+        let local = Headroom::local(self.weigh(&books).0);
+        let led = books.accounts.iter().filter(|(_, (account, _))| *account.leads.borrow());
+        let led: Vec<GroupId> = led.map(|(group, _)| *group).collect();
+        drop(books);
+        led.into_iter().map(|group| self.headroom(group).hoped_bytes()).max().unwrap_or(local.hoped_bytes())
+    }
+
+    /// Whether more can be evicted or spilled for a waiting write. Nothing can without an eviction policy, or once the
     /// evictable data is down to `1 / KEPT_PART` of the capacity in memory.
-    pub(crate) fn can_evict_for_writes(&self) -> bool {
+    #[doc(hidden)]
+    pub fn relief(&self) -> Relief {
         let (policy, books) = (self.policy(), self.books.lock());
         let evictable = books.accounts.values().map(|(account, _)| account.evictable_bytes(account.bytes(), policy));
         let balance = self.ledger.balance();
         // The sweep serves them too.
         let swept_bytes = if policy.is_some() { balance.spilled.spillable_bytes } else { 0 };
-        evictable.sum::<u64>() + swept_bytes > balance.hot_capacity_bytes() / KEPT_PART
+        let can_free = evictable.sum::<u64>() + swept_bytes > balance.hot_capacity_bytes() / KEPT_PART;
+        if can_free { Relief::Freeing } else { Relief::None }
     }
 
     /// The limit on this node's data: `maxmemory`, or the capacity of a cache if that is less. 0 means no limit.

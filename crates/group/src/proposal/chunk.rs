@@ -17,6 +17,7 @@ use kvorum_topology::FIRST_LEVEL;
 use crate::outcomes::{Awaited, CallTicket};
 use crate::proposal::cue::Cue;
 use crate::proposal::evaluation::Evaluation;
+use crate::proposal::memory_wait::MemoryWait;
 
 /// A chunk whose first command is at least this long is laid out so that it can become an entry without being copied.
 const ENTRY_BYTES_MIN: usize = 32 << 10;
@@ -96,6 +97,9 @@ pub struct Chunk {
     /// Set if the chunk is sampled.
     #[doc(hidden)]
     pub trace: Option<Arc<WriteTrace>>,
+    /// The deadline of the chunk's request. A chunk without one gets its own when it begins to wait.
+    #[doc(hidden)]
+    pub memory_wait: Option<Arc<MemoryWait>>,
 }
 
 /// The forwarded call that a chunk runs; see `mark.rs`.
@@ -210,6 +214,7 @@ impl Chunk {
             requests: None,
             follows: None,
             trace: None,
+            memory_wait: None,
         }
     }
 

@@ -30,6 +30,7 @@ use kvorum_protocol::slot::KeySlot;
 use kvorum_runtime::clock::{Boottime, ProcessorTime, Timestamp};
 use kvorum_runtime::ledger::MeteredReservation;
 use kvorum_runtime::planted::{self, Bug};
+use memory::Need;
 pub use memory::Refusal;
 
 use crate::credit::Fitting;
@@ -63,6 +64,7 @@ pub struct Evaluation<'a> {
     reservation: MeteredReservation,
     /// Why the last command was not run. Set only if sending the request again would not help.
     refusal: Option<Refusal>,
+    need: Need,
     /// The request under way could be planned: logged as ops without an evaluation.
     may_plan: bool,
     /// A request of this chunk has found no memory for its evaluation, and should be planned instead.
@@ -167,6 +169,7 @@ impl<'a> Evaluation<'a> {
             fitting,
             reservation,
             refusal: None,
+            need: Need::default(),
             may_plan: false,
             needs_plan: false,
             has_due_keys: None,
@@ -254,7 +257,7 @@ impl<'a> Evaluation<'a> {
 
     /// The bytes of the ops of the request under way.
     pub fn logged_bytes(&self) -> usize {
-        self.chunk.ops.len() - self.kept.1
+        self.chunk.ops.len() - self.kept.1 + self.need.dropped_bytes
     }
 
     /// How much the entry's writes add to the data.
@@ -328,6 +331,8 @@ impl<'a> Evaluation<'a> {
 
     /// Ends a request whose writes are to be logged.
     pub fn keep(&mut self) {
+        assert_eq!(self.need.dropped_bytes, 0, "a request whose ops were dropped would be logged in part");
+        self.fitting.is_sizing = false;
         self.kept = (self.chunk.op_count, self.chunk.ops.len());
         self.kept_worst_case = self.fitting.worst_case;
         self.kept_cues = (self.cues.len(), self.cue_bytes);
@@ -342,6 +347,8 @@ impl<'a> Evaluation<'a> {
     pub fn discard(&mut self) {
         self.is_spoiled |= self.chunk.op_count > self.kept.0 && !planted::is(Bug::StoppedWritesAreKept);
         self.chunk.op_count = self.kept.0;
+        self.need.dropped_bytes = 0;
+        self.fitting.is_sizing = false;
         self.chunk.ops.truncate(self.kept.1);
         self.fitting.worst_case = self.kept_worst_case;
         self.cues.truncate(self.kept_cues.0);

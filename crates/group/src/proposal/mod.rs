@@ -5,7 +5,7 @@
 //! follow, and `group_commit` decides which clients the next entry waits for. `cycle` keeps a node's groups in step.
 //! `waiters` holds the clients of blocking commands, and `wait_queues` picks those that a key can serve. `evaluation`
 //! turns transactions and scripts into ops, `overlay` keeps their writes until they are applied, and `watches` holds
-//! the keys that clients WATCH. `mark` ties a chunk to a forwarded call.
+//! the keys that clients WATCH. `mark` ties a chunk to a forwarded call, and `memory_wait` to its request's deadline.
 
 mod alarms;
 mod cadence;
@@ -16,6 +16,7 @@ mod evaluation;
 mod group_commit;
 mod inflights;
 mod mark;
+mod memory_wait;
 mod overlay;
 mod pending;
 pub mod submissions;
@@ -32,6 +33,10 @@ pub use evaluation::{Allowance, Evaluation, Lent, Refusal};
 pub use group_commit::Cohorts;
 pub(crate) use inflights::Load;
 pub use inflights::{InFlight, Window};
+pub(crate) use memory_wait::Lack;
+#[cfg(test)]
+pub(crate) use memory_wait::WAIT_MAX;
+pub use memory_wait::{MemoryWait, Relief};
 pub(crate) use overlay::Overlay;
 pub use pending::{Pending, PendingEntry};
 pub use submissions::{Submission, Submissions, reroute};

@@ -23,13 +23,11 @@ pub struct Submission {
     pub outcome: oneshot::Sender<ChunkOutcome>,
     /// The chunk's share of `BYTES_MAX` while it is queued.
     capacity: Option<OwnedSemaphorePermit>,
-    /// How often its first write was measured, and then had to wait for memory.
-    pub(crate) vain_measurements: u8,
 }
 
 impl Submission {
     pub fn new(chunk: Chunk, outcome: oneshot::Sender<ChunkOutcome>) -> Self {
-        Self { chunk, outcome, capacity: None, vain_measurements: 0 }
+        Self { chunk, outcome, capacity: None }
     }
 
     /// A chunk of the proposer's own, whose outcome nobody waits for.

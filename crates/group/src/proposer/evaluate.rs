@@ -19,7 +19,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use kvorum_command::op::{self, EntryFacts};
-use kvorum_command::{Outline, WorstCase, growth_bytes};
+use kvorum_command::{Outline, growth_bytes};
 use kvorum_keyspace::{Scratch, Time};
 use kvorum_protocol::Protocol;
 use kvorum_protocol::slot::KeySlot;
@@ -31,7 +31,7 @@ use kvorum_runtime::planted::{self, Bug};
 use tokio::time::Instant;
 
 use crate::credit::{Fitting, Loan, needed_bytes};
-use crate::proposal::{Allowance, Chunk, ChunkOutcome, Cue, Evaluation, Item, Lent, Submission, reroute};
+use crate::proposal::{Allowance, Chunk, ChunkOutcome, Cue, Evaluation, Item, Lack, Lent, Submission, reroute};
 use crate::proposer::admission::Admission;
 use crate::proposer::append::Proposal;
 use crate::proposer::round::Round;
@@ -80,8 +80,6 @@ struct Job {
     fitting: Fitting,
     /// The key slots that entries in flight may change; see `proposal/overlay.rs`.
     blocked: Vec<KeySlot>,
-    /// The memory that an earlier try has lacked and waited for.
-    lacked_bytes: u64,
 }
 
 impl Evaluator {
@@ -216,8 +214,7 @@ impl Evaluator {
         let ops = evictions.unwrap_or_else(|| Chunk::at_level(Protocol::Resp2, entry.level));
         let planned: Vec<_> = requests.extract_if(.., |submission| !submission.chunk.is_evaluated()).collect();
         let (allowance, fitting) = (admission.allowance(), admission.begin_fitting(round));
-        let lacked_bytes = if is_brief { 0 } else { admission.waiting.take_lacked_bytes() };
-        let job = Job { entry, ops, requests, allowance, fitting, blocked: blocked.unwrap_or_default(), lacked_bytes };
+        let job = Job { entry, ops, requests, allowance, fitting, blocked: blocked.unwrap_or_default() };
         let evaluated = if job.requests.is_empty() {
             let (done, unlogged, left) = Default::default();
             let Job { ops, fitting, .. } = job;
@@ -283,20 +280,18 @@ impl Evaluator {
         // Blocking work fails only when the process is ending.
         let (scratch, evaluated) = result.ok()?;
         self.state.overlay.lock().scratch = Some(scratch);
-        let Fitting { worst_case, lacked, headroom, .. } = evaluated.fitting;
-        if let Some(lacked) = lacked {
-            // The request may go on to write more. Waiting for twice as much bounds how often it is evaluated.
-            let (bytes, hoped_bytes) = (needed_bytes(lacked), headroom.hoped_bytes());
-            // § The request itself takes a part of `hoped_bytes`, so the steps are small when the need comes close to
-            // that.
-            let bytes =
-                (2 * bytes).min(hoped_bytes / 5 * 2).max(bytes + hoped_bytes.saturating_sub(bytes).min(bytes) / 8);
-            admission.waiting.note_lack(WorstCase::working(bytes.saturating_sub(WorstCase::default().bytes())));
-        }
+        let worst_case = evaluated.fitting.worst_case;
         match if is_wanted { admission.borrow(round, worst_case).await } else { None } {
             Some((true, loan)) => return Some(Evaluated { loan, ..evaluated }),
-            Some((false, _)) if lacked.is_none() => admission.waiting.note_lack(worst_case),
-            Some((false, _)) | None => (),
+            Some((false, _)) => {
+                for wait in evaluated.done.iter().filter_map(|submission| submission.chunk.memory_wait.as_ref()) {
+                    // The next try needs the memory of this one again, which the earlier lack stands for.
+                    let earlier = wait.lack_in(self.state.id).unwrap_or_default();
+                    let bytes = needed_bytes(worst_case).max(earlier.bytes);
+                    wait.note_lack(self.state.id, Lack { bytes, known_bytes: bytes, ..earlier });
+                }
+            }
+            None => (),
         }
         let unlogged = evaluated.unlogged.into_iter().map(|(submission, _)| submission);
         reroute(evaluated.done.into_iter().chain(unlogged).chain(evaluated.left));
@@ -343,8 +338,10 @@ impl Job {
         let (allowance, mut fitting) = (self.allowance, self.fitting);
         let mut reservation = MeteredReservation::new(&state.apply_memory.ledger, Part::Scripts);
         reservation.may_block = !is_brief;
+        let wait_of = |submission: &Submission| if is_brief { None } else { submission.chunk.memory_wait.clone() };
+        let lack_of = |submission: &Submission| wait_of(submission)?.lack_in(state.id);
         // § Other groups' writes must not fill the memory that a cache has freed for this try.
-        reservation.evict_for(self.lacked_bytes);
+        reservation.evict_for(self.requests.iter().filter_map(lack_of).map(|lack| lack.bytes).max().unwrap_or(0));
         let lent = Lent {
             reservation,
             source,
@@ -362,10 +359,16 @@ impl Job {
         for mut submission in self.requests.into_iter().filter(|submission| !submission.is_abandoned()) {
             if done.len() + unlogged.len() > 0 && evaluation.is_full() {
                 left.push(submission);
-            } else if let Some(cues) = submission.chunk.evaluate(&mut evaluation) {
-                unlogged.push((submission, cues));
-            } else {
-                done.push(submission);
+                continue;
+            }
+            evaluation.begin_try(submission.chunk.bytes() as u64, lack_of(&submission).unwrap_or_default());
+            let cues = submission.chunk.evaluate(&mut evaluation);
+            if let Some((wait, lack)) = wait_of(&submission).zip(evaluation.take_lack()) {
+                wait.note_lack(state.id, lack);
+            }
+            match cues {
+                Some(cues) => unlogged.push((submission, cues)),
+                None => done.push(submission),
             }
         }
         let has_run_long = evaluation.has_run_long();

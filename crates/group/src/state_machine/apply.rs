@@ -511,7 +511,10 @@ impl<'a> EntryRun<'a> {
                 self.refusably(reply, |reply| job.run(reply));
                 None
             }
-            ReadOutcome::Compute(job) => Some(job),
+            ReadOutcome::Compute(job) => {
+                self.state.register_job(&job);
+                Some(job)
+            }
         }
     }
 

@@ -332,11 +332,7 @@ impl GroupState {
                 next_measurement = began.elapsed() + began.elapsed().clamp(POLL_INTERVAL, MEASURING_INTERVAL_MAX);
                 continue;
             }
-            self.progress.set_short_of_memory(true);
-            if began.elapsed() >= LASTING_MIN {
-                self.report_need(bytes);
-                apply_memory.is_stalled.store(began.elapsed() >= STALL_MIN, Relaxed);
-            }
+            self.note_wait_for_memory(began.elapsed(), bytes);
             if thread == Thread::Loader {
                 self.note_load_waits(began.elapsed())?;
             }
@@ -348,6 +344,15 @@ impl GroupState {
             tracing::info!(group = %self.id, "the replica has enough memory again");
         }
         Ok(claim)
+    }
+
+    /// Call this while the replica waits for `bytes`. It then takes no entries, and reports a wait that lasts.
+    pub(super) fn note_wait_for_memory(&self, waited: Duration, bytes: u64) {
+        self.progress.set_short_of_memory(true);
+        if waited >= LASTING_MIN {
+            self.report_need(bytes);
+            self.apply_memory.is_stalled.store(waited >= STALL_MIN, Relaxed);
+        }
     }
 
     /// Clears the state of a wait for memory. Returns whether the wait was lasting.

@@ -4,33 +4,48 @@
 //! those values at once and passes them on first, and a move sends them anew. No new holder takes them meanwhile. This
 //! rule covers deletions too, and the entries that a leader has admitted itself.
 //!
-//! § Apply waits only for captures and reads. It abandons the captures that stand still (`ledger/transfers.rs`), or
-//! that take longer than `PATIENCE`. Other holders cannot release a value until apply goes on. So apply first empties
-//! the proposer's overlay (`proposal/overlay.rs`), and the copy of an index's document is part of the op's own bound.
-//! The bytes that a COPY shares already count as data, so copying them needs no further memory.
+//! § Apply takes the values back, and never goes on without memory:
+//!
+//! | after | apply |
+//! |---|---|
+//! | `READ_PATIENCE` | revokes the jobs of the group's reads, which run again (`command/spec/job.rs`) |
+//! | `PATIENCE` | abandons the captures (`ledger/transfers.rs`), and has the clients closed whose replies hold strings |
+//! | `RELEASE_TIME` more | waits as for any other memory (`apply_memory.rs`) |
+//!
+//! Other holders cannot release a value until apply goes on. So apply first empties the proposer's overlay
+//! (`proposal/overlay.rs`), and the copy of an index's document is part of the op's own bound.
+//!
+//! § Two keys share a value after a COPY, on every replica alike, so waiting for that holder would stop the group. Those
+//! bytes count as data already, and once the other holders have gone, apply copies them without a claim.
 
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
 use std::time::Duration;
 
-use kvorum_command::{Copies, Outline, Precision};
+use kvorum_command::{Copies, Job, Outline, Precision, Revocation};
 use kvorum_keyspace::SnapshotCapture;
 use kvorum_protocol::slot::KeySlot;
 use kvorum_raft::{Batch, Entry, batch, blocking};
+use kvorum_runtime::ledger::PINNED_TIME_MAX;
 use openraft::EntryPayload;
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::state_machine::apply::{APPLIED_AT_ONCE, is_long_to_size};
 use crate::state_machine::apply_memory::{Claim, Thread};
 use crate::state_machine::group_state::GroupState;
 
-/// How long the group's writes wait for a capture to pass a value on. A shorter time abandons transfers that are only
-/// slow, and a longer one stalls the writes for longer.
-const PATIENCE: Duration = Duration::from_secs(5);
-/// After this time the entry is applied even without memory for its copies. A read cannot be abandoned, and the holder
-/// may not be a read at all. Going on risks exceeding the limit, so the time is far longer than a read should take.
-const WAIT_MAX: Duration = Duration::from_secs(30);
+/// How long the group's writes wait for the reads that hold their values. A shorter time repeats reads that were about
+/// to finish, and a longer one stalls the writes for longer.
+const READ_PATIENCE: Duration = Duration::from_millis(500);
+/// The same for transfers and unsent replies, which cost far more to take back.
+const PATIENCE: Duration = PINNED_TIME_MAX;
+/// The time that an abandoned transfer or a closed client gets to release its values.
+const RELEASE_TIME: Duration = Duration::from_secs(1);
+/// `Copies::shared_bytes` counts a value once for each of the entry's keys that shares it. That is at most this many
+/// times the bytes that COPY has shared, since one of those keys is the source.
+const SHARED_COUNT_MAX: u64 = 2;
 /// Copies may use the reserve, as deletions may, but must leave `1 / KEPT_RESERVE_PART` of it in critical free memory.
 /// Keeping more makes writes wait for captures sooner, and keeping less leaves no memory for the entry itself.
 const KEPT_RESERVE_PART: u64 = 4;
@@ -38,21 +53,30 @@ const KEPT_RESERVE_PART: u64 = 4;
 /// exist. No memory is claimed for them, so the size must be small beside the reserve.
 const SMALL_BYTES_MAX: u64 = 256 << 10;
 
-// Captures are abandoned, which frees their values, before an entry is applied without memory.
-const _: () = assert!(PATIENCE.as_millis() < WAIT_MAX.as_millis());
-
-/// Flags by which apply tells the replica's snapshot, and the reads that it answers, that it lacks memory for copies.
+/// The holders of the group's values, and the flags by which apply tells them that it lacks memory for copies.
 #[derive(Debug, Default)]
 pub(super) struct CopyWait {
     is_short_of_memory: AtomicBool,
     is_overdue: AtomicBool,
+    /// The jobs of the group's reads. Some have ended.
+    jobs: Mutex<Vec<Revocation>>,
+    /// How much sharing between keys has been ended by entries without a claim.
+    unshared_bytes: AtomicU64,
 }
 
 /// The memory claimed for an entry's copies. The caller keeps it until the entry is applied.
 #[derive(Default)]
 pub(super) struct CopyClaim<'a> {
     _claim: Claim<'a>,
+    _unsharing: Option<Unsharing<'a>>,
     _lack: Option<Lack<'a>>,
+}
+
+/// An entry that copies what keys share. Dropping this counts how much it has copied, which can be far below its bound.
+struct Unsharing<'a> {
+    state: &'a GroupState,
+    copies: Arc<Copies>,
+    shared_bytes: u64,
 }
 
 /// Resets the flags when it is dropped.
@@ -72,6 +96,25 @@ impl CopyWait {
 }
 
 impl GroupState {
+    /// § Call this for the job of every read of this group, so that apply can revoke it.
+    #[doc(hidden)]
+    pub fn register_job(&self, job: &Job) {
+        let mut jobs = self.apply_memory.copies.jobs.lock();
+        if jobs.len() == jobs.capacity() {
+            jobs.retain(|job| !job.has_ended());
+            let count = jobs.len();
+            jobs.reserve(count);
+        }
+        jobs.push(job.revocation());
+    }
+
+    /// Revokes the jobs that are registered now, and returns them. Blocks.
+    pub(crate) fn revoke_jobs(&self) -> Vec<Revocation> {
+        let jobs = std::mem::take(&mut *self.apply_memory.copies.jobs.lock());
+        jobs.iter().for_each(Revocation::revoke);
+        jobs
+    }
+
     /// Begins a capture without the apply turn. § Returns `None` while apply lacks the memory to copy a value, because
     /// the capture would take that value.
     pub(crate) fn try_begin_capture(&self) -> Option<SnapshotCapture<'_>> {
@@ -109,54 +152,77 @@ impl GroupState {
         let quick = find(Precision::Quick);
         let copies = if is_long_to_size(batch, extra_ops) { blocking(quick).await? } else { quick() };
         if let Some(claim) = self.claim_for_copies(copies.bytes()) {
-            return Ok(CopyClaim { _claim: claim, _lack: None });
+            return Ok(CopyClaim { _claim: claim, ..CopyClaim::default() });
         }
         let copies = blocking(find(Precision::Exact { bytes_max: 0 })).await?;
         if let Some(claim) = self.claim_for_copies(copies.bytes()) {
-            return Ok(CopyClaim { _claim: claim, _lack: None });
+            return Ok(CopyClaim { _claim: claim, ..CopyClaim::default() });
         }
         // § Set the flag before the captures are asked to release, so that a snapshot which begins later sees it.
         self.apply_memory.copies.is_short_of_memory.store(true, SeqCst);
         let lack = Lack(&self.apply_memory.copies);
-        Ok(CopyClaim { _claim: self.await_holders(Arc::new(copies), entry).await?, _lack: Some(lack) })
+        let claim = self.await_holders(Arc::new(copies), entry).await?;
+        self.end_wait_for_memory();
+        Ok(CopyClaim { _lack: Some(lack), ..claim })
     }
 
-    async fn await_holders(self: &Arc<Self>, copies: Arc<Copies>, entry: &Entry) -> io::Result<Claim<'_>> {
+    async fn await_holders(self: &Arc<Self>, copies: Arc<Copies>, entry: &Entry) -> io::Result<CopyClaim<'_>> {
         // New reads of these buckets go through the log, and so come after the entry.
         let mut key_slots: Vec<KeySlot> = copies.addresses().map(|address| address.key_slot).collect();
         key_slots.dedup();
         let _isolation = self.keyspace.isolate(key_slots);
         self.overlay.lock().release(&self.keyspace);
-        let (began, mut demand, mut has_asked) = (Instant::now(), None, false);
-        let mut _wait = None;
+        let (began, ledger) = (Instant::now(), &self.apply_memory.ledger);
+        let (mut has_asked, mut revoked, mut has_closed) = (false, None::<Vec<Revocation>>, false);
+        let (mut demand, mut _wait) = (None, None);
         loop {
-            let (state, copies, must_ask) = (self.clone(), copies.clone(), !std::mem::replace(&mut has_asked, true));
+            let have_reads_ended = revoked.as_ref().is_some_and(|jobs| jobs.iter().all(Revocation::has_ended));
+            let (state, shared, must_ask) = (self.clone(), copies.clone(), !std::mem::replace(&mut has_asked, true));
             let shared_bytes = move || {
-                copies.addresses().filter(|_| must_ask).for_each(|address| state.keyspace.ask_to_release(address));
+                shared.addresses().filter(|_| must_ask).for_each(|address| state.keyspace.ask_to_release(address));
                 state.keyspace.reclaim(usize::MAX);
-                copies.shared_bytes(&state.keyspace)
+                shared.shared_bytes(&state.keyspace)
             };
             let (bytes, has_captures) = (blocking(shared_bytes).await?, self.keyspace.has_old_versions());
             if let Some(claim) = self.claim_for_copies(bytes) {
-                return Ok(claim);
+                return Ok(CopyClaim { _claim: claim, ..CopyClaim::default() });
             }
             if (bytes <= SMALL_BYTES_MAX && !has_captures) || self.refilled.takes(entry.log_id) {
-                return Ok(Claim::default());
+                return Ok(CopyClaim::default());
             }
-            if began.elapsed() >= WAIT_MAX {
-                tracing::warn!(group = %self.id, bytes, "a write has waited too long for memory to copy what reads hold");
-                return Ok(Claim::default());
+            let waited = began.elapsed();
+            let in_vain = waited.checked_sub(PATIENCE + RELEASE_TIME);
+            let have_others_gone = have_reads_ended && !has_captures && !copies.has_strings();
+            if (have_others_gone || in_vain.is_some()) && bytes <= self.shared_between_keys_bytes() {
+                let unsharing = Unsharing { state: self, copies, shared_bytes: bytes };
+                return Ok(CopyClaim { _unsharing: Some(unsharing), ..CopyClaim::default() });
             }
-            if has_captures && began.elapsed() >= PATIENCE && demand.is_none() {
+            if waited >= READ_PATIENCE && revoked.is_none() {
+                let state = self.clone();
+                revoked = Some(blocking(move || state.revoke_jobs()).await?);
+            }
+            if waited >= PATIENCE && copies.has_strings() && !std::mem::replace(&mut has_closed, true) {
+                ledger.demand_unpinning();
+            }
+            if waited >= PATIENCE && has_captures && demand.is_none() {
                 tracing::warn!(group = %self.id, bytes, "a write has no memory to copy what transfers hold, so they are abandoned");
                 self.apply_memory.copies.is_overdue.store(true, SeqCst);
-                demand = Some(self.apply_memory.ledger.demand_release());
+                demand = Some(ledger.demand_release());
+            }
+            if let Some(waited) = in_vain {
+                self.note_wait_for_memory(waited, bytes);
             }
             demand.take_if(|_| !has_captures);
-            _wait = has_captures.then(|| self.apply_memory.ledger.await_release());
-            self.apply_memory.ledger.note_awaited();
+            _wait = has_captures.then(|| ledger.await_release());
+            ledger.note_awaited();
             self.apply_memory.sleep(Thread::Worker).await?;
         }
+    }
+
+    /// An upper bound of `Copies::shared_bytes`, if only keys share the values.
+    fn shared_between_keys_bytes(&self) -> u64 {
+        let unshared_bytes = self.apply_memory.copies.unshared_bytes.load(SeqCst);
+        (SHARED_COUNT_MAX * self.keyspace.shared_bytes_max()).saturating_sub(unshared_bytes)
     }
 
     fn copies_of(&self, batch: &Batch, precision: Precision) -> Copies {
@@ -171,6 +237,13 @@ impl GroupState {
             return Some(Claim::default());
         }
         self.apply_memory.claim(bytes, self.apply_memory.ledger.balance().reserve_bytes / KEPT_RESERVE_PART)
+    }
+}
+
+impl Drop for Unsharing<'_> {
+    fn drop(&mut self) {
+        let bytes = self.shared_bytes.saturating_sub(self.copies.shared_bytes(&self.state.keyspace));
+        self.state.apply_memory.copies.unshared_bytes.fetch_add(bytes, SeqCst);
     }
 }
 

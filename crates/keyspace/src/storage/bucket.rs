@@ -201,7 +201,7 @@ impl Bucket {
 
     pub fn get(&self, key: &[u8], time: Time) -> Lookup<'_> {
         let miss = || {
-            self.context.lookups.own().misses.fetch_add(1, Relaxed);
+            self.context.lookups.own().misses.fetch_add(u64::from(!time.marking.is_trial), Relaxed);
             Lookup::Miss
         };
         let Ok(index) = self.find(self.hash(key), key) else { return miss() };
@@ -211,7 +211,7 @@ impl Bucket {
             // Looked up again when the log has decided.
             Some(at) if at <= time.clock => Lookup::Due,
             Some(_) | None => {
-                self.context.lookups.own().hits.fetch_add(1, Relaxed);
+                self.context.lookups.own().hits.fetch_add(u64::from(!time.marking.is_trial), Relaxed);
                 Lookup::Hit(Entry::new(record, self))
             }
         }

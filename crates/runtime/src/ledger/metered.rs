@@ -122,8 +122,9 @@ impl MeteredReservation {
         self.refused_bytes.unwrap_or(self.covered_bytes)
     }
 
+    /// What the work has allocated, and `later_bytes`.
     #[inline]
-    fn used_bytes(&self) -> u64 {
+    pub fn used_bytes(&self) -> u64 {
         self.span.as_ref().map_or(0, Span::net_bytes) + self.later_bytes
     }
 

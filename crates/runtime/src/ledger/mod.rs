@@ -33,6 +33,6 @@ pub use balance::{Balance, signed};
 pub use capacity::Spilled;
 pub use connections::{CONNECTION_BYTES, CountedConnection};
 pub use metered::{MeteredReservation, Share};
-pub use node::{ASKED_BYTES_MIN, Ledger, POLL_INTERVAL};
+pub use node::{ASKED_BYTES_MIN, Ledger, PINNED_TIME_MAX, POLL_INTERVAL};
 pub use reservation::{Part, Reservation};
 pub use transfers::{Patience, ReleaseRequest, STALL_POLL, TransferReservation};

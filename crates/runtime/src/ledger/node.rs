@@ -18,6 +18,9 @@ pub const ASKED_BYTES_MIN: u64 = 64 << 10;
 /// How long a measurement stays valid, and so how often to check again while waiting for free memory. A shorter
 /// interval costs more measurements, and a longer one grants memory on older figures.
 pub const POLL_INTERVAL: Duration = Duration::from_millis(10);
+/// How long an unsent reply may keep a committed write waiting. A shorter time closes clients that are only slow, and a
+/// longer one stalls the group's writes for longer.
+pub const PINNED_TIME_MAX: Duration = Duration::from_secs(5);
 /// A caller that has waited this long for memory counts as starved. Other holders usually release memory sooner, or
 /// evictions free it. A shorter time would start passes that gain little.
 const STARVED_MIN: Duration = Duration::from_millis(300);
@@ -34,6 +37,7 @@ pub struct Ledger {
     pub(super) connections_wait_since: Mutex<Option<Instant>>,
     pub(super) release_wait_count: AtomicU64,
     pub(super) release_demand_count: AtomicU64,
+    is_unpinning_demanded: AtomicBool,
 }
 
 #[derive(Debug)]
@@ -64,6 +68,7 @@ impl Ledger {
             connections_wait_since: Mutex::new(None),
             release_wait_count: AtomicU64::new(0),
             release_demand_count: AtomicU64::new(0),
+            is_unpinning_demanded: AtomicBool::new(false),
         }
     }
 
@@ -154,6 +159,17 @@ impl Ledger {
     /// defragmentation pass.
     pub fn take_starved(&self) -> bool {
         self.is_starved.swap(false, Relaxed)
+    }
+
+    /// Has the clients closed whose unsent replies have held stored strings for `PINNED_TIME_MAX`. A replica calls this
+    /// when it has waited that long for memory to copy a string.
+    pub fn demand_unpinning(&self) {
+        self.is_unpinning_demanded.store(true, Relaxed);
+    }
+
+    /// Whether [`Self::demand_unpinning`] has been called since the last call.
+    pub fn take_unpinning_demand(&self) -> bool {
+        self.is_unpinning_demanded.swap(false, Relaxed)
     }
 
     pub(super) fn note_transfer_end(&self) {

@@ -23,7 +23,7 @@ mod watched_keys;
 
 pub(crate) use budget::{
     ADMITTED_BYTES_MIN, Account, Activity, Budget, Buffer, Eviction, LARGE_REQUEST_BYTES_MIN, LargeRequests, Meter,
-    Need, ReadReservation, Refusal, Registration, RequestReservation, SOCKET_BYTES, Shortage, Use,
+    Need, Peak, ReadReservation, Refusal, Registration, RequestReservation, SOCKET_BYTES, Shortage, Use,
 };
 pub use client::{CLIENT_TEXT_BYTES_MAX, Client, ClientFilter, ClientNames, Clients, Signal, Unblocked};
 pub use diagnostics::Diagnostics;

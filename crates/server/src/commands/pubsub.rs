@@ -103,7 +103,7 @@ async fn answer(
                 held_count: session.client.subscription_counts().iter().sum(),
                 ..Registration::default()
             };
-            let _reservation = shared.clients.budget.admit_registration(registration).await?;
+            let _reservation = session.client.account.admit_registration(registration).await?;
             shared.pubsub.subscribe(&session.client, kind, &names(), setting.confirm(reply))?;
             // § A change of the user's channels since the request was checked has not seen these subscriptions.
             session.refresh_permissions(&shared.users);

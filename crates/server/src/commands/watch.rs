@@ -69,7 +69,7 @@ async fn register(args: &Args<'_>, executor: &Executor<'_>, session: &mut Sessio
     let row = table::resolve(args)?;
     let key_slot = target_of(row, args, executor.local)?.key_slot;
     let watched = session.watched.get_or_insert_default();
-    let _reservation = executor.limits.budget.admit_registration(watched.registration(&args.behind(1))).await?;
+    let _reservation = session.client.account.admit_registration(watched.registration(&args.behind(1))).await?;
     let keys = watched.new_keys(args.iter().skip(1), session.database)?;
     if keys.is_empty() {
         return Ok(());

@@ -252,12 +252,12 @@ impl Connection<'_> {
         let (announced, queued_bytes) = (self.reader.wanted(), self.session.queued_bytes());
         let bytes = announced + queued_bytes;
         let needs_reservation = bytes > READ_BYTES_MIN && bytes > self.kept_bytes_max();
-        let need = (needs_reservation && !self.reservation.covers(bytes)).then(|| {
+        let need = (needs_reservation && !self.reservation.covers(announced, queued_bytes)).then(|| {
             // This may be the connection's first request.
             self.session.refresh_permissions(&self.shared.users);
             size_limits::need_of(self.reader.awaited_word(&self.buffer), announced, self.session, &self.shared.local)
         });
-        let Session { client, notifications, .. } = &mut *self.session;
+        let Session { client, notifications, transaction, .. } = &mut *self.session;
         let read = async {
             if client.account.bytes_in(Buffer::Requests) > 0 {
                 let _served = client.account.enter(Activity::Served);
@@ -267,7 +267,9 @@ impl Connection<'_> {
                 self.input.readable().await?;
                 let _served = client.account.enter(Activity::Served);
                 let has_arrived = || self.buffer.len() + self.input.unread_bytes() >= need.expected_bytes;
-                self.lacks_memory = !Box::pin(self.reservation.ask(need, &has_arrived)).await;
+                let word = self.reader.awaited_word(&self.buffer);
+                let peak = || size_limits::peak_of(word, transaction.as_ref(), &self.shared.local);
+                self.lacks_memory = !Box::pin(self.reservation.ask(need, &peak, &has_arrived)).await;
             }
             let is_small =
                 announced < LARGE_REQUEST_BYTES_MIN && !(needs_reservation && client.account.budget().pool.is_tight());
@@ -396,6 +398,7 @@ impl Connection<'_> {
             self.shared.stats.count(row, Verdict::Rejected, Duration::ZERO);
         }
         self.reader.discard_request();
+        self.session.client.account.memory_wait.end_request();
         self.refuse(&error.to_string());
         true
     }

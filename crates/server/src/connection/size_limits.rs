@@ -4,12 +4,13 @@
 //! on later arguments. The limits that need no knowledge of commands are in `protocol/limits.rs`.
 
 use kvorum_command::op::{ARGUMENT_BYTES_MAX, KEY_BYTES_MAX};
-use kvorum_command::{Flag, NodeCommand, Row, Run, WireError};
+use kvorum_command::{Flag, NodeCommand, Row, Run, WireError, WorstCase, request_worst_case};
+use kvorum_group::needed_bytes;
 use kvorum_protocol::{Args, AwaitedWord};
 
-use crate::clients::{Need, Use};
+use crate::clients::{Need, Peak, Use};
 use crate::local_node::LocalNode;
-use crate::session::Session;
+use crate::session::{Session, Transaction};
 
 /// The most options that a command has after its value. A request with more arguments to come is assumed to repeat the
 /// pattern of its first arguments, which gives an estimate of its size.
@@ -43,6 +44,28 @@ pub(super) fn need_of(
         _ => Use::Other,
     };
     Need { announced_bytes, expected_bytes, queued_bytes: session.queued_bytes(), purpose }
+}
+
+/// The most memory that a write which is being read will take, together with its transaction. The bound is the
+/// proposer's, so that a cache does not evict for a request which the proposer then refuses.
+#[cold]
+pub(super) fn peak_of(word: Option<AwaitedWord<'_>>, transaction: Option<&Transaction>, local: &LocalNode) -> Peak {
+    let queued = transaction.map(|transaction| transaction.commands().worst_case()).unwrap_or_default();
+    let Some((word, row)) = word.and_then(|word| Some((word, row_of(&word.before)?))) else {
+        return Peak::known(needed_bytes(queued) as usize);
+    };
+    let lengths = || word.before.iter().skip(1).map(<[u8]>::len).chain([word.length]);
+    let own = request_worst_case(row, lengths());
+    // A command that is split among groups is held once more.
+    let is_split = row.split.is_some() && !local.config.cluster_enabled && !local.has_single_group();
+    let bytes_of = |own: WorstCase| needed_bytes(own) + if is_split { own.logged_bytes } else { 0 };
+    let least_bytes = bytes_of(queued.then(own));
+    // One long value says nothing about the arguments to come.
+    let longest = lengths().max().unwrap_or(0);
+    let longest_bytes = bytes_of(request_worst_case(row, std::iter::once(longest)));
+    let (seen_count, left_count) = (word.before.len() as u64, (word.word_count - word.before.len() - 1) as u64);
+    let likely_bytes = least_bytes + bytes_of(own).saturating_sub(longest_bytes) / seen_count * left_count;
+    Peak { least_bytes, likely_bytes, held_bytes: 0 }
 }
 
 /// The error for a request that is certain to be too large, whatever follows.

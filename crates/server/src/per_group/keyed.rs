@@ -12,7 +12,7 @@ use kvorum_protocol::slot::{KeySlot, SlotSet};
 use kvorum_protocol::{Args, OwnedArgs, REPLY_BYTES_MAX, Replies, Reply};
 use tokio::time::Instant;
 
-use crate::clients::{ADMITTED_BYTES_MIN, ReadReservation, Refusal, ReplyLimits, Use};
+use crate::clients::{ADMITTED_BYTES_MIN, Account, Peak, ReadReservation, Refusal, Shortage};
 use crate::forward::refusal_at;
 use crate::local_node::LocalNode;
 use crate::per_group::executor::Executor;
@@ -50,10 +50,11 @@ impl From<ReadAllError> for Failure {
 }
 
 /// Waits for memory for the parts of a command: a copy of its words, and the lists from which they are built.
-pub(crate) async fn admit_parts(row: &Row, args: &Args<'_>, limits: &ReplyLimits<'_>) -> Result<(), WireError> {
-    let (purpose, copies) = if matches!(row.run, Run::Read(_)) { (Use::Other, 2) } else { (Use::Write, 3) };
+pub(crate) async fn admit_parts(row: &Row, args: &Args<'_>, account: &Account) -> Result<(), WireError> {
+    let is_read = matches!(row.run, Run::Read(_));
     // The request's reservation is settled, so its call or op counts again. An op doubles, and leaves a copy behind.
-    limits.budget.admit_copies(copies * args.span() + 2 * size_of::<&[u8]>() * args.len(), purpose).await
+    let bytes = if is_read { 2 } else { 3 } * args.span() + 2 * size_of::<&[u8]>() * args.len();
+    account.admit_copies(bytes, (!is_read).then(|| Peak::known(bytes + args.span()))).await
 }
 
 /// Runs the command on its keys in the slots that the group owns now. Keys of a slot that is being handed to another
@@ -72,7 +73,7 @@ pub(super) async fn run_command(
     let args = if kvorum_command::keys_of(row, args).all(|key| slots.contains_key(key)) {
         *args
     } else {
-        admit_parts(row, args, &executor.limits).await?;
+        admit_parts(row, args, &session.client.account).await?;
         part = split.with_slots(args, &slots, |words| OwnedArgs::from_words(words));
         part.args()
     };
@@ -135,10 +136,17 @@ async fn read(
     let (mut marking, mut reserved) = (session.marking(executor.local), None);
     loop {
         let shortage = match take_values(executor, session, group, target, args, marking).await? {
-            (_, Some(mut job)) => {
-                let jobs = std::slice::from_mut(&mut job);
-                match Admitted::first_of(jobs, reserved.take(), &executor.limits, &session.client.account).await {
-                    Ok(admitted) => return compute(executor, session, job, admitted).await,
+            (_, Some(job)) => {
+                let (jobs, account) = (std::slice::from_ref(&job), &session.client.account);
+                let (began, revocation) = (Instant::now(), job.revocation());
+                match Admitted::first_of(jobs, reserved.take(), &executor.limits, account).await {
+                    Ok(admitted) => {
+                        let reply = compute(executor, session, job, admitted).await;
+                        if !account.repeats_revoked(&revocation, began) {
+                            return reply;
+                        }
+                        Shortage::OF_MEMORY
+                    }
                     Err(shortage) => shortage,
                 }
             }
@@ -187,7 +195,10 @@ async fn take_values(
             return Err(WireError::ReplyTooLarge.into());
         }
         (Some(ReadOutcome::Done), reply) => return Ok((reply.into_replies(), None)),
-        (Some(ReadOutcome::Compute(job)), _) => return Ok((Replies::default(), Some(job))),
+        (Some(ReadOutcome::Compute(job)), _) => {
+            group.state().register_job(&job);
+            return Ok((Replies::default(), Some(job)));
+        }
         (Some(ReadOutcome::Due), _) if group.refuses_expiry() => return Err(WireError::DiskFull.into()),
         // § The clock alone expires no key. The log deletes the keys that are due, and the read is answered after the
         // deletion.
@@ -221,11 +232,16 @@ async fn compute(
     job: Box<Job>,
     admitted: Admitted,
 ) -> Result<BytesMut, Failure> {
+    let revocation = job.revocation();
     let write = |reply: &mut Reply| {
         job.run(reply);
         reply.fill_in();
     };
-    admitted.compute(write, &executor.limits, session).await.map(|mut reply| reply.take()).ok_or(Failure::NotDone)
+    admitted
+        .compute(write, Some(revocation), &executor.limits, session)
+        .await
+        .map(|mut reply| reply.take())
+        .ok_or(Failure::NotDone)
 }
 
 /// Like [`submit`], for a write that covers `slots`.
@@ -245,8 +261,7 @@ async fn submit(
     group: &Group,
     mut chunk: Chunk,
 ) -> Result<(Replies, Option<Box<Job>>), Failure> {
-    chunk.follows = session.answered_by(group.id());
-    chunk.trace = session.sampler.trace_chunk();
+    session.describe_chunk(&mut chunk, group.id());
     match group.submit(chunk).await {
         // An empty reply means that a slot had left the group, and nothing happened.
         ChunkOutcome::Replied { replies, jobs, .. } if replies.is_empty() && jobs.is_empty() => Err(Failure::NotDone),

@@ -20,7 +20,7 @@ use kvorum_topology::{GroupId, NodeId};
 use tokio::time::Instant;
 
 use crate::backup::serve_part;
-use crate::clients::{Buffer, Client, LARGE_REQUEST_BYTES_MIN, Need, RequestReservation, Use, node_of_client};
+use crate::clients::{Buffer, Client, LARGE_REQUEST_BYTES_MIN, Need, Peak, RequestReservation, Use, node_of_client};
 use crate::commands;
 use crate::execute::{
     Answer, BatchReplies, Pass, Patience, QUORUM_CHECK_INTERVAL, Request, RequestBatch, Series, Waited, Waiter,
@@ -35,6 +35,8 @@ use crate::per_group::answer_for_group;
 use crate::session::{Session, offload_if_long};
 use crate::shared::Shared;
 
+/// A forwarded write is in memory as its call, as its ops, and as the data that it adds.
+const PEAK_COPIES: usize = 3;
 /// The unannounced calls of all origins may take the working memory divided by this.
 const UNANNOUNCED_PART: u64 = 16;
 /// Replaces `WHOLE_BYTES_MAX` for a batch while the queue to its origin is long.
@@ -102,8 +104,11 @@ async fn serve_admitted(mut channel: Channel, shared: Arc<Shared>) {
         if is_long {
             task::move_to(Place::Worker).await;
         }
-        if !is_announcement && remote.reservation.is_held() {
-            remote.reservation.finish(0);
+        if !is_announcement {
+            remote.session.client.account.memory_wait.end_request();
+            if remote.reservation.is_held() {
+                remote.reservation.finish(0);
+            }
         }
         if let Some(times) = remote.session.sampler.end_pipeline() {
             shared.note_write_stages(times);
@@ -201,11 +206,12 @@ impl RemoteSession<'_> {
         let bytes = bytes.min(CHANNEL_BYTES_MAX) / 2 * 3;
         let need = Need { announced_bytes: bytes, expected_bytes: bytes, queued_bytes: 0, purpose };
         let (control, mut data) = (&self.shared.local.control, BytesMut::new());
-        if self.reservation.ask(need, &|| false).await {
+        if self.reservation.ask(need, &|| Peak::known(PEAK_COPIES * bytes), &|| false).await {
             let origin_count = control.peers.responsive_peers().len().max(1) as u64;
             data.put_u64_le(control.replicas.ledger().working_bytes() / UNANNOUNCED_PART / origin_count);
         } else {
             self.reservation.finish(0);
+            self.session.client.account.memory_wait.end_request();
         }
         (data, Response::Replied { written: Vec::new() })
     }
@@ -214,7 +220,7 @@ impl RemoteSession<'_> {
     async fn admit_unannounced(&mut self, bytes: usize) -> bool {
         let purpose = if self.session.ticket.is_some() { Use::Write } else { Use::Other };
         let need = Need { announced_bytes: bytes, expected_bytes: bytes, queued_bytes: 0, purpose };
-        let has_capacity = self.reservation.ask(need, &|| false).await;
+        let has_capacity = self.reservation.ask(need, &|| Peak::known(PEAK_COPIES * bytes), &|| false).await;
         self.reservation.settle();
         has_capacity
     }
@@ -345,7 +351,7 @@ impl RemoteSession<'_> {
     /// § Release 0.4 takes a refusal for a watch. Its EXEC then fails, because it names one watch too many.
     async fn watch(&mut self, args: &Args<'_>) -> Responded {
         let registration = self.session.watched.get_or_insert_default().registration(args);
-        let _reservation = match self.shared.clients.budget.admit_registration(registration).await {
+        let _reservation = match self.session.client.account.admit_registration(registration).await {
             Ok(reservation) => reservation,
             Err(error) => return self.refused(&error),
         };

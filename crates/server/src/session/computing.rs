@@ -4,13 +4,13 @@ use std::pin::pin;
 use std::sync::Arc;
 
 use bytes::BytesMut;
-use kvorum_command::{Job, WireError};
+use kvorum_command::{Job, Revocation, WireError};
 use kvorum_protocol::Reply;
 use kvorum_runtime::ledger::{POLL_INTERVAL, Reservation};
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::timeout;
 
-use crate::clients::{Account, Buffer, Meter, ReadReservation, ReplyLimits, Shortage};
+use crate::clients::{ADMITTED_BYTES_MIN, Account, Buffer, Meter, ReadReservation, ReplyLimits, Shortage};
 use crate::session::fetching::fetch_ahead;
 use crate::session::reply_locations::may_adopt;
 use crate::session::state::Session;
@@ -26,33 +26,36 @@ pub(crate) enum Admitted {
     Counted(Option<Reservation>),
     /// The reply's size is unknown. The budget was not full when the permit to compute was acquired.
     Permitted(OwnedSemaphorePermit),
+    /// The node has no memory for the read's cold strings, so the reply is an error.
+    Refused,
 }
 
 impl Admitted {
     /// Admits the first of a connection's jobs, and fetches its cold strings. § This never waits for memory, since the
     /// jobs hold records; see `clients/budget/reads.rs`.
     pub async fn first_of(
-        jobs: &mut [impl AsMut<Job>],
+        jobs: &[impl AsRef<Job>],
         reserved: Option<ReadReservation>,
         limits: &ReplyLimits<'_>,
         account: &Account,
     ) -> Result<Self, Shortage> {
-        let place_count = jobs[0].as_mut().cold_read().map(|read| read.places().len());
+        let place_count = jobs[0].as_ref().cold_read().map(|read| read.places().len());
         match place_count {
             // An earlier job's fetch has covered it.
             Some(0) => Ok(Self::Counted(None)),
-            Some(_) => Box::pin(fetch_ahead(jobs, reserved, account)).await.map(Self::Counted),
+            Some(_) => Box::pin(fetch_ahead(jobs, reserved, account)).await,
             None => Box::pin(Self::while_memory_is_free(reserved, limits, account)).await,
         }
     }
 
-    /// Builds the reply on another thread. If memory runs out, the reply is an error.
+    /// Builds the reply on another thread. If memory runs out, or the job is revoked, the reply is an error.
     ///
     /// § The reply is counted before the permit is given back, so at most one reply for each permit can exceed the
     /// limit.
     pub async fn compute(
         self,
         write: impl FnOnce(&mut Reply) + Send + 'static,
+        revocation: Option<Revocation>,
         limits: &ReplyLimits<'_>,
         session: &Session,
     ) -> Option<Reply> {
@@ -60,14 +63,20 @@ impl Admitted {
         let (permit, reservation) = match self {
             Self::Counted(reservation) => (limits.computing.clone().acquire_owned().await.ok()?, reservation),
             Self::Permitted(permit) => (permit, None),
+            Self::Refused => {
+                WireError::NoMemoryLeft.reply(&mut reply);
+                return Some(reply);
+            }
         };
         let work = move || {
             let is_counted = reservation.is_some();
-            reply.set_meter(Arc::new(Meter::new(client.clone(), reservation)));
+            reply.set_meter(Arc::new(Meter::new(client.clone(), reservation, revocation)));
             write(&mut reply);
             client.account.add(Buffer::Replies, if is_counted || reply.is_discarded() { 0 } else { reply.total_len() });
             if !reply.end_meter(0) {
                 WireError::NoMemoryLeft.reply(&mut reply);
+            } else if reply.len() >= ADMITTED_BYTES_MIN {
+                client.account.memory_wait.note_granted();
             }
             drop(permit);
             reply
@@ -102,7 +111,7 @@ pub async fn compute_reply(
     let mut reserved = None;
     loop {
         match Admitted::while_memory_is_free(reserved, limits, &session.client.account).await {
-            Ok(admitted) => return admitted.compute(write, limits, session).await,
+            Ok(admitted) => return admitted.compute(write, None, limits, session).await,
             Err(shortage) => reserved = Some(ReadReservation::wait(&session.client, shortage).await),
         }
     }

@@ -3,7 +3,7 @@
 //! § A transaction may hold more than a million commands, and workers also answer heartbeats. So what a worker needs to
 //! know about the commands is summed up as they are queued, and a long list is freed on another thread.
 
-use kvorum_command::{NodeCommand, Row, Run};
+use kvorum_command::{NodeCommand, Row, Run, WorstCase, request_worst_case};
 use kvorum_protocol::{Args, OwnedArgs};
 use kvorum_runtime::task;
 
@@ -25,6 +25,7 @@ pub struct QueuedList {
     commands: Vec<Queued>,
     rows: Vec<&'static Row>,
     bytes: usize,
+    worst_case: WorstCase,
 }
 
 impl Queued {
@@ -47,6 +48,8 @@ impl QueuedList {
             self.rows.push(command.row);
         }
         self.bytes += Queued::bytes_of(&command.args.args());
+        let args = command.args.args();
+        self.worst_case = self.worst_case.then(request_worst_case(command.row, args.iter().skip(1).map(<[u8]>::len)));
         self.commands.push(command);
     }
 
@@ -57,6 +60,11 @@ impl QueuedList {
 
     pub fn bytes(&self) -> usize {
         self.bytes
+    }
+
+    /// The bound of the commands' ops, as far as their requests show it.
+    pub fn worst_case(&self) -> WorstCase {
+        self.worst_case
     }
 }
 

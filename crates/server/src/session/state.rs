@@ -7,7 +7,7 @@ use bytes::Bytes;
 use kvorum_command::acl::{DEFAULT_USER, Permissions};
 use kvorum_command::{AclError, Row};
 use kvorum_control::bootstrap::Callee;
-use kvorum_group::CallTicket;
+use kvorum_group::{CallTicket, Chunk};
 use kvorum_keyspace::Marking;
 use kvorum_protocol::slot::SlotSet;
 use kvorum_protocol::{Args, Protocol, WORKER_WORD_COUNT_MAX};
@@ -137,6 +137,7 @@ impl Session {
     /// How this connection's reads mark keys for eviction.
     pub fn marking(&self, local: &LocalNode) -> Marking {
         Marking {
+            is_trial: false,
             untouched: self.client.switches.no_touch.load(Ordering::Relaxed),
             by_frequency: local.parameters.tunables().eviction_policy.counts_uses(),
         }
@@ -244,6 +245,14 @@ impl Session {
 
     pub fn answered_by(&self, group: GroupId) -> Option<u64> {
         self.written.iter().find(|(written, _)| *written == group)?.1
+    }
+
+    /// Gives a chunk for `group` what the proposer has to know of its connection.
+    #[inline]
+    pub(crate) fn describe_chunk(&self, chunk: &mut Chunk, group: GroupId) {
+        chunk.follows = self.answered_by(group);
+        chunk.trace = self.sampler.trace_chunk();
+        chunk.memory_wait = Some(self.client.account.memory_wait.clone());
     }
 
     fn last_answer(&mut self, group: GroupId) -> &mut Option<u64> {

@@ -122,7 +122,7 @@ impl Shared {
         let plain_relay = (!config.cluster_enabled).then(|| relay.clone());
         let ledger = control.replicas.ledger().clone();
         let slowlog = SlowLog::new(ledger.limit_bytes());
-        let clients = Clients::new(ids, Budget::new(parameters.clone(), ledger.clone()));
+        let clients = Clients::new(ids, Budget::new(parameters.clone(), control.replicas.memory_accounts().clone()));
         let local = Arc::new(LocalNode::new(control.clone(), config.clone(), parameters.clone()));
         Self {
             replication: control,

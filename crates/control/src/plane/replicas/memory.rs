@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use kvorum_group::MemoryAccounts;
 use kvorum_group::Sweep;
 use kvorum_runtime::ledger::Ledger;
 use kvorum_topology::NodeMemory;
@@ -12,6 +13,11 @@ use crate::plane::replicas::handle::Replicas;
 impl Replicas {
     pub fn ledger(&self) -> &Arc<Ledger> {
         &self.memory.ledger
+    }
+
+    #[doc(hidden)]
+    pub fn memory_accounts(&self) -> &Arc<MemoryAccounts> {
+        &self.memory
     }
 
     pub fn sweep(&self) -> Option<&Sweep> {

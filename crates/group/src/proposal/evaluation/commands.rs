@@ -157,6 +157,7 @@ impl Evaluation<'_> {
             return Err(error);
         }
         let op = op::decode(&mut Bytes::copy_from_slice(&self.chunk.ops[start..]));
+        self.drop_op_if_sizing(start);
         let mark = reply.len();
         let found_nothing = self.apply(&op.ok().flatten().expect("it was just encoded"), number, reply);
         // In RESP2 these two commands answer a timeout with a null array, but answer like LMOVE when they cannot wait.

@@ -9,20 +9,46 @@
 //! request that finds no memory is discarded whole. It waits in `group/proposer/admission/waiting.rs` until twice its
 //! measured need is free, and then runs again.
 //!
+//! § Until a request's size is known, a cache evicts at most a third of its keys for it, so that a script that goes on
+//! without end does not empty the cache. A request that outgrows that third gets a *sizing* try, which drops each op
+//! once it has run and so takes about a third of the memory. If that try finishes, and the whole request can fit, the
+//! cache evicts for the known size.
+//!
 //! § The meter decides whether and when a request is logged, never what a logged op does.
 
-use kvorum_command::{Copies, NeededStubs, Outline, Precision, WorstCase, op};
+use kvorum_command::{Copies, NeededStubs, Outline, Precision, op};
 use kvorum_keyspace::{NotOwned, Picked};
 use kvorum_runtime::ledger::MeteredReservation;
 
-use crate::credit::copying_bytes;
+use crate::credit::{copying_bytes, needed_bytes};
 use crate::proposal::evaluation::Evaluation;
+use crate::proposal::memory_wait::Lack;
 
 /// Limit on the work of one write in a brief evaluation, in the unit of `op::extra_bytes_max`.
 const BRIEF_WORK_BYTES_MAX: usize = 4 << 20;
 /// Up to this size of the scratch copy, a write's copies of shared values are not computed: they cannot exceed the
 /// slack in its bound.
 const SMALL_SCRATCH_BYTES_MAX: u64 = 256 << 10;
+
+/// A request of unknown size may wait for the memory that evictions could free, divided by this.
+const UNKNOWN_PART: u64 = 3;
+/// An evaluation holds what a request writes this many times: on the scratch copy, in its ops, and in their entry.
+const WRITTEN_COPIES: u64 = 3;
+/// A request of known size that lacks memory waits for that size and `1 / MARGIN_PART` more, for fragmentation.
+const MARGIN_PART: u64 = 16;
+
+/// What is known of the memory that the chunk under way needs.
+#[derive(Debug, Default)]
+pub(super) struct Need {
+    /// The memory that the chunk's requests hold themselves.
+    request_bytes: u64,
+    /// What the last try has lacked.
+    earlier: Lack,
+    /// What this try has lacked.
+    lack: Option<Lack>,
+    /// The size of the ops that a sizing try has dropped.
+    pub dropped_bytes: usize,
+}
 
 /// Why a request was refused. Sending it again would not help.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -64,34 +90,86 @@ impl Evaluation<'_> {
         &mut self.reservation
     }
 
+    /// Begins a try of a chunk whose requests hold `request_bytes`.
+    pub(crate) fn begin_try(&mut self, request_bytes: u64, earlier: Lack) {
+        self.need = Need { request_bytes, earlier, ..Need::default() };
+        self.fitting.is_sizing = earlier.needs_sizing;
+    }
+
+    /// Takes what the chunk has to wait for before its next try.
+    pub(crate) fn take_lack(&mut self) -> Option<Lack> {
+        self.need.lack.take()
+    }
+
+    /// Call this when a request has run to its end. Fails if that was a sizing try, and the request has to be discarded.
+    #[doc(hidden)]
+    pub fn end_request(&mut self) -> Result<(), NotOwned> {
+        if self.need.dropped_bytes == 0 {
+            return Ok(());
+        }
+        let own_bytes = self.reservation.used_bytes() + (WRITTEN_COPIES - 1) * self.need.dropped_bytes as u64;
+        let bytes = own_bytes.max(needed_bytes(self.fitting.worst_case));
+        self.fitting.is_sizing = false;
+        if !self.awaits(bytes, bytes) {
+            self.refusal = Some(Refusal::TooLarge);
+        }
+        Err(NotOwned)
+    }
+
     /// Call this when `bytes` of memory were not enough for the request. Returns true if the request overruns and will
-    /// wait until more is free. § A request may wait for at most a third of the memory that evictions could free, so
-    /// that a script that allocates without end does not empty a cache.
+    /// wait until more is free.
     #[doc(hidden)]
     pub fn awaits_more_than(&mut self, bytes: u64) -> bool {
-        self.awaits(bytes, self.fitting.headroom.hoped_bytes() / 3)
+        self.awaits(bytes, 0)
     }
 
     /// Like [`Self::awaits_more_than`], for a reply and its copy, whose size is known. § They may take half of the
     /// memory that evictions could free, which leaves room for the value that the reply is made from.
     #[doc(hidden)]
     pub fn awaits_for_reply(&mut self, bytes: u64) -> bool {
-        self.awaits(bytes, self.fitting.headroom.hoped_bytes() / 2)
+        bytes <= self.fitting.headroom.hoped_bytes() / 2 && self.awaits(bytes, bytes)
     }
 
-    fn awaits(&mut self, bytes: u64, bytes_max: u64) -> bool {
-        let may_wait = bytes <= bytes_max.min(self.fitting.awaited_bytes_max);
-        if may_wait {
-            (self.fitting.lacked, self.has_overrun) = (Some(WorstCase::working(bytes)), true);
+    /// `known_bytes` is the part of `bytes` that does not depend on how long the request goes on.
+    fn awaits(&mut self, bytes: u64, known_bytes: u64) -> bool {
+        let Need { request_bytes, earlier, .. } = self.need;
+        let hoped_bytes = self.fitting.headroom.hoped_bytes();
+        let possible_bytes = hoped_bytes.saturating_sub(request_bytes);
+        // A request is expected to write what it brings, if that can fit.
+        let brought_bytes = Some(WRITTEN_COPIES * request_bytes).filter(|bytes| *bytes <= possible_bytes);
+        let known_bytes = known_bytes.max(earlier.known_bytes).max(brought_bytes.unwrap_or(0));
+        let bytes_max = (hoped_bytes / UNKNOWN_PART + known_bytes).min(possible_bytes);
+        let (is_sizing, is_freeing) = (self.fitting.is_sizing, self.reservation.is_freeing);
+        // Only a limit on the data makes the node evict, and only then is it worth finding out the size.
+        let may_size = self.allowance.entry_bytes < u64::MAX && self.logged_bytes() > 0 && !earlier.is_sized;
+        let lack = if bytes <= bytes_max {
+            // The request may go on to need more. Doubling the unknown part bounds how often it is evaluated.
+            let bytes = (bytes + bytes.saturating_sub(known_bytes).max(bytes / MARGIN_PART)).min(bytes_max);
+            Lack { bytes, known_bytes: known_bytes.min(bytes), needs_sizing: is_sizing, is_freeing, ..earlier }
+        } else if may_size && !is_sizing {
+            Lack { bytes: bytes_max, needs_sizing: true, is_sized: true, is_freeing, ..earlier }
+        } else {
+            return false;
+        };
+        self.need.lack = Some(lack);
+        self.has_overrun = true;
+        true
+    }
+
+    /// In a sizing try, takes the op at `start` out of the entry. It stays counted.
+    #[inline]
+    pub(super) fn drop_op_if_sizing(&mut self, start: usize) {
+        if self.fitting.is_sizing {
+            self.need.dropped_bytes += self.chunk.ops.len() - start;
+            self.chunk.ops.truncate(start);
         }
-        may_wait
     }
 
     /// Extends the metered reservation before a step that allocates at most `bytes`. Fails if the memory is not
     /// available.
     #[inline]
     pub(super) fn reserve(&mut self, bytes: u64) -> Result<(), NotOwned> {
-        if self.has_capacity_for(bytes) { Ok(()) } else { Err(self.note_shortage()) }
+        if self.has_capacity_for(bytes) { Ok(()) } else { Err(self.note_shortage(bytes)) }
     }
 
     /// Checks that the op at `start` fits on the group's nodes, and reserves the memory to run it here. § Call this
@@ -133,13 +211,13 @@ impl Evaluation<'_> {
     }
 
     #[cold]
-    fn note_shortage(&mut self) -> NotOwned {
+    fn note_shortage(&mut self, step_bytes: u64) -> NotOwned {
         if self.is_brief {
             self.has_overrun = true;
         } else if self.may_plan {
             // Apply changes the values in place, and needs no scratch copy.
             self.needs_plan = true;
-        } else if !self.awaits_more_than(self.reservation.needed_bytes()) {
+        } else if !self.awaits(self.reservation.needed_bytes(), self.known_part(step_bytes)) {
             self.refusal = Some(Refusal::Shortage);
         }
         NotOwned
@@ -168,9 +246,19 @@ impl Evaluation<'_> {
         if !self.is_brief && self.fitting.try_add_measured(op, self.scratch.keyspace()) {
             return Ok(());
         }
-        self.has_overrun |= self.is_brief || self.fitting.lacked.is_some();
+        self.has_overrun |= self.is_brief;
+        if let Some(lacked) = self.fitting.lacked.take().filter(|_| !self.is_brief) {
+            let bytes = needed_bytes(lacked);
+            self.awaits(bytes, self.known_part(bytes.saturating_sub(needed_bytes(self.fitting.worst_case))));
+        }
         self.refusal = (!self.has_overrun).then_some(Refusal::TooLarge);
         Err(NotOwned)
+    }
+
+    /// A step's own bound counts as known if it is the larger part of what the request needs so far. A request that
+    /// repeats such a step soon has more behind it.
+    fn known_part(&self, step_bytes: u64) -> u64 {
+        if step_bytes > self.reservation.used_bytes() { step_bytes } else { 0 }
     }
 
     /// Makes the strings of the op at `start` hot in the scratch copy. § A worker must not wait for the disk, so a

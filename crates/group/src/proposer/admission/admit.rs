@@ -47,6 +47,12 @@ impl Admission {
             return None;
         }
         let load = self.fit(round, submissions).await?;
+        // Deletions go on without memory, so they say nothing about whether a wait would end.
+        if load.worst_case.kept_bytes > 0 {
+            for wait in submissions.iter().filter_map(|submission| submission.chunk.memory_wait.as_ref()) {
+                wait.note_granted();
+            }
+        }
         if self.keeps_memory_limit() {
             self.add_evictions(round, submissions, load.unannounced_bytes).await?;
         }

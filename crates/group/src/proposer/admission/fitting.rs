@@ -75,10 +75,7 @@ impl Admission {
             }
             true
         });
-        let mut fitting =
-            Fitting::new(Forecast::new(self.state.present_level(), earlier), self.headroom().behind(in_flight));
-        fitting.awaited_bytes_max = self.waiting.awaited_bytes_max();
-        fitting
+        Fitting::new(Forecast::new(self.state.present_level(), earlier), self.headroom().behind(in_flight))
     }
 
     /// Deducts a finished entry from the credit, extends the pause if memory is low, and returns the entry's load.
@@ -235,7 +232,7 @@ impl Admission {
             if is_alone {
                 let submission = submissions.remove(first);
                 let refused = match if fits { Some(fitting.worst_case) } else { fitting.lacked } {
-                    Some(worst_case) => self.waiting.add_measured(submission, worst_case),
+                    Some(worst_case) => self.waiting.add(submission, worst_case),
                     None => Some(submission),
                 };
                 if let Some(submission) = refused {
@@ -280,10 +277,12 @@ impl Admission {
         Some((fitting, fits))
     }
 
-    /// Answers the chunk's first write with OOM, and likewise the writes directly after it that certainly do not fit
-    /// either. The other commands get empty replies, and are sent again.
+    /// Answers the chunk's first write with OOM, and likewise the writes directly after it that would be refused as
+    /// well. The other commands get empty replies, and are sent again.
     fn refuse(&self, Submission { chunk, outcome, .. }: Submission) {
-        let (headroom, mut forecast) = (self.headroom().hoped(), Forecast::new(self.state.present_level(), []));
+        let may_wait = !chunk.memory_wait.as_ref().is_some_and(|wait| wait.has_passed());
+        let headroom = if may_wait { self.headroom().hoped() } else { self.headroom() };
+        let mut forecast = Forecast::new(self.state.present_level(), []);
         let mut is_misfit = |op: &Outline<'_>| {
             !can_be_measured(*op)
                 && !headroom.admits(*op, WorstCase::default(), forecast.add(*op, &self.state.keyspace))

@@ -1,7 +1,8 @@
 //! Admits transactions whose ops their connection has planned, and that are too large for the proposer to plan.
 //!
 //! Such a chunk needs no scratch copy. It borrows memory or waits for it like a plain write, but is never divided. If
-//! it can never fit by its quick bounds, it is re-routed, and an evaluation finds its real size or its error.
+//! it can never fit by its quick bounds, or has run out of time, it is re-routed, and an evaluation finds its real size
+//! or its error.
 //!
 //! § As for any transaction, the group must own all of its slots when it is applied (`proposer/evaluate.rs`). So no
 //! entry is in flight when that is checked, and only evictions are proposed from then on.
@@ -36,10 +37,10 @@ impl Admission {
         submissions.push(submission);
         let (is_lent, loan) = if fits { self.borrow(round, fitting.worst_case).await? } else { (false, None) };
         if !is_lent {
-            match (submissions.pop(), fitting.lacked.or(fits.then_some(fitting.worst_case))) {
+            reroute(match (submissions.pop(), fitting.lacked.or(fits.then_some(fitting.worst_case))) {
                 (Some(submission), Some(worst_case)) => self.waiting.add(submission, worst_case),
-                (submission, _) => reroute(submission),
-            }
+                (submission, _) => submission,
+            });
             return Some(());
         }
         let load = self.spend(fitting, loan);

@@ -10,13 +10,15 @@ use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, AtomicUsize};
 use std::time::Duration;
 
 use kvorum_command::WireError;
-use kvorum_config::{ConfigTable, EvictionPolicy};
+use kvorum_config::ConfigTable;
+use kvorum_group::{MemoryAccounts, MemoryWait};
 use kvorum_protocol::Replies;
+use kvorum_runtime::clock::Boottime;
 use kvorum_runtime::collections::CollectTree;
-use kvorum_runtime::ledger::{CountedConnection, Ledger, Reservation};
+use kvorum_runtime::ledger::{CountedConnection, Reservation};
 use parking_lot::Mutex;
 
-use crate::clients::budget::pool::{MemoryPool, Use};
+use crate::clients::budget::pool::{MemoryPool, Peak};
 
 /// Replies of at least this size must be admitted by the budget. Smaller replies never wait for it. A lower threshold
 /// lets slow readers delay ordinary replies, and a higher one lets many clients exceed the budget further.
@@ -41,6 +43,8 @@ pub struct Budget {
     bytes: AtomicUsize,
     /// The sum of the requests' reservations; see `requests.rs`.
     pub(super) reserved_bytes: AtomicUsize,
+    /// The part of `reserved_bytes` that is for the requests themselves, as opposed to their copies.
+    pub(super) covered_bytes: AtomicUsize,
     /// The bytes of the responses that are queued on connections to peers; see `responses.rs`.
     pub(super) response_bytes: Arc<AtomicUsize>,
     /// Mailboxes keep their own sum; see `Mailbox::new`.
@@ -94,9 +98,12 @@ pub enum Activity {
 #[derive(Debug, Default)]
 pub struct Account {
     budget: Arc<Budget>,
-    pub(super) is_remote: bool,
+    pub(crate) is_remote: bool,
     buffers: [AtomicUsize; 6],
     pinned_bytes: AtomicUsize,
+    /// Since when unsent replies have held stored strings, as a `Boottime`; 0 if they hold none.
+    pinned_since: AtomicU64,
+    pub(crate) memory_wait: Arc<MemoryWait>,
     _counted: Option<CountedConnection>,
     /// The size of the reservation for the client's request; see `requests.rs`.
     pub(super) reserved_bytes: AtomicUsize,
@@ -137,8 +144,8 @@ pub struct ActivityGuard<'a>(&'a Account, u8);
 pub struct Pinned<'a>(&'a Account, BTreeSet<Extent>);
 
 impl Budget {
-    pub(crate) fn new(parameters: Arc<ConfigTable>, ledger: Arc<Ledger>) -> Self {
-        Self { parameters: Some(parameters), pool: MemoryPool::new(ledger), ..Self::default() }
+    pub(crate) fn new(parameters: Arc<ConfigTable>, accounts: Arc<MemoryAccounts>) -> Self {
+        Self { parameters: Some(parameters), pool: MemoryPool::new(Some(accounts)), ..Self::default() }
     }
 
     pub fn bytes(&self) -> usize {
@@ -146,11 +153,10 @@ impl Budget {
     }
 
     /// The clients' bytes that the ledger does not know of otherwise. This excludes stored values, and the request
-    /// buffers that reservations cover. A buffer is half of its reservation; the other half is for the request's copy.
+    /// buffers that reservations cover.
     pub(super) fn unreserved_bytes(&self) -> usize {
         let pinned_bytes: usize = self.pins.lock().keys().map(|(_, bytes)| bytes).sum();
-        self.bytes().saturating_sub(pinned_bytes + self.reserved_bytes.load(Relaxed) / 2)
-            + self.response_bytes.load(Relaxed)
+        self.bytes().saturating_sub(pinned_bytes + self.covered_bytes.load(Relaxed)) + self.response_bytes.load(Relaxed)
     }
 
     pub fn bytes_max(&self) -> usize {
@@ -184,32 +190,7 @@ impl Budget {
         self.bytes() > self.pool.share_bytes() && self.pool.spare_bytes() == 0
     }
 
-    /// Waits for a reservation of `bytes`. `None` if the node has no memory for it. Cancel-safe.
-    pub(super) async fn reserve(&self, bytes: usize, purpose: Use) -> Option<Reservation> {
-        let mut reservation = self.pool.new_reservation();
-        self.pool.resize(&mut reservation, bytes as u64, self.allowed(purpose)).await.then_some(reservation)
-    }
-
-    /// Like [`Self::reserve`], for copies that the caller makes at once, so no reservation is kept. Small copies may
-    /// use the node's reserve.
-    pub(crate) async fn admit_copies(&self, bytes: usize, purpose: Use) -> Result<(), WireError> {
-        let is_admitted = bytes < ADMITTED_BYTES_MIN
-            || Box::pin(self.reserve(bytes, purpose)).await.is_some()
-            || (bytes as u64 <= self.pool.least_bytes() && !self.pool.is_endangered_by(bytes));
-        if is_admitted { Ok(()) } else { Err(WireError::NoMemoryLeft) }
-    }
-
-    /// Like [`Self::reserve`], for the reply of a write. § Pops are how a full node is emptied, so they need not leave
-    /// the pool's margin free, and they use a part of the node's reserve if waiting has not helped.
-    pub(crate) async fn reserve_listed(&self, bytes: usize) -> Option<Reservation> {
-        let mut reservation = self.pool.new_reservation();
-        if reservation.try_resize(bytes as u64) {
-            return Some(reservation);
-        }
-        self.reserve(bytes, Use::Write).await.or_else(|| self.reserve_for_pop_at_once(bytes))
-    }
-
-    /// The fallback of [`Self::reserve_listed`]: does not wait, and may use a part of the node's reserve.
+    /// The fallback of [`Account::reserve_listed`]: does not wait, and may use a part of the node's reserve.
     pub(crate) fn reserve_for_pop_at_once(&self, bytes: usize) -> Option<Reservation> {
         let mut reservation = self.pool.new_reservation();
         let of_reserve = || self.reservation_from_reserve(bytes).filter(|_| bytes as u64 <= self.pool.least_bytes());
@@ -218,11 +199,6 @@ impl Budget {
 
     pub(super) fn reservation_from_reserve(&self, bytes: usize) -> Option<Reservation> {
         (!self.pool.is_endangered_by(bytes)).then(|| self.pool.new_reservation())
-    }
-
-    pub(super) fn allowed(&self, purpose: Use) -> Use {
-        let policy = self.parameters.as_ref().map(|parameters| parameters.tunables().eviction_policy);
-        if policy == Some(EvictionPolicy::Noeviction) { Use::Other } else { purpose }
     }
 }
 
@@ -279,6 +255,9 @@ impl Account {
     pub fn hold<'r>(&self, replies: impl Iterator<Item = &'r Replies> + Clone) -> Pinned<'_> {
         let values = replies.clone().flat_map(Replies::shared_values);
         let extents: BTreeSet<Extent> = values.map(|value| (value.as_ptr().addr(), value.len())).collect_tree();
+        if !extents.is_empty() {
+            self.note_pins();
+        }
         let mut pins = self.budget.pins.lock();
         for extent @ (_, bytes) in &extents {
             self.pinned_bytes.fetch_add(*bytes, Relaxed);
@@ -291,11 +270,28 @@ impl Account {
         Pinned(self, extents)
     }
 
+    /// § Call this when a reply that holds stored strings may have to wait. A write to such a string waits for it, and
+    /// in the end has the client closed (`group/state_machine/copies.rs`).
+    pub fn note_pins(&self) {
+        if self.pinned_since.load(Relaxed) == 0 {
+            self.pinned_since.store(Boottime::now().0.max(1), Relaxed);
+        }
+    }
+
+    /// How long the client's unsent replies have held stored strings.
+    pub(super) fn pinned_time(&self) -> Duration {
+        match self.pinned_since.load(Relaxed) {
+            0 => Duration::ZERO,
+            since => Boottime::now().saturating_since(Boottime(since)),
+        }
+    }
+
     /// To be called once the replies so far have been handed to the output, or to the origin.
     #[inline]
     pub fn release_replies(&self) {
         self.set(Buffer::Replies, 0);
         self.set(Buffer::Reserved, 0);
+        self.pinned_since.store(0, Relaxed);
         self.deferred_bytes.store(0, Relaxed);
         self.has_lacked_memory.store(false, Relaxed);
     }
@@ -353,6 +349,33 @@ impl Account {
         }
     }
 
+    /// Waits for a reservation of `bytes`. `None` if the node has no memory for it. Cancel-safe.
+    pub(crate) async fn reserve(&self, bytes: usize, peak: Option<Peak>) -> Option<Reservation> {
+        let mut reservation = self.budget.pool.new_reservation();
+        self.budget.pool.resize(&mut reservation, bytes as u64, peak, &self.memory_wait).await.then_some(reservation)
+    }
+
+    /// Like [`Self::reserve`], for copies that the caller makes at once, so no reservation is kept. Small copies may
+    /// use the node's reserve.
+    pub(crate) async fn admit_copies(&self, bytes: usize, peak: Option<Peak>) -> Result<(), WireError> {
+        let pool = &self.budget.pool;
+        let is_admitted = bytes < ADMITTED_BYTES_MIN
+            || Box::pin(self.reserve(bytes, peak)).await.is_some()
+            || (bytes as u64 <= pool.least_bytes() && !pool.is_endangered_by(bytes));
+        if is_admitted { Ok(()) } else { Err(WireError::NoMemoryLeft) }
+    }
+
+    /// Like [`Self::reserve`], for the reply of a write. § Pops are how a full node is emptied, so they need not leave
+    /// the pool's margin free, and they use a part of the node's reserve if waiting has not helped.
+    pub(crate) async fn reserve_listed(&self, bytes: usize) -> Option<Reservation> {
+        let mut reservation = self.budget.pool.new_reservation();
+        if reservation.try_resize(bytes as u64) {
+            return Some(reservation);
+        }
+        // The reply has to fit beside the value that it is made from.
+        self.reserve(bytes, Some(Peak::known(2 * bytes))).await.or_else(|| self.budget.reserve_for_pop_at_once(bytes))
+    }
+
     /// Waits until a reply of this size may be built, and counts the reply. The reservation covers `copies` times its
     /// size. `None` if the node has no memory for them. Cancel-safe.
     pub(crate) async fn admit(&self, bytes: usize, copies: usize) -> Option<Reservation> {
@@ -362,10 +385,7 @@ impl Account {
         self.wait_for_memory().await;
         self.add(Buffer::Replies, bytes);
         // Fall back on the node's reserve, because the reply may belong to a committed write.
-        self.budget
-            .reserve(copies * bytes, Use::Other)
-            .await
-            .or_else(|| self.budget.reservation_from_reserve(copies * bytes))
+        self.reserve(copies * bytes, None).await.or_else(|| self.budget.reservation_from_reserve(copies * bytes))
     }
 
     /// Records that a request has found the node short of memory. True the first time: the caller then discards its
@@ -405,7 +425,7 @@ impl Account {
         if bytes > 0 {
             if self.has_lacked_memory.load(Relaxed) {
                 // The request's need is unknown, so it waits until the node is no longer low on memory.
-                self.budget.reserve((self.budget.pool.ledger.working_bytes() / 2) as usize, Use::Other).await;
+                self.reserve((self.budget.pool.ledger.working_bytes() / 2) as usize, None).await;
             }
             self.wait_for_memory().await;
             self.set(Buffer::Reserved, bytes);

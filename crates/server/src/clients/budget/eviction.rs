@@ -15,7 +15,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use kvorum_runtime::clock::until_tick;
-use kvorum_runtime::ledger::{Balance, Reservation};
+use kvorum_runtime::ledger::{Balance, PINNED_TIME_MAX, Reservation};
 use tokio::time::Instant;
 
 use crate::clients::budget::account::{Activity, Buffer, CROWDED_INTERVAL};
@@ -24,7 +24,7 @@ use crate::stats::Stats;
 
 /// The time between reviews while less than half of the budget is in use. A shorter interval wakes an idle node more
 /// often, and a longer one notices a burst later.
-pub(super) const CALM_INTERVAL: Duration = Duration::from_millis(100);
+const CALM_INTERVAL: Duration = Duration::from_millis(100);
 /// How long a client may take to begin reading. Less would close clients that are only busy, and more lets a client
 /// that never reads keep others waiting.
 const GRACE: Duration = Duration::from_secs(2);
@@ -40,7 +40,7 @@ const PAUSE_MAX: Duration = Duration::from_secs(10);
 const BYTES_PER_SECOND_MIN: u64 = 1 << 20;
 /// How far a client may fall behind `BYTES_PER_SECOND_MIN` on a node that is short of memory. Writes wait meanwhile, so
 /// the time is short; much less would close a client over one retransmission.
-pub(super) const STALL_MAX: Duration = Duration::from_millis(500);
+const STALL_MAX: Duration = Duration::from_millis(500);
 /// How long the client with priority may wait for another node before one waiting reply gets a *pass*: permission to
 /// proceed although the budget is full. Each pass exceeds the budget, so the interval is well above an ordinary round
 /// trip between nodes.
@@ -87,6 +87,9 @@ impl Eviction {
         let (unreserved_bytes, reserved_bytes) = (budget.unreserved_bytes(), budget.reserved_bytes.load(Relaxed));
         self.recorded.get_or_insert_with(|| budget.pool.new_reservation()).record(unreserved_bytes as u64);
         let balance = budget.pool.review(unreserved_bytes + reserved_bytes);
+        if budget.pool.ledger.take_unpinning_demand() {
+            close_pinning(clients, stats);
+        }
         let is_short = budget.pool.is_awaited.swap(false, Relaxed) || balance.is_low();
         let (bytes, bytes_max) = (budget.bytes() + budget.wanted_bytes.load(Relaxed), budget.bytes_max());
         let is_crowded = bytes > bytes_max / 2 || ((is_short || budget.pool.is_tight()) && bytes + reserved_bytes > 0);
@@ -134,7 +137,7 @@ impl Eviction {
                     break;
                 }
                 left = left.saturating_sub(holder.bytes);
-                holder.evict(stats);
+                evict(&holder.client, holder.bytes, stats);
             }
         }
         if is_crowded { CROWDED_INTERVAL } else { until_tick(CALM_INTERVAL) }
@@ -155,7 +158,7 @@ impl Eviction {
             let bytes = holder.bytes.max(account.reserved_bytes.load(Relaxed)).max(account.placed_bytes.load(Relaxed))
                 + if holder.has_unread() { SOCKET_BYTES } else { 0 };
             if (kept_bytes + bytes) as u64 > balance.working_bytes / STALLED_PART {
-                holder.evict(stats);
+                evict(&holder.client, holder.bytes, stats);
             } else {
                 kept_bytes += bytes;
             }
@@ -180,6 +183,23 @@ impl Eviction {
         }
         self.holders.sort_unstable_by_key(|holder| (std::cmp::Reverse(holder.bytes), holder.client.id));
     }
+}
+
+/// § Closes the clients whose unsent replies keep a committed write waiting, despite CLIENT NO-EVICT. Those replies
+/// cannot become errors, since they may be a write's, or may have been sent in part.
+fn close_pinning(clients: &Clients, stats: &Stats) {
+    for client in clients.with_stand_ins() {
+        if client.account.pinned_time() >= PINNED_TIME_MAX && !client.is_killed() {
+            evict(&client, client.account.bytes(), stats);
+        }
+    }
+}
+
+fn evict(client: &Client, bytes: usize, stats: &Stats) {
+    tracing::info!(client = %client.addr, bytes, "closing a client because of maxmemory-clients or the memory limit");
+    stats.evicted_clients.fetch_add(1, Relaxed);
+    stats.node.evicted_clients.increment(1);
+    client.send(Signal::Kill);
 }
 
 impl Holder {
@@ -216,12 +236,5 @@ impl Holder {
     fn has_unread(&self) -> bool {
         let account = &self.client.account;
         account.is(Activity::Paused) || (account.is(Activity::Idle) && account.bytes_in(Buffer::Output) > 0)
-    }
-
-    fn evict(&self, stats: &Stats) {
-        tracing::info!(client = %self.client.addr, bytes = self.bytes, "closing a client because of maxmemory-clients or the memory limit");
-        stats.evicted_clients.fetch_add(1, Relaxed);
-        stats.node.evicted_clients.increment(1);
-        self.client.send(Signal::Kill);
     }
 }

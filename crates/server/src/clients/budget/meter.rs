@@ -8,13 +8,15 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU32};
 use std::time::Duration;
 
+use kvorum_command::Revocation;
+use kvorum_group::Relief;
 use kvorum_protocol::ReplyMeter;
 use kvorum_runtime::ledger::Reservation;
 use parking_lot::Mutex;
+use tokio::time::Instant;
 
 use crate::clients::budget::account::{Buffer, CROWDED_INTERVAL};
-use crate::clients::budget::eviction::{CALM_INTERVAL, STALL_MAX};
-use crate::clients::budget::pool::PATIENCE;
+use crate::clients::budget::pool::can_spill;
 use crate::clients::client::Client;
 
 /// A reply is large if it exceeds the budget divided by this. A lower threshold makes more replies take turns, and a
@@ -26,16 +28,9 @@ const EXEMPT_WAIT_MAX: Duration = Duration::from_secs(2);
 /// After this long a reply stops waiting for other clients, because it holds one of the threads that compute replies. A
 /// shorter wait would exceed the budget before clients that have paused are closed.
 const WAIT_MAX: Duration = Duration::from_secs(10);
-/// How long a reply of more than half the working memory waits for free memory, unless spilling can free more. This is
-/// enough for stalled clients to be closed, and for free pages to be returned.
-const LARGE_WAIT_MAX: Duration = Duration::from_millis(700);
 
 // A reply must get to disregard the exempt client before it stops waiting for all clients.
 const _: () = assert!(EXEMPT_WAIT_MAX.as_millis() < WAIT_MAX.as_millis());
-// A large reply must outlast a stalled client, which may be noticed one review late.
-const _: () = assert!(STALL_MAX.as_millis() + CALM_INTERVAL.as_millis() < LARGE_WAIT_MAX.as_millis());
-// Every reply gives up after `PATIENCE`, so a longer `LARGE_WAIT_MAX` would have no effect.
-const _: () = assert!(LARGE_WAIT_MAX.as_millis() < PATIENCE.as_millis());
 
 /// Meters one reply. The reply's bytes count in its client's account until the meter is dropped.
 #[derive(Debug)]
@@ -44,19 +39,27 @@ pub struct Meter {
     /// The unspent reservation of a read whose size was known when it was admitted. § Such a read waits for no other
     /// client, since the others may be waiting for the strings that it holds.
     reservation: Option<Mutex<Reservation>>,
+    /// That of the job which builds the reply.
+    revocation: Option<Revocation>,
     has_turn: AtomicBool,
     /// How many times this reply has slept for other clients, over all calls of `add`.
     rest_count: AtomicU32,
 }
 
 impl Meter {
-    pub fn new(client: Arc<Client>, reservation: Option<Reservation>) -> Self {
+    pub fn new(client: Arc<Client>, reservation: Option<Reservation>, revocation: Option<Revocation>) -> Self {
         Self {
             client,
             reservation: reservation.map(Mutex::new),
+            revocation,
             has_turn: AtomicBool::new(false),
             rest_count: AtomicU32::new(0),
         }
+    }
+
+    /// § A revoked job stops at its next step, whatever it waits for, because a committed write waits for its values.
+    fn is_revoked(&self) -> bool {
+        self.revocation.as_ref().is_some_and(Revocation::stops)
     }
 
     /// Takes as much of `bytes` as it can from the reservation, and returns the rest.
@@ -89,26 +92,26 @@ impl ReplyMeter for Meter {
         let bytes = self.spend_reservation(bytes);
         let total = account.bytes_in(Buffer::Building) + bytes;
         let must_share = || self.reservation.is_none() && total > account.budget().bytes_max() / LARGE_PART;
-        while must_share() && !self.may_grow(total, waited) && waited < WAIT_MAX {
+        while must_share() && !self.may_grow(total, waited) && waited < WAIT_MAX && !self.is_revoked() {
             account.budget().is_contended.store(true, Relaxed);
             kvorum_raft::rest(CROWDED_INTERVAL);
             self.rest_count.fetch_add(1, Relaxed);
             waited += CROWDED_INTERVAL;
         }
-        let (pool, mut waited) = (&account.budget().pool, Duration::ZERO);
-        while bytes > pool.spare_bytes() || !pool.replies.add(bytes) {
-            // A reply that takes over half of the working memory would hold up writes. So it gives up sooner, unless
-            // the sweep can free memory by spilling strings.
+        let (pool, began) = (&account.budget().pool, Instant::now());
+        while !self.is_revoked() && (bytes > pool.spare_bytes() || !pool.replies.add(bytes)) {
             let balance = pool.ledger.balance();
-            let is_swept = balance.cold_capacity_bytes > 0 && balance.spilled.spillable_bytes > balance.working_bytes;
-            if waited >= PATIENCE || (total as u64 > balance.working_bytes / 2 && !is_swept && waited >= LARGE_WAIT_MAX)
-            {
+            let relief = if can_spill(&balance) { Relief::Freeing } else { Relief::None };
+            if !pool.fits_beside_data(total as u64, &balance) || account.memory_wait.is_over(relief) {
                 return false;
             }
-            pool.ledger.note_awaited();
+            pool.ledger.note_awaited_for(began.elapsed());
             pool.is_awaited.store(true, Relaxed);
             kvorum_raft::rest(CROWDED_INTERVAL);
-            waited += CROWDED_INTERVAL;
+            account.memory_wait.note_waited(began);
+        }
+        if self.is_revoked() {
+            return false;
         }
         account.add(Buffer::Building, bytes);
         true

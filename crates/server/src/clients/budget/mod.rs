@@ -9,6 +9,9 @@
 //! wait for reservations. `responses` bounds the responses that are queued for other nodes. `registration` admits state
 //! that outlasts its request, such as subscriptions.
 //!
+//! Every wait for the ledger counts towards the request's one deadline (`group/proposal/memory_wait.rs`). Waiting for a
+//! turn behind other clients does not, because clients that stall are closed.
+//!
 //! A client's unfinished request, queued transaction and watched keys count once they reach 128 KiB together. Replies
 //! that a leader holds for another node's client count on both nodes. A large stored value is copied only as the client
 //! reads, and counts once however many clients are reading it. At the limit, a client with more than 64 KiB of unread
@@ -31,7 +34,7 @@ mod responses;
 pub(crate) use account::{ADMITTED_BYTES_MIN, Account, Activity, Budget, Buffer};
 pub(crate) use eviction::{Eviction, SOCKET_BYTES};
 pub(crate) use meter::Meter;
-pub(crate) use pool::Use;
+pub(crate) use pool::Peak;
 pub(crate) use reads::{ReadReservation, Refusal, Shortage};
 pub(crate) use registration::Registration;
-pub(crate) use requests::{LARGE_REQUEST_BYTES_MIN, LargeRequests, Need, RequestReservation};
+pub(crate) use requests::{LARGE_REQUEST_BYTES_MIN, LargeRequests, Need, RequestReservation, Use};

@@ -6,9 +6,8 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicUsize};
-use std::time::Duration;
 
-use kvorum_group::ReplyMemory;
+use kvorum_group::{MemoryAccounts, MemoryWait, Relief, ReplyMemory};
 use kvorum_runtime::ledger::{Balance, Ledger, POLL_INTERVAL, Part, Reservation, signed};
 use tokio::time::Instant;
 
@@ -20,20 +19,15 @@ const LEAST_PART: u64 = 8;
 /// Memory is *tight* if the share is below both the working memory and this size. The cap keeps a large node, whose
 /// working memory is large too, from shrinking buffers while it has plenty free.
 const TIGHT_BYTES_MAX: u64 = 128 << 20;
-/// How long a caller waits for a reservation when nothing suggests that memory will be freed. A shorter wait refuses
-/// requests before stalled clients are closed, and a longer one only delays the refusal.
-pub(super) const PATIENCE: Duration = Duration::from_secs(3);
-/// The longest wait for a reservation. It applies while evictions or spilling free memory, and when only fragmentation
-/// and other reservations take the memory. A shorter wait would refuse large writes that many evictions could still
-/// fit.
-pub(super) const WAIT_MAX: Duration = Duration::from_secs(30);
-
-// The first deadline is `PATIENCE` away, and is not capped by `WAIT_MAX`.
-const _: () = assert!(PATIENCE.as_millis() <= WAIT_MAX.as_millis());
+/// Until a request's size is known, a cache evicts at most `1 / UNKNOWN_PART` of its keys for it, unless the request is
+/// likely to fit.
+const UNKNOWN_PART: u64 = 3;
 
 #[derive(Debug)]
 pub(crate) struct MemoryPool {
     pub(super) ledger: Arc<Ledger>,
+    /// `None` if the pool belongs to no node, and nothing is evicted.
+    accounts: Option<Arc<MemoryAccounts>>,
     pub replies: Arc<ReplyMemory>,
     pub(super) reads: ReadQueues,
     share_bytes: AtomicUsize,
@@ -44,26 +38,42 @@ pub(crate) struct MemoryPool {
     pub(super) is_awaited: AtomicBool,
 }
 
-/// What memory is for. A cache evicts only for a write.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Use {
-    Write,
-    /// A DEL or UNLINK that is copied only once.
-    Delete,
-    Other,
+/// The most memory that a write will take at one time. A cache evicts only for a reservation that comes with this.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Peak {
+    /// By the part of the request that has arrived.
+    pub least_bytes: u64,
+    /// If the rest of the request is like that part.
+    pub likely_bytes: u64,
+    /// The memory that the request holds already, outside this reservation.
+    pub held_bytes: u64,
+}
+
+impl Peak {
+    pub fn known(bytes: usize) -> Self {
+        Self { least_bytes: bytes as u64, likely_bytes: bytes as u64, held_bytes: 0 }
+    }
+
+    /// § Whether a cache evicts for a reservation of `bytes`, if evicting all keys would free `hoped_bytes`. It must not
+    /// be emptied for a write that is then refused.
+    fn is_worth_evicting_for(self, bytes: u64, hoped_bytes: u64) -> bool {
+        self.least_bytes.max(bytes) <= hoped_bytes
+            && (bytes <= hoped_bytes / UNKNOWN_PART || self.likely_bytes <= hoped_bytes)
+    }
 }
 
 impl Default for MemoryPool {
     fn default() -> Self {
-        Self::new(Arc::default())
+        Self::new(None)
     }
 }
 
 impl MemoryPool {
-    pub(super) fn new(ledger: Arc<Ledger>) -> Self {
+    pub(super) fn new(accounts: Option<Arc<MemoryAccounts>>) -> Self {
+        let ledger = accounts.as_ref().map(|accounts| accounts.ledger.clone()).unwrap_or_default();
         let (reads, share_bytes, placed_bytes, is_tight, is_awaited) = Default::default();
         let replies = Arc::new(ReplyMemory::Refusable(ledger.clone()));
-        let pool = Self { ledger, replies, reads, share_bytes, placed_bytes, is_tight, is_awaited };
+        let pool = Self { ledger, accounts, replies, reads, share_bytes, placed_bytes, is_tight, is_awaited };
         pool.review(0);
         pool
     }
@@ -111,45 +121,60 @@ impl MemoryPool {
         Reservation::new(&self.ledger, Part::Clients)
     }
 
-    /// Like [`Self::resize`], for a deletion. § Deletions are how a full store is emptied, so they may use the margin
-    /// and a part of the node's reserve.
-    pub(super) async fn resize_for_freeing(&self, reservation: &mut Reservation, bytes: u64, purpose: Use) -> bool {
-        let give_up = Instant::now() + PATIENCE;
-        while !reservation.try_resize_for_freeing(bytes) {
-            if purpose == Use::Write && self.resize(reservation, bytes, purpose).await {
-                break;
-            } else if Instant::now() >= give_up {
-                return reservation.try_resize_for_freeing(bytes);
-            }
-            self.is_awaited.store(true, Relaxed);
-            tokio::time::sleep(POLL_INTERVAL).await;
-        }
-        true
-    }
-
     /// Resizes without waiting. False, and nothing changes, if the reservation would grow into the margin.
     pub(super) fn try_resize(&self, reservation: &mut Reservation, bytes: u64) -> bool {
         bytes <= reservation.bytes() + self.spare_bytes() as u64 && reservation.try_resize(bytes)
     }
 
-    /// Waits until the reservation has `bytes`. § False means that the bytes can never fit, or that nothing is evicted
-    /// for them. Cancel-safe.
-    pub(super) async fn resize(&self, reservation: &mut Reservation, bytes: u64, purpose: Use) -> bool {
-        let began = Instant::now();
-        let (mut give_up, mut least_data_bytes) = (began + PATIENCE, u64::MAX);
-        while !self.try_resize(reservation, bytes) {
-            let (balance, now) = (self.ledger.balance(), Instant::now());
-            let available_bytes = balance.capacity_bytes + balance.working_bytes - self.least_bytes();
-            let fits_beside_data = balance.data_bytes + bytes <= available_bytes;
-            // The write itself needs memory too, and a cache must not be emptied for a write that is then refused.
-            let evicts =
-                purpose == Use::Write && bytes + bytes / 2 <= balance.swept_free_bytes.unwrap_or(available_bytes);
-            let spills = balance.cold_capacity_bytes > 0 && balance.data_bytes + bytes <= balance.capacity_bytes;
-            let hot_bytes = balance.data_bytes.saturating_sub(balance.spilled.bytes);
-            if hot_bytes < least_data_bytes || (evicts && fits_beside_data) {
-                (give_up, least_data_bytes) = ((now + PATIENCE).min(began + WAIT_MAX), hot_bytes);
-            }
-            if now >= give_up || !(evicts || fits_beside_data) {
+    /// Whether `bytes` would be free beside the margin, if the other holders had released all that they have.
+    pub(super) fn fits_beside_data(&self, bytes: u64, balance: &Balance) -> bool {
+        balance.data_bytes + bytes + self.least_bytes() <= balance.capacity_bytes + balance.working_bytes
+    }
+
+    /// Waits until the reservation has `bytes`. False if they cannot fit, or if the request has run out of time.
+    /// Cancel-safe.
+    pub(super) async fn resize(
+        &self,
+        reservation: &mut Reservation,
+        bytes: u64,
+        peak: Option<Peak>,
+        wait: &MemoryWait,
+    ) -> bool {
+        self.resize_by(|reservation| self.try_resize(reservation, bytes), reservation, bytes, peak, wait).await
+    }
+
+    /// Like [`Self::resize`], for a deletion. § Deletions are how a full store is emptied, so they may use the margin
+    /// and a part of the node's reserve.
+    pub(super) async fn resize_for_freeing(
+        &self,
+        reservation: &mut Reservation,
+        bytes: u64,
+        wait: &MemoryWait,
+    ) -> bool {
+        let peak = Some(Peak::known(bytes as usize));
+        self.resize_by(|reservation| reservation.try_resize_for_freeing(bytes), reservation, bytes, peak, wait).await
+    }
+
+    async fn resize_by(
+        &self,
+        try_resize: impl Fn(&mut Reservation) -> bool,
+        reservation: &mut Reservation,
+        bytes: u64,
+        peak: Option<Peak>,
+        wait: &MemoryWait,
+    ) -> bool {
+        if try_resize(reservation) {
+            return true;
+        }
+        let (began, wanted_bytes) = (Instant::now(), bytes + peak.map_or(0, |peak| peak.held_bytes));
+        let cache = self.accounts.as_ref().filter(|accounts| accounts.policy().is_some());
+        let cache =
+            cache.filter(|cache| peak.is_some_and(|peak| peak.is_worth_evicting_for(bytes, cache.hoped_bytes())));
+        loop {
+            let balance = self.ledger.balance();
+            let spills = can_spill(&balance) && balance.data_bytes + bytes <= balance.capacity_bytes;
+            let relief = if spills { Relief::Freeing } else { cache.map_or(Relief::None, |cache| cache.relief()) };
+            if (cache.is_none() && !self.fits_beside_data(bytes, &balance)) || wait.is_over(relief) {
                 reservation.evict_for(0);
                 return false;
             }
@@ -158,13 +183,39 @@ impl MemoryPool {
             // amount of fragmentation, which would then never be defragmented.
             reservation.record(reservation.settled_bytes().max(reservation.bytes() / 2));
             // A request within half of the working memory needs no eviction: it only has to wait for other holders.
-            if (evicts || spills) && bytes > balance.working_bytes / 2 {
-                reservation.evict_for(bytes);
+            if (cache.is_some() || spills) && wanted_bytes > balance.working_bytes / 2 {
+                reservation.evict_for(wanted_bytes);
             }
-            self.ledger.note_awaited_for(now - began);
+            self.ledger.note_awaited_for(began.elapsed());
             self.is_awaited.store(true, Relaxed);
             tokio::time::sleep(POLL_INTERVAL).await;
+            wait.note_waited(began);
+            if try_resize(reservation) {
+                return true;
+            }
         }
-        true
+    }
+}
+
+/// Whether the sweep can free memory by spilling strings.
+pub(super) fn can_spill(balance: &Balance) -> bool {
+    balance.cold_capacity_bytes > 0 && balance.spilled.spillable_bytes > 0
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_cache_evicts_for_what_can_fit_and_beyond_a_third_only_for_what_is_likely_to() {
+        for (case, bytes, least_bytes, likely_bytes, evicts) in [
+            ("a known size that fits", 200, 300, 300, true),
+            ("a known size that does not", 20, 301, 301, false),
+            ("the start of a request that seems too large", 100, 150, 900, true),
+            ("more of that request", 101, 152, 900, false),
+        ] {
+            let peak = Peak { least_bytes, likely_bytes, held_bytes: 0 };
+            assert_eq!(peak.is_worth_evicting_for(bytes, 300), evicts, "{case}");
+        }
     }
 }

@@ -2,20 +2,21 @@
 //!
 //! § A read that waits for memory holds no records. Its clones would keep alive the strings that are spilled or evicted
 //! to free that memory, so many such reads would wait for ever, and so would the writers. A read that cannot be
-//! admitted at once therefore drops its clones, waits for a [`ReadReservation`], and runs again.
+//! admitted at once therefore drops its clones, waits for a [`ReadReservation`], and runs again. Only a read that
+//! a later write has passed keeps them, until its deadline or until its job is revoked.
 
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::task::Poll;
 
-use kvorum_command::WireError;
+use kvorum_command::{Revocation, WireError};
+use kvorum_group::Relief;
 use kvorum_runtime::ledger::{CONNECTION_BYTES, Reservation};
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::{Instant, timeout};
 
 use crate::clients::budget::account::{ADMITTED_BYTES_MIN, Account, Buffer, CROWDED_INTERVAL, Wait};
-use crate::clients::budget::pool::{Use, WAIT_MAX};
 use crate::clients::client::Client;
 
 /// A read's strings are in memory twice at most: in their records, and in the reply.
@@ -85,16 +86,10 @@ impl ReadReservation {
         let mut reservation = Self { client: client.clone(), bytes, memory: None, has_pass: !account.has_capacity() };
         account.add(Buffer::Reserved, bytes);
         drop(turn);
-        reservation.memory = account.reserve_read(if is_large { COPIES * bytes } else { 0 }).await;
+        let bytes = if is_large { COPIES * bytes } else { 0 };
+        reservation.memory =
+            account.reserve(bytes, None).await.or_else(|| account.budget().reservation_from_reserve(bytes));
         reservation
-    }
-
-    /// Like [`Self::wait`], for a read that cannot run again because a later write of its batch may have happened.
-    /// § The read keeps its clones, whose `held_bytes` count in its client's account during the wait.
-    pub async fn wait_holding(client: &Arc<Client>, shortage: Shortage, held_bytes: usize) -> Self {
-        let _held = Self { client: client.clone(), bytes: held_bytes, memory: None, has_pass: false };
-        client.account.add(Buffer::Reserved, held_bytes);
-        Self::wait(client, shortage).await
     }
 }
 
@@ -128,6 +123,16 @@ impl Account {
         }
         self.add(Buffer::Replies, bytes);
         Ok(is_large.then_some(reservation))
+    }
+
+    /// Whether a read that began at `began` has been revoked, and has time to run again. The time that it has lost counts
+    /// as a wait, or a steady load of writes could have it repeated for ever.
+    pub(crate) fn repeats_revoked(&self, revocation: &Revocation, began: Instant) -> bool {
+        if !revocation.has_stopped() {
+            return false;
+        }
+        self.memory_wait.note_waited(began);
+        !self.memory_wait.is_over(Relief::None)
     }
 
     /// Whether large reads of any client are queued for memory.
@@ -168,45 +173,13 @@ impl Account {
         if bytes < ADMITTED_BYTES_MIN {
             return Ok(());
         }
-        let (began, _wait) = (Instant::now(), Wait::begin(&self.memory_waits));
-        loop {
-            let admitted = self.budget().admit_copies(bytes, Use::Other).await;
-            if admitted.is_ok() || !self.rests_for(bytes, began).await {
-                return admitted;
-            }
-        }
-    }
-
-    async fn reserve_read(&self, bytes: usize) -> Option<Reservation> {
-        let (budget, began) = (self.budget(), Instant::now());
-        loop {
-            let reservation =
-                budget.reserve(bytes, Use::Other).await.or_else(|| budget.reservation_from_reserve(bytes));
-            if reservation.is_some() || !self.rests_for(bytes, began).await {
-                return reservation;
-            }
-        }
-    }
-
-    /// Decides whether to ask again after a reservation has failed, and sleeps briefly if so. A node whose data is
-    /// within its capacity gets its working memory back, from other clients and from the allocator. So a read that fits
-    /// in the working memory keeps trying, for up to `WAIT_MAX`.
-    async fn rests_for(&self, bytes: usize, began: Instant) -> bool {
-        let pool = &self.budget().pool;
-        let balance = pool.ledger.balance();
-        let may_come = bytes as u64 + pool.least_bytes() <= balance.working_bytes
-            && balance.data_bytes <= balance.capacity_bytes
-            && began.elapsed() < WAIT_MAX;
-        if may_come {
-            tokio::time::sleep(CROWDED_INTERVAL).await;
-        }
-        may_come
+        let _wait = Wait::begin(&self.memory_waits);
+        self.admit_copies(bytes, None).await
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use futures_util::FutureExt;
     use futures_util::future::join_all;
 
     use super::*;
@@ -244,17 +217,5 @@ mod tests {
         };
         tokio::join!(join_all(readers.iter().map(&read)), release);
         assert_eq!(*order.lock(), [2, 3, 4, 5]);
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn clones_that_are_kept_count_and_their_client_may_pass_the_queue() {
-        let [_full, first, holder] = crowd();
-        let mut ahead = pin!(ReadReservation::wait(&first, shortage_of(&first)));
-        let mut behind = pin!(ReadReservation::wait_holding(&holder, shortage_of(&holder), 7));
-        assert!((&mut ahead).now_or_never().is_none() && (&mut behind).now_or_never().is_none());
-        assert_eq!((first.account.bytes(), holder.account.bytes()), (0, 7));
-        holder.account.has_priority.store(true, Relaxed);
-        drop(behind.await);
-        assert_eq!(holder.account.bytes(), 0);
     }
 }

@@ -7,8 +7,8 @@
 use kvorum_command::WireError;
 use kvorum_runtime::ledger::{CONNECTION_BYTES, Reservation};
 
-use crate::clients::budget::account::{ADMITTED_BYTES_MIN, Budget};
-use crate::clients::budget::pool::Use;
+use crate::clients::budget::account::{ADMITTED_BYTES_MIN, Account};
+use crate::clients::budget::pool::Peak;
 
 /// The names (keys, channels or prefixes) that one request registers for its client.
 #[derive(Debug, Clone, Copy, Default)]
@@ -27,7 +27,7 @@ pub(crate) struct Registration {
     pub is_wait: bool,
 }
 
-impl Budget {
+impl Account {
     /// Reserves memory for a registration, unless it is small. The caller drops the reservation once the names are
     /// registered. Cancel-safe.
     pub(crate) async fn admit_registration(
@@ -42,10 +42,11 @@ impl Budget {
             return Ok(None);
         }
         let try_resize = if is_wait { Reservation::try_resize_for_freeing } else { Reservation::try_resize };
-        let mut reservation = self.pool.new_reservation();
+        let mut reservation = self.budget().pool.new_reservation();
         if client_bytes < ADMITTED_BYTES_MIN && try_resize(&mut reservation, bytes as u64) {
             return Ok(Some(reservation));
         }
-        Box::pin(self.reserve(bytes + table_bytes, Use::Write)).await.map(Some).ok_or(WireError::NoMemoryLeft)
+        let peak = Peak::known(bytes + table_bytes + name_bytes);
+        Box::pin(self.reserve(bytes + table_bytes, Some(peak))).await.map(Some).ok_or(WireError::NoMemoryLeft)
     }
 }

@@ -5,6 +5,9 @@
 //! separate queues (*lanes*), so that neither a request which awaits evictions nor many stalled clients hold up the
 //! other requests.
 //!
+//! An open transaction reserves only one copy of its queued commands. The second is reserved at EXEC, when the
+//! transaction's size is known, so that a cache evicts little for a transaction that turns out to be too large.
+//!
 //! § A request that has begun to arrive never waits in a lane again, or unfinished requests would wait for each other.
 
 use std::sync::atomic::Ordering::Relaxed;
@@ -14,7 +17,7 @@ use kvorum_runtime::ledger::Reservation;
 
 use crate::clients::budget::account::Account;
 use crate::clients::budget::lane::{Ending, Lane, window_bytes};
-use crate::clients::budget::pool::Use;
+use crate::clients::budget::pool::Peak;
 
 /// Smaller requests do not count towards `maxmemory-clients`. A lower threshold sends ordinary requests through the
 /// lanes, and a higher one leaves more memory uncounted on each connection.
@@ -55,6 +58,15 @@ pub(crate) struct Need {
     pub purpose: Use,
 }
 
+/// What memory is for. A cache evicts only for a write.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Use {
+    Write,
+    /// A DEL or UNLINK that is copied only once.
+    Delete,
+    Other,
+}
+
 /// One connection's reservation for its request and its queued transaction.
 #[derive(Debug)]
 pub(crate) struct RequestReservation<'a> {
@@ -64,6 +76,10 @@ pub(crate) struct RequestReservation<'a> {
     /// The lane of the request under way, and its bytes there.
     place: Option<(&'a Lane, usize)>,
     has_completed: bool,
+    /// The part of the reservation that is for a queued transaction.
+    queued_bytes: usize,
+    /// This reservation's part of `Budget::covered_bytes`.
+    covered_bytes: usize,
 }
 
 impl<'a> RequestReservation<'a> {
@@ -74,6 +90,8 @@ impl<'a> RequestReservation<'a> {
             reservation: account.budget().pool.new_reservation(),
             place: None,
             has_completed: false,
+            queued_bytes: 0,
+            covered_bytes: 0,
         }
     }
 
@@ -82,15 +100,21 @@ impl<'a> RequestReservation<'a> {
         self.reservation.bytes() > 0 || self.place.is_some()
     }
 
-    pub fn covers(&self, bytes: usize) -> bool {
-        (COPIES * bytes) as u64 <= self.reservation.bytes()
+    pub fn covers(&self, announced_bytes: usize, queued_bytes: usize) -> bool {
+        bytes_to_reserve(announced_bytes, queued_bytes) as u64 <= self.reservation.bytes()
     }
 
     /// Waits for a place in a lane, and then for the reservation. False if the node has no memory for the request. § A
-    /// small request only waits, and is never refused. Cancel-safe.
-    pub async fn ask(&mut self, need: Need, has_arrived: &(dyn Fn() -> bool + Sync)) -> bool {
-        let (budget, bytes) = (self.account.budget(), COPIES * (need.announced_bytes + need.queued_bytes));
-        let pool = &budget.pool;
+    /// small request only waits, and is never refused. `peak` is called only for a write that has to wait. Cancel-safe.
+    pub async fn ask(
+        &mut self,
+        need: Need,
+        peak: &(dyn Fn() -> Peak + Sync),
+        has_arrived: &(dyn Fn() -> bool + Sync),
+    ) -> bool {
+        let bytes = bytes_to_reserve(need.announced_bytes, need.queued_bytes);
+        let (pool, wait) = (&self.account.budget().pool, &self.account.memory_wait);
+        self.queued_bytes = need.queued_bytes;
         let small_bytes_max = (pool.least_bytes() as usize).min(window_bytes(pool)) / 2;
         if self.place.is_none() && need.expected_bytes > 0 {
             let bytes = COPIES * need.expected_bytes;
@@ -123,11 +147,14 @@ impl<'a> RequestReservation<'a> {
         } else if need.purpose == Use::Delete {
             // All keys of this delete but one are already buffered. Record them as in use, or they would count twice.
             self.reservation.record(need.announced_bytes as u64);
-            if !pool.resize_for_freeing(&mut self.reservation, bytes as u64, budget.allowed(Use::Write)).await {
+            if !pool.resize_for_freeing(&mut self.reservation, bytes as u64, wait).await {
                 return false;
             }
-        } else if !pool.resize(&mut self.reservation, bytes as u64, budget.allowed(need.purpose)).await {
-            return false;
+        } else if !pool.try_resize(&mut self.reservation, bytes as u64) {
+            let peak = (need.purpose == Use::Write).then(peak);
+            if !pool.resize(&mut self.reservation, bytes as u64, peak, wait).await {
+                return false;
+            }
         }
         self.publish();
         true
@@ -139,7 +166,7 @@ impl<'a> RequestReservation<'a> {
     }
 
     /// Leaves the lane and shrinks the reservation, once the request is answered or refused. An open transaction keeps
-    /// a reservation for its `queued_bytes` and for their copy.
+    /// a reservation for its `queued_bytes`.
     pub fn finish(&mut self, queued_bytes: usize) {
         if let Some((lane, bytes)) = self.place.take() {
             lane.leave(bytes, Ending::Answered, &self.account.budget().pool);
@@ -148,18 +175,28 @@ impl<'a> RequestReservation<'a> {
         if queued_bytes == 0 {
             self.reservation.evict_for(0);
         }
+        self.queued_bytes = queued_bytes;
         self.reservation.record(queued_bytes as u64);
         // If this fails, the connection asks again before its next read.
-        self.reservation.try_resize((COPIES * queued_bytes) as u64);
+        self.reservation.try_resize(bytes_to_reserve(0, queued_bytes) as u64);
         self.publish();
     }
 
-    fn publish(&self) {
+    fn publish(&mut self) {
         let (account, bytes) = (self.account, self.reservation.bytes() as usize);
         account.placed_bytes.store(self.place.map_or(0, |(_, bytes)| bytes), Relaxed);
         let before = account.reserved_bytes.swap(bytes, Relaxed);
         account.budget().reserved_bytes.fetch_add(bytes.wrapping_sub(before), Relaxed);
+        let covered_bytes = (bytes + self.queued_bytes.min(bytes)) / COPIES;
+        let before = std::mem::replace(&mut self.covered_bytes, covered_bytes);
+        account.budget().covered_bytes.fetch_add(covered_bytes.wrapping_sub(before), Relaxed);
     }
+}
+
+/// § A transaction's reservation is ahead of its size by the commands that the next read may bring. Those are queued
+/// without asking.
+fn bytes_to_reserve(announced_bytes: usize, queued_bytes: usize) -> usize {
+    COPIES * announced_bytes + queued_bytes + queued_bytes.min(LARGE_REQUEST_BYTES_MIN)
 }
 
 impl Drop for RequestReservation<'_> {
@@ -182,7 +219,7 @@ mod tests {
     async fn granted<'a>(requests: &'a LargeRequests, account: &'a Account, bytes: usize) -> RequestReservation<'a> {
         let mut reservation = RequestReservation::new(requests, account);
         let need = Need { announced_bytes: bytes, expected_bytes: bytes, queued_bytes: 0, purpose: Use::Write };
-        assert!(reservation.ask(need, &|| false).await);
+        assert!(reservation.ask(need, &|| Peak::known(bytes), &|| false).await);
         reservation
     }
 

@@ -66,7 +66,7 @@ async fn answer(
     if needed > current.max(1) {
         return Err(WriteError::Refused(WireError::FeatureLevel { needed, current }));
     }
-    admit_parts(row, args, &context.shared.reply_limits()).await.map_err(WriteError::Refused)?;
+    admit_parts(row, args, &context.session.client.account).await.map_err(WriteError::Refused)?;
     let slots =
         kvorum_command::key_slots_of(row, args).map_err(WriteError::Refused)?.into_iter().map(KeySlot::slot).collect();
     let words =

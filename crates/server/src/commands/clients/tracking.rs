@@ -43,7 +43,7 @@ pub async fn tracking(args: &Args<'_>, context: &mut CommandContext<'_>) -> Resu
         let options = TrackingOptions { redirect, ..request.added_to(shared.tracker.options(&session.client))? };
         let (count, name_bytes) = (options.prefixes.len(), options.prefixes.iter().map(Bytes::len).sum());
         let prefixes = Registration { count, name_bytes, entry_bytes: PREFIX_ENTRY_BYTES, ..Registration::default() };
-        let _reservation = shared.clients.budget.admit_registration(prefixes).await?;
+        let _reservation = session.client.account.admit_registration(prefixes).await?;
         // § The peers must be reporting changes before the client starts tracking. If a leader's reports begin later,
         // the client drops all keys at that point.
         let _starting = shared.relay.start_tracker();

@@ -35,8 +35,9 @@ impl RequestBatch {
             });
             match read {
                 Some(LocalRead::Answered) => step.location = ReplyLocation::Own { start, end: pass.reply.len() },
-                Some(LocalRead::Compute(mut job)) => {
-                    job_bytes += bytes_of_job(&mut job);
+                Some(LocalRead::Compute(job)) => {
+                    group.state().register_job(&job);
+                    job_bytes += bytes_of_job(&job);
                     step.job = Some(job);
                     self.has_jobs = true;
                 }

@@ -11,6 +11,7 @@ use kvorum_topology::GroupId;
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
+use crate::clients::Account;
 use crate::execute::batch::request_batch::{Load, Pass, RequestBatch, Task, Trust, is_of_load};
 use crate::forward::{Backoff, Deadline, Leader, Subject, find_leader, refusal_at};
 use crate::local_node::LocalNode;
@@ -19,6 +20,9 @@ use crate::session::{ReplyLocation, Session};
 impl RequestBatch {
     /// Afterwards every step has its reply, or an unknown outcome. Steps at the end may have been removed, undone.
     pub async fn settle(&mut self, pass: &mut Pass<'_>, deadline: &mut Deadline) {
+        if pass.reply.first_large().is_some() {
+            pass.session.client.account.note_pins();
+        }
         let mut backoff = Backoff::MIN;
         // A refused ReadIndex is a part of the wait. Groups are asked also when the pipeline's deadline is over.
         let mut of_reads = deadline.rest_or_new();
@@ -141,8 +145,7 @@ impl RequestBatch {
         let take = |load: &mut Load| {
             let empty = load.new_chunk();
             let mut chunk = std::mem::replace(&mut load.chunk, empty);
-            chunk.follows = session.answered_by(load.group.id());
-            chunk.trace = session.sampler.trace_chunk();
+            session.describe_chunk(&mut chunk, load.group.id());
             (load.group.clone(), chunk, std::mem::take(&mut load.items))
         };
         let waiting: Vec<_> = match (loaded.next(), loaded.next()) {
@@ -150,15 +153,17 @@ impl RequestBatch {
             (Some(only), None) => {
                 let (group, chunk, items) = take(only);
                 let outcome = group.submit(chunk).await;
+                note_pins(&outcome, &session.client.account);
                 return self.take_in(group.id(), outcome, &items, session);
             }
             (Some(first), Some(second)) => [first, second].into_iter().chain(loaded).map(take).collect(),
         };
-        let outcomes = join_all(
-            waiting
-                .into_iter()
-                .map(|(group, chunk, items)| async move { (group.id(), group.submit(chunk).await, items) }),
-        );
+        let account = &session.client.account;
+        let outcomes = join_all(waiting.into_iter().map(|(group, chunk, items)| async move {
+            let outcome = group.submit(chunk).await;
+            note_pins(&outcome, account);
+            (group.id(), outcome, items)
+        }));
         let mut has_answers = false;
         for (group, outcome, items) in outcomes.await {
             has_answers |= self.take_in(group, outcome, &items, session);
@@ -275,6 +280,14 @@ impl RequestBatch {
             error.reply(pass.reply);
             self.steps[step].location = ReplyLocation::Own { start, end: pass.reply.len() };
         }
+    }
+}
+
+/// The replies of one group wait for those of the batch's other groups and nodes.
+#[inline]
+fn note_pins(outcome: &ChunkOutcome, account: &Account) {
+    if matches!(outcome, ChunkOutcome::Replied { replies, .. } if replies.shared_values().next().is_some()) {
+        account.note_pins();
     }
 }
 

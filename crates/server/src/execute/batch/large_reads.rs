@@ -3,18 +3,20 @@
 //!
 //! § A read that lacks memory drops its records and is cut off its batch, together with all later steps. The read then
 //! begins the connection's next batch, so no later command overtakes it. That is possible only if no write follows the
-//! read, so a read that is known to be large ends its batch.
+//! read, so a read that is known to be large ends its batch, and its reply is sent before the next is built. The same
+//! holds for a read whose job is revoked. A read that a later write has passed gets OOM instead.
 
 use std::collections::VecDeque;
 
-use kvorum_command::{Category, Row, WireError, keys_of};
-use kvorum_keyspace::Marking;
+use kvorum_command::{Category, Flag, ReadOutcome, Row, Target, WireError, keys_of};
+use kvorum_keyspace::{Bucket, Lookup, Marking, Time};
 use kvorum_protocol::slot::KeySlot;
-use kvorum_protocol::{Args, REPLY_BYTES_MAX, Reply};
+use kvorum_protocol::{Args, Protocol, REPLY_BYTES_MAX, Reply};
 use kvorum_runtime::clock::Timestamp;
 use kvorum_runtime::ledger::{ASKED_BYTES_MIN, Reservation};
 use kvorum_runtime::planted::{self, Bug};
 use kvorum_runtime::task;
+use tokio::time::Instant;
 
 use crate::clients::{ADMITTED_BYTES_MIN, ReadReservation, ReplyLimits, Shortage};
 use crate::execute::batch::request_batch::{LATER_WORDS_MAX, LOCAL_BYTES_MAX, Load, Pass, RequestBatch, Task};
@@ -25,6 +27,11 @@ const COMPUTED_BYTES: usize = 1 << 20;
 /// Commands with at least this many arguments have their replies metered. A read with fewer arguments becomes a job if
 /// its reply copies much. MGET and similar commands do not become jobs, nor does SORT_RO with patterns.
 const METERED_WORDS_MIN: usize = 256;
+/// A read that rides along is tried out first if it names a value above this size. A batch's reads of smaller values
+/// add up to little.
+const TRIED_VALUE_BYTES_MIN: usize = 8 << 10;
+/// How many bytes of a reply count as one word towards `LATER_WORDS_MAX`.
+const BYTES_PER_WORD: usize = LOCAL_BYTES_MAX / LATER_WORDS_MAX;
 
 /// A job that [`RequestBatch::finish_jobs`] has taken out of its step. No step is removed while that function runs.
 struct Job {
@@ -53,27 +60,55 @@ pub fn within_memory<T>(
 }
 
 /// The bytes that a job counts towards the local replies of its batch. A reply of unknown size fills the batch.
-pub(super) fn bytes_of_job(job: &mut kvorum_command::Job) -> usize {
+pub(super) fn bytes_of_job(job: &kvorum_command::Job) -> usize {
     job.cold_read().map_or(LOCAL_BYTES_MAX + 1, |read| read.reply_bytes())
 }
 
-/// How much a read that is answered later counts towards `LATER_WORDS_MAX`. Where strings may be cold, their present
-/// length counts too, as it does for local replies.
+/// How much a read that is answered later counts towards `LATER_WORDS_MAX`. The present size of its reply counts too, as
+/// it does for local replies, if the reply may be large: for strings that may be cold, and for slow commands.
 #[inline]
-pub(super) fn later_words_of(row: &Row, args: &Args<'_>, load: &Load) -> usize {
-    let keyspace = load.group.keyspace();
-    if !keyspace.has_stubs() || args.len() >= LATER_WORDS_MAX || !row.categories.contains(&Category::String) {
-        return args.len();
-    }
-    let bytes_at = |key: &[u8]| {
-        keyspace.read_isolated(KeySlot::of_key(key), load.database, |bucket| bucket.value_len(key, Timestamp(0)))
+pub(super) fn later_words_of(target: Target, args: &Args<'_>, load: &Load) -> usize {
+    let (row, keyspace) = (target.row, load.group.keyspace());
+    let bytes = if args.len() >= LATER_WORDS_MAX {
+        0
+    } else if keyspace.has_stubs() && row.categories.contains(&Category::String) {
+        let bytes_at = |key: &[u8]| {
+            keyspace.read_isolated(KeySlot::of_key(key), load.database, |bucket| bucket.value_len(key, Timestamp(0)))
+        };
+        keys_of(row, args).filter_map(bytes_at).sum()
+    } else if row.has(Flag::Fast) {
+        0
+    } else {
+        tried_reply_bytes(target, args, load)
     };
-    args.len() + keys_of(row, args).filter_map(bytes_at).sum::<usize>() / (LOCAL_BYTES_MAX / LATER_WORDS_MAX)
+    args.len() + bytes / BYTES_PER_WORD
 }
 
-impl AsMut<kvorum_command::Job> for Job {
-    fn as_mut(&mut self) -> &mut kvorum_command::Job {
-        &mut self.job
+/// About how large the read's reply would be now. It is 0 for a read of small values, and fills a batch if the read
+/// would be a job. Only running the read can tell, because a range of a huge collection is often short.
+#[inline(never)]
+fn tried_reply_bytes(target: Target, args: &Args<'_>, load: &Load) -> usize {
+    let keyspace = load.group.keyspace();
+    let marking = Marking { untouched: true, by_frequency: false, is_trial: true };
+    let time = Time { marking, ..Time::new(Timestamp(0), Timestamp(0)) };
+    let is_large = |key: &[u8]| {
+        let is_large_in = |bucket: &Bucket| matches!(bucket.peek(key, time), Lookup::Hit(entry) if entry.memory_bytes() > TRIED_VALUE_BYTES_MIN);
+        keyspace.read_isolated(KeySlot::of_key(key), load.database, is_large_in) == Some(true)
+    };
+    if !keys_of(target.row, args).any(is_large) {
+        return 0;
+    }
+    let mut reply = Reply::kept_up_to(Protocol::Resp2, LOCAL_BYTES_MAX);
+    match target.read_on_worker(args, keyspace, load.database, time, &mut reply) {
+        Some(ReadOutcome::Done) if !reply.is_discarded() => reply.total_len(),
+        Some(ReadOutcome::Done | ReadOutcome::Compute(_)) => LOCAL_BYTES_MAX,
+        Some(ReadOutcome::Due) | None => 0,
+    }
+}
+
+impl AsRef<kvorum_command::Job> for Job {
+    fn as_ref(&self) -> &kvorum_command::Job {
+        &self.job
     }
 }
 
@@ -94,7 +129,7 @@ impl RequestBatch {
     /// § Reserves memory for the replies of the batch's writes before they are proposed, since apply cannot wait. A
     /// write with a very large reply is alone in its batch, and is refused if the node has no memory for that reply.
     pub async fn admit_listed(&mut self, pass: &mut Pass<'_>) -> Option<Reservation> {
-        let reservation = pass.shared.clients.budget.reserve_listed(self.listed_bytes).await;
+        let reservation = pass.session.client.account.reserve_listed(self.listed_bytes).await;
         if let (None, [step]) = (&reservation, &mut self.steps[..]) {
             let (start, error) = (pass.reply.len(), WireError::NoMemoryLeft);
             error.reply(pass.reply);
@@ -152,6 +187,7 @@ impl RequestBatch {
         // § Only the steps after the last write can run again. A write may be under way although its step is pending.
         let repeatable_from = self.steps.iter().rposition(|step| !step.changes_nothing()).map_or(0, |last| last + 1);
         let (client, mut reserved, mut bytes) = (&pass.session.client, self.reservation.take().map(|own| *own), 0);
+        let began = Instant::now();
         while let Some(first) = jobs.front_mut() {
             if bytes >= COMPUTED_BYTES && first.step >= repeatable_from {
                 self.cut = Some(first.step);
@@ -169,7 +205,14 @@ impl RequestBatch {
             {
                 Ok(admitted) => {
                     let job = jobs.pop_front().expect("the first job was admitted");
+                    let (step, revocation) = (job.step, job.job.revocation());
                     bytes += self.finish_job(job, admitted, pass).await;
+                    // § The later steps run again too, or their replies could be older than this read's.
+                    if step >= repeatable_from && client.account.repeats_revoked(&revocation, began) {
+                        self.cut = Some(step);
+                        self.shortage = Some(Shortage::OF_MEMORY);
+                        return;
+                    }
                 }
                 Err(shortage) => {
                     while let Some(job) = jobs.pop_back_if(|job| job.step >= repeatable_from) {
@@ -179,8 +222,7 @@ impl RequestBatch {
                         self.shortage = Some(shortage);
                         return;
                     }
-                    let held_bytes = jobs.iter_mut().filter_map(|own| Some(own.job.cold_read()?.hot_bytes)).sum();
-                    reserved = Some(Box::pin(ReadReservation::wait_holding(client, shortage, held_bytes)).await);
+                    reserved = Some(Box::pin(ReadReservation::wait(client, shortage)).await);
                 }
             }
         }
@@ -195,7 +237,7 @@ impl RequestBatch {
     }
 
     /// Returns the length of the reply.
-    async fn finish_job(&mut self, Job { step, mut job }: Job, admitted: Admitted, pass: &Pass<'_>) -> usize {
+    async fn finish_job(&mut self, Job { step, job }: Job, admitted: Admitted, pass: &Pass<'_>) -> usize {
         if planted::is(Bug::LookupAfterFetch)
             && job.cold_read().is_some()
             && self.loads.last().is_some_and(|load| load.wrote)
@@ -203,12 +245,12 @@ impl RequestBatch {
             return 0;
         }
         let mut reply = Reply::new(pass.session.protocol);
-        let rest = match job.cold_read().filter(|read| read.is_brief()) {
-            Some(read) => read.answer(&mut reply),
-            None => Some(job),
-        };
-        let reply = match rest {
-            Some(job) => admitted.compute(|reply| job.run(reply), &pass.shared.reply_limits(), pass.session).await,
+        let revocation = Some(job.revocation());
+        let answered = job.cold_read().filter(|read| read.is_brief()).map(|read| read.answer(&mut reply));
+        let reply = match answered.unwrap_or(Some(job)) {
+            Some(job) => {
+                admitted.compute(|reply| job.run(reply), revocation, &pass.shared.reply_limits(), pass.session).await
+            }
             None => Some(reply),
         };
         let Some(mut reply) = reply else {

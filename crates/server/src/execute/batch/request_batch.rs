@@ -310,12 +310,13 @@ impl RequestBatch {
                         KeyedOutcome::Answered => (),
                         KeyedOutcome::InChunk | KeyedOutcome::Pending => {
                             if matches!(target.row.run, Run::Read(_)) {
-                                later_words += later_words_of(target.row, &args, load);
+                                later_words += later_words_of(*target, &args, load);
                             }
                             continue;
                         }
-                        KeyedOutcome::Compute(mut job) => {
-                            chunk_bytes += JOB_FACTOR * bytes_of_job(&mut job);
+                        KeyedOutcome::Compute(job) => {
+                            group.state().register_job(&job);
+                            chunk_bytes += JOB_FACTOR * bytes_of_job(&job);
                             step.job = Some(job);
                             self.has_jobs = true;
                             continue;

@@ -11,7 +11,7 @@ use kvorum_protocol::{OwnedArgs, Reply, Requests};
 use kvorum_runtime::ledger::{ASKED_BYTES_MIN, Reservation};
 use kvorum_topology::{GroupId, NodeId};
 
-use crate::clients::Registration;
+use crate::clients::{Account, Registration};
 use crate::execute::blocking::patience::{Patience, may_find};
 use crate::forward::{
     Attempt, Call, CallWriter, Departure, Exchange, Forwarder, Purpose, Received, Response, Subject, read_commands,
@@ -89,7 +89,7 @@ impl<'g> Waiter<'g> {
         // § A client that has gone gets no delayed attempt, which could take an element that was pushed since.
         let (_reservations, may_wait) = tokio::select! {
             biased;
-            admitted = admit(group, asked, patience, executor) => admitted.map_err(refused)?,
+            admitted = admit(group, asked, patience, &session.client.account) => admitted.map_err(refused)?,
             () = &mut gone => return Err(refused(WireError::NoMemoryLeft)),
         };
         let is_over = async {
@@ -242,16 +242,16 @@ async fn admit(
     group: &Group,
     request: &BlockingRequest,
     patience: Patience,
-    executor: &Executor<'_>,
+    account: &Account,
 ) -> Result<([Option<Reservation>; 2], bool), WireError> {
-    let (budget, row, args) = (&executor.limits.budget, request.target.row, request.args.args());
+    let (budget, row, args) = (account.budget(), request.target.row, request.args.args());
     let (count, name_bytes) = (keys_of(row, &args).count(), args.span());
     let keys =
         Registration { count, name_bytes, entry_bytes: AWAITED_KEY_BYTES, is_wait: true, ..Registration::default() };
     let at_once = |bytes| budget.reserve_for_pop_at_once(bytes).ok_or(WireError::NoMemoryLeft);
     let (for_keys, may_wait) = tokio::select! {
         biased;
-        reservation = budget.admit_registration(keys) => (reservation?, true),
+        reservation = account.admit_registration(keys) => (reservation?, true),
         () = patience.times_out() => (Some(at_once(count * TRIED_KEY_BYTES + 2 * name_bytes)?), false),
     };
     let bytes = listed_bytes(row, &args, group.keyspace(), request.database);
@@ -260,7 +260,7 @@ async fn admit(
     }
     let for_reply = tokio::select! {
         biased;
-        reservation = Box::pin(budget.reserve_listed(bytes)) => reservation.ok_or(WireError::NoMemoryLeft)?,
+        reservation = Box::pin(account.reserve_listed(bytes)) => reservation.ok_or(WireError::NoMemoryLeft)?,
         () = patience.ends(group, request) => at_once(bytes)?,
     };
     Ok(([for_keys, Some(for_reply)], may_wait))

@@ -15,6 +15,7 @@ use crate::execute::evaluate::note::{Note, answers_of};
 use crate::execute::evaluate::planned;
 use crate::execute::evaluate::proposal::answer_with;
 use crate::execute::evaluate::request::{Answer, Request, Routable, Series};
+use crate::execute::evaluate::shortage::reserve_copy;
 use crate::forward::{Attempt, Exchange, Forwarder, Purpose, Received, Response, Subject};
 use crate::session::{Session, offload_if_long};
 
@@ -35,6 +36,7 @@ impl Forwarded {
         forwarder: &Forwarder<'_>,
         session: &mut Session,
     ) -> Result<Self, Attempt<Vec<Answer>>> {
+        let _copy = reserve_copy(&series.requests[0].0, session).await.map_err(|error| Attempt::Done(vec![error]))?;
         let purpose = if series.all().any(Request::may_write) { Purpose::Write(group) } else { Purpose::Read };
         let mut exchange = Exchange::begin(node, purpose, forwarder, session).await.ok_or(Attempt::NotDone)?;
         // § The watched keys may have changed unseen, unless the leader has kept this very remote session.

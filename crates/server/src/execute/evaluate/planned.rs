@@ -25,6 +25,7 @@ use tokio::sync::oneshot;
 use crate::execute::evaluate::note::Note;
 use crate::execute::evaluate::proposal::caller;
 use crate::execute::evaluate::request::{Answer, Caller, Piece, Request, Routable, Series, Work};
+use crate::execute::evaluate::shortage::reserve_copy;
 use crate::execute::evaluate::tally::Tally;
 use crate::execute::evaluate::waiters_turn::WaitersTurn;
 use crate::forward::{Attempt, refusal_at, target_of};
@@ -89,7 +90,12 @@ pub async fn propose_whole(
         let chunk = chunk.planned_whole(bytes, |chunk| plan(&first, &planning, &planner, chunk, now))?;
         Some((chunk, Boottime::now().saturating_since(began)))
     };
+    let copy = match reserve_copy(&series.requests[0].0, session).await {
+        Ok(copy) => copy,
+        Err(refusal) => return Attempt::Done(vec![refusal]),
+    };
     let Some((chunk, took)) = offload_if_long(bytes, plan_first).await.flatten() else { return Attempt::NotDone };
+    drop(copy);
     submit(group, chunk, (series, 1), move || took, logged, shared, session).await
 }
 
@@ -114,8 +120,7 @@ async fn submit(
     shared: &Arc<Shared>,
     session: &Session,
 ) -> Attempt<Vec<Answer>> {
-    chunk.follows = session.answered_by(group.id());
-    chunk.trace = session.sampler.trace_chunk();
+    session.describe_chunk(&mut chunk, group.id());
     chunk.mark(session.ticket, || Note::of_planned(count));
     match group.submit(chunk).await {
         ChunkOutcome::Replied { entry, replies, ends, .. } => {

@@ -3,7 +3,8 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use kvorum_group::{ChunkOutcome, Group, Reach};
+use kvorum_command::{TransactionError, WireError};
+use kvorum_group::{ChunkOutcome, Group, MemoryWait, Reach};
 use kvorum_protocol::Reply;
 use kvorum_topology::GroupId;
 use tokio::sync::oneshot;
@@ -53,6 +54,7 @@ pub async fn propose(group: &Arc<Group>, series: &Arc<Series>, shared: &Arc<Shar
     // A monitor would see the commands of a request that overruns twice.
     let mut may_be_brief = !shared.monitors.is_in_use() && !series.all().any(Request::is_barrier);
     let (mut may_plan, mut needs_plan) = (true, is_large_plan(&series.requests[0].0));
+    let wait = &session.client.account.memory_wait;
     while matches!(attempt, Attempt::NotDone) {
         if std::mem::take(&mut needs_plan) {
             attempt = Box::pin(propose_whole(group, series, &mut entry, shared, session)).await;
@@ -60,16 +62,26 @@ pub async fn propose(group: &Arc<Group>, series: &Arc<Series>, shared: &Arc<Shar
             continue;
         }
         let mut try_once = Try { may_be_brief, may_plan, has_overrun: false, needs_plan: false };
+        let lack_count = wait.lack_count();
         attempt = evaluate(group, series, &mut try_once, &mut entry, shared, session).await;
         (may_be_brief, needs_plan) = (may_be_brief && !try_once.has_overrun, try_once.needs_plan);
-        // An evaluation that lacked memory for its reply was discarded too.
-        if matches!(attempt, Attempt::NotDone)
-            && !(session.client.account.reserve_deferred().await || try_once.has_overrun || needs_plan)
+        if !matches!(attempt, Attempt::NotDone) {
+            break;
+        }
+        let has_lacked = wait.lack_count() > lack_count;
+        if has_lacked && wait.has_passed() {
+            attempt = Attempt::Done(vec![answer_with(session, |reply| refusal(wait, group).reply(reply))]);
+        } else if !(session.client.account.reserve_deferred().await || has_lacked || try_once.has_overrun || needs_plan)
         {
             break;
         }
     }
     Proposed { attempt, entry: entry.map(|entry| (group.id(), entry)) }
+}
+
+/// The error for a request whose last try has lacked memory. § The proposer has said that the try had no effect.
+fn refusal(wait: &MemoryWait, group: &Group) -> WireError {
+    if wait.was_freeing(group.id()) { TransactionError::DeletesTooMuch.into() } else { WireError::NoMemoryLeft }
 }
 
 /// Sets `logged` if an entry has answered.
@@ -102,8 +114,7 @@ async fn evaluate(
             return if has_risen { Attempt::NotDone } else { Attempt::Done(vec![refusal]) };
         }
     };
-    chunk.follows = session.answered_by(group.id());
-    chunk.trace = session.sampler.trace_chunk();
+    session.describe_chunk(&mut chunk, group.id());
     chunk.mark(session.ticket, Bytes::new);
     chunk.describe_requests(series.clone(), try_once.may_be_brief);
     match group.submit(chunk).await {

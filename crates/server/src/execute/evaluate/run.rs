@@ -146,6 +146,7 @@ fn answer(request: &Request, caller: &Caller, place: Option<Place<'_, '_>>) -> R
         Work::Script(call) => running.script(call.row, &call.args.args(), &mut reply),
         Work::Command(command) => running.plain(command, &mut reply),
     };
+    let result = result.and_then(|()| running.end_request());
     let reply_bytes = running.pieces.iter().map(Piece::bytes).sum::<usize>() + reply.total_len();
     // The reply is copied on its way to the client, when the request can no longer be refused. Values that it
     // shares with the keyspace cost one more copy.

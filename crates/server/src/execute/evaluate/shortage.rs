@@ -3,17 +3,42 @@
 //! § The request's work is discarded whole, even if a script uses `pcall`. A cache evicts keys for the request, which
 //! runs again when twice its measured use is free (`group/proposal/evaluation/memory.rs`). If nothing can be evicted,
 //! the request waits until the node is no longer low on memory. Its last try may take all free memory, and if that is
-//! too little, the request is refused.
+//! too little, the request is refused. So is a request that still lacks memory at its deadline.
 
 use std::sync::Arc;
 
 use kvorum_command::{TransactionError, WireError};
-use kvorum_group::{Refusal, ReplyMemory};
-use kvorum_runtime::ledger::{MeteredReservation, Part, Share};
+use kvorum_group::{Refusal, ReplyMemory, needed_bytes};
+use kvorum_runtime::ledger::{MeteredReservation, Part, Reservation, Share};
 
+use crate::clients::{ADMITTED_BYTES_MIN, Peak};
+use crate::execute::evaluate::proposal::answer_with;
+use crate::execute::evaluate::request::{Answer, Request, Work};
 use crate::execute::evaluate::run::{Interruption, Running};
+use crate::session::Session;
+
+/// Reserves the copy of a large transaction that its ops or its forwarded call will be. Its connection has reserved only
+/// the queued commands, whereas a remote session has reserved all copies. The error is the transaction's answer.
+pub async fn reserve_copy(request: &Request, session: &Session) -> Result<Option<Reservation>, Answer> {
+    let account = &session.client.account;
+    let Work::Transaction { commands, .. } = &request.work else { return Ok(None) };
+    if request.bytes < ADMITTED_BYTES_MIN || account.is_remote {
+        return Ok(None);
+    }
+    let peak = Peak { held_bytes: request.bytes as u64, ..Peak::known(needed_bytes(commands.worst_case()) as usize) };
+    match Box::pin(account.reserve(request.bytes, request.may_write().then_some(peak))).await {
+        Some(reservation) => Ok(Some(reservation)),
+        None => Err(answer_with(session, |reply| WireError::NoMemoryLeft.reply(reply))),
+    }
+}
 
 impl Running<'_, '_> {
+    /// Call this when the request has run to its end; see `Evaluation::end_request`.
+    pub fn end_request(&mut self) -> Result<(), Interruption> {
+        let has_ended = self.place.as_mut().is_none_or(|place| place.evaluation.end_request().is_ok());
+        if has_ended { Ok(()) } else { Err(self.interruption()) }
+    }
+
     pub fn reservation(&mut self) -> &mut MeteredReservation {
         let ledger = self.caller.shared.local.control.replicas.ledger();
         match &mut self.place {

@@ -31,7 +31,7 @@ const WAIT_ERROR_CODES: [&[u8]; 2] = [b"-CLUSTERDOWN ", b"-OOM "];
 pub(super) async fn run_by_key_slot(row: &'static Row, args: &Args<'_>, context: &mut CommandContext<'_>) -> Flow {
     let split = row.split.expect("the command is splittable");
     let admitted = match check_whole(row, split, args) {
-        Ok(()) => admit_parts(row, args, &context.shared.reply_limits()).await,
+        Ok(()) => admit_parts(row, args, &context.session.client.account).await,
         Err(error) => Err(error),
     };
     if let Err(error) = admitted {

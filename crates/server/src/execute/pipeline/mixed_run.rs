@@ -264,6 +264,7 @@ impl Pipeline<'_, '_> {
                     self.output.take_pushes(&self.session.client.mailbox);
                 }
                 self.output.account().release_replies();
+                self.output.account().memory_wait.end_request();
                 Box::pin(self.output.make_room(self.shared.parameters.tunables().client_output_limit)).await?;
             }
         }

@@ -70,6 +70,7 @@ impl Pipeline<'_, '_> {
         let (mut next, mut window, mut deadline) = (0, Window::FULL, Deadline::default());
         while next < self.requests.len() {
             self.session.refresh_permissions(&self.shared.users);
+            let first = next;
             let excepted = self.session.has_caching_exception().then_some(next);
             let (mut stop, mut collected) = self.collect(next, window);
             if collected == 0 && matches!(stop, Stop::AtReplica) {
@@ -135,6 +136,9 @@ impl Pipeline<'_, '_> {
                 self.session.end_caching_exception(&self.requests.get(request, self.bytes));
             }
             self.output.account().release_replies();
+            if next > first {
+                self.output.account().memory_wait.end_request();
+            }
             if next < self.requests.len() {
                 self.make_room(&mut deadline).await?;
             }

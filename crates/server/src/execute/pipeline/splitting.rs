@@ -14,7 +14,7 @@ use super::key_slot_parts::run_by_key_slot;
 use super::mixed_run::{Open, State};
 use super::round::Rounds;
 use super::transaction_parts::Division;
-use crate::clients::Use;
+use crate::clients::Peak;
 use crate::commands;
 use crate::commands::CommandContext;
 use crate::execute::evaluate::{Answer, answer_with};
@@ -60,14 +60,13 @@ impl Pipeline<'_, '_> {
     async fn answer_in_parts(&mut self, whole: &Open) -> Option<Answer> {
         let (shared, request, protocol) = (self.shared, whole.request.clone(), self.session.protocol);
         let bytes = offload_if_long(request.bytes, move || Division::bytes_of(&request)).await?;
-        let (budget, request) = (&shared.clients.budget, whole.request.clone());
+        let (client, request) = (self.session.client.clone(), whole.request.clone());
+        let peak = request
+            .may_write()
+            .then(|| Peak { held_bytes: request.bytes as u64, ..Peak::known(request.bytes + PART_COPIES * bytes) });
         let admitted = match bytes > TRANSACTION_BYTES_MAX {
             true => Err(TransactionError::TooLarge.into()),
-            false => {
-                budget
-                    .admit_copies(PART_COPIES * bytes, if request.may_write() { Use::Write } else { Use::Other })
-                    .await
-            }
+            false => client.account.admit_copies(PART_COPIES * bytes, peak).await,
         };
         if let Err(error) = admitted {
             return Some(answer_with(self.session, |reply| error.reply(reply)));
@@ -85,7 +84,7 @@ impl Pipeline<'_, '_> {
                 offload_if_long(bytes + reply_bytes.sum::<usize>(), move || divided.take_in(parts).map(|()| divided))
                     .await??;
         }
-        if let Err(error) = budget.admit_copies(2 * division.reply_bytes, Use::Other).await {
+        if let Err(error) = client.account.admit_copies(2 * division.reply_bytes, None).await {
             task::drop_elsewhere(division);
             // § After a write, the error would be untrue.
             return (!whole.request.may_write()).then(|| answer_with(self.session, |reply| error.reply(reply)));

@@ -1,0 +1,70 @@
+//! How much a full cache of 256 MiB evicts for one large request.
+
+use super::full_node_clients::{connect, info, start};
+use crate::harness::cgroup::check_within_limit;
+use crate::harness::requests::exchange;
+use crate::harness::{Node, Reply, encode};
+
+const VALUE_BYTES: usize = 10_000;
+const VALUES_PER_MB: usize = 100;
+
+fn fill_cache(node: &Node) {
+    let (client, value) = (&mut connect(node), "v".repeat(2000));
+    for first in (0..).step_by(500).take_while(|_| info(node, "evicted_keys") == 0) {
+        let requests: Vec<_> = (first..first + 500).map(|key| encode(&["SET", &format!("k{key}"), &value])).collect();
+        assert!(exchange(client, &requests).iter().all(|reply| reply.text() == "OK"));
+    }
+}
+
+/// Sends the requests to a full cache. Returns the last reply, and the part of the keys that were evicted for them.
+fn send_to_full_cache(requests: &[Vec<u8>]) -> (Reply, f64) {
+    let mut cluster = start(256, "allkeys-lru");
+    let node = &mut cluster.nodes[0];
+    fill_cache(node);
+    let client = &mut connect(node);
+    let key_count: f64 = client.call(&["DBSIZE"]).expect("the node answers").text().parse().expect("a number");
+    let before = info(node, "evicted_keys");
+    let last = exchange(client, requests).into_iter().nth(requests.len() - 1).expect("every request has a reply");
+    let evicted_count = info(node, "evicted_keys") - before;
+    check_within_limit(node);
+    (last, evicted_count as f64 / key_count)
+}
+
+fn transaction(megabytes: usize) -> Vec<Vec<u8>> {
+    let value = "w".repeat(VALUE_BYTES);
+    let sets = (0..megabytes * VALUES_PER_MB).map(|number| encode(&["SET", &format!("t{number}"), &value]));
+    [encode(&["MULTI"])].into_iter().chain(sets).chain([encode(&["EXEC"])]).collect()
+}
+
+fn script(megabytes: usize) -> Vec<Vec<u8>> {
+    let body = "local value = string.rep('w', ARGV[1]) \
+                for number = 1, tonumber(ARGV[2]) do redis.call('SET', 's' .. number, value) end return 1";
+    vec![encode(&["EVAL", body, "1", "s", &VALUE_BYTES.to_string(), &(megabytes * VALUES_PER_MB).to_string()])]
+}
+
+fn mset(megabytes: usize) -> Vec<Vec<u8>> {
+    let pairs = (0..megabytes * VALUES_PER_MB).flat_map(|number| [format!("m{number}"), "w".repeat(VALUE_BYTES)]);
+    vec![encode(&["MSET".to_owned()].into_iter().chain(pairs).collect::<Vec<_>>())]
+}
+
+#[test]
+#[ignore = "long"]
+fn a_request_that_is_refused_for_its_size_has_evicted_a_third_at_most() {
+    for (case, requests) in [("transaction", transaction(80)), ("script", script(1_000_000)), ("MSET", mset(80))] {
+        let (reply, evicted_part) = send_to_full_cache(&requests);
+        assert!(matches!(&reply, Reply::Error(error) if error.contains("OOM")), "{case}: {:.100}", reply.text());
+        assert!(evicted_part <= 1.0 / 3.0, "the {case} has evicted {evicted_part:.2} of the keys");
+    }
+}
+
+#[test]
+#[ignore = "long"]
+fn a_request_that_needs_more_than_a_third_is_stored_if_it_can_fit() {
+    let watched = [vec![encode(&["WATCH", "w"])], transaction(35)].concat();
+    for (case, requests) in
+        [("transaction", transaction(50)), ("watched", watched), ("script", script(40)), ("MSET", mset(50))]
+    {
+        let (reply, _) = send_to_full_cache(&requests);
+        assert!(!matches!(reply, Reply::Error(_)), "{case}: {}", reply.text());
+    }
+}

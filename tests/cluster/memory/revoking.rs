@@ -1,0 +1,165 @@
+//! A write to a value that reads, replies or another key hold, on a full store in a cgroup of its own.
+
+use std::time::Duration;
+
+use super::full_node_clients::{NO_MEMORY, call, connect, info, start, start_proxy};
+use crate::harness::cgroup::{check_within_limit, start_limited};
+use crate::harness::host::Stopwatch;
+use crate::harness::queries::say;
+use crate::harness::requests::{commands, receive};
+use crate::harness::{Connection, LONG_WAIT, Node, Reply, encode, eventually};
+
+/// Far more than these requests take, and less than the half minute after which apply once went on without memory.
+const PATIENCE: Duration = Duration::from_secs(20);
+const PAIR_COUNT: usize = 30;
+/// A range of this many members is a reply of 1 MB.
+const RANGE_COUNT: usize = 10_000;
+
+/// Adds members of 100 bytes to `key` until the node has `bytes_max` of data or is full. Returns how many there are.
+pub(super) fn fill_sorted_set(node: &Node, key: &str, bytes_max: usize) -> usize {
+    let (client, mut count) = (&mut connect(node), 0);
+    while info(node, "used_memory") < bytes_max {
+        let pairs = (count..count + 1000).flat_map(|number| [number.to_string(), format!("{number:0100}")]);
+        let words: Vec<String> = ["ZADD".to_owned(), key.to_owned()].into_iter().chain(pairs).collect();
+        match client.call(&words).expect("the node answers") {
+            Reply::Error(error) if error.starts_with("OOM") => break,
+            reply => assert_eq!(reply.text(), "1000"),
+        }
+        count += 1000;
+    }
+    count
+}
+
+/// Pairs of a large read and a write. Each write makes the expiry later, so it succeeds only once.
+fn send_export(client: &mut Connection) {
+    let pair = |number| {
+        let (first, seconds) = (number * RANGE_COUNT / 2, 10_000 + 1000 * number);
+        let option = if number == 0 { "NX" } else { "GT" };
+        format!(
+            "ZRANGE set {first} {};PEXPIREAT set {} {option}",
+            first + RANGE_COUNT - 1,
+            (4_000_000_000 + seconds) * 1000
+        )
+    };
+    client.send_raw(&commands(&(0..PAIR_COUNT).map(pair).collect::<Vec<_>>().join(";"))).expect("sends");
+}
+
+/// Removes a third of the members, which lie in all leaves of the set's table of members.
+fn check_trim(node: &Node, count: usize) {
+    let client = &mut connect(node);
+    client.set_timeout(PATIENCE);
+    let first = count - count / 3;
+    assert_eq!(call(client, &["ZREMRANGEBYRANK", "set", &first.to_string(), "-1"]), (count / 3).to_string());
+}
+
+fn check_export(client: &mut Connection) {
+    let watch = Stopwatch::start();
+    send_export(client);
+    for number in 0..PAIR_COUNT {
+        let Reply::Array(members) = client.receive().expect("a reply") else { panic!("read {number} has failed") };
+        assert_eq!((members.len(), members[0].text()), (RANGE_COUNT, format!("{:0100}", number * RANGE_COUNT / 2)));
+        assert_eq!(receive(client), "1", "write {number}");
+        assert!(!watch.is_over(PATIENCE), "the export has stalled at pair {number}");
+    }
+}
+
+#[test]
+#[ignore = "long"]
+fn an_export_of_large_reads_and_writes_is_answered_whole_directly_and_through_a_proxy() {
+    let mut cluster = start(128, "noeviction");
+    let (mut proxy, node) = (start_proxy(&cluster), &mut cluster.nodes[0]);
+    fill_sorted_set(node, "set", usize::MAX);
+    for mut client in [connect(node), connect(&proxy)] {
+        say(node, "PERSIST set");
+        check_export(&mut client);
+    }
+    check_within_limit(node);
+    check_within_limit(&mut proxy);
+}
+
+#[test]
+#[ignore = "long"]
+fn a_trim_succeeds_beside_an_export_whose_client_never_reads() {
+    for is_proxied in [false, true] {
+        let mut cluster = start(128, "noeviction");
+        let proxy = is_proxied.then(|| start_proxy(&cluster));
+        let node = &mut cluster.nodes[0];
+        let count = fill_sorted_set(node, "set", usize::MAX);
+        let exporter = &mut connect(proxy.as_ref().unwrap_or(node));
+        assert_eq!(call(exporter, &["CLIENT", "NO-EVICT", "ON"]), "OK");
+        send_export(exporter);
+        eventually(LONG_WAIT, || node.log(), || say(node, "TTL set") != "-1");
+        check_trim(node, count);
+        check_within_limit(node);
+    }
+}
+
+/// Returns a client that holds most of the working memory, with a request that never ends, and cannot be closed for it.
+fn take_working_memory(node: &Node) -> Connection {
+    let mut client = connect(node);
+    assert_eq!(call(&mut client, &["CLIENT", "NO-EVICT", "ON"]), "OK");
+    let request = encode(&["ECHO", &"e".repeat(4 << 20)]);
+    client.send_raw(&request[..request.len() - 10]).expect("sends");
+    client
+}
+
+#[test]
+#[ignore = "long"]
+fn a_read_that_waits_for_memory_is_revoked_for_a_trim_and_answered_after_it() {
+    let mut cluster = start(128, "noeviction");
+    let node = &mut cluster.nodes[0];
+    let count = fill_sorted_set(node, "set", usize::MAX);
+    let (_hog, reader) = (take_working_memory(node), &mut connect(node));
+    // The first reply would fit in the working memory, but not beside the other client's request.
+    reader.send_raw(&commands("ZRANGE set -110000 -1;ZCARD set")).expect("sends");
+    eventually(LONG_WAIT, || node.log(), || info(node, "mem_clients_normal") > 6 << 20);
+    check_trim(node, count);
+    let (range, left_count) = (reader.receive().expect("a reply"), count - count / 3);
+    let Reply::Array(members) = range else { panic!("the read has got {}", range.text()) };
+    assert_eq!(members.last().map(Reply::text), Some(format!("{:0100}", left_count - 1)));
+    assert_eq!(receive(reader), left_count.to_string());
+    check_within_limit(node);
+}
+
+#[test]
+#[ignore = "long"]
+fn reads_that_later_writes_have_passed_are_answered_or_refused_and_each_write_happens_once() {
+    let mut cluster = start(128, "noeviction");
+    let node = &mut cluster.nodes[0];
+    fill_sorted_set(node, "set", usize::MAX);
+    // The reads cannot be foreseen to be large, because their key does not exist when they are planned.
+    let pairs = vec!["RENAME set other;ZRANGE other 0 19999;RENAME other set"; PAIR_COUNT].join(";");
+    let (client, watch) = (&mut connect(node), Stopwatch::start());
+    client.send_raw(&commands(&pairs)).expect("sends");
+    for _ in 0..PAIR_COUNT {
+        assert_eq!(receive(client), "OK");
+        match client.receive().expect("a reply") {
+            Reply::Array(members) => assert_eq!(members.len(), 20_000),
+            other => assert_eq!(other.text(), NO_MEMORY),
+        }
+        assert_eq!(receive(client), "OK");
+        assert!(!watch.is_over(PATIENCE), "each read has waited for itself");
+    }
+    check_within_limit(node);
+}
+
+#[test]
+#[ignore = "long"]
+fn a_copy_and_its_source_are_trimmed_together_without_stopping_a_replica() {
+    let mut cluster = start_limited(3, 128, &["--cluster-enabled", "no", "--threads", "2"]);
+    let leader = &cluster.nodes[cluster.leader_of("set")];
+    let count = fill_sorted_set(leader, "set", 30 << 20);
+    assert_eq!(say(leader, "COPY set copy"), "1");
+    fill_sorted_set(leader, "rest", usize::MAX);
+    let client = &mut connect(leader);
+    client.set_timeout(PATIENCE);
+    let trims = ["set", "copy"].map(|key| format!("ZREMRANGEBYRANK {key} 0 {}", count / 3 - 1)).join(";");
+    client.send_raw(&commands(&trims)).expect("sends");
+    assert_eq!([receive(client), receive(client)], [(); 2].map(|()| (count / 3).to_string()));
+    let digests = || cluster.nodes.iter().map(|node| say(node, "DEBUG DIGEST")).collect::<Vec<_>>();
+    eventually(LONG_WAIT, || leader.log(), || digests().windows(2).all(|pair| pair[0] == pair[1]));
+    for node in &mut cluster.nodes {
+        assert!(!node.log().contains("waits for memory"), "{}", node.log());
+        check_within_limit(node);
+    }
+}
