@@ -176,8 +176,7 @@ impl Draws {
     }
 
     fn memory(&mut self) -> MemoryPlan {
-        // A full node can still wait for memory without an end, so no seed draws one by itself.
-        let limit_mib = self.flag("FULL", 0).then(|| self.choice("LIMIT_MIB", &[128, 128, 192]));
+        let limit_mib = self.flag("FULL", 35).then(|| self.choice("LIMIT_MIB", &[128, 128, 192]));
         let maxmemory_mib = (limit_mib.is_none() && self.flag("MAXMEMORY", 25)).then_some(32);
         let is_limited = limit_mib.or(maxmemory_mib).is_some();
         let policies = ["allkeys-lru", "allkeys-lfu", "allkeys-weighted", "volatile-ttl", "volatile-weighted"];

@@ -18,7 +18,7 @@ fn is_refusal(reply: &Reply) -> bool {
 #[test]
 #[ignore = "long"]
 fn the_expire_of_every_key_of_a_full_store_is_answered() {
-    let mut cluster = start(128, "noeviction");
+    let mut cluster = start(64, "noeviction");
     let node = &mut cluster.nodes[0];
     let (client, mut key_count) = (&mut connect(node), 0);
     let requests = |command: &str, first: usize, last_word: &str| -> Vec<Vec<u8>> {

@@ -1,5 +1,7 @@
 //! How much a full cache of 256 MiB evicts for one large request.
 
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+
 use super::full_node_clients::{connect, info, start};
 use crate::harness::cgroup::check_within_limit;
 use crate::harness::requests::exchange;
@@ -67,4 +69,33 @@ fn a_request_that_needs_more_than_a_third_is_stored_if_it_can_fit() {
         let (reply, _) = send_to_full_cache(&requests);
         assert!(!matches!(reply, Reply::Error(_)), "{case}: {}", reply.text());
     }
+}
+
+/// A defragmentation pass that ends while a reply is being built finds that reply's memory in use.
+#[test]
+#[ignore = "long"]
+fn replies_that_are_refused_half_built_do_not_lower_the_capacity() {
+    let mut cluster = start(256, "allkeys-lru");
+    let node = &mut cluster.nodes[0];
+    fill_cache(node);
+    let (client, element) = (&mut connect(node), "e".repeat(1000));
+    let push = encode(&[&["RPUSH", "list"][..], &[&element[..]; 1000]].concat());
+    (0..110).for_each(|_| drop(exchange(client, std::slice::from_ref(&push))));
+    let (before, is_done) = (info(node, "evicted_keys"), AtomicBool::new(false));
+    let pop = [encode(&["MULTI"]), encode(&["LPOP", "list", "110000"]), encode(&["EXEC"])];
+    let replies = std::thread::scope(|scope| {
+        scope.spawn(|| {
+            let purger = &mut connect(node);
+            while !is_done.load(Relaxed) {
+                purger.call(&["MEMORY", "PURGE"]).expect("the node answers");
+            }
+        });
+        let replies: Vec<_> = (0..5).filter_map(|_| exchange(client, &pop).pop()).collect();
+        is_done.store(true, Relaxed);
+        replies
+    });
+    assert!(replies.iter().all(|reply| reply.text().starts_with("OOM")), "the list was popped or evicted");
+    let evicted_count = info(node, "evicted_keys") - before;
+    assert!(evicted_count < 5000, "{evicted_count} keys were evicted");
+    check_within_limit(node);
 }

@@ -10,6 +10,9 @@ use kvorum_runtime::ledger::{Ledger, Part, Reservation, signed};
 
 /// A reply above this part of the free memory is not copied again as it grows.
 const COPIED_PART: u64 = 32;
+/// A reply grows by a sixteenth at each step. So one whose step is the working memory divided by this has an eighth of
+/// that memory, which is the step by which the capacity falls.
+const LARGE_STEP_PART: u64 = 128;
 
 #[derive(Debug)]
 pub enum ReplyMemory {
@@ -29,6 +32,9 @@ impl ReplyMemory {
 impl ReplyMeter for ReplyMemory {
     fn add(&self, bytes: usize) -> bool {
         let (mut step, bytes) = (Reservation::new(self.ledger(), Part::Clients), bytes as u64);
+        if bytes >= self.ledger().working_bytes() / LARGE_STEP_PART {
+            self.ledger().note_passing_use();
+        }
         let has_critical_memory = || {
             let balance = self.ledger().measure();
             signed(bytes) <= balance.critical_free_bytes() && bytes <= balance.block_bytes

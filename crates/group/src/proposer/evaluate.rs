@@ -26,13 +26,14 @@ use kvorum_protocol::slot::KeySlot;
 use kvorum_raft::LeaderId;
 use kvorum_raft::batch::{BATCH_BYTES_MAX, BatchKind};
 use kvorum_raft::blocking;
-use kvorum_runtime::ledger::{MeteredReservation, Part};
+use kvorum_runtime::ledger::{MeteredReservation, Part, signed};
 use kvorum_runtime::planted::{self, Bug};
+use kvorum_runtime::platform;
 use tokio::time::Instant;
 
 use crate::credit::{Fitting, Loan, needed_bytes};
 use crate::proposal::{Allowance, Chunk, ChunkOutcome, Cue, Evaluation, Item, Lack, Lent, Submission, reroute};
-use crate::proposer::admission::Admission;
+use crate::proposer::admission::{Admission, SMALL_WRITE_BYTES_MAX};
 use crate::proposer::append::Proposal;
 use crate::proposer::round::Round;
 use crate::state_machine::GroupState;
@@ -266,6 +267,12 @@ impl Evaluator {
         let mut work = std::pin::pin!(blocking(move || {
             let mut scratch = scratch.unwrap_or_else(|| Box::new(Scratch::new(&state.keyspace)));
             let evaluated = job.run(&state, &mut scratch, Some(&is_abandoned));
+            // The pages of the scratch copy would otherwise have the loan refused, in every try.
+            let (bytes, ledger) = (needed_bytes(evaluated.fitting.worst_case), &state.apply_memory.ledger);
+            if bytes > SMALL_WRITE_BYTES_MAX && signed(bytes) > ledger.measure().reservable_bytes() {
+                platform::release_free_memory();
+                ledger.measure();
+            }
             (scratch, evaluated)
         }));
         let result = round.while_leading(&mut work).await;
@@ -280,8 +287,9 @@ impl Evaluator {
         // Blocking work fails only when the process is ending.
         let (scratch, evaluated) = result.ok()?;
         self.state.overlay.lock().scratch = Some(scratch);
-        let worst_case = evaluated.fitting.worst_case;
-        match if is_wanted { admission.borrow(round, worst_case).await } else { None } {
+        // § The evaluation's reservation for the entry's copy of the ops has ended with the evaluation.
+        let (worst_case, copied_bytes) = (evaluated.fitting.worst_case, evaluated.ops.op_bytes().len() as u64);
+        match if is_wanted { admission.borrow(round, worst_case, copied_bytes).await } else { None } {
             Some((true, loan)) => return Some(Evaluated { loan, ..evaluated }),
             Some((false, _)) => {
                 for wait in evaluated.done.iter().filter_map(|submission| submission.chunk.memory_wait.as_ref()) {

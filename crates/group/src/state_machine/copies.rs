@@ -110,7 +110,9 @@ impl GroupState {
 
     /// Revokes the jobs that are registered now, and returns them. Blocks.
     pub(crate) fn revoke_jobs(&self) -> Vec<Revocation> {
-        let jobs = std::mem::take(&mut *self.apply_memory.copies.jobs.lock());
+        let mut jobs = std::mem::take(&mut *self.apply_memory.copies.jobs.lock());
+        jobs.retain(|job| !job.has_ended());
+        self.metrics.revoked_reads.increment(jobs.len() as u64);
         jobs.iter().for_each(Revocation::revoke);
         jobs
     }

@@ -148,7 +148,7 @@ impl Drop for ReleaseRequest<'_> {
 
 impl Drop for TransferReservation {
     fn drop(&mut self) {
-        self.ledger.note_transfer_end();
+        self.ledger.note_passing_use();
     }
 }
 

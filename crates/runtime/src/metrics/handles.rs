@@ -112,6 +112,8 @@ pub struct GroupMetrics {
     pub bounds_exceeded: Counter,
     #[doc(hidden)]
     pub loans: Counter,
+    #[doc(hidden)]
+    pub revoked_reads: Counter,
     pub slots: Gauge,
     pub lag_entries: Gauge,
     pub moved_keys: Counter,
@@ -246,6 +248,7 @@ impl GroupMetrics {
             snapshots: counter!(names::GROUP_SNAPSHOTS, &labels),
             bounds_exceeded: counter!(names::GROUP_BOUNDS_EXCEEDED, &labels),
             loans: counter!(names::GROUP_LOANS, &labels),
+            revoked_reads: counter!(names::GROUP_REVOKED_READS, &labels),
             slots: gauge!(names::GROUP_SLOTS, &labels),
             lag_entries: gauge!(names::GROUP_LAG_ENTRIES, &labels),
             moved_keys: counter!(names::GROUP_MOVED_KEYS, &labels),

@@ -101,6 +101,7 @@ pub(super) const GROUP_STAMPS_CLAMPED: &str = "kvorum_stamps_clamped_total";
 pub(super) const GROUP_SNAPSHOTS: &str = "kvorum_snapshots_total";
 pub(super) const GROUP_BOUNDS_EXCEEDED: &str = "kvorum_memory_bounds_exceeded_total";
 pub(super) const GROUP_LOANS: &str = "kvorum_memory_loans_total";
+pub(super) const GROUP_REVOKED_READS: &str = "kvorum_memory_revoked_reads_total";
 pub(super) const GROUP_SLOTS: &str = "kvorum_slots";
 pub(super) const GROUP_LAG_ENTRIES: &str = "kvorum_replication_lag_entries";
 pub(super) const GROUP_MOVED_KEYS: &str = "kvorum_moved_keys_total";
@@ -237,6 +238,11 @@ static METRICS: &[(&str, Described, &str)] = &[
     (GROUP_SNAPSHOTS, Counter, "Snapshots built."),
     (GROUP_BOUNDS_EXCEEDED, Counter, "Entries that took more memory on the leader than it had admitted them for."),
     (GROUP_LOANS, Counter, "Large writes for which the leader has asked the group's nodes to set memory aside."),
+    (
+        GROUP_REVOKED_READS,
+        Counter,
+        "Long reads that were revoked because a write had no memory to copy what they held.",
+    ),
     (GROUP_SLOTS, Gauge, "Slots that the group owns."),
     (GROUP_LAG_ENTRIES, Gauge, "Entries that the group's slowest replica lacks; 0 except on the leader."),
     (GROUP_MOVED_KEYS, Counter, "Keys that this node has sent to other groups, by source group."),

@@ -119,8 +119,14 @@ impl Admission {
     }
 
     /// Borrows `worst_case` on the group's nodes, if it exceeds the credit. The result says whether the ops may be
-    /// logged, and is `None` if the leadership has ended.
-    pub async fn borrow(&self, round: &mut Round<'_>, worst_case: WorstCase) -> Option<(bool, Option<Loan>)> {
+    /// logged, and is `None` if the leadership has ended. This node also reserves `copied_bytes`, for ops that have yet
+    /// to be copied into their entry.
+    pub async fn borrow(
+        &self,
+        round: &mut Round<'_>,
+        worst_case: WorstCase,
+        copied_bytes: u64,
+    ) -> Option<(bool, Option<Loan>)> {
         if needed_bytes(worst_case) <= SMALL_WRITE_BYTES_MAX || self.headroom().is_within_credit(worst_case) {
             return Some((true, None));
         }
@@ -128,7 +134,7 @@ impl Admission {
         let mut local = Reservation::new(&memory.ledger, Part::Writes);
         // A long DEL needs only its entry, which may have taken this node into its reserve.
         let needs_only_entry = WorstCase { logged_bytes: 0, ..worst_case } == WorstCase::default();
-        if !needs_only_entry && !local.try_resize(worst_case.bytes()) {
+        if !needs_only_entry && !local.try_resize(worst_case.bytes() + copied_bytes) {
             return Some((false, None));
         }
         let loan = memory.credit.borrow(self.state.id, needed_bytes(worst_case), local);
@@ -223,7 +229,7 @@ impl Admission {
                 (fitting, fits) = self.measure(round, submissions, first).await?;
                 end = Some(Place { submission: first, op: 1 });
             }
-            if fits && let (true, loan) = self.borrow(round, fitting.worst_case).await? {
+            if fits && let (true, loan) = self.borrow(round, fitting.worst_case, 0).await? {
                 end.into_iter().for_each(|end| end_entry_before(round, end, submissions));
                 return Some(self.spend(fitting, loan));
             }

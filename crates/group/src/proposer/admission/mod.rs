@@ -13,3 +13,4 @@ mod waiting;
 mod whole;
 
 pub use admit::Admission;
+pub use waiting::SMALL_WRITE_BYTES_MAX;

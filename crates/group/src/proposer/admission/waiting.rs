@@ -19,7 +19,7 @@ use crate::proposal::{MemoryWait, Relief, Submission};
 
 /// A write that needs more than this is *large*. Every node's working memory covers a smaller write, which therefore
 /// needs no loan and no eviction.
-pub(super) const SMALL_WRITE_BYTES_MAX: u64 = 4 << 20;
+pub const SMALL_WRITE_BYTES_MAX: u64 = 4 << 20;
 /// Limit on the random pause before a large write is tried again. The pause is random so that two leaders whose loans
 /// have competed for the same memory do not collide again. A higher limit makes a collision less likely, but delays
 /// every large write that waits.

@@ -35,7 +35,7 @@ impl Admission {
         // Blocking work fails only when the process is ending.
         let (fitting, fits, submission) = if is_long { blocking(bound).await.ok()? } else { bound() };
         submissions.push(submission);
-        let (is_lent, loan) = if fits { self.borrow(round, fitting.worst_case).await? } else { (false, None) };
+        let (is_lent, loan) = if fits { self.borrow(round, fitting.worst_case, 0).await? } else { (false, None) };
         if !is_lent {
             reroute(match (submissions.pop(), fitting.lacked.or(fits.then_some(fitting.worst_case))) {
                 (Some(submission), Some(worst_case)) => self.waiting.add(submission, worst_case),
