@@ -6,6 +6,7 @@ use std::fs;
 use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::ops::Range;
+use std::os::unix::net::UnixStream;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
@@ -13,7 +14,7 @@ use super::full_node_clients::{WAIT, call, connect, info};
 use crate::harness::cgroup::{Cgroup, check_within_limit};
 use crate::harness::disks::Disk;
 use crate::harness::launch::restart;
-use crate::harness::{Cluster, Node, eventually, holds_within, skip};
+use crate::harness::{Cluster, Node, encode, eventually, holds_within, skip};
 
 const MIB: usize = 1 << 20;
 const CACHE: &str = "--cluster-enabled no --park-ms-max 30000 --maxmemory-policy allkeys-lru";
@@ -75,6 +76,22 @@ fn mount_for(node: &mut Node, source: &Path, target: &str) -> bool {
     is_allowed
 }
 
+/// Has a process in the cgroup look up missing files. The kernel caches each name in about 200 bytes.
+fn look_up_names(cgroup: &Path, directory: &Path, count: usize) {
+    let script = format!("n=0; while [ $n -lt {count} ]; do [ -e missing$n ]; n=$((n + 1)); done");
+    let mut command = Command::new("sh");
+    command.args(["-c", ENTER]).arg(cgroup).args(["sh", "-c", &script]).current_dir(directory);
+    assert!(command.status().expect("starts").success());
+}
+
+/// All kernel memory of a cgroup of version 1, or the reclaimable part in version 2.
+fn kernel_bytes(cgroup: &Path) -> usize {
+    let read = |name: &str| fs::read_to_string(cgroup.join(name)).unwrap_or_default();
+    let stat = read("memory.stat");
+    let reclaimable = stat.lines().find_map(|line| line.strip_prefix("slab_reclaimable "));
+    reclaimable.unwrap_or(&read("memory.kmem.usage_in_bytes")).trim().parse().unwrap_or(0)
+}
+
 /// Stores ten keys for each megabyte of the range. Every write must succeed.
 #[track_caller]
 fn write_megabytes(node: &Node, megabytes: Range<usize>) {
@@ -115,6 +132,67 @@ fn a_neighbour_displaces_keys_only_if_it_stays() {
     eventually(WAIT, || node.log(), || info(node, "used_memory") < 120 * MIB);
     drop(neighbour);
     eventually(WAIT, || node.log(), || info(node, "memory_capacity") > 160 * MIB);
+    check_within_limit(node);
+}
+
+#[test]
+#[ignore = "long"]
+fn the_kernels_cache_of_names_takes_no_capacity_and_gives_way_to_the_data() {
+    let Some(cgroup) = real_cgroup(256) else { return };
+    let directory = cgroup.memory_directory().unwrap().to_owned();
+    let mut cluster =
+        Cluster::prepare(1, &["--cluster-enabled", "no", "--storage", "memory", "--park-ms-max", "30000"]);
+    let place = cluster.directory().to_owned();
+    let node = start_in(&mut cluster, cgroup);
+    write_megabytes(node, 0..60);
+    // The kernel may drop the names at any time, so this has several tries.
+    let fills_cache = |_| {
+        look_up_names(&directory, &place, 600_000);
+        kernel_bytes(&directory) > 100 * MIB
+    };
+    if !(0..3).any(fills_cache) {
+        return skip("a file system whose missing names the kernel caches and charges");
+    }
+    write_megabytes(node, 60..150);
+    assert!(info(node, "memory_capacity") > 170 * MIB, "{}", node.ask(&["INFO", "memory"]).text());
+
+    let (mut client, value) = (connect(node), "v".repeat(100_000));
+    let mut replies = (0..1000).map(|number| call(&mut client, &["SET", &format!("last{number}"), &value]));
+    assert!(replies.find(|reply| reply != "OK").is_some_and(|reply| reply.starts_with("OOM")));
+    assert!(info(node, "used_memory") > 170 * MIB && kernel_bytes(&directory) < 90 * MIB);
+    look_up_names(&directory, &place, 600_000);
+    assert_eq!(call(&mut client, &["DEL", "key0"]), "1");
+    check_within_limit(node);
+}
+
+#[test]
+#[ignore = "long"]
+fn version_1_counts_the_replies_that_wait_in_unix_sockets() {
+    let Some(cgroup) = real_cgroup(256) else { return };
+    let directory = cgroup.memory_directory().unwrap().to_owned();
+    if !directory.join("memory.kmem.usage_in_bytes").exists() {
+        return;
+    }
+    let mut cluster = prepare_cache(1, "--storage memory");
+    let (socket, meminfo) = (cluster.directory().join("a.sock"), cluster.directory().join("meminfo"));
+    cluster.nodes[0].flags.extend(["--unixsocket".to_owned(), socket.display().to_string()]);
+    // On a machine with large caches, all of the cgroup's kernel memory might be reclaimable.
+    fs::write(&meminfo, "MemTotal: 67108864 kB\nSReclaimable: 8388608 kB\n").unwrap();
+    if !mount_for(&mut cluster.nodes[0], &meminfo, "/proc/meminfo") {
+        return;
+    }
+    let node = start_in(&mut cluster, cgroup);
+    assert_eq!(call(&mut connect(node), &["SET", "reply", &"v".repeat(180_000)]), "OK");
+    let ask_without_reading = |_| {
+        let mut client = UnixStream::connect(&socket).unwrap();
+        client.write_all(&encode(&["GET", "reply"])).unwrap();
+        client.read_exact(&mut [0]).unwrap();
+        client
+    };
+    let _clients: Vec<UnixStream> = (0..500).map(ask_without_reading).collect();
+    eventually(WAIT, || node.log(), || kernel_bytes(&directory) > 80 * MIB);
+    eventually(WAIT, || node.ask(&["INFO", "memory"]).text(), || info(node, "memory_charge") > 80 * MIB);
+    write_megabytes(node, 0..200);
     check_within_limit(node);
 }
 

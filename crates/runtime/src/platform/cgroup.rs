@@ -2,6 +2,9 @@
 
 use std::path::Path;
 
+use super::kernel_memory::KernelMemory;
+use super::socket_file::has_listened_on_unix_socket;
+
 const VERSION_1_ROOT: &str = "/sys/fs/cgroup/memory";
 const VERSION_2_ROOT: &str = "/sys/fs/cgroup";
 
@@ -44,9 +47,9 @@ impl Cgroup {
     }
 
     pub fn charge(&self, read: ReadFile<'_>) -> Option<CgroupCharge> {
-        let read = |name: &str| read(&format!("{}/{name}", self.directory));
-        let number = |name: &str| read(name).trim().parse().unwrap_or(0_u64);
-        let stat = read("memory.stat");
+        let read_own = |name: &str| read(&format!("{}/{name}", self.directory));
+        let number = |name: &str| read_own(name).trim().parse().unwrap_or(0_u64);
+        let stat = read_own("memory.stat");
         let sum = |names: &[&str]| names.iter().filter_map(|name| field(&stat, name)).sum::<u64>();
         Some(if self.is_version_2 {
             // A page that has come back may keep its place in the swap space.
@@ -58,12 +61,17 @@ impl Cgroup {
                 kernel_bytes: sum(&["kernel_stack", "pagetables", "percpu", "slab_unreclaimable"]),
             }
         } else {
+            let anonymous_bytes = field(&stat, "total_rss")? + sum(&["total_swap"]);
+            let kernel = KernelMemory {
+                total_bytes: number("memory.kmem.usage_in_bytes"),
+                anonymous_bytes,
+                listens_on_unix_socket: has_listened_on_unix_socket(),
+            };
             CgroupCharge {
-                anonymous_bytes: field(&stat, "total_rss")? + sum(&["total_swap"]),
+                anonymous_bytes,
                 shared_bytes: sum(&["total_shmem"]),
                 socket_bytes: 0,
-                // There is only this one figure. About 1/32 of the page cache is in it, and goes with that cache.
-                kernel_bytes: number("memory.kmem.usage_in_bytes").saturating_sub(sum(&["total_cache"]) / 32),
+                kernel_bytes: kernel.unreclaimable_bytes(read)?,
             }
         })
     }
@@ -105,9 +113,9 @@ impl CgroupCharge {
     }
 }
 
-/// A line of `memory.stat`.
-fn field(stat: &str, name: &str) -> Option<u64> {
-    stat.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' ')?.parse().ok())
+/// The number in a line of `memory.stat`, or of a file of the same form.
+pub(super) fn field(text: &str, name: &str) -> Option<u64> {
+    text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix([' ', '\t'])?.parse().ok())
 }
 
 #[cfg(test)]
@@ -157,7 +165,12 @@ pub(super) mod tests {
             [(false, version_1, Some(1270)), (true, version_2, Some(1270)), (true, "", None)]
         {
             let cgroup = Cgroup { directory: String::new(), limit_bytes: 0, is_version_2 };
-            let read = |name: &str| if name == "/memory.stat" { stat } else { "50\n" }.to_owned();
+            let read = |name: &str| match name {
+                "/memory.stat" => stat.to_owned(),
+                "/memory.kmem.usage_in_bytes" => (70 * 1024 + 30).to_string(),
+                "/proc/meminfo" => "SReclaimable: 70 kB".to_owned(),
+                _ => "50\n".to_owned(),
+            };
             assert_eq!(cgroup.charge(&read).map(CgroupCharge::bytes), bytes);
         }
     }

@@ -4,6 +4,7 @@ mod cgroup;
 mod disk_space;
 mod gauge;
 mod huge_pages;
+mod kernel_memory;
 mod linux;
 mod listen;
 mod memory;

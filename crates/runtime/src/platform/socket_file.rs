@@ -7,8 +7,11 @@ use std::io::{self, ErrorKind};
 use std::os::unix::fs::{FileTypeExt, MetadataExt, PermissionsExt};
 use std::os::unix::net::UnixListener;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 use socket2::{Domain, SockAddr, Socket, Type};
+
+static HAS_LISTENED: AtomicBool = AtomicBool::new(false);
 
 /// Removes a socket's file when it is dropped. Drop it before the listener: while the socket is open, no other file can
 /// get its inode.
@@ -22,12 +25,18 @@ pub struct SocketFile {
 pub fn listen_unix(path: &Path, mode: u32, backlog: i32) -> io::Result<(SocketFile, UnixListener)> {
     let (file, socket) = bind(path, mode)?;
     socket.listen(backlog)?;
+    HAS_LISTENED.store(true, Relaxed);
     Ok((file, socket.into()))
 }
 
 /// Whether [`listen_unix`] would succeed. No client can connect meanwhile.
 pub fn check_listen_unix(path: &Path, mode: u32) -> io::Result<()> {
     bind(path, mode).map(drop)
+}
+
+/// Whether this process may have clients on a Unix socket, whose buffers `kernel_memory.rs` must allow for.
+pub(super) fn has_listened_on_unix_socket() -> bool {
+    HAS_LISTENED.load(Relaxed)
 }
 
 fn bind(path: &Path, mode: u32) -> io::Result<(SocketFile, Socket)> {
