@@ -196,6 +196,19 @@ fn padded_replies_stay_within_the_limit_of_clients() {
 
 #[test]
 #[ignore = "long"]
+fn a_plain_json_reply_that_does_not_fit_is_refused_for_lack_of_memory() {
+    let cluster = Cluster::start(1, &["--storage", "memory", "--memory-limit", "128mb"]);
+    let mut connection = cluster.nodes[0].connect();
+    assert_eq!(call(&mut connection, "JSON.SET d $ []"), "OK");
+    let append = format!("JSON.ARRAPPEND d . \"{}\"", "x".repeat(500_000));
+    (1..=104).for_each(|count| assert_eq!(call(&mut connection, &append), count.to_string()));
+    let reply = call(&mut connection, "JSON.GET d");
+    assert!(reply == "OOM the node has no memory left for this reply", "{reply:.100}");
+    assert_eq!(call(&mut connection, "JSON.GET d [0]").len(), 500_002);
+}
+
+#[test]
+#[ignore = "long"]
 fn a_full_cache_evicts_for_large_writes_and_scripts_on_its_smallest_node() {
     let mut cluster = Cluster::prepare(3, &["--cluster-enabled", "no", "--maxmemory-policy", "allkeys-lru"]);
     for (node, mib) in cluster.nodes.iter_mut().zip([400, 400, 160]) {

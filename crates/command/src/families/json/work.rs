@@ -119,12 +119,11 @@ impl Work {
         let bytes = if self.reply_memory.is_some() { measure(self, left_bytes)? } else { 0 };
         let Some(ReplyMemory { meter, built_bytes, source_bytes }) = &mut self.reply_memory else { return Ok(0) };
         *built_bytes += bytes;
-        if let Some(meter) = meter
-            && (*built_bytes > meter.bytes_max().max(*source_bytes * ORDINARY_REPLY_PER_BYTE) || !meter.add(bytes))
-        {
+        let Some(meter) = meter else { return Ok(bytes) };
+        if *built_bytes > meter.bytes_max().max(*source_bytes * ORDINARY_REPLY_PER_BYTE) {
             return Err(JsonError::ReplyTooLarge);
         }
-        Ok(bytes)
+        if meter.add(bytes) { Ok(bytes) } else { Err(JsonError::NoMemory) }
     }
 
     pub fn spend(&mut self, bytes: usize) -> Result<(), JsonError> {
