@@ -12,7 +12,7 @@ static ALLOCATOR: Metered<mimalloc::MiMalloc> = Metered(mimalloc::MiMalloc);
 #[cfg(target_os = "linux")]
 #[used]
 #[allow(unsafe_code)]
-// SAFETY: the section holds pointers to C functions, and this function makes one system call and needs no runtime.
+// SAFETY: the section holds pointers to C functions, and this function only stores settings and needs no runtime.
 #[unsafe(link_section = ".init_array.00001")]
 static PREPARE_MEMORY: extern "C" fn() = kvorum::node::prepare_memory;
 

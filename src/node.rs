@@ -99,6 +99,7 @@ const DRAIN_MAX: Duration = Duration::from_secs(2);
 pub extern "C" fn prepare_memory() {
     platform::disable_automatic_huge_pages();
     platform::use_one_libc_arena();
+    platform::return_free_memory_promptly();
 }
 
 /// Runs a node until it is told to stop, or must.

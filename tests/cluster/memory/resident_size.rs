@@ -110,6 +110,19 @@ fn memory_freed_by_scattered_deletes_goes_back_to_the_system() {
     }
 }
 
+/// Each gap is smaller than a huge page, and lies between values that defragmentation does not move.
+#[test]
+#[ignore = "long"]
+fn the_gaps_between_large_values_go_back_to_the_system() {
+    let cluster = Cluster::start(1, &["--threads", "2", "--storage", "memory"]);
+    let node = &cluster.nodes[0];
+    let (empty, mut connection) = (resident_bytes(node), node.connect());
+    (0..200).for_each(|number| fill(&mut connection, number..number + 1, 600_000));
+    let deleted = (0..200_usize).filter(|number| !number.is_multiple_of(3));
+    pipeline(&mut connection, deleted.map(|number| vec!["DEL".to_owned(), format!("key:{number}")]));
+    wait_until_below(node, empty + 55 * MB);
+}
+
 /// A node that spills keeps a few counters for each key slot, in as many bytes as these keys have with their values.
 #[test]
 #[ignore = "long"]

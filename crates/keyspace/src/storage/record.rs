@@ -358,7 +358,7 @@ impl Record {
                 }
             }
         }
-        !relocation.wants_another_visit()
+        true
     }
 
     pub fn discard(self) -> Discarded {

@@ -23,6 +23,7 @@ pub use memory::memory_bytes_max;
 pub use open_files::raise_open_files_limit;
 pub use program::{own_program, program_path, restore_process_name};
 pub use resident::{
-    anonymous_resident_bytes, collect_empty_pages, mark_thread_as_pooled, release_free_memory, use_one_libc_arena,
+    anonymous_resident_bytes, collect_empty_pages, mark_thread_as_pooled, release_free_memory,
+    return_free_memory_promptly, use_one_libc_arena,
 };
 pub use socket_file::{SocketFile, check_listen_unix, listen_unix};

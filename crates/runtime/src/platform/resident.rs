@@ -1,29 +1,28 @@
 //! The process's memory as the allocator and the kernel see it: returning free pages, and huge pages.
 //!
-//! Neither std nor the `mimalloc` crate offers these calls, so they are declared here. None of them changes what the
-//! program can read. Miri cannot run foreign functions; `tests/cluster/memory/resident_size.rs` runs them in real
-//! nodes.
+//! std does not offer these calls. None of them changes what the program can read. Miri cannot run foreign functions;
+//! `tests/cluster/memory/resident_size.rs` runs them in real nodes.
 
 #![allow(unsafe_code)]
 
-use std::ffi::{c_int, c_long};
+use std::ffi::c_long;
 use std::sync::Once;
 
-// Links the library that defines the functions below.
-use mimalloc as _;
+use mimalloc::sys;
 
 use crate::platform::linux::proc_text;
 
-unsafe extern "C" {
-    // SAFETY: the signatures are those of mimalloc.h, and any thread may call the safe functions at any time.
-    safe fn mi_collect(force: bool);
-    safe fn mi_thread_set_in_threadpool();
-    fn mi_option_set(option: c_int, value: c_long);
-}
+/// The smallest free range that the allocator returns to the kernel, which is its unit of allocation.
+const RETURNED_KIB_MIN: c_long = 64;
 
-/// `mi_option_page_cross_thread_max_reclaim`: how many more pages of each size class a pooled thread may take back. The
-/// default of 32 adds up to tens of megabytes.
-const POOLED_PAGES_OPTION: c_int = 42;
+/// Makes the allocator return every free range to the kernel, a second after it was freed.
+///
+/// § By default the allocator waits four times as long, and returns only whole aligned ranges of 2 MiB, even when it is
+/// forced to collect. The gaps that deletions leave would then count as lasting overhead.
+pub fn return_free_memory_promptly() {
+    mimalloc::option_set(sys::mi_option_arena_purge_min_size, RETURNED_KIB_MIN);
+    mimalloc::option_set(sys::mi_option_arena_purge_mult, 1);
+}
 
 /// Keeps this thread from owning more than about one page of each size class. By default, a thread takes back every
 /// page that it once filled as soon as it frees a block there.
@@ -32,16 +31,17 @@ const POOLED_PAGES_OPTION: c_int = 42;
 /// has emptied would therefore stay resident and count as lasting overhead, for which a cache evicts.
 pub fn mark_thread_as_pooled() {
     static SET: Once = Once::new();
-    // SAFETY: the function must not run while another thread reads the option. Only threads that are marked below read
-    // it, and `SET` makes them wait.
-    SET.call_once(|| unsafe { mi_option_set(POOLED_PAGES_OPTION, 0) });
-    mi_thread_set_in_threadpool();
+    // The option says how many more pages of each size class a pooled thread may take back. The default of 32 adds up
+    // to tens of megabytes.
+    SET.call_once(|| mimalloc::option_set(sys::mi_option_page_cross_thread_max_reclaim, 0));
+    // SAFETY: the function takes no arguments, and changes only the calling thread's state.
+    unsafe { sys::mi_thread_set_in_threadpool() };
 }
 
 /// Returns this thread's empty pages to the allocator. A page that other threads have emptied is noticed only by the
 /// thread that owns it.
 pub fn collect_empty_pages() {
-    mi_collect(false);
+    mimalloc::collect(false);
 }
 
 /// Also gives up the pages that this thread keeps in reserve, and returns all of the allocator's free pages to the
@@ -49,7 +49,7 @@ pub fn collect_empty_pages() {
 pub fn release_free_memory() {
     // The allocator ignores a thread that has not allocated yet.
     drop(std::hint::black_box(Box::new(0u8)));
-    mi_collect(true);
+    mimalloc::collect(true);
 }
 
 /// Keeps glibc from reserving 64 MiB of address space for each thread. Hardly anything here uses its allocator, and
@@ -57,6 +57,8 @@ pub fn release_free_memory() {
 pub fn use_one_libc_arena() {
     #[cfg(all(target_os = "linux", target_env = "gnu"))]
     {
+        use std::ffi::c_int;
+
         const M_ARENA_MAX: c_int = -8;
         unsafe extern "C" {
             // SAFETY: the signature is that of malloc.h, and the function only stores a setting.
@@ -177,6 +179,7 @@ mod tests {
 
     #[test]
     fn the_pages_that_a_pooled_thread_has_filled_are_returned_while_it_sleeps() {
+        return_free_memory_promptly();
         let (sender, filled) = sync_channel(1);
         let (_keeps_asleep, sleep) = sync_channel::<()>(1);
         std::thread::spawn(move || {
