@@ -22,10 +22,10 @@ const CACHE: &str = "--cluster-enabled no --park-ms-max 30000 --maxmemory-policy
 const ENTER: &str = r#"echo $$ > "$0/cgroup.procs" && exec "$@""#;
 
 /// A process that holds memory until it is dropped.
-struct Neighbour(Child);
+pub(super) struct Neighbour(Child);
 
 impl Neighbour {
-    fn start(cgroup: &Path, mib: usize) -> Self {
+    pub fn start(cgroup: &Path, mib: usize) -> Self {
         let mut command = Command::new("sh");
         command.args(["-c", ENTER]).arg(cgroup).args(["dd", "if=/dev/zero", "iflag=fullblock", &format!("bs={mib}M")]);
         let mut neighbour = Self(command.stdout(Stdio::piped()).spawn().expect("starts"));

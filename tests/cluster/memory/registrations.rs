@@ -4,6 +4,7 @@ use std::io::Read;
 use std::process::{Command, Stdio};
 
 use super::full_node_clients::{NO_MEMORY, WAIT, call, connect, fill, info, start};
+use super::hosts::Neighbour;
 use crate::harness::cgroup::check_within_limit;
 use crate::harness::proxies::start_proxy;
 use crate::harness::requests::{commands, receive, say};
@@ -64,7 +65,7 @@ fn a_full_cache_evicts_for_a_wide_wait() {
     check_within_limit(node);
 }
 
-/// The cache waits for free memory as if it could evict, and would answer OOM long after these timeouts.
+/// The queues would fit in the working memory, but not beside the neighbour. OOM would come long after these timeouts.
 #[test]
 #[ignore = "long"]
 fn a_wait_that_finds_no_memory_ends_at_its_timeout_with_what_is_there() {
@@ -73,11 +74,15 @@ fn a_wait_that_finds_no_memory_ends_at_its_timeout_with_what_is_there() {
     let (writer, value) = (&mut connect(node), "v".repeat(100_000));
     assert_eq!(say(writer, "RPUSH job7 first second"), "2");
     assert!((0..2000).any(|number| call(writer, &["SET", &format!("fill{number}"), &value]) != "OK"));
-    let (streams, ids) = (names(12_000, "", 1), " $".repeat(12_000));
+    let Some(cgroup) = node.cgroup.as_ref().and_then(|cgroup| cgroup.memory_directory()) else {
+        return skip("a memory cgroup");
+    };
+    let _neighbour = Neighbour::start(cgroup, (info(node, "memory_free") >> 20) - 8);
+    let (streams, ids) = (names(6000, "", 1), " $".repeat(6000));
     for (client, job) in [(&mut connect(node), "job7 first"), (&mut connect(&proxy), "job7 second")] {
-        assert_eq!(say(client, &format!("BLPOP{} 0.1", names(12_000, "", 1))), "(nil)");
+        assert_eq!(say(client, &format!("BLPOP{} 0.1", names(6000, "", 1))), "(nil)");
         assert_eq!(say(client, &format!("XREAD COUNT 1 BLOCK 100 STREAMS{streams}{ids}")), "(nil)");
-        assert_eq!(say(client, &format!("BLMPOP 0.1 12000{} LEFT", names(12_000, "job", 1))), job);
+        assert_eq!(say(client, &format!("BLMPOP 0.1 6000{} LEFT", names(6000, "job", 1))), job);
     }
     check_within_limit(node);
 }

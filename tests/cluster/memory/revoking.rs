@@ -3,11 +3,13 @@
 use std::time::Duration;
 
 use super::full_node_clients::{NO_MEMORY, call, connect, info, start, start_proxy};
-use crate::harness::cgroup::{check_within_limit, start_limited};
+use super::hosts::Neighbour;
+use crate::harness::cgroup::{Cgroup, check_within_limit, start_limited};
 use crate::harness::host::Stopwatch;
+use crate::harness::metrics::metric_at;
 use crate::harness::queries::say;
 use crate::harness::requests::{commands, receive};
-use crate::harness::{Connection, LONG_WAIT, Node, Reply, encode, eventually};
+use crate::harness::{Connection, LONG_WAIT, Node, Reply, eventually};
 
 /// Far more than these requests take, and less than the half minute after which apply once went on without memory.
 const PATIENCE: Duration = Duration::from_secs(20);
@@ -94,30 +96,24 @@ fn a_trim_succeeds_beside_an_export_whose_client_never_reads() {
     }
 }
 
-/// Returns a client that holds most of the working memory, with a request that never ends, and cannot be closed for it.
-fn take_working_memory(node: &Node) -> Connection {
-    let mut client = connect(node);
-    assert_eq!(call(&mut client, &["CLIENT", "NO-EVICT", "ON"]), "OK");
-    let request = encode(&["ECHO", &"e".repeat(4 << 20)]);
-    client.send_raw(&request[..request.len() - 10]).expect("sends");
-    client
-}
-
 #[test]
 #[ignore = "long"]
 fn a_read_that_waits_for_memory_is_revoked_for_a_trim_and_answered_after_it() {
     let mut cluster = start(128, "noeviction");
     let node = &mut cluster.nodes[0];
+    let Some(cgroup) = node.cgroup.as_ref().and_then(Cgroup::memory_directory) else { return };
     let count = fill_sorted_set(node, "set", usize::MAX);
-    let (_hog, reader) = (take_working_memory(node), &mut connect(node));
-    // The first reply would fit in the working memory, but not beside the other client's request.
-    reader.send_raw(&commands("ZRANGE set -110000 -1;ZCARD set")).expect("sends");
-    eventually(LONG_WAIT, || node.log(), || info(node, "mem_clients_normal") > 6 << 20);
+    // The reply of 12 MB would fit in the working memory, but only half of it does beside the neighbour.
+    let neighbour = Neighbour::start(cgroup, (info(node, "memory_free") >> 20) - 9);
+    let (reader, first, left_count) = (&mut connect(node), count - 110_000, count - count / 3);
+    reader.send_raw(&commands(&format!("ZRANGE set {first} -1;ZCARD set"))).expect("sends");
+    eventually(LONG_WAIT, || node.log(), || info(node, "mem_clients_normal") > 1 << 20);
     check_trim(node, count);
-    let (range, left_count) = (reader.receive().expect("a reply"), count - count / 3);
+    assert_eq!(metric_at(node.address(), "kvorum_memory_revoked_reads_total"), Some(1));
+    let range = reader.receive().expect("a reply");
     let Reply::Array(members) = range else { panic!("the read has got {}", range.text()) };
-    assert_eq!(members.last().map(Reply::text), Some(format!("{:0100}", left_count - 1)));
-    assert_eq!(receive(reader), left_count.to_string());
+    assert_eq!((members.len(), receive(reader)), (left_count.saturating_sub(first), left_count.to_string()));
+    drop(neighbour);
     check_within_limit(node);
 }
 
