@@ -107,7 +107,7 @@ fn a_read_that_waits_for_memory_is_revoked_for_a_trim_and_answered_after_it() {
     let neighbour = Neighbour::start(cgroup, (info(node, "memory_free") >> 20) - 9);
     let (reader, first, left_count) = (&mut connect(node), count - 110_000, count - count / 3);
     reader.send_raw(&commands(&format!("ZRANGE set {first} -1;ZCARD set"))).expect("sends");
-    eventually(LONG_WAIT, || node.log(), || info(node, "mem_clients_normal") > 1 << 20);
+    eventually(LONG_WAIT, || node.ask(&["INFO", "memory"]).text(), || info(node, "memory_free") < 6 << 20);
     check_trim(node, count);
     assert_eq!(metric_at(node.address(), "kvorum_memory_revoked_reads_total"), Some(1));
     let range = reader.receive().expect("a reply");

@@ -151,7 +151,7 @@ static METRICS: &[(&str, Described, &str)] = &[
     (FORWARDED_REQUESTS, Counter, "Commands, transactions and scripts that this node forwarded to a leader."),
     (REMOTE_SESSIONS, Gauge, "Clients of other nodes whose forwarded requests this node has served."),
     (RECOVERED_OUTCOMES, Counter, "Forwarded writes that got no response, and whose outcome a replica could tell."),
-    (UNKNOWN_OUTCOMES, Counter, "Writes whose outcome could not be told; their connections were closed."),
+    (UNKNOWN_OUTCOMES, Counter, "Connections that were closed because an outcome was unknown or a reply was lost."),
     (SPREAD_REFUSALS, Counter, "Requests that this node has refused because of the setting spread."),
     (WORKER_STRETCH_SECONDS, Gauge, "The most processor time for which one task has lately kept a worker."),
     (MEMORY_RESIDENT_BYTES, Gauge, "Resident memory of the process."),

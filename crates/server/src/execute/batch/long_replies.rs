@@ -50,7 +50,8 @@ impl LongReplies {
         self.sources.is_empty()
     }
 
-    /// Sends the rest of the replies to `steps` as the client reads, each followed by its tail.
+    /// Sends the rest of the replies to `steps` as the client reads, each followed by its tail. The error
+    /// `UnexpectedEof` means that a tail was lost.
     pub async fn send(
         &mut self,
         steps: &[Step],

@@ -315,7 +315,10 @@ impl Pipeline<'_, '_> {
                         self.output.account().has_backlog.store(true, Ordering::Relaxed);
                     }
                     let bytes_max = self.shared.parameters.tunables().client_output_limit;
-                    Box::pin(long_replies.send(steps, rest, self.output, bytes_max)).await?;
+                    let sent = Box::pin(long_replies.send(steps, rest, self.output, bytes_max)).await;
+                    let is_lost = sent.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::UnexpectedEof);
+                    self.shared.stats.node.unknown_outcomes.increment(is_lost.into());
+                    sent?;
                 }
             }
             // The request whose reply is to be skipped has not run yet.
