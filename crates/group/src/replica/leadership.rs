@@ -89,13 +89,18 @@ impl LeadershipTask {
         self.liveness.end();
     }
 
-    /// § Hands over a leadership that cannot open, because the replica has no memory for the earlier leaders' entries.
-    /// `given_up` is the last leadership for which that was done.
-    async fn give_up(&self, given_up: &mut Option<LeaderId>) {
-        let own = won(&self.raft, self.state.found_term).filter(|own| Some(*own) != *given_up);
-        let (Some(own), None) = (own, &self.current) else { return };
+    /// § Hands over the leadership of a replica that waits for memory. An open leadership lacks it for the copies of
+    /// its own entry (`copies.rs`). Any other cannot open, because it lacks memory for the earlier leaders' entries.
+    /// `given_up` is the last leadership that was handed over without opening.
+    async fn give_up(&mut self, given_up: &mut Option<LeaderId>) {
+        let Some(own) = won(&self.raft, self.state.found_term).filter(|own| Some(*own) != *given_up) else { return };
         let logged = self.raft.metrics().borrow_watched().membership_config.clone();
         let Some(heir) = self.turns(&logged).into_iter().find(|heir| self.has_whole_log(*heir)) else { return };
+        if self.current.is_some() {
+            // A failure has been logged, and the next tick tries again.
+            let _ = self.hand_over(heir).await;
+            return;
+        }
         *given_up = Some(own);
         self.state.lease.revoke(own);
         // This fails only if openraft's core has stopped.
@@ -282,20 +287,26 @@ impl LeadershipTask {
     /// then tell openraft. If the target does not take over within an election timeout, openraft has this replica stand
     /// again. It then leads in a later term, with a new lease.
     async fn serve_transfer(&mut self, request: TransferRequest) {
-        let result = self.transfer(request.target).await;
+        let result = self.hand_over(request.target).await;
+        // The asker may have given up; the transfer stands either way.
+        let _ = request.done.send(result);
+    }
+
+    /// Transfers an open leadership, which takes requests again if that fails.
+    async fn hand_over(&mut self, target: ReplicaId) -> Result<(), TransferError> {
+        let result = self.transfer(target).await;
         if let Err(error) = result {
-            tracing::info!(group = %self.state.id, target = %request.target, %error, "leadership was not handed over");
+            tracing::info!(group = %self.state.id, %target, %error, "leadership was not handed over");
         }
         // Update the state before answering, so that a caller who learns of the hand-over never finds this replica
         // still leading.
         self.evaluate().await;
-        // The asker may have given up; the transfer stands either way.
-        let _ = request.done.send(result);
         if result.is_err()
             && let Some(current) = &self.current
         {
             self.intake.send_replace(Intake::Open(current.clone()));
         }
+        result
     }
 
     async fn transfer(&mut self, target: ReplicaId) -> Result<(), TransferError> {
