@@ -1,4 +1,4 @@
-//! A script of replicas that run out of memory between an entry's commit and its apply.
+//! A script of replicas that run out of memory between an entry's commit and its apply, or for a reply.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -23,9 +23,13 @@ const GROUP: GroupId = GroupId(1);
 /// How long followers take to reach an entry, which is enough for an election.
 const DELAY_MS: u64 = 4000;
 const WAIT_MS_MAX: u64 = 15_000;
+/// Above the size from which a reply asks for its memory.
+const LONG_REPLY_BYTES: usize = 2 << 20;
 
 fn shortages(world: &mut World) -> Result<(), String> {
-    for step in [apply_beside_promises, delete_without_free_memory, wait_as_followers, wait_as_leader] {
+    for step in
+        [apply_beside_promises, delete_without_free_memory, wait_as_followers, wait_as_leader, refuse_long_reply]
+    {
         world.pass(500)?;
         world.rest()?;
         step(world)?;
@@ -89,6 +93,17 @@ fn wait_as_leader(world: &mut World) -> Result<(), String> {
     let first = elected(world).expect("just seen");
     let _all = take_all(world, followers[first]);
     expect(world, "a leader without memory stays", |world| group_of(world, followers[1 - first]).leads())
+}
+
+/// A reply that finds no memory waits in blocking work, during which the simulation's clock stands still.
+fn refuse_long_reply(world: &mut World) -> Result<(), String> {
+    world.ask(&[b"SADD", b"long", &vec![b'x'; LONG_REPLY_BYTES]])?;
+    let leader = world.leader(GROUP).ok_or("the group is not led")?;
+    let _all = take_all(world, leader);
+    match world.call(leader, &[b"SMEMBERS", b"long"], WAIT_MS_MAX)? {
+        Some(reply) if reply.starts_with(b"-OOM ") => Ok(()),
+        Some(_) | None => Err("a long reply without memory is not refused".to_owned()),
+    }
 }
 
 /// Commits a write that the followers reach only after `DELAY_MS`. Returns the leader, the followers and its index.

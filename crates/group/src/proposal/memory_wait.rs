@@ -72,6 +72,15 @@ impl MemoryWait {
         state.waited += now.saturating_duration_since(from);
     }
 
+    /// Like [`Self::note_waited`], for blocking work that has just slept for `rest`. A simulation's clock stands still
+    /// during such work, so there the sleep counts in place of the time.
+    pub fn note_rested(&self, since: Instant, rest: Duration) {
+        self.note_waited(since);
+        if since.elapsed().is_zero() {
+            self.state().waited += rest;
+        }
+    }
+
     /// Whether the request has to give up.
     ///
     /// § Once a request has run out of time, the connection's later requests do not wait either, until one of them gets

@@ -108,7 +108,7 @@ impl ReplyMeter for Meter {
             pool.ledger.note_awaited_for(began.elapsed());
             pool.is_awaited.store(true, Relaxed);
             kvorum_raft::rest(CROWDED_INTERVAL);
-            account.memory_wait.note_waited(began);
+            account.memory_wait.note_rested(began, CROWDED_INTERVAL);
         }
         if self.is_revoked() {
             return false;
