@@ -48,6 +48,12 @@ pub enum Bug {
     EvictionAsksOwnMark,
     /// Apply waits for memory that is promised to a holder which waits for apply.
     ApplyWaitsForItself,
+    /// A timer at the connection answers OOM for a submitted chunk, although the chunk may be logged.
+    TimerRefusesLoggedWrite,
+    /// A revoked read runs again alone, and the later reads of its batch keep their older replies.
+    RevokedReadRunsAlone,
+    /// Apply copies a value without a claim when its holders have not let go in time.
+    ApplyOverdraws,
     ReadOvertakesWrite,
     /// A transaction's buckets are not marked busy while it is applied.
     ReadInsideTransaction,

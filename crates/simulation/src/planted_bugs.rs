@@ -11,6 +11,7 @@ use crate::cold_scripts::COLD_READS;
 use crate::collection_scripts::JOINT_COLLECTIONS;
 use crate::eviction_scripts::EVICTIONS;
 use crate::founder_scripts::LOST_FOUNDER;
+use crate::holder_scripts::HELD_VALUES;
 use crate::member_scripts::MEMBER_CRASHES;
 use crate::memory_scripts::DROPPED_KEYS;
 use crate::mixed_scripts::{DEPOSED_READS, FAILOVER_MIXED, RACING_WATCHES, STOPPED_SCRIPTS, UNCOMMITTED_READS};
@@ -121,6 +122,9 @@ const BUGS: &[Row] = &[
     row(Bug::EachReplicaChooses, DRAWN, 1, &[OTHER_STATE]),
     row(Bug::EvictionAsksOwnMark, EVICTIONS, 1, &[OTHER_STATE]),
     row(Bug::ApplyWaitsForItself, MEMORY_SHORTAGE, 1, &["apply waits for itself"]),
+    row(Bug::ApplyOverdraws, HELD_VALUES, 1, &["apply has gone on without memory"]),
+    row(Bug::TimerRefusesLoggedWrite, HELD_VALUES, 1, &[HAPPENED]),
+    row(Bug::RevokedReadRunsAlone, HELD_VALUES, 1, &[": a reply went back in time: "]),
     row(Bug::ReadOvertakesWrite, DRAWN, 1, &[OVERTOOK]),
     row(Bug::ReadInsideTransaction, JOINT_BANK, 1, &[HALF_SEEN]),
     row(Bug::EntryChangedAfterEvaluation, MOVING_BANK, 1, &[COUNTED_TWICE, DELIVERED_TWICE]),

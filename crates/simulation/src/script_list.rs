@@ -5,9 +5,11 @@ use crate::cold_scripts::{COLD_BANK, COLD_FAULTS, COLD_MEMORY, COLD_MIXED, COLD_
 use crate::collection_scripts::{
     JOINT_COLLECTIONS, MOVING_COLLECTIONS, PLAIN_JOINT_COLLECTIONS, PLAIN_MOVING_COLLECTIONS,
 };
+use crate::deadline_scripts::LONG_SHORTAGES;
 use crate::eviction_scripts::{EVICTIONS, VOLATILE_EVICTIONS};
 use crate::founder_scripts::LOST_FOUNDER;
 use crate::growth::GROWTH;
+use crate::holder_scripts::HELD_VALUES;
 use crate::limit_scripts::{LIMITED_BANK, LIMITED_FAULTS, LIMITED_MIXED};
 use crate::load_scripts::HOT_SLOTS;
 use crate::member_scripts::{GROUP_CRASHES, MEMBER_CRASHES};
@@ -41,7 +43,7 @@ use crate::standby_scripts::{
 };
 
 /// Without a planted bug, none of them finds anything.
-pub const SCRIPTS: [Scenario; 93] = [
+pub const SCRIPTS: [Scenario; 95] = [
     WIPE,
     LONE_LEADER,
     LOST_LEASE,
@@ -75,6 +77,8 @@ pub const SCRIPTS: [Scenario; 93] = [
     EVICTIONS,
     VOLATILE_EVICTIONS,
     MEMORY_SHORTAGE,
+    HELD_VALUES,
+    LONG_SHORTAGES,
     JOINT_COLLECTIONS,
     MOVING_COLLECTIONS,
     JOINT_BANK,

@@ -28,6 +28,7 @@ use kvorum_keyspace::SnapshotCapture;
 use kvorum_protocol::slot::KeySlot;
 use kvorum_raft::{Batch, Entry, batch, blocking};
 use kvorum_runtime::ledger::PINNED_TIME_MAX;
+use kvorum_runtime::planted::{self, Bug};
 use openraft::EntryPayload;
 use parking_lot::Mutex;
 use tokio::time::Instant;
@@ -109,7 +110,8 @@ impl GroupState {
     }
 
     /// Revokes the jobs that are registered now, and returns them. Blocks.
-    pub(crate) fn revoke_jobs(&self) -> Vec<Revocation> {
+    #[doc(hidden)]
+    pub fn revoke_jobs(&self) -> Vec<Revocation> {
         let jobs = std::mem::take(&mut *self.apply_memory.copies.jobs.lock());
         jobs.iter().for_each(Revocation::revoke);
         jobs
@@ -210,6 +212,9 @@ impl GroupState {
                 demand = Some(ledger.demand_release());
             }
             if let Some(waited) = in_vain {
+                if planted::is(Bug::ApplyOverdraws) {
+                    return Ok(CopyClaim::default());
+                }
                 self.note_wait_for_memory(waited, bytes);
             }
             demand.take_if(|_| !has_captures);

@@ -2,11 +2,13 @@
 
 use std::io;
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures_util::future::join_all;
-use kvorum_command::Target;
+use kvorum_command::{Target, WireError};
 use kvorum_group::{ChunkJob, ChunkOutcome, Group};
-use kvorum_protocol::Replies;
+use kvorum_protocol::{Protocol, Replies, Reply};
+use kvorum_runtime::planted::{self, Bug};
 use kvorum_topology::GroupId;
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
@@ -46,7 +48,8 @@ impl RequestBatch {
             debug_assert!(!self.has_jobs, "a read with a job would be routed again");
             let mut again: Vec<usize> = Vec::new();
             again.extend((0..self.steps.len()).filter(|step| self.steps[*step].location == ReplyLocation::Pending));
-            if again.first().is_none_or(|first| (has_answers || self.has_forwarded) && self.cut_at(*first)) {
+            let may_cut = (has_answers || self.has_forwarded) && !planted::is(Bug::RevokedReadRunsAlone);
+            if again.first().is_none_or(|first| may_cut && self.cut_at(*first)) {
                 began.into_iter().for_each(|began| deadline.exclude(began));
                 return;
             }
@@ -152,7 +155,10 @@ impl RequestBatch {
             (None, _) => return false,
             (Some(only), None) => {
                 let (group, chunk, items) = take(only);
-                let outcome = group.submit(chunk).await;
+                let outcome = match planted::is(Bug::TimerRefusesLoggedWrite) {
+                    true => Box::pin(refused_by_timer(group.submit(chunk), items.len())).await,
+                    false => group.submit(chunk).await,
+                };
                 note_pins(&outcome, &session.client.account);
                 return self.take_in(group.id(), outcome, &items, session);
             }
@@ -289,6 +295,18 @@ fn note_pins(outcome: &ChunkOutcome, account: &Account) {
     if matches!(outcome, ChunkOutcome::Replied { replies, .. } if replies.shared_values().next().is_some()) {
         account.note_pins();
     }
+}
+
+/// The planted bug `TimerRefusesLoggedWrite`.
+async fn refused_by_timer(outcome: impl Future<Output = ChunkOutcome>, item_count: usize) -> ChunkOutcome {
+    tokio::time::timeout(Duration::from_secs(5), outcome).await.unwrap_or_else(|_| {
+        let (mut reply, mut ends) = (Reply::new(Protocol::Resp2), Vec::new());
+        for _ in 0..item_count {
+            WireError::NoMemoryLeft.reply(&mut reply);
+            ends.push(reply.len() as u32);
+        }
+        ChunkOutcome::Replied { entry: 0, replies: reply.into_replies(), ends, jobs: Vec::new() }
+    })
 }
 
 /// Runs `work` where it blocks nobody, once there is a permit for it.

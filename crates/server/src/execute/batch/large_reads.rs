@@ -209,6 +209,10 @@ impl RequestBatch {
                     bytes += self.finish_job(job, admitted, pass).await;
                     // § The later steps run again too, or their replies could be older than this read's.
                     if step >= repeatable_from && client.account.repeats_revoked(&revocation, began) {
+                        if planted::is(Bug::RevokedReadRunsAlone) {
+                            self.steps[step].location = ReplyLocation::Pending;
+                            continue;
+                        }
                         self.cut = Some(step);
                         self.shortage = Some(Shortage::OF_MEMORY);
                         return;
