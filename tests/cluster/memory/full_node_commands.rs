@@ -2,8 +2,8 @@
 
 use super::full_node_clients::{NO_MEMORY, WAIT, call, connect, fill, start};
 use crate::harness::cgroup::{check_within_limit, start_limited};
-use crate::harness::requests::say;
-use crate::harness::{Connection, eventually};
+use crate::harness::requests::{exchange, say};
+use crate::harness::{Connection, Reply, encode, eventually};
 
 /// Sends `command` with the words for each number below `count`, a thousand numbers at a time.
 fn store(client: &mut Connection, command: &str, count: usize, words_of: impl Fn(usize) -> String) {
@@ -93,4 +93,24 @@ fn a_full_cache_evicts_for_many_values_in_the_first_request_of_a_connection() {
     let pairs: String = (0..2200).map(|number| format!(" k{number} {}", "v".repeat(10_000))).collect();
     assert_eq!(say(&mut connect(node), &format!("MSET{pairs}")), "OK");
     check_within_limit(node);
+}
+
+/// Each read first tries to answer under the lock, and takes that part of the reply back.
+#[test]
+#[ignore = "long"]
+fn transactions_of_many_large_reads_are_answered_or_refused_within_the_limit() {
+    let mut cluster = start(128, "noeviction");
+    let node = &mut cluster.nodes[0];
+    let (client, value) = (&mut connect(node), "v".repeat(40_000));
+    (0..25).for_each(|_| drop(call(client, &["XADD", "stream", "*", "field", &value])));
+    for count in (10..60).step_by(2) {
+        let reads = std::iter::repeat_n(encode(&["XRANGE", "stream", "-", "+"]), count);
+        let requests: Vec<_> = [encode(&["MULTI"])].into_iter().chain(reads).chain([encode(&["EXEC"])]).collect();
+        let reply = exchange(client, &requests).into_iter().nth(count + 1);
+        check_within_limit(node);
+        match reply.expect("the node answers") {
+            Reply::Array(replies) => assert_eq!(replies.len(), count),
+            other => assert!(count > 30 && other.text() == NO_MEMORY, "{count} reads: {}", other.text()),
+        }
+    }
 }
