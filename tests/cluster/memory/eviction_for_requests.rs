@@ -3,9 +3,9 @@
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 use super::full_node_clients::{connect, info, start};
-use crate::harness::cgroup::check_within_limit;
+use crate::harness::cgroup::{check_within_limit, start_limited};
 use crate::harness::requests::exchange;
-use crate::harness::{Node, Reply, encode};
+use crate::harness::{Cluster, Node, Reply, encode};
 
 const VALUE_BYTES: usize = 10_000;
 const VALUES_PER_MB: usize = 100;
@@ -18,17 +18,22 @@ fn fill_cache(node: &Node) {
     }
 }
 
-/// Sends the requests to a full cache. Returns the last reply, and the part of the keys that were evicted for them.
 fn send_to_full_cache(requests: &[Vec<u8>]) -> (Reply, f64) {
-    let mut cluster = start(256, "allkeys-lru");
-    let node = &mut cluster.nodes[0];
+    send_to(start(256, "allkeys-lru"), requests)
+}
+
+/// Fills the cache, and sends the requests to a follower if there is one. Returns the last reply, and the part of the
+/// keys that were evicted for them.
+fn send_to(mut cluster: Cluster, requests: &[Vec<u8>]) -> (Reply, f64) {
+    let leader = cluster.leader_of("k");
+    let client = &mut connect(&cluster.nodes[(leader + 1) % cluster.nodes.len()]);
+    let node = &cluster.nodes[leader];
     fill_cache(node);
-    let client = &mut connect(node);
     let key_count: f64 = client.call(&["DBSIZE"]).expect("the node answers").text().parse().expect("a number");
     let before = info(node, "evicted_keys");
     let last = exchange(client, requests).into_iter().nth(requests.len() - 1).expect("every request has a reply");
     let evicted_count = info(node, "evicted_keys") - before;
-    check_within_limit(node);
+    cluster.nodes.iter_mut().for_each(check_within_limit);
     (last, evicted_count as f64 / key_count)
 }
 
@@ -57,6 +62,15 @@ fn a_request_that_is_refused_for_its_size_has_evicted_a_third_at_most() {
         assert!(matches!(&reply, Reply::Error(error) if error.contains("OOM")), "{case}: {:.100}", reply.text());
         assert!(evicted_part <= 1.0 / 3.0, "the {case} has evicted {evicted_part:.2} of the keys");
     }
+}
+
+#[test]
+#[ignore = "long"]
+fn a_follower_evicts_little_for_a_transaction_that_only_its_leader_has_no_memory_for() {
+    let cluster = start_limited(3, 256, &["--cluster-enabled", "no", "--maxmemory-policy", "allkeys-lru"]);
+    let (reply, evicted_part) = send_to(cluster, &transaction(60));
+    assert!(matches!(&reply, Reply::Error(error) if error.contains("OOM")), "{:.100}", reply.text());
+    assert!(evicted_part <= 1.0 / 3.0, "{evicted_part:.2} of the keys were evicted");
 }
 
 #[test]

@@ -5,10 +5,13 @@
 
 use kvorum_command::op::{ARGUMENT_BYTES_MAX, KEY_BYTES_MAX};
 use kvorum_command::{Flag, NodeCommand, Row, Run, WireError, WorstCase, request_worst_case};
+use kvorum_control::plane::Route;
 use kvorum_group::needed_bytes;
+use kvorum_protocol::slot::KeySlot;
 use kvorum_protocol::{Args, AwaitedWord};
 
 use crate::clients::{Need, Peak, Use};
+use crate::forward::peak_at_leader;
 use crate::local_node::LocalNode;
 use crate::session::{Session, Transaction};
 
@@ -50,15 +53,24 @@ pub(super) fn need_of(
 /// proposer's, so that a cache does not evict for a request which the proposer then refuses.
 #[cold]
 pub(super) fn peak_of(word: Option<AwaitedWord<'_>>, transaction: Option<&Transaction>, local: &LocalNode) -> Peak {
-    let queued = transaction.map(|transaction| transaction.commands().worst_case()).unwrap_or_default();
+    let commands = transaction.map(Transaction::commands);
+    let queued = commands.map(|commands| commands.worst_case()).unwrap_or_default();
+    let queued_words = commands.and_then(|commands| commands.first()).map(|first| first.args.args());
+    let is_forwarded =
+        queued_words.or(word.map(|word| word.before)).is_some_and(|words| is_led_elsewhere(&words, local));
+    let peak_bytes = |worst_case: WorstCase| {
+        let at_leader_bytes = if is_forwarded { peak_at_leader(worst_case.logged_bytes as usize) } else { 0 };
+        needed_bytes(worst_case).max(at_leader_bytes as u64)
+    };
     let Some((word, row)) = word.and_then(|word| Some((word, row_of(&word.before)?))) else {
-        return Peak::known(needed_bytes(queued) as usize);
+        return Peak::known(peak_bytes(queued) as usize);
     };
     let lengths = || word.before.iter().skip(1).map(<[u8]>::len).chain([word.length]);
     let own = request_worst_case(row, lengths());
     // A command that is split among groups is held once more.
     let is_split = row.split.is_some() && !local.config.cluster_enabled && !local.has_single_group();
-    let bytes_of = |own: WorstCase| needed_bytes(own) + if is_split { own.logged_bytes } else { 0 };
+    let bytes_of =
+        |own: WorstCase| peak_bytes(own).max(needed_bytes(own) + if is_split { own.logged_bytes } else { 0 });
     let least_bytes = bytes_of(queued.then(own));
     // One long value says nothing about the arguments to come.
     let longest = lengths().max().unwrap_or(0);
@@ -66,6 +78,13 @@ pub(super) fn peak_of(word: Option<AwaitedWord<'_>>, transaction: Option<&Transa
     let (seen_count, left_count) = (word.before.len() as u64, (word.word_count - word.before.len() - 1) as u64);
     let likely_bytes = least_bytes + bytes_of(own).saturating_sub(longest_bytes) / seen_count * left_count;
     Peak { least_bytes, likely_bytes, held_bytes: 0 }
+}
+
+/// Whether another node leads the first key of the request that begins with `words`.
+fn is_led_elsewhere(words: &Args<'_>, local: &LocalNode) -> bool {
+    let position = row_of(words).and_then(|row| usize::try_from(row.keys.first).ok()).filter(|position| *position > 0);
+    let key = position.and_then(|position| words.get(position));
+    key.is_some_and(|key| matches!(local.control.routes.route(KeySlot::of_key(key)), Route::Moved(_)))
 }
 
 /// The error for a request that is certain to be too large, whatever follows.

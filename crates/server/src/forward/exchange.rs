@@ -55,6 +55,12 @@ pub enum Purpose {
     Write(GroupId),
 }
 
+/// The most memory that a forwarded write of `bytes` takes at its leader: as the pieces of its call, and then as the
+/// call, its ops and the data that they add. The origin evicts for the write only if this can fit too.
+pub fn peak_at_leader(bytes: usize) -> usize {
+    bytes / 2 * 9
+}
+
 impl Exchange {
     /// `None` if `node` cannot be reached, or has turned out not to lead.
     pub async fn begin(

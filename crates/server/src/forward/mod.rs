@@ -46,7 +46,7 @@ pub use admission::{argument_bytes, refusal_at, refusal_of_flush, target_of};
 pub use attempt::Attempt;
 pub use deadline::{Deadline, route_after_long_work, route_group_after_long_work};
 pub(crate) use departures::{Departure, Departures};
-pub use exchange::{Exchange, Purpose, note_written};
+pub use exchange::{Exchange, Purpose, note_written, peak_at_leader};
 pub use forwarder::Forwarder;
 pub use incoming::Incoming;
 pub use inquiry::inquire_here;

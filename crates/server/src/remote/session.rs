@@ -28,15 +28,13 @@ use crate::execute::{
 };
 use crate::forward::{
     ANNOUNCE_LEVEL, Attempt, Call, CallHead, CallWriter, FLOOR_AGE_MAX, LONG_LEVEL, Opening, Outgoing, Remainder,
-    Response, Terms, WHOLE_BYTES_MAX, inquire_here, read_commands, route_after_long_work, route_group_after_long_work,
-    seal, seal_extended, target_of, unseal, unseal_extended,
+    Response, Terms, WHOLE_BYTES_MAX, inquire_here, peak_at_leader, read_commands, route_after_long_work,
+    route_group_after_long_work, seal, seal_extended, target_of, unseal, unseal_extended,
 };
 use crate::per_group::answer_for_group;
 use crate::session::{Session, offload_if_long};
 use crate::shared::Shared;
 
-/// A forwarded write is in memory as its call, as its ops, and as the data that it adds.
-const PEAK_COPIES: usize = 3;
 /// The unannounced calls of all origins may take the working memory divided by this.
 const UNANNOUNCED_PART: u64 = 16;
 /// Replaces `WHOLE_BYTES_MAX` for a batch while the queue to its origin is long.
@@ -202,11 +200,12 @@ impl RemoteSession<'_> {
     }
 
     async fn make_room(&mut self, bytes: usize, purpose: Use) -> Responded {
+        let peak = Peak::known(peak_at_leader(bytes.min(CHANNEL_BYTES_MAX)));
         // A call arrives in pieces, whose pages may not be free again by the time that it is copied.
         let bytes = bytes.min(CHANNEL_BYTES_MAX) / 2 * 3;
         let need = Need { announced_bytes: bytes, expected_bytes: bytes, queued_bytes: 0, purpose };
         let (control, mut data) = (&self.shared.local.control, BytesMut::new());
-        if self.reservation.ask(need, &|| Peak::known(PEAK_COPIES * bytes), &|| false).await {
+        if self.reservation.ask(need, &|| peak, &|| false).await {
             let origin_count = control.peers.responsive_peers().len().max(1) as u64;
             data.put_u64_le(control.replicas.ledger().working_bytes() / UNANNOUNCED_PART / origin_count);
         } else {
@@ -218,9 +217,11 @@ impl RemoteSession<'_> {
 
     /// Asks for the copies of a call that has arrived. § An origin of release 0.4 announces nothing.
     async fn admit_unannounced(&mut self, bytes: usize) -> bool {
+        /// The call, which has been gathered already, its ops and the data that they add.
+        const UNANNOUNCED_COPIES: usize = 3;
         let purpose = if self.session.ticket.is_some() { Use::Write } else { Use::Other };
         let need = Need { announced_bytes: bytes, expected_bytes: bytes, queued_bytes: 0, purpose };
-        let has_capacity = self.reservation.ask(need, &|| Peak::known(PEAK_COPIES * bytes), &|| false).await;
+        let has_capacity = self.reservation.ask(need, &|| Peak::known(UNANNOUNCED_COPIES * bytes), &|| false).await;
         self.reservation.settle();
         has_capacity
     }

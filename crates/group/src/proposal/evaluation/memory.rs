@@ -30,8 +30,9 @@ const BRIEF_WORK_BYTES_MAX: usize = 4 << 20;
 /// slack in its bound.
 const SMALL_SCRATCH_BYTES_MAX: u64 = 256 << 10;
 
-/// A request of unknown size may wait for the memory that evictions could free, divided by this.
-const UNKNOWN_PART: u64 = 3;
+/// A request of unknown size may wait for this share of the memory that evictions could free. It is a little below a
+/// third, because the evictions cause fragmentation, for which a few more keys are evicted.
+const UNKNOWN_PERCENT: u64 = 30;
 /// An evaluation holds what a request writes this many times: on the scratch copy, in its ops, and in their entry.
 const WRITTEN_COPIES: u64 = 3;
 /// A request of known size that lacks memory waits for that size and `1 / MARGIN_PART` more, for fragmentation.
@@ -138,7 +139,7 @@ impl Evaluation<'_> {
         // A request is expected to write what it brings, if that can fit.
         let brought_bytes = Some(WRITTEN_COPIES * request_bytes).filter(|bytes| *bytes <= possible_bytes);
         let known_bytes = known_bytes.max(earlier.known_bytes).max(brought_bytes.unwrap_or(0));
-        let bytes_max = (hoped_bytes / UNKNOWN_PART + known_bytes).min(possible_bytes);
+        let bytes_max = (hoped_bytes / 100 * UNKNOWN_PERCENT + known_bytes).min(possible_bytes);
         let (is_sizing, is_freeing) = (self.fitting.is_sizing, self.reservation.is_freeing);
         // Only a limit on the data makes the node evict, and only then is it worth finding out the size.
         let may_size = self.allowance.entry_bytes < u64::MAX && self.logged_bytes() > 0 && !earlier.is_sized;

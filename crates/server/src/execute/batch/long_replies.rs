@@ -12,6 +12,7 @@ use kvorum_topology::NodeId;
 use crate::execute::batch::request_batch::{Pass, RequestBatch, Step};
 use crate::forward::{Exchange, Incoming, Tail};
 use crate::session::{Output, ReplyLocation, Rest, Session, bytes_of};
+use crate::stats::Stats;
 
 /// The calls of one request batch that have tails. Each step holds its own tail.
 #[derive(Debug, Default)]
@@ -50,15 +51,19 @@ impl LongReplies {
         self.sources.is_empty()
     }
 
-    /// Sends the rest of the replies to `steps` as the client reads, each followed by its tail. The error
-    /// `UnexpectedEof` means that a tail was lost.
+    /// Sends the rest of the replies to `steps` as the client reads, each followed by its tail.
     pub async fn send(
         &mut self,
         steps: &[Step],
         mut rest: Rest<'_>,
         output: &mut Output<'_>,
         bytes_max: usize,
+        stats: &Stats,
     ) -> io::Result<()> {
+        let lost = || {
+            stats.node.unknown_outcomes.increment(1);
+            io::Error::from(io::ErrorKind::UnexpectedEof)
+        };
         let _pinned = output.account().hold(rest.buffers());
         let count = rest.count();
         for (index, step) in steps.iter().enumerate().take(count) {
@@ -70,10 +75,9 @@ impl LongReplies {
                 tokio::select! {
                     biased;
                     paced = output.pace(bytes_max) => paced?,
-                    () = incoming.broken(channel) => return Err(io::ErrorKind::UnexpectedEof.into()),
+                    () = incoming.broken(channel) => return Err(lost()),
                 }
-                let piece =
-                    incoming.take(bytes, channel, output.account()).await.ok_or(io::ErrorKind::UnexpectedEof)?;
+                let piece = incoming.take(bytes, channel, output.account()).await.ok_or_else(lost)?;
                 output.reply.append_raw(&piece);
                 bytes -= piece.len();
             }

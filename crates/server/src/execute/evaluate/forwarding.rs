@@ -16,7 +16,7 @@ use crate::execute::evaluate::planned;
 use crate::execute::evaluate::proposal::answer_with;
 use crate::execute::evaluate::request::{Answer, Request, Routable, Series};
 use crate::execute::evaluate::shortage::reserve_copy;
-use crate::forward::{Attempt, Exchange, Forwarder, Purpose, Received, Response, Subject};
+use crate::forward::{Attempt, Exchange, Forwarder, Purpose, Received, Response, Subject, peak_at_leader};
 use crate::session::{Session, offload_if_long};
 
 /// A series whose call is under way.
@@ -36,7 +36,9 @@ impl Forwarded {
         forwarder: &Forwarder<'_>,
         session: &mut Session,
     ) -> Result<Self, Attempt<Vec<Answer>>> {
-        let _copy = reserve_copy(&series.requests[0].0, session).await.map_err(|error| Attempt::Done(vec![error]))?;
+        let _copy = reserve_copy(&series.requests[0].0, peak_at_leader(series.bytes()), session)
+            .await
+            .map_err(|error| Attempt::Done(vec![error]))?;
         let purpose = if series.all().any(Request::may_write) { Purpose::Write(group) } else { Purpose::Read };
         let mut exchange = Exchange::begin(node, purpose, forwarder, session).await.ok_or(Attempt::NotDone)?;
         // § The watched keys may have changed unseen, unless the leader has kept this very remote session.

@@ -90,7 +90,7 @@ pub async fn propose_whole(
         let chunk = chunk.planned_whole(bytes, |chunk| plan(&first, &planning, &planner, chunk, now))?;
         Some((chunk, Boottime::now().saturating_since(began)))
     };
-    let copy = match reserve_copy(&series.requests[0].0, session).await {
+    let copy = match reserve_copy(&series.requests[0].0, 0, session).await {
         Ok(copy) => copy,
         Err(refusal) => return Attempt::Done(vec![refusal]),
     };

@@ -19,13 +19,19 @@ use crate::session::Session;
 
 /// Reserves the copy of a large transaction that its ops or its forwarded call will be. Its connection has reserved only
 /// the queued commands, whereas a remote session has reserved all copies. The error is the transaction's answer.
-pub async fn reserve_copy(request: &Request, session: &Session) -> Result<Option<Reservation>, Answer> {
+/// `at_leader_bytes` is the transaction's peak on another node, if it is forwarded.
+pub async fn reserve_copy(
+    request: &Request,
+    at_leader_bytes: usize,
+    session: &Session,
+) -> Result<Option<Reservation>, Answer> {
     let account = &session.client.account;
     let Work::Transaction { commands, .. } = &request.work else { return Ok(None) };
     if request.bytes < ADMITTED_BYTES_MIN || account.is_remote {
         return Ok(None);
     }
-    let peak = Peak { held_bytes: request.bytes as u64, ..Peak::known(needed_bytes(commands.worst_case()) as usize) };
+    let peak_bytes = at_leader_bytes.max(needed_bytes(commands.worst_case()) as usize);
+    let peak = Peak { held_bytes: request.bytes as u64, ..Peak::known(peak_bytes) };
     match Box::pin(account.reserve(request.bytes, request.may_write().then_some(peak))).await {
         Some(reservation) => Ok(Some(reservation)),
         None => Err(answer_with(session, |reply| WireError::NoMemoryLeft.reply(reply))),

@@ -70,8 +70,7 @@ impl Pipeline<'_, '_> {
         let (mut next, mut window, mut deadline) = (0, Window::FULL, Deadline::default());
         while next < self.requests.len() {
             self.session.refresh_permissions(&self.shared.users);
-            let first = next;
-            let excepted = self.session.has_caching_exception().then_some(next);
+            let (first, is_excepted) = (next, self.session.has_caching_exception());
             let (mut stop, mut collected) = self.collect(next, window);
             if collected == 0 && matches!(stop, Stop::AtReplica) {
                 (stop, collected) = Box::pin(self.collect_replica_reads(next)).await;
@@ -128,22 +127,28 @@ impl Pipeline<'_, '_> {
                     Stop::CrossProtocol => return Ok(Flow::Close),
                 }
             }
-            // The invalidations of a client's own writes leave in the same write to the socket as the replies.
-            if self.session.tracking.is_some() {
-                self.output.take_pushes(&self.session.client.mailbox);
+            if is_excepted && next > first {
+                self.session.end_caching_exception(&self.requests.get(first, self.bytes));
             }
-            if let Some(request) = excepted.filter(|request| next > *request) {
-                self.session.end_caching_exception(&self.requests.get(request, self.bytes));
-            }
-            self.output.account().release_replies();
-            if next > first {
-                self.output.account().memory_wait.end_request();
-            }
+            self.end_round(next - first);
             if next < self.requests.len() {
                 self.make_room(&mut deadline).await?;
             }
         }
         Ok(Flow::Continue)
+    }
+
+    #[inline]
+    fn end_round(&mut self, answered_count: usize) {
+        // The invalidations of a client's own writes leave in the same write to the socket as the replies.
+        if self.session.tracking.is_some() {
+            self.output.take_pushes(&self.session.client.mailbox);
+        }
+        self.output.account().release_replies();
+        // § A read that has been cut off keeps its deadline.
+        if answered_count > 0 {
+            self.output.account().memory_wait.end_request();
+        }
     }
 
     /// Waits until the next batch may run.
@@ -315,10 +320,7 @@ impl Pipeline<'_, '_> {
                         self.output.account().has_backlog.store(true, Ordering::Relaxed);
                     }
                     let bytes_max = self.shared.parameters.tunables().client_output_limit;
-                    let sent = Box::pin(long_replies.send(steps, rest, self.output, bytes_max)).await;
-                    let is_lost = sent.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::UnexpectedEof);
-                    self.shared.stats.node.unknown_outcomes.increment(is_lost.into());
-                    sent?;
+                    Box::pin(long_replies.send(steps, rest, self.output, bytes_max, &self.shared.stats)).await?;
                 }
             }
             // The request whose reply is to be skipped has not run yet.
