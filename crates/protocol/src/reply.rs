@@ -297,8 +297,8 @@ impl Reply {
         }
     }
 
-    /// The same for much that is not to be sent: its memory is given back, too. § That copies what stays, without asking
-    /// the meter, so it is not done after a long reply, such as that of a transaction's earlier commands.
+    /// The same for much that is not to be sent: its memory is given back, too. § That copies what stays, without
+    /// asking the meter, so it is not done after a long reply, such as that of a transaction's earlier commands.
     pub fn take_back(&mut self, len: usize) {
         self.truncate(len);
         if self.buffer.len() < LONG_BYTES_MIN {

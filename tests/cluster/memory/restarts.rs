@@ -161,7 +161,8 @@ fn a_follower_in_memory_that_cannot_apply_an_entry_takes_a_snapshot() {
     check_recovers_by_snapshot(leader, follower);
 }
 
-/// A follower has no memory for its group's data, until the keys are deleted. `leave` writes them and kills the follower.
+/// A follower has no memory for its group's data, until the keys are deleted. `leave` writes them and kills the
+/// follower.
 fn check_takes_a_smaller_snapshot(flags: &[&str], leave: fn(&Node, &mut Node)) {
     let mut cluster = Cluster::start(3, flags);
     let leader = cluster.leader_of("a");

@@ -7,7 +7,7 @@ use kvorum_keyspace::{FETCHED_BYTES_AT_ONCE, Fetch, Urgency};
 use kvorum_protocol::Reply;
 use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
 
-use crate::WireError;
+use crate::errors::WireError;
 use crate::spec::cold_read::ColdRead;
 use crate::spec::replies::{check_reply_size, check_scratch, reply_or_error};
 

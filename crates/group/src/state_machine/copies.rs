@@ -9,14 +9,14 @@
 //! | after | apply |
 //! |---|---|
 //! | `READ_PATIENCE` | revokes the jobs of the group's reads, which run again (`command/spec/job.rs`) |
-//! | `PATIENCE` | abandons the captures (`ledger/transfers.rs`), and has the clients closed whose replies hold strings |
+//! | `PATIENCE` | abandons the captures (`ledger/transfers.rs`), and closes clients whose replies hold strings |
 //! | `RELEASE_TIME` more | waits as for any other memory (`apply_memory.rs`) |
 //!
 //! Other holders cannot release a value until apply goes on. So apply first empties the proposer's overlay
 //! (`proposal/overlay.rs`), and the copy of an index's document is part of the op's own bound.
 //!
-//! § Two keys share a value after a COPY, on every replica alike, so waiting for that holder would stop the group. Those
-//! bytes count as data already, and once the other holders have gone, apply copies them without a claim.
+//! § Two keys share a value after a COPY, on every replica alike, so waiting for that holder would stop the group.
+//! Those bytes count as data already, and once the other holders have gone, apply copies them without a claim.
 
 use std::io;
 use std::sync::Arc;

@@ -173,7 +173,8 @@ impl Ledger {
     }
 
     /// Says that memory is in use, or has just been, which no reservation accounts for and which will soon be freed.
-    /// § A defragmentation pass that ends meanwhile must not take it for lasting overhead, or a cache would evict for it.
+    /// § A defragmentation pass that ends meanwhile must not take it for lasting overhead, or a cache would evict for
+    /// it.
     pub fn note_passing_use(&self) {
         self.state.lock().books.begin_aftermath(Instant::now());
     }

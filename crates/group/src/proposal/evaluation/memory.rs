@@ -102,7 +102,8 @@ impl Evaluation<'_> {
         self.need.lack.take()
     }
 
-    /// Call this when a request has run to its end. Fails if that was a sizing try, and the request has to be discarded.
+    /// Call this when a request has run to its end. Fails if that was a sizing try, and the request has to be
+    /// discarded.
     #[doc(hidden)]
     pub fn end_request(&mut self) -> Result<(), NotOwned> {
         if self.need.dropped_bytes == 0 {

@@ -1,7 +1,7 @@
 //! Holds the writes that wait for memory, so that the proposer can go on with other writes.
 //!
-//! A write waits until its request's deadline (`proposal/memory_wait.rs`), and then has a last try. § A small write in a
-//! cache that can evict waits without a deadline. Deletions, trims and evictions never wait for their own sake. They
+//! A write waits until its request's deadline (`proposal/memory_wait.rs`), and then has a last try. § A small write in
+//! a cache that can evict waits without a deadline. Deletions, trims and evictions never wait for their own sake. They
 //! overtake the waiting writes, since they may free the memory that those need, and small writes overtake large ones.
 //! Each client has only one chunk under way, so no client's writes are reordered.
 

@@ -54,8 +54,8 @@ impl Peak {
         Self { least_bytes: bytes as u64, likely_bytes: bytes as u64, held_bytes: 0 }
     }
 
-    /// § Whether a cache evicts for a reservation of `bytes`, if evicting all keys would free `hoped_bytes`. It must not
-    /// be emptied for a write that is then refused.
+    /// § Whether a cache evicts for a reservation of `bytes`, if evicting all keys would free `hoped_bytes`. It must
+    /// not be emptied for a write that is then refused.
     fn is_worth_evicting_for(self, bytes: u64, hoped_bytes: u64) -> bool {
         self.least_bytes.max(bytes) <= hoped_bytes
             && (bytes <= hoped_bytes / UNKNOWN_PART || self.likely_bytes <= hoped_bytes)

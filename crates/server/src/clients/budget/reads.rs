@@ -125,8 +125,8 @@ impl Account {
         Ok(is_large.then_some(reservation))
     }
 
-    /// Whether a read that began at `began` has been revoked, and has time to run again. The time that it has lost counts
-    /// as a wait, or a steady load of writes could have it repeated for ever.
+    /// Whether a read that began at `began` has been revoked, and has time to run again. The time that it has lost
+    /// counts as a wait, or a steady load of writes could have it repeated for ever.
     pub(crate) fn repeats_revoked(&self, revocation: &Revocation, began: Instant) -> bool {
         if !revocation.has_stopped() {
             return false;

@@ -64,8 +64,8 @@ pub(super) fn bytes_of_job(job: &kvorum_command::Job) -> usize {
     job.cold_read().map_or(LOCAL_BYTES_MAX + 1, |read| read.reply_bytes())
 }
 
-/// How much a read that is answered later counts towards `LATER_WORDS_MAX`. The present size of its reply counts too, as
-/// it does for local replies, if the reply may be large: for strings that may be cold, and for slow commands.
+/// How much a read that is answered later counts towards `LATER_WORDS_MAX`. The present size of its reply counts too,
+/// as it does for local replies, if the reply may be large: for strings that may be cold, and for slow commands.
 #[inline]
 pub(super) fn later_words_of(target: Target, args: &Args<'_>, load: &Load) -> usize {
     let (row, keyspace) = (target.row, load.group.keyspace());

@@ -17,8 +17,8 @@ use crate::execute::evaluate::request::{Answer, Request, Work};
 use crate::execute::evaluate::run::{Interruption, Running};
 use crate::session::Session;
 
-/// Reserves the copy of a large transaction that its ops or its forwarded call will be. Its connection has reserved only
-/// the queued commands, whereas a remote session has reserved all copies. The error is the transaction's answer.
+/// Reserves the copy of a large transaction that its ops or its forwarded call will be. Its connection has reserved
+/// only the queued commands, whereas a remote session has reserved all copies. The error is the transaction's answer.
 /// `at_leader_bytes` is the transaction's peak on another node, if it is forwarded.
 pub async fn reserve_copy(
     request: &Request,
