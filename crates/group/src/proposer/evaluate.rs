@@ -19,20 +19,21 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use kvorum_command::op::{self, EntryFacts};
-use kvorum_command::{Outline, WorstCase, growth_bytes};
+use kvorum_command::{Outline, growth_bytes};
 use kvorum_keyspace::{Scratch, Time};
 use kvorum_protocol::Protocol;
 use kvorum_protocol::slot::KeySlot;
 use kvorum_raft::LeaderId;
 use kvorum_raft::batch::{BATCH_BYTES_MAX, BatchKind};
 use kvorum_raft::blocking;
-use kvorum_runtime::ledger::{MeteredReservation, Part};
+use kvorum_runtime::ledger::{MeteredReservation, Part, signed};
 use kvorum_runtime::planted::{self, Bug};
+use kvorum_runtime::platform;
 use tokio::time::Instant;
 
 use crate::credit::{Fitting, Loan, needed_bytes};
-use crate::proposal::{Allowance, Chunk, ChunkOutcome, Cue, Evaluation, Item, Lent, Submission, reroute};
-use crate::proposer::admission::Admission;
+use crate::proposal::{Allowance, Chunk, ChunkOutcome, Cue, Evaluation, Item, Lack, Lent, Submission, reroute};
+use crate::proposer::admission::{Admission, SMALL_WRITE_BYTES_MAX};
 use crate::proposer::append::Proposal;
 use crate::proposer::round::Round;
 use crate::state_machine::GroupState;
@@ -80,8 +81,6 @@ struct Job {
     fitting: Fitting,
     /// The key slots that entries in flight may change; see `proposal/overlay.rs`.
     blocked: Vec<KeySlot>,
-    /// The memory that an earlier try has lacked and waited for.
-    lacked_bytes: u64,
 }
 
 impl Evaluator {
@@ -216,8 +215,7 @@ impl Evaluator {
         let ops = evictions.unwrap_or_else(|| Chunk::at_level(Protocol::Resp2, entry.level));
         let planned: Vec<_> = requests.extract_if(.., |submission| !submission.chunk.is_evaluated()).collect();
         let (allowance, fitting) = (admission.allowance(), admission.begin_fitting(round));
-        let lacked_bytes = if is_brief { 0 } else { admission.waiting.take_lacked_bytes() };
-        let job = Job { entry, ops, requests, allowance, fitting, blocked: blocked.unwrap_or_default(), lacked_bytes };
+        let job = Job { entry, ops, requests, allowance, fitting, blocked: blocked.unwrap_or_default() };
         let evaluated = if job.requests.is_empty() {
             let (done, unlogged, left) = Default::default();
             let Job { ops, fitting, .. } = job;
@@ -269,6 +267,12 @@ impl Evaluator {
         let mut work = std::pin::pin!(blocking(move || {
             let mut scratch = scratch.unwrap_or_else(|| Box::new(Scratch::new(&state.keyspace)));
             let evaluated = job.run(&state, &mut scratch, Some(&is_abandoned));
+            // The pages of the scratch copy would otherwise have the loan refused, in every try.
+            let (bytes, ledger) = (needed_bytes(evaluated.fitting.worst_case), &state.apply_memory.ledger);
+            if bytes > SMALL_WRITE_BYTES_MAX && signed(bytes) > ledger.measure().reservable_bytes() {
+                platform::release_free_memory();
+                ledger.measure();
+            }
             (scratch, evaluated)
         }));
         let result = round.while_leading(&mut work).await;
@@ -283,20 +287,19 @@ impl Evaluator {
         // Blocking work fails only when the process is ending.
         let (scratch, evaluated) = result.ok()?;
         self.state.overlay.lock().scratch = Some(scratch);
-        let Fitting { worst_case, lacked, headroom, .. } = evaluated.fitting;
-        if let Some(lacked) = lacked {
-            // The request may go on to write more. Waiting for twice as much bounds how often it is evaluated.
-            let (bytes, hoped_bytes) = (needed_bytes(lacked), headroom.hoped_bytes());
-            // § The request itself takes a part of `hoped_bytes`, so the steps are small when the need comes close to
-            // that.
-            let bytes =
-                (2 * bytes).min(hoped_bytes / 5 * 2).max(bytes + hoped_bytes.saturating_sub(bytes).min(bytes) / 8);
-            admission.waiting.note_lack(WorstCase::working(bytes.saturating_sub(WorstCase::default().bytes())));
-        }
-        match if is_wanted { admission.borrow(round, worst_case).await } else { None } {
+        // § The evaluation's reservation for the entry's copy of the ops has ended with the evaluation.
+        let (worst_case, copied_bytes) = (evaluated.fitting.worst_case, evaluated.ops.op_bytes().len() as u64);
+        match if is_wanted { admission.borrow(round, worst_case, copied_bytes).await } else { None } {
             Some((true, loan)) => return Some(Evaluated { loan, ..evaluated }),
-            Some((false, _)) if lacked.is_none() => admission.waiting.note_lack(worst_case),
-            Some((false, _)) | None => (),
+            Some((false, _)) => {
+                for wait in evaluated.done.iter().filter_map(|submission| submission.chunk.memory_wait.as_ref()) {
+                    // The next try needs the memory of this one again, which the earlier lack stands for.
+                    let earlier = wait.lack_in(self.state.id).unwrap_or_default();
+                    let bytes = needed_bytes(worst_case).max(earlier.bytes);
+                    wait.note_lack(self.state.id, Lack { bytes, known_bytes: bytes, ..earlier });
+                }
+            }
+            None => (),
         }
         let unlogged = evaluated.unlogged.into_iter().map(|(submission, _)| submission);
         reroute(evaluated.done.into_iter().chain(unlogged).chain(evaluated.left));
@@ -343,8 +346,10 @@ impl Job {
         let (allowance, mut fitting) = (self.allowance, self.fitting);
         let mut reservation = MeteredReservation::new(&state.apply_memory.ledger, Part::Scripts);
         reservation.may_block = !is_brief;
+        let wait_of = |submission: &Submission| if is_brief { None } else { submission.chunk.memory_wait.clone() };
+        let lack_of = |submission: &Submission| wait_of(submission)?.lack_in(state.id);
         // § Other groups' writes must not fill the memory that a cache has freed for this try.
-        reservation.evict_for(self.lacked_bytes);
+        reservation.evict_for(self.requests.iter().filter_map(lack_of).map(|lack| lack.bytes).max().unwrap_or(0));
         let lent = Lent {
             reservation,
             source,
@@ -362,10 +367,16 @@ impl Job {
         for mut submission in self.requests.into_iter().filter(|submission| !submission.is_abandoned()) {
             if done.len() + unlogged.len() > 0 && evaluation.is_full() {
                 left.push(submission);
-            } else if let Some(cues) = submission.chunk.evaluate(&mut evaluation) {
-                unlogged.push((submission, cues));
-            } else {
-                done.push(submission);
+                continue;
+            }
+            evaluation.begin_try(submission.chunk.bytes() as u64, lack_of(&submission).unwrap_or_default());
+            let cues = submission.chunk.evaluate(&mut evaluation);
+            if let Some((wait, lack)) = wait_of(&submission).zip(evaluation.take_lack()) {
+                wait.note_lack(state.id, lack);
+            }
+            match cues {
+                Some(cues) => unlogged.push((submission, cues)),
+                None => done.push(submission),
             }
         }
         let has_run_long = evaluation.has_run_long();

@@ -20,7 +20,7 @@ use kvorum_topology::{GroupId, NodeId};
 use tokio::time::Instant;
 
 use crate::backup::serve_part;
-use crate::clients::{Buffer, Client, LARGE_REQUEST_BYTES_MIN, Need, RequestReservation, Use, node_of_client};
+use crate::clients::{Buffer, Client, LARGE_REQUEST_BYTES_MIN, Need, Peak, RequestReservation, Use, node_of_client};
 use crate::commands;
 use crate::execute::{
     Answer, BatchReplies, Pass, Patience, QUORUM_CHECK_INTERVAL, Request, RequestBatch, Series, Waited, Waiter,
@@ -28,8 +28,8 @@ use crate::execute::{
 };
 use crate::forward::{
     ANNOUNCE_LEVEL, Attempt, Call, CallHead, CallWriter, FLOOR_AGE_MAX, LONG_LEVEL, Opening, Outgoing, Remainder,
-    Response, Terms, WHOLE_BYTES_MAX, inquire_here, read_commands, route_after_long_work, route_group_after_long_work,
-    seal, seal_extended, target_of, unseal, unseal_extended,
+    Response, Terms, WHOLE_BYTES_MAX, inquire_here, peak_at_leader, read_commands, route_after_long_work,
+    route_group_after_long_work, seal, seal_extended, target_of, unseal, unseal_extended,
 };
 use crate::per_group::answer_for_group;
 use crate::session::{Session, offload_if_long};
@@ -102,8 +102,11 @@ async fn serve_admitted(mut channel: Channel, shared: Arc<Shared>) {
         if is_long {
             task::move_to(Place::Worker).await;
         }
-        if !is_announcement && remote.reservation.is_held() {
-            remote.reservation.finish(0);
+        if !is_announcement {
+            remote.session.client.account.memory_wait.end_request();
+            if remote.reservation.is_held() {
+                remote.reservation.finish(0);
+            }
         }
         if let Some(times) = remote.session.sampler.end_pipeline() {
             shared.note_write_stages(times);
@@ -197,24 +200,28 @@ impl RemoteSession<'_> {
     }
 
     async fn make_room(&mut self, bytes: usize, purpose: Use) -> Responded {
+        let peak = Peak::known(peak_at_leader(bytes.min(CHANNEL_BYTES_MAX)));
         // A call arrives in pieces, whose pages may not be free again by the time that it is copied.
         let bytes = bytes.min(CHANNEL_BYTES_MAX) / 2 * 3;
         let need = Need { announced_bytes: bytes, expected_bytes: bytes, queued_bytes: 0, purpose };
         let (control, mut data) = (&self.shared.local.control, BytesMut::new());
-        if self.reservation.ask(need, &|| false).await {
+        if self.reservation.ask(need, &|| peak, &|| false).await {
             let origin_count = control.peers.responsive_peers().len().max(1) as u64;
             data.put_u64_le(control.replicas.ledger().working_bytes() / UNANNOUNCED_PART / origin_count);
         } else {
             self.reservation.finish(0);
+            self.session.client.account.memory_wait.end_request();
         }
         (data, Response::Replied { written: Vec::new() })
     }
 
     /// Asks for the copies of a call that has arrived. § An origin of release 0.4 announces nothing.
     async fn admit_unannounced(&mut self, bytes: usize) -> bool {
+        /// The call, which has been gathered already, its ops and the data that they add.
+        const UNANNOUNCED_COPIES: usize = 3;
         let purpose = if self.session.ticket.is_some() { Use::Write } else { Use::Other };
         let need = Need { announced_bytes: bytes, expected_bytes: bytes, queued_bytes: 0, purpose };
-        let has_capacity = self.reservation.ask(need, &|| false).await;
+        let has_capacity = self.reservation.ask(need, &|| Peak::known(UNANNOUNCED_COPIES * bytes), &|| false).await;
         self.reservation.settle();
         has_capacity
     }
@@ -345,7 +352,7 @@ impl RemoteSession<'_> {
     /// § Release 0.4 takes a refusal for a watch. Its EXEC then fails, because it names one watch too many.
     async fn watch(&mut self, args: &Args<'_>) -> Responded {
         let registration = self.session.watched.get_or_insert_default().registration(args);
-        let _reservation = match self.shared.clients.budget.admit_registration(registration).await {
+        let _reservation = match self.session.client.account.admit_registration(registration).await {
             Ok(reservation) => reservation,
             Err(error) => return self.refused(&error),
         };

@@ -75,10 +75,7 @@ impl Admission {
             }
             true
         });
-        let mut fitting =
-            Fitting::new(Forecast::new(self.state.present_level(), earlier), self.headroom().behind(in_flight));
-        fitting.awaited_bytes_max = self.waiting.awaited_bytes_max();
-        fitting
+        Fitting::new(Forecast::new(self.state.present_level(), earlier), self.headroom().behind(in_flight))
     }
 
     /// Deducts a finished entry from the credit, extends the pause if memory is low, and returns the entry's load.
@@ -122,8 +119,14 @@ impl Admission {
     }
 
     /// Borrows `worst_case` on the group's nodes, if it exceeds the credit. The result says whether the ops may be
-    /// logged, and is `None` if the leadership has ended.
-    pub async fn borrow(&self, round: &mut Round<'_>, worst_case: WorstCase) -> Option<(bool, Option<Loan>)> {
+    /// logged, and is `None` if the leadership has ended. This node also reserves `copied_bytes`, for ops that have yet
+    /// to be copied into their entry.
+    pub async fn borrow(
+        &self,
+        round: &mut Round<'_>,
+        worst_case: WorstCase,
+        copied_bytes: u64,
+    ) -> Option<(bool, Option<Loan>)> {
         if needed_bytes(worst_case) <= SMALL_WRITE_BYTES_MAX || self.headroom().is_within_credit(worst_case) {
             return Some((true, None));
         }
@@ -131,7 +134,7 @@ impl Admission {
         let mut local = Reservation::new(&memory.ledger, Part::Writes);
         // A long DEL needs only its entry, which may have taken this node into its reserve.
         let needs_only_entry = WorstCase { logged_bytes: 0, ..worst_case } == WorstCase::default();
-        if !needs_only_entry && !local.try_resize(worst_case.bytes()) {
+        if !needs_only_entry && !local.try_resize(worst_case.bytes() + copied_bytes) {
             return Some((false, None));
         }
         let loan = memory.credit.borrow(self.state.id, needed_bytes(worst_case), local);
@@ -226,7 +229,7 @@ impl Admission {
                 (fitting, fits) = self.measure(round, submissions, first).await?;
                 end = Some(Place { submission: first, op: 1 });
             }
-            if fits && let (true, loan) = self.borrow(round, fitting.worst_case).await? {
+            if fits && let (true, loan) = self.borrow(round, fitting.worst_case, 0).await? {
                 end.into_iter().for_each(|end| end_entry_before(round, end, submissions));
                 return Some(self.spend(fitting, loan));
             }
@@ -235,7 +238,7 @@ impl Admission {
             if is_alone {
                 let submission = submissions.remove(first);
                 let refused = match if fits { Some(fitting.worst_case) } else { fitting.lacked } {
-                    Some(worst_case) => self.waiting.add_measured(submission, worst_case),
+                    Some(worst_case) => self.waiting.add(submission, worst_case),
                     None => Some(submission),
                 };
                 if let Some(submission) = refused {
@@ -280,10 +283,12 @@ impl Admission {
         Some((fitting, fits))
     }
 
-    /// Answers the chunk's first write with OOM, and likewise the writes directly after it that certainly do not fit
-    /// either. The other commands get empty replies, and are sent again.
+    /// Answers the chunk's first write with OOM, and likewise the writes directly after it that would be refused as
+    /// well. The other commands get empty replies, and are sent again.
     fn refuse(&self, Submission { chunk, outcome, .. }: Submission) {
-        let (headroom, mut forecast) = (self.headroom().hoped(), Forecast::new(self.state.present_level(), []));
+        let may_wait = !chunk.memory_wait.as_ref().is_some_and(|wait| wait.has_passed());
+        let headroom = if may_wait { self.headroom().hoped() } else { self.headroom() };
+        let mut forecast = Forecast::new(self.state.present_level(), []);
         let mut is_misfit = |op: &Outline<'_>| {
             !can_be_measured(*op)
                 && !headroom.admits(*op, WorstCase::default(), forecast.add(*op, &self.state.keyspace))

@@ -2,15 +2,18 @@
 
 use std::io;
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures_util::future::join_all;
-use kvorum_command::Target;
+use kvorum_command::{Target, WireError};
 use kvorum_group::{ChunkJob, ChunkOutcome, Group};
-use kvorum_protocol::Replies;
+use kvorum_protocol::{Protocol, Replies, Reply};
+use kvorum_runtime::planted::{self, Bug};
 use kvorum_topology::GroupId;
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
+use crate::clients::Account;
 use crate::execute::batch::request_batch::{Load, Pass, RequestBatch, Task, Trust, is_of_load};
 use crate::forward::{Backoff, Deadline, Leader, Subject, find_leader, refusal_at};
 use crate::local_node::LocalNode;
@@ -19,6 +22,9 @@ use crate::session::{ReplyLocation, Session};
 impl RequestBatch {
     /// Afterwards every step has its reply, or an unknown outcome. Steps at the end may have been removed, undone.
     pub async fn settle(&mut self, pass: &mut Pass<'_>, deadline: &mut Deadline) {
+        if pass.reply.first_large().is_some() {
+            pass.session.client.account.note_pins();
+        }
         let mut backoff = Backoff::MIN;
         // A refused ReadIndex is a part of the wait. Groups are asked also when the pipeline's deadline is over.
         let mut of_reads = deadline.rest_or_new();
@@ -42,7 +48,8 @@ impl RequestBatch {
             debug_assert!(!self.has_jobs, "a read with a job would be routed again");
             let mut again: Vec<usize> = Vec::new();
             again.extend((0..self.steps.len()).filter(|step| self.steps[*step].location == ReplyLocation::Pending));
-            if again.first().is_none_or(|first| (has_answers || self.has_forwarded) && self.cut_at(*first)) {
+            let may_cut = (has_answers || self.has_forwarded) && !planted::is(Bug::RevokedReadRunsAlone);
+            if again.first().is_none_or(|first| may_cut && self.cut_at(*first)) {
                 began.into_iter().for_each(|began| deadline.exclude(began));
                 return;
             }
@@ -141,24 +148,28 @@ impl RequestBatch {
         let take = |load: &mut Load| {
             let empty = load.new_chunk();
             let mut chunk = std::mem::replace(&mut load.chunk, empty);
-            chunk.follows = session.answered_by(load.group.id());
-            chunk.trace = session.sampler.trace_chunk();
+            session.describe_chunk(&mut chunk, load.group.id());
             (load.group.clone(), chunk, std::mem::take(&mut load.items))
         };
         let waiting: Vec<_> = match (loaded.next(), loaded.next()) {
             (None, _) => return false,
             (Some(only), None) => {
                 let (group, chunk, items) = take(only);
-                let outcome = group.submit(chunk).await;
+                let outcome = match planted::is(Bug::TimerRefusesLoggedWrite) {
+                    true => Box::pin(refused_by_timer(group.submit(chunk), items.len())).await,
+                    false => group.submit(chunk).await,
+                };
+                note_pins(&outcome, &session.client.account);
                 return self.take_in(group.id(), outcome, &items, session);
             }
             (Some(first), Some(second)) => [first, second].into_iter().chain(loaded).map(take).collect(),
         };
-        let outcomes = join_all(
-            waiting
-                .into_iter()
-                .map(|(group, chunk, items)| async move { (group.id(), group.submit(chunk).await, items) }),
-        );
+        let account = &session.client.account;
+        let outcomes = join_all(waiting.into_iter().map(|(group, chunk, items)| async move {
+            let outcome = group.submit(chunk).await;
+            note_pins(&outcome, account);
+            (group.id(), outcome, items)
+        }));
         let mut has_answers = false;
         for (group, outcome, items) in outcomes.await {
             has_answers |= self.take_in(group, outcome, &items, session);
@@ -276,6 +287,26 @@ impl RequestBatch {
             self.steps[step].location = ReplyLocation::Own { start, end: pass.reply.len() };
         }
     }
+}
+
+/// The replies of one group wait for those of the batch's other groups and nodes.
+#[inline]
+fn note_pins(outcome: &ChunkOutcome, account: &Account) {
+    if matches!(outcome, ChunkOutcome::Replied { replies, .. } if replies.shared_values().next().is_some()) {
+        account.note_pins();
+    }
+}
+
+/// The planted bug `TimerRefusesLoggedWrite`.
+async fn refused_by_timer(outcome: impl Future<Output = ChunkOutcome>, item_count: usize) -> ChunkOutcome {
+    tokio::time::timeout(Duration::from_secs(5), outcome).await.unwrap_or_else(|_| {
+        let (mut reply, mut ends) = (Reply::new(Protocol::Resp2), Vec::new());
+        for _ in 0..item_count {
+            WireError::NoMemoryLeft.reply(&mut reply);
+            ends.push(reply.len() as u32);
+        }
+        ChunkOutcome::Replied { entry: 0, replies: reply.into_replies(), ends, jobs: Vec::new() }
+    })
 }
 
 /// Runs `work` where it blocks nobody, once there is a permit for it.

@@ -12,6 +12,7 @@ use kvorum_topology::NodeId;
 use crate::execute::batch::request_batch::{Pass, RequestBatch, Step};
 use crate::forward::{Exchange, Incoming, Tail};
 use crate::session::{Output, ReplyLocation, Rest, Session, bytes_of};
+use crate::stats::Stats;
 
 /// The calls of one request batch that have tails. Each step holds its own tail.
 #[derive(Debug, Default)]
@@ -57,7 +58,12 @@ impl LongReplies {
         mut rest: Rest<'_>,
         output: &mut Output<'_>,
         bytes_max: usize,
+        stats: &Stats,
     ) -> io::Result<()> {
+        let lost = || {
+            stats.node.unknown_outcomes.increment(1);
+            io::Error::from(io::ErrorKind::UnexpectedEof)
+        };
         let _pinned = output.account().hold(rest.buffers());
         let count = rest.count();
         for (index, step) in steps.iter().enumerate().take(count) {
@@ -69,10 +75,9 @@ impl LongReplies {
                 tokio::select! {
                     biased;
                     paced = output.pace(bytes_max) => paced?,
-                    () = incoming.broken(channel) => return Err(io::ErrorKind::UnexpectedEof.into()),
+                    () = incoming.broken(channel) => return Err(lost()),
                 }
-                let piece =
-                    incoming.take(bytes, channel, output.account()).await.ok_or(io::ErrorKind::UnexpectedEof)?;
+                let piece = incoming.take(bytes, channel, output.account()).await.ok_or_else(lost)?;
                 output.reply.append_raw(&piece);
                 bytes -= piece.len();
             }
