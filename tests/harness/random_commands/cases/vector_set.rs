@@ -93,11 +93,18 @@ pub fn with_shortest_digits(reply: &mut Reply) {
     }
 }
 
+/// Kvorum refuses such a vector, and Redis takes it (docs/use/vector-sets.md). A key's name that stands in for the
+/// vector can be one.
+fn has_no_finite_norm(blob: &[u8]) -> bool {
+    !blob.as_chunks().0.iter().map(|bytes| f32::from_le_bytes(*bytes).powi(2)).sum::<f32>().is_finite()
+}
+
 /// Redis spells these commands in capitals when it reports a wrong arity, and Kvorum's table spells none so. Redis
 /// cannot copy a vector set, and its `attributes-count` misses the attributes of an element that was added with CAS.
 fn is_disputed(request: &[&[u8]]) -> bool {
     let has = |option: &[u8]| request.contains(&option);
     match request[0] {
+        _ if request.windows(2).any(|pair| pair[0] == b"FP32" && has_no_finite_norm(pair[1])) => true,
         b"COPY" => true,
         b"VCARD" | b"VDIM" | b"VINFO" => request.len() != 2,
         b"VREM" | b"VGETATTR" | b"VISMEMBER" => request.len() != 3,
