@@ -105,8 +105,11 @@ pub(super) async fn serve(
         quiet_at: None,
     };
     connection.output.reply.set_protocol(connection.session.protocol);
-    // An I/O error is ignored: the connection is broken, so the client cannot be told.
-    let _ = connection.run(placement).await;
+    // The client cannot be told of an I/O error. `Output::send` fails with this kind when it closes the client.
+    if connection.run(placement).await.is_err_and(|error| error.kind() == io::ErrorKind::OutOfMemory) {
+        shared.stats.evicted_clients.fetch_add(1, Ordering::Relaxed);
+        shared.stats.node.evicted_clients.increment(1);
+    }
     *buffer = connection.buffer;
     connection.ending
 }
