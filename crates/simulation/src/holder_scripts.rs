@@ -7,10 +7,11 @@ use kvorum_runtime::clock::Timestamp;
 
 use crate::scenario::Scenario;
 use crate::scores::{Board, Call, Clients, Depth, Kind, occupy_computing, take_memory};
+use crate::shortage_scripts::{LIMIT_BYTES, take_all};
 use crate::world::World;
 
 pub const HELD_VALUES: Scenario =
-    Scenario { name: "held-values", groups: Some(1), memory_limit: 256 << 20, disturb: holders, ..Scenario::plain() };
+    Scenario { name: "held-values", groups: Some(1), memory_limit: LIMIT_BYTES, disturb: holders, ..Scenario::plain() };
 
 /// Enough for a request to reach its wait, and for a replica to learn of a shortage.
 const SETTLING_MS: u64 = 1000;
@@ -80,8 +81,8 @@ fn outlast_deadline_in_log(scene: &mut Scene<'_>) -> Result<(), String> {
     let logged = group.log.last_log_id();
     scene.send(leader, &[Kind::Increment]);
     scene.expect(ANSWER_MS_MAX, "a write is not logged", |_| group.log.last_log_id() > logged)?;
-    let memory = take_memory(&scene.world.machines[leader], Depth::MostOfReserve);
-    // The node would pass this on to its keyspaces only after the commit.
+    // Both take effect at once, because the commit may come before the node next tells its keyspaces of the memory.
+    let memory = take_all(scene.world, leader);
     group.keyspace().set_spare_bytes(0);
     scene.pass(PAST_DEADLINE_MS)?;
     let has_outlasted = !scene.clients.is_idle(leader);

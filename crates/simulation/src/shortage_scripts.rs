@@ -18,7 +18,7 @@ pub const MEMORY_SHORTAGE: Scenario = Scenario {
     ..Scenario::drawn()
 };
 
-const LIMIT_BYTES: u64 = 256 << 20;
+pub const LIMIT_BYTES: u64 = 256 << 20;
 const GROUP: GroupId = GroupId(1);
 /// How long followers take to reach an entry, which is enough for an election.
 const DELAY_MS: u64 = 4000;
@@ -125,7 +125,7 @@ fn expect(world: &mut World, failure: &str, condition: impl Fn(&World) -> bool) 
     world.idle_until(WAIT_MS_MAX, condition)?.then_some(()).ok_or_else(|| failure.to_owned())
 }
 
-fn take_all(world: &World, node: usize) -> Reservation {
+pub fn take_all(world: &World, node: usize) -> Reservation {
     let mut reservation = Reservation::new(&ledger_of(world, node), Part::Clients);
     reservation.record(LIMIT_BYTES);
     reservation
