@@ -123,6 +123,18 @@ fn the_gaps_between_large_values_go_back_to_the_system() {
     wait_until_below(node, empty + 55 * MB);
 }
 
+/// With pages of its own, each value would take 128 KiB once those pages have been used for something else.
+#[test]
+#[ignore = "long"]
+fn a_cache_packs_values_that_are_a_little_above_80_kib() {
+    let cluster =
+        Cluster::start(1, &["--threads", "2", "--memory-limit", "256mb", "--maxmemory-policy", "allkeys-lru"]);
+    let mut connection = cluster.nodes[0].connect();
+    (0..800).for_each(|tens| fill(&mut connection, 10 * tens..10 * tens + 10, 85_000));
+    let key_count: u64 = connection.call(&["DBSIZE"]).expect("a reply").text().parse().expect("a number");
+    assert!(key_count * 85_000 > 140 * MB, "{key_count} keys");
+}
+
 /// A node that spills keeps a few counters for each key slot, in as many bytes as these keys have with their values.
 #[test]
 #[ignore = "long"]

@@ -55,7 +55,7 @@ fn a_pass_moves_every_kind_of_value_in_bounded_steps_and_changes_nothing_else() 
         });
         assert_eq!(created, Ok(()));
     };
-    let sizes = [(10_000, 100), (2000, 1000), (300, 10_000), (200, 80_000)];
+    let sizes = [(10_000, 100), (2000, 1000), (300, 10_000), (40, 400_000)];
     let strings = sizes.map(|(count, bytes)| keyspace_with(strings(count, bytes)));
     for (kind, keyspace) in strings.into_iter().chain([keyspace_with(edited), keyspace_with(list)]).enumerate() {
         let state = || (keyspace.digest(), keyspace.counters(), keyspace.export(KeySlot::of_key(b"t")).position());
@@ -65,12 +65,6 @@ fn a_pass_moves_every_kind_of_value_in_bounded_steps_and_changes_nothing_else() 
         assert!(step_bytes_max < 512 << 10, "kind {kind}: {step_bytes_max}");
         assert_eq!(state(), before, "kind {kind}");
     }
-}
-
-#[test]
-fn a_pass_leaves_strings_that_have_pages_of_their_own() {
-    let (moved_bytes, _) = pass(&keyspace_with(strings(20, 90_000)));
-    assert!(moved_bytes < 90_000, "{moved_bytes}");
 }
 
 #[test]

@@ -21,8 +21,9 @@ use bytes::Bytes;
 
 use crate::memory::size_class::ARC_BYTES;
 
-/// mimalloc's largest block for each of its page sizes. A larger allocation has pages of its own.
-const PAGE_BYTES: [(usize, usize); 2] = [(10 << 10, 64 << 10), (80 << 10, 512 << 10)];
+/// mimalloc's largest block for each of its page sizes. A larger allocation has pages of its own. The last size exists
+/// because `.cargo/config.toml` asks for it.
+const PAGE_BYTES: [(usize, usize); 3] = [(10 << 10, 64 << 10), (80 << 10, 512 << 10), (512 << 10, 4 << 20)];
 /// § The work of one step, in bytes copied. It is also the most that is copied under a bucket's lock at once.
 pub(super) const STEP_BYTES: usize = 256 << 10;
 /// Looking at an allocation takes about as long as copying this many bytes.
@@ -34,9 +35,6 @@ const UNUSED_PART: u64 = 8;
 /// The most shares, and so walks over the keys, that a pass is divided into.
 const SHARE_COUNT_MAX: u64 = 64;
 
-// Every allocation that moves is copied under the lock.
-const _: () = assert!(PAGE_BYTES[PAGE_BYTES.len() - 1].0 <= STEP_BYTES);
-
 /// The state of one pass over all keyspaces of a process, which share the allocator's pages.
 #[derive(Debug, Default)]
 pub struct Relocation {
@@ -44,6 +42,7 @@ pub struct Relocation {
     filled: HashSet<usize, BuildHasherDefault<ahash::AHasher>>,
     work_bytes: usize,
     moved_bytes: u64,
+    large: Large,
     /// The share of the pages that the present walk moves allocations out of.
     share: usize,
     /// The pages are divided into `last_share + 1` shares, which is a power of two.
@@ -53,6 +52,19 @@ pub struct Relocation {
     /// Unit tests run on another allocator, whose addresses do not follow mimalloc's pages, so they move everything.
     #[cfg(test)]
     pub(crate) moves_everything: bool,
+}
+
+/// A string that is too large to be copied under the lock.
+#[derive(Debug, Default)]
+enum Large {
+    #[default]
+    None,
+    Wanted(Bytes),
+    /// The original is held so that no other string gets its address.
+    Copied {
+        original: Bytes,
+        copy: Bytes,
+    },
 }
 
 impl Relocation {
@@ -76,12 +88,22 @@ impl Relocation {
         self.share > 0
     }
 
+    /// Begins a step, and copies the large string that the last step has asked for. The caller must hold no lock.
     pub(crate) fn begin_step(&mut self) {
         self.work_bytes = 0;
+        self.large = match std::mem::take(&mut self.large) {
+            Large::Wanted(original) => Large::Copied { copy: Bytes::copy_from_slice(&original), original },
+            Large::None | Large::Copied { .. } => Large::None,
+        };
     }
 
     pub(crate) fn is_step_over(&self) -> bool {
-        self.work_bytes >= STEP_BYTES
+        self.work_bytes >= STEP_BYTES || self.wants_another_visit()
+    }
+
+    /// Whether the next step must begin with the record that was just visited.
+    pub(crate) fn wants_another_visit(&self) -> bool {
+        matches!(self.large, Large::Wanted(_))
     }
 
     pub(crate) fn count_look(&mut self) {
@@ -96,7 +118,7 @@ impl Relocation {
         copy: impl FnOnce(&mut T) -> T,
     ) {
         let (address, bytes) = span(owner);
-        if self.should_move(address, bytes) {
+        if bytes <= STEP_BYTES && self.should_move(address, bytes) {
             *owner = copy(owner);
             self.note_moved(span(owner));
         }
@@ -148,8 +170,30 @@ impl Relocation {
     }
 
     pub(crate) fn relocate_bytes(&mut self, bytes: &mut Bytes) {
-        if self.is_at_document || bytes.is_unique() {
+        if bytes.len() <= STEP_BYTES && (self.is_at_document || bytes.is_unique()) {
             self.relocate(bytes, bytes_span, |bytes| Bytes::copy_from_slice(bytes));
+        }
+    }
+
+    /// Like `relocate_bytes`, for the one string of a record that may be large.
+    pub(crate) fn relocate_string(&mut self, string: &mut Bytes) {
+        let (address, bytes) = bytes_span(string);
+        if bytes <= STEP_BYTES {
+            return self.relocate_bytes(string);
+        }
+        match std::mem::take(&mut self.large) {
+            Large::Copied { original, copy } => {
+                let is_same = bytes_span(&original) == (address, bytes);
+                drop(original);
+                if is_same && string.is_unique() {
+                    *string = copy;
+                    self.note_moved(bytes_span(string));
+                }
+            }
+            Large::None if string.is_unique() && self.should_move(address, bytes) => {
+                self.large = Large::Wanted(string.clone());
+            }
+            other @ (Large::None | Large::Wanted(_)) => self.large = other,
         }
     }
 

@@ -2,9 +2,8 @@
 
 /// Up to this size, the size classes are 16 bytes apart.
 const SMALL_BYTES_MAX: usize = 128;
-/// Up to this size an allocation counts as a whole block of its class, because blocks are reused. Above 80 KiB the
-/// class is an estimate: mimalloc gives such a block whole units of 64 KiB, whose unused end may be resident from an
-/// earlier use. Of a still larger allocation, only the pages that are touched count.
+/// Up to this size an allocation counts as a whole block of its class, because blocks are reused. Of a larger
+/// allocation, only the pages that are touched count.
 const CLASS_BYTES_MAX: usize = 512 << 10;
 const PAGE_BYTES: usize = 4096;
 /// The two reference counts in front of an `Arc`'s content.

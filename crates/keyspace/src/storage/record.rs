@@ -358,7 +358,7 @@ impl Record {
                 }
             }
         }
-        true
+        !relocation.wants_another_visit()
     }
 
     pub fn discard(self) -> Discarded {

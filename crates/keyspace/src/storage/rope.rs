@@ -168,7 +168,7 @@ impl SharedValue {
     /// Moves the value for defragmentation, unless it has more pieces than may be copied under the lock.
     pub(crate) fn relocate(&mut self, relocation: &mut Relocation) {
         let pieces = match &mut self.0 {
-            Form::Whole(bytes) => return relocation.relocate_bytes(bytes),
+            Form::Whole(bytes) => return relocation.relocate_string(bytes),
             Form::Pieces(pieces) => relocation.relocate_arc(pieces),
         };
         let Some(pieces) = pieces.filter(|pieces| pieces.len() <= 2) else { return };
