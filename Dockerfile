@@ -22,7 +22,7 @@ FROM rust:1.95-trixie AS build
 RUN apt-get update && apt-get install -y --no-install-recommends python3
 WORKDIR /source
 # As in .cargo/config.toml.
-ENV MIMALLOC_DEFINES=MI_ENABLE_LARGE_PAGES=1
+ENV MIMALLOC_DEFINES="MI_ENABLE_LARGE_PAGES=1 MI_PAGE_LARGE_CACHE_OFFSET=0 MI_PROFILE=0 MI_STATS=0"
 # Dependencies get a layer of their own, which a change to the source does not rebuild.
 COPY --from=outline /source ./
 RUN cargo build --profile dist --locked --package kvorum --lib
