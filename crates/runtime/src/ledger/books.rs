@@ -207,8 +207,12 @@ impl Books {
         let untouched_bytes = self.untouched_bytes.min(data_bytes);
         let overhead_bytes = (own_bytes + untouched_bytes + spilled.bytes).saturating_sub(data_bytes + reserved_bytes);
         let charge_bytes = own_bytes.saturating_add(self.taken.in_cgroup_bytes);
-        let withheld_bytes =
-            self.promised_bytes.saturating_add(self.taken.on_machine_bytes + self.next_snapshot_bytes());
+        // § What two keys share counts twice as data, but takes memory only once. Apply copies it without a claim
+        // (`state_machine/copies.rs`), so nobody else may reserve the difference.
+        let booked_bytes = data_bytes + reserved_bytes - self.promised_bytes + lasting_bytes;
+        let unseen_bytes = booked_bytes.saturating_sub(own_bytes + untouched_bytes + spilled.bytes);
+        let kept_bytes = unseen_bytes.min(self.shared_bytes) + self.taken.on_machine_bytes + self.next_snapshot_bytes();
+        let withheld_bytes = self.promised_bytes.saturating_add(kept_bytes);
         let hot_bytes = self.hot_bytes(lasting_bytes);
         let settled_bytes = self.hot_bytes(self.lasting.settled_bytes(limit_bytes));
         let cold_capacity_bytes = spilled.capacity_bytes(hot_bytes, settled_bytes.saturating_sub(hot_bytes));
@@ -280,6 +284,29 @@ mod tests {
             assert_eq!(figures, expected.map(|mib: i64| mib << 20), "{case}");
             books.book(Part::Writes, reserved, none);
             assert!(!books.has_reservations(), "{case}");
+        }
+    }
+
+    #[test]
+    fn the_memory_that_copies_save_by_sharing_is_free_only_for_apply() {
+        // In MiB: the own charge and the memory that clients use; then the expected free and critical free memory.
+        for (case, own, used, expected) in [
+            ("the copies share everything", 604, 0, [88, 404]),
+            ("clients use the working memory", 684, 80, [8, 324]),
+            ("the copies no longer share anything", 904, 0, [88, 104]),
+        ] {
+            let mut books = Books::new(1024 * MB);
+            books.note_size(888 * MB, 300 * MB);
+            books.book(Part::Clients, Held::default(), held(used, 0));
+            let (limit_bytes, own_bytes) = (Some(1024 * MB), Some(own * MB));
+            let reading = GaugeReading { limit_bytes, own_bytes, taken: Taken::default(), block_bytes: None };
+            books.measure(Some(reading), Instant::now());
+            let balance = books.balance();
+            assert_eq!(
+                [balance.free_bytes, balance.critical_free_bytes()],
+                expected.map(|mib: i64| mib << 20),
+                "{case}"
+            );
         }
     }
 
