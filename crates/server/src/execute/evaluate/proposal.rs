@@ -64,11 +64,13 @@ pub async fn propose(group: &Arc<Group>, series: &Arc<Series>, shared: &Arc<Shar
         let mut try_once = Try { may_be_brief, may_plan, has_overrun: false, needs_plan: false };
         let lack_count = wait.lack_count();
         attempt = evaluate(group, series, &mut try_once, &mut entry, shared, session).await;
-        (may_be_brief, needs_plan) = (may_be_brief && !try_once.has_overrun, try_once.needs_plan);
         if !matches!(attempt, Attempt::NotDone) {
             break;
         }
         let has_lacked = wait.lack_count() > lack_count;
+        // § The proposer lets no brief request wait for memory, so its deadline would never come.
+        may_be_brief &= !(try_once.has_overrun || has_lacked);
+        needs_plan = try_once.needs_plan;
         if has_lacked && wait.has_passed() {
             attempt = Attempt::Done(vec![answer_with(session, |reply| refusal(wait, group).reply(reply))]);
         } else if !(session.client.account.reserve_deferred().await || has_lacked || try_once.has_overrun || needs_plan)
