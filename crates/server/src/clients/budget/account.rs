@@ -16,6 +16,7 @@ use kvorum_protocol::Replies;
 use kvorum_runtime::clock::Boottime;
 use kvorum_runtime::collections::CollectTree;
 use kvorum_runtime::ledger::{CountedConnection, Reservation};
+use kvorum_runtime::platform;
 use parking_lot::Mutex;
 
 use crate::clients::budget::pool::{MemoryPool, Peak};
@@ -278,6 +279,12 @@ impl Account {
         }
     }
 
+    /// To be called when no unsent reply holds a stored string.
+    #[inline]
+    pub fn end_pins(&self) {
+        self.pinned_since.store(0, Relaxed);
+    }
+
     /// How long the client's unsent replies have held stored strings.
     pub(super) fn pinned_time(&self) -> Duration {
         match self.pinned_since.load(Relaxed) {
@@ -291,7 +298,7 @@ impl Account {
     pub fn release_replies(&self) {
         self.set(Buffer::Replies, 0);
         self.set(Buffer::Reserved, 0);
-        self.pinned_since.store(0, Relaxed);
+        self.end_pins();
         self.deferred_bytes.store(0, Relaxed);
         self.has_lacked_memory.store(false, Relaxed);
     }
@@ -424,6 +431,10 @@ impl Account {
         let bytes = self.deferred_bytes.swap(0, Relaxed);
         if bytes > 0 {
             if self.has_lacked_memory.load(Relaxed) {
+                // The next try is the last, and the pages of the discarded work would count against it for a second.
+                platform::collect_empty_pages();
+                let _ = kvorum_raft::blocking(platform::release_free_memory).await;
+                self.budget.pool.ledger.measure();
                 // The request's need is unknown, so it waits until the node is no longer low on memory.
                 self.reserve((self.budget.pool.ledger.working_bytes() / 2) as usize, None).await;
             }
