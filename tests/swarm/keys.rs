@@ -113,7 +113,6 @@ impl KeySet {
 /// Whether the cluster has to split or refuse one request on all these keys.
 pub fn spans_key_slots<'a>(cluster: &ClusterPlan, keys: impl IntoIterator<Item = &'a Vec<u8>>) -> bool {
     let is_at_home = |key: &[u8]| cluster.is_spread && !key.starts_with(SPREAD_PREFIX.as_bytes());
-    let key_slots: BTreeSet<_> =
-        keys.into_iter().map(|key| (!is_at_home(key)).then(|| KeySlot::of_key(key).get())).collect();
-    cluster.has_key_slot_rules() && key_slots.len() > 1
+    let mut key_slots = keys.into_iter().map(|key| (!is_at_home(key)).then(|| KeySlot::of_key(key).get()));
+    cluster.has_key_slot_rules() && key_slots.next().is_some_and(|first| key_slots.any(|other| other != first))
 }
