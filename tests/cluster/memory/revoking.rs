@@ -81,6 +81,21 @@ fn an_export_of_large_reads_and_writes_is_answered_whole_directly_and_through_a_
 
 #[test]
 #[ignore = "long"]
+fn an_export_that_arrives_during_a_trim_is_answered_whole() {
+    let mut cluster = start(128, "noeviction");
+    let node = &mut cluster.nodes[0];
+    let count = fill_sorted_set(node, "set", usize::MAX);
+    let (trimmer, exporter) = (&mut connect(node), &mut connect(node));
+    trimmer.send_raw(&commands(&format!("ZREMRANGEBYRANK set {} -1", count - count / 4))).expect("sends");
+    // Nothing shows that the trim has begun, and it takes several times as long as this.
+    std::thread::sleep(Duration::from_millis(30));
+    check_export(exporter);
+    assert_eq!(receive(trimmer), (count / 4).to_string());
+    check_within_limit(node);
+}
+
+#[test]
+#[ignore = "long"]
 fn a_trim_succeeds_beside_an_export_whose_client_never_reads() {
     for is_proxied in [false, true] {
         let mut cluster = start(128, "noeviction");
@@ -136,6 +151,29 @@ fn reads_that_later_writes_have_passed_are_answered_or_refused_and_each_write_ha
         assert_eq!(receive(client), "OK");
         assert!(!watch.is_over(PATIENCE), "each read has waited for itself");
     }
+    check_within_limit(node);
+}
+
+#[test]
+#[ignore = "long"]
+fn clients_that_never_read_the_reads_that_their_writes_have_passed_hold_up_no_other_read() {
+    let mut cluster = start(128, "noeviction");
+    let node = &mut cluster.nodes[0];
+    fill_sorted_set(node, "set", usize::MAX);
+    let send = |number: usize| {
+        let pair = format!("RENAME set other{number};ZRANGE other{number} 0 19999;RENAME other{number} set");
+        let mut client = connect(node);
+        client.send_raw(&commands(&vec![pair; PAIR_COUNT].join(";"))).expect("sends");
+        client
+    };
+    let _deaf: Vec<Connection> = (0..6).map(send).collect();
+    let (reader, watch) = (&mut connect(node), Stopwatch::start());
+    reader.set_timeout(PATIENCE);
+    let is_closed = || info(node, "evicted_clients") > 0;
+    eventually(PATIENCE, || node.ask(&["CLIENT", "LIST"]).text(), is_closed);
+    let is_read = || matches!(reader.call(&["ZRANGE", "set", "0", "9999"]).expect("a reply"), Reply::Array(_));
+    eventually(PATIENCE, || "the read is answered".to_owned(), is_read);
+    assert!(!watch.is_over(PATIENCE), "the clients have waited for each other");
     check_within_limit(node);
 }
 

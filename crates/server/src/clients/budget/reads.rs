@@ -17,6 +17,7 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::{Instant, timeout};
 
 use crate::clients::budget::account::{ADMITTED_BYTES_MIN, Account, Buffer, CROWDED_INTERVAL, Wait};
+use crate::clients::budget::pool::can_spill;
 use crate::clients::client::Client;
 
 /// A read's strings are in memory twice at most: in their records, and in the reply.
@@ -90,6 +91,28 @@ impl ReadReservation {
         reservation.memory =
             account.reserve(bytes, None).await.or_else(|| account.budget().reservation_from_reserve(bytes));
         reservation
+    }
+
+    /// Like [`Self::wait`], for a read that cannot run again. `None` if the read has run out of time.
+    ///
+    /// § On a full node the wait for other clients counts too. The read's batch holds replies that it cannot send yet,
+    /// so no such client counts as stalled, and they could keep each other waiting for minutes.
+    pub async fn wait_until_deadline(client: &Arc<Client>, shortage: Shortage) -> Option<Self> {
+        let (pool, wait) = (&client.account.budget().pool, &client.account.memory_wait);
+        let mut waiting = pin!(Self::wait(client, shortage));
+        loop {
+            let since = Instant::now();
+            if let Ok(reservation) = timeout(CROWDED_INTERVAL, &mut waiting).await {
+                return Some(reservation);
+            }
+            // A read of cold strings queues only for a short time, and then has the deadline of its reservation.
+            if pool.is_tight() && shortage.bytes == 0 {
+                wait.note_waited(since);
+                if wait.is_over(if can_spill(&pool.ledger.balance()) { Relief::Freeing } else { Relief::None }) {
+                    return None;
+                }
+            }
+        }
     }
 }
 

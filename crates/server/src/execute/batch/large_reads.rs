@@ -75,7 +75,7 @@ pub(super) fn later_words_of(target: Target, args: &Args<'_>, load: &Load) -> us
         let bytes_at = |key: &[u8]| {
             keyspace.read_isolated(KeySlot::of_key(key), load.database, |bucket| bucket.value_len(key, Timestamp(0)))
         };
-        keys_of(row, args).filter_map(bytes_at).sum()
+        keys_of(row, args).map(|key| bytes_at(key).unwrap_or(LOCAL_BYTES_MAX)).sum()
     } else if row.has(Flag::Fast) {
         0
     } else {
@@ -86,6 +86,9 @@ pub(super) fn later_words_of(target: Target, args: &Args<'_>, load: &Load) -> us
 
 /// About how large the read's reply would be now. It is 0 for a read of small values, and fills a batch if the read
 /// would be a job. Only running the read can tell, because a range of a huge collection is often short.
+///
+/// § A read of a busy bucket cannot be tried, and fills a batch too. A whole export would otherwise ride along behind a
+/// trim, and its replies would wait for each other's memory.
 #[inline(never)]
 fn tried_reply_bytes(target: Target, args: &Args<'_>, load: &Load) -> usize {
     let keyspace = load.group.keyspace();
@@ -93,7 +96,7 @@ fn tried_reply_bytes(target: Target, args: &Args<'_>, load: &Load) -> usize {
     let time = Time { marking, ..Time::new(Timestamp(0), Timestamp(0)) };
     let is_large = |key: &[u8]| {
         let is_large_in = |bucket: &Bucket| matches!(bucket.peek(key, time), Lookup::Hit(entry) if entry.memory_bytes() > TRIED_VALUE_BYTES_MIN);
-        keyspace.read_isolated(KeySlot::of_key(key), load.database, is_large_in) == Some(true)
+        keyspace.read_isolated(KeySlot::of_key(key), load.database, is_large_in) != Some(false)
     };
     if !keys_of(target.row, args).any(is_large) {
         return 0;
@@ -101,8 +104,8 @@ fn tried_reply_bytes(target: Target, args: &Args<'_>, load: &Load) -> usize {
     let mut reply = Reply::kept_up_to(Protocol::Resp2, LOCAL_BYTES_MAX);
     match target.read_on_worker(args, keyspace, load.database, time, &mut reply) {
         Some(ReadOutcome::Done) if !reply.is_discarded() => reply.total_len(),
-        Some(ReadOutcome::Done | ReadOutcome::Compute(_)) => LOCAL_BYTES_MAX,
-        Some(ReadOutcome::Due) | None => 0,
+        Some(ReadOutcome::Done | ReadOutcome::Compute(_)) | None => LOCAL_BYTES_MAX,
+        Some(ReadOutcome::Due) => 0,
     }
 }
 
@@ -226,7 +229,11 @@ impl RequestBatch {
                         self.shortage = Some(shortage);
                         return;
                     }
-                    reserved = Some(Box::pin(ReadReservation::wait(client, shortage)).await);
+                    reserved = Box::pin(ReadReservation::wait_until_deadline(client, shortage)).await;
+                    if reserved.is_none() {
+                        let Job { step, .. } = jobs.pop_front().expect("a job is left");
+                        self.refuse_job(step, pass);
+                    }
                 }
             }
         }
@@ -238,6 +245,12 @@ impl RequestBatch {
         let kept_count = self.cut.unwrap_or(self.steps.len());
         let jobs = self.steps.iter_mut().enumerate().filter_map(|(step, own)| Some(Job { step, job: own.job.take()? }));
         jobs.filter(|job| job.step < kept_count).collect()
+    }
+
+    fn refuse_job(&mut self, step: usize, pass: &Pass<'_>) {
+        let mut reply = Reply::new(pass.session.protocol);
+        WireError::NoMemoryLeft.reply(&mut reply);
+        self.place_reply(step, reply);
     }
 
     /// Returns the length of the reply.
@@ -257,15 +270,20 @@ impl RequestBatch {
             }
             None => Some(reply),
         };
-        let Some(mut reply) = reply else {
+        let Some(reply) = reply else {
             // The job has panicked, which is a bug and has been reported. For the client, the read's outcome is
             // unknown.
             self.steps[step].location = ReplyLocation::Unknown;
             return 0;
         };
-        let (bytes, end) = (reply.total_len(), u32::try_from(reply.len()).expect("a reply is below 4 GiB"));
+        let bytes = reply.total_len();
+        self.place_reply(step, reply);
+        bytes
+    }
+
+    fn place_reply(&mut self, step: usize, mut reply: Reply) {
+        let end = u32::try_from(reply.len()).expect("a reply is below 4 GiB");
         self.steps[step].location = ReplyLocation::Foreign { buffer: self.buffers.len() as u32, start: 0, end };
         self.buffers.push(reply.take_replies());
-        bytes
     }
 }
