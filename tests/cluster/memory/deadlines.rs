@@ -24,7 +24,7 @@ fn the_expire_of_every_key_of_a_full_store_is_answered() {
     let requests = |command: &str, first: usize, last_word: &str| -> Vec<Vec<u8>> {
         (first..first + 1000).map(|number| encode(&[command, &format!("k{number}"), last_word])).collect()
     };
-    while !exchange(client, &requests("SET", key_count, "v")).iter().any(is_refusal) {
+    while !exchange(client, &requests("SET", key_count, "vvvvvvvv")).iter().any(is_refusal) {
         key_count += 1000;
     }
     client.set_timeout(PATIENCE);
@@ -59,6 +59,32 @@ fn a_large_pop_in_a_transaction_succeeds_or_is_refused_by_its_deadline_on_three_
             other => assert!(is_refusal(&other), "{other:?}"),
         }
         assert_eq!(receive(client), count.to_string());
+    }
+    cluster.nodes.iter_mut().for_each(check_within_limit);
+}
+
+/// Between the pops that fit at once and those that never can, there are some that nearly fit in each try.
+#[test]
+#[ignore = "long"]
+fn pops_of_every_size_in_a_transaction_are_answered_by_their_deadline_on_three_full_nodes() {
+    let mut cluster = start_limited(3, 128, &["--cluster-enabled", "no", "--threads", "2"]);
+    let leader = cluster.leader_of("set");
+    let (filler, value) = (&mut connect(&cluster.nodes[leader]), "v".repeat(1000));
+    fill_sorted_set(&cluster.nodes[leader], "set", 24 << 20);
+    let mut firsts = (0..).step_by(100);
+    for (round, count) in (20_000..=60_000).step_by(5000).enumerate() {
+        for first in firsts.by_ref() {
+            let sets: Vec<_> = (first..first + 100).map(|key| encode(&["SET", &format!("k{key}"), &value])).collect();
+            if exchange(filler, &sets).iter().any(is_refusal) {
+                break;
+            }
+        }
+        let client = &mut connect(&cluster.nodes[round % 3]);
+        client.set_timeout(PATIENCE);
+        client.send_raw(&commands(&format!("MULTI;ZPOPMIN set {count};EXEC"))).expect("sends");
+        assert_eq!([receive(client), receive(client)], ["OK", "QUEUED"]);
+        let reply = client.receive().unwrap_or_else(|error| panic!("a pop of {count} has no reply: {error}"));
+        assert!(matches!(reply, Reply::Array(_)) || is_refusal(&reply), "{count}: {reply:?}");
     }
     cluster.nodes.iter_mut().for_each(check_within_limit);
 }
