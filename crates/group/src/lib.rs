@@ -35,7 +35,7 @@ pub use memory::{MemoryAccounts, Report};
 pub use outcomes::{CallId, CallOutcome, CallTicket, Finding, Floor, OUTCOME_BYTES_MAX, ReplyMemory, TICKET_LEVEL};
 pub use proposal::{
     BlockingRequest, Chunk, ChunkJob, ChunkOutcome, Cue, Cycle, Evaluation, FollowFence, MemoryWait, Reach, Refusal,
-    Relief,
+    Relief, script_peak_bytes,
 };
 #[cfg(debug_assertions)]
 pub use replica::TROUBLE_BYTES_MAX;

@@ -49,6 +49,14 @@ fn script(megabytes: usize) -> Vec<Vec<u8>> {
     vec![encode(&["EVAL", body, "1", "s", &VALUE_BYTES.to_string(), &(megabytes * VALUES_PER_MB).to_string()])]
 }
 
+fn script_with_argument(megabytes: usize) -> Vec<Vec<u8>> {
+    vec![encode(&["EVAL", "return redis.call('SET', KEYS[1], ARGV[1])", "1", "s", &"w".repeat(megabytes * 1_000_000)])]
+}
+
+fn transaction_with_one_value(megabytes: usize) -> Vec<Vec<u8>> {
+    vec![encode(&["MULTI"]), encode(&["SET", "t", &"w".repeat(megabytes * 1_000_000)]), encode(&["EXEC"])]
+}
+
 fn mset(megabytes: usize) -> Vec<Vec<u8>> {
     let pairs = (0..megabytes * VALUES_PER_MB).flat_map(|number| [format!("m{number}"), "w".repeat(VALUE_BYTES)]);
     vec![encode(&["MSET".to_owned()].into_iter().chain(pairs).collect::<Vec<_>>())]
@@ -57,7 +65,13 @@ fn mset(megabytes: usize) -> Vec<Vec<u8>> {
 #[test]
 #[ignore = "long"]
 fn a_request_that_is_refused_for_its_size_has_evicted_a_third_at_most() {
-    for (case, requests) in [("transaction", transaction(80)), ("script", script(1_000_000)), ("MSET", mset(80))] {
+    for (case, requests) in [
+        ("transaction", transaction(80)),
+        ("transaction with one value", transaction_with_one_value(58)),
+        ("script", script(1_000_000)),
+        ("script with an argument", script_with_argument(40)),
+        ("MSET", mset(80)),
+    ] {
         let (reply, evicted_part) = send_to_full_cache(&requests);
         assert!(matches!(&reply, Reply::Error(error) if error.contains("OOM")), "{case}: {:.100}", reply.text());
         assert!(evicted_part <= 1.0 / 3.0, "the {case} has evicted {evicted_part:.2} of the keys");
@@ -77,11 +91,26 @@ fn a_follower_evicts_little_for_a_transaction_that_only_its_leader_has_no_memory
 #[ignore = "long"]
 fn a_request_that_needs_more_than_a_third_is_stored_if_it_can_fit() {
     let watched = [vec![encode(&["WATCH", "w"])], transaction(35)].concat();
-    for (case, requests) in
-        [("transaction", transaction(50)), ("watched", watched), ("script", script(40)), ("MSET", mset(50))]
-    {
+    for (case, requests) in [
+        ("transaction", transaction(50)),
+        ("transaction with one value", transaction_with_one_value(45)),
+        ("watched", watched),
+        ("script", script(40)),
+        ("script with an argument", script_with_argument(25)),
+        ("MSET", mset(50)),
+    ] {
         let (reply, _) = send_to_full_cache(&requests);
         assert!(!matches!(reply, Reply::Error(_)), "{case}: {}", reply.text());
+    }
+}
+
+/// At these sizes the last try has memory for all but one copy of the argument.
+#[test]
+#[ignore = "long"]
+fn a_script_whose_argument_nearly_fits_is_stored_or_refused_within_the_limit() {
+    for megabytes in [28, 29, 30, 31, 32] {
+        let (reply, _) = send_to_full_cache(&script_with_argument(megabytes));
+        assert!(reply.text() == "OK" || reply.text().starts_with("OOM"), "{megabytes} MB: {}", reply.text());
     }
 }
 

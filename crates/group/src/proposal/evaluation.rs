@@ -31,7 +31,7 @@ use kvorum_runtime::clock::{Boottime, ProcessorTime, Timestamp};
 use kvorum_runtime::ledger::MeteredReservation;
 use kvorum_runtime::planted::{self, Bug};
 use memory::Need;
-pub use memory::Refusal;
+pub use memory::{Refusal, script_peak_bytes};
 
 use crate::credit::Fitting;
 use crate::proposal::chunk::{Chunk, Item};

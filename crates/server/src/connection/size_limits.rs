@@ -6,7 +6,7 @@
 use kvorum_command::op::{ARGUMENT_BYTES_MAX, KEY_BYTES_MAX};
 use kvorum_command::{Flag, NodeCommand, Row, Run, WireError, WorstCase, request_worst_case};
 use kvorum_control::plane::Route;
-use kvorum_group::needed_bytes;
+use kvorum_group::{needed_bytes, script_peak_bytes};
 use kvorum_protocol::slot::KeySlot;
 use kvorum_protocol::{Args, AwaitedWord};
 
@@ -77,6 +77,14 @@ pub(super) fn peak_of(word: Option<AwaitedWord<'_>>, transaction: Option<&Transa
     let longest_bytes = bytes_of(request_worst_case(row, std::iter::once(longest)));
     let (seen_count, left_count) = (word.before.len() as u64, (word.word_count - word.before.len() - 1) as u64);
     let likely_bytes = least_bytes + bytes_of(own).saturating_sub(longest_bytes) / seen_count * left_count;
+    let likely_bytes = if matches!(row.run, Run::Node(NodeCommand::Eval(_))) {
+        likely_bytes.max(script_peak_bytes(own.logged_bytes))
+    } else if transaction.is_some() {
+        // If EXEC follows in the same pipeline, the command is still in the connection's buffer when it runs.
+        likely_bytes + own.logged_bytes
+    } else {
+        likely_bytes
+    };
     Peak { least_bytes, likely_bytes, held_bytes: 0 }
 }
 

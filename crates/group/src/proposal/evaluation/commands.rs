@@ -14,6 +14,8 @@ use crate::proposal::evaluation::Evaluation;
 
 /// The memory that an argument list takes for each argument, apart from the argument's bytes.
 const WORD_BYTES: usize = 48;
+/// The most that an op takes for each argument apart from the argument's bytes, with a share of the op's header.
+const OP_WORD_BYTES: usize = 24;
 
 /// Limits the size of a reply. An evaluation holds up its group's writes, so its replies never wait for free memory.
 #[derive(Debug)]
@@ -140,7 +142,10 @@ impl Evaluation<'_> {
     ) -> Result<(), NotOwned> {
         let (start, number, stamp) = (self.chunk.ops.len(), self.chunk.op_count, self.stamp());
         self.reservation.is_freeing = !grows(code) && self.growth_bytes() == 0;
-        self.reserve(args.span() as u64)?;
+        let op_bytes = args.span() + args.len() * OP_WORD_BYTES;
+        self.reserve(op_bytes as u64)?;
+        // § If the buffer grew behind a long value, that value would be copied without a reservation.
+        self.chunk.ops.reserve(op_bytes);
         self.chunk.database = database;
         let planned: Result<(), WireError> =
             self.chunk.push_op(code, target.key_slot, 0, |writer| target.plan(args, stamp, writer));

@@ -35,6 +35,9 @@ const SMALL_SCRATCH_BYTES_MAX: u64 = 256 << 10;
 const UNKNOWN_PERCENT: u64 = 30;
 /// An evaluation holds what a request writes this many times: on the scratch copy, in its ops, and in their entry.
 const WRITTEN_COPIES: u64 = 3;
+/// A script that stores its arguments holds them this many times more: in its heap, in the command that it calls, and as
+/// the garbage of its previous try. The fourth is a margin, since the measured need is a little above those three.
+const SCRIPT_COPIES: u64 = 4;
 /// A request of known size that lacks memory waits for that size and `1 / MARGIN_PART` more, for fragmentation.
 const MARGIN_PART: u64 = 16;
 
@@ -43,6 +46,8 @@ const MARGIN_PART: u64 = 16;
 pub(super) struct Need {
     /// The memory that the chunk's requests hold themselves.
     request_bytes: u64,
+    /// The part of that which scripts have taken as arguments so far.
+    script_bytes: u64,
     /// What the last try has lacked.
     earlier: Lack,
     /// What this try has lacked.
@@ -60,7 +65,18 @@ pub enum Refusal {
     Shortage,
 }
 
+/// The peak of a script that stores its arguments of `bytes`, with the request itself.
+pub fn script_peak_bytes(bytes: u64) -> u64 {
+    (1 + WRITTEN_COPIES + SCRIPT_COPIES) * bytes
+}
+
 impl Evaluation<'_> {
+    /// Call this before a script is given arguments of `bytes`.
+    #[doc(hidden)]
+    pub fn note_script_arguments(&mut self, bytes: u64) {
+        self.need.script_bytes += bytes;
+    }
+
     /// Whether the writes so far have used up the memory that `maxmemory` leaves them.
     #[doc(hidden)]
     pub fn is_out_of_memory(&self) -> bool {
@@ -134,13 +150,17 @@ impl Evaluation<'_> {
 
     /// `known_bytes` is the part of `bytes` that does not depend on how long the request goes on.
     fn awaits(&mut self, bytes: u64, known_bytes: u64) -> bool {
-        let Need { request_bytes, earlier, .. } = self.need;
+        let Need { request_bytes, script_bytes, earlier, .. } = self.need;
         let hoped_bytes = self.fitting.headroom.hoped_bytes();
         let possible_bytes = hoped_bytes.saturating_sub(request_bytes);
         // A request is expected to write what it brings, if that can fit.
-        let brought_bytes = Some(WRITTEN_COPIES * request_bytes).filter(|bytes| *bytes <= possible_bytes);
+        let brought_bytes = WRITTEN_COPIES * request_bytes + SCRIPT_COPIES * script_bytes;
+        let brought_bytes = Some(brought_bytes).filter(|bytes| *bytes <= possible_bytes);
+        // Otherwise the keys that were evicted for the connection's two copies count towards the request's share.
+        let spent_bytes = if brought_bytes.is_some() { 0 } else { 2 * request_bytes };
+        let unknown_bytes = (hoped_bytes / 100 * UNKNOWN_PERCENT).saturating_sub(spent_bytes);
         let known_bytes = known_bytes.max(earlier.known_bytes).max(brought_bytes.unwrap_or(0));
-        let bytes_max = (hoped_bytes / 100 * UNKNOWN_PERCENT + known_bytes).min(possible_bytes);
+        let bytes_max = (unknown_bytes + known_bytes).min(possible_bytes);
         let (is_sizing, is_freeing) = (self.fitting.is_sizing, self.reservation.is_freeing);
         // Only a limit on the data makes the node evict, and only then is it worth finding out the size.
         let may_size = self.allowance.entry_bytes < u64::MAX && self.logged_bytes() > 0 && !earlier.is_sized;

@@ -90,12 +90,15 @@ pub async fn propose_whole(
         let chunk = chunk.planned_whole(bytes, |chunk| plan(&first, &planning, &planner, chunk, now))?;
         Some((chunk, Boottime::now().saturating_since(began)))
     };
-    let copy = match reserve_copy(&series.requests[0].0, 0, session).await {
+    let mut copy = match reserve_copy(&series.requests[0].0, 0, session).await {
         Ok(copy) => copy,
         Err(refusal) => return Attempt::Done(vec![refusal]),
     };
     let Some((chunk, took)) = offload_if_long(bytes, plan_first).await.flatten() else { return Attempt::NotDone };
-    drop(copy);
+    // § The ops stay reserved while they wait, or they would count as lasting overhead.
+    if let Some(copy) = &mut copy {
+        copy.settle();
+    }
     submit(group, chunk, (series, 1), move || took, logged, shared, session).await
 }
 

@@ -70,6 +70,9 @@ impl Running<'_, '_> {
             return Ok(());
         }
         let is_brief = self.is_brief();
+        if !is_brief {
+            self.reserve_arguments(args.span() as u64)?;
+        }
         let (time_limit_ms, configured_bytes) = {
             let tunables = shared.parameters.tunables();
             (
@@ -127,6 +130,14 @@ impl Running<'_, '_> {
             }
         }
         result.map_err(|stop| interruption.unwrap_or(Interruption::Stopped(stop)))
+    }
+
+    /// § The arguments are copied into the heap before the script's first checkpoint.
+    fn reserve_arguments(&mut self, bytes: u64) -> Result<(), Interruption> {
+        if let Some(place) = &mut self.place {
+            place.evaluation.note_script_arguments(bytes);
+        }
+        if self.reservation().reserve(bytes).is_some() { Ok(()) } else { Err(self.lack_of_heap()) }
     }
 
     /// Finds or compiles what the request names, or appends an error.
