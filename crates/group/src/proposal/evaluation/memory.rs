@@ -35,8 +35,8 @@ const SMALL_SCRATCH_BYTES_MAX: u64 = 256 << 10;
 const UNKNOWN_PERCENT: u64 = 30;
 /// An evaluation holds what a request writes this many times: on the scratch copy, in its ops, and in their entry.
 const WRITTEN_COPIES: u64 = 3;
-/// A script that stores its arguments holds them this many times more: in its heap, in the command that it calls, and as
-/// the garbage of its previous try. The fourth is a margin, since the measured need is a little above those three.
+/// A script that stores its arguments holds them this many times more: in its heap, in the command that it calls, and
+/// as the garbage of its previous try. The fourth is a margin, since the measured need is a little above those three.
 const SCRIPT_COPIES: u64 = 4;
 /// A request of known size that lacks memory waits for that size and `1 / MARGIN_PART` more, for fragmentation.
 const MARGIN_PART: u64 = 16;

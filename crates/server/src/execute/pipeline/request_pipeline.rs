@@ -84,7 +84,7 @@ impl Pipeline<'_, '_> {
             // batch reads, and so follow its replies.
             self.output.take_pushes(&self.session.client.mailbox);
             let (answered, flow) = self.answer_batch(&mut deadline).await?;
-            // The round may go on with a command that blocks, and the client must not be closed for replies it has read.
+            // A command that blocks may follow, and the client must not be closed for replies that it has read.
             self.output.account().end_pins();
             next += answered;
             window = if answered < collected { window.narrowed(answered) } else { window.widened() };
