@@ -95,6 +95,7 @@ fn a_new_node_whose_first_start_fails_at_any_operation_starts_the_next_time() {
             if node.directory.exists() {
                 node.wipe();
             }
+            shim.forget_unsynced();
             start_into(fault, operation, node, &shim);
             if !shim.is_fault_over() {
                 return;
