@@ -33,6 +33,9 @@ const SMALL_SCRATCH_BYTES_MAX: u64 = 256 << 10;
 /// A request of unknown size may wait for this share of the memory that evictions could free. It is a little below a
 /// third, because the evictions cause fragmentation, for which a few more keys are evicted.
 const UNKNOWN_PERCENT: u64 = 30;
+/// The same on a node that evicts nothing, where waiting costs no keys. Much more could never be free, and a request
+/// that is too large would be refused only at its deadline.
+const UNKNOWN_STORE_PERCENT: u64 = 60;
 /// An evaluation holds what a request writes this many times: on the scratch copy, in its ops, and in their entry.
 const WRITTEN_COPIES: u64 = 3;
 /// A script that stores its arguments holds them this many times more: in its heap, in the command that it calls, and
@@ -158,12 +161,15 @@ impl Evaluation<'_> {
         let brought_bytes = Some(brought_bytes).filter(|bytes| *bytes <= possible_bytes);
         // Otherwise the keys that were evicted for the connection's two copies count towards the request's share.
         let spent_bytes = if brought_bytes.is_some() { 0 } else { 2 * request_bytes };
-        let unknown_bytes = (hoped_bytes / 100 * UNKNOWN_PERCENT).saturating_sub(spent_bytes);
+        let unknown_bytes = if self.may_evict() {
+            (hoped_bytes / 100 * UNKNOWN_PERCENT).saturating_sub(spent_bytes)
+        } else {
+            hoped_bytes / 100 * UNKNOWN_STORE_PERCENT
+        };
         let known_bytes = known_bytes.max(earlier.known_bytes).max(brought_bytes.unwrap_or(0));
         let bytes_max = (unknown_bytes + known_bytes).min(possible_bytes);
         let (is_sizing, is_freeing) = (self.fitting.is_sizing, self.reservation.is_freeing);
-        // Only a limit on the data makes the node evict, and only then is it worth finding out the size.
-        let may_size = self.allowance.entry_bytes < u64::MAX && self.logged_bytes() > 0 && !earlier.is_sized;
+        let may_size = self.may_evict() && self.logged_bytes() > 0 && !earlier.is_sized;
         let lack = if bytes <= bytes_max {
             // The request may go on to need more. Doubling the unknown part bounds how often it is evaluated.
             let bytes = (bytes + bytes.saturating_sub(known_bytes).max(bytes / MARGIN_PART)).min(bytes_max);
@@ -176,6 +182,11 @@ impl Evaluation<'_> {
         self.need.lack = Some(lack);
         self.has_overrun = true;
         true
+    }
+
+    /// Only a limit on the data makes the node evict.
+    fn may_evict(&self) -> bool {
+        self.allowance.entry_bytes < u64::MAX
     }
 
     /// In a sizing try, takes the op at `start` out of the entry. It stays counted.
@@ -271,7 +282,8 @@ impl Evaluation<'_> {
         self.has_overrun |= self.is_brief;
         if let Some(lacked) = self.fitting.lacked.take().filter(|_| !self.is_brief) {
             let bytes = needed_bytes(lacked);
-            self.awaits(bytes, self.known_part(bytes.saturating_sub(needed_bytes(self.fitting.worst_case))));
+            let step_bytes = bytes.saturating_sub(needed_bytes(self.fitting.worst_case));
+            self.awaits(bytes, if self.may_evict() { self.known_part(step_bytes) } else { bytes });
         }
         self.refusal = (!self.has_overrun).then_some(Refusal::TooLarge);
         Err(NotOwned)
