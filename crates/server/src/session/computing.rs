@@ -8,7 +8,7 @@ use kvorum_command::{Job, Revocation, WireError};
 use kvorum_protocol::Reply;
 use kvorum_runtime::ledger::{POLL_INTERVAL, Reservation};
 use tokio::sync::OwnedSemaphorePermit;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 use crate::clients::{ADMITTED_BYTES_MIN, Account, Buffer, Meter, ReadReservation, ReplyLimits, Shortage};
 use crate::session::fetching::fetch_ahead;
@@ -26,7 +26,7 @@ pub(crate) enum Admitted {
     Counted(Option<Reservation>),
     /// The reply's size is unknown. The budget was not full when the permit to compute was acquired.
     Permitted(OwnedSemaphorePermit),
-    /// The node has no memory for the read's cold strings, so the reply is an error.
+    /// The node has no memory for the read's cold strings, or the read has run out of time, so the reply is an error.
     Refused,
 }
 
@@ -44,7 +44,17 @@ impl Admitted {
             // An earlier job's fetch has covered it.
             Some(0) => Ok(Self::Counted(None)),
             Some(_) => Box::pin(fetch_ahead(jobs, reserved, account)).await,
-            None => Box::pin(Self::while_memory_is_free(reserved, limits, account)).await,
+            None => {
+                let mut admitting = Box::pin(Self::while_memory_is_free(reserved, limits, account));
+                loop {
+                    let since = Instant::now();
+                    if let Ok(admitted) = timeout(POLL_INTERVAL, &mut admitting).await {
+                        break admitted;
+                    } else if account.has_held_replies_too_long(since) {
+                        break Ok(Self::Refused);
+                    }
+                }
+            }
         }
     }
 

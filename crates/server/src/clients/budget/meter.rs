@@ -94,7 +94,11 @@ impl ReplyMeter for Meter {
         let must_share = || self.reservation.is_none() && total > account.budget().bytes_max() / LARGE_PART;
         while must_share() && !self.may_grow(total, waited) && waited < WAIT_MAX && !self.is_revoked() {
             account.budget().is_contended.store(true, Relaxed);
+            let since = Instant::now();
             kvorum_raft::rest(CROWDED_INTERVAL);
+            if self.revocation.is_some() && account.has_held_replies_too_long(since) {
+                return false;
+            }
             self.rest_count.fetch_add(1, Relaxed);
             waited += CROWDED_INTERVAL;
         }

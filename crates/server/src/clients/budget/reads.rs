@@ -22,6 +22,8 @@ use crate::clients::client::Client;
 
 /// A read's strings are in memory twice at most: in their records, and in the reply.
 const COPIES: usize = 2;
+/// A batch holds this many bytes of finished replies only if a later write keeps it from sending them.
+const HELD_BYTES_MIN: usize = 1 << 20;
 
 // `admit_read` lets reads below `CONNECTION_BYTES` through uncounted, so none of them may be large.
 const _: () = assert!(CONNECTION_BYTES <= ADMITTED_BYTES_MIN as u64);
@@ -98,7 +100,6 @@ impl ReadReservation {
     /// § On a full node the wait for other clients counts too. The read's batch holds replies that it cannot send yet,
     /// so no such client counts as stalled, and they could keep each other waiting for minutes.
     pub async fn wait_until_deadline(client: &Arc<Client>, shortage: Shortage) -> Option<Self> {
-        let (pool, wait) = (&client.account.budget().pool, &client.account.memory_wait);
         let mut waiting = pin!(Self::wait(client, shortage));
         loop {
             let since = Instant::now();
@@ -106,11 +107,8 @@ impl ReadReservation {
                 return Some(reservation);
             }
             // A read of cold strings queues only for a short time, and then has the deadline of its reservation.
-            if pool.is_tight() && shortage.bytes == 0 {
-                wait.note_waited(since);
-                if wait.is_over(if can_spill(&pool.ledger.balance()) { Relief::Freeing } else { Relief::None }) {
-                    return None;
-                }
+            if shortage.bytes == 0 && client.account.has_queued_too_long(since) {
+                return None;
             }
         }
     }
@@ -156,6 +154,22 @@ impl Account {
         }
         self.memory_wait.note_waited(began);
         !self.memory_wait.is_over(Relief::None)
+    }
+
+    /// On a full node, counts the time since `since` as a wait for memory. Returns whether the deadline has passed.
+    fn has_queued_too_long(&self, since: Instant) -> bool {
+        let pool = &self.budget().pool;
+        if !pool.is_tight() {
+            return false;
+        }
+        self.memory_wait.note_waited(since);
+        self.memory_wait.is_over(if can_spill(&pool.ledger.balance()) { Relief::Freeing } else { Relief::None })
+    }
+
+    /// § A client that holds finished replies queues only until its deadline. The clients ahead of it may be waiting
+    /// for the memory of those replies.
+    pub(crate) fn has_held_replies_too_long(&self, since: Instant) -> bool {
+        self.bytes_in(Buffer::Replies) >= HELD_BYTES_MIN && self.has_queued_too_long(since)
     }
 
     /// Whether large reads of any client are queued for memory.
