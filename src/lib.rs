@@ -33,7 +33,7 @@
 //! | `web` | the HTTP port: probes, metrics, the status page and the API |
 //! | [`node`] | wiring the layers together; starting and stopping them in order |
 //! | [`admin`] | the command line |
-//! | `released` | the items of the layers that other programs may use, as the other public modules of this crate |
+//! | `released` | [`config`], and hidden modules with the items that earlier releases made public |
 //! | `fuzzing` | the entry points for `tests/fuzz` |
 //!
 //! `docs/internals/architecture.md` has the glossary, the life of a SET and the file formats, and [`node`] says where

@@ -1,9 +1,12 @@
 //! The items of the inner crates that earlier releases made public, under the paths that they had.
 //!
-//! § Other programs rely on these paths, so none may go. When an item is renamed or moved, re-export it here under its
-//! old name. § Each item is listed by name, so that nothing becomes public by accident. `.ci/public-api` checks both
-//! rules. Our own code imports an item from the crate that defines it.
+//! A program that runs a node needs only `config`. The other modules are kept for programs that were written against
+//! earlier releases. They are hidden, so the methods that their types have gained since promise nothing.
+//!
+//! § Every item that a release documented still compiles under its path. When an item is renamed or moved, re-export it
+//! here under its old name. `.ci/public-api` checks that. Our own code imports an item from the crate that defines it.
 
+#[doc(hidden)]
 pub mod acl {
     pub use kvorum_command::acl::{
         DEFAULT_USER, FileError, Permissions, RuleError, Selector, User, UserFile, category_named, check_name, hex,
@@ -11,12 +14,14 @@ pub mod acl {
     };
 }
 
+#[doc(hidden)]
 pub mod clock {
     pub use kvorum_runtime::clock::{
         Boottime, ClockAlarm, GroupClock, LastStamp, STAMP_LEAD_MS_MAX, Timestamp, alarm_unless_near,
     };
 }
 
+#[doc(hidden)]
 pub mod cluster {
     pub use kvorum_topology::{
         Absence, Absent, Action, Address, Ballot, CONFIG_LEVEL, ClusterConfig, ClusterId, ClusterKey, ClusterShard,
@@ -33,6 +38,7 @@ pub mod cluster {
     };
 }
 
+#[doc(hidden)]
 pub mod command {
     pub use kvorum_command::{
         AclCommand, AclError, Apply, ApplyFn, BackupError, Category, ChannelKind, ClientCommand, ClusterChange,
@@ -78,6 +84,7 @@ pub mod config {
     };
 }
 
+#[doc(hidden)]
 pub mod keyspace {
     pub use kvorum_keyspace::{
         AccessHint, AnyValue, Applied, Bucket, BucketExport, Change, Collection, CollectionType, Counters,
@@ -120,6 +127,7 @@ pub mod keyspace {
     }
 }
 
+#[doc(hidden)]
 pub mod metrics {
     pub use kvorum_runtime::metrics::{
         CommandCounts, CommandStats, ErrorStats, GroupMetrics, LatencyCounts, LatencyHistogram, LogMetrics,
@@ -127,6 +135,7 @@ pub mod metrics {
     };
 }
 
+#[doc(hidden)]
 pub mod protocol {
     pub use kvorum_protocol::{
         ArgRange, Args, AwaitedWord, Cursor, FRAME_BYTES_MAX, FRAME_DEPTH_MAX, Frame, FrameError, IntegerText,
@@ -135,6 +144,7 @@ pub mod protocol {
     };
 }
 
+#[doc(hidden)]
 pub mod raft {
     pub use kvorum_control::bootstrap::{Callee, FormationConfig, FormationError, Formed, Newcomer, form};
     pub use kvorum_control::plane::{
@@ -177,10 +187,12 @@ pub mod raft {
     }
 }
 
+#[doc(hidden)]
 pub mod random {
     pub use kvorum_runtime::random::{draw, draw_u64, fill};
 }
 
+#[doc(hidden)]
 pub mod rebalance {
     pub use kvorum_control::rebalance::{
         Plan, PlannedStep, REST_MAX, Situation, drive, drive_moves, next_placement, reset_lost_groups, schedule,
@@ -188,6 +200,7 @@ pub mod rebalance {
     };
 }
 
+#[doc(hidden)]
 pub mod script {
     pub use kvorum_script::{
         Figures, Flags, FunctionInfo, Host, Library, Limits, Origin, Permission, Program, Script, ScriptError, Scripts,
@@ -195,6 +208,7 @@ pub mod script {
     };
 }
 
+#[doc(hidden)]
 pub mod server {
     pub use kvorum_server::{
         Client, ClientFilter, ClientNames, Clients, Listener, Meeting, Push, REDIS_VERSION, Shared, Signal, Source,
@@ -203,14 +217,17 @@ pub mod server {
     };
 }
 
+#[doc(hidden)]
 pub mod slot {
     pub use kvorum_protocol::slot::{KEY_SLOT_COUNT, KEY_SLOTS_PER_SLOT, KeySlot, SLOT_COUNT, Slot, SlotSet, Slots};
 }
 
+#[doc(hidden)]
 pub mod tls {
     pub use kvorum_config::tls::{BlockingStream, Connector, IdentityFiles, Stream, Tls, TlsError, TlsSocket};
 }
 
+#[doc(hidden)]
 pub mod workers {
     pub use kvorum_runtime::workers::Workers;
 }

@@ -59,14 +59,12 @@ impl<'a> Outline<'a> {
     }
 
     #[inline]
-    #[doc(hidden)]
     pub fn follows_links(self) -> bool {
         table::row_of(self.header.code).is_some_and(|row| row.follows_links)
     }
 
     /// Adds the key slots that the op reaches through compaction rules if it is applied at `position`. `key_slots` stay
     /// ascending and distinct.
-    #[doc(hidden)]
     pub fn add_linked(self, keyspace: &Keyspace, position: Position, key_slots: &mut Vec<KeySlot>) {
         let Some(row) = table::row_of(self.header.code).filter(|row| row.follows_links) else { return };
         let words = self.words().take(usize::try_from(row.keys.last).unwrap_or(usize::MAX));
@@ -82,7 +80,6 @@ impl<'a> Outline<'a> {
     /// row says that it is divisible, and its options leave the keys independent.
     ///
     /// The op may have millions of keys, so its words are never collected.
-    #[doc(hidden)]
     pub fn part(self, key_slots: &[KeySlot]) -> Option<BytesMut> {
         let split = table::row_of(self.header.code).filter(|row| row.is_divisible)?.split?;
         // These indexes count the command's name, which the op lacks.
@@ -120,24 +117,20 @@ impl<'a> Outline<'a> {
     }
 
     /// Whether this release can apply the op.
-    #[doc(hidden)]
     pub fn is_known(self) -> bool {
         table::applier(self.header.code).is_some()
     }
 
-    #[doc(hidden)]
     pub fn deletes_keys(self) -> bool {
         table::row_of(self.header.code).is_some_and(|row| row.deletes_keys())
     }
 
-    #[doc(hidden)]
     pub fn is_flush_or_swap(self) -> bool {
         let is_swap = || table::row_of(self.header.code).is_some_and(|row| row.name == "swapdb");
         self.concerns_all_keys() && (self.header.code.is_group_wide() || is_swap())
     }
 
     /// The op's command and first argument, for a message.
-    #[doc(hidden)]
     pub fn shown(self) -> String {
         let name = table::row_of(self.header.code).map_or("a write".to_owned(), |row| row.name.to_uppercase());
         let key = self.words().nth(usize::from(name.contains('|'))).unwrap_or_default();
@@ -179,7 +172,6 @@ impl<'a> Outline<'a> {
     }
 
     /// The words that may be keys: the first alone, if the command has no other. Very long words are left out.
-    #[doc(hidden)]
     pub fn possible_keys(self) -> impl Iterator<Item = &'a [u8]> {
         let has_one_key =
             table::row_of(self.header.code).is_some_and(|row| row.keys.last == 1 && row.check_keys.is_none());

@@ -72,7 +72,6 @@ impl Target {
 
     /// Like [`Self::read`], but the outcome is also `Due` if the read would hold its locks for long.
     #[inline]
-    #[doc(hidden)]
     pub fn read_on_worker(
         &self,
         args: &Args<'_>,
@@ -89,7 +88,6 @@ impl Target {
 
     /// Whether the read has many keys, or finds further ones as it goes. It cannot work on clones then.
     #[inline]
-    #[doc(hidden)]
     pub fn may_lock_for_long(&self, args: &Args<'_>) -> bool {
         self.has_many_keys(args) || (self.row.check_reach.is_some() && sort_lookup_option(args).is_some())
     }
@@ -97,7 +95,6 @@ impl Target {
     /// § Such a read is answered in log order. On whatever thread it held its locks otherwise, apply would wait for
     /// them on the worker that sends the group's heartbeats.
     #[inline]
-    #[doc(hidden)]
     pub fn has_many_keys(&self, args: &Args<'_>) -> bool {
         args.len() > WORKER_WORD_COUNT_MAX && keys_of(self.row, args).nth(WORKER_WORD_COUNT_MAX).is_some()
     }

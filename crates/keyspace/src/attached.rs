@@ -10,7 +10,6 @@ use crate::store::Keyspace;
 
 impl Keyspace {
     /// Panics if something is attached already.
-    #[doc(hidden)]
     pub fn attach(&self, state: Arc<dyn Any + Send + Sync>) {
         assert!(self.context.attached.set(state).is_ok(), "a keyspace has one attachment");
     }
@@ -18,7 +17,6 @@ impl Keyspace {
 
 impl Bucket {
     /// What is attached to the bucket's keyspace, and the bucket's database.
-    #[doc(hidden)]
     pub fn attached<T: Any>(&self) -> Option<(&T, u8)> {
         Some((self.context.attached.get()?.downcast_ref()?, self.database))
     }

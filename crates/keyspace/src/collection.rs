@@ -77,7 +77,6 @@ impl Collection {
     }
 
     /// The lowest feature level at which the collection may be stored.
-    #[doc(hidden)]
     pub fn level(&self) -> u16 {
         let has_later_parts = self.parts.iter().skip(LEVEL_2_PARTS_MAX).any(|part| !part.is_empty());
         self.value_type().level().max(if has_later_parts { 3 } else { 1 })
@@ -127,7 +126,6 @@ impl Collection {
     }
 
     /// How many elements are due at `stamp`.
-    #[doc(hidden)]
     pub fn due_count(&self, stamp: Timestamp) -> usize {
         if self.next_expiry().is_some_and(|at| at <= stamp) { hash::due_count(self, stamp) } else { 0 }
     }
@@ -177,13 +175,11 @@ impl Collection {
 
     /// The most that a write copies if a clone shares the collection. It changes `first_count` places of the first
     /// tree, and `other_count` places of each other tree.
-    #[doc(hidden)]
     pub fn copied_bytes_max(&self, first_count: u64, other_count: u64) -> u64 {
         let counts = std::iter::once(first_count).chain(std::iter::repeat(other_count));
         self.parts.iter().zip(counts).map(|(part, count)| part.copied_bytes_max(count)).sum()
     }
 
-    #[doc(hidden)]
     pub fn memory_bytes(&self) -> usize {
         let spilled = if self.parts.spilled() { allocated(self.parts.capacity() * size_of::<Tree>()) } else { 0 };
         allocated(size_of::<Self>()) + spilled + self.parts.iter().map(Tree::memory_bytes).sum::<usize>()

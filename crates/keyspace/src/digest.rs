@@ -19,7 +19,6 @@ impl Keyspace {
 
 impl SnapshotCapture<'_> {
     /// § A digest reads a capture. One bucket may hold all keys, and an export of it would make writers copy them all.
-    #[doc(hidden)]
     pub fn digest(self) -> u64 {
         self.filter(|export| export.state() == SlotState::Owned).fold(0, |sum, export| {
             let digests =

@@ -143,7 +143,6 @@ impl<'a> Entry<'a> {
     }
 
     /// Notes that the value is about to be stored under another key too, where it will share this one's memory.
-    #[doc(hidden)]
     pub fn note_shared(&self) {
         self.bucket.context.shared_bytes.fetch_add(self.memory_bytes() as u64, Relaxed);
     }

@@ -37,20 +37,17 @@ struct Resume {
 
 impl Keyspace {
     /// While expiry is suspended, ops find nothing due. That is how the writes of another server are replayed.
-    #[doc(hidden)]
     pub fn set_expiry_suspended(&self, is_suspended: bool) {
         self.is_expiry_suspended.store(is_suspended, Relaxed);
     }
 
     #[inline]
-    #[doc(hidden)]
     pub fn is_expiry_suspended(&self) -> bool {
         self.is_expiry_suspended.load(Relaxed)
     }
 
     /// The time at or before which an op with this stamp finds keys and fields due.
     #[inline]
-    #[doc(hidden)]
     pub fn due_at(&self, stamp: Timestamp) -> Timestamp {
         if self.is_expiry_suspended() { NOTHING_DUE } else { stamp }
     }

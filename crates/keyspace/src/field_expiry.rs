@@ -23,19 +23,16 @@ pub const FIELD_REMOVAL_BYTES: usize = 1024;
 impl Keyspace {
     /// False if no hash has ever had a field with an expiry.
     #[inline]
-    #[doc(hidden)]
     pub fn has_expiring_fields(&self) -> bool {
         self.context.has_expiring_elements.load(Relaxed)
     }
 
     /// How many fields have expired since the process started.
-    #[doc(hidden)]
     pub fn expired_field_count(&self) -> u64 {
         self.context.expired_fields.load(Relaxed)
     }
 
     /// How many fields a write to the key at `stamp` has to remove one by one.
-    #[doc(hidden)]
     pub fn due_field_count(&self, key: &[u8], database: u8, stamp: Timestamp) -> usize {
         let key_slot = KeySlot::of_key(key);
         if self.cells[key_slot.index()].next_expiry.load(Relaxed) > stamp.0 {
@@ -46,7 +43,6 @@ impl Keyspace {
 
     /// Ahead of the op at `position`: removes the key's due fields but for the last step, which the op takes itself and
     /// records the event for. A snapshot may be taken between two steps, since a replay takes the remaining ones.
-    #[doc(hidden)]
     pub fn thin_due_fields(&self, key: &[u8], database: u8, stamp: Timestamp, position: Position) {
         while self.due_field_count(key, database, stamp) > FIELDS_PER_STEP {
             let cell = &self.cells[KeySlot::of_key(key).index()];
@@ -65,7 +61,6 @@ impl Keyspace {
 
 impl Bucket {
     /// Removes the key if it is due, or else one step of its due fields.
-    #[doc(hidden)]
     pub fn expire_step(&mut self, key: &[u8], stamp: Timestamp) {
         if self.due_field_count(key, stamp) > FIELDS_PER_STEP {
             self.remove_earliest_fields(key);

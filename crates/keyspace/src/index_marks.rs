@@ -128,7 +128,6 @@ impl Backlog {
 
 impl Keyspace {
     /// From now on, marks the changes of the keys with these prefixes. No prefixes switch marking off.
-    #[doc(hidden)]
     pub fn set_indexed_prefixes(&self, mut prefixes: Vec<Bytes>) {
         prefixes.sort();
         prefixes.dedup_by(|longer, shorter| longer.starts_with(shorter));
@@ -141,7 +140,6 @@ impl Keyspace {
         }
     }
 
-    #[doc(hidden)]
     pub fn set_schemas(&self, list: Option<Arc<dyn Any + Send + Sync>>) {
         let schemas = &self.context.index_marks.schemas;
         schemas.are_set.store(list.is_some(), Relaxed);
@@ -149,26 +147,22 @@ impl Keyspace {
     }
 
     #[inline]
-    #[doc(hidden)]
     pub fn has_schemas(&self) -> bool {
         self.context.index_marks.schemas.are_set.load(Relaxed)
     }
 
     /// § Only for the bounds of writes. They differ between replicas, so apply must not read them.
-    #[doc(hidden)]
     pub fn schemas<T: Any + Send + Sync>(&self) -> Option<Arc<T>> {
         self.context.index_marks.schemas.list.lock().clone()?.downcast().ok()
     }
 
     /// The number of marks so far. § Each mark raises it under the bucket's lock, so it covers every change that a
     /// client may know of. The applied index does not: a chunk is answered before its entry counts as applied.
-    #[doc(hidden)]
     pub fn mark_count(&self) -> u64 {
         self.context.index_marks.count.load(Acquire)
     }
 
     #[inline]
-    #[doc(hidden)]
     pub fn index_backlog(&self) -> Backlog {
         let marks = &self.context.index_marks;
         Backlog {
@@ -179,19 +173,16 @@ impl Keyspace {
         }
     }
 
-    #[doc(hidden)]
     pub fn limit_index_backlog(&self, bytes_max: usize) {
         self.context.index_marks.backlog_bytes_max.store(bytes_max.min(DIRTY_BYTES_MAX / 8), Relaxed);
     }
 
     /// Such an index would keep each record that defragmentation moves, beside its copy.
-    #[doc(hidden)]
     pub fn note_overdue_indexes(&self, count: usize) {
         self.context.index_marks.overdue_count.store(count, Relaxed);
     }
 
     /// No op may be applied until the caller has read the marked keys.
-    #[doc(hidden)]
     pub fn take_marks(&self) -> TakenMarks {
         let marks = &self.context.index_marks;
         let mut marked = marks.marked.lock();

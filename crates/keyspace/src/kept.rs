@@ -28,13 +28,11 @@ pub struct WalkedRecord<'a> {
 }
 
 impl Keyspace {
-    #[doc(hidden)]
     pub fn member_hasher(&self) -> MemberHasher {
         self.context.member_hasher
     }
 
     /// The key's record, due or not, if it holds this type.
-    #[doc(hidden)]
     pub fn keep(&self, key_slot: KeySlot, key: &[u8], value_type: ValueType) -> Option<KeptRecord> {
         self.read_owned(key_slot, 0, |bucket| {
             let record = bucket.record(bucket.find(bucket.hash(key), key).ok()?);
@@ -44,7 +42,6 @@ impl Keyspace {
 
     /// Shows the bucket's records to `visit` in the order of their hashes, from the hash `from` on. If `visit` returns
     /// false, the walk stops, and the result is the hash of that record.
-    #[doc(hidden)]
     pub fn walk_records(
         &self,
         key_slot: KeySlot,

@@ -18,7 +18,6 @@ use crate::terms::Position;
 use crate::types::time_series::TimeSeries;
 
 impl Keyspace {
-    #[doc(hidden)]
     pub fn links_across_slots(&self) -> bool {
         self.owned.iter().all(|word| word.load(Relaxed) == u64::MAX) && !self.is_copy_of_part.load(Relaxed)
     }
@@ -27,7 +26,6 @@ impl Keyspace {
     ///
     /// § A replay finds the same ones, unless the key's bucket is past the op. Then the op is skipped, and the snapshot
     /// has its other buckets from after the op too (`capture.rs`).
-    #[doc(hidden)]
     pub fn linked_key_slots(&self, key: &[u8], database: u8, position: Position) -> Vec<KeySlot> {
         self.read(KeySlot::of_key(key), |outer| {
             let bucket = outer.database(database).filter(|_| outer.position < position);
@@ -36,7 +34,6 @@ impl Keyspace {
     }
 
     /// Like [`Self::read_together`], for the buckets of a key and of the keys that it is linked to.
-    #[doc(hidden)]
     pub fn read_linked<R>(&self, key: &[u8], database: u8, mut read: impl FnMut(&ReadBuckets<'_>) -> R) -> Option<R> {
         let mut key_slots = vec![KeySlot::of_key(key)];
         loop {
@@ -54,14 +51,12 @@ impl Keyspace {
     }
 
     /// The key slots that hold time series.
-    #[doc(hidden)]
     pub fn key_slots_with_series(&self) -> impl Iterator<Item = KeySlot> {
         let has_series = |outer: &Bucket| outer.databases().any(Bucket::has_series);
         KeySlot::all().filter(move |key_slot| self.keys_in_slot(*key_slot) > 0 && self.read(*key_slot, has_series))
     }
 
     /// The sources and destinations of the first rules across key slots. § This may visit every series.
-    #[doc(hidden)]
     pub fn rules_across_slots(&self, count_max: usize) -> Vec<[Bytes; 2]> {
         let mut rules = Vec::new();
         let in_databases = |key_slot| (0..DATABASE_COUNT as u8).map(move |database| (key_slot, database));

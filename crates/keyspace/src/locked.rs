@@ -87,19 +87,16 @@ impl Keyspace {
     }
 
     /// For the op under way in [`Self::apply_together`]: until it ends, reads of its buckets go through the log.
-    #[doc(hidden)]
     pub fn begin_bulk_write(&self) {
         self.is_in_bulk_write.store(true, Relaxed);
     }
 
     /// Whether an entry is being applied that may lock all buckets for a second, as a DEL of a million keys does.
     #[inline]
-    #[doc(hidden)]
     pub fn is_in_wide_entry(&self) -> bool {
         self.is_in_wide_entry.load(Relaxed)
     }
 
-    #[doc(hidden)]
     pub fn set_in_wide_entry(&self, is_in: bool) {
         self.is_in_wide_entry.store(is_in, Relaxed);
     }
@@ -107,7 +104,6 @@ impl Keyspace {
     /// Runs a read that has gone through the log, on the thread that applies its entry. § Such a read waits for every
     /// lock, also in a wide entry. If it gave up, it would be sent again and see the later writes of its own pipeline.
     #[inline]
-    #[doc(hidden)]
     pub fn read_between_ops<R>(read: impl FnOnce() -> R) -> R {
         IS_BETWEEN_OPS.set(true);
         let result = read();
@@ -144,7 +140,6 @@ impl<'a> LockedBuckets<'a> {
         &self.guards[0]
     }
 
-    #[doc(hidden)]
     pub fn keyspace(&self) -> &'a Keyspace {
         self.keyspace
     }
@@ -173,7 +168,6 @@ impl<'a> LockedBuckets<'a> {
 }
 
 impl ReadBuckets<'_> {
-    #[doc(hidden)]
     pub fn has_bucket_of(&self, key: &[u8]) -> bool {
         self.key_slots.binary_search(&KeySlot::of_key(key)).is_ok()
     }

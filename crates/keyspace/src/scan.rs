@@ -39,7 +39,6 @@ impl ScanCursor {
     }
 
     /// Whether the scan from `earlier` has begun that cursor's key slot again, and is still in it.
-    #[doc(hidden)]
     pub fn has_restarted(self, earlier: Self) -> bool {
         let [own, other] = [self, earlier].map(|cursor| cursor.0 as u32);
         self.0 >> 32 == earlier.0 >> 32 && own != 0 && other != 0 && (own ^ other) & TAG_MASK != 0

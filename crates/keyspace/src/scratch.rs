@@ -68,7 +68,6 @@ impl Scratch {
     }
 
     /// Begins the evaluation of another entry. Its number ascends, and is the index of its ops' positions.
-    #[doc(hidden)]
     pub fn begin_entry(&mut self, entry: u64) {
         (self.entry, self.loaded_bytes) = (entry, self.keyspace.bytes().cast_signed());
         self.forget_uncounted();
@@ -79,13 +78,11 @@ impl Scratch {
 
     /// § An op must follow the same links on the copy as on the source; see `links.rs`. The op's worst case must
     /// include the same fetches.
-    #[doc(hidden)]
     pub fn link_like(&self, source: &Keyspace) {
         self.keyspace.is_copy_of_part.store(!source.links_across_slots(), Relaxed);
         self.keyspace.set_any_replica_spills(source.does_any_replica_spill());
     }
 
-    #[doc(hidden)]
     pub fn is_empty(&self) -> bool {
         self.loaded.is_empty() && self.shared.is_empty() && !self.has_all
     }
@@ -103,14 +100,12 @@ impl Scratch {
     /// The most memory that the entry's ops so far keep on a replica. § This exceeds the growth where an op replaces
     /// bytes that count as data, but whose removal frees nothing: a spilled string, or a piece of a string that is
     /// all zeros or is a slice of the whole.
-    #[doc(hidden)]
     pub fn kept_bytes_max(&self) -> u64 {
         let sliced_bytes = self.keyspace.context.graveyard.sliced_bytes() - self.start_sliced_bytes;
         (self.keyspace.bytes() + sliced_bytes + self.maybe_cold_bytes).saturating_add_signed(-self.loaded_bytes)
     }
 
     /// Whether the key is available, and so may differ from the source's.
-    #[doc(hidden)]
     pub fn holds(&self, key: &[u8]) -> bool {
         !self.is_empty() && self.holds_hash(KeySlot::of_key(key), self.keyspace.context.hash(key))
     }
@@ -151,7 +146,6 @@ impl Scratch {
 
     /// Like [`Self::load_all`], ahead of a flush. § The caller must then empty each database for which `is_flushed`
     /// holds, because its keys are left out.
-    #[doc(hidden)]
     pub fn load_all_but(&mut self, source: &Keyspace, is_flushed: &dyn Fn(u8) -> bool) -> Result<(), NotOwned> {
         if self.has_all {
             return Ok(());
@@ -166,7 +160,6 @@ impl Scratch {
     }
 
     /// The most that loading all keys copies, or those of `only`: each sub-table of the source that has a loaded key.
-    #[doc(hidden)]
     pub fn sharing_bytes_max(&self, source: &Keyspace, only: Option<KeySlot>, is_flushed: &dyn Fn(u8) -> bool) -> u64 {
         let (mut bytes, mut last_tables) = (0, [None; DATABASE_COUNT]);
         let loaded = only.map_or(self.loaded.range(..), |only| self.loaded.range((only, 0)..=(only, u32::MAX)));
@@ -184,7 +177,6 @@ impl Scratch {
     }
 
     /// The most that a write to these keys copies of the sub-tables that are shared with the source.
-    #[doc(hidden)]
     pub fn table_copy_bytes<'a>(&self, keys: impl Iterator<Item = &'a [u8]>, database: u8) -> u64 {
         if self.shared.is_empty() {
             return 0;
@@ -200,7 +192,6 @@ impl Scratch {
     }
 
     /// Forgets the keys that were last loaded before `entry`. § Only if all keys were loaded one by one.
-    #[doc(hidden)]
     pub fn forget_before(&mut self, entry: u64) {
         assert!(self.shared.is_empty(), "a key slot was loaded whole");
         for ((key_slot, hash), _) in self.loaded.extract_if(.., |_, loaded| *loaded < entry) {
@@ -228,14 +219,12 @@ impl Scratch {
     }
 
     /// Adds the hits and misses so far to those of `source`.
-    #[doc(hidden)]
     pub fn pass_on_lookups(&self, source: &Keyspace) {
         let (hits, misses) = self.take_lookups();
         source.context.lookups.own().hits.fetch_add(hits, Relaxed);
         source.context.lookups.own().misses.fetch_add(misses, Relaxed);
     }
 
-    #[doc(hidden)]
     pub fn take_lookups(&self) -> (u64, u64) {
         self.keyspace.context.lookups.take()
     }

@@ -134,13 +134,11 @@ impl ValueType {
     }
 
     /// Whether Redis has the type in a module.
-    #[doc(hidden)]
     pub fn is_of_module(self) -> bool {
         !matches!(self, Self::String | Self::List | Self::Set | Self::SortedSet | Self::Hash | Self::Stream)
     }
 
     /// The feature level that introduced the type.
-    #[doc(hidden)]
     pub fn level(self) -> u16 {
         match self {
             Self::String => 1,

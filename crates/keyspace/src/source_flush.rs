@@ -10,7 +10,6 @@ use super::{Bucket, DATABASE_COUNT, Keyspace, Position, SlotState};
 
 impl Keyspace {
     /// Like [`Self::flush`], for the keys whose key slot in a Redis Cluster `is_flushed` accepts. It may take seconds.
-    #[doc(hidden)]
     pub fn flush_by_hash(&self, is_flushed: &dyn Fn(KeySlot) -> bool, database: Option<u8>, position: Position) {
         let has_all = KeySlot::all().all(is_flushed);
         for key_slot in KeySlot::all() {
@@ -26,7 +25,6 @@ impl Keyspace {
     }
 
     /// Empties one database of a bucket, or all.
-    #[doc(hidden)]
     pub fn flush_in(&self, key_slot: KeySlot, database: Option<u8>, position: Position) {
         match database {
             Some(database) => self.flush_database(key_slot, database, position),

@@ -206,7 +206,6 @@ impl Keyspace {
     }
 
     /// Makes a slot's buckets absent until the next [`Self::set_state`], although its requests still come here.
-    #[doc(hidden)]
     pub fn hide(&self, slot: Slot) {
         slot.key_slots().for_each(|key_slot| self.change(key_slot, |bucket| bucket.set_state(SlotState::Absent)));
         self.owned[slot.index() / 64].fetch_or(1 << (slot.index() % 64), Release);
@@ -219,7 +218,6 @@ impl Keyspace {
 
     /// One bit per slot that `owns` is true for.
     #[cfg(debug_assertions)]
-    #[doc(hidden)]
     pub fn owned(&self) -> [u64; SLOT_COUNT / 64] {
         std::array::from_fn(|word| self.owned[word].load(Acquire))
     }
@@ -248,7 +246,6 @@ impl Keyspace {
     }
 
     /// With `--spread`: the keys and bytes at home, if that bucket is owned, and those of the other owned buckets.
-    #[doc(hidden)]
     pub fn home_and_spread_sizes(&self) -> (Option<(u64, u64)>, (u64, u64)) {
         // The totals are read under the lock, so that no write at home counts as spread.
         self.read(KeySlot::HOME, |bucket| {
@@ -283,13 +280,11 @@ impl Keyspace {
     }
 
     /// Flushed keys, large values and parts of them that wait to be freed.
-    #[doc(hidden)]
     pub fn unfreed_count(&self) -> u64 {
         self.context.graveyard.waiting_count()
     }
 
     /// Flushed keys and large values that have been freed since the process started.
-    #[doc(hidden)]
     pub fn freed_count(&self) -> u64 {
         self.context.graveyard.freed_count()
     }
@@ -300,30 +295,25 @@ impl Keyspace {
     }
 
     /// The memory of slots that are arriving or frozen, which [`Self::bytes`] leaves out.
-    #[doc(hidden)]
     pub fn moving_bytes(&self) -> u64 {
         count_of(&self.moving_bytes)
     }
 
     /// The memory that a write may spend on a copy which only shortens the time under a lock. § It differs between
     /// replicas, so no result may depend on it.
-    #[doc(hidden)]
     pub fn spare_bytes(&self) -> u64 {
         self.spare_bytes.load(Relaxed)
     }
 
     /// At most so many of [`Self::bytes`] belong to copies that still share their sources' memory.
-    #[doc(hidden)]
     pub fn shared_bytes_max(&self) -> u64 {
         self.context.shared_bytes.load(Relaxed)
     }
 
-    #[doc(hidden)]
     pub fn note_shared(&self, bytes: usize) {
         self.context.shared_bytes.fetch_add(bytes as u64, Relaxed);
     }
 
-    #[doc(hidden)]
     pub fn set_spare_bytes(&self, bytes: u64) {
         self.spare_bytes.store(bytes, Relaxed);
     }
@@ -354,13 +344,11 @@ impl Keyspace {
     }
 
     /// The part of [`Self::lookups`] that this thread has counted.
-    #[doc(hidden)]
     pub fn own_lookups(&self) -> (u64, u64) {
         self.context.lookups.own().read()
     }
 
     /// Takes back the lookups since [`Self::own_lookups`] returned `before`, for reads that another node counts.
-    #[doc(hidden)]
     pub fn uncount_lookups(&self, before: (u64, u64)) {
         if self.own_lookups() != before {
             self.context.lookups.own().set(before);
@@ -377,7 +365,6 @@ impl Keyspace {
     }
 
     /// The memory of the key's record, due or not; 0 without one.
-    #[doc(hidden)]
     pub fn stored_bytes(&self, key: &[u8], database: u8) -> usize {
         let found = self.read_owned(KeySlot::of_key(key), database, |bucket| {
             bucket.find(bucket.hash(key), key).map_or(0, |index| bucket.record(index).memory_bytes())
@@ -386,7 +373,6 @@ impl Keyspace {
     }
 
     /// A clone of the key's time series, due or not.
-    #[doc(hidden)]
     pub fn stored_series(&self, key: &[u8], database: u8) -> Option<TimeSeries> {
         self.read_owned(KeySlot::of_key(key), database, |bucket| bucket.stored_series(key))?
     }
@@ -425,7 +411,6 @@ impl Keyspace {
     }
 
     /// Whether so much waits to be freed that any write may take long.
-    #[doc(hidden)]
     pub fn has_much_garbage(&self) -> bool {
         self.context.graveyard.is_over_bound()
     }

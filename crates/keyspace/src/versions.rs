@@ -13,21 +13,18 @@ use crate::terms::KeyAddress;
 impl Keyspace {
     /// Whether a capture, a move or much garbage exists, each of which may hold values. Reads and search indexes hold
     /// them too, and are not known here.
-    #[doc(hidden)]
     pub fn has_old_versions(&self) -> bool {
         !self.context.captures.is_empty() || !self.context.backlogs.is_empty() || self.has_much_garbage()
     }
 
     /// Has each capture pass the value on as soon as it can, and a move send it anew, instead of its changes.
     /// § No op may be applied during this call.
-    #[doc(hidden)]
     pub fn ask_to_release(&self, KeyAddress { key_slot, database, hash }: KeyAddress) {
         self.read(key_slot, |outer| self.context.captures.save_now(outer, database, hash));
         self.context.backlogs.release(key_slot, database, hash);
     }
 
     /// How much of the value another version shares now. This visits each node that is not shared.
-    #[doc(hidden)]
     pub fn shared_bytes_at(&self, KeyAddress { key_slot, database, hash }: KeyAddress) -> u64 {
         let shared = self.read_owned(key_slot, database, |bucket| {
             // § A write to a shared sub-table first clones its records, which then share all of their values.
@@ -41,7 +38,6 @@ impl Keyspace {
 
     /// What this thread has copied of shared sub-tables, in any keyspace.
     #[cfg(debug_assertions)]
-    #[doc(hidden)]
     pub fn copied_table_bytes(&self) -> u64 {
         crate::storage::COPIED_TABLE_BYTES.get()
     }

@@ -130,13 +130,11 @@ impl Replies {
     }
 
     /// The large values, which are held by reference count.
-    #[doc(hidden)]
     pub fn shared_values(&self) -> impl Iterator<Item = &Bytes> {
         self.large.iter().map(|large| &large.value)
     }
 
     /// The length of `range` with its large values.
-    #[doc(hidden)]
     pub fn total_len_of(&self, range: &Range<usize>) -> usize {
         range.len() + self.large_in(range).iter().map(|large| large.value.len()).sum::<usize>()
     }
@@ -198,26 +196,22 @@ impl Reply {
     }
 
     /// A reply that is of no use beyond `bytes_max`. It then keeps what was written, and counts as discarded.
-    #[doc(hidden)]
     pub fn kept_up_to(protocol: Protocol, bytes_max: usize) -> Self {
         Self { protocol, limit: Limit::Kept(bytes_max), ..Self::default() }
     }
 
     /// For one of many replies that are built together, which therefore asks sooner than after [`Self::set_meter`].
-    #[doc(hidden)]
     pub fn metered(protocol: Protocol, meter: Arc<dyn ReplyMeter>) -> Self {
         Self { protocol, limit: Limit::Metered(meter, METERED_BYTES_MIN), ..Self::default() }
     }
 
     /// A long reply asks the meter as it grows.
-    #[doc(hidden)]
     pub fn set_meter(&mut self, meter: Arc<dyn ReplyMeter>) {
         self.limit = Limit::Metered(meter, LONG_BYTES_MIN);
     }
 
     /// False if the meter has refused. What was written past `start` is then taken back.
     #[must_use]
-    #[doc(hidden)]
     pub fn end_meter(&mut self, start: usize) -> bool {
         (self.limit, self.scratch_bytes, self.lost_bytes) = (Limit::None, 0, 0);
         let is_refused = std::mem::take(&mut self.discarded);
@@ -229,7 +223,6 @@ impl Reply {
 
     /// Asks the meter, if there is one, for memory that a read is about to use beside its reply. Small amounts add up
     /// first. False if the reply is discarded instead.
-    #[doc(hidden)]
     pub fn admit_scratch(&mut self, bytes: usize) -> bool {
         let Limit::Metered(meter, _) = &self.limit else { return true };
         match bytes.saturating_add(std::mem::take(&mut self.scratch_bytes) as usize) {
@@ -239,7 +232,6 @@ impl Reply {
         !self.discarded
     }
 
-    #[doc(hidden)]
     pub fn meter(&self) -> Option<Arc<dyn ReplyMeter>> {
         if let Limit::Metered(meter, _) = &self.limit { Some(meter.clone()) } else { None }
     }
@@ -267,19 +259,16 @@ impl Reply {
     }
 
     /// What the reply has allocated. Its large values are shared, and do not count.
-    #[doc(hidden)]
     pub fn memory_bytes(&self) -> usize {
         self.buffer.capacity() + self.large.capacity() * size_of::<Large>()
     }
 
     /// About how long the reply would be if nothing had been discarded. It is less if the command has stopped writing.
-    #[doc(hidden)]
     pub fn wanted_len(&self) -> usize {
         self.total_len() + self.lost_bytes
     }
 
     /// The length of `range` with its large values.
-    #[doc(hidden)]
     pub fn total_len_of(&self, range: &Range<usize>) -> usize {
         let large = self.large[self.large.partition_point(|large| large.at < range.start)..].iter();
         range.len() + large.take_while(|large| large.at < range.end).map(|large| large.value.len()).sum::<usize>()
@@ -337,7 +326,6 @@ impl Reply {
     }
 
     /// Like [`Self::take_replies`], without the allocation that splitting a buffer takes.
-    #[doc(hidden)]
     pub fn into_replies(self) -> Replies {
         Replies { bytes: self.buffer, large: self.large }
     }
@@ -357,14 +345,12 @@ impl Reply {
     }
 
     /// Like [`Self::take`], without the allocation that splitting a buffer takes.
-    #[doc(hidden)]
     pub fn into_bytes(mut self) -> BytesMut {
         self.fill_in();
         self.buffer
     }
 
     /// Reserves buffer space for replies of `bytes` and a header, so that the buffer does not grow in small steps.
-    #[doc(hidden)]
     pub fn reserve(&mut self, bytes: usize) {
         self.buffer.reserve(bytes + 16);
     }
@@ -417,7 +403,6 @@ impl Reply {
 
     /// False if the reply is discarded instead. § Every element asks, since millions of small ones make a large reply.
     #[inline]
-    #[doc(hidden)]
     pub fn make_room(&mut self, bytes: usize) -> bool {
         let len = self.buffer.len();
         let must_ask = || matches!(self.limit, Limit::Metered(_, granted) if len + bytes > granted);
@@ -488,13 +473,11 @@ impl Reply {
     }
 
     /// Makes an array of the `count` elements that were written from `start` on.
-    #[doc(hidden)]
     pub fn array_since(&mut self, start: usize, count: usize) {
         self.insert(start, number_line(b'*', count as i64, &mut [0; _]));
     }
 
     /// Puts encoded bytes between two elements, without a second buffer.
-    #[doc(hidden)]
     pub fn insert(&mut self, at: usize, bytes: &[u8]) {
         if self.make_room(bytes.len()) {
             self.buffer.put_slice(bytes);

@@ -54,14 +54,12 @@ impl Requests {
         Args::new(if inline { &self.unquoted } else { bytes }, ranges)
     }
 
-    #[doc(hidden)]
     pub fn word_counts(&self) -> impl Iterator<Item = usize> {
         self.ends.iter().scan(0, |start, (end, _)| Some((end - std::mem::replace(start, *end)) as usize))
     }
 
     /// Whether one of them has too many words for a worker.
     #[inline]
-    #[doc(hidden)]
     pub fn has_wide(&self) -> bool {
         self.ranges.len() > WORKER_WORD_COUNT_MAX && self.word_counts().any(|count| count > WORKER_WORD_COUNT_MAX)
     }
@@ -73,7 +71,6 @@ impl Requests {
 
     /// Replaces the first word of each request for which `replacement` returns one. Such a request is copied, and is
     /// then held like an inline one. After an error no request is left.
-    #[doc(hidden)]
     pub fn replace_names(
         &mut self,
         bytes: &[u8],

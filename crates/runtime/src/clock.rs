@@ -31,7 +31,6 @@ impl Timestamp {
     }
 
     /// `2026-01-31T12:00:00.000Z`.
-    #[doc(hidden)]
     pub fn to_rfc3339(self) -> String {
         chrono::DateTime::from_timestamp_millis(self.0).unwrap_or_default().format("%FT%T%.3fZ").to_string()
     }

@@ -35,63 +35,51 @@ pub trait CollectTree: Iterator + Sized {
 impl<I: Iterator> CollectTree for I {}
 
 impl<K, V> SortedMap<K, V> {
-    #[doc(hidden)]
     pub const fn new() -> Self {
         Self { keys: Vec::new(), values: Vec::new() }
     }
 
-    #[doc(hidden)]
     pub fn len(&self) -> usize {
         self.keys.len()
     }
 
-    #[doc(hidden)]
     pub fn is_empty(&self) -> bool {
         self.keys.is_empty()
     }
 
-    #[doc(hidden)]
     pub fn clear(&mut self) {
         self.keys.clear();
         self.values.clear();
     }
 
-    #[doc(hidden)]
     pub fn keys(&self) -> slice::Iter<'_, K> {
         self.keys.iter()
     }
 
-    #[doc(hidden)]
     pub fn values(&self) -> slice::Iter<'_, V> {
         self.values.iter()
     }
 
-    #[doc(hidden)]
     pub fn values_mut(&mut self) -> slice::IterMut<'_, V> {
         self.values.iter_mut()
     }
 
-    #[doc(hidden)]
     pub fn into_keys(self) -> vec::IntoIter<K> {
         self.keys.into_iter()
     }
 
-    #[doc(hidden)]
     pub fn into_values(self) -> vec::IntoIter<V> {
         self.values.into_iter()
     }
 
-    #[doc(hidden)]
     pub fn iter(&self) -> iter::Zip<slice::Iter<'_, K>, slice::Iter<'_, V>> {
         self.keys.iter().zip(&self.values)
     }
 
-    #[doc(hidden)]
     pub fn iter_mut(&mut self) -> iter::Zip<slice::Iter<'_, K>, slice::IterMut<'_, V>> {
         self.keys.iter().zip(&mut self.values)
     }
 
-    #[doc(hidden)]
     pub fn retain(&mut self, mut keeps: impl FnMut(&K, &mut V) -> bool) {
         let mut kept = 0;
         for at in 0..self.len() {
@@ -107,7 +95,6 @@ impl<K, V> SortedMap<K, V> {
 }
 
 impl<K: Ord, V> SortedMap<K, V> {
-    #[doc(hidden)]
     pub fn contains_key<Q: Ord + ?Sized>(&self, key: &Q) -> bool
     where
         K: Borrow<Q>,
@@ -115,7 +102,6 @@ impl<K: Ord, V> SortedMap<K, V> {
         search(&self.keys, key).is_ok()
     }
 
-    #[doc(hidden)]
     pub fn get<Q: Ord + ?Sized>(&self, key: &Q) -> Option<&V>
     where
         K: Borrow<Q>,
@@ -124,7 +110,6 @@ impl<K: Ord, V> SortedMap<K, V> {
         Some(&self.values[at])
     }
 
-    #[doc(hidden)]
     pub fn get_mut<Q: Ord + ?Sized>(&mut self, key: &Q) -> Option<&mut V>
     where
         K: Borrow<Q>,
@@ -133,7 +118,6 @@ impl<K: Ord, V> SortedMap<K, V> {
         Some(&mut self.values[at])
     }
 
-    #[doc(hidden)]
     pub fn insert(&mut self, key: K, value: V) -> Option<V> {
         match search(&self.keys, &key) {
             Ok(at) => Some(std::mem::replace(&mut self.values[at], value)),
@@ -145,7 +129,6 @@ impl<K: Ord, V> SortedMap<K, V> {
         }
     }
 
-    #[doc(hidden)]
     pub fn remove<Q: Ord + ?Sized>(&mut self, key: &Q) -> Option<V>
     where
         K: Borrow<Q>,
@@ -155,7 +138,6 @@ impl<K: Ord, V> SortedMap<K, V> {
         Some(self.values.remove(at))
     }
 
-    #[doc(hidden)]
     pub fn entry(&mut self, key: K) -> Entry<'_, K, V> {
         Entry { map: self, key }
     }
@@ -167,7 +149,6 @@ fn search<K: Borrow<Q>, Q: Ord + ?Sized>(keys: &[K], key: &Q) -> Result<usize, u
 }
 
 impl<'a, K: Ord, V> Entry<'a, K, V> {
-    #[doc(hidden)]
     pub fn or_insert_with(self, make: impl FnOnce() -> V) -> &'a mut V {
         let Self { map, key } = self;
         let at = match search(&map.keys, &key) {
@@ -181,19 +162,16 @@ impl<'a, K: Ord, V> Entry<'a, K, V> {
         &mut map.values[at]
     }
 
-    #[doc(hidden)]
     pub fn and_modify(self, change: impl FnOnce(&mut V)) {
         if let Some(value) = self.map.get_mut(&self.key) {
             change(value);
         }
     }
 
-    #[doc(hidden)]
     pub fn or_insert(self, value: V) -> &'a mut V {
         self.or_insert_with(|| value)
     }
 
-    #[doc(hidden)]
     pub fn or_default(self) -> &'a mut V
     where
         V: Default,

@@ -15,7 +15,6 @@ impl HashSecret {
         self.hasher().hash_one(text)
     }
 
-    #[doc(hidden)]
     pub fn hasher(self) -> RandomState {
         // Lets a test make a build with debug assertions hash differently, as a build with another ahash would.
         static VARIANT: LazyLock<u64> =

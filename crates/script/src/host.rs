@@ -16,7 +16,6 @@ pub trait Host {
 
     /// How much the script may allocate from now on, if the host limits that beside [`Limits`]. The script needs
     /// `bytes` at once. Called after every hundred Lua instructions or so.
-    #[doc(hidden)]
     fn reserve(&mut self, _bytes: usize) -> Option<usize> {
         None
     }

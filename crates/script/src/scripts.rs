@@ -57,13 +57,11 @@ impl std::fmt::Debug for Scripts {
 }
 
 impl Scripts {
-    #[doc(hidden)]
     pub fn new(ledger: Arc<Ledger>, redis_version: impl Fn() -> [u8; 3] + Send + Sync + 'static) -> Self {
         Self { ledger, redis_version: Some(Box::new(redis_version)), ..Self::default() }
     }
 
     /// The limits of code that is compiled or loaded, which hold for as long as the reservation lives.
-    #[doc(hidden)]
     pub fn reserve_heap(&self, bytes_max: usize) -> (Limits, MeteredReservation) {
         let mut reservation = MeteredReservation::new(&self.ledger, Part::Scripts);
         let memory_bytes = bytes_max.min(reservation.keep_ahead(Share::Third, bytes_max as u64) as usize);
@@ -131,7 +129,6 @@ impl Scripts {
     }
 
     /// The cached script with this source.
-    #[doc(hidden)]
     pub fn with_source(&self, source: &[u8]) -> Option<Arc<Script>> {
         self.get(&(source.len() <= SOURCE_BYTES_MAX).then(|| sha_of(source))?)
     }
@@ -195,7 +192,6 @@ impl Scripts {
 
     /// Like [`Self::run`], on a thread that must not be held up. It fails as if the script had run out of memory when
     /// the interpreter at hand is too large for that.
-    #[doc(hidden)]
     pub fn run_briefly(
         &self,
         program: &Program,

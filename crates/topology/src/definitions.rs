@@ -22,19 +22,16 @@ pub struct Definitions {
 
 impl Topology {
     /// From 1.
-    #[doc(hidden)]
     pub fn definitions_version(&self) -> u64 {
         1 + self.libraries.version() + self.indexes.version() + self.users.version()
     }
 
-    #[doc(hidden)]
     pub fn definitions(&self) -> Definitions {
         let (libraries, indexes, users) = ((*self.libraries).clone(), (*self.indexes).clone(), (*self.users).clone());
         Definitions { version: self.definitions_version(), libraries, indexes, users }
     }
 
     /// Empty unless the cluster is a standby, and has heard them from a source of release 0.6 or later.
-    #[doc(hidden)]
     pub fn source_settings(&self) -> &ConfigValues {
         &self.source_settings
     }

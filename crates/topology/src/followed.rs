@@ -30,20 +30,14 @@ pub struct FollowSource {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Followed {
     /// § A record replaces only its predecessor.
-    #[doc(hidden)]
     pub version: u64,
     /// Rises whenever following begins or ends.
-    #[doc(hidden)]
     pub generation: u64,
-    #[doc(hidden)]
     pub source: Option<FollowSource>,
-    #[doc(hidden)]
     pub is_cluster: bool,
     /// In the order of their first key slots. Empty until a Redis Cluster has been surveyed.
-    #[doc(hidden)]
     pub streams: Vec<Stream>,
     /// The ids and addresses of a Redis Cluster's nodes.
-    #[doc(hidden)]
     pub nodes: Vec<(String, Address)>,
     last_stream: u64,
 }
@@ -68,7 +62,6 @@ pub enum Halt {
 
 impl Followed {
     /// The successor of this record.
-    #[doc(hidden)]
     pub fn with(&self, change: &dyn Fn(&mut Self)) -> Self {
         let mut next = self.clone();
         change(&mut next);
@@ -76,7 +69,6 @@ impl Followed {
     }
 
     /// Begins to follow, or changes the address or the login. Stopped streams start again.
-    #[doc(hidden)]
     pub fn start(&mut self, source: &FollowSource, is_cluster: bool) {
         self.generation += u64::from(self.source.replace(source.clone()).is_none());
         self.is_cluster = is_cluster;
@@ -86,14 +78,12 @@ impl Followed {
         }
     }
 
-    #[doc(hidden)]
     pub fn end(&mut self) {
         self.generation += u64::from(self.source.take().is_some());
         (self.streams, self.nodes) = Default::default();
     }
 
     /// Takes each shard's key slots and primary. A stream goes on if it is not void and has the same key slots.
-    #[doc(hidden)]
     pub fn set_shards(&mut self, shards: Vec<(KeySlotRanges, Address)>) {
         let before = std::mem::take(&mut self.streams);
         for (key_slots, primary) in shards {
@@ -104,7 +94,6 @@ impl Followed {
         }
     }
 
-    #[doc(hidden)]
     pub fn halt(&mut self, id: u64, halt: &Halt) {
         if let Some(stream) = self.streams.iter_mut().find(|stream| stream.id == id) {
             stream.halt.get_or_insert_with(|| halt.clone());
@@ -112,7 +101,6 @@ impl Followed {
     }
 
     /// Whether the stream is void or replaced. False for a stream that is newer than this record.
-    #[doc(hidden)]
     pub fn has_voided(&self, id: u64) -> bool {
         id <= self.last_stream && self.streams.iter().all(|stream| stream.id != id || stream.is_void())
     }
@@ -125,18 +113,15 @@ impl Stream {
 }
 
 impl Topology {
-    #[doc(hidden)]
     pub fn followed(&self) -> &Followed {
         &self.followed
     }
 
-    #[doc(hidden)]
     pub fn follows_streams(&self) -> bool {
         self.followed.source.is_some()
     }
 
     /// Whether slots are moving, or the number of groups is about to change.
-    #[doc(hidden)]
     pub fn is_reshaping(&self) -> bool {
         !self.moves.is_empty() || self.target_group_count() != self.groups.len()
     }

@@ -167,12 +167,10 @@ impl News {
         Self::decode_with_postscript(bytes).map(|(news, _)| news)
     }
 
-    #[doc(hidden)]
     pub fn encode_with_postscript(&self, postscript: &Postscript) -> Vec<u8> {
         postcard::to_extend(postscript, self.encode()).expect("numbers encode")
     }
 
-    #[doc(hidden)]
     pub fn decode_with_postscript(bytes: &[u8]) -> Result<(Self, Postscript), HintsError> {
         let (news, rest): (Self, _) = postcard::take_from_bytes(bytes)?;
         let (epoch, rest) = postcard::take_from_bytes(rest).unwrap_or_default();

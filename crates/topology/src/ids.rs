@@ -43,14 +43,12 @@ const PROXY_PREFIX: [u8; 9] = *b"\0\0\0\0\0\0\0\0P";
 
 impl NodeId {
     /// A proxy draws a new id at each start.
-    #[doc(hidden)]
     pub fn random_proxy() -> Self {
         let mut id = Self::random();
         id.0[..PROXY_PREFIX.len()].copy_from_slice(&PROXY_PREFIX);
         id
     }
 
-    #[doc(hidden)]
     pub fn is_proxy(self) -> bool {
         self.0.starts_with(&PROXY_PREFIX)
     }

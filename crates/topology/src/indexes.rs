@@ -49,9 +49,7 @@ pub struct StoredIndex {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct IndexChange {
     /// A random id. § A change that is logged twice counts only the first time, even if it was refused then.
-    #[doc(hidden)]
     pub request: u64,
-    #[doc(hidden)]
     pub edit: IndexEdit,
 }
 
@@ -238,7 +236,6 @@ impl StoredIndexes {
 }
 
 impl Topology {
-    #[doc(hidden)]
     pub fn indexes(&self) -> &Arc<StoredIndexes> {
         &self.indexes
     }

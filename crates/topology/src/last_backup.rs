@@ -9,7 +9,6 @@ use super::{MetaOutcome, Topology};
 pub const LAST_BACKUP_LEVEL: u16 = 3;
 
 impl Topology {
-    #[doc(hidden)]
     pub fn last_backup(&self) -> Option<Timestamp> {
         self.last_backup
     }

@@ -24,7 +24,6 @@ pub enum Order {
 
 impl Order {
     /// The op to log in a cluster of this feature level. `request` is random.
-    #[doc(hidden)]
     pub fn op_at(self, level: u16, request: u64) -> MetaOp {
         if level >= ORDER_LEVEL { MetaOp::Order { request, order: self } } else { self.bare_op() }
     }

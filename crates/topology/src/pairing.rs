@@ -29,28 +29,20 @@ pub const STANDBY_ADDITIONS_LEVEL: u16 = 6;
 pub struct Pairing {
     /// § A new record is accepted only if its version is one higher than the current version. 0 until the cluster has a
     /// standby or is a standby.
-    #[doc(hidden)]
     pub version: u64,
     /// Incremented at each change of role. Every group then records the new role in its own log.
-    #[doc(hidden)]
     pub generation: u64,
-    #[doc(hidden)]
     pub role: Role,
     /// Rises with each promotion.
-    #[doc(hidden)]
     pub era: u64,
     /// How many groups have been reset, and so lost their keys, since the cluster first became part of a pair.
     pub(crate) reset_count: u64,
-    #[doc(hidden)]
     pub has_standby: bool,
     /// The data has not changed since this cluster was sealed, so it can replicate from its promoted standby without a
     /// full copy.
-    #[doc(hidden)]
     pub is_as_sealed: bool,
-    #[doc(hidden)]
     pub remote_task: Option<RemoteTask>,
     /// The version of the source's definitions that this standby has.
-    #[doc(hidden)]
     pub definitions_version: u64,
     pub(super) users_version: u64,
     /// The users that were copied from the source, and are deleted if the source no longer has them. `None` means all
@@ -119,13 +111,11 @@ pub enum Task {
 }
 
 impl Pairing {
-    #[doc(hidden)]
     pub fn source(&self) -> Option<&Counterpart> {
         if let Role::Standby(source) = &self.role { Some(source) } else { None }
     }
 
     /// The planned promotion that is neither committed nor cancelled.
-    #[doc(hidden)]
     pub fn open_promotion(&self) -> Option<Promotion> {
         self.remote_task
             .as_ref()
@@ -134,19 +124,16 @@ impl Pairing {
     }
 
     /// Makes this cluster a standby of `source`, starting with a full copy.
-    #[doc(hidden)]
     pub fn copy(&mut self, source: &Counterpart) {
         self.follow(source);
         self.is_as_sealed = false;
     }
 
-    #[doc(hidden)]
     pub fn promote(&mut self, era: u64) {
         (self.era, self.remote_task) = (era, None);
         self.take_role(Role::Primary);
     }
 
-    #[doc(hidden)]
     pub fn seal(&mut self, promotion: Promotion) {
         let is_free = match self.role {
             Role::Primary => true,
@@ -159,7 +146,6 @@ impl Pairing {
         }
     }
 
-    #[doc(hidden)]
     pub fn lift(&mut self, promotion: Promotion) {
         if matches!(self.role, Role::Sealed(own) if own.of == promotion.of && own.number <= promotion.number) {
             self.take_role(Role::Primary);
@@ -170,7 +156,6 @@ impl Pairing {
     }
 
     /// Makes this cluster a standby of `source`, the new primary, if it is sealed for the committed `promotion`.
-    #[doc(hidden)]
     pub fn give_way(&mut self, promotion: Promotion, source: &Counterpart) {
         if self.role == Role::Sealed(promotion) {
             self.follow(source);
@@ -196,30 +181,25 @@ impl Pairing {
 }
 
 impl Topology {
-    #[doc(hidden)]
     pub fn pairing(&self) -> &Pairing {
         &self.pairing
     }
 
-    #[doc(hidden)]
     pub fn lineage(&self) -> Lineage {
         Lineage { cluster: self.cluster_id, era: self.pairing.era, reset_count: self.pairing.reset_count }
     }
 
-    #[doc(hidden)]
     pub fn is_primary(&self) -> bool {
         self.pairing.role == Role::Primary
     }
 
     /// Whether the role of a standby or a sealed source is in effect. § Only a primary starts slot moves, and another
     /// role takes effect only when the last move has ended.
-    #[doc(hidden)]
     pub fn is_read_only(&self) -> bool {
         !self.is_primary() && self.moves.is_empty()
     }
 
     /// Whether no slot may begin to move, and the number of groups stays as it is.
-    #[doc(hidden)]
     pub fn keeps_shape(&self) -> bool {
         self.follows_streams() || !self.is_primary()
     }

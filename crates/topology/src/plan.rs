@@ -149,7 +149,6 @@ impl FoundingPlan {
 
     /// Lays the cluster out again, with its voters spread over these zones. The plan does not hold the zones: each node
     /// logs its own once the cluster runs.
-    #[doc(hidden)]
     pub fn spread_over(&mut self, zones: &Zones) {
         if self.topology.nodes.keys().all(|node| zones.of(*node).is_some()) {
             self.lay_out_again(zones);
@@ -158,7 +157,6 @@ impl FoundingPlan {
 
     /// Gives the cluster its prefixes, and `--groups` in place of plain mode's default of one group. A standby learns
     /// its prefixes from its source, so the intent may not reflect them.
-    #[doc(hidden)]
     pub fn set_spread(&mut self, spread: &Spread, groups: Option<u32>) {
         if spread.is_empty() {
             return;

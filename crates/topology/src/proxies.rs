@@ -33,13 +33,11 @@ pub struct ProxyInfo {
 }
 
 impl Topology {
-    #[doc(hidden)]
     pub fn proxies(&self) -> &BTreeMap<NodeId, ProxyInfo> {
         &self.proxies.listed
     }
 
     /// Whether the cluster is a single server without proxies.
-    #[doc(hidden)]
     pub fn is_one_process(&self) -> bool {
         self.nodes.len() == 1 && self.proxies().is_empty()
     }
@@ -50,23 +48,19 @@ impl Topology {
         servers.chain(self.proxies().iter().map(|(node, info)| (*node, info.tag)))
     }
 
-    #[doc(hidden)]
     pub fn client_tag(&self, node: NodeId) -> Option<ClientTag> {
         self.client_tags().find(|(other, _)| *other == node).map(|(_, tag)| tag)
     }
 
-    #[doc(hidden)]
     pub fn node_with_tag(&self, tag: ClientTag) -> Option<NodeId> {
         self.client_tags().find(|(_, other)| *other == tag).map(|(node, _)| node)
     }
 
     /// This topology without its large parts, which change only with the version of [`Self::config`].
-    #[doc(hidden)]
     pub fn without_large_parts(&self) -> Self {
         Self { users: Arc::default(), libraries: Arc::default(), indexes: Arc::default(), ..self.clone() }
     }
 
-    #[doc(hidden)]
     pub fn with_large_parts_of(self, other: &Self) -> Self {
         Self { users: other.users.clone(), libraries: other.libraries.clone(), indexes: other.indexes.clone(), ..self }
     }
@@ -98,7 +92,6 @@ impl Topology {
         Ok(MetaOutcome::Changed)
     }
 
-    #[doc(hidden)]
     pub fn check_new_proxy(&self, tag: Option<ClientTag>) -> Result<(), MetaError> {
         if self.level < PROXY_LEVEL {
             Err(MetaError::Level { needed: PROXY_LEVEL })

@@ -49,7 +49,6 @@ impl Settings {
     const SPREAD_IN_MEMORY: u32 = u32::from_be_bytes(*b"KVSM");
 
     /// § Founding nodes compare this value, so they agree on the prefixes, and none runs an earlier release.
-    #[doc(hidden)]
     pub fn hash_check_with(storage: Storage, spread: &Spread) -> u64 {
         let mark = if storage == Storage::Disk { Self::SPREAD_ON_DISK } else { Self::SPREAD_IN_MEMORY };
         if spread.is_empty() {

@@ -53,18 +53,15 @@ impl WantedSpread {
 }
 
 impl Topology {
-    #[doc(hidden)]
     pub fn spread(&self) -> &Spread {
         &self.spread
     }
 
-    #[doc(hidden)]
     pub fn key_hashing(&self) -> KeyHashing {
         KeyHashing { secret: self.hash_secret, spread: self.spread.clone() }
     }
 
     /// `None` without `--spread`.
-    #[doc(hidden)]
     pub fn home_group(&self) -> Option<GroupId> {
         (!self.spread.is_empty()).then(|| self.group_of(KeySlot::HOME.slot()))
     }

@@ -53,27 +53,21 @@ pub struct ClusterStatus {
     pub proxies: Vec<ProxyStatus>,
     /// The Redis that the cluster follows.
     #[serde(default)]
-    #[doc(hidden)]
     pub following: Option<super::FollowStatus>,
     /// Its shards, if it is followed in streams.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    #[doc(hidden)]
     pub streams: Vec<super::StreamStatus>,
     /// `None` unless the cluster has had a standby, or has been one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[doc(hidden)]
     pub pair: Option<super::PairStatus>,
     /// From the asked node, and from each server that answers. Releases before 0.5 report none.
     #[serde(default)]
-    #[doc(hidden)]
     pub conditions: Vec<NodeCondition>,
     /// `None` without `--spread`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[doc(hidden)]
     pub spread: Option<SpreadStatus>,
     /// At most one from each server that answers. Releases before 0.6 report none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    #[doc(hidden)]
     pub far_peers: Vec<FarPeer>,
 }
 

@@ -94,7 +94,6 @@ impl StoredUsers {
     }
 
     /// `None` until CONFIG SET requirepass has changed the default user.
-    #[doc(hidden)]
     pub fn replaced_passwords(&self) -> Option<&[Vec<u8>]> {
         self.by_name.get(REPLACED_PASSWORDS).map(|entry| &entry.rules.0[..])
     }

@@ -76,7 +76,6 @@ impl Zones {
 }
 
 impl Topology {
-    #[doc(hidden)]
     pub fn zones(&self) -> &Zones {
         &self.zones
     }

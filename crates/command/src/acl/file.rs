@@ -56,7 +56,6 @@ impl UserFile {
     }
 
     /// For CONFIG REWRITE: the `user` lines for the node's own file, and the record of what its next start will read.
-    #[doc(hidden)]
     pub fn into_directives(mut self, config: &Config) -> Result<(Vec<u8>, FileRecord), FileError> {
         let elsewhere = Self::of_directives(&config.unwritable_users, config.acl_pubsub_default)?;
         for (name, rules) in &elsewhere.users {

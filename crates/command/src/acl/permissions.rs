@@ -59,13 +59,11 @@ impl Permissions {
 
     /// Checks a request that `table::resolve` has accepted. One selector has to allow all of it.
     #[inline]
-    #[doc(hidden)]
     pub fn check_in(&self, database: u8, row: &Row, args: &Args<'_>) -> Result<(), AclError> {
         if self.is_unrestricted { Ok(()) } else { self.check_selectors(database, row, args) }
     }
 
     /// Checks a transaction that begins in `database`. Each SELECT holds for the commands behind it.
-    #[doc(hidden)]
     pub fn check_sequence<'a>(
         &self,
         mut database: u8,
@@ -80,7 +78,6 @@ impl Permissions {
 
     /// Checks a request that reaches every key with one of these prefixes. § One selector has to allow the command and
     /// all the keys, because even a count of matches reveals something about each of them.
-    #[doc(hidden)]
     pub fn check_prefixes(
         &self,
         (row, args): (&Row, &Args<'_>),
@@ -99,7 +96,6 @@ impl Permissions {
     }
 
     /// Whether the command may read a key that it has found but does not name.
-    #[doc(hidden)]
     pub fn allows_reading(&self, (row, args): (&Row, &Args<'_>), database: u8, key: &[u8]) -> bool {
         let mut steps = GLOB_STEPS_MAX;
         let mut selectors =
@@ -113,14 +109,12 @@ impl Permissions {
     }
 
     /// Whether a key pattern grants read access to this key in all these databases, whatever the commands.
-    #[doc(hidden)]
     pub fn reads_key(&self, databases: DatabaseSet, key: &[u8]) -> bool {
         let mut steps = GLOB_STEPS_MAX;
         self.selectors_for(databases).any(|selector| selector.reads_key(key, &mut steps))
     }
 
     /// Whether a key pattern grants read access to every key with this prefix.
-    #[doc(hidden)]
     pub fn reads_prefix(&self, databases: DatabaseSet, prefix: &[u8]) -> bool {
         let mut steps = GLOB_STEPS_MAX;
         self.selectors_for(databases).any(|selector| selector.covers_prefix(prefix, PrefixAccess::Read, &mut steps))

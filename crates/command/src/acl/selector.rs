@@ -89,7 +89,6 @@ impl Selector {
     }
 
     /// `None` for `alldbs`.
-    #[doc(hidden)]
     pub fn database_rule(&self) -> Option<Vec<u8>> {
         self.databases.text()
     }

@@ -84,7 +84,6 @@ impl User {
     }
 
     /// The user with this password alone, or with `nopass` if it is empty. Redis's `requirepass` does the same.
-    #[doc(hidden)]
     pub fn with_only_password(mut self, password: &[u8]) -> Self {
         (self.is_nopass, self.passwords) = (true, Vec::new());
         if !password.is_empty() {

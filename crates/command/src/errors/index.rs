@@ -47,7 +47,6 @@ pub enum IndexError {
         "ERR the keys were deleted, and the search indexes may or may not have been dropped; run the command again: {0}"
     )]
     KeptAfterFlush(String),
-    #[doc(hidden)]
     #[error("ERR the index and its keys may or may not have been deleted; run the command again: {0}")]
     DropUnfinished(String),
     #[error("ERR a transaction with a search may hold nothing but searches, and may watch no key")]

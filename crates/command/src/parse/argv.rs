@@ -33,7 +33,6 @@ pub struct Keyword {
 
 impl<'a> Argv<'a> {
     /// The arguments of a client's request.
-    #[doc(hidden)]
     pub fn of_request(words: Args<'a>) -> Self {
         Self { words, next: 1, body: None }
     }
@@ -44,7 +43,6 @@ impl<'a> Argv<'a> {
     }
 
     /// The arguments that [`Self::to_owned_words`] has copied.
-    #[doc(hidden)]
     pub fn of_words(words: Args<'a>) -> Self {
         Self { words, next: 0, body: None }
     }
@@ -60,18 +58,15 @@ impl<'a> Argv<'a> {
         Self { next: self.next + usize::from(row_name.as_bytes().contains(&b'|')), ..self }
     }
 
-    #[doc(hidden)]
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
     /// The next word; a syntax error if there is none.
-    #[doc(hidden)]
     pub fn word(&mut self) -> Result<&'a [u8], WireError> {
         self.next().ok_or(WireError::Syntax)
     }
 
-    #[doc(hidden)]
     pub fn integer(&mut self) -> Result<i64, WireError> {
         integer_argument(self.word()?)
     }
@@ -83,7 +78,6 @@ impl<'a> Argv<'a> {
     }
 
     /// The next word as a keyword; `None` at the end.
-    #[doc(hidden)]
     pub fn keyword(&mut self) -> Option<Keyword> {
         self.next().map(Keyword::new)
     }
@@ -113,7 +107,6 @@ impl ExactSizeIterator for Argv<'_> {}
 
 impl Keyword {
     /// A word that is too long to be a keyword becomes the empty one, which matches none.
-    #[doc(hidden)]
     pub fn new(word: &[u8]) -> Self {
         let mut bytes = [0; KEYWORD_BYTES_MAX];
         let Some(start) = bytes.get_mut(..word.len()) else { return Self { bytes, len: 0 } };
@@ -122,7 +115,6 @@ impl Keyword {
         Self { bytes, len: word.len() }
     }
 
-    #[doc(hidden)]
     pub fn as_bytes(&self) -> &[u8] {
         &self.bytes[..self.len]
     }

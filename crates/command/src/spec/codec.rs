@@ -90,13 +90,10 @@ impl OpCode {
     /// Evicts a key if it has an expiry.
     pub const EVICT_VOLATILE: Self = Self(38);
     /// Like `EXPIRE_DUE` for one key, but removes only one step of a hash's due fields.
-    #[doc(hidden)]
     pub const EXPIRE_STEP: Self = Self(300);
     /// A step in following a Redis. Group-wide: see `group/state_machine/following.rs`.
-    #[doc(hidden)]
     pub const FOLLOW: Self = Self(400);
     /// Stands ahead of a source's ops in its standby's log. Group-wide: see `group/state_machine/standby_ops.rs`.
-    #[doc(hidden)]
     pub const REPLAY: Self = Self(899);
     /// Every code is below this. Not every number below it is a code.
     pub const COUNT: usize = 1024;
@@ -125,7 +122,6 @@ impl OpCode {
     }
 
     /// Ops that only remove what is due.
-    #[doc(hidden)]
     pub fn is_expiry(self) -> bool {
         matches!(self, Self::EXPIRE_DUE | Self::EXPIRE_STEP)
     }

@@ -56,7 +56,6 @@ impl Job {
 
     /// For a caller that can await the disk, instead of having [`Self::run`] sleep on it. `None` also if the job has
     /// been revoked.
-    #[doc(hidden)]
     pub fn cold_read(&self) -> Option<MappedMutexGuard<'_, ColdRead>> {
         let read = MutexGuard::try_map(self.0.work.lock(), |work| match work {
             Some(Work::Cold(read)) => Some(&mut **read),
@@ -65,7 +64,6 @@ impl Job {
         read.ok()
     }
 
-    #[doc(hidden)]
     pub fn revocation(&self) -> Revocation {
         Revocation(self.0.clone())
     }

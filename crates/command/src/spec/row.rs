@@ -45,10 +45,8 @@ pub struct Row {
     /// another key slot. The request then needs all slots, and gets this error unless the cluster has a single group.
     pub check_reach: Option<CheckFn>,
     /// The command may use keys that a time series among its keys is linked to by a compaction rule.
-    #[doc(hidden)]
     pub follows_links: bool,
     /// Set if a request with keys of several groups can be split, instead of getting CROSSSLOT.
-    #[doc(hidden)]
     pub split: Option<Split>,
     /// § A joint op of the command may be divided by key after it was logged, as a standby with other groups does. That
     /// is right only if what the op does to one key never depends on the data of its other keys. JSON.MSET can be
@@ -58,7 +56,6 @@ pub struct Row {
     /// Every write has one.
     pub(crate) growth: Option<Growth>,
     pub(crate) run_applier: Option<RunApplier>,
-    #[doc(hidden)]
     pub work: Work,
 }
 
@@ -137,7 +134,6 @@ impl Run {
 
 impl Row {
     /// DEL and UNLINK. § They empty a full node, so their ops take no memory for each key.
-    #[doc(hidden)]
     pub fn deletes_keys(&self) -> bool {
         matches!(self.name, "del" | "unlink")
     }

@@ -61,7 +61,6 @@ impl Connector {
     }
 
     /// Like [`Self::secure`], for a node that is another cluster's client.
-    #[doc(hidden)]
     pub async fn secure_without_blocking(&self, host: &str, socket: tokio::net::TcpStream) -> io::Result<Stream> {
         let Some(config) = &self.0 else { return Ok(Stream::Plain(socket)) };
         within_time_limit(tokio_rustls::TlsConnector::from(config.clone()).connect(server_name(host)?, socket)).await

@@ -63,7 +63,6 @@ impl Tls {
     }
 
     /// Of the certificates in force. Empty if TLS is off.
-    #[doc(hidden)]
     pub fn expiries(&self) -> Vec<Expiry> {
         self.0.as_ref().map(|tls| tls.credentials.load().expiries.clone()).unwrap_or_default()
     }
@@ -122,7 +121,6 @@ impl Tls {
     }
 
     /// Like `connect`, on a socket that is connected already.
-    #[doc(hidden)]
     pub async fn secure(&self, host: &str, socket: TcpStream) -> io::Result<Stream> {
         let Some(tls) = &self.0 else { return Ok(Stream::Plain(socket)) };
         let connector = TlsConnector::from(tls.credentials.load().to_nodes.clone());

@@ -45,7 +45,6 @@ impl TlsSocket {
     }
 
     /// Makes the current runtime watch the socket, in place of the runtime that did so far.
-    #[doc(hidden)]
     pub fn move_here(mut self) -> io::Result<Self> {
         // A copy of the descriptor stands in meanwhile. If there is none to spare, the former runtime keeps watching.
         let Ok(copy) = self.socket.as_fd().try_clone_to_owned() else { return Ok(self) };

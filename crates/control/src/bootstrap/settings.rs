@@ -29,10 +29,8 @@ pub struct FormationConfig {
     /// Receives a description of what this node is waiting for.
     pub waits: watch::Sender<String>,
     pub tls: Tls,
-    #[doc(hidden)]
     pub spread: WantedSpread,
     /// What a standby takes from its source. The error says why that is not known yet.
-    #[doc(hidden)]
     pub inherited: Option<watch::Receiver<Result<KeyHashing, String>>>,
 }
 

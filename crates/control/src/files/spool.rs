@@ -49,17 +49,14 @@ struct Queue {
 }
 
 impl Spool {
-    #[doc(hidden)]
     pub fn new(directory: PathBuf, free_bytes_min: u64) -> Self {
         Self { directory, free_bytes_min, queue: Mutex::default(), grown: Condvar::new() }
     }
 
-    #[doc(hidden)]
     pub fn figures(&self) -> Figures {
         self.queue.lock().figures
     }
 
-    #[doc(hidden)]
     pub fn write(&self, bytes: &[u8]) -> io::Result<()> {
         let Queue { files, full_at, figures } = &mut *self.queue.lock();
         if figures.written_bytes >= *full_at {
@@ -77,7 +74,6 @@ impl Spool {
         Ok(())
     }
 
-    #[doc(hidden)]
     pub fn note_committed(&self, bytes: u64, offset: Option<u64>) {
         let figures = &mut self.queue.lock().figures;
         (figures.committed_bytes, figures.committed_offset) = (bytes, offset.unwrap_or(0));
@@ -102,7 +98,6 @@ impl Spool {
 
     /// Marks the end of the data. The writer or the reader may call this. The reader still gets all bytes that were
     /// written.
-    #[doc(hidden)]
     pub fn close(&self) {
         self.queue.lock().figures.is_closed = true;
         self.grown.notify_one();

@@ -19,27 +19,16 @@ use crate::plane::supply::Supply;
 
 /// Everything that a node knows of its cluster, and can do in it. Each part uses only the parts before it.
 pub struct ControlPlane {
-    #[doc(hidden)]
     pub replicas: Arc<Replicas>,
-    #[doc(hidden)]
     pub routes: Arc<Routes>,
-    #[doc(hidden)]
     pub peers: Arc<Peers>,
-    #[doc(hidden)]
     pub meta: Arc<Meta>,
-    #[doc(hidden)]
     pub settings: Arc<ClusterSettings>,
-    #[doc(hidden)]
     pub supply: Arc<Supply>,
-    #[doc(hidden)]
     pub reports: Arc<Reports>,
-    #[doc(hidden)]
     pub moves: Arc<Moves>,
-    #[doc(hidden)]
     pub members: Arc<Members>,
-    #[doc(hidden)]
     pub proxy: Arc<Proxy>,
-    #[doc(hidden)]
     pub readiness: Arc<Readiness>,
 }
 

@@ -83,18 +83,14 @@ pub struct MemoryAccounts {
     /// Notified when peers should hear of this node's memory use before the next periodic report.
     pub report_due: Notify,
     pub catch_up: Arc<CatchUp>,
-    #[doc(hidden)]
     pub is_limit_suspended: AtomicBool,
-    #[doc(hidden)]
     pub ledger: Arc<Ledger>,
-    #[doc(hidden)]
     pub credit: Arc<Credit>,
     /// The data size that a cache evicts down to, derived from this node's capacity. 0 while no node is half full,
     /// which spares small caches the bookkeeping, and 0 if the node has no eviction policy in effect.
     cache_bytes: AtomicU64,
     pub(crate) suspensions: Suspensions,
     /// Set before any replica starts, if this node spills.
-    #[doc(hidden)]
     pub sweep: OnceLock<Arc<Sweep>>,
     does_any_peer_spill: AtomicBool,
 }
@@ -148,7 +144,6 @@ impl MemoryAccounts {
 
     /// Answers the report of `leader`: returns this node's spare memory, and reserves the loans in `applications` that
     /// fit.
-    #[doc(hidden)]
     pub fn offer(&self, leader: NodeId, applications: &[(GroupId, Application)]) -> Offer {
         // § A node that is stalled or stands aside makes an offer for no group, so its leaders ignore its memory. A
         // stalled replica leaves no memory free, and an offer would stop the writes of the node's other groups for
@@ -222,7 +217,6 @@ impl MemoryAccounts {
 
     /// The most free memory that waiting and evicting could give one request, on all nodes of a group that this node
     /// leads. It is the figure of the group that has the most, or of this node if it leads none.
-    #[doc(hidden)]
     pub fn hoped_bytes(&self) -> u64 {
         let books = self.books.lock();
         let local = Headroom::local(self.weigh(&books).0);
@@ -234,7 +228,6 @@ impl MemoryAccounts {
 
     /// Whether more can be evicted or spilled for a waiting write. Nothing can without an eviction policy, or once the
     /// evictable data is down to `1 / KEPT_PART` of the capacity in memory.
-    #[doc(hidden)]
     pub fn relief(&self) -> Relief {
         let (policy, books) = (self.policy(), self.books.lock());
         let evictable = books.accounts.values().map(|(account, _)| account.evictable_bytes(account.bytes(), policy));
@@ -253,19 +246,16 @@ impl MemoryAccounts {
         }
     }
 
-    #[doc(hidden)]
     pub fn maxmemory_bytes(&self) -> u64 {
         if self.is_limit_suspended.load(Relaxed) { 0 } else { self.parameters.tunables().maxmemory_bytes }
     }
 
     /// The size of the data and indexes of this node's replicas.
-    #[doc(hidden)]
     pub fn used_bytes(&self) -> u64 {
         self.books.lock().accounts.values().map(|(account, _)| account.bytes()).sum()
     }
 
     /// The part of [`Self::used_bytes`] that the policy may not evict.
-    #[doc(hidden)]
     pub fn kept_bytes(&self) -> u64 {
         let (policy, books) = (self.policy(), self.books.lock());
         // Strings that are exempt from eviction (`spares_strings`) become evictable if the spill disk fills before the
@@ -279,7 +269,6 @@ impl MemoryAccounts {
     }
 
     /// The size of the slots that are arriving or frozen. It counts against the capacity, but not against `maxmemory`.
-    #[doc(hidden)]
     pub fn moving_bytes(&self) -> u64 {
         self.books.lock().moving_bytes()
     }
@@ -329,7 +318,6 @@ impl MemoryAccounts {
     }
 
     /// See [`Sweep::stands_aside`].
-    #[doc(hidden)]
     pub fn stands_aside(&self) -> bool {
         self.sweep.get().is_some_and(|sweep| sweep.stands_aside.load(Relaxed))
     }
@@ -340,7 +328,6 @@ impl MemoryAccounts {
 
     /// How much [`Self::limit_bytes`] could still grow if all further data can spill. `None` if this node does not
     /// spill, or if its disk is overfull.
-    #[doc(hidden)]
     pub fn spill_space_bytes(&self) -> Option<u64> {
         let balance = self.sweep.get().filter(|sweep| !sweep.is_overfull()).map(|_| self.ledger.balance())?;
         let bytes_max = Some(self.maxmemory_bytes()).filter(|bytes| *bytes > 0).unwrap_or(u64::MAX);
@@ -363,7 +350,6 @@ impl MemoryAccounts {
         }
     }
 
-    #[doc(hidden)]
     pub fn hear_spill_space(&self, peer: NodeId, bytes: Option<u64>) {
         let spaces = &mut self.books.lock().spill_spaces;
         match bytes {
@@ -476,7 +462,6 @@ impl MemoryAccounts {
 
     /// Like [`Self::hear`], but takes the peer's `maxmemory` separately, because the limit in its report may be its
     /// capacity.
-    #[doc(hidden)]
     pub fn hear_under(&self, peer: NodeId, report: Report, maxmemory_bytes: u64) {
         let mut books = self.books.lock();
         if report.tick > books.tick {

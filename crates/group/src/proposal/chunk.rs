@@ -95,10 +95,8 @@ pub struct Chunk {
     /// The entry that last answered a chunk of the same connection; see `group/proposal/group_commit.rs`.
     pub follows: Option<u64>,
     /// Set if the chunk is sampled.
-    #[doc(hidden)]
     pub trace: Option<Arc<WriteTrace>>,
     /// The deadline of the chunk's request. A chunk without one gets its own when it begins to wait.
-    #[doc(hidden)]
     pub memory_wait: Option<Arc<MemoryWait>>,
 }
 
@@ -235,7 +233,6 @@ impl Chunk {
 
     /// Declares the keys and watches of the requests, and allows the outcome `Unlogged`. With `is_brief` the proposer
     /// may try the evaluation on its own thread, where the requests must stay within a brief evaluation's budget.
-    #[doc(hidden)]
     pub fn describe_requests(&mut self, named: Arc<dyn Reach>, is_brief: bool) {
         if let Some(Requests::Evaluate { may_be_brief, reach, .. }) = self.requests.as_deref_mut() {
             (*may_be_brief, *reach) = (is_brief, Some(named));
@@ -245,7 +242,6 @@ impl Chunk {
     /// Makes this a chunk of transactions that need no evaluation. The proposer calls `plan`, which must be quick and
     /// add only writes. The writes are applied all or not at all, and the chunk is answered like any other. If `plan`
     /// returns false, the outcome is `Reroute`.
-    #[doc(hidden)]
     pub fn planned_by(
         self,
         bytes: usize,
@@ -257,7 +253,6 @@ impl Chunk {
 
     /// Like [`Self::planned_by`], for transactions of any size. `plan` runs at once and adds at most `bytes` of ops.
     /// The chunk then borrows memory or waits for it like a plain write. `None` if `plan` returns false.
-    #[doc(hidden)]
     pub fn planned_whole(mut self, bytes: usize, plan: impl FnOnce(&mut Self) -> bool) -> Option<Self> {
         self.check_evaluation_level().ok()?;
         (self.is_whole, self.header_bytes) = (true, batch::HEADER_BYTES);
@@ -341,7 +336,6 @@ impl Chunk {
     }
 
     /// Reserves memory for `count` more ops from requests of `bytes` each, up to `RESERVED_BYTES_MAX`.
-    #[doc(hidden)]
     pub fn reserve(&mut self, count: usize, bytes: usize) {
         let count = count.min(RESERVED_BYTES_MAX / (bytes + OP_OVERHEAD_BYTES));
         self.ops.reserve(count * (bytes + OP_OVERHEAD_BYTES));

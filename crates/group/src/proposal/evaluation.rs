@@ -225,27 +225,23 @@ impl<'a> Evaluation<'a> {
     }
 
     /// Whether the evaluation runs on a worker, and so must not take long.
-    #[doc(hidden)]
     pub fn is_brief(&self) -> bool {
         self.is_brief
     }
 
     /// Whether a request was discarded and has to be evaluated again on another thread, with no entry in flight.
-    #[doc(hidden)]
     pub fn has_overrun(&self) -> bool {
         self.has_overrun || self.is_blocked
     }
 
     /// Call this before work that may take long. An error means that the request has overrun and must be discarded. The
     /// error is `NotOwned`, as for a slot that has moved, because the request is sent again in both cases.
-    #[doc(hidden)]
     pub fn begin_long_work(&mut self) -> Result<(), NotOwned> {
         self.has_overrun |= self.is_brief;
         if self.has_overrun { Err(NotOwned) } else { Ok(()) }
     }
 
     /// Makes the request overrun, as [`Self::begin_long_work`] does, if a brief evaluation has used up its time.
-    #[doc(hidden)]
     pub fn check_time(&mut self, now: Boottime) -> Result<(), NotOwned> {
         if self.is_brief && self.time.has_reached(2 * BRIEF_TIME_MAX, now) { self.begin_long_work() } else { Ok(()) }
     }
@@ -266,7 +262,6 @@ impl<'a> Evaluation<'a> {
     }
 
     /// Whether the current chunk may have written to this key.
-    #[doc(hidden)]
     pub fn may_have_written(&self, key: &[u8]) -> bool {
         self.chunk_has_written() && self.scratch.holds(key)
     }
@@ -290,7 +285,6 @@ impl<'a> Evaluation<'a> {
     }
 
     /// Stores a forwarded call's answers for its marker. `None` means that they are too large to be logged.
-    #[doc(hidden)]
     pub fn leave_note(&mut self, note: Option<Bytes>) {
         self.note_bytes += note.as_ref().map_or(0, Bytes::len);
         self.note = Some(note);
@@ -305,7 +299,6 @@ impl<'a> Evaluation<'a> {
         (self.chunk_start, self.needs_entry, self.needs_plan) = ((self.op_count(), self.cues.len()), false, false);
     }
 
-    #[doc(hidden)]
     pub fn chunk_has_written(&self) -> bool {
         self.op_count() > self.chunk_start.0
     }

@@ -8,7 +8,6 @@ use crate::proposal::chunk::{Chunk, Item, Mark};
 
 impl Chunk {
     /// § A call must have only one marked chunk that is logged, apart from attempts that find nothing.
-    #[doc(hidden)]
     pub fn mark(&mut self, ticket: Option<CallTicket>, note: impl FnOnce() -> Bytes) {
         let fitting = || Some(note()).filter(|note| note.len() <= OUTCOME_BYTES_MAX);
         self.mark = ticket.map(|ticket| Box::new(Mark { ticket, note: fitting(), reply_count: 0 }));

@@ -18,7 +18,6 @@ const SKIPPED_ENTRIES_MAX: usize = 16;
 
 impl Group {
     /// Fails unless the log has the anchor's entry, or has purged it.
-    #[doc(hidden)]
     pub async fn check_anchor(&self, anchor: Anchor) -> Result<(), SupplyError> {
         // Anchors are committed entries, so this process still has those that it has proposed or found.
         let found = *self.state.found_anchor.lock();
@@ -36,7 +35,6 @@ impl Group {
     }
 
     /// The last entry with a nonce, up to `index` and among the applied ones. `None` if it cannot be read.
-    #[doc(hidden)]
     pub async fn anchor_up_to(&self, index: u64) -> Option<Anchor> {
         let last = index.min(self.applied_index()).min(self.log.last_log_id()?.index);
         for index in (0..=last).rev().take(SKIPPED_ENTRIES_MAX) {

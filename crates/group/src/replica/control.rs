@@ -18,30 +18,25 @@ use crate::replica::settings::Timers;
 
 impl Group {
     /// The newest membership in the log, and how far each member is.
-    #[doc(hidden)]
     pub fn membership(&self) -> MembershipStatus {
         membership::status_with_answers(&self.raft, &self.acks)
     }
 
     /// The voters in the log's newest membership: two sets during a change, and none in an empty log.
-    #[doc(hidden)]
     pub fn logged_voters(&self) -> Vec<BTreeSet<ReplicaId>> {
         membership::voter_sets(&self.raft.metrics().borrow_watched().membership_config)
     }
 
     /// Like [`Self::logged_voters`], for the last membership that was applied.
-    #[doc(hidden)]
     pub fn applied_voters(&self) -> Vec<BTreeSet<ReplicaId>> {
         membership::voter_sets(&self.state.applied().membership)
     }
 
     /// The applied voters, if there are no learners and no change is under way. Otherwise the set is empty.
-    #[doc(hidden)]
     pub fn members_at_rest(&self) -> BTreeSet<ReplicaId> {
         membership::members_at_rest(&self.state.applied().membership)
     }
 
-    #[doc(hidden)]
     pub async fn add_learner(&self, replica: ReplicaId, node: NodeId) -> Result<(), ChangeError> {
         // § The learner's entry must not take the index of an entry that is applied already. A stamp on the ordinary
         // path closes that entry.
@@ -52,49 +47,41 @@ impl Group {
     }
 
     /// Replaces the voters. Former voters leave the group.
-    #[doc(hidden)]
     pub async fn change_voters(&self, voters: &BTreeSet<ReplicaId>) -> Result<(), ChangeError> {
         membership::change_voters(&self.raft, voters, false).await
     }
 
-    #[doc(hidden)]
     pub async fn remove_learners(&self, gone: &BTreeSet<ReplicaId>) -> Result<(), ChangeError> {
         membership::remove_learners(&self.raft, gone).await
     }
 
     /// Lets this leader resend the entries that `follower` has acknowledged and then lost.
-    #[doc(hidden)]
     pub async fn accept_loss_of(&self, follower: ReplicaId) {
         membership::accept_loss(&self.raft, follower).await;
     }
 
     /// The last entry of the snapshot that openraft knows. It learns of a snapshot a moment after the log does, and
     /// purges nothing before that.
-    #[doc(hidden)]
     pub fn purgeable_index(&self) -> Option<u64> {
         self.raft.data_metrics().borrow_watched().snapshot.map(|last| last.index)
     }
 
     /// Starts a snapshot. openraft ignores the request while it is building one.
-    #[doc(hidden)]
     pub async fn trigger_snapshot(&self) {
         let _ = self.raft.trigger().snapshot().await;
     }
 
     /// Purges the log's first entry if a snapshot covers it, so that a new replica is sent that snapshot.
-    #[doc(hidden)]
     pub async fn purge_first_entry(&self) {
         let _ = self.raft.trigger().purge_log(0).await;
     }
 
     /// See [`retention::release`]. The future does not keep the group's keys alive.
-    #[doc(hidden)]
     pub fn release_log(&self, log: GroupLog, pin: Pin) -> impl Future<Output = ()> + use<> {
         retention::release(self.raft.clone(), log, pin)
     }
 
     /// See [`leader_transfer::succeed`]. The future does not keep the group's keys alive.
-    #[doc(hidden)]
     pub fn succeed(
         &self,
         lost: ReplicaId,

@@ -82,7 +82,6 @@ struct Encoder {
 
 impl Group {
     /// Where this leader's log stands, for a standby that is about to copy its slots.
-    #[doc(hidden)]
     pub async fn present_track(&self) -> Result<Track, SupplyError> {
         self.read_index().await.map_err(|_| SupplyError::Unavailable)?;
         let (_turn, state) = (self.state.apply_turn.acquire().await, &self.state);
@@ -104,7 +103,6 @@ impl Group {
     }
 
     /// The entries behind `after`. They end with the entry that reaches `bytes_max`.
-    #[doc(hidden)]
     pub async fn extract(&self, after: LogPlace, slots: SlotSet, bytes_max: usize) -> Result<Extract, SupplyError> {
         let (log, progress) = (&self.log, &self.state.progress);
         let is_confirmed = self.leads() && self.confirms_leadership().await;

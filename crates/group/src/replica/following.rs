@@ -21,35 +21,29 @@ use crate::state_machine::{FollowOp, FollowState, PairChange, PairState, StreamS
 impl Group {
     /// Whether clients' writes are refused.
     #[inline]
-    #[doc(hidden)]
     pub fn is_following(&self) -> bool {
         self.state.is_following() || self.state.duties.is_read_only.load(Relaxed)
     }
 
     /// The group has not loaded all of its source's keys.
-    #[doc(hidden)]
     pub fn lacks_snapshot(&self) -> bool {
         let awaits_role = !self.state.is_following() && self.state.duties.is_standby.load(Relaxed);
         self.state.lacks_snapshot.load(Relaxed) || (awaits_role && self.pair().generation == 0)
     }
 
-    #[doc(hidden)]
     pub fn pair(&self) -> Arc<PairState> {
         self.state.following.lock().pair.clone()
     }
 
-    #[doc(hidden)]
     pub fn read_following<R>(&self, read: impl FnOnce(&FollowState) -> R) -> R {
         read(&self.state.following.lock())
     }
 
-    #[doc(hidden)]
     pub fn report_link(&self, report: impl FnOnce(&mut LinkStatus)) {
         report(&mut self.state.link.lock());
     }
 
     /// The status of the replication from Redis, as far as this replica knows. Only a leader reports the link as up.
-    #[doc(hidden)]
     pub fn follow_status(&self) -> Option<FollowStatus> {
         let FollowState { source, point, failure, .. } = self.read_following(Clone::clone);
         let source = source?;
@@ -65,7 +59,6 @@ impl Group {
 
     /// Logs the current time if a key is due. KEYS, SCAN and RANDOMKEY use the log's time, which does not advance while
     /// the source is idle.
-    #[doc(hidden)]
     pub async fn hide_due_keys(&self) {
         let mut due = Vec::new();
         self.keyspace().collect_due_keys(self.time().clock, 1, &mut KeySlot::of_key(b""), &mut due);
@@ -76,7 +69,6 @@ impl Group {
 
     /// Whether the group's nodes have the memory for these writes of the source. No entry may be in flight. § This may
     /// block for as long as the writes take.
-    #[doc(hidden)]
     pub fn has_memory_for(&self, ops: &[u8]) -> bool {
         let entry =
             EntryFacts { stamp: self.state.stamp(), seq: 1, level: self.state.level.load(Relaxed), op_shift: 0 };
@@ -86,7 +78,6 @@ impl Group {
 
     /// Like [`Self::has_memory_for`], for a standby's batch. A batch that fits is deducted from the credit. `None` if
     /// the process is ending.
-    #[doc(hidden)]
     pub async fn admits_from_source(&self, ops: &mut BytesMut) -> Option<bool> {
         let (memory, state, bytes) = (&self.memory, self.state.clone(), PAGE_COPIES * ops.len() as u64);
         // The batch is in memory already, which is one of its entry's two copies.
@@ -119,7 +110,6 @@ impl Group {
     }
 
     /// How much more data a standby's group can hold on its fullest node. Negative if that node is overfull.
-    #[doc(hidden)]
     pub fn standby_growth_bytes(&self) -> i64 {
         self.standby_headroom().growth_bytes.saturating_add_unsigned(self.memory.spill_space_bytes().unwrap_or(0))
     }
@@ -131,7 +121,6 @@ impl Group {
     }
 
     /// Logs `ops` and then `last` as one entry, if `fence` holds. True if that entry is known to be applied.
-    #[doc(hidden)]
     pub async fn submit_following(&self, ops: BytesMut, last: FollowOp, fence: FollowFence) -> bool {
         let mut chunk = self.new_chunk(Protocol::Resp2);
         if chunk.level < last.level() {

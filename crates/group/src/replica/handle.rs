@@ -62,16 +62,13 @@ pub struct TransferRequest {
 pub struct Group {
     pub(crate) state: Arc<GroupState>,
     pub(super) raft: GroupRaft,
-    #[doc(hidden)]
     pub log: GroupLog,
     pub(crate) queue: Submissions,
     pub(super) transfers: mpsc::Sender<TransferRequest>,
     pub(crate) leads: watch::Receiver<bool>,
-    #[doc(hidden)]
     pub acks: Arc<Acks>,
     pub(super) liveness: Arc<Liveness>,
     pub(super) memory: Arc<MemoryAccounts>,
-    #[doc(hidden)]
     pub account: Arc<Account>,
     pub(super) indexing: Arc<Indexing>,
     pub(super) read_index_wait: Duration,
@@ -94,7 +91,6 @@ impl Group {
     }
 
     /// Call this before a read that waits for its buckets' locks.
-    #[doc(hidden)]
     pub async fn await_wide_entry(&self) {
         self.state.await_wide_entry().await;
     }
@@ -103,14 +99,12 @@ impl Group {
         &self.state.keyspace
     }
 
-    #[doc(hidden)]
     pub fn state(&self) -> &Arc<GroupState> {
         &self.state
     }
 
     /// (term, replica) of the leadership that this replica knows of.
     #[cfg(debug_assertions)]
-    #[doc(hidden)]
     pub fn elected(&self) -> Option<(u64, u64)> {
         let metrics = self.raft.server_metrics();
         let vote = metrics.borrow_watched().vote;
@@ -119,28 +113,24 @@ impl Group {
 
     /// openraft's metrics, as text.
     #[cfg(debug_assertions)]
-    #[doc(hidden)]
     pub fn metrics(&self) -> String {
         self.raft.metrics().borrow_watched().to_string()
     }
 
     /// The followers to which this leader sends entries first.
     #[cfg(debug_assertions)]
-    #[doc(hidden)]
     pub fn front(&self) -> Vec<ReplicaId> {
         self.acks.front()
     }
 
     /// The last entry that the replica's own snapshot covers.
     #[cfg(debug_assertions)]
-    #[doc(hidden)]
     pub fn snapshot_index(&self) -> u64 {
         self.log.snapshot().map_or(0, |log_id| log_id.index)
     }
 
     /// Returns the entries that were applied since the last call.
     #[cfg(debug_assertions)]
-    #[doc(hidden)]
     pub fn take_witnessed(&self) -> Vec<Witnessed> {
         std::mem::take(&mut *self.state.witnessed.lock())
     }
@@ -161,7 +151,6 @@ impl Group {
     }
 
     /// The fewest followers that have an entry when it is committed.
-    #[doc(hidden)]
     pub fn quorum_follower_count(&self) -> usize {
         let metrics = self.raft.server_metrics();
         let metrics = metrics.borrow_watched();
@@ -190,7 +179,6 @@ impl Group {
 
     /// Whether a snapshot is being installed. The data is then cleared or partial, whatever the applied index says.
     #[cfg(debug_assertions)]
-    #[doc(hidden)]
     pub fn is_installing(&self) -> bool {
         self.state.progress.read_outside_installs(|| ()).is_none()
     }
@@ -214,7 +202,6 @@ impl Group {
     /// since the process started, its applied index came close to the quorum's commit index. A voter learns the commit
     /// index from heartbeats, so the answer is false before the first heartbeat. It is always true for a learner, which
     /// counts in no quorum. A voter that has dropped its keys has to catch up again.
-    #[doc(hidden)]
     pub fn has_caught_up(&self) -> bool {
         let applied = self.state.applied();
         let is_close = || {
@@ -276,7 +263,6 @@ impl Group {
     }
 
     /// Like [`Self::time`], for requests that had all arrived by `now`. The stamp is still the newest.
-    #[doc(hidden)]
     pub fn time_at(&self, now: Boottime) -> Time {
         let stamp = self.state.stamp();
         if planted::is(Bug::ExpiryByLocalClock) {
@@ -316,7 +302,6 @@ impl Group {
     /// § openraft's ReadIndex sends the heartbeats, but only the answers recorded in `raft/lease/acks.rs` count. Each
     /// is dated by its own request, so answers that sat in sockets while this leader was suspended cannot confirm it
     /// after another leader was elected.
-    #[doc(hidden)]
     pub async fn confirm_by_quorum(&self) -> Result<Option<LogId>, NoLeader> {
         let asked = Boottime::now();
         let read = async {
@@ -362,7 +347,6 @@ impl Group {
     /// Whether the answers of an `Unlogged` chunk are true. § They are if the leadership that evaluated them is
     /// confirmed afterwards, by its lease or a ReadIndex, since no other leader can have acknowledged a write before
     /// that.
-    #[doc(hidden)]
     pub async fn confirms_unlogged(&self, leadership: (u64, u64)) -> bool {
         let is_leased = self.lease().is_some_and(|lease| lease.confirm());
         planted::is(Bug::UnloggedWithoutLease)
@@ -400,14 +384,12 @@ impl Group {
     }
 
     /// See [`Liveness::is_at_long_work`].
-    #[doc(hidden)]
     pub fn is_at_long_work(&self) -> bool {
         self.liveness.is_at_long_work()
     }
 
     /// Logs the group's time with an op that has no effect. Waits at most `STAMP_WAIT_MAX`, and returns true if the op
     /// is known to be committed.
-    #[doc(hidden)]
     pub async fn stamp(&self) -> bool {
         tokio::time::timeout(STAMP_WAIT_MAX, self.await_stamp()).await.unwrap_or(false)
     }

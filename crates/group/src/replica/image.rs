@@ -60,7 +60,6 @@ impl Group {
     }
 
     /// Like [`Self::take_image`], within the node's memory limit.
-    #[doc(hidden)]
     pub async fn take_backup_image(&self, wanted: SlotSet) -> Option<BackupImage> {
         let ledger = self.memory.ledger.clone();
         let take = move |state: &Arc<GroupState>, slots| BackupImage {
@@ -78,7 +77,6 @@ impl Group {
     }
 
     /// The digest of this replica's keys, within the node's memory limit. Fails if the node is stopping.
-    #[doc(hidden)]
     pub async fn digest(&self) -> io::Result<u64> {
         loop {
             let state = self.state.clone();

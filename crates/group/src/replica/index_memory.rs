@@ -41,7 +41,6 @@ pub(super) struct IndexMemory {
 impl Group {
     /// Records which indexes are *inherited*: those defined before the replica has caught up. Call this with each
     /// version of the node's definitions, from the replica's start on.
-    #[doc(hidden)]
     pub fn inherit_indexes(&self, version: u64, newest_id: Option<u64>) {
         let mut inherited = self.indexing.inherited_id.lock();
         if inherited.is_none() || (self.indexes_version() < version && !self.has_caught_up()) {

@@ -44,7 +44,6 @@ pub struct IndexFigures {
 
 impl Group {
     /// Sets the indexes that this replica keeps. An older version than the present one is ignored.
-    #[doc(hidden)]
     pub fn set_indexes(&self, version: u64, indexes: &[(IndexId, Arc<Definition>)]) {
         let mut definitions = self.indexing.definitions.lock();
         if version >= definitions.0 {
@@ -53,7 +52,6 @@ impl Group {
         }
     }
 
-    #[doc(hidden)]
     pub fn indexes_version(&self) -> u64 {
         self.indexing.definitions.lock().0
     }
@@ -63,7 +61,6 @@ impl Group {
     ///
     /// § The cut has every write that was acknowledged before the call, because the marks are counted while the
     /// leadership is confirmed. It has no key or field that was due by then.
-    #[doc(hidden)]
     pub async fn read_indexes_of<T: Send + 'static>(
         &self,
         ids: Vec<IndexId>,
@@ -132,7 +129,6 @@ impl Group {
     }
 
     /// Marks the keys that a search returns as read. Otherwise eviction would take a cache's best entries.
-    #[doc(hidden)]
     pub fn note_found<'a>(&self, keys: impl Iterator<Item = &'a [u8]>) {
         let time = self.time();
         for key in keys {
@@ -144,7 +140,6 @@ impl Group {
     }
 
     /// One element for each index that was set, also before its first cut.
-    #[doc(hidden)]
     pub fn index_figures(&self) -> Vec<IndexFigures> {
         let (definitions, keyspace) = (self.indexing.definitions.lock().1.clone(), self.keyspace());
         let owned_bucket_count = || Slot::all().filter(|slot| keyspace.owns(*slot)).count() * KEY_SLOTS_PER_SLOT;
@@ -166,14 +161,12 @@ impl Group {
 
     /// Whether a backfill is under way. § It does not count if its index is suspended, or before the log is
     /// replayed, because waiting for it might never end.
-    #[doc(hidden)]
     pub fn has_stale_index(&self) -> bool {
         let is_under_way = |figures: &IndexFigures| figures.stale_bucket_count > 0 && !figures.is_suspended;
         self.index_figures().iter().any(is_under_way) && self.state.has_replayed()
     }
 
     /// What the replica adds to `used_memory`: its data and its indexes.
-    #[doc(hidden)]
     pub fn used_bytes(&self) -> u64 {
         self.state.used_bytes()
     }

@@ -11,14 +11,12 @@ use crate::replica::handle::{Group, chunk_without_effect};
 
 impl Group {
     /// Whether the cluster's feature level allows markers in the log.
-    #[doc(hidden)]
     pub fn takes_tickets(&self) -> bool {
         self.state.level.load(Ordering::Relaxed) >= TICKET_LEVEL
     }
 
     /// The floor for calls that are sent from now on. `None` unless this replica takes tickets, and has proposed the
     /// last entry that it has applied.
-    #[doc(hidden)]
     pub fn floor(&self) -> Option<Floor> {
         let applied = self.state.applied_id().filter(|_| self.takes_tickets())?;
         let ballot = ballot_of(applied.leader_id);
@@ -27,7 +25,6 @@ impl Group {
 
     /// Raises the floor of a call that was already sent, and returns whether it rose. § The floor rises only to an
     /// index up to which the call certainly has no outcome.
-    #[doc(hidden)]
     pub fn raise_floor(&self, ticket: &mut CallTicket) -> bool {
         let index = self.applied_index();
         let rises = index > ticket.floor.index && self.state.outcomes.find(ticket) == Finding::NotDone;
@@ -40,7 +37,6 @@ impl Group {
     /// Looks up the outcome of a call. § A missing outcome is final only once the call can no longer be applied. That
     /// holds on any replica that has applied an entry of a later ballot, and on the call's own leader once it has shut
     /// the call out.
-    #[doc(hidden)]
     pub async fn inquire(&self, ticket: &CallTicket) -> Finding {
         let is_over = self.state.applied_id().is_some_and(|applied| ballot_of(applied.leader_id) > ticket.floor.ballot);
         match self.state.outcomes.find(ticket) {

@@ -135,14 +135,12 @@ impl LogBounds {
 
 impl Group {
     /// Has the upkeep take a snapshot of all that is applied, however short the log is.
-    #[doc(hidden)]
     pub fn request_snapshot(&self) {
         let applied = self.state().applied().log_id.map_or(0, |log_id| log_id.index);
         self.snapshot_wanted.fetch_max(applied, Ordering::Relaxed);
     }
 
     /// Whether a requested snapshot is not complete yet.
-    #[doc(hidden)]
     pub fn owes_snapshot(&self) -> bool {
         self.log.snapshot_index().unwrap_or(0) < self.snapshot_wanted.load(Ordering::Relaxed)
     }

@@ -31,7 +31,6 @@ const NAMED_RULES_MAX: usize = 10;
 
 impl Group {
     /// Names the compaction rules that would end if any slot left the group, if there are such rules.
-    #[doc(hidden)]
     pub async fn rules_across_slots(&self) -> Option<String> {
         let state = self.state.clone();
         if !state.keyspace.links_across_slots() || state.keyspace.key_slots_with_series().next().is_none() {
@@ -108,7 +107,6 @@ impl Group {
     /// Whether the group's nodes can hold `bytes` more of arriving slots. § A node with replicas of both groups holds a
     /// moving slot twice, so a cache that evicted whatever a move needs could lose all its keys. Of the bytes,
     /// `movable_bytes` can spill.
-    #[doc(hidden)]
     pub fn can_take_in(&self, bytes: u64, movable_bytes: u64) -> bool {
         let memory = &self.memory;
         let bytes = bytes.saturating_sub(movable_bytes.min(memory.spill_space_bytes().unwrap_or(0)));
@@ -121,7 +119,6 @@ impl Group {
     }
 
     /// Waits until the group's nodes have free memory for a page, and takes it from the credit. Cancel-safe.
-    #[doc(hidden)]
     pub async fn spend_on_page(&self, bytes: u64) {
         // Other moves, and the clients, need free memory too.
         while self.memory.headroom(self.id()).free_bytes() < 4 * PAGE_COPIES * bytes {

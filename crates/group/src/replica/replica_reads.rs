@@ -80,7 +80,6 @@ impl Group {
 
     /// Delays the apply of each later entry by `ms` milliseconds.
     #[cfg(debug_assertions)]
-    #[doc(hidden)]
     pub fn delay_applies(&self, ms: u64) {
         self.state.progress.delay_ms.store(ms, Ordering::Relaxed);
     }

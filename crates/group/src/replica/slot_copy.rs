@@ -34,26 +34,22 @@ pub struct SlotImage {
 
 impl Group {
     /// The memory of each slot that this leader serves.
-    #[doc(hidden)]
     pub async fn served_slot_sizes(&self) -> Option<Vec<(Slot, u64)>> {
         self.read_index().await.ok()?;
         Some(Slot::all().filter(|slot| self.keyspace().owns(*slot)).map(|slot| (slot, self.slot_bytes(slot))).collect())
     }
 
     /// The memory of a slot's keys, with their share of the search indexes.
-    #[doc(hidden)]
     pub fn slot_bytes(&self, slot: Slot) -> u64 {
         self.state.index_footprint.scale().up(self.keyspace().slot_size(slot).1)
     }
 
     /// The same for all slots, including those that are being loaded.
-    #[doc(hidden)]
     pub fn all_slot_bytes(&self) -> u64 {
         self.state.index_footprint.scale().up(self.keyspace().bytes() + self.keyspace().moving_bytes())
     }
 
     /// An image of those `wanted` slots that this leader serves.
-    #[doc(hidden)]
     pub async fn take_slot_image(&self, wanted: SlotSet) -> Option<(CopyHead, SlotImage)> {
         let ledger = self.memory.ledger.clone();
         let take = move |state: &Arc<GroupState>, served: SlotSet| {

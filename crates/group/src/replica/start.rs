@@ -60,7 +60,6 @@ const TRANSFERS_MAX: usize = 8;
 /// What every replica of a node is started with.
 #[derive(Clone)]
 pub struct ReplicaSeed {
-    #[doc(hidden)]
     pub duties: Arc<crate::state_machine::PairDuties>,
     pub data_directory: PathBuf,
     pub log: NodeLog,

@@ -29,12 +29,10 @@ impl Group {
         self.state.waiters.awaited_keys()
     }
 
-    #[doc(hidden)]
     pub fn has_waiters(&self) -> bool {
         self.state.waiters.is_in_use()
     }
 
-    #[doc(hidden)]
     pub fn is_awaited(&self, key: &[u8]) -> bool {
         self.state.waiters.is_awaited(key)
     }
@@ -49,7 +47,6 @@ impl Group {
     /// § If `gone` ends before the first attempt does, that attempt is the last one. The next entry may follow at once,
     /// and must not serve a client that has gone. An attempt that is waiting for memory then does not run, and ends as
     /// `FoundNothing` without a reply.
-    #[doc(hidden)]
     pub async fn begin_waiting_for(
         &self,
         request: BlockingRequest,

@@ -98,7 +98,6 @@ impl CopyWait {
 
 impl GroupState {
     /// § Call this for the job of every read of this group, so that apply can revoke it.
-    #[doc(hidden)]
     pub fn register_job(&self, job: &Job) {
         let mut jobs = self.apply_memory.copies.jobs.lock();
         if jobs.len() == jobs.capacity() {
@@ -110,7 +109,6 @@ impl GroupState {
     }
 
     /// Revokes the jobs that are registered now, and returns them. Blocks.
-    #[doc(hidden)]
     pub fn revoke_jobs(&self) -> Vec<Revocation> {
         let mut jobs = std::mem::take(&mut *self.apply_memory.copies.jobs.lock());
         jobs.retain(|job| !job.has_ended());

@@ -156,13 +156,11 @@ impl GroupState {
     }
 
     /// Whether the group has no keys, and follows nothing.
-    #[doc(hidden)]
     pub fn is_vacant(&self) -> bool {
         !self.is_following() && self.keyspace.counters().keys == 0
     }
 
     /// § A group with keys never begins to follow, because a copy would delete writes that it has acknowledged.
-    #[doc(hidden)]
     pub fn admits(&self, step: &StreamStep) -> bool {
         let may_begin = !matches!(step, StreamStep::Begin { .. }) || self.is_vacant();
         let following = self.following.lock();

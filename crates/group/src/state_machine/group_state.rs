@@ -96,7 +96,6 @@ pub struct GroupState {
     /// The group's `DiskSpace`, as a number.
     space: AtomicU8,
     #[cfg(debug_assertions)]
-    #[doc(hidden)]
     pub witnessed: Mutex<Vec<Witnessed>>,
 }
 
@@ -271,7 +270,6 @@ impl GroupState {
 
     /// Whether the entries that the log held at process start are applied, or were replaced by a newer leader. The
     /// keyspace is then at least as recent as that log.
-    #[doc(hidden)]
     pub fn has_replayed(&self) -> bool {
         self.applied_id() >= self.found_last
     }
@@ -297,7 +295,6 @@ impl GroupState {
         self.applied.lock().clone()
     }
 
-    #[doc(hidden)]
     pub fn applied_id(&self) -> Option<LogId> {
         self.applied.lock().log_id
     }
@@ -320,7 +317,6 @@ impl GroupState {
         }
     }
 
-    #[doc(hidden)]
     pub fn is_founded(&self) -> bool {
         self.applied.lock().founded
     }

@@ -171,7 +171,6 @@ impl SlotTable {
         self.held.get(&slot).copied()
     }
 
-    #[doc(hidden)]
     pub fn owns(&self, slot: Slot) -> bool {
         self.held(slot) == Some(Held::Owned)
     }

@@ -42,7 +42,6 @@ struct Search<'a> {
 
 impl Keyspace {
     /// The next strings that could spill, each with its coldness. Together they have about `bytes` or less.
-    #[doc(hidden)]
     pub fn sample_spillable(&self, bytes: usize, now: Timestamp) -> Vec<(u64, Picked)> {
         let (cold, ages) = (&self.context.cold, self.context.marks.ages(now));
         let is_wanted = |record: &Record| record.can_spill(cold.bytes_min.load(Relaxed)) && !cold.is_growing(record);
@@ -52,7 +51,6 @@ impl Keyspace {
     }
 
     /// The next stubs in segments that are being emptied, and whether the hand has reached the end.
-    #[doc(hidden)]
     pub fn stubs_to_compact(&self, bytes: usize) -> (Vec<Picked>, bool) {
         let is_wanted = |record: &Record| record.place().is_some_and(Place::is_emptying);
         let mut search = Search::new(bytes, |size| size.keys > 0, &is_wanted);

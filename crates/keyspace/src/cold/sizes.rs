@@ -133,7 +133,6 @@ impl ColdContext {
 
 impl Keyspace {
     /// Lets strings of at least `bytes_min` spill. The keyspace must still be empty.
-    #[doc(hidden)]
     pub fn allow_spilling(&self, bytes_min: usize) {
         assert_eq!(self.counters().keys + self.moving_bytes(), 0, "keys were stored without being counted");
         self.context.cold.bytes_min.store(bytes_min, Relaxed);
@@ -141,49 +140,41 @@ impl Keyspace {
     }
 
     #[inline]
-    #[doc(hidden)]
     pub fn does_any_replica_spill(&self) -> bool {
         self.context.cold.does_any_replica_spill.load(Relaxed)
     }
 
-    #[doc(hidden)]
     pub fn set_any_replica_spills(&self, spills: bool) {
         self.context.cold.does_any_replica_spill.store(spills, Relaxed);
     }
 
     /// Whether any string is cold. Always false for a scratch copy, which keeps no such counts.
     #[inline]
-    #[doc(hidden)]
     pub fn has_stubs(&self) -> bool {
         self.context.cold.totals[0].load(Relaxed) > 0
     }
 
-    #[doc(hidden)]
     pub fn cold_size(&self) -> ColdSize {
         self.context.cold.total()
     }
 
     /// The size of the data, and of the part that cannot spill. Each of the two has its own limit.
-    #[doc(hidden)]
     pub fn whole_and_fixed_bytes(&self) -> [u64; 2] {
         [self.bytes(), self.bytes().saturating_sub(self.cold_size().movable_bytes())]
     }
 
     /// See [`ColdSize::movable_bytes`].
-    #[doc(hidden)]
     pub fn movable_bytes_of(&self, slot: Slot) -> u64 {
         let of_bucket = |outer: &Bucket| outer.databases().map(|one| one.cold_size().movable_bytes()).sum::<u64>();
         slot.key_slots().map(|key_slot| self.read(key_slot, of_bucket)).sum()
     }
 
     /// While this is set, no string that is cold or can spill is picked for eviction.
-    #[doc(hidden)]
     pub fn set_spares_strings(&self, spares: bool) {
         self.context.cold.spares_strings.store(spares && self.context.cold.spills(), Relaxed);
     }
 
     /// The counters without the strings that [`Self::set_spares_strings`] exempts from eviction.
-    #[doc(hidden)]
     pub fn unspared_counters(&self) -> Counters {
         let all = self.counters();
         if !self.context.cold.spares_strings.load(Relaxed) {

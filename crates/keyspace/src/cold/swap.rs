@@ -85,7 +85,6 @@ impl Picked {
 
 impl Keyspace {
     /// Appends the key's stubs from all databases to `stubs`.
-    #[doc(hidden)]
     pub fn pick_stubs(&self, key: &[u8], stubs: &mut Vec<Picked>) {
         self.visit_records(key, &mut |record, bucket| {
             stubs.extend(record.place().map(|_| Picked::new(record, bucket)))
@@ -93,7 +92,6 @@ impl Keyspace {
     }
 
     /// The memory of the key's strings, in all databases, that some replica may have spilled.
-    #[doc(hidden)]
     pub fn maybe_cold_bytes(&self, key: &[u8]) -> u64 {
         let mut bytes = 0;
         self.visit_records(key, &mut |record, bucket| {
@@ -104,7 +102,6 @@ impl Keyspace {
     }
 
     /// Replaces the stubs by the strings that were fetched for them.
-    #[doc(hidden)]
     pub fn make_hot(&self, stubs: Vec<Picked>, values: Vec<Bytes>) {
         for (stub, value) in stubs.into_iter().zip(values) {
             let Swap { old, new } = stub.warmed(value);
@@ -113,7 +110,6 @@ impl Keyspace {
     }
 
     /// Reads the stubs' strings and puts them back into memory. Blocks the thread.
-    #[doc(hidden)]
     pub fn fetch_and_make_hot(&self, stubs: Vec<Picked>) {
         let values = Picked::fetch(&stubs, Urgency::Awaited).wait();
         self.make_hot(stubs, values);
@@ -121,7 +117,6 @@ impl Keyspace {
 
     /// Performs the swap, or skips it if its bucket is busy or its sub-table is shared. § The caller holds the apply
     /// turn, so that no string spills between apply's fetch and its op.
-    #[doc(hidden)]
     pub fn try_swap(&self, Swap { old, new }: Swap) {
         let cell = &self.cells[old.key_slot.index()];
         let Some(mut outer) = cell.bucket.try_write_for(LOCK_POLL) else { return };
@@ -133,7 +128,6 @@ impl Keyspace {
         self.settle(cell, &mut outer);
     }
 
-    #[doc(hidden)]
     pub fn take_returns(&self) -> Vec<Swap> {
         let mut returns = self.context.cold.returns.lock();
         returns.swap_bytes = 0;
@@ -153,13 +147,11 @@ impl Keyspace {
 impl Entry<'_> {
     /// `None` unless the string is cold.
     #[inline]
-    #[doc(hidden)]
     pub fn place(&self) -> Option<&Place> {
         self.record().place()
     }
 
     /// Notes a client's read of a cold string, and returns whether the string should return to memory.
-    #[doc(hidden)]
     pub fn note_cold_read(&self) -> bool {
         let cold = &self.bucket().context.cold;
         let (total, mut returns) = (cold.total(), cold.returns.lock());
@@ -174,7 +166,6 @@ impl Entry<'_> {
 impl Bucket {
     /// Replaces the key's stub by its string in a detached bucket. If `returns` is set, also queues the same swap for
     /// the keyspace, unless the queue is full.
-    #[doc(hidden)]
     pub fn fill_in(&mut self, key: &[u8], value: Bytes, returns: bool) {
         let index = self.find(self.hash(key), key).expect("the stub was cloned into this bucket");
         let hot = self.record(index).warmed(value);

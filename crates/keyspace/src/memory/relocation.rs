@@ -74,7 +74,6 @@ impl Relocation {
 
     /// Divides the pages into shares, so that emptying one share raises the memory by at most `available_bytes` above
     /// `resident_bytes`. Returns false if one share is enough. Otherwise the caller begins its walk again.
-    #[doc(hidden)]
     pub fn divide(&mut self, resident_bytes: u64, available_bytes: u64) -> bool {
         let count = (resident_bytes / UNUSED_PART).div_ceil(available_bytes.max(1)).clamp(1, SHARE_COUNT_MAX);
         (self.share, self.last_share) = (0, count.next_power_of_two() as usize - 1);
@@ -82,7 +81,6 @@ impl Relocation {
     }
 
     /// Turns to the next share, after a walk over all keys. Returns false if that walk was the last.
-    #[doc(hidden)]
     pub fn next_share(&mut self) -> bool {
         self.share = (self.share + 1) & self.last_share;
         self.share > 0

@@ -25,7 +25,6 @@ impl Version {
 
     /// Whether a later Redis or Valkey may have written the version. Both add type bytes and never change one, so
     /// their data is read for as long as its types are known.
-    #[doc(hidden)]
     pub fn is_later(self) -> bool {
         !self.is_known() && self <= Self::PLAUSIBLE_MAX
     }
@@ -35,13 +34,11 @@ impl Version {
     }
 
     /// The known version under which the values of this version are decoded.
-    #[doc(hidden)]
     pub fn nearest_known(self) -> Self {
         if self.is_valkey() { Self::VALKEY_9 } else { self.min(Self::REDIS_8_8) }
     }
 
     /// Describes a type whose layout is not known, so that a reader cannot even pass over it. `None` for all others.
-    #[doc(hidden)]
     pub fn unread_type(self, kind: u8) -> Option<String> {
         let name = match (kind, self.is_valkey()) {
             (STRING..=ZSET | MODULE | HASH_ZIPMAP..=STREAM_ACTIVE_TIMES, _)

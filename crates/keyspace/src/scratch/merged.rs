@@ -28,7 +28,6 @@ pub struct MergedKeys<'a> {
 }
 
 impl Scratch {
-    #[doc(hidden)]
     pub fn merged_with<'a>(&'a self, source: &'a Keyspace) -> MergedKeys<'a> {
         MergedKeys { source, scratch: self, is_at_home: false }
     }

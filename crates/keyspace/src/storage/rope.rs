@@ -222,7 +222,6 @@ impl SharedValue {
     }
 
     /// Whether an edit at `offset` has to allocate a piece. `self` must be the caller's only clone of a stored value.
-    #[doc(hidden)]
     pub fn edit_allocates(&self, offset: usize) -> bool {
         let Form::Pieces(pieces) = &self.0 else { return true };
         let is_own =
@@ -231,7 +230,6 @@ impl SharedValue {
     }
 
     /// The piece that begins at `start`, which is zeros beyond the value's end; `None` if the value ends within it.
-    #[doc(hidden)]
     pub fn whole_piece(&self, start: usize) -> Option<Bytes> {
         match self.len().saturating_sub(start) {
             0 => Some(Bytes::from_static(&ZEROS)),

@@ -66,14 +66,12 @@ impl Bucket {
     }
 
     /// § To be called when the labels of an existing series are changed in place.
-    #[doc(hidden)]
     pub fn note_new_labels(&mut self, key: &[u8]) {
         self.relist(self.hash(key));
     }
 
     /// Takes one step through the series, due or not, from the key hash `from` on. `visit` sees those whose signatures
     /// `is_candidate` accepts. Returns where the next step begins. § The bucket must be owned.
-    #[doc(hidden)]
     pub fn walk_series(
         &self,
         from: u32,

@@ -101,7 +101,6 @@ impl Keyspace {
         SnapshotCapture { keyspace: self, id }
     }
 
-    #[doc(hidden)]
     pub fn resume_capture(&self, parked: ParkedCapture) -> SnapshotCapture<'_> {
         SnapshotCapture { keyspace: self, id: parked.0 }
     }
@@ -112,7 +111,6 @@ impl Keyspace {
     }
 
     /// Like [`Self::begin_snapshot_of_now`], for only the keys of `slots`.
-    #[doc(hidden)]
     pub fn begin_capture_of_keys(&self, slots: SlotSet) -> SnapshotCapture<'_> {
         self.begin_now(&|bucket| slots.contains(bucket.key_slot.slot()) && !bucket.databases().all(Bucket::is_empty))
     }
@@ -212,12 +210,10 @@ impl SnapshotCapture<'_> {
     }
 
     /// An upper bound on the memory that only this capture keeps alive.
-    #[doc(hidden)]
     pub fn kept_bytes(&self) -> u64 {
         self.progress(|progress| (progress.saved_bytes + progress.stubs.bytes) as u64 + progress.table_bytes)
     }
 
-    #[doc(hidden)]
     pub fn park(self) -> ParkedCapture {
         ParkedCapture(std::mem::ManuallyDrop::new(self).id)
     }

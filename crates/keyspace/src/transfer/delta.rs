@@ -144,7 +144,6 @@ impl Delta {
     }
 
     /// After [`Encoded::Cold`]: the next cold strings, which [`Self::supply`] must be given.
-    #[doc(hidden)]
     pub fn next_places(&mut self) -> Vec<Place> {
         let (mut places, mut bytes, mut seen, mut looks) = (Vec::new(), 0, 0, 0);
         loop {
@@ -162,7 +161,6 @@ impl Delta {
         }
     }
 
-    #[doc(hidden)]
     pub fn supply(&mut self, strings: Vec<Bytes>) {
         self.fetched = strings.into();
     }

@@ -94,7 +94,6 @@ impl BucketExport {
     }
 
     /// Encodes in the format of this feature level, instead of one that every release reads.
-    #[doc(hidden)]
     pub fn at_level(self, level: u16) -> Self {
         Self { string_offset: (level >= STRING_PARTS_LEVEL).then_some(0), ..self }
     }

@@ -82,7 +82,6 @@ impl ImageKey<'_> {
 
 impl BucketExport {
     /// The keys that are not due at `stamp`.
-    #[doc(hidden)]
     pub fn live_keys(&self, stamp: Timestamp) -> impl Iterator<Item = ImageKey<'_>> {
         let live = self.records().filter(move |(_, record)| record.gone_at().is_none_or(|at| at > stamp));
         live.map(|(database, record)| ImageKey { database, record, hasher: self.member_hasher() })

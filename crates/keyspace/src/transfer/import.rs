@@ -24,7 +24,6 @@ impl Keyspace {
     }
 
     /// Also returns the memory that the piece has added. The keyspace's own count leaves absent buckets out.
-    #[doc(hidden)]
     pub fn import_counted(&self, piece: &[u8]) -> Result<u64, ImportError> {
         let mut bytes = Cursor(piece);
         let number = u16::from_le_bytes(bytes.array()?);

@@ -39,7 +39,6 @@ impl Keyspace {
     }
 
     /// The keys whose strings the page writes into.
-    #[doc(hidden)]
     pub fn patched_keys<'a>(&self, slot: Slot, page: &'a [u8]) -> Vec<&'a [u8]> {
         let key_of = |(_, change)| {
             let Restored::StringPart { key, patch, .. } = change else { return None };

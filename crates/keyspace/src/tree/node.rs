@@ -82,13 +82,11 @@ impl Tree {
     }
 
     /// No element of any tree is longer than this.
-    #[doc(hidden)]
     pub fn any_element_bytes_max() -> usize {
         LONGEST_BYTES.load(Relaxed)
     }
 
     /// The length of the longest element, or `least` if that is more. `least` must be at least a leaf's size.
-    #[doc(hidden)]
     pub fn longest_bytes(&self, least: usize) -> usize {
         match &self.node {
             Node::Single(element) => element.len().max(least),

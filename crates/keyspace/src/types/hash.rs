@@ -123,7 +123,6 @@ impl Hash {
 
     /// Like [`Self::insert`] for each name and value in turn, without an expiry. A small hash takes new fields in one
     /// step.
-    #[doc(hidden)]
     pub fn insert_all(&mut self, pairs: &[[&[u8]; 2]]) -> PerElement<bool> {
         let fields = pairs.iter().map(|[name, value]| Field::new(name, value));
         let stays_small = !self.is_large()
@@ -249,7 +248,6 @@ impl<'a> Field<'a> {
         Self { name, value, expire_at: None }
     }
 
-    #[doc(hidden)]
     pub fn is_due(&self, stamp: Timestamp) -> bool {
         self.expire_at.is_some_and(|at| at <= stamp)
     }

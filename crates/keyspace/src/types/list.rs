@@ -95,7 +95,6 @@ impl List {
     }
 
     /// Like [`Self::push`] for each of `elements` in turn.
-    #[doc(hidden)]
     pub fn push_all(&mut self, end: End, elements: &[&[u8]]) {
         let stored = elements.iter().map(|element| Stored::of(element));
         let (rank, stored): (_, PerElement<_>) = match end {

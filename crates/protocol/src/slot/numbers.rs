@@ -65,7 +65,6 @@ impl KeySlot {
 
     /// The key slot that the key has in a Redis Cluster.
     #[inline]
-    #[doc(hidden)]
     pub fn by_hash(key: &[u8]) -> Self {
         Self(crc16(hash_tag(key)) % KEY_SLOT_COUNT as u16)
     }

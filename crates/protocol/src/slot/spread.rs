@@ -12,11 +12,9 @@ use super::KeySlot;
 pub struct Spread(Vec<String>);
 
 impl KeySlot {
-    #[doc(hidden)]
     pub const HOME: Self = Self(0);
     /// § Takes the spread keys that hash to [`Self::HOME`], so that a command never mixes the two kinds by luck. It
     /// lies in the same slot.
-    #[doc(hidden)]
     pub const BESIDE_HOME: Self = Self(1);
 }
 

@@ -116,7 +116,6 @@ impl NodeFile {
     }
 
     #[cfg(debug_assertions)]
-    #[doc(hidden)]
     pub fn directory(&self) -> &Path {
         &self.directory
     }
@@ -164,19 +163,16 @@ impl NodeFile {
     }
 
     /// Durably stores the record that the node will have once its data is set aside.
-    #[doc(hidden)]
     pub fn write_next(directory: &Path, record: &NodeRecord) -> io::Result<()> {
         write(directory, NEXT_FILE_NAME, record)
     }
 
-    #[doc(hidden)]
     pub fn has_next(directory: &Path) -> io::Result<bool> {
         let path = directory.join(NEXT_FILE_NAME);
         path.try_exists().map_err(|error| named(directory, &error))
     }
 
     /// Makes the record stored by `write_next` the node's current record.
-    #[doc(hidden)]
     pub fn take_next(directory: &Path) -> io::Result<()> {
         let next = directory.join(NEXT_FILE_NAME);
         let renamed = fs::rename(&next, Self::path(directory)).and_then(|()| sync_directory(directory));
@@ -189,7 +185,6 @@ impl NodeFile {
     }
 
     /// Returns once the record is durable.
-    #[doc(hidden)]
     pub fn replace(&mut self, record: NodeRecord) -> io::Result<()> {
         write(&self.directory, FILE_NAME, &record)?;
         self.record = record;

@@ -114,14 +114,12 @@ impl Acked {
 
 impl Acks {
     /// Creates the tracker for a group that runs with this configuration.
-    #[doc(hidden)]
     pub fn new(config: &openraft::Config) -> Self {
         Self(Mutex::new(State { are_durable: config.allow_log_reversion != Some(true), ..State::default() }))
     }
 
     /// The last local leader to which `replica` has acknowledged entries, and the highest index acknowledged. The
     /// replica must keep that entry for as long as it follows that leader.
-    #[doc(hidden)]
     pub fn last_durable(&self, replica: ReplicaId) -> Option<(LeaderId, u64)> {
         let state = self.0.lock();
         let acked = state.followers.get(&replica).filter(|acked| state.are_durable && acked.last > 0)?;
@@ -133,13 +131,11 @@ impl Acks {
         self.0.lock().rolled_back.insert(replica)
     }
 
-    #[doc(hidden)]
     pub fn rolled_back(&self) -> BTreeSet<ReplicaId> {
         self.0.lock().rolled_back.clone()
     }
 
     /// Forgets the acknowledgements of `replica`, and any record of its rollback.
-    #[doc(hidden)]
     pub fn forget(&self, replica: ReplicaId) {
         let mut state = self.0.lock();
         state.followers.remove(&replica);
@@ -147,7 +143,6 @@ impl Acks {
     }
 
     /// Whether a snapshot is on its way to `replica`, or has only just arrived.
-    #[doc(hidden)]
     pub fn sends_snapshot(&self, replica: ReplicaId) -> bool {
         let is_held = |sent: &Sent| sent.ended.is_none_or(|ended| Boottime::now().saturating_since(ended) < HELD_AFTER);
         self.0.lock().snapshots.get(&replica).is_some_and(is_held)
@@ -188,7 +183,6 @@ impl Acks {
     /// Chooses the front: just enough other voters to make a quorum with the leader. They are taken in the order of
     /// `turns`, with slow followers last. That is the election order of `group/replica/leader_transfer.rs`, so the
     /// first follower to stand for election has the longest log.
-    #[doc(hidden)]
     pub fn form_front(&self, membership: &StoredMembership, mut turns: Vec<ReplicaId>) {
         let mut state = self.0.lock();
         let [voters] = membership.membership().get_joint_config().as_slice() else {
@@ -211,13 +205,11 @@ impl Acks {
     }
 
     #[cfg(debug_assertions)]
-    #[doc(hidden)]
     pub fn front(&self) -> Vec<ReplicaId> {
         self.0.lock().front.clone()
     }
 
     /// Records the start of sending a snapshot whose file covers entries up to `index`, and holds the later entries.
-    #[doc(hidden)]
     pub fn hold(self: &Arc<Self>, replica: ReplicaId, index: u64) -> Hold {
         let mut state = self.0.lock();
         state.hold_count += 1;
@@ -227,20 +219,17 @@ impl Acks {
     }
 
     /// Whether a snapshot was on its way to `replica` at any time from `since` on.
-    #[doc(hidden)]
     pub fn has_sent_snapshot_since(&self, replica: ReplicaId, since: Boottime) -> bool {
         self.0.lock().snapshots.get(&replica).is_some_and(|sent| sent.ended.is_none_or(|ended| ended >= since))
     }
 
     /// The last entry of the snapshot that `replica` is being sent, or has only just received.
-    #[doc(hidden)]
     pub fn held_for(&self, replica: ReplicaId) -> Option<u64> {
         self.held()?;
         self.0.lock().snapshots.get(&replica).map(|sent| sent.index)
     }
 
     /// The last entry that may be purged while snapshots are being sent. `None` if no snapshot holds entries.
-    #[doc(hidden)]
     pub fn held(&self) -> Option<u64> {
         let now = Boottime::now();
         let mut state = self.0.lock();
@@ -249,7 +238,6 @@ impl Acks {
     }
 
     /// Clears the front. Called when this replica stops leading.
-    #[doc(hidden)]
     pub fn dissolve_front(&self) {
         self.0.lock().front.clear();
     }
@@ -278,7 +266,6 @@ impl Acks {
 
     /// The latest time at or after which a quorum of every voter set has acknowledged `leader`, whose replica is `own`.
     /// `None` if there is no such quorum, or if the leader is the sole voter.
-    #[doc(hidden)]
     pub fn quorum(&self, leader: LeaderId, own: ReplicaId, membership: &StoredMembership) -> Option<Boottime> {
         let state = self.0.lock();
         let acked = |voter: &u64| match state.followers.get(&ReplicaId(*voter)) {
@@ -298,14 +285,12 @@ impl Acks {
 
     /// Whether a quorum has acknowledged `leader`, whose replica is `own`, at or after `since`. A sole voter is a
     /// quorum.
-    #[doc(hidden)]
     pub fn confirm(&self, leader: LeaderId, own: ReplicaId, membership: &StoredMembership, since: Boottime) -> bool {
         let acked = self.quorum(leader, own, membership);
         membership.voter_ids().eq([own.0]) || acked.is_some_and(|acked| acked >= since)
     }
 
     /// Like `confirm`, for the period `within` before now.
-    #[doc(hidden)]
     pub fn hears_quorum(
         &self,
         leader: LeaderId,

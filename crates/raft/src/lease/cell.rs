@@ -57,7 +57,6 @@ impl Lease {
 
 impl LeaseCell {
     /// Returns a guard if the lease is valid now.
-    #[doc(hidden)]
     pub fn get(&self) -> Option<LeaseGuard<'_>> {
         let lease = self.lease.load();
         lease.as_ref()?.holds().then_some(())?;
@@ -67,13 +66,11 @@ impl LeaseCell {
     }
 
     /// Whether the cell has a lease, even an expired or revoked one.
-    #[doc(hidden)]
     pub fn is_given(&self) -> bool {
         self.lease.load().is_some()
     }
 
     /// Starts or extends the lease of a leadership. `until` is `None` for a sole voter, whose lease has no deadline.
-    #[doc(hidden)]
     pub fn extend(&self, leader: LeaderId, until: Option<Boottime>) {
         // § After this replica has voted for a later candidate, its earlier leadership must not get a lease.
         let candidate = self.candidate.lock();
@@ -99,7 +96,6 @@ impl LeaseCell {
     /// § Revokes the lease for the rest of the term. This must precede a leadership transfer, whose election overrides
     /// every lease. The revoked object stays in the cell, so that `extend` cannot revive the same leadership's lease. A
     /// leadership with no lease yet gets one that is already revoked.
-    #[doc(hidden)]
     pub fn revoke(&self, leader: LeaderId) {
         match self.lease.load().as_ref() {
             Some(lease) if lease.leader == leader => lease.revoked.store(true, Ordering::SeqCst),
@@ -127,7 +123,6 @@ impl LeaseCell {
 
     /// § Ends a sole voter's endless lease. Called when the group has, or is about to have, other voters, which could
     /// elect a leader without this replica. The next quorum acknowledgement gives the lease a deadline.
-    #[doc(hidden)]
     pub fn end_endless(&self) {
         if let Some(lease) = self.lease.load().as_ref() {
             let _ = lease.deadline.compare_exchange(FOREVER, 0, Ordering::AcqRel, Ordering::Acquire);
@@ -135,7 +130,6 @@ impl LeaseCell {
     }
 
     /// Removes the lease. Called when this replica stops leading.
-    #[doc(hidden)]
     pub fn clear(&self) {
         self.lease.store(None);
     }

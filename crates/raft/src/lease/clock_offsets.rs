@@ -18,18 +18,15 @@ use parking_lot::Mutex;
 pub struct Walls(Mutex<SortedMap<NodeId, i64>>);
 
 impl Walls {
-    #[doc(hidden)]
     pub fn learn(&self, peer: NodeId, wall: Timestamp) {
         self.0.lock().insert(peer, wall.0.saturating_sub(Boottime::now().as_ms()));
     }
 
-    #[doc(hidden)]
     pub fn forget(&self, peer: NodeId) {
         self.0.lock().remove(&peer);
     }
 
     /// Whether the clocks of at least `count` of these nodes are known. This node's own clock does not count.
-    #[doc(hidden)]
     pub fn are_known(&self, mut nodes: impl Iterator<Item = NodeId>, count: usize) -> bool {
         let known = self.0.lock();
         count == 0 || nodes.by_ref().filter(|node| known.contains_key(node)).nth(count - 1).is_some()
@@ -37,7 +34,6 @@ impl Walls {
 
     /// The median of all known wall clocks, including this node's. With an even number it takes the earlier one,
     /// because a key that lives too long can still be deleted, while an expired key cannot be restored.
-    #[doc(hidden)]
     pub fn agreed(&self) -> Timestamp {
         self.agree(Timestamp::wall_now(), Boottime::now())
     }

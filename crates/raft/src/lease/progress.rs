@@ -37,13 +37,10 @@ pub struct Progress {
     /// See [`Progress::set_data_bytes`].
     data_bytes: AtomicU64,
     /// On a leader: a stalled follower needs a snapshot in place of the entry with this index.
-    #[doc(hidden)]
     pub demanded_index: AtomicU64,
     /// On a leader: such a follower has refused the present snapshot as too large.
-    #[doc(hidden)]
     pub is_smaller_demanded: AtomicBool,
     #[cfg(debug_assertions)]
-    #[doc(hidden)]
     pub delay_ms: AtomicU64,
 }
 
@@ -64,12 +61,10 @@ struct Entries {
 
 impl Progress {
     /// Marks `entry` as being applied. Call this before the entry's first op.
-    #[doc(hidden)]
     pub fn begin(&self, entry: LogId) {
         self.entries.lock().begun = Some(entry);
     }
 
-    #[doc(hidden)]
     pub fn set_applied(&self, entry: Option<LogId>) {
         let mut entries = self.entries.lock();
         *entries = Entries { begun: entries.begun.max(entry), applied: entry };
@@ -79,12 +74,10 @@ impl Progress {
 
     /// The last entry that a client may know of. § That includes the entry which is being applied: its first ops can be
     /// read, and are acknowledged, before its last op has run.
-    #[doc(hidden)]
     pub fn begun(&self) -> Option<LogId> {
         self.entries.lock().begun
     }
 
-    #[doc(hidden)]
     pub fn set_eager(&self, is_eager: bool) {
         self.is_eager.store(is_eager, Ordering::Relaxed);
     }
@@ -93,13 +86,11 @@ impl Progress {
         self.is_eager.load(Ordering::Relaxed)
     }
 
-    #[doc(hidden)]
     pub fn set_short_of_memory(&self, is_short: bool) {
         self.is_short_of_memory.store(is_short, Ordering::SeqCst);
     }
 
     /// Whether the replica waits for memory before it applies or loads more.
-    #[doc(hidden)]
     pub fn is_short_of_memory(&self) -> bool {
         self.is_short_of_memory.load(Ordering::SeqCst)
     }
@@ -114,38 +105,32 @@ impl Progress {
         is_first
     }
 
-    #[doc(hidden)]
     pub fn refused(&self) -> Option<RefusedAppend> {
         *self.refused.lock()
     }
 
     /// Set from when the replica drops its keys for a snapshot until its new copy is whole. That counts as one install.
-    #[doc(hidden)]
     pub fn set_lacks_keys(&self, lacks_keys: bool) {
         if self.lacks_keys.swap(lacks_keys, Ordering::SeqCst) != lacks_keys {
             self.installs.fetch_add(1, Ordering::SeqCst);
         }
     }
 
-    #[doc(hidden)]
     pub fn lacks_keys(&self) -> bool {
         self.lacks_keys.load(Ordering::SeqCst)
     }
 
     /// 0 ends the stall.
-    #[doc(hidden)]
     pub fn set_stalled_load(&self, file_bytes: u64) {
         self.stalled_bytes.send_if_modified(|bytes| std::mem::replace(bytes, file_bytes) != file_bytes);
     }
 
-    #[doc(hidden)]
     pub fn stalled_load_bytes(&self) -> Option<u64> {
         Some(*self.stalled_bytes.borrow()).filter(|bytes| *bytes > 0)
     }
 
     /// On a replica that has long lacked the memory for its next entry: the most data that it could hold in place of
     /// its own. `None` on every other replica.
-    #[doc(hidden)]
     pub fn set_replacement_bytes_max(&self, bytes: Option<u64>) {
         *self.replacement_bytes_max.lock() = bytes;
     }
@@ -155,7 +140,6 @@ impl Progress {
     }
 
     /// The memory that another replica needs for this replica's data.
-    #[doc(hidden)]
     pub fn set_data_bytes(&self, bytes: u64) {
         self.data_bytes.store(bytes, Ordering::Relaxed);
     }
@@ -167,13 +151,11 @@ impl Progress {
     }
 
     /// Returns when the load of a file of at most `bytes_max` has stalled.
-    #[doc(hidden)]
     pub async fn load_stalled(&self, bytes_max: u64) {
         let _ = self.stalled_bytes.subscribe().wait_for(|bytes| (1..=bytes_max).contains(bytes)).await;
     }
 
     /// § A replica that could not serve never stands for election. It still votes for others.
-    #[doc(hidden)]
     pub fn may_stand(&self) -> bool {
         !self.is_short_of_memory() && (!self.lacks_keys() || planted::is(Bug::ElectedWithoutKeys))
     }
@@ -183,13 +165,11 @@ impl Progress {
     }
 
     /// Returns when an entry is applied after this call.
-    #[doc(hidden)]
     pub fn next_applied(&self) -> impl Future<Output = ()> {
         self.applied.notified()
     }
 
     /// Returns when `entry` is applied here.
-    #[doc(hidden)]
     pub async fn reach(&self, entry: Option<LogId>) {
         loop {
             let changed = self.applied.notified();
@@ -207,7 +187,6 @@ impl Progress {
 
     /// Runs the install of a snapshot. An install that fails or is dropped leaves the replica unreadable until a
     /// later install succeeds.
-    #[doc(hidden)]
     pub async fn install<E>(&self, install: impl Future<Output = Result<(), E>>) -> Result<(), E> {
         self.installs.fetch_or(1, Ordering::SeqCst);
         install.await?;
@@ -216,7 +195,6 @@ impl Progress {
     }
 
     /// A counter that rises when an install begins and when it ends, and so is odd during an install.
-    #[doc(hidden)]
     pub fn installs(&self) -> u64 {
         self.installs.load(Ordering::SeqCst)
     }
@@ -225,7 +203,6 @@ impl Progress {
     ///
     /// § An install puts back buckets of different ages, some older than those they replace, and only then applies the
     /// entries that came with the snapshot.
-    #[doc(hidden)]
     pub fn read_outside_installs<R>(&self, read: impl FnOnce() -> R) -> Option<R> {
         let before = self.installs.load(Ordering::SeqCst);
         let result = before.is_multiple_of(2).then(read)?;
@@ -234,7 +211,6 @@ impl Progress {
     }
 
     /// Records that reads at `follower` are waiting for entry `index`.
-    #[doc(hidden)]
     pub fn note_awaited(&self, follower: ReplicaId, index: u64) {
         if self.awaited.lock().insert(follower, index) != Some(index) {
             self.awaited_changed.notify_waiters();

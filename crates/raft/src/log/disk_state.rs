@@ -65,7 +65,6 @@ impl Room {
         self.least.load(Ordering::Acquire)
     }
 
-    #[doc(hidden)]
     pub fn log_bytes(&self) -> u64 {
         self.log_bytes.load(Ordering::Acquire)
     }
@@ -127,7 +126,6 @@ impl Room {
     }
 
     /// Resolves when the disk becomes low. Supports only one waiter.
-    #[doc(hidden)]
     pub async fn lowered(&self) {
         self.lowered.notified().await;
     }

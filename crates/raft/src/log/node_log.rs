@@ -123,14 +123,12 @@ impl NodeLog {
     }
 
     /// Keeps other processes from opening the log while the returned file is open.
-    #[doc(hidden)]
     pub fn lock(directory: &Path) -> Result<File, LogError> {
         create_directory(directory).map_err(|error| LogError::io("create", directory, error))?;
         lock(directory)
     }
 
     /// Deletes the files of a log that is locked and not open. The directory stays, since it may be a mount point.
-    #[doc(hidden)]
     pub fn erase(directory: &Path) -> io::Result<()> {
         let is_own = |path: &Path| {
             first_lsn(path).is_some()
@@ -221,7 +219,6 @@ impl NodeLog {
     }
 
     /// Keeps up to `bytes` of unneeded segments, to be written over.
-    #[doc(hidden)]
     pub fn reuse_segments(&self, bytes: u64) {
         self.disk_state.set_reusable_bytes(bytes);
     }
@@ -255,13 +252,11 @@ impl NodeLog {
     }
 
     /// `None` on a simulated disk, or if their file cannot be opened.
-    #[doc(hidden)]
     pub fn apply_marks(&self) -> Option<&Arc<ApplyMarks>> {
         self.apply_marks.as_ref()
     }
 
     /// Lowers the limit on the entries that wait for the disk, and on the large entries that wait for apply.
-    #[doc(hidden)]
     pub fn limit_backlog(&self, bytes: u64) {
         self.queue.lower_limit(bytes);
     }

@@ -50,7 +50,6 @@ pub struct Space {
     /// The state that each connected peer last announced.
     peers: Mutex<SortedMap<NodeId, DiskSpace>>,
     /// How far back `--history` reaches on this disk; `None` if it is off.
-    #[doc(hidden)]
     pub history_seconds: Mutex<Option<u64>>,
 }
 
@@ -94,13 +93,11 @@ impl Space {
     }
 
     /// `None` if the disk is not measured, as on a node that keeps no data there.
-    #[doc(hidden)]
     pub fn free_bytes(&self) -> Option<u64> {
         Some(self.folders_free.load(Ordering::Relaxed)).filter(|free| *free < u64::MAX)
     }
 
     /// How many bytes the log and the snapshots may add before this node is short of space.
-    #[doc(hidden)]
     pub fn spare_bytes(&self) -> u64 {
         let free = self.disk_state.free().min(self.folders_free.load(Ordering::Relaxed));
         if self.is_short() { 0 } else { free.saturating_sub(self.disk_state.least()) }

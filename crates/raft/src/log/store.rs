@@ -49,7 +49,6 @@ pub struct GroupLog {
     /// The replica's read lease. Saving a vote for another leader ends it.
     pub lease: Arc<LeaseCell>,
     /// The sampled writes that wait to hear of their append and their commit.
-    #[doc(hidden)]
     pub traced: Arc<TracedEntries>,
 }
 
@@ -74,13 +73,11 @@ impl GroupLog {
     ///
     /// § At a start it reads the log for ids and memberships, 64 entries at a time. Their payloads could take more
     /// memory than a full node has.
-    #[doc(hidden)]
     pub fn for_raft(&self) -> Self {
         Self { gives_stubs: true, ..self.clone() }
     }
 
     /// How many entries with a batch have been appended since the log was opened.
-    #[doc(hidden)]
     pub fn batch_count(&self) -> u64 {
         self.tail.lock().batch_count
     }
@@ -95,7 +92,6 @@ impl GroupLog {
     }
 
     /// How many entries are not purged.
-    #[doc(hidden)]
     pub fn entry_count(&self) -> u64 {
         self.tail.lock().entry_count()
     }
@@ -105,19 +101,16 @@ impl GroupLog {
         self.tail.lock().resident_bytes()
     }
 
-    #[doc(hidden)]
     pub fn is_on_disk(&self) -> bool {
         matches!(self.backing, Backing::Disk(_))
     }
 
     /// Drops from memory all entries that can be read back.
-    #[doc(hidden)]
     pub fn drop_payloads(&self) {
         self.tail.lock().move_to_disk(Allowance { applied_bytes: 0, bytes: 0, large_bytes: 0 }, usize::MAX);
     }
 
     /// Moves the entries in memory closer together.
-    #[doc(hidden)]
     pub fn defragment(&self) {
         self.tail.lock().defragment();
     }
@@ -132,13 +125,11 @@ impl GroupLog {
         self.tail.lock().bytes_from(index)
     }
 
-    #[doc(hidden)]
     pub fn entry_bytes(&self, index: u64) -> u64 {
         self.tail.lock().range(index, index + 1).next().map_or(0, |found| found_bytes(&found))
     }
 
     /// `None` unless the log holds this entry.
-    #[doc(hidden)]
     pub fn term_at(&self, index: u64) -> Option<u64> {
         self.tail.lock().range(index, index.saturating_add(1)).next().map(|found| found.log_id().leader_id.term)
     }
@@ -240,7 +231,6 @@ impl GroupLog {
     }
 
     #[cfg(debug_assertions)]
-    #[doc(hidden)]
     pub fn snapshot(&self) -> Option<LogId> {
         self.tail.lock().snapshot
     }

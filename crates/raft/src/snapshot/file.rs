@@ -37,7 +37,6 @@ impl SnapshotFile {
         Self { path, len, behind: None, in_memory: None }
     }
 
-    #[doc(hidden)]
     pub fn of_memory(content: InMemory) -> Self {
         Self { in_memory: Some(content), ..Self::new(PathBuf::new(), 0) }
     }
@@ -54,7 +53,6 @@ pub struct EntriesBehind {
 
 impl EntriesBehind {
     /// The entries from just after `after` through `last`. They must all be applied.
-    #[doc(hidden)]
     pub fn new(log: GroupLog, after: Option<LogId>, last: LogId) -> Self {
         Self { log, next: after.map_or(0, |after| after.index + 1), last: last.index, blocks: 0 }
     }
@@ -70,7 +68,6 @@ impl EntriesBehind {
     }
 
     /// Returns the next bytes of the part, or `None` at its end. Fails if an entry has been purged.
-    #[doc(hidden)]
     pub async fn read(&mut self) -> io::Result<Option<BytesMut>> {
         let mut out = BytesMut::new();
         if self.next > self.last {

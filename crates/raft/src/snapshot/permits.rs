@@ -27,7 +27,6 @@ impl SnapshotTurns {
     }
 
     /// The same turns, for the replica that has this threshold.
-    #[doc(hidden)]
     pub fn with_threshold(self, threshold: Arc<SnapshotThreshold>) -> Self {
         Self { threshold, ..self }
     }

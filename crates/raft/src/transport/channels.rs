@@ -115,25 +115,21 @@ impl Channel {
         &self.sender
     }
 
-    #[doc(hidden)]
     pub fn load(&self) -> &Arc<ChannelLoad> {
         &self.sender.link.channels.load
     }
 
     /// The channel's number. Numbers ascend in the order in which a node opens its channels to one peer.
-    #[doc(hidden)]
     pub fn number(&self) -> u64 {
         self.sender.id.number
     }
 
     /// The worker that runs the channel's link, if that is a side link.
-    #[doc(hidden)]
     pub fn worker(&self) -> Option<usize> {
         self.sender.link.worker
     }
 
     /// Says that the other end holds state, so that a channel on another link cannot replace this one.
-    #[doc(hidden)]
     pub fn pin(&mut self) {
         self.is_pinned = true;
     }
@@ -144,7 +140,6 @@ impl Channel {
     }
 
     /// Whether the peer's release knows this feature level.
-    #[doc(hidden)]
     pub fn carries(&self, level: u16) -> bool {
         self.sender.link.carries(level)
     }

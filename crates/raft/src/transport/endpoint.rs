@@ -152,7 +152,6 @@ impl Transport {
     }
 
     /// § A node that listens needs its ledger from the first connection on. A leader may send a large entry at once.
-    #[doc(hidden)]
     pub fn start_within(
         ledger: Option<Arc<Ledger>>,
         wire: Arc<dyn Wire>,
@@ -211,7 +210,6 @@ impl Transport {
     }
 
     /// Has queues and snapshots take their memory from the node's ledger.
-    #[doc(hidden)]
     pub fn use_ledger(&self, ledger: &Arc<Ledger>) {
         self.shared.ledger.get_or_init(|| ledger.clone());
     }
@@ -251,7 +249,6 @@ impl Transport {
     }
 
     /// Records where another server is connected to peers. Those that have no connection here are dialled there too.
-    #[doc(hidden)]
     pub fn hear_ips(&self, ips: &BTreeMap<NodeId, IpAddr>) {
         for (node, ip) in ips {
             if let Some(peer) = self.shared.unlinked_peer(*node) {
@@ -261,7 +258,6 @@ impl Transport {
     }
 
     /// Restores the `proved_ips` of an earlier process.
-    #[doc(hidden)]
     pub fn recall_ips(&self, ips: &BTreeMap<NodeId, IpAddr>) {
         for (node, ip) in ips {
             if let Some(peer) = self.shared.unlinked_peer(*node) {
@@ -271,7 +267,6 @@ impl Transport {
     }
 
     /// For each peer that is registered by name, the address at which it last proved its identity to this node.
-    #[doc(hidden)]
     pub fn proved_ips(&self) -> BTreeMap<NodeId, IpAddr> {
         let proved = |peer: &Arc<Peer>| Some((peer.node, peer.whereabouts.borrow().target(Source::Proved)?.ip?));
         self.shared.peers.read().values().filter_map(proved).collect_tree()
@@ -291,7 +286,6 @@ impl Transport {
     }
 
     /// The proxies that have dialled this node.
-    #[doc(hidden)]
     pub fn proxies(&self) -> Vec<PeerState> {
         self.states(NodeId::is_proxy)
     }
@@ -346,13 +340,11 @@ impl Transport {
     }
 
     /// The digest of this node's current `requirepass`, as the handshake sends it.
-    #[doc(hidden)]
     pub fn password_digest(&self) -> u64 {
         self.shared.hello().password_digest
     }
 
     /// Whether anything is received from `node` within `wait`, which shows that it is running and reachable.
-    #[doc(hidden)]
     pub async fn answers_within(&self, node: NodeId, wait: Duration) -> bool {
         let Some(link) = self.shared.link(node) else { return false };
         link.answers_within(wait).await
@@ -380,7 +372,6 @@ impl Transport {
     }
 
     /// Lets a registered replica refuse entries while `progress` says that it cannot take them.
-    #[doc(hidden)]
     pub fn attach_progress(&self, group: GroupId, replica: ReplicaId, progress: Arc<Progress>) {
         if let Some(registered) = self.shared.registry.find(group, replica) {
             registered.progress.get_or_init(|| progress);
@@ -442,7 +433,6 @@ impl Transport {
     }
 
     /// Whether this worker should replace its idle channel to `node`, because it has a link of its own by now.
-    #[doc(hidden)]
     pub fn has_better_link(&self, node: NodeId, channel: &Channel) -> bool {
         channel.movable_from().is_some_and(|main| side_links::of_this_worker(&self.shared, node, main).is_some())
     }

@@ -16,76 +16,49 @@ pub struct NodeMetrics {
     pub net_input_bytes: Counter,
     pub net_output_bytes: Counter,
     pub unknown_outcomes: Counter,
-    #[doc(hidden)]
     pub recovered_outcomes: Counter,
-    #[doc(hidden)]
     pub spread_refusals: Counter,
     pub forwarded_requests: Counter,
     pub remote_sessions: Gauge,
     pub memory_resident_bytes: Gauge,
     pub memory_keyspace_bytes: Gauge,
     pub memory_max_bytes: Gauge,
-    #[doc(hidden)]
     pub memory_limit_bytes: Gauge,
-    #[doc(hidden)]
     pub memory_charge_bytes: Gauge,
-    #[doc(hidden)]
     pub memory_capacity_bytes: Gauge,
-    #[doc(hidden)]
     pub memory_free_bytes: Gauge,
-    #[doc(hidden)]
     pub memory_overhead_bytes: Gauge,
     pub memory_log_bytes: Gauge,
     pub memory_clients_bytes: Gauge,
     pub cpu_seconds: Gauge,
-    #[doc(hidden)]
     pub worker_stretch_seconds: Gauge,
     pub uptime_seconds: Gauge,
     pub topology_epoch: Gauge,
     pub ready: Gauge,
     pub nodes: Gauge,
     pub nodes_unreachable: Gauge,
-    #[doc(hidden)]
     pub proxies: Gauge,
     pub groups_without_leader: Gauge,
     pub replicas_stalled: Gauge,
-    #[doc(hidden)]
     pub cluster_split: Gauge,
-    #[doc(hidden)]
     pub memory_awaited: Gauge,
-    #[doc(hidden)]
     pub memory_full: Gauge,
-    #[doc(hidden)]
     pub memory_nearly_full: Gauge,
-    #[doc(hidden)]
     pub search_suspended: Gauge,
     pub slots_moving: Gauge,
     pub rebalance_paused: Gauge,
-    #[doc(hidden)]
     pub last_backup: Gauge,
-    #[doc(hidden)]
     pub following: Gauge,
-    #[doc(hidden)]
     pub follow_link_up: Gauge,
-    #[doc(hidden)]
     pub follow_stopped: Gauge,
-    #[doc(hidden)]
     pub follow_lag_bytes: Gauge,
-    #[doc(hidden)]
     pub standby_lag: Gauge,
-    #[doc(hidden)]
     pub sealed: Gauge,
-    #[doc(hidden)]
     pub search_indexes: Gauge,
-    #[doc(hidden)]
     pub search_documents: Gauge,
-    #[doc(hidden)]
     pub search_bytes: Gauge,
-    #[doc(hidden)]
     pub search_backlog_keys: Gauge,
-    #[doc(hidden)]
     pub search_backlog_key_slots: Gauge,
-    #[doc(hidden)]
     pub search_cursors: Gauge,
     pub parked_requests: Gauge,
     pub parked_requests_total: Counter,
@@ -108,11 +81,8 @@ pub struct GroupMetrics {
     pub replica_read_rounds: Counter,
     pub stamps_clamped: Counter,
     pub snapshots: Counter,
-    #[doc(hidden)]
     pub bounds_exceeded: Counter,
-    #[doc(hidden)]
     pub loans: Counter,
-    #[doc(hidden)]
     pub revoked_reads: Counter,
     pub slots: Gauge,
     pub lag_entries: Gauge,
@@ -201,12 +171,10 @@ impl NodeMetrics {
         gauge!(names::DISK_FULL)
     }
 
-    #[doc(hidden)]
     pub fn memory_granted_bytes(part: &'static str) -> Gauge {
         gauge!(names::MEMORY_GRANTED_BYTES, "part" => part)
     }
 
-    #[doc(hidden)]
     pub fn history_seconds() -> Gauge {
         gauge!(names::HISTORY)
     }
@@ -216,7 +184,6 @@ impl NodeMetrics {
         counter!(names::LIMIT_REACHED, "limit" => limit)
     }
 
-    #[doc(hidden)]
     pub fn certificate_expiry(certificate: &'static str) -> Gauge {
         gauge!(names::TLS_EXPIRY, "certificate" => certificate)
     }

@@ -45,10 +45,8 @@ pub struct WriteStages {
 }
 
 impl WriteStage {
-    #[doc(hidden)]
     pub const ALL: [Self; 5] = [Self::Queue, Self::Sync, Self::Peers, Self::Apply, Self::Reply];
 
-    #[doc(hidden)]
     pub fn name(self) -> &'static str {
         match self {
             Self::Queue => "queue",

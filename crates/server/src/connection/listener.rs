@@ -55,7 +55,6 @@ impl Listener {
     }
 
     /// Like [`Self::bind`], but takes over the port and the clients that the node had while it formed its cluster.
-    #[doc(hidden)]
     pub fn take_over(port: OpenPort, shared: Arc<Shared>, runtimes: Vec<Handle>) -> io::Result<Self> {
         assert!(!runtimes.is_empty(), "connections need a runtime");
         let config = &shared.config;

@@ -34,7 +34,6 @@ const NOTIFICATIONS_KEPT: usize = 64;
 
 #[derive(Debug)]
 pub struct Shared {
-    #[doc(hidden)]
     pub local: Arc<LocalNode>,
     /// The same as `local.control`, under its released name.
     pub replication: Arc<ControlPlane>,
@@ -205,7 +204,6 @@ impl Shared {
         self.rates.sample(Boottime::now(), totals);
     }
 
-    #[doc(hidden)]
     pub fn search_figures(&self) -> SearchFigures {
         self.searches.figures(&self.local.control)
     }

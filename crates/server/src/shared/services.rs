@@ -11,7 +11,6 @@ use crate::shared::parts::Shared;
 
 impl Shared {
     #[inline]
-    #[doc(hidden)]
     pub fn messaging(&self) -> Messaging<'_> {
         Messaging {
             local: &self.local,
@@ -26,7 +25,6 @@ impl Shared {
     }
 
     #[inline]
-    #[doc(hidden)]
     pub fn access(&self) -> Access<'_> {
         Access {
             local: &self.local,
@@ -50,7 +48,6 @@ impl Shared {
         Forwarder { local, parking, tickets, departures, relay, tracker, stats, latency }
     }
 
-    #[doc(hidden)]
     pub fn executor(&self) -> Executor<'_> {
         let (forwarder, access, limits) = (self.forwarder(), self.access(), self.reply_limits());
         Executor { local: &self.local, forwarder, access, limits, searches: &self.searches }
@@ -64,7 +61,6 @@ impl Shared {
         Resharding { local: &self.local, migrations: &self.migrations }
     }
 
-    #[doc(hidden)]
     pub fn diagnostics(&self) -> Diagnostics<'_> {
         let Self { local, clients, stats, hot_keys, scanning_sizes, .. } = self;
         Diagnostics { local, clients, stats, hot_keys, scanning_sizes }

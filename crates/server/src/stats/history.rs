@@ -51,11 +51,9 @@ impl History {
 }
 
 impl TrafficSample {
-    #[doc(hidden)]
     pub const PERIOD_MS: i64 = 2000;
 
     /// Adds another node's sample of the same period.
-    #[doc(hidden)]
     pub fn add(&mut self, other: &Self) {
         self.requests_per_second += other.requests_per_second;
         self.hits += other.hits;
@@ -66,7 +64,6 @@ impl TrafficSample {
     }
 
     /// Of the commands' execution times.
-    #[doc(hidden)]
     pub fn percentile_us(&self, percent: u64) -> Option<u64> {
         Durations(self.latencies.clone()).percentile_us(percent)
     }

@@ -43,7 +43,6 @@ pub struct Call {
 }
 
 impl Origin {
-    #[doc(hidden)]
     pub fn is_same_host(&self) -> bool {
         let remote = self.remote.to_canonical();
         remote.is_loopback() || remote == self.local.to_canonical()
@@ -109,7 +108,6 @@ fn open(
 }
 
 impl Call {
-    #[doc(hidden)]
     pub fn answer(self, answer: &Answer, reply: &mut Reply) {
         reply.bulk(&self.seal.close(Direction::Answer, answer));
     }

@@ -15,7 +15,6 @@ impl Replicas {
         &self.memory.ledger
     }
 
-    #[doc(hidden)]
     pub fn memory_accounts(&self) -> &Arc<MemoryAccounts> {
         &self.memory
     }

@@ -75,37 +75,31 @@ pub fn script_peak_bytes(bytes: u64) -> u64 {
 
 impl Evaluation<'_> {
     /// Call this before a script is given arguments of `bytes`.
-    #[doc(hidden)]
     pub fn note_script_arguments(&mut self, bytes: u64) {
         self.need.script_bytes += bytes;
     }
 
     /// Whether the writes so far have used up the memory that `maxmemory` leaves them.
-    #[doc(hidden)]
     pub fn is_out_of_memory(&self) -> bool {
         self.growth_bytes() > self.allowance.request_bytes
     }
 
     /// Takes the reason why the request was refused, if it was. Call this after a command has failed.
-    #[doc(hidden)]
     pub fn take_refusal(&mut self) -> Option<Refusal> {
         self.refusal.take()
     }
 
     /// Begins a request. `may_plan` says that the request could be logged without an evaluation. If such a request
     /// finds no memory, its evaluation ends so that it can be planned instead.
-    #[doc(hidden)]
     pub fn begin_request(&mut self, may_plan: bool) {
         (self.may_plan, self.reservation.is_freeing) = (may_plan, false);
     }
 
     /// Whether a request of this chunk has ended in order to be planned.
-    #[doc(hidden)]
     pub fn needs_plan(&self) -> bool {
         self.needs_plan
     }
 
-    #[doc(hidden)]
     pub fn reservation(&mut self) -> &mut MeteredReservation {
         &mut self.reservation
     }
@@ -123,7 +117,6 @@ impl Evaluation<'_> {
 
     /// Call this when a request has run to its end. Fails if that was a sizing try, and the request has to be
     /// discarded.
-    #[doc(hidden)]
     pub fn end_request(&mut self) -> Result<(), NotOwned> {
         if self.need.dropped_bytes == 0 {
             return Ok(());
@@ -139,14 +132,12 @@ impl Evaluation<'_> {
 
     /// Call this when `bytes` of memory were not enough for the request. Returns true if the request overruns and will
     /// wait until more is free.
-    #[doc(hidden)]
     pub fn awaits_more_than(&mut self, bytes: u64) -> bool {
         self.awaits(bytes, 0)
     }
 
     /// Like [`Self::awaits_more_than`], for a reply and its copy, whose size is known. § They may take half of the
     /// memory that evictions could free, which leaves room for the value that the reply is made from.
-    #[doc(hidden)]
     pub fn awaits_for_reply(&mut self, bytes: u64) -> bool {
         bytes <= self.fitting.headroom.hoped_bytes() / 2 && self.awaits(bytes, bytes)
     }

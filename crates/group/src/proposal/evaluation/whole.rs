@@ -9,14 +9,12 @@ use crate::proposal::evaluation::Evaluation;
 
 impl Evaluation<'_> {
     /// All keys as they are now, for a command that lists or counts them.
-    #[doc(hidden)]
     pub fn merged_keys(&mut self) -> Result<MergedKeys<'_>, NotOwned> {
         self.begin_reading_all()?;
         Ok(self.scratch.merged_with(self.source))
     }
 
     /// Like [`Self::merged_keys`], for a scan of the home keys. The group need not own any other slot.
-    #[doc(hidden)]
     pub fn merged_home_keys(&mut self) -> Result<MergedKeys<'_>, NotOwned> {
         self.source.owns(KeySlot::HOME.slot()).then_some(()).ok_or(NotOwned)?;
         self.begin_listing()?;

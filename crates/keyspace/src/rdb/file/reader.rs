@@ -202,13 +202,11 @@ impl<R: Read> FileReader<R> {
 
 impl StoredKey {
     /// Whether Redis needs a module for the value.
-    #[doc(hidden)]
     pub fn is_of_module(&self) -> bool {
         self.body.first() == Some(&kinds::MODULE)
     }
 
     /// The settings, labels and links of a time series, without its samples. `None` for another type.
-    #[doc(hidden)]
     pub fn series_head(&self) -> Option<TimeSeries> {
         modules::series_head(&self.body, VALUE_BYTES_MAX, MemberHasher::new(HashSecret([0; 4])))
     }
@@ -224,7 +222,6 @@ impl StoredKey {
     }
 
     /// Fails exactly if [`Self::decode`] does, and is several times as fast for a flat value.
-    #[doc(hidden)]
     pub fn check(&self) -> Result<(), FileError> {
         let Some(value_type) = self.flat_type() else { return self.decode().map(drop) };
         let (hasher, mut hashes) = (HashSecret([0; 4]), Vec::new());
@@ -241,13 +238,11 @@ impl StoredKey {
     }
 
     /// The value's type, if it is a list, set, sorted set or hash.
-    #[doc(hidden)]
     pub fn flat_type(&self) -> Option<ValueType> {
         flat_type(*self.body.first()?, self.version)
     }
 
     /// Visits the elements of such a value. The inner result is that of `visit`.
-    #[doc(hidden)]
     pub fn walk<E>(&self, mut visit: impl FnMut(Element<'_>) -> Result<(), E>) -> Result<Result<(), E>, FileError> {
         let (mut input, mut visited) = (Input::new(&self.body, VALUE_BYTES_MAX), Ok(()));
         let take = |element: Element<'_>| {
@@ -262,7 +257,6 @@ impl StoredKey {
     }
 
     /// `None` unless the value is a sound string.
-    #[doc(hidden)]
     pub fn string(&self) -> Option<Cow<'_, [u8]>> {
         Input::new(self.body.strip_prefix(&[kinds::STRING])?, VALUE_BYTES_MAX).string().ok()
     }

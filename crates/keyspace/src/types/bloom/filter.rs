@@ -50,13 +50,11 @@ pub enum Refusal {
 
 impl Growth {
     /// A filter with an expansion of 0 does not scale.
-    #[doc(hidden)]
     pub fn new(expansion: u32) -> Self {
         Self { options: EXACT_SIZE | WIDE_HASHES | if expansion == 0 { NON_SCALING } else { 0 }, expansion }
     }
 
     /// The error rates of all layers add up to less than the given rate.
-    #[doc(hidden)]
     pub fn first_layer(self, capacity: u64, error_rate: f64) -> Layer {
         Layer::new(capacity, if self.scales() { error_rate / 2.0 } else { error_rate })
     }
@@ -65,20 +63,17 @@ impl Growth {
         Layer::new(full.capacity.saturating_mul(self.expansion.into()), full.error_rate / 2.0)
     }
 
-    #[doc(hidden)]
     pub fn scales(self) -> bool {
         self.options & NON_SCALING == 0
     }
 }
 
 impl BloomFilter {
-    #[doc(hidden)]
     pub fn exists(&self) -> bool {
         !self.0.is_empty()
     }
 
     /// Sets up a filter that does not exist yet.
-    #[doc(hidden)]
     pub fn create(&mut self, capacity: u64, error_rate: f64, growth: Growth) -> Result<(), Refusal> {
         self.push_layer(growth.first_layer(capacity, error_rate), growth)
     }
@@ -97,48 +92,40 @@ impl BloomFilter {
         Ok(())
     }
 
-    #[doc(hidden)]
     pub fn growth(&self) -> Growth {
         let mut head = &self.figures(0)[4..];
         Growth { options: head.get_u32_le(), expansion: head.get_u32_le() }
     }
 
-    #[doc(hidden)]
     pub fn layer_count(&self) -> usize {
         if self.exists() { self.figures(0).get_u32_le() as usize } else { 0 }
     }
 
     /// Oldest first, each with its index.
-    #[doc(hidden)]
     pub fn layers(&self) -> impl DoubleEndedIterator<Item = (usize, Layer)> {
         self.tree().range(1..1 + self.layer_count()).map(|element| Layer::decode(&element[NUMBER_BYTES..])).enumerate()
     }
 
-    #[doc(hidden)]
     pub fn item_count(&self) -> u64 {
         self.layers().map(|(_, layer)| layer.item_count).sum()
     }
 
     /// Including the pages that are not stored.
-    #[doc(hidden)]
     pub fn bitmap_bytes(&self) -> usize {
         self.layers().map(|(_, layer)| layer.bitmap_bytes()).sum()
     }
 
     /// The most bits that are looked at for one item.
-    #[doc(hidden)]
     pub fn probe_count(&self) -> usize {
         self.layers().map(|(_, layer)| layer.hash_count as usize).sum()
     }
 
-    #[doc(hidden)]
     pub fn contains(&self, item: &[u8]) -> bool {
         let hashes = Hashes::of(item);
         self.layers().rev().any(|(index, layer)| self.has(index, &layer, hashes))
     }
 
     /// False if the filter seems to have the item already.
-    #[doc(hidden)]
     pub fn add(&mut self, item: &[u8]) -> Result<bool, Refusal> {
         let hashes = Hashes::of(item);
         let (mut index, mut layer) = self.layers().next_back().expect("the filter exists");
@@ -162,7 +149,6 @@ impl BloomFilter {
     }
 
     /// The most pages that adding items can store in this filter.
-    #[doc(hidden)]
     pub fn new_pages_max(&self, item_count: u64) -> u64 {
         let (index, layer) = self.layers().next_back().expect("the filter exists");
         let stored_count = bitmap(index, &layer).stored_ranks(self.tree()).len();
@@ -170,7 +156,6 @@ impl BloomFilter {
     }
 
     /// The same for a filter whose newest layer is `layer`, of which `stored_count` pages are stored already.
-    #[doc(hidden)]
     pub fn pages_max(mut layer: Layer, growth: Growth, mut stored_count: u64, mut item_count: u64) -> u64 {
         let (mut page_count, mut bitmap_bytes) = (0_u64, 0_usize);
         for _ in 0..LAYER_COUNT_MAX {
@@ -192,26 +177,22 @@ impl BloomFilter {
     }
 
     /// A range of the bytes of a layer's bitmap, in pieces.
-    #[doc(hidden)]
     pub fn read_bitmap(&self, index: usize, range: Range<usize>) -> impl Iterator<Item = &[u8]> {
         bitmap(index, &Layer::decode(self.figures(1 + index))).read(self.tree(), range)
     }
 
     /// Overwrites bytes of a layer's bitmap. They must lie within it.
-    #[doc(hidden)]
     pub fn write_bitmap(&mut self, index: usize, offset: usize, bytes: &[u8]) {
         bitmap(index, &Layer::decode(self.figures(1 + index))).write(self.0.part_mut(0), offset, bytes);
     }
 
     /// The first chunk of BF.SCANDUMP: the number of items as a little-endian u64, and then all figures.
-    #[doc(hidden)]
     pub fn header(&self) -> Vec<u8> {
         let figures = (0..=self.layer_count()).flat_map(|rank| self.figures(rank));
         self.item_count().to_le_bytes().iter().chain(figures).copied().collect()
     }
 
     /// Sets up a filter that does not exist yet. `None` if `header` is not what [`Self::header`] could have made.
-    #[doc(hidden)]
     pub fn with_header(mut self, header: &[u8]) -> Option<Self> {
         let mut rest = header.get(size_of::<u64>() + size_of::<u32>()..)?;
         let growth = Growth { options: rest.try_get_u32_le().ok()?, expansion: rest.try_get_u32_le().ok()? };
@@ -222,7 +203,6 @@ impl BloomFilter {
     }
 
     /// The bytes of the bitmaps that a header describes; `None` if no filter can have so many.
-    #[doc(hidden)]
     pub fn announced_bytes(header: &[u8]) -> Option<usize> {
         let (layers, _) = header.get(size_of::<u64>() + 3 * size_of::<u32>()..)?.as_chunks::<LAYER_BYTES>();
         let sizes = layers.iter().take(LAYER_COUNT_MAX).map(|layer| Layer::decode(layer).bitmap_bytes());

@@ -50,7 +50,6 @@ impl Layer {
         Self { bit_count, item_count: 0, error_rate, bits_per_item, hash_count, capacity, power: 0 }
     }
 
-    #[doc(hidden)]
     pub fn bitmap_bytes(&self) -> usize {
         (self.bit_count / 8) as usize
     }

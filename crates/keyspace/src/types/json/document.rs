@@ -44,7 +44,6 @@ struct Editor<'a> {
 
 impl Document {
     /// Panics if no root has been set.
-    #[doc(hidden)]
     pub fn root(&self) -> Node<'_> {
         let pieces = self.trees.part(ROOT);
         let value = match pieces.len() {
@@ -55,12 +54,10 @@ impl Document {
     }
 
     /// The length of the document's text, plus a few bytes for each spread container.
-    #[doc(hidden)]
     pub fn bytes(&self) -> usize {
         self.trees.part(ROOT).iter().map(<[u8]>::len).sum::<usize>() + figures(&self.trees).1
     }
 
-    #[doc(hidden)]
     pub fn set_root(&mut self, mut text: &[u8]) {
         *self = Collection::new(Self::TYPE, self.trees.hasher()).into();
         *self.trees.part_mut(ROOT) = if text.len() <= ROOT_TEXT_BYTES_MAX {
@@ -71,7 +68,6 @@ impl Document {
     }
 
     /// Panics if the location does not exist. For an insertion it may be just behind the last child.
-    #[doc(hidden)]
     pub fn change(&mut self, location: &[u32], change: &Change) {
         match (Spread::of(self.root().value), location, change) {
             (_, [], Change::Replace(text)) => self.set_root(text),

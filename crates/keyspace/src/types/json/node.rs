@@ -42,12 +42,10 @@ pub enum Children<'a> {
 
 impl<'a> Node<'a> {
     /// `text` must be canonical.
-    #[doc(hidden)]
     pub fn of_text(text: &'a [u8]) -> Self {
         Self { value: text, trees: None }
     }
 
-    #[doc(hidden)]
     pub fn kind(self) -> Kind {
         match self.value[0] {
             b'n' => Kind::Null,
@@ -59,39 +57,32 @@ impl<'a> Node<'a> {
         }
     }
 
-    #[doc(hidden)]
     pub fn is_container(self) -> bool {
         matches!(self.kind(), Kind::Array | Kind::Object)
     }
 
-    #[doc(hidden)]
     pub fn is_true(self) -> bool {
         self.value == b"true"
     }
 
-    #[doc(hidden)]
     pub fn number(self) -> Option<Number> {
         Number::read(self.value)
     }
 
-    #[doc(hidden)]
     pub fn string(self) -> Option<Cow<'a, str>> {
         (self.kind() == Kind::String).then(|| unquote(self.value))
     }
 
     /// The most bytes that are scanned to read a scalar or to find a child.
-    #[doc(hidden)]
     pub fn scanned_bytes(self) -> usize {
         self.value.len()
     }
 
     /// Whether the value's children are elements of trees, rather than text.
-    #[doc(hidden)]
     pub fn is_spread(self) -> bool {
         self.spread().is_some()
     }
 
-    #[doc(hidden)]
     pub fn child_count(self) -> usize {
         match self.spread() {
             Some((container, trees)) => container.ranks(trees.part(CHILDREN)).len(),
@@ -100,7 +91,6 @@ impl<'a> Node<'a> {
     }
 
     /// A scalar has none.
-    #[doc(hidden)]
     pub fn children(self) -> Children<'a> {
         match self.spread() {
             Some((container, trees)) => {
@@ -112,7 +102,6 @@ impl<'a> Node<'a> {
     }
 
     /// The index and the value of the object's member with this label.
-    #[doc(hidden)]
     pub fn member(self, label: &[u8]) -> Option<(usize, Self)> {
         let Some((container, trees)) = self.spread() else {
             let found = self.children().enumerate().find(|(_, child)| child.label == label);
@@ -124,7 +113,6 @@ impl<'a> Node<'a> {
     }
 
     /// Hands the value's canonical text to `sink` in pieces, until that fails.
-    #[doc(hidden)]
     pub fn write<E>(self, sink: &mut impl FnMut(&[u8]) -> Result<(), E>) -> Result<(), E> {
         let Some((container, _)) = self.spread() else { return sink(self.value) };
         sink(&[container.bracket])?;
@@ -138,7 +126,6 @@ impl<'a> Node<'a> {
         sink(if container.is_object() { b"}" } else { b"]" })
     }
 
-    #[doc(hidden)]
     pub fn to_text(self) -> Vec<u8> {
         let mut text = Vec::new();
         let Ok(()) = self.write::<Infallible>(&mut |piece| {
@@ -149,7 +136,6 @@ impl<'a> Node<'a> {
     }
 
     /// The length of the value's text; `None` as soon as it is known to exceed `bytes_max`.
-    #[doc(hidden)]
     pub fn text_len(self, bytes_max: usize) -> Option<usize> {
         let mut len = 0;
         let counted = self.write(&mut |piece| {
@@ -166,7 +152,6 @@ impl<'a> Node<'a> {
 
 impl<'a> Child<'a> {
     /// Panics unless the child is a member of an object.
-    #[doc(hidden)]
     pub fn name(self) -> Cow<'a, str> {
         unquote(&self.label[..self.label.len() - 1])
     }

@@ -19,7 +19,6 @@ impl Number {
         text.parse().map(Self::Integer).or_else(|_| text.parse().map(Self::Float)).ok()
     }
 
-    #[doc(hidden)]
     pub fn as_f64(self) -> f64 {
         match self {
             Self::Integer(integer) => integer as f64,
@@ -27,7 +26,6 @@ impl Number {
         }
     }
 
-    #[doc(hidden)]
     pub fn compare(self, other: Self) -> Option<Ordering> {
         match (self, other) {
             (Self::Integer(left), Self::Integer(right)) => Some(left.cmp(&right)),
@@ -36,7 +34,6 @@ impl Number {
     }
 
     /// § A double is written with the fewest digits that read back as the same double, and never like an integer.
-    #[doc(hidden)]
     pub fn write(self, out: &mut Vec<u8>) {
         match self {
             Self::Integer(integer) => write_scalar(&integer, out),

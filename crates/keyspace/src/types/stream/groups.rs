@@ -31,7 +31,6 @@ pub struct ConsumerNumber(pub(super) u64);
 
 impl ConsumerGroup {
     /// The owner of the pending entries that XNACK has released. Its name is empty, and it is none of the consumers.
-    #[doc(hidden)]
     pub fn nobody(&self) -> ConsumerNumber {
         ConsumerNumber(self.number)
     }

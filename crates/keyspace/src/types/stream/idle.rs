@@ -13,14 +13,12 @@ use crate::types::stream::layout::{Packer, Part, Stream, Unpacker};
 use crate::types::stream::pending::Pending;
 
 impl Stream {
-    #[doc(hidden)]
     pub fn has_idle_queue(&self, group: &ConsumerGroup) -> bool {
         let queues = self.part(Part::Idle);
         !queues.is_empty() && queues.find(Packer::default().number(group.number).as_bytes()).is_ok()
     }
 
     /// Gives the group an idle queue unless it has one, and says whether the queue is new. Needs feature level 3.
-    #[doc(hidden)]
     pub fn start_idle_queue(&mut self, group: &ConsumerGroup) -> bool {
         if self.has_idle_queue(group) {
             return false;
@@ -35,7 +33,6 @@ impl Stream {
     }
 
     /// The queue's entries that were delivered at `time` or before. A released entry counts as delivered at time 0.
-    #[doc(hidden)]
     pub fn idle_since(&self, group: &ConsumerGroup, time: Timestamp) -> impl ExactSizeIterator<Item = Pending> {
         let rank_of = |tick| self.part(Part::Idle).lower_bound(prefix(group, tick).as_bytes());
         let end_tick = u64::try_from(time.as_ms()).map_or(0, |ms| ms + 2);
@@ -47,19 +44,16 @@ impl Stream {
     }
 
     /// The earliest time for which [`Self::idle_since`] has an entry.
-    #[doc(hidden)]
     pub fn earliest_delivery(&self, group: &ConsumerGroup) -> Option<Timestamp> {
         self.idle_since(group, Timestamp(i64::MAX)).next().map(|first| first.delivered_at.max(Timestamp(0)))
     }
 
     /// Makes an entry pending without an owner, behind those that were released earlier. Needs feature level 3.
-    #[doc(hidden)]
     pub fn release(&mut self, group: &ConsumerGroup, id: StreamId, deliveries: i64) {
         self.start_idle_queue(group);
         self.set_pending(group, Pending { id, owner: group.nobody(), delivered_at: Timestamp(0), deliveries });
     }
 
-    #[doc(hidden)]
     pub fn released_count(&self, group: &ConsumerGroup) -> usize {
         self.owned_ids(group.nobody(), StreamId::ZERO).len()
     }
@@ -72,7 +66,6 @@ impl Stream {
     }
 
     /// The entry stays pending.
-    #[doc(hidden)]
     pub fn leave_idle_queue(&mut self, group: &ConsumerGroup, id: StreamId) {
         if let Some((pending, turn)) = self.pending_with_turn(group, id) {
             self.remove_sorted(Part::Idle, prefix(group, tick_of(group, pending)).number(turn).id(id));

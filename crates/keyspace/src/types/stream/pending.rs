@@ -87,7 +87,6 @@ impl Stream {
     }
 
     /// Whether some group has yet to deliver the entry, or to see it acknowledged.
-    #[doc(hidden)]
     pub fn is_awaited(&self, id: StreamId) -> bool {
         self.groups().any(|(_, group)| group.last_id < id || self.pending(&group, id).is_some())
     }

@@ -49,7 +49,6 @@ impl Default for Idempotence {
 
 impl Stream {
     /// `None` for a stream that has never had a receipt or a setting.
-    #[doc(hidden)]
     pub fn idempotence(&self) -> Option<Idempotence> {
         self.part(Part::Settings).first().map(Unpacker).map(|mut rest| Idempotence {
             seconds: rest.number(),
@@ -59,7 +58,6 @@ impl Stream {
         })
     }
 
-    #[doc(hidden)]
     pub fn set_idempotence(&mut self, new: Idempotence) {
         let mut element = Packer::default();
         element
@@ -71,7 +69,6 @@ impl Stream {
     }
 
     /// The id in the request's receipt, even if that has expired.
-    #[doc(hidden)]
     pub fn receipt_id(&self, producer: &[u8], request: &[u8]) -> Option<StreamId> {
         let mut key = Packer::default();
         let key = key.text(producer).text(request).as_bytes();
@@ -79,20 +76,17 @@ impl Stream {
     }
 
     /// Includes expired receipts.
-    #[doc(hidden)]
     pub fn receipt_count(&self) -> usize {
         self.part(Part::Receipts).len()
     }
 
     /// The producers that have receipts, expired or not.
-    #[doc(hidden)]
     pub fn producers(&self) -> impl Iterator<Item = &[u8]> {
         let at = |rank| self.part(Part::Produced).get(rank).map(|element| Unpacker(element).text());
         std::iter::successors(at(0), move |producer| at(self.produced_ranks(producer, StreamId::ZERO).end))
     }
 
     /// A producer's receipts from `start` on, oldest first.
-    #[doc(hidden)]
     pub fn receipts_from(&self, producer: &[u8], start: StreamId) -> impl ExactSizeIterator<Item = Receipt<'_>> {
         let elements = self.part(Part::Produced).range(self.produced_ranks(producer, start));
         elements.map(Unpacker).map(|mut rest| Receipt { producer: rest.text(), id: rest.id(), request: rest.text() })
@@ -100,7 +94,6 @@ impl Stream {
 
     /// Replaces the request's earlier receipt, or the producer's oldest if it has too many. The counts are left to the
     /// caller.
-    #[doc(hidden)]
     pub fn add_receipt(&mut self, receipt: Receipt<'_>, settings: &Idempotence) {
         let replaced =
             self.receipt_id(receipt.producer, receipt.request).map(|id| Receipt { id, ..receipt }).or_else(|| {
@@ -114,7 +107,6 @@ impl Stream {
     }
 
     /// Removes a few of the receipts that have expired.
-    #[doc(hidden)]
     pub fn expire_receipts(&mut self, now: Timestamp) {
         let Some(settings) = self.idempotence() else { return };
         for _ in 0..EXPIRED_PER_WRITE_MAX {
@@ -127,7 +119,6 @@ impl Stream {
         }
     }
 
-    #[doc(hidden)]
     pub fn clear_receipts(&mut self) {
         let count = self.receipt_count();
         for part in [Part::Receipts, Part::Produced, Part::Aging] {
