@@ -24,18 +24,21 @@ pub mod clock {
 #[doc(hidden)]
 pub mod cluster {
     pub use kvorum_topology::{
-        Absence, Absent, Action, Address, Ballot, CONFIG_LEVEL, ClusterConfig, ClusterId, ClusterKey, ClusterShard,
-        ClusterStatus, ClusterView, ConfigChange, ConfigSource, ConfigValues, DiskSpace, Draining, Epoch, Event,
-        FIRST_LEVEL, FileRecord, FormingNode, Founder, FoundingPlan, GroupCount, GroupCountStatus, GroupId, GroupInfo,
-        GroupStatus, Hints, HintsError, IndexChange, Intent, KEY_LEVEL, KeyRollout, KeyState, LIBRARIES_BYTES_MAX,
-        LIBRARY_COUNT_MAX, LeaderHint, Leaderless, Libraries, LibraryChange, LibraryEdit, LibraryRefusal,
-        META_VOTER_COUNT_MAX, META_VOTER_COUNT_SAFE, MetaError, MetaOp, MetaOutcome, MetaRole, Move, MoveEnd, MoveId,
-        MoveProgress, MoveState, MoveStatus, NODE_COUNT_MAX, News, NodeId, NodeInfo, NodeMemory, NodeState, NodeStatus,
-        Order, PeerTraffic, PlanError, PlanRefusal, PlanSeed, PlanWarning, Probe, ProxyStatus, Purpose,
-        REPLICA_COUNT_MAX, Repeat, ReplicaId, ReplicaStatus, Route, RouteTable, SLOTS_NAMED, Settings,
-        SettingsMismatch, SlotRange, StoredFunction, StoredLibrary, StoredUser, StoredUsers, Topology, TopologyError,
-        USERS_BYTES_MAX, UserChange, UserEdits, UserOutcome, UserRules, WaitReason, WantedSettings, apply_meta,
+        Absence, Absent, Action, Address, Ballot, ClusterConfig, ClusterId, ClusterKey, ClusterShard, ClusterStatus,
+        ClusterView, ConfigChange, ConfigSource, ConfigValues, DiskSpace, Draining, Epoch, Event, FIRST_LEVEL,
+        FileRecord, FormingNode, Founder, FoundingPlan, GroupCount, GroupCountStatus, GroupId, GroupInfo, GroupStatus,
+        Hints, HintsError, IndexChange, Intent, KeyRollout, KeyState, LIBRARIES_BYTES_MAX, LIBRARY_COUNT_MAX,
+        LeaderHint, Leaderless, Libraries, LibraryChange, LibraryEdit, LibraryRefusal, META_VOTER_COUNT_MAX,
+        META_VOTER_COUNT_SAFE, MetaError, MetaOp, MetaOutcome, MetaRole, Move, MoveEnd, MoveId, MoveProgress,
+        MoveState, MoveStatus, NODE_COUNT_MAX, News, NodeId, NodeInfo, NodeMemory, NodeState, NodeStatus, Order,
+        PeerTraffic, PlanError, PlanRefusal, PlanSeed, PlanWarning, Probe, ProxyStatus, Purpose, REPLICA_COUNT_MAX,
+        Repeat, ReplicaId, ReplicaStatus, Route, RouteTable, SLOTS_NAMED, Settings, SettingsMismatch, SlotRange,
+        StoredFunction, StoredLibrary, StoredUser, StoredUsers, Topology, TopologyError, USERS_BYTES_MAX, UserChange,
+        UserEdits, UserOutcome, UserRules, WaitReason, WantedSettings, apply_meta,
     };
+
+    pub const CONFIG_LEVEL: u16 = kvorum_runtime::feature::Feature::ClusterConfig.level();
+    pub const KEY_LEVEL: u16 = kvorum_runtime::feature::Feature::ClusterKey.level();
 }
 
 #[doc(hidden)]

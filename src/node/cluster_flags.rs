@@ -15,9 +15,10 @@ use kvorum_config::{ConfigTable, LoadedConfig};
 use kvorum_control::files::FlagRecord;
 use kvorum_control::plane::ControlPlane;
 use kvorum_raft::NodeFile;
+use kvorum_runtime::feature::Feature;
 use kvorum_runtime::random;
 use kvorum_runtime::task::Spawn;
-use kvorum_topology::{CONFIG_LEVEL, ConfigSource, ConfigValues, Topology};
+use kvorum_topology::{ConfigSource, ConfigValues, Topology};
 use tokio::task::JoinSet;
 
 pub struct ClusterFlags {
@@ -42,7 +43,7 @@ impl ClusterFlags {
         let record = FlagRecord { cluster: topology.cluster_id().to_string(), flags, file: from_file };
         let earlier = FlagRecord::read(&directory)?.filter(|earlier| earlier.cluster == record.cluster);
         let change = match &earlier {
-            _ if topology.level() < CONFIG_LEVEL => None,
+            _ if topology.level() < Feature::ClusterConfig.level() => None,
             Some(earlier) => {
                 Some((ConfigSource::Restart { request: random::draw_u64() }, record.changed_since(earlier)))
             }

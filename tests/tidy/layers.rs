@@ -18,6 +18,7 @@ const LAYERS: &[(&str, &[&str])] = &[
             "random",
             "collections",
             "exact_sum",
+            "feature",
             "hash_secret",
             "planted",
             "platform",

@@ -10,6 +10,8 @@
 //! | 6 | 0.6 | up to 899 | `KVSNAP06` | 11 |
 //! | 7 | 0.7 | 900 to 999 | `KVSNAP07` | 12 |
 //!
+//! `runtime/feature.rs` lists what each level has added.
+//!
 //! The topology holds the cluster's level. A cluster is founded at the highest level that all founding nodes know, and
 //! the meta leader raises the level when every member is connected and knows a higher one. It never falls.
 //!
@@ -26,7 +28,7 @@
 //! | op code | `OpCode::level` | `Chunk::push_op` |
 //! | new option or meaning of a logged command | its function | `DbMut::require_level` |
 //! | value shape | `SHAPES` | the op that makes it; `DbMut` asserts that in debug builds |
-//! | marker of a forwarded call | `TICKET_LEVEL` | `Group::floor`, without which no call has a ticket |
+//! | marker of a forwarded call | `Feature::Tickets` | `Group::floor`, without which no call has a ticket |
 //! | meta op | `MetaOp::level` | `group/replica/meta.rs`, before it is proposed |
 //! | frame, question to a peer | `Kind::level`, `ask_kinds!` | `Link::carries` |
 //! | variant of a stored or sent enum | the enum's `level`, which `tests/tidy/levels.rs` demands | its sender |

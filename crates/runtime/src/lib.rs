@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `clock`, `random` | time and random numbers, which a simulation can replace |
 //! | `collections`, `exact_sum` | maps that cost little to compile; sums that do not depend on their order |
+//! | `feature` | what each feature level has added |
 //! | `hash_secret` | the seeds of a cluster's hash tables |
 //! | `planted` | bugs that the simulation switches on to prove that it finds them |
 //! | `platform` | listening sockets, and Linux-only system calls with their fallbacks |
@@ -22,6 +23,7 @@ compile_error!(
 pub mod clock;
 pub mod collections;
 pub mod exact_sum;
+pub mod feature;
 pub mod hash_secret;
 pub mod ledger;
 pub mod meter;

@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use kvorum_runtime::collections::CollectTree;
+use kvorum_runtime::feature::Feature;
 use serde::{Deserialize, Serialize};
 
 use super::{MetaError, MetaOutcome, StoredIndexes, Topology, Zones};
@@ -16,8 +17,6 @@ use crate::group_count::GroupPolicy;
 use crate::losses::Losses;
 use crate::proxies::Proxies;
 
-/// The feature level that introduced cluster-wide parameters.
-pub const CONFIG_LEVEL: u16 = 2;
 /// The limit on the total bytes of all names and values. The parameters are part of every copy of the topology.
 pub(super) const CONFIG_BYTES_MAX: usize = 64 << 10;
 /// How many of the latest requests are remembered to detect duplicates.
@@ -30,7 +29,7 @@ pub type ConfigValues = BTreeMap<String, String>;
 pub struct ClusterConfig {
     /// Rises with every change of the parameters, the function libraries, the search indexes or the ACL users.
     version: u64,
-    /// The cluster has risen to [`CONFIG_LEVEL`], and the meta leader has yet to contribute its values.
+    /// The cluster has risen to level 2, and the meta leader has yet to contribute its values.
     awaits_leader: bool,
     /// A parameter that is missing has its default.
     values: ConfigValues,
@@ -57,7 +56,7 @@ pub enum ConfigSource {
     /// A founding node's flags. § They set only parameters that have no value yet, because they may be logged after a
     /// CONFIG SET.
     Founding,
-    /// The meta leader's values after the rise to [`CONFIG_LEVEL`]. They also set only parameters that have no value
+    /// The meta leader's values after the rise to level 2. They also set only parameters that have no value
     /// yet.
     Upgrade,
 }
@@ -100,14 +99,14 @@ impl ClusterConfig {
 }
 
 impl Topology {
-    /// The cluster-wide parameters. `None` while every node still has its own: below [`CONFIG_LEVEL`], and after the
+    /// The cluster-wide parameters. `None` while every node still has its own: below level 2, and after the
     /// rise until the meta leader's values are logged.
     pub fn config(&self) -> Option<&ClusterConfig> {
-        (self.level >= CONFIG_LEVEL && !self.config.awaits_leader).then_some(&self.config)
+        (self.level >= Feature::ClusterConfig.level() && !self.config.awaits_leader).then_some(&self.config)
     }
 
     /// Encodes the part of the topology that its `Serialize` form lacks. § Code that stores or sends a topology must
-    /// append this at the very end. Empty below [`CONFIG_LEVEL`].
+    /// append this at the very end. Empty below level 2.
     pub fn encode_trailer(&self) -> Vec<u8> {
         let Self { config, libraries, group_policy, key_rollout, users, losses, proxies, zones, .. } = self;
         let uses_level_5 = self.followed.version > 0 || self.pairing.version > 0;
@@ -163,8 +162,8 @@ impl Topology {
     }
 
     pub(super) fn configure(&mut self, change: &ConfigChange) -> Result<MetaOutcome, MetaError> {
-        if self.level < CONFIG_LEVEL {
-            return Err(MetaError::Level { needed: CONFIG_LEVEL });
+        if self.level < Feature::ClusterConfig.level() {
+            return Err(MetaError::Level { needed: Feature::ClusterConfig.level() });
         }
         let config = &mut self.config;
         if config.includes(change) {
@@ -223,7 +222,7 @@ mod tests {
 
     #[test]
     fn neither_a_late_duplicate_nor_a_late_founder_undoes_a_change() {
-        let mut topology = at_level(CONFIG_LEVEL);
+        let mut topology = at_level(Feature::ClusterConfig.level());
         let first = op(ConfigSource::Command { request: 7 }, &[("a", "1")]);
         let founder = op(ConfigSource::Founding, &[("a", "3"), ("b", "3")]);
         for op in [&first, &op(ConfigSource::Restart { request: 8 }, &[("a", "2")]), &founder] {
@@ -239,13 +238,13 @@ mod tests {
     fn after_the_rise_only_the_first_leaders_values_count() {
         let mut topology = at_level(FIRST_LEVEL);
         let leader = op(ConfigSource::Upgrade, &[("a", "1"), ("b", "1")]);
-        assert_eq!(topology.apply(&leader), Err(MetaError::Level { needed: CONFIG_LEVEL }));
-        topology.apply(&MetaOp::RaiseLevel { level: CONFIG_LEVEL }).unwrap();
+        assert_eq!(topology.apply(&leader), Err(MetaError::Level { needed: Feature::ClusterConfig.level() }));
+        topology.apply(&MetaOp::RaiseLevel { level: Feature::ClusterConfig.level() }).unwrap();
         topology.apply(&op(ConfigSource::Command { request: 1 }, &[("b", "2")])).unwrap();
         assert_eq!(values(&topology), None);
         topology.apply(&leader).unwrap();
         topology.apply(&op(ConfigSource::Upgrade, &[("c", "3")])).unwrap();
-        topology.apply(&MetaOp::RaiseLevel { level: CONFIG_LEVEL + 1 }).unwrap();
+        topology.apply(&MetaOp::RaiseLevel { level: Feature::ClusterConfig.level() + 1 }).unwrap();
         assert_eq!(values(&topology).unwrap(), "a=1 b=2");
     }
 
@@ -253,15 +252,18 @@ mod tests {
     fn the_parameters_are_encoded_behind_what_release_0_1_reads() {
         let first = at_level(FIRST_LEVEL);
         assert_eq!(first.encode(), postcard::to_stdvec(&first).unwrap());
-        let mut topology = at_level(CONFIG_LEVEL);
+        let mut topology = at_level(Feature::ClusterConfig.level());
         topology.apply(&op(ConfigSource::Founding, &[("a", "1")])).unwrap();
         assert_eq!(Topology::decode(&topology.encode()).unwrap(), topology);
-        assert_eq!(postcard::from_bytes::<Topology>(&topology.encode()).unwrap().level(), CONFIG_LEVEL);
+        assert_eq!(
+            postcard::from_bytes::<Topology>(&topology.encode()).unwrap().level(),
+            Feature::ClusterConfig.level()
+        );
     }
 
     #[test]
     fn values_and_remembered_requests_are_bounded() {
-        let mut topology = at_level(CONFIG_LEVEL);
+        let mut topology = at_level(Feature::ClusterConfig.level());
         let large = op(ConfigSource::Founding, &[("a", "1"), ("b", &"x".repeat(CONFIG_BYTES_MAX))]);
         assert_eq!(topology.apply(&large), Err(MetaError::ConfigSize));
         for request in 0..2 * REQUESTS_KEPT as u64 {

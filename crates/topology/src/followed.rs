@@ -12,7 +12,6 @@ use serde::{Deserialize, Serialize};
 
 use super::{Address, MetaError, MetaOutcome, Topology};
 
-pub const STREAMS_LEVEL: u16 = 5;
 /// Each stream takes two threads on the node that holds its link.
 pub const STREAM_COUNT_MAX: usize = 128;
 

@@ -11,12 +11,11 @@ use std::fmt;
 use std::str::FromStr;
 
 use kvorum_protocol::slot::SLOT_COUNT;
+use kvorum_runtime::feature::Feature;
 use serde::{Deserialize, Serialize};
 
-use super::{CONFIG_LEVEL, MetaError, MetaOutcome, NodeId, SettingsMismatch, Topology, WantedSettings};
+use super::{MetaError, MetaOutcome, NodeId, SettingsMismatch, Topology, WantedSettings};
 
-/// From this feature level on, a cluster with one group allows compaction rules across key slots.
-pub const RULES_ACROSS_SLOTS_LEVEL: u16 = 5;
 /// How many of the latest changes are remembered to detect duplicates.
 const REQUESTS_KEPT: usize = 32;
 
@@ -160,7 +159,11 @@ impl Topology {
     }
 
     fn check_policy_level(&self) -> Result<(), MetaError> {
-        if self.level < CONFIG_LEVEL { Err(MetaError::Level { needed: CONFIG_LEVEL }) } else { Ok(()) }
+        if self.level < Feature::GroupCount.level() {
+            Err(MetaError::Level { needed: Feature::GroupCount.level() })
+        } else {
+            Ok(())
+        }
     }
 }
 
@@ -172,7 +175,7 @@ mod tests {
 
     /// `groups` of 0 is the automatic count.
     fn founded(nodes: usize, groups: u32) -> Topology {
-        Topology { level: CONFIG_LEVEL, ..fixture_topology(nodes, groups, 3) }
+        Topology { level: Feature::GroupCount.level(), ..fixture_topology(nodes, groups, 3) }
     }
 
     fn set(request: u64, count: GroupCount) -> MetaOp {
@@ -237,8 +240,8 @@ mod tests {
     fn nothing_of_it_is_logged_or_stored_at_the_level_of_release_0_1() {
         let mut topology = Topology { level: FIRST_LEVEL, ..founded(3, 0) };
         for op in [set(1, Fixed(1)), mode(1, true)] {
-            assert_eq!(op.level(), CONFIG_LEVEL);
-            assert_eq!(topology.apply(&op), Err(MetaError::Level { needed: CONFIG_LEVEL }));
+            assert_eq!(op.level(), Feature::GroupCount.level());
+            assert_eq!(topology.apply(&op), Err(MetaError::Level { needed: Feature::GroupCount.level() }));
         }
         assert!(topology.encode_trailer().is_empty());
     }

@@ -9,12 +9,11 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use kvorum_runtime::feature::Feature;
 use serde::{Deserialize, Serialize};
 
 use super::{MetaError, MetaOutcome, Topology};
 
-/// The feature level of search indexes.
-pub const SEARCH_LEVEL: u16 = 4;
 /// The limit on all definitions and aliases together. They are part of the meta group's snapshot and of the node file.
 /// § All replicas must agree on these three limits.
 pub const INDEXES_BYTES_MAX: usize = 1 << 20;
@@ -242,8 +241,8 @@ impl Topology {
 
     /// A refused change is recorded too, so that its node finds the result in [`StoredIndexes::result_of`].
     pub(super) fn change_indexes(&mut self, change: &IndexChange) -> Result<MetaOutcome, MetaError> {
-        if self.level < SEARCH_LEVEL {
-            return Err(MetaError::Level { needed: SEARCH_LEVEL });
+        if self.level < Feature::Search.level() {
+            return Err(MetaError::Level { needed: Feature::Search.level() });
         }
         if self.indexes.result_of(change.request).is_some() {
             return Ok(MetaOutcome::Unchanged);

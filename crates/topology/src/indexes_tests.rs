@@ -1,5 +1,7 @@
 //! The rules by which the meta group changes definitions and aliases.
 
+use kvorum_runtime::feature::Feature;
+
 use super::IndexEdit::{AddAlias, Alter, Create, DeleteAlias, DropAll, UpdateAlias};
 use super::IndexRefusal::{AliasExists, IndexExists, Outdated, TooLarge, TooManyIndexes};
 use super::*;
@@ -19,7 +21,7 @@ fn op(request: u64, edit: IndexEdit) -> MetaOp {
 
 #[test]
 fn names_are_unique_and_ids_are_never_reused() {
-    let (mut topology, alias) = (at_level(SEARCH_LEVEL), || Bytes::from("x"));
+    let (mut topology, alias) = (at_level(Feature::Search.level()), || Bytes::from("x"));
     let large = Create { words: vec!["c".into(), vec![0; INDEXES_BYTES_MAX].into()] };
     // The last column has the ids that the names a, b and x lead to.
     let steps = [
@@ -54,7 +56,7 @@ fn names_are_unique_and_ids_are_never_reused() {
 
 #[test]
 fn a_late_duplicate_does_nothing() {
-    let mut topology = at_level(SEARCH_LEVEL);
+    let mut topology = at_level(Feature::Search.level());
     for op in [op(1, DropAll), op(2, create("a"))] {
         assert_eq!(topology.apply(&op), Ok(MetaOutcome::Changed));
     }
@@ -73,7 +75,10 @@ fn the_numbers_of_indexes_and_receipts_are_limited() {
 
 #[test]
 fn nothing_is_stored_below_level_4() {
-    let (mut topology, op) = (at_level(SEARCH_LEVEL - 1), op(1, create("a")));
-    assert_eq!((op.level(), topology.apply(&op)), (SEARCH_LEVEL, Err(MetaError::Level { needed: SEARCH_LEVEL })));
+    let (mut topology, op) = (at_level(Feature::Search.level() - 1), op(1, create("a")));
+    assert_eq!(
+        (op.level(), topology.apply(&op)),
+        (Feature::Search.level(), Err(MetaError::Level { needed: Feature::Search.level() }))
+    );
     assert!(topology.encode_trailer().is_empty());
 }

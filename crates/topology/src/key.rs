@@ -11,12 +11,10 @@
 
 use std::fmt;
 
+use kvorum_runtime::feature::Feature;
 use serde::{Deserialize, Serialize};
 
 use super::{Epoch, MetaError, MetaOutcome, Topology};
-
-/// The feature level that introduced the cluster key.
-pub const KEY_LEVEL: u16 = 2;
 
 /// 256 random bits.
 #[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -54,7 +52,7 @@ impl KeyState {
 }
 
 impl Topology {
-    /// `None` below [`KEY_LEVEL`], and once the key is required.
+    /// `None` below `Feature::ClusterKey`, and once the key is required.
     pub fn key_rollout(&self) -> Option<KeyRollout> {
         self.key_rollout
     }
@@ -67,7 +65,7 @@ impl Topology {
     }
 
     pub fn requires_key(&self) -> bool {
-        self.level >= KEY_LEVEL && self.key_rollout.is_none()
+        self.level >= Feature::ClusterKey.level() && self.key_rollout.is_none()
     }
 
     /// § The first offer wins, because members may have stored it already.
@@ -105,7 +103,7 @@ mod tests {
         let mut topology = fixture_topology(3, 3, 3);
         let offer = |byte| MetaOp::OfferKey(ClusterKey([byte; 32]));
         assert_eq!(topology.apply(&offer(1)), Ok(MetaOutcome::Unchanged));
-        topology.apply(&MetaOp::RaiseLevel { level: KEY_LEVEL }).unwrap();
+        topology.apply(&MetaOp::RaiseLevel { level: Feature::ClusterKey.level() }).unwrap();
         let before_offer = MetaOp::RequireKey { epoch: topology.epoch() };
         for op in [&before_offer, &offer(2), &offer(3)] {
             topology.apply(op).unwrap();

@@ -5,9 +5,6 @@ use kvorum_runtime::clock::Timestamp;
 
 use super::{MetaOutcome, Topology};
 
-/// The feature level from which the time is recorded.
-pub const LAST_BACKUP_LEVEL: u16 = 3;
-
 impl Topology {
     pub fn last_backup(&self) -> Option<Timestamp> {
         self.last_backup

@@ -51,7 +51,7 @@ mod view;
 mod zones;
 
 pub use changes::{Absence, Draining};
-pub use config::{CONFIG_LEVEL, ClusterConfig, ConfigChange, ConfigSource, ConfigValues};
+pub use config::{ClusterConfig, ConfigChange, ConfigSource, ConfigValues};
 pub use definitions::Definitions;
 pub use events::Event;
 #[cfg(debug_assertions)]
@@ -59,23 +59,21 @@ pub use fixture::{
     info as fixture_info, memory_topology as fixture_memory_topology, node as fixture_node, plan as fixture_plan,
     spread_plan as fixture_spread_plan, topology as fixture_topology,
 };
-pub use followed::{FollowSource, Followed, Halt, STREAM_COUNT_MAX, STREAMS_LEVEL, Stream};
+pub use followed::{FollowSource, Followed, Halt, STREAM_COUNT_MAX, Stream};
 pub use following::{FollowStatus, LinkState, LinkStatus, StreamStatus};
 pub use founding::{Action, FormingNode, PlanRefusal, Probe, Purpose, WaitReason};
-pub use group_count::{GroupCount, RULES_ACROSS_SLOTS_LEVEL};
+pub use group_count::GroupCount;
 pub use hints::{Ballot, DiskSpace, Hints, HintsError, LeaderHint, News, Postscript};
 pub use ids::{ClusterId, Epoch, GroupId, MoveId, NodeId, ReplicaId};
 pub use indexes::{
-    ALIAS_COUNT_MAX, INDEX_COUNT_MAX, INDEXES_BYTES_MAX, IndexChange, IndexEdit, IndexRefusal, SEARCH_LEVEL,
-    StoredIndex, StoredIndexes,
+    ALIAS_COUNT_MAX, INDEX_COUNT_MAX, INDEXES_BYTES_MAX, IndexChange, IndexEdit, IndexRefusal, StoredIndex,
+    StoredIndexes,
 };
-pub use key::{ClusterKey, KEY_LEVEL, KeyRollout, KeyState};
-pub use last_backup::LAST_BACKUP_LEVEL;
+pub use key::{ClusterKey, KeyRollout, KeyState};
 pub use libraries::{
     LIBRARIES_BYTES_MAX, LIBRARY_COUNT_MAX, Libraries, LibraryChange, LibraryEdit, LibraryRefusal, Repeat,
     StoredFunction, StoredLibrary,
 };
-pub use losses::DISK_RESET_LEVEL;
 pub use meta::{MetaError, MetaOp, MetaOutcome};
 pub use meta_apply::apply_meta;
 pub use move_jobs::{DISSOLVED, SLOTS_NAMED};
@@ -84,11 +82,9 @@ pub use moves::MOVE_TRIES_MAX;
 pub use moves::{Move, MoveEnd, MoveState};
 pub use orders::Order;
 pub use pair_status::{PairStatus, PromotionStep, RoleName, SettingDifference, StandbyStatus};
-pub use pairing::{
-    Counterpart, Lineage, Login, Pairing, Promotion, RemoteTask, Role, STANDBY_ADDITIONS_LEVEL, STANDBY_LEVEL, Task,
-};
+pub use pairing::{Counterpart, Lineage, Login, Pairing, Promotion, RemoteTask, Role, Task};
 pub use plan::{Founder, FoundingPlan, Intent, PlanError, PlanSeed, PlanWarning, REPLICA_COUNT_MAX};
-pub use proxies::{ClientTag, PROXY_LEVEL, ProxyInfo};
+pub use proxies::{ClientTag, ProxyInfo};
 pub use route::{Route, RouteTable};
 pub use settings::{Settings, SettingsMismatch, WantedSettings};
 pub use spread::{KeyHashing, WantedSpread};
@@ -101,8 +97,8 @@ pub use topology::{
     NODE_COUNT_MAX, NodeInfo, Topology, TopologyError,
 };
 pub use users::{
-    FileRecord, REPLACED_PASSWORDS, REPLACED_PASSWORDS_LEVEL, StoredUser, StoredUsers, USERS_BYTES_MAX, UserChange,
-    UserEdits, UserOutcome, UserRules,
+    FileRecord, REPLACED_PASSWORDS, StoredUser, StoredUsers, USERS_BYTES_MAX, UserChange, UserEdits, UserOutcome,
+    UserRules,
 };
 pub use view::{Absent, ClusterShard, ClusterView, Leaderless, PeerTraffic, SlotRange};
-pub use zones::{ZONE_LEVEL, Zones};
+pub use zones::Zones;

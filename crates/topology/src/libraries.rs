@@ -9,9 +9,10 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use kvorum_runtime::collections::CollectTree;
+use kvorum_runtime::feature::Feature;
 use serde::{Deserialize, Serialize};
 
-use super::{CONFIG_LEVEL, MetaError, MetaOutcome, NodeId, Topology};
+use super::{MetaError, MetaOutcome, NodeId, Topology};
 
 /// The limit on the size of all libraries together, as [`StoredLibrary::bytes`] counts it. The libraries are part of
 /// the meta group's snapshot, of the answer to a joining node, and of the node file, which is rewritten with most
@@ -229,8 +230,8 @@ impl Topology {
 
     /// A refused change is recorded too, so that its node finds the result in [`Libraries::result_of`].
     pub(super) fn change_libraries(&mut self, change: &LibraryChange) -> Result<MetaOutcome, MetaError> {
-        if self.level < CONFIG_LEVEL {
-            return Err(MetaError::Level { needed: CONFIG_LEVEL });
+        if self.level < Feature::Libraries.level() {
+            return Err(MetaError::Level { needed: Feature::Libraries.level() });
         }
         if self.libraries.result_of(change.request).is_some() {
             return Ok(MetaOutcome::Unchanged);
@@ -284,7 +285,7 @@ mod tests {
 
     #[test]
     fn a_conflict_or_a_limit_refuses_the_whole_change() {
-        let mut topology = at_level(CONFIG_LEVEL);
+        let mut topology = at_level(Feature::Libraries.level());
         let large = StoredLibrary { source: vec![0; LIBRARIES_BYTES_MAX - 50].into(), ..library("b", "g") };
         let many = (0..LIBRARY_COUNT_MAX).map(|number| library(&format!("l{number}"), &format!("f{number}"))).collect();
         for (edit, expected, left) in [
@@ -307,7 +308,7 @@ mod tests {
 
     #[test]
     fn a_change_succeeds_once_through_each_node_while_its_effect_is_in_place() {
-        let mut topology = at_level(CONFIG_LEVEL);
+        let mut topology = at_level(Feature::Libraries.level());
         let (add, delete) = (Add(vec![library("a", "f")]), Delete("a".into()));
         let mut results = |edit: &LibraryEdit, nodes: &[_]| -> Vec<bool> {
             nodes.iter().map(|node| send(&mut topology, fixture_node(*node), edit.clone()).is_ok()).collect()
@@ -323,7 +324,7 @@ mod tests {
 
     #[test]
     fn a_late_duplicate_does_nothing_even_if_the_original_was_refused() {
-        let mut topology = at_level(CONFIG_LEVEL);
+        let mut topology = at_level(Feature::Libraries.level());
         let early = [op(1, Reset(Vec::new())), op(2, Delete("a".into()))];
         for op in early.iter().chain([&op(3, Add(vec![library("a", "f")]))]) {
             assert_eq!(topology.apply(op), Ok(MetaOutcome::Changed));
@@ -341,7 +342,10 @@ mod tests {
     #[test]
     fn nothing_is_stored_below_level_2() {
         let (mut topology, op) = (at_level(FIRST_LEVEL), op(1, Reset(Vec::new())));
-        assert_eq!((op.level(), topology.apply(&op)), (CONFIG_LEVEL, Err(MetaError::Level { needed: CONFIG_LEVEL })));
+        assert_eq!(
+            (op.level(), topology.apply(&op)),
+            (Feature::Libraries.level(), Err(MetaError::Level { needed: Feature::Libraries.level() }))
+        );
         assert!(topology.encode_trailer().is_empty());
     }
 }

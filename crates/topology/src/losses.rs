@@ -19,9 +19,6 @@ use serde::{Deserialize, Serialize};
 
 use super::{Absence, GroupId, MetaError, MetaOutcome, MoveEnd, MoveId, MoveState, NodeId, ReplicaId, Topology};
 
-/// The feature level from which groups on disk can be reset.
-pub const DISK_RESET_LEVEL: u16 = 3;
-
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Losses {
     /// Groups that wait for their reset.

@@ -7,17 +7,15 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use kvorum_protocol::slot::{SLOT_COUNT, Slot};
 use kvorum_runtime::clock::Timestamp;
+use kvorum_runtime::feature::Feature;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    Address, ClusterId, ClusterKey, ConfigChange, DISK_RESET_LEVEL, Epoch, Followed, FoundingPlan, GroupCount, GroupId,
-    IndexChange, LibraryChange, MoveEnd, MoveId, NodeId, NodeInfo, Order, RULES_ACROSS_SLOTS_LEVEL, ReplicaId,
-    SEARCH_LEVEL, STREAMS_LEVEL, SettingsMismatch, UserChange, WantedSettings, ZONE_LEVEL,
+    Address, ClusterId, ClusterKey, ConfigChange, Epoch, Followed, FoundingPlan, GroupCount, GroupId, IndexChange,
+    LibraryChange, MoveEnd, MoveId, NodeId, NodeInfo, Order, ReplicaId, SettingsMismatch, UserChange, WantedSettings,
 };
 use crate::config::CONFIG_BYTES_MAX;
-use crate::last_backup::LAST_BACKUP_LEVEL;
-use crate::orders::ORDER_LEVEL;
-use crate::proxies::{PROXY_COUNT_MAX, PROXY_LEVEL};
+use crate::proxies::PROXY_COUNT_MAX;
 use crate::topology::NODE_COUNT_MAX;
 
 /// One entry of the meta group. New variants go to the end: postcard numbers them in order.
@@ -394,16 +392,16 @@ impl MetaOp {
             | Self::FenceGroup { .. }
             | Self::ResetGroup { .. }
             | Self::WriteOff { .. } => 2,
-            Self::AddProxy { .. } | Self::ForgetProxies { .. } => PROXY_LEVEL,
-            Self::RecordBackup { .. } => LAST_BACKUP_LEVEL,
-            Self::KeepOneGroup { .. } => RULES_ACROSS_SLOTS_LEVEL,
-            Self::Follow(_) => STREAMS_LEVEL,
-            Self::Pair(_) | Self::CopyDefinitions { .. } => super::STANDBY_LEVEL,
-            Self::NoteSourceSettings { .. } => super::STANDBY_ADDITIONS_LEVEL,
-            Self::SetZone { .. } => ZONE_LEVEL,
-            Self::GiveUpGroups { .. } => DISK_RESET_LEVEL,
-            Self::Order { .. } => ORDER_LEVEL,
-            Self::ChangeIndexes(_) => SEARCH_LEVEL,
+            Self::AddProxy { .. } | Self::ForgetProxies { .. } => Feature::Proxies.level(),
+            Self::RecordBackup { .. } => Feature::LastBackup.level(),
+            Self::KeepOneGroup { .. } => Feature::RulesAcrossSlots.level(),
+            Self::Follow(_) => Feature::FollowedStreams.level(),
+            Self::Pair(_) | Self::CopyDefinitions { .. } => Feature::Standby.level(),
+            Self::NoteSourceSettings { .. } => Feature::StandbyAdditions.level(),
+            Self::SetZone { .. } => Feature::Zones.level(),
+            Self::GiveUpGroups { .. } => Feature::DiskReset.level(),
+            Self::Order { .. } => Feature::Orders.level(),
+            Self::ChangeIndexes(_) => Feature::Search.level(),
         }
     }
 

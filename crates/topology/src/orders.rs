@@ -4,12 +4,10 @@
 //! a pause behind the resume, or an evening behind a move by hand. From feature level 4 on, an order is therefore
 //! logged with a random id, and takes effect once.
 
+use kvorum_runtime::feature::Feature;
 use serde::{Deserialize, Serialize};
 
 use super::{Epoch, MetaError, MetaOp, MetaOutcome, NodeId, Topology};
-
-/// The feature level of [`MetaOp::Order`].
-pub(crate) const ORDER_LEVEL: u16 = 4;
 
 /// Each variant means the same as the [`MetaOp`] of its name. New variants go to the end.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -25,7 +23,7 @@ pub enum Order {
 impl Order {
     /// The op to log in a cluster of this feature level. `request` is random.
     pub fn op_at(self, level: u16, request: u64) -> MetaOp {
-        if level >= ORDER_LEVEL { MetaOp::Order { request, order: self } } else { self.bare_op() }
+        if level >= Feature::Orders.level() { MetaOp::Order { request, order: self } } else { self.bare_op() }
     }
 
     pub(super) fn bare_op(self) -> MetaOp {
@@ -75,17 +73,17 @@ mod tests {
             (drain, MetaOp::Stay { node }),
             (Order::Stay { node }, drain.bare_op()),
         ] {
-            let (mut state, op) = (Some(topology.clone()), order.op_at(ORDER_LEVEL, 7));
+            let (mut state, op) = (Some(topology.clone()), order.op_at(Feature::Orders.level(), 7));
             assert_eq!(apply_meta(&mut state, &op, Timestamp(1)), Ok(MetaOutcome::Changed));
             let mut bare = Some(topology.clone());
-            apply_meta(&mut bare, &order.op_at(ORDER_LEVEL - 1, 7), Timestamp(1)).unwrap();
+            apply_meta(&mut bare, &order.op_at(Feature::Orders.level() - 1, 7), Timestamp(1)).unwrap();
             let (mut state, bare) = (state.unwrap(), bare.unwrap());
             assert_eq!((state.epoch.0, &state.events), (topology.epoch.0 + 1, &bare.events), "{order:?}");
             state.apply(&later).unwrap();
             let before = state.clone();
             assert_eq!(state.apply(&op), Ok(MetaOutcome::Unchanged));
             assert_eq!(state, before, "{order:?}");
-            assert_eq!(state.apply(&order.op_at(ORDER_LEVEL, 8)), Ok(MetaOutcome::Changed));
+            assert_eq!(state.apply(&order.op_at(Feature::Orders.level(), 8)), Ok(MetaOutcome::Changed));
         }
     }
 }

@@ -19,12 +19,6 @@ use super::ids::ClusterId;
 use super::meta::{MetaError, MetaOutcome};
 use super::topology::{Address, Topology};
 
-/// The feature level that a standby and its source need.
-pub const STANDBY_LEVEL: u16 = 5;
-/// From this feature level on, a standby logs anchors, partial entries and its source's settings. A source reports its
-/// slots' sizes, and can test the login with which it would connect to the standby after a promotion.
-pub const STANDBY_ADDITIONS_LEVEL: u16 = 6;
-
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Pairing {
     /// § A new record is accepted only if its version is one higher than the current version. 0 until the cluster has a

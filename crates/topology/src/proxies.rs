@@ -6,12 +6,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use kvorum_runtime::feature::Feature;
 use serde::{Deserialize, Serialize};
 
 use super::{MetaError, MetaOutcome, NodeId, ReplicaId, Topology};
 
-/// The feature level that introduced proxies.
-pub const PROXY_LEVEL: u16 = 3;
 /// The most proxies in one cluster. Each pair exchanges subscription counts, so the servers' work grows quadratically.
 pub(crate) const PROXY_COUNT_MAX: usize = 64;
 
@@ -66,11 +65,11 @@ impl Topology {
     }
 
     /// Draws the meta replica id for a new server. § Ids whose tags are in use are skipped, but not below
-    /// [`PROXY_LEVEL`], where release 0.2 applies the same entry and must draw the same id.
+    /// `Feature::Proxies`, where release 0.2 applies the same entry and must draw the same id.
     pub(super) fn draw_meta_replica_id(&mut self) -> ReplicaId {
         loop {
             let replica = self.draw_replica_id();
-            if self.level < PROXY_LEVEL || self.node_with_tag(tag_of(replica)).is_none() {
+            if self.level < Feature::Proxies.level() || self.node_with_tag(tag_of(replica)).is_none() {
                 return replica;
             }
         }
@@ -93,8 +92,8 @@ impl Topology {
     }
 
     pub fn check_new_proxy(&self, tag: Option<ClientTag>) -> Result<(), MetaError> {
-        if self.level < PROXY_LEVEL {
-            Err(MetaError::Level { needed: PROXY_LEVEL })
+        if self.level < Feature::Proxies.level() {
+            Err(MetaError::Level { needed: Feature::Proxies.level() })
         } else if tag.is_some_and(|tag| !self.is_free(tag)) {
             Err(MetaError::TagTaken)
         } else if self.proxies().len() >= PROXY_COUNT_MAX {
@@ -149,7 +148,7 @@ mod tests {
 
     #[test]
     fn proxies_are_limited_in_number_and_change_nothing_else() {
-        let mut topology = at_level(PROXY_LEVEL);
+        let mut topology = at_level(Feature::Proxies.level());
         let before = topology.clone();
         assert!((0..PROXY_COUNT_MAX).all(|_| add(&mut topology, None).is_ok()));
         assert_eq!(add(&mut topology, None), Err(MetaError::ProxyCount));
@@ -161,7 +160,7 @@ mod tests {
 
     #[test]
     fn tags_stay_unique_when_either_counter_wraps() {
-        let mut topology = at_level(PROXY_LEVEL);
+        let mut topology = at_level(Feature::Proxies.level());
         assert_eq!(add(&mut topology, None), Ok(65_535));
         topology.proxies.last_tag = 5;
         assert_eq!([add(&mut topology, None), add(&mut topology, None)], [Ok(4), Ok(65_534)]);
@@ -171,7 +170,7 @@ mod tests {
 
     #[test]
     fn a_returning_proxy_gets_its_tag_only_if_that_is_free() {
-        let mut topology = at_level(PROXY_LEVEL);
+        let mut topology = at_level(Feature::Proxies.level());
         assert_eq!(add(&mut topology, Some(900)), Ok(900));
         for tag in [0, 1, 900] {
             assert_eq!(add(&mut topology, Some(tag)), Err(MetaError::TagTaken));
@@ -181,7 +180,7 @@ mod tests {
     #[test]
     fn level_2_has_no_proxies_and_draws_ids_as_release_0_2_does() {
         let mut topology = Topology { next_replica_id: ReplicaId(65_536), ..at_level(2) };
-        assert_eq!(add(&mut topology, None), Err(MetaError::Level { needed: PROXY_LEVEL }));
+        assert_eq!(add(&mut topology, None), Err(MetaError::Level { needed: Feature::Proxies.level() }));
         assert_eq!(topology.draw_meta_replica_id(), ReplicaId(65_536));
     }
 }

@@ -10,9 +10,10 @@ use std::fmt;
 use std::sync::Arc;
 
 use kvorum_runtime::collections::CollectTree;
+use kvorum_runtime::feature::Feature;
 use serde::{Deserialize, Serialize};
 
-use super::{CONFIG_LEVEL, MetaError, MetaOutcome, NodeId, Topology};
+use super::{MetaError, MetaOutcome, NodeId, Topology};
 
 /// The limit on the total bytes of all names and rules. The users are part of every copy of the topology.
 pub const USERS_BYTES_MAX: usize = 1 << 20;
@@ -22,8 +23,6 @@ const OUTCOMES_KEPT: usize = 256;
 /// The name of the entry that holds the hashes of the passwords which CONFIG SET requirepass has replaced, newest
 /// first. The entry is not a user, and cannot clash with one because user names have no spaces.
 pub const REPLACED_PASSWORDS: &[u8] = b"replaced passwords";
-/// The feature level from which that entry is written. Release 0.2 would mistake it for a user.
-pub const REPLACED_PASSWORDS_LEVEL: u16 = 3;
 
 /// New rules by user name. `None` deletes the user.
 pub type UserEdits = BTreeMap<Vec<u8>, Option<UserRules>>;
@@ -167,8 +166,8 @@ impl Topology {
     }
 
     pub(super) fn change_users(&mut self, change: &UserChange) -> Result<MetaOutcome, MetaError> {
-        if self.level < CONFIG_LEVEL {
-            return Err(MetaError::Level { needed: CONFIG_LEVEL });
+        if self.level < Feature::Users.level() {
+            return Err(MetaError::Level { needed: Feature::Users.level() });
         }
         if self.users.outcome_of(change.request).is_some() {
             return Ok(MetaOutcome::Unchanged);

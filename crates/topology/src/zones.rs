@@ -14,9 +14,6 @@ use serde::{Deserialize, Serialize};
 
 use super::{MetaError, MetaOutcome, NodeId, Topology};
 
-/// The feature level that introduced zones.
-pub const ZONE_LEVEL: u16 = 3;
-
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Zones(BTreeMap<NodeId, String>);
 

@@ -9,7 +9,7 @@ use kvorum_keyspace::types::time_series::{Direction, Settings, TIME_MS_MAX, Time
 use kvorum_keyspace::{AnyValue, Collection, ValueType};
 use kvorum_protocol::double_text;
 use kvorum_protocol::slot::Spread;
-use kvorum_topology::RULES_ACROSS_SLOTS_LEVEL;
+use kvorum_runtime::feature::Feature;
 
 use super::pieces::{PIECE_BYTES_MAX, Run};
 use super::rebuild::RESTORE_BYTES_MAX;
@@ -28,7 +28,7 @@ pub enum RuleReach {
 
 impl RuleReach {
     pub fn of_cluster(group_count: usize, level: u16) -> Self {
-        if group_count == 1 && level >= RULES_ACROSS_SLOTS_LEVEL { Self::AllSlots } else { Self::KeySlot }
+        if group_count == 1 && level >= Feature::RulesAcrossSlots.level() { Self::AllSlots } else { Self::KeySlot }
     }
 }
 

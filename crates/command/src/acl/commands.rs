@@ -1,9 +1,9 @@
 //! The rules that allow and deny commands, such as `+@read -keys +config|get`. The last rule that matches decides.
 
 use kvorum_protocol::Args;
-use kvorum_topology::{CONFIG_LEVEL, FIRST_LEVEL, LATEST_LEVEL, SEARCH_LEVEL, UserEdits};
+use kvorum_runtime::feature::Feature;
+use kvorum_topology::{FIRST_LEVEL, LATEST_LEVEL, UserEdits};
 
-use super::databases::DATABASE_RULES_LEVEL;
 use super::error::{Mistake, RuleError};
 use crate::{Category, ClusterCommand, NodeCommand, Row, Run, table};
 
@@ -117,8 +117,8 @@ pub fn is_command(name: &[u8]) -> bool {
 
 /// § A release cannot read a user with a later command, category or kind of rule, so these need their feature level.
 pub fn check_level(edits: UserEdits, level: u16) -> Result<UserEdits, RuleError> {
-    // Below `CONFIG_LEVEL` no user is replicated, and the caller says so.
-    let is_new = |word: &&[u8]| level_of_rule(word) > level.max(CONFIG_LEVEL);
+    // Below `Feature::Users` no user is replicated, and the caller says so.
+    let is_new = |word: &&[u8]| level_of_rule(word) > level.max(Feature::Users.level());
     let rules = edits.values().flatten().flat_map(|rules| &rules.0).take_while(|_| level < LATEST_LEVEL);
     match rules.flat_map(|rule| rule.split(|byte| matches!(byte, b' ' | b')'))).find(is_new) {
         Some(word) => Err(RuleError::Level(String::from_utf8_lossy(word).into_owned())),
@@ -129,12 +129,12 @@ pub fn check_level(edits: UserEdits, level: u16) -> Result<UserEdits, RuleError>
 /// The feature level of the first release that can read this word of a rule.
 pub(super) fn level_of_rule(word: &[u8]) -> u16 {
     match word {
-        b"resetdbs" | [b'd', b'b', b'=', ..] => DATABASE_RULES_LEVEL,
+        b"resetdbs" | [b'd', b'b', b'=', ..] => Feature::DatabaseRules.level(),
         [b'+' | b'-', b'@', name @ ..] => match category_named(name) {
-            Some(Category::Json | Category::Bloom) => 3,
-            Some(Category::Search) => SEARCH_LEVEL,
+            Some(Category::Json | Category::Bloom) => Feature::JsonAndBloom.level(),
+            Some(Category::Search) => Feature::Search.level(),
             Some(Category::Cuckoo | Category::CountMin | Category::TopK | Category::TDigest | Category::TimeSeries) => {
-                4
+                Feature::SketchesAndSeries.level()
             }
             _ => FIRST_LEVEL,
         },

@@ -10,9 +10,6 @@ use crate::{
     Category, ClusterCommand, DenialReason, KeyFlag, NodeCommand, Row, Run, SlowlogCommand, database_argument,
 };
 
-/// The feature level of `db=` and `resetdbs`.
-pub(super) const DATABASE_RULES_LEVEL: u16 = crate::DenialReason::Database.level();
-
 /// One bit for each database.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct DatabaseSet(u16);

@@ -2,6 +2,7 @@
 
 use std::fmt;
 
+use kvorum_runtime::feature::Feature;
 use serde::{Deserialize, Serialize};
 
 use crate::errors::general::WireError;
@@ -92,8 +93,8 @@ impl DenialReason {
     /// The feature level from which a rule can give this reason.
     pub(crate) const fn level(self) -> u16 {
         match self {
-            Self::Auth | Self::Command | Self::Key | Self::Channel => 2,
-            Self::Database => 5,
+            Self::Auth | Self::Command | Self::Key | Self::Channel => Feature::Users.level(),
+            Self::Database => Feature::DatabaseRules.level(),
         }
     }
 

@@ -22,6 +22,7 @@ pub use kvorum_protocol::STRING_BYTES_MAX;
 use kvorum_protocol::slot::{KEY_SLOT_COUNT, KeySlot};
 use kvorum_protocol::{ArgRange, Args, Reply};
 use kvorum_runtime::clock::Timestamp;
+use kvorum_runtime::feature::Feature;
 use smallvec::SmallVec;
 
 use crate::errors::WireError;
@@ -267,7 +268,7 @@ impl<'a> OpWriter<'a> {
 
     /// The lowest feature level at which the op may be logged. `code` is its command's.
     pub fn level(&self, code: OpCode) -> u16 {
-        let of_header = if self.database == 0 && !self.is_joint { 1 } else { 2 };
+        let of_header = if self.database == 0 && !self.is_joint { 1 } else { Feature::ExtendedOpHeaders.level() };
         self.recoded.unwrap_or(code).level().max(of_header)
     }
 

@@ -16,7 +16,7 @@ use kvorum_keyspace::{
 use kvorum_protocol::Reply;
 use kvorum_runtime::clock::Timestamp;
 use kvorum_runtime::collections::CollectTree;
-use kvorum_topology::RULES_ACROSS_SLOTS_LEVEL;
+use kvorum_runtime::feature::Feature;
 
 use crate::errors::WireError;
 use crate::spec::codec::STRING_BYTES_MAX;
@@ -132,7 +132,7 @@ impl<'a, 'lock> DbMut<'a, 'lock> {
 
     /// Whether compaction rules may span key slots. The op then has the buckets that its keys are linked to.
     pub(crate) fn links_across_slots(&self) -> bool {
-        self.level >= RULES_ACROSS_SLOTS_LEVEL && self.buckets.keyspace().links_across_slots()
+        self.level >= Feature::RulesAcrossSlots.level() && self.buckets.keyspace().links_across_slots()
     }
 
     /// The key's entry, of any type, marked as used.

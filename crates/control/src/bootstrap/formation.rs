@@ -15,10 +15,11 @@ use futures_util::future::join_all;
 use kvorum_protocol::slot::Spread;
 use kvorum_raft::{Membership, NodeFile, NodeRecord, known_level};
 use kvorum_runtime::collections::{CollectTree, SortedMap};
+use kvorum_runtime::feature::Feature;
 use kvorum_runtime::random;
 use kvorum_topology::{
-    Action, Address, ClusterId, ClusterKey, FIRST_LEVEL, FormingNode, FoundingPlan, GroupId, KEY_LEVEL, KeyHashing,
-    KeyState, MetaOp, NodeInfo, PlanSeed, PlanWarning, Probe, Purpose, Topology, WaitReason, WantedSettings, Zones,
+    Action, Address, ClusterId, ClusterKey, FIRST_LEVEL, FormingNode, FoundingPlan, GroupId, KeyHashing, KeyState,
+    MetaOp, NodeInfo, PlanSeed, PlanWarning, Probe, Purpose, Topology, WaitReason, WantedSettings, Zones,
 };
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
@@ -136,7 +137,9 @@ async fn drive(
             plan.set_spread(&spread, config.groups);
             zones.set(node.node, &config.zone);
             plan.spread_over(&zones);
-            keys.extend((level >= KEY_LEVEL).then(|| (plan.cluster_id(), ClusterKey(random::draw()))));
+            keys.extend(
+                (level >= Feature::ClusterKey.level()).then(|| (plan.cluster_id(), ClusterKey(random::draw()))),
+            );
         }
         match action {
             Action::Wait(reason) => reporter.report(&reason),

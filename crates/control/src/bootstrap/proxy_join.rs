@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use futures_util::future::{select_all, select_ok};
 use kvorum_raft::check_level;
-use kvorum_topology::{Address, ClientTag, ClusterKey, KeyState, NodeId, PROXY_LEVEL, Topology};
+use kvorum_runtime::feature::Feature;
+use kvorum_topology::{Address, ClientTag, ClusterKey, KeyState, NodeId, Topology};
 use serde::{Deserialize, Serialize};
 
 use super::formation::is_about_password;
@@ -82,7 +83,7 @@ async fn ask(request: ProxyRequest, caller: &Caller, address: &Address) -> Resul
     let terms = caller.call(address, &ASK_TERMS).await.map_err(JoinFailure::later)?.body.map_err(failure_of)?;
     let terms = Terms::decode(&terms).map_err(JoinFailure::later)?;
     // § The request is new in this level, and must not be sent to an older cluster.
-    if terms.level < PROXY_LEVEL {
+    if terms.level < Feature::Proxies.level() {
         return Err(too_old());
     }
     check_level(terms.level).map_err(JoinFailure::Refused)?;
@@ -94,7 +95,8 @@ async fn ask(request: ProxyRequest, caller: &Caller, address: &Address) -> Resul
 
 fn too_old() -> JoinFailure {
     JoinFailure::Refused(format!(
-        "a proxy needs feature level {PROXY_LEVEL}, which the cluster reaches when all its servers run release 0.3 or later"
+        "a proxy needs feature level {}, which the cluster reaches when all its servers run release 0.3 or later",
+        Feature::Proxies.level()
     ))
 }
 

@@ -9,7 +9,8 @@ use std::collections::BTreeSet;
 
 use kvorum_config::Storage;
 use kvorum_runtime::collections::CollectTree;
-use kvorum_topology::{DISK_RESET_LEVEL, GroupId, MetaError, MetaOp, NodeId};
+use kvorum_runtime::feature::Feature;
+use kvorum_topology::{GroupId, MetaError, MetaOp, NodeId};
 use serde::{Deserialize, Serialize};
 
 use crate::plane::{ControlPlane, Failure};
@@ -62,8 +63,8 @@ async fn check_resettable(control: &ControlPlane) -> Result<(), Failure> {
                 .to_owned(),
         ));
     }
-    if topology.level() < DISK_RESET_LEVEL {
-        return Err(Failure(format!("{}. {NEW_CLUSTER}", MetaError::Level { needed: DISK_RESET_LEVEL })));
+    if topology.level() < Feature::DiskReset.level() {
+        return Err(Failure(format!("{}. {NEW_CLUSTER}", MetaError::Level { needed: Feature::DiskReset.level() })));
     }
     let no_quorum =
         |_| Failure(format!("this node reaches no quorum of the meta group, so no group can be reset. {NEW_CLUSTER}"));

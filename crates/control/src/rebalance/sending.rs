@@ -8,6 +8,7 @@ use kvorum_keyspace::{Delta, Encoded, Fetch, Unsent, Urgency};
 use kvorum_protocol::slot::Slot;
 use kvorum_raft::failpoints;
 use kvorum_runtime::clock::Timestamp;
+use kvorum_runtime::feature::Feature;
 use kvorum_runtime::ledger::{Ledger, Patience, TransferReservation, signed};
 use kvorum_topology::{GroupId, MoveId, MoveState};
 use tokio::time::Instant;
@@ -36,8 +37,6 @@ const MARKS_AGE_MS_MAX: i64 = 250;
 const BURDEN_PART: u64 = 8;
 /// Other tasks run after so many parts, which may be too small to fill a page.
 const PARTS_AT_ONCE: usize = 32;
-/// From this feature level on, the first step tells the target the slot's size.
-const SIZE_LEVEL: u16 = 5;
 
 #[derive(Debug, thiserror::Error)]
 pub enum SendingError {
@@ -136,7 +135,7 @@ impl<'a> Sending<'a> {
         let keyspace = self.group.keyspace();
         let size =
             [keyspace.slot_size(self.slot).1, keyspace.movable_bytes_of(self.slot)].map(u64::to_le_bytes).concat();
-        let size = if self.control.replicas.topology().level() >= SIZE_LEVEL { &size[..] } else { &[] };
+        let size = if self.control.replicas.topology().level() >= Feature::MoveSizes.level() { &size[..] } else { &[] };
         let answer = self.call(&MoveOp::Begin { id, attempt, stamp }, size).await?;
         self.check_staged(&answer)
     }

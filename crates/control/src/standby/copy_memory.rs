@@ -6,8 +6,9 @@
 //! own copy needs no additional memory, so it passes the check at once.
 
 use kvorum_protocol::slot::{SLOT_COUNT, SlotSet};
+use kvorum_runtime::feature::Feature;
 use kvorum_runtime::ledger::signed;
-use kvorum_topology::{GroupId, NodeId, STANDBY_ADDITIONS_LEVEL};
+use kvorum_topology::{GroupId, NodeId};
 
 use super::error::LinkError;
 use super::source::Source;
@@ -23,7 +24,7 @@ pub(super) struct SourceSizes(Option<Vec<u64>>);
 impl SourceSizes {
     pub async fn ask(source: &mut Source) -> Result<Self, LinkError> {
         let (hello, mut sizes) = (source.call(Call::Hello).await?, vec![0; SLOT_COUNT]);
-        if hello.level() < STANDBY_ADDITIONS_LEVEL {
+        if hello.level() < Feature::StandbyAdditions.level() {
             return Ok(Self(None));
         }
         let calls = hello.groups.iter().map(|group| (*group, GroupCall::Sizes)).collect();

@@ -15,7 +15,8 @@ use kvorum_group::{
     flushed_slots,
 };
 use kvorum_protocol::slot::{KeySlot, Slot, SlotSet};
-use kvorum_topology::{GroupId, STANDBY_ADDITIONS_LEVEL, Topology};
+use kvorum_runtime::feature::Feature;
+use kvorum_topology::{GroupId, Topology};
 
 use super::error::LinkError;
 use super::loss::Loss;
@@ -74,7 +75,8 @@ impl Planner {
     pub fn anchor(&mut self, anchors: Vec<(GroupId, Anchor)>) {
         for (group, anchor) in anchors {
             let is_tracked = self.state.tracks.iter().any(|(own, _)| *own == group);
-            if self.level >= STANDBY_ADDITIONS_LEVEL && is_tracked && self.state.anchor(group) < Some(anchor) {
+            if self.level >= Feature::StandbyAdditions.level() && is_tracked && self.state.anchor(group) < Some(anchor)
+            {
                 self.change(PairChange::Anchor { group, anchor });
             }
         }
@@ -173,7 +175,7 @@ impl Planner {
         } else if entry.place.index <= before.index {
             return Err(LinkError::Damaged);
         }
-        let is_divisible = self.level >= STANDBY_ADDITIONS_LEVEL
+        let is_divisible = self.level >= Feature::StandbyAdditions.level()
             && !entry.is_isolated
             && entry.ops().all(|(_, op, _)| !op.header.code.is_group_wide());
         if self.open.ops.bytes.len() + entry.op_bytes() > self.sizer.logged_bytes_max && !self.open.ops.bytes.is_empty()

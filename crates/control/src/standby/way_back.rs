@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use futures_util::future::select_ok;
 use kvorum_config::{HostPort, SOURCE_ADDRESS_COUNT_MAX};
-use kvorum_topology::{Address, GroupId, Lineage, Login, STANDBY_ADDITIONS_LEVEL};
+use kvorum_runtime::feature::Feature;
+use kvorum_topology::{Address, GroupId, Lineage, Login};
 
 use super::error::{LinkError, OrderError};
 use super::line::Dial;
@@ -57,7 +58,7 @@ impl Site {
         let (back, level) = (back.ok_or(OrderError::NoWayBack)?, source.call(Call::Hello).await?.level());
         if level < topology.level() {
             return Err(OrderError::WayBack(format!("it is at feature level {level}, and must be upgraded first")));
-        } else if level < STANDBY_ADDITIONS_LEVEL {
+        } else if level < Feature::StandbyAdditions.level() {
             return Ok(());
         }
         let trouble = source.call(Call::TryWayBack(back, topology.lineage())).await?.trailer.way_back_trouble;

@@ -27,4 +27,4 @@ pub use reply_memory::ReplyMemory;
 pub(crate) use table::OutcomeTable;
 pub use table::{CallOutcome, Finding, OUTCOME_BYTES_MAX};
 pub(crate) use ticket::ballot_of;
-pub use ticket::{CallId, CallTicket, Floor, TICKET_LEVEL};
+pub use ticket::{CallId, CallTicket, Floor};

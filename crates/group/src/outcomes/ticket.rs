@@ -4,9 +4,6 @@ use kvorum_raft::LeaderId;
 use kvorum_topology::{Ballot, GroupId, ReplicaId};
 use serde::{Deserialize, Serialize};
 
-/// The feature level of tickets and markers.
-pub const TICKET_LEVEL: u16 = 3;
-
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CallTicket {
     pub id: CallId,

@@ -12,6 +12,7 @@ use kvorum_raft::MESSAGE_BYTES_MAX;
 use kvorum_raft::batch::{self, BATCH_BYTES_MAX, CHUNK_BYTES_MAX};
 use kvorum_raft::log::WriteTrace;
 use kvorum_runtime::clock::Timestamp;
+use kvorum_runtime::feature::Feature;
 use kvorum_topology::FIRST_LEVEL;
 
 use crate::outcomes::{Awaited, CallTicket};
@@ -34,9 +35,6 @@ const RESERVED_BYTES_MAX: usize = 4 << 10;
 /// § An entry that is too large for a follower must never be proposed, because the group could commit nothing after it.
 /// The largest entry holds a batch of small ops, a chunk that was not yet full, and the largest op.
 const _: () = assert!(BATCH_BYTES_MAX + CHUNK_BYTES_MAX + op::BODY_BYTES_MAX + 1024 * 1024 < MESSAGE_BYTES_MAX);
-
-/// § The feature level of transactions and scripts. Release 0.1 does not know their kind of entry.
-const EVALUATION_LEVEL: u16 = 2;
 
 /// Identifies a client that waits in a blocking command. Ids increase in the order in which clients began to wait.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -270,7 +268,7 @@ impl Chunk {
     }
 
     fn check_evaluation_level(&self) -> Result<(), WireError> {
-        let (needed, current) = (EVALUATION_LEVEL, self.level);
+        let (needed, current) = (Feature::Evaluations.level(), self.level);
         if current < needed { Err(WireError::FeatureLevel { needed, current }) } else { Ok(()) }
     }
 

@@ -7,11 +7,11 @@ use kvorum_command::op::EntryFacts;
 use kvorum_raft::batch::{self, BatchHeader, BatchKind};
 use kvorum_raft::{Batch, Completion, GroupLog, LeaderId, LogId, TypeConfig};
 use kvorum_runtime::clock::{Boottime, Timestamp};
+use kvorum_runtime::feature::Feature;
 use kvorum_runtime::planted::{self, Bug};
 use openraft::errors::ClientWriteError;
 use openraft::raft::ClientWriteResult;
 
-use crate::outcomes::TICKET_LEVEL;
 use crate::proposal::{Cycle, InFlight, Load, PendingEntry, Submission, Window};
 use crate::proposer::intake::Leadership;
 use crate::proposer::open_entry::Opening;
@@ -193,7 +193,7 @@ fn encode(header: &BatchHeader, submissions: &mut [Submission]) -> Batch {
     let (mut markers, mut first_op) = (Vec::new(), 0);
     for Submission { chunk, .. } in submissions.iter_mut() {
         if let Some(marker) = chunk.make_marker(first_op) {
-            assert!(header.level >= TICKET_LEVEL, "a leader hands out no floor below this level");
+            assert!(header.level >= Feature::Tickets.level(), "a leader hands out no floor below this level");
             marker.append_to(&mut markers);
         }
         first_op += chunk.op_count;

@@ -3,16 +3,17 @@
 
 use std::sync::atomic::Ordering;
 
+use kvorum_runtime::feature::Feature;
 use kvorum_runtime::planted::{self, Bug};
 
-use crate::outcomes::{CallTicket, Finding, Floor, TICKET_LEVEL, ballot_of};
+use crate::outcomes::{CallTicket, Finding, Floor, ballot_of};
 use crate::proposal::ChunkOutcome;
 use crate::replica::handle::{Group, chunk_without_effect};
 
 impl Group {
     /// Whether the cluster's feature level allows markers in the log.
     pub fn takes_tickets(&self) -> bool {
-        self.state.level.load(Ordering::Relaxed) >= TICKET_LEVEL
+        self.state.level.load(Ordering::Relaxed) >= Feature::Tickets.level()
     }
 
     /// The floor for calls that are sent from now on. `None` unless this replica takes tickets, and has proposed the

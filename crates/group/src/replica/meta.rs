@@ -377,7 +377,8 @@ impl RaftStateMachine<TypeConfig> for MetaMachine {
 
 #[cfg(test)]
 mod tests {
-    use kvorum_topology::{CONFIG_LEVEL, ConfigChange, ConfigSource, fixture_topology};
+    use kvorum_runtime::feature::Feature;
+    use kvorum_topology::{ConfigChange, ConfigSource, fixture_topology};
 
     use super::*;
 
@@ -394,7 +395,7 @@ mod tests {
     #[test]
     fn snapshots_hold_the_cluster_wide_parameters() {
         let mut topology = fixture_topology(3, 3, 3);
-        topology.apply(&MetaOp::RaiseLevel { level: CONFIG_LEVEL }).unwrap();
+        topology.apply(&MetaOp::RaiseLevel { level: Feature::ClusterConfig.level() }).unwrap();
         let values = [("maxmemory".to_owned(), "60%".to_owned())].into();
         let change = ConfigChange { source: ConfigSource::Upgrade, values, node: String::new() };
         topology.apply(&MetaOp::Configure(change)).unwrap();

@@ -10,6 +10,7 @@ use std::sync::atomic::Ordering;
 use kvorum_keyspace::{Keyspace, Time};
 use kvorum_raft::{Ask, LogId, Transport};
 use kvorum_runtime::clock::{Boottime, Timestamp};
+use kvorum_runtime::feature::Feature;
 use kvorum_runtime::planted::{self, Bug};
 use kvorum_topology::{GroupId, NodeId, ReplicaId};
 use openraft::async_runtime::watch::WatchReceiver;
@@ -18,10 +19,6 @@ use tokio::sync::watch;
 
 use crate::replica::handle::Group;
 use crate::replica::read_rounds::{Confirmation, Ended, Staleness};
-
-/// § The feature level that reads at followers need. Leaders of release 0.1 tell followers of commits that they have
-/// not applied themselves, and at this level no such leader is left.
-const LEVEL_MIN: u16 = 2;
 
 #[derive(Debug, Serialize, Deserialize)]
 struct ReadIndex {
@@ -56,7 +53,7 @@ pub async fn answer_read_index(body: &[u8], find: impl FnOnce(GroupId) -> Option
 impl Group {
     /// Whether the cluster's feature level allows reads at followers.
     pub fn allows_replica_reads(&self) -> bool {
-        self.state.level.load(Ordering::Relaxed) >= LEVEL_MIN
+        self.state.level.load(Ordering::Relaxed) >= Feature::ReplicaReads.level()
     }
 
     /// Confirms that this replica is fresh enough for reads that arrived before the call. § `None` if no confirmation

@@ -15,7 +15,8 @@ use kvorum_command::{OpCode, Outline};
 use kvorum_keyspace::{Applied, Position};
 use kvorum_protocol::Reply;
 use kvorum_protocol::slot::{KeySlot, Spread};
-use kvorum_topology::{FollowSource, STANDBY_LEVEL, STREAMS_LEVEL};
+use kvorum_runtime::feature::Feature;
+use kvorum_topology::FollowSource;
 use serde::{Deserialize, Serialize};
 
 use crate::proposal::Chunk;
@@ -80,8 +81,8 @@ impl FollowOp {
     pub(crate) fn level(&self) -> u16 {
         match self {
             Self::Start(_) | Self::Load | Self::Advance(_) | Self::Stop(_) | Self::End => OpCode::FOLLOW.level(),
-            Self::Stream(_) => STREAMS_LEVEL,
-            Self::Pair(changes) => changes.iter().map(PairChange::level).fold(STANDBY_LEVEL, u16::max),
+            Self::Stream(_) => Feature::FollowedStreams.level(),
+            Self::Pair(changes) => changes.iter().map(PairChange::level).fold(Feature::Standby.level(), u16::max),
         }
     }
 }

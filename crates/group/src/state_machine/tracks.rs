@@ -8,8 +8,9 @@
 
 use kvorum_protocol::slot::{Slot, SlotSet};
 use kvorum_runtime::clock::Timestamp;
+use kvorum_runtime::feature::Feature;
 use kvorum_runtime::planted::{self, Bug};
-use kvorum_topology::{GroupId, MoveId, Promotion, STANDBY_ADDITIONS_LEVEL, STANDBY_LEVEL};
+use kvorum_topology::{GroupId, MoveId, Promotion};
 use serde::{Deserialize, Serialize};
 
 use crate::state_machine::slots::{Effect, Held, MoveOp, Outcome, SlotTable};
@@ -154,7 +155,11 @@ pub enum PairChange {
 
 impl PairChange {
     pub(super) fn level(&self) -> u16 {
-        if matches!(self, Self::Anchor { .. } | Self::Pass { .. }) { STANDBY_ADDITIONS_LEVEL } else { STANDBY_LEVEL }
+        if matches!(self, Self::Anchor { .. } | Self::Pass { .. }) {
+            Feature::StandbyAdditions.level()
+        } else {
+            Feature::Standby.level()
+        }
     }
 }
 

@@ -16,6 +16,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use kvorum_protocol::slot::KeySlot;
+use kvorum_runtime::feature::Feature;
 
 use crate::collection::MemberHasher;
 use crate::shape::Shape;
@@ -29,7 +30,6 @@ use crate::transfer::splice::Splices;
 const PIECE_BYTES: usize = 192 * 1024;
 /// A longer string may be cut into parts.
 const WHOLE_STRING_BYTES_MAX: usize = 1 << 20;
-const STRING_PARTS_LEVEL: u16 = 4;
 /// The record goes on with the value that an earlier one began.
 pub const FLAG_PART: u8 = 8;
 
@@ -95,7 +95,7 @@ impl BucketExport {
 
     /// Encodes in the format of this feature level, instead of one that every release reads.
     pub fn at_level(self, level: u16) -> Self {
-        Self { string_offset: (level >= STRING_PARTS_LEVEL).then_some(0), ..self }
+        Self { string_offset: (level >= Feature::StringParts.level()).then_some(0), ..self }
     }
 
     pub fn key_slot(&self) -> KeySlot {

@@ -15,7 +15,8 @@ use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use kvorum_topology::{ClusterKey, FIRST_LEVEL, FoundingPlan, KEY_LEVEL, KeyState, NodeId, NodeInfo, Topology};
+use kvorum_runtime::feature::Feature;
+use kvorum_topology::{ClusterKey, FIRST_LEVEL, FoundingPlan, KeyState, NodeId, NodeInfo, Topology};
 use serde::{Deserialize, Serialize};
 
 use crate::disk::directory::{create_directory, named, replace_file, sync_directory};
@@ -206,7 +207,7 @@ fn decode(bytes: &[u8]) -> Option<NodeRecord> {
     let (crc, body) = rest.split_first_chunk::<4>()?;
     (crc32fast::hash(body) == u32::from_le_bytes(*crc)).then_some(())?;
     let (mut record, mut trailer): (NodeRecord, _) = postcard::take_from_bytes(body).ok()?;
-    if record.level() >= KEY_LEVEL {
+    if record.level() >= Feature::ClusterKey.level() {
         (record.key, trailer) = postcard::take_from_bytes(trailer).ok()?;
     }
     if let Membership::Member { topology, .. } = &mut record.membership {
@@ -217,7 +218,7 @@ fn decode(bytes: &[u8]) -> Option<NodeRecord> {
 
 fn write(directory: &Path, name: &str, record: &NodeRecord) -> io::Result<()> {
     let mut body = postcard::to_stdvec(record).map_err(io::Error::other)?;
-    if record.level() >= KEY_LEVEL {
+    if record.level() >= Feature::ClusterKey.level() {
         body.extend(postcard::to_stdvec(&record.key).map_err(io::Error::other)?);
     }
     if let Membership::Member { topology, .. } = &record.membership {

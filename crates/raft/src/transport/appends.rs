@@ -9,6 +9,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use futures_util::StreamExt;
+use kvorum_runtime::feature::Feature;
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
 
@@ -16,7 +17,7 @@ use super::backlog::Unwritten;
 use super::codec::{AppendRequest, encode_append_answer};
 use super::errors::Refusal;
 use super::frame::Kind;
-use super::heartbeats::{self, Answer, PROMISE_LEVEL};
+use super::heartbeats::{self, Answer};
 use super::link::Link;
 use super::registry::Registered;
 use super::tasks::Tasks;
@@ -66,7 +67,7 @@ impl AppendStream {
             let requests = futures_util::stream::poll_fn(move |context| receiver.poll_recv(context)).boxed();
             let answers = if kind != Kind::Heartbeat {
                 replica.port.stream_append(requests).map(Answer::Core).boxed()
-            } else if link.carries(PROMISE_LEVEL) {
+            } else if link.carries(Feature::Promises.level()) {
                 heartbeats::answer_all(Arc::clone(&replica), requests)
             } else {
                 heartbeats::ordinary_answers(&replica, requests).map(Answer::Core).boxed()

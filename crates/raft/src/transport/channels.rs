@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
 use bytes::Bytes;
+use kvorum_runtime::feature::Feature;
 use kvorum_runtime::ledger::{Ledger, signed};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, mpsc, oneshot};
@@ -26,8 +27,6 @@ const CHANNEL_COUNT_MAX: usize = 1 << 18;
 const UNREAD_COUNT_MAX: usize = 16;
 /// Pieces of a message that are joined before yielding to other tasks.
 const JOINED_COUNT_MAX: usize = 8;
-/// From this feature level on, a peer announces a large call, and asks for the memory for it, before sending it.
-const ANNOUNCING_LEVEL: u16 = 5;
 
 /// One end of a channel. Dropping it closes the channel.
 #[derive(Debug)]
@@ -245,7 +244,8 @@ impl Link {
                 // The local end of the channel may have been dropped meanwhile.
                 let Some(inbox) = state.inboxes.get_mut(&id) else { return Ok(None) };
                 // § An unannounced call is cut off once there is not enough critical free memory to join its pieces.
-                let is_unannounced = inbox.partial_bytes > 0 && !id.is_opened_here && !self.carries(ANNOUNCING_LEVEL);
+                let is_unannounced =
+                    inbox.partial_bytes > 0 && !id.is_opened_here && !self.carries(Feature::AnnouncedCalls.level());
                 let is_short_of_memory = || signed(inbox.partial_bytes as u64) > ledger.measure().critical_free_bytes();
                 if (is_unannounced && is_short_of_memory()) || !inbox.take_in(frame) {
                     state.inboxes.remove(&id);

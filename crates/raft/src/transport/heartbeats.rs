@@ -26,8 +26,6 @@ use super::registry::Registered;
 use crate::lease::DISK_WAIT_MAX;
 use crate::types::{TypeConfig, Vote};
 
-/// The feature level of the releases that know [`Answer::Promise`].
-pub const PROMISE_LEVEL: u16 = 3;
 /// How long to wait for the ordinary answer, which is preferred because it also shows that the disk works.
 const ANSWER_WAIT: Duration = Duration::from_millis(1);
 

@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use bytes::{Buf, Bytes};
 use kvorum_runtime::collections::SortedMap;
+use kvorum_runtime::feature::Feature;
 use kvorum_runtime::ledger::signed;
 use kvorum_runtime::planted::{self, Bug};
 use kvorum_topology::{GroupId, NodeId, ReplicaId};
@@ -275,10 +276,10 @@ impl<'a> Inbound<'a> {
 
     /// Refuses an append. A stalled replica tells its leader which snapshot it could hold in place of the entries.
     fn refuse_for_memory(&self, request: u64, to: Option<&Registered>) {
-        /// From this feature level on, leaders understand that answer.
-        const STALLED_LEVEL: u16 = 7;
         match to.and_then(|to| to.progress.get()?.replacement_bytes_max()) {
-            Some(bytes) if self.link.carries(STALLED_LEVEL) => self.link.answer(request, codec::encode_stalled(bytes)),
+            Some(bytes) if self.link.carries(Feature::StalledAnswers.level()) => {
+                self.link.answer(request, codec::encode_stalled(bytes))
+            }
             _ => self.link.refuse(request, Refusal::Busy),
         }
     }

@@ -9,6 +9,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt, stream};
 use kvorum_runtime::clock::Boottime;
+use kvorum_runtime::feature::Feature;
 use kvorum_runtime::ledger::Ledger;
 use kvorum_runtime::planted::{self, Bug};
 use kvorum_topology::{GroupId, NodeId, ReplicaId};
@@ -30,7 +31,6 @@ use super::errors::{CallError, Refusal};
 use super::frame::{Header, Kind};
 use super::lanes::Body;
 use super::link::Link;
-use super::receive_live::DEMAND_LEVEL;
 use super::registry::Registered;
 use super::source::Source;
 use super::{pace, send_snapshot, side_links};
@@ -230,7 +230,8 @@ impl PeerNetwork {
     #[cold]
     fn note_refusal(&self, error: &CallError, index: u64) -> bool {
         let CallError::Stalled { data_bytes_max } = *error else {
-            return *error == CallError::Refused(Refusal::NoTransfer) && known_level() >= DEMAND_LEVEL;
+            return *error == CallError::Refused(Refusal::NoTransfer)
+                && known_level() >= Feature::SnapshotDemands.level();
         };
         let would_help = self.progress.as_ref().is_some_and(|own| own.can_replace(index, data_bytes_max));
         if would_help {

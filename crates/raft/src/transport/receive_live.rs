@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::{StreamExt, stream};
+use kvorum_runtime::feature::Feature;
 use kvorum_runtime::ledger::{Part, Reservation};
 use openraft::raft::{SnapshotResponse, StreamAppendError};
 use tokio::sync::{Notify, Semaphore, mpsc};
@@ -21,8 +22,6 @@ use super::receive_snapshot::{Arrival, Incoming};
 use crate::snapshot::{InMemory, LiveReplica, SnapshotFile};
 use crate::types::{SnapshotMeta, TypeConfig};
 
-/// From this feature level on, every leader sends a snapshot to a replica that demands one.
-pub(super) const DEMAND_LEVEL: u16 = 5;
 /// How often a whole copy from a deposed leader looks for the next leader.
 const SUCCESSOR_POLL: Duration = Duration::from_millis(50);
 
@@ -44,7 +43,7 @@ impl Default for LoadTurn {
 /// § Release 0.4 only retries after `NoTransfer`. So it is told that each position conflicts, until its search for a
 /// common entry reaches the purged part of its log.
 pub(super) fn demand_snapshot(link: &Link, request: u64, append: &AppendRequest) {
-    match append.prev_log_id.filter(|_| !link.carries(DEMAND_LEVEL)) {
+    match append.prev_log_id.filter(|_| !link.carries(Feature::SnapshotDemands.level())) {
         Some(previous) => {
             link.answer(request, codec::encode_append_answer(&Err(StreamAppendError::Conflict(previous))))
         }
@@ -122,7 +121,9 @@ impl Incoming {
             if response.vote == vote {
                 return replica.resume().then_some(response);
             }
-            if self.level >= DEMAND_LEVEL || tokio::time::timeout(SUCCESSOR_POLL, &mut replaced).await.is_ok() {
+            if self.level >= Feature::SnapshotDemands.level()
+                || tokio::time::timeout(SUCCESSOR_POLL, &mut replaced).await.is_ok()
+            {
                 return Some(response);
             }
             if response.vote.committed && response.vote.leader_id.node_id != self.registered.replica.0 {
@@ -152,7 +153,8 @@ impl Incoming {
             reservation.record(reservation.bytes() + bytes.len() as u64);
             chunks.push(bytes);
             self.link.answer(request, codec::encode_answer(&[]));
-            if self.level >= DEMAND_LEVEL || replica.lacks_keys() || self.ledger.balance().is_low() {
+            if self.level >= Feature::SnapshotDemands.level() || replica.lacks_keys() || self.ledger.balance().is_low()
+            {
                 break;
             }
         }

@@ -11,17 +11,15 @@ use kvorum_config::{ConfigTable, Storage, Syntax};
 use kvorum_control::files::{FlagRecord, PasswordHistory, forget_password, record_password, rewrite_settings};
 use kvorum_protocol::{Args, Reply};
 use kvorum_runtime::collections::SortedMap;
+use kvorum_runtime::feature::Feature;
 use kvorum_runtime::task;
-use kvorum_topology::{CONFIG_LEVEL, Topology};
+use kvorum_topology::Topology;
 
 use crate::commands::clients::{Failure, acl};
 use crate::commands::context::CommandContext;
 use crate::commands::info::lookups;
 use crate::shared::Shared;
 use crate::stats::Baseline;
-
-/// The feature level that introduced `redis-version`.
-const REDIS_VERSION_LEVEL: u16 = 6;
 
 pub async fn run(command: ConfigCommand, args: &Args<'_>, context: &mut CommandContext<'_>) {
     let shared = context.shared;
@@ -91,7 +89,7 @@ async fn set(shared: &Arc<Shared>, changes: &[(&str, &str)]) -> Result<(), Strin
     }
     let (cluster_wide, own) = shared.parameters.split(changes)?;
     // § A node of an earlier release would ignore this setting, and go on announcing its own version.
-    let (needed, current) = (REDIS_VERSION_LEVEL, shared.local.control.replicas.newest_topology().level());
+    let (needed, current) = (Feature::RedisVersion.level(), shared.local.control.replicas.newest_topology().level());
     if cluster_wide.contains_key("redis-version") && current < needed {
         return Err(WireError::FeatureLevel { needed, current }.to_string());
     }
@@ -204,7 +202,7 @@ async fn rewrite(shared: Arc<Shared>) -> Result<(), Failure> {
     // The record of this start's flags is written first.
     shared.local.control.settings.wait_for_flags().await.map_err(rewrite_error)?;
     let (config, topology, writer) = (&shared.config, shared.local.control.replicas.newest_topology(), shared.clone());
-    let has_users = topology.level() >= CONFIG_LEVEL && topology.users().version() > 0;
+    let has_users = topology.level() >= Feature::Users.level() && topology.users().version() > 0;
     if config.syntax == Syntax::Redis && config.aclfile.is_none() && has_users {
         let write = move |users: UserFile| {
             let (lines, record) = users.into_directives(&writer.config)?;

@@ -9,9 +9,10 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::{Buf, Bytes};
-use kvorum_group::{CallTicket, Finding, TICKET_LEVEL};
+use kvorum_group::{CallTicket, Finding};
 use kvorum_protocol::Protocol;
 use kvorum_raft::{Channel, ChannelLoad, ChannelSender};
+use kvorum_runtime::feature::Feature;
 use kvorum_runtime::planted::{self, Bug};
 use kvorum_topology::{GroupId, NodeId};
 
@@ -19,7 +20,7 @@ use crate::clients::Client;
 use crate::forward::forwarder::Forwarder;
 use crate::forward::inquiry::{inquire, is_exact};
 use crate::forward::line::{Line, Received};
-use crate::forward::messages::{ANNOUNCE_LEVEL, Call, CallHead, CallWriter, Response, Terms, Written, seal_extended};
+use crate::forward::messages::{Call, CallHead, CallWriter, Response, Terms, Written, seal_extended};
 use crate::forward::route::Subject;
 use crate::forward::tickets::IssuedTicket;
 use crate::local_node::LocalNode;
@@ -95,7 +96,9 @@ impl Exchange {
         };
         if let Purpose::Write(group) = purpose {
             exchange.issued = forwarder.tickets.issue(group, node);
-            if exchange.issued.is_none() && forwarder.local.control.replicas.topology().level() >= TICKET_LEVEL {
+            if exchange.issued.is_none()
+                && forwarder.local.control.replicas.topology().level() >= Feature::Tickets.level()
+            {
                 Box::pin(exchange.fetch_ticket(group, forwarder)).await?;
             }
         }
@@ -119,7 +122,7 @@ impl Exchange {
     /// call in its socket, as it does a client's request, because heartbeats come the same way. So it allows each
     /// origin some bytes of calls, and is asked before any call beyond them is sent.
     pub async fn announce(&mut self, bytes: usize, subject: Subject, forwarder: &Forwarder<'_>) -> Option<bool> {
-        if bytes < ChannelLoad::COUNTED_BYTES_MIN || !self.line.channel.carries(ANNOUNCE_LEVEL) {
+        if bytes < ChannelLoad::COUNTED_BYTES_MIN || !self.line.channel.carries(Feature::AnnouncedCalls.level()) {
             return Some(true);
         }
         let load = self.line.channel.load().clone();
@@ -183,7 +186,8 @@ impl Exchange {
         }
         self.line.channel.carries(call.level()).then_some(())?;
         let users_version = (self.purpose != Purpose::Status).then_some(session.users_version);
-        let terms = self.line.channel.carries(TICKET_LEVEL).then(|| Terms { users_version, ticket: self.ticket() });
+        let terms =
+            self.line.channel.carries(Feature::Tickets.level()).then(|| Terms { users_version, ticket: self.ticket() });
         self.sender().send(seal_extended(commands.into_data(), &head(call, session), terms)).then_some(self)
     }
 

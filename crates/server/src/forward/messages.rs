@@ -17,20 +17,15 @@
 use std::net::SocketAddr;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use kvorum_group::{CallOutcome, CallTicket, Floor, TICKET_LEVEL};
+use kvorum_group::{CallOutcome, CallTicket, Floor};
 use kvorum_protocol::{ArgRange, Args, Requests};
+use kvorum_runtime::feature::Feature;
 use kvorum_topology::GroupId;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use crate::session::SessionTracking;
 
-/// The feature level of `Response::Long`, `Response::LongBatch` and `Call::Pull`. Older origins get whole responses.
-pub const LONG_LEVEL: u16 = 3;
-/// The feature level of `Call::EvaluateMixed`.
-pub const MIXED_LEVEL: u16 = 4;
-/// The feature level of `Call::Announce`.
-pub const ANNOUNCE_LEVEL: u16 = 5;
 /// Replies beyond this size stay at the leader until the origin pulls them.
 pub const WHOLE_BYTES_MAX: usize = 512 << 10;
 /// Pieces are longer than a frame, so that the link lets small messages pass them.
@@ -173,10 +168,10 @@ impl Call {
         match self {
             Self::Batch | Self::Evaluate(_) | Self::Watch | Self::Block | Self::Group(_) => 2,
             Self::Withdraw | Self::Unwatch | Self::Backup => 2,
-            Self::Pull(_) => LONG_LEVEL,
-            Self::Floor(_) | Self::Inquire(_) => TICKET_LEVEL,
-            Self::EvaluateMixed { .. } => MIXED_LEVEL,
-            Self::Announce { .. } => ANNOUNCE_LEVEL,
+            Self::Pull(_) => Feature::LongResponses.level(),
+            Self::Floor(_) | Self::Inquire(_) => Feature::Tickets.level(),
+            Self::EvaluateMixed { .. } => Feature::MixedRuns.level(),
+            Self::Announce { .. } => Feature::AnnouncedCalls.level(),
         }
     }
 
@@ -191,8 +186,8 @@ impl Response {
         match self {
             Self::NotDone | Self::Unknown | Self::Replied { .. } | Self::Batch { .. } | Self::Evaluated { .. } => 2,
             Self::Waiting { .. } | Self::FoundNothing => 2,
-            Self::Long { .. } | Self::LongBatch { .. } => LONG_LEVEL,
-            Self::Floor(_) | Self::StillWaiting { .. } | Self::Recovered(_) => TICKET_LEVEL,
+            Self::Long { .. } | Self::LongBatch { .. } => Feature::LongResponses.level(),
+            Self::Floor(_) | Self::StillWaiting { .. } | Self::Recovered(_) => Feature::Tickets.level(),
         }
     }
 }

@@ -52,8 +52,8 @@ pub use incoming::Incoming;
 pub use inquiry::inquire_here;
 pub use line::Received;
 pub use messages::{
-    ANNOUNCE_LEVEL, Call, CallHead, CallWriter, LONG_LEVEL, MIXED_LEVEL, Opening, Remainder, Response, Tail, Terms,
-    WHOLE_BYTES_MAX, read_commands, seal, seal_extended, unseal, unseal_extended,
+    Call, CallHead, CallWriter, Opening, Remainder, Response, Tail, Terms, WHOLE_BYTES_MAX, read_commands, seal,
+    seal_extended, unseal, unseal_extended,
 };
 pub use outgoing::Outgoing;
 pub use parking::Parking;

@@ -11,13 +11,14 @@ use kvorum_keyspace::{Time, ValueType};
 use kvorum_protocol::slot::SlotSet;
 use kvorum_protocol::{Args, OwnedArgs};
 use kvorum_runtime::clock::Boottime;
+use kvorum_runtime::feature::Feature;
 use kvorum_runtime::task;
 use serde::de::{SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize};
 
 use crate::clients::ReplyLimits;
 use crate::per_group::keyed::Failure;
-use crate::per_group::question::{Covered, PARTIAL_RESULTS_LEVEL};
+use crate::per_group::question::Covered;
 use crate::per_group::reads::read_leading;
 use crate::session::Session;
 
@@ -39,7 +40,7 @@ impl Labelled {
     fn level(&self) -> u16 {
         match self {
             Self::Found(_) | Self::NeedsMemory(_) => ValueType::TimeSeries.level(),
-            Self::Grouped(_) => PARTIAL_RESULTS_LEVEL,
+            Self::Grouped(_) => Feature::PartialResults.level(),
         }
     }
 }

@@ -13,15 +13,12 @@ use kvorum_group::Group;
 use kvorum_keyspace::{DATABASE_COUNT, KeyCounts, ValueType};
 use kvorum_protocol::slot::SlotSet;
 use kvorum_protocol::{OwnedArgs, Protocol, Reply};
-use kvorum_topology::{CONFIG_LEVEL, SEARCH_LEVEL};
+use kvorum_runtime::feature::Feature;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use crate::per_group::progress::Durability;
 use crate::per_group::slices::KeyFilter;
-
-/// From this feature level on, leaders reduce their rows and series before they send them.
-pub(super) const PARTIAL_RESULTS_LEVEL: u16 = 5;
 
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 pub enum Question<'a> {
@@ -69,10 +66,12 @@ impl Task<'_> {
     /// The feature level that introduced the task. § An older release cannot decode it.
     pub(crate) fn level(&self) -> u16 {
         match self {
-            Self::Count | Self::Scan { .. } | Self::Draw { .. } | Self::Flush { .. } | Self::Command => CONFIG_LEVEL,
-            Self::Search { .. } => SEARCH_LEVEL,
+            Self::Count | Self::Scan { .. } | Self::Draw { .. } | Self::Flush { .. } | Self::Command => {
+                Feature::GroupQuestions.level()
+            }
+            Self::Search { .. } => Feature::Search.level(),
             Self::Labels { .. } => ValueType::TimeSeries.level(),
-            Self::LabelGroups { .. } => PARTIAL_RESULTS_LEVEL,
+            Self::LabelGroups { .. } => Feature::PartialResults.level(),
         }
     }
 }

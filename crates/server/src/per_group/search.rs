@@ -11,18 +11,19 @@ use kvorum_command::{IndexError, WireError};
 use kvorum_group::{Fields, Group, IndexFailure, IndexFigures, IndexId, MemoryBudget};
 use kvorum_protocol::slot::SlotSet;
 use kvorum_runtime::clock::Boottime;
+use kvorum_runtime::feature::Feature;
 use kvorum_runtime::ledger::POLL_INTERVAL;
 use kvorum_runtime::task;
 use kvorum_search::{
     Aggregation, Allowance, Budget, Content, Definition, EncodedPart, Index, IndexStats, Request, SearchError,
 };
-use kvorum_topology::{GroupId, SEARCH_LEVEL};
+use kvorum_topology::GroupId;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use crate::per_group::executor::Executor;
 use crate::per_group::keyed::Failure;
-use crate::per_group::question::{Covered, PARTIAL_RESULTS_LEVEL, owned_among};
+use crate::per_group::question::{Covered, owned_among};
 use crate::search::MEMORY_WAIT_MAX;
 use crate::session::Session;
 
@@ -94,8 +95,10 @@ impl QueryKind {
     /// The feature level that introduced it.
     pub fn level(&self) -> u16 {
         match self {
-            Self::Search(_) | Self::Aggregate(_) | Self::Keys(_) | Self::TagValues(_) | Self::Report => SEARCH_LEVEL,
-            Self::Fold(_) => PARTIAL_RESULTS_LEVEL,
+            Self::Search(_) | Self::Aggregate(_) | Self::Keys(_) | Self::TagValues(_) | Self::Report => {
+                Feature::Search.level()
+            }
+            Self::Fold(_) => Feature::PartialResults.level(),
         }
     }
 

@@ -15,6 +15,7 @@ use kvorum_keyspace::DATABASE_COUNT;
 use kvorum_protocol::slot::KeySlot;
 use kvorum_protocol::{Args, OwnedArgs, Protocol, Reply, Requests};
 use kvorum_raft::{CHANNEL_BYTES_MAX, Channel};
+use kvorum_runtime::feature::Feature;
 use kvorum_runtime::task::{self, Place};
 use kvorum_topology::{GroupId, NodeId};
 use tokio::time::Instant;
@@ -27,9 +28,9 @@ use crate::execute::{
     WatchLost, answer_with, decode_requests, encode_answers, propose,
 };
 use crate::forward::{
-    ANNOUNCE_LEVEL, Attempt, Call, CallHead, CallWriter, FLOOR_AGE_MAX, LONG_LEVEL, Opening, Outgoing, Remainder,
-    Response, Terms, WHOLE_BYTES_MAX, inquire_here, peak_at_leader, read_commands, route_after_long_work,
-    route_group_after_long_work, seal, seal_extended, target_of, unseal, unseal_extended,
+    Attempt, Call, CallHead, CallWriter, FLOOR_AGE_MAX, Opening, Outgoing, Remainder, Response, Terms, WHOLE_BYTES_MAX,
+    inquire_here, peak_at_leader, read_commands, route_after_long_work, route_group_after_long_work, seal,
+    seal_extended, target_of, unseal, unseal_extended,
 };
 use crate::per_group::answer_for_group;
 use crate::session::{Session, offload_if_long};
@@ -160,7 +161,8 @@ impl RemoteSession<'_> {
             self.session.client.account.set(Buffer::Requests, data.len());
         }
         let only = (commands.len() == 1).then(|| commands.get(0, &data));
-        let is_unannounced = data.len() >= LARGE_REQUEST_BYTES_MIN && !self.channel.carries(ANNOUNCE_LEVEL);
+        let is_unannounced =
+            data.len() >= LARGE_REQUEST_BYTES_MIN && !self.channel.carries(Feature::AnnouncedCalls.level());
         let is_short_of_memory = is_unannounced && !Box::pin(self.admit_unannounced(data.len())).await;
         // The rare calls are boxed, because their state would make every session's task larger.
         let responded = match head.call {
@@ -245,7 +247,7 @@ impl RemoteSession<'_> {
 
     /// § An origin of release 0.2 cannot pull.
     fn whole_bytes_max(&self) -> usize {
-        if self.channel.carries(LONG_LEVEL) { WHOLE_BYTES_MAX } else { usize::MAX }
+        if self.channel.carries(Feature::LongResponses.level()) { WHOLE_BYTES_MAX } else { usize::MAX }
     }
 
     /// Announces a long response, and sends any other as it is.
@@ -274,7 +276,7 @@ impl RemoteSession<'_> {
 
     async fn batch(&mut self, requests: &Requests, bytes: &[u8]) {
         let (usual_bytes, budget, channel) = (self.whole_bytes_max(), &self.shared.clients.budget, &self.channel);
-        let is_backed_up = || budget.is_backed_up(channel) && channel.carries(LONG_LEVEL);
+        let is_backed_up = || budget.is_backed_up(channel) && channel.carries(Feature::LongResponses.level());
         let whole_bytes_max = || if is_backed_up() { BACKED_UP_BYTES_MAX } else { usual_bytes };
         let mut pass =
             Pass { shared: self.shared, session: &mut self.session, reply: &mut self.reply, requests, bytes };

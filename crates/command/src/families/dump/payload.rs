@@ -13,6 +13,7 @@ use kvorum_keyspace::types::vector_set::VectorSet;
 use kvorum_keyspace::{AnyValue, Collection, Entry, Event, HashSecret, MemberHasher, ValueType};
 use kvorum_protocol::{REPLY_BYTES_MAX, Reply};
 use kvorum_runtime::clock::Timestamp;
+use kvorum_runtime::feature::Feature;
 
 use crate::errors::WireError;
 use crate::families::time_series::unlink_unreachable;
@@ -28,8 +29,6 @@ commands! { [Keyspace]
 
 /// What a payload may expand to, as `Input` counts it. § Replicas must agree on it.
 const EXPANDED_BYTES_MAX: u64 = 2 << 30;
-/// § Release 0.2 refuses the payloads of Redis 8.10, Valkey 9.2 and later, and those of modules.
-const LATER_VERSIONS_LEVEL: u16 = 3;
 /// Serializing a byte of memory, or restoring a byte of a payload, takes about as long as copying this many.
 const DUMP_WORK_PER_BYTE: usize = 8;
 const RESTORE_WORK_PER_BYTE: usize = 64;
@@ -98,12 +97,12 @@ fn restore(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Res
         ms => Expiry::At(now.saturating_add(Duration::from_millis(ms.unsigned_abs()))),
     };
     if stated_version(payload).is_some_and(Version::is_later) || rdb::is_module_payload(payload) {
-        db.require_level(LATER_VERSIONS_LEVEL)?;
+        db.require_level(Feature::LaterPayloads.level())?;
     }
     if let Some(level) = rdb::payload_level(payload) {
         db.require_level(level)?;
     }
-    let has_level_2_streams = db.require_level(3).is_err();
+    let has_level_2_streams = db.require_level(Feature::StreamExtensions.level()).is_err();
     let (hasher, due_at) = (Collection::from(db.empty::<List>()).hasher(), db.due_at());
     let mut value =
         db.compute(restore_work_bytes(payload), || open(payload, Reading { hasher, due_at, has_level_2_streams }))?;

@@ -3,6 +3,7 @@
 use std::cmp::Ordering;
 
 use kvorum_keyspace::types::json::Text;
+use kvorum_runtime::feature::Feature;
 
 use crate::spec::DbMut;
 
@@ -82,7 +83,7 @@ impl Dialect {
     }
 
     pub(super) fn at(level: u16) -> Self {
-        if level >= 4 { Self::Current } else { Self::Level3 }
+        if level >= Feature::CurrentJsonPaths.level() { Self::Current } else { Self::Level3 }
     }
 }
 

@@ -7,13 +7,12 @@
 use std::collections::BTreeMap;
 
 use kvorum_keyspace::types::time_series::{Refusal, Sample, TimeSeries};
+use kvorum_runtime::feature::Feature;
 
 use super::links::deliver;
 use crate::errors::{TimeSeriesError, WireError};
 use crate::spec::DbMut;
 
-/// § Older releases aggregate behind each sample, and so reach `REVISION_BYTES_MAX` sooner.
-const SHARED_REVISIONS_LEVEL: u16 = 5;
 /// § The work that one TS.MADD may spend on aggregating buckets anew, in bytes copied: about two seconds on every
 /// replica.
 const REVISION_BYTES_MAX: usize = 2 << 30;
@@ -29,7 +28,11 @@ impl<'a> LateSamples<'a> {
     pub fn new(db: &DbMut<'_, '_>) -> Self {
         // Redis has stored the samples that it passes on.
         let bytes_left = if db.is_from_redis() { usize::MAX } else { REVISION_BYTES_MAX };
-        Self { unrevised: BTreeMap::new(), bytes_left, shares_revisions: db.level() >= SHARED_REVISIONS_LEVEL }
+        Self {
+            unrevised: BTreeMap::new(),
+            bytes_left,
+            shares_revisions: db.level() >= Feature::SharedRevisions.level(),
+        }
     }
 
     /// To be called before each sample. Aggregates the buckets that this sample does not share, and returns the time of

@@ -8,7 +8,8 @@ use kvorum_command::WireError;
 use kvorum_config::Secret;
 use kvorum_protocol::{Args, Reply};
 use kvorum_raft::known_level;
-use kvorum_topology::{ClusterKey, KEY_LEVEL};
+use kvorum_runtime::feature::Feature;
+use kvorum_topology::ClusterKey;
 
 use super::seal::{Agreement, Answer, Direction, KeyPair, Proof, Seal};
 
@@ -66,7 +67,7 @@ impl Callee {
         reply: &mut Reply,
     ) -> Option<Call> {
         let (step, body) = (args.get(2).unwrap_or_default(), args.get(3).unwrap_or_default());
-        if known_level() < KEY_LEVEL {
+        if known_level() < Feature::ClusterKey.level() {
             // A test has made this build stand in for release 0.1.
             WireError::unknown_subcommand("CLUSTER", b"PEER").reply(reply);
         } else if origin.lacks_certificate {

@@ -8,7 +8,8 @@ use kvorum_config::Secret;
 use kvorum_config::tls::Tls;
 use kvorum_protocol::FRAME_BYTES_MAX;
 use kvorum_raft::known_level;
-use kvorum_topology::{Address, KEY_LEVEL, KeyState};
+use kvorum_runtime::feature::Feature;
+use kvorum_topology::{Address, KeyState};
 
 use super::callee::WRONG_KEY;
 use super::seal::{Answer, Direction, KeyPair, Proof};
@@ -45,7 +46,7 @@ impl Caller {
             }
         }
         match &self.password {
-            _ if known_level() < KEY_LEVEL => self.call_in_clear(address, words).await,
+            _ if known_level() < Feature::ClusterKey.level() => self.call_in_clear(address, words).await,
             Some(password) => self.call_with(Proof::Password, password.0.as_bytes(), address, words).await,
             None => self.call_with(Proof::None, &[], address, words).await,
         }

@@ -4,8 +4,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use kvorum_raft::Ask;
+use kvorum_runtime::feature::Feature;
 use kvorum_runtime::random;
-use kvorum_topology::{CONFIG_LEVEL, GroupCount, MetaError, MetaOp, NodeMemory, RULES_ACROSS_SLOTS_LEVEL, Topology};
+use kvorum_topology::{GroupCount, MetaError, MetaOp, NodeMemory, Topology};
 use tokio::time::Instant;
 
 use crate::plane::failure::Failure;
@@ -21,8 +22,8 @@ impl Members {
     pub async fn set_groups(&self, count: GroupCount) -> Result<(), Failure> {
         self.peers.wait_for_level_rise(Instant::now() + CHANGE_WAIT_MAX).await;
         let topology = self.replicas.newest_topology();
-        if topology.level() < CONFIG_LEVEL {
-            return Err(Failure(MetaError::Level { needed: CONFIG_LEVEL }.to_string()));
+        if topology.level() < Feature::GroupCount.level() {
+            return Err(Failure(MetaError::Level { needed: Feature::GroupCount.level() }.to_string()));
         }
         if !topology.is_primary() {
             return Err(Failure(MetaError::NotPrimary.to_string()));
@@ -59,7 +60,7 @@ impl Members {
     /// leader of the only group has found none.
     pub(crate) async fn rules_across_slots(&self) -> Result<Option<String>, Failure> {
         let topology = self.replicas.newest_topology();
-        let may_have_rules = topology.groups().len() == 1 && topology.level() >= RULES_ACROSS_SLOTS_LEVEL;
+        let may_have_rules = topology.groups().len() == 1 && topology.level() >= Feature::RulesAcrossSlots.level();
         let Some(group) = topology.groups().keys().next().filter(|_| may_have_rules) else { return Ok(None) };
         let leader = self.routes.hints().leader(*group).map(|leader| leader.node);
         let answer = match leader.filter(|node| *node != self.replicas.node()) {
@@ -82,8 +83,9 @@ impl Members {
     /// Keeps the topology's record of this node's `--cluster-enabled` up to date. Runs until aborted.
     pub async fn record_mode(self: Arc<Self>, is_plain: bool) {
         let (node, mut topologies) = (self.replicas.node(), self.replicas.newest_topologies());
-        let is_wrong =
-            |known: &Topology| known.level() >= CONFIG_LEVEL && known.plain_nodes().contains(&node) != is_plain;
+        let is_wrong = |known: &Topology| {
+            known.level() >= Feature::GroupCount.level() && known.plain_nodes().contains(&node) != is_plain
+        };
         while topologies.wait_for(|known| known.as_deref().is_some_and(is_wrong)).await.is_ok() {
             if let Err(reason) = self.meta.propose_anywhere(&MetaOp::SetMode { node, is_plain }).await {
                 tracing::debug!(%reason, "the meta group has not logged this node's cluster-enabled yet");
@@ -130,7 +132,7 @@ mod tests {
             (3, 1, 101, 100, true),
         ] {
             let mut planned = fixture_topology(nodes, 0, 3);
-            planned.apply(&MetaOp::RaiseLevel { level: CONFIG_LEVEL }).unwrap();
+            planned.apply(&MetaOp::RaiseLevel { level: Feature::GroupCount.level() }).unwrap();
             planned.apply(&MetaOp::SetGroups { request: 1, count: GroupCount::Fixed(count) }).unwrap();
             let memories = vec![NodeMemory { used_bytes, max_bytes }; nodes];
             assert_eq!(check_memory(&planned, &memories).is_ok(), fits, "{nodes} nodes, {count} groups, {used_bytes}");

@@ -22,6 +22,7 @@ use kvorum_config::Storage;
 use kvorum_group::Group;
 use kvorum_raft::{Acks, Ask, LeaderId, MembershipStatus, NodeLog};
 use kvorum_runtime::clock::until_tick;
+use kvorum_runtime::feature::Feature;
 use kvorum_topology::{GroupId, NodeId, NodeInfo, ReplicaId};
 use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
@@ -33,8 +34,6 @@ const TELL_INTERVAL: Duration = Duration::from_millis(100);
 const LINK_WAIT_MAX: Duration = Duration::from_secs(1);
 const LINK_POLL: Duration = Duration::from_millis(5);
 const ANSWER_WAIT_MAX: Duration = Duration::from_millis(500);
-/// Nodes below this feature level cannot be told of a rollback. `kvorum cluster status` names their replicas.
-const LEVEL_MIN: u16 = 2;
 
 /// Whether this node has been told that it was rolled back, and whether the operator has accepted that.
 #[derive(Debug, Default)]
@@ -96,7 +95,7 @@ impl Members {
     pub async fn lacks_acknowledged(&self, log: &NodeLog) -> bool {
         let topology = self.replicas.topology();
         // Replicas in memory are never started again.
-        if topology.level() < LEVEL_MIN || topology.storage() == Storage::Memory {
+        if topology.level() < Feature::RollbackReports.level() || topology.storage() == Storage::Memory {
             return false;
         }
         let own: Vec<(GroupId, ReplicaId)> = topology.replicas_on(self.replicas.node()).collect();

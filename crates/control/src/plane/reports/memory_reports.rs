@@ -17,6 +17,7 @@ use kvorum_keyspace::{AccessHint, Picker};
 use kvorum_raft::Ask;
 use kvorum_runtime::clock::until_tick;
 use kvorum_runtime::collections::SortedMap;
+use kvorum_runtime::feature::Feature;
 use kvorum_runtime::task::Spawn;
 use kvorum_topology::{GroupId, NodeId, Topology};
 use serde::{Deserialize, Serialize};
@@ -25,8 +26,6 @@ use tokio::time::Instant;
 
 use crate::plane::reports::handle::Reports;
 
-/// The feature level of the release that gives credit.
-const CREDIT_LEVEL: u16 = 5;
 const INTERVAL: Duration = Duration::from_millis(50);
 /// The interval between reports while a node is under memory pressure.
 const INTERVAL_MIN: Duration = Duration::from_millis(10);
@@ -156,7 +155,7 @@ fn send(reports: &Arc<Reports>, outboxes: &mut SortedMap<NodeId, Outbox>, interv
             continue;
         }
         let mut body = postcard::to_stdvec(&Message { from, report: report.clone(), hints }).expect("numbers encode");
-        if carries(CREDIT_LEVEL) {
+        if carries(Feature::Credit.level()) {
             body.extend(&appendix);
         }
         let reports = reports.clone();

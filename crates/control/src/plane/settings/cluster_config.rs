@@ -13,8 +13,9 @@ use futures_util::future::join_all;
 use kvorum_raft::Ask;
 use kvorum_runtime::clock::until_tick;
 use kvorum_runtime::collections::SortedMap;
+use kvorum_runtime::feature::Feature;
 use kvorum_runtime::random;
-use kvorum_topology::{CONFIG_LEVEL, ClusterConfig, ConfigChange, ConfigSource, ConfigValues, GroupId, MetaOp, NodeId};
+use kvorum_topology::{ClusterConfig, ConfigChange, ConfigSource, ConfigValues, GroupId, MetaOp, NodeId};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
@@ -99,7 +100,7 @@ impl ClusterSettings {
         loop {
             self.learn_config(None);
             let topology = self.replicas.newest_topology();
-            if topology.level() >= CONFIG_LEVEL && topology.config().is_none() && self.meta.leads() {
+            if topology.level() >= Feature::ClusterConfig.level() && topology.config().is_none() && self.meta.leads() {
                 let change = self.config_change(ConfigSource::Upgrade, self.replicas.parameters().cluster_values());
                 if let Err(error) = self.meta.propose(&MetaOp::Configure(change)).await {
                     tracing::debug!(%error, "this node's settings are not the cluster's yet");
@@ -130,7 +131,9 @@ impl ClusterSettings {
     pub async fn catch_up_config(&self) {
         let (topology, mut exchanged) = (self.replicas.newest_topology(), BTreeSet::new());
         let asking = async {
-            while topology.level() >= CONFIG_LEVEL && 2 * (exchanged.len() + 1) <= topology.nodes().len() {
+            while topology.level() >= Feature::ClusterConfig.level()
+                && 2 * (exchanged.len() + 1) <= topology.nodes().len()
+            {
                 tokio::time::sleep(POLL).await;
                 self.exchange_with_new(&mut exchanged).await;
             }
@@ -164,10 +167,10 @@ impl ClusterSettings {
     }
 
     /// Changes cluster-wide parameters to these validated values. On success they are in force on every reachable node.
-    /// Below [`CONFIG_LEVEL`] they change on this node alone.
+    /// Below `Feature::ClusterConfig` they change on this node alone.
     pub async fn configure(&self, values: ConfigValues) -> Result<(), ConfigureError> {
         self.peers.wait_for_level_rise(Instant::now() + CHANGE_WAIT_MAX).await;
-        if self.replicas.newest_topology().level() < CONFIG_LEVEL {
+        if self.replicas.newest_topology().level() < Feature::ClusterConfig.level() {
             let in_force = self.config.lock();
             // A peer may have told this node of the rise already.
             if in_force.known.is_none() {
@@ -264,7 +267,7 @@ impl ClusterSettings {
     /// True if the peer answered.
     async fn exchange_config(&self, node: NodeId) -> bool {
         // § Release 0.1 does not know the question.
-        if self.replicas.newest_topology().level() < CONFIG_LEVEL {
+        if self.replicas.newest_topology().level() < Feature::ClusterConfig.level() {
             return false;
         }
         let body = postcard::to_stdvec(&self.config.lock().known).expect("numbers and texts encode");

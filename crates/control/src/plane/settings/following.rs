@@ -9,7 +9,8 @@ use kvorum_command::OpCode;
 use kvorum_group::{FollowFence, FollowOp, Group};
 use kvorum_protocol::slot::KeySlot;
 use kvorum_raft::Ask;
-use kvorum_topology::{FollowSource, FollowStatus, STREAMS_LEVEL, Topology};
+use kvorum_runtime::feature::Feature;
+use kvorum_topology::{FollowSource, FollowStatus, Topology};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
@@ -66,7 +67,7 @@ impl FollowChange {
     fn level(&self) -> u16 {
         match self {
             Self::Start(_) | Self::StartOnce(_) | Self::End => OpCode::FOLLOW.level(),
-            Self::StartCluster(_) => STREAMS_LEVEL,
+            Self::StartCluster(_) => Feature::FollowedStreams.level(),
         }
     }
 }

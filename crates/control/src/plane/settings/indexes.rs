@@ -2,8 +2,9 @@
 
 use std::sync::Arc;
 
+use kvorum_runtime::feature::Feature;
 use kvorum_runtime::random;
-use kvorum_topology::{IndexChange, IndexEdit, IndexRefusal, MetaOp, SEARCH_LEVEL};
+use kvorum_topology::{IndexChange, IndexEdit, IndexRefusal, MetaOp};
 use tokio::time::Instant;
 
 use crate::plane::polling::{CHANGE_WAIT_MAX, wait_until};
@@ -43,7 +44,7 @@ impl ClusterSettings {
     pub async fn change_indexes(&self, edit: IndexEdit) -> Result<(), IndexChangeError> {
         self.peers.wait_for_level_rise(Instant::now() + CHANGE_WAIT_MAX).await;
         let level = self.replicas.newest_topology().level();
-        if level < SEARCH_LEVEL {
+        if level < Feature::Search.level() {
             return Err(IndexChangeError::Level(level));
         } else if self.replicas.newest_topology().is_read_only() {
             return Err(IndexChangeError::ReadOnly);

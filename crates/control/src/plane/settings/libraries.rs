@@ -6,8 +6,9 @@
 use std::sync::Arc;
 
 use kvorum_raft::rest;
+use kvorum_runtime::feature::Feature;
 use kvorum_runtime::random;
-use kvorum_topology::{CONFIG_LEVEL, Libraries, LibraryChange, LibraryEdit, LibraryRefusal, MetaOp, Repeat};
+use kvorum_topology::{Libraries, LibraryChange, LibraryEdit, LibraryRefusal, MetaOp, Repeat};
 use tokio::time::Instant;
 
 use crate::plane::polling::{CHANGE_WAIT_MAX, POLL, wait_until};
@@ -47,7 +48,7 @@ impl ClusterSettings {
     pub async fn change_libraries(&self, edit: LibraryEdit, repeat: Repeat) -> Result<(), LibraryFailure> {
         self.peers.wait_for_level_rise(Instant::now() + CHANGE_WAIT_MAX).await;
         let level = self.replicas.newest_topology().level();
-        if level < CONFIG_LEVEL {
+        if level < Feature::Libraries.level() {
             // There are no libraries, so there are none to flush either.
             return match edit {
                 LibraryEdit::Delete(_) => Err(LibraryFailure::Refused(LibraryRefusal::NotFound)),

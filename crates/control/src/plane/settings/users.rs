@@ -2,10 +2,9 @@
 
 use std::sync::Arc;
 
+use kvorum_runtime::feature::Feature;
 use kvorum_runtime::random;
-use kvorum_topology::{
-    CONFIG_LEVEL, FileRecord, MetaOp, StoredUsers, USERS_BYTES_MAX, UserChange, UserEdits, UserOutcome,
-};
+use kvorum_topology::{FileRecord, MetaOp, StoredUsers, USERS_BYTES_MAX, UserChange, UserEdits, UserOutcome};
 
 use crate::plane::polling::{CHANGE_WAIT_MAX, wait_until};
 use crate::plane::settings::cluster_config::ClusterSettings;
@@ -17,7 +16,7 @@ const ATTEMPTS_MAX: usize = 64;
 #[derive(Debug, thiserror::Error)]
 pub enum UserFailure {
     #[error(
-        "changing ACL users needs feature level {CONFIG_LEVEL}, which the cluster reaches when all nodes are upgraded"
+        "changing ACL users needs feature level {}, which the cluster reaches when all nodes are upgraded", Feature::Users.level()
     )]
     Level,
     #[error("ACL users are cluster-wide and need a quorum of the meta group; no user was changed ({0})")]
@@ -45,7 +44,7 @@ impl ClusterSettings {
         file: Option<FileRecord>,
         plan: impl Fn(&StoredUsers) -> Result<UserEdits, E>,
     ) -> Result<Arc<StoredUsers>, E> {
-        if self.replicas.newest_topology().level() < CONFIG_LEVEL {
+        if self.replicas.newest_topology().level() < Feature::Users.level() {
             return Err(UserFailure::Level.into());
         }
         self.check_meta_quorum().await.map_err(|reason| UserFailure::NoQuorum(reason.into()))?;

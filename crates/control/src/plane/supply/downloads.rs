@@ -12,9 +12,10 @@ use kvorum_group::{Anchor, Extract, SlotImage, SupplyError};
 use kvorum_protocol::slot::SlotSet;
 use kvorum_raft::blocking;
 use kvorum_runtime::collections::SortedMap;
+use kvorum_runtime::feature::Feature;
 use kvorum_runtime::ledger::{Part, Patience, Reservation, STALL_POLL};
 use kvorum_runtime::random;
-use kvorum_topology::{GroupId, STANDBY_ADDITIONS_LEVEL};
+use kvorum_topology::GroupId;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
@@ -119,7 +120,7 @@ impl Supply {
             return Err(SupplyError::Unavailable);
         }
         // § An anchor also tells the standby that this cluster can never run release 0.5 again.
-        let anchor = anchor.filter(|_| self.replicas.level() >= STANDBY_ADDITIONS_LEVEL);
+        let anchor = anchor.filter(|_| self.replicas.level() >= Feature::StandbyAdditions.level());
         if let Some(mut image) = download.image.take_if(|_| download.parts.is_empty()) {
             let encode = move || {
                 let frames = image.next_frames(PIECE_BYTES_MAX / 4 * 3)?;

@@ -6,9 +6,9 @@
 use bytes::Bytes;
 use kvorum_group::{Anchor, CopyHead, LogPlace, SupplyError, Track};
 use kvorum_protocol::slot::{Slot, SlotSet};
+use kvorum_runtime::feature::Feature;
 use kvorum_topology::{
     ClusterId, ConfigValues, Counterpart, Definitions, GroupId, KeyHashing, Lineage, Login, NodeId, Promotion,
-    STANDBY_ADDITIONS_LEVEL, STANDBY_LEVEL,
 };
 use serde::{Deserialize, Serialize};
 
@@ -181,21 +181,21 @@ impl Call {
     /// The level that the source must have.
     pub(super) fn level(&self) -> u16 {
         if let Self::Groups { calls, .. } = self {
-            return calls.iter().map(|(_, call)| call.level()).fold(STANDBY_LEVEL, u16::max);
+            return calls.iter().map(|(_, call)| call.level()).fold(Feature::Standby.level(), u16::max);
         }
-        if matches!(self, Self::TryWayBack(..)) { STANDBY_ADDITIONS_LEVEL } else { STANDBY_LEVEL }
+        if matches!(self, Self::TryWayBack(..)) { Feature::StandbyAdditions.level() } else { Feature::Standby.level() }
     }
 }
 
 impl GroupCall {
     fn level(self) -> u16 {
-        if matches!(self, Self::Sizes) { STANDBY_ADDITIONS_LEVEL } else { STANDBY_LEVEL }
+        if matches!(self, Self::Sizes) { Feature::StandbyAdditions.level() } else { Feature::Standby.level() }
     }
 }
 
 impl Label {
     pub(super) fn level(&self) -> u16 {
-        if matches!(self, Self::Sizes(_)) { STANDBY_ADDITIONS_LEVEL } else { STANDBY_LEVEL }
+        if matches!(self, Self::Sizes(_)) { Feature::StandbyAdditions.level() } else { Feature::Standby.level() }
     }
 }
 
@@ -208,7 +208,7 @@ impl Answer {
 
     /// The source's feature level. A node of release 0.5 does not send it.
     pub(crate) fn level(&self) -> u16 {
-        self.trailer.level.max(STANDBY_LEVEL)
+        self.trailer.level.max(Feature::Standby.level())
     }
 
     /// Whether the source checks the request's anchors. False for a node of release 0.5, which ignores them.

@@ -14,7 +14,8 @@ use kvorum_control::files::acl_hash;
 use kvorum_control::plane::{ControlPlane, check_resolvable};
 use kvorum_protocol::slot::Spread;
 use kvorum_protocol::{Args, Reply};
-use kvorum_topology::{Address, KEY_LEVEL, MetaOp, WantedSpread};
+use kvorum_runtime::feature::Feature;
+use kvorum_topology::{Address, MetaOp, WantedSpread};
 
 use crate::commands::context::CommandContext;
 use crate::shared::{Meeting, Shared};
@@ -105,7 +106,7 @@ pub async fn answer_sealed(args: &Args<'_>, origin: Origin, callee: &mut Callee,
 /// Answers `CLUSTER KVORUM`, by which release 0.1 asks. False if the request is no question of a node.
 pub async fn answer_in_clear(args: &Args<'_>, trust: Trust, shared: &Shared, reply: &mut Reply) -> bool {
     let words: Vec<&[u8]> = args.iter().skip(2).collect();
-    if is_join(&words) && shared.local.control.replicas.newest_topology().level() >= KEY_LEVEL {
+    if is_join(&words) && shared.local.control.replicas.newest_topology().level() >= Feature::ClusterKey.level() {
         reply.error(&JoinFailure::refused("the cluster key is not sent in clear; upgrade this node").reply());
         return true;
     }

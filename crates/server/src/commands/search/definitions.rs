@@ -12,8 +12,9 @@ use kvorum_command::{IndexError, SearchCommand, WireError, check_index_path};
 use kvorum_control::plane::{Catalog, IndexChangeError};
 use kvorum_protocol::OwnedArgs;
 use kvorum_protocol::slot::{KEY_SLOT_COUNT, KeySlot, SlotSet};
+use kvorum_runtime::feature::Feature;
 use kvorum_search::{Definition, IndexStats, KeyType, Part, SearchError};
-use kvorum_topology::{INDEXES_BYTES_MAX, IndexEdit, IndexRefusal, SEARCH_LEVEL};
+use kvorum_topology::{INDEXES_BYTES_MAX, IndexEdit, IndexRefusal};
 
 use crate::commands::context::CommandContext;
 use crate::commands::search::call::{Call, Failure, Named, decode};
@@ -206,7 +207,7 @@ pub(crate) async fn check_indexes_can_be_dropped(local: &LocalNode) -> Result<()
 }
 
 async fn has_indexes(local: &LocalNode) -> bool {
-    local.control.replicas.newest_topology().level() >= SEARCH_LEVEL
+    local.control.replicas.newest_topology().level() >= Feature::Search.level()
         && local.control.settings.catalog().await.stored().iter().len() > 0
 }
 
@@ -244,7 +245,7 @@ async fn change(edit: IndexEdit, executor: &Executor<'_>) -> Result<(), Failure>
     let _turn = turn.map_err(|_| IndexError::TooManyChanges)?;
     let Err(error) = executor.local.control.settings.change_indexes(edit).await else { return Ok(()) };
     Err(match error {
-        IndexChangeError::Level(current) => WireError::FeatureLevel { needed: SEARCH_LEVEL, current }.into(),
+        IndexChangeError::Level(current) => WireError::FeatureLevel { needed: Feature::Search.level(), current }.into(),
         IndexChangeError::ReadOnly => WireError::Following.into(),
         IndexChangeError::NoQuorum(reason) => IndexError::NoQuorum(reason).into(),
         IndexChangeError::Unknown(reason) => IndexError::Unknown(reason).into(),

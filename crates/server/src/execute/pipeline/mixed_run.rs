@@ -21,6 +21,7 @@ use kvorum_protocol::slot::KeySlot;
 use kvorum_protocol::{OwnedArgs, Reply};
 use kvorum_raft::CHUNK_BYTES_MAX;
 use kvorum_runtime::clock::Boottime;
+use kvorum_runtime::feature::Feature;
 
 use crate::commands;
 use crate::commands::CommandContext;
@@ -29,7 +30,6 @@ use crate::execute::dispatch::{Dispatch, Keyed, Spare, dispatch, dispatch_keyed}
 use crate::execute::evaluate::{Answer, Piece, Request, Work};
 use crate::execute::pipeline::request_pipeline::Pipeline;
 use crate::execute::pipeline::round::Rounds;
-use crate::forward::MIXED_LEVEL;
 use crate::per_group::{await_earlier_messages, is_full_elsewhere};
 use crate::session::{Flow, Queued, ReplyMode, append_long, offload_if_long};
 use crate::stats::Verdict;
@@ -91,7 +91,7 @@ impl Pipeline<'_, '_> {
     fn may_mix(&self) -> bool {
         self.may_share_a_run()
             && !self.shared.monitors.is_in_use()
-            && self.shared.local.control.replicas.topology().level() >= MIXED_LEVEL
+            && self.shared.local.control.replicas.topology().level() >= Feature::MixedRuns.level()
     }
 
     /// CLIENT REPLY applies to each request, and CLIENT CACHING to one.

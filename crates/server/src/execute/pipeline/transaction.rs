@@ -9,6 +9,7 @@ use kvorum_control::plane::Route;
 use kvorum_protocol::slot::{KeySlot, Spread};
 use kvorum_protocol::{Args, Reply};
 use kvorum_runtime::clock::Boottime;
+use kvorum_runtime::feature::Feature;
 
 use crate::commands::{check_queued_search, is_search};
 use crate::execute::dispatch::is_splittable;
@@ -119,7 +120,8 @@ impl Pipeline<'_, '_> {
         }
         // § A transaction is forwarded whole, and a leader of an earlier release cannot decode the commands of later
         // ones.
-        if let needed @ 3.. = row.docs.level()
+        let needed = row.docs.level();
+        if needed >= Feature::CheckedTransactions.level()
             && let current = self.shared.local.control.replicas.topology().level()
             && current < needed
         {
