@@ -1,10 +1,12 @@
 //! The source's own rules, checked on its text: sizes, words, dependencies and metrics here; layers and
-//! facades in `tidy/layers.rs`; the tiers of tests in `tidy/tiers.rs`.
+//! facades in `tidy/layers.rs`; the tiers of tests in `tidy/tiers.rs`; commands' names in `tidy/commands.rs`.
 //!
 //! It reads lines as rustfmt writes them, not Rust: enough to catch drift, cheap enough to run each time.
 
 // The explicit paths let this file compile alone too, without the library: `rustc --test --edition 2024 tests/tidy.rs`,
 // with CARGO_MANIFEST_DIR set to the repository.
+#[path = "tidy/commands.rs"]
+mod commands;
 #[path = "tidy/imports.rs"]
 mod imports;
 #[path = "tidy/layers.rs"]

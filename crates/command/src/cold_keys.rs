@@ -10,7 +10,7 @@ use kvorum_keyspace::{Keyspace, Picked};
 
 use crate::families::{SET_IF, SET_IF_EQUAL, set_returns_old_value};
 use crate::outline::Outline;
-use crate::spec::{Category, OpCode, Row};
+use crate::spec::{Category, Mark, OpCode, Row};
 use crate::table;
 
 static READS_STRINGS: LazyLock<[bool; OpCode::COUNT]> =
@@ -59,11 +59,9 @@ pub fn read_keys(op: Outline<'_>) -> impl Iterator<Item = &[u8]> {
 }
 
 fn reads_strings(row: &Row) -> bool {
-    match row.name {
-        "setnx" | "setex" | "psetex" | "mset" | "msetnx" | "msetex" => false,
-        "rename" | "renamenx" | "copy" | "move" | "cl.throttle" => true,
-        _ => [Category::String, Category::Bitmap, Category::HyperLogLog].iter().any(|own| row.categories.contains(own)),
-    }
+    let is_of_strings =
+        [Category::String, Category::Bitmap, Category::HyperLogLog].iter().any(|own| row.categories.contains(own));
+    row.is(Mark::ReadsStrings) || (is_of_strings && !row.is(Mark::IgnoresStrings))
 }
 
 #[cfg(test)]

@@ -21,10 +21,10 @@ use kvorum_keyspace::{Collection, DATABASE_COUNT, KeyAddress, Keyspace, Lookup, 
 use kvorum_protocol::slot::KeySlot;
 use kvorum_runtime::clock::Timestamp;
 
-use crate::families::{self, Extent};
+use crate::families::Extent;
 use crate::outline::Outline;
 use crate::parse::{database_argument, parse_integer};
-use crate::spec::{Growth, Precision, Row};
+use crate::spec::{Growth, Mark, Precision, Row, Touches, WholeValue};
 use crate::{index_worst_case, table};
 
 /// About how many bytes of an op's body one edit at a large offset takes, such as `SET u1 1048576 1` in a BITFIELD.
@@ -121,7 +121,7 @@ impl Copies {
             let Some(row) = table::row_of(op.header.code) else { continue };
             let case = Case { op, row, keyspace, precision, known: Known::default() };
             copies.add(&case, &origins, stamp);
-            if table::moves_values(op.header.code) || row.name == "copy" {
+            if row.facts.whole_value.is_some_and(|way| way != WholeValue::Restored) {
                 for stored in origins.follow(&case) {
                     copies.add_key(&case, stored, |_| Bound { scattered_bytes: u64::MAX, end_bytes: 0 });
                 }
@@ -159,7 +159,7 @@ impl Copies {
         let Case { op, row, keyspace, .. } = *case;
         let replaces_values = matches!(table::growth(op.header.code), Some(Growth::Strings))
             || row.deletes_keys()
-            || row.name.ends_with("store");
+            || row.is(Mark::ReplacesKey);
         if replaces_values && !keyspace.has_expiring_fields() {
             return;
         }
@@ -210,7 +210,7 @@ impl<'a> Origins<'a> {
     fn follow(&mut self, case: &Case<'a>) -> Vec<Stored<'a>> {
         let mut words = case.op.words();
         let (Some(first), Some(second)) = (words.next(), words.next()) else { return Vec::new() };
-        if case.row.name == "swapdb" {
+        if case.row.swaps_databases() {
             if let (Ok(first), Ok(second)) = (database_argument(first), database_argument(second)) {
                 self.of_database.swap(first.into(), second.into());
             }
@@ -221,7 +221,8 @@ impl<'a> Origins<'a> {
         if moved.is_empty() {
             return moved;
         }
-        let origins = self.of_name.entry(if case.row.name == "move" { first } else { second }).or_default();
+        let destination = if case.row.facts.whole_value == Some(WholeValue::Moved) { first } else { second };
+        let origins = self.of_name.entry(destination).or_default();
         origins.extend(moved);
         origins.sort_unstable();
         origins.dedup();
@@ -274,70 +275,88 @@ impl Case<'_> {
 
     /// An edit of a string copies the pieces that the edit begins and ends in.
     fn string_bytes(&self) -> u64 {
-        let piece_count = match self.row.name {
-            "append" | "setbit" | "pfadd" => 1,
-            "setrange" => 2,
-            "bitfield" => self.op.body.len().div_ceil(EDIT_BYTES_MIN),
+        let piece_count = match self.row.facts.touches {
+            Touches::Pieces(count) => count,
+            Touches::PiecePerEdit => self.op.body.len().div_ceil(EDIT_BYTES_MIN),
             _ => 0,
         };
         (piece_count * PIECE_BYTES) as u64
     }
 
+    /// A write that meets a value of another type than its own fails, and changes nothing.
     fn touched(&self, value: &Collection, word_count: u64) -> Touched {
-        let (name, per_word) = (self.row.name, |count: u64| Touched::Places(word_count.saturating_mul(count)));
-        match value.value_type() {
-            ValueType::List => match name {
-                "lrem" => Touched::Places(self.removed_item_count(&value.clone().into())),
-                "lset" | "linsert" => Touched::Places(2),
-                _ => Touched::Ends,
-            },
-            ValueType::Set if name == "spop" => Touched::Places(self.popped_count()),
-            ValueType::SortedSet if name.contains("pop") => Touched::RangeAndPlaces(self.popped_count()),
-            ValueType::SortedSet if name.starts_with("zremrange") => {
-                let count =
-                    self.op.with_args(|args| families::unlisted_member_count(name, args, &value.clone().into()));
+        let value_type = value.value_type();
+        match self.row.facts.touches {
+            Touches::Places(count) => Touched::Places(count),
+            Touches::EqualItems if value_type == ValueType::List => {
+                Touched::Places(self.removed_item_count(&value.clone().into()))
+            }
+            Touches::Popped if value_type == ValueType::Set => Touched::Places(self.popped_count()),
+            Touches::Popped if value_type == ValueType::SortedSet => Touched::RangeAndPlaces(self.popped_count()),
+            Touches::OnePopped => Touched::RangeAndPlaces(1),
+            Touches::Range(unlisted_count) if value_type == ValueType::SortedSet => {
+                let count = self.op.with_args(|args| unlisted_count(args, &value.clone().into()));
                 Touched::RangeAndPlaces(count.unwrap_or(0) as u64)
             }
-            ValueType::Stream => *self.known.touched_of_stream.get_or_init(|| self.touched_of_stream(word_count)),
-            ValueType::Json
-                if self
-                    .known
-                    .extent
-                    .get_or_init(|| self.op.extent())
-                    .is_some_and(|extent| extent != Extent::Request) =>
+            Touches::Compacted if value_type == ValueType::Cuckoo => Touched::Places(ALL_PLACES),
+            Touches::CompactedIfDue
+                if value_type == ValueType::Cuckoo
+                    && CuckooFilter::from(value.clone()).header().is_compaction_due(1) =>
             {
                 Touched::Places(ALL_PLACES)
             }
+            touches @ (Touches::StreamEnds | Touches::Pending | Touches::PendingOrNew)
+                if value_type == ValueType::Stream =>
+            {
+                *self.known.touched_of_stream.get_or_init(|| self.touched_of_stream(touches))
+            }
+            Touches::Usual
+            | Touches::Pieces(_)
+            | Touches::PiecePerEdit
+            | Touches::EqualItems
+            | Touches::Popped
+            | Touches::Range(_)
+            | Touches::Compacted
+            | Touches::CompactedIfDue
+            | Touches::StreamEnds
+            | Touches::Pending
+            | Touches::PendingOrNew => self.usually_touched(value, word_count),
+        }
+    }
+
+    fn usually_touched(&self, value: &Collection, word_count: u64) -> Touched {
+        let per_word = |count: u64| Touched::Places(word_count.saturating_mul(count));
+        let extent = || *self.known.extent.get_or_init(|| self.op.extent());
+        match value.value_type() {
+            ValueType::List => Touched::Ends,
+            ValueType::Json if extent().is_some_and(|extent| extent != Extent::Request) => Touched::Places(ALL_PLACES),
             ValueType::Bloom => per_word(BloomFilter::from(value.clone()).probe_count() as u64 + 1),
             ValueType::CountMin => per_word(CountMinSketch::from(value.clone()).dimensions().depth().into()),
             ValueType::TopK => per_word(u64::from(TopK::from(value.clone()).dimensions().depth) + HEAP_PLACES),
-            ValueType::Cuckoo => match (name, CuckooFilter::from(value.clone()).header()) {
-                ("cf.compact", _) => Touched::Places(ALL_PLACES),
-                ("cf.del", header) if header.is_compaction_due(1) => Touched::Places(ALL_PLACES),
-                (_, header) => per_word(u64::from(header.dimensions.displacement_count) + 1),
-            },
+            ValueType::Cuckoo => {
+                per_word(u64::from(CuckooFilter::from(value.clone()).header().dimensions.displacement_count) + 1)
+            }
             ValueType::TDigest => Touched::Places(ALL_PLACES),
             ValueType::String | ValueType::Hash | ValueType::Set | ValueType::SortedSet => per_word(1),
-            ValueType::Json | ValueType::TimeSeries | ValueType::VectorSet => per_word(1),
+            ValueType::Stream | ValueType::Json | ValueType::TimeSeries | ValueType::VectorSet => per_word(1),
         }
     }
 
     /// A stream's first tree holds its entries, and its other trees hold the state of consumer groups and producers.
-    fn touched_of_stream(&self, word_count: u64) -> Touched {
+    fn touched_of_stream(&self, touches: Touches) -> Touched {
         let has_word = |wanted: &[&str]| {
             let is_wanted = |word: &[u8]| wanted.iter().any(|wanted| word.eq_ignore_ascii_case(wanted.as_bytes()));
             self.op.words().skip(1).any(is_wanted)
         };
-        match self.row.name {
-            "xreadgroup" if self.reads_only_new_entries() && !has_word(&["claim"]) => Touched::Places(FEW_PLACES),
-            "xreadgroup" | "xautoclaim" | "xgroup|destroy" | "xgroup|delconsumer" | "xcfgset" => {
-                Touched::RangeAndPlaces(ALL_PLACES)
+        match touches {
+            Touches::StreamEnds if has_word(&["acked"]) => Touched::Places(ALL_PLACES),
+            Touches::StreamEnds if has_word(&["delref"]) => Touched::RangeAndPlaces(ALL_PLACES),
+            Touches::StreamEnds if has_word(&["idmp", "idmpauto"]) => Touched::Places(FEW_PLACES),
+            Touches::StreamEnds => Touched::Ends,
+            Touches::PendingOrNew if self.reads_only_new_entries() && !has_word(&["claim"]) => {
+                Touched::Places(FEW_PLACES)
             }
-            "xadd" | "xtrim" if has_word(&["acked"]) => Touched::Places(ALL_PLACES),
-            "xadd" | "xtrim" if has_word(&["delref"]) => Touched::RangeAndPlaces(ALL_PLACES),
-            "xadd" if has_word(&["idmp", "idmpauto"]) => Touched::Places(FEW_PLACES),
-            "xadd" | "xtrim" => Touched::Ends,
-            _ => Touched::Places(word_count),
+            _ => Touched::RangeAndPlaces(ALL_PLACES),
         }
     }
 
@@ -349,7 +368,7 @@ impl Case<'_> {
     /// A pop's count is its last argument, if the pop has a count.
     fn popped_count(&self) -> u64 {
         *self.known.popped_count.get_or_init(|| {
-            let last = self.op.words().skip(1).last().filter(|_| !self.row.name.starts_with("bzpop"));
+            let last = self.op.words().skip(1).last();
             last.and_then(parse_integer).map_or(1, i64::unsigned_abs)
         })
     }

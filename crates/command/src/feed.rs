@@ -3,24 +3,10 @@
 //! This is an estimate, which lets a push and its pops share an entry. Too much costs attempts that find nothing, and
 //! too little delays clients by one entry.
 
-use std::sync::LazyLock;
-
 use kvorum_keyspace::ValueType;
 
 use crate::outline::Outline;
-use crate::spec::OpCode;
 use crate::table;
-
-/// The commands that add their arguments to their only key, with the words that make one element.
-static PUSHES: LazyLock<[(OpCode, ValueType, usize); 4]> = LazyLock::new(|| {
-    let code = |name: &str| table::lookup(name.as_bytes()).and_then(|row| row.run.plan()).expect("it is a write").0;
-    [
-        (code("lpush"), ValueType::List, 1),
-        (code("rpush"), ValueType::List, 1),
-        (code("zadd"), ValueType::SortedSet, 2),
-        (code("xadd"), ValueType::Stream, usize::MAX),
-    ]
-});
 
 #[derive(Debug, Clone, Copy)]
 pub enum Feed {
@@ -36,7 +22,7 @@ pub enum Feed {
 impl Feed {
     /// For an op that may feed, and has `key` among its words. `None` if that word is only an element.
     pub fn of(op: Outline<'_>, key: &[u8]) -> Option<Self> {
-        let Some(&(_, value_type, words)) = PUSHES.iter().find(|(code, ..)| *code == op.header.code) else {
+        let Some((value_type, words)) = table::row_of(op.header.code).and_then(|row| row.facts.pushes) else {
             return Some(Self::Other);
         };
         let mut rest = op.words();

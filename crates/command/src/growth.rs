@@ -6,12 +6,9 @@ use kvorum_keyspace::{Keyspace, Lookup, Time};
 use kvorum_protocol::Args;
 use kvorum_runtime::clock::Timestamp;
 
-use crate::families::{
-    SET_IF, SET_IF_EQUAL, bitfield_offsets, count_min_reserved_bytes, cuckoo_reserved_bytes, reserved_bytes,
-    restored_bytes_min, top_k_bytes,
-};
+use crate::families::{SET_IF, SET_IF_EQUAL};
 use crate::outline::Outline;
-use crate::parse::{Argv, parse_integer};
+use crate::parse::Argv;
 use crate::spec::{Flag, OpCode, Row};
 use crate::table;
 
@@ -68,23 +65,6 @@ pub fn needed_bytes(row: &Row, args: &Args<'_>) -> Option<u64> {
     if !row.has(Flag::DenyOom) {
         return None;
     }
-    let offset = || args.get(2).and_then(parse_integer).and_then(|offset| u64::try_from(offset).ok()).unwrap_or(0);
-    let padding = match row.name {
-        "setrange" if args.get(3).is_some_and(|value| !value.is_empty()) => offset(),
-        "setbit" => offset() / 8,
-        "bitfield" => bitfield_offsets(args).into_iter().max().unwrap_or(0) as u64,
-        "topk.reserve" => top_k_bytes(Argv::of_words(args.behind(2))).unwrap_or(0) as u64,
-        "restore" => restored_bytes_min(&args[3]).saturating_sub(args[3].len() as u64),
-        "bf.reserve" | "bf.insert" | "bf.loadchunk" => {
-            reserved_bytes(row.name, Argv::of_words(args.behind(2))).unwrap_or(0) as u64
-        }
-        "cf.reserve" | "cf.insert" | "cf.insertnx" | "cf.loadchunk" => {
-            cuckoo_reserved_bytes(row.name, Argv::of_words(args.behind(2))).unwrap_or(0) as u64
-        }
-        "cms.initbydim" | "cms.initbyprob" => {
-            count_min_reserved_bytes(row.name, Argv::of_words(args.behind(2))).unwrap_or(0) as u64
-        }
-        _ => 0,
-    };
-    Some(args.span() as u64 + padding)
+    let padding = row.facts.padding.and_then(|padding| padding(Argv::of_words(args.behind(2))));
+    Some(args.span() as u64 + padding.unwrap_or(0) as u64)
 }

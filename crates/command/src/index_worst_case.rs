@@ -15,7 +15,7 @@ use kvorum_search::{Allowance, Definition, FieldValue, KeyType, Shortage};
 use crate::families::{IndexedPath, restored_collection};
 use crate::index_content::ContentReader;
 use crate::outline::Outline;
-use crate::spec::{Precision, Sizing, UNBOUNDED, WorstCase};
+use crate::spec::{Indexed, Precision, Sizing, UNBOUNDED, WholeValue, WorstCase};
 use crate::table;
 
 /// A shorter op keeps its quick bound.
@@ -31,7 +31,7 @@ struct Remaining(Cell<usize>);
 
 /// Whether [`entry_bytes`] may read all of a long op, if it is asked for an exact bound.
 pub(super) fn is_long(op: Outline<'_>) -> bool {
-    op.body.len() >= MEASURED_BYTES_MIN && written_type(op).is_some()
+    op.body.len() >= MEASURED_BYTES_MIN && indexed(op).is_some()
 }
 
 /// Whether an index has this key of database 0 as a document.
@@ -44,7 +44,12 @@ pub(super) fn is_indexed(key: &[u8], value_type: ValueType, keyspace: &Keyspace)
 
 #[inline(never)]
 pub(super) fn entry_bytes(op: Outline<'_>, keyspace: &Keyspace, precision: Precision) -> u64 {
-    let Some(key_type) = written_type(op) else { return 0 };
+    let (key_type, first_element) = match indexed(op) {
+        Some(Indexed::Fields) => (KeyType::Hash, None),
+        Some(Indexed::Texts) => (KeyType::Json, None),
+        Some(Indexed::Elements(position)) => (KeyType::Json, Some(position)),
+        None => return 0,
+    };
     let Some(schemas) = keyspace.schemas::<Schemas>() else { return 0 };
     let measuring_bytes = match precision {
         Precision::Exact { bytes_max } if is_long(op) => Some(bytes_max as usize),
@@ -52,7 +57,7 @@ pub(super) fn entry_bytes(op: Outline<'_>, keyspace: &Keyspace, precision: Preci
     };
     let of_index = |definition: &Arc<Definition>| match key_type {
         KeyType::Hash => of_hash(op, definition, measuring_bytes),
-        KeyType::Json => of_json(op, definition, measuring_bytes),
+        KeyType::Json => of_json(op, first_element, definition, measuring_bytes),
     };
     (schemas.iter().filter(|one| one.key_type == key_type).map(of_index).sum::<usize>() as u64).min(UNBOUNDED)
 }
@@ -61,25 +66,26 @@ pub(super) fn entry_bytes(op: Outline<'_>, keyspace: &Keyspace, precision: Preci
 /// case.
 #[inline(never)]
 pub(super) fn whole_value_bytes(op: Outline<'_>, sizing: &Sizing<'_>, own: WorstCase) -> u64 {
-    let (name, word) = (name_of(op), |position| op.words().nth(position).unwrap_or_default());
-    let (key, database) = match name {
-        "rename" | "renamenx" => (word(1), None),
-        "copy" => (word(1), op.words().skip(2).skip_while(|word| !word.eq_ignore_ascii_case(b"db")).nth(1)),
-        "move" => (word(0), Some(word(1))),
-        "restore" => (word(0), None),
-        _ => return 0,
+    let Some(way) = table::row_of(op.header.code).and_then(|row| row.facts.whole_value) else { return 0 };
+    let word = |position| op.words().nth(position).unwrap_or_default();
+    let (key, database) = match way {
+        WholeValue::Renamed => (word(1), None),
+        WholeValue::Copied => (word(1), op.words().skip(2).skip_while(|word| !word.eq_ignore_ascii_case(b"db")).nth(1)),
+        WholeValue::Moved => (word(0), Some(word(1))),
+        WholeValue::Restored => (word(0), None),
+        WholeValue::Swapped => return 0,
     };
     let is_indexed = database.map_or(op.header.database == 0, |database| database == b"0");
     let Some(schemas) = sizing.keyspace.schemas::<Schemas>().filter(|_| is_indexed) else { return 0 };
     // A key that is renamed within an index frees as much as it takes.
     let gaining =
-        || schemas.iter().filter(|one| one.covers(key) && !(name.starts_with("rename") && one.covers(word(0))));
+        || schemas.iter().filter(|one| one.covers(key) && !(way == WholeValue::Renamed && one.covers(word(0))));
     let length = sizing.noted(key).added.bytes.min(UNBOUNDED >> 10) as usize;
     let quick = |one: &Definition| one.fields.iter().map(|field| one.entry_bytes_max(field, length)).max().unwrap_or(0);
     let bytes: usize = if let (Precision::Exact { bytes_max }, Some(_)) = (sizing.precision, gaining().next()) {
         // An op that does not fit by itself is measured again when it does.
         let Some(bytes_max) = bytes_max.checked_sub(own.bytes()) else { return 0 };
-        let value = if name == "restore" {
+        let value = if way == WholeValue::Restored {
             restored_collection(word(2), sizing.keyspace.member_hasher())
         } else {
             sizing.stored(word(0), |entry| entry.collection()).flatten()
@@ -101,18 +107,8 @@ fn of_collection(definition: &Definition, collection: &Collection, bytes_max: us
     })
 }
 
-fn name_of(op: Outline<'_>) -> &'static str {
-    table::row_of(op.header.code).map_or("", |row| row.name)
-}
-
-fn written_type(op: Outline<'_>) -> Option<KeyType> {
-    match table::row_of(op.header.code).filter(|_| op.header.database == 0)?.name {
-        "hset" | "hmset" | "hsetnx" | "hsetex" => Some(KeyType::Hash),
-        "json.set" | "json.mset" | "json.merge" | "json.arrappend" | "json.arrinsert" | "json.strappend" => {
-            Some(KeyType::Json)
-        }
-        _ => None,
-    }
+fn indexed(op: Outline<'_>) -> Option<Indexed> {
+    table::row_of(op.header.code).filter(|_| op.header.database == 0)?.facts.indexed
 }
 
 /// Any word behind the name of a field counts as its value, wherever the command's options end.
@@ -131,15 +127,23 @@ fn of_hash(op: Outline<'_>, definition: &Definition, measuring_bytes: Option<usi
     bytes
 }
 
-/// An append counts like setting its path to the new elements or characters alone.
-fn of_json(op: Outline<'_>, definition: &Definition, measuring_bytes: Option<usize>) -> usize {
-    let (name, mut words, mut bytes) = (name_of(op), op.words(), 0);
+/// An append counts like setting its path to the new elements or characters alone. `first_element` is the position
+/// of an array's first new element.
+fn of_json(
+    op: Outline<'_>,
+    first_element: Option<usize>,
+    definition: &Definition,
+    measuring_bytes: Option<usize>,
+) -> usize {
+    let is_array = first_element.is_some();
+    let mut words = op.words();
+    let mut bytes = 0;
     while let (Some(key), Some(path), Some(json)) = (words.next(), words.next(), words.next()) {
-        let is_array = name.starts_with("json.arr");
         if definition.covers(key) {
             let text = || {
-                let elements = || op.words().skip(if name == "json.arrinsert" { 3 } else { 2 }).collect::<Vec<_>>();
-                if is_array { Cow::Owned([b"[", &elements().join(&b',')[..], b"]"].concat()) } else { json.into() }
+                let Some(first) = first_element else { return Cow::Borrowed(json) };
+                let elements: Vec<_> = op.words().skip(first).collect();
+                Cow::Owned([b"[", &elements.join(&b',')[..], b"]"].concat())
             };
             let length = if is_array { op.body.len() } else { json.len() };
             let copied_bytes = if is_array { 2 * length + 2 * size_of::<&[u8]>() * op.words().count() } else { 0 };

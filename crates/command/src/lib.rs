@@ -90,10 +90,10 @@ pub use request::Target;
 pub use spec::{
     AclCommand, Apply, ApplyFn, Audience, Category, ChannelKind, ClientCommand, ClusterChange, ClusterCommand,
     ClusterMigration, ClusterSlots, CommandCommand, ConfigCommand, Db, Effects, Flag, FunctionCommand, Group,
-    HotKeysCommand, Job, KeyFlag, KeyRange, LabelCommand, LatencyCommand, MemoryCommand, Merge, NodeCommand, OpCode,
-    Parts, PlanFn, Precision, PubsubCommand, ReadFn, ReadOutcome, Revocation, Row, Run, ScriptCommand, ScriptSource,
-    SearchCommand, SlowlogCommand, Split, SubscriptionKind, TransactionCommand, ViewFn, Wait, WorstCase, check_reach,
-    check_reply_size, key_positions, key_slot_of, key_slots_of, keys_of,
+    HotKeysCommand, Job, KeyFlag, KeyRange, LabelCommand, LatencyCommand, Mark, MemoryCommand, Merge, NodeCommand,
+    OpCode, Parts, Plain, PlanFn, Precision, PubsubCommand, ReadFn, ReadOutcome, Revocation, Row, Run, ScriptCommand,
+    ScriptSource, SearchCommand, SlowlogCommand, Split, SubscriptionKind, Timeout, TransactionCommand, ViewFn, Wait,
+    WorstCase, check_reach, check_reply_size, key_positions, key_slot_of, key_slots_of, keys_of,
 };
 
 #[cfg(test)]

@@ -11,9 +11,8 @@ use kvorum_protocol::Args;
 use kvorum_protocol::slot::KeySlot;
 use kvorum_runtime::clock::Timestamp;
 
-use crate::families::found_bytes;
 use crate::parse::parse_integer;
-use crate::spec::{Row, Run, keys_of};
+use crate::spec::{Count, Listing, Row, Side, keys_of};
 
 /// Even a full batch of copies of a smaller value is harmless.
 const VALUE_BYTES_MIN: usize = 8 << 10;
@@ -26,61 +25,62 @@ const SCORE_BYTES: usize = 32;
 /// 0 for any other command.
 #[inline]
 pub fn listed_bytes(row: &Row, args: &Args<'_>, keyspace: &Keyspace, database: u8) -> usize {
-    if matches!(row.run, Run::Logged { .. }) { estimate(row, args, keyspace, database) } else { 0 }
+    row.facts.listing.map_or(0, |listing| estimate(listing, row, args, keyspace, database))
 }
 
-/// False if the estimate may be far too high to wait for. A consumer usually gets only the end of its stream, and the
-/// other commands may store what they find.
+/// False if the estimate may be far too high to wait for.
 pub fn is_listed_closely(row: &Row) -> bool {
-    !matches!(row.name, "xreadgroup" | "xautoclaim" | "sort" | "georadius" | "georadiusbymember")
+    matches!(row.facts.listing, Some(Listing::Pops(..) | Listing::About(_)))
 }
 
-fn estimate(row: &Row, args: &Args<'_>, keyspace: &Keyspace, database: u8) -> usize {
-    let option = |name: &[u8], distance: usize| {
-        let index = (2..args.len()).rfind(|index| args[*index].eq_ignore_ascii_case(name))?;
-        usize::try_from(parse_integer(args.get(index + distance)?)?).ok().filter(|count| *count > 0)
+fn estimate(listing: Listing, row: &Row, args: &Args<'_>, keyspace: &Keyspace, database: u8) -> usize {
+    let count = match listing {
+        Listing::Pops(count, _) | Listing::About(count) | Listing::AtMost(count) => wanted_count(count, args),
+        Listing::Found(_) => wanted_count(Count::OptionOrAll, args),
     };
-    let popped_count = match row.name {
-        "lpop" | "rpop" | "spop" | "zpopmin" | "zpopmax" => {
-            Some(args.get(2).and_then(parse_integer).and_then(|count| usize::try_from(count).ok()).unwrap_or(1))
-        }
-        "lmpop" | "blmpop" | "zmpop" | "bzmpop" => Some(option(b"count", 1).unwrap_or(1)),
-        "blpop" | "brpop" | "bzpopmin" | "bzpopmax" | "blmove" | "brpoplpush" => Some(1),
-        "hgetdel" => Some(args.len() - 4),
-        _ => None,
-    };
-    let popped_count =
-        popped_count.filter(|count| count.saturating_mul(Tree::any_element_bytes_max()) >= POPPED_BYTES_MIN);
-    let count = match row.name {
-        _ if let Some(count) = popped_count => count,
-        "lmove" | "rpoplpush" => 1,
-        "hgetex" | "xclaim" => args.len() - 4,
-        "xautoclaim" => option(b"count", 1).unwrap_or(100),
-        "xreadgroup" | "georadius" | "georadiusbymember" => option(b"count", 1).unwrap_or(usize::MAX),
-        "sort" => option(b"limit", 2).unwrap_or(usize::MAX),
-        _ => return 0,
-    };
+    let is_pop = matches!(listing, Listing::Pops(..));
+    if is_pop && count.saturating_mul(Tree::any_element_bytes_max()) < POPPED_BYTES_MIN {
+        return 0;
+    }
     let of_key = |key| {
         keyspace.read_isolated(KeySlot::of_key(key), database, |bucket| {
-            match bucket.peek(key, Time::new(Timestamp(0), Timestamp(0))) {
-                Lookup::Hit(entry) if popped_count.is_some() => popped_bytes(entry, count, row, args),
-                Lookup::Hit(entry) => bytes_of(entry, count, row, args),
-                Lookup::Miss | Lookup::Due => None,
+            match (bucket.peek(key, Time::new(Timestamp(0), Timestamp(0))), listing) {
+                (Lookup::Hit(entry), Listing::Pops(_, side)) => popped_bytes(entry, count, side, args),
+                (Lookup::Hit(entry), _) => bytes_of(entry, count, listing, args),
+                (Lookup::Miss | Lookup::Due, _) => None,
             }
         })?
     };
     let mut sizes = keys_of(row, args).filter_map(of_key);
-    if popped_count.is_some() { sizes.next().unwrap_or(0) } else { sizes.sum() }
+    if is_pop { sizes.next().unwrap_or(0) } else { sizes.sum() }
+}
+
+fn wanted_count(count: Count, args: &Args<'_>) -> usize {
+    let number_at = |index| usize::try_from(parse_integer(args.get(index)?)?).ok();
+    let option = |name: &[u8], distance: usize| {
+        let index = (2..args.len()).rfind(|index| args[*index].eq_ignore_ascii_case(name))?;
+        number_at(index + distance).filter(|count| *count > 0)
+    };
+    match count {
+        Count::One => 1,
+        Count::Argument => number_at(2).unwrap_or(1),
+        Count::PerWord => args.len() - 4,
+        Count::OptionOrOne => option(b"count", 1).unwrap_or(1),
+        Count::OptionOrHundred => option(b"count", 1).unwrap_or(100),
+        Count::OptionOrAll => option(b"count", 1).unwrap_or(usize::MAX),
+        Count::LimitOrAll => option(b"limit", 2).unwrap_or(usize::MAX),
+    }
 }
 
 /// For a list this is the size of the very elements, and otherwise that of average ones.
-fn popped_bytes(entry: Entry<'_>, count: usize, row: &Row, args: &Args<'_>) -> Option<usize> {
+fn popped_bytes(entry: Entry<'_>, count: usize, side: Side, args: &Args<'_>) -> Option<usize> {
     let collection = entry.collection()?;
     if entry.value_type() == ValueType::List {
-        let is_right = match row.name {
-            "blmove" => args[3].eq_ignore_ascii_case(b"right"),
-            "lmpop" | "blmpop" => args.iter().any(|word| word.eq_ignore_ascii_case(b"right")),
-            name => name.contains("rpop"),
+        let is_right = match side {
+            Side::Left => false,
+            Side::Right => true,
+            Side::BehindKeys => args[3].eq_ignore_ascii_case(b"right"),
+            Side::Keyword => args.iter().any(|word| word.eq_ignore_ascii_case(b"right")),
         };
         let list = List::from(collection);
         let ranks = list.ranks_at(if is_right { End::Right } else { End::Left }, count);
@@ -92,11 +92,12 @@ fn popped_bytes(entry: Entry<'_>, count: usize, row: &Row, args: &Args<'_>) -> O
 }
 
 /// The size of `count` average elements, or of what a search finds.
-fn bytes_of(entry: Entry<'_>, count: usize, row: &Row, args: &Args<'_>) -> Option<usize> {
+fn bytes_of(entry: Entry<'_>, count: usize, listing: Listing, args: &Args<'_>) -> Option<usize> {
     let bytes = Some(entry.memory_bytes()).filter(|bytes| *bytes >= VALUE_BYTES_MIN)?;
     let (collection, value_type) = (entry.collection()?, entry.value_type());
     if value_type == ValueType::SortedSet
-        && let Some(found) = found_bytes(row.name, args, &collection.clone().into())
+        && let Listing::Found(found_bytes) = listing
+        && let Some(found) = found_bytes(args, &collection.clone().into())
     {
         return Some(found);
     }

@@ -126,7 +126,7 @@ impl<'a> Outline<'a> {
     }
 
     pub fn is_flush_or_swap(self) -> bool {
-        let is_swap = || table::row_of(self.header.code).is_some_and(|row| row.name == "swapdb");
+        let is_swap = || table::row_of(self.header.code).is_some_and(|row| row.swaps_databases());
         self.concerns_all_keys() && (self.header.code.is_group_wide() || is_swap())
     }
 

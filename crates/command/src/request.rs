@@ -8,7 +8,7 @@ use kvorum_runtime::clock::Timestamp;
 use crate::errors::WireError;
 use crate::families::sort_lookup_option;
 use crate::parse::Argv;
-use crate::spec::{Db, OpCode, OpWriter, ReadOutcome, Row, Run, Wait, key_slots_of, keys_of, plan_arguments};
+use crate::spec::{Db, Mark, OpCode, OpWriter, ReadOutcome, Row, Run, Wait, key_slots_of, keys_of, plan_arguments};
 
 /// A command and the place of its keys.
 #[derive(Debug, Clone, Copy)]
@@ -127,6 +127,6 @@ impl Target {
     #[inline]
     fn reads_links(&self, args: &Args<'_>) -> bool {
         self.row.follows_links
-            && (self.row.name == "ts.info" || args.iter().any(|word| word.eq_ignore_ascii_case(b"latest")))
+            && (self.row.is(Mark::ReadsLinks) || args.iter().any(|word| word.eq_ignore_ascii_case(b"latest")))
     }
 }

@@ -8,7 +8,9 @@ use kvorum_topology::LATEST_LEVEL;
 
 use crate::errors::WireError;
 use crate::families::{FAMILIES, OPS_WITHOUT_A_ROW, SET_IF, SET_IF_EQUAL};
-use crate::spec::{Applier, Declaration, DocsLine, Duration, Flag, Growth, OpCode, Row, Run, RunApplier};
+use crate::spec::{
+    Applier, Declaration, DocsLine, Duration, Flag, Growth, Mark, OpCode, Row, Run, RunApplier, WholeValue,
+};
 
 static TABLE: LazyLock<Table> = LazyLock::new(Table::build);
 
@@ -111,11 +113,8 @@ pub(super) fn may_feed(code: OpCode) -> bool {
 
 /// Whether the op can put a stored value, whatever its size, under another name or into another database.
 pub(super) fn moves_values(code: OpCode) -> bool {
-    row_of(code).is_some_and(is_move)
-}
-
-fn is_move(row: &Row) -> bool {
-    matches!(row.name, "rename" | "renamenx" | "move" | "swapdb")
+    let way = row_of(code).and_then(|row| row.facts.whole_value);
+    matches!(way, Some(WholeValue::Renamed | WholeValue::Moved | WholeValue::Swapped))
 }
 
 impl Table {
@@ -143,13 +142,12 @@ impl Table {
         }
         let name_bytes_max = rows.iter().map(|row| row.name.len()).max().unwrap_or(0);
         let mut row_by_code = [None; OpCode::COUNT];
-        // Other commands that need no memory only take away.
-        let moves = |row: &Row| is_move(row) || row.name.starts_with("xgroup");
         for row in with_subcommands(rows) {
             let codes = row.run.plan().map(|(code, _)| code).into_iter().chain(row.joint.map(|(code, _)| code));
             codes.for_each(|code| row_by_code[usize::from(code.0)] = Some(row));
         }
-        let may_feed = row_by_code.map(|row| row.is_some_and(|row| row.has(Flag::DenyOom) || moves(row)));
+        let may_feed =
+            row_by_code.map(|row| row.is_some_and(|row| row.has(Flag::DenyOom) || row.is(Mark::WakesClients)));
         let mut growth = row_by_code.map(|row| row?.growth);
         [SET_IF, SET_IF_EQUAL].iter().for_each(|code| growth[usize::from(code.0)] = Some(Growth::Strings));
         Self { rows, by_name, name_bytes_max, by_code, row_by_code, may_feed, growth }

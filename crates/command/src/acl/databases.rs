@@ -6,6 +6,7 @@ use kvorum_keyspace::DATABASE_COUNT;
 use kvorum_protocol::Args;
 
 use super::error::Mistake;
+use crate::spec::WholeValue;
 use crate::{
     Category, ClusterCommand, DenialReason, KeyFlag, NodeCommand, Row, Run, SlowlogCommand, database_argument,
 };
@@ -38,7 +39,7 @@ impl DatabaseSet {
     fn implied_by(row: &Row, selected: u8) -> Self {
         use NodeCommand as C;
         let Run::Node(command) = row.run else {
-            return if row.name == "swapdb" { Self::NONE } else { Self::of(selected) };
+            return if row.swaps_databases() { Self::NONE } else { Self::of(selected) };
         };
         // § These show or replace the contents of every database. Valkey restricts only FLUSHALL.
         if matches!(command, C::Flushall | C::Sync | C::Replicaof | C::Standby | C::Monitor | C::Debug)
@@ -98,11 +99,12 @@ impl DatabaseRule {
         // A word that is no database passes here. The command then fails before it touches a key.
         let is_denied =
             |index: &usize| database_argument(&args[*index]).is_ok_and(|named| !self.allows(DatabaseSet::of(named)));
-        let denied = match row.name {
-            "select" | "swapdb" => (1..args.len()).find(is_denied),
-            "move" => Some(2).filter(is_denied),
-            "copy" => (4..args.len()).find(is_denied).map(|_| 0),
-            _ => None,
+        let denied = match row.facts.whole_value {
+            Some(WholeValue::Swapped) => (1..args.len()).find(is_denied),
+            Some(WholeValue::Moved) => Some(2).filter(is_denied),
+            Some(WholeValue::Copied) => (4..args.len()).find(is_denied).map(|_| 0),
+            None if row.node_command() == Some(NodeCommand::Select) => (1..args.len()).find(is_denied),
+            Some(WholeValue::Renamed | WholeValue::Restored) | None => None,
         };
         let denied = denied.or_else(|| (!self.allows(DatabaseSet::implied_by(row, selected))).then_some(0));
         denied.map_or(Ok(()), |index| Err((DenialReason::Database, index)))

@@ -26,14 +26,9 @@ mod zset;
 
 use crate::spec::{Applier, Duration, Family, OpCode};
 
-pub use bitmap::bitfield_offsets;
-pub(crate) use bloom::reserved_bytes;
-pub(crate) use count_min::reserved_bytes as count_min_reserved_bytes;
-pub(crate) use cuckoo::reserved_bytes as cuckoo_reserved_bytes;
 pub(crate) use dump::restored_collection;
-pub use dump::{dump_libraries, open_libraries, restored_bytes_min};
+pub use dump::{dump_libraries, open_libraries};
 pub use generic::{eviction_code, plan_eviction, plan_expire_due};
-pub use geo::found_bytes;
 pub use hyperloglog::hyperloglog_registers;
 #[cfg(fuzzing)]
 pub use json::fuzzing::check_json;
@@ -45,11 +40,9 @@ pub use string::{SET_IF, SET_IF_EQUAL, large_patch};
 pub use time_series::check_label_filter;
 pub(super) use time_series::revision_bytes;
 pub use time_series::{FoundGroups, FoundSeries, LabelPart, LabelQuery, LabelScope};
-pub(crate) use top_k::top_k_bytes;
 pub use vector_set::VectorGraphs;
 #[cfg(fuzzing)]
 pub use vector_set::check_vector_filter;
-pub(crate) use zset::unlisted_member_count;
 
 pub const FAMILIES: &[Family] = &[
     string::FAMILY,

@@ -36,6 +36,21 @@
 //! | `divisible()` | beside `split`: a standby may divide the logged op by key; see `Row::is_divisible` |
 //! | `node(NodeCommand)` | the server layer answers it; `work.rs` says how its work is bounded |
 //!
+//! The other clauses state facts that other layers need. `facts.rs` explains their values.
+//!
+//! | clause | is for a command that |
+//! |---|---|
+//! | `timeout(Timeout)` | blocks on keys |
+//! | `pads(function)` | allocates far more than its request has |
+//! | `pops(Count, Side)`, `lists(Count)` | writes, and answers with stored elements |
+//! | `lists_at_most(Count)`, `lists_found(function)` | does so with a number of elements that is hard to foresee |
+//! | `touches(Touches)` | edits a string, or changes other places of a collection than its arguments name |
+//! | `whole_value(WholeValue)` | brings a whole value under a key or into a database |
+//! | `indexed(Indexed)` | adds text to a hash or a JSON document |
+//! | `pushes(ValueType, n)` | adds elements of `n` words each, for which clients block |
+//! | `plain(Plain)`, `plain_if(function)` | may skip a transaction's evaluation, which only saves time |
+//! | `is(Mark ..)` | has one of the remaining facts |
+//!
 //! A line without a function is a container, and `"object|freq"` is a subcommand of `"object"`. Every command also has
 //! a line in its family's `docs.txt` (see `docs.rs`).
 
@@ -43,6 +58,7 @@ use kvorum_protocol::Args;
 
 use crate::spec::codec::OpCode;
 use crate::spec::docs::DocsLine;
+use crate::spec::facts::{Facts, WholeValue};
 use crate::spec::flags::{Category, Flag, Tip};
 use crate::spec::keys::{Access, KeyBegin, KeyFind, KeyFlag, KeyRange, KeySpec};
 use crate::spec::read_view::ViewFn;
@@ -76,6 +92,7 @@ pub struct Declaration {
     split: Option<Split>,
     is_divisible: bool,
     is_long_read: bool,
+    facts: Facts,
     run: Run,
 }
 
@@ -193,6 +210,45 @@ macro_rules! clause {
     ($line:ident $name:literal reach($check:path)) => {
         $line.check_reach($check)
     };
+    ($line:ident $name:literal is($($mark:ident)*)) => {
+        $line.fact(|facts| facts.marks = &[$(spec::Mark::$mark),*])
+    };
+    ($line:ident $name:literal timeout($timeout:ident)) => {
+        $line.fact(|facts| facts.timeout = Some(spec::Timeout::$timeout))
+    };
+    ($line:ident $name:literal pads($function:path)) => {
+        $line.fact(|facts| facts.padding = Some($function))
+    };
+    ($line:ident $name:literal pops($count:ident, $side:ident)) => {
+        $line.fact(|facts| facts.listing = Some(spec::Listing::Pops(spec::Count::$count, spec::Side::$side)))
+    };
+    ($line:ident $name:literal lists($count:ident)) => {
+        $line.fact(|facts| facts.listing = Some(spec::Listing::About(spec::Count::$count)))
+    };
+    ($line:ident $name:literal lists_at_most($count:ident)) => {
+        $line.fact(|facts| facts.listing = Some(spec::Listing::AtMost(spec::Count::$count)))
+    };
+    ($line:ident $name:literal lists_found($function:expr)) => {
+        $line.fact(|facts| facts.listing = Some(spec::Listing::Found($function)))
+    };
+    ($line:ident $name:literal touches($($touches:tt)*)) => {
+        $line.fact(|facts| facts.touches = spec::Touches::$($touches)*)
+    };
+    ($line:ident $name:literal whole_value($way:ident)) => {
+        $line.fact(|facts| facts.whole_value = Some(spec::WholeValue::$way))
+    };
+    ($line:ident $name:literal indexed($($indexed:tt)*)) => {
+        $line.fact(|facts| facts.indexed = Some(spec::Indexed::$($indexed)*))
+    };
+    ($line:ident $name:literal pushes($value_type:ident, $words:expr)) => {
+        $line.fact(|facts| facts.pushes = Some((kvorum_keyspace::ValueType::$value_type, $words)))
+    };
+    ($line:ident $name:literal plain($plain:ident)) => {
+        $line.fact(|facts| facts.plain = Some(spec::Plain::$plain))
+    };
+    ($line:ident $name:literal plain_if($function:path)) => {
+        $line.fact(|facts| facts.plain = Some(spec::Plain::If($function)))
+    };
     ($line:ident $name:literal logged($code:literal, $function:path, $($duration:tt)*)) => {
         $line.run(spec::Run::Logged {
             code: spec::OpCode($code),
@@ -232,6 +288,7 @@ impl Declaration {
             split: None,
             is_divisible: false,
             is_long_read: false,
+            facts: Facts::default(),
             run: Run::Container,
         }
     }
@@ -287,6 +344,11 @@ impl Declaration {
         Self { is_divisible: true, ..self }
     }
 
+    pub(crate) fn fact(mut self, state: impl FnOnce(&mut Facts)) -> Self {
+        state(&mut self.facts);
+        self
+    }
+
     pub(crate) fn long_read(self) -> Self {
         Self { is_long_read: true, ..self }
     }
@@ -338,6 +400,9 @@ impl Declaration {
         let logs_joint_parts =
             self.run.plan().is_some() && self.split.is_some_and(|split| matches!(split.parts, Parts::PerGroup(_)));
         assert_eq!(logs_joint_parts, self.is_divisible, "{}: a write is split by group if it is divisible", self.name);
+        let blocks_on_keys = self.flags.contains(&Flag::Blocking) && !self.key_specs.is_empty();
+        assert_eq!(blocks_on_keys, self.facts.timeout.is_some(), "{}: a command that blocks has a timeout", self.name);
+        let is_rename = self.facts.whole_value == Some(WholeValue::Renamed);
         if let Some(spec) = self.key_specs.first_mut() {
             spec.notes = docs.key_note;
         }
@@ -356,7 +421,8 @@ impl Declaration {
             view: self.view,
             joint: self.joint,
             check_reach: self.check_reach,
-            follows_links: self.name.starts_with("ts.") || matches!(self.name, "rename" | "renamenx"),
+            follows_links: self.categories.contains(&Category::TimeSeries) || is_rename,
+            facts: self.facts,
             split: self.split,
             is_divisible: self.is_divisible,
             growth: self.growth,

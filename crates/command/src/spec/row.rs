@@ -10,6 +10,7 @@ use crate::errors::WireError;
 use crate::parse::Argv;
 use crate::spec::codec::{Apply, DamagedBody, OpCode, OpReader, OpWriter, plan_arguments};
 use crate::spec::docs::Docs;
+use crate::spec::facts::{Facts, Mark, Plain, Timeout, WholeValue};
 use crate::spec::flags::{Category, Flag};
 use crate::spec::keys::{KeyRange, KeySpec};
 use crate::spec::node_command::NodeCommand;
@@ -57,6 +58,7 @@ pub struct Row {
     pub(crate) growth: Option<Growth>,
     pub(crate) run_applier: Option<RunApplier>,
     pub work: Work,
+    pub(crate) facts: Facts,
 }
 
 /// How a command is carried out.
@@ -133,9 +135,31 @@ impl Run {
 }
 
 impl Row {
-    /// DEL and UNLINK. § They empty a full node, so their ops take no memory for each key.
+    pub fn is(&self, mark: Mark) -> bool {
+        self.facts.marks.contains(&mark)
+    }
+
     pub fn deletes_keys(&self) -> bool {
-        matches!(self.name, "del" | "unlink")
+        self.is(Mark::DeletesKeys)
+    }
+
+    pub fn swaps_databases(&self) -> bool {
+        self.facts.whole_value == Some(WholeValue::Swapped)
+    }
+
+    /// `None` unless the command is a plain write, at least without certain options.
+    pub fn plain(&self) -> Option<Plain> {
+        self.facts.plain
+    }
+
+    /// `None` unless the command may block on keys.
+    pub fn timeout(&self) -> Option<Timeout> {
+        self.facts.timeout
+    }
+
+    /// `None` unless the server layer answers the command.
+    pub fn node_command(&self) -> Option<NodeCommand> {
+        if let Run::Node(command) = self.run { Some(command) } else { None }
     }
 
     pub fn has(&self, flag: Flag) -> bool {

@@ -1,7 +1,7 @@
 //! The memory that one group's writes may use. Hot path.
 
 use kvorum_command::table::row_of;
-use kvorum_command::{OpCode, Outline, WorstCase, grows};
+use kvorum_command::{Mark, OpCode, Outline, WorstCase, grows};
 use kvorum_runtime::ledger::{Balance, signed};
 use serde::{Deserialize, Serialize};
 
@@ -227,9 +227,8 @@ fn lasting_bytes(worst_case: WorstCase) -> i64 {
     )
 }
 
-/// Whether every repetition of the command may add more: a pending entry or a consumer.
 fn adds_pending_entries(code: OpCode) -> bool {
-    row_of(code).is_some_and(|row| matches!(row.name, "xreadgroup" | "xclaim" | "xautoclaim" | "xnack"))
+    row_of(code).is_some_and(|row| row.is(Mark::AddsPending))
 }
 
 #[cfg(test)]

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use kvorum_command::{
-    Category, ClusterCommand, ConfigCommand, Flag, NodeCommand, Parts, Row, Run, ScriptSource, Target,
+    ClusterCommand, ConfigCommand, Flag, Mark, NodeCommand, Parts, Row, Run, ScriptSource, Target, Timeout,
     TransactionCommand, WireError,
 };
 use kvorum_control::plane::Route;
@@ -243,8 +243,7 @@ fn is_held_back(row: &Row, args: &Args<'_>, paused: Paused, shared: &Shared) -> 
             Run::Node(NodeCommand::Eval(source)) => {
                 !row.has(Flag::Readonly) && !declares_no_writes(source, &args[1], shared)
             }
-            // Redis documents that PFCOUNT waits too.
-            _ => row.has(Flag::Write) || row.name == "pfcount",
+            _ => row.has(Flag::Write) || row.is(Mark::PausedAsWrite),
         },
     }
 }
@@ -317,10 +316,10 @@ fn at_replica(row: &'static Row, args: &Args<'_>, shared: &Shared, session: &Ses
     Some(Keyed { target, group: shared.local.control.routes.follower_of(target.key_slot)? })
 }
 
-/// Whether the request may wait. XREAD and XREADGROUP do so only with BLOCK.
+/// Whether the request may wait.
 fn may_block(row: &Row, args: &Args<'_>) -> bool {
     row.has(Flag::Blocking)
-        && (!row.categories.contains(&Category::Stream) || args.iter().any(|word| word.eq_ignore_ascii_case(b"block")))
+        && (row.timeout() != Some(Timeout::BlockOption) || args.iter().any(|word| word.eq_ignore_ascii_case(b"block")))
 }
 
 /// Whether a node with `--cluster-enabled no` splits the command instead of refusing it with `error`.

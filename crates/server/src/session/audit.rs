@@ -1,7 +1,7 @@
 //! Logs who has emptied or swapped a database. Each group's leader logs the time that `kvorum backup --until` needs,
 //! because this node's clock may differ from the group's (`group/state_machine/apply.rs`).
 
-use kvorum_command::Row;
+use kvorum_command::{NodeCommand, Row};
 
 use crate::session::state::Session;
 
@@ -9,7 +9,7 @@ impl Session {
     /// To be called for each command that has or may have taken effect.
     #[inline]
     pub(crate) fn audit(&self, row: &Row) {
-        if matches!(row.name, "flushall" | "flushdb" | "swapdb") {
+        if matches!(row.node_command(), Some(NodeCommand::Flushall | NodeCommand::Flushdb)) || row.swaps_databases() {
             self.log_command(row);
         }
     }

@@ -1,7 +1,7 @@
 //! A connection's side of client tracking: which of its commands the node's observer has to hear of. Hot path.
 
 use bytes::Bytes;
-use kvorum_command::{ClientCommand, Row, Run};
+use kvorum_command::{ClientCommand, Mark, Row, Run, table};
 use kvorum_group::{Cue, Observation};
 use kvorum_protocol::Args;
 
@@ -48,8 +48,8 @@ impl Session {
     /// To be called after that command. As in Redis, CLIENT's subcommands do not count, and a transaction counts as one
     /// command.
     pub fn end_caching_exception(&mut self, args: &Args<'_>) {
-        let is_client = args.get(0).is_some_and(|name| name.eq_ignore_ascii_case(b"client"));
-        if let Some(tracking) = self.tracking.as_mut().filter(|_| !is_client && self.transaction.is_none()) {
+        let is_kept = args.get(0).and_then(table::lookup).is_some_and(|row| row.is(Mark::KeepsCaching));
+        if let Some(tracking) = self.tracking.as_mut().filter(|_| !is_kept && self.transaction.is_none()) {
             tracking.has_exception = false;
         }
     }

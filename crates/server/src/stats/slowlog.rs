@@ -6,6 +6,7 @@
 use std::collections::VecDeque;
 use std::net::SocketAddr;
 
+use kvorum_command::{AclCommand, NodeCommand, table};
 use kvorum_protocol::Args;
 use kvorum_runtime::clock::Timestamp;
 use parking_lot::Mutex;
@@ -121,16 +122,22 @@ fn cut(args: &Args<'_>) -> Vec<Box<[u8]>> {
 
 /// Passwords are not shown, as in Redis.
 pub fn is_secret(args: &Args<'_>, index: usize) -> bool {
-    let is = |at: usize, name: &[u8]| args.get(at).is_some_and(|word| word.eq_ignore_ascii_case(name));
-    let follows = |distance: usize, name: &[u8]| index >= distance && is(index - distance, name);
-    (is(0, b"auth") && index > 0)
-        || (is(0, b"acl") && index > 1 && (is(1, b"setuser") || is(1, b"getuser") || is(1, b"deluser")))
-        || (is(0, b"acl") && index > 3 && is(1, b"dryrun"))
-        || (is(0, b"hello") && index > 2 && (follows(1, b"auth") || follows(2, b"auth")))
-        || (is(0, b"migrate") && index > 5 && (follows(1, b"auth") || follows(1, b"auth2") || follows(2, b"auth2")))
-        || ((is(0, b"replicaof") || is(0, b"slaveof")) && index > 2)
-        || (is(0, b"standby") && index > 1)
-        || (is(0, b"config") && index > 2 && SECRETS.iter().any(|secret| follows(1, secret)))
+    let Some(row) = args.get(0).and_then(table::lookup) else { return false };
+    let row = args.get(1).and_then(|word| table::subcommand(row, word)).unwrap_or(row);
+    let follows = |distance: usize, option: &[u8]| args[index - distance].eq_ignore_ascii_case(option);
+    match row.node_command() {
+        Some(NodeCommand::Auth) => index > 0,
+        Some(NodeCommand::Acl(AclCommand::Setuser | AclCommand::Getuser | AclCommand::Deluser)) => index > 1,
+        Some(NodeCommand::Acl(AclCommand::Dryrun)) => index > 3,
+        Some(NodeCommand::Hello) => index > 2 && (follows(1, b"auth") || follows(2, b"auth")),
+        Some(NodeCommand::Migrate) => {
+            index > 5 && (follows(1, b"auth") || follows(1, b"auth2") || follows(2, b"auth2"))
+        }
+        Some(NodeCommand::Replicaof) => index > 2,
+        Some(NodeCommand::Standby) => index > 1,
+        Some(NodeCommand::Config(_)) => index > 2 && SECRETS.iter().any(|secret| follows(1, secret)),
+        Some(_) | None => false,
+    }
 }
 
 fn cut_word(word: &[u8]) -> Box<[u8]> {

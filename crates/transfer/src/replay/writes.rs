@@ -4,7 +4,10 @@ use std::sync::Arc;
 
 use bytes::BytesMut;
 use kvorum_command::op::{self, BODY_BYTES_MAX, OpWriter};
-use kvorum_command::{ChannelKind, NodeCommand, OpCode, Parts, Row, Run, Target, WireError, parse_integer, table};
+use kvorum_command::{
+    ChannelKind, Flag, Mark, NodeCommand, OpCode, Parts, Row, Run, ScriptSource, Target, WireError, parse_integer,
+    table,
+};
 use kvorum_group::plan_flush_of;
 use kvorum_keyspace::rdb::file::StoredKey;
 use kvorum_keyspace::{DATABASE_COUNT, NOTHING_DUE};
@@ -128,8 +131,8 @@ impl Writes {
             return Ok(());
         }
         // The flush that precedes a snapshot does not come this way, so the indexes outlast a new copy of the keys.
-        if args[0].eq_ignore_ascii_case(b"flushall") || (self.database == 0 && args[0].eq_ignore_ascii_case(b"flushdb"))
-        {
+        let command = table::lookup(&args[0]).and_then(Row::node_command);
+        if command == Some(NodeCommand::Flushall) || (self.database == 0 && command == Some(NodeCommand::Flushdb)) {
             self.index_steps.push(IndexStep::DropAll);
         }
         if let Some(commands) = self.dialect.translate(args) {
@@ -170,7 +173,7 @@ impl Writes {
             Run::Node(NodeCommand::Publish(kind)) => self.messages.push((kind, OwnedArgs::copy(args))),
             // These change only the link or a cache. The one read that Redis passes on is PFCOUNT.
             Run::Node(NodeCommand::Ping | NodeCommand::Replconf | NodeCommand::Script(_)) | Run::Read(_) => (),
-            Run::Node(_) if matches!(row.name, "eval" | "evalsha") => {
+            Run::Node(NodeCommand::Eval(ScriptSource::Text | ScriptSource::Sha)) if !row.has(Flag::Readonly) => {
                 return Err(ReplayError::Script(row.name.to_uppercase()));
             }
             Run::Node(_) | Run::Container => return Err(unknown()),
@@ -238,7 +241,7 @@ fn target_of(row: &'static Row, args: &Args<'_>) -> Result<Target, WireError> {
 
 /// Redis makes an approximate trim exact but leaves its LIMIT in, which no client may send and which no longer counts.
 fn without_trim_limit(row: &Row, args: &Args<'_>) -> Option<OwnedArgs> {
-    if !matches!(row.name, "xadd" | "xtrim") {
+    if !row.is(Mark::TrimsStream) {
         return None;
     }
     let (mut words, mut at) = (args.iter().collect::<Vec<_>>(), 2);

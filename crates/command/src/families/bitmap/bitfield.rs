@@ -10,7 +10,7 @@ use crate::spec::{Access, Db, DbMut, Sizing, WorstCase, commands};
 
 commands! { [Bitmap]
     "bitfield"    -2 [Write DenyOom] key(1, Update) access_by(bitfield_access) edit(33, bitfield)
-        by_keys(bitfield_worst_case);
+        by_keys(bitfield_worst_case) touches(PiecePerEdit) pads(bitfield_padding);
     "bitfield_ro" -2 [Readonly Fast] key(1, Read) read(bitfield_ro);
 }
 
@@ -77,9 +77,8 @@ fn bitfield_ro(mut args: Argv<'_>, db: &mut Db<'_>, reply: &mut Reply) -> Result
     Ok(())
 }
 
-/// The offsets of the bytes that a BITFIELD request writes; none if it is malformed.
-pub fn bitfield_offsets(args: &Args<'_>) -> Vec<usize> {
-    written_offsets(&parse_steps(Argv::of_request(args.behind(1))).unwrap_or_default()).collect()
+fn bitfield_padding(args: Argv<'_>) -> Option<usize> {
+    written_offsets(&parse_steps(args).ok()?).max()
 }
 
 fn bitfield_access(args: &Args<'_>) -> Access {

@@ -9,8 +9,6 @@ mod single;
 
 use crate::spec::Family;
 
-pub use bitfield::bitfield_offsets;
-
 pub const FAMILY: Family = Family {
     docs: include_str!("docs.txt"),
     blocks: &[single::commands, search::commands, bitop::commands, bitfield::commands],

@@ -9,7 +9,8 @@ use crate::parse::Argv;
 use crate::spec::{Db, DbMut, Sizing, WorstCase, commands};
 
 commands! { [Bitmap]
-    "setbit" 4 [Write DenyOom] key(1, Update) edit(31, setbit) by_keys(setbit_worst_case);
+    "setbit" 4 [Write DenyOom] key(1, Update) edit(31, setbit) by_keys(setbit_worst_case) touches(Pieces(1))
+        pads(setbit_padding);
     "getbit" 3 [Readonly Fast] key(1, Read) read(getbit);
 }
 
@@ -28,6 +29,10 @@ fn getbit(mut args: Argv<'_>, db: &mut Db<'_>, reply: &mut Reply) -> Result<(), 
     let (key, bit) = (args.word()?, Field::parse_bit(args.word()?)?);
     reply.integer(bit.get(db.string(key)?.as_ref()));
     Ok(())
+}
+
+fn setbit_padding(mut args: Argv<'_>) -> Option<usize> {
+    Some(usize::try_from(args.integer().ok()?).ok()? / 8)
 }
 
 fn setbit_worst_case(mut args: Argv<'_>, sizing: &mut Sizing<'_>) -> Option<WorstCase> {

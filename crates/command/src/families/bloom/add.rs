@@ -13,10 +13,12 @@ use crate::parse::{Argv, parse_double, parse_integer};
 use crate::spec::{DbMut, Size, Sizing, WorstCase, commands};
 
 commands! { [Bloom]
-    "bf.reserve" -4 [Write DenyOom Fast] key(1, Grow) write(340, bf_reserve) by_keys(reserve_worst_case);
+    "bf.reserve" -4 [Write DenyOom Fast] key(1, Grow) write(340, bf_reserve) by_keys(reserve_worst_case)
+        pads(reserve_padding);
     "bf.add"      3 [Write DenyOom]      key(1, Grow) write(341, bf_add) by_keys(add_worst_case);
     "bf.madd"    -3 [Write DenyOom]      key(1, Grow) counted_write(342, bf_madd, 32) by_keys(add_worst_case);
-    "bf.insert"  -4 [Write DenyOom]      key(1, Grow) counted_write(343, bf_insert, 32) by_keys(insert_worst_case);
+    "bf.insert"  -4 [Write DenyOom]      key(1, Grow) counted_write(343, bf_insert, 32) by_keys(insert_worst_case)
+        pads(insert_padding);
 }
 
 /// § Redis's defaults. They are no settings here, because replicas must agree on them.
@@ -34,17 +36,17 @@ struct Dimensions {
     expansion: u32,
 }
 
-/// The full size of the filter that BF.RESERVE, BF.INSERT or BF.LOADCHUNK would create. `args` follow the key.
-///
-/// A filter takes its memory only as bits are set, but one BF.MADD or DUMP can then need nearly all of it.
-pub(crate) fn reserved_bytes(command: &str, mut args: Argv<'_>) -> Option<usize> {
-    let Dimensions { capacity, error_rate, expansion } = match command {
-        "bf.reserve" => Dimensions::parse_reserve(args).ok()?,
-        "bf.insert" => Dimensions::parse_insert(&mut args).ok()??,
-        _ if args.integer().ok()? == 1 => return BloomFilter::announced_bytes(args.next()?),
-        _ => return None,
-    };
-    Some(Growth::new(expansion).first_layer(capacity.into(), error_rate).bitmap_bytes())
+fn reserve_padding(args: Argv<'_>) -> Option<usize> {
+    Dimensions::parse_reserve(args).ok().map(full_bytes)
+}
+
+fn insert_padding(mut args: Argv<'_>) -> Option<usize> {
+    Dimensions::parse_insert(&mut args).ok()?.map(full_bytes)
+}
+
+/// A new filter takes its memory only as bits are set, but one BF.MADD or DUMP can then need nearly all of it.
+fn full_bytes(Dimensions { capacity, error_rate, expansion }: Dimensions) -> usize {
+    Growth::new(expansion).first_layer(capacity.into(), error_rate).bitmap_bytes()
 }
 
 fn bf_reserve(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {

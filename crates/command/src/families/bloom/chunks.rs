@@ -16,7 +16,8 @@ use crate::spec::{Db, DbMut, Size, Sizing, WorstCase, commands};
 
 commands! { [Bloom]
     "bf.scandump"  3 [Readonly]      key(1, Read) long_read(bf_scandump);
-    "bf.loadchunk" 4 [Write DenyOom] key(1, Edit) write(344, bf_loadchunk) by_keys(loadchunk_worst_case);
+    "bf.loadchunk" 4 [Write DenyOom] key(1, Edit) write(344, bf_loadchunk) by_keys(loadchunk_worst_case)
+        pads(loadchunk_padding);
 }
 
 /// Loading a chunk of this size hardly delays its group's other writes.
@@ -38,6 +39,11 @@ fn bf_scandump(mut args: Argv<'_>, db: &mut Db<'_>, reply: &mut Reply) -> Result
     reply.integer(next);
     reply.bulk_pieces(chunk.len(), [chunk.into()]);
     Ok(())
+}
+
+/// The first chunk creates the filter.
+fn loadchunk_padding(mut args: Argv<'_>) -> Option<usize> {
+    if args.integer().ok()? == 1 { BloomFilter::announced_bytes(args.next()?) } else { None }
 }
 
 fn bf_loadchunk(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {

@@ -6,7 +6,6 @@ mod read;
 
 use crate::spec::Family;
 
-pub(crate) use add::reserved_bytes;
 pub(super) use chunks::{CHUNK_BYTES_MAX, loadchunk_worst_case};
 
 pub const FAMILY: Family =

@@ -9,19 +9,22 @@ use crate::parse::{Argv, parse_double, parse_integer};
 use crate::spec::{Db, DbMut, Size, Sizing, WorstCase, commands};
 
 commands! { [CountMin]
-    "cms.initbydim"  4 [Write DenyOom Fast] key(1, Create) write(530, cms_initbydim) by_keys(create_worst_case);
-    "cms.initbyprob" 4 [Write DenyOom Fast] key(1, Create) write(531, cms_initbyprob) by_keys(create_worst_case);
+    "cms.initbydim"  4 [Write DenyOom Fast] key(1, Create) write(530, cms_initbydim) by_keys(create_worst_case)
+        pads(initbydim_padding);
+    "cms.initbyprob" 4 [Write DenyOom Fast] key(1, Create) write(531, cms_initbyprob) by_keys(create_worst_case)
+        pads(initbyprob_padding);
     "cms.info"       2 [Readonly Fast]      key(1, Peek) read(cms_info);
 }
 
 type ParseFn = fn(Argv<'_>) -> Result<Dimensions, WireError>;
 
-/// The full size of the sketch that CMS.INITBYDIM or CMS.INITBYPROB would create. `args` follow the key.
-///
-/// A sketch takes its memory only as items arrive, but one CMS.INCRBY or DUMP can then need nearly all of it.
-pub(crate) fn reserved_bytes(command: &str, args: Argv<'_>) -> Option<usize> {
-    let dimensions = if command == "cms.initbydim" { parse_sizes(args) } else { parse_rates(args) };
-    dimensions.ok().map(Dimensions::counter_bytes)
+/// A new sketch takes its memory only as items arrive, but one CMS.INCRBY or DUMP can then need nearly all of it.
+fn initbydim_padding(args: Argv<'_>) -> Option<usize> {
+    parse_sizes(args).ok().map(Dimensions::counter_bytes)
+}
+
+fn initbyprob_padding(args: Argv<'_>) -> Option<usize> {
+    parse_rates(args).ok().map(Dimensions::counter_bytes)
 }
 
 fn cms_initbydim(args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {

@@ -6,7 +6,5 @@ mod merge;
 
 use crate::spec::Family;
 
-pub(crate) use create::reserved_bytes;
-
 pub(super) const FAMILY: Family =
     Family { docs: include_str!("docs.txt"), blocks: &[create::commands, count::commands, merge::commands] };

@@ -5,18 +5,20 @@ use kvorum_keyspace::types::pages::STORED_PAGE_BYTES;
 use kvorum_keyspace::{Collection, Event, HashSecret, MemberHasher, ValueType};
 use kvorum_protocol::{Protocol, Reply};
 
-use super::options::{DEFAULTS, parse_insert, parse_reserve};
+use super::options::{DEFAULTS, full_bytes, parse_insert, parse_reserve};
 use super::read::PROBE_WORK_BYTES;
 use crate::errors::{CuckooError, WireError};
 use crate::parse::Argv;
 use crate::spec::{DbMut, Precision, Size, Sizing, WorstCase, commands};
 
 commands! { [Cuckoo]
-    "cf.reserve"  -3 [Write DenyOom] key(1, Grow) write(520, cf_reserve) by_request(1, 0);
+    "cf.reserve"  -3 [Write DenyOom] key(1, Grow) write(520, cf_reserve) by_request(1, 0) pads(reserve_padding);
     "cf.add"       3 [Write DenyOom] key(1, Grow) write(521, cf_add) by_keys(add_worst_case);
     "cf.addnx"     3 [Write DenyOom] key(1, Merge) write(522, cf_addnx) by_keys(add_worst_case);
-    "cf.insert"   -4 [Write DenyOom] key(1, Grow) counted_write(523, cf_insert, 16) by_keys(insert_worst_case);
-    "cf.insertnx" -4 [Write DenyOom] key(1, Merge) counted_write(524, cf_insertnx, 16) by_keys(insertnx_worst_case);
+    "cf.insert"   -4 [Write DenyOom] key(1, Grow) counted_write(523, cf_insert, 16) by_keys(insert_worst_case)
+        pads(insert_padding);
+    "cf.insertnx" -4 [Write DenyOom] key(1, Merge) counted_write(524, cf_insertnx, 16) by_keys(insertnx_worst_case)
+        pads(insert_padding);
 }
 
 /// A filter with this many layers takes no more items; Redis's `cf-max-expansions`. As in Redis, only a command's first
@@ -33,6 +35,14 @@ const ITEM_PROBE_COUNT: usize = 32;
 enum Known {
     AddedAgain,
     Skipped,
+}
+
+fn reserve_padding(args: Argv<'_>) -> Option<usize> {
+    full_bytes(&Header::new(parse_reserve(args).ok()?))
+}
+
+fn insert_padding(mut args: Argv<'_>) -> Option<usize> {
+    full_bytes(&Header::new(parse_insert("cf.insert", &mut args).ok()??))
 }
 
 fn cf_reserve(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {

@@ -10,6 +10,7 @@ use kvorum_keyspace::types::cuckoo::{CuckooFilter, Header};
 use kvorum_keyspace::types::pages::rest_of_array;
 use kvorum_protocol::Reply;
 
+use super::options::full_bytes;
 use crate::errors::{CuckooError, WireError};
 use crate::families::bloom::{CHUNK_BYTES_MAX, loadchunk_worst_case};
 use crate::parse::{Argv, parse_integer};
@@ -17,7 +18,8 @@ use crate::spec::{Db, DbMut, commands};
 
 commands! { [Cuckoo]
     "cf.scandump"  3 [Readonly Fast] key(1, Read) long_read(cf_scandump);
-    "cf.loadchunk" 4 [Write DenyOom] key(1, Edit) write(527, cf_loadchunk) by_keys(loadchunk_worst_case);
+    "cf.loadchunk" 4 [Write DenyOom] key(1, Edit) write(527, cf_loadchunk) by_keys(loadchunk_worst_case)
+        pads(loadchunk_padding);
 }
 
 /// As in Redis, a filter without items has no chunks, not even its header.
@@ -45,6 +47,11 @@ fn cf_scandump(mut args: Argv<'_>, db: &mut Db<'_>, reply: &mut Reply) -> Result
         }
     }
     Ok(())
+}
+
+/// The first chunk creates the filter.
+fn loadchunk_padding(mut args: Argv<'_>) -> Option<usize> {
+    if args.integer().ok()? == 1 { full_bytes(&Header::decode(args.next()?)?) } else { None }
 }
 
 fn cf_loadchunk(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {

@@ -8,8 +8,6 @@ mod remove;
 
 use crate::spec::Family;
 
-pub(crate) use options::reserved_bytes;
-
 pub(super) const FAMILY: Family = Family {
     docs: include_str!("docs.txt"),
     blocks: &[add::commands, remove::commands, read::commands, chunks::commands],

@@ -12,15 +12,8 @@ pub(super) const DEFAULTS: Dimensions =
     Dimensions { bucket_count: 512, bucket_size: 2, displacement_count: 20, expansion: 1 };
 const CAPACITY_MAX: i64 = 1 << 30;
 
-/// The full size of the filter that CF.RESERVE, CF.INSERT, CF.INSERTNX or CF.LOADCHUNK would create. `args` follow the
-/// key. A filter takes its memory only as items arrive, but one CF.INSERT or DUMP can then need nearly all of it.
-pub(crate) fn reserved_bytes(command: &'static str, mut args: Argv<'_>) -> Option<usize> {
-    let header = match command {
-        "cf.reserve" => Header::new(parse_reserve(args).ok()?),
-        "cf.insert" | "cf.insertnx" => Header::new(parse_insert(command, &mut args).ok()??),
-        _ if args.integer().ok()? == 1 => Header::decode(args.next()?)?,
-        _ => return None,
-    };
+/// A new filter takes its memory only as items arrive, but one CF.INSERT or DUMP can then need nearly all of it.
+pub(super) fn full_bytes(header: &Header) -> Option<usize> {
     header.is_sound().then(|| header.table_bytes())
 }
 

@@ -11,8 +11,8 @@ use crate::parse::Argv;
 use crate::spec::{DbMut, Size, Sizing, WorstCase, commands};
 
 commands! { [Cuckoo]
-    "cf.del"     3 [Write Fast] key(1, Take) long_write(525, cf_del) by_keys(del_worst_case);
-    "cf.compact" 2 [Write]      key(1, Edit) long_write(526, cf_compact) by_keys(compact_worst_case);
+    "cf.del"     3 [Write Fast] key(1, Take) long_write(525, cf_del) by_keys(del_worst_case) touches(CompactedIfDue);
+    "cf.compact" 2 [Write]      key(1, Edit) long_write(526, cf_compact) by_keys(compact_worst_case) touches(Compacted);
 }
 
 /// As in Redis, a key of another type counts as missing.

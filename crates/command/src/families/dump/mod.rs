@@ -4,7 +4,6 @@ mod libraries;
 mod payload;
 
 pub use libraries::{dump_libraries, open_libraries};
-pub use payload::restored_bytes_min;
 pub(crate) use payload::restored_collection;
 
 use crate::spec::Family;

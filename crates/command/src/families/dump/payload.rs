@@ -24,7 +24,8 @@ use crate::spec::{
 
 commands! { [Keyspace]
     "dump"     2 [Readonly]      key(1, Read) tips(Varies) long_read(dump);
-    "restore" -4 [Write DenyOom] acl(Dangerous) key(1, Replace) long_write(285, restore) by_keys(restore_worst_case);
+    "restore" -4 [Write DenyOom] acl(Dangerous) key(1, Replace) long_write(285, restore) by_keys(restore_worst_case)
+        whole_value(Restored) pads(restore_padding) is(ReplacesKey);
 }
 
 /// What a payload may expand to, as `Input` counts it. § Replicas must agree on it.
@@ -119,8 +120,13 @@ fn restore(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Res
     Ok(())
 }
 
+fn restore_padding(mut args: Argv<'_>) -> Option<usize> {
+    let payload = args.nth(1)?;
+    (restored_bytes_min(payload) as usize).checked_sub(payload.len())
+}
+
 /// What the start of a payload takes once its strings are decompressed. Nothing is decoded or checked.
-pub fn restored_bytes_min(payload: &[u8]) -> u64 {
+fn restored_bytes_min(payload: &[u8]) -> u64 {
     rdb::expanded_bytes(&payload[..payload.len().min(MEASURED_BYTES_MAX)])
 }
 

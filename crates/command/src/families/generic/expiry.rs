@@ -12,11 +12,16 @@ use crate::parse::{Argv, ExpireUnit, integer_argument};
 use crate::spec::{Apply, DamagedBody, Db, OpReader, OpWriter, commands};
 
 commands! { [Keyspace]
-    "expire"      -3 [Write Fast]    key(1, Edit) planned(EXPIRE, plan_expire, apply_expire) by_request(1, 1);
-    "pexpire"     -3 [Write Fast]    key(1, Edit) planned(PEXPIRE, plan_pexpire, apply_expire) by_request(1, 1);
-    "expireat"    -3 [Write Fast]    key(1, Edit) planned(EXPIREAT, plan_expireat, apply_expire) by_request(1, 1);
-    "pexpireat"   -3 [Write Fast]    key(1, Edit) planned(PEXPIREAT, plan_pexpireat, apply_expire) by_request(1, 1);
-    "persist"      2 [Write Fast]    key(1, Edit) planned(PERSIST, plan_persist, apply_persist) by_request(1, 1);
+    "expire"      -3 [Write Fast]    key(1, Edit) planned(EXPIRE, plan_expire, apply_expire) by_request(1, 1)
+        plain(Always);
+    "pexpire"     -3 [Write Fast]    key(1, Edit) planned(PEXPIRE, plan_pexpire, apply_expire) by_request(1, 1)
+        plain(Always);
+    "expireat"    -3 [Write Fast]    key(1, Edit) planned(EXPIREAT, plan_expireat, apply_expire) by_request(1, 1)
+        plain(Always);
+    "pexpireat"   -3 [Write Fast]    key(1, Edit) planned(PEXPIREAT, plan_pexpireat, apply_expire) by_request(1, 1)
+        plain(Always);
+    "persist"      2 [Write Fast]    key(1, Edit) planned(PERSIST, plan_persist, apply_persist) by_request(1, 1)
+        plain(Always);
     "ttl"          2 [Readonly Fast] key(1, Read) tips(Varies) read(ttl);
     "pttl"         2 [Readonly Fast] key(1, Read) tips(Varies) read(pttl);
     "expiretime"   2 [Readonly Fast] key(1, Read) read(expiretime);

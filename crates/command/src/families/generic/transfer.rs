@@ -18,13 +18,15 @@ use crate::spec::{
 
 commands! { [Keyspace]
     "rename"   3 [Write]         key(1, Take) key(2, Replace) planned(RENAME, plan_rename, apply_rename) joint(43, rename)
-        by_keys(rename_worst_case);
+        by_keys(rename_worst_case) whole_value(Renamed) is(ReadsStrings WakesClients);
     "renamenx" 3 [Write Fast]    key(1, Take) key(2, Create) planned(RENAMENX, plan_rename, apply_renamenx) joint(44, renamenx)
-        by_keys(rename_worst_case);
+        by_keys(rename_worst_case) whole_value(Renamed) is(ReadsStrings WakesClients);
     "copy"    -3 [Write DenyOom] key(1, Read) key(2, Replace) planned(COPY, plan_copy, apply_copy) joint(45, copy)
-        by_keys(copy_worst_case);
-    "move"     3 [Write Fast]    key(1, Update) write(46, move_key) by_keys(move_worst_case);
-    "swapdb"   3 [Write Fast]    acl(Dangerous) reach(needs_all_slots) write(47, swapdb) by_keys(swapdb_worst_case);
+        by_keys(copy_worst_case) whole_value(Copied) is(ReadsStrings);
+    "move"     3 [Write Fast]    key(1, Update) write(46, move_key) by_keys(move_worst_case) whole_value(Moved)
+        is(ReadsStrings WakesClients);
+    "swapdb"   3 [Write Fast]    acl(Dangerous) reach(needs_all_slots) write(47, swapdb) by_keys(swapdb_worst_case)
+        whole_value(Swapped) is(WakesClients);
 }
 
 /// The op of `copy`, which a COPY to another database needs even within one bucket.

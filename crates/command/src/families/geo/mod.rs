@@ -10,8 +10,6 @@ mod polygon;
 mod query;
 mod search;
 
-pub use search::found_bytes;
-
 use crate::spec::Family;
 
 pub const FAMILY: Family = Family { docs: include_str!("docs.txt"), blocks: &[places::commands, search::commands] };

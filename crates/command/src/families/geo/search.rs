@@ -19,15 +19,17 @@ use crate::spec::{Db, DbMut, KeyFind, Sizing, WorstCase, check_scratch, commands
 commands! { [Geo]
     "geosearch" -7 [Readonly] key(1, Read) long_read(geosearch);
     "geosearchstore" -8 [Write DenyOom] key(1, Replace) key(2, Read) long_write(271, geosearchstore)
-        by_keys(geosearchstore_worst_case);
+        by_keys(geosearchstore_worst_case) is(ReplacesKey);
     "georadius" -6 [Write DenyOom] key(1, Read)
         keyword_keys("STORE", 6, ONE_KEY, Replace, accept) found_by(destination::<6, false>)
         keyword_keys("STOREDIST", 6, ONE_KEY, Replace, accept) found_by(destination::<6, true>)
-        long_write(272, georadius) by_keys(georadius_worst_case);
+        long_write(272, georadius) by_keys(georadius_worst_case)
+        lists_found(|args, source| found_bytes(args, Center::Point, source));
     "georadiusbymember" -5 [Write DenyOom] key(1, Read)
         keyword_keys("STORE", 5, ONE_KEY, Replace, accept) found_by(destination::<5, false>)
         keyword_keys("STOREDIST", 5, ONE_KEY, Replace, accept) found_by(destination::<5, true>)
-        long_write(273, georadiusbymember) by_keys(georadiusbymember_worst_case);
+        long_write(273, georadiusbymember) by_keys(georadiusbymember_worst_case)
+        lists_found(|args, source| found_bytes(args, Center::Member, source));
     "georadius_ro" -6 [Readonly] key(1, Read) long_read(georadius_ro);
     "georadiusbymember_ro" -5 [Readonly] key(1, Read) long_read(georadiusbymember_ro);
 }
@@ -131,15 +133,9 @@ fn write(mut args: Argv<'_>, form: Form, db: &mut DbMut<'_, '_>, reply: &mut Rep
     Ok(())
 }
 
-/// A generous estimate of what the write `name` finds in `source`; `None` for another command or a malformed request.
-pub fn found_bytes(name: &str, args: &Args<'_>, source: &SortedSet) -> Option<usize> {
-    let (form, key_count) = match name {
-        "geosearchstore" => (Form::SearchStore, 2),
-        "georadius" => (Form::Radius(Center::Point), 1),
-        "georadiusbymember" => (Form::Radius(Center::Member), 1),
-        _ => return None,
-    };
-    let query = Query::parse(Argv::of_words(args.behind(1 + key_count)), form, Some(source)).ok()?;
+/// A generous estimate of what a write around a center finds in `source`; `None` for a malformed request.
+fn found_bytes(args: &Args<'_>, center: Center, source: &SortedSet) -> Option<usize> {
+    let query = Query::parse(Argv::of_words(args.behind(2)), Form::Radius(center), Some(source)).ok()?;
     let count = Search::new(&query, source).ok()?.candidate_count();
     // A sorted set stores each member twice.
     Some(source.work_bytes(2 * count.min(query.count.unwrap_or(count))))

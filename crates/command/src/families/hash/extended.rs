@@ -15,9 +15,10 @@ use crate::parse::{Argv, ExpireUnit, Keyword, integer_argument, parse_integer};
 use crate::spec::{DbMut, Expiry, commands};
 
 commands! { [Hash]
-    "hgetdel" -5 [Write Fast]         key(1, Take)   counted_write(111, hgetdel, 12) by_request(0, 1);
-    "hgetex"  -5 [Write Fast]         key(1, Update) counted_write(112, hgetex, 12) by_element();
-    "hsetex"  -6 [Write DenyOom Fast] key(1, Edit)   write(113, hsetex) by_request(1, 2);
+    "hgetdel" -5 [Write Fast]         key(1, Take)   counted_write(111, hgetdel, 12) by_request(0, 1)
+        pops(PerWord, Left);
+    "hgetex"  -5 [Write Fast]         key(1, Update) counted_write(112, hgetex, 12) by_element() lists(PerWord);
+    "hsetex"  -6 [Write DenyOom Fast] key(1, Edit)   write(113, hsetex) by_request(1, 2) indexed(Fields);
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

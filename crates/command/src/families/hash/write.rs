@@ -11,11 +11,14 @@ use crate::parse::{Argv, Float80, IntegerText, parse_integer};
 use crate::spec::{DbMut, commands};
 
 commands! { [Hash]
-    "hset"        -4 [Write DenyOom Fast] key(1, Edit)   write(100, hset) by_request(1, 2) runs(2, hset_run);
-    "hmset"       -4 [Write DenyOom Fast] key(1, Edit)   write(101, hmset) by_request(1, 2);
-    "hsetnx"       4 [Write DenyOom Fast] key(1, Grow)   write(102, hsetnx) by_request(1, 2);
-    "hdel"        -3 [Write Fast]         key(1, Shrink) write(103, hdel) by_request(0, 1);
-    "hincrby"      4 [Write DenyOom Fast] key(1, Update) write(104, hincrby) by_request(1, 2);
+    "hset"        -4 [Write DenyOom Fast] key(1, Edit)   write(100, hset) by_request(1, 2) runs(2, hset_run)
+        plain(Always) indexed(Fields);
+    "hmset"       -4 [Write DenyOom Fast] key(1, Edit)   write(101, hmset) by_request(1, 2) plain(Always)
+        indexed(Fields);
+    "hsetnx"       4 [Write DenyOom Fast] key(1, Grow)   write(102, hsetnx) by_request(1, 2) plain(Always)
+        indexed(Fields);
+    "hdel"        -3 [Write Fast]         key(1, Shrink) write(103, hdel) by_request(0, 1) plain(Always);
+    "hincrby"      4 [Write DenyOom Fast] key(1, Update) write(104, hincrby) by_request(1, 2) plain(Always);
     "hincrbyfloat" 4 [Write DenyOom Fast] key(1, Update) write(105, hincrbyfloat) by_request(1, 2);
 }
 

@@ -18,8 +18,8 @@ use crate::parse::Argv;
 use crate::spec::{Db, DbMut, Expiry, commands, reply_or_error};
 
 commands! { [HyperLogLog]
-    "pfadd" -2 [Write DenyOom Fast] key(1, Grow) write(260, pfadd) by_keys(add_worst_case);
-    "pfcount" -2 [Readonly] keys(1, -1, 1, Read) long_read(pfcount);
+    "pfadd" -2 [Write DenyOom Fast] key(1, Grow) write(260, pfadd) by_keys(add_worst_case) touches(Pieces(1));
+    "pfcount" -2 [Readonly] keys(1, -1, 1, Read) long_read(pfcount) is(PausedAsWrite);
     "pfmerge" -2 [Write DenyOom] key(1, Merge) keys(2, -1, 1, Read) long_write(261, pfmerge) by_keys(merge_worst_case);
 }
 

@@ -14,8 +14,10 @@ use crate::parse::{Argv, integer_argument, rank_of};
 use crate::spec::{DbMut, commands};
 
 commands! { [Json]
-    "json.arrappend" -4 [Write DenyOom] key(1, Update) path_write(311, json_arrappend) by_keys(worst_case::of_insertion);
-    "json.arrinsert" -5 [Write DenyOom] key(1, Update) path_write(312, json_arrinsert) by_keys(worst_case::of_insertion);
+    "json.arrappend" -4 [Write DenyOom] key(1, Update) path_write(311, json_arrappend) by_keys(worst_case::of_insertion)
+        indexed(Elements(2));
+    "json.arrinsert" -5 [Write DenyOom] key(1, Update) path_write(312, json_arrinsert) by_keys(worst_case::of_insertion)
+        indexed(Elements(3));
     "json.arrpop"    -2 [Write]         key(1, Take)   path_write(313, json_arrpop) by_keys(worst_case::of_arrpop);
     "json.arrtrim"    5 [Write]         key(1, Shrink) path_write(314, json_arrtrim) by_keys(worst_case::of_removal);
 }

@@ -18,7 +18,8 @@ use crate::parse::Argv;
 use crate::spec::{DbMut, commands};
 
 commands! { [Json]
-    "json.merge" 4 [Write DenyOom] key(1, Edit) path_write(302, json_merge) by_keys(worst_case::of_merge);
+    "json.merge" 4 [Write DenyOom] key(1, Edit) path_write(302, json_merge) by_keys(worst_case::of_merge)
+        indexed(Texts);
 }
 
 fn json_merge(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {

@@ -17,7 +17,8 @@ commands! { [Json]
     "json.nummultby"  4 [Write]         key(1, Update) path_write(307, json_nummultby) by_keys(worst_case::of_scalar);
     "json.numpowby"   4 [Write]         key(1, Update) path_write(308, json_numpowby) by_keys(worst_case::of_scalar);
     "json.toggle"     3 [Write]         key(1, Update) path_write(309, json_toggle) by_keys(worst_case::of_scalar);
-    "json.strappend" -3 [Write DenyOom] key(1, Update) path_write(310, json_strappend) by_keys(worst_case::of_strappend);
+    "json.strappend" -3 [Write DenyOom] key(1, Update) path_write(310, json_strappend) by_keys(worst_case::of_strappend)
+        indexed(Texts);
 }
 
 struct Arithmetic {

@@ -10,14 +10,16 @@ use crate::parse::{Argv, Keyword, Ranks, rank_of};
 use crate::spec::{DbMut, commands};
 
 commands! { [List]
-    "lpush" -3 [Write DenyOom Fast] key(1, Grow) write(140, lpush) by_request(1, 1) runs(1, lpush_run);
-    "rpush" -3 [Write DenyOom Fast] key(1, Grow) write(141, rpush) by_request(1, 1) runs(1, rpush_run);
+    "lpush" -3 [Write DenyOom Fast] key(1, Grow) write(140, lpush) by_request(1, 1) runs(1, lpush_run) plain(Always)
+        pushes(List, 1);
+    "rpush" -3 [Write DenyOom Fast] key(1, Grow) write(141, rpush) by_request(1, 1) runs(1, rpush_run) plain(Always)
+        pushes(List, 1);
     "lpushx" -3 [Write DenyOom Fast] key(1, Grow) write(142, lpushx) by_request(1, 1);
     "rpushx" -3 [Write DenyOom Fast] key(1, Grow) write(143, rpushx) by_request(1, 1);
-    "lset" 4 [Write DenyOom] key(1, Edit) write(144, lset) by_request(1, 1);
-    "linsert" 5 [Write DenyOom] key(1, Grow) long_write(145, linsert) by_request(1, 1);
-    "lrem" 4 [Write] key(1, Shrink) long_write(146, lrem) by_request(0, 1);
-    "ltrim" 4 [Write] key(1, Shrink) write(147, ltrim) by_request(0, 1);
+    "lset" 4 [Write DenyOom] key(1, Edit) write(144, lset) by_request(1, 1) touches(Places(2));
+    "linsert" 5 [Write DenyOom] key(1, Grow) long_write(145, linsert) by_request(1, 1) touches(Places(2));
+    "lrem" 4 [Write] key(1, Shrink) long_write(146, lrem) by_request(0, 1) plain(Walking) touches(EqualItems);
+    "ltrim" 4 [Write] key(1, Shrink) write(147, ltrim) by_request(0, 1) plain(Always);
 }
 
 /// What a push does if there is no list.

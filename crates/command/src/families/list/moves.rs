@@ -10,10 +10,12 @@ use crate::parse::Argv;
 use crate::spec::{DbMut, Wait, commands};
 
 commands! { [List]
-    "lmove" 5 [Write DenyOom] key(1, Take) key(2, Grow) write(154, lmove) by_element();
-    "rpoplpush" 3 [Write DenyOom] key(1, Take) key(2, Grow) write(155, rpoplpush) by_element();
-    "blmove" 6 [Write DenyOom Blocking] key(1, Take) key(2, Grow) write(156, blmove) by_element();
-    "brpoplpush" 4 [Write DenyOom Blocking] key(1, Take) key(2, Grow) write(157, brpoplpush) by_element();
+    "lmove" 5 [Write DenyOom] key(1, Take) key(2, Grow) write(154, lmove) by_element() lists(One);
+    "rpoplpush" 3 [Write DenyOom] key(1, Take) key(2, Grow) write(155, rpoplpush) by_element() lists(One);
+    "blmove" 6 [Write DenyOom Blocking] key(1, Take) key(2, Grow) write(156, blmove) by_element() timeout(Last)
+        pops(One, BehindKeys) is(NullWithoutWait);
+    "brpoplpush" 4 [Write DenyOom Blocking] key(1, Take) key(2, Grow) write(157, brpoplpush) by_element() timeout(Last)
+        pops(One, Right) is(NullWithoutWait);
 }
 
 #[derive(Debug, Clone, Copy)]

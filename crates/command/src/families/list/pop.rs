@@ -11,13 +11,14 @@ use crate::spec::{DbMut, Wait, commands};
 
 // The multi-pops are long writes once they have enough arguments to hold a COUNT.
 commands! { [List]
-    "lpop" -2 [Write Fast] key(1, Take) counted_write(148, lpop, 1) by_request(0, 1);
-    "rpop" -2 [Write Fast] key(1, Take) counted_write(149, rpop, 1) by_request(0, 1);
-    "lmpop" -4 [Write] counted_keys(1, 1, Take, multi_pop_keys) counted_write(150, lmpop, 4) by_request(0, 1);
-    "blpop" -3 [Write Blocking] keys(1, -2, 1, Take) write(151, blpop) by_request(0, 1);
-    "brpop" -3 [Write Blocking] keys(1, -2, 1, Take) write(152, brpop) by_request(0, 1);
+    "lpop" -2 [Write Fast] key(1, Take) counted_write(148, lpop, 1) by_request(0, 1) pops(Argument, Left);
+    "rpop" -2 [Write Fast] key(1, Take) counted_write(149, rpop, 1) by_request(0, 1) pops(Argument, Right);
+    "lmpop" -4 [Write] counted_keys(1, 1, Take, multi_pop_keys) counted_write(150, lmpop, 4) by_request(0, 1)
+        pops(OptionOrOne, Keyword);
+    "blpop" -3 [Write Blocking] keys(1, -2, 1, Take) write(151, blpop) by_request(0, 1) timeout(Last) pops(One, Left);
+    "brpop" -3 [Write Blocking] keys(1, -2, 1, Take) write(152, brpop) by_request(0, 1) timeout(Last) pops(One, Right);
     "blmpop" -5 [Write Blocking] counted_keys(2, 1, Take, blocking_multi_pop_keys) counted_write(153, blmpop, 5)
-        by_request(0, 1);
+        by_request(0, 1) timeout(First) pops(OptionOrOne, Keyword);
 }
 
 #[derive(Debug, Clone, Copy)]

@@ -4,7 +4,7 @@ use crate::spec::ClientCommand::*;
 use crate::spec::commands;
 
 commands! { [Connection]
-    "client"                     -2 [];
+    "client"                     -2 [] is(KeepsCaching);
     "client|id"                   2 [Noscript Loading Stale] node(Client(Id));
     "client|info"                 2 [Noscript Loading Stale] tips(Varies) node(Client(Info));
     "client|list"                -2 [Admin Noscript Loading Stale] tips(Varies) node(Client(List));

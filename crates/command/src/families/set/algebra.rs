@@ -19,11 +19,11 @@ commands! { [Set]
     "sdiff"       -2 [Readonly] keys(1, -1, 1, Read) tips(Unordered) long_read(sdiff);
     "sintercard"  -3 [Readonly] counted_keys(1, 1, Read, take_key_count) long_read(sintercard);
     "sinterstore" -3 [Write DenyOom] key(1, Replace) keys(2, -1, 1, Read) long_write(174, sinterstore)
-        by_keys(sinterstore_worst_case);
+        by_keys(sinterstore_worst_case) is(ReplacesKey);
     "sunionstore" -3 [Write DenyOom] key(1, Replace) keys(2, -1, 1, Read) long_write(175, sunionstore)
-        by_keys(sunionstore_worst_case);
+        by_keys(sunionstore_worst_case) is(ReplacesKey);
     "sdiffstore"  -3 [Write DenyOom] key(1, Replace) keys(2, -1, 1, Read) long_write(176, sdiffstore)
-        by_keys(sdiffstore_worst_case);
+        by_keys(sdiffstore_worst_case) is(ReplacesKey);
 }
 
 /// What a member takes in a set beside its bytes.

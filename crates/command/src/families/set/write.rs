@@ -9,10 +9,11 @@ use crate::parse::{Argv, parse_integer};
 use crate::spec::{DbMut, commands};
 
 commands! { [Set]
-    "sadd"  -3 [Write DenyOom Fast] key(1, Grow) write(170, sadd) by_request(1, 2) runs(1, sadd_run);
-    "srem"  -3 [Write Fast]         key(1, Shrink) write(171, srem) by_request(0, 1);
+    "sadd"  -3 [Write DenyOom Fast] key(1, Grow) write(170, sadd) by_request(1, 2) runs(1, sadd_run) plain(Always);
+    "srem"  -3 [Write Fast]         key(1, Shrink) write(171, srem) by_request(0, 1) plain(Always);
     "smove"  4 [Write Fast]         key(1, Take) key(2, Grow) write(172, smove) by_request(1, 2);
-    "spop"  -2 [Write Fast]         key(1, Take) tips(Varies) counted_write(173, spop, 1) by_request(0, 1);
+    "spop"  -2 [Write Fast]         key(1, Take) tips(Varies) counted_write(173, spop, 1) by_request(0, 1)
+        touches(Popped) pops(Argument, Left);
 }
 
 fn sadd(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {

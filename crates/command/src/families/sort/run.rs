@@ -21,7 +21,7 @@ use crate::spec::{Db, DbMut, KeyFind, check_reply_size, check_scratch, commands,
 commands! { [Set SortedSet List Dangerous]
     "sort" -2 [Write DenyOom] key(1, Read)
         keyword_keys("STORE", 2, ONE_KEY, Replace, Argv::word) found_by(destination_index)
-        reach(check_patterns) long_write(280, sort) by_keys(sort_worst_case);
+        reach(check_patterns) long_write(280, sort) by_keys(sort_worst_case) lists_at_most(LimitOrAll);
     "sort_ro" -2 [Readonly MovableKeys] key(1, Read) reach(check_patterns) long_read(sort_ro);
 }
 

@@ -14,7 +14,8 @@ use crate::parse::{Argv, Keyword};
 use crate::spec::{DbMut, commands};
 
 commands! { [Stream]
-    "xadd"   -5 [Write DenyOom Fast] key(1, Edit) tips(Varies) trim_write(230, xadd) by_request(3, 2);
+    "xadd"   -5 [Write DenyOom Fast] key(1, Edit) tips(Varies) trim_write(230, xadd) by_request(3, 2) plain(Always)
+        touches(StreamEnds) pushes(Stream, usize::MAX) is(TrimsStream);
     "xsetid" -3 [Write DenyOom Fast] key(1, Edit) write(232, xsetid) by_request(1, 1);
 }
 

@@ -13,8 +13,10 @@ use crate::parse::{Argv, Keyword};
 use crate::spec::{DbMut, commands};
 
 commands! { [Stream]
-    "xclaim"     -6 [Write Fast] key(1, Edit) tips(Varies) write(241, xclaim) by_request(3, 2);
-    "xautoclaim" -6 [Write Fast] key(1, Shrink) tips(Varies) counted_write(242, xautoclaim, 6) by_keys(xautoclaim_worst_case);
+    "xclaim"     -6 [Write Fast] key(1, Edit) tips(Varies) write(241, xclaim) by_request(3, 2) lists(PerWord)
+        is(AddsPending);
+    "xautoclaim" -6 [Write Fast] key(1, Shrink) tips(Varies) counted_write(242, xautoclaim, 6) by_keys(xautoclaim_worst_case)
+        touches(Pending) lists_at_most(OptionOrHundred) is(AddsPending);
 }
 
 const COUNT_DEFAULT: usize = 100;

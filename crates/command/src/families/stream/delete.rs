@@ -13,7 +13,7 @@ use crate::parse::{Argv, Keyword};
 use crate::spec::{DbMut, commands};
 
 commands! { [Stream]
-    "xdel"    -3 [Write Fast] key(1, Shrink) write(231, xdel) by_request(0, 1);
+    "xdel"    -3 [Write Fast] key(1, Shrink) write(231, xdel) by_request(0, 1) plain(Always);
     "xdelex"  -5 [Write Fast] key(1, Shrink) counted_write(353, xdelex, 128) by_request(0, 1);
     "xackdel" -6 [Write Fast] key(1, Shrink) counted_write(354, xackdel, 128) by_request(0, 1);
 }

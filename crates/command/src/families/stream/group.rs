@@ -14,10 +14,12 @@ use crate::spec::{DbMut, commands};
 commands! { [Stream]
     "xgroup"               -2 [];
     "xgroup|create"        -5 [Write DenyOom] key(2, Grow) write(235, create) by_keys(setid_worst_case);
-    "xgroup|setid"         -5 [Write]         key(2, Edit) write(236, setid) by_keys(setid_worst_case);
-    "xgroup|destroy"        4 [Write]         key(2, Shrink) long_write(237, destroy) by_request(0, 1);
+    "xgroup|setid"         -5 [Write]         key(2, Edit) write(236, setid) by_keys(setid_worst_case) is(WakesClients);
+    "xgroup|destroy"        4 [Write]         key(2, Shrink) long_write(237, destroy) by_request(0, 1) touches(Pending)
+        is(WakesClients);
     "xgroup|createconsumer" 5 [Write DenyOom] key(2, Grow) write(238, createconsumer) by_request(2, 2);
-    "xgroup|delconsumer"    5 [Write]         key(2, Shrink) long_write(239, delconsumer) by_request(0, 1);
+    "xgroup|delconsumer"    5 [Write]         key(2, Shrink) long_write(239, delconsumer) by_request(0, 1)
+        touches(Pending) is(WakesClients);
     "xgroup|help"           2 [Loading Stale] node(Help);
 }
 

@@ -15,7 +15,7 @@ use crate::parse::{Argv, Keyword};
 use crate::spec::{DbMut, commands};
 
 commands! { [Stream]
-    "xcfgset"    -2 [Write Fast]         key(1, Edit) long_write(356, xcfgset) by_request(1, 1);
+    "xcfgset"    -2 [Write Fast]         key(1, Edit) long_write(356, xcfgset) by_request(1, 1) touches(Pending);
     "xidmprecord" 5 [Write DenyOom Fast] key(1, Edit) write(357, xidmprecord) by_request(3, 2);
 }
 

@@ -12,7 +12,7 @@ use crate::parse::{Argv, IntegerText};
 use crate::spec::{Db, DbMut, commands};
 
 commands! { [Stream]
-    "xack"     -4 [Write Fast] key(1, Edit) write(240, xack) by_request(0, 1);
+    "xack"     -4 [Write Fast] key(1, Edit) write(240, xack) by_request(0, 1) plain(Always);
     "xpending" -3 [Readonly]   key(1, Read) tips(Varies) long_read(xpending);
 }
 

@@ -15,7 +15,8 @@ use crate::parse::Argv;
 use crate::spec::{Db, KeyFind, Wait, commands};
 
 commands! { [Stream]
-    "xread" -4 [Readonly Blocking] keyword_keys("STREAMS", 1, FIRST_HALF, Read, check_keys) long_read(xread);
+    "xread" -4 [Readonly Blocking] keyword_keys("STREAMS", 1, FIRST_HALF, Read, check_keys) long_read(xread)
+        timeout(BlockOption);
 }
 
 /// Behind STREAMS come the keys, and then as many ids.

@@ -23,7 +23,8 @@ use crate::spec::{DbMut, Expiry, Wait, commands};
 commands! { [Stream]
     "xreadgroup" -7 [Write Blocking]
         keyword_keys("STREAMS", 4, FIRST_HALF, Read, check_keys) found_by(first_key) long_write(234, xreadgroup)
-        by_keys(xreadgroup_worst_case);
+        by_keys(xreadgroup_worst_case) timeout(BlockOption) touches(PendingOrNew) lists_at_most(OptionOrAll)
+        is(AddsPending);
 }
 
 /// Where a consumer reads from.

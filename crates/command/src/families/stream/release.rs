@@ -13,7 +13,7 @@ use crate::parse::{Argv, Keyword};
 use crate::spec::{DbMut, commands};
 
 commands! { [Stream]
-    "xnack" -7 [Write Fast] key(1, Edit) long_write(355, xnack) by_keys(xnack_worst_case);
+    "xnack" -7 [Write Fast] key(1, Edit) long_write(355, xnack) by_keys(xnack_worst_case) is(AddsPending);
 }
 
 /// What becomes of an entry's count of deliveries.

@@ -16,7 +16,8 @@ use crate::parse::{Argv, Keyword};
 use crate::spec::{DbMut, commands};
 
 commands! { [Stream]
-    "xtrim" -4 [Write] key(1, Shrink) tips(Varies) counted_write(233, xtrim, 3) by_request(0, 1);
+    "xtrim" -4 [Write] key(1, Shrink) tips(Varies) counted_write(233, xtrim, 3) by_request(0, 1) plain(Walking)
+        touches(StreamEnds) is(TrimsStream);
 }
 
 /// Redis's default for `stream-node-max-entries`.

@@ -11,9 +11,10 @@ use crate::spec::{
 };
 
 commands! { [String]
-    "append"   3 [Write DenyOom Fast] key(1, Grow) planned(APPEND, plan_append, apply_append) by_keys(append_worst_case);
+    "append"   3 [Write DenyOom Fast] key(1, Grow) planned(APPEND, plan_append, apply_append) by_keys(append_worst_case)
+        touches(Pieces(1));
     "setrange" 4 [Write DenyOom]      key(1, Edit) planned(SETRANGE, plan_setrange, apply_setrange)
-        by_keys(setrange_worst_case);
+        by_keys(setrange_worst_case) touches(Pieces(2)) pads(setrange_padding);
 }
 
 /// Body: `key bytes | value bytes`.
@@ -107,6 +108,11 @@ fn append_worst_case(mut args: Argv<'_>, sizing: &mut Sizing<'_>) -> Option<Wors
     let available_bytes = bytes.min(PIECE_BYTES as u64);
     let worst_case = sizing.edit_string(key, start + bytes, &[stored.saturating_sub(1)], bytes + available_bytes);
     Some(WorstCase { counted_bytes: bytes, ..worst_case })
+}
+
+fn setrange_padding(mut args: Argv<'_>) -> Option<usize> {
+    let offset = usize::try_from(args.integer().ok()?).ok()?;
+    args.next().filter(|value| !value.is_empty()).map(|_| offset)
 }
 
 fn setrange_worst_case(mut args: Argv<'_>, sizing: &mut Sizing<'_>) -> Option<WorstCase> {

@@ -11,10 +11,14 @@ use crate::parse::{Float80, IntegerText, integer_argument, parse_integer};
 use crate::spec::{Apply, DamagedBody, OpReader, OpWriter, commands, refuse};
 
 commands! { [String]
-    "incr"        2 [Write DenyOom Fast] key(1, Update) planned(INCR, plan_incr, apply_incrby) by_request(1, 1);
-    "decr"        2 [Write DenyOom Fast] key(1, Update) planned(DECR, plan_decr, apply_incrby) by_request(1, 1);
-    "incrby"      3 [Write DenyOom Fast] key(1, Update) planned(INCRBY, plan_incrby, apply_incrby) by_request(1, 1);
-    "decrby"      3 [Write DenyOom Fast] key(1, Update) planned(DECRBY, plan_decrby, apply_incrby) by_request(1, 1);
+    "incr"        2 [Write DenyOom Fast] key(1, Update) planned(INCR, plan_incr, apply_incrby) by_request(1, 1)
+        plain(Always);
+    "decr"        2 [Write DenyOom Fast] key(1, Update) planned(DECR, plan_decr, apply_incrby) by_request(1, 1)
+        plain(Always);
+    "incrby"      3 [Write DenyOom Fast] key(1, Update) planned(INCRBY, plan_incrby, apply_incrby) by_request(1, 1)
+        plain(Always);
+    "decrby"      3 [Write DenyOom Fast] key(1, Update) planned(DECRBY, plan_decrby, apply_incrby) by_request(1, 1)
+        plain(Always);
     "incrbyfloat" 3 [Write DenyOom Fast] key(1, Update) planned(INCRBYFLOAT, plan_incrbyfloat, apply_incrbyfloat)
         by_request(1, 1);
 }

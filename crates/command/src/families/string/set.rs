@@ -19,10 +19,13 @@ use crate::spec::{Access, Apply, DamagedBody, OpReader, OpWriter, commands, plan
 
 commands! { [String]
     "set"    -3 [Write DenyOom]      key(1, Update) access_by(set_access) planned(SET, plan_set, apply_set)
-        by_strings();
-    "setnx"   3 [Write DenyOom Fast] key(1, Create) planned(SETNX, plan_setnx, apply_set) by_strings();
-    "setex"   4 [Write DenyOom]      key(1, Replace) planned(SETEX, plan_setex, apply_set) by_strings();
-    "psetex"  4 [Write DenyOom]      key(1, Replace) planned(PSETEX, plan_psetex, apply_set) by_strings();
+        by_strings() plain_if(has_short_reply);
+    "setnx"   3 [Write DenyOom Fast] key(1, Create) planned(SETNX, plan_setnx, apply_set) by_strings() plain(Always)
+        is(IgnoresStrings);
+    "setex"   4 [Write DenyOom]      key(1, Replace) planned(SETEX, plan_setex, apply_set) by_strings() plain(Always)
+        is(IgnoresStrings);
+    "psetex"  4 [Write DenyOom]      key(1, Replace) planned(PSETEX, plan_psetex, apply_set) by_strings() plain(Always)
+        is(IgnoresStrings);
     "getset"  3 [Write DenyOom Fast] key(1, Update) planned(GETSET, plan_getset, apply_set) by_strings();
     "getex"  -2 [Write Fast]         key(1, Update) planned(GETEX, plan_getex, apply_getex) by_request(1, 1);
 }
@@ -33,6 +36,10 @@ const INTEGER_REPLY: u8 = 16;
 /// GETEX's expire time is no integer, or is out of range. Redis reports that only if the key exists.
 const NOT_INTEGER: u8 = 64;
 const INVALID_EXPIRE: u8 = 128;
+
+fn has_short_reply(args: &Args<'_>) -> bool {
+    !args.iter().skip(3).any(|word| word.eq_ignore_ascii_case(b"get"))
+}
 
 /// GET reveals the old value, and a comparison lets a client test guesses of it.
 fn set_access(args: &Args<'_>) -> Access {

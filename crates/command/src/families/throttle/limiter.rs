@@ -15,7 +15,7 @@ use crate::parse::{Argv, IntegerText, integer_argument};
 use crate::spec::{DbMut, Expiry, commands};
 
 commands! { []
-    "cl.throttle" -5 [Write DenyOom Fast] key(1, Update) write(590, cl_throttle) by_request(1, 1);
+    "cl.throttle" -5 [Write DenyOom Fast] key(1, Update) write(590, cl_throttle) by_request(1, 1) is(ReadsStrings);
 }
 
 const NS_PER_MS: u64 = 1_000_000;

@@ -15,7 +15,7 @@ commands! { [TimeSeries]
     "ts.get"      -2 [Readonly Fast] key(1, Read) read(ts_get);
     "ts.range"    -4 [Readonly]      key(1, Read) long_read(ts_range);
     "ts.revrange" -4 [Readonly]      key(1, Read) long_read(ts_revrange);
-    "ts.info"     -2 [Readonly Fast] key(1, Read) long_read(ts_info);
+    "ts.info"     -2 [Readonly Fast] key(1, Read) long_read(ts_info) is(ReadsLinks);
 }
 
 /// The open bucket of the rule that feeds this series, if that is later than the series's last sample.

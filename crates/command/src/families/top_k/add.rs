@@ -10,7 +10,8 @@ use crate::parse::{Argv, parse_double, parse_integer};
 use crate::spec::{DbMut, Size, Sizing, WorstCase, commands};
 
 commands! { [TopK]
-    "topk.reserve" -3 [Write DenyOom Fast] key(1, Grow) long_write(540, topk_reserve) by_keys(reserve_worst_case);
+    "topk.reserve" -3 [Write DenyOom Fast] key(1, Grow) long_write(540, topk_reserve) by_keys(reserve_worst_case)
+        pads(top_k_bytes);
     "topk.add"     -3 [Write DenyOom]      key(1, Update) write(541, topk_add) by_request(1, 1);
     "topk.incrby"  -4 [Write DenyOom]      key(1, Update) write(542, topk_incrby) by_request(1, 1);
 }
@@ -20,7 +21,7 @@ const DEFAULTS: Dimensions = Dimensions { k: 1, width: 8, depth: 7, decay: 0.9 }
 const INCREMENT_MAX: u32 = 100_000;
 
 /// The size of the sketch that TOPK.RESERVE would create. `args` follow the key.
-pub(crate) fn top_k_bytes(args: Argv<'_>) -> Option<usize> {
+fn top_k_bytes(args: Argv<'_>) -> Option<usize> {
     parse_dimensions(args).ok().map(|dimensions| dimensions.cells_bytes() + dimensions.heap_bytes())
 }
 

@@ -5,6 +5,4 @@ mod read;
 
 use crate::spec::Family;
 
-pub(crate) use add::top_k_bytes;
-
 pub const FAMILY: Family = Family { docs: include_str!("docs.txt"), blocks: &[add::commands, read::commands] };

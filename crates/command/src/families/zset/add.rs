@@ -10,9 +10,9 @@ use crate::parse::{Argv, Keyword, double_argument};
 use crate::spec::{DbMut, commands};
 
 commands! { [SortedSet]
-    "zadd" -4 [Write DenyOom Fast] key(1, Edit) write(190, zadd) by_request(2, 2);
-    "zincrby" 4 [Write DenyOom Fast] key(1, Update) write(191, zincrby) by_request(2, 2);
-    "zrem" -3 [Write Fast] key(1, Shrink) write(192, zrem) by_request(0, 1);
+    "zadd" -4 [Write DenyOom Fast] key(1, Edit) write(190, zadd) by_request(2, 2) plain(Always) pushes(SortedSet, 2);
+    "zincrby" 4 [Write DenyOom Fast] key(1, Update) write(191, zincrby) by_request(2, 2) plain(Always);
+    "zrem" -3 [Write Fast] key(1, Shrink) write(192, zrem) by_request(0, 1) plain(Always);
 }
 
 /// NX, XX, GT, LT, CH and INCR.

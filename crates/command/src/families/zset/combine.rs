@@ -19,11 +19,11 @@ commands! { [SortedSet]
     "zdiff" -3 [Readonly] counted_keys(1, 1, Read, zdiff_keys) long_read(zdiff);
     "zintercard" -3 [Readonly] counted_keys(1, 1, Read, zintercard_keys) long_read(zintercard);
     "zunionstore" -4 [Write DenyOom] key(1, Replace) counted_keys(2, 1, Read, zunionstore_keys)
-        long_write(203, zunionstore) by_keys(zunionstore_worst_case);
+        long_write(203, zunionstore) by_keys(zunionstore_worst_case) is(ReplacesKey);
     "zinterstore" -4 [Write DenyOom] key(1, Replace) counted_keys(2, 1, Read, zinterstore_keys)
-        long_write(204, zinterstore) by_keys(zinterstore_worst_case);
+        long_write(204, zinterstore) by_keys(zinterstore_worst_case) is(ReplacesKey);
     "zdiffstore" -4 [Write DenyOom] key(1, Replace) counted_keys(2, 1, Read, zdiffstore_keys)
-        long_write(205, zdiffstore) by_keys(zdiffstore_worst_case);
+        long_write(205, zdiffstore) by_keys(zdiffstore_worst_case) is(ReplacesKey);
 }
 
 type Keys<'a> = Take<Argv<'a>>;

@@ -13,7 +13,6 @@ mod worst_case;
 pub use add::{AddOptions, add_members};
 pub(crate) use inputs::Operation as SetOperation;
 pub use lookup::reply_per_member;
-pub(crate) use range::unlisted_member_count;
 pub use results::store_members;
 pub(crate) use worst_case::{measure as measure_operation, of_selection as selection_worst_case};
 

@@ -14,13 +14,18 @@ use crate::spec::{DbMut, Wait, commands};
 
 // The multi-pops are long writes once they have enough arguments to hold a COUNT.
 commands! { [SortedSet]
-    "zpopmin" -2 [Write Fast] key(1, Take) counted_write(197, zpopmin, 1) by_request(0, 1);
-    "zpopmax" -2 [Write Fast] key(1, Take) counted_write(198, zpopmax, 1) by_request(0, 1);
-    "zmpop" -4 [Write] counted_keys(1, 1, Take, multi_pop_keys) counted_write(199, zmpop, 4) by_request(0, 1);
-    "bzpopmin" -3 [Write Blocking Fast] keys(1, -2, 1, Take) write(200, bzpopmin) by_request(0, 1);
-    "bzpopmax" -3 [Write Blocking Fast] keys(1, -2, 1, Take) write(201, bzpopmax) by_request(0, 1);
+    "zpopmin" -2 [Write Fast] key(1, Take) counted_write(197, zpopmin, 1) by_request(0, 1) touches(Popped)
+        pops(Argument, Left);
+    "zpopmax" -2 [Write Fast] key(1, Take) counted_write(198, zpopmax, 1) by_request(0, 1) touches(Popped)
+        pops(Argument, Left);
+    "zmpop" -4 [Write] counted_keys(1, 1, Take, multi_pop_keys) counted_write(199, zmpop, 4) by_request(0, 1)
+        touches(Popped) pops(OptionOrOne, Left);
+    "bzpopmin" -3 [Write Blocking Fast] keys(1, -2, 1, Take) write(200, bzpopmin) by_request(0, 1) timeout(Last)
+        touches(OnePopped) pops(One, Left);
+    "bzpopmax" -3 [Write Blocking Fast] keys(1, -2, 1, Take) write(201, bzpopmax) by_request(0, 1) timeout(Last)
+        touches(OnePopped) pops(One, Left);
     "bzmpop" -5 [Write Blocking] counted_keys(2, 1, Take, blocking_multi_pop_keys) counted_write(202, bzmpop, 5)
-        by_request(0, 1);
+        by_request(0, 1) timeout(First) touches(Popped) pops(OptionOrOne, Left);
 }
 
 #[derive(Debug, Clone, Copy)]

@@ -22,10 +22,13 @@ commands! { [SortedSet]
     "zcount" 4 [Readonly Fast] key(1, Read) long_read(zcount);
     "zlexcount" 4 [Readonly Fast] key(1, Read) long_read(zlexcount);
     "zrangestore" -5 [Write DenyOom] key(1, Replace) key(2, Read) long_write(193, zrangestore)
-        by_keys(zrangestore_worst_case);
-    "zremrangebyrank" 4 [Write] key(1, Shrink) long_write(194, zremrangebyrank) by_request(0, 1);
-    "zremrangebyscore" 4 [Write] key(1, Shrink) long_write(195, zremrangebyscore) by_request(0, 1);
-    "zremrangebylex" 4 [Write] key(1, Shrink) long_write(196, zremrangebylex) by_request(0, 1);
+        by_keys(zrangestore_worst_case) is(ReplacesKey);
+    "zremrangebyrank" 4 [Write] key(1, Shrink) long_write(194, zremrangebyrank) by_request(0, 1) plain(Walking)
+        touches(Range(|args, zset| unlisted_count(args, By::Rank, zset)));
+    "zremrangebyscore" 4 [Write] key(1, Shrink) long_write(195, zremrangebyscore) by_request(0, 1) plain(Walking)
+        touches(Range(|args, zset| unlisted_count(args, By::Score, zset)));
+    "zremrangebylex" 4 [Write] key(1, Shrink) long_write(196, zremrangebylex) by_request(0, 1) plain(Walking)
+        touches(Range(|args, zset| unlisted_count(args, By::Member, zset)));
 }
 
 fn zrange(args: Argv<'_>, db: &mut Db<'_>, reply: &mut Reply) -> Result<(), WireError> {
@@ -106,14 +109,9 @@ fn zremrangebylex(args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> 
     remove(args, By::Member, db, reply)
 }
 
-/// How many members the ZREMRANGE command `name` removes one by one from the table of members. An emptied set drops
-/// that table whole. `None` if the request is malformed.
-pub(crate) fn unlisted_member_count(name: &str, mut args: Argv<'_>, zset: &SortedSet) -> Option<usize> {
-    let by = match name {
-        "zremrangebyrank" => By::Rank,
-        "zremrangebyscore" => By::Score,
-        _ => By::Member,
-    };
+/// How many members a ZREMRANGE command removes one by one from the table of members. An emptied set drops that table
+/// whole. `None` if the request is malformed.
+fn unlisted_count(mut args: Argv<'_>, by: By, zset: &SortedSet) -> Option<usize> {
     args.next()?;
     let count = Selection::parse(args, Form::Fixed(by, Ascending)).ok()?.ranks(zset).len();
     Some(if count == zset.len() { 0 } else { count })

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use kvorum_command::{OpCode, ReadOutcome, Target, WireError, grows, op};
+use kvorum_command::{Mark, OpCode, ReadOutcome, Target, WireError, grows, op};
 use kvorum_keyspace::{Bucket, Lookup, Marking, NotOwned, Time};
 use kvorum_protocol::slot::KeySlot;
 use kvorum_protocol::{Args, OwnedArgs, Protocol, Reply, ReplyMeter};
@@ -165,8 +165,7 @@ impl Evaluation<'_> {
         self.drop_op_if_sizing(start);
         let mark = reply.len();
         let found_nothing = self.apply(&op.ok().flatten().expect("it was just encoded"), number, reply);
-        // In RESP2 these two commands answer a timeout with a null array, but answer like LMOVE when they cannot wait.
-        if found_nothing && reply.protocol() == Protocol::Resp2 && matches!(target.row.name, "blmove" | "brpoplpush") {
+        if found_nothing && reply.protocol() == Protocol::Resp2 && target.row.is(Mark::NullWithoutWait) {
             reply.truncate(mark);
             reply.null();
         }

@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use kvorum_command::{Row, Wait, parse_integer};
+use kvorum_command::{Row, Timeout, Wait, parse_integer};
 use kvorum_group::{BlockingRequest, Group};
 use kvorum_keyspace::Lookup;
 use kvorum_protocol::Args;
@@ -64,9 +64,10 @@ pub fn may_find(group: &Group, request: &BlockingRequest) -> bool {
 /// The command itself states its timeout only when it runs. A debug build checks that the two agree.
 fn timeout_ms_of(row: &Row, args: &Args<'_>) -> Option<u64> {
     let seconds = |index: usize| Wait::parse_seconds(args.get(index)?, Timestamp(0)).ok();
-    match row.name {
-        "blmpop" | "bzmpop" => seconds(1),
-        "xread" | "xreadgroup" => {
+    match row.timeout()? {
+        Timeout::First => seconds(1),
+        Timeout::Last => seconds(args.len() - 1),
+        Timeout::BlockOption => {
             let (mut words, mut timeout) = (args.iter().skip(1), None);
             while let Some(word) = words.next().filter(|word| !word.eq_ignore_ascii_case(b"streams")) {
                 if word.eq_ignore_ascii_case(b"block") {
@@ -77,6 +78,5 @@ fn timeout_ms_of(row: &Row, args: &Args<'_>) -> Option<u64> {
             }
             u64::try_from(parse_integer(timeout?)?).ok()
         }
-        _ => seconds(args.len() - 1),
     }
 }

@@ -15,7 +15,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use kvorum_command::{Flag, Row};
+use kvorum_command::{Flag, Plain, Row};
 use kvorum_group::{Chunk, ChunkOutcome, Group};
 use kvorum_protocol::slot::Spread;
 use kvorum_protocol::{Protocol, Replies, Reply};
@@ -154,11 +154,7 @@ fn show_to_monitors(requests: &[Routable], caller: &Caller) {
 
 /// Writes that walk a collection are first left to an evaluation, which times them for SLOWLOG.
 fn is_planned_first(request: &Request) -> bool {
-    needs_no_evaluation(request) && !request.rows().iter().any(|row| walks_collection(row))
-}
-
-fn walks_collection(row: &Row) -> bool {
-    matches!(row.name, "zremrangebyscore" | "zremrangebyrank" | "zremrangebylex" | "lrem" | "xtrim")
+    needs_no_evaluation(request) && !request.rows().iter().any(|row| matches!(row.plain(), Some(Plain::Walking)))
 }
 
 fn needs_no_evaluation(request: &Request) -> bool {
@@ -166,16 +162,11 @@ fn needs_no_evaluation(request: &Request) -> bool {
     !request.commands().is_empty() && request.watched().is_none() && request.commands().iter().all(is_plain_write)
 }
 
-/// § Such a write adds about its own size to the data and has a short reply, so nothing can be found at apply for which
-/// the whole transaction would have to be refused.
 fn is_plain_write(Queued { row, args }: &Queued) -> bool {
-    match row.name {
-        "set" => !args.args().iter().skip(3).any(|word| word.eq_ignore_ascii_case(b"get")),
-        "setex" | "psetex" | "setnx" | "mset" | "del" | "unlink" | "incr" | "incrby" | "decr" | "decrby" => true,
-        "expire" | "pexpire" | "expireat" | "pexpireat" | "persist" => true,
-        "hset" | "hmset" | "hsetnx" | "hdel" | "hincrby" | "lpush" | "rpush" | "sadd" | "srem" => true,
-        "zadd" | "zincrby" | "zrem" | "xadd" | "xack" | "xdel" | "ltrim" => true,
-        _ => walks_collection(row),
+    match row.plain() {
+        Some(Plain::Always | Plain::Walking) => true,
+        Some(Plain::If(is_plain)) => is_plain(&args.args()),
+        None => false,
     }
 }
 

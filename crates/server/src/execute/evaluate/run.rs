@@ -3,7 +3,8 @@
 //! § A request is evaluated whole or not at all. Whatever interrupts it discards its writes and its messages.
 
 use kvorum_command::{
-    ChannelKind, Flag, NodeCommand, Row, Run, Target, TransactionError, WireError, database_argument,
+    ChannelKind, ClientCommand, Flag, NodeCommand, Row, Run, ScriptCommand, Target, TransactionError, WireError,
+    database_argument,
 };
 use kvorum_group::{Evaluation, Group};
 use kvorum_keyspace::NotOwned;
@@ -320,10 +321,12 @@ impl Running<'_, '_> {
 
     /// A command that the connection runs after the commit may matter to the commands behind it already.
     fn prepare_for(&mut self, row: &Row, args: &Args<'_>) {
-        match row.name {
-            "select" => self.database = database_argument(&args[1]).unwrap_or(self.database),
-            "client|caching" => self.cueing.iter_mut().for_each(Cueing::opt_in),
-            "script|load" => drop(self.caller.shared.scripts.load(&args[2], Origin::ScriptLoad)),
+        match row.node_command() {
+            Some(NodeCommand::Select) => self.database = database_argument(&args[1]).unwrap_or(self.database),
+            Some(NodeCommand::Client(ClientCommand::Caching)) if let Some(cueing) = &mut self.cueing => cueing.opt_in(),
+            Some(NodeCommand::Script(ScriptCommand::Load)) => {
+                drop(self.caller.shared.scripts.load(&args[2], Origin::ScriptLoad))
+            }
             _ => (),
         }
     }

@@ -357,8 +357,8 @@ impl ScriptHost<'_, '_, '_> {
                 Err(error) => error.reply(reply),
             },
             NodeCommand::Publish(kind) => self.publish(kind, args, reply)?,
-            // The script's writes are not replicated yet.
-            NodeCommand::Wait if row.name == "wait" => reply.integer(0),
+            // The script's writes are not replicated yet. WAITAOF has one more argument than WAIT, and one more count.
+            NodeCommand::Wait if args.len() == 3 => reply.integer(0),
             NodeCommand::Wait => reply.append_raw(b"*2\r\n:0\r\n:0\r\n"),
             // A script may be evaluated twice or be discarded, so it must not change the cluster.
             _ if row.has(Flag::Admin) => return Err(EvalError::NotAllowed.into()),

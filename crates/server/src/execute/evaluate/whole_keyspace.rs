@@ -74,10 +74,10 @@ fn lists_only_home_keys(row: &Row, args: &Args<'_>) -> bool {
         pattern.len() <= HOME_PATTERN_BYTES_MAX
             && !spread.prefixes().iter().any(|prefix| glob_reaches_prefix(pattern, prefix.as_bytes()))
     };
-    match row.name {
-        "keys" => stays_home(&args[1]),
+    match row.node_command() {
+        Some(NodeCommand::Keys) => stays_home(&args[1]),
         // A malformed SCAN lists nothing, and answers with its own error.
-        "scan" => scan_pattern(args).ok().is_none_or(|pattern| pattern.is_some_and(stays_home)),
+        Some(NodeCommand::Scan) => scan_pattern(args).ok().is_none_or(|pattern| pattern.is_some_and(stays_home)),
         _ => false,
     }
 }

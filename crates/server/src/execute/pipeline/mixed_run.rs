@@ -344,12 +344,13 @@ impl Pipeline<'_, '_> {
     /// Drops the search indexes after a transaction or script that has emptied database 0. § After a SELECT it is not
     /// known which database a FLUSHDB has emptied, so the indexes stay.
     async fn drop_indexes_after(&self, request: &Request, answer: &Answer) {
-        let has_run = |name| answer.tally.done().any(|row| row.name == name);
-        let has_selected = has_run("select") || request.commands().iter().any(|command| command.row.name == "select");
+        let has_run = |command| answer.tally.done().any(|row| row.node_command() == Some(command));
+        let has_selected = has_run(NodeCommand::Select)
+            || request.rows().iter().any(|row| row.node_command() == Some(NodeCommand::Select));
         // § A request that ends in an error may have had its writes discarded.
         let has_failed = matches!(answer.pieces.first(), Some(Piece::Reply(reply)) if reply.starts_with(b"-"));
         if !has_failed
-            && (has_run("flushall") || (self.session.database == 0 && !has_selected))
+            && (has_run(NodeCommand::Flushall) || (self.session.database == 0 && !has_selected))
             && let Err(error) = commands::drop_all_indexes(&self.shared.executor()).await
         {
             tracing::warn!(%error, "a transaction or script has flushed the keys");

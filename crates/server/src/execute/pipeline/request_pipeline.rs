@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use kvorum_command::{NodeCommand, Row, Target, WireError};
+use kvorum_command::{NodeCommand, Row, Target, WireError, table};
 use kvorum_protocol::slot::KeySlot;
 use kvorum_protocol::{Args, Reply, Requests};
 use kvorum_runtime::clock::Boottime;
@@ -255,7 +255,7 @@ impl Pipeline<'_, '_> {
     }
 
     pub(super) fn is_swap(&self, request: usize) -> bool {
-        self.requests.get(request, self.bytes).get(0).is_some_and(|name| name.eq_ignore_ascii_case(b"swapdb"))
+        self.requests.get(request, self.bytes).get(0).and_then(table::lookup).is_some_and(Row::swaps_databases)
     }
 
     /// Whether a message, with `count` requests ahead of it, may be the last that is delivered before other tasks run.
@@ -564,7 +564,7 @@ impl Pipeline<'_, '_> {
                 WireError::ClusterDown.reply(&mut self.output.reply);
                 self.shared.stats.count_error(&self.output.reply.buffer()[mark..]);
                 let args = self.requests.get(request, self.bytes);
-                if let Ok(row) = kvorum_command::table::resolve(&args) {
+                if let Ok(row) = table::resolve(&args) {
                     self.shared.stats.count(row, Verdict::Rejected, Duration::ZERO);
                 }
                 self.mute(mark);

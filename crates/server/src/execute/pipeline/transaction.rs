@@ -97,8 +97,7 @@ impl Pipeline<'_, '_> {
                 let mut keys = commands.iter().filter_map(|Queued { row, args }| first_key_slot(row, &args.args()));
                 let key_slot = keys.next().or(watched.as_ref().and_then(|watched| watched.key_slot));
                 let bytes = commands.bytes();
-                let is_plain =
-                    commands.rows().iter().all(|row| !matches!(row.run, Run::Node(_)) && row.name != "swapdb");
+                let is_plain = commands.rows().iter().all(|row| row.node_command().is_none() && !row.swaps_databases());
                 let request = Request { row, work: Work::Transaction { commands, watched }, key_slot, bytes };
                 request.watched().into_iter().for_each(|watched| mix.add_all(&watched.mix));
                 // § With `--spread`, the keys' names decide here, and leaders do not compare key slots again.
