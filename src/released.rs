@@ -157,9 +157,9 @@ pub mod raft {
         find_peers, follow_config, join_other, report_memory, report_rollbacks, watch_membership, watch_stalls,
     };
     pub use kvorum_group::{
-        Attempt, BlockingRequest, Chunk, ChunkJob, ChunkOutcome, Confirmation, Cue, Cycle, Evaluation, Group, Heir,
-        Held, MemoryAccounts, MoveOp, NoLeader, OUTCOME_WAIT_MAX, Observation, Observer, Outcome, ProposeError, Reads,
-        ReplicaSeed, Staleness, Timers, TransferError, Waiting, Watch, checksum_of,
+        Attempt, BlockingRequest, Chunk, ChunkJob, ChunkOutcome, Confirmation, Cycle, Evaluation, Group, Heir, Held,
+        MemoryAccounts, MoveOp, NoLeader, OUTCOME_WAIT_MAX, Observation, Observer, Outcome, ProposeError, Reads,
+        ReplicaSeed, Staleness, Timers, TrackingNotice as Cue, TransferError, Waiting, Watch, checksum_of,
     };
     pub use kvorum_raft::{
         ASK_BYTES_MAX, AskReply, Batch, CHANNEL_BYTES_MAX, CHUNK_BYTES_MAX, CallError, ChangeError, Channel,

@@ -159,7 +159,7 @@ pub async fn start_replication(config: &Config, ground: Ground) -> Result<Runnin
         Transport::start_within(Some(memory.ledger.clone()), wire, peers, inbox)?
     };
     let promised = restart_vote_delay::renew(&config.data_dir, timers.election_max)?;
-    let log_bytes_max = files_in_memory::make_room(config, storage, &parameters, &memory.ledger);
+    let log_bytes_max = files_in_memory::keep_memory_free(config, storage, &parameters, &memory.ledger);
     let seed = ReplicaSeed {
         duties: Arc::new(kvorum_group::PairDuties::new(config.standby_log_bytes.0)),
         data_directory: config.data_dir.clone(),

@@ -20,7 +20,7 @@ pub(super) fn lower_defaults(config: &mut Config) {
 }
 
 /// Has the ledger keep memory free for the files, if they count against the limit. Returns the `log-bytes-max` to use.
-pub(super) fn make_room(config: &Config, storage: Storage, parameters: &ConfigTable, ledger: &Ledger) -> u64 {
+pub(super) fn keep_memory_free(config: &Config, storage: Storage, parameters: &ConfigTable, ledger: &Ledger) -> u64 {
     // A simulation must not depend on the machine that it runs on.
     let applies = storage == Storage::Disk && parameters.knows_memory();
     let Some(memory_bytes) = memory_for_files(config).filter(|_| applies) else {

@@ -102,7 +102,7 @@ async fn accept(listener: &TcpListener, open: &mut Vec<OpenConnection>) -> TcpSt
     loop {
         match listener.accept().await {
             Ok((stream, _)) => {
-                make_room(open).await;
+                close_longest_idle(open).await;
                 return stream;
             }
             Err(error) => {
@@ -114,7 +114,7 @@ async fn accept(listener: &TcpListener, open: &mut Vec<OpenConnection>) -> TcpSt
 }
 
 /// At the limit, closes the connection that has been idle longest, so that idle connections cannot hold up a probe.
-async fn make_room(open: &mut Vec<OpenConnection>) {
+async fn close_longest_idle(open: &mut Vec<OpenConnection>) {
     loop {
         open.retain(|connection| !connection.task.is_finished());
         if open.len() < HTTP_CONNECTIONS_MAX {

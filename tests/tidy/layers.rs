@@ -55,7 +55,18 @@ const LAYERS: &[(&str, &[&str])] = &[
     ),
     (
         "group",
-        &["outcomes", "credit", "proposal", "indexing", "state_machine", "memory", "proposer", "replica", "offline"],
+        &[
+            "outcomes",
+            "credit",
+            "proposal",
+            "indexing",
+            "state_machine",
+            "memory",
+            "proposer",
+            "replica",
+            "offline",
+            "released",
+        ],
     ),
     (
         "control/plane",

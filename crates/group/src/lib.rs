@@ -5,6 +5,7 @@
 //!
 //! | folder | what it holds |
 //! |---|---|
+//! | `released` | the names that methods had in earlier releases |
 //! | `offline` | replaying data directories without Raft |
 //! | `replica` | one running replica, of a data group or of the meta group: its handle and its tasks |
 //! | `proposer` | the task that turns waiting writes into entries |
@@ -26,6 +27,7 @@ pub mod offline;
 mod outcomes;
 mod proposal;
 mod proposer;
+mod released;
 mod replica;
 mod state_machine;
 
@@ -34,8 +36,8 @@ pub use indexing::{Fields, IndexId, MemoryBudget};
 pub use memory::{MemoryAccounts, Report};
 pub use outcomes::{CallId, CallOutcome, CallTicket, Finding, Floor, OUTCOME_BYTES_MAX, ReplyMemory};
 pub use proposal::{
-    BlockingRequest, Chunk, ChunkJob, ChunkOutcome, Cue, Cycle, Evaluation, FollowFence, MemoryWait, Reach, Refusal,
-    Relief, script_peak_bytes,
+    BlockingRequest, Chunk, ChunkJob, ChunkOutcome, Cycle, Evaluation, FollowFence, MemoryWait, Reach, Refusal, Relief,
+    TrackingNotice, script_peak_bytes,
 };
 #[cfg(debug_assertions)]
 pub use replica::TROUBLE_BYTES_MAX;

@@ -12,6 +12,7 @@ use kvorum_group::Group;
 use kvorum_protocol::slot::{KeySlot, Spread};
 use kvorum_runtime::clock::{Boottime, Timestamp};
 use kvorum_topology::NodeId;
+use tokio::time::Instant;
 
 #[derive(Debug)]
 pub struct LocalNode {
@@ -43,6 +44,22 @@ impl LocalNode {
 
     pub(crate) fn tls(&self) -> &Tls {
         self.control.peers.tls()
+    }
+
+    /// Waits for a rise of the feature level that is under way, for as long as a request may be parked. § A request
+    /// that lacks a level does this once and is planned again, so that none is refused just after an upgrade.
+    pub(crate) async fn await_level_rise(&self) {
+        self.control.peers.wait_for_level_rise(Instant::now() + self.config.park_time_max()).await;
+    }
+
+    /// Calls `plan`, and once more after [`Self::await_level_rise`] if it has lacked a level.
+    pub(crate) async fn plan_with_level<T>(&self, plan: impl Fn() -> Result<T, WireError>) -> Result<T, WireError> {
+        match plan() {
+            Err(WireError::FeatureLevel { .. }) => (),
+            planned => return planned,
+        }
+        self.await_level_rise().await;
+        plan()
     }
 
     /// Whether a command may have keys of several key slots. With more groups it may not, even where those slots lie in

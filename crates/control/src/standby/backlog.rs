@@ -232,7 +232,7 @@ impl Backlog {
 
     /// Frees memory by spooling the unplanned extracts, if they total `bytes_max` or more and the link does not plan
     /// them promptly. Returns false if spooling was needed but not possible.
-    pub async fn make_room(&self, bytes_max: usize) -> bool {
+    pub async fn spool_if_full(&self, bytes_max: usize) -> bool {
         let has_capacity = || {
             let unplanned = self.queue.lock().unplanned_in_memory();
             unplanned.iter().map(|(.., bytes)| bytes.len()).sum::<usize>() < bytes_max.max(SPOOLED_BYTES_MIN)

@@ -38,7 +38,7 @@ impl Fetcher<'_> {
         let (mut retry_pause, mut next_probe) = (RETRY_PAUSE_MIN, Instant::now());
         loop {
             let bytes_max = self.backlog.poll_bytes_max();
-            let is_full = !self.backlog.make_room(bytes_max).await;
+            let is_full = !self.backlog.spool_if_full(bytes_max).await;
             let began = Instant::now();
             let is_probe = began >= next_probe;
             let cursors = self.backlog.cursors(&|has_unplanned| !is_full || !has_unplanned || is_probe);

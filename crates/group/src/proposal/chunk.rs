@@ -16,9 +16,9 @@ use kvorum_runtime::feature::Feature;
 use kvorum_topology::FIRST_LEVEL;
 
 use crate::outcomes::{Awaited, CallTicket};
-use crate::proposal::cue::Cue;
 use crate::proposal::evaluation::Evaluation;
 use crate::proposal::memory_wait::MemoryWait;
+use crate::proposal::notice::TrackingNotice;
 
 /// A chunk whose first command is at least this long is laid out so that it can become an entry without being copied.
 const ENTRY_BYTES_MIN: usize = 32 << 10;
@@ -53,7 +53,7 @@ pub enum Item {
     /// A read that rides along unlogged and is answered at apply, after the ops before it.
     Read { target: Target, args: OwnedArgs, marking: Marking },
     /// Not logged and not answered.
-    Cue(Cue),
+    TrackingNotice(TrackingNotice),
     /// A command for which the entry had no space. Its reply is empty, so its connection sends it again.
     Deferred,
 }
@@ -178,7 +178,7 @@ pub struct ChunkJob {
 impl Item {
     /// Whether the chunk's outcome has a reply for it.
     pub(crate) fn is_answered(&self) -> bool {
-        !matches!(self, Self::Silent | Self::Evaluated(_) | Self::Cue(_))
+        !matches!(self, Self::Silent | Self::Evaluated(_) | Self::TrackingNotice(_))
     }
 }
 
@@ -305,8 +305,8 @@ impl Chunk {
         }
     }
 
-    /// Evaluates the chunk's requests. Returns the chunk's cues if it needs no entry.
-    pub(crate) fn evaluate(&mut self, evaluation: &mut Evaluation<'_>) -> Option<Vec<Cue>> {
+    /// Evaluates the chunk's requests. Returns the chunk's notices if it needs no entry.
+    pub(crate) fn evaluate(&mut self, evaluation: &mut Evaluation<'_>) -> Option<Vec<TrackingNotice>> {
         let Requests::Evaluate { run, reach, .. } = *self.requests.take()? else { return None };
         evaluation.begin_chunk();
         run(evaluation);
@@ -405,10 +405,10 @@ impl Chunk {
         self.items.push(Item::Read { target, args, marking });
     }
 
-    /// Adds a cue, which the node's observer gets when the items before it have been applied.
-    pub fn push_cue(&mut self, cue: Cue) {
-        self.read_bytes += cue.bytes();
-        self.items.push(Item::Cue(cue));
+    /// Adds a notice, which the node's observer gets when the items before it have been applied.
+    pub fn push_notice(&mut self, notice: TrackingNotice) {
+        self.read_bytes += notice.bytes();
+        self.items.push(Item::TrackingNotice(notice));
     }
 
     /// Keeps the first `count` ops, at least one. If there are more, everything behind the last of them is deferred.

@@ -35,7 +35,7 @@ pub use memory::{Refusal, script_peak_bytes};
 
 use crate::credit::Fitting;
 use crate::proposal::chunk::{Chunk, Item};
-use crate::proposal::cue::{Action, Cue};
+use crate::proposal::notice::{Action, TrackingNotice};
 use crate::proposal::watches::{Foreseen, Watches};
 
 /// An entry takes no further transaction or script once it reaches this many ops or bytes, or this much processor
@@ -45,8 +45,8 @@ const BYTES_MAX: usize = 1 << 20;
 const TIME_MAX: Duration = Duration::from_millis(10);
 /// After this time a brief evaluation takes no further request. After twice this time the running request overruns.
 const BRIEF_TIME_MAX: Duration = Duration::from_millis(2);
-/// Limit on the memory of an entry's cues, since a script can read any number of keys.
-const CUE_BYTES_MAX: usize = 64 << 20;
+/// Limit on the memory of an entry's notices, since a script can read any number of keys.
+const NOTICE_BYTES_MAX: usize = 64 << 20;
 
 /// The evaluation of one entry.
 #[derive(Debug)]
@@ -80,12 +80,12 @@ pub struct Evaluation<'a> {
     kept_worst_case: WorstCase,
     /// The scratch copy holds writes that will not be logged.
     is_spoiled: bool,
-    /// The cues, each with the number of the op that it precedes.
-    cues: Vec<(u32, Cue)>,
-    cue_bytes: usize,
-    /// Like `kept`, for the cues.
-    kept_cues: (usize, usize),
-    /// The numbers of ops and of cues before the chunk under way.
+    /// The notices, each with the number of the op that it precedes.
+    notices: Vec<(u32, TrackingNotice)>,
+    notice_bytes: usize,
+    /// Like `kept`, for the notices.
+    kept_notices: (usize, usize),
+    /// The numbers of ops and of notices before the chunk under way.
     chunk_start: (u32, usize),
     /// The chunk under way needs an entry even if it writes nothing.
     needs_entry: bool,
@@ -177,9 +177,9 @@ impl<'a> Evaluation<'a> {
             kept: (chunk.op_count, chunk.ops.len()),
             chunk,
             is_spoiled: false,
-            cues: Vec::new(),
-            cue_bytes: 0,
-            kept_cues: (0, 0),
+            notices: Vec::new(),
+            notice_bytes: 0,
+            kept_notices: (0, 0),
             chunk_start: (0, 0),
             needs_entry: false,
             note: None,
@@ -266,14 +266,14 @@ impl<'a> Evaluation<'a> {
         self.chunk_has_written() && self.scratch.holds(key)
     }
 
-    /// Adds a cue for the command that has just run, and that has logged the ops from `first_op` on. § The cue is
+    /// Adds a notice for the command that has just run, and that has logged the ops from `first_op` on. § The notice is
     /// reported at that place in the entry, so a read is registered after the writes that it has seen, and before all
     /// others.
-    pub fn add_cue(&mut self, first_op: u32, cue: Cue) {
-        self.cue_bytes += cue.bytes();
-        let lacks_op = matches!(cue, Cue::Author(_)) && first_op == self.op_count();
-        if self.cue_bytes <= CUE_BYTES_MAX && !lacks_op {
-            self.cues.push((first_op, cue));
+    pub fn add_notice(&mut self, first_op: u32, notice: TrackingNotice) {
+        self.notice_bytes += notice.bytes();
+        let lacks_op = matches!(notice, TrackingNotice::Author(_)) && first_op == self.op_count();
+        if self.notice_bytes <= NOTICE_BYTES_MAX && !lacks_op {
+            self.notices.push((first_op, notice));
         }
     }
 
@@ -281,7 +281,7 @@ impl<'a> Evaluation<'a> {
     /// wait.
     pub fn at_apply(&mut self, action: impl FnOnce() + Send + Sync + 'static) {
         self.needs_entry = true;
-        self.cues.push((self.op_count(), Cue::Action(Action(Box::new(action)))));
+        self.notices.push((self.op_count(), TrackingNotice::Action(Action(Box::new(action)))));
     }
 
     /// Stores a forwarded call's answers for its marker. `None` means that they are too large to be logged.
@@ -296,21 +296,21 @@ impl<'a> Evaluation<'a> {
 
     pub(super) fn begin_chunk(&mut self) {
         debug_assert!(!self.is_spoiled, "a request would see discarded writes");
-        (self.chunk_start, self.needs_entry, self.needs_plan) = ((self.op_count(), self.cues.len()), false, false);
+        (self.chunk_start, self.needs_entry, self.needs_plan) = ((self.op_count(), self.notices.len()), false, false);
     }
 
     pub fn chunk_has_written(&self) -> bool {
         self.op_count() > self.chunk_start.0
     }
 
-    /// If the chunk that has just been evaluated needs no entry, removes its cues from the entry and returns them.
+    /// If the chunk that has just been evaluated needs no entry, removes its notices from the entry and returns them.
     /// § That is decided for the chunk as a whole, since its requests are answered together.
-    pub(super) fn take_unlogged(&mut self) -> Option<Vec<Cue>> {
-        if self.needs_entry || self.chunk_has_written() || self.cue_bytes > CUE_BYTES_MAX {
+    pub(super) fn take_unlogged(&mut self) -> Option<Vec<TrackingNotice>> {
+        if self.needs_entry || self.chunk_has_written() || self.notice_bytes > NOTICE_BYTES_MAX {
             return None;
         }
-        self.kept_cues.0 = self.chunk_start.1;
-        Some(self.cues.drain(self.chunk_start.1..).map(|(_, cue)| cue).collect())
+        self.kept_notices.0 = self.chunk_start.1;
+        Some(self.notices.drain(self.chunk_start.1..).map(|(_, notice)| notice).collect())
     }
 
     pub fn op_count(&self) -> u32 {
@@ -328,7 +328,7 @@ impl<'a> Evaluation<'a> {
         self.fitting.is_sizing = false;
         self.kept = (self.chunk.op_count, self.chunk.ops.len());
         self.kept_worst_case = self.fitting.worst_case;
-        self.kept_cues = (self.cues.len(), self.cue_bytes);
+        self.kept_notices = (self.notices.len(), self.notice_bytes);
         self.foresee_changes();
         if self.is_brief {
             self.scratch.pass_on_lookups(self.source);
@@ -344,8 +344,8 @@ impl<'a> Evaluation<'a> {
         self.fitting.is_sizing = false;
         self.chunk.ops.truncate(self.kept.1);
         self.fitting.worst_case = self.kept_worst_case;
-        self.cues.truncate(self.kept_cues.0);
-        self.cue_bytes = self.kept_cues.1;
+        self.notices.truncate(self.kept_notices.0);
+        self.notice_bytes = self.kept_notices.1;
         self.take_changes();
         if self.has_overrun() {
             self.scratch.take_lookups();
@@ -364,11 +364,15 @@ impl<'a> Evaluation<'a> {
         self.chunk.items.clear();
         let mut placed = 0;
         let mut ops_until = |end: u32| Some(end - std::mem::replace(&mut placed, end)).filter(|count| *count > 0);
-        for (first_op, cue) in self.cues.drain(..) {
-            self.chunk.items.extend(ops_until(first_op).map(Item::Evaluated).into_iter().chain([Item::Cue(cue)]));
+        for (first_op, notice) in self.notices.drain(..) {
+            self.chunk
+                .items
+                .extend(ops_until(first_op).map(Item::Evaluated).into_iter().chain([Item::TrackingNotice(notice)]));
         }
         self.chunk.items.extend(ops_until(self.kept.0).map(Item::Evaluated));
-        self.chunk.items.extend((self.cue_bytes > CUE_BYTES_MAX).then_some(Item::Cue(Cue::Overflowed)));
+        self.chunk
+            .items
+            .extend((self.notice_bytes > NOTICE_BYTES_MAX).then_some(Item::TrackingNotice(TrackingNotice::Overflowed)));
         (self.chunk, growth_bytes)
     }
 

@@ -29,7 +29,7 @@ impl Chunk {
                     is_joint: target.is_joint,
                     words: args.args().iter().map(Bytes::copy_from_slice).collect(),
                 }),
-                Item::Cue(_) => (),
+                Item::TrackingNotice(_) => (),
                 Item::Silent | Item::Evaluated(_) | Item::Deferred => {
                     unreachable!("none precedes a write in a marked chunk")
                 }

@@ -32,7 +32,9 @@ use kvorum_runtime::platform;
 use tokio::time::Instant;
 
 use crate::credit::{Fitting, Loan, needed_bytes};
-use crate::proposal::{Allowance, Chunk, ChunkOutcome, Cue, Evaluation, Item, Lack, Lent, Submission, reroute};
+use crate::proposal::{
+    Allowance, Chunk, ChunkOutcome, Evaluation, Item, Lack, Lent, Submission, TrackingNotice, reroute,
+};
 use crate::proposer::admission::{Admission, SMALL_WRITE_BYTES_MAX};
 use crate::proposer::append::Proposal;
 use crate::proposer::round::Round;
@@ -62,8 +64,8 @@ struct Evaluated {
     ops: Chunk,
     growth_bytes: u64,
     done: Vec<Submission>,
-    /// The submissions that need no entry, with their cues.
-    unlogged: Vec<(Submission, Vec<Cue>)>,
+    /// The submissions that need no entry, with their notices.
+    unlogged: Vec<(Submission, Vec<TrackingNotice>)>,
     /// The submissions that did not fit in the entry.
     left: Vec<Submission>,
     has_run_long: bool,
@@ -179,12 +181,12 @@ impl Evaluator {
         Some(())
     }
 
-    /// § The cues are reported before another entry is applied, so a tracking client hears of every later change.
-    fn answer_unlogged(&self, leader: LeaderId, entry: EntryFacts, unlogged: Vec<(Submission, Vec<Cue>)>) {
+    /// § The notices are reported before another entry is applied, so a tracking client hears of every later change.
+    fn answer_unlogged(&self, leader: LeaderId, entry: EntryFacts, unlogged: Vec<(Submission, Vec<TrackingNotice>)>) {
         let (state, time) = (&self.state, Time::new(entry.stamp, entry.stamp));
         let leadership = (leader.term, leader.node_id);
-        for (submission, cues) in unlogged {
-            cues.into_iter().for_each(|cue| state.reporter.report_cue(cue, &state.keyspace, time));
+        for (submission, notices) in unlogged {
+            notices.into_iter().for_each(|notice| state.reporter.report_notice(notice, &state.keyspace, time));
             // The connection may be gone.
             let _ = submission.outcome.send(ChunkOutcome::Unlogged { leadership });
         }
@@ -370,12 +372,12 @@ impl Job {
                 continue;
             }
             evaluation.begin_try(submission.chunk.bytes() as u64, lack_of(&submission).unwrap_or_default());
-            let cues = submission.chunk.evaluate(&mut evaluation);
+            let notices = submission.chunk.evaluate(&mut evaluation);
             if let Some((wait, lack)) = wait_of(&submission).zip(evaluation.take_lack()) {
                 wait.note_lack(state.id, lack);
             }
-            match cues {
-                Some(cues) => unlogged.push((submission, cues)),
+            match notices {
+                Some(notices) => unlogged.push((submission, notices)),
                 None => done.push(submission),
             }
         }

@@ -20,7 +20,7 @@ use tokio::time::Instant;
 
 use crate::indexing::Indexing;
 use crate::memory::{Account, MemoryAccounts};
-use crate::proposal::{Chunk, ChunkOutcome, Cue, Submissions};
+use crate::proposal::{Chunk, ChunkOutcome, Submissions, TrackingNotice};
 use crate::replica::liveness::Liveness;
 use crate::replica::read_rounds::ReadRounds;
 #[cfg(debug_assertions)]
@@ -278,8 +278,8 @@ impl Group {
     }
 
     /// Tells the node's observer of a read that is about to be answered without the log.
-    pub fn report_cue(&self, cue: Cue) {
-        self.state.reporter.report_cue(cue, self.keyspace(), self.time());
+    pub fn report_notice(&self, notice: TrackingNotice) {
+        self.state.reporter.report_notice(notice, self.keyspace(), self.time());
     }
 
     /// An empty chunk that takes the ops of the cluster's present feature level. The level never falls, so the entry

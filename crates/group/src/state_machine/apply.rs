@@ -298,9 +298,9 @@ impl<'a> EntryRun<'a> {
                     (0..count).try_for_each(|_| self.apply_next(&mut Reply::discard()))?;
                     continue;
                 }
-                Item::Cue(cue) => {
+                Item::TrackingNotice(notice) => {
                     let time = Time::new(self.facts.stamp, self.facts.stamp);
-                    self.report.add_cue(cue, self.next_op, &self.state.keyspace, time);
+                    self.report.add_notice(notice, self.next_op, &self.state.keyspace, time);
                     continue;
                 }
                 Item::Read { target, args, marking } => {

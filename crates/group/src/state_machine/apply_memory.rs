@@ -166,7 +166,7 @@ impl ApplyMemory {
     }
 
     /// Returns the available memory. If that is less than `wanted_bytes`, first returns free pages to the OS. Blocks.
-    fn make_room(&self, wanted_bytes: u64) -> u64 {
+    fn reclaim_for(&self, wanted_bytes: u64) -> u64 {
         let measure = || self.available_bytes(&self.ledger.measure()).max(0).unsigned_abs();
         Some(measure()).filter(|bytes| *bytes >= wanted_bytes).unwrap_or_else(|| {
             platform::release_free_memory();
@@ -239,7 +239,8 @@ impl GroupState {
         }
         let (state, batch) = (self.clone(), batch.clone());
         let size = move || {
-            let measured = measured_bytes(&state.keyspace, index, &batch, &|bytes| state.apply_memory.make_room(bytes));
+            let measured =
+                measured_bytes(&state.keyspace, index, &batch, &|bytes| state.apply_memory.reclaim_for(bytes));
             measured.unwrap_or(bytes_max).min(bytes_max).saturating_add(cold_bytes)
         };
         // A loader's entries are themselves part of a snapshot, so no entry is passed for a snapshot to replace.

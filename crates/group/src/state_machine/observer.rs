@@ -15,7 +15,7 @@ use kvorum_protocol::slot::KeySlot;
 use kvorum_runtime::meter;
 use parking_lot::Mutex;
 
-use crate::proposal::Cue;
+use crate::proposal::TrackingNotice;
 
 /// A report is sent early once it has this many observations.
 const OBSERVATIONS_MAX: usize = 4096;
@@ -30,7 +30,7 @@ pub trait Observer: Send + Sync {
 
 #[derive(Debug)]
 pub enum Observation {
-    /// `author` is the client that a [`Cue::Author`] has named.
+    /// `author` is the client that a [`TrackingNotice::Author`] has named.
     Changed { change: Change, author: Option<u64> },
     /// § Every change that the read does not see is observed after this.
     Read { client: u64, keys: Vec<Bytes> },
@@ -81,9 +81,9 @@ impl Reporter {
         self.listening.lock().get_or_insert_with(|| keyspace.listen());
     }
 
-    /// Reports a cue of a read that does not go through the log.
-    pub fn report_cue(&self, cue: Cue, keyspace: &Keyspace, time: Time) {
-        Report { reporter: Some(self), observations: Vec::new(), author: None }.add_cue(cue, 0, keyspace, time);
+    /// Reports a notice of a read that does not go through the log.
+    pub fn report_notice(&self, notice: TrackingNotice, keyspace: &Keyspace, time: Time) {
+        Report { reporter: Some(self), observations: Vec::new(), author: None }.add_notice(notice, 0, keyspace, time);
     }
 
     pub fn report_interruption(&self) {
@@ -120,21 +120,21 @@ impl Report<'_> {
         }
     }
 
-    /// Adds a cue that stands ahead of the op with this number.
-    pub fn add_cue(&mut self, cue: Cue, next_op: u32, keyspace: &Keyspace, time: Time) {
-        meter::set_aside(|| self.take_cue(cue, next_op, keyspace, time));
+    /// Adds a notice that stands ahead of the op with this number.
+    pub fn add_notice(&mut self, notice: TrackingNotice, next_op: u32, keyspace: &Keyspace, time: Time) {
+        meter::set_aside(|| self.take_notice(notice, next_op, keyspace, time));
     }
 
-    fn take_cue(&mut self, cue: Cue, next_op: u32, keyspace: &Keyspace, time: Time) {
-        match cue {
-            Cue::Author(client) => self.author = Some((next_op, client)),
-            Cue::Read { client, keys } => self.observations.push(Observation::Read { client, keys }),
-            Cue::Action(action) => {
+    fn take_notice(&mut self, notice: TrackingNotice, next_op: u32, keyspace: &Keyspace, time: Time) {
+        match notice {
+            TrackingNotice::Author(client) => self.author = Some((next_op, client)),
+            TrackingNotice::Read { client, keys } => self.observations.push(Observation::Read { client, keys }),
+            TrackingNotice::Action(action) => {
                 self.send();
                 (action.0)();
             }
-            Cue::Overflowed => self.observations.push(Observation::Interrupted),
-            Cue::Lookup { database, keys } => {
+            TrackingNotice::Overflowed => self.observations.push(Observation::Interrupted),
+            TrackingNotice::Lookup { database, keys } => {
                 let is_missing = |key: &Bytes| {
                     let is_hit = |bucket: &Bucket| matches!(bucket.peek(key, time), Lookup::Hit(_));
                     keyspace.read_owned(KeySlot::of_key(key), database, is_hit) == Some(false)

@@ -14,6 +14,46 @@ pub(super) const READ_BYTES_MIN: usize = 16 << 10;
 /// doubling costs little.
 const BROUGHT_BYTES_MAX: usize = 8 << 20;
 
+/// What decides how a connection reads next.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct ReadState {
+    /// The size that the buffer will have once the awaited argument has arrived; 0 if none is awaited.
+    pub announced_bytes: usize,
+    pub buffered_bytes: usize,
+    /// The size of read that the connection would choose; see [`next_read_bytes`].
+    pub wanted_bytes: usize,
+    /// The request needs a reservation, and the clients' memory is tight.
+    pub is_reserved_tightly: bool,
+    /// The request's reservation was refused, so the request is about to be refused too.
+    pub lacks_memory: bool,
+}
+
+/// `bytes` is how much the buffer grows if it has to.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Read {
+    /// With [`fill`].
+    Whatever { bytes: usize },
+    /// With [`fill_word`].
+    UpToWord { bytes: usize, end: usize },
+}
+
+/// § A large request is read only as far as its reservation reaches. One without memory gets the smallest reads.
+#[inline]
+pub(super) fn next_read(state: ReadState) -> Read {
+    let ReadState { announced_bytes, buffered_bytes, wanted_bytes, .. } = state;
+    let has_small_buffer = buffered_bytes < LARGE_REQUEST_BYTES_MIN;
+    let is_small_request = announced_bytes < LARGE_REQUEST_BYTES_MIN && !state.is_reserved_tightly;
+    if state.lacks_memory && has_small_buffer {
+        Read::Whatever { bytes: READ_BYTES_MIN }
+    } else if state.lacks_memory {
+        Read::UpToWord { bytes: READ_BYTES_MIN, end: announced_bytes.min(buffered_bytes) }
+    } else if has_small_buffer && is_small_request {
+        Read::Whatever { bytes: wanted_bytes }
+    } else {
+        Read::UpToWord { bytes: wanted_bytes, end: announced_bytes }
+    }
+}
+
 /// How much to read towards a buffer of `announced` bytes, of which `arrived` are present.
 ///
 /// § Memory grows with the bytes that have arrived. A large argument at most doubles the buffer at each read, whatever
@@ -69,6 +109,30 @@ pub(super) async fn fill_word(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_large_request_is_read_only_as_far_as_it_has_memory() {
+        const LARGE: usize = LARGE_REQUEST_BYTES_MIN;
+        let small = ReadState {
+            announced_bytes: 900,
+            buffered_bytes: 100,
+            wanted_bytes: 777,
+            is_reserved_tightly: false,
+            lacks_memory: false,
+        };
+        let announced = ReadState { announced_bytes: 3 * LARGE, ..small };
+        let arriving = ReadState { buffered_bytes: LARGE, ..announced };
+        for (state, expected) in [
+            (small, Read::Whatever { bytes: 777 }),
+            (ReadState { is_reserved_tightly: true, ..small }, Read::UpToWord { bytes: 777, end: 900 }),
+            (announced, Read::UpToWord { bytes: 777, end: 3 * LARGE }),
+            (ReadState { announced_bytes: 0, ..arriving }, Read::UpToWord { bytes: 777, end: 0 }),
+            (ReadState { lacks_memory: true, ..announced }, Read::Whatever { bytes: READ_BYTES_MIN }),
+            (ReadState { lacks_memory: true, ..arriving }, Read::UpToWord { bytes: READ_BYTES_MIN, end: LARGE }),
+        ] {
+            assert_eq!(next_read(state), expected, "{state:?}");
+        }
+    }
 
     #[test]
     fn no_more_is_read_at_once_than_has_arrived_or_came_before() {

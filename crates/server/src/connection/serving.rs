@@ -27,7 +27,9 @@ use tokio::sync::broadcast::{self, error::RecvError};
 use crate::clients::{Activity, Buffer, Client, LARGE_REQUEST_BYTES_MIN, RequestReservation, Signal};
 use crate::connection::input::Input;
 use crate::connection::placement::Placement;
-use crate::connection::read_buffer::{READ_BYTES_MIN, fill, fill_word, next_read_bytes, reserve_expected};
+use crate::connection::read_buffer::{
+    READ_BYTES_MIN, Read, ReadState, fill, fill_word, next_read, next_read_bytes, reserve_expected,
+};
 use crate::connection::size_limits;
 use crate::execute::{Pipeline, RequestBatch};
 use crate::session::{Flow, Output, ReplyMode, Session, Stream};
@@ -248,11 +250,13 @@ impl Connection<'_> {
         event
     }
 
+    /// Waits for the next event. Before a read, it waits for the client's turn and for the memory of a large request.
     async fn wait(&mut self) -> Event {
         let output_bytes_max = self.shared.parameters.tunables().client_output_limit;
         let has_capacity = self.output.has_capacity(output_bytes_max);
         let wanted = self.next_read_bytes();
-        let (announced, queued_bytes) = (self.reader.wanted(), self.session.queued_bytes());
+        let announced = self.reader.wanted();
+        let queued_bytes = self.session.queued_bytes();
         let bytes = announced + queued_bytes;
         let needs_reservation = bytes > READ_BYTES_MIN && bytes > self.kept_bytes_max();
         let need = (needs_reservation && !self.reservation.covers(announced, queued_bytes)).then(|| {
@@ -274,20 +278,22 @@ impl Connection<'_> {
                 let peak = || size_limits::peak_of(word, transaction.as_ref(), &self.shared.local);
                 self.lacks_memory = !Box::pin(self.reservation.ask(need, &peak, &has_arrived)).await;
             }
-            let is_small =
-                announced < LARGE_REQUEST_BYTES_MIN && !(needs_reservation && client.account.budget().pool.is_tight());
-            let (wanted, end) = if self.lacks_memory {
-                (READ_BYTES_MIN, announced.min(self.buffer.len()))
-            } else {
-                (wanted, announced)
+            let state = ReadState {
+                announced_bytes: announced,
+                buffered_bytes: self.buffer.len(),
+                wanted_bytes: wanted,
+                is_reserved_tightly: needs_reservation && client.account.budget().pool.is_tight(),
+                lacks_memory: self.lacks_memory,
             };
-            if self.buffer.len() < LARGE_REQUEST_BYTES_MIN && (is_small || self.lacks_memory) {
-                return fill(&mut self.input, &mut self.buffer, wanted).await;
+            match next_read(state) {
+                Read::Whatever { bytes } => fill(&mut self.input, &mut self.buffer, bytes).await,
+                Read::UpToWord { bytes, end } => {
+                    if let Some(need) = need.filter(|_| !self.lacks_memory) {
+                        reserve_expected(&mut self.buffer, need, &client.account);
+                    }
+                    fill_word(&mut self.input, &mut self.buffer, bytes, end).await
+                }
             }
-            if let Some(need) = need.filter(|_| !self.lacks_memory) {
-                reserve_expected(&mut self.buffer, need, &client.account);
-            }
-            fill_word(&mut self.input, &mut self.buffer, wanted, end).await
         };
         tokio::select! {
             biased;
@@ -302,7 +308,8 @@ impl Connection<'_> {
     /// Reads the bytes that have arrived after a large request, so that a pipeline of such requests shares its log
     /// entries. Returns how many bytes were read. An error or the end of the stream shows again at the next read.
     fn gather(&mut self) -> usize {
-        let (before, awaited) = (self.buffer.len(), self.reader.wanted());
+        let before = self.buffer.len();
+        let awaited = self.reader.wanted();
         if !(GATHERED_REQUEST_BYTES_MIN..=before).contains(&awaited)
             || !(READ_BYTES_MIN..GATHERED_BYTES_MAX / 2).contains(&before)
             || awaited >= LARGE_REQUEST_BYTES_MIN
@@ -331,7 +338,7 @@ impl Connection<'_> {
             transaction.abort_for_memory();
         }
         loop {
-            if self.output.waiting_bytes() > 0 && self.make_room().await? == Flow::Close {
+            if self.output.waiting_bytes() > 0 && self.send_backlog().await? == Flow::Close {
                 return Ok(Flow::Close);
             }
             let is_stranger = self.session.must_authenticate(&self.shared.access());
@@ -379,11 +386,11 @@ impl Connection<'_> {
         Ok(Flow::Continue)
     }
 
-    async fn make_room(&mut self) -> io::Result<Flow> {
+    async fn send_backlog(&mut self) -> io::Result<Flow> {
         let bytes_max = self.shared.parameters.tunables().client_output_limit;
         tokio::select! {
             biased;
-            made = self.output.make_room(bytes_max) => made.map(|()| Flow::Continue),
+            made = self.output.send_down_to(bytes_max) => made.map(|()| Flow::Continue),
             // A client that reads nothing must not delay the node's shutdown indefinitely.
             () = self.session.client.killed() => Ok(Flow::Close),
             never = self.input.read_ahead(&self.shared.local) => match never {},
@@ -449,13 +456,13 @@ impl Connection<'_> {
 
     fn decode(&mut self, requests_max: usize) -> (usize, Option<ProtocolError>) {
         let tunables = self.shared.parameters.tunables();
-        let (word_bytes_max, request_bytes_max) =
-            (tunables.proto_max_bulk_len as u64, tunables.client_query_buffer_limit);
+        let word_bytes_max = tunables.proto_max_bulk_len as u64;
+        let request_bytes_max = tunables.client_query_buffer_limit;
         self.reader.set_limits(ReadLimits { word_bytes_max, request_bytes_max, requests_max });
         self.reader.set_authenticated(!self.session.must_authenticate(&self.shared.access()));
         self.requests.clear();
-        let (mut decoded, names) =
-            (self.reader.decode(&self.buffer, &mut self.requests), &self.shared.local.command_names);
+        let mut decoded = self.reader.decode(&self.buffer, &mut self.requests);
+        let names = &self.shared.local.command_names;
         if names.has_changes() {
             decoded = self.requests.replace_names(&self.buffer, |args| names.replacement(args)).and(decoded);
         }

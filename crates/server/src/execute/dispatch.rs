@@ -82,7 +82,7 @@ pub enum Dispatch {
 
 /// What a batch's earlier requests have left for routing the next.
 #[derive(Debug, Default)]
-pub struct Spare {
+pub struct RouteCache {
     /// A handle that is no longer needed; see `Routes::route_reusing`.
     pub group: Option<Arc<Group>>,
     /// The node that gets all commands with keys, because it leads a plain cluster's only group. § Only the route is
@@ -95,7 +95,7 @@ pub fn dispatch(
     shared: &Shared,
     session: &Session,
     paused: Option<Paused>,
-    spare: &mut Spare,
+    cache: &mut RouteCache,
 ) -> Dispatch {
     let row = match kvorum_command::table::resolve(args) {
         Ok(row) => row,
@@ -127,7 +127,7 @@ pub fn dispatch(
     {
         return hold_back(row, args, shared, session);
     }
-    dispatch_row(row, args, shared, session, spare)
+    dispatch_row(row, args, shared, session, cache)
 }
 
 /// Ops, reads and scripts have bounds and meters. Other commands list their words, as watches, waiters or a reply.
@@ -167,11 +167,17 @@ fn dispatch_in_transaction(
     }
 }
 
-fn dispatch_row(row: &'static Row, args: &Args<'_>, shared: &Shared, session: &Session, spare: &mut Spare) -> Dispatch {
+fn dispatch_row(
+    row: &'static Row,
+    args: &Args<'_>,
+    shared: &Shared,
+    session: &Session,
+    cache: &mut RouteCache,
+) -> Dispatch {
     match row.run {
         Run::Read(_) if let Some(keyed) = at_replica(row, args, shared, session) => Dispatch::AtReplica(keyed),
         Run::Read(_) | Run::Write { .. } | Run::Logged { .. } => {
-            match dispatch_keyed(row, args, shared, session, spare) {
+            match dispatch_keyed(row, args, shared, session, cache) {
                 Dispatch::Refused { error, .. }
                     if !shared.config.cluster_enabled && is_splittable(row, args, &error, &shared.local) =>
                 {
@@ -207,7 +213,7 @@ fn dispatch_row(row: &'static Row, args: &Args<'_>, shared: &Shared, session: &S
 /// As in Redis, only a command that would run here waits for the pause to end. A redirect or a refusal is sent at once.
 #[cold]
 fn hold_back(row: &'static Row, args: &Args<'_>, shared: &Shared, session: &Session) -> Dispatch {
-    let outcome = dispatch_row(row, args, shared, session, &mut Spare::default());
+    let outcome = dispatch_row(row, args, shared, session, &mut RouteCache::default());
     let would_run = matches!(
         outcome,
         Dispatch::Inline { .. }
@@ -266,7 +272,7 @@ pub fn dispatch_keyed(
     args: &Args<'_>,
     shared: &Shared,
     session: &Session,
-    spare: &mut Spare,
+    cache: &mut RouteCache,
 ) -> Dispatch {
     let refused = |error| Dispatch::Refused { row: Some(row), error };
     if argument_bytes(args) > kvorum_command::op::ARGUMENT_BYTES_MAX {
@@ -276,10 +282,10 @@ pub fn dispatch_keyed(
         Ok(target) => target,
         Err(error) => return refused(error),
     };
-    if let Some(node) = spare.leader.filter(|_| !may_block(row, args)) {
+    if let Some(node) = cache.leader.filter(|_| !may_block(row, args)) {
         return Dispatch::Forwarded { target, node };
     }
-    let dispatch = match shared.local.control.routes.route_reusing(target.key_slot, &mut spare.group) {
+    let dispatch = match shared.local.control.routes.route_reusing(target.key_slot, &mut cache.group) {
         Route::Local(group) => match refusal_at(&group, target, args, &shared.local) {
             Some(error) => return refused(error),
             None => Dispatch::Keyed(Keyed { target, group }),
@@ -289,7 +295,7 @@ pub fn dispatch_keyed(
             return refused(moved(target.key_slot, &address));
         }
         Route::Moved(_) if let Some(node) = shared.local.control.routes.leader_of(target.key_slot) => {
-            spare.leader = (!shared.config.cluster_enabled && shared.local.has_single_group()).then_some(node);
+            cache.leader = (!shared.config.cluster_enabled && shared.local.has_single_group()).then_some(node);
             Dispatch::Forwarded { target, node }
         }
         Route::Moved(_) | Route::Park => return Dispatch::Park(target.key_slot),
@@ -307,7 +313,10 @@ pub fn dispatch_keyed(
 /// § Only a leader tracks keys, reports misses and wakes blocked clients, so reads that need any of that go there.
 #[inline]
 fn at_replica(row: &'static Row, args: &Args<'_>, shared: &Shared, session: &Session) -> Option<Keyed> {
-    if !session.reads_at_followers(&shared.local) || session.cueing(&shared.local).is_some() || may_block(row, args) {
+    if !session.reads_at_followers(&shared.local)
+        || session.notice_source(&shared.local).is_some()
+        || may_block(row, args)
+    {
         return None;
     }
     let target = target_of(row, args, &shared.local)

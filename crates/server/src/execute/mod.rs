@@ -14,7 +14,9 @@ mod dispatch;
 mod evaluate;
 mod pipeline;
 
-pub use batch::{BatchReplies, Pass, RequestBatch};
-pub use blocking::{Patience, QUORUM_CHECK_INTERVAL, Waited, Waiter};
-pub use evaluate::{Answer, Request, Series, WatchLost, answer_with, decode_requests, encode_answers, propose};
+pub use batch::{BatchContext, BatchReplies, RequestBatch};
+pub use blocking::{BlockingDeadline, QUORUM_CHECK_INTERVAL, Waited, Waiter};
+pub use evaluate::{
+    Answer, EvaluationBatch, Request, WatchLost, answer_with, decode_requests, encode_answers, propose,
+};
 pub use pipeline::Pipeline;

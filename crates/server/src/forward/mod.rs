@@ -7,6 +7,7 @@
 //! |---|---|
 //! | `retry`, `attempt` | trying until a leader has answered; the outcome of one try |
 //! | `route`, `redirects`, `deadline` | finding the leader; MOVED or forwarding; how long a request may look |
+//! | `same_routes` | routing several requests by one version of the routes |
 //! | `parking` | the limit on requests that wait for a leader |
 //! | `tickets`, `departures` | numbering forwarded writes; keeping them behind the withdrawals of blocked clients |
 //! | `admission` | whether a group can take a command now |
@@ -40,6 +41,7 @@ mod parking;
 mod redirects;
 mod retry;
 mod route;
+mod same_routes;
 mod tickets;
 
 pub use admission::{argument_bytes, refusal_at, refusal_of_flush, target_of};
@@ -59,4 +61,5 @@ pub use outgoing::Outgoing;
 pub use parking::Parking;
 pub use retry::{Backoff, Retry};
 pub use route::{Detour, Leader, Subject, find_leader, leader_now};
+pub use same_routes::{RoutesVersion, with_same_routes};
 pub(crate) use tickets::{FLOOR_AGE_MAX, Tickets};

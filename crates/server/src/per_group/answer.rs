@@ -125,12 +125,11 @@ async fn flush(
     if let Some(error) = refusal_of_flush(group, local) {
         return Err(error.into());
     }
-    let mut chunk = group.new_chunk(session.protocol);
-    if chunk.push_flush_slots(&slots, database).is_err() {
-        local.control.peers.wait_for_level_rise(Instant::now() + local.config.park_time_max()).await;
-        chunk = group.new_chunk(session.protocol);
-        chunk.push_flush_slots(&slots, database)?;
-    }
+    let plan = || {
+        let mut chunk = group.new_chunk(session.protocol);
+        chunk.push_flush_slots(&slots, database).map(|()| chunk)
+    };
+    let chunk = local.plan_with_level(plan).await?;
     submit_write(session, group, chunk, &slots).await?;
     Ok(Covered { slots, value: () })
 }

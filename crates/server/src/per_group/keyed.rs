@@ -20,11 +20,31 @@ use crate::per_group::question::{Covered, check_reply, owned_among};
 use crate::per_group::reads::{ReadAllError, read_leading};
 use crate::session::{Admitted, Session};
 
+/// The copies of a command's bytes that the parts of a read take. Derived: one for the parts' words, and one for their
+/// calls, which count again because the request's own reservation is settled.
+const READ_PART_COPIES: usize = 2;
+/// The same for a write. Derived: the buffer of its op doubles as it grows, and leaves one more copy behind.
+const WRITE_PART_COPIES: usize = 3;
+/// Derived: each word has a place in the list from which a part is built, and that list doubles as it grows.
+const PART_WORD_BYTES: usize = 2 * size_of::<&[u8]>();
+/// Derived: encoding the answer to a question copies its reply twice.
+const ANSWER_COPIES: usize = 2;
+
+/// What a read has got under the lock or from the log.
+enum Taken {
+    /// The reply, whose large values are still shared with the keyspace.
+    Reply(Replies),
+    /// The work that will write the reply.
+    Job(Box<Job>),
+}
+
 /// Why a question has no answer.
 #[derive(Debug)]
 pub(super) enum Failure {
     Refused(WireError),
+    /// Nothing has happened, so the origin may ask again.
     NotDone,
+    /// A write may or may not have happened.
     Unknown,
 }
 
@@ -52,8 +72,8 @@ impl From<ReadAllError> for Failure {
 /// Waits for memory for the parts of a command: a copy of its words, and the lists from which they are built.
 pub(crate) async fn admit_parts(row: &Row, args: &Args<'_>, account: &Account) -> Result<(), WireError> {
     let is_read = matches!(row.run, Run::Read(_));
-    // The request's reservation is settled, so its call or op counts again. An op doubles, and leaves a copy behind.
-    let bytes = if is_read { 2 } else { 3 } * args.span() + 2 * size_of::<&[u8]>() * args.len();
+    let copy_count = if is_read { READ_PART_COPIES } else { WRITE_PART_COPIES };
+    let bytes = copy_count * args.span() + PART_WORD_BYTES * args.len();
     account.admit_copies(bytes, (!is_read).then(|| Peak::known(bytes + args.span()))).await
 }
 
@@ -91,8 +111,7 @@ pub(super) async fn run_command(
     let target = Target { row, key_slot, is_joint: key_slots.len() > 1 };
     let reply = if matches!(row.run, Run::Read(_)) {
         let reply = read(executor, session, group, target, &args).await?;
-        // Encoding the answer copies it twice.
-        session.client.account.admit_read_copies(2 * reply.len()).await?;
+        session.client.account.admit_read_copies(ANSWER_COPIES * reply.len()).await?;
         reply
     } else {
         let chunk = plan_write(executor.local, session, group, target, &args).await?;
@@ -111,17 +130,14 @@ async fn plan_write(
 ) -> Result<Chunk, WireError> {
     let plan = || {
         let mut chunk = group.new_chunk(session.protocol).in_database(session.database);
-        let cues = session.cueing(local).into_iter().flat_map(|cueing| cueing.cues(target.row, args, session.database));
-        cues.for_each(|cue| chunk.push_cue(cue));
+        if let Some(source) = session.notice_source(local) {
+            for notice in source.notices(target.row, args, session.database) {
+                chunk.push_notice(notice);
+            }
+        }
         chunk.push_write(target, args, group.time().clock).map(|()| chunk)
     };
-    match plan() {
-        Err(WireError::FeatureLevel { .. }) => {
-            local.control.peers.wait_for_level_rise(Instant::now() + local.config.park_time_max()).await;
-            plan()
-        }
-        planned => planned,
-    }
+    local.plan_with_level(plan).await
 }
 
 /// § A read that lacks memory drops its values, and runs again once memory is reserved for it; see
@@ -133,12 +149,15 @@ async fn read(
     target: Target,
     args: &Args<'_>,
 ) -> Result<BytesMut, Failure> {
-    let (mut marking, mut reserved) = (session.marking(executor.local), None);
+    let mut marking = session.marking(executor.local);
+    let mut reserved = None;
     loop {
         let shortage = match take_values(executor, session, group, target, args, marking).await? {
-            (_, Some(job)) => {
-                let (jobs, account) = (std::slice::from_ref(&job), &session.client.account);
-                let (began, revocation) = (Instant::now(), job.revocation());
+            Taken::Job(job) => {
+                let jobs = std::slice::from_ref(&job);
+                let account = &session.client.account;
+                let began = Instant::now();
+                let revocation = job.revocation();
                 match Admitted::first_of(jobs, reserved.take(), &executor.limits, account).await {
                     Ok(admitted) => {
                         let reply = compute(executor, session, job, admitted).await;
@@ -150,7 +169,7 @@ async fn read(
                     Err(shortage) => shortage,
                 }
             }
-            (replies, None) => match replies.total_len_of(&(0..replies.bytes().len())) {
+            Taken::Reply(replies) => match replies.total_len_of(&(0..replies.bytes().len())) {
                 ..ADMITTED_BYTES_MIN => return Ok(filled_in(replies)),
                 bytes => match session.client.account.admit_read(bytes, reserved.take()) {
                     Ok(_reservation) => return Ok(filled_in(replies)),
@@ -160,11 +179,12 @@ async fn read(
             },
         };
         reserved = Some(Box::pin(ReadReservation::wait(&session.client, shortage)).await);
+        // The first try has counted as the keys' access.
         marking.untouched = true;
     }
 }
 
-/// The read's reply with its large values still shared, or the job that will write it.
+/// Reads under the lease if it can, and through the log otherwise.
 async fn take_values(
     executor: &Executor<'_>,
     session: &mut Session,
@@ -172,12 +192,17 @@ async fn take_values(
     target: Target,
     args: &Args<'_>,
     marking: Marking,
-) -> Result<(Replies, Option<Box<Job>>), Failure> {
-    let (protocol, database) = (session.protocol, session.database);
-    let cueing = session.cueing(executor.local);
+) -> Result<Taken, Failure> {
+    let protocol = session.protocol;
+    let database = session.database;
+    let notice_source = session.notice_source(executor.local);
     let read = |group: &Group| {
         // § A tracked key is registered before it is read.
-        cueing.iter().flat_map(|cueing| cueing.cues(target.row, args, database)).for_each(|cue| group.report_cue(cue));
+        if let Some(source) = notice_source {
+            for notice in source.notices(target.row, args, database) {
+                group.report_notice(notice);
+            }
+        }
         let mut reply = Reply::new(protocol);
         if target.has_many_keys(args) && !group.refuses_expiry() {
             return (None, reply);
@@ -194,10 +219,10 @@ async fn take_values(
         (Some(ReadOutcome::Done), reply) if reply.total_len() > REPLY_BYTES_MAX => {
             return Err(WireError::ReplyTooLarge.into());
         }
-        (Some(ReadOutcome::Done), reply) => return Ok((reply.into_replies(), None)),
+        (Some(ReadOutcome::Done), reply) => return Ok(Taken::Reply(reply.into_replies())),
         (Some(ReadOutcome::Compute(job)), _) => {
             group.state().register_job(&job);
-            return Ok((Replies::default(), Some(job)));
+            return Ok(Taken::Job(job));
         }
         (Some(ReadOutcome::Due), _) if group.refuses_expiry() => return Err(WireError::DiskFull.into()),
         // § The clock alone expires no key. The log deletes the keys that are due, and the read is answered after the
@@ -216,6 +241,7 @@ async fn take_values(
     submit(session, group, chunk).await.map_err(|_| Failure::NotDone)
 }
 
+/// The reply as one buffer, with its shared values copied in.
 fn filled_in(mut replies: Replies) -> BytesMut {
     replies.take_whole().unwrap_or_else(|| {
         let all = 0..replies.bytes().len();
@@ -252,22 +278,21 @@ pub(super) async fn submit_write(
     slots: &SlotSet,
 ) -> Result<BytesMut, Failure> {
     chunk.mark(session.ticket, || postcard::to_stdvec(slots).expect("plain data encodes").into());
-    submit(session, group, chunk).await.map(|(replies, _)| filled_in(replies))
+    match submit(session, group, chunk).await? {
+        Taken::Reply(replies) => Ok(filled_in(replies)),
+        Taken::Job(_) => unreachable!("only a read leaves a job"),
+    }
 }
 
-/// Proposes a chunk that has one answered item, and returns that item's reply, or the job that will write it.
-async fn submit(
-    session: &mut Session,
-    group: &Group,
-    mut chunk: Chunk,
-) -> Result<(Replies, Option<Box<Job>>), Failure> {
+/// Proposes a chunk that has one answered item.
+async fn submit(session: &mut Session, group: &Group, mut chunk: Chunk) -> Result<Taken, Failure> {
     session.describe_chunk(&mut chunk, group.id());
     match group.submit(chunk).await {
         // An empty reply means that a slot had left the group, and nothing happened.
         ChunkOutcome::Replied { replies, jobs, .. } if replies.is_empty() && jobs.is_empty() => Err(Failure::NotDone),
         ChunkOutcome::Replied { entry, replies, mut jobs, .. } => {
             session.note_answer(group.id(), entry);
-            Ok((replies, jobs.pop().map(|job| job.job)))
+            Ok(jobs.pop().map_or(Taken::Reply(replies), |job| Taken::Job(job.job)))
         }
         ChunkOutcome::Reroute | ChunkOutcome::FoundNothing { .. } | ChunkOutcome::Unlogged { .. } => {
             Err(Failure::NotDone)

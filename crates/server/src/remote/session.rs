@@ -24,8 +24,8 @@ use crate::backup::serve_part;
 use crate::clients::{Buffer, Client, LARGE_REQUEST_BYTES_MIN, Need, Peak, RequestReservation, Use, node_of_client};
 use crate::commands;
 use crate::execute::{
-    Answer, BatchReplies, Pass, Patience, QUORUM_CHECK_INTERVAL, Request, RequestBatch, Series, Waited, Waiter,
-    WatchLost, answer_with, decode_requests, encode_answers, propose,
+    Answer, BatchContext, BatchReplies, BlockingDeadline, EvaluationBatch, QUORUM_CHECK_INTERVAL, Request,
+    RequestBatch, Waited, Waiter, WatchLost, answer_with, decode_requests, encode_answers, propose,
 };
 use crate::forward::{
     Attempt, Call, CallHead, CallWriter, FLOOR_AGE_MAX, Opening, Outgoing, Remainder, Response, Terms, WHOLE_BYTES_MAX,
@@ -182,7 +182,7 @@ impl RemoteSession<'_> {
             Call::Group(group) => Box::pin(self.ask_group(group, &only?)).await,
             Call::Floor(group) => Box::pin(self.floor(group)).await,
             Call::Announce { bytes, is_write } => {
-                Box::pin(self.make_room(bytes, if is_write { Use::Write } else { Use::Other })).await
+                Box::pin(self.reserve_for_call(bytes, if is_write { Use::Write } else { Use::Other })).await
             }
             Call::Inquire(ticket) => Box::pin(self.inquire(*ticket)).await,
             Call::Backup => {
@@ -201,7 +201,7 @@ impl RemoteSession<'_> {
         Some(())
     }
 
-    async fn make_room(&mut self, bytes: usize, purpose: Use) -> Responded {
+    async fn reserve_for_call(&mut self, bytes: usize, purpose: Use) -> Responded {
         let peak = Peak::known(peak_at_leader(bytes.min(CHANNEL_BYTES_MAX)));
         // A call arrives in pieces, whose pages may not be free again by the time that it is copied.
         let bytes = bytes.min(CHANNEL_BYTES_MAX) / 2 * 3;
@@ -278,10 +278,10 @@ impl RemoteSession<'_> {
         let (usual_bytes, budget, channel) = (self.whole_bytes_max(), &self.shared.clients.budget, &self.channel);
         let is_backed_up = || budget.is_backed_up(channel) && channel.carries(Feature::LongResponses.level());
         let whole_bytes_max = || if is_backed_up() { BACKED_UP_BYTES_MAX } else { usual_bytes };
-        let mut pass =
-            Pass { shared: self.shared, session: &mut self.session, reply: &mut self.reply, requests, bytes };
+        let mut context =
+            BatchContext { shared: self.shared, session: &mut self.session, reply: &mut self.reply, requests, bytes };
         let BatchReplies { data, ends, remainder, long } =
-            self.batch.answer_forwarded(&mut pass, whole_bytes_max).await;
+            self.batch.answer_forwarded(&mut context, whole_bytes_max).await;
         let written = self.session.written.clone();
         let Some((tails, outgoing)) = long else {
             // The group's next leader may know more.
@@ -309,8 +309,8 @@ impl RemoteSession<'_> {
                     let is_here = |(_, key_slot): &(_, KeySlot)| matches!(shared.local.control.routes.route(*key_slot), Route::Local(own) if Arc::ptr_eq(&own, &group));
                     let mut requests = requests.into_iter().filter_map(routable);
                     let requests = requests.next().into_iter().chain(requests.take_while(is_here)).collect();
-                    let series = Arc::new(Series { requests, publishing_count });
-                    propose(&group, &series, shared, session).await.take_in(session)
+                    let batch = Arc::new(EvaluationBatch { requests, publishing_count });
+                    propose(&group, &batch, shared, session).await.take_in(session)
                 }
                 Route::Moved(_) | Route::Park | Route::Down => Attempt::NotDone,
             },
@@ -381,7 +381,7 @@ impl RemoteSession<'_> {
             Some(Err(error)) => return self.refused(&error),
             None => return not_done(),
         };
-        let patience = Patience::new(target.row, args);
+        let deadline = BlockingDeadline::new(target.row, args);
         let Route::Local(group) = route_after_long_work(target.key_slot, &shared.local).await else {
             return not_done();
         };
@@ -390,7 +390,7 @@ impl RemoteSession<'_> {
         let mut is_unwatched = false;
         let gone = withdrawn(&mut self.channel, || is_unwatched = true);
         let begun =
-            Waiter::begin_here(&group, &mut request, patience, &shared.executor(), &mut self.session, gone).await;
+            Waiter::begin_here(&group, &mut request, deadline, &shared.executor(), &mut self.session, gone).await;
         if is_unwatched {
             self.session.watched = None;
         }

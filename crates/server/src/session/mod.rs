@@ -35,5 +35,5 @@ pub use reply_locations::{Assembled, ReplyLocation, Rest, assemble, bytes_of};
 pub use state::SyncOptions;
 pub use state::{Flow, ReplyMode, Session};
 pub use stream::{Accepted, ReadHalf, Stream};
-pub use tracking::{Cueing, SessionTracking};
+pub use tracking::{NoticeSource, SessionTracking};
 pub use transaction::{RemoteWatch, TRANSACTION_BYTES_MAX, Transaction, Watched};

@@ -342,14 +342,14 @@ impl<'a> Output<'a> {
             }
             self.send()?;
         }
-        self.make_room(bytes_max).await
+        self.send_down_to(bytes_max).await
     }
 
     /// Sends until the unsent output is within its limits again. Cancel-safe.
     ///
     /// § A client's unread output may grow to the limit, and building a gigabyte takes seconds. So this yields after
     /// each part, which lets heartbeats, peers and other tasks run.
-    pub async fn make_room(&mut self, bytes_max: usize) -> io::Result<()> {
+    pub async fn send_down_to(&mut self, bytes_max: usize) -> io::Result<()> {
         self.send()?;
         if !self.waiting.is_empty() || self.written_bytes >= self.yielded_bytes + PART_BYTES as u64 {
             self.yielded_bytes = self.written_bytes;

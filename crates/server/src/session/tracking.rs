@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use kvorum_command::{ClientCommand, Mark, Row, Run, table};
-use kvorum_group::{Cue, Observation};
+use kvorum_group::{Observation, TrackingNotice};
 use kvorum_protocol::Args;
 
 use crate::local_node::LocalNode;
@@ -18,21 +18,21 @@ pub struct SessionTracking {
     pub has_exception: bool,
 }
 
-/// Makes the cues for a connection's commands.
+/// Makes the notices for a connection's commands.
 #[derive(Debug, Clone, Copy)]
-pub struct Cueing {
+pub struct NoticeSource {
     client: u64,
     tracking: Option<SessionTracking>,
     reports_misses: bool,
 }
 
 impl Session {
-    /// `None` for the usual connection, none of whose commands needs a cue.
+    /// `None` for the usual connection, none of whose commands needs a notice.
     #[inline]
-    pub fn cueing(&self, local: &LocalNode) -> Option<Cueing> {
+    pub fn notice_source(&self, local: &LocalNode) -> Option<NoticeSource> {
         let events = local.parameters.keyspace_events();
         let reports_misses = events.is_on() && events.has('m');
-        (self.tracking.is_some() || reports_misses).then(|| Cueing {
+        (self.tracking.is_some() || reports_misses).then(|| NoticeSource {
             client: self.client.id,
             tracking: self.tracking,
             reports_misses,
@@ -88,7 +88,7 @@ impl Session {
     }
 }
 
-impl Cueing {
+impl NoticeSource {
     /// For CLIENT CACHING inside a transaction. Its NO is ignored there, which only costs needless invalidations.
     pub fn opt_in(&mut self) {
         if let Some(tracking) = self.tracking.as_mut().filter(|tracking| tracking.mode == TrackingMode::OptIn) {
@@ -96,16 +96,23 @@ impl Cueing {
         }
     }
 
-    /// The cues that go ahead of a command with keys.
-    pub fn cues(self, row: &'static Row, args: &Args<'_>, database: u8) -> impl Iterator<Item = Cue> + use<> {
+    /// The notices that go ahead of a command with keys.
+    pub fn notices(
+        self,
+        row: &'static Row,
+        args: &Args<'_>,
+        database: u8,
+    ) -> impl Iterator<Item = TrackingNotice> + use<> {
         let (client, is_read) = (self.client, matches!(row.run, Run::Read(_)));
-        let cues = [
+        let notices = [
             (is_read && self.tracking.is_some_and(SessionTracking::tracks_reads))
-                .then(|| Cue::Read { client, keys: keys_of(row, args) }),
-            (is_read && self.reports_misses).then(|| Cue::Lookup { database, keys: keys_of(row, args) }),
-            self.tracking.filter(|tracking| tracking.skips_own_writes && !is_read).map(|_| Cue::Author(client)),
+                .then(|| TrackingNotice::Read { client, keys: keys_of(row, args) }),
+            (is_read && self.reports_misses).then(|| TrackingNotice::Lookup { database, keys: keys_of(row, args) }),
+            self.tracking
+                .filter(|tracking| tracking.skips_own_writes && !is_read)
+                .map(|_| TrackingNotice::Author(client)),
         ];
-        cues.into_iter().flatten()
+        notices.into_iter().flatten()
     }
 }
 

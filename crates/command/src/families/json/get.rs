@@ -84,7 +84,7 @@ fn matched_text(path: &Path, root: Node<'_>, work: &mut Work) -> Result<Option<V
         })?;
         Ok(sum)
     };
-    let mut text = Work::buffer(work.make_room(measure)?.max(first.scanned_bytes() + 2))?;
+    let mut text = Work::buffer(work.admit_text(measure)?.max(first.scanned_bytes() + 2))?;
     found.for_each(work, &mut |node, work| {
         if !path.is_legacy {
             text.push(if text.is_empty() { b'[' } else { b',' });
@@ -124,7 +124,7 @@ fn expand(
         reply.array(found.count);
         found.for_each(work, &mut |node, work| {
             let bytes = work.measure(node)?;
-            work.make_room(|_, _| Ok(bytes)).map(|_| format.reply(node, reply))
+            work.admit_text(|_, _| Ok(bytes)).map(|_| format.reply(node, reply))
         })?;
     }
     Ok(())

@@ -80,7 +80,7 @@ impl Spacing<'_> {
             });
             counted.map(|()| bytes)
         };
-        let mut out = Work::buffer(work.make_room(measure)?)?;
+        let mut out = Work::buffer(work.admit_text(measure)?)?;
         self.write(&text, |piece, times| {
             let times = if piece.is_empty() { 0 } else { times };
             (0..times).try_for_each(|_| work.append(piece, &mut out))

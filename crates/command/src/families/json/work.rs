@@ -111,7 +111,7 @@ impl Work {
     ///
     /// § A reply that the node has memory for gets through, unless it is above the clients' limit only because it
     /// repeats or pads its source.
-    pub(super) fn make_room(
+    pub(super) fn admit_text(
         &mut self,
         measure: impl FnOnce(&mut Self, usize) -> Result<usize, JsonError>,
     ) -> Result<usize, JsonError> {

@@ -76,7 +76,7 @@ impl Admission {
         let written: u64 = submissions.iter().map(growth_of).sum();
         let mut growth = self.state.index_footprint.growth(written - submissions.iter().map(replaced_by).sum::<u64>());
         let outcome =
-            if growth == 0 { EvictionOutcome::Made(self.step(round)) } else { self.make_room(round, growth).await };
+            if growth == 0 { EvictionOutcome::Made(self.step(round)) } else { self.evict_for(round, growth).await };
         self.evictor.memory.want(&self.evictor.account, 0);
         let mut evictions = match outcome {
             EvictionOutcome::Made(evictions) => evictions,
@@ -118,7 +118,7 @@ impl Admission {
         if !self.keeps_memory_limit() {
             return Some(Evictions::default());
         }
-        let outcome = self.make_room(round, self.state.index_footprint.growth(request_bytes)).await;
+        let outcome = self.evict_for(round, self.state.index_footprint.growth(request_bytes)).await;
         self.evictor.memory.want(&self.evictor.account, 0);
         match outcome {
             EvictionOutcome::Made(evictions) => Some(evictions),
@@ -146,7 +146,7 @@ impl Admission {
         self.evictor.pick(if is_due { demand.share_of_entry(0) } else { 0 })
     }
 
-    async fn make_room(&mut self, round: &mut Round<'_>, growth: u64) -> EvictionOutcome {
+    async fn evict_for(&mut self, round: &mut Round<'_>, growth: u64) -> EvictionOutcome {
         let mut wait: Option<Wait> = None;
         let is_overdrawn = std::mem::take(&mut self.eviction.is_overdrawn);
         if is_overdrawn && round.await_applied().await.is_none() {

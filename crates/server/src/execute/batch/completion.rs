@@ -14,70 +14,75 @@ use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
 use crate::clients::Account;
-use crate::execute::batch::request_batch::{Load, Pass, RequestBatch, Task, Trust, is_of_load};
-use crate::forward::{Backoff, Deadline, Leader, Subject, find_leader, refusal_at};
+use crate::execute::batch::attempts::{AttemptOutcome, Next, Waits, next_after};
+use crate::execute::batch::request_batch::{BatchContext, GroupPart, RequestBatch, Task, Trust, is_of_part};
+use crate::forward::{Deadline, Leader, RoutesVersion, Subject, find_leader, refusal_at};
 use crate::local_node::LocalNode;
 use crate::session::{ReplyLocation, Session};
 
 impl RequestBatch {
-    /// Afterwards every step has its reply, or an unknown outcome. Steps at the end may have been removed, undone.
-    pub async fn settle(&mut self, pass: &mut Pass<'_>, deadline: &mut Deadline) {
-        if pass.reply.first_large().is_some() {
-            pass.session.client.account.note_pins();
+    /// Repeats attempts until every step has its reply, or an unknown outcome. Steps at the end may be removed instead,
+    /// undone. A step that finds no leader before `deadline` gets CLUSTERDOWN.
+    pub async fn settle(&mut self, context: &mut BatchContext<'_>, deadline: &mut Deadline) {
+        if context.reply.first_large().is_some() {
+            context.session.client.account.note_pins();
         }
-        let mut backoff = Backoff::MIN;
-        // A refused ReadIndex is a part of the wait. Groups are asked also when the pipeline's deadline is over.
-        let mut of_reads = deadline.rest_or_new();
+        let mut waits = Waits::new(deadline);
         loop {
-            if self.dispel_doubts(pass, &mut of_reads).await {
-                // A successful ReadIndex does not count against the next one's deadline.
-                of_reads = deadline.rest_or_new();
-            } else if !deadline.has_begun() {
-                *deadline = of_reads;
+            if self.confirm_reads_by_read_index(context, &mut waits.read_index).await {
+                waits.note_confirmed_reads();
+            } else {
+                waits.note_refused_read_index();
             }
-            let began = deadline.has_begun().then(Instant::now);
-            let forwarded = if self.has_forwarded { Box::pin(self.forward(pass)).await } else { Vec::new() };
-            let has_answers = self.answer_locally(pass).await;
-            if (!forwarded.is_empty() && Box::pin(self.await_forwarded(forwarded, pass)).await) || has_answers {
-                // A leader may answer a part of a call or chunk, which is progress and no reason to wait.
-                (*deadline, backoff) = (Deadline::default(), Backoff::NONE);
-            }
+            waits.begin_attempt();
+            // The rare steps are boxed, because their state would be copied at every write.
+            let calls = if self.has_forwarded { Box::pin(self.forward(context)).await } else { Vec::new() };
+            let has_local_answers = self.answer_locally(context).await;
+            let has_remote_answers = !calls.is_empty() && Box::pin(self.await_forwarded(calls, context)).await;
             if let Some(cut) = self.cut {
                 self.truncate(cut);
             }
             debug_assert!(!self.has_jobs, "a read with a job would be routed again");
-            let mut again: Vec<usize> = Vec::new();
-            again.extend((0..self.steps.len()).filter(|step| self.steps[*step].location == ReplyLocation::Pending));
-            let may_cut = (has_answers || self.has_forwarded) && !planted::is(Bug::RevokedReadRunsAlone);
-            if again.first().is_none_or(|first| may_cut && self.cut_at(*first)) {
-                began.into_iter().for_each(|began| deadline.exclude(began));
-                return;
+            let first_pending = self.steps.iter().position(|step| step.location == ReplyLocation::Pending);
+            let outcome = AttemptOutcome {
+                has_local_answers,
+                has_remote_answers,
+                has_forwarded: self.has_forwarded,
+                first_pending,
+                can_repeat_rest: first_pending
+                    .is_some_and(|first| self.can_be_repeated_from(first) && !planted::is(Bug::RevokedReadRunsAlone)),
+            };
+            let next = next_after(outcome);
+            waits.end_attempt(outcome, next);
+            match next {
+                Next::Finish => return,
+                Next::CutAheadOf(step) => return self.cut_ahead_of(step),
+                Next::Retry => Box::pin(self.prepare_retry(context, &mut waits)).await,
             }
-            began.into_iter().for_each(|began| deadline.note_attempt(began));
-            if !self.long_replies.is_empty() {
-                let began = Instant::now();
-                Box::pin(self.gather_tails(pass)).await;
-                deadline.exclude(began);
-            }
-            // Boxed: these are rare, and their state would be copied at every write.
-            Box::pin(
-                backoff.pause(&mut pass.shared.local.control.routes.changes(), deadline.until(&pass.shared.local)),
-            )
-            .await;
-            Box::pin(self.route_again(&again, pass, deadline)).await;
-            if !deadline.is_over(&pass.shared.local) {
-                of_reads = *deadline;
-            }
-            again.retain(|step| self.is_pending(*step));
-            self.execute_all(&again, pass);
         }
     }
 
+    /// Pauses, routes the pending steps again, and runs a pass over those that have found a leader.
+    async fn prepare_retry(&mut self, context: &mut BatchContext<'_>, waits: &mut Waits<'_>) {
+        let local = &context.shared.local;
+        let mut pending: Vec<usize> = (0..self.steps.len()).filter(|step| self.is_pending(*step)).collect();
+        if !self.long_replies.is_empty() {
+            let began = Instant::now();
+            self.gather_tails(context).await;
+            waits.leaders.exclude(began);
+        }
+        waits.backoff.pause(&mut local.control.routes.changes(), waits.leaders.until(local)).await;
+        self.route_again(&pending, context, waits.leaders).await;
+        waits.note_new_routes(local);
+        pending.retain(|step| self.is_pending(*step));
+        self.execute_all(&pending, context);
+    }
+
     /// Makes one attempt for the steps of local groups. Those that have not happened stay pending.
-    pub async fn settle_once(&mut self, pass: &mut Pass<'_>) {
-        self.dispel_doubts(pass, &mut Deadline::default()).await;
-        self.mark(pass);
-        self.answer_locally(pass).await;
+    pub async fn settle_once(&mut self, context: &mut BatchContext<'_>) {
+        self.confirm_reads_by_read_index(context, &mut Deadline::default()).await;
+        self.mark(context);
+        self.answer_locally(context).await;
         if let Some(cut) = self.cut {
             self.truncate(cut);
         }
@@ -86,72 +91,76 @@ impl RequestBatch {
     /// Finishes the jobs and the chunks. Returns whether a chunk has answered any step.
     ///
     /// § The jobs so far go first. A write may wait for memory, and for the very records that they hold.
-    async fn answer_locally(&mut self, pass: &mut Pass<'_>) -> bool {
+    async fn answer_locally(&mut self, context: &mut BatchContext<'_>) -> bool {
         if self.has_jobs {
-            Box::pin(self.finish_jobs(pass)).await;
+            Box::pin(self.finish_jobs(context)).await;
         }
         debug_assert!(
             self.cut.is_none_or(|cut| self.steps.iter().skip(cut).all(|step| step.changes_nothing())),
             "a write is both submitted and left for the next batch"
         );
-        let has_answers = self.submit(pass.session).await;
+        let has_answers = self.submit(context.session).await;
         if self.has_jobs {
-            Box::pin(self.finish_jobs(pass)).await;
+            Box::pin(self.finish_jobs(context)).await;
         }
         has_answers
     }
 
     /// § Runs one ReadIndex per doubtful group *before* its chunk is submitted, because reads that precede the
     /// pipeline's own writes must not see those writes. False if a group has refused the ReadIndex.
-    async fn dispel_doubts(&mut self, pass: &mut Pass<'_>, deadline: &mut Deadline) -> bool {
+    async fn confirm_reads_by_read_index(&mut self, context: &mut BatchContext<'_>, deadline: &mut Deadline) -> bool {
         let doubtful: Vec<usize> =
-            (0..self.loads.len()).filter(|load| self.loads[*load].trust == Trust::Doubtful).collect();
-        doubtful.is_empty() || Box::pin(self.confirm_loads(doubtful, pass, deadline)).await
+            (0..self.parts.len()).filter(|part| self.parts[*part].trust == Trust::Doubtful).collect();
+        doubtful.is_empty() || Box::pin(self.confirm_parts(doubtful, context, deadline)).await
     }
 
-    async fn confirm_loads(&mut self, doubtful: Vec<usize>, pass: &mut Pass<'_>, deadline: &mut Deadline) -> bool {
-        for load in self.loads.iter_mut().filter(|load| load.trust == Trust::Doubtful) {
-            if std::mem::take(&mut load.needs_level) {
-                let give_up = Instant::now() + pass.shared.config.park_time_max();
-                pass.shared.local.control.peers.wait_for_level_rise(give_up).await;
-                load.chunk = load.new_chunk();
+    async fn confirm_parts(
+        &mut self,
+        doubtful: Vec<usize>,
+        context: &mut BatchContext<'_>,
+        deadline: &mut Deadline,
+    ) -> bool {
+        for part in self.parts.iter_mut().filter(|part| part.trust == Trust::Doubtful) {
+            if std::mem::take(&mut part.needs_level) {
+                context.shared.local.await_level_rise().await;
+                part.chunk = part.new_chunk();
             }
         }
-        let groups: Vec<Arc<Group>> = doubtful.iter().map(|load| self.loads[*load].group.clone()).collect();
-        let give_up = deadline.until(&pass.shared.local);
+        let groups: Vec<Arc<Group>> = doubtful.iter().map(|part| self.parts[*part].group.clone()).collect();
+        let give_up = deadline.until(&context.shared.local);
         let indexes =
             join_all(groups.iter().map(|group| tokio::time::timeout_at(give_up, group.read_past_lease()))).await;
         let mut all = true;
-        for (load, result) in doubtful.iter().zip(indexes) {
+        for (part, result) in doubtful.iter().zip(indexes) {
             // Without a leader the group's steps stay pending and are routed again.
             if matches!(result, Ok(Ok(()))) {
-                self.loads[*load].trust = Trust::Indexed;
+                self.parts[*part].trust = Trust::Indexed;
             } else {
                 all = false;
             }
         }
-        let indexed = |load: usize| self.loads[load].trust == Trust::Indexed;
+        let indexed = |part: usize| self.parts[part].trust == Trust::Indexed;
         let steps: Vec<usize> = (0..self.steps.len())
             .filter(|step| {
                 let step = &self.steps[*step];
                 step.location == ReplyLocation::Pending
-                    && doubtful.iter().any(|load| indexed(*load) && is_of_load(step, *load))
+                    && doubtful.iter().any(|part| indexed(*part) && is_of_part(step, *part))
             })
             .collect();
-        self.execute_all(&steps, pass);
+        self.execute_all(&steps, context);
         all
     }
 
     /// Submits all chunks at once and takes in what became of them. Returns whether any step was answered.
     async fn submit(&mut self, session: &mut Session) -> bool {
-        let mut loaded = self.loads.iter_mut().filter(|load| !load.chunk.is_empty());
-        let take = |load: &mut Load| {
-            let empty = load.new_chunk();
-            let mut chunk = std::mem::replace(&mut load.chunk, empty);
-            session.describe_chunk(&mut chunk, load.group.id());
-            (load.group.clone(), chunk, std::mem::take(&mut load.items))
+        let mut submitted = self.parts.iter_mut().filter(|part| !part.chunk.is_empty());
+        let take = |part: &mut GroupPart| {
+            let empty = part.new_chunk();
+            let mut chunk = std::mem::replace(&mut part.chunk, empty);
+            session.describe_chunk(&mut chunk, part.group.id());
+            (part.group.clone(), chunk, std::mem::take(&mut part.items))
         };
-        let waiting: Vec<_> = match (loaded.next(), loaded.next()) {
+        let waiting: Vec<_> = match (submitted.next(), submitted.next()) {
             (None, _) => return false,
             (Some(only), None) => {
                 let (group, chunk, items) = take(only);
@@ -162,7 +171,7 @@ impl RequestBatch {
                 note_pins(&outcome, &session.client.account);
                 return self.take_in(group.id(), outcome, &items, session);
             }
-            (Some(first), Some(second)) => [first, second].into_iter().chain(loaded).map(take).collect(),
+            (Some(first), Some(second)) => [first, second].into_iter().chain(submitted).map(take).collect(),
         };
         let account = &session.client.account;
         let outcomes = join_all(waiting.into_iter().map(|(group, chunk, items)| async move {
@@ -190,7 +199,11 @@ impl RequestBatch {
             }
             // § None of it happened: all of the chunk stays pending and is routed again, in order, and planned again.
             ChunkOutcome::Reroute | ChunkOutcome::FoundNothing { .. } | ChunkOutcome::Unlogged { .. } => (),
-            ChunkOutcome::Unknown => items.iter().for_each(|step| self.steps[*step].location = ReplyLocation::Unknown),
+            ChunkOutcome::Unknown => {
+                for step in items {
+                    self.steps[*step].location = ReplyLocation::Unknown;
+                }
+            }
         }
         items.iter().any(|step| matches!(self.steps[*step].location, ReplyLocation::Foreign { .. }))
     }
@@ -211,16 +224,12 @@ impl RequestBatch {
 
     /// Gives each of these steps a new route, waiting where there is none yet. A step that now belongs elsewhere is
     /// answered.
-    async fn route_again(&mut self, again: &[usize], pass: &mut Pass<'_>, deadline: &mut Deadline) {
-        self.close_loads();
-        pass.session.refresh_permissions(&pass.shared.users);
-        // § All by the same routes; see `Pipeline::collect`.
-        loop {
-            let version = pass.shared.local.control.routes.version();
-            self.give_routes(again, pass, deadline).await;
-            if version == pass.shared.local.control.routes.version() {
-                return;
-            }
+    async fn route_again(&mut self, again: &[usize], context: &mut BatchContext<'_>, deadline: &mut Deadline) {
+        self.close_parts();
+        context.session.refresh_permissions(&context.shared.users);
+        let mut version = RoutesVersion::new(&context.shared.local);
+        while version.needs_routing() {
+            self.give_routes(again, context, deadline).await;
         }
     }
 
@@ -243,48 +252,49 @@ impl RequestBatch {
         self.steps.get(step).is_some_and(|step| step.location == ReplyLocation::Pending)
     }
 
-    async fn give_routes(&mut self, again: &[usize], pass: &mut Pass<'_>, deadline: &mut Deadline) {
+    async fn give_routes(&mut self, again: &[usize], context: &mut BatchContext<'_>, deadline: &mut Deadline) {
         for step in again.iter().filter(|step| self.is_pending(**step)).copied().collect::<Vec<_>>() {
             let Some(target) = self.steps[step].task.target() else { continue };
-            let detour = pass.session.detour(target.row, target.key_slot, &pass.shared.local);
+            let detour = context.session.detour(target.row, target.key_slot, &context.shared.local);
             let found = find_leader(
                 Subject::KeySlot(target.key_slot),
                 detour,
-                pass.bytes.len(),
-                &pass.shared.forwarder(),
+                context.bytes.len(),
+                &context.shared.forwarder(),
                 deadline,
             )
             .await;
-            let args = pass.requests.get(self.steps[step].request, pass.bytes);
+            let args = context.requests.get(self.steps[step].request, context.bytes);
             let refusal = if let Ok(Leader::Local(group)) = &found {
-                refusal_at(group, target, &args, &pass.shared.local)
+                refusal_at(group, target, &args, &context.shared.local)
             } else {
                 // § The next call claims that it was checked against the users as they are now.
-                let denial = pass.session.permissions.check_in(pass.session.database, target.row, &args).err();
-                denial.inspect(|denial| pass.session.note_refusal(denial, &pass.shared.access())).map(Into::into)
+                let denial = context.session.permissions.check_in(context.session.database, target.row, &args).err();
+                denial.inspect(|denial| context.session.note_refusal(denial, &context.shared.access())).map(Into::into)
             };
-            if self.cut_for_split(step, target, &pass.shared.local) {
+            if self.cut_for_split(step, target, &context.shared.local) {
                 return;
             }
-            let error = match found.and_then(|leader| deadline.check(&pass.shared.local).map(|()| leader)) {
+            let error = match found.and_then(|leader| deadline.check(&context.shared.local).map(|()| leader)) {
                 _ if let Some(error) = refusal => error,
                 Ok(Leader::Local(group)) => {
                     self.steps[step].task =
-                        Task::Keyed { target, load: self.load_of(group, &pass.shared.local, pass.session) };
+                        Task::Keyed { target, part: self.part_of(group, &context.shared.local, context.session) };
                     continue;
                 }
                 Ok(Leader::Remote(node)) => {
-                    (self.steps[step].task, self.has_forwarded) = (Task::Forwarded { target, node }, true);
+                    self.steps[step].task = Task::Forwarded { target, node };
+                    self.has_forwarded = true;
                     continue;
                 }
                 Err(error) => {
-                    pass.session.note_redirect();
+                    context.session.note_redirect();
                     error
                 }
             };
-            let start = pass.reply.len();
-            error.reply(pass.reply);
-            self.steps[step].location = ReplyLocation::Own { start, end: pass.reply.len() };
+            let start = context.reply.len();
+            error.reply(context.reply);
+            self.steps[step].location = ReplyLocation::Own { start, end: context.reply.len() };
         }
     }
 }
@@ -300,7 +310,8 @@ fn note_pins(outcome: &ChunkOutcome, account: &Account) {
 /// The planted bug `TimerRefusesLoggedWrite`.
 async fn refused_by_timer(outcome: impl Future<Output = ChunkOutcome>, item_count: usize) -> ChunkOutcome {
     tokio::time::timeout(Duration::from_secs(5), outcome).await.unwrap_or_else(|_| {
-        let (mut reply, mut ends) = (Reply::new(Protocol::Resp2), Vec::new());
+        let mut reply = Reply::new(Protocol::Resp2);
+        let mut ends = Vec::new();
         for _ in 0..item_count {
             WireError::NoMemoryLeft.reply(&mut reply);
             ends.push(reply.len() as u32);

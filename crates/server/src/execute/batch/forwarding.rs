@@ -10,7 +10,7 @@ use kvorum_topology::{GroupId, NodeId};
 use smallvec::SmallVec;
 
 use crate::execute::batch::marking::recovered_response;
-use crate::execute::batch::request_batch::{Pass, RequestBatch, Task};
+use crate::execute::batch::request_batch::{BatchContext, RequestBatch, Task};
 use crate::forward::{Call, CallWriter, Exchange, Purpose, Remainder, Response, Subject, note_written};
 use crate::session::ReplyLocation;
 
@@ -26,33 +26,35 @@ pub struct Forwarded {
 
 impl RequestBatch {
     /// Sends all pending steps that are to be forwarded. Those whose node cannot be reached stay pending.
-    pub async fn forward(&mut self, pass: &mut Pass<'_>) -> Vec<Forwarded> {
+    pub async fn forward(&mut self, context: &mut BatchContext<'_>) -> Vec<Forwarded> {
         let mut sent = Vec::new();
-        for (node, purpose, steps) in self.divide_into_calls(pass) {
+        for (node, purpose, steps) in self.divide_into_calls(context) {
             debug_assert!(
                 purpose != Purpose::Read || steps.iter().all(|step| self.steps[*step].changes_nothing()),
                 "a write is forwarded in a call that may be repeated"
             );
-            let Some(mut exchange) = Exchange::begin(node, purpose, &pass.shared.forwarder(), pass.session).await
+            let Some(mut exchange) = Exchange::begin(node, purpose, &context.shared.forwarder(), context.session).await
             else {
                 continue;
             };
-            let args_of = |step: &usize| pass.requests.get(self.steps[*step].request, pass.bytes);
+            let args_of = |step: &usize| context.requests.get(self.steps[*step].request, context.bytes);
             let commands = CallWriter::of(steps.iter().map(args_of));
             let target = self.steps[steps[0]].task.target().expect("a forwarded step has a key");
-            match exchange.announce(commands.bytes(), Subject::KeySlot(target.key_slot), &pass.shared.forwarder()).await
+            match exchange
+                .announce(commands.bytes(), Subject::KeySlot(target.key_slot), &context.shared.forwarder())
+                .await
             {
                 Some(true) => {
-                    let exchange = exchange.send(Call::Batch, commands, pass.session);
+                    let exchange = exchange.send(Call::Batch, commands, context.session);
                     sent.extend(exchange.map(|exchange| Forwarded { exchange, steps }));
                 }
                 // The others stay pending.
                 Some(false) => {
                     let largest = *steps.iter().max_by_key(|step| args_of(step).span()).expect("a call has a step");
-                    let start = pass.reply.len();
-                    WireError::NoMemoryLeft.reply(pass.reply);
-                    self.steps[largest].location = ReplyLocation::Own { start, end: pass.reply.len() };
-                    exchange.keep(pass.session);
+                    let start = context.reply.len();
+                    WireError::NoMemoryLeft.reply(context.reply);
+                    self.steps[largest].location = ReplyLocation::Own { start, end: context.reply.len() };
+                    exchange.keep(context.session);
                 }
                 None => (),
             }
@@ -60,8 +62,8 @@ impl RequestBatch {
         sent
     }
 
-    fn divide_into_calls(&self, pass: &Pass<'_>) -> Vec<(NodeId, Purpose, Vec<usize>)> {
-        let topology = pass.shared.local.control.replicas.topology();
+    fn divide_into_calls(&self, context: &BatchContext<'_>) -> Vec<(NodeId, Purpose, Vec<usize>)> {
+        let topology = context.shared.local.control.replicas.topology();
         let pending = self.steps.iter().enumerate().filter_map(|(index, step)| match (&step.task, step.location) {
             (Task::Forwarded { target, node }, ReplyLocation::Pending) => {
                 Some((index, *node, topology.group_of(target.key_slot.slot())))
@@ -89,22 +91,22 @@ impl RequestBatch {
     }
 
     /// Waits for the responses, and places their replies. Returns whether any step was answered.
-    pub async fn await_forwarded(&mut self, calls: Vec<Forwarded>, pass: &mut Pass<'_>) -> bool {
+    pub async fn await_forwarded(&mut self, calls: Vec<Forwarded>, context: &mut BatchContext<'_>) -> bool {
         let mut has_answers = false;
         for Forwarded { mut exchange, steps } in calls {
             let subjects = steps.iter().filter_map(|step| self.steps[*step].task.target());
             let subjects = subjects.map(|target| Subject::KeySlot(target.key_slot));
-            let (data, response) = match exchange.receive(subjects, &pass.shared.forwarder()).await {
+            let (data, response) = match exchange.receive(subjects, &context.shared.forwarder()).await {
                 Some((data, Response::LongBatch { ends, remainder, written, tails }))
                     if tails.iter().all(|tail| tail.reply < steps.len()) =>
                 {
-                    note_written(&written, pass.session);
-                    self.add_tails(exchange, &tails, &steps, pass.session);
+                    note_written(&written, context.session);
+                    self.add_tails(exchange, &tails, &steps, context.session);
                     // § `assemble` would send a batch's only buffer as it is, without the tails in between.
                     self.buffers.push(Replies::default());
                     (data, Response::Batch { ends, remainder, written })
                 }
-                received => match exchange.end(received, pass.session) {
+                received => match exchange.end(received, context.session) {
                     (_, Response::Recovered(outcome)) => {
                         recovered_response(&outcome).unwrap_or((Bytes::new(), Response::Unknown))
                     }
@@ -115,7 +117,7 @@ impl RequestBatch {
                 Response::NotDone => continue,
                 Response::Batch { ends, remainder, .. } if are_in_range(&ends, steps.len(), data.len()) => {
                     has_answers |= !data.is_empty();
-                    pass.shared.stats.node.forwarded_requests.increment(ends.len() as u64);
+                    context.shared.stats.node.forwarded_requests.increment(ends.len() as u64);
                     self.place_replies(Replies::from(BytesMut::from(data)), &ends, &steps);
                     if remainder == Remainder::Unknown { &steps[ends.len()..] } else { &[] }
                 }
@@ -131,21 +133,14 @@ impl RequestBatch {
                 | Response::Recovered(_)
                 | Response::FoundNothing => &steps[..],
             };
-            unknown.iter().for_each(|step| self.steps[*step].location = ReplyLocation::Unknown);
+            for step in unknown.iter() {
+                self.steps[*step].location = ReplyLocation::Unknown;
+            }
         }
         has_answers
     }
 
-    /// Ends the batch ahead of a pending step, if no step from there on has had an effect. The replies so far can then
-    /// be sent, instead of piling up while a leader answers large reads a few at a time.
-    pub fn cut_at(&mut self, pending: usize) -> bool {
-        let can_cut = pending > 0 && self.can_be_repeated_from(pending);
-        if can_cut {
-            self.cut_ahead_of(pending);
-        }
-        can_cut
-    }
-
+    /// Whether no step from `first` on has had an effect.
     pub fn can_be_repeated_from(&self, first: usize) -> bool {
         self.steps[first..].iter().all(|step| step.location == ReplyLocation::Pending || step.changes_nothing())
     }

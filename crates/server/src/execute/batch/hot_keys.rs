@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use kvorum_protocol::{Reply, Requests};
 
-use crate::execute::batch::request_batch::{Pass, RequestBatch};
+use crate::execute::batch::request_batch::{BatchContext, RequestBatch};
 use crate::session::{ReplyLocation, bytes_of};
 use crate::stats::{HotKeys, Ran};
 
@@ -35,10 +35,10 @@ impl RequestBatch {
 
     /// For a batch that another node has forwarded.
     #[cold]
-    pub(super) fn note_forwarded_time(&self, worked: Duration, pass: &Pass<'_>) {
+    pub(super) fn note_forwarded_time(&self, worked: Duration, context: &BatchContext<'_>) {
         let each = worked / u32::try_from(self.steps.len()).unwrap_or(u32::MAX).max(1);
-        pass.shared.hot_keys.note(self.steps.iter().filter_map(|step| {
-            Some(Ran::of_peer(step.task.target()?.row, pass.requests.get(step.request, pass.bytes), each))
+        context.shared.hot_keys.note(self.steps.iter().filter_map(|step| {
+            Some(Ran::of_peer(step.task.target()?.row, context.requests.get(step.request, context.bytes), each))
         }));
     }
 }

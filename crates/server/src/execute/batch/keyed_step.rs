@@ -12,7 +12,7 @@ use kvorum_raft::LeaseGuard;
 use kvorum_runtime::clock::Boottime;
 use kvorum_runtime::planted::{self, Bug};
 
-use crate::execute::batch::request_batch::{Load, Trust};
+use crate::execute::batch::request_batch::{GroupPart, Trust};
 
 /// One group's lease during a pass.
 pub enum Lease<'g> {
@@ -88,27 +88,28 @@ pub enum KeyedOutcome {
 #[inline]
 pub fn run_keyed<'g>(
     keyed: &KeyedStep<'_>,
-    load: &mut Load,
+    part: &mut GroupPart,
     group: &'g Group,
     lease: &mut Lease<'g>,
     reply: &mut Reply,
 ) -> KeyedOutcome {
     match keyed.target.row.run {
         Run::Write { .. } | Run::Logged { .. } => {
-            if load.chunk.is_empty() {
-                load.chunk.reserve(keyed.steps_left, keyed.args.span());
-                load.items.reserve(keyed.steps_left.min(64));
+            if part.chunk.is_empty() {
+                part.chunk.reserve(keyed.steps_left, keyed.args.span());
+                part.items.reserve(keyed.steps_left.min(64));
             }
-            match load.chunk.push_write(keyed.target, &keyed.args, group.time_at(keyed.now).clock) {
+            match part.chunk.push_write(keyed.target, &keyed.args, group.time_at(keyed.now).clock) {
                 Ok(()) => {
-                    load.wrote = true;
-                    load.items.push(keyed.index);
+                    part.wrote = true;
+                    part.items.push(keyed.index);
                     KeyedOutcome::InChunk
                 }
                 // The level may be about to rise. As with a missing lease, the group's requests are run again, in
                 // order, and only that second pass refuses the write.
-                Err(WireError::FeatureLevel { .. }) if load.trust != Trust::Indexed => {
-                    (load.needs_level, *lease) = (true, Lease::Missing);
+                Err(WireError::FeatureLevel { .. }) if part.trust != Trust::Indexed => {
+                    part.needs_level = true;
+                    *lease = Lease::Missing;
                     KeyedOutcome::Pending
                 }
                 Err(error) => {
@@ -120,26 +121,27 @@ pub fn run_keyed<'g>(
         Run::Read(_) => {
             // § A read that follows a write of the same pipeline to the same group rides along with the write, and is
             // answered in order at apply.
-            if load.logs_reads || (!load.chunk.is_empty() && !planted::is(Bug::ReadOvertakesWrite)) {
-                return ride_along(keyed, load);
+            if part.logs_reads || (!part.chunk.is_empty() && !planted::is(Bug::ReadOvertakesWrite)) {
+                return ride_along(keyed, part);
             }
             // A full disk takes no entry, and so no apply waits for the read.
             if keyed.target.has_many_keys(&keyed.args) && !group.refuses_expiry() {
-                return ride_along(keyed, load);
+                return ride_along(keyed, part);
             }
             if !lease.take(group) {
                 return KeyedOutcome::Pending;
             }
-            match read_locally(keyed, group, load.database, reply) {
+            match read_locally(keyed, group, part.database, reply) {
                 LocalRead::Answered => KeyedOutcome::Answered,
-                // § It could not be committed, or would use up what is kept for votes.
+                // § Deleting the expired key needs a log entry. On a full disk that entry would fail, or use the space
+                // that is reserved for votes.
                 LocalRead::Due if group.refuses_expiry() => {
                     WireError::DiskFull.reply(reply);
                     KeyedOutcome::Answered
                 }
-                LocalRead::Due => ask_the_log(keyed, load),
+                LocalRead::Due => ask_the_log(keyed, part),
                 // Not re-tried beside the chunk: a later write to the slot in this pipeline might then overtake it.
-                LocalRead::NotOwned => ride_along(keyed, load),
+                LocalRead::NotOwned => ride_along(keyed, part),
                 LocalRead::Compute(job) => KeyedOutcome::Compute(job),
             }
         }
@@ -147,20 +149,20 @@ pub fn run_keyed<'g>(
     }
 }
 
-fn ride_along(keyed: &KeyedStep<'_>, load: &mut Load) -> KeyedOutcome {
-    load.chunk.push_targeted_read(keyed.target, OwnedArgs::copy(&keyed.args), keyed.marking);
-    load.items.push(keyed.index);
+fn ride_along(keyed: &KeyedStep<'_>, part: &mut GroupPart) -> KeyedOutcome {
+    part.chunk.push_targeted_read(keyed.target, OwnedArgs::copy(&keyed.args), keyed.marking);
+    part.items.push(keyed.index);
     KeyedOutcome::InChunk
 }
 
 /// § A read that finds a key expired by the clock does not decide that by itself. The log deletes the key, and the read
 /// is answered after the deletion.
-fn ask_the_log(keyed: &KeyedStep<'_>, load: &mut Load) -> KeyedOutcome {
+fn ask_the_log(keyed: &KeyedStep<'_>, part: &mut GroupPart) -> KeyedOutcome {
     for key in kvorum_command::keys_of(keyed.target.row, &keyed.args) {
         let body = |writer: &mut OpWriter<'_>| kvorum_command::plan_expire_due([key], writer);
-        load.chunk.push_silent(kvorum_command::OpCode::EXPIRE_DUE, KeySlot::of_key(key), body);
+        part.chunk.push_silent(kvorum_command::OpCode::EXPIRE_DUE, KeySlot::of_key(key), body);
     }
-    ride_along(keyed, load)
+    ride_along(keyed, part)
 }
 
 fn read_locally(keyed: &KeyedStep<'_>, group: &Group, database: u8, reply: &mut Reply) -> LocalRead {
@@ -178,7 +180,8 @@ pub fn read_from(
     time: Time,
     reply: &mut Reply,
 ) -> LocalRead {
-    let (start, before) = (reply.len(), reply.total_len());
+    let start = reply.len();
+    let before = reply.total_len();
     let outcome = target.read_on_worker(args, keyspace, database, time, reply);
     let local = match outcome {
         Some(ReadOutcome::Done) if reply.total_len() - before > REPLY_BYTES_MAX => {

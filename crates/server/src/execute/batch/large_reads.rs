@@ -19,7 +19,9 @@ use kvorum_runtime::task;
 use tokio::time::Instant;
 
 use crate::clients::{ADMITTED_BYTES_MIN, ReadReservation, ReplyLimits, Shortage};
-use crate::execute::batch::request_batch::{LATER_WORDS_MAX, LOCAL_BYTES_MAX, Load, Pass, RequestBatch, Task};
+use crate::execute::batch::request_batch::{
+    BatchContext, GroupPart, LATER_WORDS_MAX, LOCAL_BYTES_MAX, RequestBatch, Task,
+};
 use crate::session::{Admitted, ReplyLocation};
 
 /// Once a batch has this many bytes of computed replies, the reads at its end are left for the next batch.
@@ -48,7 +50,8 @@ pub fn within_memory<T>(
     reply: &mut Reply,
     run: impl FnOnce(&mut Reply) -> T,
 ) -> T {
-    let (start, is_metered) = (reply.len(), args.len() >= METERED_WORDS_MIN || row.check_reach.is_some());
+    let start = reply.len();
+    let is_metered = args.len() >= METERED_WORDS_MIN || row.check_reach.is_some();
     if is_metered {
         reply.set_meter(limits.budget.pool.replies.clone());
     }
@@ -67,19 +70,20 @@ pub(super) fn bytes_of_job(job: &kvorum_command::Job) -> usize {
 /// How much a read that is answered later counts towards `LATER_WORDS_MAX`. The present size of its reply counts too,
 /// as it does for local replies, if the reply may be large: for strings that may be cold, and for slow commands.
 #[inline]
-pub(super) fn later_words_of(target: Target, args: &Args<'_>, load: &Load) -> usize {
-    let (row, keyspace) = (target.row, load.group.keyspace());
+pub(super) fn later_words_of(target: Target, args: &Args<'_>, part: &GroupPart) -> usize {
+    let row = target.row;
+    let keyspace = part.group.keyspace();
     let bytes = if args.len() >= LATER_WORDS_MAX {
         0
     } else if keyspace.has_stubs() && row.categories.contains(&Category::String) {
         let bytes_at = |key: &[u8]| {
-            keyspace.read_isolated(KeySlot::of_key(key), load.database, |bucket| bucket.value_len(key, Timestamp(0)))
+            keyspace.read_isolated(KeySlot::of_key(key), part.database, |bucket| bucket.value_len(key, Timestamp(0)))
         };
         keys_of(row, args).map(|key| bytes_at(key).unwrap_or(LOCAL_BYTES_MAX)).sum()
     } else if row.has(Flag::Fast) {
         0
     } else {
-        tried_reply_bytes(target, args, load)
+        tried_reply_bytes(target, args, part)
     };
     args.len() + bytes / BYTES_PER_WORD
 }
@@ -90,19 +94,19 @@ pub(super) fn later_words_of(target: Target, args: &Args<'_>, load: &Load) -> us
 /// § A read of a busy bucket cannot be tried, and fills a batch too. A whole export would otherwise ride along behind a
 /// trim, and its replies would wait for each other's memory.
 #[inline(never)]
-fn tried_reply_bytes(target: Target, args: &Args<'_>, load: &Load) -> usize {
-    let keyspace = load.group.keyspace();
+fn tried_reply_bytes(target: Target, args: &Args<'_>, part: &GroupPart) -> usize {
+    let keyspace = part.group.keyspace();
     let marking = Marking { untouched: true, by_frequency: false, is_trial: true };
     let time = Time { marking, ..Time::new(Timestamp(0), Timestamp(0)) };
     let is_large = |key: &[u8]| {
         let is_large_in = |bucket: &Bucket| matches!(bucket.peek(key, time), Lookup::Hit(entry) if entry.memory_bytes() > TRIED_VALUE_BYTES_MIN);
-        keyspace.read_isolated(KeySlot::of_key(key), load.database, is_large_in) != Some(false)
+        keyspace.read_isolated(KeySlot::of_key(key), part.database, is_large_in) != Some(false)
     };
     if !keys_of(target.row, args).any(is_large) {
         return 0;
     }
     let mut reply = Reply::kept_up_to(Protocol::Resp2, LOCAL_BYTES_MAX);
-    match target.read_on_worker(args, keyspace, load.database, time, &mut reply) {
+    match target.read_on_worker(args, keyspace, part.database, time, &mut reply) {
         Some(ReadOutcome::Done) if !reply.is_discarded() => reply.total_len(),
         Some(ReadOutcome::Done | ReadOutcome::Compute(_)) | None => LOCAL_BYTES_MAX,
         Some(ReadOutcome::Due) => 0,
@@ -119,8 +123,8 @@ impl RequestBatch {
     /// How this batch's reads mark their keys as accessed. Reads that run again mark nothing, because they did so the
     /// first time, and a second access would bring cold strings back to memory.
     #[inline]
-    pub(super) fn marking(&self, pass: &Pass<'_>) -> Marking {
-        let marking = pass.session.marking(&pass.shared.local);
+    pub(super) fn marking(&self, context: &BatchContext<'_>) -> Marking {
+        let marking = context.session.marking(&context.shared.local);
         Marking { untouched: marking.untouched || self.reservation.is_some(), ..marking }
     }
 
@@ -131,45 +135,49 @@ impl RequestBatch {
 
     /// § Reserves memory for the replies of the batch's writes before they are proposed, since apply cannot wait. A
     /// write with a very large reply is alone in its batch, and is refused if the node has no memory for that reply.
-    pub async fn admit_listed(&mut self, pass: &mut Pass<'_>) -> Option<Reservation> {
-        let reservation = pass.session.client.account.reserve_listed(self.listed_bytes).await;
+    pub async fn admit_listed(&mut self, context: &mut BatchContext<'_>) -> Option<Reservation> {
+        let reservation = context.session.client.account.reserve_listed(self.listed_bytes).await;
         if let (None, [step]) = (&reservation, &mut self.steps[..]) {
-            let (start, error) = (pass.reply.len(), WireError::NoMemoryLeft);
-            error.reply(pass.reply);
+            let start = context.reply.len();
+            let error = WireError::NoMemoryLeft;
+            error.reply(context.reply);
             step.task = Task::Refused { row: step.task.row(), error };
-            step.location = ReplyLocation::Own { start, end: pass.reply.len() };
-            self.loads.clear();
+            step.location = ReplyLocation::Own { start, end: context.reply.len() };
+            self.parts.clear();
         }
         reservation
     }
 
     /// Runs a batch's first pass. Returns how many steps it ran.
     #[inline]
-    pub fn begin(&mut self, pass: &mut Pass<'_>) -> usize {
-        self.steps.first().and_then(|step| step.task.row()).into_iter().for_each(|row| task::name_command(row.name));
+    pub fn begin(&mut self, context: &mut BatchContext<'_>) -> usize {
+        if let Some(row) = self.steps.first().and_then(|step| step.task.row()) {
+            task::name_command(row.name);
+        }
         match self.steps.first().map(|step| &step.task) {
-            Some(Task::AtReplica { .. }) => self.execute_at_replicas(pass),
+            Some(Task::AtReplica { .. }) => self.execute_at_replicas(context),
             _ => {
-                self.warm(pass);
-                self.execute(0..self.steps.len(), pass)
+                self.warm(context);
+                self.execute(0..self.steps.len(), context)
             }
         }
     }
 
     /// Undoes the last of the `ran` steps if it is a read whose reply the budget does not admit. A large reply ends its
     /// pass, so no earlier step can have a large reply. Returns how many steps remain.
-    pub async fn admit_last_read(&mut self, ran: usize, pass: &mut Pass<'_>) -> usize {
-        let (step, account) = (&mut self.steps[ran - 1], &pass.session.client.account);
+    pub async fn admit_last_read(&mut self, ran: usize, context: &mut BatchContext<'_>) -> usize {
+        let step = &mut self.steps[ran - 1];
+        let account = &context.session.client.account;
         let ReplyLocation::Own { start, end } = step.location else { return ran };
         // § A reply that shares stored values needs no new memory, but the values count in the budget while they are
         // sent. So such a read queues too, or a steady load of hot reads would starve the waiting reads.
         let overtakes = self.reservation.is_none()
             && account.has_waiting_reads()
-            && pass.reply.total_len_of(&(start..end)) >= ADMITTED_BYTES_MIN;
+            && context.reply.total_len_of(&(start..end)) >= ADMITTED_BYTES_MIN;
         if !step.changes_nothing() || (!overtakes && account.try_admit(end - start)) {
             return ran;
         }
-        pass.reply.take_back(start);
+        context.reply.take_back(start);
         step.location = ReplyLocation::Pending;
         self.shortage = overtakes.then_some(Shortage::OF_TURN);
         if ran > 1 || overtakes {
@@ -177,19 +185,21 @@ impl RequestBatch {
         }
         account.reserve_deferred().await;
         self.truncate(1);
-        self.begin(pass)
+        self.begin(context)
     }
 
     /// Runs the batch's jobs, the long ones on other threads. Reads at the end of the batch may be left undone, and
     /// `cut` is then the first such step.
-    pub async fn finish_jobs(&mut self, pass: &Pass<'_>) {
+    pub async fn finish_jobs(&mut self, context: &BatchContext<'_>) {
         let mut jobs = self.take_jobs();
         if jobs.is_empty() {
             return;
         }
         // § Only the steps after the last write can run again. A write may be under way although its step is pending.
         let repeatable_from = self.steps.iter().rposition(|step| !step.changes_nothing()).map_or(0, |last| last + 1);
-        let (client, mut reserved, mut bytes) = (&pass.session.client, self.reservation.take().map(|own| *own), 0);
+        let client = &context.session.client;
+        let mut reserved = self.reservation.take().map(|own| *own);
+        let mut bytes = 0;
         let began = Instant::now();
         while let Some(first) = jobs.front_mut() {
             if bytes >= COMPUTED_BYTES && first.step >= repeatable_from {
@@ -201,15 +211,16 @@ impl RequestBatch {
             match Admitted::first_of(
                 jobs.make_contiguous(),
                 reserved.take(),
-                &pass.shared.reply_limits(),
+                &context.shared.reply_limits(),
                 &client.account,
             )
             .await
             {
                 Ok(admitted) => {
                     let job = jobs.pop_front().expect("the first job was admitted");
-                    let (step, revocation) = (job.step, job.job.revocation());
-                    bytes += self.finish_job(job, admitted, pass).await;
+                    let step = job.step;
+                    let revocation = job.job.revocation();
+                    bytes += self.finish_job(job, admitted, context).await;
                     // § The later steps run again too, or their replies could be older than this read's.
                     if step >= repeatable_from && client.account.repeats_revoked(&revocation, began) {
                         if planted::is(Bug::RevokedReadRunsAlone) {
@@ -232,7 +243,7 @@ impl RequestBatch {
                     reserved = Box::pin(ReadReservation::wait_until_deadline(client, shortage)).await;
                     if reserved.is_none() {
                         let Job { step, .. } = jobs.pop_front().expect("a job is left");
-                        self.refuse_job(step, pass);
+                        self.refuse_job(step, context);
                     }
                 }
             }
@@ -247,26 +258,28 @@ impl RequestBatch {
         jobs.filter(|job| job.step < kept_count).collect()
     }
 
-    fn refuse_job(&mut self, step: usize, pass: &Pass<'_>) {
-        let mut reply = Reply::new(pass.session.protocol);
+    fn refuse_job(&mut self, step: usize, context: &BatchContext<'_>) {
+        let mut reply = Reply::new(context.session.protocol);
         WireError::NoMemoryLeft.reply(&mut reply);
         self.place_reply(step, reply);
     }
 
     /// Returns the length of the reply.
-    async fn finish_job(&mut self, Job { step, job }: Job, admitted: Admitted, pass: &Pass<'_>) -> usize {
+    async fn finish_job(&mut self, Job { step, job }: Job, admitted: Admitted, context: &BatchContext<'_>) -> usize {
         if planted::is(Bug::LookupAfterFetch)
             && job.cold_read().is_some()
-            && self.loads.last().is_some_and(|load| load.wrote)
+            && self.parts.last().is_some_and(|part| part.wrote)
         {
             return 0;
         }
-        let mut reply = Reply::new(pass.session.protocol);
+        let mut reply = Reply::new(context.session.protocol);
         let revocation = Some(job.revocation());
         let answered = job.cold_read().filter(|read| read.is_brief()).map(|read| read.answer(&mut reply));
         let reply = match answered.unwrap_or(Some(job)) {
             Some(job) => {
-                admitted.compute(|reply| job.run(reply), revocation, &pass.shared.reply_limits(), pass.session).await
+                admitted
+                    .compute(|reply| job.run(reply), revocation, &context.shared.reply_limits(), context.session)
+                    .await
             }
             None => Some(reply),
         };

@@ -9,7 +9,7 @@ use bytes::BytesMut;
 use kvorum_raft::Channel;
 use kvorum_topology::NodeId;
 
-use crate::execute::batch::request_batch::{Pass, RequestBatch, Step};
+use crate::execute::batch::request_batch::{BatchContext, RequestBatch, Step};
 use crate::forward::{Exchange, Incoming, Tail};
 use crate::session::{Output, ReplyLocation, Rest, Session, bytes_of};
 use crate::stats::Stats;
@@ -99,12 +99,12 @@ impl RequestBatch {
     }
 
     /// Fetches all tails into memory. A batch that needs further calls does this first, to free its channels.
-    pub async fn gather_tails(&mut self, pass: &mut Pass<'_>) {
+    pub async fn gather_tails(&mut self, context: &mut BatchContext<'_>) {
         let sources = &mut self.long_replies.sources;
         for source in sources.iter_mut() {
             source.incoming.park(&source.channel);
         }
-        let reservation = pass.session.client.account.admit(self.steps.iter().map(Step::tail_bytes).sum(), 1).await;
+        let reservation = context.session.client.account.admit(self.steps.iter().map(Step::tail_bytes).sum(), 1).await;
         for step in &mut self.steps {
             let Some(tail) = step.tail else { continue };
             if reservation.is_none() {
@@ -112,7 +112,7 @@ impl RequestBatch {
                 continue;
             }
             let Source { channel, incoming, .. } = &mut sources[tail.source as usize];
-            let mut reply = BytesMut::from(bytes_of(pass.reply, &step.location, &self.buffers));
+            let mut reply = BytesMut::from(bytes_of(context.reply, &step.location, &self.buffers));
             let length = reply.len() + tail.bytes as usize;
             step.location = match (incoming.fill(&mut reply, length, channel).await, u32::try_from(length)) {
                 (Some(()), Ok(end)) => ReplyLocation::Foreign { buffer: self.buffers.len() as u32, start: 0, end },
@@ -120,7 +120,7 @@ impl RequestBatch {
             };
             self.buffers.push(reply.into());
         }
-        self.close_tails(pass.session);
+        self.close_tails(context.session);
     }
 
     /// Forgets all tails, and gives their channels back to the session, whose watches depend on them.

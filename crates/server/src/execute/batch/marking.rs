@@ -11,7 +11,7 @@ use bytes::BytesMut;
 use kvorum_command::keys_of;
 use kvorum_group::CallOutcome;
 
-use crate::execute::batch::request_batch::{Pass, RequestBatch, Step};
+use crate::execute::batch::request_batch::{BatchContext, RequestBatch, Step};
 use crate::forward::{Received, Remainder, Response};
 use crate::session::ReplyLocation;
 
@@ -21,43 +21,46 @@ const LEADING_READ_BYTES_MAX: usize = 8 << 10;
 
 impl RequestBatch {
     /// To be called before the first pass.
-    pub fn prepare_marking(&mut self, pass: &Pass<'_>) {
+    pub fn prepare_marking(&mut self, context: &BatchContext<'_>) {
         let Some(first_write) = self.steps.iter().position(|step| !step.changes_nothing()) else { return };
-        debug_assert!(self.loads.iter().all(|load| load.group.id() == self.loads[0].group.id()), "a call spans groups");
-        let (load, mut bytes) = (&mut self.loads[0], 0);
+        debug_assert!(self.parts.iter().all(|part| part.group.id() == self.parts[0].group.id()), "a call spans groups");
+        let part = &mut self.parts[0];
+        let mut bytes = 0;
         let is_small = |step: &Step| {
             let Some(target) = step.task.target() else { return true };
-            let args = pass.requests.get(step.request, pass.bytes);
+            let args = context.requests.get(step.request, context.bytes);
             bytes += args.span();
             target.row.check_reach.is_none()
                 && keys_of(target.row, &args).all(|key| {
-                    bytes += load.group.keyspace().stored_bytes(key, pass.session.database);
+                    bytes += part.group.keyspace().stored_bytes(key, context.session.database);
                     bytes <= LEADING_READ_BYTES_MAX
                 })
         };
-        load.logs_reads = self.steps[..first_write].iter().all(is_small);
-        if !load.logs_reads {
+        part.logs_reads = self.steps[..first_write].iter().all(is_small);
+        if !part.logs_reads {
             self.truncate(first_write);
         }
     }
 
     /// To be called before the chunk is submitted.
-    pub fn mark(&mut self, pass: &Pass<'_>) {
-        let Some(load) = self.loads.first_mut().filter(|load| load.logs_reads) else { return };
+    pub fn mark(&mut self, context: &BatchContext<'_>) {
+        let Some(part) = self.parts.first_mut().filter(|part| part.logs_reads) else { return };
         let mut note = Vec::new();
         for (place, step) in self.steps.iter().enumerate() {
             if let ReplyLocation::Own { start, end } = step.location {
-                postcard::to_io(&(place, &pass.reply.buffer()[start..end]), &mut note).expect("plain data encodes");
+                postcard::to_io(&(place, &context.reply.buffer()[start..end]), &mut note).expect("plain data encodes");
             }
         }
-        load.chunk.mark(pass.session.ticket, || note.into());
+        part.chunk.mark(context.session.ticket, || note.into());
     }
 }
 
 /// The response that the leader would have sent, up to the call's last write. `None` if the outcome is damaged.
 pub fn recovered_response(outcome: &CallOutcome) -> Option<Received> {
-    let (mut note, mut start) = (&outcome.note[..], 0);
-    let (mut data, mut ends) = (BytesMut::new(), Vec::new());
+    let mut note = &outcome.note[..];
+    let mut start = 0;
+    let mut data = BytesMut::new();
+    let mut ends = Vec::new();
     for end in outcome.ends.iter().map(|end| *end as usize) {
         while let Ok(((place, refusal), rest)) = postcard::take_from_bytes::<(usize, &[u8])>(note)
             && place == ends.len()

@@ -12,9 +12,9 @@ use kvorum_runtime::clock::Boottime;
 use kvorum_runtime::ledger::Reservation;
 
 use crate::clients::{ADMITTED_BYTES_MIN, ReadReservation};
-use crate::execute::batch::request_batch::{Pass, RequestBatch, STEP_COUNT_MAX, Step, Task};
-use crate::execute::dispatch::{Dispatch, Spare, dispatch_keyed, is_splittable};
-use crate::forward::{Outgoing, Remainder, Tail, route_after_long_work, target_of};
+use crate::execute::batch::request_batch::{BatchContext, RequestBatch, STEP_COUNT_MAX, Step, Task};
+use crate::execute::dispatch::{Dispatch, RouteCache, dispatch_keyed, is_splittable};
+use crate::forward::{Outgoing, Remainder, Tail, route_after_long_work, target_of, with_same_routes};
 use crate::session::ReplyLocation;
 
 /// With so many bytes of replies, the reads at the end of a batch are left for the origin's next call.
@@ -33,79 +33,77 @@ pub struct BatchReplies {
 }
 
 /// Holds a batch back whose first request has no route because of long work here. The origin then sends it again.
-async fn await_long_work(pass: &Pass<'_>) {
-    let first = (!pass.requests.is_empty()).then(|| pass.requests.get(0, pass.bytes));
+async fn await_long_work(context: &BatchContext<'_>) {
+    let first = (!context.requests.is_empty()).then(|| context.requests.get(0, context.bytes));
     if let Some(target) =
-        first.and_then(|args| target_of(kvorum_command::table::resolve(&args).ok()?, &args, &pass.shared.local).ok())
+        first.and_then(|args| target_of(kvorum_command::table::resolve(&args).ok()?, &args, &context.shared.local).ok())
     {
-        route_after_long_work(target.key_slot, &pass.shared.local).await;
+        route_after_long_work(target.key_slot, &context.shared.local).await;
     }
 }
 
 impl RequestBatch {
     /// Runs the first of the pass's requests, as many as one batch takes. Replies that would take the data beyond
     /// `whole_bytes_max` are left to be pulled.
-    pub async fn answer_forwarded(&mut self, pass: &mut Pass<'_>, whole_bytes_max: impl Fn() -> usize) -> BatchReplies {
+    pub async fn answer_forwarded(
+        &mut self,
+        context: &mut BatchContext<'_>,
+        whole_bytes_max: impl Fn() -> usize,
+    ) -> BatchReplies {
         let _reservation = loop {
-            let reservation = self.attempt(pass).await;
+            let reservation = self.attempt(context).await;
             self.reservation = None;
             // Replies to earlier steps leave first, and the origin then sends the read again.
             let Some(shortage) = self.shortage.take().filter(|_| self.steps.is_empty()) else { break reservation };
-            pass.reply.truncate(0);
-            self.reservation = Some(Box::new(Box::pin(ReadReservation::wait(&pass.session.client, shortage)).await));
+            context.reply.truncate(0);
+            self.reservation = Some(Box::new(Box::pin(ReadReservation::wait(&context.session.client, shortage)).await));
         };
-        self.note_slot_requests(Boottime::now(), &pass.shared.local);
+        self.note_slot_requests(Boottime::now(), &context.shared.local);
         // § A reply that has begun to reach the client cannot be recovered, so the origin gathers the replies first.
         let reply_bytes = self.buffers.iter().map(|replies| replies.total_len_of(&(0..replies.bytes().len())));
         let is_gathered =
-            self.loads.iter().any(|load| load.logs_reads) && reply_bytes.sum::<usize>() <= OUTCOME_BYTES_MAX;
-        let replies = self.join_replies(pass, if is_gathered { usize::MAX } else { whole_bytes_max() });
+            self.parts.iter().any(|part| part.logs_reads) && reply_bytes.sum::<usize>() <= OUTCOME_BYTES_MAX;
+        let replies = self.join_replies(context, if is_gathered { usize::MAX } else { whole_bytes_max() });
         self.clear();
         replies
     }
 
     /// Returns the reservation for the replies of the writes.
-    async fn attempt(&mut self, pass: &mut Pass<'_>) -> Option<Reservation> {
-        // § All by the same routes; see `Pipeline::collect`.
-        loop {
-            let version = pass.shared.local.control.routes.version();
-            self.collect_forwarded(pass);
-            if version == pass.shared.local.control.routes.version() {
-                break;
-            }
-        }
+    async fn attempt(&mut self, context: &mut BatchContext<'_>) -> Option<Reservation> {
+        with_same_routes(&context.shared.local, || self.collect_forwarded(context));
         if self.steps.is_empty() {
-            Box::pin(await_long_work(pass)).await;
+            Box::pin(await_long_work(context)).await;
         }
-        if pass.session.ticket.is_some() {
-            self.prepare_marking(pass);
+        if context.session.ticket.is_some() {
+            self.prepare_marking(context);
         }
-        let began = pass.shared.hot_keys.is_on().then(Boottime::now);
-        let mut ran = self.begin(pass);
+        let began = context.shared.hot_keys.is_on().then(Boottime::now);
+        let mut ran = self.begin(context);
         let worked = began.map(|began| Boottime::now().saturating_since(began));
-        if pass.reply.total_len() >= ADMITTED_BYTES_MIN {
-            ran = Box::pin(self.admit_last_read(ran, pass)).await;
+        if context.reply.total_len() >= ADMITTED_BYTES_MIN {
+            ran = Box::pin(self.admit_last_read(ran, context)).await;
         }
         self.truncate(ran);
         if let Some(worked) = worked {
-            self.note_forwarded_time(worked, pass);
+            self.note_forwarded_time(worked, context);
         }
-        let reservation = if self.lists_much() { Box::pin(self.admit_listed(pass)).await } else { None };
+        let reservation = if self.lists_much() { Box::pin(self.admit_listed(context)).await } else { None };
         if self.steps.iter().any(|step| !matches!(step.location, ReplyLocation::Own { .. })) {
-            self.settle_once(pass).await;
-            self.note_writes(pass.session);
+            self.settle_once(context).await;
+            self.note_writes(context.session);
         }
         reservation
     }
 
-    fn collect_forwarded(&mut self, pass: &Pass<'_>) {
+    fn collect_forwarded(&mut self, context: &BatchContext<'_>) {
         self.clear();
-        let (mut has_write, mut spare) = (false, Spare::default());
-        for request in 0..pass.requests.len().min(STEP_COUNT_MAX) {
-            let args = pass.requests.get(request, pass.bytes);
+        let mut has_write = false;
+        let mut cache = RouteCache::default();
+        for request in 0..context.requests.len().min(STEP_COUNT_MAX) {
+            let args = context.requests.get(request, context.bytes);
             let dispatch = match kvorum_command::table::resolve(&args) {
                 Ok(row) if matches!(row.run, Run::Node(_) | Run::Container) => return,
-                Ok(row) => dispatch_keyed(row, &args, pass.shared, pass.session, &mut spare),
+                Ok(row) => dispatch_keyed(row, &args, context.shared, context.session, &mut cache),
                 // The origin runs a newer release.
                 Err(error) => Dispatch::Refused { row: None, error },
             };
@@ -113,7 +111,7 @@ impl RequestBatch {
                 Dispatch::Refused { error: WireError::Moved { .. } | WireError::ClusterDown, .. } => return,
                 // The origin splits it, once it knows that there are several groups.
                 Dispatch::Refused { row: Some(row), error }
-                    if is_splittable(row, &args, &error, &pass.shared.local) =>
+                    if is_splittable(row, &args, &error, &context.shared.local) =>
                 {
                     return;
                 }
@@ -121,30 +119,33 @@ impl RequestBatch {
                 Dispatch::Refused { error: WireError::OutOfMemory, .. } if has_write => return,
                 Dispatch::Refused { row, error } => self.push(request, Task::Refused { row, error }),
                 Dispatch::Keyed(keyed)
-                    if pass.session.ticket.is_some_and(|ticket| ticket.group != keyed.group.id()) =>
+                    if context.session.ticket.is_some_and(|ticket| ticket.group != keyed.group.id()) =>
                 {
                     return;
                 }
                 Dispatch::Keyed(keyed) => {
                     has_write |= keyed.target.code().is_some();
-                    spare.group = self.push_keyed(request, keyed, &pass.shared.local, pass.session);
+                    cache.group = self.push_keyed(request, keyed, &context.shared.local, context.session);
                 }
                 _ => return,
             }
         }
     }
 
-    fn join_replies(&mut self, pass: &mut Pass<'_>, whole_bytes_max: usize) -> BatchReplies {
-        let (mut ends, mut remainder) = (Vec::with_capacity(self.steps.len()), Remainder::NotDone);
+    fn join_replies(&mut self, context: &mut BatchContext<'_>, whole_bytes_max: usize) -> BatchReplies {
+        let mut ends = Vec::with_capacity(self.steps.len());
+        let mut remainder = Remainder::NotDone;
         let own = self.buffers.len();
-        self.buffers.push(pass.reply.take_replies());
+        self.buffers.push(context.reply.take_replies());
         if self.buffers[own].bytes().len() >= ADMITTED_BYTES_MIN {
             // The buffer's spare capacity would keep the whole allocation alive.
-            *pass.reply.buffer_mut() = BytesMut::new();
+            *context.reply.buffer_mut() = BytesMut::new();
         }
         let bytes = self.buffers.iter().map(|buffer| buffer.bytes().len()).sum::<usize>();
         let mut data = BytesMut::with_capacity(bytes.min(whole_bytes_max) + 64 + 4 * self.steps.len());
-        let (mut tails, mut spans, mut total_bytes) = (Vec::new(), Vec::new(), 0);
+        let mut tails = Vec::new();
+        let mut spans = Vec::new();
+        let mut total_bytes = 0;
         let has_effect = |step: &Step| step.location != ReplyLocation::Pending && !step.changes_nothing();
         let needed_count = self.steps.iter().rposition(has_effect).map_or(0, |last| last + 1);
         for (index, step) in self.steps.iter().enumerate() {

@@ -7,8 +7,8 @@ use std::sync::Arc;
 
 use kvorum_command::{Job, NodeCommand, Row, Run, Target, WireError};
 use kvorum_config::ReadMode;
-use kvorum_group::{Chunk, Confirmation, Cue, Group};
-use kvorum_keyspace::WARMED_AT_ONCE;
+use kvorum_group::{Chunk, Confirmation, Group, TrackingNotice};
+use kvorum_keyspace::{Marking, WARMED_AT_ONCE};
 use kvorum_protocol::{Args, Protocol, Replies, Reply, Requests};
 use kvorum_raft::CHUNK_BYTES_MAX;
 use kvorum_runtime::clock::Boottime;
@@ -24,7 +24,7 @@ use crate::execute::batch::large_reads::{bytes_of_job, later_words_of, within_me
 use crate::execute::batch::long_replies::{LongReplies, StepTail};
 use crate::execute::dispatch::Keyed;
 use crate::local_node::LocalNode;
-use crate::session::{Cueing, ReplyLocation, Session};
+use crate::session::{NoticeSource, ReplyLocation, Session};
 use crate::shared::Shared;
 
 /// A batch ends when it has this many requests, ...
@@ -65,10 +65,10 @@ pub enum Task {
         row: &'static Row,
         command: NodeCommand,
     },
-    /// `load` is an index into [`RequestBatch::loads`].
+    /// `part` is an index into [`RequestBatch::parts`].
     Keyed {
         target: Target,
-        load: usize,
+        part: usize,
     },
     Forwarded {
         target: Target,
@@ -108,7 +108,7 @@ pub enum Trust {
 
 /// What the batch wants from one group.
 #[derive(Debug)]
-pub struct Load {
+pub struct GroupPart {
     pub group: Arc<Group>,
     pub chunk: Chunk,
     /// The step behind each item of the chunk that is answered, ascending. [`RequestBatch::truncate`] checks that
@@ -129,7 +129,7 @@ pub struct Load {
 pub struct RequestBatch {
     /// § Only [`Self::truncate`] and [`Self::clear`] remove steps.
     pub steps: Vec<Step>,
-    pub loads: Vec<Load>,
+    pub parts: Vec<GroupPart>,
     /// Some step may have a job.
     pub(super) has_jobs: bool,
     /// Replies made elsewhere; see [`ReplyLocation::Foreign`].
@@ -148,13 +148,13 @@ pub struct RequestBatch {
     /// What the first of those steps has to wait for, and then what it has got. Both outlast `clear`.
     pub shortage: Option<Shortage>,
     pub reservation: Option<Box<ReadReservation>>,
-    /// Loads before this one are history: their steps were answered or have moved on to a later load.
-    first_open_load: usize,
+    /// Parts before this one are history: their steps were answered or have moved on to a later part.
+    first_open_part: usize,
 }
 
-/// What a pass works with.
+/// The connection and the requests that a batch works with.
 #[derive(Debug)]
-pub struct Pass<'a> {
+pub struct BatchContext<'a> {
     pub shared: &'a Arc<Shared>,
     pub session: &'a mut Session,
     pub reply: &'a mut Reply,
@@ -162,16 +162,47 @@ pub struct Pass<'a> {
     pub bytes: &'a [u8],
 }
 
+/// The state of one pass of [`RequestBatch::execute`].
+struct Pass {
+    /// What counts towards `CHUNK_BYTES_MAX`.
+    chunk_bytes: usize,
+    /// What counts towards `LATER_WORDS_MAX`.
+    later_words: usize,
+    ran_count: usize,
+    began: Boottime,
+    marking: Marking,
+    notice_source: Option<NoticeSource>,
+}
+
+/// A step's group and its lease, which the pass holds apart from the batch.
+struct HeldGroup<'a, 'g> {
+    /// An index into [`RequestBatch::parts`].
+    part: usize,
+    group: &'g Group,
+    lease: &'a mut Lease<'g>,
+}
+
+/// What a pass has done with a step.
+enum StepOutcome {
+    /// The reply was appended.
+    Answered,
+    AnsweredLater,
+    /// The step needs a batch of its own.
+    LeftOut,
+}
+
 impl RequestBatch {
     /// Makes it empty; memory that an unusual batch took is given back.
     pub fn clear(&mut self) {
         self.steps.clear();
-        self.loads.clear();
+        self.parts.clear();
         self.has_jobs = false;
         self.cut = None;
         self.buffers.clear();
         self.listed_bytes = 0;
-        (self.first_open_load, self.has_forwarded, self.has_trailing) = (0, false, false);
+        self.first_open_part = 0;
+        self.has_forwarded = false;
+        self.has_trailing = false;
         if self.steps.capacity() > 128 {
             self.steps = Vec::new();
             self.places = Vec::new();
@@ -182,7 +213,7 @@ impl RequestBatch {
     #[inline]
     pub fn truncate(&mut self, count: usize) {
         if count < self.steps.len() {
-            let mut last_items = self.loads.iter().filter_map(|load| load.items.last());
+            let mut last_items = self.parts.iter().filter_map(|part| part.items.last());
             assert!(last_items.all(|step| *step < count), "a step is both in a chunk and left for the next batch");
             self.steps.truncate(count);
         }
@@ -211,31 +242,32 @@ impl RequestBatch {
         session: &Session,
     ) -> Option<Arc<Group>> {
         let Keyed { target, group } = keyed;
-        let (load, spare) = match self.open_load(&group) {
-            Some(load) => (load, Some(group)),
-            None => (self.add_load(group, local, session), None),
+        let (part, cache) = match self.open_part(&group) {
+            Some(part) => (part, Some(group)),
+            None => (self.add_part(group, local, session), None),
         };
-        self.push(request, Task::Keyed { target, load });
-        spare
+        self.push(request, Task::Keyed { target, part });
+        cache
     }
 
-    /// The open load of `group`, added if there is none.
-    pub fn load_of(&mut self, group: Arc<Group>, local: &LocalNode, session: &Session) -> usize {
-        self.open_load(&group).unwrap_or_else(|| self.add_load(group, local, session))
+    /// The open part of `group`, added if there is none.
+    pub fn part_of(&mut self, group: Arc<Group>, local: &LocalNode, session: &Session) -> usize {
+        self.open_part(&group).unwrap_or_else(|| self.add_part(group, local, session))
     }
 
-    fn open_load(&self, group: &Arc<Group>) -> Option<usize> {
-        (self.first_open_load..self.loads.len()).find(|load| Arc::ptr_eq(&self.loads[*load].group, group))
+    fn open_part(&self, group: &Arc<Group>) -> Option<usize> {
+        (self.first_open_part..self.parts.len()).find(|part| Arc::ptr_eq(&self.parts[*part].group, group))
     }
 
-    fn add_load(&mut self, group: Arc<Group>, local: &LocalNode, session: &Session) -> usize {
+    fn add_part(&mut self, group: Arc<Group>, local: &LocalNode, session: &Session) -> usize {
         let trust = match local.config.read_mode {
             ReadMode::Lease => Trust::Lease,
             ReadMode::ReadIndex => Trust::NoLease,
         };
-        let (protocol, database) = (session.protocol, session.database);
+        let protocol = session.protocol;
+        let database = session.database;
         let chunk = group.new_chunk(protocol).in_database(database);
-        self.loads.push(Load {
+        self.parts.push(GroupPart {
             group,
             chunk,
             items: Vec::new(),
@@ -246,137 +278,170 @@ impl RequestBatch {
             protocol,
             database,
         });
-        self.loads.len() - 1
+        self.parts.len() - 1
     }
 
-    /// Every load so far has been submitted and answered; steps that are still pending get new ones.
-    pub fn close_loads(&mut self) {
-        debug_assert!(self.loads.iter().all(|load| load.chunk.is_empty()), "a chunk was never submitted");
-        self.first_open_load = self.loads.len();
+    /// Every part so far has been submitted and answered; steps that are still pending get new ones.
+    pub fn close_parts(&mut self) {
+        debug_assert!(self.parts.iter().all(|part| part.chunk.is_empty()), "a chunk was never submitted");
+        self.first_open_part = self.parts.len();
     }
 
     /// Runs the steps with these indices, in order, until one of the batch's bounds is met. Returns how many it ran.
     /// Afterwards a step is answered, or in its group's chunk, or a job, or, if its group's trust is doubtful or the
     /// slot is not here, still pending.
-    pub fn execute(&mut self, steps: impl Iterator<Item = usize>, pass: &mut Pass<'_>) -> usize {
-        let handles: SmallVec<[Arc<Group>; 4]> = self.loads.iter().map(|load| load.group.clone()).collect();
-        let mut leases: SmallVec<[Lease<'_>; 4]> = self.loads.iter().map(|load| Lease::of(load.trust)).collect();
-        let end = pass.reply.total_len() + pass.shared.clients.budget.part_bytes(LOCAL_BYTES_MAX);
-        let (mut chunk_bytes, mut later_words) = (0, 0);
-        let (mut ran, step_count, now) = (0, self.steps.len(), Boottime::now());
-        let mut marking = self.marking(pass);
-        let cueing = pass.session.cueing(&pass.shared.local);
+    pub fn execute(&mut self, steps: impl Iterator<Item = usize>, context: &mut BatchContext<'_>) -> usize {
+        let handles: SmallVec<[Arc<Group>; 4]> = self.parts.iter().map(|part| part.group.clone()).collect();
+        let mut leases: SmallVec<[Lease<'_>; 4]> = self.parts.iter().map(|part| Lease::of(part.trust)).collect();
+        let end = context.reply.total_len() + context.shared.clients.budget.part_bytes(LOCAL_BYTES_MAX);
+        let mut pass = Pass {
+            chunk_bytes: 0,
+            later_words: 0,
+            ran_count: 0,
+            began: Boottime::now(),
+            marking: self.marking(context),
+            notice_source: context.session.notice_source(&context.shared.local),
+        };
         for index in steps {
-            if pass.reply.total_len() > end || chunk_bytes > CHUNK_BYTES_MAX || later_words >= LATER_WORDS_MAX {
+            if context.reply.total_len() > end
+                || pass.chunk_bytes > CHUNK_BYTES_MAX
+                || pass.later_words >= LATER_WORDS_MAX
+            {
                 break;
             }
-            ran += 1;
-            let step = &mut self.steps[index];
-            let start = pass.reply.len();
-            match &step.task {
-                Task::Refused { error, .. } => error.reply(pass.reply),
+            let step = &self.steps[index];
+            let start = context.reply.len();
+            let outcome = match step.task {
+                Task::Refused { ref error, .. } => {
+                    error.reply(context.reply);
+                    StepOutcome::Answered
+                }
                 Task::Inline { command, .. } => {
-                    pass.run_inline(*command, step.request);
+                    context.run_inline(command, step.request);
                     // It may have been CONFIG SET or CLIENT NO-TOUCH.
-                    marking = pass.session.marking(&pass.shared.local);
+                    pass.marking = context.session.marking(&context.shared.local);
+                    StepOutcome::Answered
                 }
                 // An empty reply holds its place.
-                Task::Trailing { .. } => (),
+                Task::Trailing { .. } => StepOutcome::Answered,
                 Task::AtReplica { .. } => unreachable!("replica reads form batches of their own"),
                 Task::Forwarded { .. } => {
-                    chunk_bytes += pass.requests.get(step.request, pass.bytes).span();
-                    continue;
+                    pass.chunk_bytes += context.requests.get(step.request, context.bytes).span();
+                    StepOutcome::AnsweredLater
                 }
-                Task::Keyed { target, load } => {
-                    let (load_index, load) = (*load, &mut self.loads[*load]);
-                    let args = pass.requests.get(step.request, pass.bytes);
-                    let (before, words) = (load.chunk.bytes(), args.len());
-                    let listed = kvorum_command::listed_bytes(target.row, &args, load.group.keyspace(), load.database);
-                    if listed > LISTED_ALONE_BYTES && ran > 1 {
-                        ran -= 1;
-                        break;
-                    }
-                    self.listed_bytes +=
-                        if listed > 0 && kvorum_command::is_listed_closely(target.row) { listed } else { 0 };
-                    cueing.iter().for_each(|cueing| load.add_cues(cueing, target.row, &args));
-                    let keyed =
-                        KeyedStep { index, target: *target, args, marking, now, steps_left: step_count - index };
-                    let (group, lease) = (&handles[load_index], &mut leases[load_index]);
-                    let run = |reply: &mut Reply| run_keyed(&keyed, load, group, lease, reply);
-                    let outcome = within_memory(target.row, &args, &pass.shared.reply_limits(), pass.reply, run);
-                    chunk_bytes += load.chunk.bytes() - before + listed.div_ceil(LISTED_PART);
-                    chunk_bytes += target.code().map_or(0, |_| words.saturating_sub(FREE_WORDS) * WORD_BYTES);
-                    match outcome {
-                        KeyedOutcome::Answered => (),
-                        KeyedOutcome::InChunk | KeyedOutcome::Pending => {
-                            if matches!(target.row.run, Run::Read(_)) {
-                                later_words += later_words_of(*target, &args, load);
-                            }
-                            continue;
-                        }
-                        KeyedOutcome::Compute(job) => {
-                            group.state().register_job(&job);
-                            chunk_bytes += JOB_FACTOR * bytes_of_job(&job);
-                            step.job = Some(job);
-                            self.has_jobs = true;
-                            continue;
-                        }
-                    }
+                Task::Keyed { target, part } => {
+                    let held = HeldGroup { part, group: &handles[part], lease: &mut leases[part] };
+                    self.execute_keyed(index, target, held, &mut pass, context)
                 }
+            };
+            match outcome {
+                StepOutcome::Answered => {
+                    self.steps[index].location = ReplyLocation::Own { start, end: context.reply.len() };
+                }
+                StepOutcome::AnsweredLater => (),
+                StepOutcome::LeftOut => break,
             }
-            step.location = ReplyLocation::Own { start, end: pass.reply.len() };
+            pass.ran_count += 1;
         }
         let doubtful: Vec<usize> =
-            leases.into_iter().enumerate().filter_map(|(load, lease)| (!lease.confirm()).then_some(load)).collect();
-        doubtful.into_iter().for_each(|load| self.doubt(load));
-        ran
+            leases.into_iter().enumerate().filter_map(|(part, lease)| (!lease.confirm()).then_some(part)).collect();
+        for part in doubtful {
+            self.doubt(part);
+        }
+        pass.ran_count
+    }
+
+    #[inline(always)]
+    fn execute_keyed(
+        &mut self,
+        index: usize,
+        target: Target,
+        HeldGroup { part, group, lease }: HeldGroup<'_, '_>,
+        pass: &mut Pass,
+        context: &mut BatchContext<'_>,
+    ) -> StepOutcome {
+        let part = &mut self.parts[part];
+        let args = context.requests.get(self.steps[index].request, context.bytes);
+        let listed_bytes = kvorum_command::listed_bytes(target.row, &args, group.keyspace(), part.database);
+        if listed_bytes > LISTED_ALONE_BYTES && pass.ran_count > 0 {
+            return StepOutcome::LeftOut;
+        }
+        if listed_bytes > 0 && kvorum_command::is_listed_closely(target.row) {
+            self.listed_bytes += listed_bytes;
+        }
+        let bytes_before = part.chunk.bytes();
+        if let Some(source) = &pass.notice_source {
+            part.add_notices(source, target.row, &args);
+        }
+        let steps_left = self.steps.len() - index;
+        let keyed = KeyedStep { index, target, args, marking: pass.marking, now: pass.began, steps_left };
+        let run = |reply: &mut Reply| run_keyed(&keyed, part, group, lease, reply);
+        let outcome = within_memory(target.row, &args, &context.shared.reply_limits(), context.reply, run);
+        pass.chunk_bytes += part.chunk.bytes() - bytes_before + listed_bytes.div_ceil(LISTED_PART);
+        if target.code().is_some() {
+            pass.chunk_bytes += args.len().saturating_sub(FREE_WORDS) * WORD_BYTES;
+        }
+        match outcome {
+            KeyedOutcome::Answered => return StepOutcome::Answered,
+            KeyedOutcome::InChunk | KeyedOutcome::Pending if matches!(target.row.run, Run::Read(_)) => {
+                pass.later_words += later_words_of(target, &args, part);
+            }
+            KeyedOutcome::InChunk | KeyedOutcome::Pending => (),
+            KeyedOutcome::Compute(job) => {
+                group.state().register_job(&job);
+                pass.chunk_bytes += JOB_FACTOR * bytes_of_job(&job);
+                self.steps[index].job = Some(job);
+                self.has_jobs = true;
+            }
+        }
+        StepOutcome::AnsweredLater
     }
 
     /// Fetches the memory that the first reads will need, so that their cache misses overlap.
-    pub fn warm(&self, pass: &Pass<'_>) {
+    pub fn warm(&self, context: &BatchContext<'_>) {
         let read_of = |step: &Step| match step.task {
-            Task::Keyed { target, load } if matches!(target.row.run, Run::Read(_)) => {
-                Some((load, (target.key_slot, pass.requests.get(step.request, pass.bytes).get(1)?)))
+            Task::Keyed { target, part } if matches!(target.row.run, Run::Read(_)) => {
+                Some((part, (target.key_slot, context.requests.get(step.request, context.bytes).get(1)?)))
             }
             _ => None,
         };
         for steps in self.steps.chunks(WARMED_AT_ONCE).take(WARMED_STEPS_MAX / WARMED_AT_ONCE) {
-            let Some((load, _)) = read_of(&steps[0]).filter(|_| steps.len() > 1) else { continue };
-            let keys = steps.iter().filter_map(read_of).filter_map(|(own, key)| (own == load).then_some(key));
-            self.loads[load].group.keyspace().warm(&keys.collect::<SmallVec<[_; WARMED_AT_ONCE]>>());
+            let Some((part, _)) = read_of(&steps[0]).filter(|_| steps.len() > 1) else { continue };
+            let keys = steps.iter().filter_map(read_of).filter_map(|(own, key)| (own == part).then_some(key));
+            self.parts[part].group.keyspace().warm(&keys.collect::<SmallVec<[_; WARMED_AT_ONCE]>>());
         }
     }
 
     /// Runs all of these steps regardless of the bounds, because later steps of the batch may have been answered
     /// already. The pass that first took them in kept to the bounds.
-    pub fn execute_all(&mut self, steps: &[usize], pass: &mut Pass<'_>) {
+    pub fn execute_all(&mut self, steps: &[usize], context: &mut BatchContext<'_>) {
         let mut ran = 0;
         while ran < steps.len() {
-            ran += self.execute(steps[ran..].iter().copied(), pass);
+            ran += self.execute(steps[ran..].iter().copied(), context);
         }
         // § A later pass may have planned writes for a group that an earlier pass has doubted. They would overtake the
         // pending reads, and be planned a second time after the ReadIndex.
-        for load in self.first_open_load..self.loads.len() {
-            if self.loads[load].trust == Trust::Doubtful && !planted::is(Bug::DoubtedWriteStaysPlanned) {
-                self.doubt(load);
+        for part in self.first_open_part..self.parts.len() {
+            if self.parts[part].trust == Trust::Doubtful && !planted::is(Bug::DoubtedWriteStaysPlanned) {
+                self.doubt(part);
             }
         }
     }
 
     /// Runs the trailing commands of a settled batch. § Those behind a step whose outcome is unknown do not run.
-    pub fn run_trailing(&mut self, pass: &mut Pass<'_>) {
+    pub fn run_trailing(&mut self, context: &mut BatchContext<'_>) {
         for step in self.steps.iter_mut().take_while(|step| step.location != ReplyLocation::Unknown) {
             debug_assert!(step.location != ReplyLocation::Pending, "the batch is not settled");
             let Task::Trailing { command, .. } = step.task else { continue };
-            let start = pass.reply.len();
-            pass.run_inline(command, step.request);
-            step.location = ReplyLocation::Own { start, end: pass.reply.len() };
+            let start = context.reply.len();
+            context.run_inline(command, step.request);
+            step.location = ReplyLocation::Own { start, end: context.reply.len() };
         }
     }
 
     /// Whether a step so far has keys.
     pub fn has_keys(&self) -> bool {
-        self.has_forwarded || !self.loads.is_empty()
+        self.has_forwarded || !self.parts.is_empty()
     }
 
     /// Whether a step so far is a write, or is for another node.
@@ -387,7 +452,9 @@ impl RequestBatch {
 
     /// Tells the session which groups it has written to.
     pub fn note_writes(&self, session: &mut Session) {
-        self.loads.iter().filter(|load| load.wrote).for_each(|load| session.note_write(load.group.id()));
+        for part in self.parts.iter().filter(|part| part.wrote) {
+            session.note_write(part.group.id());
+        }
     }
 
     /// Counts all steps for the slot of one of them, which is drawn by the clock: many clients begin each pipeline with
@@ -406,21 +473,21 @@ impl RequestBatch {
     fn doubt(&mut self, doubtful: usize) {
         let is_unsent = |step: &Step| matches!(step.location, ReplyLocation::Pending | ReplyLocation::Own { .. });
         debug_assert!(
-            self.steps.iter().filter(|step| is_of_load(step, doubtful)).all(is_unsent),
+            self.steps.iter().filter(|step| is_of_part(step, doubtful)).all(is_unsent),
             "a step that may have had an effect would run again"
         );
-        let load = &mut self.loads[doubtful];
-        load.trust = Trust::Doubtful;
-        load.chunk = load.new_chunk();
-        load.items.clear();
-        for step in self.steps.iter_mut().filter(|step| is_of_load(step, doubtful)) {
+        let part = &mut self.parts[doubtful];
+        part.trust = Trust::Doubtful;
+        part.chunk = part.new_chunk();
+        part.items.clear();
+        for step in self.steps.iter_mut().filter(|step| is_of_part(step, doubtful)) {
             step.location = ReplyLocation::Pending;
             step.job = None;
         }
     }
 }
 
-impl Pass<'_> {
+impl BatchContext<'_> {
     /// Appends the reply of a command without keys.
     #[inline]
     fn run_inline(&mut self, command: NodeCommand, request: usize) {
@@ -460,7 +527,7 @@ impl Step {
     }
 }
 
-impl Load {
+impl GroupPart {
     pub fn new_chunk(&self) -> Chunk {
         self.group.new_chunk(self.protocol).in_database(self.database)
     }
@@ -468,19 +535,23 @@ impl Load {
     /// § A key is registered before it is read. For a read that will ride along, that happens at its turn in the log,
     /// or the connection's own earlier write would undo it.
     #[cold]
-    fn add_cues(&mut self, cueing: &Cueing, row: &'static Row, args: &Args<'_>) {
+    fn add_notices(&mut self, notice_source: &NoticeSource, row: &'static Row, args: &Args<'_>) {
         let is_local = self.chunk.is_empty() && !self.logs_reads;
-        for cue in cueing.cues(row, args, self.database) {
-            match cue {
-                Cue::Read { .. } | Cue::Lookup { .. } if is_local => self.group.report_cue(cue),
-                Cue::Read { .. } | Cue::Lookup { .. } | Cue::Author(_) | Cue::Overflowed | Cue::Action(_) => {
-                    self.chunk.push_cue(cue)
+        for notice in notice_source.notices(row, args, self.database) {
+            match notice {
+                TrackingNotice::Read { .. } | TrackingNotice::Lookup { .. } if is_local => {
+                    self.group.report_notice(notice)
                 }
+                TrackingNotice::Read { .. }
+                | TrackingNotice::Lookup { .. }
+                | TrackingNotice::Author(_)
+                | TrackingNotice::Overflowed
+                | TrackingNotice::Action(_) => self.chunk.push_notice(notice),
             }
         }
     }
 }
 
-pub fn is_of_load(step: &Step, index: usize) -> bool {
-    matches!(step.task, Task::Keyed { load, .. } if load == index)
+pub fn is_of_part(step: &Step, index: usize) -> bool {
+    matches!(step.task, Task::Keyed { part, .. } if part == index)
 }

@@ -15,7 +15,7 @@ use kvorum_protocol::{Args, OwnedArgs, Reply};
 use tokio::time::Instant;
 
 use crate::clients::{Signal, Unblocked};
-use crate::execute::blocking::patience::Patience;
+use crate::execute::blocking::deadline::BlockingDeadline;
 use crate::execute::blocking::waiter::{Ending, Waited, Waiter};
 use crate::forward::{Attempt, Leader, Retry};
 use crate::session::{Output, Session};
@@ -30,7 +30,7 @@ pub struct BlockingCommand<'a, 'o> {
     pub session: &'a mut Session,
     pub output: &'a mut Output<'o>,
     /// Set if the user has lost the permission while the command waited.
-    pub is_denied: bool,
+    pub denial: Option<WireError>,
 }
 
 /// Why a waiter stops waiting although it has got nothing.
@@ -47,11 +47,15 @@ enum Interruption {
 impl BlockingCommand<'_, '_> {
     /// Returns the reply, or `None` if the connection must be closed. Earlier replies are sent meanwhile.
     pub async fn run(&mut self, target: Target, args: &Args<'_>) -> Option<BytesMut> {
-        let (shared, database, protocol) = (self.shared, self.session.database, self.session.protocol);
+        let shared = self.shared;
+        let database = self.session.database;
+        let protocol = self.session.protocol;
         let mut request = BlockingRequest { target, args: OwnedArgs::copy(args), database, protocol };
-        let patience = Patience::new(target.row, args);
-        let mut timeout_at = patience.timeout_at();
-        let (mut retry, forwarder, mut has_tried) = (Retry::new(&shared.local), shared.forwarder(), false);
+        let deadline = BlockingDeadline::new(target.row, args);
+        let mut timeout_at = deadline.timeout_at();
+        let mut retry = Retry::new(&shared.local);
+        let forwarder = shared.forwarder();
+        let mut has_tried = false;
         let error = loop {
             let detour = self.session.detour(target.row, target.key_slot, &shared.local);
             // § A client that has gone gets no delayed attempt, which could take an element that was pushed since.
@@ -64,16 +68,14 @@ impl BlockingCommand<'_, '_> {
                 return None;
             }
             if let Err(error) = self.check_permission(target.row, args) {
-                self.session.note_refusal(&error, &shared.access());
-                self.is_denied = true;
-                break error.into();
+                break self.denial.insert(error.into()).clone();
             }
             let begun = match &leader {
                 Ok(Leader::Local(group)) => {
                     Waiter::begin_here(
                         group,
                         &mut request,
-                        patience,
+                        deadline,
                         &shared.executor(),
                         self.session,
                         self.output.closed(),
@@ -133,7 +135,8 @@ impl BlockingCommand<'_, '_> {
     ) -> (Ending, Option<Interruption>) {
         let client = self.session.client.clone();
         let forwarder = self.shared.forwarder();
-        let (blocked, mut changes) = (client.block(), self.shared.local.control.routes.changes());
+        let blocked = client.block();
+        let mut changes = self.shared.local.control.routes.changes();
         let interruption = loop {
             if self.output.send().is_err() {
                 break Interruption::Closed;

@@ -12,7 +12,7 @@ use kvorum_runtime::ledger::{ASKED_BYTES_MIN, Reservation};
 use kvorum_topology::{GroupId, NodeId};
 
 use crate::clients::{Account, Registration};
-use crate::execute::blocking::patience::{Patience, may_find};
+use crate::execute::blocking::deadline::{BlockingDeadline, may_find};
 use crate::forward::{
     Attempt, Call, CallWriter, Departure, Exchange, Forwarder, Purpose, Received, Response, Subject, read_commands,
     refusal_at,
@@ -72,12 +72,13 @@ impl<'g> Waiter<'g> {
     pub async fn begin_here(
         group: &'g Arc<Group>,
         request: &mut BlockingRequest,
-        patience: Patience,
+        deadline: BlockingDeadline,
         executor: &Executor<'_>,
         session: &mut Session,
         gone: impl Future<Output = ()>,
     ) -> Result<Self, Attempt<Waited>> {
-        let (target, leadership) = (request.target, group.leadership());
+        let target = request.target;
+        let leadership = group.leadership();
         let refused = |error: WireError| {
             let mut reply = Reply::new(request.protocol);
             error.reply(&mut reply);
@@ -85,11 +86,12 @@ impl<'g> Waiter<'g> {
         };
         refusal_at(group, target, &request.args.args(), executor.local).map_or(Ok(()), Err).map_err(refused)?;
         executor.local.control.routes.slot_requests().note(target.key_slot.slot(), 1);
-        let (mut gone, asked) = (std::pin::pin!(gone), &*request);
+        let mut gone = std::pin::pin!(gone);
+        let asked = &*request;
         // § A client that has gone gets no delayed attempt, which could take an element that was pushed since.
         let (_reservations, may_wait) = tokio::select! {
             biased;
-            admitted = admit(group, asked, patience, &session.client.account) => admitted.map_err(refused)?,
+            admitted = admit(group, asked, deadline, &session.client.account) => admitted.map_err(refused)?,
             () = &mut gone => return Err(refused(WireError::NoMemoryLeft)),
         };
         let is_over = async {
@@ -97,7 +99,7 @@ impl<'g> Waiter<'g> {
                 tokio::select! {
                     biased;
                     () = gone => (),
-                    () = patience.ends(group, asked) => (),
+                    () = deadline.ends(group, asked) => (),
                 }
             }
         };
@@ -117,7 +119,7 @@ impl<'g> Waiter<'g> {
                 outcome => attempt_of_outcome(outcome, group, executor, session).await,
             });
         };
-        debug_assert_eq!(timeout_ms, patience.timeout_ms, "{}", target.row.name);
+        debug_assert_eq!(timeout_ms, deadline.timeout_ms, "{}", target.row.name);
         *request = waiting.request();
         let place = WaiterPlace::Here { group, leadership, is_write: target.code().is_some(), waiting };
         Ok(Self { timeout_ms, place, key_slot: target.key_slot, is_joint: target.is_joint })
@@ -131,7 +133,8 @@ impl<'g> Waiter<'g> {
         session: &mut Session,
         output: &mut Output<'_>,
     ) -> Result<Self, Attempt<Waited>> {
-        let (target, command) = (request.target, CallWriter::of([request.args.args()].into_iter()));
+        let target = request.target;
+        let command = CallWriter::of([request.args.args()].into_iter());
         let group = executor.local.control.replicas.topology().group_of(target.key_slot.slot());
         let mut claim = Claim { group: target.code().map(|_| group), leader: node, departure: None };
         if claim.group.is_some() && executor.forwarder.departures.is_in_use() {
@@ -241,18 +244,21 @@ impl Claim {
 async fn admit(
     group: &Group,
     request: &BlockingRequest,
-    patience: Patience,
+    deadline: BlockingDeadline,
     account: &Account,
 ) -> Result<([Option<Reservation>; 2], bool), WireError> {
-    let (budget, row, args) = (account.budget(), request.target.row, request.args.args());
-    let (count, name_bytes) = (keys_of(row, &args).count(), args.span());
+    let budget = account.budget();
+    let row = request.target.row;
+    let args = request.args.args();
+    let count = keys_of(row, &args).count();
+    let name_bytes = args.span();
     let keys =
         Registration { count, name_bytes, entry_bytes: AWAITED_KEY_BYTES, is_wait: true, ..Registration::default() };
     let at_once = |bytes| budget.reserve_for_pop_at_once(bytes).ok_or(WireError::NoMemoryLeft);
     let (for_keys, may_wait) = tokio::select! {
         biased;
         reservation = account.admit_registration(keys) => (reservation?, true),
-        () = patience.times_out() => (Some(at_once(count * TRIED_KEY_BYTES + 2 * name_bytes)?), false),
+        () = deadline.times_out() => (Some(at_once(count * TRIED_KEY_BYTES + 2 * name_bytes)?), false),
     };
     let bytes = listed_bytes(row, &args, group.keyspace(), request.database);
     if (bytes as u64) < ASKED_BYTES_MIN || !is_listed_closely(row) {
@@ -261,7 +267,7 @@ async fn admit(
     let for_reply = tokio::select! {
         biased;
         reservation = Box::pin(account.reserve_listed(bytes)) => reservation.ok_or(WireError::NoMemoryLeft)?,
-        () = patience.ends(group, request) => at_once(bytes)?,
+        () = deadline.ends(group, request) => at_once(bytes)?,
     };
     Ok(([for_keys, Some(for_reply)], may_wait))
 }
@@ -287,7 +293,9 @@ async fn attempt_of_outcome(
     match outcome {
         ChunkOutcome::Replied { jobs, .. } if !jobs.is_empty() => {
             let write = |reply: &mut Reply| {
-                jobs.into_iter().for_each(|job| job.job.run(reply));
+                for job in jobs {
+                    job.job.run(reply);
+                }
                 reply.fill_in();
             };
             compute_reply(write, &executor.limits, session)

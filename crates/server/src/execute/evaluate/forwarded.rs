@@ -7,7 +7,7 @@ use kvorum_protocol::{Args, Requests};
 use kvorum_runtime::planted::{self, Bug};
 use serde::{Deserialize, Serialize};
 
-use crate::execute::evaluate::request::{Answer, Request, Routable, Series, Work};
+use crate::execute::evaluate::request::{Answer, EvaluationBatch, Request, Routable, Work};
 use crate::forward::{Call, CallWriter, read_commands};
 use crate::session::{Queued, QueuedList, Watched};
 
@@ -29,18 +29,18 @@ struct Outline {
 pub struct WatchLost;
 
 /// § Only the first request may have watched keys.
-pub fn encode_requests(series: &Series) -> (Call, CallWriter) {
+pub fn encode_requests(batch: &EvaluationBatch) -> (Call, CallWriter) {
     let outline = |(request, key_slot): &Routable| Outline {
         key_slot: key_slot.get(),
         command_count: matches!(request.work, Work::Transaction { .. }).then(|| request.commands().len()),
         watch_count: request.watched().map_or(0, Watched::count),
     };
-    let outlines: Vec<Outline> = series.requests.iter().map(outline).collect();
-    let (outlines, publishing_count) =
-        (postcard::to_stdvec(&outlines).expect("numbers can be encoded").into(), series.publishing_count);
-    let is_mixed = publishing_count < series.requests.len() || series.all().any(Request::is_plain);
+    let outlines: Vec<Outline> = batch.requests.iter().map(outline).collect();
+    let outlines = postcard::to_stdvec(&outlines).expect("numbers can be encoded").into();
+    let publishing_count = batch.publishing_count;
+    let is_mixed = publishing_count < batch.requests.len() || batch.all().any(Request::is_plain);
     let call = if is_mixed { Call::EvaluateMixed { outlines, publishing_count } } else { Call::Evaluate(outlines) };
-    (call, CallWriter::of(series.all().flat_map(Request::commands).map(|command| command.args.args())))
+    (call, CallWriter::of(batch.all().flat_map(Request::commands).map(|command| command.args.args())))
 }
 
 /// Gives `watched` to a request that needs it. `None` if the call is damaged, or names a command that is unknown

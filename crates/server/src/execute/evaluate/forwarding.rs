@@ -1,4 +1,4 @@
-//! Has a series of requests evaluated by a group that another node leads. Hot path.
+//! Has a batch of requests evaluated by a group that another node leads. Hot path.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,12 +14,12 @@ use crate::execute::evaluate::forwarded::{decode_answers, encode_requests};
 use crate::execute::evaluate::note::{Note, answers_of};
 use crate::execute::evaluate::planned;
 use crate::execute::evaluate::proposal::answer_with;
-use crate::execute::evaluate::request::{Answer, Request, Routable, Series};
+use crate::execute::evaluate::request::{Answer, EvaluationBatch, Request, Routable};
 use crate::execute::evaluate::shortage::reserve_copy;
 use crate::forward::{Attempt, Exchange, Forwarder, Purpose, Received, Response, Subject, peak_at_leader};
 use crate::session::{Session, offload_if_long};
 
-/// A series whose call is under way.
+/// An evaluation batch whose call is under way.
 pub struct Forwarded {
     exchange: Exchange,
     group: GroupId,
@@ -28,59 +28,60 @@ pub struct Forwarded {
 }
 
 impl Forwarded {
-    /// The error is the outcome of a series that was not sent.
+    /// The error is the outcome of an evaluation batch that was not sent.
     pub async fn send(
         node: NodeId,
         group: GroupId,
-        series: &Arc<Series>,
+        batch: &Arc<EvaluationBatch>,
         forwarder: &Forwarder<'_>,
         session: &mut Session,
     ) -> Result<Self, Attempt<Vec<Answer>>> {
-        let _copy = reserve_copy(&series.requests[0].0, peak_at_leader(series.bytes()), session)
+        let _copy = reserve_copy(&batch.requests[0].0, peak_at_leader(batch.bytes()), session)
             .await
             .map_err(|error| Attempt::Done(vec![error]))?;
-        let purpose = if series.all().any(Request::may_write) { Purpose::Write(group) } else { Purpose::Read };
+        let purpose = if batch.all().any(Request::may_write) { Purpose::Write(group) } else { Purpose::Read };
         let mut exchange = Exchange::begin(node, purpose, forwarder, session).await.ok_or(Attempt::NotDone)?;
         // § The watched keys may have changed unseen, unless the leader has kept this very remote session.
-        if series.requests[0].0.watched().is_some_and(|watched| !watched.is_kept_by(exchange.sender()))
+        if batch.requests[0].0.watched().is_some_and(|watched| !watched.is_kept_by(exchange.sender()))
             && !planted::is(Bug::WatchOutlivesRemoteSession)
         {
             exchange.keep(session);
             return Err(Attempt::Done(vec![answer_with(session, Reply::null_array)]));
         }
         // Only a pipeline's first request can be very large: any other has arrived within one read.
-        if !exchange.announce(series.bytes(), Subject::Group(group), forwarder).await.ok_or(Attempt::NotDone)? {
+        if !exchange.announce(batch.bytes(), Subject::Group(group), forwarder).await.ok_or(Attempt::NotDone)? {
             exchange.keep(session);
             return Err(Attempt::Done(vec![answer_with(session, |reply| WireError::NoMemoryLeft.reply(reply))]));
         }
-        let sent = series.clone();
-        let encoded = offload_if_long(series.bytes(), move || encode_requests(&sent)).await;
+        let sent = batch.clone();
+        let encoded = offload_if_long(batch.bytes(), move || encode_requests(&sent)).await;
         let exchange = encoded.and_then(|(call, commands)| exchange.send(call, commands, session));
         Ok(Self { exchange: exchange.ok_or(Attempt::NotDone)?, group, received: None })
     }
 
     /// Waits for the response, unless that is done.
-    pub async fn receive(&mut self, series: &Series, forwarder: &Forwarder<'_>) {
+    pub async fn receive(&mut self, batch: &EvaluationBatch, forwarder: &Forwarder<'_>) {
         if self.received.is_none() {
             self.received =
-                Some(self.exchange.receive([Subject::KeySlot(series.requests[0].1)].into_iter(), forwarder).await);
+                Some(self.exchange.receive([Subject::KeySlot(batch.requests[0].1)].into_iter(), forwarder).await);
         }
     }
 
     /// There may be fewer answers than requests. The other requests have not run.
     pub async fn complete(
         mut self,
-        series: &Arc<Series>,
+        batch: &Arc<EvaluationBatch>,
         forwarder: &Forwarder<'_>,
         session: &mut Session,
     ) -> Attempt<Vec<Answer>> {
-        self.receive(series, forwarder).await;
+        self.receive(batch, forwarder).await;
         let Self { exchange, group, received } = self;
         let ticket = exchange.ticket();
         match exchange.end(received.flatten(), session) {
             (_, Response::NotDone) => Attempt::NotDone,
             (data, Response::Evaluated { .. }) => {
-                let (sent, bytes) = (series.clone(), data.len());
+                let sent = batch.clone();
+                let bytes = data.len();
                 let answers = offload_if_long(bytes, move || decode_answers(&data, sent.all())).await.flatten();
                 forwarder.stats.node.forwarded_requests.increment(answers.as_ref().map_or(0, Vec::len) as u64);
                 if answers.iter().flatten().any(|answer| answer.has_published) && !session.publishers.contains(&group) {
@@ -89,8 +90,7 @@ impl Forwarded {
                 answers.map_or(Attempt::Unknown, Attempt::Done)
             }
             (_, Response::Recovered(outcome)) if let Some(ticket) = ticket => {
-                recovered_answers(*outcome, ticket.id, &series.requests, session)
-                    .map_or(Attempt::Unknown, Attempt::Done)
+                recovered_answers(*outcome, ticket.id, &batch.requests, session).map_or(Attempt::Unknown, Attempt::Done)
             }
             (_, _) => Attempt::Unknown,
         }

@@ -14,17 +14,19 @@ use kvorum_protocol::{Args, Reply};
 
 use crate::commands::count_elsewhere;
 use crate::execute::evaluate::request::{Answer, Caller, Message};
-use crate::execute::evaluate::run::{Interruption, Running};
+use crate::execute::evaluate::run::{Interruption, RunningRequest};
 use crate::pubsub;
 use crate::pubsub::{MessageId, Messaging};
 
 /// Applying an entry must not take long, so a request with more messages leaves them to its connection.
 const MESSAGES_AT_APPLY_MAX: usize = 1024;
 
-impl Running<'_, '_> {
+impl RunningRequest<'_, '_> {
     /// Keeps the message, and answers with the number of receivers that it has now.
     pub fn publish_later(&mut self, kind: ChannelKind, args: &Args<'_>, reply: &mut Reply) -> Result<(), Interruption> {
-        let (channel, body, shared) = (&args[1], &args[2], &self.caller.shared);
+        let channel = &args[1];
+        let body = &args[2];
+        let shared = &self.caller.shared;
         if let Err(error) = pubsub::check_message(channel, body) {
             WireError::from(error).reply(reply);
             return Ok(());
@@ -63,14 +65,18 @@ impl Answer {
         }
         let mut messages = std::mem::take(&mut self.messages);
         if let Some(call) = caller.call {
-            messages.iter_mut().zip(places).for_each(|(message, place)| message.id = Some(MessageId::new(call, place)));
+            for (message, place) in messages.iter_mut().zip(places) {
+                message.id = Some(MessageId::new(call, place));
+            }
             self.handed_over = messages.clone();
         }
         // Weak, because an entry that is never applied must not keep the node's state alive.
         let shared = Arc::downgrade(&caller.shared);
         evaluation.at_apply(move || {
             if let Some(shared) = shared.upgrade() {
-                messages.iter().for_each(|message| message.publish(&shared.messaging()));
+                for message in messages.iter() {
+                    message.publish(&shared.messaging());
+                }
             }
         });
         evaluation.keep();

@@ -9,7 +9,7 @@
 //! | `run`, `script` | running one request and its commands; the host of a Lua script |
 //! | `shortage` | what becomes of a request that finds too little memory |
 //! | `whole_keyspace`, `messages` | the commands that concern all keys; PUBLISH |
-//! | `waiters_turn` | where a series ends for the sake of blocked clients |
+//! | `waiters_turn` | where an evaluation batch ends for the sake of blocked clients |
 //! | `tally` | the counts of the commands that have run |
 //!
 //! `server/execute/pipeline/mixed_run.rs` is the connection's side.
@@ -31,5 +31,5 @@ mod whole_keyspace;
 pub use forwarded::{WatchLost, decode_requests, encode_answers};
 pub use forwarding::Forwarded;
 pub use proposal::{answer_with, caller, propose};
-pub use request::{Answer, Piece, Request, Series, Work};
+pub use request::{Answer, EvaluationBatch, Piece, Request, Work};
 pub use run::answer_without_keys;

@@ -41,10 +41,9 @@ impl Note {
 pub fn answers_of(logged: Vec<Logged>, call: CallId) -> Vec<Answer> {
     let mut places = 0..;
     let answer = |Logged(pieces, mut messages, rest)| {
-        messages
-            .iter_mut()
-            .zip(&mut places)
-            .for_each(|(message, place)| message.id = Some(MessageId::new(call, place)));
+        for (message, place) in messages.iter_mut().zip(&mut places) {
+            message.id = Some(MessageId::new(call, place));
+        }
         messages.extend(rest);
         Answer { pieces, messages, ..Answer::default() }
     };

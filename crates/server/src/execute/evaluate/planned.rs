@@ -5,7 +5,7 @@
 //! stands in the way, such as a syntax error or a lack of memory, it is evaluated after all, which finds the right
 //! error.
 //!
-//! The same goes for such writes beside the transactions. If any request of a series needs an evaluation, all are
+//! The same goes for such writes beside the transactions. If any request of a batch needs an evaluation, all are
 //! evaluated, so that they share one entry.
 //!
 //! The proposer plans small transactions itself. One that is large, or whose evaluation has found no memory, is
@@ -15,7 +15,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use kvorum_command::{Flag, Plain, Row};
+use kvorum_command::{Flag, Plain};
 use kvorum_group::{Chunk, ChunkOutcome, Group};
 use kvorum_protocol::slot::Spread;
 use kvorum_protocol::{Protocol, Replies, Reply};
@@ -24,7 +24,7 @@ use tokio::sync::oneshot;
 
 use crate::execute::evaluate::note::Note;
 use crate::execute::evaluate::proposal::caller;
-use crate::execute::evaluate::request::{Answer, Caller, Piece, Request, Routable, Series, Work};
+use crate::execute::evaluate::request::{Answer, Caller, EvaluationBatch, Piece, Request, Routable, Work};
 use crate::execute::evaluate::shortage::reserve_copy;
 use crate::execute::evaluate::tally::Tally;
 use crate::execute::evaluate::waiters_turn::WaitersTurn;
@@ -39,30 +39,32 @@ const BYTES_MAX: usize = 128 << 10;
 const ANSWER_WORK_BYTES: usize = 32;
 
 /// How many of the first requests are proposed without an evaluation.
-pub fn planned_count(series: &Series, group: &Group) -> usize {
+pub fn planned_count(batch: &EvaluationBatch, group: &Group) -> usize {
     let mut bytes = 0;
     let fits = |request: &&Request| {
         let fits = bytes + request.bytes <= BYTES_MAX;
         bytes += if fits { request.bytes } else { 0 };
         fits
     };
-    // Only an evaluation ends a mixed series where blocked clients have to be served.
-    let is_planned = series.all().all(is_planned_first) && WaitersTurn::of(series, group).is_none();
-    if is_planned { series.all().take_while(fits).count() } else { 0 }
+    // Only an evaluation ends a mixed batch where blocked clients have to be served.
+    let is_planned = batch.all().all(is_planned_first) && WaitersTurn::of(batch, group).is_none();
+    if is_planned { batch.all().take_while(fits).count() } else { 0 }
 }
 
 /// `NotDone` if the requests have to be evaluated after all. Sets `logged` if an entry has answered.
 pub async fn propose_planned(
     group: &Arc<Group>,
-    series: &Arc<Series>,
+    batch: &Arc<EvaluationBatch>,
     count: usize,
     logged: &mut Option<u64>,
     shared: &Arc<Shared>,
     session: &Session,
 ) -> Attempt<Vec<Answer>> {
     // Weak, because a chunk that waits in the group's queue must not keep the group alive.
-    let (planned, weak_group, planner) = (series.clone(), Arc::downgrade(group), caller(shared, session));
-    let bytes = series.all().take(count).map(|request| request.bytes).sum();
+    let planned = batch.clone();
+    let weak_group = Arc::downgrade(group);
+    let planner = caller(shared, session);
+    let bytes = batch.all().take(count).map(|request| request.bytes).sum();
     let (sender, mut took) = oneshot::channel();
     let plan_all = move |chunk: &mut Chunk, stamp| {
         let (began, Some(group)) = (Boottime::now(), weak_group.upgrade()) else { return false };
@@ -70,27 +72,31 @@ pub async fn propose_planned(
             && sender.send(Boottime::now().saturating_since(began)).is_ok()
     };
     let chunk =
-        group.new_chunk(session.protocol).in_database(session.database).planned_by(bytes, series.clone(), plan_all);
+        group.new_chunk(session.protocol).in_database(session.database).planned_by(bytes, batch.clone(), plan_all);
     let Ok(chunk) = chunk else { return Attempt::NotDone };
-    submit(group, chunk, (series, count), move || took.try_recv().unwrap_or_default(), logged, shared, session).await
+    submit(group, chunk, (batch, count), move || took.try_recv().unwrap_or_default(), logged, shared, session).await
 }
 
-/// Like [`propose_planned`], for the series' first request, whatever its size.
+/// Like [`propose_planned`], for the batch's first request, whatever its size.
 pub async fn propose_whole(
     group: &Arc<Group>,
-    series: &Arc<Series>,
+    batch: &Arc<EvaluationBatch>,
     logged: &mut Option<u64>,
     shared: &Arc<Shared>,
     session: &Session,
 ) -> Attempt<Vec<Answer>> {
-    let (first, planning, planner) = (series.requests[0].clone(), group.clone(), caller(shared, session));
-    let (chunk, bytes) = (group.new_chunk(session.protocol).in_database(session.database), first.0.bytes);
+    let first = batch.requests[0].clone();
+    let planning = group.clone();
+    let planner = caller(shared, session);
+    let chunk = group.new_chunk(session.protocol).in_database(session.database);
+    let bytes = first.0.bytes;
     let plan_first = move || {
-        let (began, now) = (Boottime::now(), planning.time().clock);
+        let began = Boottime::now();
+        let now = planning.time().clock;
         let chunk = chunk.planned_whole(bytes, |chunk| plan(&first, &planning, &planner, chunk, now))?;
         Some((chunk, Boottime::now().saturating_since(began)))
     };
-    let mut copy = match reserve_copy(&series.requests[0].0, 0, session).await {
+    let mut copy = match reserve_copy(&batch.requests[0].0, 0, session).await {
         Ok(copy) => copy,
         Err(refusal) => return Attempt::Done(vec![refusal]),
     };
@@ -99,7 +105,7 @@ pub async fn propose_whole(
     if let Some(copy) = &mut copy {
         copy.settle();
     }
-    submit(group, chunk, (series, 1), move || took, logged, shared, session).await
+    submit(group, chunk, (batch, 1), move || took, logged, shared, session).await
 }
 
 /// Whether the request is too large for [`planned_count`], and needs no evaluation either.
@@ -107,17 +113,17 @@ pub fn is_large_plan(request: &Request) -> bool {
     request.bytes > BYTES_MAX && needs_no_evaluation(request)
 }
 
-/// Whether [`propose_whole`] may be used. A plain command that frees memory always could, outside its series.
+/// Whether [`propose_whole`] may be used. A plain command that frees memory always could, outside its batch.
 pub fn can_be_planned(request: &Request) -> bool {
     let frees = || request.row.run.plan().is_some() && !request.row.has(Flag::DenyOom);
     (request.is_plain() && frees()) || needs_no_evaluation(request)
 }
 
-/// The chunk holds the first `count` requests of the series. `took` tells how long it took to plan them.
+/// The chunk holds the first `count` requests of the batch. `took` tells how long it took to plan them.
 async fn submit(
     group: &Group,
     mut chunk: Chunk,
-    (series, count): (&Arc<Series>, usize),
+    (batch, count): (&Arc<EvaluationBatch>, usize),
     took: impl FnOnce() -> Duration,
     logged: &mut Option<u64>,
     shared: &Arc<Shared>,
@@ -129,14 +135,17 @@ async fn submit(
         ChunkOutcome::Replied { entry, replies, ends, .. } => {
             *logged = Some(entry);
             if shared.monitors.is_in_use() {
-                let (series, caller) = (series.clone(), caller(shared, session));
-                let bytes = series.all().take(count).map(|request| request.bytes).sum();
-                Box::pin(offload_if_long(bytes, move || show_to_monitors(&series.requests[..count], &caller))).await;
+                let batch = batch.clone();
+                let caller = caller(shared, session);
+                let bytes = batch.all().take(count).map(|request| request.bytes).sum();
+                Box::pin(offload_if_long(bytes, move || show_to_monitors(&batch.requests[..count], &caller))).await;
             }
             // As for the writes of a pipeline, the time of planning is shared out evenly.
-            let (series, protocol, each) = (series.clone(), session.protocol, took() / count as u32);
+            let batch = batch.clone();
+            let protocol = session.protocol;
+            let each = took() / count as u32;
             let bytes = ends.len() * ANSWER_WORK_BYTES;
-            let answer = move || answers(&series.requests[..count], &replies, &ends, protocol, each);
+            let answer = move || answers(&batch.requests[..count], &replies, &ends, protocol, each);
             offload_if_long(bytes, answer).await.map_or(Attempt::Unknown, Attempt::Done)
         }
         ChunkOutcome::Reroute | ChunkOutcome::FoundNothing { .. } | ChunkOutcome::Unlogged { .. } => Attempt::NotDone,
@@ -175,8 +184,10 @@ fn plan((request, key_slot): &Routable, group: &Group, caller: &Caller, chunk: &
     let shared = &caller.shared;
     request.commands().iter().all(|Queued { row, args }| {
         let args = args.args();
-        if let Some(cueing) = caller.cueing {
-            cueing.cues(row, &args, caller.database).for_each(|cue| chunk.push_cue(cue));
+        if let Some(notice_source) = caller.notice_source {
+            for notice in notice_source.notices(row, &args, caller.database) {
+                chunk.push_notice(notice);
+            }
         }
         target_of(row, &args, &shared.local).is_ok_and(|target| {
             ((target.key_slot == *key_slot && !target.is_joint) || shared.local.has_single_group() || Spread::is_on())
@@ -194,9 +205,12 @@ pub fn answers(
     protocol: Protocol,
     took: Duration,
 ) -> Vec<Answer> {
-    let (mut ends, mut start) = (ends.iter().map(|end| *end as usize), 0);
+    let mut ends = ends.iter().map(|end| *end as usize);
+    let mut start = 0;
     let answer = |(request, _): &Routable| {
-        let (mut reply, mut tally, first) = (Reply::new(protocol), Tally::default(), start);
+        let mut reply = Reply::new(protocol);
+        let mut tally = Tally::default();
+        let first = start;
         for (command, end) in request.commands().iter().zip(&mut ends) {
             assert!(end > start, "the group owned all slots, so every op has a reply");
             tally.count_reply(command.row, &replies.bytes()[std::mem::replace(&mut start, end)..end]);

@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 use crate::clients::Client;
 use crate::execute::evaluate::tally::Tally;
 use crate::pubsub::MessageId;
-use crate::session::{Cueing, Queued, QueuedList, Watched};
+use crate::session::{NoticeSource, Queued, QueuedList, Watched};
 use crate::shared::Shared;
 
 #[derive(Debug)]
@@ -44,9 +44,9 @@ pub type Routable = (Arc<Request>, KeySlot);
 
 /// The requests of one connection that one group evaluates in order. The answers are those of a prefix.
 #[derive(Debug, Default)]
-pub struct Series {
+pub struct EvaluationBatch {
     pub requests: Vec<Routable>,
-    /// § Only the first so many may publish. A later request that tries ends the series, and does not happen.
+    /// § Only the first so many may publish. A later request that tries ends the batch, and does not happen.
     pub publishing_count: usize,
 }
 
@@ -60,7 +60,7 @@ pub struct Caller {
     pub protocol: Protocol,
     pub database: u8,
     pub marking: Marking,
-    pub cueing: Option<Cueing>,
+    pub notice_source: Option<NoticeSource>,
     /// Set if the requests were forwarded with a ticket.
     pub call: Option<CallId>,
     /// A request that needs no evaluation, and finds no memory for one, may end in order to be planned.
@@ -100,7 +100,7 @@ pub struct Message {
     pub id: Option<MessageId>,
 }
 
-impl Series {
+impl EvaluationBatch {
     pub fn all(&self) -> impl Iterator<Item = &Request> + Clone {
         self.requests.iter().map(|(request, _)| &**request)
     }

@@ -16,13 +16,13 @@ use kvorum_script::{Origin, Stop};
 
 use crate::execute::evaluate::note::Note;
 use crate::execute::evaluate::planned::can_be_planned;
-use crate::execute::evaluate::request::{Answer, Caller, Message, Piece, Request, Series, Work};
+use crate::execute::evaluate::request::{Answer, Caller, EvaluationBatch, Message, Piece, Request, Work};
 use crate::execute::evaluate::tally::Tally;
 use crate::execute::evaluate::waiters_turn::WaitersTurn;
 use crate::execute::evaluate::whole_keyspace::is_whole_keyspace;
 use crate::forward::{refusal_at, target_of};
 use crate::pubsub::Source;
-use crate::session::{Cueing, Queued, TRANSACTION_BYTES_MAX, Watched};
+use crate::session::{NoticeSource, Queued, TRANSACTION_BYTES_MAX, Watched};
 
 /// With so many bytes of replies, a connection's further requests wait for its next chunk.
 const REPLIES_BYTES_MAX: usize = 1 << 20;
@@ -33,14 +33,14 @@ const USUAL_REPLY_BYTES: usize = 48;
 pub const BRIEF_BYTES_MAX: usize = 1 << 20;
 
 /// The evaluation of one request.
-pub struct Running<'a, 'e> {
+pub struct RunningRequest<'a, 'e> {
     pub caller: &'a Caller,
     /// `None` while a script without keys is tried on whichever node the client has asked.
     pub place: Option<Place<'a, 'e>>,
     /// SELECT changes it for the rest of the transaction or script.
     pub database: u8,
     /// CLIENT CACHING YES changes it for the rest of the transaction.
-    pub cueing: Option<Cueing>,
+    pub notice_source: Option<NoticeSource>,
     pub pieces: Vec<Piece>,
     pub messages: Vec<Message>,
     pub tally: Tally,
@@ -53,7 +53,7 @@ pub struct Place<'a, 'e> {
     pub group: &'a Group,
     pub key_slot: KeySlot,
     pub evaluation: &'a mut Evaluation<'e>,
-    /// See [`Series::publishing_count`].
+    /// See [`EvaluationBatch::publishing_count`].
     pub may_publish: bool,
     pub waiters: Option<&'a WaitersTurn>,
 }
@@ -83,16 +83,25 @@ pub enum Interruption {
 }
 
 /// Answers the first requests, as many as fit in the log entry. The others have not run.
-pub fn answer_all(series: &Series, caller: &Caller, group: &Group, evaluation: &mut Evaluation<'_>) -> Vec<Answer> {
-    let (mut answers, mut reply_bytes, mut read_bytes) = (Vec::with_capacity(series.requests.len()), 0, 0);
+pub fn answer_all(
+    batch: &EvaluationBatch,
+    caller: &Caller,
+    group: &Group,
+    evaluation: &mut Evaluation<'_>,
+) -> Vec<Answer> {
+    let mut answers = Vec::with_capacity(batch.requests.len());
+    let mut reply_bytes = 0;
+    let mut read_bytes = 0;
     // Up to the last request that has written or published.
-    let (mut noted_count, mut places) = (0, 0..);
-    let mut waiters = WaitersTurn::of(series, group);
-    for (index, (request, key_slot)) in series.requests.iter().enumerate() {
+    let mut noted_count = 0;
+    let mut places = 0..;
+    let mut waiters = WaitersTurn::of(batch, group);
+    for (index, (request, key_slot)) in batch.requests.iter().enumerate() {
         if waiters.as_mut().is_some_and(|waiters| waiters.comes_before(index, request, group, evaluation)) {
             break;
         }
-        let (first_op, may_publish) = (evaluation.op_count(), index < series.publishing_count);
+        let first_op = evaluation.op_count();
+        let may_publish = index < batch.publishing_count;
         evaluation.begin_request(caller.may_plan && can_be_planned(request));
         let place = Place { group, key_slot: *key_slot, evaluation, may_publish, waiters: waiters.as_ref() };
         let Ok(mut answer) = answer(request, caller, Some(place)) else { break };
@@ -130,13 +139,14 @@ pub fn answer_without_keys(request: &Request, caller: &Caller) -> Result<Answer,
 }
 
 fn answer(request: &Request, caller: &Caller, place: Option<Place<'_, '_>>) -> Result<Answer, Option<KeySlot>> {
-    let (began, mut reply) = (Boottime::now(), Reply::new(caller.protocol));
+    let began = Boottime::now();
+    let mut reply = Reply::new(caller.protocol);
     reply.reserve(USUAL_REPLY_BYTES);
-    let mut running = Running {
+    let mut running = RunningRequest {
         caller,
         place,
         database: caller.database,
-        cueing: caller.cueing,
+        notice_source: caller.notice_source,
         pieces: Vec::new(),
         messages: Vec::new(),
         tally: Tally::default(),
@@ -157,12 +167,14 @@ fn answer(request: &Request, caller: &Caller, place: Option<Place<'_, '_>>) -> R
         result.and_then(|()| if has_capacity() { Ok(()) } else { Err(running.lack_of(reply_bytes + copied_bytes)) });
     let result =
         result.and_then(|()| caller.client.account.try_admit(reply_bytes).then_some(()).ok_or(Interruption::Reroute));
-    let Running { place, mut pieces, mut messages, tally, .. } = running;
+    let RunningRequest { place, mut pieces, mut messages, tally, .. } = running;
     if let Some(Place { evaluation, .. }) = place {
         if result.is_ok() { evaluation.keep() } else { evaluation.discard() }
     }
     if let Err(interruption) = result {
-        (pieces, messages, reply) = (Vec::new(), Vec::new(), Reply::new(caller.protocol));
+        pieces = Vec::new();
+        messages = Vec::new();
+        reply = Reply::new(caller.protocol);
         match interruption {
             Interruption::NeedsKeys(key_slot) => return Err(Some(key_slot)),
             Interruption::Reroute => return Err(None),
@@ -178,7 +190,7 @@ fn answer(request: &Request, caller: &Caller, place: Option<Place<'_, '_>>) -> R
     Ok(Answer { pieces, messages, tally, took: Boottime::now().saturating_since(began), ..Answer::default() })
 }
 
-impl Running<'_, '_> {
+impl RunningRequest<'_, '_> {
     fn transaction(
         &mut self,
         commands: &[Queued],
@@ -190,7 +202,9 @@ impl Running<'_, '_> {
         // the messages of scripts, so a PUBLISH ahead of a script has to go with those.
         if self.place.is_none() {
             let last = steps.iter_mut().rev().take_while(|step| !matches!(step, Step::Script));
-            last.filter(|step| matches!(step, Step::Publish(_))).for_each(|step| *step = Step::AfterCommit);
+            for step in last.filter(|step| matches!(step, Step::Publish(_))) {
+                *step = Step::AfterCommit;
+            }
         }
         if let Some(watched) = watched
             && !self.holds(watched)?
@@ -201,7 +215,8 @@ impl Running<'_, '_> {
         reply.array(commands.len());
         let mut sent_bytes = 0;
         for (index, (Queued { row, args }, step)) in commands.iter().zip(steps).enumerate() {
-            let (args, mark) = (args.args(), reply.len());
+            let args = args.args();
+            let mark = reply.len();
             self.caller.shared.monitors.feed(Source::Client(self.caller.client.addr), self.database, &args);
             match step {
                 Step::Keyed(target) => self.keyed(target, &args, reply)?,
@@ -232,7 +247,8 @@ impl Running<'_, '_> {
 
     /// Runs a plain command as a request batch would.
     fn plain(&mut self, Queued { row, args }: &Queued, reply: &mut Reply) -> Result<(), Interruption> {
-        let (args, shared) = (args.args(), &self.caller.shared);
+        let args = args.args();
+        let shared = &self.caller.shared;
         let Place { group, evaluation, .. } = self.place.as_ref().expect("a plain command is routed by its key");
         let checked = target_of(row, &args, &shared.local)
             .and_then(|target| refusal_at(group, target, &args, &shared.local).map_or(Ok(target), Err));
@@ -250,7 +266,7 @@ impl Running<'_, '_> {
         if reply.total_len() > BRIEF_BYTES_MAX { self.begin_long_work() } else { Ok(()) }
     }
 
-    /// § To be called before a command that publishes; see [`Series::publishing_count`].
+    /// § To be called before a command that publishes; see [`EvaluationBatch::publishing_count`].
     pub fn check_turn_to_publish(&self) -> Result<(), Interruption> {
         if self.place.as_ref().is_none_or(|place| place.may_publish) { Ok(()) } else { Err(Interruption::Reroute) }
     }
@@ -266,7 +282,8 @@ impl Running<'_, '_> {
 
     /// § All commands of a transaction are checked before the first one runs.
     fn check(&self, Queued { row, args }: &Queued) -> Result<Step, Interruption> {
-        let (args, shared) = (args.args(), &self.caller.shared);
+        let args = args.args();
+        let shared = &self.caller.shared;
         let abort = |error: WireError| Interruption::Refused(TransactionError::AbortedBy(error.into()).into());
         let is_script = match row.run {
             Run::Node(command) if is_whole_keyspace(command) => {
@@ -323,7 +340,9 @@ impl Running<'_, '_> {
     fn prepare_for(&mut self, row: &Row, args: &Args<'_>) {
         match row.node_command() {
             Some(NodeCommand::Select) => self.database = database_argument(&args[1]).unwrap_or(self.database),
-            Some(NodeCommand::Client(ClientCommand::Caching)) if let Some(cueing) = &mut self.cueing => cueing.opt_in(),
+            Some(NodeCommand::Client(ClientCommand::Caching)) if let Some(notice_source) = &mut self.notice_source => {
+                notice_source.opt_in()
+            }
             Some(NodeCommand::Script(ScriptCommand::Load)) => {
                 drop(self.caller.shared.scripts.load(&args[2], Origin::ScriptLoad))
             }
@@ -352,7 +371,8 @@ impl Running<'_, '_> {
         let first_op = evaluation.op_count();
         reply.set_meter(reply_memory);
         let ran = evaluation.run(target, args, (self.database, self.caller.marking), reply);
-        let (reply_bytes, wanted_bytes) = (reply.total_len(), reply.wanted_len());
+        let reply_bytes = reply.total_len();
+        let wanted_bytes = reply.wanted_len();
         let has_written = evaluation.op_count() > first_op;
         if !reply.end_meter(0) {
             return Err(if has_written {
@@ -363,8 +383,10 @@ impl Running<'_, '_> {
         } else if ran.is_err() {
             return Err(self.interruption());
         }
-        if let Some(cueing) = self.cueing {
-            cueing.cues(target.row, args, self.database).for_each(|cue| evaluation.add_cue(first_op, cue));
+        if let Some(source) = self.notice_source {
+            for notice in source.notices(target.row, args, self.database) {
+                evaluation.add_notice(first_op, notice);
+            }
         }
         Ok(())
     }

@@ -16,7 +16,7 @@ use smallvec::SmallVec;
 
 use crate::commands;
 use crate::commands::CommandContext;
-use crate::execute::evaluate::run::{BRIEF_BYTES_MAX, Interruption, Place, Running};
+use crate::execute::evaluate::run::{BRIEF_BYTES_MAX, Interruption, Place, RunningRequest};
 use crate::execute::evaluate::whole_keyspace::is_whole_keyspace;
 use crate::forward::{refusal_at, target_of};
 use crate::pubsub::Source;
@@ -29,7 +29,7 @@ const MESSAGE_OVERHEAD_BYTES: u64 = 128;
 
 /// One run of a script.
 struct ScriptHost<'r, 'a, 'e> {
-    running: &'r mut Running<'a, 'e>,
+    running: &'r mut RunningRequest<'a, 'e>,
     /// The first of the keys that the script has declared.
     first_key: Option<&'r [u8]>,
     registered: RunningScript,
@@ -58,13 +58,15 @@ enum NotRun {
     Interrupted(Interruption),
 }
 
-impl Running<'_, '_> {
+impl RunningRequest<'_, '_> {
     /// Runs EVAL, FCALL or one of their kin, and appends its reply.
     pub fn script(&mut self, row: &'static Row, args: &Args<'_>, reply: &mut Reply) -> Result<(), Interruption> {
         kvorum_runtime::task::name_command(row.name);
         self.caller.shared.monitors.show(Source::Client(self.caller.client.addr), self.database, args);
         let Some(program) = self.program(row, args, reply)? else { return Ok(()) };
-        let (shared, flags, database) = (&self.caller.shared, program.flags(), self.database);
+        let shared = &self.caller.shared;
+        let flags = program.flags();
+        let database = self.database;
         if let Some(error) = self.refusal_of(row, args, flags) {
             error.reply(reply);
             return Ok(());
@@ -81,7 +83,8 @@ impl Running<'_, '_> {
             )
         };
         // Without the meter nothing sees the heap grow, so the script keeps the limit that it starts with.
-        let (share, is_metered) = (self.heap_share(), !is_brief && MeteredReservation::is_metered());
+        let share = self.heap_share();
+        let is_metered = !is_brief && MeteredReservation::is_metered();
         let available_bytes =
             (!is_brief).then(|| self.reservation().keep_ahead(share, configured_bytes as u64) as usize);
         let memory_bytes =
@@ -104,7 +107,8 @@ impl Running<'_, '_> {
             interruption: None,
             running: self,
         };
-        let (mark, limits) = (reply.len(), Limits { memory_bytes });
+        let mark = reply.len();
+        let limits = Limits { memory_bytes };
         let result = if is_brief {
             shared.scripts.run_briefly(&program, [keys, arguments], limits, &mut host, reply)
         } else {
@@ -192,7 +196,8 @@ impl Host for ScriptHost<'_, '_, '_> {
     fn call(&mut self, args: &Args<'_>, reply: &mut Reply) -> Result<(), Stop> {
         let translated = self.running.caller.shared.local.command_names.translated(args);
         let args = &translated.as_ref().map_or(*args, OwnedArgs::args);
-        let (mark, row) = (reply.len(), table::resolve(args));
+        let mark = reply.len();
+        let row = table::resolve(args);
         self.running.caller.shared.monitors.feed(Source::Lua, self.running.database, args);
         let result = match &row {
             Ok(row) => self.run(row, args, reply),
@@ -215,7 +220,9 @@ impl Host for ScriptHost<'_, '_, '_> {
             }
             Err(NotRun::Interrupted(interruption)) => return Err(self.interrupt(interruption)),
         };
-        row.into_iter().for_each(|row| self.running.tally.count(row, verdict));
+        if let Some(row) = row {
+            self.running.tally.count(row, verdict);
+        }
         if reply.is_error_since(mark)
             && let Some(earlier) = self.last_error.replace(reply.buffer()[mark..].trim_ascii_end().to_vec())
         {
@@ -370,9 +377,10 @@ impl ScriptHost<'_, '_, '_> {
                     self.running.begin_long_work()?;
                 }
                 let mut session = Session::new(caller.client.clone(), false);
-                (session.protocol, session.database) = (reply.protocol(), self.running.database);
-                let (mark, mut context) =
-                    (reply.len(), CommandContext { shared: &caller.shared, session: &mut session, reply });
+                session.protocol = reply.protocol();
+                session.database = self.running.database;
+                let mark = reply.len();
+                let mut context = CommandContext { shared: &caller.shared, session: &mut session, reply };
                 if command == NodeCommand::Info {
                     commands::info_at_once(args, &mut context);
                 } else if asks {

@@ -14,7 +14,7 @@ use kvorum_runtime::ledger::{MeteredReservation, Part, Reservation, Share};
 use crate::clients::{ADMITTED_BYTES_MIN, Peak};
 use crate::execute::evaluate::proposal::answer_with;
 use crate::execute::evaluate::request::{Answer, Request, Work};
-use crate::execute::evaluate::run::{Interruption, Running};
+use crate::execute::evaluate::run::{Interruption, RunningRequest};
 use crate::session::Session;
 
 /// Reserves the copy of a large transaction that its ops or its forwarded call will be. Its connection has reserved
@@ -38,7 +38,7 @@ pub async fn reserve_copy(
     }
 }
 
-impl Running<'_, '_> {
+impl RunningRequest<'_, '_> {
     /// Call this when the request has run to its end; see `Evaluation::end_request`.
     pub fn end_request(&mut self) -> Result<(), Interruption> {
         let has_ended = self.place.as_mut().is_none_or(|place| place.evaluation.end_request().is_ok());
@@ -79,7 +79,8 @@ impl Running<'_, '_> {
 
     /// Decides whether a script whose heap has outgrown its reservation runs again or is refused.
     pub fn lack_of_heap(&mut self) -> Interruption {
-        let (is_short, bytes) = (self.reservation().is_short(), self.reservation().needed_bytes());
+        let is_short = self.reservation().is_short();
+        let bytes = self.reservation().needed_bytes();
         // Nothing is evicted for a script that has not been offered all of the free memory yet.
         let may_evict = is_short || self.heap_share() == Share::All;
         let waits = may_evict && self.place.as_mut().is_some_and(|place| place.evaluation.awaits_more_than(bytes));

@@ -79,9 +79,15 @@ impl Tally {
         for (row, verdict, count) in
             self.commands.iter().filter_map(|(named, verdict, count)| Some((named.0?, verdict, count)))
         {
-            (0..*count).for_each(|_| stats.count(row, *verdict, Duration::ZERO));
+            for _ in 0..*count {
+                stats.count(row, *verdict, Duration::ZERO);
+            }
         }
-        self.errors.iter().for_each(|(word, count)| (0..*count).for_each(|_| stats.count_error(word)));
+        for (word, count) in &self.errors {
+            for _ in 0..*count {
+                stats.count_error(word);
+            }
+        }
     }
 }
 

@@ -1,7 +1,7 @@
-//! Where a mixed series has to end so that blocked clients are served.
+//! Where a mixed batch has to end so that blocked clients are served.
 //!
 //! Their attempts come behind all requests of an entry. § No request may take an element that a blocked client was
-//! waiting for. So the series ends between a plain command and a script or transaction if the earlier has written an
+//! waiting for. So the batch ends between a plain command and a script or transaction if the earlier has written an
 //! awaited key and the later uses it.
 
 use std::collections::BTreeSet;
@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use kvorum_command::keys_of;
 use kvorum_group::{Evaluation, Group};
 
-use crate::execute::evaluate::request::{Request, Series};
+use crate::execute::evaluate::request::{EvaluationBatch, Request};
 
 pub struct WaitersTurn {
     /// The first request that differs in kind from the one before it.
@@ -19,9 +19,9 @@ pub struct WaitersTurn {
 }
 
 impl WaitersTurn {
-    /// `None` if the series need not end anywhere for that.
-    pub fn of(series: &Series, group: &Group) -> Option<Self> {
-        let mixed_from = group.has_waiters().then(|| series.first_change_of_kind())??;
+    /// `None` if the batch need not end anywhere for that.
+    pub fn of(batch: &EvaluationBatch, group: &Group) -> Option<Self> {
+        let mixed_from = group.has_waiters().then(|| batch.first_change_of_kind())??;
         Some(Self { mixed_from, fed: BTreeSet::new() })
     }
 

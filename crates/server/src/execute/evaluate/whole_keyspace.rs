@@ -9,7 +9,7 @@ use kvorum_protocol::{Args, Reply};
 use kvorum_runtime::random;
 
 use crate::commands::{is_flush_mode, keys_at, scan_at, scan_pattern};
-use crate::execute::evaluate::run::{Interruption, Place, Running};
+use crate::execute::evaluate::run::{Interruption, Place, RunningRequest};
 use crate::forward::refusal_of_flush;
 
 /// A pattern is compared with every prefix, perhaps on the group's worker. A longer one is refused.
@@ -20,7 +20,7 @@ pub fn is_whole_keyspace(command: NodeCommand) -> bool {
     matches!(command, Keys | Scan | Randomkey | Dbsize | Flushall | Flushdb)
 }
 
-impl Running<'_, '_> {
+impl RunningRequest<'_, '_> {
     /// § An entry belongs to one group. With several, these commands would silently miss the keys of the others.
     pub fn check_whole(&self, row: &'static Row, args: &Args<'_>) -> Result<(), WireError> {
         if self.place.as_ref().is_none_or(|place| place.key_slot == KeySlot::HOME) && lists_only_home_keys(row, args) {
@@ -37,7 +37,8 @@ impl Running<'_, '_> {
         let reply_memory = self.reply_memory();
         // With a single group, any key slot will do.
         let Place { evaluation, .. } = self.place.as_mut().ok_or(Interruption::NeedsKeys(KeySlot::HOME))?;
-        let (database, stamp) = (self.database, evaluation.stamp());
+        let database = self.database;
+        let stamp = evaluation.stamp();
         if !matches!(command, NodeCommand::Flushall | NodeCommand::Flushdb) {
             let keys = if Spread::is_on() { evaluation.merged_home_keys() } else { evaluation.merged_keys() };
             let Ok(all) = keys else { return Err(self.interruption()) };

@@ -15,7 +15,7 @@ use kvorum_protocol::{Args, OwnedArgs, Reply};
 use kvorum_raft::CHUNK_BYTES_MAX;
 use tokio::time::Instant;
 
-use super::mixed_run::{Open, State, Waiting};
+use super::mixed_run::{OpenRequest, RunRequest, State};
 use super::round::{Rounds, UnknownOutcome};
 use crate::commands::CommandContext;
 use crate::execute::batch::STEP_COUNT_MAX;
@@ -111,7 +111,7 @@ fn has_waited_in_vain(reply: &[u8]) -> bool {
 }
 
 /// `None` if the answer makes no sense.
-fn reply_of(part: Waiting) -> Option<BytesMut> {
+fn reply_of(part: RunRequest) -> Option<BytesMut> {
     let State::Answered(_, mut answer) = part.state else { return None };
     match answer.pieces.pop()? {
         Piece::Reply(reply) => Some(reply),
@@ -120,14 +120,15 @@ fn reply_of(part: Waiting) -> Option<BytesMut> {
 }
 
 /// `permissions` are those that the whole command was checked against.
-fn open_part(command: Queued, key_slot: KeySlot, permissions: &Arc<Permissions>) -> Open {
-    let (row, bytes) = (command.row, Queued::bytes_of(&command.args.args()));
+fn open_part(command: Queued, key_slot: KeySlot, permissions: &Arc<Permissions>) -> OpenRequest {
+    let row = command.row;
+    let bytes = Queued::bytes_of(&command.args.args());
     let request = Arc::new(Request { row, work: Work::Command(command), key_slot: Some(key_slot), bytes });
-    Open { request, key_slot: Some(key_slot), permissions: permissions.clone(), is_joint: false }
+    OpenRequest { request, key_slot: Some(key_slot), permissions: permissions.clone(), is_joint: false }
 }
 
 /// Takes as many parts as a run of a pipeline could hold.
-fn next_run(unsent: &mut impl Iterator<Item = Open>) -> VecDeque<Waiting> {
+fn next_run(unsent: &mut impl Iterator<Item = OpenRequest>) -> VecDeque<RunRequest> {
     let mut waiting = VecDeque::new();
     let mut bytes = 0;
     while waiting.len() < STEP_COUNT_MAX
@@ -135,7 +136,7 @@ fn next_run(unsent: &mut impl Iterator<Item = Open>) -> VecDeque<Waiting> {
         && let Some(part) = unsent.next()
     {
         bytes += part.request.bytes;
-        waiting.push_back(Waiting::of_part(part));
+        waiting.push_back(RunRequest::of_part(part));
     }
     waiting
 }

@@ -26,19 +26,18 @@ use kvorum_runtime::feature::Feature;
 use crate::commands;
 use crate::commands::CommandContext;
 use crate::execute::batch::STEP_COUNT_MAX;
-use crate::execute::dispatch::{Dispatch, Keyed, Spare, dispatch, dispatch_keyed};
+use crate::execute::dispatch::{Dispatch, Keyed, RouteCache, dispatch, dispatch_keyed};
 use crate::execute::evaluate::{Answer, Piece, Request, Work};
 use crate::execute::pipeline::request_pipeline::Pipeline;
 use crate::execute::pipeline::round::Rounds;
 use crate::per_group::{await_earlier_messages, is_full_elsewhere};
 use crate::session::{Flow, Queued, ReplyMode, append_long, offload_if_long};
-use crate::stats::Verdict;
 
 /// After queueing so many commands a connection lets other tasks run, since queueing waits for nothing.
 const QUEUED_COUNT_MAX: usize = 256;
 
 /// A request of a run whose reply has not been sent.
-pub(super) struct Waiting {
+pub(super) struct RunRequest {
     /// The replies to the requests in front of it that were answered at once, such as MULTI's.
     before: BytesMut,
     /// Its index in the pipeline.
@@ -47,18 +46,18 @@ pub(super) struct Waiting {
 }
 
 pub(super) enum State {
-    Open(Open),
+    Open(OpenRequest),
     Answered(Arc<Request>, Answer),
     /// A command without keys.
     Inline(&'static Row, NodeCommand),
     /// A plain command that has to be split, because the cluster has got a second group since the run began.
     Split(&'static Row),
     /// A transaction that is split when its turn comes; see `transaction_parts.rs`.
-    InParts(Open),
+    InParts(OpenRequest),
 }
 
 /// A request that its leader has yet to answer.
-pub(super) struct Open {
+pub(super) struct OpenRequest {
     pub request: Arc<Request>,
     /// A script without keys gets one at its first command with keys.
     pub key_slot: Option<KeySlot>,
@@ -69,16 +68,16 @@ pub(super) struct Open {
 }
 
 /// How a request becomes part of a run.
-enum Member {
+enum RunMember {
     Transactional(&'static Row),
     Plain(Target),
     Inline(&'static Row, NodeCommand),
     Refused(Option<&'static Row>, WireError),
 }
 
-impl Waiting {
+impl RunRequest {
     /// A part of a request, whose answer does not go to the client.
-    pub fn of_part(open: Open) -> Self {
+    pub fn of_part(open: OpenRequest) -> Self {
         Self { before: BytesMut::new(), index: 0, state: State::Open(open) }
     }
 }
@@ -108,9 +107,11 @@ impl Pipeline<'_, '_> {
 
     /// Answers the run that begins at request `first`. Returns how many requests it had.
     pub(super) async fn answer_run(&mut self, first: usize) -> io::Result<(usize, Flow)> {
-        let (may_mix, mut replies) = (self.may_mix(), Reply::new(self.session.protocol));
+        let may_mix = self.may_mix();
+        let mut replies = Reply::new(self.session.protocol);
         let (waiting, count) = self.collect_run(first, may_mix, &mut replies).await;
-        let (mark, was_muted) = (self.output.reply.len(), self.session.reply_mode != ReplyMode::On);
+        let mark = self.output.reply.len();
+        let was_muted = self.session.reply_mode != ReplyMode::On;
         let flow = self.answer_waiting(waiting, may_mix).await?;
         if flow == Flow::Continue {
             self.output.reply.append_raw(replies.buffer());
@@ -126,58 +127,63 @@ impl Pipeline<'_, '_> {
 
     /// Returns the requests that wait, and the number of all that were taken. `replies` is left with the replies behind
     /// the last request that waits.
-    async fn collect_run(&mut self, first: usize, may_mix: bool, replies: &mut Reply) -> (VecDeque<Waiting>, usize) {
+    async fn collect_run(&mut self, first: usize, may_mix: bool, replies: &mut Reply) -> (VecDeque<RunRequest>, usize) {
         let end = self.requests.len().min(first + if self.may_share_a_run() { STEP_COUNT_MAX } else { 1 });
-        let (mut waiting, mut bytes, mut is_last) = (VecDeque::with_capacity(end - first), 0, false);
+        let mut waiting = VecDeque::with_capacity(end - first);
+        let mut bytes = 0;
+        let mut is_last = false;
         let mut next = first;
         while next < end
             && !is_last
             && let Some(member) = self.member(next, may_mix)
         {
-            let (index, args) = (next, self.requests.get(next, self.bytes));
+            let index = next;
+            let args = self.requests.get(next, self.bytes);
             next += 1;
             let (request, is_joint) = match member {
-                Member::Transactional(row) => {
+                RunMember::Transactional(row) => {
                     let is_full = self.session.transaction.is_some()
                         && is_full_elsewhere(row, &args, &self.shared.executor(), self.session).await;
                     let admitted = self.admit(index, row, is_full.then_some(WireError::OutOfMemory), replies);
                     let Some(admitted) = admitted else { continue };
                     admitted
                 }
-                Member::Plain(Target { row, key_slot, is_joint }) => {
-                    let (work, bytes) = (Work::Command(Queued::new(row, &args)), Queued::bytes_of(&args));
+                RunMember::Plain(Target { row, key_slot, is_joint }) => {
+                    let work = Work::Command(Queued::new(row, &args));
+                    let bytes = Queued::bytes_of(&args);
                     (Request { row, work, key_slot: Some(key_slot), bytes }, is_joint)
                 }
-                Member::Inline(row, command) => {
+                RunMember::Inline(row, command) => {
                     is_last = self.holds_up_writes(command) || self.must_yield_after(command, &args, index - first);
-                    waiting.push_back(Waiting { before: replies.take(), index, state: State::Inline(row, command) });
+                    waiting.push_back(RunRequest { before: replies.take(), index, state: State::Inline(row, command) });
                     continue;
                 }
-                Member::Refused(row, error) => {
+                RunMember::Refused(row, error) => {
                     self.refuse(row, &error, replies);
                     continue;
                 }
             };
             bytes += request.bytes;
             is_last = request.is_barrier() || bytes >= CHUNK_BYTES_MAX;
-            let (key_slot, permissions) = (request.key_slot, self.session.permissions.clone());
-            let open = Open { request: Arc::new(request), key_slot, permissions, is_joint };
+            let key_slot = request.key_slot;
+            let permissions = self.session.permissions.clone();
+            let open = OpenRequest { request: Arc::new(request), key_slot, permissions, is_joint };
             let state = if is_joint && !open.request.is_plain() { State::InParts(open) } else { State::Open(open) };
-            waiting.push_back(Waiting { before: replies.take(), index, state });
+            waiting.push_back(RunRequest { before: replies.take(), index, state });
         }
         (waiting, next - first)
     }
 
     /// `None` if the request ends the run ahead of itself.
-    fn member(&self, index: usize, may_mix: bool) -> Option<Member> {
+    fn member(&self, index: usize, may_mix: bool) -> Option<RunMember> {
         let args = self.requests.get(index, self.bytes);
-        let spare = &mut Spare::default();
-        let dispatched = match dispatch(&args, self.shared, self.session, self.shared.pause.paused(), spare) {
-            Dispatch::Transactional(row) => return Some(Member::Transactional(row)),
+        let cache = &mut RouteCache::default();
+        let dispatched = match dispatch(&args, self.shared, self.session, self.shared.pause.paused(), cache) {
+            Dispatch::Transactional(row) => return Some(RunMember::Transactional(row)),
             _ if !may_mix => return None,
             // The read travels with the run if it can be forwarded. Otherwise the follower here answers it afterwards.
             Dispatch::AtReplica(read) => {
-                match dispatch_keyed(read.target.row, &args, self.shared, self.session, spare) {
+                match dispatch_keyed(read.target.row, &args, self.shared, self.session, cache) {
                     forwarded @ Dispatch::Forwarded { .. } => forwarded,
                     _ => return None,
                 }
@@ -189,18 +195,18 @@ impl Pipeline<'_, '_> {
             Dispatch::Keyed(Keyed { target, .. }) | Dispatch::Forwarded { target, .. } => {
                 let stands_alone =
                     args.span() >= CHUNK_BYTES_MAX / 2 || (self.session.tracking.is_some() && self.is_swap(index));
-                (!stands_alone).then_some(Member::Plain(target))
+                (!stands_alone).then_some(RunMember::Plain(target))
             }
-            Dispatch::Inline { row, command } => Some(Member::Inline(row, command)),
+            Dispatch::Inline { row, command } => Some(RunMember::Inline(row, command)),
             // It waits for the connection's earlier messages, as it will in the run.
             Dispatch::Barrier { row, command: command @ NodeCommand::Publish(_) }
                 if !self.session.client.is_listener() =>
             {
-                Some(Member::Inline(row, command))
+                Some(RunMember::Inline(row, command))
             }
             // A delete in the run may free enough memory.
             Dispatch::Refused { error: WireError::OutOfMemory, .. } => None,
-            Dispatch::Refused { row, error } => Some(Member::Refused(row, error)),
+            Dispatch::Refused { row, error } => Some(RunMember::Refused(row, error)),
             Dispatch::Barrier { .. }
             | Dispatch::AtReplica(_)
             | Dispatch::Split(_)
@@ -217,18 +223,13 @@ impl Pipeline<'_, '_> {
         let mark = replies.len();
         error.reply(replies);
         self.session.abort_transaction();
-        self.shared.stats.count_error(&replies.buffer()[mark..]);
-        row.into_iter().for_each(|row| self.shared.stats.count(row, Verdict::Rejected, Duration::ZERO));
-        self.shared.stats.note_spread_refusal(error);
-        if let WireError::Acl(error) = error {
-            self.session.note_refusal(error, &self.shared.access());
-        }
+        self.count_refusal(row, error, &replies.buffer()[mark..]);
     }
 
-    async fn answer_waiting(&mut self, mut waiting: VecDeque<Waiting>, may_mix: bool) -> io::Result<Flow> {
+    async fn answer_waiting(&mut self, mut waiting: VecDeque<RunRequest>, may_mix: bool) -> io::Result<Flow> {
         if !self.shared.config.cluster_enabled {
             for waiting in &waiting {
-                if let State::Open(Open { request, .. }) = &waiting.state
+                if let State::Open(OpenRequest { request, .. }) = &waiting.state
                     && request.has_script()
                     && commands::lacks_scripts(self.shared, request.commands())
                 {
@@ -240,7 +241,8 @@ impl Pipeline<'_, '_> {
         while let Some(first) = waiting.front() {
             let is_known =
                 !matches!(first.state, State::Open(_)) || rounds.attempt(&mut waiting, self.session).await.is_ok();
-            let (count, is_tracking) = (waiting.len(), self.shared.hot_keys.is_on());
+            let count = waiting.len();
+            let is_tracking = self.shared.hot_keys.is_on();
             while let Some(ready) = waiting.pop_front_if(|waiting| !matches!(waiting.state, State::Open(_))) {
                 if is_tracking && let State::Answered(request, answer) = &ready.state {
                     self.note_hot_answer(request, answer);
@@ -265,13 +267,13 @@ impl Pipeline<'_, '_> {
                 }
                 self.output.account().release_replies();
                 self.output.account().memory_wait.end_request();
-                Box::pin(self.output.make_room(self.shared.parameters.tunables().client_output_limit)).await?;
+                Box::pin(self.output.send_down_to(self.shared.parameters.tunables().client_output_limit)).await?;
             }
         }
         Ok(Flow::Continue)
     }
 
-    async fn deliver(&mut self, Waiting { before, index, state }: Waiting) -> Flow {
+    async fn deliver(&mut self, RunRequest { before, index, state }: RunRequest) -> Flow {
         self.output.reply.append_raw(&before);
         // The rare steps of a run are boxed, because their state would be allocated and copied for every run.
         match state {
@@ -287,13 +289,16 @@ impl Pipeline<'_, '_> {
     pub(super) async fn send_answer(&mut self, index: usize, request: &Request, answer: Answer) -> Flow {
         let mark = self.output.reply.len();
         if !request.is_plain() {
-            answer.tally.done().for_each(|row| self.session.audit(row));
+            for row in answer.tally.done() {
+                self.session.audit(row);
+            }
             if answer.tally.done().any(|row| matches!(row.run, Run::Node(NodeCommand::Flushall | NodeCommand::Flushdb)))
             {
                 Box::pin(self.drop_indexes_after(request, &answer)).await;
             }
             answer.tally.note_denials(&self.shared.access(), &self.session.client);
-            let (tally, shared) = (answer.tally, self.shared.clone());
+            let tally = answer.tally;
+            let shared = self.shared.clone();
             offload_if_long(request.bytes, move || tally.add_to(&shared.stats)).await;
         }
         if !answer.messages.is_empty() {
@@ -305,7 +310,9 @@ impl Pipeline<'_, '_> {
             .await;
             self.session.has_published_here = true;
         }
-        answer.messages.iter().for_each(|message| message.publish(&self.shared.messaging()));
+        for message in &answer.messages {
+            message.publish(&self.shared.messaging());
+        }
         // A transaction that was refused has only its error as a piece.
         let mut searched = Vec::new();
         if answer.pieces.len() > 1 && request.commands().first().is_some_and(|first| commands::is_search(first.row)) {
@@ -366,7 +373,8 @@ impl Pipeline<'_, '_> {
             *words.last_mut().expect("the timeout is the last word") = b"1";
             OwnedArgs::from_words(&words)
         });
-        let (args, mark) = (brief.as_ref().unwrap_or(args).args(), self.output.reply.len());
+        let args = brief.as_ref().unwrap_or(args).args();
+        let mark = self.output.reply.len();
         let mut context = CommandContext { shared: self.shared, session: self.session, reply: &mut self.output.reply };
         let began = Boottime::now();
         let flow = Box::pin(commands::run_barrier(command, &args, &mut context)).await;

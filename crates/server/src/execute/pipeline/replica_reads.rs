@@ -15,17 +15,22 @@ use kvorum_runtime::clock::Boottime;
 
 use crate::clients::Paused;
 use crate::execute::batch::{STEP_COUNT_MAX, Task};
-use crate::execute::dispatch::{Dispatch, Keyed, Spare, dispatch, dispatch_keyed};
-use crate::execute::pipeline::request_pipeline::{Pipeline, Stop};
+use crate::execute::dispatch::{Dispatch, Keyed, RouteCache, dispatch, dispatch_keyed};
+use crate::execute::pipeline::request_pipeline::{BatchEnd, Pipeline};
 use crate::session::ReplyMode;
 
 impl Pipeline<'_, '_> {
     /// A read behind a forwarded request travels with it, which saves a round trip.
     #[inline]
-    pub(super) fn dispatch_in_batch(&self, args: &Args<'_>, paused: Option<Paused>, spare: &mut Spare) -> Dispatch {
-        match dispatch(args, self.shared, self.session, paused, spare) {
+    pub(super) fn dispatch_in_batch(
+        &self,
+        args: &Args<'_>,
+        paused: Option<Paused>,
+        cache: &mut RouteCache,
+    ) -> Dispatch {
+        match dispatch(args, self.shared, self.session, paused, cache) {
             Dispatch::AtReplica(read) if self.batch.has_forwarded => {
-                dispatch_keyed(read.target.row, args, self.shared, self.session, spare)
+                dispatch_keyed(read.target.row, args, self.shared, self.session, cache)
             }
             other => other,
         }
@@ -35,7 +40,7 @@ impl Pipeline<'_, '_> {
     ///
     /// § Everything ahead of them on the connection has been answered, so a confirmation that is asked for now covers
     /// the connection's own writes.
-    pub(super) async fn collect_replica_reads(&mut self, from: usize) -> (Stop, usize) {
+    pub(super) async fn collect_replica_reads(&mut self, from: usize) -> (BatchEnd, usize) {
         let (stop, reads) = self.run_of_reads(from);
         let mut groups: Vec<&Arc<Group>> = Vec::new();
         for Keyed { group, .. } in &reads {
@@ -58,15 +63,16 @@ impl Pipeline<'_, '_> {
     }
 
     /// Reads of groups that are led here are included, or they would cut a pipeline into many runs.
-    fn run_of_reads(&self, from: usize) -> (Stop, Vec<Keyed>) {
+    fn run_of_reads(&self, from: usize) -> (BatchEnd, Vec<Keyed>) {
         let count_max = match self.session.reply_mode {
             ReplyMode::On | ReplyMode::Off => STEP_COUNT_MAX,
             ReplyMode::SkipNext | ReplyMode::SkipThis => 1,
         };
-        let (paused, mut reads) = (self.shared.pause.paused(), Vec::new());
+        let paused = self.shared.pause.paused();
+        let mut reads = Vec::new();
         for request in from..self.requests.len().min(from + count_max) {
             let args = self.requests.get(request, self.bytes);
-            let keyed = match dispatch(&args, self.shared, self.session, paused, &mut Spare::default()) {
+            let keyed = match dispatch(&args, self.shared, self.session, paused, &mut RouteCache::default()) {
                 Dispatch::AtReplica(keyed) => keyed,
                 Dispatch::Keyed(keyed) if !reads.is_empty() && matches!(keyed.target.row.run, Run::Read(_)) => keyed,
                 _ => break,
@@ -74,9 +80,9 @@ impl Pipeline<'_, '_> {
             let is_costly = keyed.target.row.check_reach.is_some();
             reads.push(keyed);
             if is_costly {
-                return (Stop::Yield, reads);
+                return (BatchEnd::Yield, reads);
             }
         }
-        (Stop::Bound, reads)
+        (BatchEnd::Bound, reads)
     }
 }

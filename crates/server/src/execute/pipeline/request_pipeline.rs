@@ -22,15 +22,13 @@ use kvorum_runtime::task;
 
 use crate::clients::{ADMITTED_BYTES_MIN, ReadReservation, Shortage, Signal};
 use crate::commands::CommandContext;
-use crate::execute::batch::{Pass, RequestBatch, Step, Task};
+use crate::execute::batch::{BatchContext, RequestBatch, Step, Task};
 use crate::execute::blocking::BlockingCommand;
-use crate::execute::dispatch::{Dispatch, Spare};
+use crate::execute::dispatch::{Dispatch, RouteCache};
 use crate::execute::pipeline::window::Window;
-use crate::forward::{Deadline, Detour, Subject, find_leader};
-use crate::pubsub::Source;
-use crate::session::{Assembled, Flow, Output, ReplyLocation, ReplyMode, Session, append_long, assemble, bytes_of};
+use crate::forward::{Deadline, Detour, Subject, find_leader, with_same_routes};
+use crate::session::{Assembled, Flow, Output, ReplyLocation, ReplyMode, Session, append_long, assemble};
 use crate::shared::Shared;
-use crate::stats::{LatencyEvent, SlowCommand, Verdict};
 use crate::{backup, commands};
 
 #[derive(Debug)]
@@ -45,7 +43,7 @@ pub struct Pipeline<'a, 'o> {
 }
 
 /// Why a batch ended before its pipeline did.
-pub(super) enum Stop {
+pub(super) enum BatchEnd {
     /// The pipeline's end, or the batch's bound.
     Bound,
     /// The last request may look up many keys or reach many subscribers, so the worker's other tasks go next.
@@ -67,16 +65,19 @@ pub(super) enum Stop {
 impl Pipeline<'_, '_> {
     /// Leaves the replies in the output. `Close`: the connection must be closed once they are sent.
     pub async fn run(mut self) -> io::Result<Flow> {
-        let (mut next, mut window, mut deadline) = (0, Window::FULL, Deadline::default());
+        let mut next = 0;
+        let mut window = Window::FULL;
+        let mut deadline = Deadline::default();
         while next < self.requests.len() {
             self.session.refresh_permissions(&self.shared.users);
-            let (first, is_excepted) = (next, self.session.has_caching_exception());
-            let (mut stop, mut collected) = self.collect(next, window);
-            if collected == 0 && matches!(stop, Stop::AtReplica) {
-                (stop, collected) = Box::pin(self.collect_replica_reads(next)).await;
+            let first = next;
+            let is_excepted = self.session.has_caching_exception();
+            let (mut end, mut collected) = self.collect(next, window);
+            if collected == 0 && matches!(end, BatchEnd::AtReplica) {
+                (end, collected) = Box::pin(self.collect_replica_reads(next)).await;
             }
             // The batch would wait for a leader or a commit, and the script behind it for a second one.
-            if matches!(stop, Stop::Transactional) && self.batch.would_wait() && self.begins_run(next) {
+            if matches!(end, BatchEnd::Transactional) && self.batch.would_wait() && self.begins_run(next) {
                 self.batch.clear();
                 collected = 0;
             }
@@ -93,51 +94,54 @@ impl Pipeline<'_, '_> {
             }
             self.output.take_pushes(&self.session.client.mailbox);
             // A pass that met its bounds leaves the rest of what was collected for the next round.
-            if answered == collected {
-                match stop {
-                    Stop::Bound | Stop::AtReplica => (),
-                    Stop::Yield => tokio::task::yield_now().await,
-                    Stop::Barrier { row, command } => {
-                        if self.run_barrier(next, row, command).await == Flow::Close {
-                            return Ok(Flow::Close);
-                        }
-                        next += 1;
-                    }
-                    Stop::Split(row) => match self.run_split(next, row).await {
-                        Flow::Close => return Ok(Flow::Close),
-                        Flow::Continue => (next, deadline) = (next + 1, Deadline::default()),
-                    },
-                    Stop::Blocking(target) => {
-                        if self.run_blocking(next, target).await == Flow::Close {
-                            return Ok(Flow::Close);
-                        }
-                        (next, deadline) = (next + 1, Deadline::default());
-                    }
-                    Stop::Parked(key_slot) => {
-                        if self.park(next, key_slot, &mut deadline).await == Parked::Refused {
-                            next += 1;
-                        }
-                    }
-                    Stop::Paused(row) => {
-                        self.wait_for_unpause(row).await;
-                        deadline = Deadline::default();
-                    }
-                    Stop::Transactional => match Box::pin(self.answer_run(next)).await? {
-                        (_, Flow::Close) => return Ok(Flow::Close),
-                        (count, Flow::Continue) => (next, deadline) = (next + count, Deadline::default()),
-                    },
-                    Stop::CrossProtocol => return Ok(Flow::Close),
+            if answered == collected && !matches!(end, BatchEnd::Bound) {
+                let (count, flow) = self.pass_batch_end(end, next, &mut deadline).await?;
+                if flow == Flow::Close {
+                    return Ok(Flow::Close);
                 }
+                next += count;
             }
             if is_excepted && next > first {
                 self.session.end_caching_exception(&self.requests.get(first, self.bytes));
             }
             self.end_round(next - first);
             if next < self.requests.len() {
-                self.make_room(&mut deadline).await?;
+                self.await_next_batch(&mut deadline).await?;
             }
         }
         Ok(Flow::Continue)
+    }
+
+    /// Does what has ended a batch ahead of the request `next`. Returns how many requests that has answered.
+    async fn pass_batch_end(
+        &mut self,
+        end: BatchEnd,
+        next: usize,
+        deadline: &mut Deadline,
+    ) -> io::Result<(usize, Flow)> {
+        let answered = match end {
+            BatchEnd::Bound | BatchEnd::AtReplica => return Ok((0, Flow::Continue)),
+            BatchEnd::CrossProtocol => return Ok((0, Flow::Close)),
+            BatchEnd::Yield => {
+                tokio::task::yield_now().await;
+                return Ok((0, Flow::Continue));
+            }
+            BatchEnd::Barrier { row, command } => return Ok((1, self.run_barrier(next, row, command).await)),
+            BatchEnd::Parked(key_slot) => {
+                let is_refused = self.park(next, key_slot, deadline).await == Parked::Refused;
+                return Ok((usize::from(is_refused), Flow::Continue));
+            }
+            BatchEnd::Split(row) => (1, self.run_split(next, row).await),
+            BatchEnd::Blocking(target) => (1, self.run_blocking(next, target).await),
+            BatchEnd::Paused(row) => {
+                self.wait_for_unpause(row).await;
+                (0, Flow::Continue)
+            }
+            BatchEnd::Transactional => Box::pin(self.answer_run(next)).await?,
+        };
+        // These have waited by rules of their own, so the requests behind them get a new deadline.
+        *deadline = Deadline::default();
+        Ok(answered)
     }
 
     #[inline]
@@ -154,9 +158,9 @@ impl Pipeline<'_, '_> {
     }
 
     /// Waits until the next batch may run.
-    async fn make_room(&mut self, deadline: &mut Deadline) -> io::Result<()> {
+    async fn await_next_batch(&mut self, deadline: &mut Deadline) -> io::Result<()> {
         let Some(shortage) = self.batch.shortage.take() else {
-            return self.output.make_room(self.shared.parameters.tunables().client_output_limit).await;
+            return self.output.send_down_to(self.shared.parameters.tunables().client_output_limit).await;
         };
         *deadline = Deadline::default();
         Box::pin(self.reserve(shortage)).await
@@ -164,26 +168,17 @@ impl Pipeline<'_, '_> {
 
     /// § Earlier replies are sent first, since they may hold the memory that the read waits for.
     async fn reserve(&mut self, shortage: Shortage) -> io::Result<()> {
-        self.output.make_room(0).await?;
+        self.output.send_down_to(0).await?;
         self.batch.reservation = Some(Box::new(ReadReservation::wait(&self.session.client, shortage).await));
         Ok(())
     }
 
     /// Takes requests into the batch until one cannot be part of it. Returns how many were taken.
-    ///
-    /// § All requests are routed by the same version of the routes. Otherwise, when a slot moves between two groups of
-    /// this node, a later command could go to the new group while the old group refuses an earlier command.
-    fn collect(&mut self, from: usize, window: Window) -> (Stop, usize) {
-        loop {
-            let version = self.shared.local.control.routes.version();
-            let collected = self.collect_once(from, window);
-            if version == self.shared.local.control.routes.version() {
-                return collected;
-            }
-        }
+    fn collect(&mut self, from: usize, window: Window) -> (BatchEnd, usize) {
+        with_same_routes(&self.shared.local, || self.collect_once(from, window))
     }
 
-    fn collect_once(&mut self, from: usize, window: Window) -> (Stop, usize) {
+    fn collect_once(&mut self, from: usize, window: Window) -> (BatchEnd, usize) {
         self.batch.clear();
         let paused = self.shared.pause.paused();
         let count_max = match self.session.reply_mode {
@@ -192,12 +187,13 @@ impl Pipeline<'_, '_> {
             ReplyMode::SkipNext | ReplyMode::SkipThis => 1,
         };
         let end = self.end_of_batch(from, count_max);
-        let (mut has_write, mut spare) = (false, Spare::default());
+        let mut has_write = false;
+        let mut cache = RouteCache::default();
         for request in from..end {
             let args = self.requests.get(request, self.bytes);
-            let stop = match self.dispatch_in_batch(&args, paused, &mut spare) {
+            let stop = match self.dispatch_in_batch(&args, paused, &mut cache) {
                 // A delete ahead of it may free enough memory.
-                Dispatch::Refused { error: WireError::OutOfMemory, .. } if has_write => Stop::Bound,
+                Dispatch::Refused { error: WireError::OutOfMemory, .. } if has_write => BatchEnd::Bound,
                 Dispatch::Refused { row, error } => {
                     self.session.abort_transaction();
                     self.batch.push(request, Task::Refused { row, error });
@@ -211,16 +207,16 @@ impl Pipeline<'_, '_> {
                     if self.must_yield_after(command, &args, request - from)
                         || (is_trailing && self.holds_up_writes(command))
                     {
-                        return (Stop::Yield, request + 1 - from);
+                        return (BatchEnd::Yield, request + 1 - from);
                     }
                     continue;
                 }
                 Dispatch::Keyed(keyed) => {
                     has_write |= keyed.target.code().is_some();
                     let is_costly = keyed.target.row.check_reach.is_some() && keyed.target.code().is_none();
-                    spare.group = self.batch.push_keyed(request, keyed, &self.shared.local, self.session);
+                    cache.group = self.batch.push_keyed(request, keyed, &self.shared.local, self.session);
                     if is_costly {
-                        return (Stop::Yield, request + 1 - from);
+                        return (BatchEnd::Yield, request + 1 - from);
                     }
                     continue;
                 }
@@ -228,18 +224,18 @@ impl Pipeline<'_, '_> {
                     self.batch.push(request, Task::Forwarded { target, node });
                     continue;
                 }
-                Dispatch::Barrier { row, command } => Stop::Barrier { row, command },
-                Dispatch::AtReplica(_) => Stop::AtReplica,
-                Dispatch::Split(row) => Stop::Split(row),
-                Dispatch::Blocking(target) => Stop::Blocking(target),
-                Dispatch::Park(key_slot) => Stop::Parked(key_slot),
-                Dispatch::Paused(row) => Stop::Paused(row),
-                Dispatch::Transactional(_) => Stop::Transactional,
-                Dispatch::CrossProtocol => Stop::CrossProtocol,
+                Dispatch::Barrier { row, command } => BatchEnd::Barrier { row, command },
+                Dispatch::AtReplica(_) => BatchEnd::AtReplica,
+                Dispatch::Split(row) => BatchEnd::Split(row),
+                Dispatch::Blocking(target) => BatchEnd::Blocking(target),
+                Dispatch::Park(key_slot) => BatchEnd::Parked(key_slot),
+                Dispatch::Paused(row) => BatchEnd::Paused(row),
+                Dispatch::Transactional(_) => BatchEnd::Transactional,
+                Dispatch::CrossProtocol => BatchEnd::CrossProtocol,
             };
             return (stop, request - from);
         }
-        (Stop::Bound, end - from)
+        (BatchEnd::Bound, end - from)
     }
 
     /// A tracking client's SWAPDB forms a batch of its own, so that its invalidation can go ahead of its reply.
@@ -275,7 +271,7 @@ impl Pipeline<'_, '_> {
             return Ok((0, Flow::Continue));
         }
         let mut mark = self.output.reply.len();
-        let mut pass = Pass {
+        let mut context = BatchContext {
             shared: self.shared,
             session: &mut *self.session,
             reply: &mut self.output.reply,
@@ -283,23 +279,23 @@ impl Pipeline<'_, '_> {
             bytes: self.bytes,
         };
         let began = Boottime::now();
-        let mut answered = self.batch.begin(&mut pass);
+        let mut answered = self.batch.begin(&mut context);
         let worked = Boottime::now().saturating_since(began);
-        if pass.reply.total_len() - mark >= ADMITTED_BYTES_MIN {
-            answered = Box::pin(self.batch.admit_last_read(answered, &mut pass)).await;
+        if context.reply.total_len() - mark >= ADMITTED_BYTES_MIN {
+            answered = Box::pin(self.batch.admit_last_read(answered, &mut context)).await;
         }
         self.batch.truncate(answered);
         let reservation =
-            if self.batch.lists_much() { Box::pin(self.batch.admit_listed(&mut pass)).await } else { None };
+            if self.batch.lists_much() { Box::pin(self.batch.admit_listed(&mut context)).await } else { None };
         if self.batch.steps.iter().any(|step| !matches!(step.location, ReplyLocation::Own { .. })) {
-            self.batch.settle(&mut pass, deadline).await;
+            self.batch.settle(&mut context, deadline).await;
             self.batch.note_writes(self.session);
             self.note_commit(began);
         }
         drop((reservation, self.batch.reservation.take()));
         if self.batch.has_trailing {
             let Self { shared, session, output, requests, bytes, batch } = self;
-            batch.run_trailing(&mut Pass { shared, session, reply: &mut output.reply, requests, bytes });
+            batch.run_trailing(&mut BatchContext { shared, session, reply: &mut output.reply, requests, bytes });
         }
         // Settling may have left the last steps for the next batch.
         let answered = self.batch.steps.len();
@@ -354,95 +350,6 @@ impl Pipeline<'_, '_> {
         }
     }
 
-    fn note_commit(&self, began: Boottime) {
-        let waited_ms = Boottime::now().saturating_since(began).as_millis() as u64;
-        self.shared.note_latency(LatencyEvent::Commit, waited_ms);
-    }
-
-    /// Counts the batch's commands. Its clock readings are shared out evenly: two per batch, not two per command.
-    fn account(&self, began: Boottime, worked: Duration) {
-        let stats = &self.shared.stats;
-        let steps = &self.batch.steps;
-        self.batch.note_slot_requests(began, &self.shared.local);
-        let each = worked / u32::try_from(steps.len()).unwrap_or(u32::MAX).max(1);
-        let (mut last_command, mut done_count) = (u32::MAX, 0);
-        for (index, step) in steps.iter().enumerate() {
-            let reply = bytes_of(&self.output.reply, &step.location, &self.batch.buffers);
-            let failed = reply.first() == Some(&b'-');
-            if failed {
-                stats.count_error(reply);
-                self.note_refused(step, began);
-            }
-            let Some((row, verdict)) = verdict(step, failed) else { continue };
-            match verdict {
-                Verdict::Done => done_count += 1,
-                Verdict::Failed | Verdict::Rejected => stats.count(row, verdict, each),
-            }
-            // A run of equal commands is counted at its end.
-            if !steps.get(index + 1).and_then(|next| next.task.row()).is_some_and(|next| std::ptr::eq(next, row)) {
-                if done_count > 0 {
-                    self.session.audit(row);
-                }
-                stats.count_done(row, each, std::mem::take(&mut done_count));
-                last_command = stats.number(row);
-            }
-        }
-        self.session.client.mark_active(began, last_command);
-        let each_usec = i64::try_from(each.as_micros()).unwrap_or(i64::MAX);
-        let ran = steps.iter().filter_map(|step| Some((step.request, step.task.row()?)));
-        if self.shared.monitors.is_in_use() {
-            ran.clone().for_each(|(request, _)| self.show_to_monitors(request));
-        }
-        if self.shared.hot_keys.is_on() {
-            self.batch.note_hot_keys((self.requests, self.bytes), &self.output.reply, each, &self.shared.hot_keys);
-        }
-        self.note_slow(each_usec, ran);
-    }
-
-    /// Denials are recorded with their replies, because a request may be dispatched more than once.
-    #[cold]
-    fn note_refused(&self, step: &Step, now: Boottime) {
-        let Task::Refused { row: Some(row), error } = &step.task else { return };
-        self.shared.stats.note_spread_refusal(error);
-        if let WireError::Acl(error) = error {
-            self.session.client.mark_active(now, self.shared.stats.number(row));
-            self.session.note_refusal(error, &self.shared.access());
-        }
-    }
-
-    #[cold]
-    pub(super) fn show_to_monitors(&self, request: usize) {
-        let args = self.requests.get(request, self.bytes);
-        self.shared.monitors.feed(Source::Client(self.session.client.addr), self.session.database, &args);
-    }
-
-    /// `ran`: requests that took so long each.
-    pub(super) fn note_slow(&self, usec: i64, ran: impl Iterator<Item = (usize, &'static Row)> + Clone) {
-        self.note_slow_commands(usec, ran.map(|(request, row)| (self.requests.get(request, self.bytes), row)));
-    }
-
-    pub(super) fn note_slow_commands<'w>(
-        &self,
-        usec: i64,
-        ran: impl Iterator<Item = (Args<'w>, &'static Row)> + Clone,
-    ) {
-        // No threshold is below a millisecond, and most commands are.
-        if usec >= 1000 {
-            let events = ran.clone().map(|(_, row)| LatencyEvent::of_command(row));
-            events.for_each(|event| self.shared.note_latency(event, (usec / 1000) as u64));
-        }
-        let tunables = self.shared.parameters.tunables();
-        if tunables.slowlog_log_slower_than_us < 0 || usec < tunables.slowlog_log_slower_than_us {
-            return;
-        }
-        for (args, _) in ran {
-            let client = &self.session.client;
-            let name = client.names().name;
-            let slow = SlowCommand { args, usec: usec as u64, addr: client.addr, name };
-            self.shared.slowlog.push(slow, tunables.slowlog_max_len);
-        }
-    }
-
     pub(super) async fn run_barrier(&mut self, request: usize, row: &'static Row, command: NodeCommand) -> Flow {
         let args = self.requests.get(request, self.bytes);
         let began = Boottime::now();
@@ -484,12 +391,11 @@ impl Pipeline<'_, '_> {
         self.session.sampler.discard();
         let tracked = self.session.begin_blocking_read(target.row, &args, &self.shared.tracker);
         let mut command =
-            BlockingCommand { shared: self.shared, session: self.session, output: self.output, is_denied: false };
+            BlockingCommand { shared: self.shared, session: self.session, output: self.output, denial: None };
         // Boxed, because its state would make every connection's task larger.
         let Some(reply) = Box::pin(command.run(target, &args)).await else { return Flow::Close };
-        if command.is_denied {
-            self.shared.stats.count_error(&reply);
-            self.shared.stats.count(target.row, Verdict::Rejected, Duration::ZERO);
+        if let Some(denial) = command.denial {
+            self.count_refusal(Some(target.row), &denial, &reply);
         } else {
             self.shared.stats.count_reply(target.row, &reply, Duration::ZERO);
             self.note_hot_command(request, target.row, reply.len());
@@ -512,7 +418,8 @@ impl Pipeline<'_, '_> {
     /// Runs a command that may wait, and returns where its reply begins. WAIT may wait for ever, so it lets pushes pass
     /// and ends when its client hangs up.
     async fn run_watched(&mut self, args: &Args<'_>, command: NodeCommand) -> (Flow, usize) {
-        let (shared, session) = (self.shared, &mut *self.session);
+        let shared = self.shared;
+        let session = &mut *self.session;
         if command == NodeCommand::Sync {
             return Box::pin(backup::sync(&shared.backups(), session, self.output)).await;
         }
@@ -523,7 +430,8 @@ impl Pipeline<'_, '_> {
             return (Box::pin(commands::run_at_top_level(command, args, &mut context)).await, mark);
         }
         session.sampler.discard();
-        let (client, mut reply) = (session.client.clone(), Reply::new(session.protocol));
+        let client = session.client.clone();
+        let mut reply = Reply::new(session.protocol);
         let mut context = CommandContext { shared, session, reply: &mut reply };
         let mut running = Box::pin(commands::run_barrier(command, args, &mut context));
         let flow = tokio::select! {
@@ -562,11 +470,8 @@ impl Pipeline<'_, '_> {
             Err(_) => {
                 let mark = self.output.reply.len();
                 WireError::ClusterDown.reply(&mut self.output.reply);
-                self.shared.stats.count_error(&self.output.reply.buffer()[mark..]);
-                let args = self.requests.get(request, self.bytes);
-                if let Ok(row) = table::resolve(&args) {
-                    self.shared.stats.count(row, Verdict::Rejected, Duration::ZERO);
-                }
+                let row = table::resolve(&self.requests.get(request, self.bytes)).ok();
+                self.count_refusal(row, &WireError::ClusterDown, &self.output.reply.buffer()[mark..]);
                 self.mute(mark);
                 Parked::Refused
             }
@@ -580,16 +485,4 @@ enum Parked {
     Routed,
     /// Answered with an error.
     Refused,
-}
-
-fn verdict(step: &Step, failed: bool) -> Option<(&'static Row, Verdict)> {
-    let ran = if failed { Verdict::Failed } else { Verdict::Done };
-    match &step.task {
-        Task::Refused { row, .. } => row.map(|row| (row, Verdict::Rejected)),
-        Task::Inline { .. }
-        | Task::Trailing { .. }
-        | Task::Keyed { .. }
-        | Task::Forwarded { .. }
-        | Task::AtReplica { .. } => Some((step.task.row()?, ran)),
-    }
 }

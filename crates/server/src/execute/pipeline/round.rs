@@ -22,10 +22,10 @@ use smallvec::{SmallVec, smallvec};
 use crate::execute::batch::{CALLS_PER_NODE_MAX, compute};
 use crate::execute::dispatch::is_splittable;
 use crate::execute::evaluate::{
-    Answer, Forwarded, Request, Series, Work, answer_with, answer_without_keys, caller, propose,
+    Answer, EvaluationBatch, Forwarded, Request, Work, answer_with, answer_without_keys, caller, propose,
 };
-use crate::execute::pipeline::mixed_run::{Open, State, Waiting};
-use crate::forward::{Attempt, Leader, Retry, Subject, leader_now};
+use crate::execute::pipeline::mixed_run::{OpenRequest, RunRequest, State};
+use crate::forward::{Attempt, Leader, Retry, Subject, leader_now, with_same_routes};
 use crate::per_group::{await_earlier_messages, has_earlier_messages};
 use crate::session::{Queued, Session};
 use crate::shared::Shared;
@@ -55,7 +55,7 @@ struct Call {
     group: GroupId,
     /// Where each request stands among those that wait.
     places: Few<usize>,
-    series: Series,
+    batch: EvaluationBatch,
 }
 
 impl<'a> Rounds<'a> {
@@ -66,14 +66,15 @@ impl<'a> Rounds<'a> {
     /// Makes one round. The first of the requests must be open.
     pub async fn attempt(
         &mut self,
-        waiting: &mut VecDeque<Waiting>,
+        waiting: &mut VecDeque<RunRequest>,
         session: &mut Session,
     ) -> Result<(), UnknownOutcome> {
         let first = &mut waiting[0].state;
-        let State::Open(Open { request, key_slot, is_joint, .. }) = first else {
+        let State::Open(OpenRequest { request, key_slot, is_joint, .. }) = first else {
             unreachable!("the caller has checked")
         };
-        let (request, shared) = (request.clone(), self.shared);
+        let request = request.clone();
+        let shared = self.shared;
         let Some(key_slot) = *key_slot else {
             return Box::pin(self.attempt_without_keys(first, request, session)).await;
         };
@@ -102,14 +103,10 @@ impl<'a> Rounds<'a> {
             }
         }
         session.refresh_permissions(&shared.users);
-        waiting.iter_mut().for_each(|waiting| check_again(&mut waiting.state, shared, session));
-        let calls = loop {
-            let version = shared.local.control.routes.version();
-            let calls = self.divide(waiting, session);
-            if version == shared.local.control.routes.version() {
-                break calls;
-            }
-        };
+        for waiting in waiting.iter_mut() {
+            check_again(&mut waiting.state, shared, session);
+        }
+        let calls = with_same_routes(&shared.local, || self.divide(waiting, session));
         let outcome = self.make_calls(calls, waiting, session).await;
         if !matches!(waiting[0].state, State::Open(_)) {
             self.retry = Retry::new(&shared.local);
@@ -124,7 +121,8 @@ impl<'a> Rounds<'a> {
         request: Arc<Request>,
         session: &Session,
     ) -> Result<(), UnknownOutcome> {
-        let (caller, running) = (caller(self.shared, session), request.clone());
+        let caller = caller(self.shared, session);
+        let running = request.clone();
         let answered = compute(&self.shared.scripting, move || answer_without_keys(&running, &caller)).await;
         match (answered.map_err(|_| UnknownOutcome)?, &mut *state) {
             (Ok(answer), _) => *state = State::Answered(request, answer),
@@ -138,16 +136,18 @@ impl<'a> Rounds<'a> {
     }
 
     /// Divides the open requests into calls, up to the first that cannot be sent now.
-    fn divide(&self, waiting: &VecDeque<Waiting>, session: &Session) -> Few<Call> {
-        let (shared, topology) = (self.shared, self.shared.local.control.replicas.topology());
-        let (mut calls, mut held_bytes) = (Few::<Call>::new(), 0);
+    fn divide(&self, waiting: &VecDeque<RunRequest>, session: &Session) -> Few<Call> {
+        let shared = self.shared;
+        let topology = self.shared.local.control.replicas.topology();
+        let mut calls = Few::<Call>::new();
+        let mut held_bytes = 0;
         let has_single_group = shared.local.has_single_group();
         // Nothing so far is to be done outside the first call.
         let mut is_in_turn = true;
         // The call with an EVAL whose script is not cached yet. An EVALSHA in another call might not find it.
         let mut compiling = None;
-        for (place, Waiting { state, .. }) in waiting.iter().enumerate() {
-            let Open { request, key_slot, is_joint, .. } = match state {
+        for (place, RunRequest { state, .. }) in waiting.iter().enumerate() {
+            let OpenRequest { request, key_slot, is_joint, .. } = match state {
                 State::Open(open) if held_bytes < HELD_BYTES_MAX => open,
                 State::Open(_) | State::Split(_) | State::InParts(_) => break,
                 State::Answered(_, answer) => {
@@ -163,7 +163,7 @@ impl<'a> Rounds<'a> {
             // With `--spread`, it runs at home.
             let beside = calls
                 .first()
-                .map(|call| call.series.requests[0].1)
+                .map(|call| call.batch.requests[0].1)
                 .filter(|first| has_single_group || (Spread::is_on() && *first == KeySlot::HOME));
             let Some(key_slot) = key_slot.or(beside) else { break };
             // § Only a node's oldest channel reaches the remote session that holds the watches, and the first call gets
@@ -190,11 +190,11 @@ impl<'a> Rounds<'a> {
                 if calls.iter().filter(|call| call.leader == leader).count() == CALLS_PER_NODE_MAX {
                     continue;
                 }
-                calls.push(Call { leader, group, places: Few::new(), series: Series::default() });
+                calls.push(Call { leader, group, places: Few::new(), batch: EvaluationBatch::default() });
             }
             calls[at].places.push(place);
-            calls[at].series.requests.push((request.clone(), key_slot));
-            calls[at].series.publishing_count += usize::from(is_in_turn);
+            calls[at].batch.requests.push((request.clone(), key_slot));
+            calls[at].batch.publishing_count += usize::from(is_in_turn);
             if !has_single_group && compiles(request, shared) {
                 compiling = Some(at);
             }
@@ -205,56 +205,57 @@ impl<'a> Rounds<'a> {
     async fn make_calls(
         &mut self,
         calls: Few<Call>,
-        waiting: &mut VecDeque<Waiting>,
+        waiting: &mut VecDeque<RunRequest>,
         session: &mut Session,
     ) -> Result<(), UnknownOutcome> {
         let shared = self.shared;
-        if let Some(Call { leader, series, .. }) = calls.first() {
+        if let Some(Call { leader, batch, .. }) = calls.first() {
             let publisher =
                 if let Leader::Remote(node) = leader { *node } else { shared.local.control.replicas.node() };
-            if has_earlier_messages(publisher, &shared.local, session) && series.may_publish() {
+            if has_earlier_messages(publisher, &shared.local, session) && batch.may_publish() {
                 Box::pin(await_earlier_messages(publisher, &shared.executor(), session)).await;
             }
         }
-        for Call { series, .. } in calls.iter().skip(1) {
-            debug_assert_eq!(series.publishing_count, 0, "only the first call may publish");
-            debug_assert!(series.all().all(|request| request.watched().is_none()), "only the first call has watches");
+        for Call { batch, .. } in calls.iter().skip(1) {
+            debug_assert_eq!(batch.publishing_count, 0, "only the first call may publish");
+            debug_assert!(batch.all().all(|request| request.watched().is_none()), "only the first call has watches");
         }
-        let (mut local, mut forwarded) = (Few::new(), Vec::new());
-        for Call { leader, group, places, series } in calls {
-            let series = Arc::new(series);
+        let mut local = Few::new();
+        let mut forwarded = Vec::new();
+        for Call { leader, group, places, batch } in calls {
+            let batch = Arc::new(batch);
             match leader {
-                Leader::Local(group) => local.push((places, series, group)),
+                Leader::Local(group) => local.push((places, batch, group)),
                 Leader::Remote(node) => {
-                    let sent = Box::pin(Forwarded::send(node, group, &series, &shared.forwarder(), session)).await;
-                    forwarded.push((places, series, sent));
+                    let sent = Box::pin(Forwarded::send(node, group, &batch, &shared.forwarder(), session)).await;
+                    forwarded.push((places, batch, sent));
                 }
             }
         }
         let proposed: Few<_> = match &local[..] {
             [] if forwarded.len() <= 1 => Few::new(),
-            [(_, series, group)] if forwarded.is_empty() => smallvec![propose(group, series, shared, session).await],
+            [(_, batch, group)] if forwarded.is_empty() => smallvec![propose(group, batch, shared, session).await],
             all => {
                 let forwarder = shared.forwarder();
                 // § A leader closes a client whose long response is neither pulled nor parked, so none waits its turn.
                 let receiving: Vec<_> = forwarded
                     .iter_mut()
-                    .filter_map(|(_, series, sent)| Some(sent.as_mut().ok()?.receive(series, &forwarder)))
+                    .filter_map(|(_, batch, sent)| Some(sent.as_mut().ok()?.receive(batch, &forwarder)))
                     .collect();
-                let proposing = join_all(all.iter().map(|(_, series, group)| propose(group, series, shared, session)));
+                let proposing = join_all(all.iter().map(|(_, batch, group)| propose(group, batch, shared, session)));
                 tokio::join!(proposing, join_all(receiving)).0.into()
             }
         };
         let mut result = Ok(());
-        for ((places, series, _), proposed) in local.into_iter().zip(proposed) {
-            result = self.place(proposed.take_in(session), &places, &series, waiting).and(result);
+        for ((places, batch, _), proposed) in local.into_iter().zip(proposed) {
+            result = self.place(proposed.take_in(session), &places, &batch, waiting).and(result);
         }
-        for (places, series, sent) in forwarded {
+        for (places, batch, sent) in forwarded {
             let attempt = match sent {
-                Ok(sent) => Box::pin(sent.complete(&series, &shared.forwarder(), session)).await,
+                Ok(sent) => Box::pin(sent.complete(&batch, &shared.forwarder(), session)).await,
                 Err(attempt) => attempt,
             };
-            result = self.place(attempt, &places, &series, waiting).and(result);
+            result = self.place(attempt, &places, &batch, waiting).and(result);
         }
         result
     }
@@ -263,18 +264,18 @@ impl<'a> Rounds<'a> {
         &mut self,
         attempt: Attempt<Vec<Answer>>,
         places: &[usize],
-        series: &Series,
-        waiting: &mut VecDeque<Waiting>,
+        batch: &EvaluationBatch,
+        waiting: &mut VecDeque<RunRequest>,
     ) -> Result<(), UnknownOutcome> {
-        debug_assert_eq!(places.len(), series.requests.len(), "each request has one place");
+        debug_assert_eq!(places.len(), batch.requests.len(), "each request has one place");
         let answers = match attempt {
             Attempt::Done(answers) => answers,
             Attempt::NotDone => Vec::new(),
             Attempt::Unknown => return Err(UnknownOutcome),
         };
-        let left = series.requests.get(answers.len()).filter(|_| answers.len() >= series.publishing_count);
+        let left = batch.requests.get(answers.len()).filter(|_| answers.len() >= batch.publishing_count);
         self.is_publishing |= left.is_some_and(|(request, _)| request.may_publish());
-        for ((answer, place), (request, _)) in answers.into_iter().zip(places).zip(&series.requests) {
+        for ((answer, place), (request, _)) in answers.into_iter().zip(places).zip(&batch.requests) {
             debug_assert!(matches!(waiting[*place].state, State::Open(_)), "a request is answered twice");
             waiting[*place].state = State::Answered(request.clone(), answer);
         }
@@ -289,7 +290,7 @@ fn refused(request: Arc<Request>, error: &WireError, session: &Session) -> State
 /// § A leader takes no call that was checked against older users than its own, so a request is checked again if the
 /// user's permissions have changed while it waited.
 fn check_again(state: &mut State, shared: &Shared, session: &Session) {
-    let State::Open(Open { request, permissions, .. }) = state else { return };
+    let State::Open(OpenRequest { request, permissions, .. }) = state else { return };
     if Arc::ptr_eq(permissions, &session.permissions) {
         return;
     }

@@ -11,7 +11,7 @@ use kvorum_runtime::clock::Boottime;
 use kvorum_runtime::task;
 
 use super::key_slot_parts::run_by_key_slot;
-use super::mixed_run::{Open, State};
+use super::mixed_run::{OpenRequest, State};
 use super::round::Rounds;
 use super::transaction_parts::Division;
 use crate::clients::Peak;
@@ -27,7 +27,8 @@ const PART_COPIES: usize = 3;
 impl Pipeline<'_, '_> {
     /// As for every command with keys, the time spent waiting does not count as the command's.
     pub(super) async fn run_split(&mut self, request: usize, row: &'static Row) -> Flow {
-        let (args, mark) = (self.requests.get(request, self.bytes), self.output.reply.len());
+        let args = self.requests.get(request, self.bytes);
+        let mark = self.output.reply.len();
         self.session.client.mark_active(Boottime::now(), self.shared.stats.number(row));
         task::name_command(row.name);
         self.show_to_monitors(request);
@@ -44,7 +45,7 @@ impl Pipeline<'_, '_> {
         flow
     }
 
-    pub(super) async fn run_in_parts(&mut self, index: usize, whole: Open) -> Flow {
+    pub(super) async fn run_in_parts(&mut self, index: usize, whole: OpenRequest) -> Flow {
         let Some(answer) = self.answer_in_parts(&whole).await else {
             self.shared.stats.node.unknown_outcomes.increment(1);
             return Flow::Close;
@@ -57,10 +58,13 @@ impl Pipeline<'_, '_> {
 
     /// § `None` if a part may or may not have happened. Parts that have not happened are formed again by the newest
     /// routes, until all are done or one is refused.
-    async fn answer_in_parts(&mut self, whole: &Open) -> Option<Answer> {
-        let (shared, request, protocol) = (self.shared, whole.request.clone(), self.session.protocol);
+    async fn answer_in_parts(&mut self, whole: &OpenRequest) -> Option<Answer> {
+        let shared = self.shared;
+        let request = whole.request.clone();
+        let protocol = self.session.protocol;
         let bytes = offload_if_long(request.bytes, move || Division::bytes_of(&request)).await?;
-        let (client, request) = (self.session.client.clone(), whole.request.clone());
+        let client = self.session.client.clone();
+        let request = whole.request.clone();
         let peak = request
             .may_write()
             .then(|| Peak { held_bytes: request.bytes as u64, ..Peak::known(request.bytes + PART_COPIES * bytes) });
@@ -74,7 +78,8 @@ impl Pipeline<'_, '_> {
         let mut division = offload_if_long(bytes, move || Division::new(request)).await?;
         let mut rounds = Rounds::new(shared, true);
         while !division.is_settled() {
-            let (topology, permissions) = (shared.local.control.replicas.topology(), whole.permissions.clone());
+            let topology = shared.local.control.replicas.topology();
+            let permissions = whole.permissions.clone();
             let (mut parts, mut divided) =
                 offload_if_long(bytes, move || (division.parts(&topology, &permissions), division)).await?;
             rounds.attempt(&mut parts, self.session).await.ok()?;

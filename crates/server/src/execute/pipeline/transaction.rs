@@ -29,7 +29,8 @@ impl Pipeline<'_, '_> {
         refusal: Option<WireError>,
         reply: &mut Reply,
     ) -> Option<(Request, bool)> {
-        let (args, mark) = (self.requests.get(index, self.bytes), reply.len());
+        let args = self.requests.get(index, self.bytes);
+        let mark = reply.len();
         self.session.client.mark_active(Boottime::now(), self.shared.stats.number(row));
         let is_open = self.session.transaction.is_some();
         let result = match row.run {
@@ -90,7 +91,8 @@ impl Pipeline<'_, '_> {
                 }
                 let mut transaction = session.transaction.take().ok_or(TransactionError::NotOpen("EXEC"))?;
                 let mut mix = std::mem::take(&mut transaction.mix);
-                let (watched, commands) = (session.take_watched(), transaction.close()?);
+                let watched = session.take_watched();
+                let commands = transaction.close()?;
                 if watched.as_ref().is_some_and(|watched| watched.is_incomplete) {
                     return Err(TransactionError::Aborted.into());
                 }
@@ -99,7 +101,9 @@ impl Pipeline<'_, '_> {
                 let bytes = commands.bytes();
                 let is_plain = commands.rows().iter().all(|row| row.node_command().is_none() && !row.swaps_databases());
                 let request = Request { row, work: Work::Transaction { commands, watched }, key_slot, bytes };
-                request.watched().into_iter().for_each(|watched| mix.add_all(&watched.mix));
+                if let Some(watched) = request.watched() {
+                    mix.add_all(&watched.mix);
+                }
                 // § With `--spread`, the keys' names decide here, and leaders do not compare key slots again.
                 if mix.is_apart() && (mix.has_home() || !is_plain || request.watched().is_some()) {
                     let remark = ", in a transaction with WATCH, a script or a command without keys";
@@ -156,7 +160,9 @@ impl Pipeline<'_, '_> {
         }
         let transaction = self.session.transaction.as_mut().expect("the caller has checked");
         if Spread::is_on() && first_key_slot(row, args).is_some() {
-            kvorum_command::keys_of(row, args).for_each(|key| transaction.mix.add(key));
+            for key in kvorum_command::keys_of(row, args) {
+                transaction.mix.add(key);
+            }
         } else if Spread::is_on() && matches!(row.run, Run::Node(NodeCommand::Eval(_))) {
             transaction.mix.add(KeyMix::NO_KEY);
         }

@@ -20,7 +20,7 @@ use kvorum_runtime::collections::SortedMap;
 use kvorum_topology::Topology;
 
 use super::key_slot_parts::{check_whole, join_key_slot_parts};
-use super::mixed_run::{Open, State, Waiting};
+use super::mixed_run::{OpenRequest, RunRequest, State};
 use crate::execute::evaluate::{Answer, Piece, Request, Work};
 use crate::session::{Queued, QueuedList};
 
@@ -57,7 +57,8 @@ impl Division {
     /// A bound on the size of all parts together.
     pub fn bytes_of(whole: &Request) -> usize {
         let added = whole.commands().iter().filter_map(|command| {
-            let (split, args) = (split_of(command)?, command.args.args());
+            let split = split_of(command)?;
+            let args = command.args.args();
             let repeated_bytes: usize = split.repeated_words(&args).iter().map(|word| WORD_BYTES + word.len()).sum();
             Some(split.key_places(&args).len() * (STEP_BYTES + repeated_bytes))
         });
@@ -68,7 +69,8 @@ impl Division {
         let mut steps = Vec::with_capacity(whole.commands().len());
         let mut key_places = Vec::new();
         for (command, queued) in (0..).zip(whole.commands()) {
-            let (row, args) = (queued.row, queued.args.args());
+            let row = queued.row;
+            let args = queued.args.args();
             let mut step = |key_slot: KeySlot, places: &[usize]| {
                 let start = key_places.len() as u32;
                 key_places.extend(places.iter().map(|place| *place as u32));
@@ -103,7 +105,7 @@ impl Division {
 
     /// The steps that have not happened. A slot that is moving gets a part of its own, behind the others, so that a
     /// long run of moves cannot hold up a transaction with many keys.
-    pub fn parts(&mut self, topology: &Topology, permissions: &Arc<Permissions>) -> VecDeque<Waiting> {
+    pub fn parts(&mut self, topology: &Topology, permissions: &Arc<Permissions>) -> VecDeque<RunRequest> {
         let moving: SlotSet = topology.moves().map(|(_, moved)| moved.slot).collect();
         let mut parts = SortedMap::<_, Vec<usize>>::new();
         for (index, step) in self.steps.iter().enumerate().filter(|(_, step)| step.reply.is_empty()) {
@@ -112,18 +114,22 @@ impl Division {
         }
         self.sent = parts.into_iter().map(|(_, steps)| steps).collect();
         let part = |steps: &Vec<usize>| {
-            let (mut commands, key_slot) = (QueuedList::default(), Some(self.steps[steps[0]].key_slot));
-            steps.iter().for_each(|index| commands.push(self.command_of(&self.steps[*index])));
-            let (row, bytes) = (self.whole.row, commands.bytes());
+            let mut commands = QueuedList::default();
+            let key_slot = Some(self.steps[steps[0]].key_slot);
+            for index in steps.iter() {
+                commands.push(self.command_of(&self.steps[*index]));
+            }
+            let row = self.whole.row;
+            let bytes = commands.bytes();
             let request =
                 Arc::new(Request { row, work: Work::Transaction { commands, watched: None }, key_slot, bytes });
-            Waiting::of_part(Open { request, key_slot, permissions: permissions.clone(), is_joint: false })
+            RunRequest::of_part(OpenRequest { request, key_slot, permissions: permissions.clone(), is_joint: false })
         };
         self.sent.iter().map(part).collect()
     }
 
     /// Takes back the last [`Self::parts`]. `None` if an answer makes no sense, and so its outcome is unknown.
-    pub fn take_in(&mut self, parts: VecDeque<Waiting>) -> Option<()> {
+    pub fn take_in(&mut self, parts: VecDeque<RunRequest>) -> Option<()> {
         for (part, steps) in parts.into_iter().zip(std::mem::take(&mut self.sent)) {
             let State::Answered(_, Answer { mut pieces, took, .. }) = part.state else { continue };
             let Piece::Reply(mut replies) = pieces.pop()? else { return None };
@@ -200,7 +206,9 @@ fn join(row: &Row, steps: &[Step], reply: &mut Reply) {
         Merge::Sum => reply.integer(replies().filter_map(|one| parse_integer(one[1..].trim_ascii_end())).sum()),
         Merge::Array => {
             reply.array(steps.len());
-            replies().for_each(|one| reply.append_raw(one.strip_prefix(b"*1\r\n").unwrap_or(one)));
+            for one in replies() {
+                reply.append_raw(one.strip_prefix(b"*1\r\n").unwrap_or(one));
+            }
         }
     }
 }

@@ -18,13 +18,13 @@ use tokio::time::Instant;
 const TAKING_WAIT_MIN: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Clone, Copy)]
-pub struct Patience {
+pub struct BlockingDeadline {
     arrived: Instant,
     /// 0 for none, and for a malformed timeout, which the attempt refuses.
     pub timeout_ms: u64,
 }
 
-impl Patience {
+impl BlockingDeadline {
     /// For a command that has just arrived.
     pub fn new(row: &Row, args: &Args<'_>) -> Self {
         Self { arrived: Instant::now(), timeout_ms: timeout_ms_of(row, args).unwrap_or(0) }
@@ -52,7 +52,8 @@ impl Patience {
 
 /// False if none of the keys exists that the command takes from.
 pub fn may_find(group: &Group, request: &BlockingRequest) -> bool {
-    let (args, time) = (request.args.args(), group.time());
+    let args = request.args.args();
+    let time = group.time();
     // The keys of BLMOVE's second specification are its destination.
     let sources = request.target.row.key_specs.first().and_then(|spec| spec.positions(&args));
     sources.into_iter().flatten().filter_map(|position| args.get(position)).any(|key| {
@@ -68,7 +69,8 @@ fn timeout_ms_of(row: &Row, args: &Args<'_>) -> Option<u64> {
         Timeout::First => seconds(1),
         Timeout::Last => seconds(args.len() - 1),
         Timeout::BlockOption => {
-            let (mut words, mut timeout) = (args.iter().skip(1), None);
+            let mut words = args.iter().skip(1);
+            let mut timeout = None;
             while let Some(word) = words.next().filter(|word| !word.eq_ignore_ascii_case(b"streams")) {
                 if word.eq_ignore_ascii_case(b"block") {
                     timeout = words.next();

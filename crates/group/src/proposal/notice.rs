@@ -3,14 +3,14 @@
 use bytes::Bytes;
 
 #[derive(Debug)]
-pub enum Cue {
+pub enum TrackingNotice {
     /// A tracking client is about to read these keys.
     Read { client: u64, keys: Vec<Bytes> },
     /// Somebody is about to read these keys, and those that are missing get a `keymiss` event.
     Lookup { database: u8, keys: Vec<Bytes> },
     /// The next op is from this client, which does not want to be notified of its own writes.
     Author(u64),
-    /// Some cues were dropped because they took too much memory, so tracking clients must drop all keys.
+    /// Some notices were dropped because they took too much memory, so tracking clients must drop all keys.
     Overflowed,
     /// Something that must happen only once the ops ahead of it are committed, and in the order of the log.
     Action(Action),
@@ -24,8 +24,8 @@ impl std::fmt::Debug for Action {
     }
 }
 
-impl Cue {
-    /// The approximate memory that the cue takes.
+impl TrackingNotice {
+    /// The approximate memory that the notice takes.
     pub fn bytes(&self) -> usize {
         let keys = match self {
             Self::Read { keys, .. } | Self::Lookup { keys, .. } => &keys[..],
