@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use kvorum_keyspace::Keyspace;
+use kvorum_keyspace::{Keyspace, in_leaves};
 use kvorum_runtime::clock::Timestamp;
 use kvorum_runtime::planted::{self, Bug};
 use smallvec::SmallVec;
@@ -18,15 +18,22 @@ use crate::spec::{
 };
 use crate::{index_worst_case, table};
 
-/// An op whose body is no longer than this is bounded by its length, without counting its arguments. Each argument
-/// takes at least four bytes of the body.
+/// An op whose body is no longer than this is bounded by its length, without counting its arguments.
 const SHORT_BODY_BYTES_MAX: u64 = 256;
+/// Derived from the format of an op: each argument takes at least this many bytes of the body.
+const LOGGED_WORD_BYTES_MIN: u64 = 4;
 /// The memory that a stored argument takes in addition to its bytes: a record if it is a key, or a share of a record if
 /// it is an element of a collection.
 const STORED_WORD_BYTES: u64 = 64;
 /// An argument above this length is stored in an allocation of its own. A shorter argument is stored in a leaf, which
 /// may be a third empty.
 const PACKED_BYTES_MAX: u64 = 1024;
+/// An allocation of its own gets a margin of `1 / ROUNDING_PART` for its size class, which `allocation_tests` checks.
+const ROUNDING_PART: u64 = 8;
+/// Derived: a sorted set stores each member in two trees, and builds an element for each of them.
+const SCORED_MEMBER_COPIES: u8 = 2;
+/// The working memory of rebuilding an element, for each of its bytes. A margin, which `allocation_tests` checks.
+const WORKING_PER_ELEMENT_BYTE: u64 = 3;
 /// The temporary memory that a command needs for each of its arguments while it runs.
 const WORKING_WORD_BYTES: u64 = 128;
 /// An op on a hash that is no longer than this names too few fields to copy much of the hash.
@@ -55,7 +62,7 @@ pub fn request_worst_case(row: &Row, lengths: impl Iterator<Item = usize>) -> Wo
             return WorstCase { logged_bytes: lengths.sum::<usize>() as u64, ..WorstCase::default() };
         }
         Some(Growth::Request { stored, copied }) => (stored.into(), copied.into()),
-        Some(Growth::Scores(_)) => (2, 2),
+        Some(Growth::Scores(_)) => (SCORED_MEMBER_COPIES.into(), SCORED_MEMBER_COPIES.into()),
         Some(Growth::Element) => (1, 1),
         Some(Growth::Strings | Growth::Keys(_)) => (row.has(Flag::DenyOom).into(), 0),
         // A script may store its arguments.
@@ -193,7 +200,7 @@ impl Forecast {
     /// Only a short op's scores are noted, because that takes a part of the time of applying the op.
     #[inline(never)]
     fn of_scores(&mut self, op: Outline<'_>, function: ScoresFn) -> WorstCase {
-        let worst_case = self.of_request(op, 2, 2);
+        let worst_case = self.of_request(op, SCORED_MEMBER_COPIES, SCORED_MEMBER_COPIES);
         if op.body.len() as u64 <= self.short_bytes_max && !op.header.is_joint {
             op.with_args(|args| {
                 let scores = function(args).unwrap_or_default();
@@ -238,7 +245,7 @@ impl Forecast {
         if logged_bytes > self.short_bytes_max {
             return WorstCase { logged_bytes, ..of_words(op.words().map(<[u8]>::len), stored.into(), copied.into()) };
         }
-        let kept_bytes = u64::from(stored) * logged_bytes * (STORED_WORD_BYTES / 4);
+        let kept_bytes = u64::from(stored) * logged_bytes * (STORED_WORD_BYTES / LOGGED_WORD_BYTES_MIN);
         WorstCase { kept_bytes, counted_bytes: kept_bytes, logged_bytes, ..WorstCase::default() }
     }
 }
@@ -254,8 +261,9 @@ fn document_copy_bytes(op: Outline<'_>, keyspace: &Keyspace) -> u64 {
 fn of_words(lengths: impl Iterator<Item = usize>, stored: u64, copied: u64) -> WorstCase {
     let (mut count, mut longest_bytes, mut bytes) = (0, 0, 0);
     for length in lengths.map(|length| length as u64) {
-        let unused_bytes = if length <= PACKED_BYTES_MAX { length / 2 } else { length / 8 };
-        (count, longest_bytes) = (count + 1, longest_bytes.max(length));
+        let unused_bytes = if length <= PACKED_BYTES_MAX { in_leaves(length) - length } else { length / ROUNDING_PART };
+        count += 1;
+        longest_bytes = longest_bytes.max(length);
         bytes += length + unused_bytes.min(SLACK_BYTES) + STORED_WORD_BYTES;
     }
     WorstCase::keeping(stored * bytes).and_working(copied * longest_bytes + count * WORKING_WORD_BYTES)
@@ -274,5 +282,5 @@ fn with_sliced_strings(op: Outline<'_>, worst_case: WorstCase) -> WorstCase {
 fn element_worst_case(mut args: Argv<'_>, sizing: &mut Sizing<'_>) -> Option<WorstCase> {
     let bytes = sizing.element_bytes_max(args.next()?);
     sizing.grow(args.next()?, Size { bytes, len: 1 });
-    Some(WorstCase::working(3 * bytes))
+    Some(WorstCase::working(WORKING_PER_ELEMENT_BYTE * bytes))
 }

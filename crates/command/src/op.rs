@@ -35,6 +35,8 @@ const WARMED_KEY_BYTES_MAX: usize = 256;
 
 /// From here on, the elements of one op take about a millisecond.
 const LARGE_BODY_BYTES_MIN: usize = 32 << 10;
+/// The work on a longer body counts this many times. The figure is a margin, and is not derived.
+const LARGE_BODY_WORK_FACTOR: usize = 8;
 /// A longer body may hold many keys or elements, so its words are counted.
 const SHORT_BODY_BYTES_MAX: usize = 256;
 /// Each word beyond the first few takes about as long as copying this many bytes.
@@ -154,7 +156,9 @@ fn extra_bytes_of(op: Outline<'_>) -> Option<usize> {
         Some(Applier::Logged { duration: Duration::Edits, .. }) => op.body.len().div_ceil(EDIT_BYTES_MIN) * PIECE_BYTES,
         Some(Applier::Planned(_)) if op.header.code == OpCode::SETRANGE => PIECE_BYTES,
         // Other tasks get a turn between small ops, but not within a large one.
-        Some(Applier::Logged { .. }) if op.body.len() > LARGE_BODY_BYTES_MIN => op.body.len() * 8 * WORK_PER_BODY_BYTE,
+        Some(Applier::Logged { .. }) if op.body.len() > LARGE_BODY_BYTES_MIN => {
+            op.body.len() * LARGE_BODY_WORK_FACTOR * WORK_PER_BODY_BYTE
+        }
         Some(_) if op.concerns_all_keys() => return None,
         Some(_) if op.body.len() > SHORT_BODY_BYTES_MAX => {
             op.words().take(COUNTED_WORDS_MAX).skip(FREE_WORDS).count() * WORD_WORK_BYTES

@@ -78,7 +78,7 @@ pub use kept::KeptRecord;
 pub use locked::{LockedBuckets, ReadBuckets};
 #[cfg(debug_assertions)]
 pub use memory::draw_anew;
-pub use memory::{DefragmentCursor, MarkSettings, Relocation, Turnover};
+pub use memory::{DOUBLING_FACTOR, DefragmentCursor, MarkSettings, Relocation, Turnover, in_leaves};
 pub use murmur::murmur_hash_64a;
 pub use scan::ScanCursor;
 pub use scratch::{MergedKeys, NotOwned, Scratch};

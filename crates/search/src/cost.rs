@@ -9,6 +9,8 @@ use super::prepared::{elements, for_each_term, pay_for_splitting, strings, text_
 
 /// A text of distinct words of two letters takes this much for each of its bytes.
 const TERMS_PER_BYTE: usize = 64;
+/// Derived: a number in a JSON array takes at least a digit and a comma.
+const JSON_NUMBER_BYTES_MIN: usize = 2;
 /// Limit on the bitmap that tells terms apart. It counts up to about ten times as many terms.
 const SKETCH_BITS_MAX: usize = 1 << 23;
 /// Stemming is slow and other writes wait for the estimate, so one stem stands for so many.
@@ -21,7 +23,8 @@ impl Definition {
             _ if field.has(Flag::NoIndex) => 0,
             FieldKind::Tag { .. } | FieldKind::Text { .. } => (length + 2) * TERMS_PER_BYTE,
             FieldKind::Numeric | FieldKind::Geo => {
-                tree_bytes::<(u64, u32)>(if self.key_type == KeyType::Json { length / 2 } else { 1 })
+                let count = if self.key_type == KeyType::Json { length / JSON_NUMBER_BYTES_MIN } else { 1 };
+                tree_bytes::<(u64, u32)>(count)
             }
             FieldKind::Vector(spec) => spec.stored_bytes(),
         }

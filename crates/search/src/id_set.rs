@@ -10,6 +10,8 @@ const FEW_MAX: usize = 64;
 /// A bitmap has a container for every 65,536 ids: a header, and at most 8 KiB.
 const CONTAINER_HEADER_BYTES: usize = 80;
 const CONTAINER_BYTES_MAX: usize = 8192;
+/// Derived: an id takes two bytes in a container's array, which grows by doubling.
+const CONTAINED_ID_BYTES: usize = 4;
 /// A set this many times smaller than a bitmap is intersected with it by lookups.
 const LOOKUP_RATIO: u64 = 16;
 
@@ -43,7 +45,7 @@ impl IdSet {
 
     pub(super) fn bytes(&self) -> usize {
         match self {
-            Self::Few(ids) if ids.spilled() => heap_bytes(4 * ids.capacity()),
+            Self::Few(ids) if ids.spilled() => heap_bytes(size_of::<u32>() * ids.capacity()),
             Self::Few(_) => 0,
             Self::Many(many) => heap_bytes(size_of::<Many>()) + bitmap_bytes(many.count, many.id_max as usize),
         }
@@ -113,8 +115,8 @@ impl IdSet {
     }
 }
 
-/// The memory of a bitmap of `count` ids up to `id_max`. An id takes two bytes in an array that grows by doubling.
+/// The memory of a bitmap of `count` ids up to `id_max`.
 pub(super) fn bitmap_bytes(count: usize, id_max: usize) -> usize {
     let containers = count.min((id_max >> 16) + 1);
-    containers * CONTAINER_HEADER_BYTES + (4 * count).min(containers * CONTAINER_BYTES_MAX)
+    containers * CONTAINER_HEADER_BYTES + (CONTAINED_ID_BYTES * count).min(containers * CONTAINER_BYTES_MAX)
 }

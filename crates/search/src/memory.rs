@@ -2,6 +2,16 @@
 
 use std::cell::Cell;
 
+/// Derived: size classes are up to a quarter apart, so rounding up adds about `1 / ROUNDING_PART` on average.
+const ROUNDING_PART: usize = 8;
+const ALIGNMENT_BYTES: usize = 16;
+/// Derived from the standard B-tree: a node has a capacity of 11 entries, and ascending insertions leave 6 in it. So an
+/// entry takes the space of about two.
+const ENTRIES_PER_NODE: usize = 6;
+const SPACES_PER_ENTRY: usize = 2;
+/// A margin for an entry's share of its node's header and of the inner nodes.
+const NODE_SHARE_BYTES: usize = 6;
+
 /// The memory that one job may take. A small allocation may be counted after it is made, and a large one before.
 pub trait Allowance {
     /// Makes sure that `bytes` can be used until the next call, without counting them.
@@ -55,11 +65,10 @@ pub(super) fn doubling_bytes<T>(items: &Vec<T>, len: usize) -> usize {
 
 /// An allocation, rounded up as an allocator's size classes do on average.
 pub(super) const fn heap_bytes(size: usize) -> usize {
-    (size + size / 8).next_multiple_of(16)
+    (size + size / ROUNDING_PART).next_multiple_of(ALIGNMENT_BYTES)
 }
 
-/// A B-tree of `count` entries of type `T`. A node has a capacity of 11 entries, and ascending insertions leave 6 in
-/// it. An emptied tree keeps its root.
+/// A B-tree of `count` entries of type `T`. An emptied tree keeps its root.
 pub(super) const fn tree_bytes<T>(count: usize) -> usize {
-    (count + 6) * (2 * size_of::<T>() + 6)
+    (count + ENTRIES_PER_NODE) * (SPACES_PER_ENTRY * size_of::<T>() + NODE_SHARE_BYTES)
 }

@@ -7,7 +7,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use kvorum_keyspace::types::set::Set;
-use kvorum_keyspace::{CollectionType, Entry, Keyspace, Lookup, PIECE_BYTES, Time, Tree, Value, ValueType};
+use kvorum_keyspace::{
+    CollectionType, DOUBLING_FACTOR, Entry, Keyspace, Lookup, PIECE_BYTES, Time, Tree, Value, ValueType,
+};
 use kvorum_protocol::slot::KeySlot;
 use kvorum_runtime::clock::Timestamp;
 use smallvec::SmallVec;
@@ -27,6 +29,10 @@ const SHORT_ELEMENT_BYTES_MAX: u64 = 64 << 10;
 const PIECE_ENTRY_BYTES: u64 = 128;
 /// A member with more pending scores than this counts as having any score, since each score costs a later op a lookup.
 const PENDING_SCORE_COUNT_MAX: usize = 4;
+/// The working memory of copying an element, for each of its bytes. A margin, which `allocation_tests` checks.
+const WORKING_PER_COPIED_BYTE: u64 = 2;
+/// Derived: even an empty element takes a field of two bytes in its leaf.
+const STORED_ELEMENT_BYTES_MIN: u64 = 2;
 
 /// Upper bounds of a value, or of what is added to one.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -223,7 +229,7 @@ impl Sizing<'_> {
 
     /// The working memory of copying the elements of these keys, one at a time.
     pub fn copying_bytes<'k>(&self, keys: impl Iterator<Item = &'k [u8]>) -> u64 {
-        2 * keys.map(|key| self.element_bytes_max(key)).max().unwrap_or(0)
+        WORKING_PER_COPIED_BYTE * keys.map(|key| self.element_bytes_max(key)).max().unwrap_or(0)
     }
 
     /// Notes that the op adds to the key's value.
@@ -241,7 +247,8 @@ impl Sizing<'_> {
     /// Notes that any key may get any stored value.
     pub fn replace_all(&mut self) {
         let bytes = self.keyspace.bytes();
-        self.notes.anywhere = Pending { added: Size { bytes, len: bytes / 2 }, is_replaced: true };
+        self.notes.anywhere =
+            Pending { added: Size { bytes, len: bytes / STORED_ELEMENT_BYTES_MIN }, is_replaced: true };
     }
 
     /// The worst case of writing `written_bytes` into the key's string, which then has at least `end` bytes. The edits
@@ -258,7 +265,7 @@ impl Sizing<'_> {
         let new_length = self.size(key).bytes.max(end);
         let pieces = offsets.chunk_by(|left, right| left / PIECE_BYTES == right / PIECE_BYTES);
         let copied = pieces.filter(|same| string.as_ref().is_none_or(|string| string.edit_allocates(same[0])));
-        let kept_bytes = copied.count() as u64 * piece_bytes.min(2 * new_length) + written_bytes;
+        let kept_bytes = copied.count() as u64 * piece_bytes.min(DOUBLING_FACTOR * new_length) + written_bytes;
         let counted_bytes = end.saturating_sub(if noted.is_replaced { 0 } else { length + noted.added.bytes });
         self.grow(key, Size { bytes: counted_bytes, len: 0 });
         let table_bytes = new_length / piece_bytes * PIECE_ENTRY_BYTES;

@@ -50,6 +50,9 @@ const UNMEASURED_PART: u64 = 8;
 /// Steps of a defragmentation pass between two turns of the worker's other tasks. More steps delay those tasks, and
 /// fewer measure the memory more often.
 const STEPS_AT_ONCE: usize = 16;
+/// A reported limit is `1 / LIMIT_GROWTH_PART` above the need, because the working memory and the reserve grow with the
+/// limit. It is rounded up from their shares of a large limit, a 16th and a 64th.
+const LIMIT_GROWTH_PART: u64 = 8;
 
 // Only a lasting wait is checked for a stall, so a stall would otherwise be noticed late.
 const _: () = assert!(LASTING_MIN.as_millis() <= STALL_MIN.as_millis());
@@ -406,8 +409,8 @@ impl GroupState {
     fn limit_for(&self, bytes: u64) -> u64 {
         let Balance { charge_bytes, working_bytes, reserve_bytes, .. } = self.apply_memory.ledger.balance();
         let unloaded_bytes = self.apply_memory.node.get().map_or(0, |node| node.unloaded_bytes());
-        // The working memory and the reserve grow with the limit.
-        (charge_bytes + bytes + unloaded_bytes) / 8 * 9 + working_bytes + reserve_bytes
+        let needed_bytes = charge_bytes + bytes + unloaded_bytes;
+        needed_bytes / LIMIT_GROWTH_PART * (LIMIT_GROWTH_PART + 1) + working_bytes + reserve_bytes
     }
 
     fn report_need(&self, bytes: u64) {

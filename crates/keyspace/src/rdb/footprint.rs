@@ -1,5 +1,10 @@
-//! How much memory reading a value takes, found without building the value.
+//! How much memory RESTORE takes for a payload of DUMP, found before the write is logged.
+//!
+//! [`Footprint::of_outline`] is quick and loose. [`Footprint::measure`] decodes the payload for a closer bound. A
+//! *flat* value is a list, set, sorted set or hash. A *margin* is a factor that is not derived:
+//! `command/allocation_tests` restores large values, and checks that the bounds cover the real allocations.
 
+use crate::memory::{DOUBLING_FACTOR, in_leaves};
 use crate::rdb::file::Cursor;
 use crate::rdb::input::Input;
 use crate::rdb::kinds::{self, Version};
@@ -9,18 +14,37 @@ use crate::types::json::{Footprint as JsonFootprint, STORED_PER_TEXT_BYTE};
 use crate::types::time_series::SAMPLE_BYTES_MAX;
 use crate::{AnyValue, MemberHasher, ValueType};
 
-/// Three compressed bytes stand for at most 264, so a payload that announces more is malformed.
+/// Derived: three compressed bytes stand for at most 264, so a payload that announces more is malformed.
 const LZF_RATIO_MAX: u64 = 88;
-/// The most that a byte of a flat value takes once stored. The worst case is an intset of short integers.
+/// Derived: one byte of CBOR becomes at most six bytes of JSON text, as a control character does when it is escaped.
+const TEXT_PER_CBOR_BYTE: u64 = 6;
+/// The most that a byte of a flat value takes once stored. A margin above the worst case, an intset of short integers.
 const STORED_PER_FLAT_BYTE: u64 = 24;
-/// The same for a vector set. The worst case is a short name and a short vector without links.
+/// The same for a vector set. A margin above the worst case, a short name and a short vector without links.
 const STORED_PER_VECTOR_SET_BYTE: u64 = 4;
-/// What an element takes beside its bytes.
-const ELEMENT_BYTES: u64 = 24;
-/// The most that a stream takes for each byte that `Input` counts.
-const BYTES_PER_CHARGED_BYTE: u64 = 3;
-/// The same for a time series, whose leaves may be half empty.
+/// Five bytes of a filter or sketch take at most this many once stored. A margin a little above [`in_leaves`].
+const STORED_PER_FIVE_SKETCH_BYTES: u64 = 8;
+/// A margin for the buffers and copies of decoding, for each byte that may be decoded at once.
+const WORKING_PER_DECODED_BYTE: u64 = 4;
+/// Margins for the working memory of a module's value and of a stream, for each byte of a payload that is not decoded.
+const WORKING_PER_MODULE_BYTE: u64 = 48;
+const WORKING_PER_STREAM_BYTE: u64 = 32;
+/// Each entry of a stream may repeat the field names of its node. Derived: if an entry takes at least four bytes, the
+/// worst payload of `n` bytes has `n / 2` bytes of names and `n / 8` entries, which makes `n * n` divided by this.
+const REPEATED_NAMES_DIVISOR: u64 = 16;
+/// What an element takes beside its bytes. Margins above the lengths, hashes, scores and times that the types store.
+const LIST_ELEMENT_BYTES: u64 = 6;
+const SET_MEMBER_BYTES: u64 = 12;
+const SCORED_MEMBER_BYTES: u64 = 36;
+const FIELD_BYTES: u64 = 36;
+/// Derived: a sorted set stores each member in the order of the scores, and again in its table of members.
+const SCORED_MEMBER_COPIES: usize = 2;
+/// The most that a stream takes for each byte that `Input` counts. A margin, which only limits what measuring builds.
+const STREAM_BYTES_PER_CHARGED_BYTE: u64 = 3;
+/// The same for a time series. Derived from the longest sample, in leaves that may be half empty.
 const SERIES_BYTES_PER_CHARGED_BYTE: u64 = (2 * SAMPLE_BYTES_MAX / modules::CHARGED_SAMPLE_BYTES) as u64;
+/// The size of a value that was built for measuring gets a margin of `1 / BUILT_MARGIN_PART`.
+const BUILT_MARGIN_PART: u64 = 8;
 
 /// Upper bounds for one value.
 #[derive(Debug, Clone, Copy, Default)]
@@ -28,6 +52,18 @@ pub struct Footprint {
     pub stored_bytes: u64,
     /// Freed when the value is complete.
     pub working_bytes: u64,
+}
+
+/// A payload that is being measured.
+#[derive(Clone, Copy)]
+struct Payload<'a> {
+    kind: u8,
+    /// The bytes after `kind`.
+    body: &'a [u8],
+    version: Version,
+    expanded_bytes: u64,
+    /// The most that the buffers of its decompressed strings take.
+    buffer_bytes: u64,
 }
 
 /// The size of a payload of DUMP once its strings are decompressed. Nothing is decoded or checked.
@@ -40,75 +76,107 @@ pub fn expanded_bytes(payload: &[u8]) -> u64 {
 }
 
 impl Footprint {
-    /// Judges by the type and by the lengths of the strings. A decompressed string's buffer may have doubled.
+    /// Bounds a value by its type and its expanded size alone, so the bound assumes the worst content of that size.
     pub fn of_outline(payload: &[u8]) -> Self {
         let bytes = expanded_bytes(payload);
         match payload.first().copied() {
             Some(kinds::STRING) if bytes <= payload.len() as u64 => Self { stored_bytes: bytes, working_bytes: 0 },
-            Some(kinds::STRING) => Self { stored_bytes: 2 * bytes, working_bytes: 0 },
-            Some(kinds::MODULE) => Self { stored_bytes: 6 * bytes * STORED_PER_TEXT_BYTE, working_bytes: 48 * bytes },
+            // The buffer into which a string is decompressed becomes the value.
+            Some(kinds::STRING) => Self { stored_bytes: DOUBLING_FACTOR * bytes, working_bytes: 0 },
+            // Any module's value counts as a JSON document in CBOR.
+            Some(kinds::MODULE) => Self {
+                stored_bytes: TEXT_PER_CBOR_BYTE * bytes * STORED_PER_TEXT_BYTE,
+                working_bytes: WORKING_PER_MODULE_BYTE * bytes,
+            },
             Some(kind) if flat_type(kind, Version::VALKEY_9).is_some() => {
-                Self { stored_bytes: bytes * STORED_PER_FLAT_BYTE, working_bytes: 4 * bytes }
+                Self { stored_bytes: bytes * STORED_PER_FLAT_BYTE, working_bytes: WORKING_PER_DECODED_BYTE * bytes }
             }
-            // Each entry of a stream may repeat the field names of its node.
+            // Anything else counts as a stream.
             Some(_) | None => {
-                let repeated_bytes = bytes.saturating_mul(bytes / 16).min(u64::from(u32::MAX));
-                Self { stored_bytes: bytes * STORED_PER_FLAT_BYTE + repeated_bytes, working_bytes: 32 * bytes }
+                let repeated_bytes = bytes.saturating_mul(bytes / REPEATED_NAMES_DIVISOR).min(u64::from(u32::MAX));
+                let stored_bytes = bytes * STORED_PER_FLAT_BYTE + repeated_bytes;
+                Self { stored_bytes, working_bytes: WORKING_PER_STREAM_BYTE * bytes }
             }
         }
     }
 
-    /// Decodes the payload. `None` if that fails, or could take more than `bytes_max`.
+    /// Bounds a value by its content. Returns `None` for a string, whose outline says all, and if decoding fails or
+    /// could itself take more than `bytes_max`.
     pub fn measure(payload: &[u8], version: Version, bytes_max: u64, hasher: MemberHasher) -> Option<Self> {
-        let (bytes, (kind, body)) = (expanded_bytes(payload), payload.split_first()?);
-        if *kind == kinds::STRING || 2 * bytes > bytes_max {
+        let expanded_bytes = expanded_bytes(payload);
+        let (&kind, body) = payload.split_first()?;
+        if kind == kinds::STRING || DOUBLING_FACTOR * expanded_bytes > bytes_max {
             return None;
         }
-        let buffer_bytes = if bytes > payload.len() as u64 { 2 * bytes } else { 0 };
-        let mut input = Input::new(body, u64::MAX);
-        if let Some(value_type) = flat_type(*kind, version) {
-            let (mut stored_bytes, mut longest_bytes) = (0, 0);
-            let count = |element: Element<'_>| {
-                let (bytes, beside) = match element {
-                    Element::Member(member) if value_type == ValueType::List => (member.len(), ELEMENT_BYTES / 4),
-                    Element::Member(member) => (member.len(), ELEMENT_BYTES / 2),
-                    Element::Scored(member, _) => (2 * member.len(), 3 * ELEMENT_BYTES / 2),
-                    Element::Field(field) => (field.name.len() + field.value.len(), 3 * ELEMENT_BYTES / 2),
-                };
-                (stored_bytes, longest_bytes) = (stored_bytes + bytes as u64 + beside, longest_bytes.max(bytes as u64));
-                true
+        let is_compressed = expanded_bytes > payload.len() as u64;
+        let buffer_bytes = if is_compressed { DOUBLING_FACTOR * expanded_bytes } else { 0 };
+        let measured = Payload { kind, body, version, expanded_bytes, buffer_bytes };
+        if let Some(value_type) = flat_type(kind, version) {
+            Some(measured.measure_flat(value_type))
+        } else if modules::is_series_payload(payload) {
+            measured.measure_by_building(bytes_max / SERIES_BYTES_PER_CHARGED_BYTE, hasher)
+        } else if kind == kinds::MODULE {
+            measured.measure_module(bytes_max)
+        } else {
+            measured.measure_by_building(bytes_max / STREAM_BYTES_PER_CHARGED_BYTE, hasher)
+        }
+    }
+}
+
+impl Payload<'_> {
+    /// Bounds a flat value by the sum of its elements. They are stored one at a time, so only the longest element
+    /// counts for the working memory.
+    fn measure_flat(self, value_type: ValueType) -> Footprint {
+        let mut total_bytes = 0;
+        let mut longest_bytes = 0;
+        let count = |element: Element<'_>| {
+            let (bytes, overhead_bytes) = match element {
+                Element::Member(member) if value_type == ValueType::List => (member.len(), LIST_ELEMENT_BYTES),
+                Element::Member(member) => (member.len(), SET_MEMBER_BYTES),
+                Element::Scored(member, _) => (SCORED_MEMBER_COPIES * member.len(), SCORED_MEMBER_BYTES),
+                Element::Field(field) => (field.name.len() + field.value.len(), FIELD_BYTES),
             };
-            // A malformed payload is built up to the place at which this walk stops.
-            let _ = walk_value(*kind, version, &mut input, count);
-            return Some(Self { stored_bytes: stored_bytes * 3 / 2, working_bytes: 4 * longest_bytes + buffer_bytes });
+            total_bytes += bytes as u64 + overhead_bytes;
+            longest_bytes = longest_bytes.max(bytes as u64);
+            true
+        };
+        // A malformed payload is built up to the place at which this walk stops.
+        let _ = walk_value(self.kind, self.version, &mut Input::new(self.body, u64::MAX), count);
+        let working_bytes = WORKING_PER_DECODED_BYTE * longest_bytes + self.buffer_bytes;
+        Footprint { stored_bytes: in_leaves(total_bytes), working_bytes }
+    }
+
+    /// Bounds a JSON document by its text. A vector set, filter or sketch is stored much as it is dumped, so the size
+    /// of its payload bounds it.
+    fn measure_module(self, bytes_max: u64) -> Option<Footprint> {
+        let Self { body, expanded_bytes: bytes, buffer_bytes, .. } = self;
+        if let Some(json) = modules::json_of(&mut Input::new(body, u64::MAX), bytes_max)? {
+            // A text that is longer than the payload was converted from CBOR, into a growing buffer.
+            let text_bytes = json.len() as u64;
+            let converted_bytes = if text_bytes > bytes { DOUBLING_FACTOR * text_bytes } else { bytes };
+            let JsonFootprint { stored_bytes, parsing_bytes, .. } = JsonFootprint::of_text(&json);
+            return Some(Footprint { stored_bytes, working_bytes: parsing_bytes + buffer_bytes + converted_bytes });
         }
-        let is_series = modules::is_series_payload(payload);
-        if *kind == kinds::MODULE && !is_series {
-            return Some(match modules::json_of(&mut input, bytes_max)? {
-                Some(json) => {
-                    let converted_bytes = if json.len() as u64 > bytes { 2 * json.len() as u64 } else { bytes };
-                    let JsonFootprint { stored_bytes, parsing_bytes, .. } = JsonFootprint::of_text(&json);
-                    Self { stored_bytes, working_bytes: parsing_bytes + buffer_bytes + converted_bytes }
-                }
-                // A name is stored twice, and copied for each of those.
-                None if modules::is_vector_set(body) => {
-                    Self { stored_bytes: bytes * STORED_PER_VECTOR_SET_BYTE, working_bytes: bytes + buffer_bytes }
-                }
-                // An item is copied once more on its way into the sketch.
-                None if modules::is_top_k(body) => {
-                    Self { stored_bytes: bytes * 8 / 5, working_bytes: buffer_bytes + bytes }
-                }
-                None => Self { stored_bytes: bytes * 8 / 5, working_bytes: buffer_bytes },
-            });
+        if modules::is_vector_set(body) {
+            // A name is stored twice, and copied for each of those.
+            let stored_bytes = bytes * STORED_PER_VECTOR_SET_BYTE;
+            return Some(Footprint { stored_bytes, working_bytes: buffer_bytes + bytes });
         }
-        // A stream has too many parts to estimate, and a time series is compressed anew, so they are built, within a
-        // limit.
-        let factor = if is_series { SERIES_BYTES_PER_CHARGED_BYTE } else { BYTES_PER_CHARGED_BYTE };
-        let mut input = Input::new(body, bytes_max / factor);
-        let AnyValue::Collection(built) = read_value(*kind, version, &mut input, hasher).ok()? else {
+        // An item of a top-k sketch is copied once more on its way into the sketch.
+        let copied_bytes = if modules::is_top_k(body) { bytes } else { 0 };
+        let stored_bytes = bytes * STORED_PER_FIVE_SKETCH_BYTES / 5;
+        Some(Footprint { stored_bytes, working_bytes: buffer_bytes + copied_bytes })
+    }
+
+    /// Bounds a value by building it, until `Input` has counted `charged_bytes_max`. A stream has too many parts to
+    /// estimate, and a time series is compressed anew.
+    fn measure_by_building(self, charged_bytes_max: u64, hasher: MemberHasher) -> Option<Footprint> {
+        let mut input = Input::new(self.body, charged_bytes_max);
+        let AnyValue::Collection(built) = read_value(self.kind, self.version, &mut input, hasher).ok()? else {
             return None;
         };
-        let stored_bytes = built.memory_bytes() as u64;
-        Some(Self { stored_bytes: stored_bytes + stored_bytes / 8, working_bytes: 4 * bytes })
+        let built_bytes = built.memory_bytes() as u64;
+        let stored_bytes = built_bytes + built_bytes / BUILT_MARGIN_PART;
+        Some(Footprint { stored_bytes, working_bytes: WORKING_PER_DECODED_BYTE * self.expanded_bytes })
     }
 }

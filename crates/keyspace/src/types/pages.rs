@@ -13,12 +13,13 @@ use std::ops::Range;
 
 use bytes::Buf;
 
+use crate::memory::in_leaves;
 use crate::tree::Tree;
 
 /// Eight pages fill a leaf. It is a multiple of 16, so no aligned counter lies in two pages.
 pub const PAGE_BYTES: usize = 496;
 /// What a page takes at most: with its number, in a leaf that may be a third empty.
-pub const STORED_PAGE_BYTES: u64 = (PAGE_BYTES as u64 + 16) * 3 / 2;
+pub const STORED_PAGE_BYTES: u64 = in_leaves(PAGE_BYTES as u64 + 16);
 pub(super) const NUMBER_BYTES: usize = 8;
 
 /// Names one of a tree's arrays. All ranges and offsets that are passed to it must lie within its size.

@@ -30,6 +30,9 @@ use crate::session::Session;
 const HAND_OVER_WAIT: Duration = Duration::from_millis(50);
 /// The unannounced calls that any leader bears from one origin.
 const UNANNOUNCED_BYTES_MIN: usize = 64 << 10;
+/// The memory of a forwarded write at its leader, in halves of its size. Eight are derived from the four copies that
+/// [`peak_at_leader`] lists, and the ninth is a margin.
+const PEAK_AT_LEADER_HALVES: usize = 9;
 
 /// A call that is under way. It holds one of the session's channels.
 #[derive(Debug)]
@@ -59,7 +62,7 @@ pub enum Purpose {
 /// The most memory that a forwarded write of `bytes` takes at its leader: as the pieces of its call, and then as the
 /// call, its ops and the data that they add. The origin evicts for the write only if this can fit too.
 pub fn peak_at_leader(bytes: usize) -> usize {
-    bytes / 2 * 9
+    bytes / 2 * PEAK_AT_LEADER_HALVES
 }
 
 impl Exchange {

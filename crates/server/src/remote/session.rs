@@ -38,6 +38,9 @@ use crate::shared::Shared;
 
 /// The unannounced calls of all origins may take the working memory divided by this.
 const UNANNOUNCED_PART: u64 = 16;
+/// The memory of an arriving call, in halves of its size. The third half is a margin: a call arrives in pieces, whose
+/// pages may not be free again by the time that the call is copied.
+const ARRIVING_CALL_HALVES: usize = 3;
 /// Replaces `WHOLE_BYTES_MAX` for a batch while the queue to its origin is long.
 const BACKED_UP_BYTES_MAX: usize = 16 << 10;
 
@@ -203,8 +206,7 @@ impl RemoteSession<'_> {
 
     async fn reserve_for_call(&mut self, bytes: usize, purpose: Use) -> Responded {
         let peak = Peak::known(peak_at_leader(bytes.min(CHANNEL_BYTES_MAX)));
-        // A call arrives in pieces, whose pages may not be free again by the time that it is copied.
-        let bytes = bytes.min(CHANNEL_BYTES_MAX) / 2 * 3;
+        let bytes = bytes.min(CHANNEL_BYTES_MAX) / 2 * ARRIVING_CALL_HALVES;
         let need = Need { announced_bytes: bytes, expected_bytes: bytes, queued_bytes: 0, purpose };
         let (control, mut data) = (&self.shared.local.control, BytesMut::new());
         if self.reservation.ask(need, &|| peak, &|| false).await {

@@ -1,6 +1,6 @@
 //! BITFIELD and BITFIELD_RO: several reads and writes of integer fields in one string.
 
-use kvorum_keyspace::{Event, Value};
+use kvorum_keyspace::{DOUBLING_FACTOR, Event, Value};
 use kvorum_protocol::{Args, Reply};
 
 use crate::errors::WireError;
@@ -131,5 +131,9 @@ fn bitfield_worst_case(mut args: Argv<'_>, sizing: &mut Sizing<'_>) -> Option<Wo
     let mut offsets: Vec<usize> = written_offsets(&steps).collect();
     offsets.sort_unstable();
     let end = offsets.last().map_or(0, |last| *last as u64 + 1);
-    Some(sizing.edit_string(key, end, &offsets, 0).and_working(2 * (steps.len() * size_of::<Step>()) as u64))
+    Some(
+        sizing
+            .edit_string(key, end, &offsets, 0)
+            .and_working(DOUBLING_FACTOR * (steps.len() * size_of::<Step>()) as u64),
+    )
 }

@@ -2,7 +2,7 @@
 
 use kvorum_keyspace::types::cuckoo::{CuckooFilter, Dimensions, Fingerprint, Header, Insertion, PROBE_COUNT_MAX};
 use kvorum_keyspace::types::pages::STORED_PAGE_BYTES;
-use kvorum_keyspace::{Collection, Event, HashSecret, MemberHasher, ValueType};
+use kvorum_keyspace::{Collection, DOUBLING_FACTOR, Event, HashSecret, MemberHasher, ValueType};
 use kvorum_protocol::{Protocol, Reply};
 
 use super::options::{DEFAULTS, full_bytes, parse_insert, parse_reserve};
@@ -194,7 +194,8 @@ impl Known {
         };
         let bytes = page_count.unwrap_or(len) * STORED_PAGE_BYTES;
         sizing.grow(key, Size { bytes, len });
-        Some(WorstCase::keeping(bytes).and_working(2 * len))
+        // Each item's answer takes one byte in a list.
+        Some(WorstCase::keeping(bytes).and_working(DOUBLING_FACTOR * len))
     }
 
     /// The pages that the items store in `filter`. `None` if finding that out could allocate more than `bytes_max`.

@@ -45,6 +45,8 @@ const SPARE_BYTES: usize = 256;
 const MEASURED_BYTES_MAX: usize = 256 << 10;
 /// A longer payload is walked only off the worker.
 const WALKED_BYTES_MAX: usize = 2 << 20;
+/// Derived from `Footprint`, which counts more than this for each element of a list, set, sorted set, hash or stream.
+const RESTORED_ELEMENT_BYTES_MIN: u64 = 4;
 
 #[derive(Debug, Default)]
 struct Options {
@@ -155,7 +157,7 @@ fn restore_worst_case(mut args: Argv<'_>, sizing: &mut Sizing<'_>) -> Option<Wor
             measured.unwrap_or_else(|| Footprint::of_outline(payload))
         }
     };
-    sizing.replace(key, Size { bytes: stored_bytes, len: stored_bytes / 4 });
+    sizing.replace(key, Size { bytes: stored_bytes, len: stored_bytes / RESTORED_ELEMENT_BYTES_MIN });
     Some(WorstCase::keeping(stored_bytes).and_working(working_bytes))
 }
 

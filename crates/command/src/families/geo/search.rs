@@ -41,6 +41,9 @@ const DISTANCE_WORK_BYTES: usize = 512;
 const EDGE_WORK_BYTES: usize = 8;
 /// The most such tests in one search, which take a few seconds. § A constant, since replicas must agree on the outcome.
 const EDGE_TESTS_MAX: usize = 1 << 31;
+/// The memory of a list of places, in multiples of the places. Derived: the list may have doubled, and sorting it takes
+/// a second list.
+const PLACE_COPIES: usize = 3;
 
 /// A query on one sorted set.
 struct Search<'a> {
@@ -175,8 +178,7 @@ fn write_worst_case(mut args: Argv<'_>, form: Form, sizing: &mut Sizing<'_>) -> 
         (query.count.unwrap_or(usize::MAX), candidates.iter().map(Range::len).sum::<usize>());
     let stored =
         first_key.or(query.destination).map(|key| selection_worst_case((key, source), &candidates, count_max, sizing));
-    // The list of places may have doubled, and sorting it takes a second list.
-    let place_bytes = 3 * size_of::<Place<'_>>() as u64;
+    let place_bytes = (PLACE_COPIES * size_of::<Place<'_>>()) as u64;
     let listed_count = (candidate_count as u64 + pending.added.len).min(listed_count_max(count_max) as u64);
     Some(stored.unwrap_or_default().and_working(listed_count * place_bytes))
 }
@@ -237,8 +239,7 @@ impl<'a> Search<'a> {
                 self.keep_best(&mut places, count);
             }
             if places.len() == places.capacity() {
-                // The list doubles, and sorting a long list takes half as much again.
-                check_scratch(reply, 3 * size_of_val(&places[..]))?;
+                check_scratch(reply, PLACE_COPIES * size_of_val(&places[..]))?;
             }
             places.push(place);
         }

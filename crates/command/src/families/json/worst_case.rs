@@ -5,10 +5,11 @@
 
 use std::collections::BTreeMap;
 
-use kvorum_keyspace::Tree;
 use kvorum_keyspace::types::json::{
     CHILD_TEXT_BYTES_MAX, DEPTH_MAX, DOCUMENT_BYTES_MAX, Document, Footprint, Kind, Node, STORED_PER_TEXT_BYTE,
+    VALUE_TEXT_BYTES_MIN,
 };
+use kvorum_keyspace::{DOUBLING_FACTOR, Tree};
 
 use super::path::{Dialect, LEGACY_ROOT, Path};
 use super::select::{MATCH_COUNT_MAX, Match, select};
@@ -31,6 +32,18 @@ const SCALAR: Footprint = Footprint { text_bytes: 32, stored_bytes: 48, parsing_
 const RESPREAD_BYTES: u64 = CHILD_TEXT_BYTES_MAX as u64 * STORED_PER_TEXT_BYTE;
 /// One change to a draft copies a leaf or two in each of two trees.
 const DRAFT_CHANGE_BYTES: u64 = 4 * 4096;
+/// Derived: a write that would copy more than twice the largest document fails for its work.
+const COPIED_BYTES_MAX: usize = 2 * DOCUMENT_BYTES_MAX;
+
+// The following factors are margins, which `writes_of_documents_stay_within_their_bounds` checks.
+/// What a new member's name takes, for each byte of the path that names it.
+const STORED_PER_PATH_BYTE: u64 = 4;
+/// The copies of a new value's text while the value is stored. A merge makes as many again.
+const VALUE_TEXT_COPIES: u64 = 4;
+/// The copies of a string that is unescaped, lengthened, quoted and stored, with the spare capacity of their buffers.
+const LENGTHENED_COPIES: u64 = 6;
+/// Removing a container lists the spread containers inside it, which takes `1 / SPREAD_LIST_PART` of the document.
+const SPREAD_LIST_PART: u64 = 16;
 
 /// What a write does at each match.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -84,7 +97,7 @@ pub(super) fn of_mset(mut args: Argv<'_>, sizing: &mut Sizing<'_>) -> Option<Wor
         let (path, value) = (args.next()?, footprint(args.next()?, sizing));
         let cost = cost_of((key, path), Edit::Replace, value, sizing);
         worst_case = worst_case.then(cost.worst_case);
-        held_bytes += 2 * value.text_bytes + TRIPLE_BYTES;
+        held_bytes += DOUBLING_FACTOR * value.text_bytes + TRIPLE_BYTES;
         let draft = drafts.entry(key).or_default();
         draft.document_bytes = draft.document_bytes.max(cost.document_bytes);
         draft.match_count += cost.match_count;
@@ -111,7 +124,7 @@ pub(super) fn of_insertion(mut args: Argv<'_>, sizing: &mut Sizing<'_>) -> Optio
         inner_count: all.inner_count + one.inner_count + 1,
     });
     // The values are joined in a buffer that may have doubled.
-    Some(of_edit((key, path), Edit::Insert, values, sizing).and_working(2 * values.text_bytes))
+    Some(of_edit((key, path), Edit::Insert, values, sizing).and_working(DOUBLING_FACTOR * values.text_bytes))
 }
 
 /// JSON.CLEAR replaces scalars, but never by longer ones.
@@ -162,7 +175,8 @@ fn cost_of((key, path): (&[u8], &[u8]), edit: Edit, value: Footprint, sizing: &m
             Found::measure(sizing.collection(key), (path, Dialect::at(sizing.level)), edit, value, bytes_max)
         }
         Precision::Exact { .. } | Precision::Quick => {
-            let value_count = if noted.is_replaced { document_bytes } else { stored_bytes } / 2 + noted.added.len;
+            let text_bytes = if noted.is_replaced { document_bytes } else { stored_bytes };
+            let value_count = text_bytes / VALUE_TEXT_BYTES_MIN + noted.added.len;
             let mut found = Found::guess(path, Size { bytes: document_bytes, len: value_count }, edit, value);
             // § A string lies within one element of a tree, or in a root that is shorter than any write's slack.
             if edit == Edit::Lengthen && !may_search(path) {
@@ -176,17 +190,19 @@ fn cost_of((key, path): (&[u8], &[u8]), edit: Edit, value: Footprint, sizing: &m
     let added_max = DOCUMENT_BYTES_MAX as u64 * STORED_PER_TEXT_BYTE;
     let mut added_bytes = 0;
     if !matches!(edit, Edit::Remove | Edit::Pop(_)) {
-        added_bytes = times(value.stored_bytes).min(added_max) + 4 * path.len() as u64;
+        added_bytes = times(value.stored_bytes).min(added_max) + STORED_PER_PATH_BYTE * path.len() as u64;
         sizing.grow(key, Size { bytes: added_bytes, len: times(value.inner_count) + 1 });
     }
+    let copies_bytes = VALUE_TEXT_COPIES * value.text_bytes;
     let of_edit = match edit {
         Edit::Replace | Edit::Insert | Edit::Remove => 0,
-        Edit::Merge => times((1 + value.inner_count) * DRAFT_CHANGE_BYTES).min(document_bytes) + 4 * value.text_bytes,
-        Edit::Lengthen => 6 * found.copied_bytes + times(value.text_bytes).min(DOCUMENT_BYTES_MAX as u64),
-        Edit::Pop(_) => 2 * found.copied_bytes,
+        Edit::Merge => times((1 + value.inner_count) * DRAFT_CHANGE_BYTES).min(document_bytes) + copies_bytes,
+        Edit::Lengthen => {
+            LENGTHENED_COPIES * found.copied_bytes + times(value.text_bytes).min(DOCUMENT_BYTES_MAX as u64)
+        }
+        Edit::Pop(_) => DOUBLING_FACTOR * found.copied_bytes,
     };
-    // Removing a container lists the spread containers inside it.
-    let working_bytes = value.parsing_bytes + 4 * value.text_bytes + document_bytes / 16 + path_bytes(path);
+    let working_bytes = value.parsing_bytes + copies_bytes + document_bytes / SPREAD_LIST_PART + path_bytes(path);
     let worst_case = WorstCase::keeping(added_bytes).and_working(working_bytes + found.planning_bytes + of_edit);
     Cost { worst_case, respread_bytes: found.respread_bytes, match_count: found.count.max(1), document_bytes }
 }
@@ -213,7 +229,7 @@ impl Found {
             count = (document.len + 1).saturating_mul(repeats).min(MATCH_COUNT_MAX as u64);
         }
         let planning_bytes = count * (MATCH_BYTES + LEVEL_BYTES * DEPTH_MAX as u64);
-        let copied_bytes = document.bytes.saturating_mul(repeats).min(2 * DOCUMENT_BYTES_MAX as u64);
+        let copied_bytes = document.bytes.saturating_mul(repeats).min(COPIED_BYTES_MAX as u64);
         Self {
             count,
             planning_bytes,
@@ -231,13 +247,14 @@ impl Found {
         bytes_max: u64,
     ) -> Self {
         let (Some(document), Ok(path)) = (document, Path::parse_in(dialect, path)) else { return Self::default() };
-        let mut work = Work::listing_at_most(bytes_max / 2);
+        let mut work = Work::listing_at_most(bytes_max / DOUBLING_FACTOR);
         let matches = select(&path.steps, document.root(), &mut work);
-        let searching_bytes = 2 * work.listed_bytes() as u64;
+        let searching_bytes = DOUBLING_FACTOR * work.listed_bytes() as u64;
         // After an error the write fails too, or the search alone has taken more than `bytes_max`.
         let Ok(matches) = matches else { return Self { planning_bytes: searching_bytes, ..Self::default() } };
         let count = matches.len() as u64;
         let level_count: usize = matches.iter().map(|found| found.location.len()).sum();
+        // The constants cover searching and planning. The search is measured here, so half of each constant counts.
         let planning_bytes = searching_bytes + count * MATCH_BYTES / 2 + level_count as u64 * LEVEL_BYTES / 2;
         let respread_bytes = match edit {
             Edit::Merge => respread_bytes_max(count, document.bytes() as u64, edit, value),
@@ -280,7 +297,7 @@ fn respread_bytes_of(matches: &[Match<'_>], root: Node<'_>, added_bytes: u64) ->
     spread.map(|(before, _)| before * STORED_PER_TEXT_BYTE).sum()
 }
 
-/// A write that would copy more than twice the largest document fails for its work.
+/// The text that the edit copies from its matches.
 fn copied_bytes_of(matches: &[Match<'_>], edit: Edit) -> u64 {
     let copied = matches.iter().filter_map(|found| match (edit, found.node.kind()) {
         (Edit::Lengthen, Kind::String) => Some(found.node),
@@ -290,7 +307,6 @@ fn copied_bytes_of(matches: &[Match<'_>], edit: Edit) -> u64 {
         }
         (_, _) => None,
     });
-    let bytes_max = 2 * DOCUMENT_BYTES_MAX;
-    let total = { copied }.try_fold(0, |sum, node| Some(sum + node.text_len(bytes_max - sum)?));
-    total.unwrap_or(bytes_max) as u64
+    let total = { copied }.try_fold(0, |sum, node| Some(sum + node.text_len(COPIED_BYTES_MAX - sum)?));
+    total.unwrap_or(COPIED_BYTES_MAX) as u64
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use kvorum_keyspace::types::set::{Member, Set};
-use kvorum_keyspace::{Collection, Event};
+use kvorum_keyspace::{Collection, Event, in_leaves};
 use kvorum_protocol::Reply;
 use kvorum_runtime::collections::CollectTree;
 
@@ -230,8 +230,8 @@ fn store_worst_case(operation: Operation, mut args: Argv<'_>, sizing: &mut Sizin
     let members =
         measured.map_or(members, |Size { bytes, len }| members.least(Size { bytes: bytes + len * MEMBER_BYTES, len }));
     // The leaves of the sources may be fuller than those of the result.
-    let (size, copying_bytes) =
-        (Size { bytes: members.bytes * 3 / 2, ..members }, sizing.copying_bytes(keys.into_iter()));
+    let size = Size { bytes: in_leaves(members.bytes), ..members };
+    let copying_bytes = sizing.copying_bytes(keys.into_iter());
     sizing.replace(destination, size);
     Some(WorstCase::keeping(size.bytes).and_working(copying_bytes))
 }

@@ -11,7 +11,7 @@ use crate::families::sort::view::View;
 /// is stored. § A constant, since replicas must agree on the outcome.
 pub(super) const LOOKED_UP_BYTES_MAX: usize = 1 << 30;
 /// What each value counts towards that limit beside its bytes.
-const VALUE_OVERHEAD_BYTES: usize = 16;
+pub(super) const VALUE_OVERHEAD_BYTES: usize = 16;
 /// Finding a key takes about as long as copying this many bytes.
 pub(super) const LOOKUP_WORK_BYTES: usize = 256;
 

@@ -3,8 +3,9 @@
 use kvorum_keyspace::types::hash::Hash;
 use kvorum_keyspace::types::list::End;
 use kvorum_keyspace::types::set::Set;
+use kvorum_keyspace::{DOUBLING_FACTOR, in_leaves};
 
-use crate::families::sort::pattern::{LOOKED_UP_BYTES_MAX, Pattern};
+use crate::families::sort::pattern::{LOOKED_UP_BYTES_MAX, Pattern, VALUE_OVERHEAD_BYTES};
 use crate::families::sort::request::{Request, Sorting, Store};
 use crate::families::sort::run::Source;
 use crate::parse::Argv;
@@ -15,6 +16,8 @@ const TEXT_BYTES: u64 = 9;
 const SORTED_BYTES: u64 = 48;
 /// What an element takes in a list beside its bytes.
 const LISTED_BYTES: u64 = 4;
+/// The copies of the longest result while it is looked up and stored. A margin, which `allocation_tests` checks.
+const LONGEST_RESULT_COPIES: u64 = 2;
 
 /// The texts that one step of a sort holds.
 #[derive(Debug, Clone, Copy, Default)]
@@ -46,12 +49,12 @@ pub(super) fn sort_worst_case(args: Argv<'_>, sizing: &mut Sizing<'_>) -> Option
     let values_bytes = if request.gets.is_empty() { 0 } else { result.bytes() };
     let mut stored = Size::default();
     if let Some(destination) = request.destination {
-        stored = Size { bytes: (result.size.bytes + result.size.len * LISTED_BYTES) * 3 / 2, ..result.size };
+        stored = Size { bytes: in_leaves(result.size.bytes + result.size.len * LISTED_BYTES), ..result.size };
         sizing.replace(destination, stored);
     }
     // The elements and weights are freed before values are looked up and the list is built.
     let working_bytes = sorted.bytes() + values_bytes.max(sorting_bytes.saturating_sub(stored.bytes));
-    Some(WorstCase::keeping(stored.bytes).and_working(working_bytes + 2 * result.longest_bytes))
+    Some(WorstCase::keeping(stored.bytes).and_working(working_bytes + LONGEST_RESULT_COPIES * result.longest_bytes))
 }
 
 impl Steps {
@@ -90,7 +93,7 @@ impl Steps {
                         break;
                     }
                     step.add(found_bytes(*pattern, element, &mut key, sizing));
-                    name_bytes += 16 + key.len();
+                    name_bytes += VALUE_OVERHEAD_BYTES + key.len();
                 }
             }
         });
@@ -110,7 +113,7 @@ impl Step {
 
     /// The buffers may have doubled.
     fn bytes(self) -> u64 {
-        2 * (self.size.bytes + self.size.len * TEXT_BYTES)
+        DOUBLING_FACTOR * (self.size.bytes + self.size.len * TEXT_BYTES)
     }
 }
 

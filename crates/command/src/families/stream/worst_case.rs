@@ -1,5 +1,6 @@
 //! Bounds of the memory of the commands that deliver many entries to a consumer group.
 
+use kvorum_keyspace::DOUBLING_FACTOR;
 use kvorum_keyspace::types::stream::{Stream, StreamId};
 use kvorum_runtime::clock::Timestamp;
 
@@ -14,6 +15,12 @@ const QUEUED_BYTES: u64 = 64;
 const LISTED_BYTES: u64 = 96;
 /// Changing one pending entry of a cloned stream copies a leaf in each of the three lists.
 const COPIED_LEAF_BYTES: u64 = 3 * 4096;
+/// The least that a pending entry takes. Derived from its shortest elements in the parts `pending` and `owned`.
+const PENDING_BYTES_MIN: u64 = 20;
+/// What a byte of a group's name takes once stored. A margin, which `allocation_tests` checks.
+const STORED_PER_GROUP_BYTE: u64 = 2;
+/// Derived from that margin: a consumer's name is stored twice, in the stream's parts `consumers` and `numbers`.
+const STORED_PER_CONSUMER_BYTE: u64 = 2 * STORED_PER_GROUP_BYTE;
 
 /// The most entries that a group may have when an op has its turn.
 #[derive(Debug, Clone, Copy)]
@@ -27,7 +34,7 @@ struct Backlog {
 pub(super) fn xreadgroup_worst_case(args: Argv<'_>, sizing: &mut Sizing<'_>) -> Option<WorstCase> {
     let request = ReadRequest::parse(args, Reader::Group, Timestamp::default()).ok()?;
     let ((group, consumer), count_max) = (request.group?, request.count as u64);
-    let mut worst_case = WorstCase::working(2 * (group.len() + consumer.len()) as u64);
+    let mut worst_case = WorstCase::working(DOUBLING_FACTOR * (group.len() + consumer.len()) as u64);
     for (key, start) in request.sources() {
         let Backlog { undelivered, pending, unqueued } = Backlog::of(key, group, sizing);
         let new = if request.needs_ack { undelivered.min(count_max) } else { 0 };
@@ -36,7 +43,7 @@ pub(super) fn xreadgroup_worst_case(args: Argv<'_>, sizing: &mut Sizing<'_>) -> 
             Some(_) => (pending, unqueued),
             None => (if start == b">" { 0 } else { pending.min(count_max) }, 0),
         };
-        let bytes = new * PENDING_BYTES + queued * QUEUED_BYTES + 4 * consumer.len() as u64;
+        let bytes = new * PENDING_BYTES + queued * QUEUED_BYTES + STORED_PER_CONSUMER_BYTE * consumer.len() as u64;
         sizing.grow(key, Size { bytes, len: 0 });
         let copied_bytes = (again * COPIED_LEAF_BYTES).min(pending * PENDING_BYTES);
         worst_case = worst_case.and(WorstCase::keeping(bytes)).and_working(again * LISTED_BYTES + copied_bytes);
@@ -56,14 +63,15 @@ pub(super) fn xautoclaim_worst_case(mut args: Argv<'_>, sizing: &mut Sizing<'_>)
     // The slack of any write covers the default COUNT.
     let count = args.skip(2).filter_map(parse_integer).max().unwrap_or(0).max(0).unsigned_abs();
     let claimed = Backlog::of(key, group, sizing).pending.min(count);
-    Some(WorstCase::keeping(4 * consumer + claimed * QUEUED_BYTES).and_working(2 * consumer + claimed * LISTED_BYTES))
+    let kept_bytes = STORED_PER_CONSUMER_BYTE * consumer + claimed * QUEUED_BYTES;
+    Some(WorstCase::keeping(kept_bytes).and_working(DOUBLING_FACTOR * consumer + claimed * LISTED_BYTES))
 }
 
 /// XGROUP CREATE and XGROUP SETID can make every entry undelivered.
 pub(super) fn setid_worst_case(mut args: Argv<'_>, sizing: &mut Sizing<'_>) -> Option<WorstCase> {
     let (key, group) = (args.next()?, args.next()?.len() as u64);
     sizing.replace(key, Size::default());
-    Some(WorstCase::keeping(2 * group).and_working(2 * group))
+    Some(WorstCase::keeping(STORED_PER_GROUP_BYTE * group).and_working(DOUBLING_FACTOR * group))
 }
 
 impl Backlog {
@@ -72,7 +80,7 @@ impl Backlog {
         if ahead.is_replaced {
             // Pending entries may outlive the entries themselves.
             let size = sizing.size(key);
-            let pending = size.len.max(size.bytes / (PENDING_BYTES / 8));
+            let pending = size.len.max(size.bytes / PENDING_BYTES_MIN);
             return Self { undelivered: size.len, pending, unqueued: pending };
         }
         let delivered_ahead = sizing.noted(key).added.bytes / PENDING_BYTES;

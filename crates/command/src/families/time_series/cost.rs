@@ -14,6 +14,9 @@ const STORED_SAMPLE_BYTES: u64 = 2 * (SAMPLE_BYTES_MAX as u64 + 4);
 /// One sample can make a first leaf, take a leaf to a size class that is a quarter larger, or split a full one.
 const STEP_BYTES_MIN: u64 = 128;
 const STEP_BYTES_MAX: u64 = 1536;
+/// Between those limits, a step takes `1 / STEP_PART` of the series. This is a margin above the quarter of a size
+/// class, which `allocation_tests` checks.
+const STEP_PART: u64 = 3;
 /// Changing a sample decodes and encodes its run, which takes about as long as copying this many bytes.
 const REWRITE_BYTES: usize = 32 << 10;
 
@@ -62,7 +65,7 @@ pub(super) fn madd_worst_case(args: Argv<'_>, sizing: &mut Sizing<'_>) -> Option
         // A step that happens is paid for by the samples around it, so it does not count as growth.
         let step_of = |key: &[u8]| match sizing.collection::<TimeSeries>(key) {
             _ if sizing.noted(key).is_replaced => STEP_BYTES_MAX,
-            Some(series) => (STEP_BYTES_MIN + series.memory_bytes() as u64 / 3).min(STEP_BYTES_MAX),
+            Some(series) => (STEP_BYTES_MIN + series.memory_bytes() as u64 / STEP_PART).min(STEP_BYTES_MAX),
             None => STEP_BYTES_MIN,
         };
         let step_bytes = if sizing.is_exact() && !sizing.noted(key).is_replaced {

@@ -23,7 +23,7 @@ commands! { [TimeSeries]
     "ts.deleterule"  3 [Write Fast] keys(1, 2, 1, Edit) write(568, ts_deleterule) by_request(0, 0);
 }
 
-/// A rule and a source with the longest keys.
+/// A rule and a source, each with the longest key. The sum is doubled as a margin, which `allocation_tests` checks.
 const LINK_BYTES_MAX: u64 = 4 * LINKED_KEY_BYTES_MAX as u64;
 
 /// Applies to the destinations what a write of the source `key` has left for them.

@@ -19,6 +19,9 @@ commands! { [TopK]
 /// Redis's defaults.
 const DEFAULTS: Dimensions = Dimensions { k: 1, width: 8, depth: 7, decay: 0.9 };
 const INCREMENT_MAX: u32 = 100_000;
+/// A new sketch takes `1 / OVERHEAD_PART` more than its cells and heap, for the numbers of its pages and for its tree.
+/// This is a margin, which `allocation_tests` checks.
+const OVERHEAD_PART: u64 = 8;
 
 /// The size of the sketch that TOPK.RESERVE would create. `args` follow the key.
 fn top_k_bytes(args: Argv<'_>) -> Option<usize> {
@@ -97,7 +100,8 @@ fn add_all<'a>(
 
 /// Pages are appended, so their leaves are full.
 fn reserve_worst_case(mut args: Argv<'_>, sizing: &mut Sizing<'_>) -> Option<WorstCase> {
-    let (key, bytes) = (args.next()?, top_k_bytes(args)? as u64 * 9 / 8);
+    let key = args.next()?;
+    let bytes = top_k_bytes(args)? as u64 * (OVERHEAD_PART + 1) / OVERHEAD_PART;
     sizing.replace(key, Size { bytes, len: 0 });
     Some(WorstCase::keeping(bytes))
 }

@@ -9,6 +9,7 @@
 use std::collections::BTreeMap;
 use std::ops::{Range, RangeInclusive};
 
+use kvorum_keyspace::DOUBLING_FACTOR;
 use kvorum_keyspace::types::vector_set::{Quantization, Settings, StoredVector, VectorSet, Vectors};
 use kvorum_search::{Demand, Vector, VectorAlgorithm, VectorElement, VectorIndex, VectorMetric, VectorSpec};
 
@@ -76,6 +77,7 @@ impl SetGraph {
 
     /// About how much more memory the graph takes once it has all of `set`.
     pub fn lacking_bytes(&self, set: &VectorSet) -> u64 {
+        // A node of the lowest layer has up to twice `m` edges.
         let edge_bytes = 2 * self.settings.m.min(M_MAX) * size_of::<u32>();
         let each_bytes = self.settings.component_bytes() + edge_bytes + OVERHEAD_BYTES;
         (set.len().saturating_sub(self.indexed.len()) * each_bytes) as u64
@@ -100,7 +102,8 @@ impl SetGraph {
     /// What [`Self::apply`] allocates.
     pub fn growth_bytes(&self, update: &Update) -> usize {
         let (count, id_bound) = (update.put.len(), update.vectors.len());
-        let numbers_bytes = if id_bound > self.numbers.capacity() { 2 * id_bound * size_of::<u64>() } else { 0 };
+        let numbers_bytes =
+            if id_bound > self.numbers.capacity() { DOUBLING_FACTOR as usize * id_bound * size_of::<u64>() } else { 0 };
         self.index.growth_bytes(count, id_bound) + count * ID_ENTRY_BYTES + numbers_bytes
     }
 

@@ -24,6 +24,8 @@ const DISTANCE_MAX: f32 = 2.0;
 const WORK_PER_ARGUMENT_BYTE: usize = 8;
 /// The most work that a filter may need for all elements of a set.
 const FILTER_WORK_BYTES_MAX: usize = 1 << 38;
+/// Derived: the heap of the best hits may have doubled, and a walk of the graph keeps one more such heap.
+const HIT_COPIES: usize = 4;
 
 #[derive(Debug)]
 struct Options<'a> {
@@ -51,8 +53,7 @@ fn vsim(mut args: Argv<'_>, db: &mut Db<'_>, reply: &mut Reply) -> Result<(), Wi
         db.work(bytes.ok_or(VectorSetError::FilterWork)?)?;
     }
     let query = Query { vector: StoredVector(&vector), count, distance_max, filter: options.filter.as_ref() };
-    // The heap of the best hits may have doubled, and a walk of the graph keeps one more.
-    check_scratch(reply, count.max(options.effort).min(set.len()) * 4 * size_of::<Hit>())?;
+    check_scratch(reply, count.max(options.effort).min(set.len()) * HIT_COPIES * size_of::<Hit>())?;
     let hits = if options.is_exact { query.scan(&set) } else { search(key, &set, query, options.effort, db) };
     let extra_count = usize::from(with_scores) + usize::from(with_attributes);
     let is_map = extra_count > 0 && reply.protocol() == Protocol::Resp3;

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::iter::Take;
 use std::ops::Range;
 
+use kvorum_keyspace::in_leaves;
 use kvorum_keyspace::types::zset::SortedSet;
 use kvorum_runtime::collections::CollectTree;
 
@@ -13,6 +14,8 @@ use crate::spec::{Size, Sizing, WorstCase};
 
 /// What a member takes in a sorted set beside its two copies.
 const MEMBER_BYTES: u64 = 36;
+/// Derived: each byte of a member is stored in the leaves of two trees.
+const STORED_PER_MEMBER_BYTE: u64 = in_leaves(2);
 /// For each member: the list that is sorted, and the hash table of a union while it grows.
 const LISTED_BYTES: u64 = 80;
 const HASHED_BYTES: u64 = 160;
@@ -29,8 +32,7 @@ pub(super) fn of_operation(
         Operation::Intersection => keys.iter().map(|key| as_sorted_set(key, sizing)).reduce(Size::least)?,
         Operation::Difference => as_sorted_set(first, sizing),
     };
-    let size =
-        measured.map_or(size, |Size { bytes, len }| size.least(Size { bytes: 3 * bytes + len * MEMBER_BYTES, len }));
+    let size = measured.map_or(size, |members| size.least(of_members(members)));
     // The hash table is freed before the result is built.
     let hashed_bytes = if operation == Operation::Union { size.len * HASHED_BYTES } else { 0 };
     let working_bytes = hashed_bytes.saturating_sub(size.bytes).max(size.len * LISTED_BYTES);
@@ -74,7 +76,7 @@ pub(crate) fn of_selection(
         let members = ranks.iter().flat_map(|ranks| zset.range(ranks.clone()));
         member_bytes = member_bytes.min(members.map(|(member, _)| member.len() as u64).sum());
     }
-    let size = all.least(Size { bytes: 3 * member_bytes + len * MEMBER_BYTES, len });
+    let size = all.least(of_members(Size { bytes: member_bytes, len }));
     let worst_case =
         WorstCase::keeping(size.bytes).and_working(sizing.copying_bytes([source].into_iter()).min(size.bytes));
     sizing.replace(destination, size);
@@ -85,5 +87,10 @@ pub(crate) fn of_selection(
 fn as_sorted_set(key: &[u8], sizing: &Sizing<'_>) -> Size {
     let size = sizing.size(key);
     let is_sorted = !sizing.noted(key).is_replaced && sizing.collection::<SortedSet>(key).is_some();
-    Size { bytes: if is_sorted { size.bytes * 3 / 2 } else { 3 * size.bytes + size.len * MEMBER_BYTES }, ..size }
+    if is_sorted { Size { bytes: in_leaves(size.bytes), ..size } } else { of_members(size) }
+}
+
+/// The size of a new sorted set whose members themselves have this size.
+fn of_members(members: Size) -> Size {
+    Size { bytes: STORED_PER_MEMBER_BYTE * members.bytes + members.len * MEMBER_BYTES, ..members }
 }

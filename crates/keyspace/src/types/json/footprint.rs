@@ -1,5 +1,6 @@
 //! How much memory a client's JSON takes to parse and to store, found without parsing it.
 
+use crate::memory::{DOUBLING_FACTOR, in_leaves};
 use crate::types::json::document::CHILD_TEXT_BYTES_MAX;
 use crate::types::json::text::{DEPTH_MAX, DOCUMENT_BYTES_MAX};
 
@@ -12,6 +13,16 @@ const CHILD_BYTES: u64 = 8;
 const MEMBER_BYTES: u64 = 20;
 /// Finding and dropping repeated names takes this much for each member of the open objects.
 const OPEN_MEMBER_BYTES: u64 = 128;
+/// Derived: the text that grows most is `1e15,`, whose five bytes become 19 in canonical text.
+const CANONICAL_PER_TEXT_BYTE: u64 = 4;
+/// Derived: a scalar is parsed into a buffer, may be copied, and may be unescaped in a buffer that doubles.
+const PARSING_PER_SCALAR_BYTE: u64 = 2 + DOUBLING_FACTOR;
+/// Margins for a stored scalar and for parsing a container, which `command/allocation_tests` checks. The second is a
+/// little above [`OPEN_MEMBER_BYTES`] for each five bytes, which is the length of the shortest member.
+const STORED_PER_SCALAR_BYTE: u64 = 2;
+const PARSING_PER_CONTAINER_BYTE: u64 = 32;
+/// Derived: a value inside a container takes at least a digit and a comma or bracket.
+pub const VALUE_TEXT_BYTES_MIN: u64 = 2;
 
 /// Upper bounds for one JSON value. They hold for malformed text too.
 #[derive(Debug, Clone, Copy, Default)]
@@ -41,10 +52,16 @@ impl Footprint {
         let bytes = json.len() as u64;
         if !matches!(json.trim_ascii_start().first(), Some(b'[' | b'{')) {
             let text_bytes = bytes + EXPONENT_GROWTH_BYTES;
-            return Self { text_bytes, stored_bytes: 2 * text_bytes, parsing_bytes: 4 * text_bytes, inner_count: 0 };
+            let stored_bytes = STORED_PER_SCALAR_BYTE * text_bytes;
+            let parsing_bytes = PARSING_PER_SCALAR_BYTE * text_bytes;
+            return Self { text_bytes, stored_bytes, parsing_bytes, inner_count: 0 };
         }
-        let stored_bytes = bytes * STORED_PER_TEXT_BYTE;
-        Self { text_bytes: 4 * bytes, stored_bytes, parsing_bytes: 32 * bytes, inner_count: bytes / 2 }
+        Self {
+            text_bytes: CANONICAL_PER_TEXT_BYTE * bytes,
+            stored_bytes: bytes * STORED_PER_TEXT_BYTE,
+            parsing_bytes: PARSING_PER_CONTAINER_BYTE * bytes,
+            inner_count: bytes / VALUE_TEXT_BYTES_MIN,
+        }
     }
 
     /// Reads the text once.
@@ -88,10 +105,11 @@ impl Footprint {
             }
         }
         // The text's buffer doubles if numbers make it longer than the input. An object with a repeated name is copied.
-        let buffer_bytes = if text_bytes > json.len() as u64 { 2 * text_bytes } else { json.len() as u64 };
-        let parsing_bytes = buffer_bytes + text_bytes + 2 * escaped_bytes_max + open_members_max * OPEN_MEMBER_BYTES;
-        // A leaf may be a third empty.
-        Self { text_bytes, stored_bytes: (text_bytes + spread_bytes) * 3 / 2, parsing_bytes, inner_count }
+        let buffer_bytes =
+            if text_bytes > json.len() as u64 { DOUBLING_FACTOR * text_bytes } else { json.len() as u64 };
+        let parsing_bytes =
+            buffer_bytes + text_bytes + DOUBLING_FACTOR * escaped_bytes_max + open_members_max * OPEN_MEMBER_BYTES;
+        Self { text_bytes, stored_bytes: in_leaves(text_bytes + spread_bytes), parsing_bytes, inner_count }
     }
 }
 

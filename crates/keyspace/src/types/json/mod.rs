@@ -19,7 +19,7 @@ mod scan;
 mod text;
 
 pub use document::{CHILD_TEXT_BYTES_MAX, Change, Document};
-pub use footprint::{Footprint, STORED_PER_TEXT_BYTE};
+pub use footprint::{Footprint, STORED_PER_TEXT_BYTE, VALUE_TEXT_BYTES_MIN};
 pub use node::{Child, Kind, Node};
 pub use number::Number;
 pub use scan::string_len;
