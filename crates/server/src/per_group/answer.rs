@@ -9,7 +9,6 @@ use kvorum_keyspace::DATABASE_COUNT;
 use kvorum_protocol::Args;
 use kvorum_protocol::slot::SlotSet;
 use serde::Serialize;
-use tokio::time::Instant;
 
 use crate::forward::{Attempt, refusal_of_flush};
 use crate::local_node::LocalNode;

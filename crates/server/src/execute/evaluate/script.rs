@@ -220,7 +220,7 @@ impl Host for ScriptHost<'_, '_, '_> {
             }
             Err(NotRun::Interrupted(interruption)) => return Err(self.interrupt(interruption)),
         };
-        if let Some(row) = row {
+        if let Ok(row) = row {
             self.running.tally.count(row, verdict);
         }
         if reply.is_error_since(mark)
