@@ -11,13 +11,14 @@ use serde::{Deserialize, Serialize};
 
 use super::groups::FoundGroups;
 use super::request::{LabelQuery, Wanted};
+use super::shown::ShownLabels;
 use crate::errors::{LabelError, WireError};
 
 /// The limit on the memory of one group's part.
 const PART_BYTES_MAX: usize = 256 << 20;
-/// What a series counts for beside its key, its labels and its samples, and what a label does beside its text.
+/// What a series counts for beside its key, its labels and its samples. It is a margin above the size of
+/// a `FoundSeries`, for rounded allocations and the encoded answer.
 const SERIES_BYTES: usize = 256;
-const LABEL_BYTES: usize = 64;
 /// A part with more series allocates its list at once for as many series as its available memory can hold.
 const FEW_SERIES_MAX: usize = 4096;
 
@@ -26,7 +27,7 @@ const FEW_SERIES_MAX: usize = 4096;
 pub struct FoundSeries {
     pub key: Bytes,
     /// With GROUPBY, only the label that names the group.
-    pub(super) labels: Vec<(Vec<u8>, Option<Vec<u8>>)>,
+    pub(super) labels: ShownLabels,
     pub(super) times_ms: Vec<u64>,
     /// The same number of values for each time.
     pub(super) values: Vec<f64>,
@@ -206,7 +207,7 @@ impl LabelQuery {
     ) -> Result<Option<FoundSeries>, WireError> {
         let labels = match &self.wanted {
             Wanted::Range(_, Some(grouping)) => match series.labels().find(|(name, _)| *name == grouping.label) {
-                Some((name, value)) => vec![(name.to_vec(), Some(value.to_vec()))],
+                Some((name, value)) => ShownLabels::new([(name, Some(value))].into_iter()),
                 None => return Ok(None),
             },
             Wanted::Key | Wanted::Last { .. } | Wanted::Range(_, None) => self.shown.among(series.labels()),
@@ -228,14 +229,13 @@ impl LabelQuery {
 impl FoundSeries {
     /// Adds the series to the group that its label names. Returns how much memory that has taken.
     pub(super) fn join(self, groups: &mut FoundGroups, reducer: Aggregator) -> isize {
-        let value = self.labels.first().and_then(|(_, value)| value.as_deref()).unwrap_or_default();
+        let value = self.labels.iter().next().and_then(|(_, value)| value).unwrap_or_default();
         groups.add((value, self.key), self.times_ms.into_iter().zip(self.values), reducer)
     }
 
     /// The memory of its labels and samples.
     fn content_bytes(&self) -> usize {
-        let labels = self.labels.iter().map(|(name, value)| LABEL_BYTES + name.len() + value.iter().flatten().count());
-        labels.sum::<usize>() + size_of_val(&self.times_ms[..]) + size_of_val(&self.values[..])
+        self.labels.memory_bytes() + size_of_val(&self.times_ms[..]) + size_of_val(&self.values[..])
     }
 }
 

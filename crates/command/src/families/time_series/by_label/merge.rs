@@ -13,6 +13,7 @@ use kvorum_protocol::{Protocol, REPLY_BYTES_MAX, Reply};
 use super::find::FoundSeries;
 use super::groups::{FoundGroup, FoundGroups};
 use super::request::{Grouping, LabelQuery, Shown, Wanted};
+use super::shown::ShownLabels;
 use crate::errors::WireError;
 use crate::families::time_series::query::{RangeQuery, Rows};
 use crate::families::time_series::replies::{begin_entries, reply_sample};
@@ -97,7 +98,7 @@ fn check_size(reply: &Reply) -> Result<(), WireError> {
 }
 
 /// Writes a series up to its details, which only RESP3 has, and its samples.
-fn begin_series(name: &[u8], labels: &[(Vec<u8>, Option<Vec<u8>>)], detail_count: usize, reply: &mut Reply) {
+fn begin_series(name: &[u8], labels: &ShownLabels, detail_count: usize, reply: &mut Reply) {
     let is_resp2 = reply.protocol() == Protocol::Resp2;
     if is_resp2 {
         reply.array(3);
@@ -106,8 +107,8 @@ fn begin_series(name: &[u8], labels: &[(Vec<u8>, Option<Vec<u8>>)], detail_count
         reply.bulk(name);
         reply.array(2 + detail_count);
     }
-    begin_entries(labels.len(), reply);
-    for (name, value) in labels {
+    begin_entries(labels.iter().count(), reply);
+    for (name, value) in labels.iter() {
         if is_resp2 {
             reply.array(2);
         }

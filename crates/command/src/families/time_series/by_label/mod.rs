@@ -7,6 +7,7 @@
 //! | `request` | the commands' lines and their options |
 //! | `filter` | the expressions behind FILTER |
 //! | `find` | one group's part: the matching series with their samples |
+//! | `shown` | the labels that a reply shows for a series |
 //! | `groups` | GROUPBY and REDUCE, in each part and over all parts |
 //! | `merge` | the reply from all parts |
 
@@ -17,6 +18,7 @@ mod fuzzing;
 mod groups;
 mod merge;
 mod request;
+mod shown;
 #[cfg(test)]
 mod tests;
 

@@ -3,6 +3,7 @@
 use kvorum_keyspace::types::time_series::{Aggregator, Direction};
 
 use super::filter::Filter;
+use super::shown::ShownLabels;
 use crate::errors::{LabelError, WireError};
 use crate::families::time_series::query::RangeQuery;
 use crate::parse::{Argv, Keyword};
@@ -152,21 +153,16 @@ fn parse_reducer(word: &[u8]) -> Result<Aggregator, LabelError> {
 
 impl Shown {
     /// The labels of a reply. A selected name matches in any case, and has no value if the series lacks it.
-    pub fn among<'a>(
-        &self,
-        labels: impl Iterator<Item = (&'a [u8], &'a [u8])> + Clone,
-    ) -> Vec<(Vec<u8>, Option<Vec<u8>>)> {
-        let owned = |(name, value): (&[u8], &[u8])| (name.to_vec(), Some(value.to_vec()));
+    pub fn among<'a>(&self, labels: impl Iterator<Item = (&'a [u8], &'a [u8])> + Clone) -> ShownLabels {
         match self {
-            Self::All => {
-                // `collect` would leave space for four labels with each of many series.
-                let mut all = Vec::with_capacity(labels.clone().count());
-                all.extend(labels.map(owned));
-                all
-            }
+            Self::All => ShownLabels::new(labels.map(|(name, value)| (name, Some(value)))),
             Self::Named(names) => {
                 let find = |wanted: &[u8]| labels.clone().find(|(name, _)| name.eq_ignore_ascii_case(wanted));
-                names.iter().map(|name| find(name).map_or_else(|| (name.clone(), None), owned)).collect()
+                let found: Vec<_> = names
+                    .iter()
+                    .map(|wanted| find(wanted).map_or((&wanted[..], None), |(name, value)| (name, Some(value))))
+                    .collect();
+                ShownLabels::new(found.into_iter())
             }
         }
     }
