@@ -61,7 +61,7 @@ impl BlockingCommand<'_, '_> {
             // § A client that has gone gets no delayed attempt, which could take an element that was pushed since.
             let leader = tokio::select! {
                 biased;
-                leader = retry.next_leader(target.key_slot, detour,  args.span(), &forwarder) => leader,
+                leader = retry.next_leader(target.key_slot, detour, args.span(), &forwarder) => leader,
                 () = self.output.closed() => return None,
             };
             if std::mem::replace(&mut has_tried, true) && self.output.closed().now_or_never().is_some() {
@@ -72,15 +72,8 @@ impl BlockingCommand<'_, '_> {
             }
             let begun = match &leader {
                 Ok(Leader::Local(group)) => {
-                    Waiter::begin_here(
-                        group,
-                        &mut request,
-                        deadline,
-                        &shared.executor(),
-                        self.session,
-                        self.output.closed(),
-                    )
-                    .await
+                    let closed = self.output.closed();
+                    Waiter::begin_here(group, &mut request, deadline, &shared.executor(), self.session, closed).await
                 }
                 Ok(Leader::Remote(node)) => {
                     Waiter::begin_at(*node, &mut request, &shared.executor(), self.session, self.output).await

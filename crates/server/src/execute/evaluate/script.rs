@@ -126,14 +126,17 @@ impl RunningRequest<'_, '_> {
         }
         if result == Err(Stop::MemoryLimit) {
             self.begin_long_work()?;
-            let reservation = self.reservation();
-            if interruption.is_none()
-                && (reservation.is_short() || reservation.needed_bytes() < configured_bytes as u64)
-            {
+            if interruption.is_none() && self.was_short_of(configured_bytes as u64) {
                 return Err(self.lack_of_heap());
             }
         }
         result.map_err(|stop| interruption.unwrap_or(Interruption::Stopped(stop)))
+    }
+
+    /// Whether a script met its limit because the node had less memory for it than the configured limit.
+    fn was_short_of(&mut self, configured_bytes: u64) -> bool {
+        let reservation = self.reservation();
+        reservation.is_short() || reservation.needed_bytes() < configured_bytes
     }
 
     /// § The arguments are copied into the heap before the script's first checkpoint.
