@@ -5,7 +5,8 @@ use std::collections::BTreeSet;
 use super::source::{Source, assert_none, sources};
 
 /// The modules that may compare names, each with its reason.
-const EXCEPTIONS: [(&str, &str); 10] = [
+const EXCEPTIONS: [(&str, &str); 11] = [
+    ("config", "its rows are settings, and it knows no command"),
     ("command/table", "finds a row by its name"),
     ("command/names", "renames commands before they have a row"),
     ("command/acl/commands", "ACL rules name commands"),
@@ -40,7 +41,9 @@ fn compares_a_name(line: &str, commands: &BTreeSet<&str>) -> bool {
     };
     let of_first_word = line.contains("args.get(0)") && line.contains("eq_ignore_ascii_case(b\"");
     let patterns = line.split_once("=>").map_or("", |(patterns, _)| patterns);
-    let compared = if COMPARISONS.iter().any(|comparison| line.contains(comparison)) { line } else { patterns };
+    // A `match` compares the literals in its patterns, not those in its subject.
+    let has_comparison = COMPARISONS.iter().any(|comparison| *comparison != "match " && line.contains(comparison));
+    let compared = if has_comparison { line } else { patterns };
     let has_literal = compared.split('"').skip(1).step_by(2).any(|text| commands.contains(&*text.to_lowercase()));
     is_compared("row.name") || is_compared("args[0]") || of_first_word || has_literal
 }
@@ -81,6 +84,7 @@ fn the_check_finds_each_way_of_comparing_a_name() {
         ("task::name_command(row.name);", false),
         ("Kind::Pop => \"lpop\",", false),
         ("client.call(&[b\"XADD\", key])", false),
+        ("match client.call(&[b\"XADD\", key]) {", false),
     ] {
         assert_eq!(compares_a_name(line, &commands), is_offence, "{line}");
     }

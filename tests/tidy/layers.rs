@@ -64,8 +64,8 @@ const LAYERS: &[(&str, &[&str])] = &[
             "memory",
             "proposer",
             "replica",
-            "offline",
             "released",
+            "offline",
         ],
     ),
     (

@@ -5,8 +5,8 @@
 //!
 //! | folder | what it holds |
 //! |---|---|
-//! | `released` | the names that methods had in earlier releases |
 //! | `offline` | replaying data directories without Raft |
+//! | `released` | the names that methods had in earlier releases |
 //! | `replica` | one running replica, of a data group or of the meta group: its handle and its tasks |
 //! | `proposer` | the task that turns waiting writes into entries |
 //! | `memory` | the memory limit: what nodes use, and what each leader evicts |

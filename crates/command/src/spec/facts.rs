@@ -1,8 +1,8 @@
 //! The facts about a command that other layers need, beyond its keys and its function.
 //!
 //! § Code outside `families/` asks these, and never compares a command's name. A list of names elsewhere would be wrong
-//! without a word for the next command. `declare.rs` has the clause for each fact, and `tests/tidy/commands.rs` enforces
-//! the rule.
+//! without a word for the next command. `declare.rs` has the clause for each fact, and `tests/tidy/commands.rs`
+//! enforces the rule.
 
 use kvorum_keyspace::ValueType;
 use kvorum_keyspace::types::zset::SortedSet;
@@ -55,8 +55,8 @@ pub enum Mark {
     KeepsCaching,
 }
 
-/// § A plain write adds about its own size to the data and has a short reply. So nothing can be found at apply for which
-/// its transaction would have to be refused, and a transaction of such writes needs no evaluation.
+/// § A plain write adds about its own size to the data and has a short reply. So nothing can be found at apply for
+/// which its transaction would have to be refused, and a transaction of such writes needs no evaluation.
 #[derive(Debug, Clone, Copy)]
 pub enum Plain {
     Always,
