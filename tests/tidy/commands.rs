@@ -5,10 +5,8 @@ use std::collections::BTreeSet;
 use super::source::{Source, assert_none, sources};
 
 /// The modules that may compare names, each with its reason.
-const EXCEPTIONS: [(&str, &str); 11] = [
+const EXCEPTIONS: [(&str, &str); 9] = [
     ("config", "its rows are settings, and it knows no command"),
-    ("command/table", "finds a row by its name"),
-    ("command/names", "renames commands before they have a row"),
     ("command/acl/commands", "ACL rules name commands"),
     ("command/introspection", "lists and prints the names"),
     ("control/bootstrap/early_answers", "answers before the node has a server"),

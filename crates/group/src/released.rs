@@ -1,6 +1,7 @@
 //! The names that earlier releases gave to methods. Clippy keeps our own code from calling them.
 
-use crate::{Chunk, Evaluation, Group, TrackingNotice};
+use crate::proposal::{Chunk, Evaluation, TrackingNotice};
+use crate::replica::Group;
 
 impl Chunk {
     #[cfg_attr(clippy, deprecated = "call `push_notice`")]
