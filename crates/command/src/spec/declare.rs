@@ -25,7 +25,7 @@
 //! | `path_write(code, function)` | the same, for a JSON command, whose work depends on its paths |
 //! | `trim_write(code, function)` | the same, for XADD, whose work depends on how it trims |
 //! | `series_write(code, function)` | the same, for adding samples, whose work depends on their times and on rules |
-//! | `by_request(n, m)`, `by_keys(function)` and the other `by_*` | bounds its memory (`worst_case.rs`) |
+//! | `by_request(n, m)`, `by_strings()`, `by_keys(function)` and others | bounds its memory (`worst_case.rs`) |
 //! | `runs(n, function)` | beside `write`: applies consecutive ops with one key and `n` more words; see `op_run.rs` |
 //! | `reach(check)` | options can make it read keys that are not named; see `Row::check_reach` |
 //! | `raw_read(function)`, `planned(CODE, plan, apply)` | a hand-made path: GET, and ops 1 to 30 |

@@ -190,3 +190,13 @@ impl DocsLine {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    /// § A command under the heading of a release that lacks it would be sent to nodes that do not know it.
+    #[test]
+    fn no_command_is_added_to_a_release_that_is_out() {
+        let count_at = |level| crate::table::rows_and_subcommands().filter(|row| row.docs.level() == level).count();
+        assert_eq!([1, 2, 3, 4, 5, 6].map(count_at), [0; 6], "list a new command under the coming release in docs.txt");
+    }
+}
