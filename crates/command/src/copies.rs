@@ -278,7 +278,10 @@ impl Case<'_> {
         let piece_count = match self.row.facts.touches {
             Touches::Pieces(count) => count,
             Touches::PiecePerEdit => self.op.body.len().div_ceil(EDIT_BYTES_MIN),
-            _ => 0,
+            Touches::Usual | Touches::Places(_) | Touches::EqualItems => 0,
+            Touches::Popped | Touches::OnePopped | Touches::Range(_) => 0,
+            Touches::Compacted | Touches::CompactedIfDue => 0,
+            Touches::StreamEnds | Touches::Pending | Touches::PendingOrNew => 0,
         };
         (piece_count * PIECE_BYTES) as u64
     }
@@ -356,6 +359,7 @@ impl Case<'_> {
             Touches::PendingOrNew if self.reads_only_new_entries() && !has_word(&["claim"]) => {
                 Touched::Places(FEW_PLACES)
             }
+            // Whatever else a row says, the bound is that of the whole stream.
             _ => Touched::RangeAndPlaces(ALL_PLACES),
         }
     }

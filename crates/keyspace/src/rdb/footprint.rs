@@ -22,8 +22,8 @@ const TEXT_PER_CBOR_BYTE: u64 = 6;
 const STORED_PER_FLAT_BYTE: u64 = 24;
 /// The same for a vector set. A margin above the worst case, a short name and a short vector without links.
 const STORED_PER_VECTOR_SET_BYTE: u64 = 4;
-/// Five bytes of a filter or sketch take at most this many once stored. A margin a little above [`in_leaves`].
-const STORED_PER_FIVE_SKETCH_BYTES: u64 = 8;
+/// A filter or sketch takes at most this percentage of its bytes once stored. A margin a little above [`in_leaves`].
+const STORED_SKETCH_PERCENT: u64 = 160;
 /// A margin for the buffers and copies of decoding, for each byte that may be decoded at once.
 const WORKING_PER_DECODED_BYTE: u64 = 4;
 /// Margins for the working memory of a module's value and of a stream, for each byte of a payload that is not decoded.
@@ -164,7 +164,7 @@ impl Payload<'_> {
         }
         // An item of a top-k sketch is copied once more on its way into the sketch.
         let copied_bytes = if modules::is_top_k(body) { bytes } else { 0 };
-        let stored_bytes = bytes * STORED_PER_FIVE_SKETCH_BYTES / 5;
+        let stored_bytes = bytes * STORED_SKETCH_PERCENT / 100;
         Some(Footprint { stored_bytes, working_bytes: buffer_bytes + copied_bytes })
     }
 

@@ -1,7 +1,7 @@
 //! One group's part of a command that is split by group, such as MGET, MSET or DEL.
 //!
 //! The part is the same command with only this group's keys. It runs as one joint op or one joint read, so it is
-//! atomic.
+//! atomic. The client's node sends each leader its part, and asks again for the slots that no answer has covered.
 
 use bytes::{Bytes, BytesMut};
 use kvorum_command::op::OpWriter;

@@ -163,7 +163,7 @@ pub struct BatchContext<'a> {
 }
 
 /// The state of one pass of [`RequestBatch::execute`].
-struct Pass {
+struct ExecutionProgress {
     /// What counts towards `CHUNK_BYTES_MAX`.
     chunk_bytes: usize,
     /// What counts towards `LATER_WORDS_MAX`.
@@ -294,7 +294,7 @@ impl RequestBatch {
         let handles: SmallVec<[Arc<Group>; 4]> = self.parts.iter().map(|part| part.group.clone()).collect();
         let mut leases: SmallVec<[Lease<'_>; 4]> = self.parts.iter().map(|part| Lease::of(part.trust)).collect();
         let end = context.reply.total_len() + context.shared.clients.budget.part_bytes(LOCAL_BYTES_MAX);
-        let mut pass = Pass {
+        let mut progress = ExecutionProgress {
             chunk_bytes: 0,
             later_words: 0,
             ran_count: 0,
@@ -304,8 +304,8 @@ impl RequestBatch {
         };
         for index in steps {
             if context.reply.total_len() > end
-                || pass.chunk_bytes > CHUNK_BYTES_MAX
-                || pass.later_words >= LATER_WORDS_MAX
+                || progress.chunk_bytes > CHUNK_BYTES_MAX
+                || progress.later_words >= LATER_WORDS_MAX
             {
                 break;
             }
@@ -319,19 +319,19 @@ impl RequestBatch {
                 Task::Inline { command, .. } => {
                     context.run_inline(command, step.request);
                     // It may have been CONFIG SET or CLIENT NO-TOUCH.
-                    pass.marking = context.session.marking(&context.shared.local);
+                    progress.marking = context.session.marking(&context.shared.local);
                     StepOutcome::Answered
                 }
                 // An empty reply holds its place.
                 Task::Trailing { .. } => StepOutcome::Answered,
                 Task::AtReplica { .. } => unreachable!("replica reads form batches of their own"),
                 Task::Forwarded { .. } => {
-                    pass.chunk_bytes += context.requests.get(step.request, context.bytes).span();
+                    progress.chunk_bytes += context.requests.get(step.request, context.bytes).span();
                     StepOutcome::AnsweredLater
                 }
                 Task::Keyed { target, part } => {
                     let held = HeldGroup { part, group: &handles[part], lease: &mut leases[part] };
-                    self.execute_keyed(index, target, held, &mut pass, context)
+                    self.execute_keyed(index, target, held, &mut progress, context)
                 }
             };
             match outcome {
@@ -341,14 +341,14 @@ impl RequestBatch {
                 StepOutcome::AnsweredLater => (),
                 StepOutcome::LeftOut => break,
             }
-            pass.ran_count += 1;
+            progress.ran_count += 1;
         }
         let doubtful: Vec<usize> =
             leases.into_iter().enumerate().filter_map(|(part, lease)| (!lease.confirm()).then_some(part)).collect();
         for part in doubtful {
             self.doubt(part);
         }
-        pass.ran_count
+        progress.ran_count
     }
 
     #[inline(always)]
@@ -357,39 +357,39 @@ impl RequestBatch {
         index: usize,
         target: Target,
         HeldGroup { part, group, lease }: HeldGroup<'_, '_>,
-        pass: &mut Pass,
+        progress: &mut ExecutionProgress,
         context: &mut BatchContext<'_>,
     ) -> StepOutcome {
         let part = &mut self.parts[part];
         let args = context.requests.get(self.steps[index].request, context.bytes);
         let listed_bytes = kvorum_command::listed_bytes(target.row, &args, group.keyspace(), part.database);
-        if listed_bytes > LISTED_ALONE_BYTES && pass.ran_count > 0 {
+        if listed_bytes > LISTED_ALONE_BYTES && progress.ran_count > 0 {
             return StepOutcome::LeftOut;
         }
         if listed_bytes > 0 && kvorum_command::is_listed_closely(target.row) {
             self.listed_bytes += listed_bytes;
         }
         let bytes_before = part.chunk.bytes();
-        if let Some(source) = &pass.notice_source {
+        if let Some(source) = &progress.notice_source {
             part.add_notices(source, target.row, &args);
         }
         let steps_left = self.steps.len() - index;
-        let keyed = KeyedStep { index, target, args, marking: pass.marking, now: pass.began, steps_left };
+        let keyed = KeyedStep { index, target, args, marking: progress.marking, now: progress.began, steps_left };
         let run = |reply: &mut Reply| run_keyed(&keyed, part, group, lease, reply);
         let outcome = within_memory(target.row, &args, &context.shared.reply_limits(), context.reply, run);
-        pass.chunk_bytes += part.chunk.bytes() - bytes_before + listed_bytes.div_ceil(LISTED_PART);
+        progress.chunk_bytes += part.chunk.bytes() - bytes_before + listed_bytes.div_ceil(LISTED_PART);
         if target.code().is_some() {
-            pass.chunk_bytes += args.len().saturating_sub(FREE_WORDS) * WORD_BYTES;
+            progress.chunk_bytes += args.len().saturating_sub(FREE_WORDS) * WORD_BYTES;
         }
         match outcome {
             KeyedOutcome::Answered => return StepOutcome::Answered,
             KeyedOutcome::InChunk | KeyedOutcome::Pending if matches!(target.row.run, Run::Read(_)) => {
-                pass.later_words += later_words_of(target, &args, part);
+                progress.later_words += later_words_of(target, &args, part);
             }
             KeyedOutcome::InChunk | KeyedOutcome::Pending => (),
             KeyedOutcome::Compute(job) => {
                 group.state().register_job(&job);
-                pass.chunk_bytes += JOB_FACTOR * bytes_of_job(&job);
+                progress.chunk_bytes += JOB_FACTOR * bytes_of_job(&job);
                 self.steps[index].job = Some(job);
                 self.has_jobs = true;
             }
