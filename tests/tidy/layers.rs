@@ -17,6 +17,7 @@ const LAYERS: &[(&str, &[&str])] = &[
             "clock",
             "random",
             "collections",
+            "evict_only",
             "exact_sum",
             "feature",
             "hash_secret",

@@ -74,6 +74,9 @@ const SERIES_DEFAULTS: &str =
     "the defaults of time series are fixed; remove this, and use the options of TS.CREATE and TS.CREATERULE";
 const ONE_ADDRESS: &str = "clients and nodes are told the same address; set it with announce-host and announce-port";
 
+/// The lists whose entries add up within one source, and replace those of weaker sources.
+pub(super) const ADDING_LISTS: [&str; 2] = ["spread", "evict-only"];
+
 /// Names, separated by white space, and their rule. The first match counts; a name that ends in `*` is a prefix.
 /// Kvorum's own settings need no row, unless they take a list.
 pub(super) static DIRECTIVES: &[(&str, Rule)] = &[
@@ -86,7 +89,7 @@ pub(super) static DIRECTIVES: &[(&str, Rule)] = &[
          tls-ca-cert-file tls-ca-cert-dir tls-auth-clients tls-client-cert-file tls-client-key-file availability-zone",
         Rule::Same,
     ),
-    ("bind latency-tracking-info-percentiles initial-cluster join spread tls-protocols", Rule::List),
+    ("bind latency-tracking-info-percentiles initial-cluster join spread evict-only tls-protocols", Rule::List),
     ("loglevel", Rule::Renamed("log-level")),
     ("io-threads", Rule::Renamed("threads")),
     ("cluster-announce-ip", Rule::Renamed("announce-host")),

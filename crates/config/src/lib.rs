@@ -15,6 +15,7 @@ pub mod daemon;
 mod derived;
 mod directives;
 mod environment;
+mod evict_only;
 mod keyspace_events;
 mod load;
 mod options;
@@ -36,6 +37,7 @@ mod url;
 mod zone;
 
 pub use environment::{Environment, setting_in};
+pub use evict_only::{EVICT_ONLY, EVICT_ONLY_POLICY, MAXMEMORY_POLICY, NO_LIST, imply_policy};
 pub use keyspace_events::KeyspaceEvents;
 pub use load::{
     ConfigError, ConfigFile, LoadedConfig, is_setting_variable, load, load_unchecked, load_with, password_in,

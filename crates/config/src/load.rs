@@ -13,6 +13,7 @@ use clap::parser::ValueSource;
 use clap::{ArgMatches, CommandFactory, FromArgMatches, Parser};
 use toml_edit::{DocumentMut, TomlError, Value};
 
+use super::directives::ADDING_LISTS;
 use super::environment::{Environment, is_of_others, setting_in, setting_of, variable_of};
 use super::options::{Config, parse_bind};
 use super::persistence::Persistence;
@@ -149,10 +150,9 @@ pub fn load_unchecked(
     let directory_in_file = layered.iter().rev().find_map(|flag| flag.strip_prefix("--data-dir=").map(PathBuf::from));
     let from_environment = environment_flags(environment)?;
     let overriding = given_in(&matches_of(&from_environment, flags)?);
-    // The prefixes of one source add up, and replace those of weaker sources.
-    let is_spread = |flag: &String| flag.starts_with("--spread=");
-    layered.retain(|flag| !is_spread(flag) || !overriding.contains("spread"));
-    layered.extend(from_environment.into_iter().filter(|flag| !is_spread(flag) || !flags.iter().any(is_spread)));
+    layered.retain(|flag| list_of(flag).is_none_or(|list| !overriding.contains(list)));
+    let is_typed = |list| flags.iter().any(|flag| list_of(flag) == Some(list));
+    layered.extend(from_environment.into_iter().filter(|flag| !list_of(flag).is_some_and(is_typed)));
     // Several of --bind add up, so those of weaker sources must go.
     let is_bind = |flag: &String| flag.starts_with("--bind=");
     let strongest = layered.extract_if(.., |flag| is_bind(flag)).last();
@@ -164,6 +164,7 @@ pub fn load_unchecked(
     let mut warnings = Vec::from_iter(overridden_directory(directory_in_file, &config));
     config.overrides_password = overriding.contains("requirepass") || config.requirepass_file.is_some();
     persistence.settle(&mut config, &given).map_err(ConfigError::Combination)?;
+    warnings.extend(config.settle_eviction(&overriding).map_err(ConfigError::Combination)?);
     settle_security(&mut config, &given, files, &mut warnings)?;
     // § Redis demands client certificates by default, and they may be all that protects the server of this file.
     if config.tls && has_redis_file && !given.contains("tls-auth-clients") {
@@ -341,6 +342,12 @@ pub fn unknown_variables(set: impl Iterator<Item = String>) -> Vec<String> {
         })
     });
     unknown.collect()
+}
+
+/// The setting of [`ADDING_LISTS`] that the flag belongs to.
+fn list_of(flag: &str) -> Option<&'static str> {
+    let (name, _) = flag.strip_prefix("--")?.split_once('=')?;
+    ADDING_LISTS.into_iter().find(|list| *list == name)
 }
 
 fn words(layered: &[String], flags: &[String]) -> Vec<String> {

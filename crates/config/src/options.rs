@@ -367,6 +367,13 @@ pub struct Config {
     /// Which keys to evict at --maxmemory. With noeviction, writes that need more memory are refused. Cluster-wide.
     #[arg(long, value_enum, default_value = "noeviction", value_name = "POLICY", help_heading = "Limits")]
     pub maxmemory_policy: EvictionPolicy,
+    /// Evict only these keys, and protect all others: a PREFIX, a database (db=1), or an exception (keep=PREFIX). The
+    /// longest prefix decides. May be repeated. Implies --maxmemory-policy noeviction. Cluster-wide [default: none].
+    #[arg(long, value_name = "ENTRY,...", value_delimiter = ',', help_heading = "Limits")]
+    pub evict_only: Vec<String>,
+    /// Which of the keys that --evict-only names are evicted first. Cluster-wide.
+    #[arg(long, value_enum, default_value = "allkeys-weighted", value_name = "POLICY", help_heading = "Limits")]
+    pub evict_only_policy: EvictionPolicy,
     /// How many keys the lru, lfu and ttl policies compare for each eviction. Cluster-wide.
     #[arg(long, default_value_t = 5, value_name = "COUNT", value_parser = value_parser!(u32).range(1..=64),
           help_heading = "Limits")]

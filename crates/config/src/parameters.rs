@@ -7,6 +7,7 @@
 
 use std::path::Path;
 
+use super::evict_only::{EVICT_ONLY, EVICT_ONLY_POLICY, MAXMEMORY_POLICY};
 use super::options::Config;
 use super::units::LogLevel;
 
@@ -40,6 +41,7 @@ pub(super) enum Kind {
     /// The letters of `notify-keyspace-events`.
     KeyspaceEvents,
     RedisVersion,
+    EvictOnly,
     /// Redis's classes of clients with a hard and a soft limit and seconds each.
     OutputLimits,
     /// Exactly this: any other value would promise what Kvorum does not do.
@@ -234,7 +236,9 @@ pub(super) static PARAMETERS: &[Parameter] = &[
         config.latency_tracking_info_percentiles.clone()
     }),
     live(MAXMEMORY, Kind::MemoryLimit, |config| config.maxmemory.to_string()).cluster_wide(),
-    live("maxmemory-policy", POLICIES, |config| config.maxmemory_policy.to_string()).cluster_wide(),
+    live(MAXMEMORY_POLICY, POLICIES, |config| config.maxmemory_policy.to_string()).cluster_wide(),
+    live(EVICT_ONLY, Kind::EvictOnly, |config| config.evict_only_list().unwrap_or_default().to_string()).cluster_wide(),
+    live(EVICT_ONLY_POLICY, POLICIES, |config| config.evict_only_policy.to_string()).cluster_wide(),
     live("maxmemory-samples", Kind::Integer { min: 1, max: 64 }, |config| config.maxmemory_samples.to_string())
         .cluster_wide(),
     live("notify-keyspace-events", Kind::KeyspaceEvents, |config| config.notify_keyspace_events.to_string())

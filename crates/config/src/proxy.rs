@@ -41,6 +41,8 @@ const SERVER_ONLY: &[(&str, &[&str])] = &[
             "maxmemory",
             "maxmemory-policy",
             "maxmemory-samples",
+            "evict-only",
+            "evict-only-policy",
             "notify-keyspace-events",
             "redis-version",
             "election-timeout-",

@@ -9,8 +9,10 @@ use std::sync::{Arc, LazyLock};
 
 use arc_swap::ArcSwap;
 use clap::ValueEnum;
+use kvorum_runtime::evict_only::EvictOnly;
 use parking_lot::Mutex;
 
+use super::evict_only::{CONFLICT, EVICT_ONLY, EVICT_ONLY_POLICY, MAXMEMORY_POLICY, NO_LIST, NOEVICTION, imply_policy};
 use super::keyspace_events::KeyspaceEvents;
 use super::load::{check_redis_text, text_flags};
 use super::options::Config;
@@ -74,6 +76,10 @@ pub struct Tunables {
     pub availability_zone: String,
     #[doc(hidden)]
     pub redis_version: RedisVersion,
+    #[doc(hidden)]
+    pub evict_only: Arc<EvictOnly>,
+    #[doc(hidden)]
+    pub evict_only_policy: EvictionPolicy,
 }
 
 /// One class of `client-output-buffer-limit`. A size of 0 is no limit.
@@ -218,6 +224,7 @@ impl ConfigTable {
                 _ => own.push(*change),
             }
         }
+        imply_policy(&mut shared, !self.tunables().evict_only.is_empty());
         Ok((shared, own))
     }
 
@@ -247,6 +254,10 @@ impl ConfigTable {
                 Ok(text) => drop(next.insert(row.name, text)),
                 Err(reason) => errors.push(format!("{} {text}: {reason}", row.name)),
             }
+        }
+        // § If a race has left both a list and an evicting policy, the list wins. So does a list that cannot be read.
+        if shared.get(EVICT_ONLY).is_some_and(|list| list != NO_LIST) {
+            next.insert(MAXMEMORY_POLICY, NOEVICTION.to_owned());
         }
         self.store(&mut values, next);
         errors
@@ -301,6 +312,12 @@ impl ConfigTable {
                 parameter.kind.normalized(text, &next[parameter.name]).map_err(|reason| failed(&reason))?,
             );
             align_output_limits(&mut next, parameter.name);
+        }
+        if next[EVICT_ONLY] != NO_LIST {
+            let policy = next.insert(MAXMEMORY_POLICY, NOEVICTION.to_owned());
+            if parameters.iter().any(|row| row.name == MAXMEMORY_POLICY) && policy.as_deref() != Some(NOEVICTION) {
+                return Err(refused(MAXMEMORY_POLICY, CONFLICT));
+            }
         }
         let tunables = Tunables::from_values(&next, self.memory_bytes);
         let (asked_for, most) = (tunables.maxclients, self.clients_max as usize);
@@ -358,6 +375,7 @@ impl Kind {
             | Self::FileName
             | Self::KeyspaceEvents
             | Self::RedisVersion
+            | Self::EvictOnly
             | Self::OutputLimits
             | Self::Only(_)
             | Self::OnlyCurrent => None,
@@ -389,6 +407,7 @@ impl Kind {
             Self::Percentiles => percentiles(text).map(|_| text.to_string()),
             Self::KeyspaceEvents => text.parse().map(|events: KeyspaceEvents| events.to_string()),
             Self::RedisVersion => text.parse().map(|version: RedisVersion| version.to_string()),
+            Self::EvictOnly => text.parse().map(|list: EvictOnly| list.to_string()),
             Self::OutputLimits => output_limits(text, current),
             Self::Text if text.len() > TEXT_LEN_MAX => Err(format!("argument is longer than {TEXT_LEN_MAX} bytes")),
             Self::Zone => super::zone::parse_zone(text),
@@ -477,6 +496,12 @@ fn pubsub_limit(limits: &str) -> BufferLimit {
 }
 
 impl Tunables {
+    /// The policy by which keys are marked and evicted: `evict-only-policy` if there is a list.
+    #[doc(hidden)]
+    pub fn policy_in_force(&self) -> EvictionPolicy {
+        if self.evict_only.is_empty() { self.eviction_policy } else { self.evict_only_policy }
+    }
+
     /// Every value was normalized by its row's kind, initial values included (a test holds them to it).
     fn from_values(values: &Values, memory_bytes: u64) -> Self {
         fn number<N: TryFrom<i64>>(values: &Values, name: &str) -> N {
@@ -512,7 +537,9 @@ impl Tunables {
             latency_monitor_threshold_ms: number(values, "latency-monitor-threshold"),
             latency_percentiles: percentiles(&values["latency-tracking-info-percentiles"]).unwrap_or_default(),
             log_level: word(values, "loglevel"),
-            eviction_policy: word(values, "maxmemory-policy"),
+            eviction_policy: word(values, MAXMEMORY_POLICY),
+            evict_only: Arc::new(values[EVICT_ONLY].parse().expect("the row takes only lists")),
+            evict_only_policy: word(values, EVICT_ONLY_POLICY),
             maxmemory_bytes: maxmemory.bytes_of(memory_bytes),
             maxmemory_samples: number(values, "maxmemory-samples"),
             availability_zone: values["availability-zone"].clone(),

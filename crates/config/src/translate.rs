@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::io;
 use std::path::{Path, PathBuf};
 
+use super::directives::ADDING_LISTS;
 use super::directives::{Rule, check_module, directive_names, is_stock_user, rule_of};
 use super::load::{ConfigError, ConfigFile, checked_flag, nearest, setting_names};
 use super::options::parse_yes_no;
@@ -239,8 +240,8 @@ impl<'a> Translator<'a> {
     fn set(&mut self, setting: &str, value: &str) -> Result<(), String> {
         // clap checks the flags of the command line later, and adds its hints.
         let flag = if self.file_depth > 0 { checked_flag(setting, value)? } else { format!("--{setting}={value}") };
-        // Several --bind flags add up, but in a file the last line counts, as for any setting but spread.
-        if self.file_depth > 0 && setting != "spread" {
+        // Several --bind flags add up, but in a file the last line counts, as for most settings.
+        if self.file_depth > 0 && !ADDING_LISTS.contains(&setting) {
             self.translation.unset(setting);
             self.translation.set_in_files.insert(setting.to_owned());
         } else {

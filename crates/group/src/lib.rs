@@ -33,7 +33,7 @@ mod state_machine;
 
 pub use credit::{Application, Offer, Tally, needed_bytes};
 pub use indexing::{Fields, IndexId, MemoryBudget};
-pub use memory::{MemoryAccounts, Report};
+pub use memory::{CacheUse, MemoryAccounts, Report};
 pub use outcomes::{CallId, CallOutcome, CallTicket, Finding, Floor, OUTCOME_BYTES_MAX, ReplyMemory};
 pub use proposal::{
     BlockingRequest, Chunk, ChunkJob, ChunkOutcome, Cycle, Evaluation, FollowFence, MemoryWait, Reach, Refusal, Relief,

@@ -297,10 +297,11 @@ impl Bucket {
     /// Takes on the keys of `source`, except that those with the `kept` hashes stay as they are here, present or not.
     fn share_tables_of(&mut self, source: &Self, kept: impl Iterator<Item = u32> + Clone) {
         let records: Vec<Record> = kept.clone().flat_map(|hash| self.records_with(hash)).cloned().collect();
-        let share = |TableRef { first, next_expiry, table }: &TableRef| TableRef {
+        let share = |TableRef { first, next_expiry, table, .. }: &TableRef| TableRef {
             first: *first,
             next_expiry: next_expiry.load(Relaxed).into(),
             table: table.clone(),
+            cache: Default::default(),
         };
         (self.tables, self.size) = (source.tables.iter().map(share).collect(), source.size);
         kept.for_each(|hash| self.remove_all_with(hash));

@@ -4,7 +4,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
-use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, AtomicUsize};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU32, AtomicU64};
 
 use kvorum_protocol::slot::{KeySlot, SLOT_COUNT, Slot};
 use kvorum_runtime::clock::Timestamp;
@@ -33,6 +33,7 @@ pub struct Keyspace {
     totals: [Totals; DATABASE_COUNT],
     /// The bytes of all databases.
     pub(super) bytes: AtomicI64,
+    bytes_with_ttl: AtomicI64,
     moving_bytes: AtomicI64,
     /// The op under way holds its locks for milliseconds; see `locked.rs`.
     pub(super) is_in_bulk_write: AtomicBool,
@@ -49,7 +50,9 @@ pub struct Keyspace {
 pub struct Cell {
     pub bucket: RwLock<Bucket>,
     /// Of all databases; 0 while the bucket is not owned.
-    pub keys: AtomicUsize,
+    pub keys: AtomicU32,
+    /// Those of `keys` that are counted as cache keys.
+    pub cache_keys: AtomicU32,
     /// Lower bound of the bucket's earliest expiry.
     pub next_expiry: AtomicI64,
 }
@@ -69,6 +72,8 @@ pub struct Counters {
     pub bytes: u64,
     pub expired: u64,
     pub evicted: u64,
+    /// The part of `bytes` that the keys with an expiry take.
+    pub bytes_with_ttl: u64,
 }
 
 /// How many keys one database has.
@@ -87,7 +92,8 @@ impl Keyspace {
         let context = Arc::new(context);
         let cell = |key_slot| Cell {
             bucket: RwLock::new(Bucket::new(context.clone(), key_slot, 0)),
-            keys: AtomicUsize::new(0),
+            keys: AtomicU32::new(0),
+            cache_keys: AtomicU32::new(0),
             next_expiry: AtomicI64::new(i64::MAX),
         };
         Self {
@@ -98,6 +104,7 @@ impl Keyspace {
             is_copy_of_part: AtomicBool::new(false),
             totals: Default::default(),
             bytes: AtomicI64::new(0),
+            bytes_with_ttl: AtomicI64::new(0),
             moving_bytes: AtomicI64::new(0),
             is_in_bulk_write: AtomicBool::new(false),
             is_in_wide_entry: AtomicBool::new(false),
@@ -274,6 +281,7 @@ impl Keyspace {
             keys: self.totals.iter().map(|totals| count_of(&totals.keys)).sum(),
             keys_with_ttl: self.totals.iter().map(|totals| count_of(&totals.keys_with_ttl)).sum(),
             bytes: self.bytes(),
+            bytes_with_ttl: count_of(&self.bytes_with_ttl),
             expired: self.context.expired.load(Relaxed),
             evicted: self.context.evicted.load(Relaxed),
         }
@@ -378,7 +386,7 @@ impl Keyspace {
     }
 
     pub fn keys_in_slot(&self, key_slot: KeySlot) -> usize {
-        self.cells[key_slot.index()].keys.load(Relaxed)
+        self.cells[key_slot.index()].keys.load(Relaxed) as usize
     }
 
     /// Takes up to `steps` steps of freeing what was removed, each a sub-table of at most 1,000 keys or a few megabytes
@@ -441,6 +449,9 @@ impl Keyspace {
         if let Some(sizes) = &mut bucket.cold {
             self.context.cold.report(sizes);
         }
+        if bucket.cache.is_some() {
+            self.context.cache.report(cell, &mut bucket.cache, state);
+        }
         if size != bucket.reported {
             self.report(cell, bucket, size);
         }
@@ -454,17 +465,15 @@ impl Keyspace {
                 self.moving_bytes.fetch_add(sign * std::mem::take(&mut size.bytes) as i64, Relaxed);
             }
         }
-        debug_assert!(
-            cell.keys.load(Relaxed) >= before.keys as usize,
-            "a key slot counts fewer keys than its database"
-        );
+        debug_assert!(cell.keys.load(Relaxed) >= before.keys, "a key slot counts fewer keys than its database");
         debug_assert!(size.keys_with_ttl <= size.keys, "more keys expire than exist");
-        cell.keys.store(cell.keys.load(Relaxed) + size.keys as usize - before.keys as usize, Relaxed);
+        cell.keys.store(cell.keys.load(Relaxed) - before.keys + size.keys, Relaxed);
         let totals = &self.totals[usize::from(bucket.database)];
         let changes = [
             (&totals.keys, i64::from(size.keys) - i64::from(before.keys)),
             (&totals.keys_with_ttl, i64::from(size.keys_with_ttl) - i64::from(before.keys_with_ttl)),
             (&self.bytes, size.bytes as i64 - before.bytes as i64),
+            (&self.bytes_with_ttl, size.bytes_with_ttl as i64 - before.bytes_with_ttl as i64),
         ];
         for (counter, change) in changes {
             if change != 0 {

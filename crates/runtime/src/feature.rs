@@ -123,5 +123,7 @@ features! {
     7 => {
         /// A stalled replica tells its leader which snapshot it could hold in place of the entries.
         StalledAnswers,
+        /// The settings `evict-only` and `evict-only-policy`.
+        EvictOnly,
     }
 }

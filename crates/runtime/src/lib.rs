@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `clock`, `random` | time and random numbers, which a simulation can replace |
 //! | `collections`, `exact_sum` | maps that cost little to compile; sums that do not depend on their order |
+//! | `evict_only` | the list that says which keys are cache |
 //! | `feature` | what each feature level has added |
 //! | `hash_secret` | the seeds of a cluster's hash tables |
 //! | `planted` | bugs that the simulation switches on to prove that it finds them |
@@ -22,6 +23,7 @@ compile_error!(
 
 pub mod clock;
 pub mod collections;
+pub mod evict_only;
 pub mod exact_sum;
 pub mod feature;
 pub mod hash_secret;

@@ -70,6 +70,14 @@ impl FlagRecord {
         values
     }
 
+    /// Adds this record's values to the one in the directory. Blocks.
+    pub fn add_to_stored(self, directory: &Path) -> io::Result<()> {
+        let Some(mut stored) = Self::read(directory)? else { return Ok(()) };
+        stored.flags.extend(self.flags);
+        stored.file.extend(self.file);
+        stored.write(directory)
+    }
+
     /// Adds values that CONFIG REWRITE has written to the config file. Blocks.
     pub fn note_rewrite(directory: &Path, written: ConfigValues) -> io::Result<()> {
         // Without a record, the next start's flags change nothing anyway.

@@ -33,6 +33,15 @@ pub(crate) struct Sizes {
     pub reserved_bytes: u64,
     pub data_bytes: u64,
     pub backlog_bytes_max: u64,
+    /// `None` without `evict-only`.
+    pub cache: Option<CachePart>,
+}
+
+/// The cache keys under `evict-only`, and the indexes that can cover no other key.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct CachePart {
+    pub index_bytes: u64,
+    pub data_bytes: u64,
 }
 
 /// How many bytes of data and index there are for each byte of data.
@@ -60,7 +69,7 @@ impl Footprint {
         let used = noted.index_bytes + noted.reserved_bytes + noted.data_bytes;
         match data_bytes.checked_sub(noted.data_bytes) {
             Some(added) => used + noted.growth(added),
-            None => used.saturating_sub(noted.scale().up(noted.data_bytes - data_bytes)).max(data_bytes),
+            None => used.saturating_sub(noted.victim_scale().up(noted.data_bytes - data_bytes)).max(data_bytes),
         }
     }
 
@@ -71,6 +80,11 @@ impl Footprint {
 
     pub fn scale(&self) -> Scale {
         self.read().map_or(Scale(UNIT), Sizes::scale)
+    }
+
+    /// What evicting a key frees, for each of its bytes.
+    pub fn victim_scale(&self) -> Scale {
+        self.read().map_or(Scale(UNIT), Sizes::victim_scale)
     }
 
     pub fn reserved_bytes(&self) -> u64 {
@@ -89,8 +103,12 @@ impl Sizes {
     }
 
     fn scale(self) -> Scale {
-        let ratio = ((self.index_bytes + self.reserved_bytes) * UNIT).checked_div(self.data_bytes).unwrap_or(0);
-        Scale(UNIT + ratio.min(RATIO_MAX * UNIT))
+        Scale::of(self.index_bytes + self.reserved_bytes, self.data_bytes)
+    }
+
+    /// § Victims get no credit for an index that counts as protected.
+    fn victim_scale(self) -> Scale {
+        self.cache.map_or_else(|| self.scale(), |cache| Scale::of(cache.index_bytes, cache.data_bytes))
     }
 
     fn growth(self, data_bytes: u64) -> u64 {
@@ -100,6 +118,10 @@ impl Sizes {
 }
 
 impl Scale {
+    fn of(index_bytes: u64, data_bytes: u64) -> Self {
+        Self(UNIT + (index_bytes * UNIT).checked_div(data_bytes).unwrap_or(0).min(RATIO_MAX * UNIT))
+    }
+
     /// The memory of this much data with its share of the indexes.
     pub fn up(self, data_bytes: u64) -> u64 {
         data_bytes.saturating_mul(self.0) / UNIT
@@ -116,7 +138,15 @@ mod tests {
     use super::*;
 
     fn sizes(index_bytes: u64, data_bytes: u64) -> Sizes {
-        Sizes { index_bytes, reserved_bytes: 0, data_bytes, backlog_bytes_max: 1000 }
+        Sizes { index_bytes, reserved_bytes: 0, data_bytes, backlog_bytes_max: 1000, cache: None }
+    }
+
+    #[test]
+    fn victims_get_credit_only_for_the_indexes_of_the_cache() {
+        let footprint = Footprint::default();
+        footprint.note(Sizes { cache: Some(CachePart { index_bytes: 100, data_bytes: 400 }), ..sizes(1500, 1000) });
+        assert_eq!(footprint.victim_scale().up(200), 250);
+        assert_eq!([1000, 800, 1200].map(|bytes| footprint.used_bytes(bytes)), [2500, 2250, 3000]);
     }
 
     #[test]

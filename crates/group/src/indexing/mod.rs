@@ -34,7 +34,7 @@ mod tests;
 pub(crate) use content::KeyContent;
 pub use cut::IndexId;
 pub(crate) use cut::{BackfillLimit, Cut, Cutter, Definitions, Shortfall};
-pub(crate) use footprint::{Footprint, Sizes};
+pub(crate) use footprint::{CachePart, Footprint, Sizes};
 pub use indexes::Fields;
 pub(crate) use indexes::{Lack, Need, Upkept};
 pub use memory_budget::MemoryBudget;

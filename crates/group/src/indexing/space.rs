@@ -40,6 +40,7 @@ pub(crate) struct Space {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Evictable {
     Nothing,
+    /// The keys with an expiry, or those that `evict-only` names.
     Volatile,
     All,
 }

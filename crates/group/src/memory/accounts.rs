@@ -4,13 +4,14 @@
 //! never makes replicas differ.
 
 mod books;
+mod evictable;
 
 use std::sync::atomic::{AtomicBool, AtomicU16, AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, OnceLock};
 
 use kvorum_command::OpCode;
-use kvorum_config::{ConfigTable, EvictionPolicy};
-use kvorum_keyspace::{Counters, MarkSettings, Policy, Ranking, Turnover};
+use kvorum_config::ConfigTable;
+use kvorum_keyspace::{MarkSettings, Ranking, Turnover};
 use kvorum_runtime::ledger::{Balance, Ledger};
 use kvorum_runtime::platform::MemoryGauge;
 use kvorum_topology::{GroupId, NodeId};
@@ -20,6 +21,7 @@ use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 
 use self::books::Books;
+pub use self::evictable::CacheUse;
 use crate::credit::{Application, Credit, Headroom, Offer, Spare};
 use crate::indexing::Suspensions;
 use crate::memory::shares::{self, Demand, NodeUse};
@@ -29,6 +31,8 @@ use crate::state_machine::{CatchUp, GroupState, Sweep};
 /// On a node without a limit, the size of the data stands in for the capacity that paces the tick, but is taken to be
 /// at least this. Otherwise nearly every write to an almost empty node would advance the tick.
 const CAPACITY_BYTES_MIN: u64 = 1 << 20;
+/// However small the cache beside the protected keys is, it paces the tick as `1 / TICKING_PART` of the capacity would.
+const TICKING_PART: u64 = 4096;
 /// A write must leave `1 / SPARE_PART` of the limit free. Otherwise it would be evicted at once to restore the
 /// headroom. The fraction is a little larger than that headroom.
 const SPARE_PART: u64 = 64;
@@ -184,7 +188,8 @@ impl MemoryAccounts {
                 );
             }
         }
-        self.ledger.note_cache(self.policy().is_some_and(|policy| !policy.is_volatile));
+        // § Beside protected keys, a store's capacity applies.
+        self.ledger.note_cache(self.policy().is_some_and(|policy| policy.evicts_any_key()));
         // § The memory that is set aside for backfills counts as data, to keep writes from taking it. It is not
         // reported to the ledger, which would underestimate the overhead by that much.
         self.ledger.note_size(data_bytes.saturating_sub(reserved_bytes) + moving_bytes, unseen_bytes);
@@ -255,19 +260,6 @@ impl MemoryAccounts {
         self.books.lock().accounts.values().map(|(account, _)| account.bytes()).sum()
     }
 
-    /// The part of [`Self::used_bytes`] that the policy may not evict.
-    pub fn kept_bytes(&self) -> u64 {
-        let (policy, books) = (self.policy(), self.books.lock());
-        // Strings that are exempt from eviction (`spares_strings`) become evictable if the spill disk fills before the
-        // memory does.
-        let balance = self.ledger.balance();
-        let are_kept = balance.expected_capacity_bytes() < balance.capacity_bytes_max()
-            && books.accounts.values().all(|(account, _)| account.evictable_bytes(account.bytes(), policy) == 0);
-        let sizes = books.accounts.values().map(|(account, _)| (account.bytes(), account.state.keyspace.counters()));
-        let policy = policy.filter(|_| !are_kept);
-        sizes.map(|(bytes, counters)| bytes - policy.map_or(0, |policy| evictable_part(bytes, &counters, policy))).sum()
-    }
-
     /// The size of the slots that are arriving or frozen. It counts against the capacity, but not against `maxmemory`.
     pub fn moving_bytes(&self) -> u64 {
         self.books.lock().moving_bytes()
@@ -282,27 +274,6 @@ impl MemoryAccounts {
     /// once.
     pub(crate) fn evaluated_reply_bytes_max(&self) -> usize {
         Some(self.parameters.tunables().maxmemory_clients_bytes / 2).filter(|bytes| *bytes > 0).unwrap_or(usize::MAX)
-    }
-
-    /// How victims are picked; `None` if nothing is evicted.
-    ///
-    /// § Below the feature level of the eviction ops every policy acts as `noeviction`. Nodes of the older release
-    /// would stop at the ops, and their groups would not give up their share.
-    pub fn policy(&self) -> Option<Policy> {
-        let tunables = self.parameters.tunables();
-        let (ranking, is_volatile) = match tunables.eviction_policy {
-            EvictionPolicy::Noeviction => return None,
-            EvictionPolicy::AllkeysLru => (Ranking::Lru, false),
-            EvictionPolicy::AllkeysLfu => (Ranking::Lfu, false),
-            EvictionPolicy::AllkeysRandom => (Ranking::Random, false),
-            EvictionPolicy::AllkeysWeighted => (Ranking::Weighted, false),
-            EvictionPolicy::VolatileLru => (Ranking::Lru, true),
-            EvictionPolicy::VolatileLfu => (Ranking::Lfu, true),
-            EvictionPolicy::VolatileRandom => (Ranking::Random, true),
-            EvictionPolicy::VolatileTtl => (Ranking::Ttl, true),
-            EvictionPolicy::VolatileWeighted => (Ranking::Weighted, true),
-        };
-        self.may_evict().then_some(Policy { ranking, is_volatile, samples: tunables.maxmemory_samples })
     }
 
     /// Whether the cluster's feature level allows eviction ops and reports.
@@ -388,15 +359,22 @@ impl MemoryAccounts {
 
     /// Advances the tick, passes the settings on to the keyspaces, and wakes the leaders that may have to evict.
     pub fn refresh(&self) {
-        let policy = self.policy();
         let mut books = self.books.lock();
+        // Read under the lock, so that an older list never replaces a newer one.
+        let (policy, list) = self.policy_and_list();
+        for (account, _) in books.accounts.values() {
+            account.state.keyspace.set_evict_only(&list);
+        }
         books.end_loans();
         let spare_bytes = Headroom::local(self.weigh(&books).0).credit_bytes();
         let spares_strings = self.spares_strings(&books);
         books.accounts.values().for_each(|(account, _)| account.state.keyspace.set_spares_strings(spares_strings));
         let nodes = books.nodes(self);
         let limit_bytes = nodes[0].limit_bytes;
-        books.advance_tick(if limit_bytes > 0 { limit_bytes } else { nodes[0].used_bytes().max(CAPACITY_BYTES_MIN) });
+        let capacity_bytes = if limit_bytes > 0 { limit_bytes } else { nodes[0].used_bytes().max(CAPACITY_BYTES_MIN) };
+        // The tick follows the cache's own size, or a small cache beside much protected data would never age.
+        let protected_bytes = if list.is_empty() { 0 } else { books.protected_bytes() };
+        books.advance_tick(capacity_bytes.saturating_sub(protected_bytes).max(capacity_bytes / TICKING_PART));
         let ranking = policy.map(|policy| policy.ranking);
         let uses_marks = matches!(ranking, Some(Ranking::Lru | Ranking::Lfu | Ranking::Weighted));
         let is_pressed = policy.is_some() && nodes.iter().any(NodeUse::is_pressed);
@@ -486,14 +464,6 @@ impl Account {
         progress.read_outside_installs(|| self.state.keyspace.moving_bytes()).filter(|_| !is_loading).unwrap_or(0)
     }
 
-    /// Estimates how much the policy may evict from this replica, whose size is `bytes`.
-    fn evictable_bytes(&self, bytes: u64, policy: Option<Policy>) -> u64 {
-        let Some(policy) = policy else { return 0 };
-        let (keyspace, counters) = (&self.state.keyspace, self.state.keyspace.unspared_counters());
-        let spared_bytes = keyspace.bytes().saturating_sub(counters.bytes);
-        evictable_part(bytes.saturating_sub(spared_bytes), &counters, policy)
-    }
-
     fn applied_index(&self) -> u64 {
         self.state.applied_id().map_or(0, |applied| applied.index)
     }
@@ -504,9 +474,4 @@ impl Account {
             && self.state.progress.read_outside_installs(|| self.applied_index() + LAG_ENTRIES_MAX)
                 >= Some(leader_index)
     }
-}
-
-/// Estimates how much the policy may evict of `bytes`, the size of the keys that `counters` describes.
-fn evictable_part(bytes: u64, counters: &Counters, policy: Policy) -> u64 {
-    (bytes / counters.keys.max(1)).saturating_mul(policy.evictable_keys(counters)).min(bytes)
 }

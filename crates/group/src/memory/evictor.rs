@@ -58,9 +58,13 @@ impl Evictor {
     /// Picks about `bytes` of victims, or fewer if one step finds no more. The result must be passed to `proposed`.
     pub fn pick(&mut self, bytes: u64) -> Evictions {
         let state = &self.account.state;
-        let Some(policy) = self.memory.policy().filter(|_| bytes > 0) else { return Evictions::default() };
+        if bytes == 0 {
+            return Evictions::default();
+        }
+        let (Some(policy), list) = self.memory.policy_and_list() else { return Evictions::default() };
+        self.picker.set_list(&list);
         let clock = state.clock.now(Boottime::now()).max(state.stamp());
-        let scale = state.index_footprint.scale();
+        let scale = state.index_footprint.victim_scale();
         let victims = self.picker.pick(&state.keyspace, policy, clock, scale.down(bytes));
         if victims.is_empty() {
             return Evictions::default();

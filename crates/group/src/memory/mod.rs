@@ -10,5 +10,5 @@ mod accounts;
 mod evictor;
 mod shares;
 
-pub use accounts::{Account, MemoryAccounts, Report};
+pub use accounts::{Account, CacheUse, MemoryAccounts, Report};
 pub use evictor::{Evictions, Evictor};

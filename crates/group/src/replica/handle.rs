@@ -395,7 +395,7 @@ impl Group {
     }
 
     /// Like [`Self::stamp`], but waits for the outcome.
-    pub(super) async fn await_stamp(&self) -> bool {
+    pub async fn await_stamp(&self) -> bool {
         matches!(self.submit(chunk_without_effect()).await, ChunkOutcome::Replied { .. })
     }
 

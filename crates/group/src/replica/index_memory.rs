@@ -58,11 +58,11 @@ impl Group {
         let memory = &self.memory;
         let evictable = match memory.policy() {
             None => Evictable::Nothing,
-            // § Without keys that expire, writes are refused as under `noeviction`, and must not wait for evictions to
-            // fail.
-            Some(policy) if policy.is_volatile && memory.kept_bytes() >= memory.used_bytes() => Evictable::Nothing,
-            Some(policy) if policy.is_volatile => Evictable::Volatile,
-            Some(_) => Evictable::All,
+            Some(policy) if policy.evicts_any_key() => Evictable::All,
+            // § Without keys that may be evicted, writes are refused as under `noeviction`, and must not wait for
+            // evictions to fail.
+            Some(_) if memory.kept_bytes() >= memory.used_bytes() => Evictable::Nothing,
+            Some(_) => Evictable::Volatile,
         };
         let used_bytes = memory.used_bytes().saturating_sub(memory.reserved_bytes());
         Space { balance: memory.ledger.balance(), used_bytes, limit_bytes: memory.limit_bytes(), evictable }

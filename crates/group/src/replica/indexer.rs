@@ -8,7 +8,9 @@ use std::time::Duration;
 use kvorum_raft::{blocking, failpoints};
 use kvorum_runtime::clock::until_tick;
 
-use crate::indexing::{Cut, Cutter, Definitions, Evictable, MemoryBudget, Sizes, Space, Upkept, backlog_bytes_max};
+use crate::indexing::{
+    CachePart, Cut, Cutter, Definitions, Evictable, MemoryBudget, Sizes, Space, Upkept, backlog_bytes_max,
+};
 use crate::replica::handle::Group;
 use crate::replica::index_memory::IndexMemory;
 
@@ -120,13 +122,25 @@ impl Indexer {
         Some(cut.unwrap_or_else(|| take(&Definitions::new())))
     }
 
+    /// § An index counts as protected unless it can cover only cache keys. Indexes cover database 0.
+    fn cache_part(&self) -> Option<CachePart> {
+        let list = Some(self.group.memory.policy_and_list().1).filter(|list| !list.is_empty())?;
+        let definitions = self.group.indexing.definitions.lock().1.clone();
+        let of_cache =
+            definitions.iter().filter(|(_, one)| one.prefixes.iter().all(|prefix| list.is_all_cache(0, prefix)));
+        let index_bytes =
+            of_cache.filter_map(|(id, _)| self.group.indexing.indexes.status(*id)).map(|one| one.bytes).sum();
+        Some(CachePart { index_bytes, data_bytes: self.group.keyspace().cache_counters().bytes })
+    }
+
     /// § Unless any key may be evicted, the memory that a backfill still needs counts as used. Writes would take it
     /// otherwise, and the index of a full node could never be built again. No memory is set aside for an index on
     /// trial.
     fn sizes(&self, data_bytes: u64, space: &Space) -> Sizes {
         let (indexes, suspended) = (&self.group.indexing.indexes, self.group.indexing.suspended.lock().clone());
         let backlog_bytes_max = backlog_bytes_max(space.limit_bytes);
-        let sizes = Sizes { index_bytes: indexes.bytes(), reserved_bytes: 0, data_bytes, backlog_bytes_max };
+        let cache = self.cache_part();
+        let sizes = Sizes { index_bytes: indexes.bytes(), reserved_bytes: 0, data_bytes, backlog_bytes_max, cache };
         let may_refuse = space.evictable != Evictable::All && (space.limit_bytes > 0 || space.is_tight());
         if may_refuse {
             sizes.reserving(indexes.bytes_to_come(|id| !self.group.is_on_trial(*id, &suspended)))

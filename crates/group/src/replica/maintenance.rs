@@ -342,6 +342,23 @@ pub async fn keep_account(group: Arc<Group>) {
     }
 }
 
+/// Counts the cache keys after `evict-only` has changed, or databases were swapped. Runs until it is aborted with its
+/// group.
+pub async fn keep_cache_counted(group: Arc<Group>) {
+    let keyspace = group.keyspace();
+    loop {
+        // A wide entry holds its locks for long, and a worker must not wait for them.
+        while keyspace.is_recounting() && !keyspace.is_in_wide_entry() {
+            keyspace.recount();
+            if !keyspace.is_recounting() {
+                group.memory.refresh();
+            }
+            tokio::task::yield_now().await;
+        }
+        tokio::time::sleep(until_tick(TICK)).await;
+    }
+}
+
 /// § Frees flushed keys in steps, outside the locks, and yields between steps, because millions of keys take seconds to
 /// free.
 async fn free_flushed(keyspace: &Keyspace) {

@@ -42,7 +42,7 @@ use crate::replica::index_memory::IndexMemory;
 use crate::replica::indexer::keep_indexes;
 use crate::replica::leader_transfer::{Late, Leaderships};
 use crate::replica::leadership::LeadershipTask;
-use crate::replica::maintenance::{FoundingSlots, Upkeep, keep_account};
+use crate::replica::maintenance::{FoundingSlots, Upkeep, keep_account, keep_cache_counted};
 use crate::replica::meta::{MetaMachine, MetaRaft, MetaState};
 use crate::replica::meta_group::MetaGroup;
 use crate::replica::read_rounds::ReadRounds;
@@ -372,6 +372,7 @@ fn start_maintenance(seed: &ReplicaSeed, group: &Arc<Group>, floor: watch::Sende
     };
     tasks.start_on(upkeep.run(), runtime);
     tasks.start_on(keep_account(group.clone()), runtime);
+    tasks.start_on(keep_cache_counted(group.clone()), runtime);
     let directory =
         (seed.storage == Storage::Disk).then(|| (seed.disk.clone(), seed.directory(group.id(), group.replica())));
     tasks.start_on(keep_indexes(group.clone(), IndexMemory::new(group.clone(), directory)), runtime);

@@ -32,6 +32,8 @@ pub struct ColdSize {
     pub volatile_count: u64,
     /// The memory that the stubs of those strings take, or would take after spilling.
     pub stub_bytes: u64,
+    /// The whole size of those strings that have an expiry.
+    pub volatile_bytes: u64,
 }
 
 /// The cold sizes of one database of a bucket.
@@ -51,7 +53,7 @@ pub(crate) struct ColdContext {
     /// See [`Keyspace::set_spares_strings`].
     spares_strings: AtomicBool,
     /// The fields of a [`ColdSize`], summed over all buckets, whether or not the group owns their slots.
-    totals: [AtomicU64; 6],
+    totals: [AtomicU64; 7],
     /// The key hash, with bit 32 set, of the string to which a loading snapshot has last appended a part; 0 if there is
     /// none.
     pub growing: AtomicU64,
@@ -73,6 +75,7 @@ impl ColdSize {
             string_count: 1,
             volatile_count: record.expire_at().is_some().into(),
             stub_bytes: record.memory_bytes() as u64 - saved_bytes,
+            volatile_bytes: record.expire_at().map_or(0, |_| record.memory_bytes() as u64),
         }
     }
 
@@ -85,12 +88,14 @@ impl ColdSize {
         self.bytes + self.spillable_bytes
     }
 
-    fn fields(self) -> [u64; 6] {
-        [self.keys, self.bytes, self.spillable_bytes, self.string_count, self.volatile_count, self.stub_bytes]
+    fn fields(self) -> [u64; 7] {
+        let Self { keys, bytes, spillable_bytes, string_count, volatile_count, stub_bytes, volatile_bytes } = self;
+        [keys, bytes, spillable_bytes, string_count, volatile_count, stub_bytes, volatile_bytes]
     }
 
-    fn from_fields([keys, bytes, spillable_bytes, string_count, volatile_count, stub_bytes]: [u64; 6]) -> Self {
-        Self { keys, bytes, spillable_bytes, string_count, volatile_count, stub_bytes }
+    fn from_fields(fields: [u64; 7]) -> Self {
+        let [keys, bytes, spillable_bytes, string_count, volatile_count, stub_bytes, volatile_bytes] = fields;
+        Self { keys, bytes, spillable_bytes, string_count, volatile_count, stub_bytes, volatile_bytes }
     }
 }
 
@@ -136,6 +141,7 @@ impl Keyspace {
     pub fn allow_spilling(&self, bytes_min: usize) {
         assert_eq!(self.counters().keys + self.moving_bytes(), 0, "keys were stored without being counted");
         self.context.cold.bytes_min.store(bytes_min, Relaxed);
+        self.context.has_side_counts.store(true, Relaxed);
         self.set_any_replica_spills(true);
     }
 
@@ -190,6 +196,24 @@ impl Keyspace {
             bytes: (all.bytes + moving_bytes)
                 .saturating_sub(strings.movable_bytes() + strings.stub_bytes)
                 .min(all.bytes),
+            bytes_with_ttl: all.bytes_with_ttl.saturating_sub(strings.volatile_bytes),
+            ..all
+        }
+    }
+
+    /// Like [`Self::unspared_counters`], for the cache keys. § Protected strings spill too, so only the cache's own
+    /// strings are subtracted.
+    pub fn unspared_cache_counters(&self) -> Counters {
+        let all = self.cache_counters();
+        if !self.context.cold.spares_strings.load(Relaxed) {
+            return all;
+        }
+        let strings = self.cache_string_counters();
+        Counters {
+            keys: all.keys.saturating_sub(strings.keys),
+            keys_with_ttl: all.keys_with_ttl.saturating_sub(strings.keys_with_ttl),
+            bytes: all.bytes.saturating_sub(strings.bytes),
+            bytes_with_ttl: all.bytes_with_ttl.saturating_sub(strings.bytes_with_ttl),
             ..all
         }
     }

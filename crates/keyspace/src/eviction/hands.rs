@@ -3,14 +3,16 @@
 //! Sweeping reads neighbouring records and sees each key once per lap. A single hand would take all its samples from
 //! one bucket while it crosses a large hash tag, and evict that tag's keys however hot they are. So each lap is cut
 //! into sixteen stretches of equally many keys, and every sample draws on all of them.
+//!
+//! Under `evict-only` the hands see only the cache keys, and the stretches have equally many of those.
 
 use std::sync::atomic::Ordering::Relaxed;
 
 use kvorum_protocol::slot::KEY_SLOT_COUNT;
 
-use crate::eviction::policy::Judge;
-use crate::storage::{Bucket, RECORDS_MAX};
-use crate::store::Keyspace;
+use crate::eviction::policy::{Judge, Policy};
+use crate::storage::{Bucket, RECORDS_MAX, TableRef};
+use crate::store::{Cell, Keyspace};
 use crate::terms::{KeyAddress, SlotState};
 
 const HANDS: usize = 16;
@@ -63,7 +65,7 @@ impl Hands {
                 if std::mem::replace(&mut has_lapped, true) {
                     return;
                 }
-                self.begin_lap(sampling.keyspace);
+                self.begin_lap(sampling.keyspace, sampling.judge.policy);
                 sampling.budget = sampling.budget.saturating_sub(KEY_SLOT_COUNT);
                 continue;
             }
@@ -79,16 +81,16 @@ impl Hands {
         }
     }
 
-    fn begin_lap(&mut self, keyspace: &Keyspace) {
+    fn begin_lap(&mut self, keyspace: &Keyspace, policy: Policy) {
         self.laps = self.laps.wrapping_add(1);
-        let total = keyspace.counters().keys as usize;
+        let total = if policy.is_cache_only { keyspace.cache_counters() } else { keyspace.counters() }.keys as usize;
         let mut starts = vec![0];
         let mut passed = 0;
         for (index, cell) in keyspace.cells.iter().enumerate() {
-            let keys = cell.keys.load(Relaxed);
+            let keys = seen_count(cell, policy);
             while starts.len() < HANDS && total * starts.len() / HANDS < passed + keys {
                 let rank = (total * starts.len() / HANDS).saturating_sub(passed);
-                starts.push((index as u64) << KEY_SLOT_SHIFT | place_of_rank(&cell.bucket.read(), rank));
+                starts.push((index as u64) << KEY_SLOT_SHIFT | place_of_rank(&cell.bucket.read(), rank, policy));
             }
             passed += keys;
         }
@@ -100,12 +102,13 @@ impl Hands {
 impl Hand {
     /// Moves on until `goal` candidates are found, or the stretch or the budget ends.
     fn advance(&mut self, sampling: &mut Sampling<'_>, goal: usize) {
-        let is_volatile = sampling.judge.policy.is_volatile;
+        let policy = sampling.judge.policy;
         while self.at < self.end && sampling.found.len() < goal && sampling.budget > 0 {
             sampling.budget -= 1;
             let index = self.at >> KEY_SLOT_SHIFT;
             let cell = &sampling.keyspace.cells[index as usize];
-            let has_none = cell.keys.load(Relaxed) == 0 || (is_volatile && cell.next_expiry.load(Relaxed) == i64::MAX);
+            let has_none =
+                seen_count(cell, policy) == 0 || (policy.is_volatile && cell.next_expiry.load(Relaxed) == i64::MAX);
             let stop = if has_none { None } else { self.cross(&cell.bucket.read(), sampling, goal) };
             self.at = stop.unwrap_or((index + 1) << KEY_SLOT_SHIFT);
         }
@@ -125,44 +128,75 @@ impl Hand {
                     return Some(begin);
                 }
                 sampling.budget = sampling.budget.saturating_sub(1);
-                let next_expiry = reference.next_expiry.load(Relaxed);
-                if sampling.judge.policy.is_volatile && next_expiry == i64::MAX {
+                let (policy, next_expiry) = (sampling.judge.policy, reference.next_expiry.load(Relaxed));
+                if (policy.is_volatile && next_expiry == i64::MAX)
+                    || (policy.is_cache_only && reference.cache.is_empty())
+                {
                     continue;
                 }
-                let first = reference.table.lower_bound(database.range(index), begin as u32);
-                let (mut previous, mut has_evictable) = (begin, false);
-                for record in &reference.table.records()[first..] {
-                    let address = base | u64::from(record.hash);
-                    // A hand cannot stop between two keys of one hash.
-                    if address >= self.end || (sampling.found.len() >= goal && address != previous) {
-                        return Some(address);
-                    }
-                    (previous, sampling.budget) = (address, sampling.budget.saturating_sub(1));
-                    let Some(score) = sampling.judge.score(record, next_expiry) else { continue };
-                    has_evictable = true;
-                    if !bucket.context.cold.is_spared(record)
-                        && !sampling.is_excluded.is_some_and(|is_excluded| is_excluded(address))
-                    {
-                        sampling.found.push(Candidate { address, mark: record.mark.bits(), score });
-                    }
-                }
-                if sampling.judge.policy.is_volatile && !has_evictable {
-                    // The read lock shuts writers out, so the bound cannot be raised past an expiry set meanwhile.
-                    reference.next_expiry.store(reference.table.next_expiry(), Relaxed);
+                let first =
+                    if hash <= reference.first { 0 } else { reference.table.lower_bound(database.range(index), hash) };
+                if let Some(stop) = self.cross_table(reference, first, begin, sampling, goal) {
+                    return Some(stop);
                 }
             }
         }
         None
     }
+
+    /// Samples a sub-table from its record `first`, at the packed address `begin`. Returns where it stopped, or `None`
+    /// at the sub-table's end.
+    fn cross_table(
+        &self,
+        reference: &TableRef,
+        first: usize,
+        begin: u64,
+        sampling: &mut Sampling<'_>,
+        goal: usize,
+    ) -> Option<u64> {
+        let (policy, next_expiry) = (sampling.judge.policy, reference.next_expiry.load(Relaxed));
+        let seen_from = |index| if policy.is_cache_only { reference.cache.next(index) } else { Some(index) };
+        let (base, records) = (begin & !u64::from(u32::MAX), reference.table.records());
+        let (mut previous, mut has_evictable, mut next) = (begin, false, seen_from(first));
+        while let Some((index, record)) = next.and_then(|index| Some((index, records.get(index)?))) {
+            next = seen_from(index + 1);
+            let address = base | u64::from(record.hash);
+            // A hand cannot stop between two keys of one hash.
+            if address >= self.end || (sampling.found.len() >= goal && address != previous) {
+                return Some(address);
+            }
+            previous = address;
+            sampling.budget = sampling.budget.saturating_sub(1);
+            let Some(score) = sampling.judge.score(record, next_expiry) else { continue };
+            has_evictable = true;
+            if !sampling.keyspace.context.cold.is_spared(record)
+                && !sampling.is_excluded.is_some_and(|is_excluded| is_excluded(address))
+            {
+                sampling.found.push(Candidate { address, mark: record.mark.bits(), score });
+            }
+        }
+        // Under `evict-only` the bound may belong to a protected key, and would be computed again in every lap.
+        if policy.is_volatile && !policy.is_cache_only && !has_evictable {
+            // The read lock shuts writers out, so the bound cannot be raised past an expiry set meanwhile.
+            reference.next_expiry.store(reference.table.next_expiry(), Relaxed);
+        }
+        None
+    }
+}
+
+/// How many keys of the bucket the hands see.
+fn seen_count(cell: &Cell, policy: Policy) -> usize {
+    (if policy.is_cache_only { &cell.cache_keys } else { &cell.keys }).load(Relaxed) as usize
 }
 
 /// The database and about the hash of the bucket's key with this rank, as in a packed address.
-fn place_of_rank(bucket: &Bucket, mut rank: usize) -> u64 {
+fn place_of_rank(bucket: &Bucket, mut rank: usize, policy: Policy) -> u64 {
     for database in bucket.databases() {
-        if rank < database.len() {
-            return u64::from(database.database) << 32 | (((rank as u64) << 32) / database.len() as u64);
+        let count = if policy.is_cache_only { database.cache_key_count() } else { database.len() };
+        if rank < count {
+            return u64::from(database.database) << 32 | (((rank as u64) << 32) / count as u64);
         }
-        rank -= database.len();
+        rank -= count;
     }
     0
 }

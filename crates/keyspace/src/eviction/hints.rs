@@ -20,7 +20,8 @@ pub struct AccessHint {
 impl Keyspace {
     pub fn set_marking(&self, settings: MarkSettings) {
         self.context.marks.set(settings);
-        self.context.marks.ghosts.fit(if settings.is_weighted { self.counters().keys } else { 0 });
+        let resident = if self.has_evict_only() { self.cache_counters() } else { self.counters() };
+        self.context.marks.ghosts.fit(if settings.is_weighted { resident.keys } else { 0 });
     }
 
     pub fn turnover(&self) -> Turnover {

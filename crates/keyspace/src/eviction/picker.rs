@@ -2,9 +2,11 @@
 
 use std::collections::HashSet;
 use std::hash::{BuildHasherDefault, Hasher};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use kvorum_runtime::clock::Timestamp;
+use kvorum_runtime::evict_only::EvictOnly;
 
 use crate::eviction::hands::{Candidate, Hands, Sampling};
 use crate::eviction::policy::{Judge, Policy, Ranking};
@@ -45,6 +47,7 @@ pub struct Picker {
     /// Candidates that are left from the last sample, and the policy that scored them.
     pool: Vec<Candidate>,
     pool_policy: Option<Policy>,
+    list: Arc<EvictOnly>,
     /// Packed addresses of the victims that were picked and not released.
     picked: HashSet<u64, BuildHasherDefault<AddressHasher>>,
 }
@@ -54,13 +57,21 @@ pub struct Picker {
 struct AddressHasher(u64);
 
 impl Picker {
+    /// Sets the list of a policy that evicts only the cache. Without a list, such a policy finds no victim.
+    pub fn set_list(&mut self, list: &Arc<EvictOnly>) {
+        if self.list != *list {
+            self.list = list.clone();
+            self.pool.clear();
+        }
+    }
+
     /// Victims that take at least `bytes`, unless a limit of one call is reached or there are no more. A key is not
     /// picked again before it is released.
     pub fn pick(&mut self, keyspace: &Keyspace, policy: Policy, clock: Timestamp, bytes: u64) -> Vec<Victim> {
         if self.pool_policy.replace(policy) != Some(policy) {
             self.pool.clear();
         }
-        let counters = keyspace.unspared_counters();
+        let counters = policy.sampled_counters(keyspace);
         let mean_bytes = (counters.bytes / counters.keys.max(1)).max(1);
         let (mut victims, mut missing, mut key_bytes) = (Vec::new(), bytes, 0);
         let mut budget = if policy.evictable_keys(&counters) > 0 { BUDGET } else { 0 };
@@ -74,7 +85,7 @@ impl Picker {
             }
             for _ in 0..count {
                 let Some(candidate) = self.pool.pop() else { break };
-                let Some(victim) = victim_of(keyspace, candidate, policy) else { continue };
+                let Some(victim) = victim_of(keyspace, candidate, policy, &self.list) else { continue };
                 if self.picked.insert(candidate.address) {
                     (missing, key_bytes) = (missing.saturating_sub(victim.bytes), key_bytes + victim.key.len());
                     victims.push(victim);
@@ -103,7 +114,7 @@ impl Picker {
             Ranking::Random | Ranking::Lfu => Ranking::Lru,
             Ranking::Lru | Ranking::Ttl | Ranking::Weighted => policy.ranking,
         };
-        if policy.evictable_keys(&keyspace.unspared_counters()) == 0 {
+        if policy.evictable_keys(&policy.sampled_counters(keyspace)) == 0 {
             return None;
         }
         self.pool.clear();
@@ -120,7 +131,8 @@ impl Picker {
         let salt = self.hands.laps.wrapping_mul(0x85EB_CA6B);
         let judge = Judge { policy, ages: keyspace.context.marks.ages(clock), clock, salt };
         let is_picked = |address| self.picked.contains(&address);
-        let are_many = self.picked.len() as u64 * EXCLUDED_PART > policy.evictable_keys(&keyspace.unspared_counters());
+        let are_many =
+            self.picked.len() as u64 * EXCLUDED_PART > policy.evictable_keys(&policy.sampled_counters(keyspace));
         let is_excluded = are_many.then_some::<&dyn Fn(u64) -> bool>(&is_picked);
         let mut sampling = Sampling { keyspace, judge, is_excluded, budget, found: &mut self.pool };
         self.hands.sample(&mut sampling, count);
@@ -152,7 +164,10 @@ fn keep_best(candidates: &mut Vec<Candidate>, count: usize) {
 }
 
 /// `None` if the key has been removed, used or made persistent since it was scored.
-fn victim_of(keyspace: &Keyspace, candidate: Candidate, policy: Policy) -> Option<Victim> {
+///
+/// § The list is checked here, by the key's name. The marks that led to the candidate may be those of an earlier list,
+/// and a protected key may have the same hash.
+fn victim_of(keyspace: &Keyspace, candidate: Candidate, policy: Policy, list: &EvictOnly) -> Option<Victim> {
     let address = KeyAddress::unpack(candidate.address)?;
     keyspace.read(address.key_slot, |bucket| {
         let mut records = bucket.records_at(address).iter();
@@ -160,6 +175,7 @@ fn victim_of(keyspace: &Keyspace, candidate: Candidate, policy: Policy) -> Optio
             record.mark.bits() == candidate.mark
                 && !keyspace.context.cold.is_spared(record)
                 && (!policy.is_volatile || record.expire_at().is_some())
+                && (!policy.is_cache_only || list.is_cache(address.database, record.key()))
         })?;
         let count = access::count(candidate.mark) as u8;
         Some(Victim { address, key: record.shared_key(), bytes: record.memory_bytes() as u64, count })

@@ -4,7 +4,7 @@ use kvorum_runtime::clock::Timestamp;
 
 use crate::memory::{Ages, access};
 use crate::storage::Record;
-use crate::store::Counters;
+use crate::store::{Counters, Keyspace};
 
 /// The weighted policies evict one key of so many, whatever `maxmemory-samples` says.
 const WEIGHTED_SAMPLES: usize = 16;
@@ -20,6 +20,8 @@ pub struct Policy {
     pub is_volatile: bool,
     /// Keys looked at for each victim.
     pub samples: usize,
+    /// Only the keys that `evict-only` names may be evicted.
+    pub is_cache_only: bool,
 }
 
 /// Which key is evicted first.
@@ -49,6 +51,20 @@ pub struct Judge {
 impl Policy {
     pub fn evictable_keys(&self, counters: &Counters) -> u64 {
         if self.is_volatile { counters.keys_with_ttl } else { counters.keys }
+    }
+
+    pub fn evictable_bytes(&self, counters: &Counters) -> u64 {
+        if self.is_volatile { counters.bytes_with_ttl } else { counters.bytes }
+    }
+
+    /// Whether no key is safe from eviction. Only then can every write be accepted, and evicted later.
+    pub fn evicts_any_key(&self) -> bool {
+        !self.is_volatile && !self.is_cache_only
+    }
+
+    /// The keys among which victims are sought now.
+    pub fn sampled_counters(&self, keyspace: &Keyspace) -> Counters {
+        if self.is_cache_only { keyspace.unspared_cache_counters() } else { keyspace.unspared_counters() }
     }
 
     pub(super) fn samples_per_victim(&self) -> usize {

@@ -8,35 +8,35 @@ use crate::memory::MarkSettings;
 use crate::storage::Bucket;
 use crate::{Applied, HashSecret, Keyspace, Lookup, Position, SlotState, Time, Value};
 
-const NOW: Timestamp = Timestamp(1_000_000);
-const LATER: Option<Timestamp> = Some(Timestamp(9_000_000));
+pub(super) const NOW: Timestamp = Timestamp(1_000_000);
+pub(super) const LATER: Option<Timestamp> = Some(Timestamp(9_000_000));
 
-struct Cache {
-    keyspace: Keyspace,
+pub(super) struct Cache {
+    pub keyspace: Keyspace,
     index: u64,
 }
 
 impl Cache {
-    fn new() -> Self {
+    pub fn new() -> Self {
         let keyspace = Keyspace::new(HashSecret([1, 2, 3, 4]));
         Slot::all().for_each(|slot| keyspace.set_state(slot, SlotState::Owned));
         keyspace.set_access_clock(NOW);
         Self { keyspace, index: 0 }
     }
 
-    fn apply(&mut self, key: &[u8], run: impl FnOnce(&mut Bucket)) {
+    pub fn apply(&mut self, key: &[u8], run: impl FnOnce(&mut Bucket)) {
         self.index += 1;
         let applied = self.keyspace.apply(KeySlot::of_key(key), Position { index: self.index, op: 0 }, run);
         assert_eq!(applied, Applied::Done(()));
     }
 
-    fn fill(&mut self, database: u8, prefix: &str, count: usize, expire_at: Option<Timestamp>) {
+    pub fn fill(&mut self, database: u8, prefix: &str, count: usize, expire_at: Option<Timestamp>) {
         for key in keys(prefix, count) {
             self.apply(&key, |bucket| bucket.database_mut(database).insert(&key, Value::Slice(&[0; 40]), expire_at));
         }
     }
 
-    fn read(&self, key: &[u8], now: Timestamp) {
+    pub fn read(&self, key: &[u8], now: Timestamp) {
         let time = Time::new(now, now);
         self.keyspace.read(KeySlot::of_key(key), |bucket| match bucket.get(key, time) {
             Lookup::Hit(entry) => entry.note_read(time),
@@ -44,22 +44,22 @@ impl Cache {
         });
     }
 
-    fn evict(&mut self, victim: &Victim, is_volatile: bool) {
+    pub fn evict(&mut self, victim: &Victim, is_volatile: bool) {
         let eviction = Eviction { key: &victim.key, count: victim.count, is_volatile };
         self.apply(&victim.key, |bucket| bucket.database_mut(victim.address.database).apply_eviction(eviction, NOW));
     }
 
-    fn pick(&self, ranking: Ranking, bytes: u64) -> Vec<Victim> {
+    pub fn pick(&self, ranking: Ranking, bytes: u64) -> Vec<Victim> {
         Picker::default().pick(&self.keyspace, all_keys(ranking), NOW, bytes)
     }
 }
 
-fn keys(prefix: &str, count: usize) -> impl Iterator<Item = Vec<u8>> {
+pub(super) fn keys(prefix: &str, count: usize) -> impl Iterator<Item = Vec<u8>> {
     (0..count).map(move |number| format!("{prefix}{number}").into_bytes())
 }
 
-fn all_keys(ranking: Ranking) -> Policy {
-    Policy { ranking, is_volatile: false, samples: 5 }
+pub(super) fn all_keys(ranking: Ranking) -> Policy {
+    Policy { ranking, is_volatile: false, samples: 5, is_cache_only: false }
 }
 
 fn count_of(victims: &[Victim], prefix: &str) -> usize {

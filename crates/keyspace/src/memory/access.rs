@@ -68,6 +68,7 @@ pub struct MarkSettings {
 }
 
 /// Bytes of the keys that were created and evicted since the process started. They advance the tick.
+/// Protected keys are left out, because the tick measures the cache's own turnover.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Turnover {
     pub created_bytes: u64,
@@ -148,8 +149,7 @@ impl Marks {
 
     /// The mark of a key that apply creates.
     #[inline]
-    pub fn new_mark(&self, hash: u32, bytes: usize) -> AccessMark {
-        self.created_bytes.store(self.created_bytes.load(Relaxed) + bytes as u64, Relaxed);
+    pub fn new_mark(&self, hash: u32) -> AccessMark {
         AccessMark::from_bits(match self.fresh.load(Relaxed) {
             TIMED => self.seconds.load(Relaxed) << 8 | COUNTER_INITIAL,
             fresh => fresh | self.ghosts.take(hash).map_or(0, |count| u32::from(count) + 1) << COUNT_SHIFT,
@@ -206,6 +206,11 @@ impl Marks {
 
     pub(crate) fn take_hints(&self) -> Vec<AccessHint> {
         std::mem::take(&mut self.hints.lock())
+    }
+
+    #[inline]
+    pub(crate) fn note_created(&self, bytes: u64) {
+        self.created_bytes.store(self.created_bytes.load(Relaxed) + bytes, Relaxed);
     }
 
     pub(crate) fn note_evicted(&self, hash: u32, count: u8, bytes: usize) {
@@ -423,7 +428,7 @@ mod tests {
     fn created_at(seconds: u32) -> (Marks, AccessMark) {
         let marks = Marks::default();
         marks.advance_clock(at(seconds));
-        let mark = marks.new_mark(7, 100);
+        let mark = marks.new_mark(7);
         (marks, mark)
     }
 
@@ -453,7 +458,7 @@ mod tests {
         let (marks, timed) = created_at(SECONDS_MASK);
         assert_eq!(timed.idle_seconds(at(SECONDS_MASK + 10)), 10);
         marks.set(weighted(TICK_MASK.into()));
-        let mark = marks.new_mark(7, 100);
+        let mark = marks.new_mark(7);
         marks.set(weighted(u64::from(TICK_MASK) + 10));
         assert_eq!(marks.ages(at(0)).idle_ticks(mark.bits()), 10);
     }
@@ -462,7 +467,7 @@ mod tests {
     fn reads_count_once_per_tick_and_few_of_them_leave_hints() {
         let marks = Marks::default();
         marks.set(weighted(0));
-        let mark = marks.new_mark(7, 100);
+        let mark = marks.new_mark(7);
         for tick in 0..=64 {
             marks.set(weighted(tick));
             (0..10).for_each(|_| read(&marks, &mark, 0));
@@ -490,7 +495,7 @@ mod tests {
     fn after_a_restart_all_earlier_marks_are_equally_old() {
         let (marks, old) = created_at(100);
         marks.advance_clock(at(500));
-        let replayed = marks.new_mark(8, 100);
+        let replayed = marks.new_mark(8);
         marks.forget_recency();
         assert_eq!([old, replayed].map(|mark| marks.ages(at(510)).idle_seconds(mark.bits())), [10, 10]);
         marks.set(weighted(3));

@@ -74,6 +74,9 @@ impl Bucket {
         let is_indexed = *self.hooks.get_mut() & INDEXED != 0 && self.state == SlotState::Owned;
         let marks = Some(&self.context.index_marks).filter(|_| is_indexed);
         for reference in &mut self.tables[first..] {
+            if let Some(words) = reference.cache.allocation() {
+                relocation.relocate_box(words);
+            }
             // A sub-table that an export shares is skipped.
             let Some(table) = relocation.relocate_arc(&mut reference.table) else { continue };
             let start = table.records().partition_point(|record| record.hash < cursor.hash);
@@ -118,6 +121,9 @@ impl Bucket {
         }
         if let Some(sizes) = &mut self.cold {
             relocation.relocate_box(sizes);
+        }
+        if let Some(cache) = &mut self.cache {
+            relocation.relocate_box(cache);
         }
         if let Some(others) = &mut self.others {
             relocation.relocate_box(others);

@@ -20,15 +20,18 @@ use crate::cold::{BucketSizes, ColdContext, ColdSize};
 use crate::collection::MemberHasher;
 use crate::entry::{Entry, Lookup};
 use crate::event::Event;
+use crate::eviction::{BucketCache, CacheContext};
 use crate::index_marks::IndexMarks;
 use crate::journal::Journal;
 use crate::memory::{Graveyard, Marks};
 use crate::storage::body::Traits;
+use crate::storage::cache_bits::CacheBits;
 use crate::storage::lookup_counts::LookupCounts;
 use crate::storage::prefetch::{prefetch, prefetch_shared};
 use crate::storage::record::{Discarded, Record};
 use crate::storage::rope::Patch;
 use crate::storage::series_list::SeriesList;
+use crate::storage::side_counts::Sign;
 use crate::storage::table::{HashRange, MERGE_RECORDS_MAX, RECORDS_MAX, SubTable};
 use crate::terms::{Position, SlotState, Time, Value};
 use crate::transfer::{Backlogs, Captures};
@@ -51,6 +54,9 @@ pub struct Context {
     pub(crate) backlogs: Backlogs,
     pub journal: Journal,
     pub(crate) cold: ColdContext,
+    pub(crate) cache: CacheContext,
+    /// The keyspace spills, or has had a list of `evict-only`; see `side_counts.rs`.
+    pub(crate) has_side_counts: AtomicBool,
     pub(crate) index_marks: IndexMarks,
     /// Some collection has had an element that expires.
     pub has_expiring_elements: AtomicBool,
@@ -69,6 +75,7 @@ pub struct Size {
     pub keys: u32,
     pub keys_with_ttl: u32,
     pub bytes: u64,
+    pub bytes_with_ttl: u64,
 }
 
 #[derive(Debug)]
@@ -77,6 +84,7 @@ pub struct TableRef {
     /// Lower bound of the earliest expiry in the table, raised by the scan for due keys under the read lock.
     pub next_expiry: AtomicI64,
     pub table: Arc<SubTable>,
+    pub cache: CacheBits,
 }
 
 #[derive(Debug)]
@@ -104,6 +112,8 @@ pub struct Bucket {
     pub(super) series: Option<Box<SeriesList>>,
     /// `None` unless the keyspace spills.
     pub(crate) cold: Option<Box<BucketSizes>>,
+    /// `None` unless this database has cache keys.
+    pub(crate) cache: Option<Box<BucketCache>>,
 }
 
 /// In this order.
@@ -117,8 +127,8 @@ pub enum WarmStep {
 /// Where a key's record is.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct RecordIndex {
-    pub(super) table: usize,
-    pub(super) record: usize,
+    pub table: usize,
+    pub record: usize,
 }
 
 /// Where a key is, or where it belongs.
@@ -135,6 +145,8 @@ impl Context {
             backlogs: Backlogs::default(),
             journal: Journal::default(),
             cold: ColdContext::default(),
+            cache: CacheContext::default(),
+            has_side_counts: AtomicBool::new(false),
             index_marks: IndexMarks::new(),
             has_expiring_elements: AtomicBool::new(false),
             lookups: LookupCounts::default(),
@@ -168,6 +180,7 @@ impl Bucket {
             context,
             series: None,
             cold: None,
+            cache: None,
         }
     }
 
@@ -331,6 +344,7 @@ impl Bucket {
         if !self.tables.is_empty() {
             self.mark_stale();
             self.series = None;
+            self.forget_cache_keys();
             self.cold.iter_mut().for_each(|sizes| sizes.now = ColdSize::default());
             let tables = std::mem::take(&mut self.tables).into_iter().map(|table| table.table);
             self.context.graveyard.bury_tables(tables, bytes);
@@ -479,14 +493,14 @@ impl Bucket {
         index: RecordIndex,
         change: impl FnOnce(&mut Record) -> Option<Discarded>,
     ) {
-        self.count_cold(index, u64::wrapping_sub);
+        self.count_record(index, Sign::Minus);
         let mut size = self.size;
         let record = self.record_mut(index);
         size.subtract(record);
         let discarded = change(record);
         size.add(record);
         self.size = size;
-        self.count_cold(index, u64::wrapping_add);
+        self.count_record(index, Sign::Plus);
         self.note_expiries_of(index);
         if let Some(discarded) = discarded {
             self.context.graveyard.bury(discarded);
@@ -495,14 +509,23 @@ impl Bucket {
 
     /// Inserts the record of a key that is being created.
     pub(crate) fn insert_new(&mut self, index: RecordIndex, mut record: Record) {
-        record.mark = self.context.marks.new_mark(record.hash, record.memory_bytes());
+        record.mark = self.context.marks.new_mark(record.hash);
         if self.context.journal.is_on() {
             self.record_event(Event::New, record.key());
         }
-        self.insert_at(index, record);
+        let bytes_before = self.size.bytes;
+        let is_protected = self.insert_record(index, record);
+        if !is_protected {
+            self.context.marks.note_created(self.size.bytes - bytes_before);
+        }
     }
 
     pub(crate) fn insert_at(&mut self, index: RecordIndex, record: Record) {
+        self.insert_record(index, record);
+    }
+
+    /// Returns whether `evict-only` protects the key.
+    fn insert_record(&mut self, index: RecordIndex, record: Record) -> bool {
         debug_assert_eq!(self.table_of(record.hash), index.table, "a record goes into the wrong sub-table");
         if *self.hooks.get_mut() != 0 {
             self.run_hooks(&record);
@@ -513,13 +536,14 @@ impl Bucket {
         self.size.add(&record);
         let (hash, is_time_series) = (record.hash, record.is_time_series());
         Arc::make_mut(&mut self.tables[index.table].table).insert(index.record, record);
-        self.count_cold(index, u64::wrapping_add);
+        let is_protected = self.count_inserted(index);
         self.note_expiries_of(index);
         let reference = &mut self.tables[index.table];
         if reference.table.len() > RECORDS_MAX
             && let Some(upper) = Arc::make_mut(&mut reference.table).split()
         {
-            let upper = TableRef::new(upper.records()[0].hash, Arc::new(upper));
+            let mut upper = TableRef::new(upper.records()[0].hash, Arc::new(upper));
+            upper.cache = reference.cache.split_off(reference.table.len());
             // The bound of the whole is a bound of its half, and needs no look at the records.
             upper.next_expiry.store(reference.next_expiry.load(Relaxed), Relaxed);
             self.tables.insert(index.table + 1, upper);
@@ -527,11 +551,12 @@ impl Bucket {
         if is_time_series {
             self.relist(hash);
         }
+        is_protected
     }
 
     pub(crate) fn remove_at(&mut self, index: RecordIndex) {
         self.before_change(index);
-        self.count_cold(index, u64::wrapping_sub);
+        self.count_removed(index);
         let table = Arc::make_mut(&mut self.tables[index.table].table);
         let record = table.remove(index.record);
         let len = table.len();
@@ -558,8 +583,10 @@ impl Bucket {
             return;
         }
         let upper = self.tables.remove(lower + 1);
-        self.tables[lower].next_expiry.fetch_min(upper.next_expiry.load(Relaxed), Relaxed);
-        Arc::make_mut(&mut self.tables[lower].table).append(Arc::unwrap_or_clone(upper.table));
+        let lower = &mut self.tables[lower];
+        lower.next_expiry.fetch_min(upper.next_expiry.load(Relaxed), Relaxed);
+        lower.cache.append(lower.table.len(), &upper.cache);
+        Arc::make_mut(&mut lower.table).append(Arc::unwrap_or_clone(upper.table));
     }
 
     fn note_expiries_of(&mut self, index: RecordIndex) {
@@ -589,20 +616,28 @@ impl Bucket {
 
 impl TableRef {
     fn new(first: u32, table: Arc<SubTable>) -> Self {
-        Self { first, next_expiry: AtomicI64::new(i64::MAX), table }
+        Self { first, next_expiry: AtomicI64::new(i64::MAX), table, cache: CacheBits::default() }
     }
 }
 
 impl Size {
-    pub(super) fn add(&mut self, record: &Record) {
+    pub(crate) fn add(&mut self, record: &Record) {
+        let bytes = record.memory_bytes() as u64;
         self.keys += 1;
-        self.keys_with_ttl += u32::from(record.expire_at().is_some());
-        self.bytes += record.memory_bytes() as u64;
+        self.bytes += bytes;
+        if record.expire_at().is_some() {
+            self.keys_with_ttl += 1;
+            self.bytes_with_ttl += bytes;
+        }
     }
 
-    pub(super) fn subtract(&mut self, record: &Record) {
+    pub(crate) fn subtract(&mut self, record: &Record) {
+        let bytes = record.memory_bytes() as u64;
         self.keys -= 1;
-        self.keys_with_ttl -= u32::from(record.expire_at().is_some());
-        self.bytes -= record.memory_bytes() as u64;
+        self.bytes -= bytes;
+        if record.expire_at().is_some() {
+            self.keys_with_ttl -= 1;
+            self.bytes_with_ttl -= bytes;
+        }
     }
 }

@@ -41,11 +41,14 @@ impl Bucket {
             database.before_losing_tables();
             database.note_all_unsent();
             database.mark_stale();
+            // § The keys' new database decides whether they are cache.
+            database.forget_cache_keys();
             std::mem::swap(&mut database.tables, &mut tables);
             std::mem::swap(&mut database.size, &mut size);
             std::mem::swap(&mut database.series, &mut series);
             std::mem::swap(&mut database.cold, &mut cold);
         }
+        self.context.cache.note_uncounted();
     }
 
     pub(crate) fn for_each_database(&mut self, mut visit: impl FnMut(&mut Self)) {

@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering;
 
 use kvorum_command::acl::UserFile;
 use kvorum_command::{ConfigCommand, WireError};
-use kvorum_config::{ConfigTable, Storage, Syntax};
+use kvorum_config::{ConfigTable, EVICT_ONLY, EVICT_ONLY_POLICY, Storage, Syntax};
 use kvorum_control::files::{FlagRecord, PasswordHistory, forget_password, record_password, rewrite_settings};
 use kvorum_protocol::{Args, Reply};
 use kvorum_runtime::collections::SortedMap;
@@ -20,6 +20,13 @@ use crate::commands::context::CommandContext;
 use crate::commands::info::lookups;
 use crate::shared::Shared;
 use crate::stats::Baseline;
+
+/// The cluster-wide settings that came after `Feature::ClusterConfig`.
+const LATER_SETTINGS: [(&str, Feature); 3] = [
+    ("redis-version", Feature::RedisVersion),
+    (EVICT_ONLY, Feature::EvictOnly),
+    (EVICT_ONLY_POLICY, Feature::EvictOnly),
+];
 
 pub async fn run(command: ConfigCommand, args: &Args<'_>, context: &mut CommandContext<'_>) {
     let shared = context.shared;
@@ -88,9 +95,10 @@ async fn set(shared: &Arc<Shared>, changes: &[(&str, &str)]) -> Result<(), Strin
         }
     }
     let (cluster_wide, own) = shared.parameters.split(changes)?;
-    // § A node of an earlier release would ignore this setting, and go on announcing its own version.
-    let (needed, current) = (Feature::RedisVersion.level(), shared.local.control.replicas.newest_topology().level());
-    if cluster_wide.contains_key("redis-version") && current < needed {
+    // § A node of an earlier release would ignore these settings.
+    let current = shared.local.control.replicas.newest_topology().level();
+    let levels = LATER_SETTINGS.iter().filter(|(name, _)| cluster_wide.contains_key(*name)).map(|(_, one)| one.level());
+    if let Some(needed) = levels.max().filter(|needed| current < *needed) {
         return Err(WireError::FeatureLevel { needed, current }.to_string());
     }
     let own: Vec<(String, String)> = own.into_iter().map(|(name, value)| (name.into(), value.into())).collect();

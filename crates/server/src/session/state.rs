@@ -139,7 +139,7 @@ impl Session {
         Marking {
             is_trial: false,
             untouched: self.client.switches.no_touch.load(Ordering::Relaxed),
-            by_frequency: local.parameters.tunables().eviction_policy.counts_uses(),
+            by_frequency: local.parameters.tunables().policy_in_force().counts_uses(),
         }
     }
 

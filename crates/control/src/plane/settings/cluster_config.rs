@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use kvorum_config::{EVICT_ONLY, EVICT_ONLY_POLICY, MAXMEMORY_POLICY};
 use kvorum_raft::Ask;
 use kvorum_runtime::clock::until_tick;
 use kvorum_runtime::collections::SortedMap;
@@ -34,6 +35,10 @@ const LOOK_INTERVAL: Duration = Duration::from_millis(100);
 const STORE_WAIT_MAX: Duration = Duration::from_secs(1);
 /// A peer that does not answer in this time counts as unreachable.
 const ANSWER_WAIT_MAX: Duration = Duration::from_secs(2);
+/// How long a change of the eviction settings waits for a leader's earlier evictions.
+const SETTLING_WAIT_MAX: Duration = Duration::from_secs(10);
+/// The settings that say which keys may be evicted.
+const EVICTION_SETTINGS: [&str; 3] = [EVICT_ONLY, EVICT_ONLY_POLICY, MAXMEMORY_POLICY];
 /// How long a restarted node waits for its peers. Running peers connect within a fifth of this time.
 const START_WAIT_MAX: Duration = Duration::from_millis(500);
 
@@ -46,6 +51,12 @@ struct InForce {
     /// The changes made by this node's flags. They already apply here, and are kept until the meta group has logged
     /// them.
     flags: Option<ConfigChange>,
+    /// This node's flags set `evict-only`, which waits for the feature level to rise.
+    has_waiting_list: bool,
+    /// How often the settings that say which keys may be evicted have changed here.
+    eviction_change_count: u64,
+    /// The count at which the evictions of this node's leaders were last known to be applied.
+    settled_change_count: u64,
 }
 
 /// Why a change of cluster-wide parameters is not known to be in force.
@@ -123,7 +134,7 @@ impl ClusterSettings {
         self.config.lock().flags = flags;
         self.learn_config(None);
         // A peer may have told this node its parameters before the flags were known.
-        self.adopt_config(&self.config.lock());
+        self.adopt_config(&mut self.config.lock());
     }
 
     /// Asks the peers for changes that this node missed while it was down. Returns when a majority of the nodes has
@@ -154,6 +165,23 @@ impl ClusterSettings {
         self.config.lock().flags = None;
     }
 
+    /// Logs the flags that set `evict-only`, once the feature level allows them. § Until then they are not in force on
+    /// this node either, and they hold up no other change.
+    pub async fn commit_waiting_list(&self, flags: ConfigChange) {
+        self.config.lock().has_waiting_list = true;
+        let may_commit =
+            || self.replicas.newest_topology().level() >= Feature::EvictOnly.level() && !self.has_unlogged_flags();
+        while !may_commit() || self.commit_config(&flags).await.is_err() {
+            tokio::time::sleep(until_tick(LOOK_INTERVAL)).await;
+        }
+        self.config.lock().has_waiting_list = false;
+    }
+
+    /// Whether this node was started with `evict-only` or its policy, and the cluster does not have them yet.
+    pub fn has_waiting_list(&self) -> bool {
+        self.config.lock().has_waiting_list
+    }
+
     pub(in crate::plane) fn has_unlogged_flags(&self) -> bool {
         self.config.lock().flags.is_some()
     }
@@ -182,8 +210,32 @@ impl ClusterSettings {
         }
         self.wait_for_flags().await?;
         self.check_meta_quorum().await.map_err(|reason| ConfigureError::NoQuorum(reason.into()))?;
+        let is_of_eviction = EVICTION_SETTINGS.iter().any(|name| values.contains_key(*name));
         let change = self.config_change(ConfigSource::Command { request: random::draw_u64() }, values);
-        self.commit_config(&change).await.map_err(|reason| ConfigureError::Unknown(reason.into()))
+        self.commit_config(&change).await.map_err(|reason| ConfigureError::Unknown(reason.into()))?;
+        if is_of_eviction {
+            // A peer answers only when its evictions have settled, which may take longer than a usual answer.
+            let peers = self.peers.reachable();
+            let asked = peers.iter().map(|node| self.exchange_config_within(*node, SETTLING_WAIT_MAX + STORE_WAIT_MAX));
+            tokio::join!(join_all(asked), self.settle_evictions());
+        }
+        Ok(())
+    }
+
+    /// § Waits until the evictions that this node's leaders picked under earlier settings are applied. Otherwise a key
+    /// that is written after CONFIG SET has returned could be evicted, although it is protected now. A proposer works
+    /// in order, so an entry that is submitted now follows all of them.
+    async fn settle_evictions(&self) {
+        let count = self.config.lock().eviction_change_count;
+        if count == self.config.lock().settled_change_count {
+            return;
+        }
+        let groups = self.replicas.groups();
+        let stamped = join_all(groups.iter().filter(|group| group.leads()).map(|group| group.await_stamp()));
+        // A leader that commits nothing for so long counts as unreachable.
+        let _ = tokio::time::timeout(SETTLING_WAIT_MAX, stamped).await;
+        let mut in_force = self.config.lock();
+        in_force.settled_change_count = in_force.settled_change_count.max(count);
     }
 
     /// Checks that the meta group can commit, before a change that a client asked for. The error says why it cannot.
@@ -209,7 +261,7 @@ impl ClusterSettings {
     /// The answer to [`Ask::Config`].
     pub(in crate::plane) async fn answer_config(&self, body: &[u8]) -> Option<ClusterConfig> {
         self.learn_config(postcard::from_bytes(body).ok().flatten());
-        self.wait_until_stored().await;
+        tokio::join!(self.wait_until_stored(), self.settle_evictions());
         self.config.lock().known.clone()
     }
 
@@ -266,12 +318,16 @@ impl ClusterSettings {
 
     /// True if the peer answered.
     async fn exchange_config(&self, node: NodeId) -> bool {
+        self.exchange_config_within(node, ANSWER_WAIT_MAX).await
+    }
+
+    async fn exchange_config_within(&self, node: NodeId, wait_max: Duration) -> bool {
         // § Release 0.1 does not know the question.
         if self.replicas.newest_topology().level() < Feature::ClusterConfig.level() {
             return false;
         }
         let body = postcard::to_stdvec(&self.config.lock().known).expect("numbers and texts encode");
-        let Ok(answer) = self.peers.ask(node, Ask::Config, &body, ANSWER_WAIT_MAX).await else { return false };
+        let Ok(answer) = self.peers.ask(node, Ask::Config, &body, wait_max).await else { return false };
         self.learn_config(postcard::from_bytes(&answer).ok().flatten());
         true
     }
@@ -284,21 +340,23 @@ impl ClusterSettings {
         if newest.map(ClusterConfig::version) > in_force.known.as_ref().map(ClusterConfig::version) {
             in_force.known = newest.cloned();
             in_force.known_since = Some(Instant::now());
-            self.adopt_config(&in_force);
+            self.adopt_config(&mut in_force);
         }
     }
 
     /// § Takes the locked state, so that older values never overwrite newer ones.
-    fn adopt_config(&self, in_force: &InForce) {
+    fn adopt_config(&self, in_force: &mut InForce) {
         let Some(known) = &in_force.known else { return };
         let values = in_force.flags.as_ref().map_or_else(|| known.values().clone(), |flags| known.values_after(flags));
         let before = self.replicas.parameters().cluster_values();
+        let could_evict = self.replicas.accounts().policy().is_some();
         for error in self.replicas.parameters().adopt(&values) {
             tracing::error!(error, "this version cannot use a cluster-wide setting and keeps its previous value");
         }
         for (name, value) in self.replicas.parameters().cluster_values() {
             if let Some(was) = before.get(&name).filter(|was| **was != value) {
                 tracing::info!(name, value, was, "this node takes the cluster's value of a setting");
+                in_force.eviction_change_count += u64::from(could_evict && EVICTION_SETTINGS.contains(&&*name));
             }
         }
     }

@@ -114,7 +114,7 @@ impl Books {
         for (account, seen) in self.accounts.values_mut() {
             let before = std::mem::replace(seen, account.state.keyspace.turnover());
             if !account.is_replaying.load(Relaxed) {
-                let scale = account.state.index_footprint.scale();
+                let scale = account.state.index_footprint.victim_scale();
                 self.turnover.created_bytes += scale.up(seen.created_bytes.saturating_sub(before.created_bytes));
                 self.turnover.evicted_bytes += scale.up(seen.evicted_bytes.saturating_sub(before.evicted_bytes));
             }

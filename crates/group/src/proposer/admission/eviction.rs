@@ -199,10 +199,10 @@ impl Admission {
 
     /// Decides what happens when too little can be evicted for an entry. As in Redis, its writes are still accepted if
     /// the nodes were within their limits before them. A policy that may evict any key refuses nothing, since it can
-    /// evict these writes later.
+    /// evict these writes later. § Any other policy must refuse them, or protected writes would overfill the node.
     fn give_up(&mut self, evictions: Evictions, excess_before: i64) -> EvictionOutcome {
         self.eviction.tolerated = None;
-        let evicts_any = self.evictor.memory.policy().is_some_and(|policy| !policy.is_volatile);
+        let evicts_any = self.evictor.memory.policy().is_some_and(|policy| policy.evicts_any_key());
         if evicts_any || excess_before <= 0 || evictions.chunk.is_some() {
             EvictionOutcome::Made(evictions)
         } else {
