@@ -129,7 +129,7 @@ pub fn check_level(edits: UserEdits, level: u16) -> Result<UserEdits, RuleError>
 /// The feature level of the first release that can read this word of a rule.
 pub(super) fn level_of_rule(word: &[u8]) -> u16 {
     match word {
-        b"resetdbs" | [b'd', b'b', b'=', ..] => Feature::DatabaseRules.level(),
+        b"resetdbs" | [b'd', b'b', b'=', ..] => crate::DenialReason::Database.level(),
         [b'+' | b'-', b'@', name @ ..] => match category_named(name) {
             Some(Category::Json | Category::Bloom) => Feature::JsonAndBloom.level(),
             Some(Category::Search) => Feature::Search.level(),
