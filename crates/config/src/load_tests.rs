@@ -242,3 +242,29 @@ fn prefixes_that_cannot_work_are_refused() {
         assert!(text.contains(expected), "{file}: {text}");
     }
 }
+
+#[test]
+fn the_entries_of_evict_only_add_up_and_replace_those_of_weaker_sources() {
+    let (file, environment) = ("evict-only = ['a', 'db=1']", [("KVORUM_EVICT_ONLY", "c,keep=cd")]);
+    let list = |loaded: Result<LoadedConfig, _>| loaded.ok().unwrap().config.evict_only_list().unwrap().to_string();
+    assert_eq!(list(load_from(file, &[], &[])), "a,db=1");
+    assert_eq!(list(load_from(file, &environment, &[])), "c,keep=cd");
+    assert_eq!(list(load_from(file, &environment, &["--evict-only", "e", "--evict-only=f,g"])), "e,f,g");
+    assert_eq!(list(load_from("evict-only = []", &[], &[])), "none");
+    assert!(message("", &[], &["--evict-only", "db1"]).contains("as in db=1"));
+}
+
+#[test]
+fn an_evicting_policy_beside_a_list_is_refused_unless_a_rewrite_may_have_added_the_list() {
+    let (policy, list) = (["--maxmemory-policy", "volatile-lru"], ["--evict-only", "a"]);
+    for (file, flags) in [
+        ("", &[policy, list].concat()[..]),
+        ("maxmemory-policy = 'allkeys-lru'", &list),
+        ("maxmemory-policy = 'allkeys-lru'\nevict-only = 'a'", &[]),
+    ] {
+        assert!(message(file, &[], flags).contains("must be noeviction"), "{file} {flags:?}");
+    }
+    let loaded = load_from("evict-only = 'a'", &[], &policy).unwrap();
+    assert_eq!(loaded.config.maxmemory_policy, crate::EvictionPolicy::Noeviction);
+    assert!(loaded.warnings.iter().any(|warning| warning.contains("maxmemory-policy is ignored")));
+}

@@ -381,3 +381,16 @@ fn a_password_that_has_its_own_file_is_not_written_to_the_config_file() {
     table.set(&[("requirepass", "new"), ("timeout", "5")]).unwrap();
     assert_eq!(table.rewrite("").unwrap().0, "timeout = 5\n");
 }
+
+#[test]
+fn a_list_wins_over_an_evicting_policy_and_clearing_it_leaves_a_store() {
+    let table = ConfigTable::new(&Config::default());
+    let raced = [("evict-only", "a"), ("maxmemory-policy", "allkeys-lru")];
+    table.adopt(&raced.into_iter().map(|(name, value)| (name.to_owned(), value.to_owned())).collect());
+    assert_eq!(table.tunables().eviction_policy, EvictionPolicy::Noeviction);
+    let policy_after =
+        |changes: &[(&str, &str)]| table.split(changes).map(|(shared, _)| shared["maxmemory-policy"].clone());
+    assert_eq!(policy_after(&[("evict-only", "none")]).unwrap(), "noeviction");
+    assert_eq!(policy_after(&[("evict-only", ""), ("maxmemory-policy", "volatile-lru")]).unwrap(), "volatile-lru");
+    assert!(policy_after(&[("MAXMEMORY-POLICY", "volatile-lru")]).unwrap_err().contains("must be noeviction"));
+}

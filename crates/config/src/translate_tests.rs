@@ -294,3 +294,10 @@ fn the_lines_of_spread_add_up_and_a_flag_replaces_them() {
     assert_eq!(shown(&from_file(text), "spread"), "a:,b:,c:");
     assert_eq!(shown(&start(&[("redis.conf", text)], "redis.conf|--spread|d:").unwrap(), "spread"), "d:");
 }
+
+#[test]
+fn the_lines_of_evict_only_add_up_and_a_flag_replaces_them() {
+    let text = "evict-only a: db=1\nevict-only keep=a:%20b";
+    assert_eq!(shown(&from_file(text), "evict-only"), "a:,db=1,keep=a:%20b");
+    assert_eq!(shown(&start(&[("redis.conf", text)], "redis.conf|--evict-only|none").unwrap(), "evict-only"), "none");
+}

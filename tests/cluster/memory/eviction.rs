@@ -8,12 +8,12 @@ use crate::harness::{Cluster, Connection, Node, Reply, WAIT, encode, eventually}
 const LIMIT: u64 = 2 << 20;
 const VALUE_BYTES: usize = 960;
 /// About as many keys of `VALUE_BYTES` fit the limit.
-const CAPACITY: usize = 1920;
+pub(super) const CAPACITY: usize = 1920;
 const HOT: Range<usize> = 0..100;
-const OOM: &str = "OOM command not allowed when used memory > 'maxmemory'.";
+pub(super) const OOM: &str = "OOM command not allowed when used memory > 'maxmemory'.";
 const PIPELINE: usize = 100;
 
-fn start(nodes: usize, policy: &str, flags: &[&str]) -> Cluster {
+pub(super) fn start(nodes: usize, policy: &str, flags: &[&str]) -> Cluster {
     let limit = LIMIT.to_string();
     Cluster::start(
         nodes,
@@ -49,27 +49,33 @@ fn run(cluster: &Cluster, commands: impl Iterator<Item = Vec<String>>) -> Vec<Re
 }
 
 /// Runs `command` on the keys `{prefix}{number}`, with `rest` behind the key.
-fn on_keys(cluster: &Cluster, command: &str, prefix: &str, numbers: Range<usize>, rest: &[&str]) -> Vec<Reply> {
+pub(super) fn on_keys(
+    cluster: &Cluster,
+    command: &str,
+    prefix: &str,
+    numbers: Range<usize>,
+    rest: &[&str],
+) -> Vec<Reply> {
     let words =
         |number| [&[command, &format!("{prefix}{number}")], rest].concat().into_iter().map(str::to_owned).collect();
     run(cluster, numbers.map(words))
 }
 
-fn try_write(cluster: &Cluster, prefix: &str, numbers: Range<usize>, options: &[&str]) -> Vec<Reply> {
+pub(super) fn try_write(cluster: &Cluster, prefix: &str, numbers: Range<usize>, options: &[&str]) -> Vec<Reply> {
     on_keys(cluster, "SET", prefix, numbers, &[&["v".repeat(VALUE_BYTES).as_str()], options].concat())
 }
 
-fn write(cluster: &Cluster, prefix: &str, numbers: Range<usize>, options: &[&str]) {
+pub(super) fn write(cluster: &Cluster, prefix: &str, numbers: Range<usize>, options: &[&str]) {
     let refused = try_write(cluster, prefix, numbers, options).into_iter().find(|reply| reply.text() != "OK");
     assert_eq!(refused, None);
 }
 
 /// How many of the keys are there. EXISTS does not mark a key as used.
-fn present(cluster: &Cluster, prefix: &str, numbers: Range<usize>) -> usize {
+pub(super) fn present(cluster: &Cluster, prefix: &str, numbers: Range<usize>) -> usize {
     on_keys(cluster, "EXISTS", prefix, numbers, &[]).iter().filter(|reply| **reply == Reply::Integer(1)).count()
 }
 
-fn say(cluster: &Cluster, words: &[&str]) -> String {
+pub(super) fn say(cluster: &Cluster, words: &[&str]) -> String {
     cluster.client().call(words).expect("the node answers").text()
 }
 

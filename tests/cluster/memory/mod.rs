@@ -8,6 +8,8 @@ mod client_memory;
 mod crowds;
 #[cfg(target_os = "linux")]
 mod deadlines;
+mod evict_only;
+mod evict_only_operations;
 mod eviction;
 #[cfg(target_os = "linux")]
 mod eviction_for_requests;

@@ -1,0 +1,254 @@
+//! `evict-only`: only the cache is evicted, whatever changes around it.
+
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+
+use super::eviction::{CAPACITY, OOM, on_keys, present, say, start, try_write, write};
+use super::full_node_clients::{connect, info};
+use crate::harness::cgroup::{Cgroup, check_within_limit};
+use crate::harness::queries::{self, setting, wait_for_page, wait_ready};
+use crate::harness::requests::{check, exchange};
+use crate::harness::spilling::let_spill;
+use crate::harness::{Cluster, Node, Reply, encode};
+
+const EXPIRING: &[&str] = &["EX", "9000"];
+const IS_ROOMY: &str = "\nkvorum_memory_full 0";
+const IS_FULL: &str = "\nkvorum_memory_full 1";
+
+/// Writes values of `bytes` to the keys that begin with `prefix`, until a write is refused or `count` are stored.
+/// Returns how many are stored.
+fn store(node: &Node, prefix: &str, count: usize, bytes: usize, options: &[&str]) -> usize {
+    let (client, value, batch) = (&mut connect(node), "v".repeat(bytes), (200_000 / bytes).clamp(1, 500));
+    for first in (0..count).step_by(batch) {
+        let set = |number| encode(&[&["SET", &format!("{prefix}{number}"), &value], options].concat());
+        let replies = exchange(client, &(first..count.min(first + batch)).map(set).collect::<Vec<_>>());
+        if let Some(index) = replies.iter().position(|reply| reply.text() != "OK") {
+            assert!(replies[index].text().starts_with("OOM"), "{:?}", replies[index]);
+            return first + index;
+        }
+    }
+    count
+}
+
+#[test]
+fn each_policy_evicts_the_cache_and_no_protected_key() {
+    let cluster = start(1, "noeviction", &["--evict-only", "c:,keep=c:session"]);
+    write(&cluster, "c:session", 0..300, EXPIRING);
+    write(&cluster, "task", 0..300, &[]);
+    for policy in ["allkeys-weighted", "allkeys-lru", "allkeys-lfu", "allkeys-random", "volatile-ttl"] {
+        assert_eq!(say(&cluster, &["CONFIG", "SET", "evict-only-policy", policy]), "OK");
+        if policy.starts_with("volatile") {
+            write(&cluster, "c:lasting", 0..100, &[]);
+        }
+        write(&cluster, &format!("c:{policy}"), 0..CAPACITY, &["EX", "90000"]);
+        assert_eq!([present(&cluster, "c:session", 0..300), present(&cluster, "task", 0..300)], [300; 2], "{policy}");
+    }
+    assert_eq!(setting(&cluster.nodes[0], "maxmemory-policy"), "noeviction");
+
+    assert_eq!(say(&cluster, &["CONFIG", "SET", "evict-only-policy", "noeviction"]), "OK");
+    let evicted = info(&cluster.nodes[0], "evicted_keys");
+    assert_eq!(try_write(&cluster, "c:more", 0..300, &[]).last().unwrap().text(), OOM);
+    assert_eq!(info(&cluster.nodes[0], "evicted_keys"), evicted);
+}
+
+#[test]
+fn the_cache_gives_way_to_protected_keys_and_then_writes_are_refused() {
+    let cluster = start(1, "noeviction", &["--evict-only", "c:"]);
+    write(&cluster, "c:", 0..2 * CAPACITY, &[]);
+    wait_for_page(&cluster.nodes[0], "/metrics", IS_ROOMY);
+    let count = store(&cluster.nodes[0], "kept", 2 * CAPACITY, 960, EXPIRING);
+    assert!((CAPACITY * 9 / 10..CAPACITY * 12 / 10).contains(&count), "{count}");
+    assert_eq!([present(&cluster, "kept", 0..count), present(&cluster, "c:", 0..2 * CAPACITY)], [count, 0]);
+    assert_eq!(say(&cluster, &["SET", "c:0", "v"]), OOM);
+    wait_for_page(&cluster.nodes[0], "/metrics", IS_FULL);
+}
+
+#[test]
+fn a_keys_present_name_and_database_decide() {
+    let cluster = start(1, "noeviction", &["--cluster-enabled", "no", "--evict-only", "c:,db=1"]);
+    let client = &mut connect(&cluster.nodes[0]);
+    check(
+        client,
+        &[
+            ("MSET c:renamed v c:copied v to-rename v to-move v", "OK"),
+            (
+                "RENAME c:renamed renamed ; COPY c:copied copied ; RENAME to-rename c:new ; MOVE to-move 1",
+                "OK ; 1 ; OK ; 1",
+            ),
+            (
+                "SELECT 2 ; SET swapped-in v ; SELECT 1 ; SET moved v ; MOVE moved 0 ; SET swapped-out v",
+                "OK ; OK ; OK ; OK ; 1 ; OK",
+            ),
+            ("SWAPDB 1 2 ; SELECT 2 ; MOVE to-move 1 ; SELECT 0", "OK ; OK ; 1 ; OK"),
+        ],
+    );
+    // Weighted eviction keeps small keys for long, so these push out every other cache key instead.
+    store(&cluster.nodes[0], "kept", 2 * CAPACITY, 960, &[]);
+    check(
+        client,
+        &[
+            ("EXISTS renamed copied moved ; EXISTS c:copied c:new", "3 ; 0"),
+            ("SELECT 1 ; DBSIZE ; SELECT 2 ; EXISTS swapped-out", "OK ; 0 ; OK ; 1"),
+        ],
+    );
+}
+
+#[test]
+fn a_new_list_makes_a_store_of_the_other_keys_and_refuses_no_write_while_it_is_counted() {
+    let cluster = start(1, "allkeys-lru", &[]);
+    let node = &cluster.nodes[0];
+    write(&cluster, "a:", 0..2 * CAPACITY, &[]);
+    write(&cluster, "b:", 0..CAPACITY / 2, &[]);
+    let refusal = say(&cluster, &["CONFIG", "SET", "evict-only", "a:", "maxmemory-policy", "allkeys-lru"]);
+    assert!(refusal.contains("must be noeviction") && setting(node, "evict-only") == "none", "{refusal}");
+    for (cache, protected) in [("a:", "b:"), ("b:", "a:")] {
+        assert_eq!(say(&cluster, &["CONFIG", "SET", "evict-only", cache]), "OK");
+        let count = present(&cluster, protected, 0..4 * CAPACITY);
+        write(&cluster, cache, 2 * CAPACITY..4 * CAPACITY, &[]);
+        assert!(count > CAPACITY / 4 && present(&cluster, protected, 0..4 * CAPACITY) == count, "{count}");
+    }
+    assert!(say(&cluster, &["CONFIG", "SET", "maxmemory-policy", "volatile-lru"]).contains("must be noeviction"));
+    assert_eq!(say(&cluster, &["CONFIG", "SET", "evict-only", "none"]), "OK");
+    assert_eq!(setting(node, "maxmemory-policy"), "noeviction");
+    assert_eq!(try_write(&cluster, "b:more", 0..300, &[]).last().unwrap().text(), OOM);
+}
+
+#[test]
+fn a_few_large_expiring_values_beside_many_lasting_keys_raise_no_alarm() {
+    let cluster = Cluster::start(1, &["--maxmemory", "10mb", "--maxmemory-policy", "volatile-weighted"]);
+    let node = &cluster.nodes[0];
+    assert_eq!(store(node, "lasting", 10_000, 20, &[]), 10_000);
+    assert_eq!(store(node, "page", 300, 90_000, EXPIRING), 300);
+    assert!(info(node, "evicted_keys") > 0);
+    let metrics = node.ask_http("/metrics");
+    assert!(metrics.contains(IS_ROOMY) && metrics.contains("\nkvorum_memory_nearly_full 0"), "{metrics}");
+}
+
+#[test]
+#[ignore = "long"]
+fn a_group_without_cache_keys_writes_while_the_others_evict_also_after_a_restart() {
+    let flags = ["--cluster-enabled", "no", "--spread", "c:", "--groups", "3", "--evict-only", "c:"];
+    let mut cluster = start(3, "noeviction", &flags);
+    write(&cluster, "c:", 0..2 * CAPACITY, &[]);
+    write(&cluster, "first", 0..CAPACITY / 3, EXPIRING);
+    cluster.nodes.iter_mut().for_each(Node::kill);
+    cluster.nodes.iter_mut().for_each(Node::start);
+    cluster.nodes.iter().for_each(wait_ready);
+    write(&cluster, "second", 0..CAPACITY / 3, EXPIRING);
+    write(&cluster, "c:", 0..2 * CAPACITY, &[]);
+    for prefix in ["first", "second"] {
+        assert_eq!(present(&cluster, prefix, 0..CAPACITY / 3), CAPACITY / 3);
+    }
+}
+
+#[test]
+#[ignore = "long"]
+fn no_key_is_evicted_once_the_config_set_that_protects_it_has_returned() {
+    let cluster = start(3, "noeviction", &["--cluster-enabled", "no", "--groups", "3", "--evict-only", "a:,b:"]);
+    let is_done = AtomicBool::new(false);
+    let counts = std::thread::scope(|scope| {
+        scope.spawn(|| {
+            for round in (0..).take_while(|_| !is_done.load(Relaxed)) {
+                store(&cluster.nodes[0], &format!("a:{round}:"), 500, 960, &[]);
+            }
+        });
+        let round = |round: usize| {
+            let (node, prefix) = (&cluster.nodes[round % 3], format!("b:{round}:"));
+            queries::say(node, "CONFIG SET evict-only a:,b: evict-only-policy allkeys-random");
+            try_write(&cluster, &prefix, 0..CAPACITY / 2, &[]);
+            let reply = queries::say(node, "CONFIG SET evict-only a:");
+            let before = present(&cluster, &prefix, 0..CAPACITY / 2);
+            try_write(&cluster, "a:", 0..200, &[]);
+            let deleted = on_keys(&cluster, "DEL", &prefix, 0..CAPACITY / 2, &[]);
+            (reply, before, deleted.iter().filter(|reply| **reply == Reply::Integer(1)).count())
+        };
+        let counts: Vec<_> = (0..9).map(round).collect();
+        is_done.store(true, Relaxed);
+        counts
+    });
+    assert!(counts.iter().all(|(reply, before, after)| reply == "OK" && *before > 0 && before == after), "{counts:?}");
+}
+
+#[test]
+#[ignore = "long"]
+#[cfg(debug_assertions)]
+fn a_flag_waits_for_the_last_node_of_release_0_6_and_blocks_no_other_change() {
+    use crate::harness::builds::{Build, start_as, start_cluster, wait_all_ready, wait_for_latest_level};
+
+    let mut cluster = start_cluster(&[Build::Release06; 3]);
+    assert_eq!(queries::say(&cluster.nodes[0], "CONFIG SET maxmemory-policy allkeys-lru"), "OK");
+    let upgrade = |cluster: &mut Cluster, index: usize, flags: &[&str]| {
+        cluster.nodes[index].kill();
+        cluster.nodes[index].flags.extend(flags.iter().map(|flag| (*flag).to_owned()));
+        start_as(&mut cluster.nodes[index], Build::Current);
+        wait_all_ready(cluster);
+    };
+    let settings =
+        |node: &Node| ["evict-only", "maxmemory-policy", "maxmemory-samples"].map(|name| setting(node, name));
+    upgrade(&mut cluster, 0, &["--evict-only", "c:", "--maxmemory-samples", "7"]);
+    // The flag is not recorded while it waits, so it survives a restart.
+    upgrade(&mut cluster, 0, &[]);
+    assert_eq!(settings(&cluster.nodes[0]), ["none", "allkeys-lru", "7"]);
+    assert!(queries::say(&cluster.nodes[0], "CONFIG SET evict-only d:").contains("feature level 7"));
+    assert_eq!(queries::say(&cluster.nodes[0], "CONFIG SET maxmemory-samples 8"), "OK");
+
+    (1..3).for_each(|index| upgrade(&mut cluster, index, &[]));
+    wait_for_latest_level(&cluster);
+    for node in &cluster.nodes {
+        queries::wait_for_reply(node, "CONFIG GET evict-only", "evict-only c:");
+        assert_eq!(settings(node), ["c:", "noeviction", "8"]);
+    }
+    assert_eq!(queries::say(&cluster.nodes[1], "CONFIG SET evict-only d:"), "OK");
+    upgrade(&mut cluster, 0, &[]);
+    assert_eq!(settings(&cluster.nodes[0]), ["d:", "noeviction", "8"]);
+}
+
+/// Passes `cache_mib` through the cache beside protected keys, and then stores protected keys until the node is full.
+fn check_full_node(spill_max: Option<&str>, cache_mib: usize) {
+    let mut cluster = Cluster::prepare(1, &["--cluster-enabled", "no", "--appendfsync", "no", "--evict-only", "c:"]);
+    cluster.nodes[0].cgroup = Some(Cgroup::new(128));
+    if let Some(bytes) = spill_max {
+        let_spill(&mut cluster.nodes[0], bytes);
+    }
+    cluster.nodes[0].start();
+    let node = &cluster.nodes[0];
+    wait_ready(node);
+    assert_eq!(store(node, "session", 1000, 10_000, EXPIRING), 1000);
+    assert_eq!(store(node, "c:", cache_mib * 100, 10_000, &[]), cache_mib * 100);
+    assert!(info(node, "evicted_keys") > 0);
+    wait_for_page(node, "/metrics", IS_ROOMY);
+    let count = store(node, "task", cache_mib * 100, 10_000, &[]);
+    assert_eq!([present(&cluster, "session", 0..1000), present(&cluster, "task", 0..count)], [1000, count]);
+    assert_eq!(present(&cluster, "c:", 0..cache_mib * 100), 0, "a write was refused before the cache had gone");
+    wait_for_page(node, "/metrics", IS_FULL);
+    check_within_limit(&mut cluster.nodes[0]);
+}
+
+#[test]
+#[ignore = "long"]
+fn protected_keys_fill_a_limited_node_without_killing_it() {
+    check_full_node(None, 200);
+}
+
+#[test]
+#[ignore = "long"]
+fn a_full_spill_disk_evicts_only_cache_keys() {
+    check_full_node(Some("128mb"), 300);
+}
+
+#[test]
+#[ignore = "long"]
+fn an_index_of_protected_keys_is_protected_and_stays_whole_while_the_cache_turns_over() {
+    let cluster = Cluster::start(1, &["--cluster-enabled", "no", "--maxmemory", "8mb", "--evict-only", "c:"]);
+    let (node, client) = (&cluster.nodes[0], &mut connect(&cluster.nodes[0]));
+    check(client, &[("FT.CREATE docs PREFIX 1 doc: SCHEMA t TEXT", "OK")]);
+    let words = |number: usize| (0..20).map(|word| format!("w{number}x{word} ")).collect::<String>();
+    let documents: Vec<_> =
+        (0..1500).map(|number| encode(&["HSET", &format!("doc:{number}"), "t", &words(number)])).collect();
+    exchange(client, &documents);
+    check(client, &[("FT.SEARCH docs * LIMIT 0 0", "1500")]);
+    let indexed_bytes = info(node, "used_memory");
+    assert_eq!(store(node, "c:", 20_000, 1000, &[]), 20_000);
+    check(client, &[("FT.SEARCH docs * LIMIT 0 0", "1500")]);
+    assert!(info(node, "protected_bytes") >= indexed_bytes * 9 / 10, "{}", queries::say(node, "INFO memory"));
+    assert!(info(node, "used_memory") <= (8 << 20) * 102 / 100, "{}", queries::say(node, "INFO memory"));
+}

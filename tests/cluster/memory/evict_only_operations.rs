@@ -1,0 +1,1 @@
+//! What `evict-only` shows to an operator, and how it goes with standbys, imports and links.
