@@ -12,6 +12,7 @@ use super::keys::{Keys, spans_key_slots};
 use super::mirror::{Mirror, Outcome};
 use super::pipelines::Generator;
 use super::plan::{ClusterPlan, Habit};
+use super::protection::{CACHE_DATABASES, CacheList};
 use super::shared::Shared;
 use super::units::{Purpose, Step, Unit, words};
 use super::verdicts::{Circumstances, Entrance, Refusal, Verdict, is_split, judge};
@@ -47,8 +48,12 @@ impl<'a> Client<'a> {
     pub fn new(shared: &'a Shared<'a>, number: usize, selections: &[Selection]) -> Self {
         let (plan, mut random) = (shared.plan, shared.plan.random(&format!("client {number}")));
         let habits: Vec<Habit> = plan.load.habits.iter().copied().filter(|_| random.below(2) == 0).collect();
-        let (protocol, database) = (random.pick(&["2", "3"]), random.pick(&["0", "0", "0", "3"]));
-        let mut greeting = vec![words(&["HELLO", protocol]), words(&["SELECT", database])];
+        let (protocol, mut database) = (random.pick(&["2", "3"]), random.pick(&[0, 0, 0, 3]));
+        if plan.memory.cache_list == Some(CacheList::ByDatabase) {
+            // The first client fills the nodes, so its database is cache.
+            database = if number.is_multiple_of(2) { CACHE_DATABASES[0] } else { 0 };
+        }
+        let mut greeting = vec![words(&["HELLO", protocol]), words(&["SELECT", &database.to_string()])];
         let mirror = Mirror::connect(shared, &greeting);
         if habits.contains(&Habit::ReadsAtReplicas) {
             greeting.push(words(&["READONLY"]));
@@ -59,7 +64,7 @@ impl<'a> Client<'a> {
 
         let connections = Connections::draw(shared, greeting, &mut random);
 
-        let keys = Keys::draw(plan, selections, connections.entrance == Entrance::Redirecting, &mut random);
+        let keys = Keys::draw(plan, selections, database, connections.entrance == Entrance::Redirecting, &mut random);
         shared.keys.lock().extend(keys.sets.iter().map(|set| format!("{}|a", set.name)));
         let journals = keys.prefixes.iter().map(|_| Journal::default()).collect();
         let generator = Generator::new(plan, keys, random);
@@ -78,7 +83,7 @@ impl<'a> Client<'a> {
             return std::thread::sleep(RETRY_PAUSE);
         };
         if let Some(filler) = self.generator.keys.sets[set].selection.filler {
-            if self.unfilled_bytes > 0 {
+            if self.unfilled_bytes > 0 || self.shared.awaits_eviction.load(SeqCst) {
                 return self.fill(address, filler);
             }
             // The pipeline may remove much. A store says when it is full again, but a cache refuses nothing.
@@ -265,8 +270,8 @@ impl<'a> Client<'a> {
         let Some(list) = list else { return };
         let number = |item: &Reply| String::from_utf8_lossy(&item.text).parse().expect("a journal holds numbers");
         if let Err(finding) = self.journals[prefix].check(&list.items.iter().map(number).collect::<Vec<u64>>()) {
-            let can_be_evicted =
-                self.shared.plan.memory.policy.as_ref().is_some_and(|name| name.starts_with("allkeys"));
+            let can_be_evicted = !self.generator.keys.prefixes[prefix].is_protected
+                && self.shared.plan.memory.policy.as_ref().is_some_and(|name| name.starts_with("allkeys"));
             let is_evicted = can_be_evicted && self.shared.evictions.may_include(&[&key[..key.len() - 1]]);
             assert!(is_evicted && finding.ends_with("lost"), "{finding} in {}", key.escape_ascii());
         }

@@ -11,6 +11,7 @@ use kvorum::slot::KeySlot;
 
 use super::families::{Selection, row_of};
 use super::plan::{ClusterPlan, Plan, SPREAD_PREFIX};
+use super::protection::{CACHE_MARK, KEPT_MARK};
 use crate::harness::random::Random;
 use crate::harness::random_commands::template::Request;
 
@@ -26,6 +27,8 @@ pub struct Keys {
 
 pub struct Prefix {
     pub text: String,
+    /// The seed has `evict-only`, and its list does not name these keys.
+    pub is_protected: bool,
     /// The keys of replaced key sets, which are still to be deleted.
     pub garbage: Vec<Vec<u8>>,
 }
@@ -42,15 +45,21 @@ pub struct KeySet {
 
 impl Keys {
     /// A client that `is_routed` goes to a key's leader, so with several groups its keys need hash tags.
-    pub fn draw(plan: &Plan, selections: &[Selection], is_routed: bool, random: &mut Random) -> Self {
+    pub fn draw(plan: &Plan, selections: &[Selection], database: u8, is_routed: bool, random: &mut Random) -> Self {
         let may_be_untagged = plan.load.has_untagged_keys && !(is_routed && plan.cluster.groups > 1);
         let count = if selections[0].filler.is_some() { 1 } else { random.pick(&[1, 3, 4, 6]) };
         let draw_prefix = |_| {
             let (id, is_untagged) = (random.next() >> 16, may_be_untagged && random.below(2) == 0);
             let is_spread = plan.cluster.is_spread && random.below(3) > 0;
             let start = if is_spread { SPREAD_PREFIX } else { "" };
-            let text = if is_untagged { format!("{start}{id:x}:") } else { format!("{start}{{{id:x}}}") };
-            Prefix { text, garbage: Vec::new() }
+            let mark = match plan.memory.cache_list {
+                None => "",
+                Some(_) if selections[0].filler.is_some() => CACHE_MARK,
+                Some(_) => random.pick(&["", CACHE_MARK, KEPT_MARK]),
+            };
+            let text = if is_untagged { format!("{start}{mark}{id:x}:") } else { format!("{start}{mark}{{{id:x}}}") };
+            let is_protected = plan.memory.cache_list.is_some_and(|list| list.protects(database, text.as_bytes()));
+            Prefix { text, is_protected, garbage: Vec::new() }
         };
         let mut keys = Self { prefixes: (0..count).map(draw_prefix).collect(), sets: Vec::new() };
         for (prefix, Prefix { text, .. }) in keys.prefixes.iter().enumerate() {

@@ -92,8 +92,9 @@ impl<'a> Mirror<'a> {
     }
 
     fn may_be_evicted(&self, unit: &Unit, keys: &Keys) -> bool {
-        let names: Vec<&[u8]> = unit.sets.iter().map(|set| keys.sets[*set].name.as_bytes()).collect();
-        self.shared.plan.memory.policy.is_some() && self.shared.evictions.may_include(&names)
+        let sets = unit.sets.iter().map(|set| &keys.sets[*set]).filter(|set| !keys.prefixes[set.prefix].is_protected);
+        let names: Vec<&[u8]> = sets.map(|set| set.name.as_bytes()).collect();
+        self.shared.plan.memory.policy.is_some() && !names.is_empty() && self.shared.evictions.may_include(&names)
     }
 }
 

@@ -5,7 +5,7 @@
 //!
 //! `plan` draws the features, `site` starts the nodes, and `events` disturbs them. Each `client` sends the `pipelines`
 //! that it draws from the `families`, on `keys` of its own, and its `mirror` compares the replies with an oracle's.
-//! To add a feature, draw it in `plan`.
+//! With `evict-only`, `protection` says which keys must stay. To add a feature, draw it in `plan`.
 //!
 //! | Variable | Sets |
 //! |---|---|
@@ -27,6 +27,7 @@ mod keys;
 mod mirror;
 mod pipelines;
 mod plan;
+mod protection;
 mod run;
 mod shared;
 mod site;

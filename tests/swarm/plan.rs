@@ -7,6 +7,7 @@ use std::fmt::Display;
 use std::str::FromStr;
 use std::time::Duration;
 
+use super::protection::CacheList;
 use crate::harness::KVORUM;
 use crate::harness::random::Random;
 
@@ -59,6 +60,8 @@ pub struct MemoryPlan {
     pub maxmemory_mib: Option<usize>,
     /// The eviction policy of a cache.
     pub policy: Option<String>,
+    /// With `evict-only`, the policy applies only to the keys that this list names.
+    pub cache_list: Option<CacheList>,
     pub spills: bool,
     /// Every string spills at once. Only a build with debug assertions can do that.
     pub is_cold: bool,
@@ -181,6 +184,8 @@ impl Draws {
         let is_limited = limit_mib.or(maxmemory_mib).is_some();
         let policies = ["allkeys-lru", "allkeys-lfu", "allkeys-weighted", "volatile-ttl", "volatile-weighted"];
         let policy = (is_limited && self.flag("CACHE", 50)).then(|| self.word("POLICY", &policies));
+        let cache_list = (policy.is_some() && self.flag("EVICT_ONLY", 50))
+            .then(|| if self.flag("EVICT_BY_DATABASE", 40) { CacheList::ByDatabase } else { CacheList::ByPrefix });
         let spills = self.flag("SPILL", 20);
         let is_cold = spills && (limit_mib.is_none() || self.flag("COLD", 30));
         let mut hoard = (String::new(), 0);
@@ -188,7 +193,7 @@ impl Draws {
             hoard.0 = self.word("HOARD", &["string", "string", "zset", "list", "hash", "set", "stream"]);
             hoard.1 = self.choice("HOARD_BYTES", &[100, 100, 1000, 20_000]);
         }
-        MemoryPlan { limit_mib, maxmemory_mib, policy, spills, is_cold, hoard }
+        MemoryPlan { limit_mib, maxmemory_mib, policy, cache_list, spills, is_cold, hoard }
     }
 
     fn load(&mut self) -> LoadPlan {

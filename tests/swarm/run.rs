@@ -12,6 +12,7 @@ use super::client::Client;
 use super::events::{let_pass, run_event};
 use super::families::{select, select_hoard};
 use super::plan::Plan;
+use super::protection::Witnesses;
 use super::shared::{Shared, Tally};
 use super::site::Site;
 use crate::harness::random::Random;
@@ -76,10 +77,17 @@ fn run_and_check<'a>(site: &mut Site<'_>, shared: &Shared<'_>, clients: &mut [Cl
         site.start_standby();
     }
     if plan.memory.policy.is_some() {
-        shared.nodes.iter().for_each(|node| shared.evictions.watch(*node));
+        shared.nodes.iter().for_each(|node| shared.evictions.watch(*node, plan.memory.cache_list));
     }
+    let mut witnesses = Witnesses::default();
+    witnesses.cross(plan, shared.nodes[0], 0);
     beside(clients, Client::step, shared, || {
         site.wait("the data fills the limit", |_| shared.is_filled.load(SeqCst) || shared.has_failed());
+        if plan.memory.cache_list.is_some() {
+            site.wait("the nodes evict", |site| site.evicted_count() > 0 || shared.has_failed());
+            shared.awaits_eviction.store(false, SeqCst);
+            witnesses.cross(plan, shared.nodes[0], 1);
+        }
         run_events(time / 4, site, shared, &mut random);
         if is_standby_late {
             site.start_standby();
@@ -87,14 +95,20 @@ fn run_and_check<'a>(site: &mut Site<'_>, shared: &Shared<'_>, clients: &mut [Cl
         run_events(time - time / 4, site, shared, &mut random);
     });
     beside_once(clients, |client| client.finish(), shared, || ());
+    witnesses.check(shared.nodes[0]);
     site.check_copies(shared.has_fault_since(0));
+    shared.evictions.check_protected();
     site.check_logs();
+    if plan.memory.cache_list.is_some() {
+        println!("the running nodes have evicted {} keys, none of them protected", site.evicted_count());
+    }
 }
 
 fn run_events(time: Duration, site: &mut Site<'_>, shared: &Shared<'_>, random: &mut Random) {
     let began = Instant::now();
     while began.elapsed() < time && !shared.has_failed() {
         let_pass(Duration::from_millis(random.pick(&[200, 1000, 2500])), site, shared);
+        shared.evictions.check_protected();
         if !site.plan.events.is_empty() && began.elapsed() < time && !shared.has_failed() {
             let event = random.pick(&site.plan.events);
             let now_ms = SystemTime::UNIX_EPOCH.elapsed().expect("the clock is set").as_millis();

@@ -27,6 +27,8 @@ pub struct Shared<'a> {
     pub keys: Mutex<Vec<String>>,
     /// The data has reached the memory limit, or the seed has no limit.
     pub is_filled: AtomicBool,
+    /// The seed has `evict-only`, and no node has evicted yet. The filling goes on until one has.
+    pub awaits_eviction: AtomicBool,
     /// Rises when a fault begins and when it has ended, so it is odd during a fault.
     fault_edges: AtomicU64,
     has_failed: AtomicBool,
@@ -82,6 +84,7 @@ impl<'a> Shared<'a> {
             closings: Mutex::default(),
             keys: Mutex::default(),
             is_filled: AtomicBool::new(plan.memory.filled_bytes().is_none()),
+            awaits_eviction: AtomicBool::new(plan.memory.cache_list.is_some()),
             fault_edges: AtomicU64::new(0),
             has_failed: AtomicBool::new(false),
         }

@@ -158,6 +158,14 @@ impl<'a> Site<'a> {
         self.wait("all are ready", |site| site.cluster.nodes.iter().chain(&site.proxy).all(is_ready));
     }
 
+    /// How many keys the nodes have evicted since they started.
+    pub fn evicted_count(&self) -> u64 {
+        let count_at = |node: &Node| {
+            say(node, "INFO stats").lines().find_map(|line| line.strip_prefix("evicted_keys:")?.parse::<u64>().ok())
+        };
+        self.cluster.nodes.iter().filter_map(count_at).sum()
+    }
+
     /// No client may write meanwhile.
     pub fn check_copies(&mut self, has_had_fault: bool) {
         let is_digest = |text: &String| text.bytes().all(|byte| byte.is_ascii_hexdigit());
@@ -220,13 +228,19 @@ fn prepare_cluster(plan: &Plan, nodes: usize, groups: usize, further: &[&str]) -
     let mut flags =
         format!("--groups {groups} --threads {} {}", plan.cluster.threads, variable("FLAGS").unwrap_or(String::new()));
     let policy = plan.memory.policy.as_deref().unwrap_or_default();
+    let eviction = match plan.memory.cache_list {
+        Some(list) => format!("--evict-only {} --evict-only-policy {policy}", list.setting()),
+        None => format!("--maxmemory-policy {policy}"),
+    };
+    // A seed with a list goes on until the nodes evict, so its spill disk must fill too.
+    let spill_mib = plan.memory.limit_mib.or(plan.memory.cache_list.and(plan.memory.maxmemory_mib)).unwrap_or(4096);
     for (is_on, words) in [
         (plan.cluster.is_plain, PLAIN.join(" ")),
         (plan.cluster.is_spread, format!("--spread {SPREAD_PREFIX}")),
         (!plan.cluster.is_on_disk, "--storage memory".to_owned()),
         (plan.cluster.is_on_disk && !plan.cluster.syncs, "--appendfsync no".to_owned()),
         (plan.cluster.has_short_log, "--log-segment-bytes 4mb --log-bytes-max 8mb".to_owned()),
-        (!policy.is_empty(), format!("--maxmemory-policy {policy} --notify-keyspace-events {NOTIFICATIONS}")),
+        (!policy.is_empty(), format!("{eviction} --notify-keyspace-events {NOTIFICATIONS}")),
     ] {
         if is_on {
             flags = format!("{flags} {words}");
@@ -238,7 +252,7 @@ fn prepare_cluster(plan: &Plan, nodes: usize, groups: usize, further: &[&str]) -
         node.program[0].clone_from(&plan.binary);
         node.cgroup = plan.memory.limit_mib.map(|mib| Cgroup::new(mib as u64));
         if plan.memory.spills {
-            let_spill(node, &format!("{}mb", plan.memory.limit_mib.unwrap_or(4096)));
+            let_spill(node, &format!("{spill_mib}mb"));
         }
         if plan.memory.is_cold {
             node.set_environment("_KVORUM_SPILL_ALL", "1");
