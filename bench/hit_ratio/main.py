@@ -5,6 +5,7 @@ Each request is a GET, and a miss is followed by a SET. bench/README.md describe
 # mypy: allow-untyped-calls
 
 import argparse
+import itertools
 import json
 import shutil
 import statistics
@@ -127,6 +128,26 @@ def compare_failover(options: argparse.Namespace, traces: list[Trace]) -> list[R
     return results
 
 
+def compare_protected(options: argparse.Namespace, traces: list[Trace]) -> list[Result]:
+    print(f"Hit ratios of {options.policies[0]}, alone and beside {options.protected:,} protected keys\n")
+    print("| trace | size | alone | beside them | change in points | cache keys alone | beside them |")
+    print("|---|--:|--:|--:|--:|--:|--:|")
+    results = []
+    for trace, size in itertools.product(traces, options.sizes):
+        key_counts = []
+        for name, protected in (("kvorum alone", 0), ("kvorum beside protected keys", options.protected)):
+            with running(options.kvorum, options.policies[0], options.port, options.batch, kvorum_nodes=1) as cache:
+                if protected:
+                    cache.add_protected(protected)
+                cache.limit(data_budget(trace, size))
+                results.append(Result(trace.name, size, name, cache.replay(trace, trace.requests), len(trace.requests)))
+                key_counts.append(int(cache.call("DBSIZE")) - protected)
+        alone, beside = (100 - result.miss_percent() for result in results[-2:])
+        ratios = f"{alone:.2f} % | {beside:.2f} % | {beside - alone:+.2f}"
+        print(f"| {trace.name} | {size:g} % | {ratios} | {key_counts[0]:,} | {key_counts[1]:,} |", flush=True)
+    return results
+
+
 def draw(results: list[Result], path: Path) -> None:
     """One panel per trace, in two columns: miss ratio over cache size."""
     caches = list(dict.fromkeys(result.cache for result in results))
@@ -188,6 +209,7 @@ def parse_options() -> argparse.Namespace:
     add("--sizes", type=parse_sizes, default="2,5,10,20,40", help="in %% of the footprint; default: %(default)s")
     add("--policies", default=KVORUM_POLICIES[0], help=f"Kvorum's, of {','.join(KVORUM_POLICIES)}; default: the first")
     add("--failover", action="store_true", help="compare three nodes with and without a kill of the leader halfway")
+    add("--protected", type=int, default=0, metavar="KEYS", help="compare a cache alone and beside protected keys")
     add("--batch", type=int, default=32, help="requests per pipeline; default: %(default)s")
     add("--seed", type=int, default=1, help="of the Zipf trace; default: %(default)s")
     add("--plot", type=Path, metavar="FILE.svg", help="draw miss ratio over cache size")
@@ -198,8 +220,10 @@ def parse_options() -> argparse.Namespace:
         parser.error(f"--policies takes {','.join(KVORUM_POLICIES)}")
     if not 1 <= options.batch <= BATCH_MAX:
         parser.error(f"--batch takes 1 to {BATCH_MAX}")
+    if options.protected < 0 or (options.protected and options.failover):
+        parser.error("--protected takes a number of keys, and does not go with --failover")
     options.peers = {}
-    for name in () if options.failover else ("valkey", "redis"):
+    for name in () if options.failover or options.protected else ("valkey", "redis"):
         program = getattr(options, name)
         if program is None and not (program := shutil.which(f"{name}-server")):
             print(f"bench: leaving out {name}, since {name}-server is not installed (see --{name})", file=sys.stderr)
@@ -221,6 +245,8 @@ def main() -> None:
         sys.exit("bench: two traces have the same file name")
     if options.failover:
         results = compare_failover(options, traces)
+    elif options.protected:
+        results = compare_protected(options, traces)
     else:
         results = [result for trace in traces for size in options.sizes for result in compare(options, trace, size)]
         summarize(results, f"kvorum {options.policies[0]}")

@@ -10,7 +10,7 @@ from collections.abc import Iterator
 from harness.client import encode
 from harness.nodes import Node, launcher
 
-from hit_ratio.traces import KEY_BYTES, Trace, key_name
+from hit_ratio.traces import KEY_BYTES, KEY_PREFIX, Trace, key_name
 
 # How long a request may go unanswered, through a failover for example.
 OUTAGE_SECONDS_MAX = 60
@@ -19,6 +19,8 @@ RETRIED_ERRORS = (b"-MOVED", b"-CLUSTERDOWN", b"-TRYAGAIN", b"-LOADING")
 KVORUM_FLAGS = ["--appendfsync", "no", "--groups", "1", "--http-port", "0"]
 # Latency histograms are allocated on a command's first use, and would come out of the data's budget.
 PEER_FLAGS = ["--latency-tracking", "no"]
+PROTECTED_VALUE_BYTES = 100
+PROTECTED_BATCH = 500
 
 
 class Cache:
@@ -94,6 +96,16 @@ class Cache:
         empty = self.empty_memory()
         self.call("CONFIG", "SET", "maxmemory", str(empty + budget))
         return empty
+
+    def add_protected(self, count: int) -> None:
+        """Makes the traces' keys the cache, under the policy that the server has, and stores other keys beside them."""
+        policy = self.info("memory")["maxmemory_policy"]
+        self.call("CONFIG", "SET", "evict-only", KEY_PREFIX.decode(), "evict-only-policy", policy)
+        for start in range(0, count, PROTECTED_BATCH):
+            numbers = range(start, min(count, start + PROTECTED_BATCH))
+            self.pipeline([encode(b"SET", b"session:%d" % number, bytes(PROTECTED_VALUE_BYTES)) for number in numbers])
+        # The server would count this connection's grown buffers as used, and give them to the cache later.
+        self.move_to(self.port)
 
     def store(self, trace: Trace, keys: list[int]) -> None:
         self.pipeline([encode(b"SET", key_name(key), bytes(trace.value_bytes[key])) for key in keys])

@@ -9,6 +9,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 KEY_BYTES = 16
+KEY_PREFIX = b"key:"
 VALUE_BYTES_MAX = 16 << 20
 
 ZIPF_KEYS = 50_000
@@ -34,7 +35,7 @@ class Trace:
 
 
 def key_name(key: int) -> bytes:
-    return b"key:%0*d" % (KEY_BYTES - 4, key)
+    return b"%b%0*d" % (KEY_PREFIX, KEY_BYTES - len(KEY_PREFIX), key)
 
 
 def read_trace(path: Path) -> Trace:
