@@ -28,6 +28,8 @@ class Family:
     removing: str = ""
     # The nodes spill, and have no `maxmemory`.
     spills: bool = False
+    # The nodes have this list, and are full of keys that begin with `page:`.
+    evict_only: str = ""
 
     def loads(self) -> list[tuple[Kind, str]]:
         texts: dict[Kind, str] = {"small": self.small, "bulk": self.bulk, "amplifying": self.amplifying}
@@ -90,6 +92,15 @@ FAMILIES = {
             EVAL SCAN_AND_UNLINK 0 k*7
             EVAL for~_,key~in~ipairs(redis.call('KEYS','k*7'))~do~redis.call('DEL',key)~end 0
             EVAL for~_,key~in~ipairs(KEYS)~do~redis.call('DEL',key)~end {tenth} [[k{r}]]""",
+    ),
+    "cache": Family(
+        "MSET [k{j} {j}]",
+        small="SET page:a{i} BLOCK; SET a{i} PAGE; RENAME k{i} page:b{i}; COPY a{i} page:kept:{i}; MOVE a{i} 1",
+        bulk="MSET [page:a{j} PAGE]",
+        amplifying="""
+            SWAPDB 0 1
+            CONFIG SET evict-only page:,k{i}; SET page:a{i} BLOCK; CONFIG SET evict-only page:,keep=page:kept:,db=1""",
+        evict_only="page:,keep=page:kept:,db=1",
     ),
     # Only with --spread.
     "split": Family(

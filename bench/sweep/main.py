@@ -31,6 +31,8 @@ from sweep.verdict import Run, Verdict
 
 MEMORY_LIMIT = 215 * MB
 MAXMEMORY = 100 * MB
+# For a family with `evict-only`. Its protected keys take about half of this at the larger size.
+CACHE_MAXMEMORY = 32 * MB
 # Protects the machine from a node that ignores its limit.
 MEMORY_CAP = 3 << 30
 # Holds the log of one cold load and its setup. Spilling keeps twice this much of the disk free.
@@ -48,6 +50,8 @@ LIBRARY = b"#!lua name=sweep\nredis.register_function('one', function() return 1
 PONG = b"+PONG\r\n"
 # How long a node must have been idle before a load.
 IDLE_SECONDS = 0.05
+# A recount of the cache's keys begins at a later tick, so a node must be idle for longer to have finished it.
+RECOUNTED_IDLE_SECONDS = 0.3
 
 
 def is_chosen(options: argparse.Namespace, family: str, load: str) -> bool:
@@ -60,6 +64,8 @@ def repetitions(kind: Kind, size: int) -> int:
 
 
 def ballast(family: Family) -> bytes:
+    if family.evict_only:
+        return b"".join(encode(b"SET", b"page:%d" % key, b"p" * 1000) for key in range(CACHE_MAXMEMORY // 1000))
     return b"".join(encode(b"SET", b"%d" % key, b"b" * 64_000) for key in range(BALLAST * family.spills))
 
 
@@ -185,6 +191,8 @@ class Site:
     def start(self, launch: Launcher) -> list[Node]:
         """Returns the third node, which is down, if there is one."""
         limits = SPILLING if self.family.spills else ["--maxmemory", str(MAXMEMORY)]
+        if self.family.evict_only:
+            limits = ["--maxmemory", str(CACHE_MAXMEMORY), "--evict-only", self.family.evict_only]
         long_log = SPILLING_LOG if self.family.spills else LONG_LOG
         flags = ["--cluster-enabled", "no", *limits, "--appendfsync", "everysec", "--threads", "2"]
         flags += ["--log-bytes-max", long_log if self.way == "pipelined" else "32mb"]
@@ -224,6 +232,8 @@ class Site:
         reset_peaks(self.nodes + self.standbys)
         meter = Meter(leader)
         errors = send(leader.port, requests)
+        if self.family.evict_only:
+            settle(leader, RECOUNTED_IDLE_SECONDS)
         run = Run(template, self.way, self.is_large, meter.amounts(), judge_errors(errors))
         note_peaks(run, self.nodes)
         if errors and not judge_errors(errors):

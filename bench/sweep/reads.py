@@ -14,6 +14,8 @@ class Reads:
     setup: str = ""
     once: str = ""
     size_divisor: int = 1
+    # Each load starts a recount of all keys in the background. That counts as its work, which grows with the data.
+    recounts: bool = False
 
     def lines(self) -> list[str]:
         return [line.strip() for line in self.loads.strip().splitlines()]
@@ -73,6 +75,14 @@ READS = {
         ! CLUSTER COUNT-FAILURE-REPORTS a; CLUSTER GETSLOTMIGRATIONS; CLUSTER SLOT-STATS SLOTSRANGE 0 16383
         ! CLUSTER COUNTKEYSINSLOT 1; CLUSTER GETKEYSINSLOT 1 {n}; CLUSTERSCAN 0 COUNT {n}
         ! SAVE; BGSAVE; BGREWRITEAOF"""),
+    "cache": Reads(
+        """
+        CONFIG SET evict-only k{i},keep=k{i}0; INFO memory; MEMORY DOCTOR
+        CONFIG SET evict-only db=0,keep=k{i}; CONFIG SET evict-only-policy volatile-ttl""",
+        setup="MSET [k{j} {j}]",
+        once="CONFIG SET evict-only k9",
+        recounts=True,
+    ),
     "split": Reads(
         """
         MULTI; * GET cache:{j}; EXEC

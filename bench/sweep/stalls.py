@@ -28,6 +28,7 @@ from sweep.main import (
     IDLE_SECONDS,
     LONG_LOG,
     MEMORY_LIMIT,
+    RECOUNTED_IDLE_SECONDS,
     SPILLING,
     SPILLING_LOG,
     ballast,
@@ -191,6 +192,7 @@ class Sweep:
                     settle(nodes[0], IDLE_SECONDS)
                     meter = Meter(nodes[0])
                     run_load(nodes[0].port, request)
+                    self.wait_for_recount(nodes[0])
                     yield Run(line, "leader", is_large=False, amounts=meter.amounts(), faults=self.health.faults(nodes))
                 except OSError as error:
                     yield Run(line, "leader", is_large=False, faults=explain(error, nodes))
@@ -210,12 +212,14 @@ class Sweep:
         self.charges.begin(watched)
         meter = Meter(watched[0])
         outcome = run_load(watched[-1].port, request)
+        self.wait_for_recount(watched[0])
         amounts, added_bytes = meter.amounts(), self.charges.added_bytes()
         # The small job has run only at the leader, so only there can work grow.
         run.amounts = amounts if run.way == "leader" else {"elections": amounts["elections"]}
         self.note_peaks(run, watched)
         commands = commands_in(run.load, work)
-        if outcome.reply_bytes < MB and all(work[name] == "request" for name in commands):
+        is_bounded = not READS[self.name].recounts and all(work[name] == "request" for name in commands)
+        if outcome.reply_bytes < MB and is_bounded:
             run.amounts["bounded-time"] = amounts["time"]
         run.notes += [f"reply {outcome.reply_bytes // MB} MB", f"added {added_bytes // MB} MB"]
         run.notes += ["refused"] * (bool(outcome.errors) and not judge_errors(outcome.errors))
@@ -226,6 +230,10 @@ class Sweep:
             run.notes.append(f"Valkey adds {in_valkey // MB} MB")
             bytes_max = max(bytes_max, HELD_TIMES_MAX * in_valkey)
         run.faults += judge_charge(added_bytes, bytes_max)
+
+    def wait_for_recount(self, leader: Node) -> None:
+        if READS[self.name].recounts:
+            settle(leader, RECOUNTED_IDLE_SECONDS)
 
     def note_peaks(self, run: Run, nodes: list[Node]) -> None:
         run.amounts["stretch"], command = longest_stretch(nodes)
