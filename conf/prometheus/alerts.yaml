@@ -32,7 +32,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} has no memory for more data, and can evict nothing"
-          description: Raise the memory limit or maxmemory, delete keys or choose an eviction policy.
+          description: Raise the memory limit or maxmemory, delete keys, or let more keys be evicted (evict-only).
 
       - alert: KvorumReplicaWaitsForMemory
         expr: kvorum_memory_awaited == 1
@@ -56,7 +56,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} refuses writes with {{ $labels.error }}"
-          description: For OOM, add memory or choose an eviction policy. For MISCONF, free disk space.
+          description: For OOM, add memory or let more keys be evicted (evict-only). For MISCONF, free disk space.
 
       - alert: KvorumSealed
         expr: max by (job) (kvorum_sealed) == 1
@@ -136,7 +136,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} uses 90% of its room for data that it cannot evict"
-          description: Raise the memory limit or maxmemory, delete keys or choose an eviction policy.
+          description: Raise the memory limit or maxmemory, delete keys, or let more keys be evicted (evict-only).
 
       - alert: KvorumIndexSuspended
         expr: kvorum_search_suspended == 1

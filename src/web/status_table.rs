@@ -8,8 +8,8 @@ use comfy_table::{Table, presets};
 use kvorum_config::{Storage, TimeSpan};
 use kvorum_runtime::collections::{CollectTree, SortedMap};
 use kvorum_topology::{
-    ClusterStatus, GroupCount, GroupCountStatus, GroupStatus, MoveProgress, NodeMemory, NodeState, PairStatus,
-    PromotionStep, ReplicaStatus, RoleName, SettingDifference, SpreadStatus,
+    ClusterStatus, EvictOnlyStatus, GroupCount, GroupCountStatus, GroupStatus, MoveProgress, NodeMemory, NodeState,
+    PairStatus, PromotionStep, ReplicaStatus, RoleName, SettingDifference, SpreadStatus,
 };
 
 use crate::web::verdict::{Verdict, is_down, may_vote, stalls};
@@ -43,6 +43,9 @@ pub fn table(status: &ClusterStatus) -> String {
         }
     }
     line(format_args!(""));
+    if let Some(list) = &status.evict_only {
+        line(format_args!("{}\n", evict_only_text(list, &names)));
+    }
     if !status.proxies.is_empty() {
         line(format_args!("{}\n", columns(&["PROXY", "STATE", "ID"], proxy_rows(status))));
     }
@@ -120,6 +123,20 @@ fn spread_text(spread: &SpreadStatus) -> String {
     let (home, others) =
         (size(spread.home_keys.zip(spread.home_bytes)), size(spread.spread_keys.zip(spread.spread_bytes)));
     format!("at home in group {}: {home}\nspread by {:?}: {others}", spread.home_group, spread.prefixes.join(","))
+}
+
+fn evict_only_text(list: &EvictOnlyStatus, names: &SortedMap<&str, &str>) -> String {
+    let size = |keys, used_bytes| format!("{keys} key(s), {}", memory_text(NodeMemory { used_bytes, max_bytes: 0 }));
+    let rows = list.nodes.iter().map(|own| {
+        let note = if own.is_recounting { " (still counting)" } else { "" };
+        vec![
+            names.get(own.node.as_str()).map_or_else(|| own.node.clone(), |name| (*name).to_owned()),
+            size(own.evictable_keys, own.evictable_bytes),
+            size(own.protected_keys, own.protected_bytes) + note,
+        ]
+    });
+    let table = columns(&["NODE", "EVICTABLE", "PROTECTED"], rows.collect());
+    format!("evict-only {:?}, with the policy {}\n{table}", list.entries.join(","), list.policy)
 }
 
 fn node_table(status: &ClusterStatus) -> String {
@@ -427,6 +444,8 @@ pub fn example() -> ClusterStatus {
         replicas: 3,
         cuts: vec![],
         far_peers: vec![],
+        evict_only: None,
+        waiting_lists: vec![],
         feature_level: 2,
         group_count: None,
     }

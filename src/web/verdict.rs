@@ -1,7 +1,7 @@
 //! The cluster's health, for the status page and for `kvorum cluster status` alike.
 //!
 //! § A state that `conf/prometheus/alerts.yaml` alerts on is a trouble here, of the same severity. The exceptions are
-//! the rules that judge a rate or an age, which one status cannot show.
+//! the rules that judge a rate or an age, which one status cannot show. The warnings about `evict-only` have no alert.
 
 use kvorum_protocol::slot::SLOT_COUNT;
 use kvorum_topology::{
@@ -14,7 +14,6 @@ use serde::Serialize;
 const LAG_ENTRIES_MAX: u64 = 10_000;
 /// As in the alert `KvorumStandbyLagging`.
 const STANDBY_LAG_MS_MAX: u64 = 30_000;
-const MEMORY_ADVICE: &str = "Raise maxmemory or the memory limit, delete keys, or choose an eviction policy.";
 
 #[derive(Debug, Serialize)]
 pub struct Verdict {
@@ -57,6 +56,7 @@ impl Verdict {
         let mut troubles = critical_troubles(status);
         let critical = troubles.first().map(|_| Severity::Critical);
         troubles.extend(node_warnings(status).into_iter().chain(group_warnings(status)));
+        troubles.extend(evict_only_warnings(status));
         troubles.extend(status.pair.as_ref().and_then(pair_warning));
         let led = status.groups.iter().filter(|group| group.leader.is_some());
         let unserved_count = SLOT_COUNT.saturating_sub(led.map(|group| group.slot_count as usize).sum());
@@ -182,7 +182,7 @@ fn critical_troubles(status: &ClusterStatus) -> Vec<Trouble> {
             status,
             "node(s) with FULL MEMORY",
             |own| (own.fullness == Fullness::Full).then(|| "has no memory for more data".to_owned()),
-            MEMORY_ADVICE,
+            memory_advice(status),
         ),
     ];
     troubles.into_iter().flatten().collect()
@@ -211,7 +211,7 @@ fn node_warnings(status: &ClusterStatus) -> Vec<Trouble> {
             status,
             "node(s) NEARLY FULL",
             |own| (own.fullness == Fullness::NearlyFull).then(|| "has used 90% of its memory for data".to_owned()),
-            MEMORY_ADVICE,
+            memory_advice(status),
         ),
     ];
     troubles.into_iter().flatten().collect()
@@ -245,6 +245,33 @@ fn group_warnings(status: &ClusterStatus) -> Vec<Trouble> {
         }),
     ];
     troubles.into_iter().flatten().collect()
+}
+
+fn evict_only_warnings(status: &ClusterStatus) -> Vec<Trouble> {
+    let unmatched = status.evict_only.iter().flat_map(|list| &list.unmatched_entries);
+    let mut unmatched = unmatched.map(|entry| format!("the entry {entry:?} of evict-only has matched no key"));
+    let mut waiting =
+        status.waiting_lists.iter().map(|node| format!("the flag --evict-only of {node} waits for feature level 7"));
+    let troubles = [
+        Trouble::of("evict-only entry(s) UNMATCHED", &mut unmatched).map(|trouble| Trouble {
+            advice: Some("Compare it with the application's keys, and correct or remove it."),
+            ..trouble
+        }),
+        Trouble::of("node(s) with evict-only WAITING", &mut waiting).map(|trouble| Trouble {
+            advice: Some("Upgrade all nodes and proxies. Until then, maxmemory-policy applies to all keys."),
+            ..trouble
+        }),
+    ];
+    troubles.into_iter().flatten().collect()
+}
+
+/// Beside a list, an evicting `maxmemory-policy` is refused.
+fn memory_advice(status: &ClusterStatus) -> &'static str {
+    if status.evict_only.is_some() {
+        "Raise maxmemory or the memory limit, delete keys, or let evict-only and its policy cover more keys."
+    } else {
+        "Raise maxmemory or the memory limit, delete keys, or choose an eviction policy."
+    }
 }
 
 fn pair_warning(pair: &PairStatus) -> Option<Trouble> {

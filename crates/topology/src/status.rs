@@ -69,6 +69,36 @@ pub struct ClusterStatus {
     /// At most one from each server that answers. Releases before 0.6 report none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub far_peers: Vec<FarPeer>,
+    /// `None` without `evict-only`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub evict_only: Option<EvictOnlyStatus>,
+    /// The client addresses of the nodes whose flag `--evict-only` waits for feature level 7.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub waiting_lists: Vec<String>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct EvictOnlyStatus {
+    pub entries: Vec<String>,
+    /// The value of `evict-only-policy`.
+    pub policy: String,
+    /// From each server that answers.
+    pub nodes: Vec<CacheSizes>,
+    /// The entries that have matched no key on any node. Empty unless a node is half full.
+    pub unmatched_entries: Vec<String>,
+}
+
+/// How the data of all replicas on one node divides. The bytes include the search indexes.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CacheSizes {
+    /// Node id.
+    pub node: String,
+    pub evictable_keys: u64,
+    pub evictable_bytes: u64,
+    pub protected_keys: u64,
+    pub protected_bytes: u64,
+    /// The keys that are not counted yet appear as protected.
+    pub is_recounting: bool,
 }
 
 /// A peer whose answers take too long for a node's election timeouts.

@@ -17,6 +17,20 @@ export interface Cluster {
   memory: Record<`${string}_bytes`, number>;
   spill: Record<string, number>;
   spread?: Spread;
+  evict_only?: EvictOnly;
+}
+
+export interface EvictOnly {
+  entries: string[];
+  policy: string;
+  nodes: {
+    node: string;
+    evictable_keys: number;
+    evictable_bytes: number;
+    protected_keys: number;
+    protected_bytes: number;
+    is_recounting: boolean;
+  }[];
 }
 
 export interface Spread {

@@ -7,6 +7,7 @@ import { plural, sentence, time } from './format.js';
 import { findKeys } from './keys.js';
 import { activeMoves, pointAtSlot, showSlots } from './slots.js';
 import {
+  showCache,
   showEvents,
   showGroups,
   showMemory,
@@ -54,6 +55,7 @@ async function refresh() {
   showSlots(cluster, slotMap);
   showGroups(cluster);
   showSpread(cluster);
+  showCache(cluster);
   showMemory(cluster);
   showSpill(cluster);
   showSearch(cluster);

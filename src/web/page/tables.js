@@ -103,6 +103,25 @@ export function showSpread({ spread }) {
 }
 
 /** @type {(cluster: Cluster) => void} */
+export function showCache({ evict_only: list, nodes }) {
+  byId('cache-card').hidden = !list;
+  if (!list) return;
+  const entries = element('code', 'key', list.entries.join(' '));
+  update(byId('cache-list'), [new Text('Only these keys are evicted: '), entries, new Text(` (${list.policy})`)]);
+  const rows = [...nodes].sort(byAddress).map(({ id, address }) => {
+    const sizes = list.nodes.find(({ node }) => node === id);
+    return [
+      element('span', '', address, ' ', element('small', '', sizes?.is_recounting ? 'still counting' : '')),
+      optional(sizes?.evictable_keys, count),
+      optional(sizes?.evictable_bytes, bytes),
+      optional(sizes?.protected_keys, count),
+      optional(sizes?.protected_bytes, bytes),
+    ];
+  });
+  showTable('cache', ['Address', 'Evictable keys', 'Evictable memory', 'Protected keys', 'Protected memory'], rows);
+}
+
+/** @type {(cluster: Cluster) => void} */
 export function showMemory({ memory }) {
   const sums = ['Limit', 'Charge', 'Free', 'Capacity', 'Overhead'];
   const headings = [...sums, 'Clients', 'Writes', 'Log', 'Transfers', 'Scripts', 'Search'];

@@ -14,6 +14,11 @@ pub fn sample_metrics(control: &ControlPlane, metrics: &NodeMetrics) {
     metrics.memory_awaited.set(u8::from(condition.needed_limit_bytes.is_some()));
     metrics.memory_full.set(u8::from(condition.fullness == Fullness::Full));
     metrics.memory_nearly_full.set(u8::from(condition.fullness >= Fullness::NearlyFull));
+    let cache = control.replicas.accounts().cache_use();
+    metrics.evictable_keys.set(cache.evictable_keys as f64);
+    metrics.evictable_bytes.set(cache.evictable_bytes as f64);
+    metrics.protected_keys.set(cache.protected_keys as f64);
+    metrics.protected_bytes.set(cache.protected_bytes as f64);
     metrics.search_suspended.set(u8::from(condition.has_suspended_index));
     metrics.nodes.set(topology.nodes().len() as f64);
     metrics.proxies.set(topology.proxies().len() as f64);

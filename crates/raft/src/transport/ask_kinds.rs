@@ -100,4 +100,6 @@ ask_kinds! {
     SpreadSizes = 111, level 5;
     /// Name the peer that is too far from the receiver for its election timeouts, if any. The body is empty.
     FarPeer = 112, level 6;
+    /// Report how the receiver's data divides by `evict-only`. The body is empty; see `reports/cache_sizes.rs`.
+    CacheUse = 113, level 7;
 }

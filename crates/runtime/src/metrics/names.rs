@@ -63,6 +63,10 @@ pub(super) const CLUSTER_SPLIT: &str = "kvorum_cluster_split";
 pub(super) const MEMORY_AWAITED: &str = "kvorum_memory_awaited";
 pub(super) const MEMORY_FULL: &str = "kvorum_memory_full";
 pub(super) const MEMORY_NEARLY_FULL: &str = "kvorum_memory_nearly_full";
+pub(super) const EVICTABLE_KEYS: &str = "kvorum_evictable_keys";
+pub(super) const EVICTABLE_BYTES: &str = "kvorum_evictable_bytes";
+pub(super) const PROTECTED_KEYS: &str = "kvorum_protected_keys";
+pub(super) const PROTECTED_BYTES: &str = "kvorum_protected_bytes";
 pub(super) const SEARCH_SUSPENDED: &str = "kvorum_search_suspended";
 pub(super) const FOLLOWING: &str = "kvorum_following";
 pub(super) const FOLLOW_LINK_UP: &str = "kvorum_follow_link_up";
@@ -206,6 +210,10 @@ static METRICS: &[(&str, Described, &str)] = &[
     (MEMORY_AWAITED, Gauge, "1 while a replica on this node waits for memory."),
     (MEMORY_FULL, Gauge, "1 while data that cannot be evicted fills maxmemory or the capacity."),
     (MEMORY_NEARLY_FULL, Gauge, "1 while data that cannot be evicted takes 90% of maxmemory or of the capacity."),
+    (EVICTABLE_KEYS, Gauge, "Keys on this node that may be evicted: the cache of evict-only, if that is set."),
+    (EVICTABLE_BYTES, Gauge, "Memory of the evictable keys on this node, with their search indexes."),
+    (PROTECTED_KEYS, Gauge, "Keys on this node that are never evicted."),
+    (PROTECTED_BYTES, Gauge, "Memory of the protected keys on this node, with their search indexes."),
     (SEARCH_SUSPENDED, Gauge, "1 while a search index on this node is suspended for lack of memory."),
     (FOLLOWING, Gauge, "1 while the cluster follows a Redis or is a standby, and refuses writes."),
     (FOLLOW_LINK_UP, Gauge, "1 if this node's links to the source are up and have loaded its snapshot."),

@@ -135,7 +135,7 @@ impl Replicas {
         self.meta_state.replica
     }
 
-    pub(crate) fn accounts(&self) -> &MemoryAccounts {
+    pub fn accounts(&self) -> &MemoryAccounts {
         &self.memory
     }
 

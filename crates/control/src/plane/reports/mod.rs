@@ -2,10 +2,11 @@
 //!
 //! | for | files |
 //! |---|---|
-//! | operators | `status`, `led_groups`, `stalls`, `splits`, `distances`, `spread_sizes` |
+//! | operators | `status`, `led_groups`, `stalls`, `splits`, `distances`, `spread_sizes`, `cache_sizes` |
 //! | the scheduler | `led_groups`, `slot_loads` |
 //! | eviction, and the admission of writes | `memory_reports` |
 
+mod cache_sizes;
 mod distances;
 mod handle;
 mod led_groups;

@@ -21,12 +21,13 @@ impl Reports {
     pub async fn status(&self) -> ClusterStatus {
         let topology = self.replicas.topology();
         let own_history = *self.replicas.space().history_seconds.lock();
-        let (led, memory, history, conditions, far_peers, spread) = tokio::join!(
+        let (led, memory, history, conditions, far_peers, caches, spread) = tokio::join!(
             self.led_everywhere(),
             self.memory_everywhere(),
             self.ask_all_nodes(Ask::History, own_history),
             self.ask_all_nodes(Ask::Condition, self.own_condition()),
             Box::pin(self.ask_all_nodes(Ask::FarPeer, self.own_far_peer())),
+            Box::pin(self.ask_all_nodes(Ask::CacheUse, self.own_cache_report())),
             Box::pin(self.spread_status(&topology))
         );
         let meta = topology.meta_members().into_iter().map(|(replica, (node, _))| (replica, node)).collect_tree();
@@ -44,6 +45,7 @@ impl Reports {
             None if !topology.is_primary() => (None, Vec::new()),
             None => (self.settings.follow_status().await, Vec::new()),
         };
+        let waiting = caches.iter().filter(|(_, report)| report.has_waiting_list);
         ClusterStatus {
             cluster_id: topology.cluster_id().to_string(),
             epoch: topology.epoch().0,
@@ -53,6 +55,8 @@ impl Reports {
             following,
             streams,
             spread,
+            evict_only: self.evict_only_status(&caches),
+            waiting_lists: waiting.map(|(node, _)| topology.name_of(*node)).collect(),
             pair: Box::pin(self.settings.pair_status()).await,
             conditions: conditions.into_values().collect(),
             far_peers: far_peers.into_values().flatten().collect(),
@@ -75,10 +79,10 @@ impl Reports {
     }
 
     /// Among the servers that answer in time, the one whose data takes the largest part of its bound.
-    pub async fn fullest_server(&self) -> Option<NodeMemory> {
+    pub async fn fullest_server(&self) -> Option<(NodeId, NodeMemory)> {
         let part = |memory: &NodeMemory| (u128::from(memory.used_bytes) << 32).checked_div(memory.max_bytes.into());
         let servers = self.memory_everywhere().await.into_iter().filter(|(node, _)| !node.is_proxy());
-        servers.map(|(_, memory)| memory).max_by_key(|memory| (part(memory), memory.used_bytes))
+        servers.max_by_key(|(_, memory)| (part(memory), memory.used_bytes))
     }
 
     pub(in crate::plane) async fn memory_everywhere(&self) -> SortedMap<NodeId, NodeMemory> {

@@ -35,12 +35,16 @@ fn wanted<'a>(words: impl ExactSizeIterator<Item = &'a [u8]>) -> BTreeSet<Sectio
 
 pub async fn info(args: &Args<'_>, context: &mut CommandContext<'_>) {
     let sections = wanted(args.behind(1).iter());
-    let mut figures = Figures::gather(&sections, context.shared);
+    let mut figures = gather_for_client(&sections, context);
     if !context.shared.config.cluster_enabled && sections.contains(&Section::Keyspace) {
         figures.cluster_keys = Some(across::key_counts_for_info(&context.shared.executor(), context.session).await);
     }
     if context.shared.config.is_proxy && sections.contains(&Section::Memory) {
-        figures.fullest_server = Box::pin(context.shared.local.control.reports.fullest_server()).await;
+        let reports = &context.shared.local.control.reports;
+        if let Some((server, memory)) = Box::pin(reports.fullest_server()).await {
+            figures.fullest_server = Some(memory);
+            figures.cache = Box::pin(reports.cache_use_at(server)).await.unwrap_or_default();
+        }
     }
     // Persistence shows as `loading` that the source's snapshot is missing.
     if sections.contains(&Section::Replication) || sections.contains(&Section::Persistence) {
@@ -62,10 +66,20 @@ pub async fn info(args: &Args<'_>, context: &mut CommandContext<'_>) {
 /// INFO inside a script, which cannot wait for other nodes.
 pub fn info_at_once(args: &Args<'_>, context: &mut CommandContext<'_>) {
     let sections = wanted(args.behind(1).iter());
-    let mut figures = Figures::gather(&sections, context.shared);
+    let mut figures = gather_for_client(&sections, context);
     figures.cluster_keys =
         (!context.shared.config.cluster_enabled).then(|| across::local_key_counts(&context.shared.local));
     context.reply.verbatim("txt", text::render(&sections, &figures).as_bytes());
+}
+
+/// § Job queues read `maxmemory_policy` to learn whether their keys are safe. In a database that `evict-only` lists
+/// they are not, so a connection there reads the cache's policy.
+fn gather_for_client(sections: &BTreeSet<Section>, context: &CommandContext<'_>) -> Figures {
+    let mut figures = Figures::gather(sections, context.shared);
+    if context.shared.parameters.tunables().evict_only.has_database(context.session.database) {
+        figures.maxmemory_policy.clone_from(&figures.evict_only_policy);
+    }
+    figures
 }
 
 /// Agrees with INFO replication: every node is a master, since it can lead one group and follow in another. The

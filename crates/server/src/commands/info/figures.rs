@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use kvorum_config::Storage;
+use kvorum_group::CacheUse;
 use kvorum_keyspace::{DATABASE_COUNT, KeyCounts};
 use kvorum_runtime::clock::{Boottime, Timestamp};
 use kvorum_runtime::metrics::{CommandCounts, SpillFigures};
@@ -121,6 +122,11 @@ pub struct Figures {
     pub log_memory_bytes: u64,
     pub maxmemory_bytes: u64,
     pub maxmemory_policy: String,
+    /// The list `evict-only`, unless it is empty.
+    pub(crate) evict_only: Option<String>,
+    pub(crate) evict_only_policy: String,
+    /// On a proxy, that of the fullest server.
+    pub(crate) cache: CacheUse,
     /// On a proxy, the server whose data is closest to its bound.
     pub fullest_server: Option<NodeMemory>,
     pub stats: StatFigures,
@@ -281,6 +287,9 @@ impl Figures {
             log_memory_bytes: shared.local.control.replicas.log_memory_bytes(),
             maxmemory_bytes: tunables.maxmemory_bytes,
             maxmemory_policy: tunables.eviction_policy.to_string(),
+            evict_only: (!tunables.evict_only.is_empty()).then(|| tunables.evict_only.to_string()),
+            evict_only_policy: tunables.evict_only_policy.to_string(),
+            cache: shared.local.control.replicas.accounts().cache_use(),
             fullest_server: None,
             stats: stats(shared, &groups),
             cluster_id: topology.cluster_id().to_string(),

@@ -113,13 +113,19 @@ fn values(figures: &Figures) -> Vec<(&'static str, Value)> {
 }
 
 fn doctor(figures: &Figures) -> String {
+    let policy = match &figures.evict_only {
+        Some(list) => format!("{} for the cache {list:?}", figures.evict_only_policy),
+        None => figures.maxmemory_policy.clone(),
+    };
     let limit = match figures.maxmemory_bytes {
-        0 => format!("without maxmemory, with the policy {}", figures.maxmemory_policy),
-        bytes => format!("maxmemory is {bytes} with the policy {}", figures.maxmemory_policy),
+        0 => format!("without maxmemory, with the policy {policy}"),
+        bytes => format!("maxmemory is {bytes} with the policy {policy}"),
     };
     let ledger: Vec<_> = figures.memory.named().map(|(name, bytes)| format!("{name} {bytes}")).collect();
     let summary = [
         format!("Data: {} bytes in {} replicas, {limit}.", figures.used_bytes(), figures.groups.len()),
+        format!("Evictable: {} keys in {} bytes.", figures.cache.evictable_keys, figures.cache.evictable_bytes),
+        format!("Protected: {} keys in {} bytes.", figures.cache.protected_keys, figures.cache.protected_bytes),
         format!("The node's memory in bytes: {}.", ledger.join(", ")),
         format!("Log in memory: {} bytes.", figures.log_memory_bytes),
         format!("Client buffers: {} bytes.", figures.clients.bytes),
@@ -131,21 +137,35 @@ fn doctor(figures: &Figures) -> String {
 }
 
 fn findings(figures: &Figures) -> Vec<&'static str> {
-    let (used, refuses) = (figures.used_bytes(), figures.maxmemory_policy == EvictionPolicy::Noeviction.to_string());
-    let nearly_fills = |max: u64| max > 0 && used >= max - max / 10;
+    let (used, has_list) = (figures.used_bytes(), figures.evict_only.is_some());
+    let noeviction = EvictionPolicy::Noeviction.to_string();
+    let refuses = !has_list && figures.maxmemory_policy == noeviction;
+    let nearly_fills = |bytes: u64, max: u64| max > 0 && bytes >= max - max / 10;
+    let bounds = [figures.memory.capacity_bytes, figures.maxmemory_bytes];
+    let nearly_fills_node = |bytes: u64| bounds.into_iter().any(|max| nearly_fills(bytes, max));
     let is_large = used >= DATASET_BYTES_MIN;
     let unexplained = figures.process.resident_bytes.saturating_sub(figures.accounted_bytes());
     let findings = [
         (
-            refuses && nearly_fills(figures.memory.capacity_bytes),
+            refuses && nearly_fills(used, figures.memory.capacity_bytes),
             "The data takes over 90 % of the node's capacity and nothing is evicted, so writes are refused when it is \
              full. Raise the node's memory limit or choose a maxmemory-policy.",
         ),
         (figures.memory.is_low, "Little memory is free, so writers are slowed and stalled clients are closed."),
         (
-            refuses && nearly_fills(figures.maxmemory_bytes),
+            refuses && nearly_fills(used, figures.maxmemory_bytes),
             "The data takes over 90 % of maxmemory and nothing is evicted, so writes are refused at the limit. Raise \
              maxmemory or choose a maxmemory-policy.",
+        ),
+        (
+            has_list && !figures.cache.is_recounting && nearly_fills_node(figures.cache.protected_bytes),
+            "Protected keys take over 90 % of the room for data, and writes are refused when they fill it. Raise the \
+             node's memory limit or maxmemory, delete keys, or add to evict-only.",
+        ),
+        (
+            has_list && figures.evict_only_policy == noeviction && nearly_fills_node(used),
+            "The data takes over 90 % of its room and evict-only-policy is noeviction, so writes are refused when it \
+             is full. Choose another evict-only-policy.",
         ),
         (
             is_large && figures.used_bytes_max > used + used / 2,

@@ -252,6 +252,11 @@ fn memory(figures: &Figures, text: &mut Text) {
     text.field("active_defrag_running", 0);
     text.field("lazyfree_pending_objects", figures.stats.unfreed_objects);
     text.field("lazyfreed_objects", figures.stats.freed_objects);
+    text.field("evict_only_policy", &figures.evict_only_policy);
+    text.field("evictable_keys", figures.cache.evictable_keys);
+    text.field("evictable_bytes", figures.cache.evictable_bytes);
+    text.field("protected_keys", figures.cache.protected_keys);
+    text.field("protected_bytes", figures.cache.protected_bytes);
     figures.memory.named().for_each(|(name, bytes)| text.line(format_args!("memory_{name}:{bytes}")));
     if figures.spill.max_bytes > 0 {
         figures.spill.named().for_each(|(name, value)| text.line(format_args!("spill_{name}:{value}")));
