@@ -16,7 +16,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use kvorum_config::{ByteSize, Config, ConfigTable, LoadedConfig, MemoryLimit, Storage};
+use kvorum_config::{ByteSize, Config, ConfigTable, EVICT_ONLY, LoadedConfig, MAXMEMORY_POLICY, MemoryLimit, Storage};
 use kvorum_control::bootstrap::power_loss::LOG_DIRECTORY;
 use kvorum_raft::{Membership, NodeFile, NodeLog, NodeRecord};
 use kvorum_runtime::task::Spawn;
@@ -185,10 +185,11 @@ fn remove_marker(directory: &Path) -> io::Result<()> {
 fn warn_of_losses(shared: &Shared) {
     let memory = shared.local.control.replicas.memory();
     if (1..memory.used_bytes).contains(&memory.max_bytes) {
+        let setting = if shared.parameters.tunables().evict_only.is_empty() { MAXMEMORY_POLICY } else { EVICT_ONLY };
         tracing::warn!(
             used_bytes = memory.used_bytes,
             maxmemory = memory.max_bytes,
-            "the loaded keys exceed maxmemory, so keys are now evicted or writes refused, as maxmemory-policy says"
+            "the loaded keys exceed maxmemory, so keys are now evicted or writes refused, as {setting} says"
         );
     }
     if shared.local.control.replicas.topology().storage() == Storage::Memory {

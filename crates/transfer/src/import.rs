@@ -12,7 +12,7 @@ use super::error::{TransferError, keys};
 use super::indexes::FoundIndexes;
 use super::load::{Tally, load_keys, load_libraries};
 use super::prefixes::list_prefixes;
-use super::settings::restore_settings;
+use super::settings::{restore_list, restore_settings};
 use super::source::{SourceFlags, fetch_dumps};
 use super::target::Target;
 use crate::client::{Access, AccessFlags};
@@ -62,7 +62,7 @@ pub fn import(flags: &ImportFlags, access: &Access) -> Result<String, String> {
     }
     let untouched = |error: TransferError| format!("{error}\nNo keys were imported.");
     let (mut target, dumps, mut findings) = prepare(flags, access).map_err(untouched)?;
-    let settings = flags.with_settings.then(|| take_settings(&mut findings)).transpose().map_err(untouched)?;
+    let mut settings = flags.with_settings.then(|| take_settings(&mut findings)).transpose().map_err(untouched)?;
     if flags.dry_run {
         let tally = Tally { written: findings.key_count, kept: 0 };
         let mut text = report("Nothing was written. Ready to import", &tally, findings.libraries.len(), &findings);
@@ -70,6 +70,10 @@ pub fn import(flags: &ImportFlags, access: &Access) -> Result<String, String> {
         text.extend(settings.map(|settings| report_settings("Ready to restore", &settings)));
         return Ok(text);
     }
+    let left_policy = match &mut settings {
+        Some(settings) => restore_list(settings, &mut target).map_err(untouched)?,
+        None => None,
+    };
     let library_count = load_libraries(&findings, flags.existing(), &mut target).map_err(untouched)?;
     let flag = if flags.replace { "--replace" } else { "--keep-existing" };
     let advice = format!("Remove the cause, then run it again with {flag}.");
@@ -90,6 +94,9 @@ pub fn import(flags: &ImportFlags, access: &Access) -> Result<String, String> {
         restore_settings(&settings, access, &mut target)
             .map_err(|error| format!("{error}\n{text}The import may have left out some users or settings. {advice}"))?;
         text += &report_settings("Restored", &settings);
+    }
+    if let Some(policy) = left_policy {
+        text += &format!("Left out the backup's maxmemory-policy {policy}, because the cluster has evict-only.\n");
     }
     Ok(text)
 }

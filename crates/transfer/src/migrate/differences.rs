@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use kvorum_command::acl::{DEFAULT_USER, RuleError, User, split_words};
 use kvorum_command::table;
-use kvorum_config::{KeyspaceEvents, PubsubDefault};
+use kvorum_config::{EVICT_ONLY, KeyspaceEvents, MAXMEMORY_POLICY, NO_LIST, PubsubDefault};
 use kvorum_protocol::Frame;
 use kvorum_runtime::collections::CollectTree;
 
@@ -18,7 +18,7 @@ use crate::settings::replacing_rules;
 /// The settings that applications notice, and that have an effect in Kvorum.
 const SETTINGS: [(&str, Scope, Notable); 7] = [
     ("maxmemory", Scope::Cluster, Notable::OtherLimit),
-    ("maxmemory-policy", Scope::Cluster, Notable::Other),
+    (MAXMEMORY_POLICY, Scope::Cluster, Notable::Other),
     ("notify-keyspace-events", Scope::Cluster, Notable::OtherEvents),
     ("timeout", Scope::Node, Notable::Other),
     ("maxclients", Scope::Node, Notable::Greater),
@@ -80,7 +80,13 @@ pub fn list_differences(sides: &mut Sides) -> Result<String, MigrateError> {
 impl Differences {
     fn compare_settings(&mut self, sides: &mut Sides, info: &Info) -> Result<(), MigrateError> {
         let mut unknown = Vec::new();
+        let list = try_cluster(sides, "CONFIG GET", &[EVICT_ONLY])?.and_then(setting_value);
+        let has_list = list.is_some_and(|list| list != NO_LIST);
         for (name, scope, notable) in SETTINGS {
+            // The list replaces the source's policy, which the cluster would refuse.
+            if has_list && name == MAXMEMORY_POLICY {
+                continue;
+            }
             // Hosted services hide CONFIG, but INFO has some of the values.
             let reported = || info.field(&name.replace('-', "_")).map(str::to_owned);
             let theirs = setting(&mut sides.source, name)?.or_else(reported);

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use kvorum_config::{Config, EVICT_ONLY, EVICT_ONLY_POLICY, NO_LIST};
 use kvorum_group::Group;
 use kvorum_protocol::slot::SlotSet;
 use kvorum_raft::Ask;
@@ -156,8 +157,14 @@ impl ClusterSettings {
     }
 
     fn differing_settings(&self, topology: &Topology) -> Vec<SettingDifference> {
+        let mut theirs = topology.source_settings().clone();
+        // § A source of release 0.6 lacks these names, and acts as with their defaults.
+        if !theirs.is_empty() && !theirs.contains_key(EVICT_ONLY) {
+            theirs.insert(EVICT_ONLY.to_owned(), NO_LIST.to_owned());
+            theirs.insert(EVICT_ONLY_POLICY.to_owned(), Config::default().evict_only_policy.to_string());
+        }
         let difference = |(name, here): (String, String)| {
-            let at_source = topology.source_settings().get(&name).filter(|theirs| **theirs != here)?.clone();
+            let at_source = theirs.remove(&name).filter(|value| *value != here)?;
             Some(SettingDifference { name, here, at_source })
         };
         self.replicas.parameters().cluster_values().into_iter().filter_map(difference).collect()
