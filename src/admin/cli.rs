@@ -214,6 +214,9 @@ pub struct LocalFlags {
     /// Spread only keys with these prefixes over the groups. May be repeated. Needs --plain or --cluster-enabled no.
     #[arg(long, value_name = "PREFIX,...")]
     pub spread: Vec<String>,
+    /// Evict only these keys, and protect all others: PREFIX, db=NUMBER or keep=PREFIX. May be repeated.
+    #[arg(long, value_name = "ENTRY,...")]
+    pub evict_only: Vec<String>,
     /// Also start a proxy, on the port after the last node's.
     #[arg(long)]
     pub proxy: bool,

@@ -154,6 +154,7 @@ fn plan_nodes(flags: &LocalFlags, dir: &Path) -> Vec<NodePlan> {
         words.extend(flags.cluster_enabled.map(|value| format!("--cluster-enabled={value}")));
         words.extend(flags.plain.then(|| "--cluster-enabled=no".to_owned()));
         words.extend(flags.spread.iter().map(|prefixes| format!("--spread={prefixes}")));
+        words.extend(flags.evict_only.iter().map(|entries| format!("--evict-only={entries}")));
         words.extend([
             format!("--port={}", flags.port + index),
             format!("--data-dir={}", dir.join(&name).display()),
@@ -409,6 +410,7 @@ mod tests {
             plain: false,
             cluster_enabled: None,
             spread: Vec::new(),
+            evict_only: Vec::new(),
             proxy: false,
             server_flags,
         }
@@ -438,9 +440,11 @@ mod tests {
     #[test]
     fn the_prefixes_go_to_the_nodes_and_not_to_the_proxy() {
         let spread = vec!["a:".to_owned(), "b:,c:".to_owned()];
-        let given = LocalFlags { spread, proxy: true, ..flags(1, &["--cluster-enabled=no"]) };
+        let evict_only = vec!["a:,keep=a:b".to_owned()];
+        let given = LocalFlags { spread, evict_only, proxy: true, ..flags(1, &["--cluster-enabled=no"]) };
         let plans = plan_nodes(&given, Path::new("/d"));
         assert_eq!(load_settings(&plans[0].flags).unwrap().config.spread, ["a:", "b:", "c:"]);
+        assert_eq!(load_settings(&plans[0].flags).unwrap().config.evict_only.join(","), "a:,keep=a:b");
         assert!(load_proxy_settings(&flags_for_proxy(&plans[1].flags)).unwrap().config.spread.is_empty());
     }
 

@@ -39,6 +39,8 @@ REFUSED = {
     "mode=cluster,sentinel.enabled=true": "mode=plain",
     "mode=cluster,spread={cache:}": "spread needs mode=plain",
     "spread={cache:*}": "spread",
+    "memory.evictOnly={cache:*}": "evictOnly",
+    "memory.evictOnly={cache:},memory.policy=allkeys-lru": "needs memory.policy=noeviction",
     "history=1h,storage.type=memory": "storage.type=disk",
     "standbyAddress={west.example.com}": "standbyAddress",
     "standbyAddress={redis://west:6379}": "standbyAddress",
@@ -156,6 +158,18 @@ def check_spread() -> None:
     ok("helm: the nodes get the prefixes to spread")
 
 
+def check_evict_only() -> None:
+    for memory, expected in (
+        ({"evictOnly": [":1:", "keep=:1:s"], "evictOnlyPolicy": "allkeys-lru"}, [":1:,keep=:1:s", "allkeys-lru"]),
+        ({"evictOnly": ["none"], "policy": "allkeys-lru"}, ["none", None]),
+        ({"evictOnly": None, "evictOnlyPolicy": None}, [None, None]),
+    ):
+        (container,) = pod_templates(render(MINIMAL | {"memory": memory}))[0]["spec"]["containers"]
+        variables = {entry["name"]: entry.get("value") for entry in container["env"]}
+        assert [variables.get("KVORUM_EVICT_ONLY"), variables.get("KVORUM_EVICT_ONLY_POLICY")] == expected
+    ok("helm: the nodes get the list of keys to evict")
+
+
 def check_memory(objects: Objects, maxmemory: str | None) -> None:
     (container,) = pod_templates(objects)[0]["spec"]["containers"]
     assert container["resources"]["limits"] == {"memory": "2Gi"}
@@ -197,6 +211,7 @@ def check(network: Network) -> None:
     check_spilling()
     ok("helm and manifests: only the container's memory is limited, unless maxmemory is given")
     check_spread()
+    check_evict_only()
     check_standby()
     check_standby_address()
     ok("helm: a standby's source comes from a Secret, and the nodes get their cluster's address")

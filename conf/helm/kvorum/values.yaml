@@ -42,8 +42,13 @@ memory:
   limit: 2Gi
   # An optional lower limit for the data alone, such as 1gb or 50%. Empty keeps the cluster's setting, and 0 removes it.
   maxmemory: ""
-  # With noeviction a full node refuses writes. For a cache, choose allkeys-weighted.
+  # With noeviction a full node refuses writes. If every key is cache, choose allkeys-weighted.
   policy: noeviction
+  # The cache beside sessions, locks or queues, such as ["cache:"] or ["db=1"]; see docs/use/caching.md. Only those keys
+  # are evicted, and policy must be noeviction. Empty keeps the cluster's list, and ["none"] removes it.
+  evictOnly: []
+  # Which keys of that cache are evicted first. Empty keeps the cluster's setting, which is allkeys-weighted at first.
+  evictOnlyPolicy: ""
 
 # Keeps the least used strings on disk; see docs/operate/spilling.md.
 spill:

@@ -11,6 +11,9 @@
 {{- if and .Values.spread (eq .Values.mode "cluster") }}
 {{- fail "spread needs mode=plain, because cluster clients compute each key's slot themselves" }}
 {{- end }}
+{{- if and (without (.Values.memory.evictOnly | default list) "none") (ne .Values.memory.policy "noeviction") }}
+{{- fail "memory.evictOnly needs memory.policy=noeviction; memory.evictOnlyPolicy says how the cache is evicted" }}
+{{- end }}
 {{- if and .Values.history (eq .Values.storage.type "memory") }}
 {{- fail "history needs storage.type=disk" }}
 {{- end }}

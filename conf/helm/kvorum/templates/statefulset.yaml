@@ -88,6 +88,12 @@ spec:
             - {name: KVORUM_MAXMEMORY, value: {{ include "kvorum.word" .Values.memory.maxmemory }}}
             {{- end }}
             - {name: KVORUM_MAXMEMORY_POLICY, value: {{ .Values.memory.policy }}}
+            {{- with .Values.memory.evictOnly }}
+            - {name: KVORUM_EVICT_ONLY, value: {{ include "kvorum.word" (join "," .) }}}
+            {{- end }}
+            {{- with .Values.memory.evictOnlyPolicy }}
+            - {name: KVORUM_EVICT_ONLY_POLICY, value: {{ . }}}
+            {{- end }}
             {{- with (.Values.standbyOf).existingSecret }}
             - name: KVORUM_STANDBY_OF
               valueFrom: {secretKeyRef: {name: {{ quote . }}, key: url}}
