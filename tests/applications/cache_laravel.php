@@ -10,8 +10,12 @@ $environment = parse_ini_string("REDIS_PREFIX=app_\nCACHE_PREFIX=cache");
 $redis = new Illuminate\Redis\RedisManager(null, 'predis', [
     'options' => ['prefix' => $environment['REDIS_PREFIX']],
     'default' => ['host' => '127.0.0.1', 'port' => getenv('SERVER_PORT')],
+    'cache' => ['host' => '127.0.0.1', 'port' => getenv('SERVER_PORT'), 'database' => 1],
 ]);
-$cache = new Illuminate\Cache\RedisStore($redis, $environment['CACHE_PREFIX']);
+$cache = new Illuminate\Cache\RedisStore($redis, $environment['CACHE_PREFIX'], 'cache');
+$cache->setLockConnection('default');
+// The lock has the cache's prefix, and must not count as evictable.
+$cache->lock('report', 3600)->get() or throw new Exception('the lock is taken');
 
 $keys = array_map(fn ($number) => "user$number", range(0, 31));
 $values = array_combine($keys, $keys);
