@@ -41,9 +41,9 @@ pub(super) struct Waits<'a> {
     attempt_began: Option<Instant>,
 }
 
-/// A batch that has replies from a log, or has forwarded a step, is cut if it can be. Its replies are then sent, instead
-/// of piling up while a leader answers large reads a few at a time. § A step that has had an effect is never cut off,
-/// since it would run twice. A cut ahead of the first step would answer nothing.
+/// A batch that has replies from a log, or has forwarded a step, is cut if it can be. Its replies are then sent,
+/// instead of piling up while a leader answers large reads a few at a time. § A step that has had an effect is never
+/// cut off, since it would run twice. A cut ahead of the first step would answer nothing.
 pub(super) fn next_after(outcome: AttemptOutcome) -> Next {
     let may_cut = outcome.can_repeat_rest && (outcome.has_local_answers || outcome.has_forwarded);
     match outcome.first_pending {
