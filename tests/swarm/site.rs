@@ -20,6 +20,8 @@ use crate::harness::transfer::{Digests, digests_in, kvorum};
 use crate::harness::{Cluster, Connection, LIMIT, LONG_WAIT, Node, eventually_with_backoff, holds_within};
 
 const PROXY_LIMIT_MIB: u64 = 128;
+/// The least `spill-max` that a node accepts.
+const SPILL_MIB_MIN: usize = 128;
 /// The link to a follower never breaks because the follower is slow.
 const ORACLE_FLAGS: [&str; 6] = [
     "--repl-diskless-sync-delay",
@@ -233,7 +235,8 @@ fn prepare_cluster(plan: &Plan, nodes: usize, groups: usize, further: &[&str]) -
         None => format!("--maxmemory-policy {policy}"),
     };
     // A seed with a list goes on until the nodes evict, so its spill disk must fill too.
-    let spill_mib = plan.memory.limit_mib.or(plan.memory.cache_list.and(plan.memory.maxmemory_mib)).unwrap_or(4096);
+    let spill_mib =
+        plan.memory.limit_mib.unwrap_or(if plan.memory.cache_list.is_some() { SPILL_MIB_MIN } else { 4096 });
     for (is_on, words) in [
         (plan.cluster.is_plain, PLAIN.join(" ")),
         (plan.cluster.is_spread, format!("--spread {SPREAD_PREFIX}")),
