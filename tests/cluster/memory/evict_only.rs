@@ -8,7 +8,7 @@ use crate::harness::cgroup::{Cgroup, check_within_limit};
 use crate::harness::queries::{self, setting, wait_for_page, wait_ready};
 use crate::harness::requests::{check, exchange};
 use crate::harness::spilling::let_spill;
-use crate::harness::{Cluster, Node, Reply, encode};
+use crate::harness::{Cluster, LIMIT, Node, Reply, encode, eventually};
 
 const EXPIRING: &[&str] = &["EX", "9000"];
 const IS_ROOMY: &str = "\nkvorum_memory_full 0";
@@ -219,7 +219,13 @@ fn check_full_node(spill_max: Option<&str>, cache_mib: usize) {
     let count = store(node, "task", cache_mib * 100, 10_000, &[]);
     assert_eq!([present(&cluster, "session", 0..1000), present(&cluster, "task", 0..count)], [1000, count]);
     assert_eq!(present(&cluster, "c:", 0..cache_mib * 100), 0, "a write was refused before the cache had gone");
-    wait_for_page(node, "/metrics", IS_FULL);
+    // The capacity rises a little while the node tidies up after the evictions.
+    let mut rounds = 0..;
+    let is_full = || {
+        store(node, &format!("more{}:", rounds.next().unwrap()), 1000, 10_000, &[]);
+        node.ask_http("/metrics").contains(IS_FULL)
+    };
+    eventually(LIMIT, || queries::say(node, "INFO memory"), is_full);
     check_within_limit(&mut cluster.nodes[0]);
 }
 
