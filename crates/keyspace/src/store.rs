@@ -450,7 +450,7 @@ impl Keyspace {
             self.context.cold.report(sizes);
         }
         if bucket.cache.is_some() {
-            self.context.cache.report(cell, &mut bucket.cache, state);
+            self.context.cache.report(cell, bucket.key_slot, &mut bucket.cache, state);
         }
         if size != bucket.reported {
             self.report(cell, bucket, size);

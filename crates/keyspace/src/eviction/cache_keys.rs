@@ -19,6 +19,7 @@ use crate::terms::{KeyAddress, SlotState};
 
 /// One step of a recount looks at about this many records and buckets, which takes under a millisecond.
 const STEP_COST: usize = 4 * RECORDS_MAX;
+const WORD_BITS: usize = u64::BITS as usize;
 
 /// What all buckets of a keyspace share.
 #[derive(Debug, Default)]
@@ -32,7 +33,12 @@ pub(crate) struct CacheContext {
     is_recounting: AtomicBool,
     /// The fields of [`CacheSize`], summed over the owned buckets.
     totals: [[AtomicU64; 4]; 2],
+    occupied: Occupied,
 }
+
+/// One bit for each key slot whose cell counts cache keys. A small cache is found without a look at every cell.
+#[derive(Debug)]
+struct Occupied([AtomicU64; KEY_SLOT_COUNT / WORD_BITS]);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Recount {
@@ -153,11 +159,16 @@ impl CacheContext {
 
     /// Brings the totals and the cell up to date with one database of a bucket.
     #[inline(never)]
-    pub fn report(&self, cell: &Cell, counts: &mut Option<Box<BucketCache>>, state: SlotState) {
+    pub fn report(&self, cell: &Cell, key_slot: KeySlot, counts: &mut Option<Box<BucketCache>>, state: SlotState) {
         let Some(BucketCache { now, reported }) = counts.as_deref_mut() else { return };
         let size = if state == SlotState::Owned { *now } else { CacheSize::default() };
         let before = std::mem::replace(reported, size);
-        cell.cache_keys.store(cell.cache_keys.load(Relaxed) + size.all.keys - before.all.keys, Relaxed);
+        let old_count = cell.cache_keys.load(Relaxed);
+        let new_count = old_count - before.all.keys + size.all.keys;
+        cell.cache_keys.store(new_count, Relaxed);
+        if (old_count == 0) != (new_count == 0) {
+            self.occupied.0[key_slot.index() / WORD_BITS].fetch_xor(1 << (key_slot.index() % WORD_BITS), Relaxed);
+        }
         for (totals, sizes) in self.totals.iter().zip([[size.all, before.all], [size.strings, before.strings]]) {
             let [new, old] =
                 sizes.map(|size| [size.keys.into(), size.keys_with_ttl.into(), size.bytes, size.bytes_with_ttl]);
@@ -168,6 +179,17 @@ impl CacheContext {
         if now.all.keys == 0 {
             *counts = None;
         }
+    }
+
+    /// The index of the first key slot at `index` or behind it that has cache keys, or else `KEY_SLOT_COUNT`.
+    pub fn next_occupied(&self, mut index: usize) -> usize {
+        while let Some(word) = self.occupied.0.get(index / WORD_BITS) {
+            match word.load(Relaxed) >> (index % WORD_BITS) {
+                0 => index = (index + 1).next_multiple_of(WORD_BITS),
+                bits => return index + bits.trailing_zeros() as usize,
+            }
+        }
+        KEY_SLOT_COUNT
     }
 
     fn extend_recount(&self, stale_count: usize) {
@@ -193,6 +215,12 @@ impl CacheContext {
         if entries & !self.matched.load(Relaxed) != 0 {
             self.matched.fetch_or(entries, Relaxed);
         }
+    }
+}
+
+impl Default for Occupied {
+    fn default() -> Self {
+        Self(std::array::from_fn(|_| AtomicU64::new(0)))
     }
 }
 

@@ -43,6 +43,12 @@ fn check_counts(keyspace: &Keyspace, list: &EvictOnly) {
         }
     };
     for key_slot in KeySlot::all() {
+        let is_occupied = keyspace.context.cache.next_occupied(key_slot.index()) == key_slot.index();
+        let has_cache_keys = |outer: &Bucket| outer.databases().any(|bucket| bucket.cache_key_count() > 0);
+        assert_eq!(
+            is_occupied,
+            keyspace.read(key_slot, |outer| outer.state() == SlotState::Owned && has_cache_keys(outer))
+        );
         keyspace.read(key_slot, |outer| {
             for bucket in outer.databases() {
                 check_database(bucket, outer.state() == SlotState::Owned);

@@ -65,8 +65,8 @@ impl Hands {
                 if std::mem::replace(&mut has_lapped, true) {
                     return;
                 }
-                self.begin_lap(sampling.keyspace, sampling.judge.policy);
-                sampling.budget = sampling.budget.saturating_sub(KEY_SLOT_COUNT);
+                let cost = self.begin_lap(sampling.keyspace, sampling.judge.policy);
+                sampling.budget = sampling.budget.saturating_sub(cost);
                 continue;
             }
             self.turn %= self.hands.len();
@@ -81,21 +81,25 @@ impl Hands {
         }
     }
 
-    fn begin_lap(&mut self, keyspace: &Keyspace, policy: Policy) {
+    /// Returns the number of cells that it has looked at.
+    fn begin_lap(&mut self, keyspace: &Keyspace, policy: Policy) -> usize {
         self.laps = self.laps.wrapping_add(1);
         let total = if policy.is_cache_only { keyspace.cache_counters() } else { keyspace.counters() }.keys as usize;
         let mut starts = vec![0];
-        let mut passed = 0;
-        for (index, cell) in keyspace.cells.iter().enumerate() {
+        let (mut passed, mut cell_count, mut index) = (0, 0, next_cell(keyspace, 0, policy));
+        while let Some(cell) = keyspace.cells.get(index) {
             let keys = seen_count(cell, policy);
             while starts.len() < HANDS && total * starts.len() / HANDS < passed + keys {
                 let rank = (total * starts.len() / HANDS).saturating_sub(passed);
                 starts.push((index as u64) << KEY_SLOT_SHIFT | place_of_rank(&cell.bucket.read(), rank, policy));
             }
             passed += keys;
+            cell_count += 1;
+            index = next_cell(keyspace, index + 1, policy);
         }
         let ends = starts.iter().skip(1).copied().chain([(KEY_SLOT_COUNT as u64) << KEY_SLOT_SHIFT]);
         self.hands = starts.iter().zip(ends).map(|(at, end)| Hand { at: *at, end }).collect();
+        cell_count
     }
 }
 
@@ -110,7 +114,8 @@ impl Hand {
             let has_none =
                 seen_count(cell, policy) == 0 || (policy.is_volatile && cell.next_expiry.load(Relaxed) == i64::MAX);
             let stop = if has_none { None } else { self.cross(&cell.bucket.read(), sampling, goal) };
-            self.at = stop.unwrap_or((index + 1) << KEY_SLOT_SHIFT);
+            self.at = stop
+                .unwrap_or_else(|| (next_cell(sampling.keyspace, index as usize + 1, policy) as u64) << KEY_SLOT_SHIFT);
         }
     }
 
@@ -182,6 +187,11 @@ impl Hand {
         }
         None
     }
+}
+
+/// The first cell at `index` or behind it in which the hands may see keys.
+fn next_cell(keyspace: &Keyspace, index: usize, policy: Policy) -> usize {
+    if policy.is_cache_only { keyspace.context.cache.next_occupied(index) } else { index }
 }
 
 /// How many keys of the bucket the hands see.
