@@ -125,5 +125,7 @@ features! {
         StalledAnswers,
         /// The settings `evict-only` and `evict-only-policy`.
         EvictOnly,
+        /// § SWAPDB of a database with itself changes nothing. Earlier releases empty the database.
+        SwapWithItself,
     }
 }

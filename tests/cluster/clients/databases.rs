@@ -3,6 +3,7 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use crate::harness::launch::restart;
 use crate::harness::moves::{place, start_move};
 use crate::harness::{Cluster, Connection, Node, eventually};
 
@@ -10,6 +11,43 @@ fn check(connection: &mut Connection, table: &[(&str, &str)]) {
     for (line, expected) in table {
         assert_eq!(connection.call(&line.split(' ').collect::<Vec<_>>()).expect("answers").text(), *expected, "{line}");
     }
+}
+
+#[test]
+fn swapdb_of_a_database_with_itself_keeps_its_keys() {
+    let mut cluster = Cluster::start(1, &[]);
+    check(
+        &mut cluster.nodes[0].connect(),
+        &[
+            ("SET k zero", "OK"),
+            ("SWAPDB 0 0", "OK"),
+            ("EVAL return(redis.call('SWAPDB',0,0)) 0", "OK"),
+            ("SELECT 1", "OK"),
+            ("SET k one", "OK"),
+            ("MULTI", "OK"),
+            ("SWAPDB 1 1", "QUEUED"),
+            ("GET k", "QUEUED"),
+            ("EXEC", "OK one"),
+        ],
+    );
+    restart(&mut cluster.nodes[0]);
+    check(&mut cluster.nodes[0].connect(), &[("GET k", "zero"), ("SELECT 1", "OK"), ("GET k", "one")]);
+}
+
+#[test]
+#[cfg(debug_assertions)]
+fn swapdb_of_a_database_with_itself_is_refused_while_an_older_replica_could_empty_it() {
+    let mut cluster = Cluster::prepare(1, &[]);
+    cluster.nodes[0].set_environment("_KVORUM_LEVEL", "6");
+    cluster.nodes[0].start();
+    cluster.wait_ready();
+    let client = &mut cluster.nodes[0].connect();
+    check(client, &[("SET k v", "OK")]);
+    for request in [&["SWAPDB", "0", "0"][..], &["EVAL", "return redis.call('SWAPDB', 0, 0)", "0"]] {
+        let reply = client.call(request).expect("answers").text();
+        assert!(reply.contains("feature level 7"), "{reply}");
+    }
+    check(client, &[("GET k", "v")]);
 }
 
 #[test]

@@ -243,11 +243,13 @@ pub struct OpWriter<'a> {
     recoded: Option<OpCode>,
     database: u8,
     is_joint: bool,
+    /// The level that the op's arguments need.
+    required_level: u16,
 }
 
 impl<'a> OpWriter<'a> {
     pub fn new(buffer: &'a mut BytesMut) -> Self {
-        Self { buffer, recoded: None, database: 0, is_joint: false }
+        Self { buffer, recoded: None, database: 0, is_joint: false, required_level: 1 }
     }
 
     pub fn database(&self) -> u8 {
@@ -268,8 +270,17 @@ impl<'a> OpWriter<'a> {
 
     /// The lowest feature level at which the op may be logged. `code` is its command's.
     pub fn level(&self, code: OpCode) -> u16 {
-        let of_header = if self.database == 0 && !self.is_joint { 1 } else { Feature::ExtendedOpHeaders.level() };
-        self.recoded.unwrap_or(code).level().max(of_header)
+        let of_code = self.recoded.unwrap_or(code).level();
+        if self.database == 0 && !self.is_joint {
+            return of_code;
+        }
+        of_code.max(Feature::ExtendedOpHeaders.level()).max(self.required_level)
+    }
+
+    /// Keeps a joint op out of the log until the cluster has the feature.
+    pub fn require(&mut self, feature: Feature) {
+        assert!(self.is_joint, "only the level of a joint op depends on its arguments");
+        self.required_level = self.required_level.max(feature.level());
     }
 
     /// Logs the op under another code than its command's. This is for an option that the command's own op cannot

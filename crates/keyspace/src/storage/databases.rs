@@ -30,7 +30,8 @@ impl Bucket {
         if number == 0 { self } else { self.nested_mut(number) }
     }
 
-    /// Exchanges the keys of two databases.
+    /// Exchanges the keys of two databases. If both numbers are the same, that database loses its keys, which only the
+    /// entries of earlier releases ask for.
     pub fn swap_databases(&mut self, [first, second]: [u8; 2]) {
         if [first, second].iter().all(|number| self.database(*number).is_none_or(Self::is_empty)) {
             return;
