@@ -8,14 +8,14 @@
 //! | is restarted | set what differs from its record (`files/flag_record.rs`) |
 //!
 //! § `evict-only` and its policy wait until the feature level allows them, because a node of release 0.6 would ignore
-//! them. So does the `noeviction` that a list implies.
+//! them. So does the `noeviction` that goes with a list, whether it is given or implied.
 
 use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 
 use kvorum_config::{
-    ConfigTable, EVICT_ONLY, EVICT_ONLY_POLICY, LoadedConfig, MAXMEMORY_POLICY, NO_LIST, imply_policy,
+    ConfigTable, EVICT_ONLY, EVICT_ONLY_POLICY, LoadedConfig, MAXMEMORY_POLICY, NO_LIST, NOEVICTION, imply_policy,
 };
 use kvorum_control::files::FlagRecord;
 use kvorum_control::plane::ControlPlane;
@@ -31,11 +31,15 @@ pub struct ClusterFlags {
     /// The record to write, unless the directory has it already.
     record: Option<FlagRecord>,
     change: Option<(ConfigSource, ConfigValues)>,
-    /// The given values that wait for the feature level. `record` has them only once they are logged.
-    waiting: Option<FlagRecord>,
+    waiting: Option<Waiting>,
 }
 
-const WAITING_SETTINGS: [&str; 2] = [EVICT_ONLY, EVICT_ONLY_POLICY];
+/// The part of a start's change that waits for the feature level.
+struct Waiting {
+    values: ConfigValues,
+    /// § The given values enter the stored record only once they are logged, so that they survive a restart.
+    record: FlagRecord,
+}
 
 impl ClusterFlags {
     /// `parameters` must still have the values that the node was started with.
@@ -47,27 +51,33 @@ impl ClusterFlags {
     ) -> io::Result<Self> {
         let directory = loaded.config.data_dir.clone();
         let is_given = |name: &str| loaded.given.contains(name) || ConfigTable::is_directive_of(&loaded.config, name);
-        let given = parameters.cluster_values().into_iter().filter(|(name, _)| is_given(name));
-        let (flags, from_file) = given.partition(|(name, _)| loaded.overriding.contains(name));
+        let mut given = parameters.cluster_values();
+        // § The record has the policy as it was given, also where a list overrules it. Otherwise the same flag would
+        // count as changed once the list has gone.
+        given.insert(MAXMEMORY_POLICY.to_owned(), loaded.config.maxmemory_policy.to_string());
+        given.retain(|name, _| is_given(name));
+        let (flags, from_file) = given.into_iter().partition(|(name, _)| loaded.overriding.contains(name));
         let mut record = FlagRecord { cluster: topology.cluster_id().to_string(), flags, file: from_file };
         let earlier = FlagRecord::read(&directory)?.filter(|earlier| earlier.cluster == record.cluster);
-        let waiting = (topology.level() < Feature::EvictOnly.level()).then(|| take_waiting(&mut record, parameters));
-        // A joining node's flags set nothing, now or later.
-        let sets_values =
-            earlier.is_some() || file.plan().is_some() || topology.level() < Feature::ClusterConfig.level();
-        let waiting = waiting.filter(|waiting| sets_values && !waiting.values().is_empty());
-        let mut change = match &earlier {
-            _ if topology.level() < Feature::ClusterConfig.level() => None,
-            Some(earlier) => {
-                Some((ConfigSource::Restart { request: random::draw_u64() }, record.changed_since(earlier)))
+        let are_own = topology.level() < Feature::ClusterConfig.level();
+        let (source, mut values) = match &earlier {
+            Some(earlier) if !are_own => {
+                (ConfigSource::Restart { request: random::draw_u64() }, record.changed_since(earlier))
             }
-            None => file.plan().map(|_| (ConfigSource::Founding, record.values())),
+            None if !are_own && file.plan().is_none() => (ConfigSource::Founding, ConfigValues::new()),
+            Some(_) | None => (ConfigSource::Founding, record.values()),
         };
-        if let Some((_, values)) = &mut change {
-            let list = topology.config().and_then(|config| config.values().get(EVICT_ONLY));
-            settle_policy(values, list.is_some_and(|list| list != NO_LIST));
+        let list = topology.config().and_then(|config| config.values().get(EVICT_ONLY));
+        settle_policy(&mut values, &record, list.is_some_and(|list| list != NO_LIST));
+        let mut waiting = None;
+        if topology.level() < Feature::EvictOnly.level() {
+            waiting = Waiting::take(&mut values, &mut record);
+            let mut in_force = parameters.cluster_values();
+            in_force.retain(|name, _| name != EVICT_ONLY && name != EVICT_ONLY_POLICY);
+            parameters.adopt(&in_force);
+            parameters.set_waiting_list(waiting.is_some());
         }
-        let change = change.filter(|(_, values)| !values.is_empty());
+        let change = (!are_own && !values.is_empty()).then_some((source, values));
         Ok(Self { directory, record: Some(record).filter(|record| earlier.as_ref() != Some(record)), change, waiting })
     }
 
@@ -78,7 +88,7 @@ impl ClusterFlags {
         let sets_nothing = flags.is_none();
         control.settings.start_config(flags);
         background.start(control.settings.clone().follow_config());
-        let waiting = waiting.map(|waiting| commit_waiting(control.clone(), directory.clone(), waiting));
+        let waiting = waiting.map(|waiting| waiting.commit(control.clone(), directory.clone()));
         let recording = async move {
             let Some(record) = record else { return };
             // A node with a full disk must still start, to serve reads and to free space.
@@ -99,31 +109,38 @@ impl ClusterFlags {
     }
 }
 
-/// Makes a start's change agree with `evict-only`. `has_list` says whether the cluster has a list before it.
-fn settle_policy(change: &mut ConfigValues, has_list: bool) {
-    if has_list && !change.contains_key(EVICT_ONLY) && change.remove(MAXMEMORY_POLICY).is_some() {
-        tracing::warn!("the given maxmemory-policy is ignored, because the cluster has evict-only");
+impl Waiting {
+    /// Moves what has to wait out of a start's change and its record.
+    fn take(change: &mut ConfigValues, record: &mut FlagRecord) -> Option<Self> {
+        let sets_list = change.get(EVICT_ONLY).is_some_and(|list| list != NO_LIST);
+        let has_to_wait =
+            |name: &str| name == EVICT_ONLY || name == EVICT_ONLY_POLICY || (sets_list && name == MAXMEMORY_POLICY);
+        let values: ConfigValues = change.extract_if(.., |name, _| has_to_wait(name)).collect();
+        let [flags, file] = [&mut record.flags, &mut record.file]
+            .map(|given| given.extract_if(.., |name, _| values.contains_key(name)).collect());
+        let record = FlagRecord { cluster: record.cluster.clone(), flags, file };
+        (!values.is_empty()).then_some(Self { values, record })
     }
-    imply_policy(change, has_list);
+
+    async fn commit(self, control: Arc<ControlPlane>, directory: PathBuf) {
+        tracing::warn!("evict-only waits until all nodes run release 0.7; the old maxmemory-policy holds meanwhile");
+        let flags = control.settings.config_change(ConfigSource::Restart { request: random::draw_u64() }, self.values);
+        control.settings.commit_waiting_list(flags).await;
+        if let Err(error) = kvorum_raft::blocking(move || self.record.add_to_stored(&directory)).await.flatten() {
+            tracing::warn!(%error, "cannot record evict-only; the next start sets it again");
+        }
+        control.replicas.parameters().set_waiting_list(false);
+    }
 }
 
-/// Moves the values that have to wait out of the record, and puts their defaults into force.
-fn take_waiting(record: &mut FlagRecord, parameters: &ConfigTable) -> FlagRecord {
-    let is_waiting = |name: &String, _: &mut String| WAITING_SETTINGS.contains(&name.as_str());
-    let mut in_force = parameters.cluster_values();
-    in_force.retain(|name, value| !is_waiting(name, value));
-    parameters.adopt(&in_force);
-    let [flags, file] = [&mut record.flags, &mut record.file].map(|values| values.extract_if(.., is_waiting).collect());
-    FlagRecord { cluster: record.cluster.clone(), flags, file }
-}
-
-async fn commit_waiting(control: Arc<ControlPlane>, directory: PathBuf, waiting: FlagRecord) {
-    let mut values = waiting.values();
-    imply_policy(&mut values, false);
-    tracing::warn!("evict-only waits until all nodes run release 0.7; the old maxmemory-policy holds meanwhile");
-    let flags = control.settings.config_change(ConfigSource::Restart { request: random::draw_u64() }, values);
-    control.settings.commit_waiting_list(flags).await;
-    if let Err(error) = kvorum_raft::blocking(move || waiting.add_to_stored(&directory)).await.flatten() {
-        tracing::warn!(%error, "cannot record evict-only; the next start sets it again");
+/// Makes a start's change agree with `evict-only`. `had_list` says whether the cluster has a list before it.
+fn settle_policy(change: &mut ConfigValues, given: &FlagRecord, had_list: bool) {
+    if change.get(EVICT_ONLY).map_or(had_list, |list| list != NO_LIST) {
+        change.remove(MAXMEMORY_POLICY);
+    }
+    imply_policy(change, had_list);
+    let is_noeviction = change.get(MAXMEMORY_POLICY).map_or(had_list, |policy| policy == NOEVICTION);
+    if is_noeviction && given.values().get(MAXMEMORY_POLICY).is_some_and(|policy| policy != NOEVICTION) {
+        tracing::warn!("the given maxmemory-policy is not in force, because evict-only has made it noeviction");
     }
 }

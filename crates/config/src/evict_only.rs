@@ -13,8 +13,10 @@ use super::units::EvictionPolicy;
 pub const EVICT_ONLY: &str = "evict-only";
 pub const EVICT_ONLY_POLICY: &str = "evict-only-policy";
 pub const MAXMEMORY_POLICY: &str = "maxmemory-policy";
+/// The settings that say which keys may be evicted.
+pub const EVICTION_SETTINGS: [&str; 3] = [EVICT_ONLY, EVICT_ONLY_POLICY, MAXMEMORY_POLICY];
 pub const NO_LIST: &str = "none";
-pub(super) const NOEVICTION: &str = "noeviction";
+pub const NOEVICTION: &str = "noeviction";
 pub(super) const CONFLICT: &str = "beside evict-only it must be noeviction, because it describes the protected keys; \
                                    evict-only-policy says how the cache is evicted";
 
@@ -23,17 +25,17 @@ impl Config {
         self.evict_only.join(",").parse().map_err(|reason| format!("{EVICT_ONLY}: {reason}"))
     }
 
-    /// Refuses an evicting policy beside a list. `overriding` names the settings of the flags and the environment.
-    pub(super) fn settle_eviction(&mut self, overriding: &BTreeSet<String>) -> Result<Option<String>, String> {
+    /// Refuses an evicting policy beside a list, or returns a warning. `overriding` names the settings of the flags and
+    /// the environment.
+    pub(super) fn check_eviction(&self, overriding: &BTreeSet<String>) -> Result<Option<String>, String> {
         if self.evict_only_list()?.is_empty() || self.maxmemory_policy == EvictionPolicy::Noeviction {
             return Ok(None);
         }
-        if overriding.contains(EVICT_ONLY) || !overriding.contains(MAXMEMORY_POLICY) {
+        if overriding.contains(EVICT_ONLY) == overriding.contains(MAXMEMORY_POLICY) {
             return Err(format!("{MAXMEMORY_POLICY}: {CONFLICT}"));
         }
-        // CONFIG REWRITE may have put the list into the file. The node must still start with its old flags.
-        self.maxmemory_policy = EvictionPolicy::Noeviction;
-        Ok(Some(format!("{MAXMEMORY_POLICY} is ignored: {CONFLICT}")))
+        // CONFIG REWRITE may have put either into the file. The node must still start with its old flags.
+        Ok(Some(format!("{MAXMEMORY_POLICY} is ignored while there is a list: {CONFLICT}")))
     }
 }
 

@@ -37,7 +37,9 @@ mod url;
 mod zone;
 
 pub use environment::{Environment, setting_in};
-pub use evict_only::{EVICT_ONLY, EVICT_ONLY_POLICY, MAXMEMORY_POLICY, NO_LIST, imply_policy};
+pub use evict_only::{
+    EVICT_ONLY, EVICT_ONLY_POLICY, EVICTION_SETTINGS, MAXMEMORY_POLICY, NO_LIST, NOEVICTION, imply_policy,
+};
 pub use keyspace_events::KeyspaceEvents;
 pub use load::{
     ConfigError, ConfigFile, LoadedConfig, is_setting_variable, load, load_unchecked, load_with, password_in,

@@ -255,16 +255,15 @@ fn the_entries_of_evict_only_add_up_and_replace_those_of_weaker_sources() {
 }
 
 #[test]
-fn an_evicting_policy_beside_a_list_is_refused_unless_a_rewrite_may_have_added_the_list() {
+fn an_evicting_policy_beside_a_list_is_refused_unless_a_rewrite_may_have_added_one_of_them() {
     let (policy, list) = (["--maxmemory-policy", "volatile-lru"], ["--evict-only", "a"]);
-    for (file, flags) in [
-        ("", &[policy, list].concat()[..]),
-        ("maxmemory-policy = 'allkeys-lru'", &list),
-        ("maxmemory-policy = 'allkeys-lru'\nevict-only = 'a'", &[]),
-    ] {
-        assert!(message(file, &[], flags).contains("must be noeviction"), "{file} {flags:?}");
+    let (policy_line, list_line) = ("maxmemory-policy = 'allkeys-lru'", "evict-only = 'a'");
+    assert!(message("", &[], &[policy, list].concat()).contains("must be noeviction"));
+    assert!(message(&format!("{policy_line}\n{list_line}"), &[], &[]).contains("must be noeviction"));
+    for (file, flags) in [(list_line, policy), (policy_line, list)] {
+        let loaded = load_from(file, &[], &flags).unwrap();
+        let tunables = crate::ConfigTable::new(&loaded.config).tunables();
+        assert_eq!(tunables.eviction_policy, crate::EvictionPolicy::Noeviction);
+        assert!(loaded.warnings.iter().any(|warning| warning.contains("maxmemory-policy is ignored")));
     }
-    let loaded = load_from("evict-only = 'a'", &[], &policy).unwrap();
-    assert_eq!(loaded.config.maxmemory_policy, crate::EvictionPolicy::Noeviction);
-    assert!(loaded.warnings.iter().any(|warning| warning.contains("maxmemory-policy is ignored")));
 }

@@ -4,7 +4,7 @@
 //! then swaps the whole set, so no reader sees half a CONFIG SET.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::atomic::{AtomicU16, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU16, Ordering};
 use std::sync::{Arc, LazyLock};
 
 use arc_swap::ArcSwap;
@@ -12,7 +12,9 @@ use clap::ValueEnum;
 use kvorum_runtime::evict_only::EvictOnly;
 use parking_lot::Mutex;
 
-use super::evict_only::{CONFLICT, EVICT_ONLY, EVICT_ONLY_POLICY, MAXMEMORY_POLICY, NO_LIST, NOEVICTION, imply_policy};
+use super::evict_only::{
+    CONFLICT, EVICT_ONLY, EVICT_ONLY_POLICY, EVICTION_SETTINGS, MAXMEMORY_POLICY, NO_LIST, NOEVICTION, imply_policy,
+};
 use super::keyspace_events::KeyspaceEvents;
 use super::load::{check_redis_text, text_flags};
 use super::options::Config;
@@ -110,6 +112,8 @@ pub struct ConfigTable {
     syntax: Syntax,
     /// The next start reads the password from `requirepass-file`, so CONFIG REWRITE must not copy it elsewhere.
     has_password_file: bool,
+    /// See [`Self::has_waiting_list`].
+    has_waiting_list: AtomicBool,
 }
 
 impl ConfigTable {
@@ -125,12 +129,16 @@ impl ConfigTable {
                 values.insert(row.name, text);
             }
         }
+        if values[EVICT_ONLY] != NO_LIST {
+            values.insert(MAXMEMORY_POLICY, NOEVICTION.to_owned());
+        }
         let tunables = ArcSwap::from_pointee(Tunables::from_values(&values, 0));
         let keyspace_events = AtomicU16::new(config.notify_keyspace_events.0);
         Self {
             values: Mutex::new(values),
             changed: Mutex::default(),
             has_password_file: config.requirepass_file.is_some(),
+            has_waiting_list: AtomicBool::new(false),
             tunables,
             keyspace_events,
             clients_max: u32::MAX,
@@ -172,6 +180,17 @@ impl ConfigTable {
     #[doc(hidden)]
     pub fn knows_memory(&self) -> bool {
         self.memory_bytes > 0
+    }
+
+    /// Whether this node was started with `evict-only` or its policy, and the cluster does not have them yet.
+    #[doc(hidden)]
+    pub fn has_waiting_list(&self) -> bool {
+        self.has_waiting_list.load(Ordering::Relaxed)
+    }
+
+    #[doc(hidden)]
+    pub fn set_waiting_list(&self, is_waiting: bool) {
+        self.has_waiting_list.store(is_waiting, Ordering::Relaxed);
     }
 
     /// Hot path: one atomic load.
@@ -273,7 +292,9 @@ impl ConfigTable {
     #[doc(hidden)]
     pub fn rewrite(&self, file_text: &str) -> Result<(String, ClusterValues), String> {
         let values = self.values.lock();
-        let changed = self.changed.lock();
+        let mut changed = self.changed.lock().clone();
+        // § The file must keep a list that waits, or the next start would clear the cluster's.
+        changed.retain(|name| !self.has_waiting_list() || !EVICTION_SETTINGS.contains(name));
         let rows = PARAMETERS.iter().filter(|row| changed.contains(row.name));
         let rows = rows.filter(|row| row.name != "requirepass" || !self.has_password_file);
         let changes = rows.map(|row| (row, values[row.name].as_str()));

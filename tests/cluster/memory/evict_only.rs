@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use super::eviction::{CAPACITY, OOM, on_keys, present, say, start, try_write, write};
 use super::full_node_clients::{connect, info};
 use crate::harness::cgroup::{Cgroup, check_within_limit};
+use crate::harness::launch::restart;
 use crate::harness::queries::{self, setting, wait_for_page, wait_ready};
 use crate::harness::requests::{check, exchange};
 use crate::harness::spilling::let_spill;
@@ -27,6 +28,13 @@ fn store(node: &Node, prefix: &str, count: usize, bytes: usize, options: &[&str]
         }
     }
     count
+}
+
+fn give_file(node: &mut Node, text: &str) -> std::path::PathBuf {
+    let path = node.directory.with_extension("toml");
+    std::fs::write(&path, text).unwrap();
+    node.flags.extend(["--config".to_owned(), path.display().to_string()]);
+    path
 }
 
 #[test]
@@ -173,6 +181,7 @@ fn no_key_is_evicted_once_the_config_set_that_protects_it_has_returned() {
 #[cfg(debug_assertions)]
 fn a_flag_waits_for_the_last_node_of_release_0_6_and_blocks_no_other_change() {
     use crate::harness::builds::{Build, start_as, start_cluster, wait_all_ready, wait_for_latest_level};
+    use crate::harness::membership::address;
 
     let mut cluster = start_cluster(&[Build::Release06; 3]);
     assert_eq!(queries::say(&cluster.nodes[0], "CONFIG SET maxmemory-policy allkeys-lru"), "OK");
@@ -184,12 +193,19 @@ fn a_flag_waits_for_the_last_node_of_release_0_6_and_blocks_no_other_change() {
     };
     let settings =
         |node: &Node| ["evict-only", "maxmemory-policy", "maxmemory-samples"].map(|name| setting(node, name));
-    upgrade(&mut cluster, 0, &["--evict-only", "c:", "--maxmemory-samples", "7"]);
+    let path = give_file(&mut cluster.nodes[0], "evict-only = 'c:'\n");
+    // The chart always gives the policy.
+    upgrade(&mut cluster, 0, &["--maxmemory-policy", "noeviction", "--maxmemory-samples", "7"]);
+    assert_eq!(queries::say(&cluster.nodes[0], "CONFIG REWRITE"), "OK");
+    assert!(std::fs::read_to_string(path).unwrap().contains("evict-only = 'c:'"));
     // The flag is not recorded while it waits, so it survives a restart.
     upgrade(&mut cluster, 0, &[]);
     assert_eq!(settings(&cluster.nodes[0]), ["none", "allkeys-lru", "7"]);
     assert!(queries::say(&cluster.nodes[0], "CONFIG SET evict-only d:").contains("feature level 7"));
     assert_eq!(queries::say(&cluster.nodes[0], "CONFIG SET maxmemory-samples 8"), "OK");
+    let joiner = cluster.add(&["--join", &address(&cluster.nodes[0]), "--evict-only", "db=0"]);
+    cluster.nodes[joiner].start();
+    wait_ready(&cluster.nodes[joiner]);
 
     (1..3).for_each(|index| upgrade(&mut cluster, index, &[]));
     wait_for_latest_level(&cluster);
@@ -198,8 +214,34 @@ fn a_flag_waits_for_the_last_node_of_release_0_6_and_blocks_no_other_change() {
         assert_eq!(settings(node), ["c:", "noeviction", "8"]);
     }
     assert_eq!(queries::say(&cluster.nodes[1], "CONFIG SET evict-only d:"), "OK");
+    upgrade(&mut cluster, joiner, &[]);
     upgrade(&mut cluster, 0, &[]);
     assert_eq!(settings(&cluster.nodes[0]), ["d:", "noeviction", "8"]);
+}
+
+#[test]
+fn a_restart_with_unchanged_flags_keeps_what_config_set_and_rewrite_have_done() {
+    let evicting = ("evict-only none maxmemory-policy allkeys-lru", ["none", "allkeys-lru"]);
+    for (flags, steps) in [
+        (
+            ["--maxmemory-policy", "allkeys-lru"],
+            [("evict-only c:", ["c:", "noeviction"]), ("evict-only none", ["none", "noeviction"])],
+        ),
+        (["--evict-only", "c:"], [evicting, ("evict-only d:", ["d:", "noeviction"])]),
+    ] {
+        let mut cluster = Cluster::prepare(1, &flags);
+        let node = &mut cluster.nodes[0];
+        give_file(node, "");
+        node.start();
+        wait_ready(node);
+        for (change, expected) in steps {
+            check(&mut connect(node), &[(&format!("CONFIG SET {change} ; CONFIG REWRITE"), "OK ; OK")]);
+            for _ in 0..2 {
+                restart(node);
+                assert_eq!(["evict-only", "maxmemory-policy"].map(|name| setting(node, name)), expected, "{flags:?}");
+            }
+        }
+    }
 }
 
 /// Passes `cache_mib` through the cache beside protected keys, and then stores protected keys until the node is full.

@@ -143,7 +143,7 @@ impl Replicas {
         &self.walls
     }
 
-    pub(in crate::plane) fn parameters(&self) -> &ConfigTable {
+    pub fn parameters(&self) -> &ConfigTable {
         &self.parameters
     }
 

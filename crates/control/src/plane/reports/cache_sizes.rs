@@ -26,7 +26,7 @@ impl Reports {
             list: self.replicas.parameters().tunables().evict_only.to_string(),
             cache: self.replicas.accounts().cache_use(),
             memory: self.own_memory(),
-            has_waiting_list: self.settings.has_waiting_list(),
+            has_waiting_list: self.replicas.parameters().has_waiting_list(),
         }
     }
 

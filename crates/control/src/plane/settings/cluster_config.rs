@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use kvorum_config::{EVICT_ONLY, EVICT_ONLY_POLICY, MAXMEMORY_POLICY};
+use kvorum_config::EVICTION_SETTINGS;
 use kvorum_raft::Ask;
 use kvorum_runtime::clock::until_tick;
 use kvorum_runtime::collections::SortedMap;
@@ -37,8 +37,6 @@ const STORE_WAIT_MAX: Duration = Duration::from_secs(1);
 const ANSWER_WAIT_MAX: Duration = Duration::from_secs(2);
 /// How long a change of the eviction settings waits for a leader's earlier evictions.
 const SETTLING_WAIT_MAX: Duration = Duration::from_secs(10);
-/// The settings that say which keys may be evicted.
-const EVICTION_SETTINGS: [&str; 3] = [EVICT_ONLY, EVICT_ONLY_POLICY, MAXMEMORY_POLICY];
 /// How long a restarted node waits for its peers. Running peers connect within a fifth of this time.
 const START_WAIT_MAX: Duration = Duration::from_millis(500);
 
@@ -51,8 +49,6 @@ struct InForce {
     /// The changes made by this node's flags. They already apply here, and are kept until the meta group has logged
     /// them.
     flags: Option<ConfigChange>,
-    /// This node's flags set `evict-only`, which waits for the feature level to rise.
-    has_waiting_list: bool,
     /// How often the settings that say which keys may be evicted have changed here.
     eviction_change_count: u64,
     /// The count at which the evictions of this node's leaders were last known to be applied.
@@ -168,18 +164,11 @@ impl ClusterSettings {
     /// Logs the flags that set `evict-only`, once the feature level allows them. § Until then they are not in force on
     /// this node either, and they hold up no other change.
     pub async fn commit_waiting_list(&self, flags: ConfigChange) {
-        self.config.lock().has_waiting_list = true;
         let may_commit =
             || self.replicas.newest_topology().level() >= Feature::EvictOnly.level() && !self.has_unlogged_flags();
         while !may_commit() || self.commit_config(&flags).await.is_err() {
             tokio::time::sleep(until_tick(LOOK_INTERVAL)).await;
         }
-        self.config.lock().has_waiting_list = false;
-    }
-
-    /// Whether this node was started with `evict-only` or its policy, and the cluster does not have them yet.
-    pub fn has_waiting_list(&self) -> bool {
-        self.config.lock().has_waiting_list
     }
 
     pub(in crate::plane) fn has_unlogged_flags(&self) -> bool {
