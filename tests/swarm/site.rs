@@ -191,7 +191,16 @@ impl<'a> Site<'a> {
             keys.is_empty()
         });
         assert!(standby_agrees, "{VIOLATION}the standby differs in {keys:?}");
-        assert!(has_had_fault || copied_slots == ONE_COPY, "{VIOLATION}the standby has copied {copied_slots} slots");
+        // The manual names one reason for a copy without a fault: an entry for which a full node has no memory.
+        let log = standby.nodes[0].log();
+        let mut losses = log.lines().filter(|line| line.contains("the standby needs a new copy group=")).peekable();
+        let is_for_memory = self.plan.memory.limit_mib.is_some()
+            && losses.peek().is_some()
+            && losses.all(|line| line.contains("the next writes lack memory"));
+        assert!(
+            has_had_fault || is_for_memory || copied_slots == ONE_COPY,
+            "{VIOLATION}the standby has copied {copied_slots} slots"
+        );
     }
 
     pub fn check_logs(&mut self) {
