@@ -65,14 +65,18 @@ fn a_large_pop_in_a_transaction_succeeds_or_is_refused_by_its_deadline_on_three_
 
 /// Between the pops that fit at once and those that never can, there are some that nearly fit in each try.
 #[test]
-#[ignore = "long"]
-fn pops_of_every_size_in_a_transaction_are_answered_by_their_deadline_on_three_full_nodes() {
-    let mut cluster = start_limited(3, 128, &["--cluster-enabled", "no", "--threads", "2"]);
-    let leader = cluster.leader_of("set");
-    let (filler, value) = (&mut connect(&cluster.nodes[leader]), "v".repeat(1000));
-    fill_sorted_set(&cluster.nodes[leader], "set", 24 << 20);
+#[ignore = "timed"]
+fn timed_pops_that_nearly_fit_are_answered_by_their_deadline_on_three_full_nodes() {
+    let mut cluster = start_limited(3, 256, &["--cluster-enabled", "no", "--threads", "2"]);
+    let leader = &cluster.nodes[cluster.leader_of("set")];
+    let (filler, value) = (&mut connect(leader), "v".repeat(1000));
+    for first in (0..).step_by(1000).take_while(|_| info(leader, "used_memory") < 30 << 20) {
+        let pairs = (first..first + 1000).flat_map(|number: u32| [number.to_string(), format!("{number:08}")]);
+        let words: Vec<String> = ["ZADD", "set"].map(str::to_owned).into_iter().chain(pairs).collect();
+        assert_eq!(filler.call(&words).expect("the node answers").text(), "1000");
+    }
     let mut firsts = (0..).step_by(100);
-    for (round, count) in (20_000..=60_000).step_by(5000).enumerate() {
+    for (round, count) in [60_000; 9].into_iter().chain([50_000, 40_000, 20_000]).enumerate() {
         for first in firsts.by_ref() {
             let sets: Vec<_> = (first..first + 100).map(|key| encode(&["SET", &format!("k{key}"), &value])).collect();
             if exchange(filler, &sets).iter().any(is_refusal) {
@@ -80,7 +84,8 @@ fn pops_of_every_size_in_a_transaction_are_answered_by_their_deadline_on_three_f
             }
         }
         let client = &mut connect(&cluster.nodes[round % 3]);
-        client.set_timeout(PATIENCE);
+        // A second clock of 5 s would not fit into this.
+        client.set_timeout(Duration::from_secs(8));
         client.send_raw(&commands(&format!("MULTI;ZPOPMIN set {count};EXEC"))).expect("sends");
         assert_eq!([receive(client), receive(client)], ["OK", "QUEUED"]);
         let reply = client.receive().unwrap_or_else(|error| panic!("a pop of {count} has no reply: {error}"));
