@@ -32,7 +32,7 @@ fn store(node: &Node, prefix: &str, count: usize, bytes: usize, options: &[&str]
 
 fn give_file(node: &mut Node, text: &str) -> std::path::PathBuf {
     let path = node.directory.with_extension("toml");
-    std::fs::write(&path, text).unwrap();
+    std::fs::write(&path, text).expect("the file is written");
     node.flags.extend(["--config".to_owned(), path.display().to_string()]);
     path
 }
@@ -264,7 +264,7 @@ fn check_full_node(spill_max: Option<&str>, cache_mib: usize) {
     // The capacity rises a little while the node tidies up after the evictions.
     let mut rounds = 0..;
     let is_full = || {
-        store(node, &format!("more{}:", rounds.next().unwrap()), 1000, 10_000, &[]);
+        store(node, &format!("more{}:", rounds.next().expect("the range has no end")), 1000, 10_000, &[]);
         node.ask_http("/metrics").contains(IS_FULL)
     };
     eventually(LIMIT, || queries::say(node, "INFO memory"), is_full);

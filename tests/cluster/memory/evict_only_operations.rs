@@ -26,7 +26,7 @@ fn write_backup(cluster: &Cluster, settings: &[&str], keys: &[(&str, usize)]) {
     for (prefix, count) in keys {
         records.extend((0..*count).flat_map(|number| string_record(&format!("{prefix}{number}"), &"v".repeat(960))));
     }
-    std::fs::write(cluster.directory().join("backup.rdb"), rdb(&records)).unwrap();
+    std::fs::write(cluster.directory().join("backup.rdb"), rdb(&records)).expect("the file is written");
 }
 
 fn eviction_settings(node: &Node) -> [String; 3] {
