@@ -191,20 +191,7 @@ impl<'a> Site<'a> {
             keys.is_empty()
         });
         assert!(standby_agrees, "{VIOLATION}the standby differs in {keys:?}");
-        // Without a fault, the manual names two reasons for a copy. A full node has no memory for the next entry, or a
-        // full source with `--storage memory` has none for its log.
-        let is_documented = |line: &str| {
-            line.contains("the next writes lack memory")
-                || (!self.plan.cluster.is_on_disk && line.contains("the source's log no longer continues"))
-        };
-        let log = standby.nodes[0].log();
-        let mut losses = log.lines().filter(|line| line.contains("the standby needs a new copy group=")).peekable();
-        let is_for_memory =
-            self.plan.memory.limit_mib.is_some() && losses.peek().is_some() && losses.all(is_documented);
-        assert!(
-            has_had_fault || is_for_memory || copied_slots == ONE_COPY,
-            "{VIOLATION}the standby has copied {copied_slots} slots"
-        );
+        assert!(has_had_fault || copied_slots == ONE_COPY, "{VIOLATION}the standby has copied {copied_slots} slots");
     }
 
     pub fn check_logs(&mut self) {
