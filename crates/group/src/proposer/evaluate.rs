@@ -186,7 +186,9 @@ impl Evaluator {
         let (state, time) = (&self.state, Time::new(entry.stamp, entry.stamp));
         let leadership = (leader.term, leader.node_id);
         for (submission, notices) in unlogged {
-            notices.into_iter().for_each(|notice| state.reporter.report_notice(notice, &state.keyspace, time));
+            for notice in notices {
+                state.reporter.report_notice(notice, &state.keyspace, time);
+            }
             // The connection may be gone.
             let _ = submission.outcome.send(ChunkOutcome::Unlogged { leadership });
         }

@@ -44,7 +44,8 @@ impl CacheBits {
         for word in words.iter_mut().skip(record / WORD_BITS) {
             let moving = *word & !staying;
             *word = *word & staying | moving << 1 | carry;
-            (staying, carry) = (0, moving >> (WORD_BITS - 1));
+            staying = 0;
+            carry = moving >> (WORD_BITS - 1);
         }
         if carry != 0 {
             words.push(carry);
