@@ -22,6 +22,7 @@ EVERYTHING = {
     "zones": {"enabled": True},
     "sentinel": {"enabled": True, "auth": True},
     "monitoring": {"enabled": True, "alerts": True, "disabledAlerts": ["KvorumNoBackup"], "dashboard": True},
+    "proxy": {"enabled": True},
     "backup": {"enabled": True},
     "settings": {"shutdown-timeout": 100},
 }
@@ -34,6 +35,7 @@ REFUSED = {
     "backup.keep=0": "keep",
     "backup.upload.remote=s3://bucket": "remote",
     "backup.enabled=true,backup.upload.remote=store:bucket": "backup.upload.existingSecret",
+    "proxy.memoryLimit=512mb": "memoryLimit",
     "userId=0": "userId",
     "tls.enabled=true": "tls.existingSecret",
     "mode=cluster,sentinel.enabled=true": "mode=plain",
@@ -70,9 +72,10 @@ def render(values: Spec, *flags: str) -> Objects:
 
 
 def pod_templates(objects: Objects) -> list[Spec]:
-    """That of the nodes, and then those of the backup's jobs."""
+    """That of the nodes, and then those of the backup's jobs and of the proxies."""
     jobs = [found["spec"]["jobTemplate"] for (kind, _), found in objects.items() if kind == "CronJob"]
-    return [owner["spec"]["template"] for owner in [objects["StatefulSet", "kvorum"], *jobs]]
+    proxies = [found for (kind, _), found in objects.items() if kind == "DaemonSet"]
+    return [owner["spec"]["template"] for owner in [objects["StatefulSet", "kvorum"], *jobs, *proxies]]
 
 
 def check_values(network: Network) -> None:
@@ -101,12 +104,12 @@ def check_user_ids() -> None:
 
 
 def check_stopping(objects: Objects, shutdown_seconds: int) -> None:
-    nodes, *jobs = pod_templates(objects)
+    nodes, *others = pod_templates(objects)
     labels = nodes["metadata"]["labels"]
     for service in "kvorum", "kvorum-nodes":
         assert objects["Service", service]["spec"]["selector"] == labels
     assert objects["PodDisruptionBudget", "kvorum"]["spec"]["selector"]["matchLabels"] == labels
-    assert not any(labels.items() <= job["metadata"]["labels"].items() for job in jobs)
+    assert not any(labels.items() <= other["metadata"]["labels"].items() for other in others)
     _, hook_seconds = nodes["spec"]["containers"][0]["lifecycle"]["preStop"]["exec"]["command"]
     assert nodes["spec"]["terminationGracePeriodSeconds"] > int(hook_seconds) + shutdown_seconds
 
@@ -149,6 +152,29 @@ def check_pair_service() -> None:
         assert service["spec"] == {"selector": labels, "ports": [port]} | expected, service
         assert service["metadata"]["annotations"] == values["annotations"]
     ok("helm: only pairService opens a port to the outside, and only the client port")
+
+
+def check_proxies() -> None:
+    """A value of None is left out, as after `helm upgrade --reuse-values` from a release that lacked it."""
+    for values in {}, {"proxy": None}:
+        assert not any(name == "kvorum-proxy" for _, name in render(MINIMAL | values))
+    bare = dict.fromkeys(yaml.safe_load((CHART / "values.yaml").read_text())["proxy"]) | {"enabled": True}
+    assert render(MINIMAL | {"proxy": bare}) == render(MINIMAL | {"proxy": {"enabled": True}})
+
+    of_nodes = {"nodeSelector": {"pool": "databases"}, "tolerations": [{"key": "databases", "operator": "Exists"}]}
+    of_proxies = {"nodeSelector": {"pool": "shop"}, "tolerations": [{"key": "shop", "operator": "Exists"}]}
+    for placement in {}, of_proxies:
+        proxy = {"enabled": True, "settings": {"shutdown-timeout": 200}} | placement
+        objects = render(EVERYTHING | of_nodes | {"proxy": proxy})
+        pods = [template["spec"] for template in pod_templates(objects)]
+        placements = [{field: pod[field] for field in of_nodes if field in pod} for pod in pods]
+        assert placements == [of_nodes, of_nodes, of_nodes, placement]
+        assert pods[-1]["containers"][0]["args"] == ["proxy", "--shutdown-timeout", "200"]
+        assert pods[-1]["terminationGracePeriodSeconds"] == 220
+        service = objects["Service", "kvorum-proxy"]["spec"]
+        assert service["selector"] == pod_templates(objects)[-1]["metadata"]["labels"]
+        assert service["internalTrafficPolicy"] == "Local"
+    ok("helm: the proxies are off by default, and have their own machines, settings and Service")
 
 
 def check_spread() -> None:
@@ -216,3 +242,4 @@ def check(network: Network) -> None:
     check_standby_address()
     ok("helm: a standby's source comes from a Secret, and the nodes get their cluster's address")
     check_pair_service()
+    check_proxies()

@@ -1,4 +1,4 @@
-"""Counters that an application increments through its sidecar, and what they saw."""
+"""Counters that an application increments through a proxy, and what they saw."""
 
 import ctypes
 import os
@@ -16,19 +16,23 @@ PAUSE_SECONDS_MAX = 1.0
 CLONE_NEWNET = 0x40000000
 
 
-def connect_as_application(pod: str) -> Connection:
-    """Connects to the application's REDIS_URL from the network namespace of its pod."""
+def process_of(pod: str, variable: str) -> tuple[Path, str]:
+    """The /proc folder of the pod's process that has this environment variable, and the variable's value."""
     for process in Path("/proc").glob("[0-9]*"):
         try:
             entries = (process / "environ").read_text(errors="replace").split("\0")
         except OSError:
             continue
         variables = {name: value for name, _, value in (entry.partition("=") for entry in entries)}
-        if variables.get("HOSTNAME") == pod and "REDIS_URL" in variables:
-            break
-    else:
-        raise ProcessLookupError(f"the application of {pod} is not running")
-    url = urllib.parse.urlsplit(variables["REDIS_URL"])
+        if variables.get("HOSTNAME") == pod and variable in variables:
+            return process, variables[variable]
+    raise ProcessLookupError(f"no process of {pod} has {variable}")
+
+
+def connect_as_application(pod: str) -> Connection:
+    """Connects to the application's REDIS_URL from the network namespace of its pod."""
+    process, text = process_of(pod, "REDIS_URL")
+    url = urllib.parse.urlsplit(text)
 
     def connect() -> Connection:
         with open(process / "ns/net") as namespace:

@@ -18,6 +18,7 @@ EVERYTHING = {
     "tls": {"enabled": True, "existingSecret": "certificate"},
     "zones": {"enabled": True},
     "sentinel": {"enabled": True, "port": 5000, "masterName": MASTER_NAME, "auth": True},
+    "proxy": {"enabled": True},
     "backup": {"enabled": True, "keep": 1, "withSettings": True},
     "settings": {"slowlog-log-slower-than": 2_000_000, "protected-mode": False},
     "tolerations": [{"key": "databases", "operator": "Exists"}],
@@ -27,7 +28,7 @@ EVERYTHING = {
 def check_all_features(cluster: Cluster) -> None:
     # The names that values.yaml asks for.
     issue_certificate(Path("ca"))
-    issue_certificate(Path("tls"), "DNS:kvorum,DNS:*.kvorum-nodes.default.svc", Path("ca"))
+    issue_certificate(Path("tls"), "DNS:kvorum,DNS:kvorum-proxy,DNS:*.kvorum-nodes.default.svc", Path("ca"))
     run("kubectl", "create", "secret", "generic", "certificate", "--from-file=ca.crt,tls.crt,tls.key")
     run("kubectl", "create", "secret", "generic", "kvorum", f"--from-literal=password={PASSWORD}")
     cluster.tls = ssl.create_default_context(cafile="ca.crt")
@@ -45,6 +46,10 @@ def check_all_features(cluster: Cluster) -> None:
     host, _ = wait("a master", lambda: sentinel.call("SENTINEL", "GET-MASTER-ADDR-BY-NAME", MASTER_NAME))
     assert host.split(".")[0] in members
     ok("three pods form a cluster with TLS, zones, a Sentinel port, a chosen user id and further settings")
+
+    run("kubectl", "rollout", "status", "daemonset/kvorum-proxy")
+    wait("the proxy", lambda: cluster.execute("kvorum-0", "kvorum", "health", "--node", "kvorum-proxy:6379"))
+    ok("the machine's proxy joins over TLS, and answers under its Service's name")
 
     server.call("SET", "saved", "1")
     for job in "older", "newer":

@@ -22,6 +22,7 @@ import isolation
 import manual
 import memory
 import platforms
+import proxies
 import regions
 import restarts
 from installation import Cluster
@@ -40,6 +41,7 @@ SCENARIOS: dict[str, Callable[[Cluster], None]] = {
     "authorities": platforms.check_authorities,
     "ipv6": platforms.check_ipv6,
     "regions": regions.check_pair,
+    "proxies": proxies.check_daemon_set,
 }
 SCENARIO_SECONDS_MAX = 1200
 

@@ -38,7 +38,11 @@ def check_helm(cluster: Cluster) -> None:
     assert all(f"kvorum-{ordinal}.kvorum-nodes" in status for ordinal in range(3)), status
     assert cluster.connect("kvorum-1").call("SET", "saved", "1") == "OK"
     ok("the chart installs at the restricted level")
+    section.paste("proxy.enabled")
+    (proxy,) = cluster.pods("app.kubernetes.io/component=proxy")
     check_resizing(cluster, section, "size=4")
+    assert cluster.connect(proxy).call("GET", "saved") == "1"
+    ok("the machine's proxy outlives both changes of size")
 
     section.paste("first-backup")
     (backup,) = re.findall(r"kvorum-\w+\.rdb", section.paste("create job shell"))

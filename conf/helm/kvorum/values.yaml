@@ -64,6 +64,7 @@ tls:
   enabled: false
   # A Secret with tls.crt, tls.key and ca.crt. The certificate must be for servers and clients, and name the hosts NAME
   # and *.NAME-nodes.NAMESPACE.svc, where NAME is the Service. In a pair, it must name the hosts of standbyAddress too.
+  # With proxy.enabled, it must also name NAME-proxy.
   existingSecret: ""
 
 # Certificate authorities for rediss:// sources, in place of the image's public ones. With tls.enabled, the nodes' link
@@ -107,8 +108,22 @@ sentinel:
   # Whether this port asks for the password too. It tells only addresses.
   auth: false
 
+# A proxy on each machine, behind the Service NAME-proxy, which leads a pod to the proxy of its own machine.
+proxy:
+  enabled: false
+  # Where the applications run. A pod on a machine without a proxy cannot use the Service. Select at most 60 machines,
+  # because a cluster takes 64 proxies, and an update starts a machine's new proxy before it stops the old one.
+  nodeSelector: {}
+  tolerations: []
+  # Each proxy's request.
+  cpu: 100m
+  memoryLimit: 512Mi
+  # Flags of `kvorum proxy`, such as {maxclients: 20000}. The proxies do not get the nodes' settings.
+  settings: {}
+  podAnnotations: {}
+
 monitoring:
-  # A PodMonitor for the Prometheus Operator.
+  # A PodMonitor for the Prometheus Operator. It selects the nodes, and not the proxies.
   enabled: false
   # A PrometheusRule. Its alerts cover every Kvorum cluster that Prometheus scrapes, so one release needs it.
   alerts: false
@@ -156,7 +171,10 @@ userId: auto
 
 # Two pods on one machine would take a quorum down with it. Turn this off only to try Kvorum on a single machine.
 onePodPerMachine: true
+# These two place the nodes and the backups. The proxies have their own.
 nodeSelector: {}
 tolerations: []
+# For all pods.
 priorityClassName: ""
+# For the nodes' pods.
 podAnnotations: {}

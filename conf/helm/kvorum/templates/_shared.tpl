@@ -8,10 +8,28 @@ app.kubernetes.io/name: kvorum
 app.kubernetes.io/instance: {{ quote .Release.Name }}
 {{- end }}
 
-{{/* The component keeps the backup's pods out of the Services and the disruption budget. */}}
+{{/* The component keeps the backups' and the proxies' pods out of the nodes' Services and the disruption budget. */}}
 {{- define "kvorum.nodeLabels" -}}
 {{ include "kvorum.labels" . }}
 app.kubernetes.io/component: node
+{{- end }}
+
+{{- define "kvorum.proxyLabels" -}}
+{{ include "kvorum.labels" . }}
+app.kubernetes.io/component: proxy
+{{- end }}
+
+{{- define "kvorum.domain" -}}
+{{ include "kvorum.name" . }}-nodes.{{ .Release.Namespace }}.svc
+{{- end }}
+
+{{/* Further pods and the proxies join through the first three nodes, so that a change of size restarts no pod. */}}
+{{- define "kvorum.founders" -}}
+{{- $founders := list }}
+{{- range until (int (min 3 .Values.size)) }}
+{{- $founders = append $founders (printf "%s-%d.%s:6379" (include "kvorum.name" $) . (include "kvorum.domain" $)) }}
+{{- end }}
+{{- join "," $founders }}
 {{- end }}
 
 {{- define "kvorum.passwordSecret" -}}
@@ -26,7 +44,7 @@ app.kubernetes.io/component: node
 {{- end }}
 {{- end }}
 
-{{/* What the pods of nodes and of backups share. */}}
+{{/* What all pods share. */}}
 {{- define "kvorum.pod" -}}
 # The variables for a Service named kvorum, such as KVORUM_PORT, would look like settings.
 enableServiceLinks: false
@@ -51,11 +69,25 @@ imagePullSecrets:
   - name: {{ quote . }}
   {{- end }}
 {{- end }}
-{{- range $field, $value := pick .Values "nodeSelector" "tolerations" "priorityClassName" }}
+{{- with .Values.priorityClassName }}
+priorityClassName: {{ toJson . }}
+{{- end }}
+{{- end }}
+
+{{/* Takes values with `nodeSelector` and `tolerations`. */}}
+{{- define "kvorum.placement" -}}
+{{- range $field, $value := pick . "nodeSelector" "tolerations" }}
 {{- if $value }}
 {{ $field }}: {{ toJson $value }}
 {{- end }}
 {{- end }}
+{{- end }}
+
+{{- define "kvorum.tlsVariables" -}}
+- {name: KVORUM_TLS, value: "yes"}
+- {name: KVORUM_TLS_CERT_FILE, value: /run/secrets/tls/tls.crt}
+- {name: KVORUM_TLS_KEY_FILE, value: /run/secrets/tls/tls.key}
+- {name: KVORUM_TLS_CA_CERT_FILE, value: /run/secrets/tls/ca.crt}
 {{- end }}
 
 {{- define "kvorum.container" -}}

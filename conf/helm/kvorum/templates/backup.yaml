@@ -32,6 +32,7 @@ spec:
             app.kubernetes.io/component: {{ $job }}
         spec:
           {{- include "kvorum.pod" $ | nindent 10 }}
+          {{- include "kvorum.placement" $.Values | indent 10 }}
           restartPolicy: Never
           containers:
             - name: {{ $job }}

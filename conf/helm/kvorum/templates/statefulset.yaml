@@ -1,12 +1,7 @@
 {{- $name := include "kvorum.name" . }}
 {{- $authorities := include "kvorum.authoritiesVolume" . }}
-{{- $domain := printf "%s-nodes.%s.svc" $name .Release.Namespace }}
+{{- $domain := include "kvorum.domain" . }}
 {{- $scheme := ternary "HTTPS" "HTTP" .Values.tls.enabled }}
-{{- /* Further pods join through the first three, so that a change of size restarts no pod. */}}
-{{- $founders := list }}
-{{- range until (int (min 3 .Values.size)) }}
-{{- $founders = append $founders (printf "%s-%d.%s:6379" $name . $domain) }}
-{{- end }}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -27,6 +22,7 @@ spec:
       {{- end }}
     spec:
       {{- include "kvorum.pod" . | nindent 6 }}
+      {{- include "kvorum.placement" .Values | indent 6 }}
       # Time for the preStop hook and the node's shutdown-timeout, with a margin.
       terminationGracePeriodSeconds: {{ add 20 (get .Values.settings "shutdown-timeout" | default 10 | int) }}
       {{- if .Values.onePodPerMachine }}
@@ -72,7 +68,7 @@ spec:
           env:
             - {name: POD_NAME, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
             - {name: KVORUM_ANNOUNCE_HOST, value: "$(POD_NAME).{{ $domain }}"}
-            - {name: FOUNDERS, value: {{ join "," $founders | quote }}}
+            - {name: FOUNDERS, value: {{ include "kvorum.founders" . | quote }}}
             - {name: KVORUM_CLUSTER_ENABLED, value: {{ include "kvorum.word" (eq .Values.mode "cluster") }}}
             {{- with .Values.spread }}
             - {name: KVORUM_SPREAD, value: {{ include "kvorum.word" (join "," .) }}}
@@ -112,10 +108,7 @@ spec:
               valueFrom: {fieldRef: {fieldPath: "metadata.labels['topology.kubernetes.io/zone']"}}
             {{- end }}
             {{- if .Values.tls.enabled }}
-            - {name: KVORUM_TLS, value: "yes"}
-            - {name: KVORUM_TLS_CERT_FILE, value: /run/secrets/tls/tls.crt}
-            - {name: KVORUM_TLS_KEY_FILE, value: /run/secrets/tls/tls.key}
-            - {name: KVORUM_TLS_CA_CERT_FILE, value: /run/secrets/tls/ca.crt}
+            {{- include "kvorum.tlsVariables" . | nindent 12 }}
             {{- end }}
             {{- if .Values.sentinel.enabled }}
             - {name: KVORUM_SENTINEL_PORT, value: {{ quote .Values.sentinel.port }}}
