@@ -116,14 +116,16 @@ impl Group {
         } else if differs || after.index > last {
             return Err(SupplyError::Unavailable);
         }
+        self.standby_cursors.note_poll(&slots, after.index, Instant::now());
         let (mut next, end, began) = (after.index + 1, last.min(logged) + 1, Instant::now());
         let (mut encoder, mut reservation) =
             (Encoder::default(), Reservation::new(&self.memory.ledger, Part::Transfers));
         while next < end && encoder.bytes() < bytes_max && began.elapsed() < READ_TIME_MAX {
             let entry_bytes = log.entry_bytes(next);
-            if entry_bytes > READ_BYTES_MAX && next > after.index + 1 {
+            let is_large = entry_bytes > READ_BYTES_MAX;
+            if is_large && next > after.index + 1 {
                 break;
-            } else if entry_bytes > READ_BYTES_MAX && !reservation.try_resize(2 * entry_bytes) {
+            } else if is_large && log.is_on_disk() && !reservation.try_resize(2 * entry_bytes) {
                 return Err(SupplyError::Memory);
             }
             let is_purged = || log.purged_index() >= Some(next);
@@ -131,7 +133,10 @@ impl Group {
             for entry in
                 entries.ok_or_else(|| if is_purged() { SupplyError::Purged } else { SupplyError::Unavailable })?
             {
-                if encoder.bytes() < bytes_max {
+                // A log in memory shares its entry, and can free the entry once the standby has it.
+                if is_large && !log.is_on_disk() && !reservation.try_resize_for_freeing(copied_bytes(&entry)) {
+                    return Err(SupplyError::Memory);
+                } else if encoder.bytes() < bytes_max {
                     encoder.add(&entry, &slots).ok_or(SupplyError::Unavailable)?;
                     next += 1;
                 }
@@ -238,6 +243,14 @@ impl<'a> ExtractedEntry<'a> {
     pub fn op_bytes(self) -> usize {
         self.ops.len()
     }
+}
+
+/// The most bytes of `entry` that an extract copies.
+fn copied_bytes(entry: &Entry) -> u64 {
+    let EntryPayload::Normal(batch) = &entry.payload else { return 0 };
+    let ops = batch::decode(batch).map(|(_, ops)| ops).unwrap_or_default();
+    let sizes = Outline::all(&ops).map(|op| HEADER_BYTES + op.body.len());
+    sizes.map(|bytes| size_of::<u32>() + if bytes > COPIED_BYTES_MAX { 0 } else { bytes }).sum::<usize>() as u64
 }
 
 fn take_op<'a>(bytes: &mut &'a [u8]) -> Option<(u32, Outline<'a>, &'a [u8])> {

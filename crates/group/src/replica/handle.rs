@@ -23,6 +23,7 @@ use crate::memory::{Account, MemoryAccounts};
 use crate::proposal::{Chunk, ChunkOutcome, Submissions, TrackingNotice};
 use crate::replica::liveness::Liveness;
 use crate::replica::read_rounds::ReadRounds;
+use crate::replica::standby_cursors::StandbyCursors;
 #[cfg(debug_assertions)]
 use crate::state_machine::Witnessed;
 use crate::state_machine::{GroupRaft, GroupState};
@@ -73,6 +74,7 @@ pub struct Group {
     pub(super) indexing: Arc<Indexing>,
     pub(super) read_index_wait: Duration,
     pub(super) read_rounds: ReadRounds,
+    pub(super) standby_cursors: StandbyCursors,
     /// See `has_caught_up`.
     pub(super) caught_up: AtomicBool,
     /// The entry that a requested snapshot must cover; see `request_snapshot`.

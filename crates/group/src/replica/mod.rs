@@ -10,6 +10,7 @@
 //! | `liveness` | whether the deadlines of requests run |
 //! | `replica_reads`, `read_rounds` | reads at a follower |
 //! | `maintenance`, `trimming`, `retention` | expiry and snapshots; purging a log in memory; freeing log segments |
+//! | `extract`, `standby_cursors` | the entries that a standby fetches; how far it has fetched |
 //! | `indexer`, `index_reads`, `graph_keeper` | keeping the search indexes, searching them; vector sets' graphs |
 //! | `index_memory` | the memory of backfills, and suspending an index that does not fit |
 //! | `meta` | the group that holds the topology |
@@ -55,6 +56,7 @@ mod replica_reads;
 pub mod retention;
 mod settings;
 mod slot_copy;
+mod standby_cursors;
 mod start;
 #[cfg(test)]
 mod storage_tests;

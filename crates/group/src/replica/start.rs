@@ -49,6 +49,7 @@ use crate::replica::read_rounds::ReadRounds;
 use crate::replica::replica_reads::run_read_rounds;
 use crate::replica::retention::replica_directory;
 use crate::replica::settings::{Reads, Timers};
+use crate::replica::standby_cursors::StandbyCursors;
 use crate::replica::trimming::Trimmer;
 use crate::state_machine::{
     ApplyMemory, GroupMachine, GroupRaft, GroupState, GrowthGate, MemoryReplica, ObserverCell, Reporter, SnapshotStore,
@@ -275,6 +276,7 @@ impl Replica {
             indexing: Arc::default(),
             read_index_wait: seed.timers.election_max,
             read_rounds,
+            standby_cursors: StandbyCursors::default(),
             caught_up: AtomicBool::new(false),
             snapshot_wanted: 0.into(),
             runtime: runtime.clone(),

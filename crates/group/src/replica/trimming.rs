@@ -79,9 +79,19 @@ impl Trimmer {
                 is_oversized.then(|| oversized.filter(|(index, _)| *index == first).unwrap_or((first, Instant::now())));
             let overdue = oversized.filter(|(_, since)| since.elapsed() >= OVERSIZED_MAX).map(|(index, _)| index);
             if let Some(index) = log.purgeable(kept_bytes, ENTRIES_PURGED_AT_ONCE).or(overdue) {
+                let index = self.spare_standby(first, index);
                 let _ = raft.trigger().purge_log(self.spare_followers(index, &mut standstills)).await;
             }
         }
+    }
+
+    /// Lowers the purge `index` to keep the entries that a standby is about to fetch, within `standby-log-bytes`.
+    fn spare_standby(&self, first: u64, index: u64) -> u64 {
+        let Group { log, memory, state, standby_cursors, .. } = &*self.group;
+        if log.bytes() > state.duties.wanted_log_bytes() {
+            return index;
+        }
+        standby_cursors.spare(first, index, Instant::now(), |waited| memory.ledger.abandons(waited, Patience::Step))
     }
 
     /// Lowers the purge `index` to keep the entries that followers lack. If the log is already too long, those
