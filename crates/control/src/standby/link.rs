@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use kvorum_group::{Group, Mode, PairChange, SupplyError, Track};
 use kvorum_topology::LinkState;
+use tokio::sync::SemaphorePermit;
 use tokio::time::Instant;
 
 use super::backlog::{Backlog, Round};
@@ -47,6 +48,8 @@ struct Link<'a> {
     copy_trouble: Option<String>,
     /// Since when the next entries have lacked memory, at the source or on the standby.
     held_since: Option<Instant>,
+    /// The last attempt has ended because the standby lacked memory, and no round has followed yet.
+    lacked_memory: bool,
 }
 
 /// Runs until the leadership or the cluster's role ends.
@@ -64,6 +67,7 @@ pub(super) async fn run_link(site: &Site, group: &Arc<Group>, source: Source) {
         next_copy: Instant::now(),
         copy_trouble: None,
         held_since: None,
+        lacked_memory: false,
     };
     tokio::select! {
         biased;
@@ -72,7 +76,7 @@ pub(super) async fn run_link(site: &Site, group: &Arc<Group>, source: Source) {
     }
 }
 
-impl Link<'_> {
+impl<'a> Link<'a> {
     async fn run(mut self) {
         loop {
             let error = self.attempt().await;
@@ -103,15 +107,18 @@ impl Link<'_> {
             self.backlog.clear();
         }
         self.backlog.set_held(matches!(error, LinkError::Delayed(_)));
-        let lacks_memory = matches!(error, LinkError::Delayed(Delay::Memory | Delay::Maxmemory));
-        self.held_since = lacks_memory.then(|| self.held_since.filter(|_| !has_logged).unwrap_or_else(Instant::now));
+        self.lacked_memory = matches!(error, LinkError::Delayed(Delay::Memory | Delay::Maxmemory));
+        let held_since = self.held_since.filter(|_| !has_logged);
+        self.held_since = self.lacked_memory.then(|| held_since.unwrap_or_else(Instant::now));
         error
     }
 
     async fn follow(&mut self, planner: &mut Planner, writer: &mut Writer) -> Result<Infallible, LinkError> {
         let (mut logged_at, mut waits) = (Instant::now(), Vec::new());
+        let mut had_news = false;
         while self.group.leads() && self.source.is_current() && planner.state.mode.is_standby() {
             Box::pin(self.prepare(planner, writer)).await?;
+            let _turn = Box::pin(self.await_turn(writer, had_news)).await?;
             let mut round = self.backlog.next_round(&planner.state, &waits).await?;
             planner.level = self.site.topology().level();
             planner.anchor(self.backlog.anchors());
@@ -119,10 +126,8 @@ impl Link<'_> {
             round.extracts.clear();
             self.backlog.follow(&planner.state);
             let complete_at = self.backlog.complete_at(&planner.state);
-            if planner.has_news() {
-                Box::pin(writer.give_way()).await?;
-            }
-            if planner.has_news() || logged_at.elapsed() >= IDLE_LOG_INTERVAL {
+            had_news = planner.has_news();
+            if had_news || logged_at.elapsed() >= IDLE_LOG_INTERVAL {
                 complete_at.into_iter().for_each(|at| planner.change(PairChange::Complete(at)));
                 Box::pin(writer.write_all(planner.take_batches())).await?;
                 self.backlog.release();
@@ -132,6 +137,20 @@ impl Link<'_> {
             self.note_round(planner, &round);
         }
         Err(LinkError::Ended)
+    }
+
+    /// Waits for the node's other links, before a round's entries are read into memory.
+    ///
+    /// § A link holds no batch while it waits for another link, and of the links that have lacked memory only one
+    /// holds a batch at a time. Otherwise each could lack the memory that the others' batches take.
+    async fn await_turn(&mut self, writer: &Writer, had_news: bool) -> Result<Option<SemaphorePermit<'a>>, LinkError> {
+        if had_news || self.lacked_memory {
+            writer.give_way().await?;
+        }
+        if !std::mem::take(&mut self.lacked_memory) {
+            return Ok(None);
+        }
+        Ok(self.site.memory_turn.acquire().await.ok())
     }
 
     /// Opens the tracks and copies slots, if that is needed and due.

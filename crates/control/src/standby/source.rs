@@ -7,6 +7,7 @@ use std::time::Duration;
 use kvorum_config::{Config, HostPort};
 use kvorum_raft::known_level;
 use kvorum_topology::{Counterpart, GroupId, Lineage, Login};
+use tokio::sync::Semaphore;
 
 use super::error::LinkError;
 use super::line::{Dial, Line};
@@ -24,6 +25,8 @@ pub struct Site {
     pub(super) log_bytes: u64,
     /// `standby-address`.
     pub(super) addresses: Option<Vec<HostPort>>,
+    /// The links that have lacked memory take turns; see `Link::await_turn`.
+    pub(super) memory_turn: Arc<Semaphore>,
 }
 
 pub(super) struct Source {
@@ -56,6 +59,7 @@ impl Site {
             free_bytes_min: config.disk_free_min.0,
             log_bytes: config.standby_log_bytes.0,
             addresses: config.standby_addresses(),
+            memory_turn: Arc::new(Semaphore::new(1)),
         }
     }
 
