@@ -6,6 +6,7 @@ mod distance;
 mod first_steps;
 mod formation;
 mod growing;
+mod hand_back;
 mod moves;
 mod replaced_binary;
 mod set_groups;

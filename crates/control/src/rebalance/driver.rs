@@ -123,14 +123,21 @@ pub async fn drive(control: Arc<ControlPlane>) {
                 let turn = turn_of(&topology, control.replicas.node(), Timestamp::wall_now());
                 if turn.is_some() && turn != returned {
                     // Spreads leaders: the topology prefers one node for each group.
-                    let is_due =
-                        |heir: &Heir| heir.preferred && stays(heir) && !control.peers.awaits_proxies(heir.node);
+                    let is_due = |heir: &Heir| heir.preferred && stays(heir) && is_reached(&control, heir.node);
                     hand_over(&control, &group, is_due).await;
                     returned = if group.leads() { returned } else { turn };
                 }
             }
         }
     }
+}
+
+/// Whether the proxies and clients have had time to reconnect to a node that has come back.
+///
+/// § Only the hand-back for balance waits for this, because the present leader serves as well meanwhile. An election, a
+/// stop, draining, a shortage of disk or memory and `CLUSTER FAILOVER` all need another leader now.
+fn is_reached(control: &ControlPlane, node: NodeId) -> bool {
+    !control.peers.awaits_proxies(node) && !control.peers.awaits_clients(node)
 }
 
 /// Whether a follower of a group in memory is being refilled. The next leader would have to begin that again, and the

@@ -78,6 +78,7 @@ impl Coordinator {
         } else {
             self.lost.insert(node, Instant::now());
             self.control.peers.forget_news(node);
+            self.control.peers.note_outage(node);
             self.succeed(node);
         }
         self.publish();
@@ -203,6 +204,8 @@ impl Coordinator {
     pub(super) fn learn_news(&mut self, from: NodeId, bytes: &[u8]) {
         match News::decode_with_postscript(bytes) {
             Ok((News { mut hints, space, level, wall, leaving, connected, late }, postscript)) => {
+                // § The wait after an outage must begin before the rest of the news makes the peer eligible to lead.
+                self.control.peers.note_attendance(from, leaving);
                 self.control.peers.transport().hear_ips(&postscript.ips);
                 hints.forget_dissolved(&self.control.replicas.topology());
                 self.control.replicas.space().learn(from, space);

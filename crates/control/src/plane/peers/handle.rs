@@ -13,6 +13,7 @@ use parking_lot::Mutex;
 
 use crate::bootstrap::Caller;
 use crate::plane::peers::discovered_peers::Hearsay;
+use crate::plane::peers::outages::Attendance;
 use crate::plane::peers::relaying::Relays;
 use crate::plane::peers::server_questions::ServerQuestions;
 use crate::plane::replicas::Replicas;
@@ -40,6 +41,7 @@ pub struct Peers {
     pub(super) connected: Mutex<SortedMap<NodeId, BTreeSet<NodeId>>>,
     /// The highest feature level that each connected node supports.
     pub(super) levels: Mutex<SortedMap<NodeId, u16>>,
+    pub(super) attendances: Mutex<SortedMap<NodeId, Attendance>>,
     pub(super) relays: Relays,
     pub(super) server_questions: ServerQuestions,
 }
@@ -55,6 +57,7 @@ impl Peers {
             hearsay: Mutex::default(),
             connected: Mutex::default(),
             levels: Mutex::default(),
+            attendances: Mutex::default(),
             relays: Relays::default(),
             server_questions: ServerQuestions::default(),
         }
@@ -117,6 +120,11 @@ impl Peers {
             self.relay_record(parts, &is_for);
         }
         self.transport.publish(parts, is_for);
+    }
+
+    /// Whether the link to `node` carries the features of `level`.
+    pub fn carries(&self, node: NodeId, level: u16) -> bool {
+        self.transport.carries(node, level)
     }
 
     /// See [`Transport::send_record`].

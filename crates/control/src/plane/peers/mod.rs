@@ -3,7 +3,7 @@
 //! | subject | files |
 //! |---|---|
 //! | sending questions and records, and receiving them | `handle`, `inbox`, `server_questions` |
-//! | who is linked to whom, and what peers report | `links`, `news` |
+//! | who is linked to whom, and what peers report | `links`, `news`, `outages` |
 //! | where peers are | `presence`, `discovered_peers`, `peer_ips` |
 //! | records and questions between two proxies | `relaying`, `arrivals` |
 
@@ -13,6 +13,7 @@ mod handle;
 mod inbox;
 mod links;
 mod news;
+mod outages;
 mod peer_ips;
 mod presence;
 mod relaying;
