@@ -127,5 +127,9 @@ features! {
         EvictOnly,
         /// § SWAPDB of a database with itself changes nothing. Earlier releases empty the database.
         SwapWithItself,
+        /// Every replica reports keyspace events in ranges, and the setting `notify-keyspace-gaps`.
+        EventRanges,
+        /// A source tells its standby which master its Sentinel port names.
+        SourceMaster,
     }
 }

@@ -6,6 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt;
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use kvorum_protocol::slot::{SLOT_COUNT, Slot, Spread};
@@ -438,6 +439,14 @@ impl NodeInfo {
 }
 
 impl Address {
+    /// Replaces a loopback host, which a client on another machine cannot use, by the address that the client reached.
+    #[doc(hidden)]
+    pub fn replace_loopback(&mut self, reached: IpAddr) {
+        if !reached.is_loopback() && self.host.parse::<IpAddr>().is_ok_and(|host| host.is_loopback()) {
+            self.host = reached.to_string();
+        }
+    }
+
     /// Parses `host:port`. It splits at the last colon, so a bare IPv6 address works. `None` if the host is missing or
     /// the port is not above 0.
     pub fn parse(text: &str) -> Option<Self> {

@@ -38,7 +38,9 @@ pub async fn answer_questions(control: Arc<ControlPlane>, mut questions: mpsc::R
         let (answering, count_max) = match kind {
             Ask::Move | Ask::MovePart | Ask::Stream => (&mut steps, ANSWERED_AT_ONCE),
             Ask::ReadIndex | Ask::Supply => (&mut reads, READ_INDEXES_AT_ONCE),
-            Ask::Topology | Ask::Relay | Ask::SharesPassword => (&mut for_proxies, PROXY_QUESTIONS_AT_ONCE),
+            Ask::Topology | Ask::Relay | Ask::SharesPassword | Ask::SourceMaster => {
+                (&mut for_proxies, PROXY_QUESTIONS_AT_ONCE)
+            }
             _ => (&mut others, ANSWERED_AT_ONCE),
         };
         while answering.try_join_next().is_some() {}
@@ -86,6 +88,7 @@ async fn answer(control: &Arc<ControlPlane>, kind: Ask, body: &Bytes) -> Vec<u8>
         Ask::Supply => encode(&Box::pin(control.supply.answer_peer(body)).await),
         Ask::PairReport => control.settings.encoded_pair_reports(),
         Ask::StandbyLag => encode(&postcard::from_bytes(body).map(|ms| control.settings.note_standby_lag(ms)).ok()),
+        Ask::SourceMaster => encode(&control.settings.source_master_report()),
         Ask::Server => unreachable!("the server layer answers it"),
     }
 }

@@ -34,6 +34,7 @@
 //! | `peers/peer_ips` | connections | stores the IP addresses of peers |
 //! | `settings/cluster_config` (two) | topologies, a timer | applies cluster-wide settings; logs changed flags |
 //! | `settings/streams` | routes, 100 ms while following | has led groups begin, end or void followed streams |
+//! | `settings/source_master` | 200 ms on a standby | with a Sentinel port, asks for the source's master |
 //! | `settings/zone_record` | a timer | logs this node's `availability-zone` |
 //! | `settings/key_rollout` | a timer | in an upgraded cluster, logs a cluster key and then requires it |
 //! | `supply/downloads` | a timer, while it has any | drops what a standby does not fetch |
@@ -91,7 +92,7 @@ pub use routes::Route;
 pub(crate) use settings::LinkNote;
 pub use settings::{
     ConfigureError, Delay, FollowChange, FollowError, IndexChangeError, LibraryFailure, LinkReport, SURVEY_ID,
-    StreamAnswer, StreamCall, UserFailure,
+    SentinelMaster, StreamAnswer, StreamCall, UserFailure,
 };
 pub(crate) use supply::{
     ANSWER_BYTES_MAX, Answer, Call, GroupCall, Label, Piece, Request, RequestTrailer, Rest, SourceRefusal,

@@ -1,5 +1,5 @@
-//! The meta leader's work at the other cluster: copying its definitions, reporting the lag, and the steps of a
-//! planned promotion.
+//! The meta leader's work at the other cluster: copying its definitions, reporting the lag, learning which master its
+//! Sentinel port names, and the steps of a planned promotion.
 //!
 //! Each step is recorded in the meta group's `Pairing` and can be repeated, so a promotion continues after the operator
 //! disconnects, and through any failover.
@@ -84,8 +84,10 @@ impl RemoteTasks<'_> {
 
     async fn copy_definitions(&mut self, pairing: &Pairing) -> Result<(), LinkError> {
         let report = RequestTrailer { lag_ms: self.due_report().await, ..RequestTrailer::default() };
-        let Answer { lineage, definitions, trailer, .. } =
-            self.source.call_with(Call::Definitions(pairing.definitions_version), report).await?;
+        let answer = self.source.call_with(Call::Definitions(pairing.definitions_version), report).await;
+        let master = answer.as_ref().ok().and_then(|answer| answer.trailer.sentinel_master.clone());
+        self.site.control.settings.note_source_master(pairing.generation, master);
+        let Answer { lineage, definitions, trailer, .. } = answer?;
         let topology = self.site.topology();
         if let Some(values) = trailer.settings.filter(|values| values != topology.source_settings()) {
             let op = MetaOp::NoteSourceSettings { generation: pairing.generation, values };

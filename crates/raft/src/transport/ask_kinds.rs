@@ -90,6 +90,8 @@ ask_kinds! {
     PairReport = 75, level 5;
     /// The body is postcard of the lag that the cluster's standby has just reported; see `standby_lag.rs`.
     StandbyLag = 76, level 6;
+    /// Name the master that the Sentinel port of the standby's source names. The body is empty; see `source_master.rs`.
+    SourceMaster = 77, level 7;
     /// Release 0.4 polls for free memory with this. The answer is `None`, which refuses none of its writes.
     Headroom = 90, level 4;
     /// Name the compaction rules that need a single group. The body is empty; see `members/group_count.rs`.

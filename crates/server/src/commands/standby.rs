@@ -1,7 +1,10 @@
 //! STANDBY: a standby's calls to its source, and an operator's orders to either.
 
+use std::net::IpAddr;
+
 use futures_util::FutureExt;
 use kvorum_command::{NodeCommand, WireError};
+use kvorum_control::plane::SentinelMaster;
 use kvorum_control::standby::{OrderError, Site, dial_by_tcp, parse_login, try_way_back};
 use kvorum_protocol::Args;
 use kvorum_topology::Login;
@@ -14,7 +17,8 @@ pub async fn standby(args: &Args<'_>, context: &mut CommandContext<'_>) {
     let (shared, reply) = (context.shared, &mut *context.reply);
     if args.len() == 3 && args[1].eq_ignore_ascii_case(b"call") {
         let try_way_back = |login, lineage| try_way_back(dial_by_tcp(&shared.config), login, lineage).boxed();
-        return match shared.local.control.supply.answer(&args[2], &try_way_back).await {
+        let master = own_master(&shared.local, context.session.client.laddr.ip().to_canonical());
+        return match shared.local.control.supply.answer(&args[2], master, &try_way_back).await {
             Ok(answer) => reply.bulk(&answer),
             Err(refusal) => reply.error(&format!("ERR {refusal}")),
         };
@@ -60,4 +64,13 @@ async fn order(args: &Args<'_>, access: &Access<'_>) -> Result<bool, OrderError>
 fn admits(login: &Login, access: &Access<'_>) -> bool {
     let account = access.users.get(login.user.as_deref().unwrap_or("default").as_bytes());
     account.is_some_and(|account| account.user.accepts(login.password.as_deref().unwrap_or("").as_bytes()))
+}
+
+/// The master that this node's Sentinel port would name to a client that has reached this node at `reached`.
+fn own_master(local: &LocalNode, reached: IpAddr) -> Option<SentinelMaster> {
+    let mut master = local.control.settings.own_master.lock().clone()?;
+    if local.config.announce_host.is_none() {
+        master.address.replace_loopback(reached);
+    }
+    Some(master)
 }

@@ -49,6 +49,7 @@ impl SentinelListener {
         let (sender, views) = watch::channel(None);
         let (mut connections, mut others) = (JoinSet::new(), JoinSet::new());
         let refusals = Arc::new(Semaphore::new(REFUSAL_COUNT_MAX));
+        others.start(self.shared.local.control.settings.clone().follow_source_master());
         if self.shared.config.is_proxy {
             sender.send_replace(Some(monitor::proxy_view(&self.shared.local)));
             others.start(monitor::keep_proxy_view(self.shared.local.clone(), sender));

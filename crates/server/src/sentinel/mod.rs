@@ -17,8 +17,9 @@
 //! only itself and keeps its connections while it is cut off; servers never name or list a proxy. No client of either
 //! port can publish to this port's subscribers.
 //!
-//! A cluster that refuses writes names no master, so that a client which lists both regions finds the other. A standby
-//! lists its nodes as replicas instead.
+//! A cluster that refuses writes names none of its own nodes, so that a client which lists both regions finds the
+//! other. A standby lists its nodes as replicas instead. While its link is up, a standby's servers and proxies also
+//! name the source's master, because some clients ask only the first Sentinel that answers.
 
 mod connection;
 mod directory;

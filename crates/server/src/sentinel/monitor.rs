@@ -22,7 +22,7 @@ use crate::sentinel::directory::Directory;
 use crate::sentinel::isolation::{GroupNodes, is_cut_off};
 use crate::sentinel::view::{Instance, View};
 
-/// A peer's silence causes no event, so it has to be polled.
+/// A peer's silence and the source's master cause no event, so they have to be polled.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Election timeouts for which a node must be cut off before its Sentinel port stops answering.
 const SILENT_AFTER_TIMEOUTS: u32 = 2;
@@ -30,23 +30,27 @@ const SILENT_AFTER_TIMEOUTS: u32 = 2;
 /// `SILENT_AFTER_TIMEOUTS`, to include the last clients that the node sent to itself.
 const CLOSE_AFTER_TIMEOUTS: u32 = 3;
 
-/// A proxy always names itself and lists no other Sentinel, or its clients would drift to servers that can fail.
+/// A proxy names no server of its cluster and lists no other Sentinel, or its clients would drift to servers that can
+/// fail.
 pub fn proxy_view(local: &LocalNode) -> View {
     let HostPort { host, port } = local.config.announce();
     let master = Instance { node: local.control.replicas.node(), address: Address { host, port }, is_up: true };
-    View { role: role(local), nodes: vec![master.clone()], master, epoch: 0, sentinels: Vec::new() }
+    let source_master = local.control.settings.source_master(&local.config.sentinel_name);
+    View { role: role(local), nodes: vec![master.clone()], master, epoch: 0, sentinels: Vec::new(), source_master }
 }
 
 /// Runs on a proxy until aborted.
 pub async fn keep_proxy_view(local: Arc<LocalNode>, views: watch::Sender<Option<View>>) {
     let mut topologies = local.control.replicas.newest_topologies();
     loop {
-        let view = Some(proxy_view(&local));
-        if *views.borrow() != view {
-            views.send_replace(view);
+        let view = proxy_view(&local);
+        let is_standby = view.role == RoleName::Standby;
+        publish(&local, &views, Some(view));
+        tokio::select! {
+            // The sender lives as long as `local`.
+            _ = topologies.changed() => (),
+            () = tokio::time::sleep(until_tick(POLL_INTERVAL)), if is_standby => (),
         }
-        // The sender lives as long as `local`.
-        let _ = topologies.changed().await;
     }
 }
 
@@ -62,10 +66,7 @@ pub async fn keep_view(local: &LocalNode, clients: &Clients, views: watch::Sende
         let has_lasted = |count: u32| cut_off_since.is_some_and(|since| since.elapsed() >= count * timeout);
         may_have_clients |= cut_off_since.is_none();
         let answers = may_have_clients && !has_lasted(SILENT_AFTER_TIMEOUTS);
-        let view = current_view(local, &directory, &reached).filter(|_| answers);
-        if *views.borrow() != view {
-            views.send_replace(view);
-        }
+        publish(local, &views, current_view(local, &directory, &reached).filter(|_| answers));
         // Many clients ask a Sentinel only when they reconnect. This happens once, so that operators can still connect.
         if may_have_clients && has_lasted(CLOSE_AFTER_TIMEOUTS) {
             let count = clients.count();
@@ -77,6 +78,15 @@ pub async fn keep_view(local: &LocalNode, clients: &Clients, views: watch::Sende
             may_have_clients = false;
         }
         let _ = tokio::time::timeout(until_tick(POLL_INTERVAL), changes.changed()).await;
+    }
+}
+
+/// Hands the view to the port's connections, and its master to the code that answers a standby.
+fn publish(local: &LocalNode, views: &watch::Sender<Option<View>>, view: Option<View>) {
+    let own = view.as_ref().filter(|view| view.role == RoleName::Primary);
+    *local.control.settings.own_master.lock() = own.and_then(|view| view.named(&local.config.sentinel_name));
+    if *views.borrow() != view {
+        views.send_replace(view);
     }
 }
 
@@ -105,7 +115,8 @@ fn current_view(local: &LocalNode, directory: &Directory, reached: &BTreeSet<Nod
     let others = sentinels.iter().map(|other| (other.node, other.is_up));
     let nodes = [(control.replicas.node(), true)].into_iter().chain(others).filter_map(instance).collect();
     let epoch = leader.map_or(0, |leader| leader.term);
-    Some(View { role: role(local), master: instance((node, true))?, nodes, epoch, sentinels })
+    let source_master = control.settings.source_master(&local.config.sentinel_name);
+    Some(View { role: role(local), master: instance((node, true))?, nodes, epoch, sentinels, source_master })
 }
 
 /// The role that clients are told.

@@ -1,6 +1,7 @@
 //! SENTINEL, INFO and ROLE, which are answered from the view without any waiting.
 
 use kvorum_command::{SentinelError, WireError};
+use kvorum_control::plane::SentinelMaster;
 use kvorum_protocol::{Args, Reply};
 use kvorum_runtime::clock::Boottime;
 
@@ -13,7 +14,7 @@ const HELP: &[&str] = &[
     "MASTER <name>, MASTERS: that node as a record, or as a list of one record.",
     "GET-PRIMARY-ADDR-BY-NAME <name>, PRIMARY <name>, PRIMARIES: other names for those three.",
     "SENTINELS <name>: the Sentinel ports of the other nodes.",
-    "REPLICAS <name>, SLAVES <name>: the nodes of a standby, which names no master; otherwise an empty list.",
+    "REPLICAS <name>, SLAVES <name>: the nodes of a standby; otherwise an empty list.",
     "CKQUORUM <name>: OK, because a server without a quorum does not answer.",
     "MYID: the id of this node.",
 ];
@@ -21,30 +22,33 @@ const HELP: &[&str] = &[
 pub fn sentinel(args: &Args<'_>, view: &View, local: &LocalNode, reply: &mut Reply) {
     let name = &local.config.sentinel_name;
     let is_known = args.get(2) == Some(name.as_bytes());
+    let master = view.named(name);
     match (args[1].to_ascii_lowercase().as_slice(), args.len()) {
-        (b"get-master-addr-by-name" | b"get-primary-addr-by-name", 3) if !is_known || !view.names_master() => {
-            reply.null_array()
-        }
-        (b"get-master-addr-by-name" | b"get-primary-addr-by-name", 3) => {
-            reply.array(2);
-            reply.bulk(view.master.address.host.as_bytes());
-            reply.bulk(view.master.address.port.to_string().as_bytes());
-        }
+        (b"get-master-addr-by-name" | b"get-primary-addr-by-name", 3) => match master.filter(|_| is_known) {
+            Some(master) => {
+                reply.array(2);
+                reply.bulk(master.address.host.as_bytes());
+                reply.bulk(master.address.port.to_string().as_bytes());
+            }
+            None => reply.null_array(),
+        },
         (b"master" | b"primary" | b"replicas" | b"slaves" | b"sentinels" | b"ckquorum", 3) if !is_known => {
             reply.error(&SentinelError::UnknownName.to_string());
         }
-        (b"master" | b"primary", 3) if !view.names_master() => reply.error(&SentinelError::UnknownName.to_string()),
-        (b"master" | b"primary", 3) => master_record(name, view, reply),
-        (b"masters" | b"primaries", 2) if !view.names_master() => reply.array(0),
+        (b"master" | b"primary", 3) => match master {
+            Some(master) => master_record(master, view, reply),
+            None => reply.error(&SentinelError::UnknownName.to_string()),
+        },
         (b"masters" | b"primaries", 2) => {
-            reply.array(1);
-            master_record(name, view, reply);
+            reply.array(usize::from(master.is_some()));
+            if let Some(master) = master {
+                master_record(master, view, reply);
+            }
         }
         (b"replicas" | b"slaves", 3) => {
             reply.array(view.replicas().len());
             for replica in view.replicas() {
-                let flags = if replica.is_up { "slave" } else { "s_down,slave,disconnected" };
-                record(&replica.address.to_string(), replica, &[("flags", flags), ("role-reported", "slave")], reply);
+                replica_record(replica, master.as_ref(), reply);
             }
         }
         (b"sentinels", 3) => {
@@ -85,10 +89,11 @@ pub fn info(args: &Args<'_>, view: &View, local: &LocalNode, reply: &mut Reply) 
         local.config.sentinel_port,
         Boottime::now().saturating_since(local.started.0).as_secs()
     );
-    let mut sentinel = format!("sentinel_masters:{}\r\nsentinel_tilt:0", u8::from(view.names_master()));
-    if view.names_master() {
-        let (name, address, count) = (&local.config.sentinel_name, &view.master.address, view.sentinels.len() + 1);
-        sentinel += &format!("\r\nmaster0:name={name},status=ok,address={address},slaves=0,sentinels={count}");
+    let master = view.named(&local.config.sentinel_name);
+    let mut sentinel = format!("sentinel_masters:{}\r\nsentinel_tilt:0", u8::from(master.is_some()));
+    if let Some(SentinelMaster { name, address, .. }) = master {
+        let counts = format!("slaves={},sentinels={}", view.replicas().len(), view.sentinels.len() + 1);
+        sentinel += &format!("\r\nmaster0:name={name},status=ok,address={address},{counts}");
     }
     let is_named = |section: &str| args.behind(1).iter().any(|word| word.eq_ignore_ascii_case(section.as_bytes()));
     let wants_all = args.len() == 1 || ["default", "all", "everything"].into_iter().any(is_named);
@@ -98,17 +103,27 @@ pub fn info(args: &Args<'_>, view: &View, local: &LocalNode, reply: &mut Reply) 
     reply.verbatim("txt", texts.join("\r\n").as_bytes());
 }
 
-fn master_record(name: &str, view: &View, reply: &mut Reply) {
+fn master_record(master: SentinelMaster, view: &View, reply: &mut Reply) {
+    let SentinelMaster { name, node, address, epoch } = master;
     let sentinel_count = view.sentinels.len() + 1;
     let fields = [
         ("flags", "master"),
         ("role-reported", "master"),
-        ("config-epoch", &view.epoch.to_string()),
-        ("num-slaves", "0"),
+        ("config-epoch", &epoch.to_string()),
+        ("num-slaves", &view.replicas().len().to_string()),
         ("num-other-sentinels", &view.sentinels.len().to_string()),
         ("quorum", &(sentinel_count / 2 + 1).to_string()),
     ];
-    record(name, &view.master, &fields, reply);
+    record(&name, &Instance { node, address, is_up: true }, &fields, reply);
+}
+
+fn replica_record(replica: &Instance, master: Option<&SentinelMaster>, reply: &mut Reply) {
+    let flags = if replica.is_up { "slave" } else { "s_down,slave,disconnected" };
+    // Redisson compares these two fields with the named master. Redis's Sentinel says `?` and 0 if it knows no master.
+    let (host, port) = master.map_or(("?", 0), |master| (master.address.host.as_str(), master.address.port));
+    let fields =
+        [("flags", flags), ("role-reported", "slave"), ("master-host", host), ("master-port", &port.to_string())];
+    record(&replica.address.to_string(), replica, &fields, reply);
 }
 
 /// § `more` must begin with `flags`, because predis reads the first five fields by position.

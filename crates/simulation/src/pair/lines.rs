@@ -65,7 +65,7 @@ impl Gateway {
                     .local
                     .control
                     .supply
-                    .answer(&request, &|_, _| unreachable!("no script tries the way back"))
+                    .answer(&request, None, &|_, _| unreachable!("no script tries the way back"))
                     .await;
                 sleep(Duration::from_millis(ONE_WAY_MS)).await;
                 if let Some(reply) = reply {

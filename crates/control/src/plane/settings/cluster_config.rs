@@ -26,6 +26,7 @@ use crate::plane::peers::Peers;
 use crate::plane::polling::{CHANGE_WAIT_MAX, POLL, wait_until};
 use crate::plane::replicas::Replicas;
 use crate::plane::routes::Routes;
+use crate::plane::settings::source_master::{SentinelMaster, SourceMaster};
 use crate::plane::settings::stream_calls::StreamInbox;
 use crate::plane::settings::stream_status::LinkReport;
 
@@ -76,7 +77,12 @@ pub struct ClusterSettings {
     pub links: Mutex<SortedMap<u64, LinkReport>>,
     /// The same for a standby's links.
     pub link_notes: Mutex<SortedMap<GroupId, super::LinkNote>>,
+    /// Notified when this node has taken another value of `notify-keyspace-events`.
+    pub keyspace_events_changed: tokio::sync::Notify,
     pub(super) standby_lag: Mutex<Option<super::standby_lag::KnownLag>>,
+    /// The master of this cluster that this node's Sentinel port names, for a standby to name too.
+    pub own_master: Mutex<Option<SentinelMaster>>,
+    pub(super) source_master: Mutex<Option<SourceMaster>>,
 }
 
 impl ClusterSettings {
@@ -95,7 +101,10 @@ impl ClusterSettings {
             stream_inbox: StreamInbox::default(),
             links: Mutex::default(),
             link_notes: Mutex::default(),
+            keyspace_events_changed: tokio::sync::Notify::new(),
             standby_lag: Mutex::default(),
+            own_master: Mutex::default(),
+            source_master: Mutex::default(),
         }
     }
 
@@ -345,6 +354,9 @@ impl ClusterSettings {
         for (name, value) in self.replicas.parameters().cluster_values() {
             if let Some(was) = before.get(&name).filter(|was| **was != value) {
                 tracing::info!(name, value, was, "this node takes the cluster's value of a setting");
+                if name == "notify-keyspace-events" {
+                    self.keyspace_events_changed.notify_one();
+                }
                 in_force.eviction_change_count += u64::from(could_evict && EVICTION_SETTINGS.contains(&&*name));
             }
         }

@@ -2,6 +2,7 @@
 //!
 //! Each message is a CRC-32 followed by postcard. A request begins with the standby's feature level, so that a later
 //! release can refuse it without decoding the rest. Requests and answers both end with a trailer (`trailers.rs`).
+//! Since release 0.7, the master of the source's Sentinel port follows an answer's trailer in the same way.
 
 use bytes::Bytes;
 use kvorum_group::{Anchor, CopyHead, LogPlace, SupplyError, Track};
@@ -12,6 +13,7 @@ use kvorum_topology::{
 };
 use serde::{Deserialize, Serialize};
 
+use crate::plane::settings::SentinelMaster;
 use crate::plane::trailers::decode_with_trailer;
 
 /// The largest answer that a standby accepts. It exceeds the maximum of `Supply::budget_bytes`, and the size of the
@@ -99,6 +101,9 @@ pub struct AnswerTrailer {
     pub settings: Option<ConfigValues>,
     /// Why `TryWayBack` has failed.
     pub way_back_trouble: Option<String>,
+    /// The master that the answering node's Sentinel port names, for `Definitions`. It is sent behind the trailer.
+    #[serde(skip)]
+    pub sentinel_master: Option<SentinelMaster>,
 }
 
 /// The beginning, or a further part, of a replica's answer.
@@ -217,15 +222,20 @@ impl Answer {
     }
 
     pub(super) fn encode(&self) -> Vec<u8> {
-        encode(&(self, &self.trailer), self.pieces.iter().flatten().map(|piece| piece.bytes.len()).sum())
+        let piece_bytes = self.pieces.iter().flatten().map(|piece| piece.bytes.len()).sum();
+        encode(&(self, &self.trailer, &self.trailer.sentinel_master), piece_bytes)
     }
 
     pub(crate) fn decode(bytes: &[u8]) -> Option<Self> {
-        let (mut answer, trailer): (Self, AnswerTrailer) = decode_with_trailer(verified(bytes)?)?;
+        let (mut answer, rest) = postcard::take_from_bytes::<Self>(verified(bytes)?).ok()?;
+        if rest.is_empty() {
+            return Some(answer);
+        }
+        let (trailer, sentinel_master): (AnswerTrailer, _) = decode_with_trailer(rest)?;
         for (piece, anchor) in answer.pieces.iter_mut().zip(&trailer.anchors) {
             piece.iter_mut().for_each(|piece| piece.anchor = *anchor);
         }
-        Some(Self { trailer, ..answer })
+        Some(Self { trailer: AnswerTrailer { sentinel_master, ..trailer }, ..answer })
     }
 }
 
@@ -243,4 +253,39 @@ fn encode(message: &impl Serialize, piece_bytes: usize) -> Vec<u8> {
 fn verified(bytes: &[u8]) -> Option<&[u8]> {
     let (checksum, message) = bytes.split_first_chunk()?;
     (crc32fast::hash(message) == u32::from_le_bytes(*checksum)).then_some(message)
+}
+
+#[cfg(test)]
+mod tests {
+    use kvorum_topology::{Address, fixture_node, fixture_topology};
+
+    use super::*;
+
+    #[test]
+    fn answers_with_and_without_a_sentinel_master_are_read_across_releases() {
+        let address = Address { host: "east".to_owned(), port: 6379 };
+        let master = SentinelMaster { name: "mymaster".to_owned(), node: fixture_node(1), address, epoch: 1 };
+        let answer = Answer {
+            lineage: fixture_topology(1, 1, 1).lineage(),
+            groups: vec![GroupId(1)],
+            next_group: GroupId(2),
+            seal: None,
+            promised_seal: None,
+            definitions_version: 1,
+            hashing: None,
+            definitions: None,
+            pieces: Vec::new(),
+            trailer: AnswerTrailer { level: 6, sentinel_master: Some(master.clone()), ..AnswerTrailer::default() },
+        };
+        for (release, bytes, expected) in [
+            ("0.5", encode(&answer, 0), (5, None)),
+            ("0.6", encode(&(&answer, &answer.trailer), 0), (6, None)),
+            ("0.7", answer.encode(), (6, Some(master))),
+        ] {
+            let decoded = Answer::decode(&bytes).expect(release);
+            assert_eq!((decoded.level(), decoded.trailer.sentinel_master), expected, "{release}");
+        }
+        let as_0_6_reads = decode_with_trailer::<Answer, AnswerTrailer>(verified(&answer.encode()).unwrap());
+        assert_eq!(as_0_6_reads.unwrap().1.level, 6);
+    }
 }

@@ -8,12 +8,14 @@ use kvorum_config::SOURCE_ADDRESS_COUNT_MAX;
 use kvorum_group::{Anchor, SupplyError};
 use kvorum_protocol::slot::{SLOT_COUNT, SlotSet};
 use kvorum_raft::Ask;
+use kvorum_runtime::feature::Feature;
 use kvorum_runtime::ledger::{Part, Reservation};
 use kvorum_topology::{GroupId, Lineage, Login, NodeId, Pairing, Role, Topology};
 use tokio::time::Instant;
 
 use super::downloads::{Order, Supply};
 use super::messages::{Answer, AnswerTrailer, Call, GroupCall, Label, Piece, Request, SourceRefusal};
+use crate::plane::settings::SentinelMaster;
 use crate::plane::trailers::decode_with_trailer;
 
 const REQUEST_BYTES_MAX: usize = 64 << 10;
@@ -32,8 +34,13 @@ const WAIT_MAX: Duration = Duration::from_secs(8);
 type TryWayBack<'a> = &'a (dyn Fn(Login, Lineage) -> BoxFuture<'static, Option<String>> + Sync);
 
 impl Supply {
-    /// The reply to `STANDBY CALL`.
-    pub async fn answer(&self, request: &[u8], try_way_back: TryWayBack<'_>) -> Result<Vec<u8>, SourceRefusal> {
+    /// The reply to `STANDBY CALL`. `master` is the master that this node's Sentinel port would name to the caller.
+    pub async fn answer(
+        &self,
+        request: &[u8],
+        master: Option<SentinelMaster>,
+        try_way_back: TryWayBack<'_>,
+    ) -> Result<Vec<u8>, SourceRefusal> {
         let topology = self.replicas.newest_topology();
         if request.len() > REQUEST_BYTES_MAX {
             return Err(SourceRefusal::Damaged);
@@ -92,6 +99,7 @@ impl Supply {
                 anchors: pieces.iter().map(|piece| piece.as_ref().ok()?.anchor).collect(),
                 settings: matches!(call, Call::Definitions(_)).then(|| self.replicas.parameters().cluster_values()),
                 way_back_trouble,
+                sentinel_master: master.filter(|_| tells_master(&topology, &call)),
             },
             pieces,
         };
@@ -177,6 +185,14 @@ impl Supply {
         };
         answer.unwrap_or(Err(SupplyError::Unavailable))
     }
+}
+
+/// Whether the answer has the master of this node's Sentinel port. § A sealed source tells none, even if its own port
+/// names one because of `sentinel-standby-as-master`.
+fn tells_master(topology: &Topology, call: &Call) -> bool {
+    matches!(call, Call::Definitions(_))
+        && topology.pairing().role == Role::Primary
+        && topology.level() >= Feature::SourceMaster.level()
 }
 
 /// Validates a request. § If this is the wrong cluster, its era is too low or a group was reset, the request is
