@@ -56,7 +56,7 @@ pub use time_span::TimeSpan;
 pub use tls_options::{TlsAuthClients, TlsProtocols};
 pub use translate::Files;
 pub use units::{
-    Appendfsync, ByteSize, EvictionPolicy, HostPort, LogFormat, LogLevel, MemoryLimit, PubsubDefault, ReadMode, Secret,
-    Storage, Supervised, YesNo, trim_zone,
+    Appendfsync, ByteSize, EvictionPolicy, HostPort, KeyspaceGaps, LogFormat, LogLevel, MemoryLimit, PubsubDefault,
+    ReadMode, Secret, Storage, Supervised, YesNo, trim_zone,
 };
 pub use url::{SOURCE_ADDRESS_COUNT_MAX, SourceUrl};

@@ -13,8 +13,8 @@ use super::syntax::Syntax;
 use super::time_span::TimeSpan;
 use super::tls_options::{TlsAuthClients, TlsProtocols};
 use super::units::{
-    Appendfsync, ByteSize, EvictionPolicy, HostPort, LogFormat, LogLevel, MemoryLimit, PubsubDefault, ReadMode, Secret,
-    Storage, Supervised, YesNo, is_wildcard, normalized_host, percentiles,
+    Appendfsync, ByteSize, EvictionPolicy, HostPort, KeyspaceGaps, LogFormat, LogLevel, MemoryLimit, PubsubDefault,
+    ReadMode, Secret, Storage, Supervised, YesNo, is_wildcard, normalized_host, percentiles,
 };
 
 pub(super) const REPLICAS_MAX: u32 = 7;
@@ -425,6 +425,10 @@ pub struct Config {
     /// Which keyspace notifications to publish, in Redis's letters, such as KEA or Ex. Cluster-wide.
     #[arg(long, default_value = "", value_name = "LETTERS", help_heading = "Observability")]
     pub notify_keyspace_events: KeyspaceEvents,
+    /// What a node does when its subscribers have missed keyspace notifications. Cluster-wide.
+    #[arg(long, value_enum, default_value = "count", value_name = "ACTION", help_heading = "Observability")]
+    #[doc(hidden)]
+    pub notify_keyspace_gaps: KeyspaceGaps,
     /// The version of Redis that INFO, HELLO and Lua announce, for clients that choose their commands by it. It changes
     /// no command. Cluster-wide.
     #[arg(long, default_value = DEFAULT_REDIS_VERSION, value_name = "X.Y.Z", help_heading = "Observability")]

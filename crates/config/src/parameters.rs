@@ -243,6 +243,8 @@ pub(super) static PARAMETERS: &[Parameter] = &[
         .cluster_wide(),
     live("notify-keyspace-events", Kind::KeyspaceEvents, |config| config.notify_keyspace_events.to_string())
         .cluster_wide(),
+    live("notify-keyspace-gaps", Kind::OneOf(&["count", "close"]), |config| config.notify_keyspace_gaps.to_string())
+        .cluster_wide(),
     live("redis-version", Kind::RedisVersion, |config| config.redis_version.to_string()).cluster_wide(),
     live("tracking-table-max-keys", COUNT, |config| config.tracking_table_max_keys.to_string()),
     // Settings that a restart changes.

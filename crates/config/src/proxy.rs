@@ -44,6 +44,7 @@ const SERVER_ONLY: &[(&str, &[&str])] = &[
             "evict-only",
             "evict-only-policy",
             "notify-keyspace-events",
+            "notify-keyspace-gaps",
             "redis-version",
             "election-timeout-",
             "spread",

@@ -25,7 +25,7 @@ use super::parameters::{
 use super::redis_version::RedisVersion;
 use super::syntax::Syntax;
 use super::units::{
-    ByteSize, EvictionPolicy, LogLevel, MemoryLimit, PubsubDefault, Secret, Storage, YesNo, percentiles,
+    ByteSize, EvictionPolicy, KeyspaceGaps, LogLevel, MemoryLimit, PubsubDefault, Secret, Storage, YesNo, percentiles,
 };
 use super::{rewrite, rewrite_redis};
 
@@ -82,6 +82,8 @@ pub struct Tunables {
     pub evict_only: Arc<EvictOnly>,
     #[doc(hidden)]
     pub evict_only_policy: EvictionPolicy,
+    #[doc(hidden)]
+    pub keyspace_gaps: KeyspaceGaps,
 }
 
 /// One class of `client-output-buffer-limit`. A size of 0 is no limit.
@@ -561,6 +563,7 @@ impl Tunables {
             eviction_policy: word(values, MAXMEMORY_POLICY),
             evict_only: Arc::new(values[EVICT_ONLY].parse().expect("the row takes only lists")),
             evict_only_policy: word(values, EVICT_ONLY_POLICY),
+            keyspace_gaps: word(values, "notify-keyspace-gaps"),
             maxmemory_bytes: maxmemory.bytes_of(memory_bytes),
             maxmemory_samples: number(values, "maxmemory-samples"),
             availability_zone: values["availability-zone"].clone(),

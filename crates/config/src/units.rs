@@ -61,6 +61,15 @@ pub enum PubsubDefault {
     Allchannels,
 }
 
+/// What a node does when it knows that its subscribers have missed keyspace notifications.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub enum KeyspaceGaps {
+    /// Log and count the gap.
+    Count,
+    /// Also close the connections that may receive notifications.
+    Close,
+}
+
 /// How a leader makes sure that it still leads before it answers a read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum ReadMode {
@@ -317,6 +326,7 @@ display_as_clap_word!(
     Storage,
     Appendfsync,
     PubsubDefault,
+    KeyspaceGaps,
     ReadMode,
     LogLevel,
     LogFormat,

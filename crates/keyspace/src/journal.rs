@@ -11,6 +11,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 
 use bytes::Bytes;
+use kvorum_runtime::ledger::Reservation;
 use kvorum_runtime::meter;
 use parking_lot::Mutex;
 
@@ -20,6 +21,10 @@ use crate::store::Keyspace;
 
 /// The most memory that untaken changes may hold: about a million events on short keys.
 pub const JOURNAL_BYTES_MAX: usize = 64 << 20;
+/// The changes of an op may take this much without a reservation.
+const UNRESERVED_BYTES_MAX: usize = 64 << 10;
+/// The list of changes may be half empty, and it is copied when it is taken.
+const RESERVED_PER_BYTE: usize = 3;
 /// The capacity of the list of changes that is kept between ops.
 const KEPT_CHANGES_MAX: usize = 1024;
 
@@ -52,6 +57,8 @@ pub struct Journal {
 struct Untaken {
     changes: Vec<Change>,
     bytes: usize,
+    /// See [`Keyspace::reserve_changes_in`].
+    reservation: Option<Reservation>,
 }
 
 impl Keyspace {
@@ -63,6 +70,12 @@ impl Keyspace {
     #[inline]
     pub fn has_changes(&self) -> bool {
         self.context.journal.has_changes.load(Relaxed)
+    }
+
+    /// With a reservation, the journal reserves memory as it grows, and overflows if that is refused.
+    #[doc(hidden)]
+    pub fn reserve_changes_in(&self, reservation: Option<Reservation>) {
+        self.context.journal.untaken.lock().reservation = reservation;
     }
 
     /// Appends the recorded changes to `out`, oldest first.
@@ -125,10 +138,26 @@ impl Journal {
         untaken.bytes += size_of::<Change>() + key_bytes;
         // `JOURNAL_BYTES_MAX` limits the changes, and apply passes them on and frees them.
         meter::set_aside(|| {
-            let change = if untaken.bytes > JOURNAL_BYTES_MAX { Change::Overflowed } else { change() };
-            untaken.changes.push(change);
+            if untaken.has_capacity() {
+                untaken.changes.push(change());
+            } else {
+                untaken.bytes = usize::MAX;
+                untaken.changes.push(Change::Overflowed);
+            }
         });
         self.has_changes.store(true, Relaxed);
+    }
+}
+
+impl Untaken {
+    /// Whether the changes may take `self.bytes`.
+    fn has_capacity(&mut self) -> bool {
+        if self.bytes <= UNRESERVED_BYTES_MAX {
+            return true;
+        }
+        let needed_bytes = (RESERVED_PER_BYTE * self.bytes).next_multiple_of(UNRESERVED_BYTES_MAX) as u64;
+        let is_reserved = |held: &mut Reservation| held.bytes() >= needed_bytes || held.try_resize(needed_bytes);
+        self.bytes <= JOURNAL_BYTES_MAX && self.reservation.as_mut().is_none_or(is_reserved)
     }
 }
 

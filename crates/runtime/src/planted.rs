@@ -54,6 +54,10 @@ pub enum Bug {
     RevokedReadRunsAlone,
     /// Apply copies a value without a claim when its holders have not let go in time.
     ApplyOverdraws,
+    /// A replica numbers the keyspace events of its own entries only.
+    OnlyProposerReports,
+    /// A replica's range of keyspace events goes on across a snapshot that it has installed.
+    RangeSpansSnapshot,
     ReadOvertakesWrite,
     /// A transaction's buckets are not marked busy while it is applied.
     ReadInsideTransaction,

@@ -101,6 +101,10 @@ impl Pending {
         self.end_while(|_| true, || ChunkOutcome::Unknown);
     }
 
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.lock().is_empty()
+    }
+
     fn discard_before(&self, leader: LeaderId, seq: u64) {
         self.end_while(|entry| entry.is_before(leader, seq), || ChunkOutcome::Reroute);
     }

@@ -26,7 +26,7 @@ use crate::replica::read_rounds::ReadRounds;
 use crate::replica::standby_cursors::StandbyCursors;
 #[cfg(debug_assertions)]
 use crate::state_machine::Witnessed;
-use crate::state_machine::{GroupRaft, GroupState};
+use crate::state_machine::{EventPlace, GroupRaft, GroupState};
 
 const STAMP_WAIT_MAX: Duration = Duration::from_millis(500);
 /// How often to check whether the heartbeats of a ReadIndex have been answered.
@@ -277,6 +277,12 @@ impl Group {
     /// § Reports every change from now on. Call this when the node's observer has just become interested.
     pub fn observe_at_once(&self) {
         self.state.reporter.listen(self.keyspace());
+    }
+
+    /// Where this replica's next range of keyspace events begins.
+    #[doc(hidden)]
+    pub fn next_event_place(&self) -> EventPlace {
+        self.state.reporter.next_place()
     }
 
     /// Tells the node's observer of a read that is about to be answered without the log.

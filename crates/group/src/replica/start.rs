@@ -215,7 +215,7 @@ impl Replica {
         state.found_term = term_of(&log);
         state.level = seed.level.clone();
         state.duties = seed.duties.clone();
-        state.reporter = Reporter::new(seed.observer.clone());
+        state.reporter = Reporter::new(seed.observer.clone(), group, Some(seed.memory.ledger.clone()));
         let marks = seed.log.apply_marks().filter(|_| seed.storage == Storage::Disk);
         state.marks = marks.map(|marks| marks.of_replica((group, replica), log.last_log_id().map(|last| last.index)));
         state.direct.is_possible = seed.storage == Storage::Memory;
@@ -323,6 +323,7 @@ impl Replica {
     pub async fn stop(mut self) {
         self.stopping.store(true, Ordering::Release);
         drop(self.waits_end);
+        self.group.state().report_if_pending();
         // An error means that openraft's core has failed, and so has stopped already.
         let _ = self.group.raft().shutdown().await;
         self.group.state().pending.unknown_all();
@@ -333,6 +334,7 @@ impl Replica {
         if self.group.leads() {
             self.group.state().reporter.report_interruption();
         }
+        self.group.state().report_stop();
         self.group.memory.close_account(self.group.id());
         self.group.state().metrics.end();
     }

@@ -32,7 +32,7 @@ use crate::credit::is_nearly_whole_entry;
 use crate::outcomes::{Awaited, Marker};
 use crate::proposal::{Chunk, ChunkJob, ChunkOutcome, Item, Mark, Submission};
 use crate::state_machine::group_state::GroupState;
-use crate::state_machine::observer::Report;
+use crate::state_machine::observer::{Report, ReportedEntry};
 use crate::state_machine::standby_ops::replayed_facts;
 use crate::state_machine::{following, group_op};
 
@@ -129,6 +129,11 @@ pub fn apply_entry(state: &GroupState, entry: &Entry) -> io::Result<usize> {
             ops = count as usize + batch.0.len() / BYTES_PER_OP;
         }
     }
+    if !matches!(entry.payload, EntryPayload::Normal(_)) {
+        // The entry has no events, but a range of events must cover it.
+        let reported = ReportedEntry { log_id: entry.log_id, level: 0, is_own: false };
+        state.reporter.begin_entry(&state.keyspace, reported).finish(&state.keyspace, Some(entry.log_id));
+    }
     #[cfg(debug_assertions)]
     state.witness(entry.log_id, if let EntryPayload::Normal(batch) = &entry.payload { Some(batch) } else { None });
     let mut new_leader = false;
@@ -180,7 +185,8 @@ fn apply_batch(state: &GroupState, log_id: LogId, batch: &Batch, place: Option<E
         EntryRun::new(state, log_id.index, EntryFacts { stamp, seq, level: header.level, op_shift: 0 }, body);
     (entry_run.next_op, entry_run.warm_at) = (first_op, first_op);
     entry_run.is_own = own.is_some();
-    entry_run.report = state.reporter.begin_entry(&state.keyspace, header.origin == state.origin);
+    let reported = ReportedEntry { log_id, level: header.level, is_own: header.origin == state.origin };
+    entry_run.report = state.reporter.begin_entry(&state.keyspace, reported);
     match own {
         Some(entry) => {
             let commit_time = entry.proposed.elapsed();
@@ -209,6 +215,7 @@ fn apply_batch(state: &GroupState, log_id: LogId, batch: &Batch, place: Option<E
             entry_run.apply_until(header.count).map_err(|error| corrupt(log_id, &error))?;
         }
     }
+    entry_run.report.finish(&state.keyspace, place.is_none().then_some(log_id));
     Ok(header.count)
 }
 
@@ -432,7 +439,7 @@ impl<'a> EntryRun<'a> {
         }
     }
 
-    /// Watches and the node's clients hear only of what this replica has proposed as the leader.
+    /// Watches hear only of what this replica has proposed as the leader.
     fn publish_changes(&mut self) {
         let mut changes = Vec::new();
         self.state.keyspace.take_changes(&mut changes);

@@ -47,11 +47,13 @@ impl GroupState {
     }
 
     /// Applies `batch` as the ops of an entry from `place` on, and answers its chunks. Returns false, and does nothing,
-    /// if that would take long, need a cold string or copy too much, or if the apply turn is taken.
+    /// if that would take long, need a cold string or copy too much, or if the apply turn is taken. § So it does
+    /// if the entry began before a subscriber came, because events are numbered only from an entry's start.
     pub(crate) fn apply_directly(&self, place: EntryPlace, batch: &Batch) -> bool {
         let Ok(_turn) = self.apply_turn.try_acquire() else { return false };
         let extra_ops = extra_ops_of_batch(self, batch);
         if extra_ops > APPLIED_AT_ONCE
+            || self.reporter.needs_new_entry(place.log_id)
             || (self.may_lack_memory_to_copy(extra_ops) && !self.has_memory_to_copy(batch))
             || (self.keyspace.has_stubs() && !needed_stubs(&self.keyspace, batch).is_empty())
         {

@@ -186,6 +186,7 @@ impl RaftStateMachine<TypeConfig> for GroupMachine {
         // Rule (e) of `pending.rs`. Apply it before loading, because an entry that comes with the snapshot may have
         // been proposed here.
         if let Some(log_id) = meta.last_log_id {
+            self.state.report_if_pending();
             self.state.pending.unknown_through(log_id.leader_id);
         }
         match &self.snapshots {

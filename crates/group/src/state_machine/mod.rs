@@ -6,7 +6,8 @@
 //! `direct` applies a lone replica's ops before they are logged. `apply_memory` waits for the memory that `need`
 //! expects an entry to take, and `copies` for those who hold the values that it changes. `catch_up` keeps a node's
 //! replicas in step while they are behind. `stall` replaces a snapshot that cannot fit. `sweep` moves strings to the
-//! spill disk, and `cold_keys` fetches those that an entry needs. `observer` tells the node what has changed.
+//! spill disk, and `cold_keys` fetches those that an entry needs. `observer` tells the node what has changed,
+//! and `numbering` gives each keyspace event its place.
 //! `following` is the state of a group that follows a Redis, with `cursors` for several streams. `tracks` and
 //! `standby_ops` are the same for a standby.
 //!
@@ -33,6 +34,7 @@ mod live_snapshot;
 mod machine;
 mod move_op;
 mod need;
+mod numbering;
 mod observer;
 #[cfg(debug_assertions)]
 mod probe;
@@ -56,6 +58,7 @@ pub use group_op::{flushed_slots, plan_flush_of};
 pub use group_state::Witnessed;
 pub use group_state::{Applied, GroupState, Moved};
 pub use machine::{GroupMachine, GroupRaft};
+pub use numbering::{EventPlace, EventRange, numbered_event};
 pub use observer::{Observation, Observer, ObserverCell, Reporter};
 #[cfg(debug_assertions)]
 pub use probe::set_probe;

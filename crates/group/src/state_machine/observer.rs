@@ -1,6 +1,7 @@
-//! How a leader tells its node what happens to keys, for keyspace notifications and client tracking. Hot path.
+//! How a replica tells its node what happens to keys, for keyspace notifications and client tracking. Hot path.
 //!
-//! § Only entries that this process has proposed are reported, so nothing is reported on a follower or during replay.
+//! § Every replica reports keyspace events in ranges (`numbering.rs`), while some node has subscribers for them. All
+//! else is reported only for entries that this process has proposed, and so neither on a follower nor during replay.
 //! Whenever a replica may stop seeing a change of a key that it has served, it reports an interruption instead.
 //!
 //! No entry's bound includes the memory of reports, so the meter sets it aside. `OBSERVATIONS_MAX` limits a report.
@@ -11,11 +12,18 @@ use std::sync::{Arc, OnceLock, Weak};
 
 use bytes::Bytes;
 use kvorum_keyspace::{Bucket, Change, Event, Keyspace, Listening, Lookup, Time};
-use kvorum_protocol::slot::KeySlot;
+use kvorum_protocol::slot::{KeySlot, Slot};
+use kvorum_raft::LogId;
+use kvorum_runtime::feature::Feature;
+use kvorum_runtime::ledger::{Ledger, Part, Reservation};
 use kvorum_runtime::meter;
+use kvorum_runtime::planted::{self, Bug};
+use kvorum_topology::GroupId;
 use parking_lot::Mutex;
 
 use crate::proposal::TrackingNotice;
+use crate::state_machine::group_state::GroupState;
+use crate::state_machine::numbering::{EventPlace, EventRange, Numbering, numbered_event};
 
 /// A report is sent early once it has this many observations.
 const OBSERVATIONS_MAX: usize = 4096;
@@ -26,6 +34,26 @@ pub trait Observer: Send + Sync {
     fn is_interested(&self) -> bool;
 
     fn observe(&self, observations: Vec<Observation>);
+
+    /// Called once per entry: whether some node has subscribers that want ranges of events.
+    #[doc(hidden)]
+    fn wants_ranges(&self) -> bool {
+        false
+    }
+
+    /// `observations` has all events of the range, among other things.
+    #[doc(hidden)]
+    fn observe_range(&self, _range: EventRange, _observations: &[Observation]) {}
+
+    /// Like [`Self::observe`], for events that reach the nodes in plain mode only through ranges.
+    #[doc(hidden)]
+    fn observe_beside_ranges(&self, observations: Vec<Observation>) {
+        self.observe(observations);
+    }
+
+    /// Entries that this process has proposed may be committed, and will not be observed here.
+    #[doc(hidden)]
+    fn observe_lost_entries(&self) {}
 }
 
 #[derive(Debug)]
@@ -45,8 +73,29 @@ pub type ObserverCell = Arc<OnceLock<Weak<dyn Observer>>>;
 #[derive(Debug, Default)]
 pub struct Reporter {
     observer: ObserverCell,
-    /// Keeps the journal on while this replica leads and the observer is interested.
-    listening: Mutex<Option<Listening>>,
+    group: GroupId,
+    /// For the journal of an entry that another process has proposed.
+    ledger: Option<Arc<Ledger>>,
+    recording: Mutex<Recording>,
+}
+
+#[derive(Debug, Default)]
+struct Recording {
+    /// Keeps the journal on while the observer needs it.
+    listening: Option<Listening>,
+    /// The journal is on for more than ranges.
+    is_observed: bool,
+    numbering: Numbering,
+}
+
+/// The entry that a report is about, or the part of a direct entry.
+#[derive(Debug, Clone, Copy)]
+pub struct ReportedEntry {
+    pub log_id: LogId,
+    /// The level in its header, or 0 if it has no ops.
+    pub level: u16,
+    /// This process has proposed it.
+    pub is_own: bool,
 }
 
 /// What an entry's ops have done since the last send. Dropping it sends the rest.
@@ -54,36 +103,93 @@ pub struct Reporter {
 pub struct Report<'a> {
     /// `None` if the entry is not reported.
     reporter: Option<&'a Reporter>,
+    is_own: bool,
+    /// § The entry's level decides whether its events travel in ranges, so that no event takes both ways.
+    is_ranged: bool,
+    /// The range of `observations`, if the entry is numbered.
+    range: Option<EventRange>,
     observations: Vec<Observation>,
     /// The number of an op, and the client that sent it.
     author: Option<(u32, u64)>,
 }
 
 impl Reporter {
-    pub fn new(observer: ObserverCell) -> Self {
-        Self { observer, listening: Mutex::default() }
+    pub fn new(observer: ObserverCell, group: GroupId, ledger: Option<Arc<Ledger>>) -> Self {
+        Self { observer, group, ledger, recording: Mutex::default() }
     }
 
-    /// To be called before each entry's first op. `is_own`: this process has proposed the entry.
-    pub fn begin_entry(&self, keyspace: &Keyspace, is_own: bool) -> Report<'_> {
-        // § Ask the observer under the lock, so that a stale answer cannot undo `listen`.
-        let mut listening = self.listening.lock();
-        if is_own && self.observer().is_some_and(|observer| observer.is_interested()) {
-            listening.get_or_insert_with(|| keyspace.listen());
+    /// To be called before the first op of each entry, and of each part of a direct entry.
+    pub fn begin_entry(&self, keyspace: &Keyspace, entry: ReportedEntry) -> Report<'_> {
+        let ReportedEntry { log_id, level, is_own } = entry;
+        // § Ask the observer under the lock, so that a stale answer cannot undo `listen` or belie `next_place`.
+        let mut recording = self.recording.lock();
+        let observer = self.observer();
+        let is_wanted = observer.as_ref().is_some_and(|observer| observer.wants_ranges());
+        let is_left_out = !is_own && level > 0 && planted::is(Bug::OnlyProposerReports);
+        let places = recording.numbering.begin(log_id, is_wanted && !is_left_out);
+        let is_ranged = level >= Feature::EventRanges.level();
+        recording.is_observed = is_own && observer.is_some_and(|observer| observer.is_interested());
+        let has_events = places.is_some() && is_ranged;
+        if recording.is_observed || has_events {
+            recording.listening.get_or_insert_with(|| keyspace.listen());
         } else {
-            *listening = None;
+            recording.listening = None;
         }
-        Report { reporter: is_own.then_some(self), observations: Vec::new(), author: None }
+        if has_events && !is_own {
+            // § Without memory the journal overflows, which breaks the range. Apply never waits for a subscriber.
+            keyspace.reserve_changes_in(self.ledger.as_ref().map(|ledger| Reservation::new(ledger, Part::Clients)));
+        }
+        let group = self.group;
+        let range = places.map(|(from, first)| EventRange { group, from, first, to: first, is_own, is_last: false });
+        let reporter = (is_own || range.is_some()).then_some(self);
+        Report { reporter, is_own, is_ranged, range, observations: Vec::new(), author: None }
     }
 
     /// Turns the journal on, also for the rest of an entry that is being applied.
     pub fn listen(&self, keyspace: &Keyspace) {
-        self.listening.lock().get_or_insert_with(|| keyspace.listen());
+        let mut recording = self.recording.lock();
+        recording.listening.get_or_insert_with(|| keyspace.listen());
+        recording.is_observed = true;
+    }
+
+    /// § If the observer wants ranges before this call, the next range begins at this place, unless it breaks.
+    pub fn next_place(&self) -> EventPlace {
+        self.recording.lock().numbering.next_place()
+    }
+
+    /// Whether a further part of the direct entry `log_id` would have events that are wanted, but have no place.
+    pub(super) fn needs_new_entry(&self, log_id: LogId) -> bool {
+        self.observer().is_some_and(|observer| observer.wants_ranges())
+            && self.recording.lock().numbering.has_skipped(log_id)
+    }
+
+    /// See [`Numbering::note_snapshot`].
+    pub(super) fn note_snapshot(&self, last: Option<LogId>, newest_index: u64) {
+        self.recording.lock().numbering.note_snapshot(last, newest_index);
+    }
+
+    /// The replica has stopped, and holds no slots.
+    fn report_last_range(&self) {
+        if let Some(observer) = self.observer().filter(|observer| observer.wants_ranges()) {
+            let (group, end) = (self.group, self.next_place());
+            let range = EventRange { group, from: end, first: end, to: end, is_own: false, is_last: true };
+            observer.observe_range(range, &[]);
+        }
+    }
+
+    /// See [`Observer::observe_lost_entries`].
+    fn report_lost_entries(&self) {
+        if let Some(observer) = self.observer() {
+            observer.observe_lost_entries();
+        }
     }
 
     /// Reports a notice of a read that does not go through the log.
     pub fn report_notice(&self, notice: TrackingNotice, keyspace: &Keyspace, time: Time) {
-        Report { reporter: Some(self), observations: Vec::new(), author: None }.add_notice(notice, 0, keyspace, time);
+        let mut report = Report::default();
+        report.reporter = Some(self);
+        report.is_own = true;
+        report.add_notice(notice, 0, keyspace, time);
     }
 
     pub fn report_interruption(&self) {
@@ -92,7 +198,7 @@ impl Reporter {
 
     /// Reports an interruption if the entry that is being applied is reported.
     pub fn report_lost_slot(&self) {
-        if self.listening.lock().is_some() {
+        if self.recording.lock().is_observed {
             self.report_interruption();
         }
     }
@@ -108,15 +214,56 @@ impl Reporter {
     }
 }
 
+impl GroupState {
+    /// Call this before the replica gives up the entries that it has proposed and not applied.
+    pub(crate) fn report_if_pending(&self) {
+        if !self.pending.is_empty() {
+            self.reporter.report_lost_entries();
+        }
+    }
+
+    /// Call this when the replica has stopped.
+    pub(crate) fn report_stop(&self) {
+        if self.read_slots(|slots| Slot::all().all(|slot| slots.held(slot).is_none())) {
+            self.reporter.report_last_range();
+        }
+    }
+}
+
 impl Report<'_> {
     /// Adds the changes of the op with this number.
     pub fn add_changes(&mut self, changes: Vec<Change>, op: u32) {
-        if self.reporter.is_some() {
-            let author = self.author.filter(|(number, _)| *number == op).map(|(_, client)| client);
-            self.observations.extend(changes.into_iter().map(|change| Observation::Changed { change, author }));
+        let Some(reporter) = self.reporter else { return };
+        let author = self.author.filter(|(number, _)| *number == op).map(|(_, client)| client);
+        for change in changes {
+            if matches!(change, Change::Key { event: Event::KeyMiss, .. }) {
+                self.send_misses(vec![Observation::Changed { change, author }]);
+                continue;
+            }
+            if change == Change::Overflowed && self.range.is_some() {
+                self.send();
+                self.range = None;
+                reporter.recording.lock().numbering.advance(None);
+            }
+            if let Some(range) = self.range.as_mut().filter(|_| self.is_ranged) {
+                range.to.number += u32::from(numbered_event(&change).is_some());
+            }
+            self.observations.push(Observation::Changed { change, author });
+            if self.observations.len() >= OBSERVATIONS_MAX {
+                self.send();
+            }
         }
-        if self.observations.len() >= OBSERVATIONS_MAX {
-            self.send();
+    }
+
+    /// Sends the rest. `log_id` is given if that entry has no further parts.
+    #[inline]
+    pub fn finish(&mut self, keyspace: &Keyspace, log_id: Option<LogId>) {
+        if self.reporter.is_some() && !self.is_own {
+            keyspace.reserve_changes_in(None);
+        }
+        if let Some(range) = &mut self.range {
+            range.to = log_id.map_or(range.to, EventPlace::behind);
+            self.send_observations();
         }
     }
 
@@ -141,7 +288,7 @@ impl Report<'_> {
                 };
                 let misses =
                     keys.into_iter().filter(is_missing).map(|key| Change::Key { event: Event::KeyMiss, database, key });
-                self.observations.extend(misses.map(|change| Observation::Changed { change, author: None }));
+                self.send_misses(misses.map(|change| Observation::Changed { change, author: None }).collect());
             }
         }
     }
@@ -151,9 +298,35 @@ impl Report<'_> {
     #[inline]
     pub fn send(&mut self) {
         self.author = None;
-        if let Some(reporter) = self.reporter.filter(|_| !self.observations.is_empty()) {
-            reporter.send(std::mem::take(&mut self.observations));
+        if !self.observations.is_empty() {
+            self.send_observations();
         }
+    }
+
+    /// A `keymiss` has no place, so it is sent apart, behind the events that came before it.
+    fn send_misses(&mut self, misses: Vec<Observation>) {
+        if let Some(reporter) = self.reporter.filter(|_| self.is_own && !misses.is_empty()) {
+            self.send();
+            reporter.send(misses);
+        }
+    }
+
+    fn send_observations(&mut self) {
+        let observations = std::mem::take(&mut self.observations);
+        let Some((reporter, observer)) = self.reporter.and_then(|own| Some((own, own.observer()?))) else { return };
+        meter::set_aside(|| {
+            if let Some(range) = &mut self.range {
+                observer.observe_range(*range, if self.is_ranged { &observations } else { &[] });
+                reporter.recording.lock().numbering.advance(Some(range.to));
+                range.from = range.to;
+                range.first = range.to;
+            }
+            match (self.is_own && !observations.is_empty(), self.is_ranged) {
+                (true, true) => observer.observe_beside_ranges(observations),
+                (true, false) => observer.observe(observations),
+                (false, _) => drop(observations),
+            }
+        });
     }
 }
 

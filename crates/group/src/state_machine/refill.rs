@@ -118,6 +118,7 @@ impl MemoryReplica {
         drop(state.apply_turn.acquire().await);
         let needed = self.handed_over();
         needed.into_iter().for_each(|needed| assert!(state.refilled.takes(needed)));
+        state.report_if_pending();
         // Rule (e) of `pending.rs`.
         state.pending.unknown_through(needed.unwrap_or(last).max(last).leader_id);
         tracing::info!(group = %state.id, keys = state.keyspace.counters().keys, "dropping the keys for a snapshot");

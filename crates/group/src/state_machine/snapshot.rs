@@ -83,7 +83,9 @@ impl Head {
     }
 
     pub(super) fn restore(self, state: &GroupState) {
-        state.outcomes.note_snapshot(newest_bucket(state).max(self.last_log_id.map_or(0, |last| last.index)));
+        let newest_index = newest_bucket(state).max(self.last_log_id.map_or(0, |last| last.index));
+        state.outcomes.note_snapshot(newest_index);
+        state.reporter.note_snapshot(self.last_log_id, newest_index);
         state.restore_stamp(self.stamp);
         let missing = self.following.pair.missing_slots();
         state.update_following(|following| *following = self.following);

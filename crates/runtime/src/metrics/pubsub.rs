@@ -9,6 +9,7 @@ pub struct PubsubMetrics {
     pub clients: Gauge,
     pub messages_published: Counter,
     pub messages_dropped: Counter,
+    pub keyspace_gaps: Counter,
     pub mailbox_bytes: Gauge,
     pub mailbox_overflows: Counter,
 }
@@ -19,6 +20,7 @@ impl Default for PubsubMetrics {
             clients: gauge!(names::PUBSUB_CLIENTS),
             messages_published: counter!(names::PUBSUB_PUBLISHED),
             messages_dropped: counter!(names::PUBSUB_DROPPED),
+            keyspace_gaps: counter!(names::KEYSPACE_GAPS),
             mailbox_bytes: gauge!(names::MAILBOX_BYTES),
             mailbox_overflows: counter!(names::MAILBOX_OVERFLOWS),
         }

@@ -43,6 +43,11 @@ fn publish_beside(remote_count: usize, kind: ChannelKind, args: &Args<'_>, conte
 pub async fn run(command: PubsubCommand, setting: Setting, args: &Args<'_>, context: &mut CommandContext<'_>) {
     if let Err(error) = answer(command, setting, args, context).await {
         error.reply(context.reply);
+    } else if let PubsubCommand::Subscribe(kind) = command
+        && args.iter().skip(1).any(|name| pubsub::may_match_events(kind, name))
+    {
+        // § A client that has read the confirmations is counted on all nodes, and hears the events of all later writes.
+        context.shared.messaging().confirm_events().await;
     } else if matches!(command, PubsubCommand::Subscribe(_) | PubsubCommand::Unsubscribe(_)) {
         // § The confirmations leave after this, so a client that has read them is counted on all nodes.
         context.shared.tell_peers().await;

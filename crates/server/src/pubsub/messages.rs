@@ -22,7 +22,7 @@ const PLAIN: u8 = 0;
 const SHARD: u8 = 1;
 const WITH_ID: u8 = 128;
 /// Peers' messages are delivered on the thread of the peer links, so in bursts this much shorter than a client's.
-const RELAY_BURST_DIVISOR: usize = 16;
+pub(super) const RELAY_BURST_DIVISOR: usize = 16;
 
 const _: () = assert!(1 + size_of::<MessageId>() + 1 + 4 + NAME_BYTES_MAX + MESSAGE_BYTES_MAX <= PUBLISHED_BYTES_MAX);
 

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use crate::clients::Clients;
 use crate::local_node::LocalNode;
+use crate::pubsub::events::KeyEvents;
 use crate::pubsub::feeds::{Relay, RemoteListeners};
 use crate::pubsub::monitors::Monitors;
 use crate::pubsub::seen_messages::SeenMessages;
@@ -18,6 +19,7 @@ pub struct Messaging<'a> {
     pub(crate) subscriptions: &'a Subscriptions,
     pub(crate) monitors: &'a Monitors,
     pub(crate) tracker: &'a Tracker,
+    pub(crate) key_events: &'a KeyEvents,
     pub(crate) relay: &'a Relay,
     pub(crate) remote_listeners: &'a RemoteListeners,
     pub(crate) seen_messages: &'a SeenMessages,

@@ -5,12 +5,14 @@
 //! |---|---|
 //! | `subscriptions`, `monitors` | this node's subscribers and monitors |
 //! | `tracker`, `tracked_keys` | client tracking |
-//! | `observer` | turning the leaders' reports of changes into notifications and invalidations |
+//! | `observer` | turning the replicas' reports of changes into notifications and invalidations |
+//! | `events` | joining all replicas' keyspace events, so that a failover loses none |
 //! | `messages`, `seen_messages` | publishing on this node and its peers, and dropping a message's second copy |
 //! | `shards` | which nodes serve a shard channel |
 //! | `relay` | the task that takes in what other nodes send |
 //! | `feeds` | how the clients of a node in plain mode hear of the other nodes |
 
+mod events;
 mod feeds;
 mod messages;
 mod messaging;
@@ -23,6 +25,7 @@ mod subscriptions;
 mod tracked_keys;
 mod tracker;
 
+pub(crate) use events::{KeyEvents, may_match_events};
 pub use feeds::{FeedMark, Relay, RemoteListeners};
 pub use messages::{check_message, publish, publish_as};
 pub use messaging::Messaging;

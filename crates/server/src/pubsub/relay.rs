@@ -26,8 +26,12 @@ pub async fn relay_messages(messaging: &Messaging<'_>) {
                 continue;
             }
             () = messaging.relay.wake.notified() => false,
+            () = messaging.local.control.settings.keyspace_events_changed.notified() => false,
             Ok(()) = changes.changed() => true,
-            _ = tick.tick() => true,
+            _ = tick.tick() => {
+                messaging.tick_events();
+                true
+            }
         };
         let reachable = messaging.local.control.peers.reachable_with_proxies();
         if is_sweep_due {
@@ -35,6 +39,7 @@ pub async fn relay_messages(messaging: &Messaging<'_>) {
         }
         if !messaging.local.config.cluster_enabled {
             feeds.send_updates(&reachable);
+            messaging.deliver_events().await;
         }
     }
 }

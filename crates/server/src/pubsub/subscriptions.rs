@@ -21,7 +21,8 @@ use kvorum_runtime::metrics::PubsubMetrics;
 use parking_lot::{RwLock, RwLockWriteGuard};
 use smallvec::SmallVec;
 
-use crate::clients::{Client, Push};
+use crate::clients::{Client, Push, Signal};
+use crate::pubsub::events::may_match_events;
 use crate::pubsub::feeds::{Relay, RemoteListeners};
 
 /// The longest channel name or pattern.
@@ -91,6 +92,8 @@ struct Registry {
     bytes: usize,
     /// The lengths of the patterns of all subscriptions, each plus one.
     pattern_bytes: usize,
+    /// The subscriptions that may receive keyspace notifications.
+    event_subscription_count: usize,
     /// In plain mode: the names whose counts the peers have yet to be told, and the task that tells them.
     changed: [BTreeSet<Name>; 3],
     relay: Option<Arc<Relay>>,
@@ -173,6 +176,26 @@ impl Subscriptions {
                 }
             }
         }
+    }
+
+    /// Whether some client may receive keyspace notifications.
+    pub(crate) fn has_event_subscribers(&self) -> bool {
+        self.registry.read().event_subscription_count > 0
+    }
+
+    /// Closes the clients that may receive keyspace notifications, and returns their number. They get no further one.
+    pub(crate) fn close_event_subscribers(&self) -> usize {
+        let (registry, mut clients) = (self.registry.read(), BTreeMap::new());
+        for kind in SubscriptionKind::ALL {
+            let names = registry.by_name[kind as usize].iter().filter(|(name, _)| may_match_events(kind, name));
+            clients.extend(names.flat_map(|(_, subscribers)| subscribers).map(|client| (client.id, client.clone())));
+        }
+        drop(registry);
+        for client in clients.values() {
+            client.send(Signal::Kill);
+            self.forget(client);
+        }
+        clients.len()
     }
 
     /// The client's subscriptions of this kind.
@@ -415,6 +438,7 @@ impl Registry {
         subscribers.insert(index, client.clone());
         self.note_change(kind, &name);
         self.bytes += name.len() + SUBSCRIPTION_BYTES;
+        self.event_subscription_count += usize::from(may_match_events(kind, &name));
         match kind {
             SubscriptionKind::Channel => (),
             SubscriptionKind::Pattern => self.pattern_bytes += name.len() + 1,
@@ -437,6 +461,7 @@ impl Registry {
         }
         self.note_change(kind, &removed);
         self.bytes -= name.len() + SUBSCRIPTION_BYTES;
+        self.event_subscription_count -= usize::from(may_match_events(kind, name));
         if kind == SubscriptionKind::Pattern {
             self.pattern_bytes -= name.len() + 1;
         }

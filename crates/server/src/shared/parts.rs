@@ -20,7 +20,7 @@ use crate::clients::{Budget, ClientIds, Clients, LargeRequests, Pause};
 use crate::forward::{Departures, Parking, Tickets};
 use crate::local_node::LocalNode;
 use crate::per_group::ScanMarks;
-use crate::pubsub::{Monitors, Relay, RemoteListeners, SeenMessages, Subscriptions, Tracker};
+use crate::pubsub::{KeyEvents, Monitors, Relay, RemoteListeners, SeenMessages, Subscriptions, Tracker};
 use crate::resharding::{Migrations, SlotIntents};
 use crate::scripts::{Functions, RunningScripts, ScriptFlushes};
 use crate::search::{SearchFigures, Searches};
@@ -67,6 +67,7 @@ pub struct Shared {
     pub(crate) tickets: Arc<Tickets>,
     pub(crate) departures: Arc<Departures>,
     pub(crate) seen_messages: SeenMessages,
+    pub(crate) key_events: KeyEvents,
     pub(crate) searches: Arc<Searches>,
     pub saves: Saves,
     pub scan_marks: ScanMarks,
@@ -155,6 +156,7 @@ impl Shared {
             tickets: Arc::default(),
             departures: Arc::default(),
             seen_messages: SeenMessages::default(),
+            key_events: KeyEvents::new(ledger.clone()),
             saves: Saves::default(),
             scan_marks: ScanMarks::default(),
             large_requests: LargeRequests::default(),

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use kvorum_command::WireError;
 use kvorum_config::tls::Tls;
-use kvorum_group::{Observation, Observer};
+use kvorum_group::{EventRange, Observation, Observer};
 use kvorum_topology::NodeId;
 
 use crate::clients::{Client, node_of_client};
@@ -100,5 +100,21 @@ impl Observer for Shared {
 
     fn observe(&self, observations: Vec<Observation>) {
         self.messaging().observe(observations);
+    }
+
+    fn wants_ranges(&self) -> bool {
+        self.key_events.is_wanted() || self.remote_listeners.wants_ranges()
+    }
+
+    fn observe_range(&self, range: EventRange, observations: &[Observation]) {
+        self.messaging().observe_range(range, observations);
+    }
+
+    fn observe_beside_ranges(&self, observations: Vec<Observation>) {
+        self.messaging().observe_beside_ranges(observations);
+    }
+
+    fn observe_lost_entries(&self) {
+        self.messaging().observe_lost_events("a replica has lost entries that it had proposed");
     }
 }

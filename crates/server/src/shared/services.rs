@@ -18,6 +18,7 @@ impl Shared {
             subscriptions: &self.pubsub,
             monitors: &self.monitors,
             tracker: &self.tracker,
+            key_events: &self.key_events,
             relay: &self.relay,
             remote_listeners: &self.remote_listeners,
             seen_messages: &self.seen_messages,

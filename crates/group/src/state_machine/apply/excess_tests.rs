@@ -13,7 +13,7 @@ use tokio::sync::oneshot;
 use super::*;
 use crate::credit::{Fitting, Headroom, Spare, load_keys};
 use crate::outcomes::CallTicket;
-use crate::state_machine::observer::{Observation, Observer, ObserverCell, Reporter};
+use crate::state_machine::observer::{Observation, Observer, ObserverCell, ReportedEntry, Reporter};
 
 const FACTS: EntryFacts = EntryFacts { stamp: Timestamp(1), seq: 1, level: LATEST_LEVEL, op_shift: 0 };
 const MB: usize = 1 << 20;
@@ -83,7 +83,9 @@ impl Leader {
         let (ops, (sender, mut outcome)) = (Bytes::copy_from_slice(chunk.op_bytes()), oneshot::channel());
         drop(chunk.take_ops());
         let mut run = EntryRun::new(&self.state, self.index, FACTS, ops.clone());
-        run.report = self.state.reporter.begin_entry(&self.state.keyspace, true);
+        let log_id = kvorum_raft::LogId::new(kvorum_raft::LeaderId { term: 1, node_id: 1 }, self.index);
+        let reported = ReportedEntry { log_id, level: FACTS.level, is_own: true };
+        run.report = self.state.reporter.begin_entry(&self.state.keyspace, reported);
         run.memory = EntryMemory::begin(bound_bytes);
         let span = Span::begin();
         run.answer(Submission::new(chunk, sender)).unwrap();
@@ -163,7 +165,7 @@ fn reports_to_listeners_are_set_aside() {
     let key = format!("{{k}}#{}", "k".repeat(1000));
     let mut leader = Leader::with(&repeated(1000, &format!("SET {key} v")));
     cell.set(Arc::downgrade(&hoarder) as Weak<dyn Observer>).unwrap();
-    leader.state.reporter = Reporter::new(cell);
+    leader.state.reporter = Reporter::new(cell, leader.state.id, None);
     let chunk = chunk_of(&repeated(1000, &format!("SET {key} w")));
     check_set_aside(&leader.apply_within(chunk, 64 << 10));
 }

@@ -117,10 +117,12 @@ impl Counts {
 
     /// Like [`Self::receiver_count`] for a plain channel, but leaves the matching of patterns to the other node.
     pub fn may_receive(&self, channel: &[u8]) -> bool {
-        self.pattern_bytes > 0
-            || (self.is_arriving && self.bytes > 0)
-            || self.is_partial()
-            || self.subscriber_count(ChannelKind::Plain, channel) > 0
+        self.may_receive_any() || self.subscriber_count(ChannelKind::Plain, channel) > 0
+    }
+
+    /// Whether [`Self::may_receive`] is true for every channel.
+    pub(super) fn may_receive_any(&self) -> bool {
+        self.pattern_bytes > 0 || (self.is_arriving && self.bytes > 0) || self.is_partial()
     }
 
     /// 0 if the patterns take too long to match, because the other node then drops the message.

@@ -8,7 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use kvorum_command::{Audience, ChannelKind, SubscriptionKind};
 use kvorum_control::plane::ControlPlane;
-use kvorum_group::Observation;
+use kvorum_group::{EventRange, Observation};
 use kvorum_keyspace::Change;
 use kvorum_runtime::collections::SortedMap;
 use kvorum_runtime::metrics::PubsubMetrics;
@@ -18,6 +18,7 @@ use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use crate::clients::{Client, ClientFilter, node_of_client};
+use crate::pubsub::events::{EventFilter, KeyEvent, Range, UnsentRanges};
 use crate::pubsub::feeds::counts::Counts;
 use crate::pubsub::feeds::records::{FeedHeader, FeedItem, FeedRecord, Interests, RECORD_BYTES, RecordKind};
 use crate::pubsub::messaging::Messaging;
@@ -25,6 +26,8 @@ use crate::pubsub::tracker::{author_of, invalidation};
 
 /// A feed without an update for so long is dropped although its link is up: its origin is in cluster mode now.
 const ABANDONED_AFTER: Duration = Duration::from_secs(10);
+/// About what a range takes in a record, beside its events.
+const RANGE_HEAD_BYTES: usize = 48;
 
 #[derive(Debug)]
 pub struct RemoteListeners {
@@ -36,6 +39,7 @@ pub struct RemoteListeners {
     has_trackers: AtomicBool,
     has_monitors: AtomicBool,
     has_partial_counts: AtomicBool,
+    wants_ranges: AtomicBool,
     messages_dropped: metrics::Counter,
 }
 
@@ -60,6 +64,8 @@ struct Feed {
     is_silent: bool,
     interests: Interests,
     counts: Counts,
+    wanted_events: Option<EventFilter>,
+    unsent: Mutex<UnsentRanges>,
     /// This node's clients to which the origin's clients redirect their invalidations.
     targets: BTreeMap<u64, Weak<Client>>,
 }
@@ -73,6 +79,7 @@ impl RemoteListeners {
             has_trackers: AtomicBool::new(false),
             has_monitors: AtomicBool::new(false),
             has_partial_counts: AtomicBool::new(false),
+            wants_ranges: AtomicBool::new(false),
             messages_dropped: PubsubMetrics::default().messages_dropped,
         }
     }
@@ -90,6 +97,11 @@ impl RemoteListeners {
     #[inline]
     pub fn has_monitors(&self) -> bool {
         self.has_monitors.load(Ordering::Acquire)
+    }
+
+    #[inline]
+    pub(crate) fn wants_ranges(&self) -> bool {
+        self.wants_ranges.load(Ordering::Acquire)
     }
 
     /// Whether this node lacks some origin's subscriptions, for want of memory.
@@ -165,6 +177,30 @@ impl RemoteListeners {
         }
     }
 
+    /// Sends each origin the events of a replica's range that its clients may receive.
+    pub(crate) fn report_range(&self, reported: EventRange, observations: &[Observation]) {
+        if !self.wants_ranges() {
+            return;
+        }
+        let mut buffer = Vec::new();
+        for feed in self.feeds.read().values() {
+            let Some(filter) = feed.wanted_events else { continue };
+            let is_wanted = |event: &KeyEvent<'_>| {
+                if feed.counts.may_receive_any() {
+                    return filter.has(event.class);
+                }
+                let mut has_receiver = false;
+                event.notifications(filter, &mut buffer, |channel, _| has_receiver |= feed.counts.may_receive(channel));
+                has_receiver
+            };
+            feed.unsent.lock().add(reported, observations, is_wanted, |range| {
+                let mut items = Vec::with_capacity(range.events.len() + RANGE_HEAD_BYTES);
+                FeedItem::Events(range).append_to(&mut items);
+                self.send_for_clients(feed, &items);
+            });
+        }
+    }
+
     /// Sends a line to the origins that have monitors.
     pub fn show(&self, line: &[u8]) {
         if self.has_monitors() {
@@ -191,6 +227,7 @@ impl RemoteListeners {
         let feed = feeds.entry(from).or_insert_with(|| Feed::new(from, header.feed));
         let (was_tracking, mut answers) = (feed.interests.tracking, Vec::new());
         (feed.update_count, feed.updated_at, feed.is_silent) = (header.number, Instant::now(), false);
+        feed.wanted_events = None;
         if items.iter().any(|item| matches!(item, FeedItem::Count { count: 1.., .. })) {
             feed.counts.check_capacity(ledger);
         }
@@ -205,7 +242,21 @@ impl RemoteListeners {
         if starts_tracking {
             self.control.replicas.groups().iter().for_each(|group| group.observe_at_once());
         }
-        self.send(&self.feeds.read()[&from], &answers);
+        self.answer(&self.feeds.read()[&from], &answers);
+    }
+
+    /// Sends the answers to an update. § Its echo follows the ranges that were filtered by earlier updates.
+    fn answer(&self, feed: &Feed, answers: &[u8]) {
+        let (mut unsent, mut items) = (feed.unsent.lock(), Vec::new());
+        if feed.wanted_events.is_some() {
+            let groups = self.control.replicas.groups();
+            let replicas = groups.iter().map(|group| (group.id(), group.next_event_place()));
+            unsent.take(replicas, |range: Range<'_>| FeedItem::Events(range).append_to(&mut items));
+        } else {
+            *unsent = UnsentRanges::default();
+        }
+        items.extend_from_slice(answers);
+        self.send(feed, &items);
     }
 
     /// Drops the feeds of origins that have gone, and tells the others of targets that have.
@@ -251,6 +302,7 @@ impl RemoteListeners {
     fn sum_up(&self, feeds: &SortedMap<NodeId, Feed>) {
         self.has_subscribers.store(feeds.values().any(|feed| !feed.counts.is_empty()), Ordering::Release);
         self.has_partial_counts.store(feeds.values().any(|feed| feed.counts.is_partial()), Ordering::Release);
+        self.wants_ranges.store(feeds.values().any(|feed| feed.wanted_events.is_some()), Ordering::Release);
         self.has_trackers.store(feeds.values().any(|feed| feed.interests.tracking), Ordering::Release);
         self.has_monitors.store(feeds.values().any(|feed| feed.interests.monitors), Ordering::Release);
     }
@@ -268,6 +320,8 @@ impl Feed {
             is_silent: false,
             interests: Interests::default(),
             counts: Counts::default(),
+            wanted_events: None,
+            unsent: Mutex::default(),
             targets: BTreeMap::new(),
         }
     }
@@ -288,6 +342,10 @@ impl Feed {
                 self.counts.begin_renewal();
                 None
             }
+            FeedItem::WantedEvents(filter) => {
+                self.wanted_events = Some(filter);
+                None
+            }
             // Only in plain mode are the ids of clients unique in the cluster.
             FeedItem::Find(_) if messaging.local.config.cluster_enabled => None,
             FeedItem::Find(id) => self.target(id, messaging).map(|_| FeedItem::Found(id)),
@@ -302,6 +360,7 @@ impl Feed {
             | FeedItem::Changed { .. }
             | FeedItem::Interrupted
             | FeedItem::Notification { .. }
+            | FeedItem::Events(_)
             | FeedItem::MonitorLine(_) => None,
         }
     }

@@ -2,7 +2,7 @@
 //!
 //! A client's state stays on its own node, the origin. The origin opens one feed at each peer. On it, the origin sends
 //! updates (its subscription counts, and whether it has tracking clients or monitors), and the peer sends reports (what
-//! its leaders observe, and the commands that it runs). Nodes in cluster mode serve feeds and open none.
+//! its replicas observe, and the commands that it runs). Nodes in cluster mode serve feeds and open none.
 //!
 //! § Feeds travel with published messages, which may be dropped. So the records of each direction are numbered, and the
 //! origin sends an update at a fixed interval, which the peer echoes. A gap ends the feed, and the origin opens a new
@@ -36,5 +36,5 @@ mod relay;
 
 pub use listeners::{FeedMark, RemoteListeners};
 pub use origin::Feeds;
-pub use records::{FeedRecord, RecordKind};
+pub use records::{FeedRecord, RECORD_BYTES, RecordKind, in_one_piece};
 pub use relay::Relay;

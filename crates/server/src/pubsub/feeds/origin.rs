@@ -49,6 +49,8 @@ struct Feed {
     update_count: u64,
     report_count: u64,
     echo: Probe,
+    /// The highest ticket that was echoed. `echo` has none while the counts are sent again.
+    ticket: u64,
     /// A new feed gets all subscription counts, a page at a time. This is where the next page starts.
     cursor: Option<CountCursor>,
     page_sent_us: u64,
@@ -75,8 +77,10 @@ impl<'a> Feeds<'a> {
     /// Sends each reachable peer an update, on a new feed if it has none.
     pub fn send_updates(&mut self, reachable: &BTreeSet<NodeId>) {
         let (messaging, now_us) = (self.messaging, self.now_us());
+        messaging.follow_wanted_events();
         // § The ticket first: whatever was changed before it was drawn is then in this update.
         let ticket = messaging.relay.last_ticket();
+        let wanted_events = messaging.key_events.filter().map(FeedItem::WantedEvents);
         self.follow_leaders();
         self.follow_links(reachable, now_us);
         let tracking = messaging.relay.has_starting_trackers() || messaging.tracker.is_in_use();
@@ -111,6 +115,12 @@ impl<'a> Feeds<'a> {
                 continue;
             }
             feed.sent = probe;
+            if let Some(item) = &wanted_events
+                && !node.is_proxy()
+                && messaging.local.control.peers.carries(*node, item.level())
+            {
+                item.append_to(&mut items);
+            }
             FeedItem::Probe(probe).append_to(&mut items);
             feed.update_count += 1;
             let header = FeedHeader { kind: RecordKind::Update, feed: feed.id, number: feed.update_count };
@@ -136,7 +146,11 @@ impl<'a> Feeds<'a> {
         let (mut observations, ticket_before) = (Vec::new(), feed.echo.ticket);
         for item in items {
             match item {
-                FeedItem::Probe(echo) => (feed.echo, peer.echoed_us) = (echo, echo.sent_us),
+                FeedItem::Probe(echo) => {
+                    (feed.echo, peer.echoed_us) = (echo, echo.sent_us);
+                    feed.ticket = feed.ticket.max(echo.ticket);
+                }
+                FeedItem::Events(range) => messaging.take_range(range, feed.ticket),
                 FeedItem::Found(id) => drop(messaging.relay.targets.lock().insert(id, from)),
                 FeedItem::Gone(id) => {
                     messaging.relay.targets.lock().remove(&id);
@@ -157,9 +171,13 @@ impl<'a> Feeds<'a> {
                 }
                 FeedItem::MonitorLine(line) => messaging.monitors.show_here(line),
                 FeedItem::Recount => feed.owes_recount = true,
-                FeedItem::Count { .. } | FeedItem::Find(_) | FeedItem::Invalidate { .. } => (),
+                FeedItem::Count { .. }
+                | FeedItem::Find(_)
+                | FeedItem::Invalidate { .. }
+                | FeedItem::WantedEvents(_) => (),
             }
         }
+        messaging.deliver_events().await;
         if !observations.is_empty() {
             messaging.tracker.observe(observations);
         }
@@ -202,6 +220,7 @@ impl<'a> Feeds<'a> {
                     update_count: 0,
                     report_count: 0,
                     echo,
+                    ticket: 0,
                     cursor,
                     page_sent_us: 0,
                     owes_recount: false,
@@ -235,6 +254,7 @@ impl<'a> Feeds<'a> {
             self.messaging.tracker.observe(vec![Observation::Interrupted]);
         }
         let ticket = within(Relay::WAIT_MAX).map(|(_, feed)| feed.echo.ticket).fold(self.ticket, u64::min);
+        self.messaging.key_events.note_echo(ticket);
         relay.echoed.send_if_modified(|echoed| std::mem::replace(echoed, ticket.max(*echoed)) < ticket);
     }
 

@@ -7,8 +7,11 @@
 
 use bytes::Buf;
 use kvorum_control::plane::ControlPlane;
+use kvorum_runtime::feature::Feature;
 use kvorum_topology::{FIRST_LEVEL, NodeId};
 use serde::{Deserialize, Serialize, Serializer};
+
+use crate::pubsub::events::{EventFilter, Range};
 
 /// A record takes no further counts or observations once they have this many bytes.
 pub const RECORD_BYTES: usize = 256 << 10;
@@ -98,6 +101,10 @@ pub enum FeedItem<'a> {
     MonitorLine(#[serde(serialize_with = "in_one_piece")] &'a [u8]),
     /// In a report, this asks for all counts again. In an update, it says that they follow.
     Recount,
+    /// In every update, while the origin wants ranges of keyspace events.
+    WantedEvents(EventFilter),
+    /// In reports.
+    Events(#[serde(borrow)] Range<'a>),
 }
 
 impl FeedHeader {
@@ -115,7 +122,13 @@ impl FeedHeader {
 impl FeedItem<'_> {
     /// The feature level from which every node that has feeds knows the item.
     pub(super) fn level(&self) -> u16 {
-        if matches!(self, Self::Recount) { 5 } else { FIRST_LEVEL }
+        if matches!(self, Self::WantedEvents(_) | Self::Events(_)) {
+            Feature::EventRanges.level()
+        } else if matches!(self, Self::Recount) {
+            5
+        } else {
+            FIRST_LEVEL
+        }
     }
 
     pub fn append_to(&self, items: &mut Vec<u8>) {
@@ -142,7 +155,7 @@ impl<'a> FeedRecord<'a> {
 }
 
 /// Serde would write a slice byte by byte, which is slow for a large key. The encoding is the same.
-fn in_one_piece<S: Serializer>(bytes: &[u8], serializer: S) -> Result<S::Ok, S::Error> {
+pub fn in_one_piece<S: Serializer>(bytes: &[u8], serializer: S) -> Result<S::Ok, S::Error> {
     serializer.serialize_bytes(bytes)
 }
 

@@ -90,12 +90,24 @@ impl Relay {
 
     /// In plain mode, waits until the responsive peers know this node's subscriptions, trackers and monitors.
     pub async fn tell_peers(&self, local: &LocalNode) {
-        if local.config.cluster_enabled || local.control.replicas.topology().is_one_process() {
-            return;
+        if has_feeds(local) {
+            self.await_echo(self.draw_ticket(), local).await;
         }
-        let (ticket, mut echoed) = (self.drawn.fetch_add(1, Ordering::AcqRel) + 1, self.echoed.subscribe());
+    }
+
+    /// The next updates carry the ticket, with all that has changed before this call.
+    pub(crate) fn draw_ticket(&self) -> u64 {
+        let ticket = self.drawn.fetch_add(1, Ordering::AcqRel) + 1;
         self.wake.notify_one();
-        let _ = tokio::time::timeout(Relay::WAIT_MAX, echoed.wait_for(|echoed| *echoed >= ticket)).await;
+        ticket
+    }
+
+    /// In plain mode, waits until the responsive peers have echoed `ticket`.
+    pub(crate) async fn await_echo(&self, ticket: u64, local: &LocalNode) {
+        if has_feeds(local) {
+            let mut echoed = self.echoed.subscribe();
+            let _ = tokio::time::timeout(Relay::WAIT_MAX, echoed.wait_for(|echoed| *echoed >= ticket)).await;
+        }
     }
 
     /// In plain mode, the other node that has a client with this id. Invalidations can then be redirected to the
@@ -133,4 +145,8 @@ impl Drop for StartingTracker<'_> {
     fn drop(&mut self) {
         self.0.starting_count.fetch_sub(1, Ordering::AcqRel);
     }
+}
+
+fn has_feeds(local: &LocalNode) -> bool {
+    !local.config.cluster_enabled && !local.control.replicas.topology().is_one_process()
 }
