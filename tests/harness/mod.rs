@@ -12,6 +12,7 @@ pub mod fixtures;
 pub mod flags;
 pub mod host;
 pub mod http_client;
+pub mod key_events;
 pub mod launch;
 pub mod length;
 pub mod membership;

@@ -18,7 +18,7 @@ use crate::harness::{LIMIT, eventually, holds_within};
 
 pub const RETRY_PAUSE: Duration = Duration::from_millis(50);
 /// A node counts a closed client a moment after the client has noticed.
-const COUNTER_WAIT: Duration = Duration::from_secs(3);
+pub const COUNTER_WAIT: Duration = Duration::from_secs(3);
 /// A client of the nodes goes to another one before one pipeline in so many.
 const MOVE_ONE_IN: usize = 50;
 
@@ -101,12 +101,7 @@ impl<'a> Connections<'a> {
         let is_full = self.shared.plan.memory.limit_mib.is_some();
         let is_counted = || {
             let unknown = if is_full { metric_at(wire.address, "kvorum_unknown_outcomes_total") } else { None };
-            let count = metric_at(wire.address, "kvorum_evicted_clients_total").unwrap_or(0) + unknown.unwrap_or(0);
-            let mut closings = self.shared.closings.lock();
-            let explained = closings.entry(wire.address).or_default();
-            let is_counted = count > *explained;
-            *explained += u64::from(is_counted);
-            is_counted
+            self.shared.explain_closing(wire.address, unknown.unwrap_or(0))
         };
         let is_explained = || wire.is_disturbed() || self.shared.has_failed() || is_counted();
         assert!(holds_within(COUNTER_WAIT, is_explained), "{VIOLATION}{} has closed a connection", wire.address);

@@ -14,7 +14,7 @@ use super::protection::CacheList;
 use crate::harness::host::VIOLATION;
 use crate::harness::{Connection, Reply, holds_within};
 
-/// The setting that publishes evictions, and nothing else.
+/// The setting that publishes evictions, and nothing else. The letters of a seed with `notifications` include these.
 pub const NOTIFICATIONS: &str = "Ee";
 /// A notification can arrive after the reply that shows the eviction.
 const NOTIFICATION_WAIT: Duration = Duration::from_secs(10);

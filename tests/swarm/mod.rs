@@ -5,7 +5,8 @@
 //!
 //! `plan` draws the features, `site` starts the nodes, and `events` disturbs them. Each `client` sends the `pipelines`
 //! that it draws from the `families`, on `keys` of its own, and its `mirror` compares the replies with an oracle's.
-//! With `evict-only`, `protection` says which keys must stay. To add a feature, draw it in `plan`.
+//! With `evict-only`, `protection` says which keys must stay. With `notifications`, subscribers check that they hear
+//! every keyspace event. To add a feature, draw it in `plan`.
 //!
 //! | Variable | Sets |
 //! |---|---|
@@ -25,6 +26,7 @@ mod families;
 mod journal;
 mod keys;
 mod mirror;
+mod notifications;
 mod pipelines;
 mod plan;
 mod protection;

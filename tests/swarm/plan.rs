@@ -31,6 +31,8 @@ pub struct Plan {
     pub cluster: ClusterPlan,
     pub memory: MemoryPlan,
     pub has_proxy: bool,
+    /// Subscribers at the proxy and at the servers in plain mode listen to all keyspace events.
+    pub has_notifications: bool,
     pub standby: Option<StandbyPlan>,
     /// The cluster follows the oracle for the first part of the run, and is then cut over.
     pub follows: bool,
@@ -123,6 +125,7 @@ impl Plan {
         let binary = variable("BINARY").unwrap_or_else(|| KVORUM.to_owned());
         let (cluster, memory) = (draws.cluster(), draws.memory());
         let has_proxy = draws.flag("PROXY", 40);
+        let has_notifications = (has_proxy || cluster.is_plain) && draws.flag("NOTIFICATIONS", 40);
         let standby = draws.flag("STANDBY", 35).then(|| StandbyPlan {
             groups: if cluster.has_key_slot_rules() { draws.choice("STANDBY_GROUPS", &[1, 2, 2, 3, 4]) } else { 1 },
             is_late: draws.flag("STANDBY_LATE", 50),
@@ -133,7 +136,21 @@ impl Plan {
         let oracle = draws.word("ORACLE", if follows { &oracles[..5] } else { &oracles });
         let (load, events) = (draws.load(), draws.events(&cluster));
         let (text, time) = (draws.drawn.join(" "), Duration::from_secs(variable("SECONDS").unwrap_or(24)));
-        Self { seed, text, binary, time, cluster, memory, has_proxy, standby, follows, oracle, load, events }
+        Self {
+            seed,
+            text,
+            binary,
+            time,
+            cluster,
+            memory,
+            has_proxy,
+            has_notifications,
+            standby,
+            follows,
+            oracle,
+            load,
+            events,
+        }
     }
 
     pub fn reply_wait_max(&self) -> Duration {

@@ -59,6 +59,7 @@ pub fn run_seed(seed: u64) {
 fn run_and_check<'a>(site: &mut Site<'_>, shared: &Shared<'_>, clients: &mut [Client<'a>]) {
     let plan = site.plan;
     site.start();
+    site.subscribers.subscribe(shared);
     let (mut time, mut random) = (plan.time, plan.random("events"));
     if site.follows() {
         time /= 2;
@@ -79,6 +80,7 @@ fn run_and_check<'a>(site: &mut Site<'_>, shared: &Shared<'_>, clients: &mut [Cl
     if plan.memory.policy.is_some() {
         shared.nodes.iter().for_each(|node| shared.evictions.watch(*node, plan.memory.cache_list));
     }
+    site.subscribers.start_witnesses(shared);
     let mut witnesses = Witnesses::default();
     witnesses.cross(plan, shared.nodes[0], 0);
     beside(clients, Client::step, shared, || {
@@ -94,7 +96,9 @@ fn run_and_check<'a>(site: &mut Site<'_>, shared: &Shared<'_>, clients: &mut [Cl
         }
         run_events(time - time / 4, site, shared, &mut random);
     });
+    site.subscribers.stop_witnesses();
     beside_once(clients, |client| client.finish(), shared, || ());
+    site.subscribers.check_heard(shared);
     witnesses.check(shared.nodes[0]);
     site.check_copies(shared.has_fault_since(0));
     shared.evictions.check_protected();
@@ -109,6 +113,7 @@ fn run_events(time: Duration, site: &mut Site<'_>, shared: &Shared<'_>, random: 
     while began.elapsed() < time && !shared.has_failed() {
         let_pass(Duration::from_millis(random.pick(&[200, 1000, 2500])), site, shared);
         shared.evictions.check_protected();
+        site.subscribers.check_closed(shared);
         if !site.plan.events.is_empty() && began.elapsed() < time && !shared.has_failed() {
             let event = random.pick(&site.plan.events);
             let now_ms = SystemTime::UNIX_EPOCH.elapsed().expect("the clock is set").as_millis();

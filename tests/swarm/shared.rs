@@ -11,6 +11,7 @@ use super::evictions::Evictions;
 use super::plan::{Habit, Plan};
 use super::verdicts::{Refusal, Verdict};
 use crate::harness::host::VIOLATION;
+use crate::harness::metrics::metric_at;
 
 const COMPARED_MIN: usize = 100;
 
@@ -88,6 +89,17 @@ impl<'a> Shared<'a> {
             fault_edges: AtomicU64::new(0),
             has_failed: AtomicBool::new(false),
         }
+    }
+
+    /// Whether the clients that a process has evicted, and `further_count` others, include a closed connection that is
+    /// not explained yet. That connection then counts as explained.
+    pub fn explain_closing(&self, address: SocketAddr, further_count: u64) -> bool {
+        let count = metric_at(address, "kvorum_evicted_clients_total").unwrap_or(0) + further_count;
+        let mut closings = self.closings.lock();
+        let explained = closings.entry(address).or_default();
+        let is_counted = count > *explained;
+        *explained += u64::from(is_counted);
+        is_counted
     }
 
     pub fn note_fault_edge(&self) {

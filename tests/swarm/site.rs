@@ -5,15 +5,17 @@ use std::net::SocketAddr;
 
 use super::evictions::NOTIFICATIONS;
 use super::families::LIBRARY;
+use super::notifications::Subscribers;
 use super::plan::{LONE_NODE, Plan, SPREAD_PREFIX, variable};
 use crate::harness::cgroup::Cgroup;
 use crate::harness::copies::{assert_equal, await_copy, follow};
 use crate::harness::flags::PLAIN;
 use crate::harness::host::VIOLATION;
+use crate::harness::key_events::ALL_EVENTS;
 use crate::harness::metrics::check_bounds;
 use crate::harness::oracle::{Oracle, Version};
 use crate::harness::proxies::prepare_proxy;
-use crate::harness::queries::{call, say};
+use crate::harness::queries::{call, say, setting};
 use crate::harness::spilling::let_spill;
 use crate::harness::standby::{ONE_COPY, catch_up, differing_keys, url_of};
 use crate::harness::transfer::{Digests, digests_in, kvorum};
@@ -41,6 +43,7 @@ pub struct Site<'a> {
     oracle: Reference,
     /// The port of the process that an event has killed, until it runs again.
     pub killed: Option<u16>,
+    pub subscribers: Subscribers,
 }
 
 /// The server whose replies are right by definition.
@@ -60,12 +63,17 @@ impl<'a> Site<'a> {
             proxy.program[0].clone_from(&plan.binary);
             proxy.cgroup = plan.memory.limit_mib.map(|_| Cgroup::new(PROXY_LIMIT_MIB));
         }
-        Self { plan, proxy, standby: None, cluster, oracle, killed: None }
+        Self { plan, proxy, standby: None, cluster, oracle, killed: None, subscribers: Subscribers::default() }
     }
 
     pub fn start(&mut self) {
         self.processes().for_each(Node::start);
         self.wait_ready();
+        if self.plan.has_notifications {
+            // The setting waits for its feature level.
+            let closes = |node: &Node| setting(node, "notify-keyspace-gaps") == "close";
+            self.wait("a gap closes subscribers", |site| site.cluster.nodes.iter().chain(&site.proxy).all(closes));
+        }
         let load = ["FUNCTION", "LOAD", LIBRARY];
         let loaded = Connection::open_at(self.oracle_address()).and_then(|mut oracle| oracle.call(&load));
         assert_eq!(loaded.expect("the oracle answers").text(), "swarm");
@@ -243,7 +251,9 @@ fn prepare_cluster(plan: &Plan, nodes: usize, groups: usize, further: &[&str]) -
         (!plan.cluster.is_on_disk, "--storage memory".to_owned()),
         (plan.cluster.is_on_disk && !plan.cluster.syncs, "--appendfsync no".to_owned()),
         (plan.cluster.has_short_log, "--log-segment-bytes 4mb --log-bytes-max 8mb".to_owned()),
-        (!policy.is_empty(), format!("{eviction} --notify-keyspace-events {NOTIFICATIONS}")),
+        (!policy.is_empty(), eviction),
+        (!policy.is_empty() && !plan.has_notifications, format!("--notify-keyspace-events {NOTIFICATIONS}")),
+        (plan.has_notifications, format!("--notify-keyspace-events {ALL_EVENTS} --notify-keyspace-gaps close")),
     ] {
         if is_on {
             flags = format!("{flags} {words}");
