@@ -18,6 +18,8 @@ mod client;
 mod cold_scripts;
 mod collection_scripts;
 mod deadline_scripts;
+mod event_scripts;
+mod events;
 mod eviction_scripts;
 mod exact_clients;
 mod faults;

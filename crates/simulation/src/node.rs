@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use kvorum::node::{self, Ground};
-use kvorum_config::{Appendfsync, ByteSize, Config, ConfigTable, EvictionPolicy, HostPort, Storage};
+use kvorum_config::{Appendfsync, ByteSize, Config, ConfigTable, EvictionPolicy, HostPort, KeyspaceGaps, Storage};
 use kvorum_control::bootstrap::power_loss;
 use kvorum_control::rebalance;
 use kvorum_control::standby::{Dial, Site};
@@ -28,6 +28,7 @@ use tokio::time::Instant;
 
 use crate::bank::ClientKind;
 use crate::forming::Forming;
+use crate::invariants::{EventReports, RecordingObserver};
 use crate::limit_scripts::SCRIPT_BYTES_MAX;
 use crate::network::{Network, SimulatedWire, host_of};
 use crate::pair::Gateway;
@@ -60,6 +61,7 @@ pub struct Machine {
     /// A standby is founded with its source's secret.
     pub hash_secret: Option<[u64; 4]>,
     pub gateway: Arc<Gateway>,
+    pub event_reports: EventReports,
     /// A process has run as the member that the directory holds.
     has_run: bool,
     is_disk_stalled: Arc<AtomicBool>,
@@ -92,6 +94,7 @@ impl Machine {
             outside: index >= scenario.nodes,
             hash_secret: None,
             gateway: Arc::default(),
+            event_reports: Arc::default(),
             has_run: false,
             is_disk_stalled: Arc::default(),
             directory: tempfile::tempdir().expect("a directory"),
@@ -110,6 +113,8 @@ impl Machine {
         let Scenario { nodes, groups, replicas, election_ms_max, read_mode, node_down_after, .. } = self.scenario;
         let founders = || (0..nodes).map(address_of).map(|Address { host, port }| HostPort { host, port });
         let (maxmemory, maxmemory_policy) = self.scenario.eviction.unwrap_or((0, EvictionPolicy::Noeviction));
+        let (events, notify_keyspace_gaps) =
+            if self.scenario.has_subscribers { ("EAn", KeyspaceGaps::Close) } else { ("", KeyspaceGaps::Count) };
         let default = Config::default();
         Config {
             maxmemory: maxmemory.to_string().parse().expect("a number of bytes"),
@@ -144,6 +149,8 @@ impl Machine {
             park_ms_max: self.scenario.park_ms_max,
             log_bytes_max: ByteSize(LOG_BYTES_MAX),
             standby_log_bytes: ByteSize(self.scenario.standby_log_bytes.unwrap_or(0)),
+            notify_keyspace_events: events.parse().expect("these are Redis's letters"),
+            notify_keyspace_gaps,
             ..default
         }
     }
@@ -208,8 +215,9 @@ impl Machine {
         self.network.start(self.index);
         let is_restart = std::mem::replace(&mut self.has_run, true);
         let dial = self.scenario.standby_log_bytes.map(|_| self.gateway.clone().dial());
-        let place =
-            Place { file, is_restart, log, wire, dial, disk: self.log.disk(), runtime: runtime.handle().clone() };
+        let event_reports = self.scenario.has_subscribers.then(|| self.event_reports.clone());
+        let disk = self.log.disk();
+        let place = Place { file, is_restart, log, wire, dial, event_reports, disk, runtime: runtime.handle().clone() };
         let (life, reason) = (live(self.config(), place, shared.clone()), failure.clone());
         task::spawn_on(runtime.handle(), async move { *reason.lock() = Some(life.await) });
         self.is_disk_stalled = Arc::default();
@@ -311,13 +319,14 @@ struct Place {
     log: NodeLog,
     wire: Arc<dyn Wire>,
     dial: Option<Dial>,
+    event_reports: Option<EventReports>,
     disk: Arc<dyn Disk>,
     runtime: tokio::runtime::Handle,
 }
 
 /// Returns why the node cannot go on.
 async fn live(config: Config, place: Place, slot: Arc<Mutex<Option<Arc<Shared>>>>) -> String {
-    let Place { file, is_restart, log, wire, dial, disk, runtime } = place;
+    let Place { file, is_restart, log, wire, dial, event_reports, disk, runtime } = place;
     let Membership::Member { topology, .. } = file.record.membership.clone() else { unreachable!("formed before") };
     let (failed, mut failures) = mpsc::channel(64);
     let parameters = Arc::new(ConfigTable::new(&config));
@@ -350,7 +359,13 @@ async fn live(config: Config, place: Place, slot: Arc<Mutex<Option<Arc<Shared>>>
     let removed = control.clone();
     tasks.start(rebalance::drive_moves(control.clone(), config.move_rate_max.0, config.park_time_max()));
     let shared = Arc::new(Shared::new(control, config, None, parameters));
-    shared.observe_groups();
+    let recorder = event_reports.map(|reports| Arc::new(RecordingObserver { shared: shared.clone(), reports }));
+    if let Some(recorder) = &recorder {
+        shared.local.control.replicas.set_observer(Arc::<RecordingObserver>::downgrade(recorder));
+        tasks.start(kvorum_server::relay_messages(shared.clone()));
+    } else {
+        shared.observe_groups();
+    }
     tasks.start(kvorum_server::serve_peers(
         shared.clone(),
         vec![tokio::runtime::Handle::current()],

@@ -9,6 +9,7 @@ use parking_lot::Mutex;
 use crate::bank_scripts::{JOINT_BANK, MOVING_BANK, RETURNING_WATCH};
 use crate::cold_scripts::COLD_READS;
 use crate::collection_scripts::JOINT_COLLECTIONS;
+use crate::event_scripts::{FAILOVER_EVENTS, SNAPSHOT_EVENTS};
 use crate::eviction_scripts::EVICTIONS;
 use crate::founder_scripts::LOST_FOUNDER;
 use crate::holder_scripts::HELD_VALUES;
@@ -59,6 +60,9 @@ const RAISED_TWICE: &str = " got 3, not ";
 const READ_OUT_OF_PLACE: &str = "STRLEN piped got ";
 /// Of searches.
 const DISAGREE: &str = ": searches and keys disagree: ";
+/// Of subscribers.
+const OUT_OF_TURN: &str = " out of turn, ahead of ";
+const NEEDLESSLY_CLOSED: &str = " has closed its subscriber, although ";
 /// Of replicas.
 const OTHER_ENTRY: &str = " where (LogId";
 const OTHER_STATE: &str = " holds (";
@@ -154,6 +158,8 @@ const BUGS: &[Row] = &[
     row(Bug::SearchAwaitsNoCut, SEARCHES, 1, &[DISAGREE]),
     row(Bug::SearchAwaitsNoBackfill, SEARCHES, 1, &[DISAGREE]),
     row(Bug::OwnershipLeavesNoMark, SEARCHES, 1, &[DISAGREE]),
+    row(Bug::OnlyProposerReports, FAILOVER_EVENTS, 1, &[NEEDLESSLY_CLOSED]),
+    row(Bug::RangeSpansSnapshot, SNAPSHOT_EVENTS, 1, &[OUT_OF_TURN]),
     row(Bug::BatchAppliedTwice, STANDBY_BATCHES, 1, &["the standby differs: "]),
     row(Bug::SlotTakenOverEarly, STANDBY_TAKE_OVER, 1, &["the standby differs: "]),
     row(Bug::SealLiftedEarly, STANDBY_CANCELS, 1, &["both clusters take writes"]),

@@ -39,6 +39,8 @@ pub struct Scenario {
     pub draws_memory: bool,
     /// See `cold_scripts.rs`.
     pub spills: bool,
+    /// Keyspace notifications are on; see `event_scripts.rs`. Only then do nodes keep feeds at each other.
+    pub has_subscribers: bool,
     /// `standby-log-bytes`, for a cluster of a pair. Only then do nodes run the standby's task.
     pub standby_log_bytes: Option<u64>,
     /// From the nodes' first start until all is well.
@@ -89,6 +91,7 @@ impl Scenario {
             memory_limit: 0,
             draws_memory: false,
             spills: false,
+            has_subscribers: false,
             standby_log_bytes: None,
             found: World::until_well,
             disturb: faults::drawn,

@@ -6,6 +6,9 @@ use crate::collection_scripts::{
     JOINT_COLLECTIONS, MOVING_COLLECTIONS, PLAIN_JOINT_COLLECTIONS, PLAIN_MOVING_COLLECTIONS,
 };
 use crate::deadline_scripts::LONG_SHORTAGES;
+use crate::event_scripts::{
+    DIRECT_EVENTS, FAILOVER_EVENTS, FAULTY_EVENTS, GROUP_EVENTS, REFILL_EVENTS, SNAPSHOT_EVENTS,
+};
 use crate::eviction_scripts::{EVICTIONS, VOLATILE_EVICTIONS};
 use crate::founder_scripts::LOST_FOUNDER;
 use crate::growth::GROWTH;
@@ -43,7 +46,7 @@ use crate::standby_scripts::{
 };
 
 /// Without a planted bug, none of them finds anything.
-pub const SCRIPTS: [Scenario; 95] = [
+pub const SCRIPTS: [Scenario; 101] = [
     WIPE,
     LONE_LEADER,
     LOST_LEASE,
@@ -139,4 +142,10 @@ pub const SCRIPTS: [Scenario; 95] = [
     HOME_COLLECTIONS,
     SPLIT_TRANSACTIONS,
     REFUSED_PARTS,
+    FAILOVER_EVENTS,
+    FAULTY_EVENTS,
+    SNAPSHOT_EVENTS,
+    REFILL_EVENTS,
+    GROUP_EVENTS,
+    DIRECT_EVENTS,
 ];

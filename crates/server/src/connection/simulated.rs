@@ -5,8 +5,9 @@ use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::sync::Arc;
 
 use bytes::BytesMut;
-use kvorum_protocol::{ReadLimits, RequestReader, Requests};
+use kvorum_protocol::{Protocol, ReadLimits, Reply, RequestReader, Requests};
 
+use crate::clients::Signal;
 use crate::execute::{Pipeline, RequestBatch};
 use crate::session::{Flow, Output, Session};
 use crate::shared::Shared;
@@ -62,5 +63,20 @@ impl SimulatedConnection {
         self.peer.read_exact(&mut replies).expect("the socket has taken them");
         output.unsent().for_each(|part| replies.extend_from_slice(part));
         Some(replies)
+    }
+
+    /// Waits for pushes, and returns them. `None` if the connection would be closed.
+    #[doc(hidden)]
+    pub async fn pushes(&mut self) -> Option<BytesMut> {
+        let client = &self.session.client;
+        while client.mailbox.is_empty() {
+            if client.signal() == Signal::Kill {
+                return None;
+            }
+            client.signalled().await;
+        }
+        let mut pushes = Reply::new(Protocol::Resp2);
+        client.mailbox.take(&mut pushes, usize::MAX);
+        Some(pushes.take())
     }
 }
