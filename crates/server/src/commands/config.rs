@@ -108,11 +108,7 @@ async fn set(shared: &Arc<Shared>, changes: &[(&str, &str)]) -> Result<(), Strin
     let setting = task::spawn(async move {
         if let Some(name) = cluster_wide.keys().next().cloned() {
             let failed = |error| format!("ERR CONFIG SET failed (possibly related to argument '{name}') - {error}");
-            let has_events = cluster_wide.contains_key("notify-keyspace-events");
             shared.local.control.settings.configure(cluster_wide).await.map_err(failed)?;
-            if has_events {
-                shared.messaging().confirm_events().await;
-            }
         }
         let password = own.iter().find(|(name, _)| name.eq_ignore_ascii_case("requirepass"));
         if let Some((_, password)) = password {

@@ -13,6 +13,24 @@ const BURST_BYTES: usize = 16 << 10;
 
 /// Runs until aborted.
 pub async fn relay_messages(messaging: &Messaging<'_>) {
+    tokio::join!(keep_feeds(messaging), confirm_letter_changes(messaging));
+}
+
+/// Has each change of `notify-keyspace-events` confirmed by the sources of this node's subscribers.
+async fn confirm_letter_changes(messaging: &Messaging<'_>) {
+    let settings = &messaging.local.control.settings;
+    let mut changes = settings.letter_changes.subscribe();
+    changes.mark_changed();
+    while changes.changed().await.is_ok() {
+        let count = *changes.borrow_and_update();
+        if messaging.subscriptions.has_event_subscribers() {
+            messaging.confirm_events().await;
+        }
+        settings.confirmed_letter_changes.send_replace(count);
+    }
+}
+
+async fn keep_feeds(messaging: &Messaging<'_>) {
     let (mut feeds, mut burst) = (Feeds::new(messaging), Burst::default());
     let mut changes = messaging.local.control.routes.changes();
     let mut tick = tokio::time::interval_at(Instant::now() + until_tick(Relay::INTERVAL), Relay::INTERVAL);
@@ -26,7 +44,6 @@ pub async fn relay_messages(messaging: &Messaging<'_>) {
                 continue;
             }
             () = messaging.relay.wake.notified() => false,
-            () = messaging.local.control.settings.keyspace_events_changed.notified() => false,
             Ok(()) = changes.changed() => true,
             _ = tick.tick() => {
                 messaging.tick_events();

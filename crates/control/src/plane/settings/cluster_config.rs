@@ -18,6 +18,7 @@ use kvorum_runtime::feature::Feature;
 use kvorum_runtime::random;
 use kvorum_topology::{ClusterConfig, ConfigChange, ConfigSource, ConfigValues, GroupId, MetaOp, NodeId};
 use parking_lot::Mutex;
+use tokio::sync::watch;
 use tokio::time::Instant;
 
 use crate::plane::failure::Failure;
@@ -77,8 +78,10 @@ pub struct ClusterSettings {
     pub links: Mutex<SortedMap<u64, LinkReport>>,
     /// The same for a standby's links.
     pub link_notes: Mutex<SortedMap<GroupId, super::LinkNote>>,
-    /// Notified when this node has taken another value of `notify-keyspace-events`.
-    pub keyspace_events_changed: tokio::sync::Notify,
+    /// How often this node has taken another value of `notify-keyspace-events`. The server watches this.
+    pub letter_changes: watch::Sender<u64>,
+    /// How many of those changes are in force at the replicas that report to this node's subscribers.
+    pub confirmed_letter_changes: watch::Sender<u64>,
     pub(super) standby_lag: Mutex<Option<super::standby_lag::KnownLag>>,
     /// The master of this cluster that this node's Sentinel port names, for a standby to name too.
     pub own_master: Mutex<Option<SentinelMaster>>,
@@ -101,7 +104,8 @@ impl ClusterSettings {
             stream_inbox: StreamInbox::default(),
             links: Mutex::default(),
             link_notes: Mutex::default(),
-            keyspace_events_changed: tokio::sync::Notify::new(),
+            letter_changes: watch::Sender::new(0),
+            confirmed_letter_changes: watch::Sender::new(0),
             standby_lag: Mutex::default(),
             own_master: Mutex::default(),
             source_master: Mutex::default(),
@@ -236,6 +240,15 @@ impl ClusterSettings {
         in_force.settled_change_count = in_force.settled_change_count.max(count);
     }
 
+    /// § Waits until the replicas filter by this node's `notify-keyspace-events`. Otherwise its subscribers could miss
+    /// the event of a write that follows CONFIG SET.
+    async fn settle_letters(&self) {
+        let (count, mut confirmed) = (*self.letter_changes.borrow(), self.confirmed_letter_changes.subscribe());
+        if self.letter_changes.receiver_count() > 0 {
+            let _ = tokio::time::timeout(STORE_WAIT_MAX, confirmed.wait_for(|confirmed| *confirmed >= count)).await;
+        }
+    }
+
     /// Checks that the meta group can commit, before a change that a client asked for. The error says why it cannot.
     pub async fn check_meta_quorum(&self) -> Result<(), Failure> {
         wait_until(CHANGE_WAIT_MAX, || self.replicas.is_founded()).await;
@@ -259,7 +272,7 @@ impl ClusterSettings {
     /// The answer to [`Ask::Config`].
     pub(in crate::plane) async fn answer_config(&self, body: &[u8]) -> Option<ClusterConfig> {
         self.learn_config(postcard::from_bytes(body).ok().flatten());
-        tokio::join!(self.wait_until_stored(), self.settle_evictions());
+        tokio::join!(self.wait_until_stored(), self.settle_evictions(), self.settle_letters());
         self.config.lock().known.clone()
     }
 
@@ -293,7 +306,7 @@ impl ClusterSettings {
         let mut told = BTreeSet::new();
         let tell_proxy = |proxy| tokio::time::timeout(STORE_WAIT_MAX, self.exchange_config(proxy));
         let proxies = join_all(self.peers.responsive_proxies().into_iter().map(tell_proxy));
-        tokio::join!(self.exchange_with_new(&mut told), proxies, self.wait_until_stored());
+        tokio::join!(self.exchange_with_new(&mut told), proxies, self.wait_until_stored(), self.settle_letters());
         Ok(outcome)
     }
 
@@ -355,7 +368,7 @@ impl ClusterSettings {
             if let Some(was) = before.get(&name).filter(|was| **was != value) {
                 tracing::info!(name, value, was, "this node takes the cluster's value of a setting");
                 if name == "notify-keyspace-events" {
-                    self.keyspace_events_changed.notify_one();
+                    self.letter_changes.send_modify(|count| *count += 1);
                 }
                 in_force.eviction_change_count += u64::from(could_evict && EVICTION_SETTINGS.contains(&&*name));
             }

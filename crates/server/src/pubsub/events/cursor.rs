@@ -67,6 +67,11 @@ impl Cursor {
         if range.is_proposers {
             self.due = self.due.max(range.to);
         }
+        // A follower that lags filters by newer subscriptions and letters. Its events of earlier writes are dropped,
+        // because the leader's echo has covered their places by then.
+        if range.events.is_empty() && range.from <= self.place {
+            self.skip_to(range.to);
+        }
         if range.to > self.place {
             let (events, bytes) = (Bytes::copy_from_slice(range.events), RANGE_BYTES + range.events.len());
             self.range_count += 1;

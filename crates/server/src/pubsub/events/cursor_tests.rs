@@ -68,6 +68,14 @@ fn a_followers_events_wait_for_the_proposer_until_the_second_tick() {
 }
 
 #[test]
+fn an_echo_without_events_overrides_a_follower_that_has_a_newer_filter() {
+    let mut cursor = cursor_at(1);
+    assert_eq!(add(&mut cursor, Sender::Follower, 1..3), [0; 0]);
+    cursor.add(Range::without_events(GroupId(1), place(1), place(3)));
+    assert_eq!(add(&mut cursor, Sender::Proposer, 3..4), [3]);
+}
+
+#[test]
 fn a_later_range_waits_until_another_replica_fills_the_hole() {
     let mut cursor = cursor_at(1);
     assert_eq!(add(&mut cursor, Sender::Proposer, 4..6), [0; 0]);

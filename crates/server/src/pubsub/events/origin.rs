@@ -36,9 +36,8 @@ pub struct KeyEvents {
 #[derive(Debug)]
 struct Order {
     filter: EventFilter,
-    /// The ticket that was drawn when this began, and the one of the last change of `filter`.
+    /// The ticket that was drawn when this began.
     first_ticket: u64,
-    filter_ticket: u64,
     /// The last ticket of a subscription or filter that is confirmed. `None` while the cursors are being set.
     confirmed_ticket: Option<u64>,
     cursors: SortedMap<GroupId, Cursor>,
@@ -60,13 +59,6 @@ impl KeyEvents {
     /// The events that this node asks its sources for.
     pub fn filter(&self) -> Option<EventFilter> {
         self.order.lock().as_ref().map(|order| order.filter)
-    }
-
-    /// All responsive peers have echoed `ticket`. That confirms a change of the filter that no connection waits for.
-    pub fn note_echo(&self, ticket: u64) {
-        if let Some(order) = self.order.lock().as_mut().filter(|order| order.filter_ticket <= ticket) {
-            order.confirm(order.filter_ticket);
-        }
     }
 }
 
@@ -93,9 +85,7 @@ impl Messaging<'_> {
         }
         let filter = EventFilter::new(events);
         if let Some(order) = order.as_mut() {
-            if std::mem::replace(&mut order.filter, filter) != filter {
-                order.filter_ticket = self.relay.draw_ticket();
-            }
+            order.filter = filter;
             return;
         }
         // § In this order, so that this node's replicas number all entries from their next places on.
@@ -104,11 +94,9 @@ impl Messaging<'_> {
         for group in self.local.control.replicas.groups() {
             cursors.entry(group.id()).or_default().skip_to(group.next_event_place());
         }
-        let ticket = self.relay.draw_ticket();
         *order = Some(Order {
             filter,
-            first_ticket: ticket,
-            filter_ticket: ticket,
+            first_ticket: self.relay.draw_ticket(),
             confirmed_ticket: None,
             cursors,
             absent_ticks: SortedMap::new(),

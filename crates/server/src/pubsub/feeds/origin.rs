@@ -254,7 +254,6 @@ impl<'a> Feeds<'a> {
             self.messaging.tracker.observe(vec![Observation::Interrupted]);
         }
         let ticket = within(Relay::WAIT_MAX).map(|(_, feed)| feed.echo.ticket).fold(self.ticket, u64::min);
-        self.messaging.key_events.note_echo(ticket);
         relay.echoed.send_if_modified(|echoed| std::mem::replace(echoed, ticket.max(*echoed)) < ticket);
     }
 
