@@ -1,10 +1,9 @@
 //! When a small entry may follow others that are still in flight. Hot path.
 //!
 //! If only one entry is in flight, a write waits for the rest of that entry's commit and then for its own. More entries
-//! in flight shorten the first wait, but each costs a message and a sync on every replica. So they are sent only while
-//! the group's worker has time to spare. A busy worker keeps one entry in flight, which then carries more writes.
-//!
-//! This gains nothing on loopback. With 5 ms between nodes it gains about a fifth for plain writes, Celery and locks.
+//! in flight shorten the first wait, but each costs a message and a sync on every replica. So they are sent while the
+//! group's worker has time to spare, and by a busy worker only where a commit takes long, as between distant zones.
+//! Where commits are quick, a busy worker keeps one entry in flight, which then carries more writes.
 
 use std::time::Duration;
 
@@ -16,6 +15,9 @@ use crate::proposal::inflights::Window;
 const ENTRIES_PER_COMMIT: u32 = 4;
 /// The shortest interval between entries, which is the resolution of the timers.
 const INTERVAL_MIN: Duration = Duration::from_millis(1);
+/// A busy worker sends entries early from this commit time on. Measured: with a round trip of 1 ms between nodes a
+/// commit takes about 2 ms, and early entries cost 50 busy writers about as much as they save a lone writer.
+const LONG_COMMIT_MIN: Duration = Duration::from_millis(3);
 /// A worker has time to spare if it was busy for less than the last period divided by this.
 const BUSY_PART: u32 = 4;
 const PERIOD: Duration = Duration::from_millis(50);
@@ -50,9 +52,10 @@ impl Cadence {
     /// § No entry is proposed early behind a blocked client's attempt. The proposer could not tell what the attempt
     /// leaves for the next waiter, so a later command could overtake that waiter.
     pub fn next_entry_at(&mut self, window: &Window) -> Option<Instant> {
-        let may_follow = self.has_time_to_spare() && window.all(|entry| !entry.has_attempts);
-        let (last, commit_time) = window.timing().filter(|_| may_follow)?;
-        Some(last + INTERVAL_MIN.max(commit_time / ENTRIES_PER_COMMIT))
+        let (last, commit_time) = window.timing()?;
+        let is_worthwhile = self.has_time_to_spare() || commit_time >= LONG_COMMIT_MIN;
+        let may_follow = is_worthwhile && window.all(|entry| !entry.has_attempts);
+        may_follow.then(|| last + INTERVAL_MIN.max(commit_time / ENTRIES_PER_COMMIT))
     }
 }
 
@@ -69,19 +72,29 @@ mod tests {
     use crate::proposal::inflights::InFlight;
 
     #[tokio::test(start_paused = true)]
-    async fn entries_follow_four_to_a_commit_unless_the_worker_is_busy_or_an_attempt_is_in_flight() {
-        let window = Arc::new(Window::default());
-        for seq in 0..100 {
-            let _place = window.enter(InFlight { seq, ..InFlight::default() });
-            tokio::time::advance(Duration::from_millis(40)).await;
-        }
-        let wait_of = |has_time_to_spare| {
+    async fn entries_follow_early_where_the_worker_is_idle_or_commits_are_long_but_never_behind_an_attempt() {
+        // The commit time, whether the worker has time to spare, whether an attempt is in flight, and the wait.
+        let cases = [
+            (1, true, false, Some(1)),
+            (1, false, false, None),
+            (2, false, false, None),
+            (4, false, false, Some(1)),
+            (40, false, false, Some(10)),
+            (40, true, false, Some(10)),
+            (40, true, true, None),
+            (40, false, true, None),
+        ];
+        for case @ (commit_ms, has_time_to_spare, has_attempts, wait_ms) in cases {
+            let window = Arc::new(Window::default());
+            for seq in 0..100 {
+                let _place = window.enter(InFlight { seq, ..InFlight::default() });
+                tokio::time::advance(Duration::from_millis(commit_ms)).await;
+            }
+            let _first = window.enter(InFlight { seq: 100, has_attempts, ..InFlight::default() });
+            let _second = window.enter(InFlight { seq: 101, ..InFlight::default() });
             let mut cadence = Cadence { period: Some((Instant::now(), Duration::ZERO)), has_time_to_spare };
-            cadence.next_entry_at(&window).map(|at| (at - Instant::now()).as_micros().div_ceil(1000))
-        };
-        let _first = window.enter(InFlight { seq: 100, ..InFlight::default() });
-        assert_eq!([true, false].map(wait_of), [Some(10), None]);
-        let _attempt = window.enter(InFlight { seq: 101, has_attempts: true, ..InFlight::default() });
-        assert_eq!(wait_of(true), None);
+            let wait = cadence.next_entry_at(&window).map(|at| at - Instant::now());
+            assert_eq!(wait.map(|wait| wait.as_micros().div_ceil(1000)), wait_ms, "{case:?}");
+        }
     }
 }
