@@ -28,8 +28,8 @@ struct State {
     /// The entries in proposal order, each with the time of its proposal.
     entries: VecDeque<(InFlight, Instant)>,
     bytes: usize,
-    /// When an entry last left the window.
-    left: Option<Instant>,
+    /// The last entry that has left the window and the one before it, each with the time at which it left.
+    left: [Option<(u64, Instant)>; 2],
     commit_time: Duration,
 }
 
@@ -102,7 +102,17 @@ impl Window {
     /// When the window became empty. `None` while an entry is in flight, and before the first entry.
     pub fn empty_since(&self) -> Option<Instant> {
         let state = self.state.lock();
-        if state.entries.is_empty() { state.left } else { None }
+        state.left[0].filter(|_| state.entries.is_empty()).map(|(_, at)| at)
+    }
+
+    /// When entry `seq` left the window, if it is one of the last two that did.
+    pub fn left_at(&self, seq: u64) -> Option<Instant> {
+        self.state.lock().left.into_iter().flatten().find(|(left, _)| *left == seq).map(|(_, at)| at)
+    }
+
+    /// How long an entry usually stays in flight.
+    pub fn commit_time(&self) -> Duration {
+        self.state.lock().commit_time
     }
 
     /// Returns after a place is freed, even if that happened before the call. Only one task may wait here.
@@ -124,7 +134,7 @@ impl Drop for Place {
         let at = state.entries.iter().position(|(entry, _)| entry.seq == self.seq);
         let (entry, entered) = at.and_then(|at| state.entries.remove(at)).expect("a place has its entry");
         state.bytes -= entry.bytes;
-        state.left = Some(now);
+        state.left = [Some((self.seq, now)), state.left[0]];
         state.commit_time = (state.commit_time * (SMOOTHING - 1) + (now - entered)) / SMOOTHING;
         drop(state);
         self.window.freed.notify_one();

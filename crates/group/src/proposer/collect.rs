@@ -1,9 +1,9 @@
 //! Collects the chunks of the next entry, and decides when it may be proposed. Hot path.
 //!
 //! While an entry is in flight the next one forms, because each entry costs a message and a sync on every replica. A
-//! full entry follows at once, and a smaller entry only while the worker has time to spare
+//! full entry follows at once, and a smaller entry only while the worker has time to spare or commits take long
 //! (`group/proposal/cadence.rs`). After an entry, the next waits a moment for the clients that it answered, if they
-//! usually come back (`group/proposal/group_commit.rs`). A chunk is never split over two entries, so it has one
+//! usually come back at once (`group/proposal/group_commit.rs`). A chunk is never split over two entries, so it has one
 //! outcome.
 
 use std::sync::Arc;
@@ -30,10 +30,8 @@ const REWRITTEN_BYTES_MAX: u64 = WRITTEN_AGAIN_MAX - (16 << 10);
 const WINDOW_BYTES: usize = 4 << 20;
 /// A batch is full when it holds this many ops, or `BATCH_BYTES_MAX`; one larger chunk makes a larger entry.
 pub(super) const BATCH_OPS_MAX: u32 = 1024;
-/// How long an entry waits for the next of the clients that the previous entry answered, and for all of them. Sending
-/// the replies of a large entry takes longer than the first.
+/// How long an entry waits for the next of the clients that the previous entry answered.
 const COHORT_GAP_MAX: Duration = Duration::from_millis(1);
-const COHORT_WAIT_MAX: Duration = Duration::from_millis(3);
 
 pub struct Collector {
     queue: mpsc::Receiver<Submission>,
@@ -212,6 +210,7 @@ impl Collector {
             Intake::Paused => return Verdict::Resumed,
             Intake::Open(leadership) => leadership.clone(),
         };
+        self.cohorts.time_returns(&leadership.window);
         let (in_flight, bytes) = leadership.window.in_flight();
         let has_capacity = (in_flight < WINDOW_ENTRIES && bytes < WINDOW_BYTES) || self.fits_by_bytes(bytes);
         if self.forming.is_full() && has_capacity {
@@ -231,7 +230,8 @@ impl Collector {
         if self.cohorts.take_news() {
             self.returned = now;
         }
-        let deadline = (answered.max(self.returned) + COHORT_GAP_MAX).min(answered + COHORT_WAIT_MAX);
+        let wait_max = self.cohorts.wait_max(&leadership.window);
+        let deadline = (answered.max(self.returned) + COHORT_GAP_MAX).min(answered + wait_max);
         if deadline <= now { Verdict::Now(Turn { leadership, in_vain: true }) } else { Verdict::At(deadline) }
     }
 }
@@ -265,17 +265,23 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn an_entry_waits_while_its_clients_keep_returning_but_not_for_long() {
-        for (follows, wait) in [(Some(2), COHORT_WAIT_MAX), (None, COHORT_GAP_MAX)] {
-            let ((mut collector, window), began) = (collector(1 << 30), Instant::now());
+        // The commit time, the cohort's size, which entry the arriving chunks follow, and the wait.
+        let cases = [(0, 100, Some(2), 3000), (0, 100, None, 1000), (0, 30, Some(2), 1500), (8000, 10, Some(2), 1500)];
+        for case @ (first_commit_us, cohort_size, follows, wait_us) in cases {
+            let (mut collector, window) = collector(1 << 30);
             collector.note_proposal(1, 1, false);
             collector.cohorts.arrived(Some(1));
-            collector.note_proposal(2, 100, false);
-            drop(window.enter(InFlight::default()));
+            collector.note_proposal(2, cohort_size, false);
+            // The first commit has a weight of an eighth in the average.
+            let place = window.enter(InFlight { seq: 2, ..InFlight::default() });
+            tokio::time::advance(Duration::from_micros(first_commit_us)).await;
+            drop(place);
+            let began = Instant::now();
             while matches!(collector.judge(), Verdict::At(_)) {
                 tokio::time::advance(COHORT_GAP_MAX / 2).await;
                 collector.cohorts.arrived(follows);
             }
-            assert_eq!(began.elapsed(), wait);
+            assert_eq!(began.elapsed(), Duration::from_micros(wait_us), "{case:?}");
         }
     }
 
