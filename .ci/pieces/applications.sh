@@ -23,7 +23,7 @@ check_applications() {
   step "the benchmark of applications runs"
   KVORUM_ELECTION_TIMEOUT_MIN_MS=1000 KVORUM_ELECTION_TIMEOUT_MAX_MS=2000 bench/applications/run \
     --kvorum "$target/checked/kvorum" --systems proxy --networks delayed --rounds 1 --seconds 0.1 \
-    --loads web,bullmq-add,celery,django,locks,queue,script,set,get >/dev/null
+    --loads web,bullmq-add,celery,django,locks,queue,script,set,get,serial >/dev/null
 
   step "deployment files"
   PATH="$deployment/bin:$PATH" "$venv/bin/python" tests/deployment/run --kvorum "$target/checked/kvorum"

@@ -1,4 +1,4 @@
-"""Contended locks with redis-py's Lock, which polls with SET NX and releases with a script."""
+"""Three serial writes under redis-py's Lock, which polls with SET NX and releases with a script."""
 
 import random
 

@@ -49,7 +49,8 @@ def run_once(load: Entry, target: Target, seconds: float, results: Results) -> F
             if deployment.processes:
                 deployment.clear()
         if deployment.counters()["term"] == term:
-            figures = {"rps": outcome.requests / outcome.seconds, **outcome._asdict()}
+            figures = {name: value for name, value in outcome._asdict().items() if value is not None}
+            figures["rps"] = outcome.requests / outcome.seconds
             if "entries" in run.counted:
                 figures["entries"] = run.counted["entries"] / outcome.requests
             if "cpu_ns" in run.counted:

@@ -31,6 +31,7 @@ class Outcome(NamedTuple):
     requests: int
     seconds: float
     p99_ms: float
+    p50_ms: float | None = None
 
 
 @dataclass

@@ -5,7 +5,7 @@ import math
 import shlex
 from collections.abc import Callable, Collection
 
-from applications.loads import LOADS
+from applications.loads import GENERATED_LOADS, LOADS, USUAL_LOADS
 
 SYSTEMS = ("valkey", "valkey-fsync", "leader", "proxy", "spread")
 NETWORKS = ("loopback", "delayed")
@@ -43,8 +43,10 @@ def parse() -> argparse.Namespace:
     also = "a further Kvorum in the same rounds, with any flags for its nodes; repeatable"
     add("--also", type=build, action="append", default=[], metavar="'NAME=BINARY FLAGS'", help=also)
     add("--valkey-server", metavar="BINARY", help="by default, the one on PATH")
-    for flag, known in (("--loads", LOADS), ("--networks", NETWORKS)):
-        add(flag, type=some_of(known), default=list(known), metavar="A,B", help=f"of {', '.join(known)} (default: all)")
+    loads = f"of {', '.join(LOADS)} (default: all but the last {len(GENERATED_LOADS)})"
+    add("--loads", type=some_of(LOADS), default=list(USUAL_LOADS), metavar="A,B", help=loads)
+    networks = f"of {', '.join(NETWORKS)} (default: all)"
+    add("--networks", type=some_of(NETWORKS), default=list(NETWORKS), metavar="A,B", help=networks)
     systems = f"of {', '.join(SYSTEMS)} (default: all but the last)"
     add("--systems", type=some_of(SYSTEMS), default=list(SYSTEMS[:-1]), metavar="A,B", help=systems)
     add("--delay-ms", type=positive, default=1, help="the round trip between nodes on the delayed network (default: 1)")
@@ -60,6 +62,8 @@ def parse() -> argparse.Namespace:
         parser.error("--rounds must be above 0")
     if options.port is not None and (options.kvorum or options.also):
         parser.error("--port starts no servers, so it takes neither --kvorum nor --also")
+    if options.port is not None and set(options.loads) & set(GENERATED_LOADS):
+        parser.error(f"--port takes none of the loads {', '.join(GENERATED_LOADS)}, which could overwrite its keys")
     if len({"Kvorum", *dict(options.also)}) != 1 + len(options.also):
         parser.error("each --also needs a name of its own, other than Kvorum")
     if not {"leader", "proxy", "spread"} & set(options.systems):

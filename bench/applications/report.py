@@ -3,7 +3,23 @@
 from comparison.results import Results
 from harness.rounds import markdown
 
-COLUMNS = ["Requests/s", "Ratio (lowest to highest)", "p99 ms", "Entries per request", "CPU µs per request"]
+COLUMNS = [
+    "Requests/s",
+    "Ratio (lowest to highest)",
+    "p50 ms",
+    "Ratio of p50",
+    "p99 ms",
+    "Entries per request",
+    "CPU µs per request",
+]
+FORMS = {"rps": ",.0f", "p50_ms": ".2f", "p99_ms": ".1f", "entries": ".3f", "cpu_us": ",.0f"}
+
+
+def ratio_cell(results: Results, load: str, system: str, name: str) -> str:
+    rounds = results.runs[load].get(results.baseline)
+    if not rounds or name not in rounds[0]:
+        return "-"
+    return "1" if system == results.baseline else str(results.ratio(load, system, name))
 
 
 def table(results: Results) -> str:
@@ -14,12 +30,10 @@ def table(results: Results) -> str:
             if not rounds:
                 rows.append([load, system, "failed", *"-" * (len(COLUMNS) - 1)])
                 continue
-            rate, p99, entries, cpu = (
+            rate, p50, p99, entries, cpu = (
                 format(results.figure(load, system, name).median, form) if name in rounds[0] else "-"
-                for name, form in (("rps", ",.0f"), ("p99_ms", ".1f"), ("entries", ".3f"), ("cpu_us", ",.0f"))
+                for name, form in FORMS.items()
             )
-            ratio = "-"
-            if systems.get(results.baseline):
-                ratio = "1" if system == results.baseline else str(results.ratio(load, system, "rps"))
-            rows.append([load, system, rate, ratio, p99, entries, cpu])
+            rate_ratio, p50_ratio = (ratio_cell(results, load, system, name) for name in ("rps", "p50_ms"))
+            rows.append([load, system, rate, rate_ratio, p50, p50_ratio, p99, entries, cpu])
     return markdown(["Load", "System"], COLUMNS, rows)
