@@ -51,7 +51,12 @@ pub fn owners(address: &str, options: &Options, keys: &Keys) -> io::Result<Owner
     stream.write_all(b"*2\r\n$7\r\nCLUSTER\r\n$5\r\nSLOTS\r\n")?;
     let ranges = match read_value(&mut BufReader::new(stream))? {
         Value::List(ranges) => ranges,
-        Value::Error(text) if text.contains("cluster support disabled") => return all_here(),
+        // The second text is Kvrocks's.
+        Value::Error(text)
+            if text.contains("cluster support disabled") || text.contains("Cluster mode is not enabled") =>
+        {
+            return all_here();
+        }
         Value::Error(text) => return Err(io::Error::other(text)),
         Value::Text(_) | Value::Integer(_) | Value::Null => return Err(unexpected("CLUSTER SLOTS")),
     };
