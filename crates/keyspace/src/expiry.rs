@@ -17,6 +17,9 @@ use crate::terms::SlotState;
 /// § Tables searched per hold of a read lock.
 const TABLES_PER_LOCK: usize = 4;
 
+/// § A search ends once it has found keys of so many bytes, because their deletion copies them into one entry.
+pub const DUE_KEY_BYTES_MAX: usize = 256 << 10;
+
 /// Every stored expiry time is later than this.
 pub const NOTHING_DUE: Timestamp = Timestamp(0);
 
@@ -60,7 +63,8 @@ impl Keyspace {
     }
 
     /// Adds up to `budget` keys due at `clock` to `out`, from `resume` on and once around; `resume` is left where to go
-    /// on. When nothing is due this is one relaxed load per bucket, and none if no key expires.
+    /// on. It stops early at keys of 256 KiB in all. When nothing is due this is one relaxed load per bucket, and none
+    /// if no key expires.
     pub fn collect_due_keys(&self, clock: Timestamp, budget: usize, resume: &mut KeySlot, out: &mut Vec<DueKey>) {
         self.set_access_clock(clock);
         if self.counters().keys_with_ttl == 0 && !self.context.has_expiring_elements.load(Relaxed) {
@@ -68,18 +72,21 @@ impl Keyspace {
         }
         let end = out.len() + budget;
         let start = resume.index();
+        let mut key_bytes = 0;
         for step in 0..KEY_SLOT_COUNT {
             let key_slot = KeySlot::new(((start + step) % KEY_SLOT_COUNT) as u16).expect("reduced modulo the count");
             *resume = key_slot;
             if self.cells[key_slot.index()].next_expiry.load(Relaxed) > clock.0 {
                 continue;
             }
-            let mut from = Resume::default();
-            while let ControlFlow::Break(next) = self.collect_from(key_slot, from, clock, end, out) {
-                if out.len() >= end {
+            let mut from = Some(Resume::default());
+            while let Some(place) = from {
+                let known_count = out.len();
+                from = self.collect_from(key_slot, place, clock, end, out).break_value();
+                key_bytes += out[known_count..].iter().map(|due| due.key.len()).sum::<usize>();
+                if out.len() >= end || key_bytes >= DUE_KEY_BYTES_MAX {
                     return;
                 }
-                from = next;
             }
         }
     }

@@ -491,6 +491,16 @@ fn one_hold_of_a_lock_touches_little_of_a_huge_bucket() {
 }
 
 #[test]
+fn one_search_finds_few_due_keys_if_their_names_are_long_in_whatever_key_slots() {
+    let keyspace = owned_keyspace();
+    let key = |number: u64| [number.to_string().as_bytes(), &[b'k'; 50_000]].concat();
+    (0..100).for_each(|number| put(&keyspace, number + 1, &key(number), b"v", Some(5)));
+    let mut due = Vec::new();
+    keyspace.collect_due(Timestamp(5), 1000, &mut KeySlot::new(0).unwrap(), &mut due);
+    assert_eq!(due.len(), crate::DUE_KEY_BYTES_MAX.div_ceil(50_000));
+}
+
+#[test]
 fn due_keys_of_many_bytes_are_collected_over_several_calls() {
     let keyspace = owned_keyspace();
     let key = |number: u64| [&tagged(number)[..], &[b'k'; 3000]].concat();

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use kvorum_command::{OpCode, plan_expire_due};
 use kvorum_config::Storage;
-use kvorum_keyspace::{DueKey, FIELDS_PER_STEP, Keyspace};
+use kvorum_keyspace::{DUE_KEY_BYTES_MAX, DueKey, FIELDS_PER_STEP, Keyspace};
 use kvorum_protocol::Protocol;
 use kvorum_protocol::slot::{KeySlot, Slot};
 use kvorum_raft::log::{GroupLog, Space};
@@ -212,7 +212,8 @@ impl Upkeep {
         if due.is_empty() {
             return false;
         }
-        let (mut more, mut field_count) = (due.len() >= DUE_KEYS_MAX, 0);
+        let key_bytes: usize = due.iter().map(|due| due.key.len()).sum();
+        let (mut more, mut field_count) = (due.len() >= DUE_KEYS_MAX || key_bytes >= DUE_KEY_BYTES_MAX, 0);
         let mut chunk = self.group.new_chunk(Protocol::Resp2);
         let code = if chunk.level >= OpCode::EXPIRE_STEP.level() { OpCode::EXPIRE_STEP } else { OpCode::EXPIRE_DUE };
         for DueKey { key_slot, database, key } in due {
