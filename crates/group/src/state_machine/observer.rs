@@ -25,8 +25,9 @@ use crate::proposal::TrackingNotice;
 use crate::state_machine::group_state::GroupState;
 use crate::state_machine::numbering::{EventPlace, EventRange, Numbering, numbered_event};
 
-/// A report is sent early once it has this many observations.
+/// A report is sent early once it has this many observations, or changes of keys with this many bytes.
 const OBSERVATIONS_MAX: usize = 4096;
+const KEY_BYTES_MAX: usize = 256 << 10;
 
 /// Implemented by the server, which this layer cannot name. Its methods are called from apply and must not wait.
 pub trait Observer: Send + Sync {
@@ -109,6 +110,8 @@ pub struct Report<'a> {
     /// The range of `observations`, if the entry is numbered.
     range: Option<EventRange>,
     observations: Vec<Observation>,
+    /// The size of the changed keys in `observations`.
+    key_bytes: usize,
     /// The number of an op, and the client that sent it.
     author: Option<(u32, u64)>,
 }
@@ -142,7 +145,7 @@ impl Reporter {
         let group = self.group;
         let range = places.map(|(from, first)| EventRange { group, from, first, to: first, is_own, is_last: false });
         let reporter = (is_own || range.is_some()).then_some(self);
-        Report { reporter, is_own, is_ranged, range, observations: Vec::new(), author: None }
+        Report { reporter, is_own, is_ranged, range, observations: Vec::new(), key_bytes: 0, author: None }
     }
 
     /// Turns the journal on, also for the rest of an entry that is being applied.
@@ -248,8 +251,11 @@ impl Report<'_> {
             if let Some(range) = self.range.as_mut().filter(|_| self.is_ranged) {
                 range.to.number += u32::from(numbered_event(&change).is_some());
             }
+            if let Change::Key { key, .. } = &change {
+                self.key_bytes += key.len();
+            }
             self.observations.push(Observation::Changed { change, author });
-            if self.observations.len() >= OBSERVATIONS_MAX {
+            if self.observations.len() >= OBSERVATIONS_MAX || self.key_bytes >= KEY_BYTES_MAX {
                 self.send();
             }
         }
@@ -313,6 +319,7 @@ impl Report<'_> {
 
     fn send_observations(&mut self) {
         let observations = std::mem::take(&mut self.observations);
+        self.key_bytes = 0;
         let Some((reporter, observer)) = self.reporter.and_then(|own| Some((own, own.observer()?))) else { return };
         meter::set_aside(|| {
             if let Some(range) = &mut self.range {
