@@ -23,6 +23,8 @@ const WRITER_PAUSE: Duration = Duration::from_millis(20);
 const GAP_WAIT: Duration = Duration::from_secs(7);
 /// A leader takes the writes that arrive for this long, which is less than its lease.
 const UNCOMMITTED_TIME: Duration = Duration::from_millis(300);
+/// Longer than a subscription waits for a silent peer, and shorter than a link outlasts silence.
+const LAG: Duration = Duration::from_millis(1200);
 const SET_CHANNEL: &str = "__keyevent@0__:set";
 
 #[derive(Debug, Clone, Copy)]
@@ -189,6 +191,41 @@ fn ci_by_default_a_proxy_that_was_paused_too_long_counts_the_gap_and_goes_on() {
     assert_eq!(gap_count(proxy.address()), 1);
     let is_warning = |line: &str| line.contains(" WARN ") && line.contains("may have missed keyspace notifications");
     eventually(WAIT, || proxy.log(), || proxy.log().lines().any(is_warning));
+}
+
+#[test]
+#[ignore = "long"]
+fn a_new_subscription_at_a_proxy_that_lags_costs_the_other_subscribers_no_event() {
+    let (cluster, proxy) = start_plain(3, &[]);
+    set_gaps(&proxy, "close");
+    let listeners = [Listener::start(proxy.address())];
+    let mut writers = WitnessWriters::start(&[cluster.nodes[0].address()], &stems(), WRITER_PAUSE);
+    for round in 0..4 {
+        let (mut newcomer, channel) = (proxy.connect(), format!("__keyspace@0__:new{round}"));
+        check(&mut newcomer, "PING", &["PONG"]);
+        proxy.signal("STOP");
+        newcomer.send(&["SUBSCRIBE", &channel]).unwrap();
+        std::thread::sleep(LAG);
+        proxy.signal("CONT");
+        assert_eq!(next(&mut newcomer), format!("subscribe {channel} 1"));
+        writers.wait_for_writes(WRITE_COUNT);
+    }
+    writers.check(&listeners, Order::Kept);
+    assert_no_gap(&listeners[0]);
+}
+
+#[test]
+#[ignore = "ci"]
+fn ci_an_event_that_the_patterns_take_too_long_to_match_is_a_gap() {
+    let (_cluster, proxy) = start_plain(1, &[]);
+    set_gaps(&proxy, "close");
+    let mut listener = patient_subscriber(&proxy, "subscribe", SET_CHANNEL);
+    check(&mut proxy.connect(), "CONFIG SET notify-keyspace-events K$", &["OK"]);
+    let _others: Vec<_> =
+        (0..200).map(|number| subscriber(&proxy, "psubscribe", &format!("__keyspace@0__:*:user{number}"))).collect();
+    assert_eq!(say(&proxy, &format!("SET {} 1", "k".repeat(100_000))), "OK");
+    assert_eq!(listener.receive().map_err(|error| error.kind()), Err(std::io::ErrorKind::UnexpectedEof));
+    assert_eq!(gap_count(proxy.address()), 1);
 }
 
 /// Changes the letters at each server and proxy in turn, while a proxy has a subscriber.

@@ -61,7 +61,7 @@ impl Messaging<'_> {
             };
             let Some(event) = KeyEvent::new(EventPlace::default(), *event, *database, key) else { continue };
             event.notifications(filter, &mut buffer, |channel, message| {
-                self.subscriptions.publish_here(channel, message);
+                self.publish_notification(channel, message);
                 if self.remote_listeners.has_subscribers() {
                     notifications.push((Bytes::copy_from_slice(channel), Bytes::copy_from_slice(message)));
                 }

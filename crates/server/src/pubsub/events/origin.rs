@@ -5,6 +5,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use kvorum_command::ChannelKind;
 use kvorum_config::KeyspaceGaps;
 use kvorum_group::{EventRange, Observation};
 use kvorum_runtime::collections::SortedMap;
@@ -13,6 +14,7 @@ use kvorum_runtime::ledger::{Ledger, Part, Reservation};
 use kvorum_topology::GroupId;
 use parking_lot::Mutex;
 
+use crate::clients::{Client, Signal};
 use crate::pubsub::events::cursor::{Cursor, HOLE_TICKS_MAX};
 use crate::pubsub::events::ranges::{EventFilter, Range};
 use crate::pubsub::messages::RELAY_BURST_DIVISOR;
@@ -63,13 +65,30 @@ impl KeyEvents {
 }
 
 impl Messaging<'_> {
-    /// Waits until the sources report what this node's subscriptions and `notify-keyspace-events` now ask for.
-    pub(crate) async fn confirm_events(&self) {
+    /// Waits until the sources report what this node's subscriptions and `notify-keyspace-events` now ask for. False if
+    /// some group's replicas have not confirmed that in time.
+    pub(crate) async fn confirm_events(&self) -> bool {
         self.follow_wanted_events();
         let ticket = self.relay.draw_ticket();
         self.relay.await_echo(ticket, self.local).await;
-        if let Some(order) = self.key_events.order.lock().as_mut() {
-            order.confirm(ticket);
+        let is_covered = !self.key_events.is_wanted() || self.relay.await_every_group(ticket, self.local).await;
+        if let Some(order) = self.key_events.order.lock().as_mut().filter(|order| ticket >= order.first_ticket) {
+            // § Ranges with older tickets are ignored only once each group has a source with this one. Until then the
+            // earlier subscribers need them, however long this node lags.
+            let covered_ticket = if is_covered { ticket } else { order.first_ticket };
+            order.confirmed_ticket = order.confirmed_ticket.max(Some(covered_ticket));
+        }
+        is_covered
+    }
+
+    /// The same for a new subscription of `client`, which alone has a gap if it is not confirmed.
+    pub(crate) async fn confirm_subscription(&self, client: &Client) {
+        if !self.confirm_events().await {
+            self.count_gap("a subscription was not confirmed in time", || {
+                client.send(Signal::Kill);
+                self.subscriptions.forget(client);
+                1
+            });
         }
     }
 
@@ -157,25 +176,31 @@ impl Messaging<'_> {
 
     /// § Call this before any event beyond the gap is delivered.
     pub(crate) fn note_gap(&self, reason: &str) {
-        if !self.subscriptions.has_event_subscribers() {
-            return;
+        if self.subscriptions.has_event_subscribers() {
+            self.count_gap(reason, || self.subscriptions.close_event_subscribers());
         }
+    }
+
+    /// Publishes a notification to this node's subscribers.
+    pub(crate) fn publish_notification(&self, channel: &[u8], message: &[u8]) {
+        if self.subscriptions.deliver(ChannelKind::Plain, channel, message).is_err() {
+            self.subscriptions.metrics.messages_dropped.increment(1);
+            self.note_gap("the patterns took too long to match a channel");
+        }
+    }
+
+    /// `close` closes the subscribers concerned, and returns their number.
+    fn count_gap(&self, reason: &str, close: impl FnOnce() -> usize) {
         self.subscriptions.metrics.keyspace_gaps.increment(1);
         let closed_count = match self.local.parameters.tunables().keyspace_gaps {
             KeyspaceGaps::Count => 0,
-            KeyspaceGaps::Close => self.subscriptions.close_event_subscribers(),
+            KeyspaceGaps::Close => close(),
         };
         tracing::warn!(reason, closed_count, "subscribers may have missed keyspace notifications");
     }
 }
 
 impl Order {
-    fn confirm(&mut self, ticket: u64) {
-        if ticket >= self.first_ticket {
-            self.confirmed_ticket = self.confirmed_ticket.max(Some(ticket));
-        }
-    }
-
     /// Whether a hole matters. It does not while the cursors are being set, or while some replicas may send no ranges.
     fn is_promised(&self, messaging: &Messaging<'_>) -> bool {
         self.confirmed_ticket.is_some()
@@ -203,7 +228,7 @@ impl Order {
         let (filter, mut buffer) = (self.filter, Vec::new());
         self.cursors.get_mut(&group).is_none_or(|cursor| {
             cursor.deliver(|event| {
-                let publish = |channel: &[u8], message: &[u8]| messaging.subscriptions.publish_here(channel, message);
+                let publish = |channel: &[u8], message: &[u8]| messaging.publish_notification(channel, message);
                 event.notifications(filter, &mut buffer, publish);
                 *budget -= 1;
                 *budget > 0

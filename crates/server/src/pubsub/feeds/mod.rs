@@ -20,7 +20,7 @@
 //!   keep them in order, a request that may publish from another node than the last message first waits until that
 //!   message has reached all nodes. Every script counts as such a request.
 //! * These round trips wait for a silent peer only during its first second. Its subscribers are counted until its link
-//!   is dropped, after about two seconds.
+//!   is dropped, after about two seconds. A subscription to keyspace events also waits for one replica of each group.
 //! * In MONITOR, the leader shows scripts and the commands inside transactions, and the client's node shows the rest,
 //!   each with its own time. Only a monitor on the client's node sees them in order. A request that is evaluated again
 //!   is shown again.

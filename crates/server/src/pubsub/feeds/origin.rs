@@ -255,6 +255,18 @@ impl<'a> Feeds<'a> {
         }
         let ticket = within(Relay::WAIT_MAX).map(|(_, feed)| feed.echo.ticket).fold(self.ticket, u64::min);
         relay.echoed.send_if_modified(|echoed| std::mem::replace(echoed, ticket.max(*echoed)) < ticket);
+        if *relay.echoed_for_groups.borrow() < self.ticket {
+            let ticket = self.ticket_of_groups();
+            relay.echoed_for_groups.send_if_modified(|echoed| std::mem::replace(echoed, ticket.max(*echoed)) < ticket);
+        }
+    }
+
+    /// See [`Relay::echoed_for_groups`].
+    fn ticket_of_groups(&self) -> u64 {
+        let topology = self.messaging.local.control.replicas.topology();
+        let ticket_of = |node| Some(self.peers.get(&node)?.feed.as_ref().map_or(0, |feed| feed.ticket));
+        let tickets = topology.groups().values().filter_map(|group| group.homes().filter_map(ticket_of).max());
+        tickets.fold(self.ticket, u64::min)
     }
 
     /// Never 0, which is the time in the echo of a new feed.

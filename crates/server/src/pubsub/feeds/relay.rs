@@ -17,6 +17,8 @@ use crate::pubsub::tracker::Tracker;
 
 /// Redirected invalidations that may wait for one peer. Beyond this, the targets there drop all keys.
 const REDIRECTED_BYTES_MAX: usize = 16 << 20;
+/// How long a subscription to keyspace events waits for the echoes, while this node works off earlier reports.
+const GROUP_WAIT_MAX: Duration = Duration::from_secs(10);
 
 #[derive(Debug, Default)]
 pub struct Relay {
@@ -25,6 +27,8 @@ pub struct Relay {
     /// The last ticket that was drawn, and the last one that all responsive peers have echoed.
     drawn: AtomicU64,
     pub echoed: watch::Sender<u64>,
+    /// The last ticket that a replica of every group has echoed, of the groups that have one on a reachable peer.
+    pub(crate) echoed_for_groups: watch::Sender<u64>,
     /// By peer, while the feed is open and keeps up.
     pub progress: watch::Sender<SortedMap<NodeId, FeedProgress>>,
     /// The other nodes' clients that have been found as targets of REDIRECT, and their nodes.
@@ -108,6 +112,12 @@ impl Relay {
             let mut echoed = self.echoed.subscribe();
             let _ = tokio::time::timeout(Relay::WAIT_MAX, echoed.wait_for(|echoed| *echoed >= ticket)).await;
         }
+    }
+
+    /// Waits until a replica of every group has echoed `ticket`, even one that lags. False if that takes too long.
+    pub(crate) async fn await_every_group(&self, ticket: u64, local: &LocalNode) -> bool {
+        let mut echoed = self.echoed_for_groups.subscribe();
+        !has_feeds(local) || tokio::time::timeout(GROUP_WAIT_MAX, echoed.wait_for(|at| *at >= ticket)).await.is_ok()
     }
 
     /// In plain mode, the other node that has a client with this id. Invalidations can then be redirected to the
