@@ -161,6 +161,13 @@ groups:
           summary: "One task has kept a worker of {{ $labels.instance }} for over 100 ms"
           description: That delays other clients and heartbeats. The node's log names the command.
 
+      - alert: KvorumNotificationsMissed
+        expr: increase(kvorum_keyspace_event_gaps_total[10m]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "Subscribers of {{ $labels.instance }} may have missed keyspace notifications"
+          description: The node's log gives the reason. A copy that is kept up by notifications must be read again.
+
       - alert: KvorumUnknownOutcomes
         expr: increase(kvorum_unknown_outcomes_total[10m]) > 0
         labels: {severity: warning}

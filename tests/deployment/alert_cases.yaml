@@ -190,6 +190,15 @@ tests:
 
   - interval: 1m
     input_series:
+      - {series: 'kvorum_keyspace_event_gaps_total{job="kvorum-good"}', values: 3x90}
+      - {series: 'kvorum_keyspace_event_gaps_total{job="kvorum-bad"}', values: 0x85 1x4}
+    promql_expr_test:
+      - expr: count by (job) (ALERTS{alertname="KvorumNotificationsMissed",alertstate="firing"})
+        eval_time: 90m
+        exp_samples: [{labels: '{job="kvorum-bad"}', value: 1}]
+
+  - interval: 1m
+    input_series:
       - {series: 'kvorum_unknown_outcomes_total{job="kvorum-good"}', values: 3x90}
       - {series: 'kvorum_unknown_outcomes_total{job="kvorum-bad"}', values: 0x85 1x4}
     promql_expr_test:
