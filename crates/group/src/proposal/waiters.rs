@@ -8,7 +8,8 @@
 //! * § No element is lost. The waiter's one channel to its connection travels with its attempt, so there is never a
 //!   second attempt, and a timeout has to wait for the running attempt's outcome.
 //! * The proposer also looks at the ops that it is about to propose, and puts the attempts that they may satisfy into
-//!   the same entry. That saves a commit, and no later command can overtake a waiter.
+//!   the same entry. That saves a commit, and no later entry can overtake those waiters. A pop in the same entry can,
+//!   and so can one that follows an op whose effect is not foreseen, such as RENAME.
 //! * § Only the waiters that a key can serve make an attempt (`wait_queues.rs`). Whenever an attempt ends or a waiter
 //!   leaves, its keys are marked again, so that what it has left over goes to the next waiter.
 //! * § Time alone can serve XREADGROUP CLAIM. Each time the proposer checks a key, it sets an alarm for when the key's

@@ -117,8 +117,8 @@ impl Group {
         self.standby_headroom().growth_bytes.saturating_add_unsigned(self.memory.spill_space_bytes().unwrap_or(0))
     }
 
-    /// § A standby's data may exceed the capacity by most of the working memory, as far as that memory is free. A source
-    /// with the same limit fills its own capacity, and the evictions that free memory come later in its log. Its
+    /// § A standby's data may exceed the capacity by most of the working memory, as far as that memory is free. A
+    /// source with the same limit fills its own capacity, and the evictions that free memory come later in its log. Its
     /// capacity can also be the higher one, since the overhead depends on the number of groups and on fragmentation.
     fn standby_headroom(&self) -> Headroom {
         let working_bytes = self.memory.ledger.working_bytes();
