@@ -54,7 +54,7 @@ check_gate_sweeps() {
 check_sweep() {
   local script=bench/sweep/run named=("${WRITE_FAMILIES[@]}") own="${WRITE_FAMILIES[$3]:-}" only flags=(--standby)
   [ "$1" = writes ] || { script=bench/sweep/stalls named=("${READ_FAMILIES[@]}") own="${READ_FAMILIES[$3]:-}"; }
-  [ "$2" = plain ] || flags+=(--spread)
+  if [ "$2" = plain ]; then flags+=(--notifications); else flags+=(--spread); fi
   if [ -n "$own" ]; then only="^($own) "; else only="^(?!($(IFS='|' && echo "${named[*]}")) )"; fi
   build_release
   step "$script ${flags[*]} --only '$only'"

@@ -16,6 +16,7 @@ import sys
 import threading
 import unittest
 from collections.abc import Iterator
+from contextlib import suppress
 
 from harness.client import ask, cli, connect, encode
 from harness.nodes import MB, Launcher, Node, cluster, launcher, pause_rebalance, wait_for, wait_on
@@ -40,6 +41,7 @@ SPILLING_LOG = "1gb"
 LONG_LOG = "64gb"
 SPILLING = ["--spill-max", "4gb"]
 SPREAD = ["--spread", "cache:", "--groups", "3"]
+NOTIFYING = ["--notify-keyspace-events", "KEAm"]
 # A request must not be refused because a busy machine delays an election. The election itself is a cost.
 PATIENT = ["--park-ms-max", "30000"]
 REFUSED_WITH_SPREAD = ("SWAPDB", "MULTI; KEYS *", "call('KEYS','*')")
@@ -123,8 +125,28 @@ def cap(node: Node) -> None:
     resource.prlimit(node.process.pid, resource.RLIMIT_DATA, (MEMORY_CAP, MEMORY_CAP))
 
 
+def discard_notifications(node: Node) -> None:
+    """Subscribes to all keyspace events, and reads them on a thread of its own until the connection ends."""
+    connection = connect(node.port)
+    connection.sendall(encode(b"PSUBSCRIBE", b"__key*__:*"))
+    if b"psubscribe" not in connection.recv(MB):
+        sys.exit(f"sweep: the node at port {node.port} has refused the subscription")
+    connection.settimeout(None)
+
+    def read() -> None:
+        with connection, suppress(OSError):
+            while connection.recv(MB):
+                pass
+
+    threading.Thread(target=read, daemon=True).start()
+
+
 def start_nodes(launch: Launcher, options: argparse.Namespace, port: int, count: int, flags: list[str]) -> list[Node]:
-    nodes = launch.kvorum(options.kvorum, port, count, flags + SPREAD * options.spread + PATIENT)
+    flags = flags + SPREAD * options.spread + NOTIFYING * options.notifications + PATIENT
+    nodes = launch.kvorum(options.kvorum, port, count, flags)
+    if options.notifications:
+        for node in nodes:
+            discard_notifications(node)
     if options.spread:
         # A standby's digest equals its source's only while each slot lies in the same group on both sides.
         pause_rebalance(options.kvorum, port)
@@ -302,6 +324,7 @@ def main() -> None:
     parser.add_argument("--nodes", type=int, choices=(1, 3), default=3, help="servers [3]")
     parser.add_argument("--pipelined", action="store_true", help="leaves out the runs that wait for each reply")
     parser.add_argument("--only", default="", metavar="REGEX", help="runs the loads whose family and template match")
+    parser.add_argument("--notifications", action="store_true", help="gives each server a subscriber to all events")
     parser.add_argument("--standby", action="store_true", help="also checks a standby that follows each load")
     parser.add_argument("--spread", action="store_true", help="runs at home in three groups, with split transactions")
     parser.add_argument("--check", action="store_true", help="only checks the rule, .ci/known and the list of loads")

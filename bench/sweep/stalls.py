@@ -271,6 +271,7 @@ def main() -> None:
     parser.add_argument("--size", type=int, default=1_000_000, help="elements or keys, in whole thousands [1000000]")
     parser.add_argument("--nodes", type=int, choices=(1, 3), default=3, help="servers [3]")
     parser.add_argument("--only", default="", metavar="REGEX", help="runs the loads whose family and line match")
+    parser.add_argument("--notifications", action="store_true", help="gives each server a subscriber to all events")
     parser.add_argument("--standby", action="store_true", help="also copies the data of each family to a standby")
     parser.add_argument("--spread", action="store_true", help="runs at home in three groups, with split transactions")
     parser.add_argument("--check", action="store_true", help="only checks .ci/known and the list of loads")
