@@ -16,6 +16,7 @@ mod derived;
 mod directives;
 mod environment;
 mod evict_only;
+mod glob;
 mod keyspace_events;
 mod load;
 mod options;

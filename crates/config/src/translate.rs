@@ -6,11 +6,12 @@ use std::path::{Path, PathBuf};
 
 use super::directives::ADDING_LISTS;
 use super::directives::{Rule, check_module, directive_names, is_stock_user, rule_of};
+use super::glob::glob_matches;
 use super::load::{ConfigError, ConfigFile, checked_flag, nearest, setting_names};
 use super::options::parse_yes_no;
 use super::parameters::OUTPUT_LIMITS;
 use super::syntax::{self, Line};
-use super::table::{glob_matches, normal_output_limit};
+use super::table::normal_output_limit;
 use super::units::Secret;
 
 const INCLUDE_DEPTH_MAX: usize = 8;
