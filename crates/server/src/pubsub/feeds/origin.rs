@@ -147,7 +147,8 @@ impl<'a> Feeds<'a> {
         for item in items {
             match item {
                 FeedItem::Probe(echo) => {
-                    (feed.echo, peer.echoed_us) = (echo, echo.sent_us);
+                    feed.echo = echo;
+                    peer.echoed_us = echo.sent_us;
                     feed.ticket = feed.ticket.max(echo.ticket);
                 }
                 FeedItem::Events(range) => messaging.take_range(range, feed.ticket),
