@@ -28,13 +28,20 @@ FOREIGN = {"dump.rdb", f"{OLD[0]}.kept", f"other/{OLD[0]}"}
 # Enough for an upload in two parts, since rclone's parts have 5 MiB.
 LARGE_MIB = 8
 Variables = dict[str, str]
+# The writer has exactly the rights that the manual lists, and only in its buckets. SeaweedFS's Write includes deleting.
+RIGHTS = {
+    "writer": [f"{right}:{bucket}" for bucket in ("bucket", "versioned") for right in ("List", "Read", "Write")],
+    "reader": ["Read", "List"],
+    "administrator": ["Admin"],
+}
+AS_ADMINISTRATOR = {"RCLONE_CONFIG_STORE_ACCESS_KEY_ID": "administrator"}
 
 
 def start_servers(directory: Path, variables: Variables) -> None:
     """The servers end with the run's namespaces."""
     identities = [
         {"name": name, "credentials": [{"accessKey": name, "secretKey": SECRET}], "actions": actions}
-        for name, actions in {"writer": ["Admin"], "reader": ["Read", "List"]}.items()
+        for name, actions in RIGHTS.items()
     ]
     (directory / "s3.json").write_text(json.dumps({"identities": identities}))
     # SeaweedFS has sockets with fixed names in /tmp, so it gets its own /tmp. That mount may hide the program's path.
@@ -85,7 +92,7 @@ def store_old_files(backups: Path, variables: Variables) -> None:
     (seed / "other").mkdir(parents=True)
     for name in *OLD, PARTIAL, *FOREIGN:
         (seed / name).write_text("old")
-    wait("the first upload", lambda: run("rclone", "copy", seed, REMOTE, env=variables) is not None)
+    wait("the first upload", lambda: run("rclone", "copy", seed, REMOTE, env=variables | AS_ADMINISTRATOR) is not None)
 
 
 def assert_fails(backups: Path, variables: Variables, expected: str) -> None:
@@ -151,12 +158,20 @@ def check_broken_link(backups: Path, variables: Variables) -> None:
 
 
 def check_versioned_bucket(backups: Path, variables: Variables) -> None:
-    run("rclone", "mkdir", "store:versioned", env=variables)
-    run("rclone", "backend", "versioning", "store:versioned", "Enabled", env=variables)
+    run("rclone", "mkdir", "store:versioned", env=variables | AS_ADMINISTRATOR)
+    run("rclone", "backend", "versioning", "store:versioned", "Enabled", env=variables | AS_ADMINISTRATOR)
     run(*unit_command(backups, variables | {"FLAGS": "--upload store:versioned"}), env=variables)
     versions = run("rclone", "lsf", "--s3-versions", "store:versioned", env=variables).split()
     assert versions == [max(os.listdir(backups))], versions
     ok("upload: a versioned bucket stores a backup once")
+
+
+def check_missing_bucket(backups: Path, variables: Variables) -> None:
+    variables = variables | {"FLAGS": "--upload store:missing", "RCLONE_RETRIES": "1"}
+    assert_fails(backups, variables, "rclone copyto failed")
+    run(*unit_command(backups, variables), env=variables | AS_ADMINISTRATOR)
+    assert run("rclone", "lsf", "store:missing", env=variables | AS_ADMINISTRATOR).split() == [max(os.listdir(backups))]
+    ok("upload: a missing bucket is created, but only by a key that may create buckets")
 
 
 def check_file_system(backups: Path, variables: Variables) -> None:
@@ -216,3 +231,4 @@ def check(network: Network) -> None:
     check_broken_link(backups, variables)
     check_file_system(backups, variables)
     check_versioned_bucket(backups, variables)
+    check_missing_bucket(backups, variables)

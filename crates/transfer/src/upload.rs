@@ -30,12 +30,16 @@ impl Remote {
         // rclone would take a relative path with a colon for a remote.
         let file = std::path::absolute(file).map_err(TransferError::of_file(file))?;
         let path = format!("{}{name}", self.prefix);
-        if is_object_store(&rclone("backend", &["features", &self.prefix])?) {
-            rclone("copyto", &[&file.to_string_lossy(), &path])?;
+        let description = rclone("backend", &["features", &self.prefix])?;
+        // By default rclone first creates an S3 bucket, even one that exists, and fails if the key has no right to.
+        let flags: &[&str] = if self.can_be_listed() { &["--s3-no-check-bucket"] } else { &[] };
+        let transfer = |action, paths: [&str; 2]| rclone(action, &[flags, &paths].concat());
+        if is_object_store(&description) {
+            transfer("copyto", [&file.to_string_lossy(), &path])?;
         } else {
             let partial = format!("{path}.partial");
-            rclone("copyto", &[&file.to_string_lossy(), &partial])?;
-            rclone("moveto", &[&partial, &path])?;
+            transfer("copyto", [&file.to_string_lossy(), &partial])?;
+            transfer("moveto", [&partial, &path])?;
         }
         // With a variable such as RCLONE_DRY_RUN, rclone succeeds and stores nothing.
         if self.list()?.lines().any(|found| found == name) { Ok(path) } else { Err(TransferError::NotUploaded(path)) }
@@ -46,6 +50,12 @@ impl Remote {
         let listing = self.list()?;
         let paths = expired(&listing, new, keep_count).into_iter().map(|name| format!("{}{name}", self.prefix));
         paths.map(|path| rclone("deletefile", &[&path]).map(|_| path)).collect()
+    }
+
+    /// On S3, true if the bucket exists. A failure is not shown: the upload then creates the bucket or fails too.
+    fn can_be_listed(&self) -> bool {
+        let listing = Command::new("rclone").args(["lsf", "--files-only", &self.prefix]).output();
+        listing.is_ok_and(|listing| listing.status.success())
     }
 
     fn list(&self) -> Result<String, TransferError> {
