@@ -141,8 +141,10 @@ def check_pair_service() -> None:
         services = [found["spec"] for (kind, _), found in render(MINIMAL | values).items() if kind == "Service"]
         assert [service.get("type") for service in services] == [None, None]
     port, ranges = {"name": "client", "port": 6379, "targetPort": "client"}, ["10.0.0.0/8", "fd00::/8"]
+    balancer = {"type": "LoadBalancer", "loadBalancerSourceRanges": ranges, "allocateLoadBalancerNodePorts": False}
     for values, expected in (
-        ({"type": None, "sourceRanges": ranges}, {"type": "LoadBalancer", "loadBalancerSourceRanges": ranges}),
+        ({"type": None, "sourceRanges": ranges}, balancer),
+        ({"sourceRanges": ranges, "nodePort": 30379}, balancer | {"ports": [port | {"nodePort": 30379}]}),
         ({"type": "NodePort", "nodePort": 30379}, {"type": "NodePort", "ports": [port | {"nodePort": 30379}]}),
         ({"type": "ClusterIP"}, {"type": "ClusterIP"}),
     ):

@@ -36,6 +36,8 @@ class Region:
 
     def provide_load_balancer(self) -> None:
         """Does what a cloud would. kube-proxy then routes the address, and enforces the Service's source ranges."""
+        node_ports = self.kubectl("get", "service/kvorum-pair", "-o=jsonpath={.spec.ports[*].nodePort}")
+        assert not node_ports, "a node port would bypass the source ranges"
         status = {"status": {"loadBalancer": {"ingress": [{"ip": self.address}]}}}
         self.kubectl("patch", "service/kvorum-pair", "--subresource=status", "--patch", json.dumps(status))
 

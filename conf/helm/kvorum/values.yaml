@@ -90,7 +90,8 @@ pairService:
   type: LoadBalancer
   # The networks that may connect, such as ["10.1.0.0/16"]. Required for a LoadBalancer, and refused otherwise.
   sourceRanges: []
-  # The port on each machine. 0 lets Kubernetes choose.
+  # The port on each machine, which sourceRanges does not guard. With 0, Kubernetes chooses the port for the type
+  # NodePort, and opens none for a LoadBalancer. Set it if your cloud's load balancer forwards to node ports.
   nodePort: 0
   # Such as those that ask your cloud for an internal load balancer, a fixed address or a DNS name.
   annotations: {}

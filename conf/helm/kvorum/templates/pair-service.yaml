@@ -22,6 +22,10 @@ metadata:
   {{- end }}
 spec:
   type: {{ $type }}
+  {{- if eq $type "LoadBalancer" }}
+  # A node port would admit any network. Kubernetes still opens a port that is named below.
+  allocateLoadBalancerNodePorts: false
+  {{- end }}
   {{- with $service.sourceRanges }}
   loadBalancerSourceRanges: {{ toJson . }}
   {{- end }}
