@@ -43,7 +43,7 @@ pub fn locate(node: &HostPort, access: &Access, key: &str) -> Result<String, Str
     Ok(format!("key slot  {}{home}\nslot      {slot}\ngroup     {}\nleader    {leader}\n", key_slot.get(), group.id))
 }
 
-fn ask_status(node: &HostPort, access: &Access) -> Result<ClusterStatus, String> {
+pub(super) fn ask_status(node: &HostPort, access: &Access) -> Result<ClusterStatus, String> {
     let mut client = Connection::open(node, access, REPLY_TIME_MAX).map_err(|error| error.to_string())?;
     let reply = client.request(&["CLUSTER", "KVORUM", "STATUS"]).map_err(|error| error.to_string())?;
     serde_json::from_str(&reply).map_err(|error| format!("{node} is not a Kvorum of this version: {error}"))

@@ -17,6 +17,7 @@ use kvorum_config::{Config, ConfigError, HostPort, TlsAuthClients, flags_for_pro
 use kvorum_control::files::{load_proxy_settings, load_settings};
 use kvorum_runtime::platform;
 use kvorum_runtime::task::{self, Spawn};
+use kvorum_topology::ClusterStatus;
 use kvorum_transfer::client::{Access, AccessError, AccessFlags, check_started};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, BufReader};
 use tokio::process::{Child, ChildStderr, Command};
@@ -24,10 +25,13 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 use super::cli::LocalFlags;
+use super::cluster_status::ask_status;
 use super::local_directory::{self, DirectoryError, Wanted, node_directory_name};
 
 const READY_TIME_MAX: Duration = Duration::from_secs(30);
 const READY_POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// How long the banner waits to name the leaders. Several elections fit into this time.
+const LEADER_WAIT_MAX: Duration = Duration::from_secs(10);
 const HEALTH_TIME_MAX: Duration = Duration::from_secs(1);
 /// A node's own limit for a clean stop is 10 s by default; beyond this it is killed.
 const STOP_TIME_MAX: Duration = Duration::from_secs(12);
@@ -68,6 +72,8 @@ struct NodePlan {
     flags: Vec<String>,
     log: PathBuf,
     is_proxy: bool,
+    /// `None` until the process is started.
+    process_id: Option<u32>,
 }
 
 impl NodePlan {
@@ -101,6 +107,7 @@ async fn run(flags: &LocalFlags) -> Result<(), LocalError> {
     let given = load_settings(&plans[0].flags)?.config;
     spread_ports(&mut plans, &given);
     spread_files(&mut plans, &given);
+    add_pid_files(&mut plans, &given);
     divide_memory(&mut plans, &given, platform::memory_bytes_max());
     let access = AccessFlags::default().resolve_with(&given)?;
     let removed = || local_directory::check(&dir, Wanted { nodes: flags.nodes, first_port: flags.port });
@@ -119,8 +126,9 @@ async fn run(flags: &LocalFlags) -> Result<(), LocalError> {
 
     let (stop, stop_seen) = watch::channel(false);
     let mut nodes = JoinSet::new();
-    for plan in &plans {
+    for plan in &mut plans {
         let (child, log) = spawn_node(plan)?;
+        plan.process_id = child.id();
         nodes.start(run_node(plan.clone(), child, log, stop_seen.clone()));
     }
     announce(&plans, flags, &given);
@@ -169,6 +177,7 @@ fn plan_nodes(flags: &LocalFlags, dir: &Path) -> Vec<NodePlan> {
             flags: words,
             log: dir.join(format!("{name}.log")),
             is_proxy,
+            process_id: None,
         }
     };
     (0..flags.nodes + u16::from(flags.proxy || flags.plain)).map(plan).collect()
@@ -195,6 +204,14 @@ fn spread_files(plans: &mut [NodePlan], given: &Config) {
         for plan in &mut plans[1..] {
             plan.flags.push(format!("--{name}={}.{}", path.display(), plan.number));
         }
+    }
+}
+
+/// Unless a pid file is given, each server writes one beside its log, so that a script can kill a node.
+fn add_pid_files(plans: &mut [NodePlan], given: &Config) {
+    for plan in plans.iter_mut().filter(|plan| !plan.is_proxy && given.pidfile.is_none()) {
+        let Ok(path) = std::path::absolute(plan.log.with_extension("pid")) else { continue };
+        plan.flags.push(format!("--pidfile={}", path.display()));
     }
 }
 
@@ -301,10 +318,16 @@ fn announce(plans: &[NodePlan], flags: &LocalFlags, given: &Config) {
         say(&format!("  connect   redis-cli {follow}-p {}{tls}", first.port));
         proxies.iter().for_each(|proxy| say(&format!("  proxy     redis-cli -p {}{tls}", proxy.address.port)));
     }
-    say(&format!("  look      kvorum cluster status --node {first}{tls}"));
-    if let Some(port) = given.http_port() {
-        let (scheme, port) = (if given.tls { "https" } else { "http" }, port.saturating_add(plans[0].number - 1));
-        say(&format!("  page      {scheme}://127.0.0.1:{port}"));
+    // A proxy outlives any node that the user kills.
+    let asked = proxies.first().unwrap_or(&plans[0]);
+    say(&format!("  look      kvorum cluster status --node {}{tls}", asked.address));
+    if let Some(page) = page_of(asked, given) {
+        say(&format!("  page      {page}"));
+    }
+    // Of fewer than three nodes, none may be killed.
+    if let ([], [first, second, _, ..]) = (proxies.as_slice(), plans.as_slice()) {
+        let page = page_of(second, given).map(|page| format!(" and {page}")).unwrap_or_default();
+        say(&format!("  spare     port {}{page}, if you kill {}", second.address.port, first.name()));
     }
     if let Some(port) = given.sentinel_port() {
         let port_of = |plan: &&NodePlan| port.saturating_add(plan.number - 1).to_string();
@@ -317,6 +340,52 @@ fn announce(plans: &[NodePlan], flags: &LocalFlags, given: &Config) {
     }
     if cfg!(debug_assertions) {
         say("This is a debug build, up to ten times slower than one from `cargo run --release`.");
+    }
+}
+
+/// The address of the node's status page. `None` if HTTP is off.
+fn page_of(plan: &NodePlan, given: &Config) -> Option<String> {
+    let scheme = if given.tls { "https" } else { "http" };
+    Some(format!("{scheme}://127.0.0.1:{}", given.http_port()?.saturating_add(plan.number - 1)))
+}
+
+/// Names each server's process, and what it leads. The leaders are left out if the status is refused.
+async fn announce_processes(plans: &[NodePlan], access: &Access) {
+    let status = status_with_leaders(&plans[0].address, access).await;
+    for plan in plans.iter().filter(|plan| !plan.is_proxy) {
+        let process_id = plan.process_id.expect("a child has an id until it is awaited");
+        let role = status.as_ref().map(|status| role_text(status, &plan.address)).unwrap_or_default();
+        say(&format!("  {:<10}port {}, process {process_id}{role}", plan.name(), plan.address.port));
+    }
+}
+
+/// Waits for the leaders, because new nodes are healthy before their first election ends. `None` if the node refuses.
+async fn status_with_leaders(address: &HostPort, access: &Access) -> Option<ClusterStatus> {
+    let deadline = Instant::now() + LEADER_WAIT_MAX;
+    loop {
+        let address = address.clone();
+        let access = access.clone();
+        let status = task::spawn_blocking(move || ask_status(&address, &access)).await.ok()?.ok()?;
+        if status.groups.iter().all(|group| group.leader.is_some()) || Instant::now() > deadline {
+            return Some(status);
+        }
+        tokio::time::sleep(READY_POLL_INTERVAL).await;
+    }
+}
+
+/// What the node at `address` leads, after a comma. Empty if it leads no data group.
+fn role_text(status: &ClusterStatus, address: &HostPort) -> String {
+    // A node may announce another host, but the ports differ in any case.
+    let port = format!(":{}", address.port);
+    let Some(node) = status.nodes.iter().find(|node| node.address.ends_with(&port)) else { return String::new() };
+    let groups = || status.groups.iter().filter(|group| group.id != 0);
+    let led = groups().filter(|group| group.leader.as_ref() == Some(&node.id));
+    let led: Vec<_> = led.map(|group| group.id.to_string()).collect();
+    match led.as_slice() {
+        [] => String::new(),
+        [_] if groups().count() == 1 => ", leader".to_owned(),
+        [group] => format!(", leader of group {group}"),
+        several => format!(", leader of groups {}", several.join(" ")),
     }
 }
 
@@ -347,6 +416,7 @@ async fn watch_nodes(
             return Err(LocalError::Died { number, status: outcome_text(status), tail: tail(&log), log });
         }
     }
+    announce_processes(plans, access).await;
     say(&format!("Ready after {:.1} s. Ctrl-C stops all nodes.", started.elapsed().as_secs_f64()));
     while let Some(ended) = nodes.join_next().await {
         let Ok((number, status)) = ended else { continue };
@@ -468,6 +538,18 @@ mod tests {
         let given = load_settings(&plans[0].flags).unwrap().config;
         spread_ports(&mut plans, &given);
         assert!(plans.iter().map(|plan| load_settings(&plan.flags).unwrap().config.sentinel_port).eq(26379..=26381));
+    }
+
+    #[test]
+    fn a_node_is_named_with_the_data_groups_that_it_leads() {
+        let mut status = crate::web::example();
+        status.nodes[1].address = "10.0.0.2:7002".to_owned();
+        let role = |status: &ClusterStatus, port| role_text(status, &HostPort { host: "127.0.0.1".to_owned(), port });
+        assert_eq!([role(&status, 7001), role(&status, 7002)], [", leader of group 1", ""]);
+        status.groups[2].leader = status.groups[1].leader.clone();
+        assert_eq!(role(&status, 7001), ", leader of groups 1 2");
+        status.groups.truncate(2);
+        assert_eq!(role(&status, 7001), ", leader");
     }
 
     #[test]
