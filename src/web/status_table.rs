@@ -16,9 +16,11 @@ use crate::web::verdict::{Verdict, is_down, may_vote, stalls};
 
 const SLOTS_EXPLAINED: &str =
     "each of the 1024 slots holds 16 of the 16384 key slots that MOVED names: see `kvorum cluster locate KEY`";
+const PLAIN_SLOTS_EXPLAINED: &str = "`kvorum cluster locate KEY` names the slot and the group of a key";
 
 /// First what is wrong, then the nodes, then the groups.
 pub fn table(status: &ClusterStatus) -> String {
+    let status = &sorted_by_address(status.clone());
     let (names, verdict) = (short_names(status), Verdict::of(status));
     let mut text = String::new();
     let mut line = |words: std::fmt::Arguments<'_>| {
@@ -53,7 +55,9 @@ pub fn table(status: &ClusterStatus) -> String {
     let groups = status.groups.iter().map(|group| group_row(group, &names));
     let titles = ["GROUP", "LEADER", "TERM", "KEYS", "SLOTS", "REPLICAS (entries behind)"];
     line(format_args!("{}", columns(&titles, groups.collect())));
-    line(format_args!("{SLOTS_EXPLAINED}"));
+    if let Some(explanation) = slots_explained(status) {
+        line(format_args!("{explanation}"));
+    }
     if let Some(count) = &status.group_count {
         line(format_args!("{}", group_count_text(status, count)));
     }
@@ -115,6 +119,39 @@ pub(crate) fn differing_settings(pair: &PairStatus) -> impl Iterator<Item = Stri
     pair.differing_settings.iter().map(clause)
 }
 
+/// A node lists the members by their random ids, and a reader looks for them by address.
+fn sorted_by_address(mut status: ClusterStatus) -> ClusterStatus {
+    status.nodes.sort_by_cached_key(|node| natural_order(&node.address));
+    status.proxies.sort_by_cached_key(|proxy| natural_order(&proxy.address));
+    let position = |id: &str| status.nodes.iter().position(|node| node.id == id);
+    for group in &mut status.groups {
+        group.replicas.sort_by_key(|replica| position(&replica.node));
+    }
+    if let Some(list) = &mut status.evict_only {
+        list.nodes.sort_by_key(|sizes| position(&sizes.node));
+    }
+    if let Some(count) = &mut status.group_count {
+        count.plain_nodes.sort_by_cached_key(|address| natural_order(address));
+    }
+    status
+}
+
+/// A sort key that compares runs of digits as numbers, so that `10.0.0.9` comes before `10.0.0.10`.
+fn natural_order(address: &str) -> Vec<(usize, Vec<u8>)> {
+    let runs = address.as_bytes().chunk_by(|one, next| one.is_ascii_digit() == next.is_ascii_digit());
+    runs.map(|run| (run.iter().filter(|byte| byte.is_ascii_digit()).count(), run.to_vec())).collect()
+}
+
+/// In plain mode no client sees `MOVED`, and with one group there is no key to locate either.
+fn slots_explained(status: &ClusterStatus) -> Option<&'static str> {
+    let is_plain = status.group_count.as_ref().is_some_and(|count| count.plain_nodes.len() == status.nodes.len());
+    if !is_plain {
+        return Some(SLOTS_EXPLAINED);
+    }
+    let data_group_count = status.groups.iter().filter(|group| group.id != 0).count();
+    (data_group_count > 1).then_some(PLAIN_SLOTS_EXPLAINED)
+}
+
 fn spread_text(spread: &SpreadStatus) -> String {
     let size = |figures: Option<(u64, u64)>| match figures {
         Some((keys, used_bytes)) => format!("{keys} key(s), {}", memory_text(NodeMemory { used_bytes, max_bytes: 0 })),
@@ -173,9 +210,7 @@ fn proxy_rows(status: &ClusterStatus) -> Vec<Vec<String>> {
         // The ids of all proxies begin alike.
         vec![format!("{}{asked}", proxy.address), state.to_owned(), proxy.id.chars().skip(32).collect()]
     });
-    let mut rows: Vec<_> = rows.collect();
-    rows.sort();
-    rows
+    rows.collect()
 }
 
 /// How many groups there are and should be, and what a change of their number waits for.
@@ -554,6 +589,33 @@ a move from group 1 is tried again: group 2 has no leader now
         let shown = table(&ClusterStatus { spread: serde_json::from_str(spread).unwrap(), group_count, ..example() });
         let expected = "(one per node)\nat home in group 1: 7 key(s), 1.5 MB\nspread by \":1:,cache:\": ?\n";
         assert!(shown.contains(expected), "{shown}");
+    }
+
+    #[test]
+    fn nodes_and_replicas_are_listed_by_address_with_numbers_in_their_order() {
+        let mut status = example();
+        for (node, address) in status.nodes.iter_mut().zip(["10.0.0.10:7001", "10.0.0.9:10001", "10.0.0.9:7001"]) {
+            node.address = address.to_owned();
+        }
+        let shown = table(&status);
+        let rows = shown.lines().skip_while(|row| !row.starts_with("NODE")).skip(1).take(3);
+        let addresses: Vec<_> = rows.filter_map(|row| row.split(' ').next()).collect();
+        assert_eq!(addresses, ["10.0.0.9:7001", "10.0.0.9:10001", "10.0.0.10:7001*"], "{shown}");
+        assert!(shown.contains("10.0.0.9:7001 learner (?), 10.0.0.9:10001 (12), 10.0.0.10:7001\n"), "{shown}");
+    }
+
+    #[test]
+    fn moved_is_explained_only_if_a_node_sends_it() {
+        for (plain_count, data_group_count, expected) in
+            [(2, 1, Some(SLOTS_EXPLAINED)), (3, 2, Some(PLAIN_SLOTS_EXPLAINED)), (3, 1, None)]
+        {
+            let mut status = example();
+            status.groups.truncate(1 + data_group_count);
+            let plain_nodes = status.nodes.iter().take(plain_count).map(|node| node.address.clone()).collect();
+            status.group_count =
+                Some(GroupCountStatus { setting: GroupCount::Auto, target: 1, leaving: vec![], plain_nodes });
+            assert_eq!(table(&status).lines().find(|line| line.contains("locate")), expected);
+        }
     }
 
     #[test]
