@@ -16,6 +16,9 @@ use crate::platform::mark_thread_as_pooled;
 
 /// A blocking thread's stack and its last page of each size class stay resident until the thread ends.
 const BLOCKING_THREAD_IDLE_MAX: Duration = Duration::from_secs(1);
+/// The stack of workers and blocking threads. Measured: the most deeply nested search query takes 4 MiB in an
+/// unoptimised build, and less than 1 MiB in a release.
+const STACK_BYTES: usize = if cfg!(debug_assertions) { 8 << 20 } else { 2 << 20 };
 
 thread_local! {
     static NUMBER: Cell<Option<usize>> = const { Cell::new(None) };
@@ -40,7 +43,8 @@ impl Workers {
                 let _ = runtime.block_on(stopped);
                 runtime.shutdown_background();
             };
-            let thread = std::thread::Builder::new().name(format!("kvorum-{index}")).spawn(run)?;
+            let thread =
+                std::thread::Builder::new().name(format!("kvorum-{index}")).stack_size(STACK_BYTES).spawn(run)?;
             workers.threads.push((stop, thread));
         }
         Ok(workers)
@@ -63,6 +67,7 @@ impl Workers {
 /// A runtime for one thread of a node, with a pool of blocking threads that hold little memory.
 pub fn new_runtime() -> io::Result<Runtime> {
     let mut builder = Builder::new_current_thread();
+    builder.thread_stack_size(STACK_BYTES);
     builder.enable_all().thread_keep_alive(BLOCKING_THREAD_IDLE_MAX).on_thread_start(mark_thread_as_pooled).build()
 }
 
