@@ -115,12 +115,14 @@ class Resp2(Resp3):
 
 
 class Manual(unittest.TestCase):
-    def test_the_semantic_cache_prints_what_the_page_shows(self):
-        [(code, shown)] = re.findall(r"(?ms)^```python\n(.*?)^```\n\n```text\n(.*?)^```$", PAGE.read_text())
-        self.assertEqual(code.count(PAGE_URL), 1)
-        with contextlib.redirect_stdout(io.StringIO()) as output:
-            exec(compile(code.replace(PAGE_URL, url(0)), f"the code of {PAGE.name}", "exec"), {})
-        self.assertEqual(output.getvalue(), shown)
+    def test_the_examples_print_what_the_page_shows(self):
+        examples = re.findall(r"(?ms)^```python\n(.*?)^```\n\n```text\n(.*?)^```$", PAGE.read_text())
+        self.assertEqual(len(examples), 2)
+        for code, shown in examples:
+            self.assertEqual(code.count(PAGE_URL), 1)
+            with contextlib.redirect_stdout(io.StringIO()) as output:
+                exec(compile(code.replace(PAGE_URL, url(0)), f"the code of {PAGE.name}", "exec"), {})
+            self.assertEqual(output.getvalue(), shown)
 
 
 if __name__ == "__main__":

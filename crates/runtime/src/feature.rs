@@ -131,5 +131,9 @@ features! {
         EventRanges,
         /// A source tells its standby which master its Sentinel port names.
         SourceMaster,
+        /// The question of FT.HYBRID.
+        HybridSearch,
+        /// `SVS-VAMANA` in the definition of an index.
+        Vamana,
     }
 }

@@ -5,7 +5,9 @@ use super::definition::{Definition, KeyType};
 use super::dictionary::new_term_bytes;
 use super::field::{Field, FieldKind, Flag};
 use super::memory::{Allowance, Shortage, tree_bytes};
-use super::prepared::{elements, for_each_term, pay_for_splitting, strings, text_bytes};
+use super::prepared::{
+    VECTORS_PER_DOCUMENT_MAX, elements, for_each_term, pay_for_splitting, strings, text_bytes, vector_count,
+};
 
 /// A text of distinct words of two letters takes this much for each of its bytes.
 const TERMS_PER_BYTE: usize = 64;
@@ -26,6 +28,10 @@ impl Definition {
                 let count = if self.key_type == KeyType::Json { length / JSON_NUMBER_BYTES_MIN } else { 1 };
                 tree_bytes::<(u64, u32)>(count)
             }
+            FieldKind::Vector(spec) if self.key_type == KeyType::Json && may_match_several(&field.identifier) => {
+                let count = length / (spec.dimensions * JSON_NUMBER_BYTES_MIN);
+                count.clamp(1, VECTORS_PER_DOCUMENT_MAX) * spec.stored_bytes()
+            }
             FieldKind::Vector(spec) => spec.stored_bytes(),
         }
     }
@@ -41,7 +47,8 @@ impl Definition {
             (FieldKind::Numeric | FieldKind::Geo, FieldValue::Json(matches)) => {
                 tree_bytes::<(u64, u32)>(elements(matches).count())
             }
-            (FieldKind::Numeric | FieldKind::Geo | FieldKind::Vector(_), _) => self.entry_bytes_max(field, 0),
+            (FieldKind::Numeric | FieldKind::Geo, FieldValue::Bytes(_)) => self.entry_bytes_max(field, 0),
+            (FieldKind::Vector(spec), _) => vector_count(value) * spec.stored_bytes(),
         })
     }
 
@@ -64,4 +71,9 @@ impl Definition {
         });
         bytes
     }
+}
+
+/// Whether a JSON path may have a wildcard, a filter, a union, a slice or a descent.
+fn may_match_several(path: &[u8]) -> bool {
+    path.iter().any(|byte| b"*?,:".contains(byte)) || path.windows(2).any(|pair| pair == b"..")
 }

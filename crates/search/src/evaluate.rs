@@ -15,7 +15,7 @@ use super::plan::Plan;
 use super::points::Extent;
 use super::prepared::Entries;
 use super::proximity::Confirmation;
-use super::query::Query;
+use super::query::{Query, VectorClause};
 
 /// Reading a value from a document costs about as much as scanning this many points.
 const POINTS_PER_DOCUMENT: u64 = 32;
@@ -39,7 +39,7 @@ impl<C: Content> Evaluation<'_, C> {
             Plan::Ids(ids) => Ok(ids.iter().copied().filter(|id| among.contains(*id)).collect()),
             Plan::Points { field, extent } => self.points(*field, extent, among),
             Plan::VectorRange(range) => self.vector_range(*range, among),
-            Plan::And(operands, proximity) => {
+            Plan::And(operands, proximity, _) => {
                 let mut ranked: Vec<_> = operands.iter().collect();
                 ranked.sort_by_cached_key(|operand| operand.rank());
                 let mut ids = None;
@@ -125,7 +125,7 @@ impl<C: Content> Evaluation<'_, C> {
         for id in among {
             self.index.reserve_reading(id, self.meter.budget.memory)?;
             let value = self.index.documents.get(id).content.value(&field.identifier);
-            let Some(Entries::Points(points)) = Entries::of(definition, field, value.as_ref()) else { continue };
+            let Ok(Entries::Points(points)) = Entries::of(definition, field, value.as_ref()) else { continue };
             self.meter.spend(8 + points.len())?;
             if points.into_iter().any(|point| extent.contains(point)) {
                 ids.insert(id);
@@ -140,16 +140,19 @@ impl<C: Content> Evaluation<'_, C> {
             return Ok(hits.iter().map(|hit| hit.0).filter(|id| among.contains(*id)).collect());
         }
         let range = &self.query.ranges[position];
-        let vectors = self.index.vectors(&range.clause);
-        // Any candidate may be a hit, and the list is copied when it grows.
-        self.meter.budget.memory.reserve(2 * size_of::<(u32, f32)>() * vectors.len().min(among.len() as usize))?;
-        let hits = vectors.within(
-            &range.clause.vector,
-            range.radius,
-            among,
-            range.clause.epsilon,
-            self.meter.budget.is_over,
-        )?;
+        let hits = self.within(&range.clause, range.radius, among)?;
         Ok(self.keep_hits(position, hits))
+    }
+
+    pub(super) fn within(
+        &self,
+        clause: &VectorClause,
+        radius: f32,
+        among: &RoaringBitmap,
+    ) -> Result<Vec<(u32, f32)>, SearchError> {
+        let vectors = self.index.vectors(clause);
+        // Any candidate may be a hit, and the list is copied when it grows.
+        self.meter.budget.memory.reserve(2 * size_of::<(u32, f32)>() * vectors.count_max(among))?;
+        Ok(vectors.within(&clause.vector, radius, among, clause.epsilon, self.meter.budget.is_over)?)
     }
 }

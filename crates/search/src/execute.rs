@@ -185,7 +185,9 @@ impl<'a, C: Content> Evaluation<'a, C> {
         let vectors = self.index.vectors(clause);
         let kept_count = knn.k.max(clause.ef_runtime.unwrap_or(0)).min(vectors.len());
         self.meter.budget.memory.reserve(kept_count * NEIGHBOUR_BYTES)?;
-        let mut hits = if clause.is_exact {
+        let mut hits = if let Some(radius) = knn.radius {
+            self.within(clause, radius, among)?
+        } else if clause.is_exact {
             vectors.nearest_exactly(&clause.vector, knn.k, among, is_over)?
         } else {
             vectors.nearest(&clause.vector, knn.k, among, clause.ef_runtime, is_over)?

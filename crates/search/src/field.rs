@@ -113,7 +113,7 @@ impl Field {
             FieldKind::Vector(spec) => words.extend(spec.to_words()),
             FieldKind::Tag { separator: None } | FieldKind::Numeric | FieldKind::Geo => {}
         }
-        words.extend(self.flag_names().map(Bytes::from));
+        words.extend(FLAGS.into_iter().filter(|(flag, _)| self.has(*flag)).map(|(_, name)| Bytes::from(name)));
         words
     }
 
@@ -132,8 +132,11 @@ impl Field {
         self.has(Flag::Sortable) && !self.has(Flag::Unnormalized) && !implies_unnormalized
     }
 
-    pub(super) fn flag_names(&self) -> impl Iterator<Item = &'static str> {
-        FLAGS.into_iter().filter(|(flag, _)| self.has(*flag)).map(|(_, name)| name)
+    /// The flags in FT.INFO, which has UNF also where it is implied.
+    pub(super) fn shown_flag_names(&self, key_type: KeyType) -> impl Iterator<Item = &'static str> {
+        let is_unnormalized = self.has(Flag::Sortable) && !self.sorts_in_lower_case(key_type);
+        let is_shown = move |flag| self.has(flag) || flag == Flag::Unnormalized && is_unnormalized;
+        FLAGS.into_iter().filter(move |(flag, _)| is_shown(*flag)).map(|(_, name)| name)
     }
 
     /// False if the next word is no option of this field.

@@ -1,12 +1,15 @@
 //! The fuzz target of the query parser, and the content that it shares with the engine's tests.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use kvorum_protocol::slot::SlotSet;
 use kvorum_protocol::{Protocol, Reply};
 
-use super::{Allowance, Budget, Content, Definition, EncodedPart, FieldValue, Index, Prepared, Request, Shortage};
+use super::{
+    Allowance, Budget, Content, Definition, EncodedPart, FieldValue, Hybrid, Index, Prepared, Request, Shortage,
+};
 
 const SCHEMA: &str = "index SCHEMA t TEXT INDEXEMPTY u TEXT NOSTEM WEIGHT 2 g TAG INDEXMISSING n NUMERIC p GEO \
                       v VECTOR FLAT 6 TYPE UINT8 DIM 2 DISTANCE_METRIC L2";
@@ -59,6 +62,7 @@ pub fn check_query(input: &[u8]) {
     for (key, fields) in DOCUMENTS {
         index.put(Prepared::new(&definition, key.into(), Fields::hash(fields)));
     }
+    check_hybrid(&index, &words);
     for (dialect, protocol) in [("1", Protocol::Resp2), ("2", Protocol::Resp3)] {
         let options = ["DIALECT", dialect, "PARAMS", "4", "v", "aa", "x", "2"].map(str::as_bytes);
         let Ok(request) = Request::parse(&definition, &[&words[..1], &options, &words[1..]].concat()) else { continue };
@@ -71,5 +75,19 @@ pub fn check_query(input: &[u8]) {
         let encoded = postcard::to_stdvec(&part).expect("plain data encodes");
         let part = EncodedPart::read(&encoded).expect("it was just encoded");
         request.reply(&request.merge(vec![part]), &mut Reply::new(protocol));
+    }
+}
+
+/// Takes the first word as the text query of FT.HYBRID, and the others as what follows its vector.
+fn check_hybrid(index: &Index<Fields>, words: &[&[u8]]) {
+    let sides = [b"SEARCH", words[0], b"VSIM", b"@v", b"$v"];
+    let words = [&sides, &words[1..], &["PARAMS", "2", "v", "aa"].map(str::as_bytes)].concat();
+    let Ok(hybrid) = Hybrid::parse(&index.definition, &words) else { return };
+    let budget = &Budget { is_over: &|| false, memory: &crate::Unlimited };
+    let search =
+        |bytes, side: &Request| Ok(index.search_within(bytes, side, &SlotSet::ALL, budget, &mut |_| ())?.into());
+    let Ok(answer) = hybrid.answer(usize::MAX, search) else { return };
+    if let Ok(table) = hybrid.merge(vec![postcard::from_bytes(&answer).expect("it was just encoded")], budget) {
+        table.reply_hybrid(Duration::ZERO, &mut Reply::default());
     }
 }

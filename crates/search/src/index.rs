@@ -5,6 +5,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use bytes::Bytes;
 use kvorum_protocol::slot::KeySlot;
 
 use super::content::{Content, FieldValue};
@@ -15,7 +16,7 @@ use super::error::SearchError;
 use super::field::{Field, FieldKind, Flag};
 use super::id_set::IdSet;
 use super::memory::{Allowance, Shortage, tree_bytes};
-use super::part::IndexStats;
+use super::part::{IndexStats, IndexingFailure};
 use super::prepared::{
     Entries, Prepared, PreparedField, TextSize, for_each_term, strings, term_copies_bytes, visit_terms,
 };
@@ -23,6 +24,8 @@ use super::vector::{VectorIndex, VectorUpkeep};
 
 /// A removal that needs less working memory than this does not ask for it, so that a full node can free memory.
 const UNASKED_BYTES_MAX: usize = 1 << 20;
+/// FT.INFO shows at most this much of the key that was last kept out.
+const FAILED_KEY_BYTES_MAX: usize = 1024;
 
 pub struct Index<C> {
     pub(super) definition: Arc<Definition>,
@@ -30,6 +33,7 @@ pub struct Index<C> {
     /// In the order of the schema.
     pub(super) fields: Vec<FieldIndex>,
     failure_count: u64,
+    last_failure: Option<Arc<IndexingFailure>>,
     /// While added fields are being filled: how many fields have all documents.
     filled_count: Option<usize>,
 }
@@ -52,7 +56,14 @@ pub(super) struct FieldIndex {
 impl<C: Content> Index<C> {
     pub fn new(definition: Arc<Definition>) -> Self {
         let fields = definition.fields.iter().map(|field| FieldIndex::new(&definition, field)).collect();
-        Self { definition, documents: Documents::new(), fields, failure_count: 0, filled_count: None }
+        Self {
+            definition,
+            documents: Documents::new(),
+            fields,
+            failure_count: 0,
+            last_failure: None,
+            filled_count: None,
+        }
     }
 
     /// Takes on the fields that `definition` adds, if any. They get a document when it is put again, and its other
@@ -60,7 +71,9 @@ impl<C: Content> Index<C> {
     pub fn extend(&mut self, definition: &Arc<Definition>, filled_count: Option<usize>) {
         if let added @ [_, ..] = &definition.fields[self.fields.len()..] {
             self.fields.extend(added.iter().map(|field| FieldIndex::new(definition, field)));
-            (self.definition, self.failure_count) = (definition.clone(), 0);
+            self.definition = definition.clone();
+            self.failure_count = 0;
+            self.last_failure = None;
         }
         self.filled_count = filled_count;
     }
@@ -85,10 +98,9 @@ impl<C: Content> Index<C> {
     /// § After a failure the index has either the key's whole old version, or nothing of the key.
     pub fn try_put(&mut self, prepared: Prepared<C>, memory: &dyn Allowance) -> Result<(), Shortage> {
         let Prepared { key, content, fields, reading_bytes } = prepared;
-        let Some(fields) = fields else {
-            // § The old version must go too, or a search would return content that the key no longer has.
-            self.failure_count += 1;
-            return self.try_remove(&key, memory);
+        let fields = match fields {
+            Ok(fields) => fields,
+            Err(reason) => return self.keep_out(&key, reason, memory),
         };
         assert_eq!(fields.len(), self.fields.len(), "the document was prepared for another index");
         let (mut text, reading_bytes) = (TextSize::default(), u32::try_from(reading_bytes).unwrap_or(u32::MAX));
@@ -110,16 +122,20 @@ impl<C: Content> Index<C> {
         for (position, ((field, index), new)) in (0..).zip(definition.fields.iter().zip(&mut self.fields).zip(fields)) {
             let old_content = old.as_ref().filter(|(_, count)| position < *count).map(|(content, _)| content);
             if let (FieldKind::Text { .. }, Entries::Terms(terms)) = (&field.kind, &new.entries) {
-                terms.iter().for_each(|&(_, frequency)| text.add(frequency, frequency));
+                terms.iter().for_each(|&(_, frequency)| text.add(field, frequency, frequency));
             }
-            // The vector index replaces a vector by itself, and keeps the graph node of an equal one.
-            if let Some(old_content) = old_content.filter(|_| !matches!(new.entries, Entries::Vector(_))) {
+            if index.vectors.is_some() {
+                // The vector index replaces vectors by itself, and keeps the graph nodes of equal ones.
+                if !matches!(new.entries, Entries::Vectors(_)) {
+                    index.remove(definition, field, id, None);
+                }
+            } else if let Some(old_content) = old_content {
                 let old_value = old_content.value(&field.identifier);
                 if old_value == new.value {
                     if let (FieldKind::Text { .. }, Entries::Unlisted) = (&field.kind, &new.entries) {
                         let strings = strings_of(field, new.value.as_ref());
                         for_each_term(definition, field, &strings, |word| {
-                            text.add(1, index.terms.frequency(&word, id))
+                            text.add(field, 1, index.terms.frequency(&word, id))
                         });
                     }
                     continue;
@@ -130,6 +146,14 @@ impl<C: Content> Index<C> {
         }
         self.documents.set_text(id, text);
         outcome.inspect_err(|_| self.remove_id(id))
+    }
+
+    fn keep_out(&mut self, key: &[u8], reason: String, memory: &dyn Allowance) -> Result<(), Shortage> {
+        let shown = Bytes::copy_from_slice(&key[..key.len().min(FAILED_KEY_BYTES_MAX)]);
+        self.failure_count += 1;
+        self.last_failure = Some(Arc::new(IndexingFailure { key: shown, reason }));
+        // § The old version must go too, or a search would return content that the key no longer has.
+        self.try_remove(key, memory)
     }
 
     /// Fails, and changes nothing, if there is no memory to read a very large value again.
@@ -156,6 +180,7 @@ impl<C: Content> Index<C> {
         let mut stats = IndexStats {
             documents: self.documents.len() as u64,
             failures: self.failure_count,
+            last_failure: self.last_failure.clone(),
             bytes: self.bytes(),
             ..IndexStats::default()
         };
@@ -252,7 +277,7 @@ impl FieldIndex {
                 visit_terms(definition, field, &strings, &mut |term| {
                     let frequency = self.terms.frequency(&term, id).saturating_add(1).min(field.frequency_max());
                     if matches!(field.kind, FieldKind::Text { .. }) {
-                        text.add(1, frequency);
+                        text.add(field, 1, frequency);
                     }
                     self.insert_term(term.into(), id, frequency, memory)?;
                     memory.reserve(copies_bytes)
@@ -262,11 +287,11 @@ impl FieldIndex {
                 memory.spend(tree_bytes::<(u64, u32)>(points.len()))?;
                 self.points.extend(points.into_iter().map(|point| (point, id)));
             }
-            Entries::Vector(vector) => {
+            Entries::Vectors(list) => {
                 let vectors = self.vectors.as_mut().expect("only vector fields have vectors");
-                memory.spend(vectors.growth_bytes(1, id as usize + 1))?;
+                memory.spend(vectors.growth_bytes(list.len(), id as usize + 1))?;
                 self.missing.remove(id);
-                vectors.put(id, vector);
+                vectors.put(id, list);
             }
         }
         Ok(())
@@ -290,12 +315,12 @@ impl FieldIndex {
             return vectors.remove(id);
         }
         match Entries::of(definition, field, value) {
-            Some(Entries::Terms(terms)) => terms.iter().for_each(|(term, _)| self.terms.remove(term, id)),
-            Some(Entries::Unlisted) => {
+            Ok(Entries::Terms(terms)) => terms.iter().for_each(|(term, _)| self.terms.remove(term, id)),
+            Ok(Entries::Unlisted) => {
                 for_each_term(definition, field, &strings_of(field, value), |term| self.terms.remove(&term, id));
             }
-            Some(Entries::Points(points)) => points.into_iter().for_each(|point| _ = self.points.remove(&(point, id))),
-            Some(Entries::None | Entries::Vector(_)) | None => {}
+            Ok(Entries::Points(points)) => points.into_iter().for_each(|point| _ = self.points.remove(&(point, id))),
+            Ok(Entries::None | Entries::Vectors(_)) | Err(_) => {}
         }
     }
 }

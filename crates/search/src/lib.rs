@@ -43,7 +43,7 @@ mod vector;
 
 #[cfg(fuzzing)]
 pub use aggregate::check_expression;
-pub use aggregate::{Aggregation, Table};
+pub use aggregate::{Aggregation, Hybrid, Table};
 pub use content::{Content, FieldValue, JsonValue};
 pub use definition::{Definition, KeyType};
 pub use encoded::EncodedPart;
@@ -53,7 +53,7 @@ pub use fuzzing::check_query;
 pub use index::Index;
 pub use memory::{Allowance, Shortage, Unlimited};
 pub(crate) use part::Row;
-pub use part::{Budget, IndexStats, Part};
+pub use part::{Budget, IndexStats, IndexingFailure, Part};
 pub use prepared::Prepared;
 pub use request::Request;
 pub(crate) use request::RowOptions;

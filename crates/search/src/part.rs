@@ -2,6 +2,7 @@
 
 use std::cell::Cell;
 use std::ops::AddAssign;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -46,7 +47,7 @@ pub enum SortValue {
 }
 
 /// The figures of one replica's index. They add up over groups.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct IndexStats {
     pub documents: u64,
     /// Versions of keys that were kept out of the index because a value did not fit its field.
@@ -60,6 +61,17 @@ pub struct IndexStats {
     pub vector_bytes: u64,
     /// Vectors that are not yet linked into their HNSW graph.
     pub unlinked_vectors: u64,
+    /// The last of the `failures`. § It is sent apart from the figures, whose encoding earlier releases read.
+    #[serde(skip)]
+    pub last_failure: Option<Arc<IndexingFailure>>,
+}
+
+/// Why a version of a key was kept out of an index.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct IndexingFailure {
+    /// A long key is cut off.
+    pub key: Bytes,
+    pub reason: String,
 }
 
 /// Tells a query when to give up. The engine has no clock.
@@ -96,6 +108,7 @@ impl AddAssign for IndexStats {
         self.bytes += other.bytes;
         self.vector_bytes += other.vector_bytes;
         self.unlinked_vectors += other.unlinked_vectors;
+        self.last_failure = self.last_failure.take().or(other.last_failure);
     }
 }
 

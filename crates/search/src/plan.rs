@@ -29,7 +29,8 @@ pub(super) enum Plan<'a> {
         extent: &'a Extent,
     },
     VectorRange(usize),
-    And(Vec<Plan<'a>>, Proximity),
+    /// With its rank, which a nested query would otherwise compute again at every level.
+    And(Vec<Plan<'a>>, Proximity, u64),
     Or(Vec<Plan<'a>>),
     Not(Box<Plan<'a>>),
     Optional(Box<Plan<'a>>),
@@ -73,7 +74,7 @@ impl<'a> Plan<'a> {
             Self::All => 2 * UNKNOWN,
             Self::Not(operand) | Self::Optional(operand) => operand.rank().max(2 * UNKNOWN),
             Self::VectorRange(_) => u64::MAX,
-            Self::And(operands, _) => operands.iter().map(Self::rank).min().unwrap_or(0),
+            Self::And(_, _, rank) => *rank,
             Self::Or(operands) => operands.iter().map(Self::rank).fold(0, u64::saturating_add),
             Self::Weighted(operand, _) => operand.rank(),
         }
@@ -83,7 +84,7 @@ impl<'a> Plan<'a> {
     pub(super) fn has_words(&self) -> bool {
         match self {
             Self::Words(_) => true,
-            Self::And(operands, _) | Self::Or(operands) => operands.iter().any(Self::has_words),
+            Self::And(operands, ..) | Self::Or(operands) => operands.iter().any(Self::has_words),
             Self::Optional(operand) | Self::Weighted(operand, _) => operand.has_words(),
             Self::All | Self::Sets(_) | Self::Ids(_) | Self::Points { .. } | Self::VectorRange(_) | Self::Not(_) => {
                 false
@@ -109,7 +110,11 @@ impl<'a, C: Content> Planner<'a, C> {
             Node::Missing { field } => Plan::Sets(vec![&self.index.fields[*field].missing]),
             Node::Keys(keys) => Plan::Ids(keys.iter().filter_map(|key| self.index.documents.find(key)).collect()),
             Node::VectorRange(range) => Plan::VectorRange(*range),
-            Node::And(operands, proximity) => Plan::And(self.plan_all(operands)?, *proximity),
+            Node::And(operands, proximity) => {
+                let operands = self.plan_all(operands)?;
+                let rank = operands.iter().map(Plan::rank).min().unwrap_or(0);
+                Plan::And(operands, *proximity, rank)
+            }
             Node::Or(operands) => Plan::Or(self.plan_all(operands)?),
             Node::Not(operand) => Plan::Not(Box::new(self.plan(operand)?)),
             Node::Optional(operand) => Plan::Optional(Box::new(self.plan(operand)?)),

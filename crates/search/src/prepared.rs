@@ -12,12 +12,13 @@ use bytes::Bytes;
 use super::arguments::parse_number;
 use super::content::{Content, FieldValue, JsonValue};
 use super::definition::Definition;
+use super::error::echo;
 use super::field::{Field, FieldKind, Flag};
 use super::geo::Place;
 use super::memory::{Allowance, Shortage, heap_bytes};
 use super::points::number_point;
 use super::tokens::{fold_case, tags, word_length, words};
-use super::vector::Vector;
+use super::vector::{Vector, VectorError, VectorSpec};
 
 /// The terms of a longer value are not listed.
 const LISTED_BYTES_MAX: usize = 64 << 10;
@@ -27,13 +28,15 @@ const LISTING_PER_BYTE: usize = 40;
 const TERM_COPIES_MAX: usize = 4;
 /// An element of a JSON array in the lists of strings and of points, which grow by doubling.
 const ELEMENT_BYTES: usize = 48;
+/// Limit on the matches of a vector field's path in one document. They are all put and removed in one step.
+pub(super) const VECTORS_PER_DOCUMENT_MAX: usize = 4096;
 
 /// A version of a key, ready for [`super::Index::try_put`].
 pub struct Prepared<C> {
     pub(super) key: Bytes,
     pub(super) content: C,
-    /// One for each field of the schema. `None` if a value does not fit its field.
-    pub(super) fields: Option<Vec<PreparedField>>,
+    /// One for each field of the schema. If a value does not fit its field, the reason for FT.INFO.
+    pub(super) fields: Result<Vec<PreparedField>, String>,
     /// The memory that reading its largest value again takes, as a removal does.
     pub(super) reading_bytes: usize,
 }
@@ -53,7 +56,21 @@ pub(super) enum Entries {
     Unlisted,
     /// Numbers or places.
     Points(Vec<u64>),
-    Vector(Vector),
+    /// At least one.
+    Vectors(Vec<Vector>),
+}
+
+/// Why a value does not fit its field.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum Misfit {
+    #[error("Invalid value: expected {0}")]
+    Type(&'static str),
+    #[error("Invalid vector length: expected {expected} bytes, got {size}")]
+    BlobSize { size: usize, expected: usize },
+    #[error("Limit exceeded: at most {VECTORS_PER_DOCUMENT_MAX} vectors of a document")]
+    VectorCount,
+    #[error(transparent)]
+    Vector(#[from] VectorError),
 }
 
 /// The figures of a document by which scorers normalize.
@@ -78,10 +95,12 @@ impl Allowance for Counted<'_> {
 }
 
 impl TextSize {
-    /// Adds `count` occurrences of a word that has this frequency.
-    pub(super) fn add(&mut self, count: u32, frequency: u32) {
-        self.word_count = self.word_count.saturating_add(count);
-        self.frequency_max = self.frequency_max.max(frequency);
+    /// Adds `count` occurrences of a word that has this frequency in the field. As in Redis, an occurrence counts as
+    /// the field's weight, rounded down and at least 1.
+    pub(super) fn add(&mut self, field: &Field, count: u32, frequency: u32) {
+        let weight = if let FieldKind::Text { weight } = field.kind { (weight as u32).max(1) } else { 1 };
+        self.word_count = self.word_count.saturating_add(count.saturating_mul(weight));
+        self.frequency_max = self.frequency_max.max(frequency.saturating_mul(weight));
     }
 }
 
@@ -98,61 +117,59 @@ impl<C: Content> Prepared<C> {
             let reading = Counted(memory, Cell::new(0));
             let value = content.value_within(&field.identifier, &reading)?;
             value.iter().try_for_each(|value| pay_for_splitting(field, value, &reading))?;
-            let Some(entries) = Entries::of(definition, field, value.as_ref()) else {
-                return Ok(Self { key, content, fields: None, reading_bytes });
+            let entries = match Entries::of(definition, field, value.as_ref()) {
+                Ok(entries) => entries,
+                Err(misfit) => {
+                    let reason = format!("{misfit} in field `{}`", echo(&field.name));
+                    return Ok(Self { key, content, fields: Err(reason), reading_bytes });
+                }
             };
             if let Entries::Terms(terms) = &entries {
                 memory.spend(terms.iter().map(|entry| size_of_val(entry) + heap_bytes(entry.0.len())).sum())?;
             }
-            if let (FieldKind::Vector(spec), Entries::Vector(_)) = (&field.kind, &entries) {
-                memory.spend(spec.stored_bytes())?;
+            if let Entries::Vectors(_) = &entries {
                 fields.push(PreparedField { value: None, entries });
             } else {
                 reading_bytes = reading_bytes.max(reading.1.get());
                 fields.push(PreparedField { value, entries });
             }
         }
-        Ok(Self { key, content, fields: Some(fields), reading_bytes })
+        Ok(Self { key, content, fields: Ok(fields), reading_bytes })
     }
 
     /// The content, if a value does not fit its field and the index will not keep it.
     pub fn unfit_content(&self) -> Option<&C> {
-        self.fields.is_none().then_some(&self.content)
+        self.fields.is_err().then_some(&self.content)
     }
 }
 
 impl Entries {
-    /// `None` if the value does not fit the field.
-    pub(super) fn of(definition: &Definition, field: &Field, value: Option<&FieldValue>) -> Option<Self> {
+    pub(super) fn of(definition: &Definition, field: &Field, value: Option<&FieldValue>) -> Result<Self, Misfit> {
         let is_used = !field.has(Flag::NoIndex) || field.has(Flag::Sortable);
-        let Some(value) = value.filter(|_| is_used) else { return Some(Self::None) };
+        let Some(value) = value.filter(|_| is_used) else { return Ok(Self::None) };
         let entries = match &field.kind {
             FieldKind::Tag { .. } | FieldKind::Text { .. } => {
-                let strings = strings(field, value)?;
+                let strings = strings(field, value).ok_or(Misfit::Type("a string"))?;
                 if text_bytes(&strings) > LISTED_BYTES_MAX {
                     Self::Unlisted
                 } else {
                     Self::counted(definition, field, &strings)
                 }
             }
-            FieldKind::Numeric => Self::Points(numbers(value)?.into_iter().map(number_point).collect()),
-            FieldKind::Geo => {
-                let places = strings(field, value)?.into_iter().map(|string| Place::parse(string).map(Place::point));
-                Self::Points(places.collect::<Option<_>>()?)
+            FieldKind::Numeric => {
+                Self::Points(numbers(value).ok_or(Misfit::Type("a number"))?.into_iter().map(number_point).collect())
             }
-            FieldKind::Vector(spec) => match value {
-                FieldValue::Bytes(blob) => Self::Vector(spec.decode(blob).ok()?),
-                FieldValue::Json(matches) => match &matches[..] {
-                    [] | [JsonValue::Null] => Self::None,
-                    [JsonValue::Array(components)] => {
-                        let numbers: Option<Vec<f64>> = components.iter().map(json_number).collect();
-                        Self::Vector(spec.of_numbers(&numbers?).ok()?)
-                    }
-                    _ => return None,
-                },
-            },
+            FieldKind::Geo => {
+                let point = |string| Place::parse(string).map(Place::point);
+                let points = strings(field, value).and_then(|strings| strings.into_iter().map(point).collect());
+                Self::Points(points.ok_or(Misfit::Type("a longitude and a latitude"))?)
+            }
+            FieldKind::Vector(spec) => {
+                let vectors = vectors(spec, value)?;
+                if vectors.is_empty() { Self::None } else { Self::Vectors(vectors) }
+            }
         };
-        Some(if field.has(Flag::NoIndex) { Self::None } else { entries })
+        Ok(if field.has(Flag::NoIndex) { Self::None } else { entries })
     }
 
     fn counted(definition: &Definition, field: &Field, strings: &[&[u8]]) -> Self {
@@ -212,7 +229,9 @@ pub(super) fn text_bytes(strings: &[&[u8]]) -> usize {
 
 /// Asks for the working memory of [`Entries::of`] and [`visit_terms`].
 pub(super) fn pay_for_splitting(field: &Field, value: &FieldValue, memory: &dyn Allowance) -> Result<(), Shortage> {
-    if let FieldValue::Json(matches) = value {
+    if let FieldKind::Vector(spec) = &field.kind {
+        return memory.spend(vector_count(value) * spec.stored_bytes());
+    } else if let FieldValue::Json(matches) = value {
         memory.spend(elements(matches).count() * ELEMENT_BYTES)?;
     }
     let has_terms = matches!(field.kind, FieldKind::Tag { .. } | FieldKind::Text { .. });
@@ -254,6 +273,39 @@ pub(super) fn numbers(value: &FieldValue) -> Option<Vec<f64>> {
         FieldValue::Bytes(bytes) => Some(vec![parse_number(bytes.trim_ascii_start())?]),
         FieldValue::Json(matches) => elements(matches).map(json_number).collect(),
     }
+}
+
+/// A bound on the number of vectors that a value adds to a field.
+pub(super) fn vector_count(value: &FieldValue) -> usize {
+    match value {
+        FieldValue::Bytes(_) => 1,
+        FieldValue::Json(matches) => matches.len().min(VECTORS_PER_DOCUMENT_MAX),
+    }
+}
+
+/// Each match of a path is a vector or null.
+fn vectors(spec: &VectorSpec, value: &FieldValue) -> Result<Vec<Vector>, Misfit> {
+    let matches = match value {
+        FieldValue::Json(matches) if matches.len() > VECTORS_PER_DOCUMENT_MAX => return Err(Misfit::VectorCount),
+        FieldValue::Json(matches) => matches,
+        FieldValue::Bytes(blob) => {
+            return match spec.decode(blob) {
+                Err(VectorError::BlobSize { size, expected }) => Err(Misfit::BlobSize { size, expected }),
+                decoded => Ok(vec![decoded?]),
+            };
+        }
+    };
+    let vector = |value: &JsonValue| {
+        let no_numbers = Misfit::Type("an array of numbers");
+        let JsonValue::Array(components) = value else { return Err(no_numbers) };
+        if !components.iter().all(|component| json_number(component).is_some()) {
+            return Err(no_numbers);
+        } else if components.len() != spec.dimensions {
+            return Err(VectorError::ComponentCount { count: components.len(), expected: spec.dimensions }.into());
+        }
+        Ok(spec.of_numbers(&components.iter().filter_map(json_number).collect::<Vec<_>>())?)
+    };
+    matches.iter().filter(|value| **value != JsonValue::Null).map(vector).collect()
 }
 
 /// The matches of a path, with each array replaced by its elements, and without nulls.

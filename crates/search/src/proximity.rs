@@ -127,7 +127,7 @@ impl<'a> Confirmation<'a> {
 fn collect_words<'a>(plan: &Plan<'a>, words: &mut Vec<FieldWord<'a>>) {
     match plan {
         Plan::Words(terms) => words.extend(terms.iter().flatten()),
-        Plan::And(operands, _) | Plan::Or(operands) => {
+        Plan::And(operands, ..) | Plan::Or(operands) => {
             operands.iter().for_each(|operand| collect_words(operand, words))
         }
         Plan::Weighted(operand, _) => collect_words(operand, words),

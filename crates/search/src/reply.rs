@@ -2,7 +2,7 @@
 
 use kvorum_protocol::{Protocol, Reply};
 
-use super::definition::Definition;
+use super::definition::{Definition, KeyType};
 use super::encoded::{EncodedPart, EncodedRow};
 use super::field::{Field, FieldKind};
 use super::language::Language;
@@ -124,11 +124,12 @@ impl Definition {
             definition.push(("default_language", Value::Text(self.language.name().as_bytes())));
         }
         definition.push(("default_score", Value::Real(self.score)));
+        let attributes = self.fields.iter().map(|field| field.info(self.key_type, reply.protocol()));
         let mut info = vec![
             ("index_name", Value::Text(&self.name)),
             ("index_options", Value::texts(&self.inert_options)),
             ("index_definition", Value::Map(definition)),
-            ("attributes", Value::List(self.fields.iter().map(|field| field.info(reply.protocol())).collect())),
+            ("attributes", Value::List(attributes.collect())),
             ("num_docs", Value::Count(stats.documents)),
             ("max_doc_id", Value::Count(stats.documents)),
             ("num_terms", Value::Count(stats.terms)),
@@ -158,15 +159,9 @@ impl Definition {
             ("cursor_stats", Value::Map(CURSOR_STATS.map(|name| (name, Value::Count(0))).into())),
         ];
         info.extend(self.stop_words.as_ref().map(|words| ("stopwords_list", Value::texts(words))));
-        let errors = vec![
-            ("indexing failures", Value::Count(stats.failures)),
-            ("last indexing error", Value::Text(b"N/A")),
-            ("last indexing error key", Value::Text(b"N/A")),
-            ("background indexing status", Value::Text(if is_suspended { b"OOM failure" } else { b"OK" })),
-        ];
         info.extend([
             ("dialect_stats", Value::Map(DIALECT_STATS.map(|name| (name, Value::Count(0))).into())),
-            ("Index Errors", Value::Map(errors)),
+            ("Index Errors", stats.errors(is_suspended)),
             ("field statistics", Value::List(Vec::new())),
             ("unlinked_vectors", Value::Count(stats.unlinked_vectors)),
         ]);
@@ -175,8 +170,21 @@ impl Definition {
     }
 }
 
+impl IndexStats {
+    fn errors(&self, is_suspended: bool) -> Value<'_> {
+        let last = self.last_failure.as_deref();
+        Value::Map(vec![
+            ("indexing failures", Value::Count(self.failures)),
+            ("last indexing error", Value::Text(last.map_or(b"N/A", |last| last.reason.as_bytes()))),
+            ("last indexing error key", Value::Text(last.map_or(b"N/A", |last| &last.key))),
+            ("background indexing status", Value::Text(if is_suspended { b"OOM failure" } else { b"OK" })),
+        ])
+    }
+}
+
 impl Field {
-    fn info(&self, protocol: Protocol) -> Value<'_> {
+    fn info(&self, key_type: KeyType, protocol: Protocol) -> Value<'_> {
+        let count = |count: usize| Value::Count(count as u64);
         let text = |text: &'static str| Value::Text(text.as_bytes());
         let mut pairs = vec![
             ("identifier", Value::Text(&self.identifier)),
@@ -189,20 +197,28 @@ impl Field {
             FieldKind::Numeric | FieldKind::Geo => {}
             FieldKind::Vector(spec) => {
                 pairs.extend([
-                    ("algorithm", text(spec.algorithm.name())),
+                    ("algorithm", text(spec.algorithm_name())),
                     ("data_type", text(spec.element.name())),
-                    ("dim", Value::Count(spec.dimensions as u64)),
+                    ("dim", count(spec.dimensions)),
                     ("distance_metric", text(spec.metric.name())),
                 ]);
-                if let Algorithm::Hnsw { m, ef_construction, .. } = spec.algorithm {
-                    pairs.extend([
-                        ("M", Value::Count(m as u64)),
-                        ("ef_construction", Value::Count(ef_construction as u64)),
-                    ]);
+                match (spec.algorithm, &spec.vamana) {
+                    (Algorithm::Flat, _) => {}
+                    (Algorithm::Hnsw { m, ef_construction, .. }, None) => {
+                        pairs.extend([("M", count(m)), ("ef_construction", count(ef_construction))]);
+                    }
+                    (Algorithm::Hnsw { ef_construction, .. }, Some(vamana)) => {
+                        pairs.extend([
+                            ("graph_max_degree", count(vamana.degree_max)),
+                            ("construction_window_size", count(ef_construction)),
+                            ("compression", text(vamana.compression.unwrap_or("NO_COMPRESSION"))),
+                        ]);
+                        pairs.extend(vamana.compression_numbers().map(|(_, name, number)| (name, count(number))));
+                    }
                 }
             }
         }
-        let flags = self.flag_names().map(text);
+        let flags = self.shown_flag_names(key_type).map(text);
         match protocol {
             Protocol::Resp2 => {
                 Value::List(pairs.into_iter().flat_map(|(name, value)| [text(name), value]).chain(flags).collect())

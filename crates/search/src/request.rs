@@ -35,7 +35,7 @@ pub struct Request {
     pub(super) has_content: bool,
     pub(super) has_scores: bool,
     pub(super) has_sort_keys: bool,
-    timeout_ms: Option<u64>,
+    pub(super) timeout_ms: Option<u64>,
 }
 
 #[derive(Debug, Clone, PartialEq)]

@@ -135,7 +135,7 @@ impl<C: Content> Evaluation<'_, C> {
                     self.add_term_scores(scorer, term, ids, weight, scores)?;
                 }
             }
-            Plan::And(operands, _) => {
+            Plan::And(operands, ..) => {
                 operands.iter().try_for_each(|operand| self.add_scores(scorer, operand, ids, weight, scores))?;
             }
             Plan::Or(operands) if scorer == Scorer::DisMax => {

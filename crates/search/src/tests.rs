@@ -1,6 +1,7 @@
 //! Tests of the engine as a whole, and what they share.
 
 mod definitions;
+mod hybrid;
 mod limits;
 mod model;
 mod queries;
@@ -9,6 +10,7 @@ mod replies;
 use std::sync::Arc;
 
 use kvorum_protocol::slot::SlotSet;
+use kvorum_protocol::{Protocol, Reply};
 
 use super::fuzzing::Fields;
 use super::{Budget, Definition, Index, Part, Prepared, Request, SearchError};
@@ -50,4 +52,13 @@ fn keys(part: &Part) -> Vec<String> {
 /// The keys in the reply's order, separated by blanks, or the error.
 fn outcome(index: &Index<Fields>, query: &str, options: &str) -> String {
     search(index, query, options).map_or_else(|error| error.to_string(), |part| keys(&part).join(" "))
+}
+
+/// The reply with blanks for its line ends, and without the lengths of its bulk strings.
+fn written(protocol: Protocol, write: impl FnOnce(&mut Reply)) -> String {
+    let mut reply = Reply::new(protocol);
+    write(&mut reply);
+    let text = String::from_utf8_lossy(&reply.take()).into_owned();
+    let is_length = |line: &str| line.strip_prefix('$').is_some_and(|length| length.parse::<usize>().is_ok());
+    text.lines().filter(|line| !is_length(line)).collect::<Vec<_>>().join(" ")
 }

@@ -18,7 +18,7 @@ const SETTINGS: [(&str, &str, &str); 8] = [
     ("indexes_all", "INDEXALL", "false"),
 ];
 /// Each name in a vector field's description, and its option.
-const VECTOR_SETTINGS: [(&str, &str); 7] = [
+const VECTOR_SETTINGS: [(&str, &str); 13] = [
     ("data_type", "TYPE"),
     ("dim", "DIM"),
     ("distance_metric", "DISTANCE_METRIC"),
@@ -26,6 +26,12 @@ const VECTOR_SETTINGS: [(&str, &str); 7] = [
     ("ef_construction", "EF_CONSTRUCTION"),
     ("ef_runtime", "EF_RUNTIME"),
     ("epsilon", "EPSILON"),
+    ("graph_max_degree", "GRAPH_MAX_DEGREE"),
+    ("construction_window_size", "CONSTRUCTION_WINDOW_SIZE"),
+    ("search_window_size", "SEARCH_WINDOW_SIZE"),
+    ("compression", "COMPRESSION"),
+    ("training_threshold", "TRAINING_THRESHOLD"),
+    ("reduced_dim", "REDUCE"),
 ];
 const FLAGS: [&str; 8] =
     ["CASESENSITIVE", "SORTABLE", "UNF", "NOSTEM", "NOINDEX", "WITHSUFFIXTRIE", "INDEXEMPTY", "INDEXMISSING"];
@@ -78,7 +84,10 @@ fn field(attribute: &[Bytes]) -> Option<Vec<Bytes>> {
             algorithm = rest.next();
         } else {
             let (_, option) = VECTOR_SETTINGS.into_iter().find(|(known, _)| word == known)?;
-            vector.extend([option.into(), rest.next()?]);
+            let value = rest.next()?;
+            if value != "NO_COMPRESSION" {
+                vector.extend([option.into(), value]);
+            }
         }
     }
     let vector = if kind == "VECTOR" { with_count(algorithm?, vector) } else { Vec::new() };
@@ -131,8 +140,10 @@ mod tests {
     #[test]
     fn a_definition_is_read_back_from_its_own_description() {
         let given = "i ON JSON PREFIX 1 a: STOPWORDS 1 x SCORE 0.5 LANGUAGE german SCHEMA $.t AS t TAG CASESENSITIVE \
-                     $.w AS w TEXT WEIGHT 2 NOSTEM $.n AS n NUMERIC SORTABLE $.v AS v VECTOR HNSW 8 TYPE FLOAT16 DIM 3 \
-                     DISTANCE_METRIC IP M 8";
+                     $.w AS w TEXT WEIGHT 2 NOSTEM $.n AS n NUMERIC SORTABLE UNF $.v VECTOR HNSW 8 TYPE FLOAT16 DIM 3 \
+                     DISTANCE_METRIC IP M 8 $.s VECTOR SVS-VAMANA 6 TYPE FLOAT32 DIM 4 DISTANCE_METRIC L2 \
+                     $.l VECTOR SVS-VAMANA 12 TYPE FLOAT32 DIM 8 DISTANCE_METRIC L2 GRAPH_MAX_DEGREE 41 \
+                     COMPRESSION LeanVec4x8 REDUCE 3";
         let definition = Definition::parse(&given.split(' ').map(str::as_bytes).collect::<Vec<_>>()).unwrap();
         let mut reply = Reply::default();
         definition.reply_info(&IndexStats::default(), Some(1.0), &mut reply);

@@ -5,6 +5,7 @@ mod blocking;
 mod bloom_model;
 mod cuckoo_and_count_min;
 mod further_types;
+mod hybrid_search;
 mod idempotent_producers;
 mod json_and_bloom;
 mod json_model;

@@ -89,6 +89,7 @@ pub enum SearchCommand {
     AliasDelete,
     Search,
     Aggregate,
+    Hybrid,
     TagValues,
     Info,
     List,

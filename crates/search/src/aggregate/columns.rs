@@ -18,8 +18,8 @@ use crate::field::FieldKind;
 use crate::tokens::fold_case;
 use crate::{Definition, KeyType, Request, Row, SearchError};
 
-const KEY: &[u8] = b"__key";
-const SCORE: &[u8] = b"__score";
+pub(super) const KEY: &[u8] = b"__key";
+pub(super) const SCORE: &[u8] = b"__score";
 
 /// The columns before the first `GROUPBY`, or between two of them.
 #[derive(Debug, Default)]
@@ -109,9 +109,23 @@ impl Columns {
         loaded.collect_tree::<BTreeMap<_, _>>().into_iter().collect()
     }
 
-    /// Adds the score of `ADDSCORES`, which stages may have named already.
-    pub fn supply_score(&mut self) -> Result<(), SearchError> {
-        self.supply(SCORE, Source::Score)
+    pub fn supply_key(&mut self) -> Result<(), SearchError> {
+        self.supply(KEY, Source::Key)
+    }
+
+    /// Adds the row's score under this name, which stages may have named already.
+    pub fn supply_score(&mut self, name: &[u8]) -> Result<(), SearchError> {
+        self.supply(name, Source::Score)
+    }
+
+    /// Gives the row's score to the stages that have named `__score`, and adds no column otherwise.
+    pub fn offer_score(&mut self) {
+        self.redirect(SCORE, &Source::Score);
+    }
+
+    /// Adds a number that the origin puts among a row's fields, which stages may have named already.
+    pub fn supply_number(&mut self, name: &Bytes) -> Result<(), SearchError> {
+        self.supply(name, Source::Supplied(name.clone(), Reading::Number))
     }
 
     /// Adds a distance that the query yields, which stages may have named already.
@@ -145,13 +159,18 @@ impl Columns {
         Reader { sources: &self.sources, columns, requested }
     }
 
-    /// Makes `source` the source of all columns that read `name`, and shows it first.
-    fn supply(&mut self, name: &[u8], source: Source) -> Result<(), SearchError> {
+    /// Makes `source` the source of all columns that read `name`.
+    fn redirect(&mut self, name: &[u8], source: &Source) {
         for known in &mut self.sources {
             if matches!(known, Source::Loaded(field, _) | Source::Supplied(field, _) if field == name) {
                 *known = source.clone();
             }
         }
+    }
+
+    /// Like [`Self::redirect`], and shows the property first.
+    fn supply(&mut self, name: &[u8], source: Source) -> Result<(), SearchError> {
+        self.redirect(name, &source);
         if self.find(name).is_none() {
             self.add(name, source)?;
         }

@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `plan.rs`, `columns.rs` | the command's words, and the properties that they name |
 //! | `aggregation.rs`, `fold.rs` | running the stages |
+//! | `hybrid_plan.rs`, `hybrid.rs` | `FT.HYBRID`, whose stages run over the fused rows of two searches |
 //! | `group.rs`, `reducer.rs` | `GROUPBY` and its reducers |
 //! | `expression.rs`, `evaluate.rs`, `functions.rs`, `time.rs` | the expressions of `APPLY` and `FILTER` |
 //! | `value.rs`, `table.rs` | values, rows and replies |
@@ -22,6 +23,8 @@ mod functions;
 #[cfg(any(test, fuzzing))]
 mod fuzzing;
 mod group;
+mod hybrid;
+mod hybrid_plan;
 mod limits;
 mod plan;
 mod reducer;
@@ -35,4 +38,5 @@ pub use aggregation::Aggregation;
 pub(crate) use error::AggregateError;
 #[cfg(fuzzing)]
 pub use fuzzing::check_expression;
+pub use hybrid::Hybrid;
 pub use table::Table;

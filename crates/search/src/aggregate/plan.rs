@@ -1,7 +1,7 @@
 //! Reads the words of `FT.AGGREGATE` into the request that the leaders run and the stages that the origin runs.
 
 use super::aggregation::{Aggregation, Arrangement, CursorOptions, Stage};
-use super::columns::Columns;
+use super::columns::{Columns, SCORE};
 use super::error::AggregateError;
 use super::expression::Expression;
 use super::group::Grouping;
@@ -16,15 +16,15 @@ const CURSOR_COUNT_DEFAULT: usize = 1000;
 /// Also the default. A longer time is shortened to this, as in Redis.
 const CURSOR_IDLE_MS_MAX: u64 = 300_000;
 
-struct Planner<'a, 'w> {
+pub(super) struct Planner<'a, 'w> {
     definition: &'w Definition,
-    arguments: Arguments<'a, 'w>,
-    options: RowOptions<'a>,
+    pub arguments: Arguments<'a, 'w>,
+    pub options: RowOptions<'a>,
     cursor: Option<CursorOptions>,
     stages: Vec<Stage>,
     expressions_bytes: usize,
     /// The columns of the documents' rows.
-    documents: Columns,
+    pub documents: Columns,
     /// The columns since the last `GROUPBY`, if there was one.
     groups: Option<Columns>,
     /// The position of the stage that `SORTBY` and `LIMIT` have shared since the last `GROUPBY`.
@@ -36,7 +36,27 @@ impl Aggregation {
     pub fn parse(definition: &Definition, words: &[&[u8]]) -> Result<Self, SearchError> {
         let mut arguments = Arguments(words);
         let options = RowOptions { query: arguments.value("FT.AGGREGATE")?, ..RowOptions::default() };
-        let mut planner = Planner {
+        let mut planner = Planner::new(definition, arguments, options);
+        while let Some(word) = planner.arguments.next_word() {
+            planner.read_clause(word)?;
+        }
+        if planner.options.with_scores {
+            planner.documents.supply_score(SCORE)?;
+        }
+        let mut aggregation = planner.finish()?;
+        // The groups need not send the rows that a leading LIMIT drops.
+        if let Some(Stage::Arrange(Arrangement { keys, offset, count: Some(count) })) = aggregation.stages.first()
+            && keys.is_empty()
+        {
+            aggregation.request.page.end = offset.saturating_add(*count);
+        }
+        Ok(aggregation)
+    }
+}
+
+impl<'a, 'w> Planner<'a, 'w> {
+    pub fn new(definition: &'w Definition, arguments: Arguments<'a, 'w>, options: RowOptions<'a>) -> Self {
+        Self {
             definition,
             arguments,
             options,
@@ -46,17 +66,10 @@ impl Aggregation {
             documents: Columns::default(),
             groups: None,
             arrangement: None,
-        };
-        while let Some(word) = planner.arguments.next_word() {
-            planner.read_clause(word)?;
-            STAGES.check(planner.stages.len())?;
         }
-        planner.finish()
     }
-}
 
-impl Planner<'_, '_> {
-    fn read_clause(&mut self, word: &[u8]) -> Result<(), SearchError> {
+    pub fn read_clause(&mut self, word: &[u8]) -> Result<(), SearchError> {
         match keyword(word).as_str() {
             "ADDSCORES" => self.options.with_scores = true,
             "SCORER" => self.options.scorer = Some(self.arguments.value("SCORER")?),
@@ -87,7 +100,7 @@ impl Planner<'_, '_> {
             }
             _ => self.options.parsing.read(word, &mut self.arguments)?,
         }
-        Ok(())
+        STAGES.check(self.stages.len())
     }
 
     fn read_cursor(&mut self) -> Result<(), SearchError> {
@@ -184,7 +197,7 @@ impl Planner<'_, '_> {
     }
 
     /// As in Redis, `SORTBY` and `LIMIT` form one stage, in either order, unless a `GROUPBY` stands between them.
-    fn arrangement(&mut self) -> &mut Arrangement {
+    pub fn arrangement(&mut self) -> &mut Arrangement {
         let position = *self.arrangement.get_or_insert_with(|| {
             self.stages.push(Stage::Arrange(Arrangement::default()));
             self.stages.len() - 1
@@ -206,20 +219,12 @@ impl Planner<'_, '_> {
         }
     }
 
-    fn finish(self) -> Result<Aggregation, SearchError> {
+    pub fn finish(self) -> Result<Aggregation, SearchError> {
         let Self { definition, mut options, cursor, stages, mut documents, groups, .. } = self;
-        if options.with_scores {
-            documents.supply_score()?;
-        }
-        (options.loads, options.loads_all) = (documents.loads(), documents.loads_all);
+        options.loads = documents.loads();
+        options.loads_all = documents.loads_all;
         let has_any_field = options.loads_all && definition.key_type == KeyType::Hash;
-        let mut request = Request::for_rows(definition, options)?;
-        // The groups need not send the rows that a leading LIMIT drops.
-        if let Some(Stage::Arrange(Arrangement { keys, offset, count: Some(count) })) = stages.first()
-            && keys.is_empty()
-        {
-            request.page.end = offset.saturating_add(*count);
-        }
+        let request = Request::for_rows(definition, options)?;
         for name in request.distance_names() {
             documents.supply_distance(name)?;
         }

@@ -1,6 +1,7 @@
 //! The rows that pass through the stages, and the finished result that a reply or a cursor takes them from.
 
 use std::collections::VecDeque;
+use std::time::Duration;
 
 use bytes::Bytes;
 use kvorum_protocol::{Protocol, Reply};
@@ -71,6 +72,21 @@ impl Table {
                 record.reply(&self.properties, reply);
             }),
         }
+    }
+
+    /// Writes all rows as the reply of FT.HYBRID.
+    pub fn reply_hybrid(&self, took: Duration, reply: &mut Reply) {
+        reply.map(4);
+        reply.simple("total_results");
+        reply.integer(self.total as i64);
+        reply.simple("results");
+        reply.array(self.records.len());
+        self.records.iter().for_each(|record| record.reply(&self.properties, reply));
+        reply.simple("warnings");
+        reply.array(0);
+        reply.simple("execution_time");
+        // Clients take 0 for a query that has not run.
+        reply.double(took.as_micros().max(1) as f64 / 1000.0);
     }
 }
 

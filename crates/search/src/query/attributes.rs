@@ -62,6 +62,9 @@ impl<'a> Parser<'a> {
                     let epsilon = parse_number(value).filter(|epsilon| *epsilon > 0.0 && epsilon.is_finite());
                     self.ranges[*range].clause.epsilon = Some(epsilon.ok_or_else(|| invalid("EPSILON"))?);
                 }
+                ("SEARCH_WINDOW_SIZE" | "SEARCH_BUFFER_CAPACITY" | "USE_SEARCH_HISTORY", Node::VectorRange(_)) => {
+                    check_vamana_hint(name, value)?;
+                }
                 _ => return Err(SearchError::UnknownAttribute(echo(name))),
             }
         }
@@ -70,12 +73,14 @@ impl<'a> Parser<'a> {
 }
 
 impl VectorClause {
-    pub(super) fn set_knn_attribute(&mut self, (name, value): Attribute<'_>) -> Result<(), SearchError> {
+    pub(crate) fn set_knn_attribute(&mut self, (name, value): Attribute<'_>) -> Result<(), SearchError> {
         let invalid = |name| SearchError::InvalidValue { name, value: echo(value) };
         let count = |name| parse::<usize>(value).filter(|count| *count > 0).ok_or_else(|| invalid(name));
         match keyword(name).as_str() {
             "AS" | "YIELD_DISTANCE_AS" => self.name_distance(value)?,
             "EF_RUNTIME" => self.ef_runtime = Some(count("EF_RUNTIME")?),
+            "SEARCH_WINDOW_SIZE" => self.ef_runtime = Some(count("SEARCH_WINDOW_SIZE")?),
+            "SEARCH_BUFFER_CAPACITY" | "USE_SEARCH_HISTORY" => check_vamana_hint(name, value)?,
             // The graph walk skips what the filter excludes, so there are no batches to size.
             "BATCH_SIZE" => _ = count("BATCH_SIZE")?,
             // Neighbours are ranked by distance, and every group finds all k of them.
@@ -94,6 +99,15 @@ impl VectorClause {
         self.distance_name = Some(Bytes::from(unescape(name).into_owned()));
         Ok(())
     }
+}
+
+/// Checks an attribute that tunes the search of SVS-VAMANA in Redis, and has no effect here.
+fn check_vamana_hint(name: &[u8], value: &[u8]) -> Result<(), SearchError> {
+    let is_valid = match keyword(name).as_str() {
+        "USE_SEARCH_HISTORY" => matches!(keyword(value).as_str(), "ON" | "OFF" | "AUTO"),
+        _ => parse::<usize>(value).is_some_and(|count| count > 0),
+    };
+    if is_valid { Ok(()) } else { Err(SearchError::InvalidValue { name: "SVS-VAMANA", value: echo(value) }) }
 }
 
 fn parse_truth(value: &[u8]) -> Option<bool> {

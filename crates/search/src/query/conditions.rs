@@ -106,7 +106,7 @@ impl<'a> Parser<'a> {
         if self.scanner.accept_all(&["=>", "{"]) {
             self.attributes()?.into_iter().try_for_each(|attribute| clause.set_knn_attribute(attribute))?;
         }
-        Ok(Knn { clause, k })
+        Ok(Knn { clause, k, radius: None })
     }
 
     fn vector_clause(&mut self, name: Scanner<'_>, blob: &'a [u8]) -> Result<VectorClause, SearchError> {
@@ -119,7 +119,7 @@ impl<'a> Parser<'a> {
         };
         let parameter = blob.strip_prefix(b"$").ok_or(SearchError::InvalidQuery("a vector must be a parameter"))?;
         let vector = spec.decode(self.parameter(parameter)?)?;
-        Ok(VectorClause { field, vector, distance_name: None, ef_runtime: None, epsilon: None, is_exact: false })
+        Ok(VectorClause::new(field, vector))
     }
 
     fn points(&self, name: Scanner<'_>, field_type: &'static str, extent: Extent) -> Result<Node, SearchError> {

@@ -18,4 +18,4 @@ mod terms;
 mod tree;
 
 pub(super) use conditions::numeric_extent;
-pub(super) use tree::{Knn, Node, Proximity, Query, QueryOptions, VectorClause};
+pub(super) use tree::{Dialect, Knn, Node, Proximity, Query, QueryOptions, VectorClause};

@@ -12,8 +12,9 @@ use crate::tokens::unescape;
 
 /// Limit on a query's text, including each parameter as often as the query uses it.
 const QUERY_BYTES_MAX: usize = 4 << 20;
-/// Limit on nested parentheses, negations and fields. Parsing and evaluation recurse once for each.
-const DEPTH_MAX: usize = 128;
+/// Limit on nested parentheses, negations and fields. Parsing and evaluation recurse once for each. Libraries
+/// nest a pair of parentheses for each alternative, and Redis takes up to 256.
+const DEPTH_MAX: usize = 300;
 const NODES_MAX: usize = 16_384;
 
 pub(super) type Parsed = Result<Option<Node>, SearchError>;
@@ -124,8 +125,12 @@ impl<'a> Parser<'a> {
         }
     }
 
+    /// `(a | b) | c` becomes one union, since libraries write any number of alternatives that way.
     fn union(&mut self, operand: fn(&mut Self) -> Parsed) -> Parsed {
-        let mut operands = Vec::from_iter(operand(self)?);
+        let mut operands = match operand(self)? {
+            Some(Node::Or(inner)) => inner,
+            first => Vec::from_iter(first),
+        };
         while self.scanner.peek() == Some(b'|') {
             self.scanner.offset += 1;
             operands.extend(operand(self)?);

@@ -84,6 +84,8 @@ pub(crate) struct VectorRange {
 pub(crate) struct Knn {
     pub clause: VectorClause,
     pub k: usize,
+    /// Set by the RANGE of FT.HYBRID: only vectors up to this distance are neighbours.
+    pub radius: Option<f32>,
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -114,6 +116,12 @@ impl Node {
             Self::And(operands, _) | Self::Or(operands) => operands.iter().map(Self::field_count).max().unwrap_or(0),
             Self::Not(operand) | Self::Optional(operand) | Self::Weighted(operand, _) => operand.field_count(),
         }
+    }
+}
+
+impl VectorClause {
+    pub(crate) fn new(field: usize, vector: Vector) -> Self {
+        Self { field, vector, distance_name: None, ef_runtime: None, epsilon: None, is_exact: false }
     }
 }
 

@@ -100,3 +100,36 @@ fn json_arrays_booleans_and_nulls_are_indexed() {
         assert_eq!(outcome(&index, query, "PARAMS 2 v 0000 DIALECT 2"), expected, "{query}");
     }
 }
+
+#[test]
+fn a_document_with_several_vectors_is_found_once_at_its_nearest() {
+    let schema = "i ON JSON SCHEMA $.chunks[*].v AS v VECTOR FLAT 6 TYPE UINT8 DIM 1 DISTANCE_METRIC L2 INDEXMISSING";
+    let mut index = index_of(schema, &[]);
+    let vector = |byte: u8| JsonValue::Array(vec![JsonValue::Number(byte.into())]);
+    let chunks = |matches: Vec<JsonValue>| Fields(vec![("$.chunks[*].v".into(), FieldValue::Json(matches))]);
+    put(&mut index, "x", chunks(vec![vector(b'z'), vector(b'b'), JsonValue::Null, vector(b'c')]));
+    put(&mut index, "y", chunks(vec![vector(b'd')]));
+    put(&mut index, "z", chunks(vec![vector(b'e'), vector(b'e')]));
+    let found = |index: &Index<Fields>, query: &str| outcome(index, query, "PARAMS 2 v a DIALECT 2");
+    let nearest = search(&index, "*=>[KNN 2 @v $v]", "PARAMS 2 v a DIALECT 2").unwrap();
+    assert_eq!(nearest.rows.iter().map(|row| row.distance).collect::<Vec<_>>(), [Some(1.0), Some(9.0)]);
+    assert_eq!(found(&index, "@v:[VECTOR_RANGE 9 $v]"), "x y");
+
+    put(&mut index, "x", chunks(vec![vector(b'z'), vector(b'y')]));
+    assert_eq!(found(&index, "*=>[KNN 2 @v $v]"), "y z");
+    put(&mut index, "x", Fields(Vec::new()));
+    assert_eq!([found(&index, "*=>[KNN 9 @v $v]"), found(&index, "ismissing(@v)")], ["y z", "x"]);
+
+    for (matches, reason) in [
+        (vec![vector(1), JsonValue::Array(Vec::new())], "expected 1 components, got 0"),
+        (vec![vector(1), JsonValue::Number(1.0)], "expected an array of numbers"),
+        (vec![vector(1); 4097], "at most 4096 vectors of a document"),
+    ] {
+        put(&mut index, "y", chunks(matches));
+        assert!(index.stats().last_failure.unwrap().reason.contains(reason), "{reason}");
+        assert_eq!(found(&index, "*"), "x z");
+    }
+    let (field, ten) = (&index.definition.fields[0], FieldValue::Json(vec![vector(1); 10]));
+    let bytes = index.definition.entry_bytes(field, &ten, UNLIMITED.memory).unwrap();
+    assert!(bytes >= 10 * 72 && bytes <= index.definition.entry_bytes_max(field, 10 * "[1],".len()));
+}

@@ -22,8 +22,8 @@ fn numbered(count: usize) -> Index<Fields> {
 fn an_oversized_query_is_refused() {
     let index = index_of(SCHEMA, &[("a", "t=x")]);
     for (query, options, expected) in [
-        ("(".repeat(100_000), "", "128 levels of nesting in a query"),
-        ("-".repeat(100_000), "", "128 levels of nesting in a query"),
+        ("(".repeat(100_000), "", "300 levels of nesting in a query"),
+        ("-".repeat(100_000), "", "300 levels of nesting in a query"),
         ("x ".repeat(20_000), "", "16384 terms and operators in a query"),
         (format!("@g:{{{}x}}", "x|".repeat(70_000)), "", "65536 tags in a query"),
         ("x".repeat(5 << 20), "", "4194304 bytes in a query and its parameters"),
@@ -35,8 +35,14 @@ fn an_oversized_query_is_refused() {
         let options = format!("{options} PARAMS 2 v a DIALECT 2");
         assert_eq!(outcome(&index, &query, &options), format!("Limit exceeded: at most {expected}"));
     }
-    let deepest = format!("{}x{}", "(y | x ".repeat(127), ")=>{$weight: 2}".repeat(127));
-    assert_eq!(outcome(&index, &deepest, "DIALECT 2"), "a");
+}
+
+#[test]
+fn a_word_adds_the_weight_of_its_field_to_the_length() {
+    let documents = [("a", "t=dog;heavy=x"), ("b", "t=dog x y;light=z"), ("c", "t=dog x")];
+    let index = index_of("i SCHEMA t TEXT heavy TEXT WEIGHT 3.9 light TEXT WEIGHT 0.1", &documents);
+    let rows = search(&index, "dog", "WITHSCORES").unwrap().rows;
+    assert!(rows[0].key == "c" && rows[0].score > rows[1].score && rows[1].score == rows[2].score, "{rows:?}");
 }
 
 #[test]

@@ -244,13 +244,13 @@ fn rows_are_sorted_with_missing_values_last_and_ties_by_key() {
 fn scores_follow_their_formulas() {
     let index =
         index_of("i SCHEMA t TEXT u TEXT WEIGHT 3", &[("a", "t=cat cat dog"), ("b", "t=dog"), ("c", "u=owl;t=dog")]);
-    let bm25 = (1.0f64 + 2.5 / 1.5).ln() * 2.0 * 2.2 / (2.0 + 1.2 * (0.25 + 0.75 * 3.0 / 2.0));
+    let bm25 = (1.0f64 + 2.5 / 1.5).ln() * 2.0 * 2.2 / (2.0 + 1.2 * (0.25 + 0.75 * 3.0 / (8.0 / 3.0)));
     for (query, scorer, expected) in [
         ("cat", "BM25STD", bm25),
         ("cat=>{$weight: 2}", "BM25STD", 2.0 * bm25),
         ("* ~cat -owl", "BM25STD", bm25),
         ("cat", "BM25STD.TANH", (bm25 / 4.0).tanh()),
-        ("cat", "BM25", 2.0 * 2.0 / (2.0 + 1.2 * 1.5)),
+        ("cat", "BM25", 2.0 * 2.0 / (2.0 + 1.2 * (0.5 + 0.5 * 8.0 / 3.0))),
         ("cat dog", "TFIDF", 2.0 + 0.5),
         ("cat", "TFIDF.DOCNORM", 2.0 * 2.0 / 3.0),
         ("cat | dog", "DISMAX", 2.0),
@@ -259,7 +259,7 @@ fn scores_follow_their_formulas() {
         let score = search(&index, query, &format!("SCORER {scorer} DIALECT 2")).unwrap().rows[0].score;
         assert!((score - expected).abs() < 1e-9, "{query} {scorer}: {score}");
     }
-    assert_eq!(outcome(&index, "dog", ""), "b c a");
+    assert_eq!(outcome(&index, "dog", ""), "b a c");
 }
 
 #[test]

@@ -1,19 +1,8 @@
 //! The replies, byte for byte.
 
-use kvorum_protocol::{Protocol, Reply};
-
 use super::*;
 use crate::reply::distance_text;
 use crate::{EncodedPart, IndexStats};
-
-/// The reply with blanks for its line ends, and without the lengths of its bulk strings.
-fn written(protocol: Protocol, write: impl FnOnce(&mut Reply)) -> String {
-    let mut reply = Reply::new(protocol);
-    write(&mut reply);
-    let text = String::from_utf8_lossy(&reply.take()).into_owned();
-    let is_length = |line: &str| line.strip_prefix('$').is_some_and(|length| length.parse::<usize>().is_ok());
-    text.lines().filter(|line| !is_length(line)).collect::<Vec<_>>().join(" ")
-}
 
 #[test]
 fn a_search_has_the_shape_of_redis_in_both_protocols() {
@@ -90,7 +79,7 @@ fn info_gives_the_schema_back_in_the_order_that_libraries_read() {
         written(Protocol::Resp2, |reply| definition.reply_info(&stats, Some(0.5), reply)),
         format!(
             "*72 +index_name i +index_options *0 +index_definition *6 +key_type JSON +prefixes *1 p: +default_score 1 \
-             +attributes *3 *10 identifier $.t attribute t type TEXT WEIGHT 1 SORTABLE NOSTEM \
+             +attributes *3 *11 identifier $.t attribute t type TEXT WEIGHT 1 SORTABLE UNF NOSTEM \
              *8 identifier $.g attribute g type TAG SEPARATOR | *18 {vector} +num_docs :2 +max_doc_id :2 \
              +num_terms :0 +num_records :0 +inverted_sz_mb 2 +vector_index_sz_mb 1 +total_inverted_index_blocks :0 \
              +offset_vectors_sz_mb 0 +doc_table_size_mb 0 +sortable_values_size_mb 0 +key_table_size_mb 0 \
@@ -107,10 +96,49 @@ fn info_gives_the_schema_back_in_the_order_that_libraries_read() {
     let resp3 = written(Protocol::Resp3, |reply| definition.reply_info(&stats, Some(1.0), reply));
     assert!(resp3.starts_with("%36 +index_name i +index_options *0 +index_definition %3 +key_type JSON"), "{resp3}");
     assert!(
-        resp3.contains("%5 +identifier $.t +attribute t +type TEXT +WEIGHT ,1 +flags *2 SORTABLE NOSTEM"),
+        resp3.contains("%5 +identifier $.t +attribute t +type TEXT +WEIGHT ,1 +flags *3 SORTABLE UNF NOSTEM"),
         "{resp3}"
     );
     assert!(resp3.contains("+indexing :0 +percent_indexed ,1"), "{resp3}");
+}
+
+fn info_of(index: &Index<Fields>) -> String {
+    written(Protocol::Resp2, |reply| index.definition.reply_info(&index.stats(), Some(1.0), reply))
+}
+
+#[test]
+fn info_shows_implied_flags_and_the_attributes_of_vamana() {
+    let vamana =
+        |count: usize, more: &str| format!("VECTOR SVS-VAMANA {count} TYPE FLOAT32 DIM 8 DISTANCE_METRIC L2 {more}");
+    for (field, expected) in [
+        ("NUMERIC SORTABLE".to_owned(), "NUMERIC SORTABLE UNF"),
+        ("NUMERIC".to_owned(), "NUMERIC"),
+        ("TAG CASESENSITIVE SORTABLE".to_owned(), "CASESENSITIVE SORTABLE UNF"),
+        ("TAG SORTABLE".to_owned(), ", SORTABLE"),
+        (vamana(6, ""), "L2 graph_max_degree :32 construction_window_size :200 compression NO_COMPRESSION"),
+        (vamana(8, "COMPRESSION lvq8"), "compression LVQ8 training_threshold :10240"),
+        (
+            vamana(10, "GRAPH_MAX_DEGREE 41 COMPRESSION LeanVec4x8"),
+            ":41 construction_window_size :200 compression LeanVec4x8 training_threshold :10240 reduced_dim :4",
+        ),
+    ] {
+        let info = info_of(&index_of(&format!("i SCHEMA f {field}"), &[]));
+        assert!(info.contains(&format!("{expected} +num_docs")), "{field}: {info}");
+    }
+}
+
+#[test]
+fn info_names_the_last_key_that_was_kept_out_and_the_reason() {
+    let mut index = index_of("i SCHEMA n NUMERIC v VECTOR FLAT 6 TYPE UINT8 DIM 2 DISTANCE_METRIC L2", &[]);
+    for (key, fields, reason) in [
+        ("a".to_owned(), "v=abc", "Invalid vector length: expected 2 bytes, got 3 in field `v`"),
+        ("b".repeat(5000), "n=one", "Invalid value: expected a number in field `n`"),
+    ] {
+        put(&mut index, &key, Fields::hash(fields));
+        put(&mut index, "good", Fields::hash("v=ab"));
+        let expected = format!("error {reason} +last indexing error key {} +", &key[..key.len().min(1024)]);
+        assert!(info_of(&index).contains(&expected), "{}", info_of(&index));
+    }
 }
 
 #[test]

@@ -2,7 +2,7 @@
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum VectorError {
-    #[error("Bad arguments for vector similarity algorithm: expected FLAT or HNSW")]
+    #[error("Bad arguments for vector similarity algorithm: expected FLAT, HNSW or SVS-VAMANA")]
     UnknownAlgorithm,
     #[error("Bad number of arguments for vector similarity index: got {0} but expected even number")]
     OddAttributeCount(usize),

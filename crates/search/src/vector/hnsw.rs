@@ -92,7 +92,7 @@ impl Hnsw {
             for dead in self.graph.dead() {
                 slab.release(dead);
             }
-            let live = slab.ids().iter().filter_map(|id| slab.node(id)).collect();
+            let live = slab.ids().iter().flat_map(|id| slab.nodes(id)).collect();
             let graph = Graph::new(self.graph.m(), live);
             *self = Self { version: self.version + 1, ..Self::new(graph, self.ef_construction) };
         }

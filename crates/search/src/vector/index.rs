@@ -12,7 +12,7 @@ use super::slab::Slab;
 use super::spec::{Algorithm, VectorSpec, check_ef_runtime, check_epsilon};
 use super::walk::Beam;
 
-/// Up to this many matches are scanned exactly, even if there is a graph.
+/// Up to this many matching vectors are scanned exactly, even if there is a graph.
 const SCANNED_MATCHES_MAX: usize = 8_000;
 /// A range query has no `k` that widens its beam, and a narrow beam often misses a small range altogether.
 const RANGE_BEAM_WIDTH_MIN: usize = 64;
@@ -42,24 +42,35 @@ impl VectorIndex {
         }
     }
 
-    /// Sets the vector of `id`, which queries find at once. An unchanged vector keeps its node in the graph.
-    pub fn put(&mut self, id: u32, vector: Vector) {
-        if self.slab.node(id).is_some_and(|node| self.slab.point(node) == vector.point()) {
-            return;
+    /// Sets the vectors of `id`, which queries find at once. An unchanged vector keeps its node in the graph.
+    pub fn put(&mut self, id: u32, mut vectors: Vec<Vector>) {
+        vectors.sort_unstable_by(|one, other| one.point().0.cmp(other.point().0));
+        vectors.dedup();
+        let mut is_stored = vec![false; vectors.len()];
+        let mut previous = None;
+        while let Some(node) = self.slab.next_node(id, previous) {
+            let point = self.slab.point(node);
+            if let Ok(position) = vectors.binary_search_by(|vector| vector.point().0.cmp(point.0)) {
+                is_stored[position] = true;
+                previous = Some(node);
+                continue;
+            }
+            self.slab.detach(id, previous);
+            match &mut self.hnsw {
+                Some(hnsw) => hnsw.remove(&mut self.slab, node),
+                None => self.slab.release(node),
+            }
         }
-        self.remove(id);
-        let node = self.slab.insert(id, vector.point());
-        if let Some(hnsw) = &mut self.hnsw {
-            hnsw.add(node);
+        for (vector, _) in vectors.iter().zip(is_stored).filter(|(_, is_stored)| !is_stored) {
+            let node = self.slab.insert(id, vector.point());
+            if let Some(hnsw) = &mut self.hnsw {
+                hnsw.add(node);
+            }
         }
     }
 
     pub fn remove(&mut self, id: u32) {
-        let Some(node) = self.slab.detach(id) else { return };
-        match &mut self.hnsw {
-            Some(hnsw) => hnsw.remove(&mut self.slab, node),
-            None => self.slab.release(node),
-        }
+        self.put(id, Vec::new());
     }
 
     /// The memory in use. § A removed vector counts as freed at once, or eviction would empty a cache while it waits
@@ -77,12 +88,18 @@ impl VectorIndex {
         self.slab.live_count()
     }
 
+    /// A bound on the number of vectors that the ids of `among` have.
+    pub(crate) fn count_max(&self, among: &RoaringBitmap) -> usize {
+        if self.slab.has_chains() { self.len() } else { self.len().min(among.len() as usize) }
+    }
+
     /// The number of vectors that wait to be linked into the graph.
     pub fn unlinked_count(&self) -> usize {
         self.hnsw.as_ref().map_or(0, |hnsw| hnsw.graph().queued().len() as usize)
     }
 
     /// The `k` ids of `among` that are nearest to `query`, and those that tie with the last, by ascending distance.
+    /// § An id with several vectors counts once, at the distance of its nearest vector. That holds for all queries.
     pub(crate) fn nearest(
         &self,
         query: &Vector,
@@ -130,8 +147,8 @@ impl VectorIndex {
         let beam = match self.algorithm {
             Algorithm::Flat => None,
             Algorithm::Hnsw { ef_runtime, epsilon, .. } => Some(Beam {
-                width: ef_runtime.max(RANGE_BEAM_WIDTH_MIN),
                 reach: (f64::from(radius) * (1.0 + chosen_epsilon.unwrap_or(epsilon))) as f32,
+                ..Beam::of_width(ef_runtime.max(RANGE_BEAM_WIDTH_MIN))
             }),
         };
         self.answer(query, Goal::Within { radius }, among, beam, is_over)
@@ -159,7 +176,8 @@ impl VectorIndex {
     ) -> Result<Vec<(u32, f32)>, VectorError> {
         let point = vector.point();
         assert_eq!(point.0.len(), self.slab.space().point_size(), "the query was decoded for another field");
-        let match_count = among.intersection_len(self.slab.ids()) as usize;
+        let ids = self.slab.ids();
+        let match_count = (among.intersection_len(ids) * self.len() as u64 / ids.len().max(1)) as usize;
         let query = Query { slab: &self.slab, point, among, match_count, goal, is_over };
         if let Some((hnsw, beam)) = self.hnsw.as_ref().zip(beam)
             && match_count > self.scanned_matches_max.max(beam.width)

@@ -2,7 +2,7 @@
 //!
 //! | Files | Subject |
 //! |---|---|
-//! | `spec`, `error` | The attributes of a vector field, their limits, and the error replies |
+//! | `spec`, `vamana`, `error` | The attributes of a vector field, their limits, and the error replies |
 //! | `element`, `distance`, `kernel` | Component types, metrics, and the arithmetic in vector instructions |
 //! | `table`, `slab` | The stored vectors |
 //! | `graph`, `walk` | The HNSW graph and the search through it |
@@ -28,6 +28,7 @@ mod sweep;
 mod table;
 #[cfg(test)]
 mod tests;
+mod vamana;
 mod walk;
 
 pub use candidates::Demand;

@@ -18,7 +18,8 @@ pub(super) struct Query<'a> {
     pub(super) slab: &'a Slab,
     pub(super) point: Point<'a>,
     pub(super) among: &'a RoaringBitmap,
-    /// How many ids of `among` have a vector.
+    /// How many vectors the ids of `among` have, if each has the mean number. § It reaches the number of all vectors
+    /// only if all ids match.
     pub(super) match_count: usize,
     pub(super) goal: Goal,
     pub(super) is_over: &'a dyn Fn() -> bool,
@@ -42,18 +43,19 @@ struct Best {
     distance_max: f32,
     /// `hits` is trimmed when it reaches this length.
     trim_len: usize,
+    /// Whether an id may be offered more than once.
+    has_repeats: bool,
 }
 
 impl Query<'_> {
     pub(super) fn scan(&self) -> Result<Vec<(u32, f32)>, VectorError> {
-        let mut best = Best::new(self.goal);
+        let mut best = self.best();
         if self.match_count == self.slab.live_count() {
             self.measure(self.slab.points(), &mut best)?;
         } else if self.match_count * VECTORS_PER_MATCH_IN_ORDER_MAX >= self.slab.live_count() {
             self.measure(self.slab.points().filter(|&(id, _)| self.among.contains(id)), &mut best)?;
         } else {
-            let ids = self.among & self.slab.ids();
-            self.measure(ids.iter().filter_map(|id| Some((id, self.slab.point(self.slab.node(id)?)))), &mut best)?;
+            self.measure(self.points_of((self.among & self.slab.ids()).iter()), &mut best)?;
         }
         Ok(best.into_sorted())
     }
@@ -61,7 +63,7 @@ impl Query<'_> {
     pub(super) fn walk(&self, graph: &Graph, beam: Beam) -> Result<Vec<(u32, f32)>, VectorError> {
         // § A filter or a broken path can hide matches from the walk. The scan finds them all.
         let Some(hits) = self.walk_hits(graph, beam) else { return self.scan() };
-        let mut best = Best::new(self.goal);
+        let mut best = self.best();
         // § Unreached nodes are scanned, so that a vector is found as soon as it is put. A walk can meet such a node
         // too, by way of a dead node or an upper layer, and must not report it a second time.
         let unreached = graph.unreached();
@@ -71,6 +73,11 @@ impl Query<'_> {
             if let Some(id) = self.matching_id(hit.node) {
                 best.offer(id, hit.distance);
             }
+        }
+        if self.slab.has_chains() {
+            // § The walk may have met an id by another vector than its nearest.
+            let found = std::mem::replace(&mut best, self.best()).into_sorted();
+            self.measure(self.points_of(found.into_iter().map(|(id, _)| id)), &mut best)?;
         }
         Ok(best.into_sorted())
     }
@@ -92,11 +99,25 @@ impl Query<'_> {
         }
         match self.goal {
             Goal::Nearest { k } => {
+                let beam = Beam { counts_ids: self.slab.has_chains(), ..beam };
                 walk.search(0, beam, |node| self.matching_id(node).is_some()).filter(|hits| hits.len() >= k)
             }
             // The beam only leads the walk to the range, so it takes any node.
             Goal::Within { .. } => walk.search(0, beam, |_| true),
         }
+    }
+
+    fn best(&self) -> Best {
+        let (count_max, distance_max) = match self.goal {
+            Goal::Nearest { k } => (k, f32::INFINITY),
+            Goal::Within { radius } => (usize::MAX, radius),
+        };
+        let trim_len = count_max.saturating_mul(2);
+        Best { hits: Vec::new(), count_max, distance_max, trim_len, has_repeats: self.slab.has_chains() }
+    }
+
+    fn points_of(&self, ids: impl Iterator<Item = u32>) -> impl Iterator<Item = (u32, Point<'_>)> {
+        ids.flat_map(move |id| self.slab.nodes(id).map(move |node| (id, self.slab.point(node))))
     }
 
     fn matching_id(&self, node: Node) -> Option<u32> {
@@ -128,14 +149,6 @@ impl Query<'_> {
 }
 
 impl Best {
-    fn new(goal: Goal) -> Self {
-        let (count_max, distance_max) = match goal {
-            Goal::Nearest { k } => (k, f32::INFINITY),
-            Goal::Within { radius } => (usize::MAX, radius),
-        };
-        Self { hits: Vec::new(), count_max, distance_max, trim_len: count_max.saturating_mul(2) }
-    }
-
     fn offer(&mut self, id: u32, distance: f32) {
         if distance <= self.distance_max {
             self.hits.push((id, distance));
@@ -147,6 +160,10 @@ impl Best {
 
     /// § Hits that tie with the last wanted hit stay. Ids differ between replicas, so the caller breaks ties by key.
     fn trim(&mut self) {
+        if self.has_repeats {
+            self.hits.sort_unstable_by(|a, b| a.0.cmp(&b.0).then(a.1.total_cmp(&b.1)));
+            self.hits.dedup_by_key(|hit| hit.0);
+        }
         if self.hits.len() > self.count_max {
             let (_, last, _) = self.hits.select_nth_unstable_by(self.count_max - 1, |a, b| a.1.total_cmp(&b.1));
             self.distance_max = last.1;

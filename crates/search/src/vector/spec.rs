@@ -5,6 +5,7 @@ use bytes::Bytes;
 use super::distance::{Metric, Space, Vector};
 use super::element::Element;
 use super::error::VectorError;
+use super::vamana::Vamana;
 
 pub(super) const DIMENSIONS_MAX: usize = 32_768;
 pub(super) const M_MIN: usize = 2;
@@ -22,6 +23,8 @@ pub struct VectorSpec {
     pub element: Element,
     pub dimensions: usize,
     pub metric: Metric,
+    /// Set if the HNSW graph was asked for as `SVS-VAMANA`.
+    pub vamana: Option<Vamana>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq)]
@@ -30,28 +33,26 @@ pub enum Algorithm {
     Hnsw { m: usize, ef_construction: usize, ef_runtime: usize, epsilon: f64 },
 }
 
-impl Algorithm {
-    pub(crate) fn name(self) -> &'static str {
-        match self {
-            Self::Flat => "FLAT",
-            Self::Hnsw { .. } => "HNSW",
-        }
-    }
-}
-
 impl VectorSpec {
-    /// Parses `FLAT` or `HNSW` and the pairs of attribute and value that follow their count.
+    /// Parses the name of an algorithm, and the pairs of attribute and value that follow their count.
     pub(crate) fn parse(algorithm: &[u8], attributes: &[&[u8]]) -> Result<Self, VectorError> {
-        let mut algorithm =
-            named(algorithm, [Algorithm::Flat, HNSW_DEFAULTS], Algorithm::name).ok_or(VectorError::UnknownAlgorithm)?;
-        let algorithm_name = algorithm.name();
+        let algorithms = [("FLAT", Algorithm::Flat), ("HNSW", HNSW_DEFAULTS), (Vamana::NAME, HNSW_DEFAULTS)];
+        let (algorithm_name, mut algorithm) =
+            named(algorithm, algorithms, |(name, _)| name).ok_or(VectorError::UnknownAlgorithm)?;
+        let mut vamana = (algorithm_name == Vamana::NAME).then_some(Vamana::DEFAULTS);
         let (pairs, []) = attributes.as_chunks::<2>() else {
             return Err(VectorError::OddAttributeCount(attributes.len()));
         };
         let (mut element, mut dimensions, mut metric) = (None, None, None);
         for &[attribute, value] in pairs {
             let attribute = &attribute[..attribute.len().min(SHOWN_BYTES_MAX)];
-            match (attribute.to_ascii_uppercase().as_slice(), &mut algorithm) {
+            let keyword = attribute.to_ascii_uppercase();
+            if let Some(vamana) = &mut vamana
+                && vamana.read(&keyword, value, &mut algorithm)?
+            {
+                continue;
+            }
+            match (keyword.as_slice(), &mut algorithm) {
                 (b"TYPE", _) => {
                     let expected = "FLOAT16, BFLOAT16, FLOAT32, FLOAT64, INT8 or UINT8";
                     let error = VectorError::BadValue { attribute: "TYPE", expected };
@@ -65,7 +66,7 @@ impl VectorSpec {
                 // Hints for allocation, which change no result. The slab grows in small chunks without them.
                 (b"INITIAL_CAP", _) => _ = integer("INITIAL_CAP", value, 0..=usize::MAX)?,
                 (b"BLOCK_SIZE", _) => _ = integer("BLOCK_SIZE", value, 0..=usize::MAX)?,
-                (b"M", Algorithm::Hnsw { m, .. }) => *m = integer("M", value, M_MIN..=M_MAX)?,
+                (b"M", Algorithm::Hnsw { m, .. }) if vamana.is_none() => *m = integer("M", value, M_MIN..=M_MAX)?,
                 (b"EF_CONSTRUCTION", Algorithm::Hnsw { ef_construction, .. }) => {
                     *ef_construction = integer("EF_CONSTRUCTION", value, 1..=EF_CONSTRUCTION_MAX)?;
                 }
@@ -78,12 +79,19 @@ impl VectorSpec {
             }
         }
         let missing = |attribute| VectorError::MissingAttribute { algorithm: algorithm_name, attribute };
-        Ok(Self {
-            algorithm,
-            element: element.ok_or(missing("TYPE"))?,
-            dimensions: dimensions.ok_or(missing("DIM"))?,
-            metric: metric.ok_or(missing("DISTANCE_METRIC"))?,
-        })
+        let element = element.ok_or(missing("TYPE"))?;
+        let dimensions = dimensions.ok_or(missing("DIM"))?;
+        let metric = metric.ok_or(missing("DISTANCE_METRIC"))?;
+        let vamana = vamana.map(|vamana| vamana.complete(dimensions)).transpose()?;
+        Ok(Self { algorithm, element, dimensions, metric, vamana })
+    }
+
+    pub(crate) fn algorithm_name(&self) -> &'static str {
+        match self.algorithm {
+            Algorithm::Flat => "FLAT",
+            Algorithm::Hnsw { .. } if self.vamana.is_some() => Vamana::NAME,
+            Algorithm::Hnsw { .. } => "HNSW",
+        }
     }
 
     /// The algorithm, the count of the words that follow, and the attributes.
@@ -94,14 +102,20 @@ impl VectorSpec {
             ("DISTANCE_METRIC", self.metric.name().to_owned()),
         ];
         if let Algorithm::Hnsw { m, ef_construction, ef_runtime, epsilon } = self.algorithm {
-            pairs.extend([
-                ("M", m.to_string()),
-                ("EF_CONSTRUCTION", ef_construction.to_string()),
-                ("EF_RUNTIME", ef_runtime.to_string()),
-                ("EPSILON", epsilon.to_string()),
-            ]);
+            let (names, degree) = match &self.vamana {
+                Some(vamana) => {
+                    (["GRAPH_MAX_DEGREE", "CONSTRUCTION_WINDOW_SIZE", "SEARCH_WINDOW_SIZE"], vamana.degree_max)
+                }
+                None => (["M", "EF_CONSTRUCTION", "EF_RUNTIME"], m),
+            };
+            pairs.extend(names.into_iter().zip([degree, ef_construction, ef_runtime].map(|number| number.to_string())));
+            pairs.push(("EPSILON", epsilon.to_string()));
         }
-        let mut words = vec![Bytes::from(self.algorithm.name()), Bytes::from((pairs.len() * 2).to_string())];
+        if let Some(vamana) = &self.vamana {
+            pairs.extend(vamana.compression.map(|name| ("COMPRESSION", name.to_owned())));
+            pairs.extend(vamana.compression_numbers().map(|(attribute, _, number)| (attribute, number.to_string())));
+        }
+        let mut words = vec![Bytes::from(self.algorithm_name()), Bytes::from((pairs.len() * 2).to_string())];
         words.extend(pairs.into_iter().flat_map(|(attribute, value)| [Bytes::from(attribute), Bytes::from(value)]));
         words
     }
@@ -141,7 +155,7 @@ pub(super) fn check_epsilon(epsilon: Option<f64>) -> Result<f64, VectorError> {
         .ok_or(VectorError::BadValue { attribute: "EPSILON", expected: "a positive number" })
 }
 
-fn named<T: Copy, const N: usize>(word: &[u8], choices: [T; N], name: fn(T) -> &'static str) -> Option<T> {
+pub(super) fn named<T: Copy, const N: usize>(word: &[u8], choices: [T; N], name: fn(T) -> &'static str) -> Option<T> {
     choices.into_iter().find(|&choice| word.eq_ignore_ascii_case(name(choice).as_bytes()))
 }
 
@@ -149,7 +163,11 @@ fn number<T: std::str::FromStr>(word: &[u8]) -> Option<T> {
     std::str::from_utf8(word).ok()?.parse().ok()
 }
 
-fn integer(attribute: &'static str, word: &[u8], range: std::ops::RangeInclusive<usize>) -> Result<usize, VectorError> {
+pub(super) fn integer(
+    attribute: &'static str,
+    word: &[u8],
+    range: std::ops::RangeInclusive<usize>,
+) -> Result<usize, VectorError> {
     let error = VectorError::OutOfRange { attribute, min: *range.start(), max: *range.end() };
     number(word).filter(|number| range.contains(number)).ok_or(error)
 }

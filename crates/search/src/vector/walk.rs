@@ -1,7 +1,7 @@
 //! Hot path. The best-first search through one layer of the graph, which queries and linking share.
 
 use std::cmp::{Ordering, Reverse};
-use std::collections::BinaryHeap;
+use std::collections::{BTreeMap, BinaryHeap};
 
 use super::distance::Point;
 use super::graph::Graph;
@@ -26,6 +26,8 @@ pub(super) struct Beam {
     /// Nodes up to this distance are kept and expanded as well. A range can span clusters that only the upper
     /// layers connect, so this holds in every layer.
     pub(super) reach: f32,
+    /// Whether the width counts ids instead of nodes. The search then returns one node of each id.
+    pub(super) counts_ids: bool,
 }
 
 /// One point's way through the layers.
@@ -45,13 +47,16 @@ pub(super) struct Walk<'a> {
 }
 
 /// The state of the search through one layer.
-struct Front {
+struct Front<'a> {
+    slab: &'a Slab,
     beam: Beam,
     /// The distance of the farthest hit in `nearest`, once that is full.
     limit: f32,
     /// The nodes that are not expanded yet.
     open: BinaryHeap<Reverse<Hit>>,
     nearest: BinaryHeap<Hit>,
+    /// If the beam counts ids: how many nodes each id has in `nearest`.
+    node_counts: BTreeMap<Option<u32>, usize>,
     in_reach: Vec<Hit>,
 }
 
@@ -71,7 +76,7 @@ impl PartialOrd for Hit {
 
 impl Beam {
     pub(super) fn of_width(width: usize) -> Self {
-        Self { width, reach: f32::NEG_INFINITY }
+        Self { width, reach: f32::NEG_INFINITY, counts_ids: false }
     }
 
     /// The beam for the layers that only lead to the searched layer. The usual greedy descent can end in the wrong
@@ -104,10 +109,12 @@ impl<'a> Walk<'a> {
             self.visited[node as usize / 64] = 0;
         }
         let mut front = Front {
+            slab: self.slab,
             beam,
             limit: f32::INFINITY,
             open: BinaryHeap::new(),
             nearest: BinaryHeap::new(),
+            node_counts: BTreeMap::new(),
             in_reach: Vec::new(),
         };
         for position in 0..self.starts.len() {
@@ -140,6 +147,9 @@ impl<'a> Walk<'a> {
         hits.retain(|hit| hit.distance > beam.reach);
         hits.append(&mut front.in_reach);
         hits.sort_unstable();
+        if beam.counts_ids {
+            hits.retain(|hit| front.node_counts.remove(&self.slab.id(hit.node)).is_some());
+        }
         if layer > 0 && !hits.is_empty() {
             self.starts.clone_from(&hits);
         }
@@ -155,7 +165,7 @@ impl<'a> Walk<'a> {
     }
 }
 
-impl Front {
+impl Front<'_> {
     fn offer(&mut self, hit: Hit, accept: &impl Fn(Node) -> bool) {
         if hit.distance >= self.limit && hit.distance > self.beam.reach {
             return;
@@ -167,13 +177,37 @@ impl Front {
         if hit.distance <= self.beam.reach {
             self.in_reach.push(hit);
         }
-        if self.nearest.len() < self.beam.width {
+        if self.beam.counts_ids {
+            return self.keep_by_id(hit);
+        } else if self.nearest.len() < self.beam.width {
             self.nearest.push(hit);
         } else if let Some(mut farthest) = self.nearest.peek_mut() {
             *farthest = hit.min(*farthest);
         }
         if let Some(farthest) = self.nearest.peek().filter(|_| self.nearest.len() == self.beam.width) {
             self.limit = farthest.distance;
+        }
+    }
+
+    /// Afterwards the farthest hit is the only one of its id, so its distance is what another id has to beat.
+    #[inline(never)]
+    fn keep_by_id(&mut self, hit: Hit) {
+        self.nearest.push(hit);
+        *self.node_counts.entry(self.slab.id(hit.node)).or_default() += 1;
+        while let Some(&farthest) = self.nearest.peek() {
+            let (id, id_count) = (self.slab.id(farthest.node), self.node_counts.len());
+            let count = self.node_counts.get_mut(&id).expect("every hit is counted");
+            if *count > 1 {
+                *count -= 1;
+            } else if id_count > self.beam.width {
+                self.node_counts.remove(&id);
+            } else {
+                if id_count == self.beam.width {
+                    self.limit = farthest.distance;
+                }
+                return;
+            }
+            self.nearest.pop();
         }
     }
 

@@ -15,7 +15,7 @@ use kvorum_runtime::feature::Feature;
 use kvorum_runtime::ledger::POLL_INTERVAL;
 use kvorum_runtime::task;
 use kvorum_search::{
-    Aggregation, Allowance, Budget, Content, Definition, EncodedPart, Index, IndexStats, Request, SearchError,
+    Aggregation, Allowance, Budget, Content, Definition, EncodedPart, Hybrid, Index, IndexStats, Request, SearchError,
 };
 use kvorum_topology::GroupId;
 use serde::{Deserialize, Serialize};
@@ -64,11 +64,12 @@ pub(crate) enum QueryKind {
     Keys(usize),
     /// The `Vec<Bytes>` of this field's tags.
     TagValues(Bytes),
-    /// [`IndexReport`], and one more byte if the index is suspended, which release 0.4 ignores. It is the only query of
-    /// its question.
+    /// An [`IndexReport`]. It is the only query of its question.
     Report,
     /// The words after `FT.AGGREGATE name`. A `Fold`.
     Fold(Vec<Bytes>),
+    /// The words after `FT.HYBRID name`. The `Part` of the text query, and that of the vector query.
+    Hybrid(Vec<Bytes>),
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -89,6 +90,24 @@ pub(crate) struct IndexReport {
     pub documents: u64,
     pub stats: IndexStats,
     pub stale_bucket_count: usize,
+    #[serde(skip)]
+    pub is_suspended: bool,
+}
+
+impl IndexReport {
+    /// § What later releases have added follows the report, where earlier releases ignore it and do not send it.
+    fn encode(&self) -> Bytes {
+        encode(&(self, self.is_suspended, self.stats.last_failure.as_deref()))
+    }
+
+    pub fn decode(answer: &[u8]) -> Result<Self, WireError> {
+        let (mut report, rest) = postcard::take_from_bytes::<Self>(answer).map_err(|_| WireError::Misunderstood)?;
+        if let [is_suspended, last_failure @ ..] = rest {
+            report.is_suspended = *is_suspended == 1;
+            report.stats.last_failure = postcard::from_bytes::<Option<_>>(last_failure).ok().flatten().map(Arc::new);
+        }
+        Ok(report)
+    }
 }
 
 impl QueryKind {
@@ -99,6 +118,7 @@ impl QueryKind {
                 Feature::Search.level()
             }
             Self::Fold(_) => Feature::PartialResults.level(),
+            Self::Hybrid(_) => Feature::HybridSearch.level(),
         }
     }
 
@@ -106,6 +126,7 @@ impl QueryKind {
         match self {
             Self::Search(_) => "ft.search",
             Self::Aggregate(_) | Self::Fold(_) => "ft.aggregate",
+            Self::Hybrid(_) => "ft.hybrid",
             Self::Keys(_) => "ft.dropindex",
             Self::TagValues(_) => "ft.tagvals",
             Self::Report => "ft.info",
@@ -212,9 +233,8 @@ fn backfill_of(group: &Group, id: u64) -> Option<IndexFigures> {
 fn report_backfill(group: &Group, id: u64, wanted: &SlotSet) -> Result<Covered<Searched>, Failure> {
     let IndexFigures { stats, stale_bucket_count, is_suspended, .. } =
         backfill_of(group, id).ok_or(Failure::NotDone)?;
-    let report = IndexReport { group: group.id(), documents: stats.documents, stats, stale_bucket_count };
-    let answer = if is_suspended { encode(&(report, true)) } else { encode(&report) };
-    Ok(Covered { slots: owned_among(wanted, group), value: Searched::Found(vec![Ok(answer)]) })
+    let report = IndexReport { group: group.id(), documents: stats.documents, stats, stale_bucket_count, is_suspended };
+    Ok(Covered { slots: owned_among(wanted, group), value: Searched::Found(vec![Ok(report.encode())]) })
 }
 
 /// The queries of one question while they run. They share their time and their limit of bytes.
@@ -263,13 +283,14 @@ impl Run<'_> {
         let memory = &self.memory;
         let is_late =
             |request: &Request| Boottime::now().saturating_since(began) > query_time_max(request.timeout_ms());
-        let search = |request: &Request, note: &mut dyn FnMut(&[u8])| {
+        let search_within = |available_bytes, request: &Request, note: &mut dyn FnMut(&[u8])| {
             let is_over = || is_late(request);
             let part =
                 index.search_within(available_bytes, request, slots, &Budget { is_over: &is_over, memory }, note)?;
             memory.spend((ANSWER_COPIES - 1) * part.len())?;
             Ok::<_, SearchError>(Bytes::from(part))
         };
+        let search = |request: &Request, note: &mut dyn FnMut(&[u8])| search_within(available_bytes, request, note);
         let mut mark = |key: &[u8]| {
             if self.keys.len() < MARKED_COUNT_MAX {
                 self.keys.push(Bytes::copy_from_slice(key));
@@ -292,6 +313,8 @@ impl Run<'_> {
                 memory.reserve(memory.spent_bytes() - spent_bytes)?;
                 encode(&fold)
             }
+            QueryKind::Hybrid(words) => Hybrid::parse(definition, &borrowed(words))?
+                .answer(available_bytes, |available_bytes, side| search_within(available_bytes, side, &mut mark))?,
             QueryKind::Keys(count_max) => search(&Request::for_keys(definition, *count_max), &mut |_| ())?,
             QueryKind::TagValues(field) => {
                 let tags = index.tag_values(field, slots, memory)?;
@@ -306,7 +329,8 @@ impl Run<'_> {
             QueryKind::Report => {
                 let part = search(&Request::for_keys(definition, 0), &mut |_| ())?;
                 let documents = EncodedPart::read(&part).expect("it was just encoded").total;
-                encode(&IndexReport { group: self.group, documents, stats: index.stats(), stale_bucket_count: 0 })
+                let (group, stats) = (self.group, index.stats());
+                IndexReport { group, documents, stats, stale_bucket_count: 0, is_suspended: false }.encode()
             }
         };
         if encoded.len() > available_bytes {

@@ -5,6 +5,7 @@ use crate::spec::{SearchCommand, commands};
 commands! { [Search]
     "ft.search"      -3 [Readonly Noscript] acl(Read) node(Search(SearchCommand::Search));
     "ft.aggregate"   -3 [Readonly Noscript] acl(Read) node(Search(SearchCommand::Aggregate));
+    "ft.hybrid"      -7 [Readonly Noscript] acl(Read) node(Search(SearchCommand::Hybrid));
     "ft.tagvals"      3 [Readonly Noscript] acl(Read Dangerous) node(Search(SearchCommand::TagValues));
     "ft.info"         2 [Readonly Noscript] node(Search(SearchCommand::Info));
     "ft._list"        1 [Readonly Noscript] acl(Admin) node(Search(SearchCommand::List));

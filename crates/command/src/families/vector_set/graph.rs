@@ -64,7 +64,7 @@ impl SetGraph {
         // Searches bring their own width.
         let algorithm =
             VectorAlgorithm::Hnsw { m, ef_construction: m * LINKING_WIDTH_PER_M, ef_runtime: 1, epsilon: 0.0 };
-        let spec = VectorSpec { algorithm, element, dimensions, metric };
+        let spec = VectorSpec { algorithm, element, dimensions, metric, vamana: None };
         let (index, indexed) = (VectorIndex::new(spec.clone()), Vectors::default());
         Self { settings, spec, index, indexed, ids: BTreeMap::new(), numbers: Vec::new(), vacant_ids: Vec::new() }
     }
@@ -123,7 +123,7 @@ impl SetGraph {
                 })
             });
             self.numbers[id as usize] = number;
-            self.index.put(id, self.decode(self.indexed.get(number).expect("the plan has this vector")));
+            self.index.put(id, vec![self.decode(self.indexed.get(number).expect("the plan has this vector"))]);
         }
     }
 

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use kvorum_runtime::feature::Feature;
 use kvorum_runtime::random;
+use kvorum_search::Definition;
 use kvorum_topology::{IndexChange, IndexEdit, IndexRefusal, MetaOp};
 use tokio::time::Instant;
 
@@ -18,8 +19,8 @@ pub enum IndexChangeError {
     Refused(IndexRefusal),
     /// The cluster is a standby, or is sealed.
     ReadOnly,
-    /// The cluster is at this feature level, which has no indexes.
-    Level(u16),
+    /// The cluster's feature level has no indexes, or none of this kind.
+    Level { needed: u16, current: u16 },
     /// Nothing was changed. The text gives the reason.
     NoQuorum(String),
     /// The change may or may not happen. The text gives the reason.
@@ -43,9 +44,9 @@ impl ClusterSettings {
     /// On success the change is in force on every reachable node.
     pub async fn change_indexes(&self, edit: IndexEdit) -> Result<(), IndexChangeError> {
         self.peers.wait_for_level_rise(Instant::now() + CHANGE_WAIT_MAX).await;
-        let level = self.replicas.newest_topology().level();
-        if level < Feature::Search.level() {
-            return Err(IndexChangeError::Level(level));
+        let (needed, current) = (level_of(&edit), self.replicas.newest_topology().level());
+        if current < needed {
+            return Err(IndexChangeError::Level { needed, current });
         } else if self.replicas.newest_topology().is_read_only() {
             return Err(IndexChangeError::ReadOnly);
         }
@@ -57,4 +58,10 @@ impl ClusterSettings {
             .map_err(|reason| IndexChangeError::Unknown(reason.into()))?
             .map_err(IndexChangeError::Refused)
     }
+}
+
+fn level_of(edit: &IndexEdit) -> u16 {
+    let (IndexEdit::Create { words } | IndexEdit::Alter { words, .. }) = edit else { return Feature::Search.level() };
+    let words: Vec<&[u8]> = words.iter().map(|word| &word[..]).collect();
+    Definition::parse(&words).map_or(Feature::Search.level(), |definition| definition.level())
 }

@@ -14,7 +14,7 @@ pub(super) const CLUSTER_COUNT: u64 = 8;
 pub(super) struct Model {
     pub(super) spec: VectorSpec,
     pub(super) index: VectorIndex,
-    pub(super) vectors: BTreeMap<u32, Vector>,
+    pub(super) vectors: BTreeMap<u32, Vec<Vector>>,
     pub(super) chance: Chance,
 }
 
@@ -64,8 +64,13 @@ impl Model {
     }
 
     pub(super) fn put(&mut self, id: u32, vector: Vector) {
-        self.index.put(id, vector.clone());
-        self.vectors.insert(id, vector);
+        self.put_several(id, vec![vector]);
+    }
+
+    /// The vectors are distinct.
+    pub(super) fn put_several(&mut self, id: u32, vectors: Vec<Vector>) {
+        self.index.put(id, vectors.clone());
+        self.vectors.insert(id, vectors);
     }
 
     /// Puts a new vector in the cluster `id % CLUSTER_COUNT`.
@@ -85,7 +90,7 @@ impl Model {
     }
 
     pub(super) fn settle(&mut self) {
-        let steps_max = 4 * self.vectors.len() + 20;
+        let steps_max = 4 * self.index.len() + 20;
         assert!((0..steps_max).any(|_| !self.step()), "upkeep does not end");
         assert_eq!(self.index.unlinked_count(), 0);
     }
@@ -98,12 +103,13 @@ impl Model {
         self.index.nearest(query, k, among, Some(ef), &|| false).expect("the query is valid")
     }
 
-    /// All vectors of `among`, by distance and then by id.
+    /// All ids of `among`, by the distance of their nearest vector and then by id.
     pub(super) fn ranking(&self, query: &Vector, among: &RoaringBitmap) -> Vec<(u32, f32)> {
         let space = self.spec.space();
         let matches = self.vectors.iter().filter(|(id, _)| among.contains(**id));
+        let distance = |vector: &Vector| space.distance(query.point(), vector.point());
         let mut hits: Vec<_> =
-            matches.map(|(&id, vector)| (id, space.distance(query.point(), vector.point()))).collect();
+            matches.map(|(&id, vectors)| (id, vectors.iter().map(distance).fold(f32::MAX, f32::min))).collect();
         hits.sort_by(|a, b| a.1.total_cmp(&b.1));
         hits
     }
@@ -126,9 +132,10 @@ impl Model {
     /// Checks the graph's invariants against a count from scratch.
     pub(super) fn check_graph(&self) {
         let (slab, graph) = (&self.index.slab, self.graph());
-        assert_eq!((self.index.len(), slab.dead_count()), (self.vectors.len(), graph.dead().len() as usize));
-        assert!(slab.dead_count() * LIVE_PER_DEAD_MIN <= self.vectors.len());
-        let live: RoaringBitmap = self.vectors.keys().map(|&id| slab.node(id).expect("a put id has a node")).collect();
+        let count: usize = self.vectors.values().map(Vec::len).sum();
+        assert_eq!((self.index.len(), slab.dead_count()), (count, graph.dead().len() as usize));
+        assert!(slab.dead_count() * LIVE_PER_DEAD_MIN <= count);
+        let live: RoaringBitmap = self.vectors.keys().flat_map(|&id| slab.nodes(id)).collect();
         let mut in_degrees = vec![0; slab.node_bound() as usize];
         // No edge that a walk can follow leads to a freed place, even through dead nodes.
         let mut pending: Vec<u32> = live.iter().chain(graph.entry()).collect();

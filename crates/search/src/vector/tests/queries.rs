@@ -4,7 +4,7 @@ use roaring::RoaringBitmap;
 
 use super::super::graph::{EdgeList, Graph};
 use super::super::query::{Goal, Query};
-use super::super::walk::Beam;
+use super::super::walk::{Beam, Walk};
 use super::super::{VectorError, VectorIndex};
 use super::model::Model;
 
@@ -56,6 +56,55 @@ fn a_walk_finds_the_nearest_with_every_metric_and_with_a_filter() {
 }
 
 #[test]
+fn an_id_with_several_vectors_counts_once_at_its_nearest() {
+    for algorithm in ["FLAT", "HNSW M 4 EF_CONSTRUCTION 20"] {
+        let mut model = Model::new(&format!("{algorithm} TYPE FLOAT32 DIM 8 DISTANCE_METRIC L2"), 5);
+        for _ in 0..500 {
+            let id = model.chance.below(150) as u32;
+            let mut vectors = model.vectors.get(&id).cloned().unwrap_or_default();
+            vectors.retain(|_| model.chance.below(3) > 0);
+            vectors.extend((0..model.chance.below(6)).map(|_| model.draw_in(u64::from(id % 8))));
+            if vectors.is_empty() {
+                model.remove(id)
+            } else {
+                model.put_several(id, vectors)
+            }
+            model.step();
+        }
+        model.settle();
+        let recall_min = if algorithm == "FLAT" { 1.0 } else { 0.9 };
+        for among in [model.ids(), (0..150).filter(|id| id % 3 != 0).collect(), (0..150).step_by(7).collect()] {
+            assert!(model.recall(&among, 10) >= recall_min);
+            let query = model.draw();
+            let ranking = model.ranking(&query, &among);
+            assert_eq!(model.index.within(&query, ranking[4].1, &among, Some(0.5), &|| false).unwrap(), ranking[..5]);
+        }
+        if algorithm != "FLAT" {
+            model.check_graph();
+            let (&id, vectors) = model.vectors.first_key_value().unwrap();
+            let longer = [vectors.clone(), vec![model.draw()]].concat();
+            model.put_several(id, longer);
+            assert_eq!(model.index.unlinked_count(), 1);
+        }
+    }
+}
+
+#[test]
+fn a_beam_that_counts_ids_finds_as_many_as_it_is_wide() {
+    let mut model = Model::linked("L2", 0);
+    for id in 0..40 {
+        let vectors = (0..8).map(|_| model.draw_in(u64::from(id))).collect();
+        model.put_several(id, vectors);
+    }
+    model.settle();
+    let (query, slab, mut never) = (model.vectors[&0][0].point(), &model.index.slab, |_| false);
+    let (mut walk, _) = Walk::start(slab, model.graph(), query, &mut never).unwrap();
+    let hits = walk.search(0, Beam { counts_ids: true, ..Beam::of_width(5) }, |_| true).unwrap();
+    let ids: RoaringBitmap = hits.iter().filter_map(|hit| slab.id(hit.node)).collect();
+    assert_eq!((hits.len(), ids.len()), (5, 5));
+}
+
+#[test]
 fn a_walk_finds_a_range() {
     let mut model = Model::linked("L2", 300);
     let among: RoaringBitmap = (0..300).filter(|id| id % 5 != 0).collect();
@@ -71,9 +120,9 @@ fn a_walk_finds_a_range() {
 fn a_vector_is_found_before_it_is_linked_and_never_after_its_removal() {
     let mut model = Model::linked("L2", 200);
     for id in 190..210 {
-        let old = model.vectors.get(&id).cloned();
+        let old = model.vectors.get(&id).map(|vectors| vectors[0].clone());
         model.put_drawn(id);
-        assert_eq!(model.nearest(&model.vectors[&id], 1, &model.ids(), 1), [(id, 0.0)]);
+        assert_eq!(model.nearest(&model.vectors[&id][0], 1, &model.ids(), 1), [(id, 0.0)]);
         if let Some(old) = old {
             assert!(model.nearest(&old, 1, &model.ids(), 10)[0].1 > 0.0);
         }

@@ -7,6 +7,7 @@ use super::model::parse;
 #[test]
 fn a_spec_survives_its_words() {
     for text in [
+        "SVS-VAMANA TYPE FLOAT16 DIM 9 DISTANCE_METRIC IP GRAPH_MAX_DEGREE 7 SEARCH_WINDOW_SIZE 3 COMPRESSION leanvec8x8",
         "flat type float16 dim 3 distance_metric ip initial_cap 100 block_size 1024",
         "HNSW DIM 32768 TYPE UINT8 DISTANCE_METRIC COSINE M 512 EF_CONSTRUCTION 4096 EF_RUNTIME 7 EPSILON 1e-9",
     ] {
@@ -18,12 +19,21 @@ fn a_spec_survives_its_words() {
     }
     let defaults = Algorithm::Hnsw { m: 16, ef_construction: 200, ef_runtime: 10, epsilon: 0.01 };
     assert_eq!(parse("HNSW TYPE FLOAT32 DIM 2 DISTANCE_METRIC L2").unwrap().algorithm, defaults);
+    let vamana = "SVS-VAMANA TYPE FLOAT32 DIM 2 DISTANCE_METRIC L2";
+    assert_eq!(parse(vamana).unwrap().algorithm, defaults);
+    let tuned = parse(&format!("{vamana} GRAPH_MAX_DEGREE 40 CONSTRUCTION_WINDOW_SIZE 50 SEARCH_WINDOW_SIZE 60"));
+    assert_eq!(tuned.unwrap().algorithm, Algorithm::Hnsw { m: 20, ef_construction: 50, ef_runtime: 60, epsilon: 0.01 });
 }
 
 #[test]
 fn a_bad_spec_is_refused_with_its_reason() {
     for (text, reason) in [
-        ("SVS-VAMANA DIM 2", "algorithm: expected FLAT or HNSW"),
+        ("IVF DIM 2", "algorithm: expected FLAT, HNSW or SVS-VAMANA"),
+        ("SVS-VAMANA M 8", "algorithm SVS-VAMANA: M"),
+        ("HNSW GRAPH_MAX_DEGREE 8", "algorithm HNSW: GRAPH_MAX_DEGREE"),
+        ("SVS-VAMANA GRAPH_MAX_DEGREE 1025", "GRAPH_MAX_DEGREE: expected an integer from 1 to 1024"),
+        ("SVS-VAMANA COMPRESSION zip", "LeanVec4x8 or LeanVec8x8"),
+        ("SVS-VAMANA TYPE FLOAT32 DIM 4 DISTANCE_METRIC L2 COMPRESSION LVQ8 REDUCE 2", "LeanVec COMPRESSION with it"),
         ("FLAT DIM", "got 1 but expected even number"),
         ("FLAT M 16", "Bad arguments for algorithm FLAT: M"),
         ("FLAT DIM 2 DISTANCE_METRIC L2", "cannot create FLAT index without specifying TYPE argument"),

@@ -95,9 +95,9 @@ fn plans_are_safe_whatever_comes_between_planning_and_applying() {
 fn a_plan_does_not_link_the_vector_that_took_its_place() {
     let mut model = Model::linked("L2", 20);
     model.put_drawn(20);
-    let (node, plan) = (model.index.slab.node(20), model.index.plan_upkeep().unwrap());
+    let (node, plan) = (model.index.slab.next_node(20, None), model.index.plan_upkeep().unwrap());
     model.put_drawn(20);
-    assert_eq!(model.index.slab.node(20), node);
+    assert_eq!(model.index.slab.next_node(20, None), node);
     model.index.apply_upkeep(plan);
     assert_eq!(model.index.unlinked_count(), 1);
 }
@@ -117,7 +117,7 @@ fn a_vector_that_keeps_changing_does_not_hold_up_the_others() {
 #[test]
 fn an_equal_vector_keeps_its_node() {
     let mut model = Model::linked("L2", 10);
-    model.put(3, model.vectors[&3].clone());
+    model.put(3, model.vectors[&3][0].clone());
     assert!(model.index.plan_upkeep().is_none());
 }
 

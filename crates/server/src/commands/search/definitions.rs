@@ -182,8 +182,8 @@ pub(super) async fn info(call: Call<'_>, catalog: &Catalog, context: &mut Comman
     let (mut stats, mut stale_count, mut groups) = (IndexStats::default(), 0, BTreeSet::new());
     let mut is_suspended = false;
     for answer in &answers {
-        let (report, rest) = postcard::take_from_bytes::<IndexReport>(answer).map_err(|_| WireError::Misunderstood)?;
-        is_suspended |= rest.first() == Some(&1);
+        let report = IndexReport::decode(answer)?;
+        is_suspended |= report.is_suspended;
         stats.documents += report.documents;
         // A group answers twice if it gains a slot meanwhile.
         if groups.insert(report.group) {
@@ -245,7 +245,7 @@ async fn change(edit: IndexEdit, executor: &Executor<'_>) -> Result<(), Failure>
     let _turn = turn.map_err(|_| IndexError::TooManyChanges)?;
     let Err(error) = executor.local.control.settings.change_indexes(edit).await else { return Ok(()) };
     Err(match error {
-        IndexChangeError::Level(current) => WireError::FeatureLevel { needed: Feature::Search.level(), current }.into(),
+        IndexChangeError::Level { needed, current } => WireError::FeatureLevel { needed, current }.into(),
         IndexChangeError::ReadOnly => WireError::Following.into(),
         IndexChangeError::NoQuorum(reason) => IndexError::NoQuorum(reason).into(),
         IndexChangeError::Unknown(reason) => IndexError::Unknown(reason).into(),

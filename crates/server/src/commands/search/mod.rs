@@ -8,7 +8,7 @@
 //! | `run` | which function answers which command, and the retries when a definition changes |
 //! | `call` | one command's index and permissions, and its question to the leaders |
 //! | `definitions` | the commands that change or describe indexes and aliases |
-//! | `queries` | FT.SEARCH, FT.AGGREGATE and FT.TAGVALS, alone or in a transaction |
+//! | `queries` | FT.SEARCH, FT.AGGREGATE, FT.HYBRID and FT.TAGVALS, alone or in a transaction |
 //! | `cursors` | FT.CURSOR |
 
 mod call;

@@ -1,4 +1,5 @@
-//! FT.SEARCH, FT.AGGREGATE and FT.TAGVALS: parses them, asks the leaders, and merges their parts into the reply.
+//! FT.SEARCH, FT.AGGREGATE, FT.HYBRID and FT.TAGVALS: parses them, asks the leaders, and merges their parts into the
+//! reply.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -11,7 +12,7 @@ use kvorum_group::MemoryBudget;
 use kvorum_protocol::{REPLY_BYTES_MAX, Reply};
 use kvorum_runtime::clock::Boottime;
 use kvorum_runtime::collections::CollectTree;
-use kvorum_search::{Aggregation, Allowance, Budget, Definition, EncodedPart, Request, SearchError};
+use kvorum_search::{Aggregation, Allowance, Budget, Definition, EncodedPart, Hybrid, Request, SearchError, Table};
 
 use crate::commands::search::call::{Answers, Call, Failure, Named, ask_together, decode};
 use crate::per_group::{Executor, QueryKind, borrowed, query_time_max};
@@ -27,6 +28,8 @@ const LONG_BYTES_MIN: usize = 64 << 10;
 enum Merge {
     Search(Request),
     Aggregate(Aggregation, Parts),
+    /// With the time at which the query was parsed.
+    Hybrid(Box<Hybrid>, Boottime),
     TagValues,
 }
 
@@ -95,7 +98,8 @@ async fn plan(
     let index = call.find(&call.args[1], catalog, &executor.access, session)?;
     let words: Vec<Bytes> = call.args.iter().skip(2).map(Bytes::copy_from_slice).collect();
     let (command, definition) = (call.command, index.definition.clone());
-    let may_fold = executor.local.control.replicas.newest_topology().level() >= QueryKind::Fold(Vec::new()).level();
+    let level = executor.local.control.replicas.newest_topology().level();
+    let may_fold = level >= QueryKind::Fold(Vec::new()).level();
     let parse = move || -> Result<_, SearchError> {
         Ok(if command == SearchCommand::Search {
             (Merge::Search(Request::parse(&definition, &borrowed(&words))?), QueryKind::Search(words))
@@ -106,11 +110,17 @@ async fn plan(
             } else {
                 (Merge::Aggregate(aggregation, Parts::Rows), QueryKind::Aggregate(words))
             }
+        } else if command == SearchCommand::Hybrid {
+            let hybrid = Box::new(Hybrid::parse(&definition, &borrowed(&words))?);
+            (Merge::Hybrid(hybrid, Boottime::now()), QueryKind::Hybrid(words))
         } else {
             (Merge::TagValues, QueryKind::TagValues(words[0].clone()))
         })
     };
     let (merge, kind) = offload_if_long(call.args.span(), parse).await.ok_or(WireError::ClusterDown)??;
+    if level < kind.level() {
+        return Err(WireError::FeatureLevel { needed: kind.level(), current: level }.into());
+    }
     Ok((index, kind, merge))
 }
 
@@ -123,14 +133,19 @@ async fn finish(
 ) -> Result<Reply, Failure> {
     let (answers, searches, user) = (answers?, executor.searches.clone(), session.client.user());
     // The stages of an aggregate can take long even for few rows.
-    let is_long =
-        matches!(merge, Merge::Aggregate(..)) || answers.iter().map(Bytes::len).sum::<usize>() >= LONG_BYTES_MIN;
+    let has_stages = match &merge {
+        Merge::Aggregate(..) => true,
+        Merge::Hybrid(hybrid, _) => hybrid.has_long_stages(),
+        Merge::Search(_) | Merge::TagValues => false,
+    };
+    let is_long = has_stages || answers.iter().map(Bytes::len).sum::<usize>() >= LONG_BYTES_MIN;
     let write = move |reply: &mut Reply| {
         let written = match merge {
             Merge::Search(request) => reply_search(&request, answers, reply),
             Merge::Aggregate(aggregation, parts) => {
                 reply_aggregate(&aggregation, (answers, parts), (user, definition), &searches, reply)
             }
+            Merge::Hybrid(hybrid, began) => reply_hybrid(&hybrid, answers, began, &searches, reply),
             Merge::TagValues => reply_tag_values(answers, reply),
         };
         if let Err(failure) = written {
@@ -162,16 +177,11 @@ fn reply_aggregate(
     searches: &Searches,
     reply: &mut Reply,
 ) -> Result<(), Failure> {
-    let (request, began) = (aggregation.request(), Boottime::now());
-    let is_over = || Boottime::now().saturating_since(began) > query_time_max(request.timeout_ms());
-    let memory = &MemoryBudget::new(&searches.ledger);
-    let budget = &Budget { is_over: &is_over, memory };
-    let mut table = match parts {
-        Parts::Rows => aggregation.run(request.merge(decode(answers)?), budget)?,
-        Parts::Folds => aggregation.merge(decode(answers)?, budget)?,
-    };
-    // Rows may share their values, which the reply repeats.
-    memory.reserve(2 * table.bytes() as usize).map_err(SearchError::from)?;
+    let request = aggregation.request();
+    let mut table = run_stages(request.timeout_ms(), searches, |budget| match parts {
+        Parts::Rows => Ok(aggregation.run(request.merge(decode(answers)?), budget)?),
+        Parts::Folds => Ok(aggregation.merge(decode(answers)?, budget)?),
+    })?;
     let Some(options) = aggregation.cursor() else {
         table.reply_next(usize::MAX, reply);
         return Ok(());
@@ -185,6 +195,33 @@ fn reply_aggregate(
     };
     reply.integer(id.cast_signed());
     Ok(())
+}
+
+fn reply_hybrid(
+    hybrid: &Hybrid,
+    answers: Vec<Bytes>,
+    began: Boottime,
+    searches: &Searches,
+    reply: &mut Reply,
+) -> Result<(), Failure> {
+    let table = run_stages(hybrid.timeout_ms(), searches, |budget| Ok(hybrid.merge(decode(answers)?, budget)?))?;
+    table.reply_hybrid(Boottime::now().saturating_since(began), reply);
+    Ok(())
+}
+
+/// Gives `run` the query's time and memory, and checks that the reply of its table fits too.
+fn run_stages(
+    timeout_ms: Option<u64>,
+    searches: &Searches,
+    run: impl FnOnce(&Budget<'_>) -> Result<Table, Failure>,
+) -> Result<Table, Failure> {
+    let began = Boottime::now();
+    let is_over = || Boottime::now().saturating_since(began) > query_time_max(timeout_ms);
+    let memory = &MemoryBudget::new(&searches.ledger);
+    let table = run(&Budget { is_over: &is_over, memory })?;
+    // Rows may share their values, which the reply repeats.
+    memory.reserve(2 * table.bytes() as usize).map_err(SearchError::from)?;
+    Ok(table)
 }
 
 fn reply_tag_values(answers: Vec<Bytes>, reply: &mut Reply) -> Result<(), Failure> {

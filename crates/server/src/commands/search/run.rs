@@ -49,7 +49,7 @@ async fn answer(
         SearchCommand::List => definitions::list(call, catalog, context),
         SearchCommand::CursorRead => cursors::read(call, catalog, context).await?,
         SearchCommand::CursorDelete => cursors::delete(call, catalog, context).await?,
-        SearchCommand::Search | SearchCommand::Aggregate | SearchCommand::TagValues => {
+        SearchCommand::Search | SearchCommand::Aggregate | SearchCommand::Hybrid | SearchCommand::TagValues => {
             for reply in queries::answer_all(&[call], catalog, &context.shared.executor(), context.session).await? {
                 append_long(context.reply, reply.into_bytes()).await;
             }
@@ -101,7 +101,10 @@ pub(crate) async fn search_together(
 
 fn query_of(Queued { row, args }: &Queued) -> Option<Call<'_>> {
     let Run::Node(NodeCommand::Search(command)) = row.run else { return None };
-    let is_query = matches!(command, SearchCommand::Search | SearchCommand::Aggregate | SearchCommand::TagValues);
+    let is_query = matches!(
+        command,
+        SearchCommand::Search | SearchCommand::Aggregate | SearchCommand::Hybrid | SearchCommand::TagValues
+    );
     is_query.then(|| Call { command, row, args: args.args() })
 }
 

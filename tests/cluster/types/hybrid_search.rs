@@ -1,0 +1,103 @@
+//! What agent libraries send, on real nodes: FT.HYBRID, SVS-VAMANA, documents of chunks, and long filters.
+
+use crate::harness::Cluster;
+use crate::harness::builds::{Build, start_cluster};
+use crate::harness::flags::PLAIN;
+use crate::harness::proxies::start_proxy;
+use crate::harness::requests::{check, connect, say};
+
+const VECTOR: &str = "TYPE UINT8 DIM 1 DISTANCE_METRIC L2";
+
+fn without_time(reply: &str) -> &str {
+    reply.split_once(" execution_time ").map_or(reply, |(start, _)| start)
+}
+
+#[test]
+#[ignore = "ci"]
+fn ci_a_hybrid_query_ranks_alike_in_one_group_and_in_three() {
+    let clusters = [Cluster::start(1, PLAIN), Cluster::start(3, &[PLAIN, &["--groups", "3"]].concat())];
+    for cluster in &clusters {
+        let client = &mut connect(&cluster.nodes[0]);
+        check(client, &[(&format!("FT.CREATE i SCHEMA t TEXT n NUMERIC v VECTOR SVS-VAMANA 6 {VECTOR}"), "OK")]);
+        for number in 0..60_u8 {
+            let (text, vector) = ("dog,".repeat(usize::from(number % 7)), char::from(b'a' + number % 23));
+            check(client, &[(&format!("HSET d:{number} t {text}cat n {number} v {vector}"), "3")]);
+        }
+    }
+    let proxy = start_proxy(&clusters[1], &[]);
+    // This scorer uses no statistics of a group, so the text scores agree.
+    let sides = "FT.HYBRID i SEARCH dog SCORER DISMAX YIELD_SCORE_AS text VSIM @v $v";
+    for (rest, first) in [
+        ("KNN 2 K 15 YIELD_SCORE_AS near LIMIT 0 50", "__key d:48 "),
+        ("RANGE 2 RADIUS 9 FILTER @n:[10,50] COMBINE LINEAR 4 ALPHA 0.1 BETA 1 LOAD 1 @n", "n 23 n 46 text 5 n 47 "),
+        ("COMBINE RRF 2 WINDOW 5 GROUPBY 0 REDUCE COUNT 0 AS count", "count 10 "),
+    ] {
+        let query = format!("{sides} {rest} PARAMS 2 v a");
+        let expected = say(&mut connect(&clusters[0].nodes[0]), &query);
+        assert!(expected.contains(&format!(" results {first}")), "{expected}");
+        for node in clusters[1].nodes.iter().chain([&proxy]) {
+            assert_eq!(without_time(&say(&mut connect(node), &query)), without_time(&expected), "{rest}");
+        }
+        let queued = say(&mut connect(&proxy), &format!("MULTI ; {query} ; EXEC"));
+        assert_eq!(without_time(&queued), format!("OK ; QUEUED ; {}", without_time(&expected)));
+    }
+}
+
+#[test]
+fn a_document_of_chunks_is_found_once_also_after_a_restart() {
+    let mut cluster = Cluster::start(1, PLAIN);
+    let create = format!("FT.CREATE i ON JSON SCHEMA $.g AS g TAG $.chunks[*].v AS v VECTOR SVS-VAMANA 6 {VECTOR}");
+    check(
+        &mut connect(&cluster.nodes[0]),
+        &[
+            (&create, "OK"),
+            (r#"JSON.SET a $ {"g":"x","chunks":[{"v":[120]},{"v":[99]}]}"#, "OK"),
+            (r#"JSON.SET b $ {"g":"x","chunks":[{"v":[100]}]} ; JSON.ARRAPPEND b $.chunks {"v":[98]}"#, "OK ; 2"),
+            (r#"JSON.SET c $ {"g":"x","chunks":[{"v":[97]},{"v":[1,2]}]}"#, "OK"),
+        ],
+    );
+    for _ in 0..2 {
+        let client = &mut connect(&cluster.nodes[0]);
+        let nearest = "FT.SEARCH i @g:{x}=>[KNN,5,@v,$v,AS,d,SEARCH_WINDOW_SIZE,20] RETURN 1 d PARAMS 2 v a DIALECT 2";
+        assert_eq!(say(client, nearest), "2 b d 1 a d 4");
+        let error = "Invalid vector length: expected 1 components, got 2 in field `v` last indexing error key c ";
+        let info = say(client, "FT.INFO i");
+        assert!(info.contains(error) && info.contains("algorithm SVS-VAMANA"), "{info}");
+        cluster.nodes[0].kill();
+        cluster.nodes[0].start();
+        cluster.wait_ready();
+    }
+}
+
+#[test]
+fn the_most_deeply_nested_queries_fit_into_the_stack() {
+    let cluster = Cluster::start(1, PLAIN);
+    let client = &mut connect(&cluster.nodes[0]);
+    check(client, &[("FT.CREATE i SCHEMA t TEXT g TAG ; HSET a t x g x", "OK ; 2")]);
+    let alternatives = format!("{}@g:{{x}}{}", "(".repeat(256), "|@t:(y))".repeat(256));
+    let deepest = format!("{}x{}", "(y|x(x)".repeat(298), ")=>{$weight:2}".repeat(298));
+    for query in [alternatives, deepest, format!("{}x", "@t:".repeat(299)), format!("{}x", "~".repeat(299))] {
+        for options in ["DIALECT 1", "DIALECT 2", "DIALECT 2 SCORER DISMAX"] {
+            assert_eq!(say(client, &format!("FT.SEARCH i {query} NOCONTENT TIMEOUT 30000 {options}")), "1 a");
+        }
+    }
+}
+
+#[test]
+#[ignore = "long"]
+fn what_release_0_6_cannot_read_is_refused_while_a_member_runs_it() {
+    let cluster = start_cluster(&[Build::Current, Build::Release06]);
+    let refusal = "ERR this command needs feature level 7";
+    check(
+        &mut connect(&cluster.nodes[0]),
+        &[
+            (&format!("FT.CREATE i SCHEMA v VECTOR SVS-VAMANA 6 {VECTOR}"), refusal),
+            (&format!("FT.CREATE i SCHEMA v VECTOR FLAT 6 {VECTOR}"), "OK"),
+            (&format!("FT.ALTER i SCHEMA ADD w VECTOR SVS-VAMANA 6 {VECTOR}"), refusal),
+            ("FT.HYBRID i SEARCH * VSIM @v $v PARAMS 2 v a", refusal),
+        ],
+    );
+    for node in &cluster.nodes {
+        assert!(say(&mut connect(node), "FT.INFO i").contains("last indexing error N/A"));
+    }
+}
