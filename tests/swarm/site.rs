@@ -33,7 +33,11 @@ const ORACLE_FLAGS: [&str; 6] = [
     "--client-output-buffer-limit",
     "replica 0 0 0",
 ];
-const INDEX: &str = "FT.CREATE swarm ON HASH SCHEMA a TEXT b TAG c NUMERIC m1 TEXT f0 TAG";
+const INDEXES: [&str; 2] = [
+    "FT.CREATE swarm ON HASH SCHEMA a TEXT b TAG c NUMERIC m1 TEXT f0 TAG",
+    "FT.CREATE chunks ON JSON SCHEMA $.title AS title TEXT \
+     $.chunks[*].v AS v VECTOR SVS-VAMANA 6 TYPE UINT8 DIM 2 DISTANCE_METRIC L2",
+];
 
 pub struct Site<'a> {
     pub plan: &'a Plan,
@@ -89,7 +93,9 @@ impl<'a> Site<'a> {
             assert_eq!(say(node, &format!("CONFIG SET maxmemory {mib}mb")), "OK");
         }
         if self.plan.cluster.has_index {
-            assert_eq!(say(node, INDEX), "OK");
+            for index in INDEXES {
+                assert_eq!(say(node, index), "OK");
+            }
         }
     }
 

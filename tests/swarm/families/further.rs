@@ -73,6 +73,9 @@ const FLEETING: &[Cases] = &[Cases::new(&[
     "PING",
     "INFO keyspace",
     "FT.SEARCH swarm * LIMIT 0 3",
+    r#"JSON.SET {t}chunks $ {"title":"dog","chunks":[{"v":[<0..255>,1]},{"v":[2,<0..255>]}]}"#,
+    r#"JSON.ARRAPPEND {t}chunks .chunks {"v":[<0..255>,<0..255>]}"#,
+    "FT.HYBRID chunks SEARCH dog VSIM @v <$*1>v KNN 2 K <1..30> LOAD * PARAMS 2 v ab",
 ])];
 
 /// Keeps the code of an error, since each server words the rest in its own way.
