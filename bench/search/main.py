@@ -8,18 +8,19 @@ import time
 
 from harness.options import make_parser
 
+from search.chunks import measure_chunks
 from search.hashes import measure_tags, measure_writes
 from search.node import Timing, server
 from search.vectors import QUERY_COUNT, Graph, Vectors, measure_exact, measure_hnsw
 
-PARTS = ["tags", "writes", "exact", "hnsw"]
+PARTS = ["tags", "writes", "exact", "hnsw", "chunks"]
 COUNT_MIN = 100
 
 
 def parse_options() -> argparse.Namespace:
     parser = make_parser(__doc__, port=19600)
     add = parser.add_argument
-    add("embeddings", nargs="?", help="a .npy file with a row per sentence, for exact and hnsw")
+    add("embeddings", nargs="?", help="a .npy file with a row per sentence, for exact, hnsw and chunks")
     add("--parts", default=",".join(PARTS), help="what to measure [%(default)s]")
     add("--vectors", type=int, default=100_000, help="in the index [%(default)s]")
     add("--m", type=int, default=16, help="of all three graphs [%(default)s]")
@@ -34,8 +35,8 @@ def parse_options() -> argparse.Namespace:
     given.parts = given.parts.split(",")
     if not set(given.parts) <= set(PARTS):
         parser.error(f"the parts are {', '.join(PARTS)}")
-    if not given.embeddings and {"exact", "hnsw"} & set(given.parts):
-        parser.error("exact and hnsw need a file of embeddings")
+    if not given.embeddings and {"exact", "hnsw", "chunks"} & set(given.parts):
+        parser.error("exact, hnsw and chunks need a file of embeddings")
     if min(given.vectors, given.hashes, given.writes) < COUNT_MIN or given.rounds < 1:
         parser.error(f"sizes must be at least {COUNT_MIN}, and --rounds at least 1")
     if given.replacements < 0 or given.replacements == 1:
@@ -46,7 +47,7 @@ def parse_options() -> argparse.Namespace:
 def main() -> None:
     given, start = parse_options(), time.monotonic()
     timing = Timing(given.rounds, given.seconds)
-    vectors = Vectors(given.embeddings, given.vectors) if given.embeddings else None
+    vectors = Vectors(given.embeddings, given.vectors) if {"exact", "hnsw"} & set(given.parts) else None
     if vectors:
         print(f"{given.vectors:,} vectors of {vectors.dimensions} dimensions, {len(vectors.real):,} of them real.")
         print(f"{QUERY_COUNT:,} other real ones are the queries.\n")
@@ -56,6 +57,8 @@ def main() -> None:
                 measure_tags(node, timing, given.hashes)
             elif part == "writes":
                 measure_writes(node, timing, given.writes)
+            elif part == "chunks":
+                measure_chunks(node, timing, given.embeddings, given.vectors)
             elif vectors and part == "exact":
                 measure_exact(node, timing, vectors)
             elif vectors:

@@ -13,6 +13,8 @@ A literal brace is written twice, and four times in a part that is copied.
 from dataclasses import dataclass
 from typing import Literal
 
+from harness.client import encode
+
 Kind = Literal["small", "bulk", "amplifying", "removing", "pair"]
 
 
@@ -30,6 +32,11 @@ class Family:
     spills: bool = False
     # The nodes have this list, and are full of keys that begin with `page:`.
     evict_only: str = ""
+    # The words of an FT.CREATE that runs before the setup.
+    index: str = ""
+
+    def create_index(self) -> list[bytes]:
+        return [encode(b"FT.CREATE", *self.index.encode().split())] if self.index else []
 
     def loads(self) -> list[tuple[Kind, str]]:
         texts: dict[Kind, str] = {"small": self.small, "bulk": self.bulk, "amplifying": self.amplifying}
@@ -44,6 +51,13 @@ SCRIPTS = {
     b"CALL": b"return redis.call(unpack(ARGV))",
     # Calls the first argument with the key and each of the other arguments.
     b"CALL_EACH": b"for i = 2, #ARGV do redis.call(ARGV[1], KEYS[1], ARGV[i]) end",
+    # Sets the documents from the first number to the second, each with the third number of vectors.
+    b"CHUNKS": b"""
+        for j = tonumber(ARGV[1]), tonumber(ARGV[2]) do
+            local chunks = {}
+            for c = 1, tonumber(ARGV[3]) do chunks[c] = {v = {(j + c) % 251, c % 241}} end
+            redis.call('JSON.SET', KEYS[1] .. j, '$', cjson.encode{t = 'w' .. j % 7, chunks = chunks})
+        end""",
     b"SCAN_AND_UNLINK": b"""
         local cursor = '0'
         repeat
@@ -285,6 +299,16 @@ FAMILIES = {
         removing="""
             MULTI; JSON.DEL k $.a[?@.n<{tenth}]; JSON.ARRTRIM k $.a {tenth} -1; EXEC
             EVAL CALL 1 k JSON.DEL k $.a[?@.n<{tenth}]; EVAL CALL 1 k JSON.ARRTRIM k $.a {tenth} -1""",
+    ),
+    # Makes n / 10 documents of three vectors each. The amplifying load has nearly the most that one may have.
+    "chunks": Family(
+        "EVAL CHUNKS 1 c: {i}00 {i}99 3",
+        index="chunks ON JSON SCHEMA $.t AS t TEXT $.chunks[*].v AS v "
+        "VECTOR FLAT 6 TYPE UINT8 DIM 2 DISTANCE_METRIC L2",
+        small='JSON.ARRAPPEND c:{i}00 $.chunks {{"v":[1,2]}}; JSON.SET c:{i}01 $.chunks[0].v[0] 9',
+        bulk="EVAL CHUNKS 1 d: {i}00 {i}99 10",
+        amplifying="EVAL CHUNKS 1 k 0 0 4000; COPY k0 copy{i}; JSON.NUMMULTBY k0 $.chunks[*].v[0] 0",
+        removing="EVAL SCAN_AND_UNLINK 1 c: c:*",
     ),
     "bloom": Family(
         "BF.MADD k [{j}]",

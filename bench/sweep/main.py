@@ -183,7 +183,7 @@ class Site:
         self.is_large = size > options.size
         self.blobs = {b"VALUE": b"v" * 32, b"BLOCK": b"b" * 64_000, b"PAGE": b"p" * 1000, b"LIBRARY": LIBRARY}
         self.blobs |= {b"LARGE": b"l" * 16 * size, **SCRIPTS}
-        self.setup = b"".join(expand(family.setup, "bulk", size, self.blobs)) + ballast(family)
+        self.setup = b"".join(family.create_index() + expand(family.setup, "bulk", size, self.blobs)) + ballast(family)
         self.health = Health()
         # The running members of the cluster, of which the first leads.
         self.nodes: list[Node] = []

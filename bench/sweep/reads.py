@@ -210,6 +210,13 @@ READS = {
         once="FT.CREATE o PREFIX 1 o: SCHEMA color TAG price NUMERIC",
         setup="EVAL for~j={i}*1000,{i}*1000+999~do~redis.call('HSET','o:'..j,'color','c'..j%7,'price',j/4)~end 1 k",
     ),
+    "chunks": Reads(
+        """
+        FT.HYBRID chunks SEARCH w1 VSIM @v $v PARAMS 2 v ab
+        FT.HYBRID chunks SEARCH * VSIM @v $v KNN 2 K {n} COMBINE RRF 2 WINDOW {n} LOAD * NOSORT PARAMS 2 v ab
+        FT.HYBRID chunks SEARCH w1 VSIM @v $v RANGE 2 RADIUS 9999 COMBINE LINEAR 2 WINDOW {n} GROUPBY 1 t PARAMS 2 v ab
+        FT.SEARCH chunks NESTED INKEYS 1 c:106 DIALECT 2""".replace("NESTED", "(w2|w1~" * 299 + "w1" + ")" * 299),
+    ),
     "documents": Reads(
         "FT.SEARCH c * LIMIT 0 {n}",
         once="FT.CREATE c PREFIX 1 c: SCHEMA n NUMERIC",

@@ -142,6 +142,8 @@ class Charges:
 def fill(port: int, name: str, size: int, *, has_ballast: bool = False) -> None:
     reads = READS[name]
     setup = [encode(*reads.once.encode().split())] * bool(reads.once)
+    if not reads.setup:
+        setup += FAMILIES[name].create_index()
     setup += expand(reads.setup or FAMILIES[name].setup, "bulk", size, BLOBS)
     if has_ballast:
         setup.append(ballast(FAMILIES[name]))
