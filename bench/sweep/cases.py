@@ -305,7 +305,7 @@ FAMILIES = {
         "EVAL CHUNKS 1 c: {i}00 {i}99 3",
         index="chunks ON JSON SCHEMA $.t AS t TEXT $.chunks[*].v AS v "
         "VECTOR FLAT 6 TYPE UINT8 DIM 2 DISTANCE_METRIC L2",
-        small='JSON.ARRAPPEND c:{i}00 $.chunks {{"v":[1,2]}}; JSON.SET c:{i}01 $.chunks[0].v[0] 9',
+        small='EVAL CHUNKS 1 e: {i} {i} 3; JSON.ARRAPPEND e:{i} $.chunks {{"v":[1,2]}}; JSON.DEL e:{i} $.chunks[0]',
         bulk="EVAL CHUNKS 1 d: {i}00 {i}99 10",
         amplifying="EVAL CHUNKS 1 k 0 0 4000; COPY k0 copy{i}; JSON.NUMMULTBY k0 $.chunks[*].v[0] 0",
         removing="EVAL SCAN_AND_UNLINK 1 c: c:*",

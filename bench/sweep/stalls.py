@@ -21,7 +21,7 @@ from harness.options import make_parser
 from harness.programs import find
 from harness.standby import becomes_equal
 
-from sweep.cases import FAMILIES
+from sweep.cases import FAMILIES, SCRIPTS
 from sweep.known import STANDBY_COPY, Known, read_known
 from sweep.main import (
     BULK,
@@ -54,7 +54,7 @@ PURGED_IDLE_SECONDS = 0.25
 HOLDING = {"eval", "eval_ro", "watch", "subscribe", "psubscribe", "ssubscribe"}
 END = b"end of the load"
 FLAGS = ["--cluster-enabled", "no", "--appendfsync", "everysec", "--threads", "2"]
-BLOBS = {b"VALUE": b"v" * 32, b"BLOCK": b"b" * 64_000, b"PAGE": b"p" * 1000}
+BLOBS = {b"VALUE": b"v" * 32, b"BLOCK": b"b" * 64_000, b"PAGE": b"p" * 1000, **SCRIPTS}
 
 
 @dataclass
