@@ -62,14 +62,19 @@ impl PartWriter {
 impl<'a> EncodedPart<'a> {
     /// `None` if the bytes are malformed.
     pub fn read(mut bytes: &'a [u8]) -> Option<Self> {
-        let (total, best_score, row_count): (_, _, usize) = take(&mut bytes)?;
+        Self::take(&mut bytes)
+    }
+
+    /// Like [`Self::read`], and leaves what follows the part in `bytes`.
+    pub(super) fn take(bytes: &mut &'a [u8]) -> Option<Self> {
+        let (total, best_score, row_count): (_, _, usize) = take(bytes)?;
         let mut rows = Vec::with_capacity(row_count.min(bytes.len() / size_of::<f64>()));
         for _ in 0..row_count {
-            let ((key, score), fields) = (take(&mut bytes)?, EncodedFields(bytes));
-            for _ in 0..take::<usize>(&mut bytes)? {
-                take::<Field<'_>>(&mut bytes)?;
+            let ((key, score), fields) = (take(bytes)?, EncodedFields(bytes));
+            for _ in 0..take::<usize>(bytes)? {
+                take::<Field<'_>>(bytes)?;
             }
-            let (sort_value, distance) = take(&mut bytes)?;
+            let (sort_value, distance) = take(bytes)?;
             rows.push(Row { key, score, fields, sort_value, distance });
         }
         Some(Self { total, best_score, rows })

@@ -87,7 +87,7 @@ fn check_hybrid(index: &Index<Fields>, words: &[&[u8]]) {
     let search =
         |bytes, side: &Request| Ok(index.search_within(bytes, side, &SlotSet::ALL, budget, &mut |_| ())?.into());
     let Ok(answer) = hybrid.answer(usize::MAX, search) else { return };
-    if let Ok(table) = hybrid.merge(vec![postcard::from_bytes(&answer).expect("it was just encoded")], budget) {
+    if let Ok(table) = hybrid.merge(&[answer], budget) {
         table.reply_hybrid(Duration::ZERO, &mut Reply::default());
     }
 }

@@ -11,7 +11,7 @@ use super::limits::Meter;
 use super::table::{Record, Table};
 use super::value::Direction;
 use crate::scoring::Scorer;
-use crate::{Budget, Content, Index, Part, Request, SearchError};
+use crate::{Budget, Content, Index, Part, Request, Row, SearchError};
 
 /// `SORTBY` without `MAX` or `LIMIT` keeps this many rows, as in Redis.
 const SORTED_COUNT_DEFAULT: usize = 10;
@@ -105,10 +105,19 @@ impl Aggregation {
 
     /// The result from rows. § `merged` must come from [`Request::merge`], which puts them in order.
     pub fn run(&self, merged: Part, budget: &Budget<'_>) -> Result<Table, SearchError> {
+        self.run_rows(merged.total, merged.rows.into_iter(), budget)
+    }
+
+    pub(super) fn run_rows(
+        &self,
+        match_count: u64,
+        rows: impl Iterator<Item = Row>,
+        budget: &Budget<'_>,
+    ) -> Result<Table, SearchError> {
         let (segment, reader) = (self.segments().next().unwrap_or_default(), self.documents.reader(&self.request));
         let (mut fold, mut record, mut meter) = (Fold::default(), Record::default(), Meter::new(budget));
-        fold.match_count = merged.total;
-        for (position, row) in merged.rows.into_iter().enumerate() {
+        fold.match_count = match_count;
+        for (position, row) in rows.enumerate() {
             reader.read_row(row, &mut record, &mut meter)?;
             fold.add(segment, (Rank::of_position(position), &mut record), &mut meter)?;
             meter.end_row();

@@ -4,9 +4,11 @@
 use bytes::Bytes;
 
 use super::aggregation::{Aggregation, Stage};
+use super::error::AggregateError;
 use super::table::Table;
+use crate::encoded::{EncodedFields, EncodedRow};
 use crate::vector::Metric;
-use crate::{Budget, Part, Request, Row, SearchError};
+use crate::{Budget, EncodedPart, Request, Row, SearchError};
 
 /// Every row has a cell for each column, even if its document lacks the field.
 const QUICK_COLUMNS_MAX: usize = 16;
@@ -30,6 +32,15 @@ pub(super) enum Fusion {
     Linear { weights: [f64; 2] },
 }
 
+/// A row of either side or of both. It points into a group's answer, since decoded rows are several times as large.
+struct Fused<'a> {
+    key: &'a [u8],
+    fields: EncodedFields<'a>,
+    score: f64,
+    /// The text score and the similarity.
+    side_scores: [Option<f64>; 2],
+}
+
 impl Hybrid {
     pub fn timeout_ms(&self) -> Option<u64> {
         self.vector_request.timeout_ms()
@@ -49,7 +60,7 @@ impl Hybrid {
         mut search: impl FnMut(usize, &Request) -> Result<Bytes, SearchError>,
     ) -> Result<Bytes, SearchError> {
         let mut answer = Vec::new();
-        for request in [self.aggregation.request(), &self.vector_request] {
+        for request in self.sides() {
             match search(available_bytes / 2, request) {
                 Err(SearchError::NeedsMemory(bytes)) => return Err(SearchError::NeedsMemory(2 * bytes)),
                 part => answer.extend_from_slice(&part?),
@@ -59,47 +70,52 @@ impl Hybrid {
     }
 
     /// The result from the answers of groups that cover disjoint slots.
-    pub fn merge(&self, answers: Vec<(Part, Part)>, budget: &Budget<'_>) -> Result<Table, SearchError> {
-        let (texts, vectors) = answers.into_iter().unzip();
-        // § Each side is merged and cut to the window before its rows get ranks, so that no rank depends on the groups.
-        let mut sides = [self.aggregation.request().merge(texts).rows, self.vector_request.merge(vectors).rows];
-        for (side, rows) in sides.iter_mut().enumerate() {
-            for (rank, row) in (1_u32..).zip(rows) {
-                self.score(row, side, rank);
-            }
+    pub fn merge(&self, answers: &[Bytes], budget: &Budget<'_>) -> Result<Table, SearchError> {
+        let mut unread: Vec<&[u8]> = answers.iter().map(|answer| &answer[..]).collect();
+        let mut rows = Vec::new();
+        for (side, request) in self.sides().into_iter().enumerate() {
+            let parts: Option<_> = unread.iter_mut().map(EncodedPart::take).collect();
+            // § A side is merged and cut to the window before its rows get ranks, so no rank depends on the groups.
+            let ranked = request.merge(parts.ok_or(AggregateError::Misunderstood)?).rows;
+            rows.extend((1..).zip(ranked).map(|(rank, row)| self.share(side, rank, &row)));
         }
-        let [mut rows, mut vector_rows] = sides;
-        rows.append(&mut vector_rows);
-        // The sort is stable, so the text side's row comes first.
-        rows.sort_by(|one, other| one.key.cmp(&other.key));
-        rows.dedup_by(|vector_row, text_row| {
-            let is_same_key = vector_row.key == text_row.key;
-            if is_same_key {
-                text_row.score += vector_row.score;
-                if self.score_names[1].is_some() {
-                    text_row.fields.extend(vector_row.fields.pop());
-                }
+        rows.sort_unstable_by_key(|row| row.key);
+        rows.dedup_by(|row, kept| {
+            if row.key == kept.key {
+                kept.score += row.score;
+                kept.side_scores = [0, 1].map(|side| kept.side_scores[side].or(row.side_scores[side]));
             }
-            is_same_key
+            row.key == kept.key
         });
-        rows.sort_by(|one, other| other.score.total_cmp(&one.score));
-        self.aggregation.run(Part { total: rows.len() as u64, best_score: 0.0, rows }, budget)
+        rows.shrink_to_fit();
+        rows.sort_unstable_by(|one, other| other.score.total_cmp(&one.score).then_with(|| one.key.cmp(other.key)));
+        self.aggregation.run_rows(rows.len() as u64, rows.into_iter().map(|row| self.decode(&row)), budget)
     }
 
-    /// Replaces the row's score by its share of the fused score. The side's own score becomes the row's last field.
-    fn score(&self, row: &mut Row, side: usize, rank: u32) {
+    fn sides(&self) -> [&Request; 2] {
+        [self.aggregation.request(), &self.vector_request]
+    }
+
+    /// A row of one side, with what that side adds to its score.
+    fn share<'a>(&self, side: usize, rank: u32, row: &EncodedRow<'a>) -> Fused<'a> {
         let own = row.distance.map_or(row.score, |distance| self.similarity(distance.into()));
-        row.score = match self.fusion {
+        let score = match self.fusion {
             Fusion::ReciprocalRank { constant } => 1.0 / (constant + f64::from(rank)),
             // Negative zero would sort below zero.
             Fusion::Linear { weights } => weights[side] * own + 0.0,
         };
+        Fused { key: row.key, fields: row.fields, score, side_scores: [0, 1].map(|at| (at == side).then_some(own)) }
+    }
+
+    fn decode(&self, row: &Fused<'_>) -> Row {
+        let copy = Bytes::copy_from_slice;
         // A field of the document must not pass for the score of a side that lacks the document.
-        row.fields.retain(|(name, _)| !self.score_names.iter().flatten().any(|score_name| score_name == name));
-        if let Some(name) = &self.score_names[side] {
-            row.fields.reserve_exact(self.score_names.len());
-            row.fields.push((name.clone(), own.to_string().into()));
-        }
+        let is_hidden = |name: &[u8]| self.score_names.iter().flatten().any(|score_name| score_name == name);
+        let loaded = row.fields.iter().filter(|(name, _)| !is_hidden(name));
+        let named = self.score_names.iter().zip(row.side_scores);
+        let scores = named.filter_map(|(name, score)| Some((name.clone()?, score?.to_string().into())));
+        let fields = loaded.map(|(name, value)| (copy(name), copy(value))).chain(scores).collect();
+        Row { key: copy(row.key), score: row.score, fields, ..Row::default() }
     }
 
     /// § The similarity falls as the distance grows. Redis's formula for the inner product rises instead.

@@ -26,9 +26,9 @@ fn reply_of(index: &Index<Fields>, text: &str, protocol: Protocol, group_count: 
         let slots = Slot::all().filter(|slot| slot.index() % group_count == group).collect();
         let search =
             |bytes, side: &Request| Ok(index.search_within(bytes, side, &slots, &UNLIMITED, &mut |_| ())?.into());
-        answers.push(postcard::from_bytes(&hybrid.answer(usize::MAX, search)?).expect("two parts"));
+        answers.push(hybrid.answer(usize::MAX, search)?);
     }
-    let table = hybrid.merge(answers, &UNLIMITED)?;
+    let table = hybrid.merge(&answers, &UNLIMITED)?;
     Ok(written(protocol, |reply| table.reply_hybrid(Duration::from_micros(1500), reply)))
 }
 

@@ -204,7 +204,8 @@ fn reply_hybrid(
     searches: &Searches,
     reply: &mut Reply,
 ) -> Result<(), Failure> {
-    let table = run_stages(hybrid.timeout_ms(), searches, |budget| Ok(hybrid.merge(decode(answers)?, budget)?))?;
+    let table = run_stages(hybrid.timeout_ms(), searches, |budget| Ok(hybrid.merge(&answers, budget)?))?;
+    drop(answers);
     table.reply_hybrid(Boottime::now().saturating_since(began), reply);
     Ok(())
 }
