@@ -7,7 +7,7 @@ use kvorum_keyspace::types::hash::Hash;
 use kvorum_keyspace::types::json::Document;
 use kvorum_keyspace::{Collection, ValueType};
 use kvorum_runtime::collections::CollectTree;
-use kvorum_search::{Allowance, Definition, FieldValue, KeyType, Shortage};
+use kvorum_search::{Allowance, Definition, FieldValue, KeyType, Shortage, Visitor};
 
 use crate::errors::WireError;
 use crate::families::IndexedPath;
@@ -64,6 +64,22 @@ impl ContentReader {
                 let values =
                     with_path(paths, identifier, |path| path.values(Document::from(collection).root(), memory));
                 Ok(values.transpose()?.filter(|values| !values.is_empty()).map(FieldValue::Json))
+            }
+        }
+    }
+
+    pub fn visit_matches(
+        &self,
+        collection: Collection,
+        identifier: &[u8],
+        memory: &dyn Allowance,
+        visit: &mut Visitor<'_>,
+    ) -> Result<(), Shortage> {
+        match self {
+            Self::Hash => self.value(collection, identifier, memory)?.map_or(Ok(()), |value| visit(value).map(drop)),
+            Self::Json(paths) => {
+                with_path(paths, identifier, |path| path.visit(Document::from(collection).root(), memory, visit))
+                    .unwrap_or(Ok(()))
             }
         }
     }

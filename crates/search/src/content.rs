@@ -1,5 +1,7 @@
 //! What the engine needs to know of a key's value. The keyspace is a higher layer, so it implements [`Content`].
 
+use std::ops::ControlFlow;
+
 use bytes::Bytes;
 
 use super::memory::{Allowance, Shortage};
@@ -13,6 +15,17 @@ pub trait Content: Send + Sync + 'static {
     /// Like [`Self::value`], and pays for the memory of the result.
     fn value_within(&self, identifier: &[u8], _memory: &dyn Allowance) -> Result<Option<FieldValue>, Shortage> {
         Ok(self.value(identifier))
+    }
+
+    /// Like [`Self::value_within`], but shows `visit` the matches of a path one at a time, until it breaks. Their memory
+    /// is only reserved. A number in a [`JsonValue`] takes ten times its size in a vector, so vectors are read this way.
+    fn visit_matches(
+        &self,
+        identifier: &[u8],
+        memory: &dyn Allowance,
+        visit: &mut Visitor<'_>,
+    ) -> Result<(), Shortage> {
+        self.value_within(identifier, memory)?.map_or(Ok(()), |value| visit(value).map(drop))
     }
 
     /// Prefetches what reading a field will need.
@@ -29,6 +42,8 @@ pub trait Content: Send + Sync + 'static {
     /// A hash's fields, or the single pair of `$` and the JSON document.
     fn all(&self) -> Vec<(Bytes, Bytes)>;
 }
+
+pub type Visitor<'a> = dyn FnMut(FieldValue) -> Result<ControlFlow<()>, Shortage> + 'a;
 
 #[derive(Debug, Clone, PartialEq)]
 pub enum FieldValue {

@@ -48,7 +48,7 @@ impl Definition {
                 tree_bytes::<(u64, u32)>(elements(matches).count())
             }
             (FieldKind::Numeric | FieldKind::Geo, FieldValue::Bytes(_)) => self.entry_bytes_max(field, 0),
-            (FieldKind::Vector(spec), _) => vector_count(value) * spec.stored_bytes(),
+            (FieldKind::Vector(spec), _) => vector_count(value).min(VECTORS_PER_DOCUMENT_MAX) * spec.stored_bytes(),
         })
     }
 

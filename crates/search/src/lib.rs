@@ -44,14 +44,14 @@ mod vector;
 #[cfg(fuzzing)]
 pub use aggregate::check_expression;
 pub use aggregate::{Aggregation, Hybrid, Table};
-pub use content::{Content, FieldValue, JsonValue};
+pub use content::{Content, FieldValue, JsonValue, Visitor};
 pub use definition::{Definition, KeyType};
 pub use encoded::EncodedPart;
 pub use error::SearchError;
 #[cfg(any(test, fuzzing))]
 pub use fuzzing::check_query;
 pub use index::Index;
-pub use memory::{Allowance, Shortage, Unlimited};
+pub use memory::{Allowance, Passing, Shortage, Unlimited};
 pub(crate) use part::Row;
 pub use part::{Budget, IndexStats, IndexingFailure, Part};
 pub use prepared::Prepared;

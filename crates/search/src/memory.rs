@@ -23,7 +23,7 @@ pub trait Allowance {
 pub struct Unlimited;
 
 /// For memory that is freed again before the job goes on: it is reserved in the job's allowance, and never counted.
-pub(super) struct Passing<'a> {
+pub struct Passing<'a> {
     memory: &'a dyn Allowance,
     bytes: Cell<usize>,
 }

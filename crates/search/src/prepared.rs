@@ -6,6 +6,7 @@
 use std::borrow::Cow;
 use std::cell::Cell;
 use std::collections::BTreeMap;
+use std::ops::ControlFlow;
 
 use bytes::Bytes;
 
@@ -28,7 +29,7 @@ const LISTING_PER_BYTE: usize = 40;
 const TERM_COPIES_MAX: usize = 4;
 /// An element of a JSON array in the lists of strings and of points, which grow by doubling.
 const ELEMENT_BYTES: usize = 48;
-/// Limit on the matches of a vector field's path in one document. They are all put and removed in one step.
+/// Limit on the vectors of one field of a document. They are all put and removed in one step.
 pub(super) const VECTORS_PER_DOCUMENT_MAX: usize = 4096;
 
 /// A version of a key, ready for [`super::Index::try_put`].
@@ -42,7 +43,7 @@ pub struct Prepared<C> {
 }
 
 pub(super) struct PreparedField {
-    /// Tells whether the field has changed. A vector needs none.
+    /// Tells whether the field has changed. For vectors it is empty, and only tells that the field is not missing.
     pub value: Option<FieldValue>,
     pub entries: Entries,
 }
@@ -114,24 +115,20 @@ impl<C: Content> Prepared<C> {
         memory.spend(size_of::<Self>() + definition.fields.len() * size_of::<PreparedField>())?;
         let (mut fields, mut reading_bytes) = (Vec::with_capacity(definition.fields.len()), 0);
         for field in &definition.fields {
-            let reading = Counted(memory, Cell::new(0));
-            let value = content.value_within(&field.identifier, &reading)?;
-            value.iter().try_for_each(|value| pay_for_splitting(field, value, &reading))?;
-            let entries = match Entries::of(definition, field, value.as_ref()) {
-                Ok(entries) => entries,
+            let prepared = if let FieldKind::Vector(_) = field.kind {
+                PreparedField::of_vectors(definition, field, &content, memory)?
+            } else {
+                let reading = Counted(memory, Cell::new(0));
+                let prepared = PreparedField::of(definition, field, &content, &reading)?;
+                reading_bytes = reading_bytes.max(reading.1.get());
+                prepared
+            };
+            match prepared {
+                Ok(prepared) => fields.push(prepared),
                 Err(misfit) => {
                     let reason = format!("{misfit} in field `{}`", echo(&field.name));
                     return Ok(Self { key, content, fields: Err(reason), reading_bytes });
                 }
-            };
-            if let Entries::Terms(terms) = &entries {
-                memory.spend(terms.iter().map(|entry| size_of_val(entry) + heap_bytes(entry.0.len())).sum())?;
-            }
-            if let Entries::Vectors(_) = &entries {
-                fields.push(PreparedField { value: None, entries });
-            } else {
-                reading_bytes = reading_bytes.max(reading.1.get());
-                fields.push(PreparedField { value, entries });
             }
         }
         Ok(Self { key, content, fields: Ok(fields), reading_bytes })
@@ -140,6 +137,51 @@ impl<C: Content> Prepared<C> {
     /// The content, if a value does not fit its field and the index will not keep it.
     pub fn unfit_content(&self) -> Option<&C> {
         self.fields.is_err().then_some(&self.content)
+    }
+}
+
+impl PreparedField {
+    fn of(
+        definition: &Definition,
+        field: &Field,
+        content: &impl Content,
+        reading: &Counted<'_>,
+    ) -> Result<Result<Self, Misfit>, Shortage> {
+        let value = content.value_within(&field.identifier, reading)?;
+        value.iter().try_for_each(|value| pay_for_splitting(field, value, reading))?;
+        let entries = Entries::of(definition, field, value.as_ref());
+        if let Ok(Entries::Terms(terms)) = &entries {
+            // A removal does not keep the terms, so they are no part of the reading.
+            reading.0.spend(terms.iter().map(|entry| size_of_val(entry) + heap_bytes(entry.0.len())).sum())?;
+        }
+        Ok(entries.map(|entries| Self { value, entries }))
+    }
+
+    /// § Any change of a document reads all its vectors again, and a small write's bound does not cover that. So this
+    /// takes little more memory than the vectors themselves.
+    fn of_vectors(
+        definition: &Definition,
+        field: &Field,
+        content: &impl Content,
+        memory: &dyn Allowance,
+    ) -> Result<Result<Self, Misfit>, Shortage> {
+        let (mut vectors, mut is_present, mut misfit) = (Vec::new(), false, None);
+        content.visit_matches(&field.identifier, memory, &mut |value| {
+            is_present = true;
+            pay_for_splitting(field, &value, memory)?;
+            match Entries::of(definition, field, Some(&value)) {
+                Ok(Entries::Vectors(more)) if vectors.len() + more.len() > VECTORS_PER_DOCUMENT_MAX => {
+                    misfit = Some(Misfit::VectorCount);
+                }
+                Ok(Entries::Vectors(more)) => vectors.extend(more),
+                Ok(Entries::None | Entries::Terms(_) | Entries::Unlisted | Entries::Points(_)) => {}
+                Err(error) => misfit = Some(error),
+            }
+            Ok(if misfit.is_some() { ControlFlow::Break(()) } else { ControlFlow::Continue(()) })
+        })?;
+        let entries = if vectors.is_empty() { Entries::None } else { Entries::Vectors(vectors) };
+        let value = is_present.then(|| FieldValue::Json(Vec::new()));
+        Ok(misfit.map_or(Ok(Self { value, entries }), Err))
     }
 }
 
@@ -279,14 +321,13 @@ pub(super) fn numbers(value: &FieldValue) -> Option<Vec<f64>> {
 pub(super) fn vector_count(value: &FieldValue) -> usize {
     match value {
         FieldValue::Bytes(_) => 1,
-        FieldValue::Json(matches) => matches.len().min(VECTORS_PER_DOCUMENT_MAX),
+        FieldValue::Json(matches) => matches.iter().filter(|value| **value != JsonValue::Null).count(),
     }
 }
 
 /// Each match of a path is a vector or null.
 fn vectors(spec: &VectorSpec, value: &FieldValue) -> Result<Vec<Vector>, Misfit> {
     let matches = match value {
-        FieldValue::Json(matches) if matches.len() > VECTORS_PER_DOCUMENT_MAX => return Err(Misfit::VectorCount),
         FieldValue::Json(matches) => matches,
         FieldValue::Bytes(blob) => {
             return match spec.decode(blob) {

@@ -98,6 +98,25 @@ fn await_suspension(node: &Node) {
 
 #[test]
 #[ignore = "long"]
+fn a_small_edit_of_a_document_with_many_vectors_leaves_its_index_on_a_full_node() {
+    let mut cluster = in_cgroup(&[]);
+    let client = &mut connect(&cluster.nodes[0]);
+    let schema = "$.n AS n NUMERIC $.chunks[*] AS v VECTOR FLAT 6 TYPE FLOAT32 DIM 384 DISTANCE_METRIC L2";
+    let chunks: Vec<_> = (0..2500).map(|number| format!("[{}{number}]", "1,".repeat(383))).collect();
+    let set = format!("JSON.SET d $ {{\"n\":0,\"chunks\":[{}]}}", chunks.join(","));
+    check(client, &[(&format!("FT.CREATE i ON JSON SCHEMA {schema}"), "OK"), (&set, "OK"), (COUNT, "1")]);
+    let mut count = write_all(client, 0..100_000, set_vector);
+    while say(client, "JSON.SET d $.n 7") != "OK" {
+        count -= 1;
+        say(client, &format!("DEL d:{count}"));
+    }
+    assert_eq!(say(client, "FT.SEARCH i @n:[7,7] NOCONTENT"), "1 d");
+    assert!(!cluster.nodes[0].log().contains("suspended a search index"));
+    check_alive(&mut cluster.nodes[0]);
+}
+
+#[test]
+#[ignore = "long"]
 fn a_write_whose_index_entries_cannot_fit_is_refused() {
     for ulimit_count in cases([Some(1), Some(3), None]) {
         let mut cluster =

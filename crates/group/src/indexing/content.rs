@@ -13,7 +13,7 @@ use kvorum_command::ContentReader;
 use kvorum_keyspace::{Collection, KeptRecord, MemberHasher};
 use kvorum_protocol::slot::KeySlot;
 use kvorum_runtime::clock::Timestamp;
-use kvorum_search::{Allowance, Content, Definition, FieldValue, Shortage, Unlimited};
+use kvorum_search::{Allowance, Content, Definition, FieldValue, Shortage, Unlimited, Visitor};
 use parking_lot::Mutex;
 
 /// The memory of one element of `Sums::expiries`, in nodes that are half full.
@@ -129,6 +129,15 @@ impl Content for KeyContent {
 
     fn value_within(&self, identifier: &[u8], memory: &dyn Allowance) -> Result<Option<FieldValue>, Shortage> {
         self.ledger.reader.value(self.collection(), identifier, memory)
+    }
+
+    fn visit_matches(
+        &self,
+        identifier: &[u8],
+        memory: &dyn Allowance,
+        visit: &mut Visitor<'_>,
+    ) -> Result<(), Shortage> {
+        self.ledger.reader.visit_matches(self.collection(), identifier, memory, visit)
     }
 
     fn warm(&self) {

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use kvorum_keyspace::types::json::{Kind, Node};
-use kvorum_search::{Allowance, JsonValue, Shortage};
+use kvorum_search::{Allowance, FieldValue, JsonValue, Passing, Shortage, Visitor};
 
 use super::path::Path;
 use super::select::{Matches, select};
@@ -40,6 +40,24 @@ impl IndexedPath {
             Err(Failure::Work) => Ok(vec![JsonValue::Object]),
             Err(Failure::Memory(shortage)) => Err(shortage),
         }
+    }
+
+    /// Like [`Self::values`], for one match at a time. See `Content::visit_matches`.
+    pub fn visit(&self, root: Node<'_>, memory: &dyn Allowance, visit: &mut Visitor<'_>) -> Result<(), Shortage> {
+        let Some((found, mut work)) = self.matches(root, memory)? else {
+            return visit(FieldValue::Json(vec![JsonValue::Object])).map(drop);
+        };
+        for found in found.iter() {
+            let value = match value_of(found.node, 0, &mut work, &Passing::new(memory)) {
+                Ok(value) => value,
+                Err(Failure::Work) => JsonValue::Object,
+                Err(Failure::Memory(shortage)) => return Err(shortage),
+            };
+            if visit(FieldValue::Json(vec![value]))?.is_break() {
+                break;
+            }
+        }
+        Ok(())
     }
 
     /// The first match. As in Redis, a string is bare, a boolean is 1 or 0, and null is left out.
