@@ -385,6 +385,8 @@ pub enum WireError {
     HelloOption(String),
     #[error("ERR Client names cannot contain spaces, newlines or special characters.")]
     ClientName,
+    #[error("ERR a client's name or attribute may have at most {0} bytes")]
+    ClientTextTooLong(usize),
     #[error("ERR No such client")]
     NoSuchClient,
     #[error("ERR Invalid client ID")]

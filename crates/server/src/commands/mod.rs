@@ -29,7 +29,7 @@ mod wait;
 mod watch;
 
 pub use across::run_split;
-pub use clients::connection::{Hello, is_client_text};
+pub use clients::connection::{Hello, check_client_text};
 pub use cluster::{PROTECTED_MODE_TEXT, QUESTIONERS_MAX, node_questions};
 pub use context::{CommandContext, REDIS_VERSION};
 pub use following::parse_replica_of;

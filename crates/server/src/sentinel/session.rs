@@ -4,7 +4,7 @@ use kvorum_command::acl::DEFAULT_USER;
 use kvorum_command::{PubsubError, WireError};
 use kvorum_protocol::{Args, Protocol, Reply};
 
-use crate::commands::{Hello, is_client_text};
+use crate::commands::{Hello, check_client_text};
 use crate::local_node::LocalNode;
 use crate::sentinel::subscriptions::Subscriptions;
 use crate::sentinel::table::Verb;
@@ -121,8 +121,8 @@ impl<'a> Session<'a> {
             (b"id", 2) => reply.integer(self.id),
             (b"getname", 2) if self.name.is_empty() => reply.null(),
             (b"getname", 2) => reply.bulk(&self.name),
-            (b"setname", 3) if !is_client_text(&args[2]) => return Err(WireError::ClientName),
             (b"setname", 3) => {
+                check_client_text(&args[2], WireError::ClientName)?;
                 self.name = args[2].to_vec();
                 reply.ok();
             }

@@ -8,7 +8,7 @@ use kvorum_protocol::{Args, Protocol};
 use kvorum_runtime::collections::CollectTree;
 
 use crate::clients::{ClientFilter, Paused, Unblocked};
-use crate::commands::clients::connection::is_client_text;
+use crate::commands::clients::connection::check_client_text;
 use crate::commands::clients::selection::{Purpose, Selection};
 use crate::commands::clients::{client_search, tracking};
 use crate::commands::context::CommandContext;
@@ -40,9 +40,7 @@ async fn answer(command: ClientCommand, args: &Args<'_>, context: &mut CommandCo
         }
         ClientCommand::Setname => {
             let name = &args[2];
-            if !is_client_text(name) {
-                return Err(WireError::ClientName);
-            }
+            check_client_text(name, WireError::ClientName)?;
             client.rename(|names| names.name = name.into());
             context.reply.ok();
         }
@@ -118,9 +116,7 @@ fn set_info(args: &Args<'_>, context: &mut CommandContext<'_>) -> Result<(), Wir
     if !is_name && !attribute.eq_ignore_ascii_case(b"lib-ver") {
         return Err(WireError::UnrecognizedOption(WireError::echo(attribute)));
     }
-    if !is_client_text(value) {
-        return Err(WireError::ClientAttribute(WireError::echo(attribute)));
-    }
+    check_client_text(value, WireError::ClientAttribute(WireError::echo(attribute)))?;
     context.session.client.rename(|names| {
         let place = if is_name { &mut names.library_name } else { &mut names.library_version };
         *place = value.into();
@@ -291,9 +287,11 @@ mod tests {
 
     #[test]
     fn names_in_the_client_list_are_one_plain_word() {
-        assert!(is_client_text(b"worker-1") && is_client_text(b"") && is_client_text(&[b'a'; 4096]));
-        for wrong in [&b"a b"[..], b"a\n", b"\xff", &[b'a'; 4097]] {
-            assert!(!is_client_text(wrong));
+        let check = |text: &[u8]| check_client_text(text, WireError::ClientName).map_err(|error| error.to_string());
+        assert!(check(b"worker-1").is_ok() && check(b"").is_ok() && check(&[b'a'; 4096]).is_ok());
+        for wrong in [&b"a b"[..], b"a\n", b"\xff"] {
+            assert!(check(wrong).unwrap_err().contains("cannot contain spaces"));
         }
+        assert!(check(&[b'a'; 4097]).unwrap_err().ends_with("at most 4096 bytes"));
     }
 }

@@ -123,9 +123,7 @@ impl<'a> Hello<'a> {
                     at += 3;
                 }
                 (Some(name), _) if option.eq_ignore_ascii_case(b"setname") => {
-                    if !is_client_text(name) {
-                        return Err(WireError::ClientName);
-                    }
+                    check_client_text(name, WireError::ClientName)?;
                     hello.name = Some(name);
                     at += 2;
                 }
@@ -136,10 +134,13 @@ impl<'a> Hello<'a> {
     }
 }
 
-/// Whether `text` may appear in a line of CLIENT LIST: it has no spaces, line ends or other special characters, and is
-/// within the length limit.
-pub fn is_client_text(text: &[u8]) -> bool {
-    text.len() <= CLIENT_TEXT_BYTES_MAX && text.iter().all(|byte| (b'!'..=b'~').contains(byte))
+/// Checks that `text` may appear in a line of CLIENT LIST. `special` is the error for a space, a line end or another
+/// special character.
+pub fn check_client_text(text: &[u8], special: WireError) -> Result<(), WireError> {
+    if text.len() > CLIENT_TEXT_BYTES_MAX {
+        return Err(WireError::ClientTextTooLong(CLIENT_TEXT_BYTES_MAX));
+    }
+    if text.iter().all(|byte| (b'!'..=b'~').contains(byte)) { Ok(()) } else { Err(special) }
 }
 
 pub fn hello(args: &Args<'_>, context: &mut CommandContext<'_>) {
