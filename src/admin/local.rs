@@ -74,6 +74,8 @@ struct NodePlan {
     is_proxy: bool,
     /// `None` until the process is started.
     process_id: Option<u32>,
+    /// Set unless the user has named the file.
+    pid_file: Option<PathBuf>,
 }
 
 impl NodePlan {
@@ -178,6 +180,7 @@ fn plan_nodes(flags: &LocalFlags, dir: &Path) -> Vec<NodePlan> {
             log: dir.join(format!("{name}.log")),
             is_proxy,
             process_id: None,
+            pid_file: None,
         }
     };
     (0..flags.nodes + u16::from(flags.proxy || flags.plain)).map(plan).collect()
@@ -212,6 +215,7 @@ fn add_pid_files(plans: &mut [NodePlan], given: &Config) {
     for plan in plans.iter_mut().filter(|plan| !plan.is_proxy && given.pidfile.is_none()) {
         let Ok(path) = std::path::absolute(plan.log.with_extension("pid")) else { continue };
         plan.flags.push(format!("--pidfile={}", path.display()));
+        plan.pid_file = Some(path);
     }
 }
 
@@ -264,6 +268,10 @@ async fn run_node(
             stop_node(&name, &mut child).await
         }
     };
+    if let Some(path) = &plan.pid_file {
+        // A killed node leaves its file behind, and another process may get its id. A stopped node has removed it.
+        let _ = std::fs::remove_file(path);
+    }
     if let Err(error) = lines.await {
         eprintln!("{name} | its log could not be read: {error}");
     }
@@ -429,6 +437,7 @@ async fn watch_nodes(
         let flags: Vec<_> = plan.flags.iter().filter(|flag| *flag != "--exit-with-parent").cloned().collect();
         eprintln!("{name} | stopped ({}), the others go on; its log is {}", outcome_text(status), plan.log.display());
         eprintln!("{name} | start it again with: kvorum {} {}", plan.subcommand(), flags.join(" "));
+        eprintln!("{name} | Ctrl-C here does not stop a node that you start yourself");
     }
     Err(LocalError::AllDead)
 }

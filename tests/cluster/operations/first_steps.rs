@@ -122,6 +122,7 @@ fn the_printed_addresses_outlive_the_printed_process_of_the_first_node() {
         }
         assert!(send_signal("KILL", process_of(&banner, "node-1")));
         eventually(LONG_WAIT, || local.log(), || local.log().contains("node-1 | stopped (signal: 9"));
+        assert!(!directory.path().join("kvorum-plain/node-1.pid").exists());
         let status = status_with_a_node_down(directory.path(), port);
         let rows = status.lines().skip_while(|row| !row.starts_with("NODE")).skip(1);
         assert!(rows.take(3).is_sorted(), "{status}");
