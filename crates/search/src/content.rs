@@ -17,8 +17,8 @@ pub trait Content: Send + Sync + 'static {
         Ok(self.value(identifier))
     }
 
-    /// Like [`Self::value_within`], but shows `visit` the matches of a path one at a time, until it breaks. Their memory
-    /// is only reserved. A number in a [`JsonValue`] takes ten times its size in a vector, so vectors are read this way.
+    /// Like [`Self::value_within`], but shows `visit` one match of a path at a time, until it breaks. Their memory is
+    /// only reserved. Vectors are read this way, since a [`JsonValue`] takes ten times the size of a component.
     fn visit_matches(
         &self,
         identifier: &[u8],
