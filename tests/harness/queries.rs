@@ -24,7 +24,8 @@ pub fn wait_for_reply(node: &Node, line: &str, expected: &str) {
 }
 
 pub fn wait_for_page(node: &Node, path: &str, text: &str) {
-    eventually(WAIT, || node.ask_http(path), || node.ask_http(path).contains(text));
+    let what = || format!("{path} has {text:?}, not {}\n{}", node.ask_http(path), node.log());
+    eventually(WAIT, what, || node.ask_http(path).contains(text));
 }
 
 pub fn wait_node_ready(node: &Node) {
