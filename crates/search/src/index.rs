@@ -319,7 +319,11 @@ impl FieldIndex {
             Ok(Entries::Unlisted) => {
                 for_each_term(definition, field, &strings_of(field, value), |term| self.terms.remove(&term, id));
             }
-            Ok(Entries::Points(points)) => points.into_iter().for_each(|point| _ = self.points.remove(&(point, id))),
+            Ok(Entries::Points(points)) => {
+                for point in points {
+                    self.points.remove(&(point, id));
+                }
+            }
             Ok(Entries::None | Entries::Vectors(_)) | Err(_) => {}
         }
     }
