@@ -16,8 +16,8 @@ use crate::platform::mark_thread_as_pooled;
 
 /// A blocking thread's stack and its last page of each size class stay resident until the thread ends.
 const BLOCKING_THREAD_IDLE_MAX: Duration = Duration::from_secs(1);
-/// The stack of workers and blocking threads. Measured: the most deeply nested search query takes 4 MiB in an
-/// unoptimised build, and less than 1 MiB in a release.
+/// The stack of workers and blocking threads. By the sizes of its frames, the most deeply nested search query takes
+/// about 4 MiB in an unoptimised build. The sweep of reads runs such a query on a release build.
 const STACK_BYTES: usize = if cfg!(debug_assertions) { 8 << 20 } else { 2 << 20 };
 
 thread_local! {
