@@ -52,6 +52,12 @@ pub(crate) struct Lack {
     pub is_freeing: bool,
 }
 
+impl Lack {
+    fn repeats(self, earlier: Self) -> bool {
+        self.needs_sizing == earlier.needs_sizing && self.bytes <= earlier.bytes.saturating_add(earlier.bytes / 2)
+    }
+}
+
 #[derive(Debug, Default)]
 struct State {
     waited: Duration,
@@ -136,7 +142,15 @@ impl MemoryWait {
         self.state().waited
     }
 
-    pub(crate) fn note_lack(&self, group: GroupId, lack: Lack) {
+    /// Records the lack of an evaluation that began at `since`.
+    ///
+    /// § A try that lacks about as much as the one before it has only waited by other means, so its time counts. A
+    /// request that nearly fits would otherwise add twenty whole evaluations to its deadline. A try that finds a much
+    /// larger need does not count, or a long script could run out of time before its size is known.
+    pub(crate) fn note_lack(&self, group: GroupId, lack: Lack, since: Instant) {
+        if self.lack_in(group).is_some_and(|earlier| lack.repeats(earlier)) {
+            self.note_waited(since);
+        }
         let mut state = self.state();
         state.lacks.retain(|(other, ..)| *other != group);
         state.lacks.push((group, lack, true));
@@ -212,10 +226,28 @@ mod tests {
         }
     }
 
+    #[tokio::test(start_paused = true)]
+    async fn an_evaluation_counts_as_waiting_only_if_it_lacks_about_as_much_as_the_one_before() {
+        let wait = MemoryWait::default();
+        for (case, bytes, needs_sizing, seconds) in [
+            ("the first try", 100, false, 0),
+            ("a doubled need", 200, false, 0),
+            ("the same need", 200, false, 1),
+            ("a slightly larger need", 220, false, 2),
+            ("a try that leads to sizing", 220, true, 2),
+            ("the sizing try", 220, false, 2),
+        ] {
+            let since = Instant::now();
+            tokio::time::advance(SECOND).await;
+            wait.note_lack(GroupId(1), Lack { bytes, needs_sizing, ..Lack::default() }, since);
+            assert_eq!(wait.waited(), seconds * SECOND, "{case}");
+        }
+    }
+
     #[test]
     fn a_lack_is_awaited_once_in_its_own_group_and_ends_with_its_request() {
         let (wait, lack) = (MemoryWait::default(), Lack { bytes: 7, ..Lack::default() });
-        wait.note_lack(GroupId(1), lack);
+        wait.note_lack(GroupId(1), lack, Instant::now());
         assert_eq!([2, 1, 1].map(|group| wait.take_new_lack(GroupId(group))), [None, Some(lack), None]);
         assert_eq!((wait.lack_in(GroupId(1)), wait.lack_count()), (Some(lack), 1));
         wait.end_request();

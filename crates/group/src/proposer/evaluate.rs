@@ -267,7 +267,7 @@ impl Evaluator {
         assert!(job.blocked.is_empty(), "a long evaluation has blocked key slots");
         let (state, scratch, abandon) =
             (self.state.clone(), self.state.overlay.lock().scratch.take(), Abandon::default());
-        let is_abandoned = abandon.0.clone();
+        let (is_abandoned, began) = (abandon.0.clone(), Instant::now());
         let mut work = std::pin::pin!(blocking(move || {
             let mut scratch = scratch.unwrap_or_else(|| Box::new(Scratch::new(&state.keyspace)));
             let evaluated = job.run(&state, &mut scratch, Some(&is_abandoned));
@@ -300,7 +300,7 @@ impl Evaluator {
                     // The next try needs the memory of this one again, which the earlier lack stands for.
                     let earlier = wait.lack_in(self.state.id).unwrap_or_default();
                     let bytes = needed_bytes(worst_case).max(earlier.bytes);
-                    wait.note_lack(self.state.id, Lack { bytes, known_bytes: bytes, ..earlier });
+                    wait.note_lack(self.state.id, Lack { bytes, known_bytes: bytes, ..earlier }, began);
                 }
             }
             None => (),
@@ -374,9 +374,10 @@ impl Job {
                 continue;
             }
             evaluation.begin_try(submission.chunk.bytes() as u64, lack_of(&submission).unwrap_or_default());
+            let timed_wait = wait_of(&submission).map(|wait| (wait, Instant::now()));
             let notices = submission.chunk.evaluate(&mut evaluation);
-            if let Some((wait, lack)) = wait_of(&submission).zip(evaluation.take_lack()) {
-                wait.note_lack(state.id, lack);
+            if let Some(((wait, began), lack)) = timed_wait.zip(evaluation.take_lack()) {
+                wait.note_lack(state.id, lack, began);
             }
             match notices {
                 Some(notices) => unlogged.push((submission, notices)),

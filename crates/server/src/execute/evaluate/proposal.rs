@@ -78,7 +78,7 @@ pub async fn propose(
         // § The proposer lets no brief request wait for memory, so its deadline would never come.
         may_be_brief &= !(this_attempt.has_overrun || has_lacked);
         needs_plan = this_attempt.needs_plan;
-        if has_lacked && wait.has_passed() {
+        if has_lacked && wait.is_over(shared.local.control.replicas.memory_accounts().relief()) {
             attempt = Attempt::Done(vec![answer_with(session, |reply| refusal(wait, group).reply(reply))]);
         } else if !(session.client.account.reserve_deferred().await
             || has_lacked
