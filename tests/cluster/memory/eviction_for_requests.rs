@@ -1,6 +1,7 @@
 //! How much a full cache of 256 MiB evicts for one large request.
 
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::time::Duration;
 
 use super::full_node_clients::{connect, info, start};
 use crate::harness::cgroup::{check_within_limit, start_limited};
@@ -101,6 +102,25 @@ fn a_request_that_needs_more_than_a_third_is_stored_if_it_can_fit() {
     ] {
         let (reply, _) = send_to_full_cache(&requests);
         assert!(!matches!(reply, Reply::Error(_)), "{case}: {}", reply.text());
+    }
+}
+
+/// At these sizes the request itself fits into the free memory, so only its evaluation makes the cache evict.
+#[test]
+#[ignore = "long"]
+fn a_script_whose_many_arguments_fit_without_evictions_is_stored_well_before_its_deadline() {
+    let body = "for number = 1, #ARGV do redis.call('RPUSH', KEYS[1], ARGV[number]) end return #ARGV";
+    let element = "e".repeat(1000);
+    for count in (10_000..=12_500).step_by(500) {
+        let mut cluster = start(256, "allkeys-lru");
+        let node = &mut cluster.nodes[0];
+        fill_cache(node);
+        let client = &mut connect(node);
+        client.set_timeout(Duration::from_secs(20));
+        let words = [vec!["EVAL", body, "1", "list"], vec![element.as_str(); count]].concat();
+        let reply = client.call(&words).unwrap_or_else(|error| panic!("{count} arguments get no reply: {error}"));
+        assert_eq!(reply.text(), count.to_string());
+        check_within_limit(node);
     }
 }
 

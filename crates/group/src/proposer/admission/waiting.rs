@@ -27,9 +27,11 @@ const PAUSE_MS_MAX: u64 = 50;
 /// § Each try of a large write holds up the group's other writes, so its pause also grows by the time that it has
 /// waited, divided by this. It then has about twenty tries. A larger part gives fewer, but finds freed memory later.
 const PAUSE_PART: u32 = 4;
-/// After a large write has waited this long, this node also evicts for the copies of its entry. Most large writes get
-/// their memory sooner, without those evictions.
+/// After a large write has waited this long, this node also evicts for the copies of its entry or request. Most large
+/// writes get their memory sooner, without those evictions.
 const HELD_UP_MIN: Duration = Duration::from_millis(500);
+/// A connection reserves a request this many times while it is evaluated.
+const REQUEST_COPIES: u64 = 2;
 
 pub struct Waiting {
     memory: Arc<MemoryAccounts>,
@@ -48,6 +50,8 @@ pub struct Waiting {
 #[derive(Debug)]
 struct Need {
     worst_case: WorstCase,
+    /// The memory that the connection holds for an evaluated request. It is no part of `worst_case`.
+    request_bytes: u64,
     wait: Arc<MemoryWait>,
     since: Instant,
     /// The end of the pause before the next try.
@@ -65,7 +69,9 @@ impl Need {
             }
             false => Duration::ZERO,
         };
-        Self { worst_case, wait, since, from: since + pause, is_large }
+        let chunk = &submission.chunk;
+        let request_bytes = if chunk.is_evaluated() { REQUEST_COPIES * chunk.bytes() as u64 } else { 0 };
+        Self { worst_case, request_bytes, wait, since, from: since + pause, is_large }
     }
 
     /// Counts the wait so far, and returns whether the write has run out of time.
@@ -188,6 +194,12 @@ impl Waiting {
         let ready: Vec<_> = ready.map(|(submission, _)| submission).collect();
         self.has_released = !ready.is_empty();
         self.looks_again = if bytes >= CHUNK_BYTES_MAX { now } else { now + POLL_INTERVAL };
+        self.ask_for_evictions(now);
+        ready
+    }
+
+    /// Has the group's nodes evict for the largest waiting write.
+    fn ask_for_evictions(&mut self, now: Instant) {
         let largest = self.writes.iter().map(|(_, need)| need).max_by_key(|need| needed_bytes(need.worst_case));
         let (wanted_bytes, ledger) = (largest.map_or(0, |need| needed_bytes(need.worst_case)), &self.memory.ledger);
         // This node has the entry in memory already, and the request's own reservation normally evicts for it. A
@@ -202,14 +214,17 @@ impl Waiting {
         let spared_bytes = by_others_bytes.min(ledger.working_bytes() / 4 * 3);
         let own_bytes = largest.map_or(0, |need| need.worst_case.bytes()).saturating_add(ledger.working_bytes() / 2);
         let own_bytes = own_bytes.saturating_sub(spared_bytes);
-        self.own_wanted_bytes = wanted_bytes.min(own_bytes.saturating_add(entry_bytes));
+        // § An evaluation needs its memory beside its request. If that request has found free memory, nothing was
+        // evicted for it, and the evaluation would wait in vain until its deadline.
+        let request_bytes = held_up.map_or(0, |need| need.request_bytes);
+        let request_bytes = request_bytes.saturating_sub(by_others_bytes + ledger.working_bytes() / 4);
+        self.own_wanted_bytes = wanted_bytes.min(own_bytes.saturating_add(entry_bytes)).saturating_add(request_bytes);
         self.want.evict_for(self.own_wanted_bytes);
         if std::mem::replace(&mut self.wanted_bytes, wanted_bytes) != wanted_bytes {
-            self.memory.credit.want(group, wanted_bytes);
+            self.memory.credit.want(self.account.state.id, wanted_bytes);
         }
         self.memory.refresh();
         self.memory.report_due.notify_one();
-        ready
     }
 }
 
