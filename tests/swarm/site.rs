@@ -90,7 +90,10 @@ impl<'a> Site<'a> {
     pub fn open_for_writes(&mut self) {
         let node = &self.cluster.nodes[0];
         if let Some(mib) = self.plan.memory.maxmemory_mib {
-            assert_eq!(say(node, &format!("CONFIG SET maxmemory {mib}mb")), "OK");
+            // The protected keys of a followed Redis can exceed that size alone, and would leave the cache no room.
+            let protected_bytes = self.plan.memory.cache_list.and_then(|_| info_number(node, "protected_bytes"));
+            let bytes = ((mib as u64) << 20) + protected_bytes.unwrap_or(0);
+            assert_eq!(say(node, &format!("CONFIG SET maxmemory {bytes}")), "OK");
         }
         if self.plan.cluster.has_index {
             for index in INDEXES {
@@ -176,10 +179,7 @@ impl<'a> Site<'a> {
 
     /// How many keys the nodes have evicted since they started.
     pub fn evicted_count(&self) -> u64 {
-        let count_at = |node: &Node| {
-            say(node, "INFO stats").lines().find_map(|line| line.strip_prefix("evicted_keys:")?.parse::<u64>().ok())
-        };
-        self.cluster.nodes.iter().filter_map(count_at).sum()
+        self.cluster.nodes.iter().filter_map(|node| info_number(node, "evicted_keys")).sum()
     }
 
     /// No client may write meanwhile.
@@ -286,4 +286,8 @@ fn start_lone_node(plan: &Plan) -> Cluster {
     cluster.nodes[0].start();
     cluster.wait_ready();
     cluster
+}
+
+fn info_number(node: &Node, field: &str) -> Option<u64> {
+    say(node, "INFO memory stats").lines().find_map(|line| line.strip_prefix(field)?.strip_prefix(':')?.parse().ok())
 }
