@@ -8,7 +8,8 @@
 //! | 4 | 0.4 | up to 590 | `KVSNAP04` | 9 |
 //! | 5 | 0.5 | up to 899 | `KVSNAP05` | 10 |
 //! | 6 | 0.6 | up to 899 | `KVSNAP06` | 11 |
-//! | 7 | 0.7 | 900 to 999 | `KVSNAP07` | 12 |
+//! | 7 | 0.7 | up to 899 | `KVSNAP07` | 12 |
+//! | 8 | 0.8 | 900 to 999 | `KVSNAP08` | 13 |
 //!
 //! `runtime/feature.rs` lists what each level has added.
 //!

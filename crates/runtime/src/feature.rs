@@ -136,4 +136,8 @@ features! {
         /// `SVS-VAMANA` in the definition of an index.
         Vamana,
     }
+    8 => {
+        /// A node whose log ends in damage asks the other replicas what that end may have held.
+        TailInquiries,
+    }
 }

@@ -40,6 +40,7 @@ impl Docs {
             "0.4.0" => 4,
             "0.5.0" => 5,
             "0.6.0" => 6,
+            "0.7.0" => 7,
             _ => kvorum_topology::LATEST_LEVEL,
         }
     }

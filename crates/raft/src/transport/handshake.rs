@@ -35,7 +35,7 @@ use super::wire::Duplex;
 
 pub const HANDSHAKE_WAIT_MAX: Duration = Duration::from_secs(2);
 /// Raised whenever the handshake, frames or bodies change their form.
-pub const PROTOCOL_VERSION: u16 = 12;
+pub const PROTOCOL_VERSION: u16 = 13;
 /// From this protocol on, the node with the larger id dials too.
 pub const PROTOCOL_BOTH_DIAL: u16 = 9;
 /// From this protocol on, a node accepts side links.

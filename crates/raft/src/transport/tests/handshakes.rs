@@ -18,6 +18,7 @@ async fn a_peer_is_sent_nothing_above_the_feature_level_of_its_protocol() {
     check_nothing_newer_is_sent(3, u8::MAX).await;
     check_nothing_newer_is_sent(5, u8::MAX).await;
     check_nothing_newer_is_sent(6, u8::MAX).await;
+    check_nothing_newer_is_sent(7, u8::MAX).await;
 }
 
 async fn check_nothing_newer_is_sent(known: u16, newer_question: u8) {
