@@ -2,7 +2,7 @@ apiVersion: v2
 name: kvorum
 description: A Redis-protocol cache and store that never loses a write it acknowledged
 type: application
-version: 0.7.0
-appVersion: 0.7.0
+version: 0.8.0
+appVersion: 0.8.0
 kubeVersion: ">=1.30.0-0"
 keywords: [redis, raft, cache, database]
