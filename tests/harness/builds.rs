@@ -1,6 +1,6 @@
 //! Nodes of other releases and processors.
 //!
-//! `KVORUM_RELEASE_0_1` to `KVORUM_RELEASE_0_6` may name binaries of those releases. Without them, this build stands in:
+//! `KVORUM_RELEASE_0_1` to `KVORUM_RELEASE_0_7` may name binaries of those releases. Without them, this build stands in:
 //! it then knows only the release's feature level and speaks only its peer protocol. `KVORUM_ARM` may name what
 //! `tests/build-arm` prints; its stand-in has other key hashes.
 
@@ -17,6 +17,7 @@ pub enum Build {
     Release04,
     Release05,
     Release06,
+    Release07,
     Current,
     /// The current release with other key hashes, as with another ahash or `target-cpu=native`.
     OtherHash,
@@ -35,6 +36,7 @@ impl Build {
             Self::Release04 => 4,
             Self::Release05 => 5,
             Self::Release06 => 6,
+            Self::Release07 => 7,
             Self::Current | Self::OtherHash | Self::Arm => known_level().into(),
             Self::Next => Self::Current.level() + 1,
         }

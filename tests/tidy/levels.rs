@@ -10,7 +10,8 @@ const RELEASED: &str = concat!(
     include_str!("../fixtures/release-0.3/enums.txt"),
     include_str!("../fixtures/release-0.4/enums.txt"),
     include_str!("../fixtures/release-0.5/enums.txt"),
-    include_str!("../fixtures/release-0.6/enums.txt")
+    include_str!("../fixtures/release-0.6/enums.txt"),
+    include_str!("../fixtures/release-0.7/enums.txt")
 );
 /// Only a variant's place is sent or stored, so its name may change.
 const RENAMED: [(&str, &str); 1] = [("NeedsRoom", "NeedsMemory")];

@@ -86,6 +86,12 @@ fn a_source_that_goes_back_to_release_0_6_stops_its_standby() {
     check_going_back(Build::Release06);
 }
 
+#[test]
+#[ignore = "long"]
+fn a_source_that_goes_back_to_release_0_7_stops_its_standby() {
+    check_going_back(Build::Release07);
+}
+
 /// The source runs `build` before the copy of its directory is made, and after it is put back.
 fn check_going_back(build: Build) {
     let mut source = start_cluster(&[build]);

@@ -18,6 +18,12 @@ fn a_pair_of_release_0_6_upgrades_standby_first_without_a_copy() {
     check_pair_upgrade(Build::Release06);
 }
 
+#[test]
+#[ignore = "long"]
+fn a_pair_of_release_0_7_upgrades_standby_first_without_a_copy() {
+    check_pair_upgrade(Build::Release07);
+}
+
 fn check_pair_upgrade(old: Build) {
     let source = start_release(old, &["--groups", "2"]);
     append(&source, "copied");

@@ -22,8 +22,15 @@ use crate::harness::{
     Cluster, ClusterClient, Connection, LIMIT, Node, Reply, encode, eventually, eventually_with_backoff,
 };
 
-const RELEASES: [Build; 6] =
-    [Build::Release01, Build::Release02, Build::Release03, Build::Release04, Build::Release05, Build::Release06];
+const RELEASES: [Build; 7] = [
+    Build::Release01,
+    Build::Release02,
+    Build::Release03,
+    Build::Release04,
+    Build::Release05,
+    Build::Release06,
+    Build::Release07,
+];
 /// The stages of a rolling upgrade at which the cluster is exercised.
 const ROUNDS: [&str; 3] = ["one-upgraded", "two-upgraded", "all-upgraded"];
 
@@ -127,6 +134,12 @@ fn nodes_of_release_0_6_are_upgraded_under_load_and_can_go_back_until_the_last_o
     check_rolling_upgrade(Build::Release06, "two-upgraded");
 }
 
+#[test]
+#[ignore = "long"]
+fn nodes_of_release_0_7_are_upgraded_under_load_and_can_go_back_until_the_last_one_is() {
+    check_rolling_upgrade(Build::Release07, "two-upgraded");
+}
+
 /// The short form exercises the cluster only in `short_round`, and the releases cover all rounds between them.
 fn check_rolling_upgrade(old: Build, short_round: &str) {
     let mut cluster = start_cluster(&[old; 3]);
@@ -203,6 +216,12 @@ fn nodes_of_release_0_5_and_upgraded_ones_forward_requests_to_each_other() {
 #[ignore = "long"]
 fn nodes_of_release_0_6_and_upgraded_ones_forward_requests_to_each_other() {
     check_forwarding_during_an_upgrade(Build::Release06);
+}
+
+#[test]
+#[ignore = "long"]
+fn nodes_of_release_0_7_and_upgraded_ones_forward_requests_to_each_other() {
+    check_forwarding_during_an_upgrade(Build::Release07);
 }
 
 fn check_forwarding_during_an_upgrade(old: Build) {
@@ -312,6 +331,12 @@ fn the_first_write_of_level_2_after_a_start_is_never_refused() {
 #[test]
 #[ignore = "ci"]
 fn ci_the_level_waits_for_a_proxy_of_the_earlier_release() {
+    check_level_waits_for_a_proxy(Build::Release07);
+}
+
+#[test]
+#[ignore = "long"]
+fn the_level_waits_for_a_proxy_of_release_0_6() {
     check_level_waits_for_a_proxy(Build::Release06);
 }
 
@@ -368,7 +393,7 @@ fn a_new_cluster_starts_at_the_latest_level_and_refuses_earlier_releases() {
 #[test]
 #[ignore = "long"]
 fn a_cluster_founded_with_a_node_of_an_earlier_release_starts_at_its_level() {
-    let releases = ByLength { short: &[Build::Release01, Build::Release06][..], long: &RELEASES[..] }.get();
+    let releases = ByLength { short: &[Build::Release01, Build::Release07][..], long: &RELEASES[..] }.get();
     // The first node writes the founding plan.
     for (old, place) in releases.iter().flat_map(|&old| [(old, 0), (old, 1)]) {
         let mut builds = [Build::OtherHash; 2];
