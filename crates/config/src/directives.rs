@@ -21,6 +21,7 @@ pub(super) enum Rule {
     RenameCommand,
     MinReplicas,
     Appendonly,
+    Appendfsync,
     Databases,
     Dbfilename,
     OutputLimits,
@@ -82,7 +83,7 @@ pub(super) const ADDING_LISTS: [&str; 2] = ["spread", "evict-only"];
 pub(super) static DIRECTIVES: &[(&str, Rule)] = &[
     // With a counterpart.
     (
-        "port unixsocket unixsocketperm protected-mode requirepass maxclients timeout tcp-keepalive dir appendfsync
+        "port unixsocket unixsocketperm protected-mode requirepass maxclients timeout tcp-keepalive dir
          cluster-enabled proto-max-bulk-len client-query-buffer-limit maxmemory maxmemory-policy maxmemory-samples
          maxmemory-clients tracking-table-max-keys slowlog-log-slower-than slowlog-max-len latency-monitor-threshold
          notify-keyspace-events logfile pidfile daemonize supervised tls-port tls-cert-file tls-key-file
@@ -105,6 +106,7 @@ pub(super) static DIRECTIVES: &[(&str, Rule)] = &[
     ("user", Rule::User),
     ("include", Rule::Include),
     ("appendonly", Rule::Appendonly),
+    ("appendfsync", Rule::Appendfsync),
     ("rename-command", Rule::RenameCommand),
     ("min-replicas-to-write min-slaves-to-write", Rule::MinReplicas),
     ("dbfilename", Rule::Dbfilename),

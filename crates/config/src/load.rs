@@ -164,6 +164,7 @@ pub fn load_unchecked(
     let mut warnings = Vec::from_iter(overridden_directory(directory_in_file, &config));
     config.overrides_password = overriding.contains("requirepass") || config.requirepass_file.is_some();
     persistence.settle(&mut config, &given).map_err(ConfigError::Combination)?;
+    warnings.extend(persistence.warning(&given));
     warnings.extend(config.check_eviction(&overriding).map_err(ConfigError::Combination)?);
     settle_security(&mut config, &given, files, &mut warnings)?;
     // § Redis demands client certificates by default, and they may be all that protects the server of this file.

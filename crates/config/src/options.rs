@@ -223,7 +223,8 @@ pub struct Config {
     #[arg(skip)]
     pub turns_persistence_off: bool,
 
-    /// When the log is synced to disk. This decides which failures an acknowledged write survives.
+    /// When the log is synced to disk. This decides which failures an acknowledged write survives. A redis.conf
+    /// cannot ask for everysec.
     #[arg(long, value_enum, default_value = "always", help_heading = "Storage")]
     pub appendfsync: Appendfsync,
     /// Size of one file of the write-ahead log.

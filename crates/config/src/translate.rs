@@ -56,6 +56,8 @@ pub(super) struct Translation {
     pub has_redis_file: bool,
     pub without_effect: BTreeSet<String>,
     pub appendonly: Option<bool>,
+    /// Whether a file in Redis's syntax says `appendfsync everysec`, which gives no flag.
+    pub has_everysec_line: bool,
 }
 
 pub(super) struct Translator<'a> {
@@ -169,7 +171,11 @@ impl<'a> Translator<'a> {
     /// `name` must be a directive or a setting.
     fn add(&mut self, name: &str, values: &[String]) -> Result<(), Refusal> {
         match rule_of(name).unwrap_or(Rule::Same) {
-            Rule::Same => self.set(name, single(values)?)?,
+            Rule::Appendfsync if self.file_depth > 0 && single(values)?.eq_ignore_ascii_case("everysec") => {
+                self.translation.unset_line(name);
+                self.translation.has_everysec_line = true;
+            }
+            Rule::Same | Rule::Appendfsync => self.set(name, single(values)?)?,
             Rule::UnlessZero(_) if values == ["0"] => (),
             Rule::Renamed(setting) | Rule::UnlessZero(setting) => self.set(setting, single(values)?)?,
             Rule::List => self.set(name, &list(values))?,
@@ -307,6 +313,11 @@ impl Translation {
         let start = format!("--{setting}=");
         let removed = self.flags.extract_if(.., |flag| flag.starts_with(&start));
         removed.last().map(|flag| flag[start.len()..].to_owned())
+    }
+
+    /// Like [`Self::unset`], but only if the value comes from a file in Redis's syntax.
+    pub fn unset_line(&mut self, setting: &str) -> Option<String> {
+        if self.set_in_files.remove(setting) { self.unset(setting) } else { None }
     }
 }
 

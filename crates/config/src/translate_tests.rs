@@ -121,18 +121,24 @@ fn only_a_redis_conf_defaults_to_a_server_without_cluster() {
 }
 
 #[test]
-fn syncs_are_relaxed_only_where_redis_would_relax_them() {
+fn syncs_are_relaxed_only_on_request() {
     for (text, flags, expected) in [
         ("appendonly no\nappendfsync everysec\nsave ''", "", Appendfsync::Always),
         ("appendfsync no", "", Appendfsync::Always),
         ("appendonly yes", "", Appendfsync::Always),
-        ("appendfsync everysec\nappendonly yes", "", Appendfsync::Everysec),
-        ("appendonly no\nappendfsync everysec", "|--appendonly|yes", Appendfsync::Everysec),
+        ("appendfsync EverySec\nappendonly yes", "", Appendfsync::Always),
+        ("appendonly no\nappendfsync everysec", "|--appendonly|yes", Appendfsync::Always),
         ("appendonly yes\nappendfsync everysec", "|--appendonly|no", Appendfsync::Always),
+        ("appendonly yes\nappendfsync no\ninclude stock", "", Appendfsync::Always),
+        ("appendonly yes\nappendfsync no", "|--include|stock", Appendfsync::Always),
+        ("include stock\nappendonly yes\nappendfsync no", "", Appendfsync::No),
+        ("include stock\nappendonly yes", "|--appendfsync|everysec", Appendfsync::Everysec),
+        ("appendonly yes", "|--appendfsync|everysec|--include|stock", Appendfsync::Everysec),
         ("appendonly no", "|--appendfsync|no", Appendfsync::No),
         ("appendfsync = 'no'", "", Appendfsync::No),
+        ("appendfsync = 'everysec'", "|--include|stock", Appendfsync::Everysec),
     ] {
-        let config = start(&[("a", text)], &format!("a{flags}")).unwrap().config;
+        let config = start(&[("a", text), ("stock", "appendfsync everysec")], &format!("a{flags}")).unwrap().config;
         assert_eq!(config.appendfsync, expected, "{text} {flags}");
     }
 }

@@ -4,8 +4,9 @@ use std::fs;
 use std::os::unix::net::UnixDatagram;
 use std::path::PathBuf;
 
-use crate::harness::launch::{kvorum, node, node_with_file, outcome};
+use crate::harness::launch::{kvorum, node, node_with_file, outcome, restart};
 use crate::harness::queries::{setting, wait_ready};
+use crate::harness::requests::check;
 use crate::harness::{Connection, WAIT, eventually, free_ports, send_signal, skip};
 
 #[test]
@@ -173,4 +174,26 @@ fn a_supervised_node_stays_in_the_foreground_and_reports_its_start() {
     assert_eq!(fs::read_to_string(&pid_file.0).unwrap(), format!("{}\n", node.pid()));
     assert_eq!(node.stop(), Some(0));
     assert!(!pid_file.0.exists());
+}
+
+#[test]
+#[ignore = "ci"]
+fn ci_the_everysec_of_a_redis_conf_does_not_count_and_the_start_says_so() {
+    const NOTICE: &str = "`appendfsync everysec` does not count in a redis.conf";
+    let directory = tempfile::tempdir().unwrap();
+    let (mut node, file) = node_with_file(directory.path(), "appendonly yes\nappendfsync everysec\n");
+    let before = fs::read_to_string(&file).unwrap();
+    node.set_environment("KVORUM_APPENDFSYNC", "everysec");
+    node.start();
+    wait_ready(&node);
+    assert_eq!(setting(&node, "appendfsync"), "everysec");
+    check(&mut node.connect(), &[("SET key kept ; CONFIG SET appendfsync everysec ; CONFIG REWRITE", "OK ; OK ; OK")]);
+    assert_eq!(fs::read_to_string(&file).unwrap(), before);
+    assert!(!node.log().contains(NOTICE), "{}", node.log());
+
+    node.set_environment("KVORUM_APPENDFSYNC", "");
+    restart(&mut node);
+    assert_eq!(setting(&node, "appendfsync"), "always");
+    assert!(node.log().contains(NOTICE), "{}", node.log());
+    check(&mut node.connect(), &[("GET key", "kept"), ("CONFIG SET appendfsync everysec", "ERR")]);
 }
