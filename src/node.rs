@@ -195,13 +195,14 @@ async fn serve(
     }
     flags.start(&control, &mut background).await;
     let coordinating = task::spawn(coordinator.run(stopped.clone()));
-    let shared = Arc::new(Shared::new(control.clone(), config.clone(), loaded.file, parameters));
+    let shared = Arc::new(Shared::new(control.clone(), config.clone(), loaded.file.clone(), parameters));
     shared.observe_groups();
     background.start(resident::keep_small(shared.clone(), Some(log.clone()), workers.handles().to_vec()));
     if is_restart {
         control.settings.catch_up_config().await;
     }
     users::StartingUsers { file: user_file, is_restart }.start(&shared, &mut background).await?;
+    password::settle_removal(&loaded, &shared)?;
     first_load.announce(&shared);
     let serving = Serving::start(&shared, open_port, workers.handles(), DRAIN_MAX)?;
     let Some(()) = first_load.run_unless_stopped(&shared, &health, &mut signal).await? else { return Ok(End::Stop) };

@@ -1,10 +1,11 @@
-//! Checks at startup that a member has not lost its password. `files/password_record.rs` keeps the record.
+//! Checks at startup that a node has not lost its password. `files/password_record.rs` keeps the record.
 
 use futures_util::future::join_all;
 use kvorum_config::LoadedConfig;
 use kvorum_control::bootstrap::demands_password;
 use kvorum_control::files::{forget_password, had_password, record_password};
 use kvorum_raft::{Membership, NodeRecord};
+use kvorum_server::Shared;
 use kvorum_topology::{FIRST_LEVEL, Topology};
 
 use crate::node::NodeError;
@@ -12,7 +13,7 @@ use crate::node::NodeError;
 const ADVICE: &str = "was started without one: set --requirepass or KVORUM_REQUIREPASS. To remove the password on \
                       purpose, take it out of the environment and the config file, and start once with --requirepass \"\"";
 
-/// Refuses to start a node that has peers and whose password is missing by accident; otherwise updates the record.
+/// Refuses to start a node that has peers and whose password is missing by accident, and records a password.
 /// Call it with the data directory locked, before the node talks to anybody.
 pub async fn check(loaded: &LoadedConfig, record: &NodeRecord) -> Result<(), NodeError> {
     let directory = &loaded.config.data_dir;
@@ -36,11 +37,22 @@ pub async fn check(loaded: &LoadedConfig, record: &NodeRecord) -> Result<(), Nod
             return Err(format!("this node's peers have a password, but it {ADVICE}").into());
         }
     }
-    if had_password {
-        tracing::warn!("this node had a password and now runs without one");
-        forget_password(directory)?;
-    }
     Ok(())
+}
+
+/// Forgets a password that is no longer set. Call it once the users are in force, before clients are accepted.
+///
+/// § Also a node without peers refuses to start if a line may have dropped out of its config file, and left it open.
+pub fn settle_removal(loaded: &LoadedConfig, shared: &Shared) -> Result<(), NodeError> {
+    let directory = &loaded.config.data_dir;
+    if !loaded.config.requirepass.0.is_empty() || !had_password(directory)? {
+        return Ok(());
+    }
+    if loaded.file.is_some() && !loaded.removes_password && !shared.access().has_password() {
+        return Err(format!("this node had a password, but {ADVICE}").into());
+    }
+    tracing::warn!("this node had a password and now runs without one");
+    Ok(forget_password(directory)?)
 }
 
 fn topology_with_peers(record: &NodeRecord) -> Option<&Topology> {

@@ -3,6 +3,7 @@
 mod acl;
 mod acl_cluster;
 mod acl_databases;
+mod damaged_files;
 mod file_modes;
 mod passwords;
 mod peer_auth;

@@ -60,6 +60,8 @@ pub enum FileError {
     Unreadable { path: String, error: std::io::Error },
     #[error("{place}: expected 'user', a name and rules")]
     NotAUser { place: String },
+    #[error("{place}: the line begins with a byte order mark; save the file as UTF-8 without one")]
+    ByteOrderMark { place: String },
     #[error("{place}: Duplicate user '{name}' found")]
     Duplicate { place: String, name: String },
     /// The word is not shown, because it may be a password that lacks its `>`.

@@ -11,8 +11,7 @@ use std::io::Read;
 use std::path::Path;
 
 use kvorum_config::{Config, PubsubDefault, Secret};
-use kvorum_runtime::collections::CollectTree;
-use kvorum_topology::{FileRecord, NodeId, StoredUsers, USERS_BYTES_MAX, UserEdits, UserRules};
+use kvorum_topology::{FileRecord, USERS_BYTES_MAX, UserRules};
 use sha2::{Digest, Sha256};
 
 use super::error::{FileError, Mistake, RuleError};
@@ -85,11 +84,14 @@ impl UserFile {
     /// Parses the text of an ACL file. `path` is only used in errors.
     pub(super) fn parse(text: &[u8], path: &Path, channels: PubsubDefault) -> Result<Self, FileError> {
         let mut file = Self { is_complete: true, ..Self::default() };
-        for (index, line) in text.split(|byte| *byte == b'\n').enumerate() {
+        for (index, line) in lines(text).enumerate() {
             let place = || format!("{}:{}", path.display(), index + 1);
             match split_words(line).collect::<Vec<_>>().as_slice() {
                 [] | [[b'#', ..], ..] => (),
                 [b"user", words @ ..] => file.add(words, place(), channels)?,
+                [[0xef, 0xbb, 0xbf, ..] | [0xff, 0xfe, ..] | [0xfe, 0xff, ..], ..] => {
+                    return Err(FileError::ByteOrderMark { place: place() });
+                }
                 _ => return Err(FileError::NotAUser { place: place() }),
             }
         }
@@ -120,25 +122,6 @@ impl UserFile {
         FileRecord { digest: Sha256::digest(self.text()).into(), names }
     }
 
-    /// What loading this file on `node` does to the cluster's users.
-    pub fn edits(&self, stored: &StoredUsers, node: NodeId) -> UserEdits {
-        let dropped: Vec<Vec<u8>> = if self.is_complete {
-            stored.iter().map(|(name, _)| name.to_vec()).collect()
-        } else {
-            stored.file_of(node).map(|record| record.names.clone()).unwrap_or_default()
-        };
-        let mut edits: UserEdits = dropped.into_iter().map(|name| (name, None)).collect_tree();
-        edits.extend(self.users.iter().map(|(name, rules)| (name.clone(), Some(rules.clone()))));
-        edits
-    }
-
-    /// [`Self::edits`] without the deletions that may be an accident: those of an empty file, and of the default user.
-    pub fn edits_at_start(&self, stored: &StoredUsers, node: NodeId) -> UserEdits {
-        let mut edits = self.edits(stored, node);
-        edits.retain(|name, rules| rules.is_some() || (name != super::DEFAULT_USER && !self.users.is_empty()));
-        edits
-    }
-
     /// `words` are a name and its rules.
     fn add(&mut self, words: &[&[u8]], place: String, channels: PubsubDefault) -> Result<(), FileError> {
         let Some((name, rules)) = words.split_first() else { return Err(FileError::NotAUser { place }) };
@@ -160,4 +143,10 @@ impl UserFile {
         self.users.insert(name.to_vec(), rules);
         Ok(())
     }
+}
+
+/// § A lone CR ends a line too. Otherwise a comment would swallow the users after it, and their passwords with them.
+fn lines(text: &[u8]) -> impl Iterator<Item = &[u8]> {
+    let lines = text.split(|byte| *byte == b'\n').map(|line| line.strip_suffix(b"\r").unwrap_or(line));
+    lines.flat_map(|line| line.split(|byte| *byte == b'\r'))
 }

@@ -63,7 +63,7 @@ fn check_saved(users: &[(&[u8], User)]) {
 fn rules_and_files_with_any_one_byte_changed_are_read_or_refused() {
     let check_changes = |input: &[u8], check: fn(&[u8]) -> bool| {
         assert!(check(input));
-        let changes = (0..input.len()).flat_map(|at| b" \n\0()*|".map(|byte| (at, byte)));
+        let changes = (0..input.len()).flat_map(|at| b" \n\r\0()*|".map(|byte| (at, byte)));
         let valid: Vec<_> =
             changes.map(|(at, byte)| check(&[&input[..at], &[byte], &input[at + 1..]].concat())).collect();
         assert!(valid.contains(&true) && valid.contains(&false));

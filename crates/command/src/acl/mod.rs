@@ -9,7 +9,7 @@
 //! | `user.rs` | a user's passwords and selectors |
 //! | `permissions.rs` | the check of a request |
 //! | `file.rs` | ACL files and the `user` lines of a redis.conf |
-//! | `start.rs` | what a start with a changed file or `requirepass` does to the users |
+//! | `start.rs` | what ACL LOAD, or a start with a changed file or `requirepass`, does to the users |
 //! | `fuzzing.rs` | the properties that the fuzz target checks |
 //!
 //! The meta group stores the users (`topology/users.rs`), and `server/access/users.rs` puts them into force on a node.

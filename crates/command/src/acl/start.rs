@@ -1,9 +1,10 @@
-//! What a node's ACL file, `user` directives and `requirepass` do to the cluster's users when it starts.
+//! What a node's ACL file, `user` directives and `requirepass` do to the cluster's users when it starts, and
+//! what ACL LOAD does to them.
 //!
-//! § A user or password that the operator has taken out stops working, as in Redis, or the start is refused. A missing
+//! § A user or password that the operator has taken out stops working, as in Redis, or the file is refused. A missing
 //! line may also be an accident, so it never opens the default user or widens its permissions.
 
-use kvorum_config::Config;
+use kvorum_config::{Config, Secret};
 use kvorum_runtime::collections::CollectTree;
 use kvorum_topology::{NodeId, StoredUsers, UserEdits};
 
@@ -56,25 +57,46 @@ impl GivenUsers<'_> {
             }
             edits.extend(self.file.users.iter().map(|(name, rules)| (name.clone(), Some(rules.clone()))));
         }
-        let has_password = !self.config.requirepass.0.is_empty();
-        if edits.get(DEFAULT_USER) == Some(&None) && (has_password || !self.config.has_stock_user) {
-            edits.remove(DEFAULT_USER);
-            if !has_password && default_user(stored).is_some_and(|user| user.is_on && user.hashes().len() > 0) {
-                return Err(FileError::DefaultUserLost);
-            }
-            edits.extend(self.password_edits(stored, |_| true));
-        }
-        Ok(edits)
+        // The `nopass` line of a redis.conf cannot speak for an ACL file that has lost its own line.
+        let says_nopass = self.config.has_stock_user && !self.file.is_complete && self.config.requirepass.0.is_empty();
+        if says_nopass { Ok(edits) } else { keeping_default_user(edits, stored, &self.config.requirepass) }
     }
 
     /// Makes `requirepass` the default user's only password, if the hash of one of its passwords `is_withdrawn`.
     pub fn password_edits(&self, stored: &StoredUsers, is_withdrawn: impl Fn(&[u8]) -> bool) -> UserEdits {
-        let password = self.config.requirepass.0.as_bytes();
-        let user = default_user(stored).filter(|user| !password.is_empty() && user.hashes().any(&is_withdrawn));
-        user.map(|user| (DEFAULT_USER.to_vec(), Some(user.with_only_password(password).rules())))
-            .into_iter()
-            .collect_tree()
+        password_edits(stored, &self.config.requirepass, is_withdrawn)
     }
+}
+
+impl UserFile {
+    /// What ACL LOAD of this file changes, on a node whose password is `requirepass` now.
+    pub fn load_edits(&self, stored: &StoredUsers, requirepass: &Secret) -> Result<UserEdits, FileError> {
+        if self.users.is_empty() && stored.iter().any(|(name, _)| name != DEFAULT_USER) {
+            return Err(FileError::Lost);
+        }
+        let mut edits: UserEdits = stored.iter().map(|(name, _)| (name.to_vec(), None)).collect_tree();
+        edits.extend(self.users.iter().map(|(name, rules)| (name.clone(), Some(rules.clone()))));
+        keeping_default_user(edits, stored, requirepass)
+    }
+}
+
+/// The edits without a deletion of the default user, which would leave that user unrestricted. The user keeps its
+/// permissions instead, and its passwords give way to `requirepass`.
+fn keeping_default_user(mut edits: UserEdits, stored: &StoredUsers, requirepass: &Secret) -> Result<UserEdits, FileError> {
+    if edits.get(DEFAULT_USER) == Some(&None) {
+        edits.remove(DEFAULT_USER);
+        if requirepass.0.is_empty() && default_user(stored).is_some_and(|user| user.is_on && user.hashes().len() > 0) {
+            return Err(FileError::DefaultUserLost);
+        }
+        edits.extend(password_edits(stored, requirepass, |_| true));
+    }
+    Ok(edits)
+}
+
+fn password_edits(stored: &StoredUsers, requirepass: &Secret, is_withdrawn: impl Fn(&[u8]) -> bool) -> UserEdits {
+    let password = requirepass.0.as_bytes();
+    let user = default_user(stored).filter(|user| !password.is_empty() && user.hashes().any(&is_withdrawn));
+    user.map(|user| (DEFAULT_USER.to_vec(), Some(user.with_only_password(password).rules()))).into_iter().collect_tree()
 }
 
 fn default_user(stored: &StoredUsers) -> Option<User> {

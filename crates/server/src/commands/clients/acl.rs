@@ -162,7 +162,8 @@ async fn load(access: &Access<'_>) -> Result<(), Failure> {
     let path = access.local.config.aclfile.clone().ok_or(AclError::NoFile)?;
     let channels = access.local.parameters.tunables().acl_pubsub_default;
     let file = kvorum_raft::blocking(move || UserFile::read(&path, channels)).await??;
-    change(access, Some(&file), |stored| Ok(file.edits(stored, access.local.control.replicas.node()))).await.map(drop)
+    let requirepass = || access.local.parameters.tunables().requirepass.clone().unwrap_or_default();
+    change(access, Some(&file), |stored| Ok(file.load_edits(stored, &requirepass())?)).await.map(drop)
 }
 
 async fn save(shared: &Arc<Shared>) -> Result<(), Failure> {
