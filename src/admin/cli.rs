@@ -19,6 +19,7 @@ use kvorum_transfer::{BackupFlags, ImportFlags, MigrateFlags};
 
 use super::local_directory::NODE_COUNT_MAX;
 use super::operate::{self, Members};
+use super::secret_flags::hide_secrets;
 use super::standby::{FollowFlags, PromoteFlags, Side};
 use super::{local, moving, reset_groups};
 use crate::admin::cluster_status::{cluster_status, locate};
@@ -371,10 +372,14 @@ impl ClusterCommand {
     }
 }
 
-/// Like [`run`], for arguments as the operating system gives them. Refuses an argument that is not UTF-8.
+/// Like [`run`], for this process's own arguments. Refuses an argument that is not UTF-8, and hides secrets from
+/// process lists.
 pub fn run_arguments(arguments: Vec<OsString>, run_node: RunNode) -> ExitCode {
     match arguments_as_text(arguments) {
-        Ok(words) => run(words, run_node),
+        Ok(words) => {
+            hide_secrets(&words);
+            run(words, run_node)
+        }
         Err(error) => wrong_usage(&error),
     }
 }
@@ -570,13 +575,30 @@ fn told(outcome: Result<String, String>) -> ExitCode {
 
 #[cfg(test)]
 mod tests {
+    use std::any::TypeId;
+
     use clap::CommandFactory;
+    use kvorum_config::Secret;
 
     use super::*;
+    use crate::admin::secret_flags::SECRET_FLAGS;
 
     #[test]
     fn the_command_line_is_consistent() {
         Cli::command().debug_assert();
+    }
+
+    #[test]
+    fn every_flag_that_takes_a_secret_is_hidden_from_process_lists() {
+        let mut commands = vec![Cli::command()];
+        let mut names = Vec::new();
+        while let Some(command) = commands.pop() {
+            let is_secret = |flag: &&clap::Arg| flag.get_value_parser().type_id() == TypeId::of::<Secret>();
+            names.extend(command.get_arguments().filter(is_secret).filter_map(clap::Arg::get_long).map(str::to_owned));
+            commands.extend(command.get_subcommands().cloned());
+        }
+        assert!(names.iter().any(|name| name == "source-password"), "{names:?}");
+        assert!(names.iter().all(|name| SECRET_FLAGS.contains(&name.as_str())), "{names:?}");
     }
 
     #[test]

@@ -27,6 +27,7 @@ use tokio::task::JoinSet;
 use super::cli::LocalFlags;
 use super::cluster_status::ask_status;
 use super::local_directory::{self, DirectoryError, Wanted, node_directory_name};
+use super::secret_flags::without_secrets;
 
 const READY_TIME_MAX: Duration = Duration::from_secs(30);
 const READY_POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -435,6 +436,7 @@ async fn watch_nodes(
         let plan = plan_of(number);
         let name = plan.name();
         let flags: Vec<_> = plan.flags.iter().filter(|flag| *flag != "--exit-with-parent").cloned().collect();
+        let flags = without_secrets(&flags, "<secret>");
         eprintln!("{name} | stopped ({}), the others go on; its log is {}", outcome_text(status), plan.log.display());
         eprintln!("{name} | start it again with: kvorum {} {}", plan.subcommand(), flags.join(" "));
         eprintln!("{name} | Ctrl-C here does not stop a node that you start yourself");

@@ -9,6 +9,7 @@ mod local_directory;
 mod moving;
 mod operate;
 mod reset_groups;
+mod secret_flags;
 mod standby;
 
 pub use cli::{RunNode, run, run_arguments};

@@ -90,7 +90,7 @@ pub fn start_again(owed: Option<Owed>) -> String {
         Some(Owed { asker, reply }) => command.env(OWED_REPLY, reply).stdin(OwnedFd::from(asker)),
         None => command.env_remove(OWED_REPLY),
     };
-    let error = command.args(std::env::args_os().skip(1)).exec();
+    let error = command.args(kvorum_runtime::platform::given_arguments().iter().skip(1)).exec();
     format!("start this node again: it could not do so itself: {error}")
 }
 

@@ -126,9 +126,8 @@ pub struct Config {
     #[arg(long, default_value_t = 300, value_name = "SECONDS", value_parser = value_parser!(u32).range(0..=32_767),
           help_heading = "Network")]
     pub tcp_keepalive: u32,
-    /// Password that clients must give with AUTH or HELLO. Prefer KVORUM_REQUIREPASS or the config file, because flags
-    /// are visible in process lists. A member that had a password refuses to start without one, unless it is given
-    /// --requirepass "".
+    /// Password that clients must give with AUTH or HELLO. A node that had a password refuses to start without one,
+    /// unless it is given --requirepass "", or has neither peers nor a config file.
     #[arg(long, default_value = "", value_name = "PASSWORD", hide_default_value = true, help_heading = "Network")]
     pub requirepass: Secret,
     /// Read the password from this file, such as a mounted secret. It overrides --requirepass.
@@ -246,7 +245,7 @@ pub struct Config {
     #[arg(long, value_name = "DIR", value_parser = parse_optional_path, help_heading = "Storage")]
     pub spill_dir: Option<PathBuf>,
     /// Found this cluster as a standby of another: `redis[s]://[[USER]:PASSWORD@]HOST:PORT[,HOST:PORT...]`. Give it to
-    /// every founding node. Prefer KVORUM_STANDBY_OF or the config file, because flags are visible in process lists.
+    /// every founding node.
     #[arg(long, default_value = "", value_name = "URL", hide_default_value = true, help_heading = "Storage")]
     pub standby_of: Secret,
     /// Where the other cluster of a pair reaches this one: `HOST:PORT[,HOST:PORT...]`. After a promotion, the old

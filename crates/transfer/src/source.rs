@@ -27,7 +27,7 @@ const REDIS_NODE_COUNT_MAX: usize = 2 * KEY_SLOT_COUNT;
 
 #[derive(Debug, Clone, Args)]
 pub struct SourceLogin {
-    /// The source's password, unless its address has one. Prefer the variable: flags are visible in process lists.
+    /// The source's password, unless its address has one.
     #[arg(long, value_name = "PASSWORD", env = "REDISCLI_AUTH", hide_env_values = true, help_heading = HEADING)]
     source_password: Option<Secret>,
     /// Authorities that sign the source's certificates [default: the system's].

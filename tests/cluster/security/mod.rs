@@ -7,5 +7,6 @@ mod damaged_files;
 mod file_modes;
 mod passwords;
 mod peer_auth;
+mod process_lists;
 mod renamed_commands;
 mod withdrawn_access;

@@ -1,5 +1,6 @@
 //! Calls to the operating system that differ between platforms, or whose defaults do. `clock.rs` selects its own clock.
 
+mod arguments;
 mod cgroup;
 mod disk_space;
 mod gauge;
@@ -13,6 +14,7 @@ mod program;
 mod resident;
 mod socket_file;
 
+pub use arguments::{given_arguments, show_arguments};
 pub use disk_space::{free_disk_bytes, is_in_memory};
 pub use gauge::MemoryGauge;
 pub(crate) use gauge::{GaugeReading, Taken};

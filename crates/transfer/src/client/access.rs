@@ -27,7 +27,7 @@ pub struct AccessFlags {
     /// ACL user to log in as.
     #[arg(long, value_name = "NAME", help_heading = HEADING)]
     user: Option<String>,
-    /// The password. Prefer KVORUM_REQUIREPASS or --password-file, because flags are visible in process lists.
+    /// The password [default: KVORUM_REQUIREPASS].
     #[arg(long, help_heading = HEADING)]
     password: Option<Secret>,
     /// Read the password from this file [default: KVORUM_REQUIREPASS_FILE].
