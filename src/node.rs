@@ -51,6 +51,7 @@ mod meeting;
 mod open_files;
 mod opening;
 mod password;
+mod password_files;
 mod proxy;
 mod redis_files;
 mod resident;
@@ -112,6 +113,7 @@ pub fn run(mut loaded: LoadedConfig) -> Result<(), NodeError> {
         tracing::info!("this is a debug build, up to ten times slower than one from `cargo build --release`");
     }
     surroundings::settle(&mut loaded)?;
+    password_files::settle(&mut loaded.config)?;
     let rendered = kvorum_runtime::metrics::install();
     let workers = Workers::start(loaded.config.thread_count())?;
     let runtime = new_runtime()?;

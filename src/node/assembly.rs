@@ -84,6 +84,7 @@ pub fn formation_config(config: &Config, registered: Option<&NodeInfo>) -> Forma
         tls: Tls::default(),
         spread: WantedSpread { spread, is_cluster_mode: config.cluster_enabled },
         inherited: None,
+        founding_refusal: super::password_files::founding_refusal(config),
     }
 }
 

@@ -5,8 +5,9 @@
 //!   Redis has and Kvorum merely remembers. The ones that take effect at run time are read through [`Tunables`].
 //! * Redis's flags and redis.conf are translated into Kvorum's flags; `directives.rs` has the rule for each name.
 //!
-//! The settings read no file and no clock; callers bring the text. Two folders put settings into effect: [`tls`] holds
-//! certificates and encrypted connections, and [`daemon`] holds logging, signals and service managers.
+//! The settings read no file and no clock; callers bring the text, which [`TextFile`] decodes. Two folders put settings
+//! into effect: [`tls`] holds certificates and encrypted connections, and [`daemon`] holds logging, signals and service
+//! managers.
 //!
 //! This crate is a part of Kvorum and promises no stable interface. Other programs use the crate `kvorum`.
 
@@ -21,6 +22,7 @@ mod keyspace_events;
 mod load;
 mod options;
 mod parameters;
+mod password_file;
 mod persistence;
 mod proxy;
 mod redis_version;
@@ -29,6 +31,7 @@ mod rewrite_redis;
 mod sentinel;
 mod syntax;
 mod table;
+mod text_file;
 mod time_span;
 pub mod tls;
 mod tls_options;
@@ -43,16 +46,17 @@ pub use evict_only::{
 };
 pub use keyspace_events::KeyspaceEvents;
 pub use load::{
-    ConfigError, ConfigFile, LoadedConfig, is_setting_variable, load, load_unchecked, load_with, password_in,
-    unknown_variables,
+    ConfigError, ConfigFile, LoadedConfig, is_setting_variable, load, load_unchecked, load_with, unknown_variables,
 };
 pub use options::Config;
 pub use parameters::TCP_BACKLOG;
+pub use password_file::{password_in, stray_in_password, without_strays};
 pub use proxy::{flags_for_proxy, load_proxy, proxy_help};
 pub use redis_version::{DEFAULT_REDIS_VERSION, RedisVersion};
 pub use rewrite_redis::with_users;
-pub use syntax::Syntax;
+pub use syntax::{Syntax, check_config_text};
 pub use table::{BufferLimit, ConfigTable, Tunables};
+pub use text_file::TextFile;
 pub use time_span::TimeSpan;
 pub use tls_options::{TlsAuthClients, TlsProtocols};
 pub use translate::Files;

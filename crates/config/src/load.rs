@@ -16,11 +16,11 @@ use toml_edit::{DocumentMut, TomlError, Value};
 use super::directives::ADDING_LISTS;
 use super::environment::{Environment, is_of_others, setting_in, setting_of, variable_of};
 use super::options::{Config, parse_bind};
+use super::password_file::password_in;
 use super::persistence::Persistence;
 use super::syntax::Syntax;
 use super::tls_options::TlsAuthClients;
 use super::translate::{Files, NO_STANDARD_INPUT, Translation, Translator, usage_error};
-use super::units::Secret;
 
 /// Settings that only make sense as flags. `dir` is here because a KVORUM_DIR that was set for another purpose would
 /// move the data directory.
@@ -235,18 +235,6 @@ fn settle_security(
         warnings.push("certificate files are set, but TLS is off; turn it on with --tls yes".to_owned());
     }
     Ok(())
-}
-
-/// The password in a file, without the line break at its end. § An empty file is refused, because a secret that failed
-/// to mount must not leave the node open.
-pub fn password_in(path: &Path, read: &ConfigFile<'_>) -> Result<Secret, ConfigError> {
-    let text = read(path).map_err(|source| ConfigError::Unreadable { path: path.to_owned(), source })?;
-    let password = text.trim_end_matches(['\r', '\n']);
-    if password.is_empty() || password.contains('\n') {
-        let message = "a password file must hold the password on one line".to_owned();
-        return Err(ConfigError::File { path: path.to_owned(), message });
-    }
-    Ok(Secret(password.to_owned()))
 }
 
 fn read_file(path: &Path, syntax_if_empty: Syntax, files: Files<'_>) -> Result<(Syntax, Translation), ConfigError> {

@@ -8,10 +8,9 @@ use super::syntax::{self, Line};
 
 /// The text with each parameter set to its value.
 pub(super) fn rewritten<'a>(text: &str, changes: impl Iterator<Item = (&'a Parameter, &'a str)>) -> String {
-    let (mark, text) = text.strip_prefix('\u{feff}').map_or(("", text), |rest| ("\u{feff}", rest));
     // The class `normal` of the output limits holds the same value.
     let changes = changes.filter(|(parameter, _)| parameter.name != OUTPUT_LIMIT);
-    mark.to_owned() + &changes.fold(text.to_owned(), |text, (parameter, value)| with_value(&text, parameter, value))
+    changes.fold(text.to_owned(), |text, (parameter, value)| with_value(&text, parameter, value))
 }
 
 /// The text with the lines of `users`, in the format of an ACL file, at its end in place of its own `user` lines.

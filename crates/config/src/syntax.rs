@@ -3,7 +3,8 @@
 use std::fmt::Write;
 use std::path::Path;
 
-const BYTE_ORDER_MARK: char = '\u{feff}';
+use super::text_file::{BYTE_ORDER_MARK, TextFile};
+
 const LINE_ENDS: [char; 2] = ['\r', '\n'];
 
 /// The syntax of a config file.
@@ -45,6 +46,27 @@ impl<'a> Line<'a> {
         let text = self.text.trim_start_matches(BYTE_ORDER_MARK).trim_matches(is_blank);
         (!text.is_empty() && !text.starts_with('#')).then_some(text)
     }
+}
+
+/// § Refuses a config file unless all its values are text. The comments of a redis.conf may be in any encoding, as for
+/// Redis. The error never shows a value.
+pub fn check_config_text(path: &Path, file: &TextFile) -> Result<(), String> {
+    // A comment would hide the zeros that a crash has left in place of the rest of the file.
+    if file.text.contains('\0') {
+        return Err("the file has zero bytes; it is damaged, or UTF-16 without a byte order mark".to_owned());
+    }
+    let is_toml = Syntax::of(path, &file.text) == Some(Syntax::Toml);
+    for (index, line) in lines(&file.text).enumerate() {
+        // In TOML, what looks like a comment may be part of a value.
+        let text = if is_toml { line.text.trim_ascii() } else { line.directive().unwrap_or_default() };
+        if let Some((before, _)) = text.split_once(char::REPLACEMENT_CHARACTER).filter(|_| file.is_lossy) {
+            return Err(match before.split_once(|letter| is_blank(letter) || letter == '=') {
+                Some((name, _)) => format!("line {}: {name}: the value is not valid UTF-8", index + 1),
+                None => format!("line {} is not valid UTF-8", index + 1),
+            });
+        }
+    }
+    Ok(())
 }
 
 /// § A lone CR ends a line too. Otherwise a file with such line ends would be one comment, and its password lost.

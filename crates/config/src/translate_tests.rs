@@ -243,7 +243,7 @@ fn relative_paths_start_at_dir_except_for_the_data_directory() {
 fn a_rewrite_changes_only_the_lines_of_changed_parameters() {
     for (before, after) in [
         ("# a\nloglevel debug\n# b\nport 1\n", "# a\nloglevel warning\n# b\nport 1\n"),
-        ("\u{feff}LOG-LEVEL debug\r\n# b\r\n loglevel info\r\nport 1", "\u{feff}# b\r\nloglevel warning\r\nport 1\r\n"),
+        ("LOG-LEVEL debug\r\n# b\r\n loglevel info\r\nport 1", "# b\r\nloglevel warning\r\nport 1\r\n"),
         ("# loglevel debug\nport 1", "# loglevel debug\nport 1\nloglevel warning\n"),
         ("loglevel debug\ninclude other\n", "include other\nloglevel warning\n"),
         ("", "loglevel warning\n"),

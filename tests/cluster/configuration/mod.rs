@@ -2,6 +2,7 @@
 
 mod announcing;
 mod cluster_settings;
+mod encodings;
 mod open_files;
 mod packaged_configs;
 mod persistence_requests;

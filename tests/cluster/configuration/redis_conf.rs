@@ -82,7 +82,7 @@ fn a_start_that_cannot_do_what_was_asked_fails_and_stores_nothing() {
     let table: [(&[u8], i32, &str); 8] = [
         (b"hz 10\nrename-command CONFIG", 2, "redis.conf: line 2: rename-command: "),
         (b"requirepass n123=gr\xfcn", 2, "line 1: requirepass: the value is not valid UTF-8"),
-        (b"\xff\xfeh\0z\0 \x001\0", 2, "UTF-16"),
+        (b"h\0z\0 \x001\0", 2, "UTF-16 without a byte order mark"),
         (b"include redis.conf", 2, "does one include itself?"),
         (b"dir gone", 1, "gone is not a directory"),
         (b"dir used", 1, "name it with data-dir"),

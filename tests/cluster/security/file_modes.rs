@@ -54,7 +54,7 @@ fn the_data_of_release_0_1_becomes_private_and_other_files_do_not() {
 fn the_node_and_the_operator_commands_read_the_password_from_a_file() {
     let directory = tempfile::tempdir().unwrap();
     let file = directory.path().join("password").display().to_string();
-    fs::write(&file, "# open sesame \r\n").unwrap();
+    fs::write(&file, "# open sesame\r\n").unwrap();
     let mut cluster = Cluster::prepare(1, &["--requirepass-file", &file]);
     let node = &mut cluster.nodes[0];
     node.start();
@@ -64,7 +64,7 @@ fn the_node_and_the_operator_commands_read_the_password_from_a_file() {
         outcome(command.env("KVORUM_REQUIREPASS_FILE", variable))
     };
     eventually(WAIT, || node.log(), || health(&[], &file).0 == Some(0));
-    assert_eq!(node.ask(&["AUTH", "# open sesame "]).text(), "OK");
+    assert_eq!(node.ask(&["AUTH", "# open sesame"]).text(), "OK");
     assert!(health(&[], "").1.contains("NOAUTH"));
     assert_eq!(health(&["--user", "default", "--password-file", &file], "missing").0, Some(0));
     assert!(health(&["--user", "nobody"], &file).1.contains("WRONGPASS"));

@@ -82,7 +82,11 @@ impl UserFile {
 
 /// The edits without a deletion of the default user, which would leave that user unrestricted. The user keeps its
 /// permissions instead, and its passwords give way to `requirepass`.
-fn keeping_default_user(mut edits: UserEdits, stored: &StoredUsers, requirepass: &Secret) -> Result<UserEdits, FileError> {
+fn keeping_default_user(
+    mut edits: UserEdits,
+    stored: &StoredUsers,
+    requirepass: &Secret,
+) -> Result<UserEdits, FileError> {
     if edits.get(DEFAULT_USER) == Some(&None) {
         edits.remove(DEFAULT_USER);
         if requirepass.0.is_empty() && default_user(stored).is_some_and(|user| user.is_on && user.hashes().len() > 0) {

@@ -1,7 +1,6 @@
 //! Reads certificates and keys from PEM files. Everything here blocks.
 
-use std::fs::File;
-use std::io::{self, Read};
+use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -13,6 +12,7 @@ use rustls::sign::CertifiedKey;
 use super::certificate::Certificate;
 use super::error::TlsError;
 use crate::Config;
+use crate::text_file::{BYTE_ORDER_MARK, TextFile};
 
 /// A system's whole list of authorities takes about 250 KB.
 const FILE_BYTES_MAX: u64 = 4 << 20;
@@ -102,19 +102,14 @@ fn read_certificates(path: &Path) -> Result<Vec<Certificate>, TlsError> {
     certificates.filter(|all| !all.is_empty()).ok_or_else(|| TlsError::NoCertificate { path: path.to_owned() })
 }
 
-/// Also accepts what OpenSSL does: a byte order mark, blanks at the ends of lines, and an older label.
+/// Also accepts what OpenSSL does: the byte order marks of concatenated files, blanks at the ends of lines, and an
+/// older label. Bytes that are not text can only stand between the sections, because Base64 refuses U+FFFD.
 fn read_pem(path: &Path) -> Result<Vec<u8>, TlsError> {
-    let text =
-        String::from_utf8_lossy(&read(path)?).replace('\u{feff}', "").replace(" X509 CERTIFICATE-", " CERTIFICATE-");
+    let text = read(path)?.replace(BYTE_ORDER_MARK, "").replace(" X509 CERTIFICATE-", " CERTIFICATE-");
     Ok(text.lines().flat_map(|line| [line.trim_end(), "\n"]).collect::<String>().into_bytes())
 }
 
-pub(super) fn read(path: &Path) -> Result<Vec<u8>, TlsError> {
+pub(super) fn read(path: &Path) -> Result<String, TlsError> {
     let unreadable = |source| TlsError::Unreadable { path: path.to_owned(), source };
-    let mut bytes = Vec::new();
-    File::open(path).and_then(|file| file.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes)).map_err(unreadable)?;
-    if bytes.len() as u64 > FILE_BYTES_MAX {
-        return Err(unreadable(io::Error::other(format!("the file is larger than {} MB", FILE_BYTES_MAX >> 20))));
-    }
-    Ok(bytes)
+    Ok(TextFile::read(path, FILE_BYTES_MAX).map_err(unreadable)?.text)
 }

@@ -72,6 +72,8 @@ pub enum FormationError {
     Io(#[from] io::Error),
     #[error("cannot join {0}: {NOT_KVORUM}")]
     NotKvorum(Address),
+    #[error("this node does not found a cluster: {0}")]
+    MayNotFound(String),
 }
 
 /// Founds or joins a cluster, and returns once this node's membership is durable. Meanwhile it answers probes on
@@ -142,6 +144,11 @@ async fn drive(
             );
         }
         match action {
+            Action::Found(_) | Action::AcceptPlan(_) | Action::Wait(WaitReason::FounderToPlan(_))
+                if let Some(reason) = &config.founding_refusal =>
+            {
+                return refused(FormationError::MayNotFound(reason.clone())).await;
+            }
             Action::Wait(reason) => reporter.report(&reason),
             Action::Found(_) if let Some(reason) = &lack => reporter.note(reason),
             // Nothing to send: peers read the plan from this node's answer to their probes.

@@ -32,6 +32,8 @@ pub struct FormationConfig {
     pub spread: WantedSpread,
     /// What a standby takes from its source. The error says why that is not known yet.
     pub inherited: Option<watch::Receiver<Result<KeyHashing, String>>>,
+    /// Why this node may join a cluster, but may not take part in founding one.
+    pub founding_refusal: Option<String>,
 }
 
 impl FormationConfig {

@@ -7,6 +7,8 @@ use std::path::Path;
 use kvorum_config::{ConfigTable, with_users};
 use kvorum_topology::ConfigValues;
 
+use super::settings::read_config_file;
+
 /// Writes changed settings into the file that the node was started with. Blocks on the disk: call it off the async
 /// workers. After a crash the file is the old one or the new one, whole.
 pub fn rewrite_config_file(table: &ConfigTable, path: &Path) -> io::Result<()> {
@@ -15,12 +17,13 @@ pub fn rewrite_config_file(table: &ConfigTable, path: &Path) -> io::Result<()> {
 
 /// Like [`rewrite_config_file`], and returns the cluster-wide settings that it wrote. `users` replace the `user` lines.
 pub fn rewrite_settings(table: &ConfigTable, path: &Path, users: Option<&[u8]>) -> io::Result<ConfigValues> {
-    let (mut text, cluster_wide) = table.rewrite(&fs::read_to_string(path)?).map_err(io::Error::other)?;
+    let file = read_config_file(path)?;
+    let (mut text, cluster_wide) = table.rewrite(&file.text).map_err(io::Error::other)?;
     if let Some(users) = users {
         let users = str::from_utf8(users).map_err(|_| io::Error::other("an ACL user is not UTF-8; use an aclfile"))?;
         text = with_users(&text, users).map_err(io::Error::other)?;
     }
-    replace_contents(path, text.as_bytes())?;
+    replace_contents(path, &file.encode(&text))?;
     Ok(cluster_wide)
 }
 

@@ -5,20 +5,20 @@
 //! value.
 
 use std::ffi::OsString;
-use std::fs::File;
-use std::io::{self, Read};
+use std::io;
 use std::path::Path;
 
 use kvorum_config::{
-    Config, ConfigError, Files, LoadedConfig, Secret, Syntax, is_setting_variable, load_proxy, load_unchecked,
-    load_with, password_in, unknown_variables,
+    Config, ConfigError, Files, LoadedConfig, Secret, TextFile, check_config_text, is_setting_variable, load_proxy,
+    load_unchecked, load_with, password_in, unknown_variables,
 };
 
 const NOT_UTF8: &str = "the value is not valid UTF-8";
 const FILE_BYTES_MAX: u64 = 16 << 20;
 /// The largest password file. A client that has not logged in cannot send a longer argument.
 const PASSWORD_BYTES_MAX: u64 = 16 << 10;
-const FILES: Files<'static> = Files { read: &read_config_file, read_secret: &read_secret_file, list: &list_directory };
+const FILES: Files<'static> =
+    Files { read: &|path| Ok(read_config_file(path)?.text), read_secret: &read_secret_file, list: &list_directory };
 
 /// The arguments as text, program name first.
 pub fn arguments_as_text(arguments: Vec<OsString>) -> Result<Vec<String>, String> {
@@ -73,12 +73,13 @@ pub fn read_password(path: &Path) -> Result<Secret, ConfigError> {
     password_in(path, &read_secret_file)
 }
 
+/// Keeps the byte order mark of a UTF-8 file, which is part of the password of a cluster that release 0.7 founded so.
 fn read_secret_file(path: &Path) -> io::Result<String> {
-    let mut text = String::new();
-    if File::open(path)?.take(PASSWORD_BYTES_MAX + 1).read_to_string(&mut text)? as u64 > PASSWORD_BYTES_MAX {
-        return Err(io::Error::other(format!("a password file may have at most {} KB", PASSWORD_BYTES_MAX >> 10)));
+    let file = TextFile::read(path, PASSWORD_BYTES_MAX)?;
+    if file.is_lossy {
+        return Err(io::Error::other(NOT_UTF8));
     }
-    Ok(text)
+    Ok([file.utf8_mark(), &file.text].concat())
 }
 
 /// Call [`check_variables`] first: a value that is not UTF-8 looks unset here.
@@ -98,29 +99,8 @@ fn list_directory(path: &Path) -> io::Result<Vec<String>> {
     std::fs::read_dir(path)?.map(|file| Ok(file?.file_name().to_string_lossy().into_owned())).collect()
 }
 
-/// The file's text. The comments of a redis.conf may be in any encoding, as for Redis.
-fn read_config_file(path: &Path) -> io::Result<String> {
-    let invalid = |message: String| io::Error::new(io::ErrorKind::InvalidData, message);
-    let mut bytes = Vec::new();
-    if File::open(path)?.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes)? as u64 > FILE_BYTES_MAX {
-        return Err(invalid(format!("a config file may have at most {} MB", FILE_BYTES_MAX >> 20)));
-    }
-    if bytes.contains(&0) {
-        return Err(invalid("the file has zero bytes; if it is in UTF-16, save it as UTF-8".to_owned()));
-    }
-    let text = String::from_utf8_lossy(&bytes);
-    let is_toml = Syntax::of(path, &text) == Some(Syntax::Toml);
-    for (index, line) in bytes.split(|byte| *byte == b'\n').enumerate() {
-        let line = line.trim_ascii();
-        let is_comment = !is_toml && line.starts_with(b"#") && !line.contains(&b'\r');
-        if is_comment || str::from_utf8(line).is_ok() {
-            continue;
-        }
-        let name = line.split(|byte| byte.is_ascii_whitespace() || *byte == b'=').next().map(str::from_utf8);
-        return Err(invalid(match name {
-            Some(Ok(name)) => format!("line {}: {name}: {NOT_UTF8}", index + 1),
-            Some(Err(_)) | None => format!("line {} is not valid UTF-8", index + 1),
-        }));
-    }
-    Ok(text.into_owned())
+pub(super) fn read_config_file(path: &Path) -> io::Result<TextFile> {
+    let file = TextFile::read(path, FILE_BYTES_MAX)?;
+    check_config_text(path, &file).map_err(io::Error::other)?;
+    Ok(file)
 }

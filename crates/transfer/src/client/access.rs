@@ -7,7 +7,7 @@ use std::path::PathBuf;
 
 use clap::Args;
 use kvorum_config::tls::{Connector, IdentityFiles, TlsError};
-use kvorum_config::{Config, ConfigError, Secret};
+use kvorum_config::{Config, ConfigError, Secret, stray_in_password};
 use kvorum_control::files::{read_password, settings_from_variables};
 
 const HEADING: &str = "Connection";
@@ -70,7 +70,12 @@ impl AccessFlags {
     /// Completes the flags from a node's settings, and reads the files.
     pub fn resolve_with(&self, node: &Config) -> Result<Access, AccessError> {
         let from_file = self.password_file.as_deref().map(read_password).transpose()?;
+        let file =
+            self.password_file.as_deref().or(node.requirepass_file.as_deref()).filter(|_| self.password.is_none());
         let password = self.password.clone().or(from_file).unwrap_or_else(|| node.requirepass.clone());
+        if let Some(stray) = file.and_then(|path| stray_in_password(path, &password)) {
+            eprintln!("warning: {stray}, which is sent as part of the password");
+        }
         let password = Some(password).filter(|password| !password.0.is_empty());
         Ok(Access { user: self.user.clone(), password, tls: self.connector(node)? })
     }
