@@ -2,7 +2,8 @@
 # the container (protected mode): set KVORUM_REQUIREPASS, or KVORUM_PROTECTED_MODE=no on a private network.
 #
 #   docker build -t kvorum .
-#   docker run -p 6379:6379 -e KVORUM_REQUIREPASS=secret -v kvorum-data:/data kvorum
+#   export KVORUM_REQUIREPASS="$(openssl rand -hex 24)"
+#   docker run -p 127.0.0.1:6379:6379 -e KVORUM_REQUIREPASS -v kvorum-data:/data kvorum
 
 # The workspace with empty crates. It changes only with the manifests and the build of Lua.
 FROM rust:1.95-trixie AS outline

@@ -1,8 +1,8 @@
 # Three Kvorum nodes with Prometheus and Grafana, on one machine. See docs/operate/deployment.md.
 #
-#   export KVORUM_REQUIREPASS=secret
+#   export KVORUM_REQUIREPASS="$(openssl rand -hex 24)"
 #   docker compose -f conf/compose.yaml up --detach --wait
-#   redis-cli -p 7001 -a secret set hello world
+#   REDISCLI_AUTH="$KVORUM_REQUIREPASS" redis-cli -p 7001 set hello world
 name: kvorum
 
 x-node: &node

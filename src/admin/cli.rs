@@ -45,7 +45,7 @@ Try it:
   kvorum cluster status --node 127.0.0.1:7001
 
 In production, run one node on each of three machines, each with its own --bind address:
-  export KVORUM_REQUIREPASS=secret
+  export KVORUM_REQUIREPASS_FILE=password    # made once, with: openssl rand -hex 24
   kvorum server --bind 10.0.0.1 --initial-cluster 10.0.0.1:6379,10.0.0.2:6379,10.0.0.3:6379
 
 Use the same password on every node. A node without one serves only clients on its own machine.

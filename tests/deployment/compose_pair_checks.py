@@ -75,7 +75,8 @@ def assert_raises(error: type[Exception], action: Callable[..., object], *argume
 def check(network: Network) -> None:
     first, second = re.findall(r"```ini\n(.*?)```", MANUAL, re.DOTALL)
     east = Region(network, "east", first)
-    wait("the user", east.clients[0].execute_command, "ACL", "SETUSER", "standby", "on", ">secret", "+standby", "~*")
+    rules = ["on", ">STANDBY_PASSWORD", "+standby", "~*"]
+    wait("the user", east.clients[0].execute_command, "ACL", "SETUSER", "standby", *rules)
     keys = east.write("founding")
     west = Region(network, "west", second)
     west.await_following(east, keys)

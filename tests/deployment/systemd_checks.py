@@ -49,13 +49,14 @@ def check_backups(network: Network, node: Container) -> None:
 def settings_of_manual(first_key: str) -> str:
     manual = (ROOT / "docs/operate/deployment.md").read_text()
     (settings,) = re.findall(f"```toml\n({first_key} = .*?)```", manual, re.DOTALL)
-    return str(settings).replace("secret", PASSWORD)
+    return str(settings)
 
 
 def check_proxy(network: Network, node: Container, supervisor: socket.socket) -> None:
     service = verified(network, "kvorum-proxy.service")["Service"]
     settings = network.volume("proxy-settings", USER)
     text = re.sub(r"\[.*\]", f'["{node.address}:6379"]', settings_of_manual("join"))
+    (settings / "password").write_text(PASSWORD + "\n")
     (settings / "proxy.toml").write_text(text + 'bind = "0.0.0.0"\n')
     mounts = {"/etc/kvorum": settings, "/run/notify": network.directory / "notify"}
     command = shlex.split(service["ExecStart"])
@@ -85,6 +86,7 @@ def check(network):
 
     settings, path = network.volume("settings", USER), network.directory / "notify"
     alone = re.sub("(bind|initial-cluster) = .*", "", settings_of_manual("bind"))
+    (settings / "password").write_text(PASSWORD + "\n")
     (settings / "kvorum.toml").write_text(alone + 'bind = "0.0.0.0"\nannounce-host = "machine"\n')
     supervisor = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM)
     supervisor.bind(str(path))

@@ -17,7 +17,7 @@ from programs import Json, issue_certificate, ok, run, wait
 ADDRESSES = {"east": "192.0.2.1", "west": "192.0.2.2"}
 PLACEHOLDERS = {"REGISTRY": images.REGISTRY} | {f"{name}.example.com": at for name, at in ADDRESSES.items()}
 KEY_COUNT = 100
-STANDBY_PASSWORD = "secret"
+STANDBY_PASSWORD = "STANDBY_PASSWORD"
 
 
 class Region:
