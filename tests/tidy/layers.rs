@@ -151,7 +151,8 @@ const LAYERS: &[(&str, &[&str])] = &[
 ];
 /// These modules know neither tasks nor sockets nor files.
 const PURE: &[&str] = &["protocol", "config", "topology", "keyspace", "search", "script", "command"];
-const IMPURE_EXCEPTIONS: &[&str] = &["config/daemon", "config/tls", "keyspace/spill", "command/acl/file"];
+const IMPURE_EXCEPTIONS: &[&str] =
+    &["config/daemon", "config/text_file", "config/tls", "keyspace/spill", "command/acl/file"];
 const IMPURE: &[&str] = &["tokio::", "std::fs", "std::net::Tcp", "std::net::Udp"];
 
 #[test]

@@ -126,8 +126,9 @@ pub struct Config {
     #[arg(long, default_value_t = 300, value_name = "SECONDS", value_parser = value_parser!(u32).range(0..=32_767),
           help_heading = "Network")]
     pub tcp_keepalive: u32,
-    /// Password that clients must give with AUTH or HELLO. A node that had a password refuses to start without one,
-    /// unless it is given --requirepass "", or has neither peers nor a config file.
+    /// Password that clients must give with AUTH or HELLO. KVORUM_REQUIREPASS keeps it out of the shell's history. A
+    /// node that had a password and has peers or a config file refuses to start open, unless it is given
+    /// --requirepass "".
     #[arg(long, default_value = "", value_name = "PASSWORD", hide_default_value = true, help_heading = "Network")]
     pub requirepass: Secret,
     /// Read the password from this file, such as a mounted secret. It overrides --requirepass.

@@ -206,13 +206,7 @@ impl<'a> Translator<'a> {
                 self.translation.min_replicas_to_write = Some(count);
             }
             Rule::Appendonly => self.translation.appendonly = Some(parse_yes_no(single(values)?)?),
-            Rule::Databases => match single(values)?.parse() {
-                Ok(DATABASES) => (),
-                Ok(1..DATABASES) => drop(self.translation.without_effect.insert(name.to_owned())),
-                Ok(_) | Err(_) => {
-                    return Err(format!("Kvorum has {DATABASES} databases; give 1 to {DATABASES}").into());
-                }
-            },
+            Rule::Databases => self.check_databases(name, single(values)?)?,
             Rule::LoadModule => check_module(values).map_err(str::to_owned)?,
             Rule::OutputLimits => self.set_output_limits(&values.join(" "))?,
             Rule::Dbfilename => {
@@ -255,6 +249,15 @@ impl<'a> Translator<'a> {
             self.translation.set_in_files.remove(setting);
         }
         self.translation.flags.push(flag);
+        Ok(())
+    }
+
+    fn check_databases(&mut self, name: &str, count: &str) -> Result<(), String> {
+        match count.parse() {
+            Ok(DATABASES) => (),
+            Ok(1..DATABASES) => drop(self.translation.without_effect.insert(name.to_owned())),
+            Ok(_) | Err(_) => return Err(format!("Kvorum has {DATABASES} databases; give 1 to {DATABASES}")),
+        }
         Ok(())
     }
 

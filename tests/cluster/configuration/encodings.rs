@@ -60,8 +60,7 @@ fn password_and_pem_files_may_be_utf16() {
         node.flags.push(format!("--{flag}={}", site.path(flag)));
     }
     node.start();
-    site.wait_ready(node);
-    assert_eq!(site.connect(node).call(&["AUTH", "grün"]), "OK");
+    site.wait_for(node, &["AUTH", "grün"], "OK");
 }
 
 #[test]

@@ -134,6 +134,9 @@ async fn drive(
         }
         let (seed, spread, lack) = draw_seed(config);
         let mut action = node.step(&probes, seed);
+        if let Some(reason) = config.founding_refusal.as_ref().filter(|_| is_founding(&action)) {
+            return refused(FormationError::MayNotFound(reason.clone())).await;
+        }
         if let Action::Found(plan) = &mut action {
             plan.set_level(level);
             plan.set_spread(&spread, config.groups);
@@ -144,11 +147,6 @@ async fn drive(
             );
         }
         match action {
-            Action::Found(_) | Action::AcceptPlan(_) | Action::Wait(WaitReason::FounderToPlan(_))
-                if let Some(reason) = &config.founding_refusal =>
-            {
-                return refused(FormationError::MayNotFound(reason.clone())).await;
-            }
             Action::Wait(reason) => reporter.report(&reason),
             Action::Found(_) if let Some(reason) = &lack => reporter.note(reason),
             // Nothing to send: peers read the plan from this node's answer to their probes.
@@ -163,12 +161,7 @@ async fn drive(
             }
             Action::Initialize => return initialize(file, config, &node),
             Action::JoinThrough(address) => {
-                // § A wiped founding node replaces its old self at once. It must be able to return even when the
-                // cluster has no more than a quorum of the founding nodes.
-                let newcomer = match node.purpose {
-                    Purpose::FoundOrJoin => Newcomer::Returning,
-                    Purpose::Join => Newcomer::Stranger,
-                };
+                let newcomer = Newcomer::of_purpose(node.purpose);
                 match join(&join_op(&node, config), newcomer, &BTreeSet::new(), config, KeyState::Missing, &address)
                     .await
                 {
@@ -192,6 +185,11 @@ async fn drive(
         }
         tokio::time::sleep(ROUND_INTERVAL).await;
     }
+}
+
+/// True if the listed nodes have no cluster, and this node is about to store a plan for one or waits for that plan.
+fn is_founding(action: &Action) -> bool {
+    matches!(action, Action::Found(_) | Action::AcceptPlan(_) | Action::Wait(WaitReason::FounderToPlan(_)))
 }
 
 fn initialize(file: &mut NodeFile, config: &FormationConfig, node: &FormingNode) -> Result<Formed, FormationError> {
@@ -346,6 +344,15 @@ pub enum Newcomer {
 impl Newcomer {
     /// The last argument of a JOIN request from a `Returning` node.
     pub const RETURNING: &[u8] = b"RETURNING";
+
+    /// § A wiped founding node replaces its old self at once. It must be able to return even when the cluster has no
+    /// more than a quorum of the founding nodes.
+    fn of_purpose(purpose: Purpose) -> Self {
+        match purpose {
+            Purpose::FoundOrJoin => Self::Returning,
+            Purpose::Join => Self::Stranger,
+        }
+    }
 
     pub fn of_word(word: Option<&[u8]>) -> Self {
         if word == Some(Self::RETURNING) { Self::Returning } else { Self::Stranger }
