@@ -20,10 +20,10 @@ const PROMOTE: &[&str] = &["cluster", "promote", "--yes"];
 #[ignore = "ci"]
 fn ci_both_sides_name_the_master_of_the_side_that_takes_writes() {
     let ports: Vec<String> = free_ports(4).iter().map(u16::to_string).collect();
-    let source = Cluster::start(1, &[PLAIN, &["--sentinel-port", &ports[0]]].concat());
-    let standby =
-        start_standby(1, &url_of([source.nodes[0].address()]), &[PLAIN, &["--sentinel-port", &ports[1]]].concat());
-    let proxy = start_proxy(&standby, &["--sentinel-port", &ports[2]]);
+    let listing = |index: usize| ["--sentinel-port", &ports[index], "--sentinel-list-replicas", "yes"];
+    let source = Cluster::start(1, &[PLAIN, &listing(0)].concat());
+    let standby = start_standby(1, &url_of([source.nodes[0].address()]), &[PLAIN, &listing(1)].concat());
+    let proxy = start_proxy(&standby, &listing(2));
     let keeping = start_proxy(&standby, &["--sentinel-port", &ports[3], "--sentinel-standby-as-master", "yes"]);
     let check_side = |port: &str, data_port: u16, master_port: u16| {
         wait_for_master(port, Some(master_port));
@@ -45,6 +45,19 @@ fn ci_both_sides_name_the_master_of_the_side_that_takes_writes() {
     check_side(&ports[0], old, new);
     check_side(&ports[1], new, new);
     check_side(&ports[2], proxy.port, proxy.port);
+}
+
+#[test]
+#[ignore = "ci"]
+fn ci_a_standby_offers_its_old_data_to_no_sentinel_client_unasked() {
+    let (source, _) = start_with_sentinels(1, &[]);
+    let (standby, mut ports) = start_with_sentinels(1, &["--standby-of", &url_of([source.nodes[0].address()])]);
+    ports.push(free_ports(1)[0].to_string());
+    let _proxy = start_proxy(&standby, &["--sentinel-port", &ports[1]]);
+    for port in &ports {
+        wait_for_master(port, Some(source.nodes[0].port));
+        assert_eq!(ask(port, "SENTINEL REPLICAS mymaster"), "");
+    }
 }
 
 #[test]

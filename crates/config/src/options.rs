@@ -146,6 +146,11 @@ pub struct Config {
           value_parser = parse_yes_no, help_heading = "Sentinel")]
     #[doc(hidden)]
     pub sentinel_standby_as_master: bool,
+    /// While the cluster is a standby, list its nodes as replicas, for clients that accept reading old data.
+    #[arg(long, default_value = "no", value_name = "YES|NO", action = clap::ArgAction::Set,
+          value_parser = parse_yes_no, help_heading = "Sentinel")]
+    #[doc(hidden)]
+    pub sentinel_list_replicas: bool,
     /// Password of the Sentinel port, where --requirepass and ACL users do not apply.
     #[arg(long, default_value = "", value_name = "PASSWORD", hide_default_value = true, help_heading = "Sentinel")]
     pub sentinel_password: Secret,

@@ -255,6 +255,7 @@ pub(super) static PARAMETERS: &[Parameter] = &[
     started_with("sentinel-port", |config| config.sentinel_port.to_string()),
     started_with("sentinel-name", |config| config.sentinel_name.clone()),
     started_with("sentinel-standby-as-master", |config| yes_or_no(config.sentinel_standby_as_master)),
+    started_with("sentinel-list-replicas", |config| yes_or_no(config.sentinel_list_replicas)),
     started_with("sentinel-password", |config| config.sentinel_password.0.clone()),
     started_with("sentinel-password-file", |config| path_text(config.sentinel_password_file.as_deref())),
     started_with("announce-sentinel-port", |config| config.announced_sentinel_port().unwrap_or(0).to_string()),

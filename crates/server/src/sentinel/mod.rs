@@ -18,7 +18,7 @@
 //! port can publish to this port's subscribers.
 //!
 //! A cluster that refuses writes names none of its own nodes, so that a client which lists both regions finds the
-//! other. A standby lists its nodes as replicas instead. While its link is up, a standby's servers and proxies also
+//! other. A standby can list its nodes as replicas instead. While its link is up, a standby's servers and proxies also
 //! name the source's master, because some clients ask only the first Sentinel that answers.
 
 mod connection;

@@ -36,7 +36,8 @@ pub fn proxy_view(local: &LocalNode) -> View {
     let HostPort { host, port } = local.config.announce();
     let master = Instance { node: local.control.replicas.node(), address: Address { host, port }, is_up: true };
     let source_master = local.control.settings.source_master(&local.config.sentinel_name);
-    View { role: role(local), nodes: vec![master.clone()], master, epoch: 0, sentinels: Vec::new(), source_master }
+    let nodes = if local.config.sentinel_list_replicas { vec![master.clone()] } else { Vec::new() };
+    View { role: role(local), nodes, master, epoch: 0, sentinels: Vec::new(), source_master }
 }
 
 /// Runs on a proxy until aborted.
@@ -113,7 +114,8 @@ fn current_view(local: &LocalNode, directory: &Directory, reached: &BTreeSet<Nod
     let node = live.min_by_key(|node| (leader.is_none_or(|leader| leader.node != *node), *node))?;
     let instance = |(node, is_up)| Some(Instance { node, address: topology.node(node)?.address(), is_up });
     let others = sentinels.iter().map(|other| (other.node, other.is_up));
-    let nodes = [(control.replicas.node(), true)].into_iter().chain(others).filter_map(instance).collect();
+    let nodes = [(control.replicas.node(), true)].into_iter().chain(others).filter_map(instance);
+    let nodes = if local.config.sentinel_list_replicas { nodes.collect() } else { Vec::new() };
     let epoch = leader.map_or(0, |leader| leader.term);
     let source_master = control.settings.source_master(&local.config.sentinel_name);
     Some(View { role: role(local), master: instance((node, true))?, nodes, epoch, sentinels, source_master })

@@ -14,7 +14,7 @@ const HELP: &[&str] = &[
     "MASTER <name>, MASTERS: that node as a record, or as a list of one record.",
     "GET-PRIMARY-ADDR-BY-NAME <name>, PRIMARY <name>, PRIMARIES: other names for those three.",
     "SENTINELS <name>: the Sentinel ports of the other nodes.",
-    "REPLICAS <name>, SLAVES <name>: the nodes of a standby; otherwise an empty list.",
+    "REPLICAS <name>, SLAVES <name>: the nodes of a standby with sentinel-list-replicas; otherwise none.",
     "CKQUORUM <name>: OK, because a server without a quorum does not answer.",
     "MYID: the id of this node.",
 ];

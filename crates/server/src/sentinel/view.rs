@@ -13,7 +13,8 @@ pub struct View {
     pub role: RoleName,
     /// The node that clients are sent to while the cluster is a primary, with its client port.
     pub master: Instance,
-    /// This node and those of `sentinels`, with their client ports.
+    /// This node and those of `sentinels`, with their client ports. § Empty without `sentinel-list-replicas`, because
+    /// some clients read from listed replicas unasked, and would miss their own writes.
     pub nodes: Vec<Instance>,
     /// The Raft term of the leader from which `master` was derived.
     pub epoch: u64,
