@@ -347,7 +347,7 @@ fn words(layered: &[String], flags: &[String]) -> Vec<String> {
 /// The flags that a TOML file's text comes to, or why it does not load.
 pub(super) fn text_flags(text: &str) -> Result<Vec<String>, String> {
     let names = setting_names();
-    let document: DocumentMut = text.parse().map_err(|error: TomlError| error.to_string().trim().to_string())?;
+    let document: DocumentMut = text.parse().map_err(|error| toml_mistake(text, &error))?;
     let mut flags = Vec::new();
     for (key, item) in document.iter() {
         if !names.iter().any(|name| name == key) {
@@ -363,6 +363,13 @@ pub(super) fn text_flags(text: &str) -> Result<Vec<String>, String> {
         flags.push(checked_flag(key, &value).map_err(|message| format!("{key}: {message}"))?);
     }
     Ok(flags)
+}
+
+/// § The parser's own message quotes the line, which may hold a password.
+pub(super) fn toml_mistake(text: &str, error: &TomlError) -> String {
+    let before = text.bytes().take(error.span().map_or(0, |span| span.start));
+    let line = 1 + before.filter(|byte| *byte == b'\n').count();
+    format!("TOML parse error at line {line}: {}", error.message())
 }
 
 /// True if `text` is what the file says. TOML reads an unquoted `1_000` as 1000 and `1.50` as 1.5.

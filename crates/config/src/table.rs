@@ -17,7 +17,7 @@ use super::evict_only::{
 };
 use super::glob::glob_matches;
 use super::keyspace_events::KeyspaceEvents;
-use super::load::{check_redis_text, text_flags};
+use super::load::{check_redis_text, text_flags, toml_mistake};
 use super::options::Config;
 use super::parameters::{
     Change, Kind, MAXMEMORY, OUTPUT_LIMIT, OUTPUT_LIMIT_MAX, OUTPUT_LIMIT_MIN, OUTPUT_LIMITS, PARAMETERS, Parameter,
@@ -304,7 +304,7 @@ impl ConfigTable {
         let text = match self.syntax {
             Syntax::Toml => {
                 let with_key = changes.filter_map(|(row, value)| Some((row.file_key?, row.kind.file_value(value))));
-                let text = rewrite::rewritten(file_text, with_key).map_err(|error| error.to_string())?;
+                let text = rewrite::rewritten(file_text, with_key).map_err(|error| toml_mistake(file_text, &error))?;
                 text_flags(&text).map(|_| text)?
             }
             Syntax::Redis => {

@@ -33,7 +33,7 @@ fn every_name_has_one_rule_and_every_counterpart_exists() {
     for name in directive_names() {
         assert!(seen.insert(name), "{name} is listed twice");
         let setting = match rule_of(name).unwrap() {
-            Rule::Same | Rule::List => name,
+            Rule::Same | Rule::List | Rule::Appendfsync => name,
             Rule::Renamed(setting) | Rule::OrDefault(setting, _) => setting,
             _ => {
                 assert!(!settings.iter().any(|setting| setting == name), "{name} hides a setting");

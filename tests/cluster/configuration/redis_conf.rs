@@ -79,7 +79,8 @@ fn a_start_that_cannot_do_what_was_asked_fails_and_stores_nothing() {
     let directory = tempfile::tempdir().unwrap();
     fs::create_dir(directory.path().join("used")).unwrap();
     fs::write(directory.path().join("used/node.kvn"), "").unwrap();
-    let table: [(&[u8], i32, &str); 8] = [
+    let table: [(&[u8], i32, &str); 9] = [
+        (b"timeout = 1\nrequirepass = open123", 2, "TOML parse error at line 2: string values must be quoted"),
         (b"hz 10\nrename-command CONFIG", 2, "redis.conf: line 2: rename-command: "),
         (b"requirepass n123=gr\xfcn", 2, "line 1: requirepass: the value is not valid UTF-8"),
         (b"h\0z\0 \x001\0", 2, "UTF-16 without a byte order mark"),
