@@ -55,6 +55,14 @@ const BANNED_TEXT: &[(&str, &str)] = &[
 ];
 
 #[test]
+fn the_http_port_reads_the_status_and_the_events_only_without_names() {
+    let reads = |source: &Source| source.text.contains("reports.status()") || source.text.contains(".events()");
+    let others = sources().into_iter().filter(|source| source.path.starts_with("src/web/") && reads(source));
+    let others: Vec<_> = others.map(|source| source.path).filter(|path| path != "src/web/public.rs").collect();
+    assert_none("The HTTP port needs no login, so use `web/public.rs`.", &others);
+}
+
+#[test]
 fn every_file_opens_with_what_it_is_for() {
     let bare = sources().into_iter().filter(|source| !source.text.starts_with("//!"));
     assert_none("Every file opens with `//!`.", &bare.map(|source| source.path).collect::<Vec<_>>());

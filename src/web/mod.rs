@@ -8,6 +8,7 @@
 //! | `routes` | which path leads where |
 //! | `assets`, `page/` | the status page's files, which are included in the binary as they are |
 //! | `reports`, `verdict` | the cluster's state as JSON, and its health |
+//! | `public` | the status and the events without the names that need a login |
 //! | `keys`, `key_request`, `key_client` | GET, PUT and DELETE on keys, as commands of an ordinary client |
 //! | `top_keys` | the hottest and the largest keys, for a user who may read them |
 //! | `origin` | keeping web pages away from the keys |
@@ -25,6 +26,7 @@ mod key_request;
 mod keys;
 mod node_pages;
 mod origin;
+mod public;
 mod reports;
 mod routes;
 mod status_table;

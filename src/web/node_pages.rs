@@ -27,6 +27,7 @@ use tokio::time::Instant;
 
 use crate::web::http::{HttpResponder, serve_requests};
 use crate::web::http_pages::{Health, HttpPages};
+use crate::web::public::public_status;
 use crate::web::routes::Routes;
 
 /// For so many election timeouts a replica that is behind waits for a leader, before its node is ready without one.
@@ -59,13 +60,17 @@ pub fn responder(
             let mut text = rendered.text();
             if let Some(shared) = counted.get().and_then(Weak::upgrade) {
                 shared.stats.commands.render(&mut text);
-                shared.stats.errors.render(&mut text);
+                if shared.access().has_password() {
+                    shared.stats.errors.render_own_words(&mut text);
+                } else {
+                    shared.stats.errors.render(&mut text);
+                }
             }
             text
         }),
         status: Box::new(move || {
-            let control = asked.get().and_then(Weak::upgrade)?.local.control.clone();
-            Some(Box::pin(async move { control.reports.status().await }))
+            let shared = asked.get().and_then(Weak::upgrade)?;
+            Some(Box::pin(async move { public_status(&shared).await }))
         }),
     };
     let routes = Arc::new(Routes::new(pages, node, workers.handles().to_vec()));

@@ -1,6 +1,6 @@
 //! The cluster's state as JSON. `page/api.d.ts` describes the shapes; fields are only ever added.
 //!
-//! § These reports need no password, so they hold no key names, values or secrets.
+//! § These reports need no password, so they hold no key names, values or secrets; see `public.rs`.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,6 +18,7 @@ use parking_lot::Mutex;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
+use super::public::{public_events, public_status};
 use super::verdict::Verdict;
 
 /// However many readers there are, each report is made at most this often, since making it may involve every node.
@@ -71,7 +72,7 @@ async fn cluster(shared: Arc<Shared>) -> Value {
             None
         }
     };
-    let (status, refusal_count) = tokio::join!(shared.local.control.reports.status(), counting);
+    let (status, refusal_count) = tokio::join!(public_status(&shared), counting);
     let mut report = json!(status);
     refusal_count.into_iter().for_each(|count| report["spread"]["refusals"] = json!(count));
     report["health"] = json!(Verdict::of(&status));
@@ -95,7 +96,7 @@ fn slots(topology: &Topology) -> Value {
 }
 
 fn events(topology: &Topology) -> Value {
-    let newest = topology.events().iter().rev().take(EVENT_COUNT_MAX);
+    let newest = public_events(topology).take(EVENT_COUNT_MAX);
     let events = newest.map(|event| json!({ "time_ms": event.at.as_ms(), "what": event.what, "why": event.why }));
     json!({ "events": events.collect::<Value>() })
 }

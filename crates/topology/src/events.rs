@@ -14,6 +14,8 @@ use super::{Epoch, GroupId, MetaOp, MetaOutcome, Move, MoveId, MoveState, NodeId
 use crate::move_jobs::{DISSOLVED, JobStep};
 
 const ON_REQUEST: &str = "an operator asked for it";
+/// § The reason of every event that names something which a client has created. The HTTP port withholds those names.
+pub const ON_CLIENTS_REQUEST: &str = "a client asked for it";
 /// The most events kept in the topology, which is copied and written to disk at every change.
 const RECENT_COUNT_MAX: usize = 256;
 /// The most events kept in the archive: about 10 MB, enough for a thousand nodes to join and leave. A node that flaps
@@ -114,8 +116,8 @@ impl Topology {
             MetaOp::EvenSlots => ("slots are to be evened out".to_owned(), ON_REQUEST),
             MetaOp::PauseRebalance => ("rebalancing is paused".to_owned(), ON_REQUEST),
             MetaOp::ResumeRebalance => ("rebalancing goes on".to_owned(), ON_REQUEST),
-            MetaOp::ChangeLibraries(_) => (bounded(&self.libraries_changed(before)?), "a client asked for it"),
-            MetaOp::ChangeIndexes(_) => (bounded(&self.indexes_changed(before)?), "a client asked for it"),
+            MetaOp::ChangeLibraries(_) => (bounded(&self.libraries_changed(before)?), ON_CLIENTS_REQUEST),
+            MetaOp::ChangeIndexes(_) => (bounded(&self.indexes_changed(before)?), ON_CLIENTS_REQUEST),
             MetaOp::ChangeUsers(_) => (self.users_changed(before)?, ON_REQUEST),
             MetaOp::SetGroups { count, .. } => (format!("the number of groups is set to {count}"), ON_REQUEST),
             MetaOp::KeepOneGroup { why, .. } => ("the number of groups is set to 1".to_owned(), why.as_str()),

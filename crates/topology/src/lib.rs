@@ -53,7 +53,7 @@ mod zones;
 pub use changes::{Absence, Draining};
 pub use config::{ClusterConfig, ConfigChange, ConfigSource, ConfigValues};
 pub use definitions::Definitions;
-pub use events::Event;
+pub use events::{Event, ON_CLIENTS_REQUEST};
 #[cfg(debug_assertions)]
 pub use fixture::{
     info as fixture_info, memory_topology as fixture_memory_topology, node as fixture_node, plan as fixture_plan,

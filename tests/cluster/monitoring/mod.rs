@@ -7,4 +7,5 @@ mod spread_refusals;
 mod status_page;
 mod user_text;
 mod verdicts;
+mod withheld_names;
 mod write_stages;

@@ -23,7 +23,8 @@ const ERROR_WORDS_MAX: usize = 128;
 const ERROR_WORD_BYTES_MAX: usize = 32;
 /// The server's own codes are counted beyond that limit, because alerts depend on them.
 const OWN_ERROR_WORDS: &str = "BUSYGROUP BUSYKEY CLUSTERDOWN CROSSSLOT DENIED ERR EXECABORT INVALIDOBJ LOADING MISCONF \
-    MOVED NOAUTH NOGROUP NOPERM NOPROTO NOSCRIPT NOTBUSY OOM TRYAGAIN UNBLOCKED WRONGPASS WRONGTYPE";
+    MOVED NOAUTH NOGROUP NOPERM NOPROTO NOREPLICAS NOSCRIPT NOTBUSY OOM READONLY \
+    TRYAGAIN UNBLOCKED WRONGPASS WRONGTYPE";
 
 static NEXT_STRIPE: AtomicUsize = AtomicUsize::new(0);
 thread_local! {
@@ -219,9 +220,23 @@ impl ErrorStats {
 
     /// Appends Prometheus text.
     pub fn render(&self, out: &mut String) {
+        Self::render_counts(self.counts(), out);
+    }
+
+    /// Like [`Self::render`], but counts the words of scripts as `OTHER`. § A script's error may begin with a key.
+    pub fn render_own_words(&self, out: &mut String) {
+        let mut counts = BTreeMap::new();
+        for (word, count) in self.counts() {
+            let is_own = OWN_ERROR_WORDS.split(' ').any(|own| own == word);
+            *counts.entry(if is_own { word } else { Self::OTHER.to_owned() }).or_default() += count;
+        }
+        Self::render_counts(counts, out);
+    }
+
+    fn render_counts(counts: BTreeMap<String, u64>, out: &mut String) {
         let name = "kvorum_error_replies_total";
         push(out, format_args!("# HELP {name} Error replies by their first word.\n# TYPE {name} counter\n"));
-        for (word, count) in self.counts() {
+        for (word, count) in counts {
             push(out, format_args!("{name}{{error=\"{word}\"}} {count}\n"));
         }
     }
