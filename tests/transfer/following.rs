@@ -286,7 +286,7 @@ fn the_directives_follow_over_tls_once_and_show_the_password_nowhere() {
         files.iter().filter(|flag| flag.contains("-file=")).flat_map(|flag| flag.splitn(2, '=')).collect();
     let Some(source) = start_oracle("redis-server", &[&["--tls-port", &port], &files[..]].concat()) else { return };
     let redis = &mut source.connect();
-    say(redis, "SET k 1;ACL SETUSER copy on >sesame +psync +replconf +ping;CONFIG SET requirepass other");
+    say(redis, "SET k 1;ACL SETUSER copy on >sesame +psync +replconf +ping;ACL SETUSER default -psync");
     let line = format!("--replicaof localhost {port} --masteruser copy --masterauth sesame --tls-replication yes");
     let mut cluster = Cluster::start(3, &[PLAIN, &files, &line.split(' ').collect::<Vec<_>>()].concat());
     let node = &mut cluster.nodes[1];

@@ -174,3 +174,30 @@ fn a_sentinel_neither_closes_clients_nor_restarts_an_abandoned_migration() {
     await_info(&cluster.nodes[0], "master_link_status:up");
     assert!(say(sentinel, &reconfigure).contains("SENTINEL RESET"));
 }
+
+#[test]
+#[ignore = "ci"]
+fn ci_a_source_that_restarts_empty_or_from_an_older_file_replaces_the_keys_only_on_request() {
+    for (groups, saving) in [("1", "PING"), ("2", "PING"), ("1", "SAVE")] {
+        let (directory, port) = (tempfile::tempdir().unwrap(), free_ports(1)[0]);
+        let file = directory.path().join("redis.conf");
+        fs::write(&file, format!("bind 127.0.0.1\nport {port}\nsave \"\"\nrepl-diskless-sync no\n")).unwrap();
+        let Some(source) = Configured::start(&file, port, &[]) else { return };
+        let cluster = Cluster::start(1, &[PLAIN, &["--groups", groups]].concat());
+        let node = &cluster.nodes[0];
+        follow(node, port);
+        await_info(node, "master_link_state:connected");
+        source.say(&format!("SET early 1;{saving};SET late 1"));
+        await_copy(node, &mut Connection::open(port).unwrap());
+
+        drop(source);
+        let source = Configured::start(&file, port, &[]).unwrap();
+        await_info(node, "master_link_state:stopped");
+        fail(&cluster, &["migrate", &format!("redis://127.0.0.1:{port}")], "may lack writes that this cluster has");
+        assert_eq!(say(&mut node.connect(), "GET early;GET late"), "1;1");
+
+        follow(node, port);
+        let key_counts = || [node.ask(&["DBSIZE"]).text(), source.say("DBSIZE")];
+        eventually(LONG_WAIT, || node.log(), || key_counts()[0] == key_counts()[1]);
+    }
+}

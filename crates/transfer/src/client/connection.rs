@@ -70,6 +70,15 @@ impl Connection {
         Ok((connection, socket))
     }
 
+    /// Whether the server refuses clients that do not log in. `access` supplies only the TLS settings.
+    pub(crate) fn needs_login(address: &HostPort, access: &Access) -> Result<bool, ClientError> {
+        let anonymous = Access { user: None, password: None, tls: access.tls.clone() };
+        match Self::open(address, &anonymous, CONNECT_WAIT_MAX)?.call(&[b"PING"]) {
+            Err(ClientError::Refused { message, .. }) => Ok(message.starts_with("NOAUTH")),
+            reply => reply.map(|_| false),
+        }
+    }
+
     fn authenticate(&mut self, access: &Access) -> Result<(), ClientError> {
         match (access.user.as_deref(), access.password.as_ref().map(|password| password.0.as_str())) {
             (None, None) => Ok(()),

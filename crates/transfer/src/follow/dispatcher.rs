@@ -29,6 +29,8 @@ pub struct Dispatcher {
     recipients: SortedMap<GroupId, Recipient>,
     /// The replication offset at which the next batch begins.
     pub offset: u64,
+    /// The newest point that any group had reached when this connection began.
+    pub held: Option<ResumePoint>,
 }
 
 /// A group's cursor, once the batch in flight is applied.
@@ -48,6 +50,7 @@ impl Dispatcher {
         {
             recipients.entry(group).or_insert(Recipient { tag: None, found: None });
         }
+        let mut points = Vec::new();
         for (group, recipient) in recipients.iter_mut() {
             let begin = StreamCall::new(*group, Some(StreamStep::Begin { generation: link.generation }));
             let (own, begin) = (link.clone(), StreamCall { stream: stream.id, ..begin });
@@ -62,6 +65,7 @@ impl Dispatcher {
             }
             let Some(cursor) = answer.cursor else { continue };
             recipient.tag = Some(cursor.tag);
+            points.extend(cursor.point.clone());
             recipient.found = match cursor.result {
                 BatchResult::Applied => cursor.point,
                 BatchResult::Doubted => None,
@@ -69,7 +73,8 @@ impl Dispatcher {
             };
         }
         let share = Arc::new(Share { key_slots: stream.key_slots.clone(), topology: topology.clone() });
-        Ok(Self { share, stream: stream.id, recipients, offset: 0 })
+        let held = points.into_iter().max_by_key(|point| point.offset);
+        Ok(Self { share, stream: stream.id, recipients, offset: 0, held })
     }
 
     /// The groups' distinct resume points, the lowest first. Empty if any group needs a full resync.

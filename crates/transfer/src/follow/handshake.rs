@@ -1,5 +1,6 @@
 //! Connects to the source as a replica, and asks for its stream with PSYNC.
 
+use std::net::TcpStream;
 use std::time::Duration;
 
 use kvorum_config::tls::{Connector, IdentityFiles};
@@ -8,6 +9,7 @@ use kvorum_group::ResumePoint;
 use kvorum_protocol::Frame;
 use kvorum_topology::LinkState;
 
+use super::history::{SourceHistory, SourceShape};
 use super::link::{Job, Link, LinkError, POLL};
 use crate::client::{Access, ClientError, Connection, encoded};
 use crate::layout::Layout;
@@ -37,11 +39,16 @@ pub fn check_kind(connection: &mut Connection) -> Result<(), LinkError> {
 /// returned connection time out after [`POLL`].
 ///
 /// § The source must be able to resume at each of the points, so each is tried with PSYNC, the highest first. After a
-/// failover, a group that is ahead may have writes that the new primary never got.
-pub fn shake_hands(link: &Link, mut points: Vec<ResumePoint>) -> Result<(Connection, Start, JsonDialect), LinkError> {
+/// failover, a group that is ahead may have writes that the new primary never got. `held` is the newest point of the
+/// cluster's keys, even if the link cannot resume there.
+pub fn shake_hands(
+    link: &Link,
+    mut points: Vec<ResumePoint>,
+    held: Option<&ResumePoint>,
+) -> Result<(Connection, Start, JsonDialect), LinkError> {
     let mut history = None;
     loop {
-        let (connection, start, dialect) = ask_for_stream(link, points.pop().as_ref())?;
+        let (connection, start, dialect) = ask_for_stream(link, points.pop().as_ref(), held)?;
         match &start {
             Start::Stream(point)
                 if *history.get_or_insert_with(|| point.replication_id.clone()) != point.replication_id =>
@@ -54,11 +61,17 @@ pub fn shake_hands(link: &Link, mut points: Vec<ResumePoint>) -> Result<(Connect
     }
 }
 
-fn ask_for_stream(link: &Link, point: Option<&ResumePoint>) -> Result<(Connection, Start, JsonDialect), LinkError> {
+/// Connects to the source, and checks that the link may follow that server.
+fn connect(link: &Link) -> Result<(Connection, TcpStream, SourceShape), LinkError> {
     let address = HostPort { host: link.source.host.clone(), port: link.source.port };
-    let (mut connection, socket) =
-        Connection::open_with_socket(&address, &access(link)?, REPLY_WAIT_MAX).map_err(advise)?;
-    match &link.job {
+    let login = access(link)?;
+    let (mut connection, socket) = Connection::open_with_socket(&address, &login, REPLY_WAIT_MAX).map_err(advise)?;
+    // § Keys that need a login at the source are not served without one here.
+    let has_credentials = login.user.is_some() || login.password.is_some();
+    if has_credentials && !link.shared.access().has_password() && Connection::needs_login(&address, &login)? {
+        return Err(LinkError::Unguarded);
+    }
+    let shape = match &link.job {
         Job::Stream(stream, topology) if topology.followed().is_cluster => {
             // § Another server's snapshot must not replace this shard's keys.
             let (layout, known) = (Layout::read(&mut connection).map_err(advise)?, &topology.followed().nodes);
@@ -66,9 +79,24 @@ fn ask_for_stream(link: &Link, point: Option<&ResumePoint>) -> Result<(Connectio
             if !is_known || layout.own_key_slots != stream.key_slots {
                 return Err(LinkError::OtherShard);
             }
+            SourceShape::Clustered
         }
-        Job::Whole | Job::Stream(..) | Job::Survey => check_kind(&mut connection)?,
-    }
+        Job::Whole | Job::Stream(..) | Job::Survey => {
+            check_kind(&mut connection)?;
+            SourceShape::Standalone
+        }
+    };
+    Ok((connection, socket, shape))
+}
+
+fn ask_for_stream(
+    link: &Link,
+    point: Option<&ResumePoint>,
+    held: Option<&ResumePoint>,
+) -> Result<(Connection, Start, JsonDialect), LinkError> {
+    let (mut connection, socket, shape) = connect(link)?;
+    let address = connection.address.clone();
+    let history = SourceHistory::ask(&mut connection)?;
     let dialect = json_dialect(&mut connection)?;
     let port = link.shared.config.announce().port.to_string();
     // Without `version`, which Redis does not know, Valkey 9 gives up at a hash field that expires.
@@ -93,12 +121,18 @@ fn ask_for_stream(link: &Link, point: Option<&ResumePoint>) -> Result<(Connectio
         return Err(if is_forbidden { LinkError::Psync(refusal) } else { advise(refusal) });
     }
     let start = parse_start(&line, point).ok_or_else(|| connection.malformed())?;
+    if let (Start::Snapshot(snapshot), Some(held)) = (&start, held)
+        && !history.continues(snapshot, held, link.source_run_id.lock().as_deref(), shape)
+    {
+        return Err(LinkError::OtherHistory);
+    }
+    *link.source_run_id.lock() = history.run_id().map(str::to_owned);
     match (&start, point) {
         (Start::Stream(point), _) => tracing::info!(%address, offset = point.offset, "resuming the stream of Redis"),
         (Start::Snapshot(_), None) => tracing::info!(%address, "receiving a snapshot from Redis"),
         (Start::Snapshot(_), Some(_)) => tracing::warn!(
             %address,
-            "Redis cannot resume its stream and sends a new snapshot; unless it has restarted, raise its repl-backlog-size"
+            "Redis cannot resume its stream and sends a new snapshot; raise its repl-backlog-size"
         ),
     }
     socket.set_read_timeout(Some(POLL))?;

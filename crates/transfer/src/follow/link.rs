@@ -13,6 +13,7 @@ use kvorum_keyspace::rdb::file::FileError;
 use kvorum_runtime::task;
 use kvorum_server::Shared;
 use kvorum_topology::{FollowSource, Followed, LinkStatus, Stream, Topology};
+use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
 use crate::client::ClientError;
@@ -40,6 +41,8 @@ pub(super) struct Link {
     pub generation: u64,
     pub job: Job,
     pub is_ended: AtomicBool,
+    /// The `run_id` of the source's process that this link has followed last.
+    pub source_run_id: Mutex<Option<String>>,
 }
 
 pub(super) enum Job {
@@ -77,6 +80,15 @@ pub enum LinkError {
     Kvorum,
     #[error("the source is a replica that has lost its primary")]
     Detached,
+    #[error(
+        "the source needs a login, but this cluster would serve its keys without one; set requirepass on every node"
+    )]
+    Unguarded,
+    #[error(
+        "the source has restarted or was replaced, and may lack writes that this cluster has; send REPLICAOF NO ONE to \
+         keep this cluster's keys, or repeat REPLICAOF to replace them by the source's"
+    )]
+    OtherHistory,
     /// The text of a failure, in the form that `FollowState::failure` holds.
     #[error("{0}")]
     Failed(String),
@@ -188,12 +200,15 @@ impl LinkError {
         match self {
             Self::Replay(ReplayError::Rdb(error)) => !matches!(error, FileError::Io(_) | FileError::Truncated { .. }),
             Self::Replay(error) => !matches!(error, ReplayError::Io(_) | ReplayError::CutOff),
-            Self::Cluster | Self::Kvorum | Self::Sentinel(_) | Self::Failed(_) | Self::Written => true,
+            Self::Cluster | Self::Kvorum | Self::Sentinel(_) | Self::Failed(_) | Self::Written | Self::OtherHistory => {
+                true
+            }
             Self::Client(_)
             | Self::Tls(_)
             | Self::Login(_)
             | Self::Psync(_)
             | Self::Detached
+            | Self::Unguarded
             | Self::Uncommitted
             | Self::Layout(_)
             | Self::OtherShard => false,

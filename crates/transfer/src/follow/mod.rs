@@ -8,7 +8,8 @@
 //!        ◄── acknowledgements ◄── committed offset ──┘
 //! ```
 //! `supervisor` starts and retries `link`s, `handshake` asks for the replication stream, and `snapshot` reads the RDB
-//! file that precedes the stream in a full resync. `intake` reserves the memory for large values.
+//! file that precedes the stream in a full resync. `history` decides whether that file may replace the
+//! cluster's keys, and `intake` reserves the memory for large values.
 //!
 //! With several groups, or for a Redis Cluster, there is one link for each shard's replication stream
 //! (`topology/followed.rs`). The link's `dispatcher` sends each batch to the groups' leaders, and one `surveyor`
@@ -20,6 +21,7 @@ mod applier;
 mod dispatcher;
 mod feed;
 mod handshake;
+mod history;
 mod intake;
 mod link;
 mod snapshot;

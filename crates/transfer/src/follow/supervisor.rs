@@ -13,6 +13,7 @@ use kvorum_protocol::slot::KeySlot;
 use kvorum_runtime::task::{self, Spawn};
 use kvorum_server::Shared;
 use kvorum_topology::{FollowSource, Followed, Halt, LinkState, LinkStatus};
+use parking_lot::Mutex;
 use tokio::task::JoinSet;
 
 use super::applier::{Applier, Sink};
@@ -73,6 +74,7 @@ fn links_of(shared: &Arc<Shared>, group: &Arc<Group>) -> Vec<Link> {
         generation,
         job,
         is_ended: AtomicBool::new(false),
+        source_run_id: Mutex::default(),
     };
     let topology = shared.local.control.replicas.newest_topology();
     let Followed { source: Some(source), generation, streams, is_cluster, .. } = topology.followed() else {
@@ -106,7 +108,7 @@ fn run(link: &Arc<Link>) {
             if error.is_slot_move() {
                 return tracing::info!("the source moves slots, so a shard is copied again afterwards");
             }
-            return tracing::error!(reason, "the link to Redis has stopped; remove the cause and repeat REPLICAOF");
+            return tracing::error!(reason, "the link to Redis has stopped until REPLICAOF is repeated");
         }
         link.report(|status| (status.state, status.lag_bytes) = (LinkState::Connecting, 0));
         link.report_trouble(&reason);
@@ -116,10 +118,10 @@ fn run(link: &Arc<Link>) {
 }
 
 fn connect_and_follow(link: &Arc<Link>, pause_max: &mut Duration) -> Result<(), LinkError> {
-    let (points, sink) = match &link.job {
+    let (points, held, sink) = match &link.job {
         Job::Survey => return survey(link),
         Job::Stream(stream, topology) => Dispatcher::find(link, stream, topology)
-            .map(|dispatcher| (dispatcher.points(), Sink::Groups(dispatcher)))?,
+            .map(|dispatcher| (dispatcher.points(), dispatcher.held.clone(), Sink::Groups(dispatcher)))?,
         Job::Whole => {
             let known = link.group.read_following(Clone::clone);
             if known.generation != link.generation {
@@ -127,10 +129,13 @@ fn connect_and_follow(link: &Arc<Link>, pause_max: &mut Duration) -> Result<(), 
             } else if let Some(failure) = known.failure {
                 return Err(LinkError::Failed(failure));
             }
-            (Vec::from_iter(known.resume_point().cloned()), Sink::Group { version: known.version })
+            // A REPLICAOF that restarts a stopped link asks for a new snapshot, whatever that snapshot holds.
+            let is_restarted = known.version == known.generation && known.resume_point().is_none();
+            let held = known.point.clone().filter(|_| !is_restarted);
+            (Vec::from_iter(known.resume_point().cloned()), held, Sink::Group { version: known.version })
         }
     };
-    let (connection, start, dialect) = shake_hands(link, points)?;
+    let (connection, start, dialect) = shake_hands(link, points, held.as_ref())?;
     let config = &link.shared.config;
     let spool = Spool::new(config.data_dir.clone(), config.disk_free_min.0);
     let mut feed =

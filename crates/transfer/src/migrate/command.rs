@@ -16,6 +16,7 @@ use super::sides::{Info, REPLY_WAIT_MAX, Sides};
 use crate::check::Existing;
 use crate::client::{Access, AccessFlags, Connection, is_confirmed, progress, say};
 use crate::error::TransferError;
+use crate::follow::LinkError;
 use crate::indexes::FoundIndexes;
 use crate::layout::{SourceCluster, recorded};
 use crate::prefixes::list_prefixes;
@@ -70,6 +71,9 @@ fn connect(flags: &MigrateFlags, access: &Access) -> Result<(Sides, Access), Mig
     }
     let (login, cluster) = (flags.login.access(&url)?, Target::connect(&flags.node, access)?);
     let source = Connection::open(&url.address, &login, REPLY_WAIT_MAX)?;
+    if Connection::needs_login(&url.address, &login)? && !Connection::needs_login(&flags.node, access)? {
+        return Err(LinkError::Unguarded.into());
+    }
     Ok((Sides { source, cluster, shards: None, cluster_user: access.user.clone() }, login))
 }
 
@@ -142,6 +146,12 @@ fn check_cluster(sides: &mut Sides, infos: &[Info], addresses: &[&HostPort]) -> 
     let status = sides.status()?;
     if status.pair.as_ref().is_some_and(|pair| pair.role != RoleName::Primary) {
         return Err(MigrateError::Standby);
+    }
+    // § This command repeats REPLICAOF, which would replace what may be the only copy.
+    let links =
+        status.following.iter().map(|whole| &whole.link).chain(status.streams.iter().map(|stream| &stream.link));
+    if links.filter_map(|link| link.trouble.as_ref()).any(|trouble| *trouble == LinkError::OtherHistory.reason()) {
+        return Err(LinkError::OtherHistory.into());
     }
     let is_source = |text: &str| addresses.iter().any(|address| recorded(address).to_string() == text);
     let has_shard = status.streams.iter().any(|stream| is_source(&stream.primary));

@@ -9,11 +9,11 @@ use kvorum_topology::{FollowStatus, LinkState};
 use super::error::MigrateError;
 use super::sides::Sides;
 use crate::error::TransferError;
+use crate::follow::LinkError;
 
 pub const NOT_CUT_OVER: &str = "Nothing was cut over, and the source goes on as it was.";
-const ONLY_COPY: &str = "If the source has died, the cluster may hold the only copy, and a source that comes back empty \
-                         would empty it too. To keep the copy, wait until the cluster no longer answers LOADING, and \
-                         send it REPLICAOF NO ONE and nothing else.";
+const ONLY_COPY: &str = "If the source has died, the cluster may hold the only copy. To keep the copy, wait until the \
+                         cluster no longer answers LOADING, and send it REPLICAOF NO ONE and nothing else.";
 const HALFWAY: &str = "The cut-over is unfinished, and both sides may refuse writes. Run this command again. To go back \
                        instead, check that the cluster's ROLE is still slave, and send REPLICAOF NO ONE and CONFIG \
                        REWRITE to the source.";
@@ -40,7 +40,11 @@ impl Attempt {
             return format!("{error}\n{}", if sides.shards.is_some() { HALFWAY_SHARDS } else { HALFWAY });
         } else if matches!(
             error,
-            MigrateError::Retired | MigrateError::RetiredShards | MigrateError::OtherSource(_) | MigrateError::NotEmpty
+            MigrateError::Retired
+                | MigrateError::RetiredShards
+                | MigrateError::OtherSource(_)
+                | MigrateError::NotEmpty
+                | MigrateError::Source(LinkError::OtherHistory)
         ) {
             return error.to_string();
         }
