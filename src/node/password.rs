@@ -61,7 +61,8 @@ fn topology_with_peers(record: &NodeRecord) -> Option<&Topology> {
         Membership::Planned(plan) => plan.topology(),
         Membership::Member { topology, .. } => topology,
     };
-    (topology.nodes().len() > 1).then_some(topology)
+    // § A standby's source counts as a peer, because the standby has keys that the source may guard.
+    (topology.nodes().len() > 1 || topology.pairing().source().is_some()).then_some(topology)
 }
 
 async fn any_peer_has_password(topology: &Topology, record: &NodeRecord) -> bool {

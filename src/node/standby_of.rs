@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use kvorum_config::Config;
 use kvorum_control::bootstrap::FormationConfig;
-use kvorum_control::standby::{OrderError, Site, dial_by_tcp, introduce, parse_login};
+use kvorum_control::standby::{OrderError, Site, check_source_is_open, dial_by_tcp, introduce, parse_login};
 use kvorum_runtime::task::Spawn;
 use kvorum_server::Shared;
 use kvorum_topology::Purpose;
@@ -61,7 +61,13 @@ pub(super) async fn start_as_configured(shared: &Shared) -> Result<(), NodeError
     let (site, mut told) =
         (Site::new(shared.local.control.clone(), &shared.config, dial_by_tcp(&shared.config)), String::new());
     while is_pending(shared) {
-        let pause = match Box::pin(site.begin_once(login.clone())).await {
+        let begin = async {
+            if !shared.access().has_password() {
+                check_source_is_open(&dial_by_tcp(&shared.config), &login).await?;
+            }
+            site.begin_once(login.clone()).await
+        };
+        let pause = match Box::pin(begin).await {
             Ok(()) | Err(OrderError::Unknown(_)) => STORED_POLL,
             Err(OrderError::Source(error)) => {
                 if std::mem::replace(&mut told, error.to_string()) != told {
@@ -74,9 +80,6 @@ pub(super) async fn start_as_configured(shared: &Shared) -> Result<(), NodeError
         tokio::time::sleep(pause).await;
     }
     shared.local.is_loading.store(false, Ordering::Release);
-    if login.password.is_some() && !shared.has_password() {
-        tracing::warn!("clients need no password here, because requirepass is not copied from the source");
-    }
     match shared.local.control.replicas.topology().pairing().source() {
         None => tracing::warn!("standby-of is ignored, because this cluster is a primary; remove the setting"),
         Some(source) if source.login != login => {

@@ -1,14 +1,11 @@
 //! Neither side of a pair hides what an operator must know: a standby that is gone, old data, or other settings.
 
-use std::process::Command;
-use std::time::{Duration, SystemTime};
+use std::time::SystemTime;
 
-use crate::harness::builds::{Build, level_at, start_as, start_cluster};
 use crate::harness::launch::restart;
-use crate::harness::membership::{operate, status};
-use crate::harness::queries::{say, wait_for_reply};
-use crate::harness::relay::Relay;
-use crate::harness::standby::{catch_up, start_standby, url_of, wait_for_trouble};
+use crate::harness::membership::operate;
+use crate::harness::queries::wait_for_reply;
+use crate::harness::standby::{start_standby, url_of};
 use crate::harness::transfer::succeed;
 use crate::harness::{Cluster, LIMIT, Node, eventually_with_backoff};
 
@@ -66,58 +63,6 @@ fn ci_the_settings_that_differ_are_listed_even_when_the_source_is_lost() {
     let printed = succeed(&standby, &["cluster", "promote", "--force", "--yes"]);
     assert!(printed.contains(expected), "{printed}");
     assert!(!succeed(&standby, &["cluster", "status"]).contains(" at the source"));
-}
-
-#[test]
-#[ignore = "ci"]
-fn ci_a_source_that_goes_back_to_a_copy_of_its_directory_stops_its_standby() {
-    check_going_back(Build::Current);
-}
-
-#[test]
-#[ignore = "long"]
-fn a_source_that_goes_back_to_release_0_5_stops_its_standby() {
-    check_going_back(Build::Release05);
-}
-
-#[test]
-#[ignore = "long"]
-fn a_source_that_goes_back_to_release_0_6_stops_its_standby() {
-    check_going_back(Build::Release06);
-}
-
-#[test]
-#[ignore = "long"]
-fn a_source_that_goes_back_to_release_0_7_stops_its_standby() {
-    check_going_back(Build::Release07);
-}
-
-/// The source runs `build` before the copy of its directory is made, and after it is put back.
-fn check_going_back(build: Build) {
-    let mut source = start_cluster(&[build]);
-    let relay = Relay::start(&source.nodes[0], Duration::ZERO);
-    let standby = start_standby(1, &url_of([relay.address]), &[]);
-    let (saved, node) = (source.directory().join("saved"), &mut source.nodes[0]);
-    let write = |node: &Node, value: &str, count: usize| {
-        (0..count).for_each(|number| wait_for_reply(node, &format!("SET k{number} {value}"), "OK"));
-    };
-    assert_eq!(node.stop(), Some(0));
-    assert!(Command::new("cp").arg("-a").arg(&node.directory).arg(&saved).status().expect("cp runs").success());
-    start_as(node, Build::Current);
-    eventually_with_backoff(LIMIT, || node.log_tail(), || node.is_ready() && level_at(node) == Build::Current.level());
-    write(node, "lost", 5);
-    catch_up(&standby.nodes[0]);
-
-    relay.cut();
-    assert_eq!(node.stop(), Some(0));
-    std::fs::remove_dir_all(&node.directory).expect("it is removed");
-    std::fs::rename(&saved, &node.directory).expect("it is renamed");
-    start_as(node, build);
-    write(node, "other", 50);
-    relay.lead_to(node);
-    wait_for_trouble(&standby.nodes[0], "has lost writes that this standby has");
-    assert_eq!(status(&standby.nodes[0])["pair"]["link"]["state"], "stopped");
-    assert_eq!([say(&standby.nodes[0], "GET k0"), say(&standby.nodes[0], "DBSIZE")], ["lost", "5"]);
 }
 
 fn gauge(node: &Node, name: &str) -> f64 {

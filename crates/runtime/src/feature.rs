@@ -139,5 +139,8 @@ features! {
     8 => {
         /// A node whose log ends in damage asks the other replicas what that end may have held.
         TailInquiries,
+        /// A group remembers which processes have proposed its entries, and a cluster counts all of its resets. A
+        /// source can then prove to its standby that it has not gone back to an older data directory.
+        ProvenHistory,
     }
 }

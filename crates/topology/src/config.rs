@@ -109,7 +109,7 @@ impl Topology {
     /// append this at the very end. Empty below level 2.
     pub fn encode_trailer(&self) -> Vec<u8> {
         let Self { config, libraries, group_policy, key_rollout, users, losses, proxies, zones, .. } = self;
-        let uses_level_5 = self.followed.version > 0 || self.pairing.version > 0;
+        let uses_level_5 = self.followed.version > 0 || self.pairing.version > 0 || self.pairing.reset_count > 0;
         let uses_level_4 = uses_level_5 || *self.indexes != StoredIndexes::default();
         let uses_level_3 =
             uses_level_4 || *proxies != Proxies::default() || self.last_backup.is_some() || *zones != Zones::default();

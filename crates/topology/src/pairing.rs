@@ -13,6 +13,7 @@
 use std::fmt;
 use std::sync::Arc;
 
+use kvorum_runtime::feature::Feature;
 use serde::{Deserialize, Serialize};
 
 use super::ids::ClusterId;
@@ -29,7 +30,8 @@ pub struct Pairing {
     pub role: Role,
     /// Rises with each promotion.
     pub era: u64,
-    /// How many groups have been reset, and so lost their keys, since the cluster first became part of a pair.
+    /// How many groups have been reset, and so lost their keys, since the cluster first became part of a pair, or
+    /// reached the level of `Feature::ProvenHistory`.
     pub(crate) reset_count: u64,
     pub has_standby: bool,
     /// The data has not changed since this cluster was sealed, so it can replicate from its promoted standby without a
@@ -221,6 +223,9 @@ impl Topology {
         if self.pairing.version > 0 {
             let Pairing { version, reset_count, is_as_sealed, .. } = Arc::make_mut(&mut self.pairing);
             (*version, *reset_count, *is_as_sealed) = (*version + 1, *reset_count + 1, false);
+        } else if self.level >= Feature::ProvenHistory.level() {
+            // § A source in memory may have gone back to a directory that is older than its standby.
+            Arc::make_mut(&mut self.pairing).reset_count += 1;
         }
     }
 

@@ -67,6 +67,10 @@ pub enum OrderError {
     LowerEra { own: u64, theirs: u64 },
     #[error("the source has one group, so its standby needs one group too: found it with --groups 1")]
     SeveralGroups,
+    #[error(
+        "the source needs a login, but this cluster would serve its keys without one; set --requirepass on every node"
+    )]
+    Unguarded,
     #[error("this cluster follows a Redis; finish that migration first")]
     Migrating,
     #[error(transparent)]

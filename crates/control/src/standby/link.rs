@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use kvorum_group::{Group, Mode, PairChange, SupplyError, Track};
+use kvorum_runtime::feature::Feature;
 use kvorum_topology::LinkState;
 use tokio::sync::SemaphorePermit;
 use tokio::time::Instant;
@@ -14,6 +15,7 @@ use super::copy_memory::SourceSizes;
 use super::copying::copy_wanted;
 use super::error::LinkError;
 use super::fetcher::Fetcher;
+use super::history::{check_history, diverged_reason, prove};
 use super::loss::Loss;
 use super::planner::{Planner, Wait};
 use super::source::{Site, Source};
@@ -31,8 +33,6 @@ const COPY_PAUSE_MAX: Duration = Duration::from_secs(30);
 /// size in memory on both clusters, whereas a copy arrives in small pages. No copy is taken if the standby's data
 /// itself is too large, unless the copy would shrink it enough.
 pub(super) const HELD_MAX: Duration = Duration::from_secs(8);
-const DIVERGED_ADVICE: &str =
-    "run `kvorum cluster promote --force` to keep them, or `kvorum cluster follow --discard` to copy the source again";
 
 /// The state of a link that is kept from one attempt to the next.
 struct Link<'a> {
@@ -164,17 +164,19 @@ impl<'a> Link<'a> {
         }
         self.backlog.follow(&planner.state);
         if planner.state.tracks.is_empty() && planner.state.halt.is_none() {
-            writer.write_all(planner.take_batches()).await?;
+            self.confirm_history(planner, writer).await?;
             self.open(planner).await?;
         }
         if let Some(reason) = planner.state.halt.clone() {
             writer.write_all(planner.take_batches()).await?;
             return Err(LinkError::Halted(reason));
         }
-        if planner.state.wanted_slots().is_empty() || Instant::now() < self.next_copy {
+        // § The source's users may keep clients from its keys, so the users are copied first.
+        let has_users = self.site.topology().pairing().definitions_version > 0;
+        if planner.state.wanted_slots().is_empty() || Instant::now() < self.next_copy || !has_users {
             return Ok(());
         }
-        writer.write_all(planner.take_batches()).await?;
+        self.confirm_history(planner, writer).await?;
         self.backlog.set_held(false);
         let outcome = copy_wanted(&mut self.source, self.backlog, planner, writer).await;
         self.site.note(self.group.id(), &|note| note.planned_bytes = 0);
@@ -186,10 +188,20 @@ impl<'a> Link<'a> {
         outcome
     }
 
+    /// Logs the planned batches, and fails unless the source still has the writes that the group has.
+    async fn confirm_history(&mut self, planner: &mut Planner, writer: &mut Writer) -> Result<(), LinkError> {
+        writer.write_all(planner.take_batches()).await?;
+        let Some(halt) = check_history(&mut self.source, &planner.state).await? else { return Ok(()) };
+        writer.write_changes(vec![halt]).await?;
+        Err(LinkError::Halted(diverged_reason()))
+    }
+
     async fn open(&mut self, planner: &mut Planner) -> Result<(), LinkError> {
         let is_at_origins = planner.state.mode == Mode::Standby { is_at_origins: true };
         let call = if is_at_origins { GroupCall::Origin } else { GroupCall::Present };
-        let groups = self.source.call(Call::Hello).await?.groups;
+        let hello = self.source.call(Call::Hello).await?;
+        let can_prove = hello.level() >= Feature::ProvenHistory.level();
+        let groups = hello.groups;
         let calls = groups.iter().map(|group| (*group, call)).collect();
         let mut pieces =
             self.source.call(Call::Groups { calls, slots: planner.own, bytes_max: 0 }).await?.pieces.into_iter();
@@ -201,8 +213,13 @@ impl<'a> Link<'a> {
             tracks.push((group, track));
             anchors.extend(anchor.map(|anchor| (group, anchor)));
         }
+        // An idle group's anchor may be older than the source's level. A later entry then makes the group provable.
+        let proofs = if can_prove { prove(&mut self.source, anchors.clone()).await? } else { Vec::new() };
         planner.change(PairChange::Open(tracks));
         planner.anchor(anchors);
+        for (group, _) in proofs.into_iter().filter(|(_, proof)| proof.is_ok()) {
+            planner.mark_provable(group);
+        }
         self.backlog.follow(&planner.state);
         Ok(())
     }
@@ -230,7 +247,7 @@ impl<'a> Link<'a> {
 /// `earlier` holds the waits of the previous round.
 fn plan(planner: &mut Planner, round: &Round, earlier: &[Wait]) -> Result<Vec<Wait>, LinkError> {
     if round.failures.contains(&SupplyError::Diverged) {
-        planner.change(PairChange::Halt(format!("{}; {DIVERGED_ADVICE}", SupplyError::Diverged)));
+        planner.change(PairChange::Halt(diverged_reason()));
     } else if round.failures.contains(&SupplyError::Purged) {
         planner.lose(Loss::PurgedLog);
     }

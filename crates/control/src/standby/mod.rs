@@ -14,7 +14,7 @@
 //! | `fetcher`, `backlog` | polling the source, and the entries that wait to be logged |
 //! | `planner`, `freshness` | which of the source's ops to apply, and how far the group lags. Pure |
 //! | `copying`, `copy_memory` | replacing slots by a copy, if all groups' copies fit |
-//! | `loss` | why slots need a copy |
+//! | `loss`, `history` | why slots need a copy, and the proof that the copy loses no write |
 //! | `writer` | logging a batch once there is memory and disk space for it |
 //! | `remote_tasks` | on the meta leader: copying definitions, and the steps of a promotion |
 //! | `orders`, `way_back` | operator commands, and the check before a promotion that the source can connect back |
@@ -29,6 +29,7 @@ mod copying;
 mod error;
 mod fetcher;
 mod freshness;
+mod history;
 mod line;
 mod link;
 mod loss;
@@ -46,5 +47,5 @@ pub use error::OrderError;
 #[cfg(debug_assertions)]
 pub use line::{Dial, Line};
 pub use line::{dial_by_tcp, parse_login};
-pub use source::{Site, introduce};
+pub use source::{Site, check_source_is_open, introduce};
 pub use way_back::try_way_back;

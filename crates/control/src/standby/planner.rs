@@ -82,6 +82,13 @@ impl Planner {
         }
     }
 
+    /// Records that the source's `group` can prove its planned anchor, and so all later ones.
+    pub fn mark_provable(&mut self, group: GroupId) {
+        if !self.state.provable_groups.contains(&group) {
+            self.change(PairChange::Provable(group));
+        }
+    }
+
     /// Gives up slots, which are then copied again. Each loss is logged here, so that no copy lacks its reason.
     pub fn lose(&mut self, loss: Loss) {
         tracing::warn!(group = %self.group.id(), reason = %loss, "the standby needs a new copy");
@@ -174,6 +181,8 @@ impl Planner {
             return Err(LinkError::Level(entry.facts.level));
         } else if entry.place.index <= before.index {
             return Err(LinkError::Damaged);
+        } else if entry.facts.level >= Feature::ProvenHistory.level() {
+            self.mark_provable(group);
         }
         let is_divisible = self.level >= Feature::StandbyAdditions.level()
             && !entry.is_isolated

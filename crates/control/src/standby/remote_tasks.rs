@@ -11,8 +11,9 @@ use kvorum_topology::{Counterpart, GroupId, Lineage, Login, MetaOp, Pairing, Pro
 use tokio::time::Instant;
 
 use super::error::LinkError;
+use super::history::{check_history, diverged_reason};
 use super::source::{Site, Source};
-use crate::plane::{Answer, Call, RequestTrailer};
+use crate::plane::{Answer, Call, Failure, RequestTrailer};
 
 const DEFINITIONS_INTERVAL: Duration = Duration::from_millis(200);
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
@@ -88,6 +89,9 @@ impl RemoteTasks<'_> {
         let master = answer.as_ref().ok().and_then(|answer| answer.trailer.sentinel_master.clone());
         self.site.control.settings.note_source_master(pairing.generation, master);
         let Answer { lineage, definitions, trailer, .. } = answer?;
+        if let Some(values) = &trailer.settings {
+            self.site.control.settings.inherit_password(values).await.map_err(|error| Failure(error.to_string()))?;
+        }
         let topology = self.site.topology();
         if let Some(values) = trailer.settings.filter(|values| values != topology.source_settings()) {
             let op = MetaOp::NoteSourceSettings { generation: pairing.generation, values };
@@ -99,8 +103,21 @@ impl RemoteTasks<'_> {
         if lineage.era > pairing.era {
             self.site.control.settings.change_pairing(pairing, &|next| next.era = lineage.era).await?;
         } else if let Some(definitions) = definitions {
+            self.confirm_history(pairing).await?;
             let op = MetaOp::CopyDefinitions { generation: pairing.generation, definitions };
             self.site.control.meta.propose_anywhere(&op).await?;
+        }
+        Ok(())
+    }
+
+    /// Fails if the source has gone back, as far as this node's replicas can tell. § Its definitions would then replace
+    /// later functions, indexes and users.
+    async fn confirm_history(&mut self, pairing: &Pairing) -> Result<(), LinkError> {
+        for group in self.site.control.replicas.groups().iter() {
+            let state = group.pair();
+            if state.generation == pairing.generation && check_history(&mut self.source, &state).await?.is_some() {
+                return Err(LinkError::Halted(diverged_reason()));
+            }
         }
         Ok(())
     }
@@ -163,7 +180,7 @@ impl RemoteTasks<'_> {
 impl Site {
     /// Cancels the planned promotion. § The source is told to lift its seal only after the cancellation is logged,
     /// since another meta leader may be about to commit the promotion.
-    pub(super) async fn cancel(&self, pairing: &Pairing) -> Result<(), crate::plane::Failure> {
+    pub(super) async fn cancel(&self, pairing: &Pairing) -> Result<(), Failure> {
         if let Some(RemoteTask { at, promotion, .. }) =
             pairing.remote_task.as_ref().filter(|_| planted::is(Bug::SealLiftedEarly))
         {

@@ -9,7 +9,7 @@ use kvorum_raft::known_level;
 use kvorum_topology::{Counterpart, GroupId, Lineage, Login};
 use tokio::sync::Semaphore;
 
-use super::error::LinkError;
+use super::error::{LinkError, OrderError};
 use super::line::{Dial, Line};
 use crate::plane::{Answer, Call, ControlPlane, LinkNote, Piece, Request, RequestTrailer, Rest};
 
@@ -48,6 +48,20 @@ struct Caller {
 pub async fn introduce(dial: &Dial, login: &Login, expected: Option<Lineage>) -> Result<Answer, LinkError> {
     let request = Request { level: known_level(), expected, call: Call::Hello, trailer: RequestTrailer::default() };
     Caller::default().call(dial, login, &request).await
+}
+
+/// § Fails if the source demands a login of its clients. A cluster without a password must not follow such a source.
+pub async fn check_source_is_open(dial: &Dial, login: &Login) -> Result<(), OrderError> {
+    let anonymous = Login { user: None, password: None, ..login.clone() };
+    // Without credentials, the link itself cannot follow such a source.
+    if anonymous == *login {
+        return Ok(());
+    }
+    match introduce(dial, &anonymous, None).await {
+        Err(LinkError::Login { message, .. }) if message.starts_with("NOAUTH") => Err(OrderError::Unguarded),
+        Ok(_) | Err(LinkError::Login { .. }) => Ok(()),
+        Err(error) => Err(error.into()),
+    }
 }
 
 impl Site {

@@ -1,7 +1,8 @@
 //! Tells whether this replica's log is still the log that a standby has replicated from.
 //!
 //! § Index and term do not prove that, because a lone node that is restored from a copy of its directory repeats them.
-//! So a standby also names an [`Anchor`], and stops if the entry there has another nonce.
+//! So a standby also names an [`Anchor`], and stops if the entry there has another nonce. For an entry that
+//! the log has purged, `state_machine/proposers.rs` answers instead.
 
 use kvorum_raft::batch;
 use kvorum_raft::log::READ_BYTES_MAX;
@@ -32,6 +33,14 @@ impl Group {
             Err(error) => return Err(error),
         }
         Ok(())
+    }
+
+    /// Fails unless the group has applied the anchor's entry, and that entry has the level of `Feature::ProvenHistory`.
+    pub async fn prove_anchor(&self, anchor: Anchor) -> Result<(), SupplyError> {
+        self.read_index().await.map_err(|_| SupplyError::Unavailable)?;
+        let _turn = self.state.apply_turn.acquire().await;
+        let is_covered = self.state.progress.read_outside_installs(|| self.state.proposers.lock().covers(anchor));
+        if is_covered.ok_or(SupplyError::Unavailable)? { Ok(()) } else { Err(SupplyError::Diverged) }
     }
 
     /// The last entry with a nonce, up to `index` and among the applied ones. `None` if it cannot be read.

@@ -23,6 +23,7 @@ use kvorum_raft::batch::{self, BatchKind};
 use kvorum_raft::log::{READ_BYTES_MAX, ReplicaMarks};
 use kvorum_raft::{Batch, Entry, LogId, StoredMembership};
 use kvorum_runtime::clock::Timestamp;
+use kvorum_runtime::feature::Feature;
 use kvorum_runtime::meter::{self, Span};
 use kvorum_runtime::planted::{self, Bug};
 use openraft::EntryPayload;
@@ -34,6 +35,7 @@ use crate::proposal::{Chunk, ChunkJob, ChunkOutcome, Item, Mark, Submission};
 use crate::state_machine::group_state::GroupState;
 use crate::state_machine::observer::{Report, ReportedEntry};
 use crate::state_machine::standby_ops::replayed_facts;
+use crate::state_machine::tracks::Anchor;
 use crate::state_machine::{following, group_op};
 
 /// Ops that are applied before yielding to the thread's other tasks. A replica that catches up has millions of ops to
@@ -167,6 +169,9 @@ fn apply_batch(state: &GroupState, log_id: LogId, batch: &Batch, place: Option<E
     let first_row = Outline::all(&body).next().and_then(|op| table::row_of(op.header.code));
     kvorum_runtime::task::name_command(first_row.map_or("", |row| row.name));
     state.note_level(header.level);
+    if header.level >= Feature::ProvenHistory.level() {
+        state.proposers.lock().note(Anchor { index: log_id.index, nonce: header.origin.nonce });
+    }
     let stamp = state.advance_stamp(log_id.index, header.stamp);
     state.outcomes.expire(stamp);
     let own = if header.origin == state.origin {

@@ -26,6 +26,7 @@ use crate::state_machine::apply_memory::{ApplyMemory, LASTING_MIN};
 use crate::state_machine::direct::DirectPath;
 use crate::state_machine::following::FollowState;
 use crate::state_machine::observer::Reporter;
+use crate::state_machine::proposers::Proposers;
 use crate::state_machine::refill::Refilled;
 use crate::state_machine::slots::SlotTable;
 
@@ -87,6 +88,7 @@ pub struct GroupState {
     pub(crate) standby_disk_bytes: AtomicU64,
     /// The last anchor of a standby that was found in the log.
     pub(crate) found_anchor: Mutex<super::Anchor>,
+    pub(crate) proposers: Mutex<Proposers>,
     /// See `Group::lacks_snapshot`.
     pub(crate) lacks_snapshot: AtomicBool,
     /// Not replicated. Locked after `following`.
@@ -182,6 +184,7 @@ impl GroupState {
             duties: Arc::default(),
             standby_disk_bytes: AtomicU64::new(u64::MAX),
             found_anchor: Mutex::default(),
+            proposers: Mutex::default(),
             lacks_snapshot: AtomicBool::new(false),
             link: Mutex::default(),
             changes: watch::Sender::new(0),

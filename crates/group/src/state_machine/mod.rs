@@ -9,7 +9,7 @@
 //! spill disk, and `cold_keys` fetches those that an entry needs. `observer` tells the node what has changed,
 //! and `numbering` gives each keyspace event its place.
 //! `following` is the state of a group that follows a Redis, with `cursors` for several streams. `tracks` and
-//! `standby_ops` are the same for a standby.
+//! `standby_ops` are the same for a standby, and `proposers` lets a source prove its history to its standby.
 //!
 //! Three choices here are not obvious:
 //!
@@ -38,6 +38,7 @@ mod numbering;
 mod observer;
 #[cfg(debug_assertions)]
 mod probe;
+mod proposers;
 mod refill;
 mod slots;
 mod snapshot;

@@ -37,6 +37,7 @@ use crate::state_machine::apply_memory::Thread;
 use crate::state_machine::catch_up::{Load, STEP_BYTES};
 use crate::state_machine::following::FollowState;
 use crate::state_machine::group_state::{Applied, GroupState};
+use crate::state_machine::proposers::Proposers;
 use crate::state_machine::slots::SlotTable;
 use crate::state_machine::stall::LoadedFile;
 use crate::state_machine::tracks::PairTrailer;
@@ -67,6 +68,9 @@ pub struct Head {
     /// Encoded behind the other fields, and only if the group has ever followed, which needs feature level 3.
     #[serde(skip)]
     following: FollowState,
+    /// Encoded behind `following`. It is empty below feature level 8.
+    #[serde(skip)]
+    proposers: Proposers,
 }
 
 impl Head {
@@ -79,6 +83,7 @@ impl Head {
             founded: applied.founded,
             slots: state.read_slots(SlotTable::clone),
             following: state.following.lock().clone(),
+            proposers: state.proposers.lock().clone(),
         }
     }
 
@@ -89,6 +94,7 @@ impl Head {
         state.restore_stamp(self.stamp);
         let missing = self.following.pair.missing_slots();
         state.update_following(|following| *following = self.following);
+        *state.proposers.lock() = self.proposers;
         state.update_applied(|applied| {
             applied.log_id = self.last_log_id;
             applied.membership = self.membership;
@@ -110,6 +116,10 @@ impl Head {
     pub(super) fn encode(&self) -> io::Result<Vec<u8>> {
         let FollowState { version, cursors, pair, .. } = &self.following;
         let encoded = match (*version, cursors.generation + pair.generation) {
+            _ if !self.proposers.is_empty() => {
+                let level_8 = (&self.proposers, &pair.provable_groups);
+                postcard::to_stdvec(&(self, &self.following, cursors, &**pair, &pair.trailer, level_8))
+            }
             (0, _) => postcard::to_stdvec(self),
             (_, 0) => postcard::to_stdvec(&(self, &self.following)),
             _ if pair.trailer == PairTrailer::default() => {
@@ -139,7 +149,10 @@ impl Head {
                 postcard::take_from_bytes(rest)?;
         }
         if !rest.is_empty() {
-            Arc::make_mut(&mut head.following.pair).trailer = postcard::from_bytes(rest)?;
+            (Arc::make_mut(&mut head.following.pair).trailer, rest) = postcard::take_from_bytes(rest)?;
+        }
+        if !rest.is_empty() {
+            (head.proposers, Arc::make_mut(&mut head.following.pair).provable_groups) = postcard::from_bytes(rest)?;
         }
         Ok(head)
     }
@@ -386,8 +399,15 @@ pub(crate) fn load(disk: &dyn Disk, path: &Path, keyspace: &kvorum_keyspace::Key
 #[cfg(fuzzing)]
 pub(crate) fn empty_head() -> Vec<u8> {
     let (last_log_id, membership, slots) = (None, StoredMembership::default(), SlotTable::default());
-    let head =
-        Head { last_log_id, membership, stamp: Timestamp(0), founded: true, slots, following: FollowState::default() };
+    let head = Head {
+        last_log_id,
+        membership,
+        stamp: Timestamp(0),
+        founded: true,
+        slots,
+        following: FollowState::default(),
+        proposers: Proposers::default(),
+    };
     postcard::to_stdvec(&head).expect("a head encodes")
 }
 

@@ -35,6 +35,10 @@ pub struct PairState {
     /// Encoded behind the other fields, once it is in use.
     #[serde(skip)]
     pub trailer: PairTrailer,
+    /// The source's groups that must prove their anchors before a copy, because those entries have the level of
+    /// `Feature::ProvenHistory`. Encoded behind the trailer.
+    #[serde(skip)]
+    pub provable_groups: Vec<GroupId>,
 }
 
 /// What release 0.6 has added to [`PairState`].
@@ -151,12 +155,16 @@ pub enum PairChange {
         group: GroupId,
         position: (u64, u32),
     },
+    /// Adds to `PairState::provable_groups`.
+    Provable(GroupId),
 }
 
 impl PairChange {
     pub(super) fn level(&self) -> u16 {
         if matches!(self, Self::Anchor { .. } | Self::Pass { .. }) {
             Feature::StandbyAdditions.level()
+        } else if matches!(self, Self::Provable(_)) {
+            Feature::ProvenHistory.level()
         } else {
             Feature::Standby.level()
         }
@@ -261,7 +269,9 @@ impl PairState {
             PairChange::Seal { group, seal } => self.track_mut(group).seal = seal,
             PairChange::Lose(slot) => self.lose(slot),
             PairChange::LoseAll => {
-                (self.tracks, self.next_group, self.trailer.anchors) = Default::default();
+                (self.tracks, self.next_group) = Default::default();
+                // § The keys stay until the copy has arrived, and the source may go back in the meantime.
+                self.trailer.anchors.retain(|(group, _)| self.provable_groups.contains(group));
                 Slot::all().for_each(|slot| self.lose(slot));
             }
             PairChange::Clear(slots) => slots.iter().for_each(|slot| self.copies[slot.index()] = SlotCopy::Missing),
@@ -275,6 +285,7 @@ impl PairState {
                 self.trailer.anchors.retain(|(own, _)| *own != group);
                 self.trailer.anchors.push((group, anchor));
             }
+            PairChange::Provable(group) => self.provable_groups.push(group),
             PairChange::Pass { group, position } => {
                 for copy in &mut self.copies {
                     if let SlotCopy::Current { holder, since, .. } = copy

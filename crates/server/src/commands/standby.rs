@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use futures_util::FutureExt;
 use kvorum_command::{NodeCommand, WireError};
 use kvorum_control::plane::SentinelMaster;
-use kvorum_control::standby::{OrderError, Site, dial_by_tcp, parse_login, try_way_back};
+use kvorum_control::standby::{OrderError, Site, check_source_is_open, dial_by_tcp, parse_login, try_way_back};
 use kvorum_protocol::Args;
 use kvorum_topology::Login;
 
@@ -53,12 +53,20 @@ async fn order(args: &Args<'_>, access: &Access<'_>) -> Result<bool, OrderError>
         3 if is(1, "promote") && is(2, "cancel") => site.cancel_promotion().await?,
         2 | 3 if is(1, "promote") => site.promote(way_back()?).await?,
         2 | 3 if is(1, "check") => site.check_way_back(way_back()?).await?,
-        3 if is(1, "follow") => site.change_login(login()?).await?,
-        4 if is(1, "follow") && is(3, "discard") => site.follow_anew(login()?).await?,
+        3 if is(1, "follow") => site.change_login(followable(login()?, access).await?).await?,
+        4 if is(1, "follow") && is(3, "discard") => site.follow_anew(followable(login()?, access).await?).await?,
         2 if is(1, "forget") => site.forget_standby().await?,
         _ => return Ok(false),
     }
     Ok(true)
+}
+
+/// Returns the login, unless this cluster would serve the keys of a guarded source without a password.
+async fn followable(login: Login, access: &Access<'_>) -> Result<Login, OrderError> {
+    if !access.has_password() {
+        check_source_is_open(&dial_by_tcp(&access.local.config), &login).await?;
+    }
+    Ok(login)
 }
 
 fn admits(login: &Login, access: &Access<'_>) -> bool {

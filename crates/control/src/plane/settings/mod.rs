@@ -7,6 +7,7 @@ mod key_rollout;
 mod libraries;
 mod pairing;
 mod source_master;
+mod source_password;
 mod standby_lag;
 mod stream_calls;
 mod stream_status;

@@ -197,6 +197,10 @@ impl Supply {
             GroupCall::Sizes => {
                 (Label::Sizes(group.served_slot_sizes().await.ok_or(SupplyError::Unavailable)?), empty, None)
             }
+            GroupCall::Prove => {
+                group.prove_anchor(known.ok_or(SupplyError::Unavailable)?).await?;
+                (Label::Proved, empty, None)
+            }
         })
     }
 

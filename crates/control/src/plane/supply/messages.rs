@@ -70,6 +70,8 @@ pub(crate) enum GroupCall {
     Entries(LogPlace),
     Copy,
     Sizes,
+    /// Fails unless the group's history has the request's anchor, even if its log has purged that entry.
+    Prove,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -129,6 +131,7 @@ pub enum Label {
     Continued,
     /// The memory of each slot that the group serves.
     Sizes(Vec<(Slot, u64)>),
+    Proved,
 }
 
 /// Identifies the download that a node keeps for the next `Fetch`. § It is valid for only one `Fetch`, so a lost piece
@@ -194,13 +197,21 @@ impl Call {
 
 impl GroupCall {
     fn level(self) -> u16 {
-        if matches!(self, Self::Sizes) { Feature::StandbyAdditions.level() } else { Feature::Standby.level() }
+        match self {
+            Self::Present | Self::Origin | Self::Entries(_) | Self::Copy => Feature::Standby.level(),
+            Self::Sizes => Feature::StandbyAdditions.level(),
+            Self::Prove => Feature::ProvenHistory.level(),
+        }
     }
 }
 
 impl Label {
     pub(super) fn level(&self) -> u16 {
-        if matches!(self, Self::Sizes(_)) { Feature::StandbyAdditions.level() } else { Feature::Standby.level() }
+        match self {
+            Self::Track(_) | Self::Entries { .. } | Self::Copy(_) | Self::Continued => Feature::Standby.level(),
+            Self::Sizes(_) => Feature::StandbyAdditions.level(),
+            Self::Proved => Feature::ProvenHistory.level(),
+        }
     }
 }
 

@@ -97,7 +97,7 @@ impl Supply {
             trailer: AnswerTrailer {
                 level: topology.level(),
                 anchors: pieces.iter().map(|piece| piece.as_ref().ok()?.anchor).collect(),
-                settings: matches!(call, Call::Definitions(_)).then(|| self.replicas.parameters().cluster_values()),
+                settings: matches!(call, Call::Definitions(_)).then(|| self.settings.settings_for_standby()),
                 way_back_trouble,
                 sentinel_master: master.filter(|_| tells_master(&topology, &call)),
             },
@@ -156,7 +156,9 @@ impl Supply {
         let bytes_max = match label {
             // Allow some excess, because an extract includes the entry that crosses its size limit.
             Label::Entries { total_bytes, .. } => total_bytes.min(bytes_max + bytes_max / 2),
-            Label::Track(_) | Label::Copy(_) | Label::Continued | Label::Sizes(_) => bytes_max.min(FETCHED_BYTES_MAX),
+            Label::Track(_) | Label::Copy(_) | Label::Continued | Label::Sizes(_) | Label::Proved => {
+                bytes_max.min(FETCHED_BYTES_MAX)
+            }
         };
         let mut reservation = Reservation::new(self.replicas.ledger(), Part::Transfers);
         if rest.is_none() || bytes.len() >= bytes_max || !reservation.try_resize(ANSWER_COPIES * bytes_max as u64) {
