@@ -4,5 +4,6 @@ mod level_3_writes;
 mod pairs;
 mod stored_by_0_5;
 mod stored_by_0_6;
+mod stored_by_0_7;
 mod stored_data;
 mod upgrades;
