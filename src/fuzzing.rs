@@ -15,7 +15,7 @@ use kvorum_protocol::slot::Slot;
 use kvorum_protocol::{Args, Protocol, ReadLimits, Reply, RequestReader, Requests};
 pub use kvorum_raft::fuzz_messages as messages;
 pub use kvorum_raft::log::fuzzing::log;
-use kvorum_runtime::clock::Timestamp;
+use kvorum_runtime::clock::{Moment, Timestamp};
 pub use kvorum_script::fuzzing::{cjson, cmsgpack, structs};
 
 const NOW: Timestamp = Timestamp(1_700_000_000_000);
@@ -171,7 +171,7 @@ fn run(args: &Args<'_>, keyspace: &Keyspace, position: Position, reply: &mut Rep
     match row.run {
         Run::Write { .. } | Run::Logged { .. } if !args.iter().any(huge) => {
             let (code, plan) = row.run.plan().expect("a write has a plan");
-            if op::encode(&mut written, code, key_slot, |op| plan(args, NOW, op)).is_ok() {
+            if op::encode(&mut written, code, key_slot, |op| plan(args, Moment::at_wall(NOW), op)).is_ok() {
                 let op = op::decode(&mut written.clone().freeze()).expect("plan wrote it").expect("one op");
                 assert_eq!(op::apply(&op, position, NOW, keyspace, reply), Applied::Done(()));
             }

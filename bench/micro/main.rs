@@ -17,7 +17,7 @@ use kvorum_command::{OpRuns, ReadOutcome, Run, key_slot_of, table};
 use kvorum_keyspace::{Applied, HashSecret, Keyspace, Position, SlotState, Time, WARMED_AT_ONCE};
 use kvorum_protocol::slot::{KeySlot, Slot};
 use kvorum_protocol::{Args, OwnedArgs, Protocol, ReadLimits, Reply, RequestReader, Requests, encode_command};
-use kvorum_runtime::clock::Timestamp;
+use kvorum_runtime::clock::{ClockOffset, Moment, Timestamp};
 use kvorum_topology::{
     ClusterId, Founder, FoundingPlan, GroupId, Hints, Intent, NodeId, NodeInfo, PlanSeed, Route, RouteTable,
     WantedSettings,
@@ -276,7 +276,7 @@ fn append_op(batch: &mut BytesMut, args: &Args<'_>) {
     let row = table::resolve(args).expect("the command exists");
     let key_slot = key_slot_of(row, args).expect("one key").expect("a key");
     let Some((code, plan)) = row.run.plan() else { panic!("{} is not a write", row.name) };
-    op::encode(batch, code, key_slot, |body| plan(args, NOW, body)).expect("the request is valid");
+    op::encode(batch, code, key_slot, |body| plan(args, Moment::at_wall(NOW), body)).expect("the request is valid");
 }
 
 fn words(request: &[u8]) -> OwnedArgs {
@@ -388,7 +388,8 @@ fn apply_pipelines(requests: &[Vec<u8>]) -> Work {
     Work::new(requests.len(), move || {
         index += 1;
         let (mut ops, mut runs) = (batch.clone(), OpRuns::default());
-        let entry = EntryFacts { stamp: NOW, seq: index, level: COLLECTIONS_LEVEL, op_shift: 0 };
+        let entry =
+            EntryFacts { stamp: NOW, offset: ClockOffset::NONE, seq: index, level: COLLECTIONS_LEVEL, op_shift: 0 };
         runs.allow_until(count);
         for number in 0..count {
             if (number as usize).is_multiple_of(WARMED_AT_ONCE) {

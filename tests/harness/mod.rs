@@ -5,6 +5,7 @@
 
 pub mod builds;
 pub mod cgroup;
+pub mod clocks;
 pub mod copies;
 pub mod disks;
 pub mod every_type;

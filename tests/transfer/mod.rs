@@ -2,6 +2,7 @@
 
 mod append_only;
 mod backups;
+mod clocks;
 mod cluster_backup;
 mod cut_over;
 mod directories;

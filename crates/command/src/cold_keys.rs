@@ -70,7 +70,7 @@ mod tests {
     use kvorum_keyspace::{HashSecret, Position, SlotState, Value};
     use kvorum_protocol::OwnedArgs;
     use kvorum_protocol::slot::KeySlot;
-    use kvorum_runtime::clock::Timestamp;
+    use kvorum_runtime::clock::{Moment, Timestamp};
     use kvorum_runtime::planted::{Bug, plant};
     use kvorum_topology::LATEST_LEVEL;
 
@@ -87,7 +87,8 @@ mod tests {
         for request in requests {
             let args = OwnedArgs::from_words(&request.split(' ').collect::<Vec<_>>());
             let (code, plan) = table::resolve(&args.args()).ok().and_then(|row| row.run.plan()).expect("a write");
-            op::encode(&mut ops, code, key_slot, |op| plan(&args.args(), Timestamp(1), op)).expect("it is valid");
+            op::encode(&mut ops, code, key_slot, |op| plan(&args.args(), Moment::at_wall(Timestamp(1)), op))
+                .expect("it is valid");
         }
         let mut forecast = Forecast::new(LATEST_LEVEL, []);
         Outline::all(&ops).map(|op| forecast.add(op, &keyspace)).fold(WorstCase::default(), WorstCase::then).bytes()

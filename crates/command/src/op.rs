@@ -9,7 +9,7 @@ use bytes::{Buf, Bytes};
 use kvorum_keyspace::{Applied, FIELD_REMOVAL_BYTES, Keyspace, PIECE_BYTES, Position, WARMED_AT_ONCE};
 use kvorum_protocol::slot::KeySlot;
 use kvorum_protocol::{Args, Reply};
-use kvorum_runtime::clock::Timestamp;
+use kvorum_runtime::clock::{ClockOffset, Moment, Timestamp};
 use kvorum_runtime::feature::Feature;
 use kvorum_topology::LATEST_LEVEL;
 use smallvec::SmallVec;
@@ -53,12 +53,19 @@ const MEASURED_BATCH_BYTES_MAX: usize = 64 << 10;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct EntryFacts {
     pub stamp: Timestamp,
+    pub offset: ClockOffset,
     /// The proposer's number for the entry.
     pub seq: u64,
     /// The feature level that the entry is logged with, which selects what its ops mean.
     pub level: u16,
     /// Added to an op's number, which seeds its random choices. Only a standby's numbers differ from the first run's.
     pub op_shift: u32,
+}
+
+impl EntryFacts {
+    pub fn moment(self) -> Moment {
+        Moment { clock: self.stamp, offset: self.offset }
+    }
 }
 
 /// A batch that is not a run of ops.
@@ -219,7 +226,7 @@ pub fn key_slots_of(batch: &[u8]) -> Vec<KeySlot> {
 ///
 /// Panics if the op cannot be read: see the top of this file.
 pub fn apply(op: &Op, position: Position, stamp: Timestamp, keyspace: &Keyspace, reply: &mut Reply) -> Applied<()> {
-    let entry = EntryFacts { stamp, seq: position.index, level: LATEST_LEVEL, op_shift: 0 };
+    let entry = EntryFacts { stamp, offset: ClockOffset::NONE, seq: position.index, level: LATEST_LEVEL, op_shift: 0 };
     apply_or_wait(op, position, entry, keyspace, reply, &mut None)
 }
 
@@ -245,7 +252,7 @@ pub fn apply_or_wait(
 fn try_apply(
     op: &Op,
     position: Position,
-    EntryFacts { stamp, seq, level, op_shift }: EntryFacts,
+    EntryFacts { stamp, offset, seq, level, op_shift }: EntryFacts,
     keyspace: &Keyspace,
     reply: &mut Reply,
     wait: &mut Option<Box<Wait>>,
@@ -282,6 +289,7 @@ fn try_apply(
                 database: op.database,
                 number: (seq, position.op.wrapping_add(op_shift)),
                 stamp,
+                offset,
                 level,
                 body_bytes: body.len(),
             };
@@ -466,7 +474,8 @@ mod tests {
         ] {
             let request = OwnedArgs::from_words(&request.split(' ').collect::<Vec<_>>());
             let (code, plan) = table::resolve(&request.args()).unwrap().run.plan().unwrap();
-            encode(&mut batch, code, key_slot(), |op| plan(&request.args(), Timestamp(1), op)).unwrap();
+            encode(&mut batch, code, key_slot(), |op| plan(&request.args(), Moment::at_wall(Timestamp(1)), op))
+                .unwrap();
             assert_eq!(
                 extra_bytes_max(&batch),
                 pieces.map_or(usize::MAX, |pieces| pieces * PIECE_BYTES),
@@ -500,7 +509,8 @@ mod tests {
             for request in requests.split("; ") {
                 let request = OwnedArgs::from_words(&request.split(' ').collect::<Vec<_>>());
                 let (code, plan) = table::resolve(&request.args()).unwrap().run.plan().unwrap();
-                encode(&mut batch, code, key_slot(), |op| plan(&request.args(), Timestamp(1), op)).unwrap();
+                encode(&mut batch, code, key_slot(), |op| plan(&request.args(), Moment::at_wall(Timestamp(1)), op))
+                    .unwrap();
             }
             assert_eq!(extra_bytes_in(&batch, &keyspace) < 1 << 20, is_short, "{requests}");
         }
@@ -520,7 +530,8 @@ mod tests {
             keyspace.set_state(key_slot().slot(), SlotState::Owned);
             let position = Position { index: keyspace.read(key_slot(), Bucket::position).index + 1, op: 0 };
             let op = Op { code, key_slot: key_slot(), body, database: 0, is_joint: false };
-            let entry = EntryFacts { stamp: Timestamp(1), seq: 1, level: LATEST_LEVEL, op_shift: 0 };
+            let entry =
+                EntryFacts { stamp: Timestamp(1), offset: ClockOffset::NONE, seq: 1, level: LATEST_LEVEL, op_shift: 0 };
             let applied = try_apply(&op, position, entry, keyspace, &mut Reply::discard(), &mut None);
             assert!(matches!(applied, Ok(Applied::Done(())) | Err(DamagedBody)));
         });

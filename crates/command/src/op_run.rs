@@ -132,7 +132,7 @@ impl<'a> OpRun<'a> {
     fn apply(
         &self,
         position: Position,
-        EntryFacts { stamp, seq, level, op_shift }: EntryFacts,
+        EntryFacts { stamp, offset, seq, level, op_shift }: EntryFacts,
         keyspace: &Keyspace,
         replies: &mut [i64],
     ) -> Applied<Result<(), WireError>> {
@@ -147,7 +147,7 @@ impl<'a> OpRun<'a> {
         let last = Position { op: position.op + replies.len() as u32 - 1, ..position };
         let body_bytes = self.first.body.len();
         let occasion =
-            Occasion { database, number: (seq, position.op.wrapping_add(op_shift)), stamp, level, body_bytes };
+            Occasion { database, number: (seq, position.op.wrapping_add(op_shift)), stamp, offset, level, body_bytes };
         keyspace.apply_together(from_ref(&key_slot), last, |buckets| {
             (self.applier.apply)(self.key, &self.words, &mut DbMut::new(buckets, occasion), replies)
         })

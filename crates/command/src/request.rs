@@ -3,7 +3,7 @@
 use kvorum_keyspace::{Keyspace, Time};
 use kvorum_protocol::slot::KeySlot;
 use kvorum_protocol::{Args, Reply, WORKER_WORD_COUNT_MAX};
-use kvorum_runtime::clock::Timestamp;
+use kvorum_runtime::clock::Moment;
 use kvorum_runtime::feature::Feature;
 
 use crate::errors::WireError;
@@ -29,7 +29,7 @@ impl Target {
 
     /// Writes the op of a write.
     #[inline]
-    pub fn plan(&self, args: &Args<'_>, now: Timestamp, op: &mut OpWriter<'_>) -> Result<(), WireError> {
+    pub fn plan(&self, args: &Args<'_>, now: Moment, op: &mut OpWriter<'_>) -> Result<(), WireError> {
         if !self.is_joint {
             let (_, plan) = self.row.run.plan().expect("only a write is planned");
             return plan(args, now, op);

@@ -3,7 +3,7 @@
 use bytes::BytesMut;
 use kvorum_protocol::slot::KeySlot;
 use kvorum_protocol::{Args, OwnedArgs};
-use kvorum_runtime::clock::Timestamp;
+use kvorum_runtime::clock::{Moment, Timestamp};
 
 use crate::spec::{Row, encode, key_slots_of};
 use crate::{Outline, Target, table};
@@ -84,7 +84,7 @@ fn joint_op(row: &'static Row, args: &Args<'_>) -> BytesMut {
     let mut op = BytesMut::new();
     let encoded = encode(&mut op, target.code().unwrap(), target.key_slot, |writer| {
         writer.set_database(3);
-        target.plan(args, Timestamp(1), writer)
+        target.plan(args, Moment::at_wall(Timestamp(1)), writer)
     });
     encoded.map(|()| op).unwrap()
 }

@@ -6,7 +6,7 @@ use bytes::BytesMut;
 use kvorum_keyspace::{Applied, Change, HashSecret, Keyspace, PIECE_BYTES, Position, SlotState, Time};
 use kvorum_protocol::slot::{KeySlot, Slot};
 use kvorum_protocol::{ArgRange, Args, OwnedArgs, Protocol, Reply};
-use kvorum_runtime::clock::Timestamp;
+use kvorum_runtime::clock::{Moment, Timestamp};
 
 use self::format::{Runner, print_reply, split_words};
 use super::{NodeCommand, OpCode, command_reply, help_reply, key_slot_of, keys_of, table};
@@ -46,7 +46,7 @@ impl Executor {
                 let (code, plan) = row.run.plan().expect("a write has a plan");
                 let mut batch = BytesMut::new();
                 let key_slot = key_slot.expect("a write has a key");
-                match op::encode(&mut batch, code, key_slot, |op| plan(args, self.now, op)) {
+                match op::encode(&mut batch, code, key_slot, |op| plan(args, Moment::at_wall(self.now), op)) {
                     Ok(()) => self.apply(batch, reply),
                     Err(error) => error.reply(reply),
                 }
@@ -521,7 +521,8 @@ fn a_large_compare_and_set_does_not_keep_the_old_value_in_memory() {
     let request = OwnedArgs::from_words(&["SET", "k", &new, "IFEQ", &old]);
     let (code, plan) = table::lookup(b"set").unwrap().run.plan().unwrap();
     let mut batch = BytesMut::new();
-    op::encode(&mut batch, code, KeySlot::of_key(b"k"), |op| plan(&request.args(), executor.now, op)).unwrap();
+    op::encode(&mut batch, code, KeySlot::of_key(b"k"), |op| plan(&request.args(), Moment::at_wall(executor.now), op))
+        .unwrap();
     let op = op::decode(&mut batch.freeze()).unwrap().unwrap();
     executor.position.op += 1;
     let applied = op::apply(&op, executor.position, executor.now, &executor.keyspace, &mut Reply::discard());

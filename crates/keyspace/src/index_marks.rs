@@ -182,6 +182,13 @@ impl Keyspace {
         self.context.index_marks.overdue_count.store(count, Relaxed);
     }
 
+    /// Has the indexes read every key again.
+    pub fn mark_all_stale(&self) {
+        for cell in &self.cells {
+            cell.bucket.write().mark_stale();
+        }
+    }
+
     /// No op may be applied until the caller has read the marked keys.
     pub fn take_marks(&self) -> TakenMarks {
         let marks = &self.context.index_marks;

@@ -275,6 +275,11 @@ impl Keyspace {
         self.context.marks.advance_clock(now);
     }
 
+    /// Like [`Self::set_access_clock`], after the group's clock has been set back.
+    pub fn rewind_access_clock(&self, now: Timestamp) {
+        self.context.marks.rewind_clock(now);
+    }
+
     /// Of all databases.
     pub fn counters(&self) -> Counters {
         Counters {

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use kvorum_protocol::slot::KeySlot;
-use kvorum_runtime::clock::Timestamp;
+use kvorum_runtime::clock::{ClockOffset, Moment, Timestamp};
 use smallvec::SmallVec;
 
 use crate::storage::SharedValue;
@@ -49,6 +49,8 @@ pub enum Applied<R> {
 pub struct Time {
     pub stamp: Timestamp,
     pub clock: Timestamp,
+    /// Converts the times that a reply shows.
+    pub offset: ClockOffset,
     pub marking: Marking,
 }
 
@@ -65,7 +67,15 @@ pub struct Marking {
 
 impl Time {
     pub fn new(stamp: Timestamp, clock: Timestamp) -> Self {
-        Self { stamp, clock, marking: Marking::default() }
+        Self { stamp, clock, offset: ClockOffset::NONE, marking: Marking::default() }
+    }
+
+    pub fn with_offset(self, offset: ClockOffset) -> Self {
+        Self { offset, ..self }
+    }
+
+    pub fn moment(self) -> Moment {
+        Moment { clock: self.clock, offset: self.offset }
     }
 }
 

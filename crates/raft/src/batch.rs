@@ -1,15 +1,18 @@
 //! The layout of one entry: a batch of ops with its stamp and its proposer's pending key. Hot path.
 //!
 //! ```text
-//! level u16 | kind u8 | flags u8 | count u32 | stamp i64 | replica u64 | nonce u64 | seq u64 | ops ... | trailer
+//! level u16 | kind u8 | flags u8 | count u32 | stamp i64 | replica u64 | nonce u64 | seq u64
+//!           | ops ... | trailer | clock
 //! op:  code u16 | key slot u16 | body length u32 | body                     (see command/op.rs)
 //! trailer:  markers ... | their length u32                                  (see group/outcomes/marker.rs)
+//! clock:  offset i64 | doubt i64                                            (see runtime/clock.rs)
 //! ```
 //! All integers are little-endian.
 //! * `kind` is 1 for ops of a data group and 2 for a meta op (one postcard value). From feature level 2 on, it is 3 for
 //!   the ops of transactions and scripts, which readers see all at once.
 //! * `flags` bit 0 means that the log syncs the entry before acknowledging it, in every mode. Bit 1, from level 3 on,
-//!   means that the entry has a trailer. The other bits are zero.
+//!   means that the entry has a trailer. Bit 2, from level 8 on, means that it has `clock`, whose numbers are
+//!   otherwise zero. The other bits are zero.
 //!
 //! § The pending key is (replica, nonce, committed leader id, seq). The header holds all but the leader id. That comes
 //! from the entry's own log id, which `write(..).with_leader(L)` ties to the leadership that the proposer meant.
@@ -17,7 +20,7 @@
 //! proposals.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use kvorum_runtime::clock::Timestamp;
+use kvorum_runtime::clock::{Calibration, ClockOffset, Timestamp};
 
 use crate::level::known_level;
 use crate::types::Batch;
@@ -32,6 +35,8 @@ pub const HEADER_BYTES: usize = 40;
 const FLAGS_AT: usize = 3;
 const DURABLE: u8 = 1;
 const MARKED: u8 = 2;
+const CALIBRATED: u8 = 4;
+const CALIBRATION_BYTES: usize = 16;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum BatchKind {
@@ -47,6 +52,7 @@ pub struct BatchHeader {
     /// Number of ops.
     pub count: u32,
     pub stamp: Timestamp,
+    pub calibration: Calibration,
     pub origin: Origin,
     pub seq: u64,
     /// § The entry is synced in every mode, because it decides who owns a slot. Each group in a move acts on what the
@@ -82,7 +88,7 @@ pub fn encode_marked(
     markers: &[u8],
 ) -> Batch {
     let body_bytes: usize = bodies.clone().map(|body| body.as_ref().len()).sum();
-    let mut bytes = BytesMut::with_capacity(HEADER_BYTES + body_bytes + trailer_bytes(markers));
+    let mut bytes = BytesMut::with_capacity(HEADER_BYTES + body_bytes + bytes_behind_ops(header, markers));
     bytes.put_bytes(0, HEADER_BYTES);
     for body in bodies {
         bytes.put_slice(body.as_ref());
@@ -98,10 +104,19 @@ pub fn encode_in_place(header: &BatchHeader, mut bytes: BytesMut, markers: &[u8]
         bytes.put_slice(markers);
         bytes.put_u32_le(u32::try_from(markers.len()).expect("an entry is below 4 GiB"));
     }
+    if header.calibration != Calibration::default() {
+        bytes[FLAGS_AT] |= CALIBRATED;
+        bytes.put_i64_le(header.calibration.offset.0);
+        bytes.put_i64_le(header.calibration.doubt_ms);
+    }
     Batch(bytes.freeze())
 }
 
-pub fn trailer_bytes(markers: &[u8]) -> usize {
+pub fn bytes_behind_ops(header: &BatchHeader, markers: &[u8]) -> usize {
+    trailer_bytes(markers) + if header.calibration == Calibration::default() { 0 } else { CALIBRATION_BYTES }
+}
+
+fn trailer_bytes(markers: &[u8]) -> usize {
     if markers.is_empty() { 0 } else { markers.len() + size_of::<u32>() }
 }
 
@@ -136,19 +151,30 @@ pub fn decode(batch: &Batch) -> Result<(BatchHeader, Bytes), BatchError> {
         3 => BatchKind::Isolated,
         other => return Err(BatchError::Kind(other)),
     };
-    let durable = bytes.get_u8() & DURABLE != 0;
+    let flags = bytes.get_u8();
     let count = bytes.get_u32_le();
     let stamp = Timestamp(bytes.get_i64_le());
     let origin = Origin { replica: bytes.get_u64_le(), nonce: bytes.get_u64_le() };
     let seq = bytes.get_u64_le();
-    bytes.truncate(bytes.len() - trailer_bytes(markers_of(batch)?));
-    Ok((BatchHeader { level, kind, count, stamp, origin, seq, durable }, bytes))
+    // This also checks that the entry is long enough for its clock.
+    let markers = markers_of(batch)?;
+    let mut calibration = Calibration::default();
+    if flags & CALIBRATED != 0 {
+        let mut clock = bytes.split_off(bytes.len() - CALIBRATION_BYTES);
+        calibration = Calibration { offset: ClockOffset(clock.get_i64_le()), doubt_ms: clock.get_i64_le() };
+    }
+    bytes.truncate(bytes.len() - trailer_bytes(markers));
+    let durable = flags & DURABLE != 0;
+    Ok((BatchHeader { level, kind, count, stamp, calibration, origin, seq, durable }, bytes))
 }
 
 /// Empty if the entry has no trailer.
 pub fn markers_of(batch: &Batch) -> Result<&[u8], BatchError> {
     let find = || {
-        let (header, body) = batch.0.split_at_checked(HEADER_BYTES)?;
+        let (header, mut body) = batch.0.split_at_checked(HEADER_BYTES)?;
+        if header[FLAGS_AT] & CALIBRATED != 0 {
+            body = body.split_last_chunk::<CALIBRATION_BYTES>()?.0;
+        }
         if header[FLAGS_AT] & MARKED == 0 {
             return Some(&[][..]);
         }
@@ -174,12 +200,19 @@ mod tests {
 
     #[test]
     fn a_batch_decodes_to_what_was_encoded() {
-        for (durable, markers) in [(false, &b""[..]), (true, b""), (false, b"markers")] {
+        for (durable, markers, offset_ms, doubt_ms) in [
+            (false, &b""[..], 0, 0),
+            (true, b"", 0, 0),
+            (false, b"markers", 0, 0),
+            (false, b"", -7, 0),
+            (true, b"markers", 0, 8),
+        ] {
             let header = BatchHeader {
                 level: known_level(),
                 kind: BatchKind::Ops,
                 count: 2,
                 stamp: Timestamp(-5),
+                calibration: Calibration { offset: ClockOffset(offset_ms), doubt_ms },
                 origin: Origin { replica: 7, nonce: 9 },
                 seq: 11,
                 durable,
@@ -207,6 +240,8 @@ mod tests {
         assert!(matches!(decode(&Batch(Bytes::from(bytes.clone()))), Err(BatchError::Kind(0))));
         (bytes[2], bytes[FLAGS_AT]) = (1, MARKED);
         bytes.put_u32_le(1);
+        assert!(matches!(decode(&Batch(Bytes::from(bytes.clone()))), Err(BatchError::Short(_))));
+        bytes[FLAGS_AT] = CALIBRATED;
         assert!(matches!(decode(&Batch(Bytes::from(bytes))), Err(BatchError::Short(_))));
     }
 }

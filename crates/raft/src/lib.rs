@@ -41,7 +41,9 @@ pub use disk::{
     create_directory, is_full, named, replace_file, sync_directory,
 };
 pub use election::LeaderSighting;
-pub use lease::{Acks, DISK_WAIT_MAX, LeaseCell, LeaseGuard, Progress, Walls, lease_of, restart_vote_delay};
+pub use lease::{
+    Acks, AgreedTime, DISK_WAIT_MAX, LeaseCell, LeaseGuard, Progress, Walls, lease_of, restart_vote_delay,
+};
 pub use level::{check_level, known_level, newer_format, version_in_magic};
 pub use log::{
     Disk, Fsync, GroupLog, History, LogError, LogOptions, NodeLog, RealDisk, Recovered, Room, Space, Suspect,

@@ -2,6 +2,10 @@
 //!
 //! Nothing here decides expiry: a key is expired when an entry's
 //! stamp says so (see `command/`), never when a local clock does.
+//!
+//! A group's clock does not follow a step of the wall clocks, so the two can differ by a [`ClockOffset`]. § Only stamps
+//! and the expiry times of keys and fields are stored in the group's time. They are converted wherever a client or a
+//! file gives or gets an absolute time. Every other stored time, such as a stream's id, is wall time.
 
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
@@ -37,6 +41,83 @@ impl Timestamp {
 
     pub fn saturating_add(self, duration: Duration) -> Self {
         Self(self.0.saturating_add(i64::try_from(duration.as_millis()).unwrap_or(i64::MAX)))
+    }
+}
+
+/// How many milliseconds a group's clock is ahead of the wall clock.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ClockOffset(pub i64);
+
+impl ClockOffset {
+    pub const NONE: Self = Self(0);
+
+    #[inline]
+    pub fn to_group(self, wall: Timestamp) -> Timestamp {
+        Timestamp(wall.0.saturating_add(self.0))
+    }
+
+    #[inline]
+    pub fn to_wall(self, group: Timestamp) -> Timestamp {
+        Timestamp(group.0.saturating_sub(self.0))
+    }
+}
+
+/// The present on a group's clock, with the offset that converts a request's absolute times.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Moment {
+    pub clock: Timestamp,
+    pub offset: ClockOffset,
+}
+
+impl Moment {
+    /// For a keyspace whose times are wall times.
+    pub const fn at_wall(clock: Timestamp) -> Self {
+        Self { clock, offset: ClockOffset::NONE }
+    }
+
+    pub fn wall(self) -> Timestamp {
+        self.offset.to_wall(self.clock)
+    }
+}
+
+/// How a group's clock relates to the nodes' wall clocks. Each entry and snapshot has it, from feature level 8 on.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Calibration {
+    pub offset: ClockOffset,
+    /// The wall clocks disagree, and the right one may be this much later than `offset` assumes.
+    pub doubt_ms: i64,
+}
+
+impl Calibration {
+    /// The group's time after a downtime that only the wall clock can measure. § The doubtful part of the downtime does
+    /// not count, because a clock that was behind may have been set right meanwhile.
+    pub fn resume_at(self, wall: Timestamp) -> Timestamp {
+        Timestamp(self.offset.to_group(wall).0.saturating_sub(self.doubt_ms))
+    }
+}
+
+/// A reader may see one field of an older value, which is harmless because each field is valid by itself.
+#[derive(Debug, Default)]
+pub struct AtomicCalibration {
+    offset_ms: AtomicI64,
+    doubt_ms: AtomicI64,
+}
+
+impl AtomicCalibration {
+    #[inline]
+    pub fn offset(&self) -> ClockOffset {
+        ClockOffset(self.offset_ms.load(Ordering::Acquire))
+    }
+
+    pub fn load(&self) -> Calibration {
+        Calibration { offset: self.offset(), doubt_ms: self.doubt_ms.load(Ordering::Acquire) }
+    }
+
+    pub fn store(&self, calibration: Calibration) {
+        if self.load() != calibration {
+            self.offset_ms.store(calibration.offset.0, Ordering::Release);
+            self.doubt_ms.store(calibration.doubt_ms, Ordering::Release);
+        }
     }
 }
 
@@ -128,6 +209,9 @@ pub fn until_tick(period: Duration) -> Duration {
 /// stray from a group clock before an operator is told.
 pub const STAMP_LEAD_MS_MAX: i64 = 1000;
 
+/// A larger difference between two clocks is a step, which would take too long to slew away.
+pub const STEP_MS_MIN: i64 = 2 * STAMP_LEAD_MS_MAX;
+
 /// The largest correction of one `slew`.
 const SLEW_MS_MAX: i64 = 1;
 
@@ -135,7 +219,7 @@ const SLEW_MS_MAX: i64 = 1;
 ///
 /// § It never runs backwards and never jumps: it starts at max(last stamp, wall clock), follows CLOCK_BOOTTIME, and
 /// takes corrections of the wall clock a millisecond at a time. So a step of one node's wall clock cannot expire a
-/// group's keys.
+/// group's keys. The methods take the wall clock in the group's time, that is with the group's [`ClockOffset`] added.
 #[derive(Debug, Default)]
 pub struct GroupClock {
     /// Stamp minus boot time, both in milliseconds.
@@ -162,22 +246,26 @@ impl Boottime {
 }
 
 impl GroupClock {
-    /// Called when this replica becomes the leader, with every earlier entry applied.
+    /// The group's time by the log and the elapsed time alone, if this process can know it.
     ///
     /// § If the replica has seen no stamp promptly but has led before, the clock of that leadership continues. That
     /// leadership stamped nothing that was committed, and the wall clock may have been changed since.
+    pub fn expected(&self, last: LastStamp, now: Boottime) -> Option<Timestamp> {
+        let by_stamp = last.seen.map(|seen| last.stamp.saturating_add(now.saturating_since(seen)));
+        by_stamp.or_else(|| self.has_led().then(|| self.now(now)))
+    }
+
+    /// Called when this replica becomes the leader, with every earlier entry applied.
     pub fn start(&self, last: LastStamp, wall: Timestamp, now: Boottime) -> Option<ClockAlarm> {
         let mut stamp = wall.0.max(last.stamp.0);
         let mut alarm = None;
-        let since_seen = |seen| i64::try_from(now.saturating_since(seen).as_millis()).unwrap_or(i64::MAX);
-        let by_stamp = last.seen.map(|seen| last.stamp.0.saturating_add(since_seen(seen)));
-        let led_before = self.started.swap(true, Ordering::AcqRel);
-        if let Some(expected) = by_stamp.or_else(|| led_before.then(|| self.now(now).0)) {
+        if let Some(Timestamp(expected)) = self.expected(last, now) {
             alarm = alarm_unless_near(wall.0 - expected);
             stamp = stamp.min(expected.saturating_add(STAMP_LEAD_MS_MAX)).max(last.stamp.0);
         }
         assert!(stamp >= last.stamp.0, "the group's clock starts before the log's last stamp");
         self.offset_ms.store(stamp - now.as_ms(), Ordering::Release);
+        self.started.store(true, Ordering::Release);
         alarm
     }
 
@@ -194,6 +282,11 @@ impl GroupClock {
     /// It is `stamp` now at least, which the log says already. How far that may lead is the caller's to check.
     pub fn raise(&self, stamp: Timestamp, now: Boottime) {
         self.offset_ms.fetch_max(stamp.0.saturating_sub(now.as_ms()), Ordering::AcqRel);
+    }
+
+    /// It is `stamp` now at most. Only for a group whose clock deletes no key, because it follows a source.
+    pub fn lower(&self, stamp: Timestamp, now: Boottime) {
+        self.offset_ms.fetch_min(stamp.0.saturating_sub(now.as_ms()), Ordering::AcqRel);
     }
 
     /// Moves at most a millisecond towards the wall clock; called at a fixed pace by the leader.

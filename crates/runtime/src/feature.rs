@@ -142,5 +142,8 @@ features! {
         /// A group remembers which processes have proposed its entries, and a cluster counts all of its resets. A
         /// source can then prove to its standby that it has not gone back to an older data directory.
         ProvenHistory,
+        /// Entries and snapshots have the offset between their group's clock and the wall clock, and a standby asks
+        /// for its source's clock.
+        ClockOffsets,
     }
 }

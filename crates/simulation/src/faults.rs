@@ -66,9 +66,7 @@ pub fn begin(world: &mut World) {
             "full disk"
         }
         _ => {
-            // § Only one clock is wrong at a time, and it is ahead. When the third node is cut off, the earlier of two
-            // clocks is trusted, and keys written under a slow clock expire early once it is corrected. (With all three
-            // nodes connected the median counts; see `tests/cluster/guarantees/clocks.rs`.)
+            // Only one clock is wrong at a time, and it is ahead. `clock_scripts.rs` has the other cases.
             let offset_ms = world.chance.below(7_200_000) as i64 - 3_600_000;
             world.machines.iter_mut().for_each(|machine| machine.wall_offset_ms = 0);
             world.machines[node].wall_offset_ms = offset_ms.abs();

@@ -15,6 +15,7 @@ mod bank;
 mod bank_clients;
 mod bank_scripts;
 mod client;
+mod clock_scripts;
 mod cold_scripts;
 mod collection_scripts;
 mod deadline_scripts;

@@ -1,6 +1,7 @@
 //! The list of all scripted scenarios.
 
 use crate::bank_scripts::{JOINT_BANK, MOVING_BANK, PLAIN_JOINT_BANK, PLAIN_MOVING_BANK, RETURNING_WATCH};
+use crate::clock_scripts::{DOUBTFUL_CLOCKS, STEPPED_CLOCKS};
 use crate::cold_scripts::{COLD_BANK, COLD_FAULTS, COLD_MEMORY, COLD_MIXED, COLD_OUTCOMES, COLD_READS};
 use crate::collection_scripts::{
     JOINT_COLLECTIONS, MOVING_COLLECTIONS, PLAIN_JOINT_COLLECTIONS, PLAIN_MOVING_COLLECTIONS,
@@ -46,7 +47,7 @@ use crate::standby_scripts::{
 };
 
 /// Without a planted bug, none of them finds anything.
-pub const SCRIPTS: [Scenario; 101] = [
+pub const SCRIPTS: [Scenario; 103] = [
     WIPE,
     LONE_LEADER,
     LOST_LEASE,
@@ -56,6 +57,8 @@ pub const SCRIPTS: [Scenario; 101] = [
     QUICK_RESTARTS,
     LASTING_LEADERS,
     SLOW_CLOCK,
+    STEPPED_CLOCKS,
+    DOUBTFUL_CLOCKS,
     PAUSED_READS,
     SOLE_VOTERS,
     DEPARTURES,

@@ -9,6 +9,7 @@ use kvorum_config::daemon::init_logging;
 use kvorum_runtime::planted::{Bug, plant};
 use parking_lot::Mutex;
 
+use crate::clock_scripts::{DOUBTFUL_CLOCKS, STEPPED_CLOCKS};
 use crate::founder_scripts::LOST_FOUNDER;
 use crate::memory_scripts::MEMORY_RESETS;
 use crate::outcome_scripts::{RETURNED_CALL, STALE_USERS};
@@ -124,6 +125,13 @@ fn a_write_behind_many_reads_is_applied_once_when_its_origin_becomes_the_leader(
 #[ignore = "ci"]
 fn ci_a_leader_runs_no_call_that_was_checked_against_older_users() {
     check(SCRIPT_SEED, STALE_USERS);
+}
+
+#[test]
+#[ignore = "long"]
+fn keys_live_as_long_as_was_asked_whatever_the_wall_clocks_do() {
+    check(SCRIPT_SEED, STEPPED_CLOCKS);
+    check(SCRIPT_SEED, DOUBTFUL_CLOCKS);
 }
 
 /// Each seed loses the node at another moment and in another way, so one seed covers little.

@@ -20,7 +20,7 @@ use kvorum_keyspace::rdb::file::{FileReader, IndexNames, Record, Version, file_h
 use kvorum_keyspace::{HashSecret, Keyspace, NOTHING_DUE, Position, SlotState};
 use kvorum_protocol::slot::{KeySlot, Slot, SlotSet};
 use kvorum_protocol::{Protocol, ReadLimits, Reply, RequestReader, Requests};
-use kvorum_runtime::clock::Timestamp;
+use kvorum_runtime::clock::{Moment, Timestamp};
 use kvorum_runtime::random;
 use kvorum_topology::{LATEST_LEVEL, StoredIndexes};
 
@@ -202,6 +202,7 @@ impl Replay {
             fields.as_slice(),
             &self.libraries.values().map(Vec::as_slice).collect::<Vec<_>>(),
         );
-        write_images(&head, vec![self.keyspace.image(SlotSet::ALL, NOTHING_DUE)], file).map(|(file, _)| file)
+        write_images(&head, vec![self.keyspace.image(SlotSet::ALL, Moment::at_wall(NOTHING_DUE))], file)
+            .map(|(file, _)| file)
     }
 }

@@ -10,7 +10,7 @@ use kvorum_keyspace::rdb::{self, Version};
 use kvorum_keyspace::{Dice, HashSecret, Keyspace, Lookup, Position, Scratch, SlotState, Time};
 use kvorum_protocol::slot::{KeySlot, Slot};
 use kvorum_protocol::{OwnedArgs, Protocol, Reply};
-use kvorum_runtime::clock::Timestamp;
+use kvorum_runtime::clock::{Moment, Timestamp};
 use kvorum_runtime::meter::PeakSpan;
 use kvorum_topology::LATEST_LEVEL;
 
@@ -51,7 +51,8 @@ impl Replica {
         let key_slot = key_slot_of(row, &args).ok().flatten();
         let target = Target { row, key_slot: key_slot.unwrap_or(KeySlot::of_key(b"t")), is_joint: key_slot.is_none() };
         let code = target.code().expect("the command is a write");
-        op::encode(&mut batch, code, target.key_slot, |op| target.plan(&args, NOW, op)).expect("it is planned");
+        op::encode(&mut batch, code, target.key_slot, |op| target.plan(&args, Moment::at_wall(NOW), op))
+            .expect("it is planned");
         op::decode(&mut batch.freeze()).ok().flatten().expect("it was just encoded")
     }
 

@@ -4,7 +4,7 @@ use bytes::{Bytes, BytesMut};
 use kvorum_keyspace::{Change, Dice, HashSecret, SlotState};
 use kvorum_protocol::slot::KeySlot;
 use kvorum_protocol::{OwnedArgs, Protocol};
-use kvorum_runtime::clock::Timestamp;
+use kvorum_runtime::clock::{ClockOffset, Moment, Timestamp};
 use kvorum_topology::LATEST_LEVEL;
 
 use super::*;
@@ -38,7 +38,7 @@ fn batch_of(requests: &[(u8, String)]) -> Bytes {
         let (code, plan) = table::resolve(&request.args()).ok().and_then(|row| row.run.plan()).expect("it is a write");
         let planned = op::encode(&mut batch, code, key_slot(), |op| {
             op.set_database(*database);
-            plan(&request.args(), Timestamp(0), op)
+            plan(&request.args(), Moment::at_wall(Timestamp(0)), op)
         });
         planned.expect("the request is valid");
     }
@@ -47,7 +47,13 @@ fn batch_of(requests: &[(u8, String)]) -> Bytes {
 
 /// Applies an entry whose stamp is its index. Also returns how many ops were in runs.
 fn apply(keyspace: &Keyspace, index: u64, mut ops: Bytes, run_end: u32, new_reply: fn() -> Reply) -> (Outcome, usize) {
-    let entry = EntryFacts { stamp: Timestamp(index as i64), seq: index, level: LATEST_LEVEL, op_shift: 0 };
+    let entry = EntryFacts {
+        stamp: Timestamp(index as i64),
+        offset: ClockOffset::NONE,
+        seq: index,
+        level: LATEST_LEVEL,
+        op_shift: 0,
+    };
     let (mut runs, mut replies, mut changes, mut in_runs) = (OpRuns::default(), Vec::new(), Vec::new(), 0);
     let _listening = keyspace.listen();
     runs.allow_until(run_end);

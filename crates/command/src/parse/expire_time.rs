@@ -1,6 +1,6 @@
 //! Expire times as commands give them: in seconds or milliseconds, from now or from the Unix epoch.
 
-use kvorum_runtime::clock::Timestamp;
+use kvorum_runtime::clock::{Moment, Timestamp};
 
 use crate::errors::WireError;
 use crate::parse::number::integer_argument;
@@ -26,19 +26,19 @@ impl ExpireUnit {
         }
     }
 
-    /// The absolute time that `amount` means; `None` on overflow.
-    pub fn absolute(self, amount: i64, now: Timestamp) -> Option<Timestamp> {
-        let (per_unit, base) = match self {
-            Self::Seconds => (1000, now.as_ms()),
-            Self::Milliseconds => (1, now.as_ms()),
-            Self::UnixSeconds => (1000, 0),
-            Self::UnixMilliseconds => (1, 0),
-        };
-        amount.checked_mul(per_unit)?.checked_add(base).map(Timestamp)
+    /// The time on the group's clock that `amount` means; `None` on overflow.
+    pub fn absolute(self, amount: i64, now: Moment) -> Option<Timestamp> {
+        let from_now = |ms: i64| ms.checked_add(now.clock.as_ms()).map(Timestamp);
+        match self {
+            Self::Seconds => from_now(amount.checked_mul(1000)?),
+            Self::Milliseconds => from_now(amount),
+            Self::UnixSeconds => Some(now.offset.to_group(Timestamp(amount.checked_mul(1000)?))),
+            Self::UnixMilliseconds => Some(now.offset.to_group(Timestamp(amount))),
+        }
     }
 
     /// The absolute time that `text` means in SET and its kin, where the amount must be positive.
-    pub fn parse_positive(self, text: &[u8], now: Timestamp, command: &'static str) -> Result<Timestamp, WireError> {
+    pub fn parse_positive(self, text: &[u8], now: Moment, command: &'static str) -> Result<Timestamp, WireError> {
         let amount = integer_argument(text)?;
         self.absolute(amount, now).filter(|_| amount > 0).ok_or(WireError::InvalidExpire(command))
     }

@@ -21,7 +21,7 @@ use kvorum_keyspace::{Bucket, Entry, Event, Patch, Value};
 pub use kvorum_protocol::STRING_BYTES_MAX;
 use kvorum_protocol::slot::{KEY_SLOT_COUNT, KeySlot};
 use kvorum_protocol::{ArgRange, Args, Reply};
-use kvorum_runtime::clock::Timestamp;
+use kvorum_runtime::clock::{Moment, Timestamp};
 use kvorum_runtime::feature::Feature;
 use smallvec::SmallVec;
 
@@ -96,6 +96,8 @@ impl OpCode {
     pub const FOLLOW: Self = Self(400);
     /// Stands ahead of a source's ops in its standby's log. Group-wide: see `group/state_machine/standby_ops.rs`.
     pub const REPLAY: Self = Self(899);
+    /// Sets back the clock of a group that follows a source. Group-wide: see `group/state_machine/group_op.rs`.
+    pub const REWIND: Self = Self(900);
     /// Every code is below this. Not every number below it is a code.
     pub const COUNT: usize = 1024;
 
@@ -118,7 +120,14 @@ impl OpCode {
     pub fn is_group_wide(self) -> bool {
         matches!(
             self,
-            Self::FLUSH | Self::FLUSH_ALL | Self::FLUSH_SLOTS | Self::FOUND | Self::MOVE | Self::FOLLOW | Self::REPLAY
+            Self::FLUSH
+                | Self::FLUSH_ALL
+                | Self::FLUSH_SLOTS
+                | Self::FOUND
+                | Self::MOVE
+                | Self::FOLLOW
+                | Self::REPLAY
+                | Self::REWIND
         )
     }
 
@@ -398,7 +407,7 @@ impl<'a> OpReader<'a> {
 }
 
 /// The plan that all ops after code 30 share: it logs the request's words and checks nothing.
-pub fn plan_arguments(args: &Args<'_>, _now: Timestamp, op: &mut OpWriter<'_>) -> Result<(), WireError> {
+pub fn plan_arguments(args: &Args<'_>, _now: Moment, op: &mut OpWriter<'_>) -> Result<(), WireError> {
     args.iter().skip(1).for_each(|word| op.bytes(word));
     Ok(())
 }

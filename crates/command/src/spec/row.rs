@@ -4,7 +4,7 @@
 
 use kvorum_keyspace::{Bucket, Time};
 use kvorum_protocol::{Args, Reply};
-use kvorum_runtime::clock::Timestamp;
+use kvorum_runtime::clock::Moment;
 
 use crate::errors::WireError;
 use crate::parse::Argv;
@@ -118,7 +118,7 @@ pub(crate) struct RunApplier {
 /// Takes the key and the other words of all ops, and sets each op's integer reply. An error is every op's reply.
 pub(crate) type RunFn = fn(&[u8], &[&[u8]], &mut DbMut<'_, '_>, &mut [i64]) -> Result<(), WireError>;
 pub type ReadFn = fn(&Args<'_>, &Bucket, Time, &mut Reply) -> ReadOutcome;
-pub type PlanFn = fn(&Args<'_>, Timestamp, &mut OpWriter<'_>) -> Result<(), WireError>;
+pub type PlanFn = fn(&Args<'_>, Moment, &mut OpWriter<'_>) -> Result<(), WireError>;
 pub type ApplyFn = fn(&mut OpReader<'_>, &mut Apply<'_>, &mut Reply) -> Result<(), DamagedBody>;
 pub type WriteFn = fn(Argv<'_>, &mut DbMut<'_, '_>, &mut Reply) -> Result<(), WireError>;
 pub type CheckFn = fn(&mut Argv<'_>) -> Result<(), WireError>;

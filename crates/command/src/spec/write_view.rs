@@ -14,7 +14,7 @@ use kvorum_keyspace::{
     AnyValue, Collection, CollectionType, Dice, Entry, Event, LockedBuckets, PIECE_BYTES, Patch, Value,
 };
 use kvorum_protocol::Reply;
-use kvorum_runtime::clock::Timestamp;
+use kvorum_runtime::clock::{ClockOffset, Moment, Timestamp};
 use kvorum_runtime::collections::CollectTree;
 use kvorum_runtime::feature::Feature;
 
@@ -35,6 +35,7 @@ pub struct DbMut<'a, 'lock> {
     database: u8,
     number: (u64, u32),
     stamp: Timestamp,
+    offset: ClockOffset,
     due_at: Timestamp,
     level: u16,
     /// The work that the op's own size suggests.
@@ -57,6 +58,7 @@ pub struct Occasion {
     /// The entry's sequence number, and the op's number in the entry.
     pub number: (u64, u32),
     pub stamp: Timestamp,
+    pub offset: ClockOffset,
     /// The entry's feature level.
     pub level: u16,
     pub body_bytes: usize,
@@ -84,7 +86,7 @@ pub enum Stored {
 
 impl<'a, 'lock> DbMut<'a, 'lock> {
     pub fn new(buckets: &'a mut LockedBuckets<'lock>, occasion: Occasion) -> Self {
-        let Occasion { database, number, stamp, level, body_bytes } = occasion;
+        let Occasion { database, number, stamp, offset, level, body_bytes } = occasion;
         let op_bytes = body_bytes.saturating_mul(WORK_PER_BODY_BYTE);
         Self {
             due_at: buckets.keyspace().due_at(stamp),
@@ -92,6 +94,7 @@ impl<'a, 'lock> DbMut<'a, 'lock> {
             database,
             number,
             stamp,
+            offset,
             level,
             op_bytes,
             is_op_counted: false,
@@ -103,12 +106,18 @@ impl<'a, 'lock> DbMut<'a, 'lock> {
         }
     }
 
-    /// The time of the write: its entry's stamp, which is the same on every replica.
+    /// The wall time of the write, which is the same on every replica. § It follows steps of the wall clocks, so it
+    /// can run backwards, and an expiry time is never computed from it.
     pub fn now(&self) -> Timestamp {
-        self.stamp
+        self.moment().wall()
     }
 
-    /// § Expiry times are compared with this time. It is [`Self::now`], except while the cluster follows a Redis.
+    /// The entry's stamp and offset, for computing an expiry time.
+    pub fn moment(&self) -> Moment {
+        Moment { clock: self.stamp, offset: self.offset }
+    }
+
+    /// § Expiry times are compared with this time. It is the entry's stamp, except while the cluster follows a Redis.
     pub(crate) fn due_at(&self) -> Timestamp {
         self.due_at
     }
@@ -460,7 +469,14 @@ mod tests {
         let applied = keyspace.apply_together(&[key_slot], position, |buckets| {
             let mut db = DbMut::new(
                 buckets,
-                Occasion { database: 0, number: (1, 0), stamp: Timestamp(1), level: 2, body_bytes: 0 },
+                Occasion {
+                    database: 0,
+                    number: (1, 0),
+                    stamp: Timestamp(1),
+                    offset: ClockOffset::NONE,
+                    level: 2,
+                    body_bytes: 0,
+                },
             );
             db.compute(LOCKED_BYTES_MAX, || ());
             // Under the lock, this read would never return.

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use kvorum_group::answer_read_index;
 use kvorum_raft::Ask;
+use kvorum_runtime::clock::ClockOffset;
 use kvorum_runtime::task::Spawn;
 use serde::Serialize;
 use tokio::sync::mpsc;
@@ -36,7 +37,7 @@ pub async fn answer_questions(control: Arc<ControlPlane>, mut questions: mpsc::R
             continue;
         }
         let (answering, count_max) = match kind {
-            Ask::Move | Ask::MovePart | Ask::Stream => (&mut steps, ANSWERED_AT_ONCE),
+            Ask::Move | Ask::OffsetMove | Ask::MovePart | Ask::Stream => (&mut steps, ANSWERED_AT_ONCE),
             Ask::ReadIndex | Ask::Supply => (&mut reads, READ_INDEXES_AT_ONCE),
             Ask::Topology | Ask::Relay | Ask::SharesPassword | Ask::SourceMaster => {
                 (&mut for_proxies, PROXY_QUESTIONS_AT_ONCE)
@@ -72,7 +73,8 @@ async fn answer(control: &Arc<ControlPlane>, kind: Ask, body: &Bytes) -> Vec<u8>
         Ask::Headroom => encode(&None::<()>),
         Ask::History => encode(&*control.replicas.space().history_seconds.lock()),
         Ask::LedGroups => control.reports.encoded_led_groups().await,
-        Ask::Move => control.moves.answer_move(body).await,
+        Ask::Move => control.moves.answer_move(ClockOffset::NONE, body).await,
+        Ask::OffsetMove => control.moves.answer_offset_move(body).await,
         Ask::MovePart => encode(&control.moves.take_part(body)),
         Ask::MemoryReport => control.reports.hear_memory(body).await,
         Ask::ReadIndex => answer_read_index(body, |group| control.replicas.group(group)).await,

@@ -78,7 +78,7 @@ pub use failure::Failure;
 pub use gauges::sample_metrics;
 pub use long_messages::PART_BYTES;
 pub use members::{ReplicaReport, check_no_copy, check_no_copy_over, join_other};
-pub use moves::{AwaitedSnapshot, CallMoveError, MoveAnswer, STEP_WAIT_MAX};
+pub use moves::{AwaitedSnapshot, CallMoveError, MoveAnswer, MoveStep, STEP_WAIT_MAX};
 pub use parts::ControlPlane;
 pub use peers::{PeerInbox, Question, check_resolvable};
 pub use proxy_router::{ProxyRouter, ProxyStart};

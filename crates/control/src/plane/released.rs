@@ -9,7 +9,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use kvorum_config::Storage;
 use kvorum_config::tls::Tls;
-use kvorum_group::{Group, Heir, MoveOp, Observer, ProposeError};
+use kvorum_group::{Group, Heir, Observer, ProposeError};
 use kvorum_protocol::slot::{KeySlot, Slot};
 use kvorum_raft::{ChangeError, Channel, MembershipStatus, NodeLog, PeerState, Records, Space};
 use kvorum_runtime::metrics::NodeMetrics;
@@ -24,7 +24,7 @@ use tokio::time::Instant;
 use crate::bootstrap::Newcomer;
 use crate::plane::gauges::sample_metrics;
 use crate::plane::members::ReplicaReport;
-use crate::plane::moves::{AwaitedSnapshot, CallMoveError, MoveAnswer};
+use crate::plane::moves::AwaitedSnapshot;
 use crate::plane::parts::ControlPlane;
 use crate::plane::peers::{Question, check_resolvable};
 use crate::plane::reports::{LedGroup, SlotLoad};
@@ -126,8 +126,6 @@ impl ControlPlane {
     }
     forward! { async moves:
         hand_over_leadership(deadline: Instant);
-        call_move(group: GroupId, slot: Slot, step: &MoveOp, page: &[u8], wait_max: Duration)
-            -> Result<MoveAnswer, CallMoveError>;
         prepare_for_replica(group: &Group, awaited: &mut Option<AwaitedSnapshot>) -> bool;
     }
     forward! { async members:

@@ -13,7 +13,7 @@ use std::time::Duration;
 use kvorum_group::{Attempt, Group, Held, MoveOp, NoLeader, Outcome};
 use kvorum_protocol::slot::Slot;
 use kvorum_raft::failpoints;
-use kvorum_runtime::clock::until_tick;
+use kvorum_runtime::clock::{ClockOffset, until_tick};
 use kvorum_runtime::planted::{self, Bug};
 use kvorum_runtime::task::Spawn;
 use kvorum_topology::{DiskSpace, GroupId, MetaOp, Move, MoveEnd, MoveId, MoveState, Topology};
@@ -21,7 +21,7 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use crate::plane::{CallMoveError, ControlPlane, Failure, STEP_WAIT_MAX};
+use crate::plane::{CallMoveError, ControlPlane, Failure, MoveStep, STEP_WAIT_MAX};
 use crate::rebalance::sending::{Sending, SendingError};
 use crate::rebalance::turns::{Turns, View, Work};
 
@@ -272,7 +272,13 @@ impl Driver {
         // § The meta group has committed the move, so the outcome is final. The target is told directly, and need not
         // wait for its node's topology to catch up.
         let settle = MoveOp::Settle { id, outcome: Outcome::Committed };
-        let told = self.control.moves.call_move(to, slot, &settle, &[], STEP_WAIT_MAX);
+        let told = self.control.moves.call_move(
+            to,
+            slot,
+            MoveStep { op: settle, offset: ClockOffset::NONE },
+            &[],
+            STEP_WAIT_MAX,
+        );
         let (told, logged) = tokio::join!(told, self.group.log_move(slot, &settle, &[]));
         if let Err(error) = told {
             tracing::info!(%slot, %error, "the new group hears of the slot by the topology");

@@ -13,7 +13,7 @@ use kvorum_runtime::ledger::{Ledger, Patience, TransferReservation, signed};
 use kvorum_topology::{GroupId, MoveId, MoveState};
 use tokio::time::Instant;
 
-use crate::plane::{CallMoveError, ControlPlane, MoveAnswer, PART_BYTES, STEP_WAIT_MAX};
+use crate::plane::{CallMoveError, ControlPlane, MoveAnswer, MoveStep, PART_BYTES, STEP_WAIT_MAX};
 
 /// A page fits in one message, unless a single key is too long for that.
 const PAGE_BYTES_MAX: usize = PART_BYTES;
@@ -316,7 +316,8 @@ impl<'a> Sending<'a> {
         };
         let (began, mut pause, mut told) = (Instant::now(), CALL_PAUSE, false);
         loop {
-            match self.control.moves.call_move(self.to, self.slot, step, page, wait_max).await {
+            let timed = MoveStep { op: *step, offset: self.group.time().offset };
+            match self.control.moves.call_move(self.to, self.slot, timed, page, wait_max).await {
                 Ok(answer) => return Ok(answer),
                 Err(error @ CallMoveError::RefusedForGood { .. }) => return Err(error.into()),
                 // Nothing has been staged yet, so failing now wastes no work, and other slots can be sent meanwhile

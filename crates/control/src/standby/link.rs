@@ -19,6 +19,7 @@ use super::history::{check_history, diverged_reason, prove};
 use super::loss::Loss;
 use super::planner::{Planner, Wait};
 use super::source::{Site, Source};
+use super::source_clock::follow_clock;
 use super::writer::Writer;
 use crate::plane::{Call, Delay, GroupCall, Label, Piece};
 
@@ -55,6 +56,7 @@ struct Link<'a> {
 /// Runs until the leadership or the cluster's role ends.
 pub(super) async fn run_link(site: &Site, group: &Arc<Group>, source: Source) {
     let backlog = &Backlog::new(site);
+    let clock = follow_clock(group, source.twin());
     let fetcher = Fetcher { site, source: source.twin(), backlog, slots: group.pair().own_slots() };
     let link = Link {
         site,
@@ -73,6 +75,7 @@ pub(super) async fn run_link(site: &Site, group: &Arc<Group>, source: Source) {
         biased;
         () = Box::pin(link.run()) => (),
         never = Box::pin(fetcher.run()) => match never {},
+        never = Box::pin(clock) => match never {},
     }
 }
 

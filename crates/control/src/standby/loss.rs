@@ -23,6 +23,8 @@ pub(super) enum Loss {
     SourceFollowedRedis,
     #[error("the last writes to slot {} before its move were in the log of a dissolved group", .0.get())]
     MissedMove(Slot),
+    #[error("slot {} has moved between groups whose clocks differ, which has changed its expiry times", .0.get())]
+    ShiftedSlot(Slot),
     #[error("the source has dissolved its group {0} before this standby had read all of that group's log")]
     DissolvedGroup(GroupId),
 }
@@ -36,7 +38,7 @@ impl Loss {
             | Self::IndivisibleOp(_)
             | Self::SourceWasStandby
             | Self::SourceFollowedRedis => PairChange::LoseAll,
-            Self::MissedMove(slot) => PairChange::Lose(*slot),
+            Self::MissedMove(slot) | Self::ShiftedSlot(slot) => PairChange::Lose(*slot),
             Self::DissolvedGroup(group) => PairChange::Close(*group),
         }
     }

@@ -15,6 +15,7 @@
 //! | `planner`, `freshness` | which of the source's ops to apply, and how far the group lags. Pure |
 //! | `copying`, `copy_memory` | replacing slots by a copy, if all groups' copies fit |
 //! | `loss`, `history` | why slots need a copy, and the proof that the copy loses no write |
+//! | `source_clock` | keeping the group's clock at the source's |
 //! | `writer` | logging a batch once there is memory and disk space for it |
 //! | `remote_tasks` | on the meta leader: copying definitions, and the steps of a promotion |
 //! | `orders`, `way_back` | operator commands, and the check before a promotion that the source can connect back |
@@ -37,6 +38,7 @@ mod orders;
 mod planner;
 mod remote_tasks;
 mod source;
+mod source_clock;
 mod supervisor;
 mod way_back;
 mod writer;

@@ -12,7 +12,7 @@ use kvorum_command::Outline;
 use kvorum_command::op::{EntryFacts, OpCode};
 use kvorum_group::{
     Anchor, BatchSizer, ExtractedEntry, FollowOp, Group, MoveOp, PairChange, PairState, StandbyOps, StreamStep,
-    flushed_slots,
+    flushed_slots, is_shifted_adoption,
 };
 use kvorum_protocol::slot::{KeySlot, Slot, SlotSet};
 use kvorum_runtime::feature::Feature;
@@ -255,10 +255,16 @@ impl Planner {
     fn add_group_wide(&mut self, group: GroupId, op: Outline<'_>, position: (u64, u32)) -> Option<()> {
         match op.header.code {
             OpCode::MOVE => {
-                self.change(PairChange::Move { group, slot: op.header.key_slot.slot(), step: step_of(op)? })
+                let slot = op.header.key_slot.slot();
+                self.change(PairChange::Move { group, slot, step: step_of(op)? });
+                if is_shifted_adoption(op) && self.own.without(&self.state.wanted_slots()).contains(slot) {
+                    self.lose(Loss::ShiftedSlot(slot));
+                }
             }
             // A track begins after the founding, unless its group is new and has no slots.
             OpCode::FOUND => (),
+            // It has an effect only between two FOLLOW ops, which make the standby copy everything.
+            OpCode::REWIND => (),
             OpCode::FOLLOW => match postcard::from_bytes(op.words().next()?).ok()? {
                 FollowOp::Pair(changes) => match changes[..] {
                     [PairChange::Turn { mode, .. }] if !mode.is_standby() => {

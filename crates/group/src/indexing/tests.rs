@@ -14,7 +14,7 @@ use kvorum_keyspace::{
 };
 use kvorum_protocol::slot::{KeySlot, Slot, SlotSet};
 use kvorum_protocol::{OwnedArgs, Reply};
-use kvorum_runtime::clock::Timestamp;
+use kvorum_runtime::clock::{ClockOffset, Moment, Timestamp};
 use kvorum_runtime::ledger::Ledger;
 use kvorum_search::{Allowance, Budget, Definition, Index, Request, SearchError};
 use kvorum_topology::LATEST_LEVEL;
@@ -64,14 +64,17 @@ fn apply(keyspace: &Keyspace, index: u64, stamp: Timestamp, requests: &[(u8, Str
         let target = Target { row, key_slot: key_slots[0], is_joint: key_slots.len() > 1 };
         let planned = op::encode(&mut batch, target.code().expect("it is a write"), target.key_slot, |op| {
             op.set_database(*database);
-            target.plan(&request.args(), stamp, op)
+            target.plan(&request.args(), Moment::at_wall(stamp), op)
         });
         planned.expect("the request is valid");
     }
     let (mut ops, mut runs, mut position) = (batch.freeze(), OpRuns::default(), Position { index, op: 0 });
     runs.allow_until(u32::MAX);
     while let Some(op) = op::decode(&mut ops).expect("the batch is sound") {
-        let (entry, mut reply) = (EntryFacts { stamp, seq: index, level: LATEST_LEVEL, op_shift: 0 }, Reply::discard());
+        let (entry, mut reply) = (
+            EntryFacts { stamp, offset: ClockOffset::NONE, seq: index, level: LATEST_LEVEL, op_shift: 0 },
+            Reply::discard(),
+        );
         if !runs.apply(&op, &ops, position, entry, keyspace, &mut reply) {
             let _ = op::apply(&op, position, stamp, keyspace, &mut reply);
         }

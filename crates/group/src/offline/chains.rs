@@ -5,6 +5,7 @@
 //! entry and all entries before it.
 
 use kvorum_raft::LogId;
+use kvorum_runtime::clock::ClockOffset;
 
 #[derive(Debug, Default)]
 pub struct Chains {
@@ -13,6 +14,8 @@ pub struct Chains {
     is_interrupted: bool,
     /// The end of the recovery is final, so `move_end_here` no longer changes which entries are late.
     is_end_fixed: bool,
+    /// That of the last entry that was not late.
+    offset: ClockOffset,
 }
 
 /// A non-empty sequence of runs that follow each other.
@@ -64,6 +67,15 @@ impl Chains {
     /// Makes all entries so far part of the recovery, unless its end has been fixed.
     pub fn move_end_here(&mut self) {
         if !std::mem::replace(&mut self.is_end_fixed, true) {
+            self.all.iter_mut().flat_map(|Chain(runs)| runs).for_each(|run| run.is_late = false);
+        }
+    }
+
+    /// To be called before an entry that is not late is appended. § If the wall clocks were set back just before it,
+    /// the earlier entries only seemed late.
+    pub fn note_timely(&mut self, offset: ClockOffset) {
+        if std::mem::replace(&mut self.offset, offset).0 < offset.0 {
+            self.is_end_fixed = false;
             self.all.iter_mut().flat_map(|Chain(runs)| runs).for_each(|run| run.is_late = false);
         }
     }

@@ -71,8 +71,8 @@ pub(super) fn choose<'a>(
     for source in directories.iter().flat_map(|directory| directory.sources_of(group)) {
         let has_entry = source.snapshot.is_some_and(|snapshot| end.leaves_out(group, snapshot.index));
         match source.snapshot.map(|snapshot| Head::read(&mut snapshot.reader()?)).transpose() {
-            Ok(Some(head)) if has_entry || until.is_some_and(|until| head.stamp > until) => {
-                later_stamps.push(head.stamp)
+            Ok(Some(head)) if has_entry || until.is_some_and(|until| head.wall_time() > until) => {
+                later_stamps.push(head.wall_time())
             }
             Ok(head) => {
                 let of_snapshot = || Some(LogId::new(head?.last_log_id?.leader_id, source.snapshot?.index));
@@ -152,10 +152,10 @@ impl<'a> Replay<'a> {
         // the newest.
         let is_ahead = newest_bucket(state) >= source.end();
         match until {
-            Some(until) if state.stamp() > until || (is_ahead && replay.passes_time()) => {
-                Err(Obstacle::TooEarly(state.stamp().max(until)))
+            Some(until) if state.moment().wall() > until || (is_ahead && replay.passes_time()) => {
+                Err(Obstacle::TooEarly(state.moment().wall().max(until)))
             }
-            None if is_ahead && replay.passes_time() => Err(Obstacle::TooEarly(state.stamp())),
+            None if is_ahead && replay.passes_time() => Err(Obstacle::TooEarly(state.moment().wall())),
             _ if is_ahead || !source.fits(state.applied_id()) => Err(Obstacle::Gap),
             _ => Ok(replay),
         }

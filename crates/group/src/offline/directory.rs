@@ -9,7 +9,7 @@ use kvorum_command::{OpCode, Outline};
 use kvorum_protocol::slot::Slot;
 use kvorum_raft::log::{LogKey, RealDisk, Record, Salvaged, StoredSegment, read_durable_lsn, salvage};
 use kvorum_raft::{Entry, LOG_DIRECTORY, LogId, Membership, NodeFile, batch, named};
-use kvorum_runtime::clock::Timestamp;
+use kvorum_runtime::clock::{Moment, Timestamp};
 use kvorum_runtime::collections::SortedMap;
 use kvorum_topology::{GroupId, MoveId, Topology};
 use openraft::EntryPayload;
@@ -106,10 +106,14 @@ impl Directory {
         match found {
             Salvaged::Entry { key, entry, segment } => {
                 let chains = self.logs.entry(key).or_default();
-                let late_ms = until.and_then(|until| Some(stamp_of(&entry)?.as_ms() - until.as_ms())).unwrap_or(0);
+                let moment = until.and_then(|_| moment_of(&entry));
+                let late_ms = until.zip(moment).map_or(0, |(until, moment)| moment.wall().as_ms() - until.as_ms());
                 // § If `until` is the millisecond before a flush, recover all entries before the flush. Otherwise no
                 // value of `until` would bring back the writes acknowledged in the flush's own millisecond.
                 let is_left_out = end.leaves_out(key.0, entry.log_id.index);
+                if let Some(moment) = moment.filter(|_| !is_left_out && late_ms <= 0) {
+                    chains.note_timely(moment.offset);
+                }
                 if !is_left_out && late_ms == 1 && key.0 != GroupId::META && flush_stamp_of(&entry).is_some() {
                     chains.move_end_here();
                 } else if is_left_out || late_ms > 1 {
@@ -163,11 +167,11 @@ impl Source<'_> {
     }
 }
 
-/// The stamp of a data group's entry, if the entry has a flush or SWAPDB.
+/// The wall time of a data group's entry, if the entry has a flush or SWAPDB.
 pub fn flush_stamp_of(entry: &Entry) -> Option<Timestamp> {
     let EntryPayload::Normal(batch) = &entry.payload else { return None };
     let (header, ops) = batch::decode(batch).ok()?;
-    Outline::all(&ops).any(Outline::is_flush_or_swap).then_some(header.stamp)
+    Outline::all(&ops).any(Outline::is_flush_or_swap).then_some(header.calibration.offset.to_wall(header.stamp))
 }
 
 fn adoptions_in(group: GroupId, entry: &Entry) -> Vec<Adoption> {
@@ -180,9 +184,11 @@ fn adoptions_in(group: GroupId, entry: &Entry) -> Vec<Adoption> {
     Outline::all(&ops).filter(|op| op.header.code == OpCode::MOVE).filter_map(adoption).collect()
 }
 
-fn stamp_of(entry: &Entry) -> Option<Timestamp> {
+fn moment_of(entry: &Entry) -> Option<Moment> {
     match &entry.payload {
-        EntryPayload::Normal(batch) => batch::decode(batch).ok().map(|(header, _)| header.stamp),
+        EntryPayload::Normal(batch) => batch::decode(batch)
+            .ok()
+            .map(|(header, _)| Moment { clock: header.stamp, offset: header.calibration.offset }),
         EntryPayload::Blank | EntryPayload::Membership(_) => None,
     }
 }

@@ -10,7 +10,7 @@ use std::{io, slice, thread};
 use kvorum_config::Storage;
 use kvorum_keyspace::{HashSecret, Image};
 use kvorum_protocol::slot::SlotSet;
-use kvorum_runtime::clock::Timestamp;
+use kvorum_runtime::clock::{Moment, Timestamp};
 use kvorum_runtime::collections::{CollectTree, SortedMap};
 use kvorum_topology::{GroupId, Topology};
 
@@ -188,8 +188,9 @@ fn replay_groups<'a>(
     end: &RecoveryEnd,
 ) -> io::Result<Vec<Choice<'a>>> {
     let until = end.time;
-    let is_outdated =
-        |replay: &Replay<'_>| !replay.passes_time() && Some(replay.state.stamp().saturating_add(SILENCE_MAX)) < until;
+    let is_outdated = |replay: &Replay<'_>| {
+        !replay.passes_time() && Some(replay.state.moment().wall().saturating_add(SILENCE_MAX)) < until
+    };
     let replay_share = |share: &[GroupId]| -> io::Result<Vec<Choice<'a>>> {
         let mut choices: Vec<_> = share.iter().map(|group| choose(*group, directories, blank, end)).collect();
         for directory in directories {
@@ -232,8 +233,9 @@ fn take_images(
         supplied.entry(supplier_of(slot, &claimants, topology)).or_default().insert(slot);
     }
     let copy = |Replay { source, state, flushed_at, .. }: &Replay<'_>, slots: SlotSet| {
-        let reached = state.stamp();
-        let (directory, image) = (source.directory.path.clone(), state.keyspace.image(slots, until.unwrap_or(reached)));
+        let (reached, offset) = (state.moment().wall(), state.calibration.offset());
+        let at = Moment { clock: offset.to_group(until.unwrap_or(reached)), offset };
+        let (directory, image) = (source.directory.path.clone(), state.keyspace.image(slots, at));
         GroupCopy { group: state.id, directory, reached, flushed_at: *flushed_at, image }
     };
     let mut copies: Vec<_> =

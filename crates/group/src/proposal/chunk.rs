@@ -11,7 +11,7 @@ use kvorum_protocol::{Args, OwnedArgs, Protocol, Replies};
 use kvorum_raft::MESSAGE_BYTES_MAX;
 use kvorum_raft::batch::{self, BATCH_BYTES_MAX, CHUNK_BYTES_MAX};
 use kvorum_raft::log::WriteTrace;
-use kvorum_runtime::clock::Timestamp;
+use kvorum_runtime::clock::Moment;
 use kvorum_runtime::feature::Feature;
 use kvorum_topology::FIRST_LEVEL;
 
@@ -25,8 +25,8 @@ const ENTRY_BYTES_MIN: usize = 32 << 10;
 /// How much larger than its request an op may be, for its header and times. Its word lengths take less space than in
 /// the request.
 const OP_OVERHEAD_BYTES: usize = 24;
-/// Space in the buffer after a large op, for the marker of a forwarded call.
-const TRAILER_BYTES: usize = 48;
+/// Space in the buffer after a large op, for the marker of a forwarded call and the entry's clock offset.
+const TRAILER_BYTES: usize = 64;
 /// The marker of transactions has a short note too.
 const WHOLE_TRAILER_BYTES: usize = 2 * TRAILER_BYTES;
 /// Limit on the memory that is reserved for ops that may never be added.
@@ -117,6 +117,8 @@ pub enum FollowFence {
     Operator { generation: u64 },
     /// The group admits the `StreamStep` with which the chunk ends.
     Stream { has_transaction: bool },
+    /// For a REWIND op instead: the group follows. The next entry is stamped only after the clock has been set back.
+    Rewind,
 }
 
 /// What the proposer does for a chunk of transactions and scripts.
@@ -141,7 +143,7 @@ pub trait Reach: Send + Sync {
     fn names_any(&self, test: &dyn Fn(&[u8]) -> bool) -> bool;
 }
 
-type Plan = Box<dyn FnOnce(&mut Chunk, Timestamp) -> bool + Send + Sync>;
+type Plan = Box<dyn FnOnce(&mut Chunk, Moment) -> bool + Send + Sync>;
 
 impl std::fmt::Debug for Requests {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
@@ -244,7 +246,7 @@ impl Chunk {
         self,
         bytes: usize,
         reach: Arc<dyn Reach>,
-        plan: impl FnOnce(&mut Self, Timestamp) -> bool + Send + Sync + 'static,
+        plan: impl FnOnce(&mut Self, Moment) -> bool + Send + Sync + 'static,
     ) -> Result<Self, WireError> {
         self.with_requests(bytes, Requests::Plan(Box::new(plan), reach))
     }
@@ -320,14 +322,14 @@ impl Chunk {
     }
 
     /// See [`Self::planned_by`].
-    pub(crate) fn plan(&mut self, stamp: Timestamp) -> bool {
+    pub(crate) fn plan(&mut self, now: Moment) -> bool {
         self.read_bytes = 0;
         let Some(Requests::Plan(plan, _)) = self.requests.take().map(|requests| *requests) else { return false };
-        plan(self, stamp)
+        plan(self, now)
     }
 
     /// Adds the op of a write. Nothing is added if planning fails.
-    pub fn push_write(&mut self, target: Target, args: &Args<'_>, now: Timestamp) -> Result<(), WireError> {
+    pub fn push_write(&mut self, target: Target, args: &Args<'_>, now: Moment) -> Result<(), WireError> {
         let code = target.code().expect("a write has an op code");
         self.follows_links |= target.row.follows_links;
         self.push_op(code, target.key_slot, args.span(), |writer| target.plan(args, now, writer))

@@ -11,7 +11,7 @@ use kvorum_command::{Feed, Wait};
 use kvorum_keyspace::types::stream::{Stream, StreamId};
 use kvorum_keyspace::{Collection, Keyspace, Lookup, Time, ValueType};
 use kvorum_protocol::slot::KeySlot;
-use kvorum_runtime::clock::Timestamp;
+use kvorum_runtime::clock::{ClockOffset, Timestamp};
 
 use crate::proposal::chunk::WaiterId;
 
@@ -125,7 +125,7 @@ impl KeyQueues {
     }
 
     /// For each consumer group, the first waiter that can claim a pending entry, and the time from which it can.
-    pub fn next_claims(&self, key: &[u8], stock: Stock<'_>) -> Vec<(Timestamp, WaiterId)> {
+    pub fn next_claims(&self, key: &[u8], stock: Stock<'_>, offset: ClockOffset) -> Vec<(Timestamp, WaiterId)> {
         let queues = self.0.iter().flat_map(|value| value.queues.iter().map(|queue| (value.database, queue)));
         let claims = queues.filter_map(|(database, (group, queue))| {
             let &(idle_ms, id) = queue.claimers.first()?;
@@ -135,7 +135,8 @@ impl KeyQueues {
                 // The consumer group was replaced and has no idle queue yet. An attempt creates that queue.
                 return Some((stock.stamp, id));
             }
-            Some((Timestamp(stream.earliest_delivery(&group)?.as_ms().saturating_add(idle_ms)), id))
+            let delivered_at = offset.to_group(stream.earliest_delivery(&group)?);
+            Some((Timestamp(delivered_at.as_ms().saturating_add(idle_ms)), id))
         });
         claims.collect()
     }

@@ -26,7 +26,7 @@ use kvorum_command::{Feed, Outline, Target, Wait, WireError};
 use kvorum_keyspace::{Keyspace, Time};
 use kvorum_protocol::slot::KeySlot;
 use kvorum_protocol::{OwnedArgs, Protocol};
-use kvorum_runtime::clock::Timestamp;
+use kvorum_runtime::clock::{ClockOffset, Moment, Timestamp};
 use kvorum_runtime::collections::CollectTree;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Notify, oneshot};
@@ -105,6 +105,7 @@ struct Waiter {
 /// The attempts for one entry.
 struct Round<'a> {
     stock: Stock<'a>,
+    offset: ClockOffset,
     level: u16,
     /// Keys to look at, each with what the entry may add to it.
     keys: BTreeMap<Bytes, Vec<Feed>>,
@@ -274,12 +275,18 @@ impl Waiters {
         let newcomers: Vec<_> = submissions.extract_if(.., goes_last).collect();
         let bytes: usize = submissions.iter().chain(&newcomers).map(|submission| submission.chunk.bytes()).sum();
         let bytes = bytes.saturating_sub(OTHER_BYTES_MAX);
-        let mut round =
-            Round { stock: Stock { keyspace, stamp: time.stamp }, level, keys, attempts: Vec::new(), bytes };
+        let mut round = Round {
+            stock: Stock { keyspace, stamp: time.stamp },
+            offset: time.offset,
+            level,
+            keys,
+            attempts: Vec::new(),
+            bytes,
+        };
         while let Some((key, expected)) = round.keys.pop_first() {
             let Some(queues) = registry.queues_of(&key) else { continue };
             let mut due = queues.due(&key, &expected, round.stock, ATTEMPTS_MAX);
-            let mut claims = queues.next_claims(&key, round.stock);
+            let mut claims = queues.next_claims(&key, round.stock, time.offset);
             due.extend(claims.extract_if(.., |(at, _)| *at <= time.clock).map(|(_, id)| id));
             registry.alarms.set(&key, claims.into_iter().map(|(at, _)| at).min());
             for id in due {
@@ -416,7 +423,12 @@ impl Registry {
         debug_assert!(waiter.wait.is_some(), "a waiter is queued before its first attempt has ended");
         // § Nothing is taken for a client that is known to have gone.
         let Some(outcome) = waiter.idle.take_if(|outcome| !outcome.is_closed()) else { return };
-        let chunk = Chunk::of_attempt(id, &waiter.request, round.level, round.stock.stamp);
+        let chunk = Chunk::of_attempt(
+            id,
+            &waiter.request,
+            round.level,
+            Moment { clock: round.stock.stamp, offset: round.offset },
+        );
         let mut chunk = chunk.expect("the first attempt was planned from the same request");
         chunk.mark(waiter.ticket, Bytes::new);
         chunk.awaited = waiter.wait.as_ref().filter(|wait| !wait.needs_keys).map(|wait| {
@@ -459,7 +471,7 @@ impl Chunk {
         id: WaiterId,
         request: &BlockingRequest,
         level: u16,
-        now: Timestamp,
+        now: Moment,
     ) -> Result<Self, WireError> {
         let mut chunk = Self::at_level(request.protocol, level).in_database(request.database);
         chunk.waiter = Some(id);

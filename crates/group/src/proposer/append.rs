@@ -6,7 +6,7 @@ use bytes::Bytes;
 use kvorum_command::op::EntryFacts;
 use kvorum_raft::batch::{self, BatchHeader, BatchKind};
 use kvorum_raft::{Batch, Completion, GroupLog, LeaderId, LogId, TypeConfig};
-use kvorum_runtime::clock::{Boottime, Timestamp};
+use kvorum_runtime::clock::{Boottime, Calibration, Timestamp};
 use kvorum_runtime::feature::Feature;
 use kvorum_runtime::planted::{self, Bug};
 use openraft::errors::ClientWriteError;
@@ -60,8 +60,19 @@ impl Appender {
 
     pub fn next_entry(&mut self) -> EntryFacts {
         self.seq += 1;
-        self.stamp = self.stamp.max(self.state.stamp()).max(self.state.clock.now(Boottime::now()));
-        EntryFacts { stamp: self.stamp, seq: self.seq, level: self.state.present_level(), op_shift: 0 }
+        let now = self.state.stamp().max(self.state.clock.now(Boottime::now()));
+        // The clock of a group that follows a source may have been set back.
+        self.stamp = if self.state.is_following() { now } else { self.stamp.max(now) };
+        let level = self.state.present_level();
+        EntryFacts { stamp: self.stamp, offset: self.calibration_at(level).offset, seq: self.seq, level, op_shift: 0 }
+    }
+
+    /// § The times of a followed Redis are stored as they come, from the first entry on.
+    fn calibration_at(&self, level: u16) -> Calibration {
+        if level < Feature::ClockOffsets.level() || self.state.keyspace.is_expiry_suspended() {
+            return Calibration::default();
+        }
+        self.state.proposed_calibration.load()
     }
 
     pub fn is_all_appended(&self) -> bool {
@@ -70,8 +81,13 @@ impl Appender {
 
     /// With a `direct_id` the entry takes the direct path, if it can.
     pub async fn append(&mut self, leadership: &Leadership, proposal: Proposal, direct_id: Option<LogId>) {
-        let Proposal { kind, entry: EntryFacts { stamp, seq, level, .. }, mut submissions, load, evaluated_bytes } =
-            proposal;
+        let Proposal {
+            kind,
+            entry: EntryFacts { stamp, offset, seq, level, .. },
+            mut submissions,
+            load,
+            evaluated_bytes,
+        } = proposal;
         // § An evaluated entry must find the data that its evaluation saw.
         assert_eq!(seq, self.seq, "another entry was begun after this one");
         debug_assert!(direct_id.is_none() || leadership.window.in_flight().0 == 0, "a direct write overtakes an entry");
@@ -84,7 +100,8 @@ impl Appender {
         let count = submissions.iter().map(|submission| submission.chunk.op_count).sum();
         self.state.metrics.ops.increment(u64::from(count));
         let durable = submissions.iter().any(|submission| submission.chunk.durable);
-        let header = BatchHeader { level, kind, count, stamp, origin, seq, durable };
+        let calibration = Calibration { offset, ..self.calibration_at(level) };
+        let header = BatchHeader { level, kind, count, stamp, calibration, origin, seq, durable };
         self.expected.note_proposal(&leadership.window, self.log.batch_count());
         let has_attempts = submissions.iter().any(|submission| submission.chunk.waiter.is_some());
         let batch = encode(&header, &mut submissions);
@@ -199,7 +216,7 @@ fn encode(header: &BatchHeader, submissions: &mut [Submission]) -> Batch {
         first_op += chunk.op_count;
     }
     if let [only] = submissions
-        && let Some(ops) = only.chunk.take_ops_with_header(batch::trailer_bytes(&markers))
+        && let Some(ops) = only.chunk.take_ops_with_header(batch::bytes_behind_ops(header, &markers))
     {
         return batch::encode_in_place(header, ops, &markers);
     }

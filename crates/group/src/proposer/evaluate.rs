@@ -183,7 +183,7 @@ impl Evaluator {
 
     /// § The notices are reported before another entry is applied, so a tracking client hears of every later change.
     fn answer_unlogged(&self, leader: LeaderId, entry: EntryFacts, unlogged: Vec<(Submission, Vec<TrackingNotice>)>) {
-        let (state, time) = (&self.state, Time::new(entry.stamp, entry.stamp));
+        let (state, time) = (&self.state, Time::new(entry.stamp, entry.stamp).with_offset(entry.offset));
         let leadership = (leader.term, leader.node_id);
         for (submission, notices) in unlogged {
             for notice in notices {
@@ -319,7 +319,7 @@ impl Evaluator {
             };
             if bytes >= BATCH_BYTES_MAX {
                 evaluated.left.push(submission);
-            } else if submission.chunk.plan(entry.stamp)
+            } else if submission.chunk.plan(entry.moment())
                 && owns(&submission.chunk)
                 && evaluated.fitting.try_add(submission.chunk.op_bytes(), &self.state.keyspace)
             {

@@ -57,6 +57,7 @@ fn holds(fence: FollowFence, chunk: &Chunk, state: &GroupState) -> bool {
     match fence {
         FollowFence::Link { version, .. } => state.following.lock().version == version,
         FollowFence::Stream { .. } => chunk.stream_step().is_some_and(|step| state.admits(&step)),
+        FollowFence::Rewind => state.is_following(),
         FollowFence::Operator { generation } => {
             let is_vacant = state.is_vacant() && Slot::all().all(|slot| state.keyspace.owns(slot));
             let following = state.following.lock();

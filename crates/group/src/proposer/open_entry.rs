@@ -45,7 +45,7 @@ pub struct Opening {
 impl Opening {
     /// Whether a batch with these ops may share an entry with others.
     pub fn may_share(header: &BatchHeader, batch: &Batch, ops: &[u8]) -> bool {
-        let has_trailer = batch.0.len() > batch::HEADER_BYTES + ops.len();
+        let has_trailer = batch.0.len() > batch::HEADER_BYTES + ops.len() + batch::bytes_behind_ops(header, &[]);
         // § A former source follows from the entry behind a promotion, which is durable.
         header.kind == BatchKind::Ops && !header.durable && !has_trailer && ops.len() <= SHARED_BYTES_MAX
     }
@@ -54,6 +54,7 @@ impl Opening {
     pub fn takes(&self, header: &BatchHeader, ops: &[u8]) -> bool {
         self.entry.as_ref().is_some_and(|open| {
             (header.stamp, header.level) == (open.header.stamp, open.header.level)
+                && header.calibration == open.header.calibration
                 && open.header.count + header.count <= BATCH_OPS_MAX
                 && open.ops.len() + ops.len() <= BATCH_BYTES_MAX
         })

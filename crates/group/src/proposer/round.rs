@@ -128,5 +128,5 @@ impl<'a> Round<'a> {
 /// The applied stamp and the group clock. The next entry's stamp will not be below that clock.
 pub fn time_of(state: &GroupState) -> Time {
     let stamp = state.stamp();
-    Time::new(stamp, state.clock.now(Boottime::now()).max(stamp))
+    Time::new(stamp, state.clock.now(Boottime::now()).max(stamp)).with_offset(state.calibration.offset())
 }

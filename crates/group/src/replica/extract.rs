@@ -1,7 +1,8 @@
 //! Reads a replica's committed entries for a group of a standby, and leaves out what does not concern its slots.
 //!
 //! ```text
-//! entry:  index u64 | term u64 | stamp i64 | seq u64 | level u16 | isolated u8 | count u32 | (number u32 | op) ...
+//! entry:  index u64 | term u64 | stamp i64 | seq u64 | level u16 | clock offset i64, from level 8 on
+//!         | isolated u8 | count u32 | (number u32 | op) ...
 //! ```
 //! Integers are little-endian. Entries without such ops are left out, apart from the last. Steps of slot moves come
 //! without their pages, since the standby has the keys.
@@ -17,7 +18,8 @@ use kvorum_protocol::slot::SlotSet;
 use kvorum_raft::Entry;
 use kvorum_raft::batch::{self, BatchKind};
 use kvorum_raft::log::READ_BYTES_MAX;
-use kvorum_runtime::clock::Timestamp;
+use kvorum_runtime::clock::{ClockOffset, Timestamp};
+use kvorum_runtime::feature::Feature;
 use kvorum_runtime::ledger::{Part, Reservation};
 use openraft::EntryPayload;
 use serde::{Deserialize, Serialize};
@@ -198,6 +200,9 @@ impl Encoder {
             self.open.put_u64_le(number);
         }
         self.open.put_u16_le(level);
+        if let Some(header) = header.filter(|_| level >= Feature::ClockOffsets.level()) {
+            self.open.put_i64_le(header.calibration.offset.0);
+        }
         self.open.put_u8(header.is_some_and(|header| header.kind == BatchKind::Isolated).into());
         self.open.put_u32_le(count as u32);
         let (mut rest, mut unshared_bytes) = (&ops[..], ops.len());
@@ -228,7 +233,9 @@ impl<'a> ExtractedEntry<'a> {
     pub fn take(bytes: &mut &'a [u8]) -> Option<Self> {
         let place = LogPlace { index: bytes.try_get_u64_le().ok()?, term: Some(bytes.try_get_u64_le().ok()?) };
         let (stamp, seq) = (Timestamp(bytes.try_get_i64_le().ok()?), bytes.try_get_u64_le().ok()?);
-        let facts = EntryFacts { stamp, seq, level: bytes.try_get_u16_le().ok()?, op_shift: 0 };
+        let level = bytes.try_get_u16_le().ok()?;
+        let offset_ms = if level >= Feature::ClockOffsets.level() { bytes.try_get_i64_le().ok()? } else { 0 };
+        let facts = EntryFacts { stamp, offset: ClockOffset(offset_ms), seq, level, op_shift: 0 };
         let (is_isolated, count) = (bytes.try_get_u8().ok()? != 0, bytes.try_get_u32_le().ok()?);
         let ops = *bytes;
         (0..count).try_for_each(|_| take_op(bytes).map(drop))?;

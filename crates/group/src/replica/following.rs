@@ -73,8 +73,13 @@ impl Group {
     /// Whether the group's nodes have the memory for these writes of the source. No entry may be in flight. § This may
     /// block for as long as the writes take.
     pub fn has_memory_for(&self, ops: &[u8]) -> bool {
-        let entry =
-            EntryFacts { stamp: self.state.stamp(), seq: 1, level: self.state.level.load(Relaxed), op_shift: 0 };
+        let entry = EntryFacts {
+            stamp: self.state.stamp(),
+            offset: self.state.calibration.offset(),
+            seq: 1,
+            level: self.state.level.load(Relaxed),
+            op_shift: 0,
+        };
         let (forecast, headroom) = (Forecast::new(entry.level, []), self.memory.headroom(self.id()));
         Fitting::new(forecast, headroom).fits_whole(ops, self.keyspace(), entry, &self.memory.ledger)
     }
@@ -86,7 +91,13 @@ impl Group {
         // The batch is in memory already, which is one of its entry's two copies.
         let built = WorstCase { logged_bytes: ops.len() as u64 / 2, ..WorstCase::default() };
         let headroom = self.standby_headroom().for_built_entry(built);
-        let entry = EntryFacts { stamp: state.stamp(), seq: 1, level: state.present_level(), op_shift: 0 };
+        let entry = EntryFacts {
+            stamp: state.stamp(),
+            offset: state.calibration.offset(),
+            seq: 1,
+            level: state.present_level(),
+            op_shift: 0,
+        };
         let fitting = Fitting::new(Forecast::new(entry.level, []), headroom);
         let first_code = Outline::all(ops).next().map(|op| op.header.code);
         let fits = match first_code {

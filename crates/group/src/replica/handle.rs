@@ -271,7 +271,7 @@ impl Group {
             let wall = Timestamp::wall_now().max(stamp);
             return Time::new(wall, wall);
         }
-        Time::new(stamp, self.state.clock.now(now).max(stamp))
+        Time::new(stamp, self.state.clock.now(now).max(stamp)).with_offset(self.state.calibration.offset())
     }
 
     /// § Reports every change from now on. Call this when the node's observer has just become interested.

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use kvorum_keyspace::{Image, ImageKey, ParkedCapture, ReadAhead, SnapshotCapture};
 use kvorum_protocol::slot::{Slot, SlotSet};
 use kvorum_raft::blocking;
-use kvorum_runtime::clock::Timestamp;
+use kvorum_runtime::clock::Moment;
 use kvorum_runtime::ledger::{POLL_INTERVAL, TransferReservation};
 
 use crate::replica::handle::Group;
@@ -20,7 +20,7 @@ const PASS_COUNT: u64 = 2;
 pub struct BackupImage {
     state: Arc<GroupState>,
     pub slots: SlotSet,
-    stamp: Timestamp,
+    at: Moment,
     /// One capture for each remaining pass.
     passes: Vec<ParkedCapture>,
     reservation: TransferReservation,
@@ -35,7 +35,7 @@ impl BackupImage {
         while let Some(export) = if is_last { ahead.next_of(&mut capture) } else { capture.next() } {
             self.reservation.advance(export.key_count(), capture.kept_bytes());
             if self.slots.contains(export.key_slot().slot()) {
-                export.live_keys(self.stamp).try_for_each(&mut *visit)?;
+                export.live_keys(self.at).try_for_each(&mut *visit)?;
             }
         }
         Some(())
@@ -56,7 +56,7 @@ impl Group {
     /// confirmed first. It is taken between two entries, so it holds all of a transaction or none of it. Applying
     /// pauses while one pointer per sub-table is copied; reads and heartbeats go on.
     pub async fn take_image(&self, wanted: SlotSet) -> Option<Image> {
-        self.between_entries(wanted, |state, slots| state.keyspace.image(slots, state.stamp())).await
+        self.between_entries(wanted, |state, slots| state.keyspace.image(slots, state.moment())).await
     }
 
     /// Like [`Self::take_image`], within the node's memory limit.
@@ -65,7 +65,7 @@ impl Group {
         let take = move |state: &Arc<GroupState>, slots| BackupImage {
             state: state.clone(),
             slots,
-            stamp: state.stamp(),
+            at: state.moment(),
             passes: (0..PASS_COUNT).map(|_| state.keyspace.begin_capture_of_keys(slots).park()).collect(),
             reservation: TransferReservation::new(
                 &ledger,

@@ -11,7 +11,8 @@ use arc_swap::ArcSwap;
 use kvorum_raft::election::{LeaderSighting, RoleChanges, led_before, sighted, won};
 use kvorum_raft::log::Space;
 use kvorum_raft::{Acks, LeaderId, StoredMembership, Walls, lease_of};
-use kvorum_runtime::clock::{Boottime, Timestamp, alarm_unless_near, until_tick};
+use kvorum_runtime::clock::{Boottime, ClockAlarm, STEP_MS_MIN, Timestamp, alarm_unless_near, until_tick};
+use kvorum_runtime::feature::Feature;
 use kvorum_runtime::planted::{self, Bug};
 use kvorum_topology::{DiskSpace, ReplicaId};
 use openraft::async_runtime::watch::WatchReceiver;
@@ -23,6 +24,7 @@ use crate::replica::handle::{TransferError, TransferRequest};
 use crate::replica::leader_transfer::{self, Late, Leaderships};
 use crate::replica::liveness::{Liveness, Look};
 use crate::replica::settings::Reads;
+use crate::replica::timekeeper::knows_walls_of_voters;
 use crate::state_machine::{GroupRaft, GroupState};
 
 /// How often the lease is prolonged and the group clock slewed. A fraction of the lease (200 ms by default).
@@ -129,7 +131,8 @@ impl LeadershipTask {
     /// Whether all entries are applied, and the replica either follows, or is the sole voter and has the right time.
     fn has_nothing_to_do(&self, look: Look) -> bool {
         let leads_alone = || {
-            let lead_ms = self.walls.agreed().0 - self.state.clock.now(Boottime::now()).0;
+            let clock = self.state.clock.now(Boottime::now());
+            let lead_ms = self.agreed_near(clock).0 - clock.0;
             look.is_open && lead_ms.abs() <= 1 && self.state.applied().membership.voter_ids().eq([self.state.replica.0])
         };
         look.applied == look.logged && (won(&self.raft, self.state.found_term).is_none() || leads_alone())
@@ -197,11 +200,7 @@ impl LeadershipTask {
             return true;
         }
         let others = membership.voter_ids().filter(|voter| *voter != self.state.replica.0).count();
-        let are_known = |count| {
-            let nodes =
-                membership.nodes().filter(|(replica, _)| membership.voter_ids().any(|voter| voter == **replica));
-            self.walls.are_known(nodes.map(|(_, member)| member.node), count)
-        };
+        let are_known = |count| knows_walls_of_voters(&self.walls, membership, count);
         let now = Boottime::now();
         let since = match self.waits_for_walls {
             Some((leader, since)) if leader == own => since,
@@ -215,8 +214,7 @@ impl LeadershipTask {
         if self.current.as_ref().is_some_and(|current| current.leader == own) {
             return;
         }
-        let alarm = self.state.clock.start(self.state.last_stamp(), self.walls.agreed(), Boottime::now());
-        if let Some(alarm) = alarm {
+        if let Some(alarm) = self.start_clock() {
             self.warn_of_clock(alarm);
         }
         let leadership = Arc::new(Leadership::new(own));
@@ -225,6 +223,26 @@ impl LeadershipTask {
         self.leads.send_replace(true);
         self.state.metrics.leader_changes.increment(1);
         tracing::info!(group = %self.state.id, term = own.term, "this node leads the group");
+    }
+
+    fn start_clock(&self) -> Option<ClockAlarm> {
+        let (last, now) = (self.state.last_stamp(), Boottime::now());
+        let calibration =
+            if self.state.is_founded() { self.state.calibration.load() } else { self.walls.usual_calibration.load() };
+        self.state.proposed_calibration.store(calibration);
+        let wall = match self.state.clock.expected(last, now) {
+            Some(expected) => self.agreed_near(expected),
+            // § Of two clocks the earlier counts, because a key that lives too long can still be deleted, while an
+            // expired key cannot be restored.
+            None => calibration.resume_at(self.walls.agreed().earlier),
+        };
+        self.state.clock.start(last, wall, now)
+    }
+
+    /// The agreed wall clock in the group's time, for a group whose own clock says `clock`.
+    fn agreed_near(&self, clock: Timestamp) -> Timestamp {
+        let offset = self.state.proposed_calibration.offset();
+        offset.to_group(self.walls.agreed().nearest(offset.to_wall(clock)))
     }
 
     /// Extends the lease from the last quorum ack. § The quorum is that of the applied membership. The final step of
@@ -257,14 +275,18 @@ impl LeadershipTask {
             return;
         }
         let now = Boottime::now();
-        let own_lead = Timestamp::wall_now().0 - self.state.clock.now(now).0;
-        let alarm = self.state.clock.slew(self.walls.agreed(), now);
+        let clock = self.state.clock.now(now);
+        let own_lead = self.state.proposed_calibration.offset().to_group(Timestamp::wall_now()).0 - clock.0;
+        let agreed = self.agreed_near(clock);
+        let is_for_timekeeper =
+            (agreed.0 - clock.0).abs() > STEP_MS_MIN && self.state.present_level() >= Feature::ClockOffsets.level();
+        let alarm = if is_for_timekeeper { None } else { self.state.clock.slew(agreed, now) };
         if let Some(alarm) = alarm_unless_near(own_lead).or(alarm) {
             self.warn_of_clock(alarm);
         }
     }
 
-    fn warn_of_clock(&mut self, alarm: kvorum_runtime::clock::ClockAlarm) {
+    fn warn_of_clock(&mut self, alarm: ClockAlarm) {
         self.state.metrics.stamps_clamped.increment(1);
         let now = Instant::now();
         if self.clock_warned.is_none_or(|warned| now - warned > CLOCK_WARNING_INTERVAL) {

@@ -10,6 +10,7 @@ use kvorum_config::Storage;
 use kvorum_keyspace::{DUE_KEY_BYTES_MAX, DueKey, FIELDS_PER_STEP, Keyspace};
 use kvorum_protocol::Protocol;
 use kvorum_protocol::slot::{KeySlot, Slot};
+use kvorum_raft::Walls;
 use kvorum_raft::log::{GroupLog, Space};
 use kvorum_raft::snapshot::LogSize;
 use kvorum_runtime::clock::until_tick;
@@ -19,6 +20,7 @@ use tokio::sync::watch;
 
 use crate::proposal::{Chunk, ChunkOutcome};
 use crate::replica::handle::Group;
+use crate::replica::timekeeper::Timekeeper;
 use crate::state_machine::Applied;
 
 const TICK: Duration = Duration::from_millis(100);
@@ -60,6 +62,7 @@ const REPLAYED_ENTRIES_MIN: u64 = 10_000;
 pub type FoundingSlots = Arc<dyn Fn(GroupId) -> Vec<Slot> + Send + Sync>;
 
 pub struct Upkeep {
+    pub walls: Arc<Walls>,
     pub group: Arc<Group>,
     pub log: GroupLog,
     pub founding_slots: FoundingSlots,
@@ -151,6 +154,7 @@ impl Upkeep {
     pub async fn run(self) {
         let mut resume = KeySlot::new(0).expect("0 is a key slot");
         let mut covered = Covered::default();
+        let mut timekeeper = Timekeeper::new(self.group.clone(), self.walls.clone());
         let mut log_memory = Reservation::new(&self.group.memory.ledger, Part::Log);
         loop {
             // § Found the group even when disk space is short, because a group without its slots cannot even answer
@@ -158,6 +162,7 @@ impl Upkeep {
             if self.group.leads() {
                 self.found().await;
             }
+            timekeeper.check().await;
             // When disk space is short, keep the rest of it for requests that clients wait for.
             let more_due = if self.group.leads() && !self.group.refuses_writes() {
                 self.stamp().await;
@@ -193,12 +198,13 @@ impl Upkeep {
         let _ = self.group.submit(chunk).await;
     }
 
-    /// Logs the time if the group has been quiet. § A replica that was away and may lead next must learn the group's
-    /// time from an entry that reaches it promptly, and a quiet group has few entries.
+    /// Logs the time if the group has been quiet or has a new calibration. § A replica that was away and may lead next
+    /// must learn the group's time from an entry that reaches it promptly, and a quiet group has few entries.
     async fn stamp(&self) {
         let time = self.group.time();
         // Before the first entry there is no stamp yet.
-        if time.clock.as_ms().saturating_sub(time.stamp.as_ms()) > STAMP_INTERVAL_MS {
+        let is_quiet = time.clock.as_ms().saturating_sub(time.stamp.as_ms()) > STAMP_INTERVAL_MS;
+        if is_quiet || self.group.has_unlogged_calibration() {
             self.group.stamp().await;
         }
     }

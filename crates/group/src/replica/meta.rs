@@ -205,7 +205,8 @@ pub async fn propose(
     if op.level() > level {
         return Err(MetaError::Level { needed: op.level() }.into());
     }
-    let header = BatchHeader { level, kind, count: 1, stamp, origin, seq, durable: true };
+    let header =
+        BatchHeader { level, kind, count: 1, stamp, calibration: Default::default(), origin, seq, durable: true };
     let (answer, receiver) = oneshot::channel();
     state.waiting.lock().insert(seq, answer);
     let (refused, refusal) = oneshot::channel();

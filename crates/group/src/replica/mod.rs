@@ -7,6 +7,7 @@
 //! | `moves`, `following`, `image` | the calls of slot moves, of the link to a followed Redis, and of backups |
 //! | `waiting`, `watching`, `inquiry` | blocking commands, WATCH, and what has become of a forwarded call |
 //! | `leadership`, `leader_transfer` | opening and closing the lease and the proposer's intake; the next leader |
+//! | `timekeeper` | what the leader does when the wall clocks are stepped |
 //! | `liveness` | whether the deadlines of requests run |
 //! | `replica_reads`, `read_rounds` | reads at a follower |
 //! | `maintenance`, `trimming`, `retention` | expiry and snapshots; purging a log in memory; freeing log segments |
@@ -24,7 +25,7 @@
 //! |---|---|---|---|
 //! | proposer | chunks | forms and proposes entries | `group/proposer/` |
 //! | leadership | openraft's state; 20 ms, or 100 ms without a lease | keeps the lease and the clock | `leadership` |
-//! | maintenance | a timer | expires keys, takes snapshots | `maintenance` |
+//! | maintenance | a timer | logs the time, expires keys, takes snapshots | `maintenance` |
 //! | memory account | applied entries | updates the node's memory use | `maintenance` |
 //! | indexer | applied entries, searches | takes cuts for the search indexes, links vectors | `indexer` |
 //! | trimming | a growing log, a timer | drops applied entries of a log in memory | `trimming` |
@@ -60,6 +61,7 @@ mod standby_cursors;
 mod start;
 #[cfg(test)]
 mod storage_tests;
+mod timekeeper;
 mod trimming;
 mod waiting;
 mod watching;

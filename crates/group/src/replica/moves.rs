@@ -131,8 +131,13 @@ impl Group {
 
     /// Logs one step of a move and waits until it is applied. The slot's state then shows whether the step took effect.
     pub async fn log_move(&self, slot: Slot, op: &MoveOp, page: &[u8]) -> Result<(), NoLeader> {
+        self.log_shifted_move(slot, op, page, 0).await
+    }
+
+    /// Like [`Self::log_move`]. An adoption adds `shift_ms` to the slot's expiry times.
+    pub async fn log_shifted_move(&self, slot: Slot, op: &MoveOp, page: &[u8], shift_ms: i64) -> Result<(), NoLeader> {
         let mut chunk = Chunk::new(Protocol::Resp2);
-        chunk.push_move(slot, op, page);
+        chunk.push_shifted_move(slot, op, page, shift_ms);
         match self.submit(chunk).await {
             ChunkOutcome::Replied { .. } => Ok(()),
             ChunkOutcome::FoundNothing { .. }

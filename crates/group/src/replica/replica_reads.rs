@@ -71,7 +71,8 @@ impl Group {
     pub fn read_confirmed<R>(&self, confirmation: Confirmation, read: impl FnOnce(&Keyspace, Time) -> R) -> Option<R> {
         self.state.progress.read_outside_installs(|| {
             let stamp = self.state.stamp();
-            read(self.keyspace(), Time::new(stamp, confirmation.clock_at(Boottime::now()).max(stamp)))
+            let time = Time::new(stamp, confirmation.clock_at(Boottime::now()).max(stamp));
+            read(self.keyspace(), time.with_offset(self.state.calibration.offset()))
         })
     }
 

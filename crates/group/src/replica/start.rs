@@ -366,6 +366,7 @@ fn start_maintenance(seed: &ReplicaSeed, group: &Arc<Group>, floor: watch::Sende
         tasks.start_on(trimmer.run(), runtime);
     }
     let upkeep = Upkeep {
+        walls: seed.walls.clone(),
         group: group.clone(),
         log: group.log.clone(),
         founding_slots: seed.founding_slots.clone(),

@@ -55,7 +55,8 @@ impl Group {
     ) -> Result<Waiting<'_>, WireError> {
         let (id, registered) = self.state.waiters.add(request.clone(), ticket);
         let mut waiting = Waiting { group: self, id, outcome: None, timeout_ms: None, first_outcome: None };
-        let mut chunk = Chunk::of_attempt(id, &request, self.state.level.load(Ordering::Relaxed), self.time().clock)?;
+        let mut chunk =
+            Chunk::of_attempt(id, &request, self.state.level.load(Ordering::Relaxed), self.time().moment())?;
         chunk.mark(ticket, Bytes::new);
         let (since, mut gone) = (Instant::now(), std::pin::pin!(gone.fuse()));
         // § The caller may have no memory for the queues, which the attempt could join before the next look at `gone`.

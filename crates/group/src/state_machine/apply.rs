@@ -36,7 +36,7 @@ use crate::state_machine::group_state::GroupState;
 use crate::state_machine::observer::{Report, ReportedEntry};
 use crate::state_machine::standby_ops::replayed_facts;
 use crate::state_machine::tracks::Anchor;
-use crate::state_machine::{following, group_op};
+use crate::state_machine::{following, group_op, move_op};
 
 /// Ops that are applied before yielding to the thread's other tasks. A replica that catches up has millions of ops to
 /// apply, while leaders on the same thread have heartbeats to send and clients to serve.
@@ -73,6 +73,9 @@ pub(super) fn extra_ops_of_batch(state: &GroupState, batch: &Batch) -> usize {
     let Ok((header, ops)) = batch::decode(batch) else { return 0 };
     // Even a look at each op of a huge transaction would hold up heartbeats.
     if state.keyspace.has_much_garbage() || header.count > USUAL_OPS_MAX {
+        return usize::MAX;
+    }
+    if header.durable && Outline::all(&ops).any(move_op::is_shifted_adoption) {
         return usize::MAX;
     }
     if header.origin == state.origin && state.pending.has_long_read(header.seq) {
@@ -153,7 +156,7 @@ pub fn apply_entry(state: &GroupState, entry: &Entry) -> io::Result<usize> {
 #[cold]
 fn apply_under_mark(state: &GroupState, marks: &ReplicaMarks, log_id: LogId, batch: &Batch) -> io::Result<u32> {
     let (header, _) = batch::decode(batch).map_err(|error| corrupt(log_id, &error))?;
-    let marked = marks.begin(log_id.index, header.stamp);
+    let marked = marks.begin(log_id.index, header.calibration.offset.to_wall(header.stamp));
     let count = apply_batch(state, log_id, batch, None)?;
     let committed_index = state.heard_commit.lock().map_or(0, |committed| committed.index);
     marked.end(committed_index);
@@ -172,6 +175,7 @@ fn apply_batch(state: &GroupState, log_id: LogId, batch: &Batch, place: Option<E
     if header.level >= Feature::ProvenHistory.level() {
         state.proposers.lock().note(Anchor { index: log_id.index, nonce: header.origin.nonce });
     }
+    state.calibration.store(header.calibration);
     let stamp = state.advance_stamp(log_id.index, header.stamp);
     state.outcomes.expire(stamp);
     let own = if header.origin == state.origin {
@@ -186,8 +190,8 @@ fn apply_batch(state: &GroupState, log_id: LogId, batch: &Batch, place: Option<E
         Outline::all(&body).for_each(|op| op.add_linked(&state.keyspace, first, &mut key_slots));
         state.keyspace.isolate(key_slots)
     });
-    let mut entry_run =
-        EntryRun::new(state, log_id.index, EntryFacts { stamp, seq, level: header.level, op_shift: 0 }, body);
+    let facts = EntryFacts { stamp, offset: header.calibration.offset, seq, level: header.level, op_shift: 0 };
+    let mut entry_run = EntryRun::new(state, log_id.index, facts, body);
     (entry_run.next_op, entry_run.warm_at) = (first_op, first_op);
     entry_run.is_own = own.is_some();
     let reported = ReportedEntry { log_id, level: header.level, is_own: header.origin == state.origin };
@@ -439,7 +443,7 @@ impl<'a> EntryRun<'a> {
     #[inline(never)]
     fn log_if_flush(&self, op: &Op) {
         if Outline::of(op).is_flush_or_swap() {
-            let before = Timestamp(self.facts.stamp.as_ms() - 1).to_rfc3339();
+            let before = Timestamp(self.facts.moment().wall().as_ms() - 1).to_rfc3339();
             tracing::warn!(group = %self.state.id, %before, "keys were flushed or swapped");
         }
     }
@@ -489,8 +493,10 @@ impl<'a> EntryRun<'a> {
             WireError::ReplyTooLarge.reply(reply);
             return None;
         }
-        let (keyspace, time) =
-            (&self.state.keyspace, Time { marking, ..Time::new(self.facts.stamp, self.facts.stamp) });
+        let (keyspace, time) = (
+            &self.state.keyspace,
+            Time { marking, offset: self.facts.offset, ..Time::new(self.facts.stamp, self.facts.stamp) },
+        );
         // If there is no outcome, the slot has left the group, and the empty reply re-routes the read.
         let outcome = Keyspace::read_between_ops(|| {
             if target.row.has(Flag::Blocking) {
@@ -555,7 +561,7 @@ impl<'a> EntryRun<'a> {
 mod tests {
     use kvorum_keyspace::HashSecret;
     use kvorum_protocol::slot::KeySlot;
-    use kvorum_runtime::clock::Timestamp;
+    use kvorum_runtime::clock::{ClockOffset, Timestamp};
     use kvorum_topology::{GroupId, MoveId, ReplicaId};
 
     use super::*;
@@ -570,7 +576,12 @@ mod tests {
         chunk.push_move(slot, &MoveOp::Begin { id, attempt, stamp }, b"");
         let (checksum, later) = (checksum_of(0, b""), Timestamp(1700));
         chunk.push_move(slot, &MoveOp::Adopt { id, attempt, number: 0, checksum, stamp: later }, b"");
-        let mut run = EntryRun::new(&state, 1, EntryFacts { stamp, seq: 1, level: 2, op_shift: 0 }, chunk.ops.freeze());
+        let mut run = EntryRun::new(
+            &state,
+            1,
+            EntryFacts { stamp, offset: ClockOffset::NONE, seq: 1, level: 2, op_shift: 0 },
+            chunk.ops.freeze(),
+        );
         for expected in [stamp, later] {
             run.apply_next(&mut Reply::discard()).expect("sound");
             assert_eq!(run.facts.stamp, expected);

@@ -9,9 +9,10 @@ use kvorum_command::{OpCode, Outline, WireError};
 use kvorum_keyspace::{Position, SlotState};
 use kvorum_protocol::Reply;
 use kvorum_protocol::slot::{KEY_SLOT_COUNT, KeySlot, KeySlotRanges, SLOT_COUNT, Slot, SlotSet};
+use kvorum_runtime::clock::Timestamp;
 use kvorum_runtime::meter;
 
-use crate::proposal::Chunk;
+use crate::proposal::{Chunk, FollowFence};
 use crate::state_machine::group_state::GroupState;
 use crate::state_machine::slots::SlotTable;
 use crate::state_machine::{following, move_op};
@@ -29,6 +30,12 @@ impl Chunk {
     pub(crate) fn push_found(&mut self, slots: impl Iterator<Item = Slot>) {
         let bitmap = bitmap_of(slots);
         self.push_silent(OpCode::FOUND, any_key_slot(), |writer: &mut OpWriter<'_>| writer.bytes(&bitmap));
+    }
+
+    /// Adds the op that sets the group's clock back to `stamp`; see [`rewind`].
+    pub(crate) fn push_rewind(&mut self, stamp: Timestamp) {
+        self.push_silent(OpCode::REWIND, any_key_slot(), |writer: &mut OpWriter<'_>| writer.i64(stamp.0));
+        self.fence = Some(Box::new(FollowFence::Rewind));
     }
 
     /// FLUSHALL: every bucket of the group is emptied.
@@ -109,6 +116,7 @@ pub fn apply(state: &GroupState, op: &Op, position: Position, reply: &mut Reply)
         OpCode::MOVE => meter::set_aside(|| move_op::apply(state, op, position))?,
         OpCode::FOLLOW => following::apply(state, op, position)?,
         OpCode::REPLAY => (),
+        OpCode::REWIND => rewind(state, Timestamp(OpReader::new(&op.body).i64()?)),
         // § The keys of a slot that waits for a move's outcome would survive the flush. So do nothing; the empty reply
         // causes a retry.
         OpCode::FLUSH | OpCode::FLUSH_ALL if state.read_slots(|slots| slots.unsettled_count() > 0) => return Ok(()),
@@ -151,6 +159,21 @@ fn flush_slots(state: &GroupState, op: &Op, position: Position, reply: &mut Repl
     Ok(())
 }
 
+/// Sets back the clock of a group whose expiry times are those of a source, if it is ahead of the source's clock.
+///
+/// § This is the only way for a stamp to fall, and it does nothing in a group that takes writes or is sealed. A clock
+/// that follows a source deletes no key, and it never falls below the stamps with which the source has deleted keys.
+fn rewind(state: &GroupState, stamp: Timestamp) {
+    let pair = state.following.lock().pair.clone();
+    if pair.mode.is_standby() || state.keyspace.is_expiry_suspended() {
+        let stamp = pair.tracks.iter().map(|(_, track)| track.stamp).fold(stamp, Timestamp::max);
+        state.rewind_stamp(stamp.min(state.stamp()));
+        state.keyspace.rewind_access_clock(state.stamp());
+        // The search indexes have dropped the documents that seemed due.
+        state.keyspace.mark_all_stale();
+    }
+}
+
 fn found(state: &GroupState, bitmap: &[u8]) -> Result<(), DamagedBody> {
     let named = slots_in(bitmap)?;
     if !state.applied().founded {
@@ -160,4 +183,33 @@ fn found(state: &GroupState, bitmap: &[u8]) -> Result<(), DamagedBody> {
         state.update_applied(|applied| applied.founded = true);
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use kvorum_keyspace::{HashSecret, Keyspace};
+    use kvorum_topology::{GroupId, ReplicaId};
+
+    use super::*;
+    use crate::state_machine::tracks::{Mode, Track};
+
+    #[test]
+    fn only_a_group_that_follows_is_rewound_and_never_below_its_sources_stamp() {
+        let standby = Mode::Standby { is_at_origins: false };
+        for (mode, asked, expected) in
+            [(Mode::Writable, 500, 900), (standby, 500, 500), (standby, 100, 300), (standby, 950, 900)]
+        {
+            let state = GroupState::new(GroupId(1), ReplicaId(1), 0, Keyspace::new(HashSecret([0; 4])), None);
+            state.advance_stamp(1, Timestamp(900));
+            state.update_following(|following| {
+                let pair = Arc::make_mut(&mut following.pair);
+                pair.mode = mode;
+                pair.tracks.push((GroupId(1), Track { stamp: Timestamp(300), ..Track::default() }));
+            });
+            rewind(&state, Timestamp(asked));
+            assert_eq!(state.stamp(), Timestamp(expected), "{mode:?} to {asked}");
+        }
+    }
 }

@@ -11,7 +11,7 @@ use kvorum_raft::batch::Origin;
 use kvorum_raft::log::ReplicaMarks;
 use kvorum_raft::snapshot::SnapshotThreshold;
 use kvorum_raft::{LeaderId, LeaseCell, LogId, Progress, StoredMembership};
-use kvorum_runtime::clock::{Boottime, GroupClock, LastStamp, STAMP_LEAD_MS_MAX, Timestamp};
+use kvorum_runtime::clock::{AtomicCalibration, Boottime, GroupClock, LastStamp, Moment, STAMP_LEAD_MS_MAX, Timestamp};
 use kvorum_runtime::collections::SortedMap;
 use kvorum_runtime::metrics::GroupMetrics;
 use kvorum_topology::{DiskSpace, FIRST_LEVEL, GroupId, LinkStatus, ReplicaId};
@@ -39,6 +39,10 @@ pub struct GroupState {
     pub(crate) index_footprint: Footprint,
     pub(crate) apply_memory: ApplyMemory,
     pub clock: GroupClock,
+    /// That of the last applied entry.
+    pub(crate) calibration: AtomicCalibration,
+    /// What the leader puts into its next entries; see `group/replica/timekeeper.rs`.
+    pub(crate) proposed_calibration: AtomicCalibration,
     pub lease: Arc<LeaseCell>,
     pub progress: Arc<Progress>,
     /// One permit, held while an entry is applied, a backup takes its image or the indexer takes a cut.
@@ -150,6 +154,8 @@ impl GroupState {
             index_footprint: Footprint::default(),
             apply_memory: ApplyMemory::default(),
             clock: GroupClock::default(),
+            calibration: AtomicCalibration::default(),
+            proposed_calibration: AtomicCalibration::default(),
             lease: Arc::default(),
             progress: Arc::default(),
             apply_turn: Semaphore::new(1),
@@ -221,6 +227,11 @@ impl GroupState {
         Timestamp(self.stamp.load(Ordering::Acquire))
     }
 
+    /// The last stamp applied, with its offset.
+    pub(crate) fn moment(&self) -> Moment {
+        Moment { clock: self.stamp(), offset: self.calibration.offset() }
+    }
+
     pub(crate) fn last_stamp(&self) -> LastStamp {
         let seen = self.stamp_seen.load(Ordering::Acquire);
         LastStamp { stamp: self.stamp(), seen: (seen != 0).then_some(Boottime(seen)) }
@@ -238,11 +249,22 @@ impl GroupState {
         let last = self.stamp.fetch_max(stamp.0, Ordering::AcqRel);
         let stamp = last.max(stamp.0);
         let known_last = self.found_last.map_or(0, |found| found.index).max(self.restored_last.load(Ordering::Relaxed));
-        let is_recent = || Timestamp::wall_now().0.saturating_sub(stamp) <= STAMP_LEAD_MS_MAX;
+        let is_recent =
+            || self.calibration.offset().to_group(Timestamp::wall_now()).0.saturating_sub(stamp) <= STAMP_LEAD_MS_MAX;
         if self.stamp_seen.load(Ordering::Acquire) != 0 || (known_last < index && is_recent()) {
             self.see_stamp(stamp.saturating_sub(last));
         }
         Timestamp(stamp)
+    }
+
+    /// Sets the stamp and the clock back; see `group_op::rewind`.
+    pub(super) fn rewind_stamp(&self, stamp: Timestamp) {
+        let now = Boottime::now();
+        self.clock.lower(stamp, now);
+        self.stamp.store(stamp.0, Ordering::Release);
+        if self.stamp_seen.load(Ordering::Acquire) != 0 {
+            self.stamp_seen.store(now.0, Ordering::Release);
+        }
     }
 
     /// To be called before an entry that came with a snapshot is applied.

@@ -59,6 +59,7 @@ pub use group_op::{flushed_slots, plan_flush_of};
 pub use group_state::Witnessed;
 pub use group_state::{Applied, GroupState, Moved};
 pub use machine::{GroupMachine, GroupRaft};
+pub use move_op::is_shifted_adoption;
 pub use numbering::{EventPlace, EventRange, numbered_event};
 pub use observer::{Observation, Observer, ObserverCell, Reporter};
 #[cfg(debug_assertions)]

@@ -2,10 +2,11 @@
 //! data accordingly.
 //!
 //! An op of a move names its slot by the slot's first key slot. Its body is two byte strings: the postcard [`MoveOp`],
-//! and the page.
+//! and the page. If the two groups' clocks differ, the `MoveOp` of an adoption is followed by a postcard i64: the
+//! *shift*, in milliseconds, that converts the slot's expiry times from the source's clock to the target's.
 
-use kvorum_command::OpCode;
 use kvorum_command::op::{DamagedBody, Op, OpReader};
+use kvorum_command::{OpCode, Outline};
 use kvorum_keyspace::{Position, SlotState};
 use kvorum_protocol::slot::Slot;
 use kvorum_runtime::planted::{self, Bug};
@@ -15,8 +16,14 @@ use crate::state_machine::group_state::GroupState;
 use crate::state_machine::slots::{Effect, Held, MoveOp, Outcome};
 
 impl Chunk {
+    #[cfg(test)]
     pub(crate) fn push_move(&mut self, slot: Slot, op: &MoveOp, page: &[u8]) {
-        let step = postcard::to_stdvec(op).expect("numbers encode");
+        self.push_shifted_move(slot, op, page, 0);
+    }
+
+    pub(crate) fn push_shifted_move(&mut self, slot: Slot, op: &MoveOp, page: &[u8], shift_ms: i64) {
+        let step = if shift_ms == 0 { postcard::to_stdvec(op) } else { postcard::to_stdvec(&(op, shift_ms)) };
+        let step = step.expect("numbers encode");
         self.push_silent(OpCode::MOVE, slot.key_slot_bounds().0, |writer| {
             writer.bytes(&step);
             writer.bytes(page);
@@ -29,6 +36,18 @@ impl Chunk {
     }
 }
 
+/// Whether the op is an adoption with a shift, which changes every expiry time of its slot.
+pub fn is_shifted_adoption(op: Outline<'_>) -> bool {
+    let step = op.words().next().filter(|_| op.header.code == OpCode::MOVE);
+    step.is_some_and(|step| decode_step(step).is_ok_and(|(_, shift_ms)| shift_ms != 0))
+}
+
+/// A step and its shift.
+fn decode_step(bytes: &[u8]) -> postcard::Result<(MoveOp, i64)> {
+    let (step, rest) = postcard::take_from_bytes(bytes)?;
+    Ok((step, if rest.is_empty() { 0 } else { postcard::from_bytes(rest)? }))
+}
+
 /// Applies one step of a move. § In a replay over a snapshot, the slot table is as it was when the op was first
 /// applied, so the same ops take effect. Buckets that already hold the effect skip it.
 pub fn apply(state: &GroupState, op: &Op, position: Position) -> Result<(), DamagedBody> {
@@ -38,7 +57,7 @@ pub fn apply(state: &GroupState, op: &Op, position: Position) -> Result<(), Dama
     if step.is_empty() {
         return state.keyspace.stage(slot, position, page).map_err(|_| DamagedBody);
     }
-    let step: MoveOp = postcard::from_bytes(step).map_err(|_| DamagedBody)?;
+    let (step, shift_ms) = decode_step(step).map_err(|_| DamagedBody)?;
     let effect = state.update_slots(|slots| slots.apply(slot, &step, page));
     let keyspace = &state.keyspace;
     if effect == Effect::Stop {
@@ -57,7 +76,7 @@ pub fn apply(state: &GroupState, op: &Op, position: Position) -> Result<(), Dama
         Effect::Clear => keyspace.clear_slot(slot, position),
         Effect::Take => keyspace.stage(slot, position, page).map_err(|_| DamagedBody)?,
         Effect::TakeLast(stamp) => {
-            keyspace.stage(slot, position, page).map_err(|_| DamagedBody)?;
+            keyspace.stage_last(slot, position, page, shift_ms).map_err(|_| DamagedBody)?;
             // § Advance to the source's stamp, so that keys that expired on the source stay expired.
             state.advance_stamp(position.index, stamp);
         }

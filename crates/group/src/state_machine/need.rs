@@ -52,7 +52,13 @@ pub(super) fn measured_bytes(
     available: &dyn Fn(u64) -> u64,
 ) -> Option<u64> {
     let (header, mut ops) = batch::decode(batch).ok()?;
-    let entry = EntryFacts { stamp: header.stamp, seq: header.seq, level: header.level, op_shift: 0 };
+    let entry = EntryFacts {
+        stamp: header.stamp,
+        offset: header.calibration.offset,
+        seq: header.seq,
+        level: header.level,
+        op_shift: 0,
+    };
     let entry_bytes = ops.len();
     let measure = |op: Outline<'_>, keyspace: &Keyspace| {
         let precision = Precision::Exact { bytes_max: available(0) };
@@ -119,7 +125,7 @@ mod tests {
     use kvorum_protocol::slot::KeySlot;
     use kvorum_protocol::{OwnedArgs, Protocol};
     use kvorum_raft::batch::{BatchHeader, BatchKind, Origin};
-    use kvorum_runtime::clock::Timestamp;
+    use kvorum_runtime::clock::{Moment, Timestamp};
 
     use super::*;
     use crate::proposal::Chunk;
@@ -138,10 +144,19 @@ mod tests {
             for line in lines {
                 let args = OwnedArgs::from_words(&line.split(' ').collect::<Vec<_>>());
                 let target = Target { row: table::resolve(&args.args()).unwrap(), key_slot, is_joint: false };
-                chunk.push_write(target, &args.args(), Timestamp(1)).unwrap();
+                chunk.push_write(target, &args.args(), Moment::at_wall(Timestamp(1))).unwrap();
             }
             let (stamp, origin, count) = (Timestamp(1), Origin { replica: 1, nonce: 1 }, lines.len() as u32);
-            let header = BatchHeader { level, kind: BatchKind::Ops, count, stamp, origin, seq: 1, durable: false };
+            let header = BatchHeader {
+                level,
+                kind: BatchKind::Ops,
+                count,
+                stamp,
+                calibration: Default::default(),
+                origin,
+                seq: 1,
+                durable: false,
+            };
             let batch = batch::encode(&header, [&chunk.ops].into_iter());
             bounded_bytes(&keyspace, index, &batch).min(measured_bytes(&keyspace, index, &batch, &|_| 1 << 30).unwrap())
         };

@@ -25,7 +25,7 @@ use kvorum_raft::{
     Entry, JOIN_OR_SALVAGE, LogId, SnapshotMeta, StoredMembership, TypeConfig, blocking, blocking_interleaved,
     blocking_on_new_thread, interleave, is_full, pause, rest, run_unpaused,
 };
-use kvorum_runtime::clock::Timestamp;
+use kvorum_runtime::clock::{Calibration, Timestamp};
 use kvorum_runtime::ledger::{Part, Reservation, TransferReservation};
 use kvorum_runtime::planted::{self, Bug};
 use kvorum_runtime::platform;
@@ -71,6 +71,9 @@ pub struct Head {
     /// Encoded behind `following`. It is empty below feature level 8.
     #[serde(skip)]
     proposers: Proposers,
+    /// Encoded together with `proposers`.
+    #[serde(skip)]
+    calibration: Calibration,
 }
 
 impl Head {
@@ -84,13 +87,20 @@ impl Head {
             slots: state.read_slots(SlotTable::clone),
             following: state.following.lock().clone(),
             proposers: state.proposers.lock().clone(),
+            calibration: state.calibration.load(),
         }
+    }
+
+    /// The stamp by the wall clock.
+    pub fn wall_time(&self) -> Timestamp {
+        self.calibration.offset.to_wall(self.stamp)
     }
 
     pub(super) fn restore(self, state: &GroupState) {
         let newest_index = newest_bucket(state).max(self.last_log_id.map_or(0, |last| last.index));
         state.outcomes.note_snapshot(newest_index);
         state.reporter.note_snapshot(self.last_log_id, newest_index);
+        state.calibration.store(self.calibration);
         state.restore_stamp(self.stamp);
         let missing = self.following.pair.missing_slots();
         state.update_following(|following| *following = self.following);
@@ -116,8 +126,9 @@ impl Head {
     pub(super) fn encode(&self) -> io::Result<Vec<u8>> {
         let FollowState { version, cursors, pair, .. } = &self.following;
         let encoded = match (*version, cursors.generation + pair.generation) {
+            // A calibration comes with an entry of level 8, which also adds a proposer.
             _ if !self.proposers.is_empty() => {
-                let level_8 = (&self.proposers, &pair.provable_groups);
+                let level_8 = (&self.proposers, &pair.provable_groups, self.calibration);
                 postcard::to_stdvec(&(self, &self.following, cursors, &**pair, &pair.trailer, level_8))
             }
             (0, _) => postcard::to_stdvec(self),
@@ -152,7 +163,8 @@ impl Head {
             (Arc::make_mut(&mut head.following.pair).trailer, rest) = postcard::take_from_bytes(rest)?;
         }
         if !rest.is_empty() {
-            (head.proposers, Arc::make_mut(&mut head.following.pair).provable_groups) = postcard::from_bytes(rest)?;
+            (head.proposers, Arc::make_mut(&mut head.following.pair).provable_groups, head.calibration) =
+                postcard::from_bytes(rest)?;
         }
         Ok(head)
     }
@@ -407,6 +419,7 @@ pub(crate) fn empty_head() -> Vec<u8> {
         slots,
         following: FollowState::default(),
         proposers: Proposers::default(),
+        calibration: Calibration::default(),
     };
     postcard::to_stdvec(&head).expect("a head encodes")
 }

@@ -81,7 +81,16 @@ async fn flush_group(machine: &mut GroupMachine, index: u64) {
     let mut chunk = Chunk::new(Protocol::Resp2);
     chunk.push_flush();
     let (kind, origin) = (BatchKind::Ops, Origin { replica: 9, nonce: 9 });
-    let header = BatchHeader { level: 1, kind, count: 1, stamp: Timestamp(9), origin, seq: 1, durable: false };
+    let header = BatchHeader {
+        level: 1,
+        kind,
+        count: 1,
+        stamp: Timestamp(9),
+        calibration: Default::default(),
+        origin,
+        seq: 1,
+        durable: false,
+    };
     let payload = EntryPayload::Normal(batch::encode(&header, [chunk.ops].iter()));
     let entry = Entry { log_id: log_id(index), payload };
     machine.log.append([entry.clone()], IOFlushed::noop()).await.expect("appends");

@@ -4,7 +4,7 @@
 //! A page is a MOVE op with an empty step. The source's ops are unchanged, behind a REPLAY op with this body:
 //!
 //! ```text
-//! stamp i64 | sequence number i64 | level u32 | number of the next op u32
+//! stamp i64 | sequence number i64 | level u32 | number of the next op u32 | clock offset i64, unless it is 0
 //! ```
 //!
 //! § They are applied with these facts of their first run, so expiry and random choices repeat exactly. Any other op
@@ -18,7 +18,7 @@ use bytes::BytesMut;
 use kvorum_command::op::{self, DamagedBody, EntryFacts, Op, OpCode, OpReader, OpWriter};
 use kvorum_keyspace::{Position, SlotState};
 use kvorum_protocol::slot::{KeySlot, Slot, SlotSet};
-use kvorum_runtime::clock::Timestamp;
+use kvorum_runtime::clock::{ClockOffset, Timestamp};
 use kvorum_topology::FIRST_LEVEL;
 use kvorum_topology::Topology;
 
@@ -74,6 +74,9 @@ impl StandbyOps {
                 writer.i64(entry.seq.cast_signed());
                 writer.u32(entry.level.into());
                 writer.u32(number);
+                if entry.offset != ClockOffset::NONE {
+                    writer.i64(entry.offset.0);
+                }
             });
         }
         // After a large op, leave space in the buffer for the changes, or appending them would double it.
@@ -113,7 +116,9 @@ pub(super) fn replayed_facts(op: &Op, next_op: u32) -> Result<EntryFacts, Damage
     let mut body = OpReader::new(&op.body);
     let (stamp, seq) = (Timestamp(body.i64()?), body.i64()?.cast_unsigned());
     let level = body.u32()?.try_into().map_err(|_| DamagedBody)?;
-    Ok(EntryFacts { stamp, seq, level, op_shift: body.u32()?.wrapping_sub(next_op) })
+    let op_shift = body.u32()?.wrapping_sub(next_op);
+    let offset = if body.is_empty() { ClockOffset::NONE } else { ClockOffset(body.i64()?) };
+    Ok(EntryFacts { stamp, offset, seq, level, op_shift })
 }
 
 pub(super) fn apply(state: &GroupState, changes: &[PairChange], position: Position) {

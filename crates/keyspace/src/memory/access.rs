@@ -147,6 +147,10 @@ impl Marks {
         }
     }
 
+    pub fn rewind_clock(&self, now: Timestamp) {
+        self.seconds.store(seconds(now), Relaxed);
+    }
+
     /// The mark of a key that apply creates.
     #[inline]
     pub fn new_mark(&self, hash: u32) -> AccessMark {

@@ -10,6 +10,7 @@
 use std::borrow::Cow;
 
 use kvorum_protocol::{IntegerText, STRING_BYTES_MAX};
+use kvorum_runtime::clock::ClockOffset;
 
 use crate::rdb::error::DumpError;
 use crate::rdb::lzf;
@@ -24,11 +25,13 @@ pub struct Input<'a> {
     available_bytes: u64,
     /// § Streams are read as release 0.2 reads them, for a RESTORE that was logged below feature level 3.
     pub has_level_2_streams: bool,
+    /// Converts the expiry times of a hash's fields from wall time.
+    pub offset: ClockOffset,
 }
 
 impl<'a> Input<'a> {
     pub fn new(bytes: &'a [u8], expanded_bytes_max: u64) -> Self {
-        Self { rest: bytes, available_bytes: expanded_bytes_max, has_level_2_streams: false }
+        Self { rest: bytes, available_bytes: expanded_bytes_max, has_level_2_streams: false, offset: ClockOffset::NONE }
     }
 
     pub fn is_empty(&self) -> bool {

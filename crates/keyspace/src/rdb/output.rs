@@ -1,6 +1,6 @@
 //! Writes RDB's lengths and strings, as `input.rs` draws them. Strings are written as they are, without compression.
 
-use kvorum_runtime::clock::Timestamp;
+use kvorum_runtime::clock::{ClockOffset, Timestamp};
 
 use crate::rdb::kinds::Version;
 
@@ -13,13 +13,15 @@ pub struct Output {
     pub bytes: Vec<u8>,
     /// The oldest version whose readers understand the bytes.
     pub version: Version,
+    /// Converts the expiry times of a hash's fields to wall time.
+    pub offset: ClockOffset,
     bytes_max: usize,
     sink: Option<Sink>,
 }
 
 impl Output {
     pub fn new(bytes_max: usize) -> Self {
-        Self { bytes: Vec::new(), version: Version::REDIS_2_6, bytes_max, sink: None }
+        Self { bytes: Vec::new(), version: Version::REDIS_2_6, offset: ClockOffset::NONE, bytes_max, sink: None }
     }
 
     /// An output without a limit, which hands its bytes to `sink` in pieces. Writing fails once that returns `None`.

@@ -206,7 +206,7 @@ fn read_hash(kind: u8, input: &mut Input<'_>, mut take: impl FnMut(Field<'_>) ->
         input.charge(name.len())?;
         input.charge(value.len())?;
         require(expiry_ms.is_none_or(|ms| ms >= 0))?;
-        require(take(Field { name, value, expire_at: expiry_ms.map(Timestamp) }))
+        require(take(Field { name, value, expire_at: expiry_ms.map(|ms| input.offset.to_group(Timestamp(ms))) }))
     };
     match kind {
         kinds::HASH => repeat(input, |input| add(&input.string()?, &input.string()?, None, input)),

@@ -93,7 +93,7 @@ fn write_hash(earliest_expiry: Option<Timestamp>, hash: &Hash, key: Option<&[u8]
     output.begin_value(if earliest_expiry.is_some() { kinds::HASH_EXPIRING } else { kinds::HASH }, key)?;
     if let Some(earliest) = earliest_expiry {
         output.need(Version::REDIS_7_4);
-        output.time(earliest);
+        output.time(output.offset.to_wall(earliest));
     }
     output.count(hash.len());
     for field in hash.iter() {

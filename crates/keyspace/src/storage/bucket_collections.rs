@@ -9,6 +9,7 @@ use crate::storage::bucket::{Bucket, RecordIndex};
 use crate::storage::record::Record;
 use crate::terms::Value;
 use crate::transfer::Restored;
+use crate::types::hash::Hash;
 
 /// The key holds a value of another type.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -50,6 +51,29 @@ impl Bucket {
         });
         if !is_left {
             self.remove_at(index);
+        }
+    }
+
+    /// Adds `shift_ms` to the expiry times of this database's keys and fields.
+    pub(crate) fn shift_expiries(&mut self, shift_ms: i64) {
+        let shift = |at: Timestamp| Timestamp(at.0.saturating_add(shift_ms).max(1));
+        for table in 0..self.tables.len() {
+            for record in 0..self.tables[table].table.records().len() {
+                let index = RecordIndex { table, record };
+                if let Some(at) = self.record(index).expire_at() {
+                    self.change_in_place(index, |record| {
+                        record.set_expire(Some(shift(at)));
+                        None
+                    });
+                }
+                if self.record(index).big_collection().is_some_and(|hash| hash.next_expiry().is_some()) {
+                    self.update_collection_at(index, &mut |collection| {
+                        let mut hash = Hash::from(collection);
+                        hash.convert_expiries(shift);
+                        hash.into()
+                    });
+                }
+            }
         }
     }
 

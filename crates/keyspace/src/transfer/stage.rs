@@ -33,6 +33,30 @@ impl Keyspace {
         Ok(())
     }
 
+    /// Like [`Self::stage`] for a move's last page, and then adds `shift_ms` to all expiry times of the slot. § Both
+    /// happen under one lock and position, so a snapshot has both or neither.
+    pub fn stage_last(&self, slot: Slot, position: Position, page: &[u8], shift_ms: i64) -> Result<(), ImportError> {
+        if shift_ms == 0 {
+            return self.stage(slot, position, page);
+        }
+        let mut changes = self.changes_from(slot, page)?;
+        for key_slot in slot.key_slots() {
+            self.change(key_slot, |bucket| {
+                if bucket.position < position {
+                    for (database, change) in changes.remove(&key_slot).unwrap_or_default() {
+                        change.make(bucket.database_mut(database));
+                    }
+                    let databases: Vec<u8> = bucket.databases().map(|database| database.database).collect();
+                    for database in databases {
+                        bucket.database_mut(database).shift_expiries(shift_ms);
+                    }
+                    bucket.position = position;
+                }
+            });
+        }
+        Ok(())
+    }
+
     /// Whether `stage` would take the page in.
     pub fn check_page(&self, slot: Slot, page: &[u8]) -> Result<(), ImportError> {
         self.changes_from(slot, page).map(|_| ())

@@ -149,6 +149,16 @@ impl Hash {
         }
     }
 
+    /// Replaces each field's expiry time by what `convert` makes of it.
+    pub(crate) fn convert_expiries(&mut self, convert: impl Fn(Timestamp) -> Timestamp) {
+        for rank in 0..self.len() {
+            if let Some(Field { name, expire_at: Some(at), .. }) = self.at(rank) {
+                let name = SmallVec::<[u8; SMALL_BYTES_MAX]>::from_slice(name);
+                self.set_expiry(&name, Some(convert(at)));
+            }
+        }
+    }
+
     /// Removes the field, and says whether it existed.
     pub fn remove(&mut self, name: &[u8]) -> bool {
         let expire_at;

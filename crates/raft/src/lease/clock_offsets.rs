@@ -4,7 +4,7 @@
 //! stamp while it was current, so the group takes its time from the wall clock. If it trusted one machine whose clock
 //! was an hour ahead after a power cut, it would expire an hour's worth of keys at once.
 
-use kvorum_runtime::clock::{Boottime, Timestamp};
+use kvorum_runtime::clock::{AtomicCalibration, Boottime, STEP_MS_MIN, Timestamp};
 use kvorum_runtime::collections::SortedMap;
 use kvorum_topology::NodeId;
 use parking_lot::Mutex;
@@ -15,34 +15,61 @@ use parking_lot::Mutex;
 /// § The offsets are not relative to this node's wall clock. If that were stepped, every peer's clock would seem to
 /// move with it until the peer's next report.
 #[derive(Debug, Default)]
-pub struct Walls(Mutex<SortedMap<NodeId, i64>>);
+pub struct Walls {
+    peers: Mutex<SortedMap<NodeId, i64>>,
+    /// That of any data group on this node. A new group begins with it, so that a cluster's groups keep one time.
+    pub usual_calibration: AtomicCalibration,
+}
+
+/// The two middle wall clocks, which are the same if the number of clocks is odd. Unless half of the clocks are wrong
+/// in one direction, both are right.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct AgreedTime {
+    pub earlier: Timestamp,
+    pub later: Timestamp,
+}
+
+impl AgreedTime {
+    /// The time in this range that is nearest to `time`. § A group's running clock thus decides between two wall clocks
+    /// that disagree.
+    pub fn nearest(self, time: Timestamp) -> Timestamp {
+        time.clamp(self.earlier, self.later)
+    }
+}
 
 impl Walls {
     pub fn learn(&self, peer: NodeId, wall: Timestamp) {
-        self.0.lock().insert(peer, wall.0.saturating_sub(Boottime::now().as_ms()));
+        self.peers.lock().insert(peer, wall.0.saturating_sub(Boottime::now().as_ms()));
     }
 
     pub fn forget(&self, peer: NodeId) {
-        self.0.lock().remove(&peer);
+        self.peers.lock().remove(&peer);
     }
 
     /// Whether the clocks of at least `count` of these nodes are known. This node's own clock does not count.
     pub fn are_known(&self, mut nodes: impl Iterator<Item = NodeId>, count: usize) -> bool {
-        let known = self.0.lock();
+        let known = self.peers.lock();
         count == 0 || nodes.by_ref().filter(|node| known.contains_key(node)).nth(count - 1).is_some()
     }
 
-    /// The median of all known wall clocks, including this node's. With an even number it takes the earlier one,
-    /// because a key that lives too long can still be deleted, while an expired key cannot be restored.
-    pub fn agreed(&self) -> Timestamp {
+    /// The median of all known wall clocks, including this node's.
+    pub fn agreed(&self) -> AgreedTime {
         self.agree(Timestamp::wall_now(), Boottime::now())
     }
 
-    fn agree(&self, wall: Timestamp, now: Boottime) -> Timestamp {
+    /// How many milliseconds this node's wall clock is ahead of the agreed time, or 0 if the difference is no step.
+    pub fn own_error_ms(&self) -> i64 {
+        let wall = Timestamp::wall_now();
+        let error_ms = wall.0.saturating_sub(self.agree(wall, Boottime::now()).nearest(wall).0);
+        if error_ms.saturating_abs() > STEP_MS_MIN { error_ms } else { 0 }
+    }
+
+    fn agree(&self, wall: Timestamp, now: Boottime) -> AgreedTime {
         let own = wall.0.saturating_sub(now.as_ms());
-        let mut leads: Vec<i64> = self.0.lock().values().copied().chain([own]).collect();
+        let mut leads: Vec<i64> = self.peers.lock().values().copied().chain([own]).collect();
         leads.sort_unstable();
-        Timestamp(now.as_ms().saturating_add(leads[(leads.len() - 1) / 2]))
+        let clock = |rank: usize| Timestamp(now.as_ms().saturating_add(leads[rank]));
+        AgreedTime { earlier: clock((leads.len() - 1) / 2), later: clock(leads.len() / 2) }
     }
 }
 
@@ -59,7 +86,7 @@ mod tests {
                 walls.learn(NodeId([peer; 20]), Timestamp(Timestamp::wall_now().0 + lead));
             }
             // To the nearest hour.
-            (walls.agreed().0 - Timestamp::wall_now().0 + HOUR_MS / 2).div_euclid(HOUR_MS)
+            (walls.agreed().earlier.0 - Timestamp::wall_now().0 + HOUR_MS / 2).div_euclid(HOUR_MS)
         };
         for (leads, agreed) in [
             (&[][..], 0),
@@ -82,7 +109,7 @@ mod tests {
         let (walls, wall, now) = (Walls::default(), Timestamp::wall_now(), Boottime::now());
         [1, 2].into_iter().for_each(|peer| walls.learn(NodeId([peer; 20]), wall));
         for turned_ms in [-3_600_000, 3_600_000] {
-            let agreed = walls.agree(Timestamp(wall.0 + turned_ms), now);
+            let agreed = walls.agree(Timestamp(wall.0 + turned_ms), now).earlier;
             assert!((agreed.0 - wall.0).abs() < 10_000, "{agreed:?} {wall:?}");
         }
     }
@@ -95,8 +122,8 @@ mod tests {
         assert_eq!([are_known(0), are_known(1)], [true, false]);
         walls.learn(peer, Timestamp(0));
         assert_eq!([are_known(1), are_known(2)], [true, false]);
-        assert!(walls.agreed().0 < 1_000_000);
+        assert!(walls.agreed().earlier.0 < 1_000_000);
         walls.forget(peer);
-        assert!(walls.agreed().0 > 1_000_000);
+        assert!(walls.agreed().earlier.0 > 1_000_000);
     }
 }

@@ -12,5 +12,5 @@ pub mod restart_vote_delay;
 
 pub use acks::{Acks, DISK_WAIT_MAX, Hold};
 pub use cell::{LeaseCell, LeaseGuard, lease_of};
-pub use clock_offsets::Walls;
+pub use clock_offsets::{AgreedTime, Walls};
 pub use progress::Progress;

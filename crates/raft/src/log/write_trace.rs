@@ -166,7 +166,16 @@ mod tests {
         let traces: Vec<_> = (0..=UNDER_WAY_MAX as u64).map(|seq| propose(&entries, seq)).collect();
         assert!(traces[UNDER_WAY_MAX].proposed.get().is_none(), "it is over the limit");
         let (origin, stamp) = (Origin { replica: 1, nonce: 0 }, Timestamp(0));
-        let header = BatchHeader { level: 1, kind: BatchKind::Ops, count: 0, stamp, origin, seq: 1, durable: false };
+        let header = BatchHeader {
+            level: 1,
+            kind: BatchKind::Ops,
+            count: 0,
+            stamp,
+            calibration: Default::default(),
+            origin,
+            seq: 1,
+            durable: false,
+        };
         let payload = EntryPayload::Normal(batch::encode_marked(&header, std::iter::empty::<&[u8]>(), &[]));
         entries.note_append(&Entry { log_id: LogId::new(leader(1), 7), payload }, |trace| trace.note_stored());
         assert_eq!([0, 1, 2].map(|seq| traces[seq].stored.get().is_some()), [false, true, false]);

@@ -135,7 +135,7 @@ async fn plan_write(
                 chunk.push_notice(notice);
             }
         }
-        chunk.push_write(target, args, group.time().clock).map(|()| chunk)
+        chunk.push_write(target, args, group.time().moment()).map(|()| chunk)
     };
     local.plan_with_level(plan).await
 }

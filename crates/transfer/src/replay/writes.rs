@@ -13,7 +13,7 @@ use kvorum_keyspace::rdb::file::StoredKey;
 use kvorum_keyspace::{DATABASE_COUNT, NOTHING_DUE};
 use kvorum_protocol::slot::{KeySlot, Spread};
 use kvorum_protocol::{Args, IntegerText, OwnedArgs};
-use kvorum_runtime::clock::Timestamp;
+use kvorum_runtime::clock::{Moment, Timestamp};
 
 use super::error::ReplayError;
 use super::indexes::IndexStep;
@@ -187,7 +187,8 @@ impl Writes {
             return if target.row.deletes_keys() { Ok(()) } else { Err(ReplayError::SlotMove) };
         }
         let code = target.code().expect("a write has an op code");
-        self.encode(target.row, code, target.key_slot, |op| target.plan(args, now, op))
+        // § A group that follows a Redis has no clock offset; see `group/replica/timekeeper.rs`.
+        self.encode(target.row, code, target.key_slot, |op| target.plan(args, Moment::at_wall(now), op))
     }
 
     /// § A shard's flush empties only its own key slots.

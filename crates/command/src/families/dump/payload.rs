@@ -12,7 +12,7 @@ use kvorum_keyspace::types::list::List;
 use kvorum_keyspace::types::vector_set::VectorSet;
 use kvorum_keyspace::{AnyValue, Collection, Entry, Event, HashSecret, MemberHasher, ValueType};
 use kvorum_protocol::{REPLY_BYTES_MAX, Reply};
-use kvorum_runtime::clock::Timestamp;
+use kvorum_runtime::clock::{ClockOffset, Moment, Timestamp};
 use kvorum_runtime::feature::Feature;
 
 use crate::errors::WireError;
@@ -61,6 +61,7 @@ struct Options {
 struct Reading {
     hasher: MemberHasher,
     due_at: Timestamp,
+    offset: ClockOffset,
     has_level_2_streams: bool,
 }
 
@@ -77,9 +78,10 @@ fn dump(mut args: Argv<'_>, db: &mut Db<'_>, reply: &mut Reply) -> Result<(), Wi
         return Ok(());
     };
     let (likely_bytes, work_bytes) = dumped_bytes(entry);
+    let offset = db.time().offset;
     db.compute(work_bytes.saturating_mul(DUMP_WORK_PER_BYTE), reply, move |reply| {
         reply_or_error(reply, |reply| {
-            let payload = seal(&value, likely_bytes, reply)?;
+            let payload = seal(&value, offset, likely_bytes, reply)?;
             reply.bulk_pieces(payload.len(), [payload.into()]);
             Ok(())
         });
@@ -88,7 +90,8 @@ fn dump(mut args: Argv<'_>, db: &mut Db<'_>, reply: &mut Reply) -> Result<(), Wi
 }
 
 fn restore(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {
-    let (key, ttl, payload, now) = (args.word()?, args.word()?, args.word()?, db.now());
+    let (key, ttl, payload) = (args.word()?, args.word()?, args.word()?);
+    let Moment { clock: now, offset } = db.moment();
     let options = Options::parse(args)?;
     if !options.replaces && db.entry(key).is_some() {
         return Err(DumpError::KeyExists.into());
@@ -96,7 +99,7 @@ fn restore(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Res
     let expiry = match integer_argument(ttl)? {
         ..0 => return Err(DumpError::Ttl.into()),
         0 => Expiry::Never,
-        ms if options.is_ttl_absolute => Expiry::At(Timestamp(ms)),
+        ms if options.is_ttl_absolute => Expiry::At(offset.to_group(Timestamp(ms))),
         ms => Expiry::At(now.saturating_add(Duration::from_millis(ms.unsigned_abs()))),
     };
     if stated_version(payload).is_some_and(Version::is_later) || rdb::is_module_payload(payload) {
@@ -107,8 +110,9 @@ fn restore(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Res
     }
     let has_level_2_streams = db.require_level(Feature::StreamExtensions.level()).is_err();
     let (hasher, due_at) = (Collection::from(db.empty::<List>()).hasher(), db.due_at());
-    let mut value =
-        db.compute(restore_work_bytes(payload), || open(payload, Reading { hasher, due_at, has_level_2_streams }))?;
+    let mut value = db.compute(restore_work_bytes(payload), || {
+        open(payload, Reading { hasher, due_at, offset, has_level_2_streams })
+    })?;
     unlink_unreachable(&mut value, key, db);
     if db.recreate(key, value, expiry) {
         db.notify(Event::Restore, key);
@@ -134,7 +138,9 @@ fn restored_bytes_min(payload: &[u8]) -> u64 {
 
 /// The value of a payload, unless it is a string or damaged.
 pub(crate) fn restored_collection(payload: &[u8], hasher: MemberHasher) -> Option<Collection> {
-    match open(payload, Reading { hasher, due_at: Timestamp(0), has_level_2_streams: false }).ok()? {
+    match open(payload, Reading { hasher, due_at: Timestamp(0), offset: ClockOffset::NONE, has_level_2_streams: false })
+        .ok()?
+    {
         AnyValue::Collection(collection) => Some(collection),
         AnyValue::String(_) => None,
     }
@@ -206,11 +212,12 @@ fn dumped_bytes(entry: Entry<'_>) -> (usize, usize) {
 
 /// The buffer's memory is reserved before it is filled, so a payload that outgrows the buffer is begun again in a
 /// larger one.
-fn seal(value: &AnyValue, likely_bytes: usize, reply: &mut Reply) -> Result<Vec<u8>, WireError> {
+fn seal(value: &AnyValue, offset: ClockOffset, likely_bytes: usize, reply: &mut Reply) -> Result<Vec<u8>, WireError> {
     let mut bytes_max = (likely_bytes + likely_bytes / 8 + SPARE_BYTES).min(REPLY_BYTES_MAX);
     loop {
         check_scratch(reply, bytes_max)?;
         let mut output = Output::new(bytes_max);
+        output.offset = offset;
         output.bytes.reserve(bytes_max + SPARE_BYTES);
         match rdb::append_value(None, value.clone(), &mut output) {
             Some(()) => return Ok(with_trailer(output.bytes, output.version)),
@@ -221,10 +228,14 @@ fn seal(value: &AnyValue, likely_bytes: usize, reply: &mut Reply) -> Result<Vec<
 }
 
 /// The payload's value, without the hash fields that are due at `due_at`.
-fn open(payload: &[u8], Reading { hasher, due_at, has_level_2_streams }: Reading) -> Result<AnyValue, DumpError> {
+fn open(
+    payload: &[u8],
+    Reading { hasher, due_at, offset, has_level_2_streams }: Reading,
+) -> Result<AnyValue, DumpError> {
     let (body, version) = check_trailer(payload)?;
     let mut input = Input::new(body, EXPANDED_BYTES_MAX);
     input.has_level_2_streams = has_level_2_streams;
+    input.offset = offset;
     let kind = input.byte()?;
     if version.is_later() && version.unread_type(kind).is_some() {
         return Err(DumpError::Format);

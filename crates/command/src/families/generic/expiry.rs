@@ -5,7 +5,7 @@
 //! `key bytes`.
 
 use kvorum_protocol::{Args, Reply};
-use kvorum_runtime::clock::Timestamp;
+use kvorum_runtime::clock::{Moment, Timestamp};
 
 use crate::errors::WireError;
 use crate::parse::{Argv, ExpireUnit, integer_argument};
@@ -33,26 +33,26 @@ const IF_ANY: u8 = 2;
 const IF_GREATER: u8 = 4;
 const IF_LESS: u8 = 8;
 
-fn plan_expire(args: &Args<'_>, now: Timestamp, op: &mut OpWriter<'_>) -> Result<(), WireError> {
+fn plan_expire(args: &Args<'_>, now: Moment, op: &mut OpWriter<'_>) -> Result<(), WireError> {
     plan_expire_in(args, ExpireUnit::Seconds, now, "expire", op)
 }
 
-fn plan_pexpire(args: &Args<'_>, now: Timestamp, op: &mut OpWriter<'_>) -> Result<(), WireError> {
+fn plan_pexpire(args: &Args<'_>, now: Moment, op: &mut OpWriter<'_>) -> Result<(), WireError> {
     plan_expire_in(args, ExpireUnit::Milliseconds, now, "pexpire", op)
 }
 
-fn plan_expireat(args: &Args<'_>, now: Timestamp, op: &mut OpWriter<'_>) -> Result<(), WireError> {
+fn plan_expireat(args: &Args<'_>, now: Moment, op: &mut OpWriter<'_>) -> Result<(), WireError> {
     plan_expire_in(args, ExpireUnit::UnixSeconds, now, "expireat", op)
 }
 
-fn plan_pexpireat(args: &Args<'_>, now: Timestamp, op: &mut OpWriter<'_>) -> Result<(), WireError> {
+fn plan_pexpireat(args: &Args<'_>, now: Moment, op: &mut OpWriter<'_>) -> Result<(), WireError> {
     plan_expire_in(args, ExpireUnit::UnixMilliseconds, now, "pexpireat", op)
 }
 
 fn plan_expire_in(
     args: &Args<'_>,
     unit: ExpireUnit,
-    now: Timestamp,
+    now: Moment,
     command: &'static str,
     op: &mut OpWriter<'_>,
 ) -> Result<(), WireError> {
@@ -105,7 +105,7 @@ fn apply_expire(op: &mut OpReader<'_>, apply: &mut Apply<'_>, reply: &mut Reply)
     Ok(())
 }
 
-fn plan_persist(args: &Args<'_>, _now: Timestamp, op: &mut OpWriter<'_>) -> Result<(), WireError> {
+fn plan_persist(args: &Args<'_>, _now: Moment, op: &mut OpWriter<'_>) -> Result<(), WireError> {
     op.bytes(&args[1]);
     Ok(())
 }
@@ -152,11 +152,11 @@ fn pttl(args: Argv<'_>, db: &mut Db<'_>, reply: &mut Reply) -> Result<(), WireEr
 }
 
 fn expiretime(args: Argv<'_>, db: &mut Db<'_>, reply: &mut Reply) -> Result<(), WireError> {
-    reply_time(args, db, reply, |at, _| to_seconds(at.as_ms()))
+    reply_time(args, db, reply, |at, now| to_seconds(unix_ms(at, now)))
 }
 
 fn pexpiretime(args: Argv<'_>, db: &mut Db<'_>, reply: &mut Reply) -> Result<(), WireError> {
-    reply_time(args, db, reply, |at, _| at.as_ms())
+    reply_time(args, db, reply, unix_ms)
 }
 
 /// -2 without the key, -1 without an expire time, else what `show` makes of that time and the present.
@@ -164,15 +164,19 @@ fn reply_time(
     mut args: Argv<'_>,
     db: &mut Db<'_>,
     reply: &mut Reply,
-    show: fn(Timestamp, Timestamp) -> i64,
+    show: fn(Timestamp, Moment) -> i64,
 ) -> Result<(), WireError> {
-    let now = db.time().clock;
+    let now = db.time().moment();
     reply.integer(db.entry(args.word()?).map_or(-2, |entry| entry.expire_at().map_or(-1, |at| show(at, now))));
     Ok(())
 }
 
-fn remaining_ms(at: Timestamp, now: Timestamp) -> i64 {
-    at.as_ms().saturating_sub(now.as_ms()).max(0)
+fn remaining_ms(at: Timestamp, now: Moment) -> i64 {
+    at.as_ms().saturating_sub(now.clock.as_ms()).max(0)
+}
+
+fn unix_ms(at: Timestamp, now: Moment) -> i64 {
+    now.offset.to_wall(at).as_ms()
 }
 
 /// Rounded as Redis does.

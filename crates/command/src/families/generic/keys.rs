@@ -1,7 +1,7 @@
 //! Commands on keys whatever they hold: DEL, UNLINK, EXISTS, TOUCH and TYPE.
 
 use kvorum_protocol::{Args, Reply};
-use kvorum_runtime::clock::Timestamp;
+use kvorum_runtime::clock::Moment;
 
 use crate::errors::WireError;
 use crate::parse::Argv;
@@ -18,7 +18,7 @@ commands! { [Keyspace]
 }
 
 /// Body of DEL and UNLINK, which are the same here: a run of `key bytes`.
-fn plan_del(args: &Args<'_>, _now: Timestamp, op: &mut OpWriter<'_>) -> Result<(), WireError> {
+fn plan_del(args: &Args<'_>, _now: Moment, op: &mut OpWriter<'_>) -> Result<(), WireError> {
     for key in args.iter().skip(1) {
         op.bytes(key);
     }

@@ -6,7 +6,7 @@
 use kvorum_keyspace::{AnyValue, Entry, Event};
 use kvorum_protocol::slot::KEY_SLOT_COUNT;
 use kvorum_protocol::{Args, Reply};
-use kvorum_runtime::clock::Timestamp;
+use kvorum_runtime::clock::{Moment, Timestamp};
 use kvorum_runtime::feature::Feature;
 
 use crate::errors::WireError;
@@ -123,7 +123,7 @@ fn swapdb(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Resu
     Ok(())
 }
 
-fn plan_rename(args: &Args<'_>, now: Timestamp, op: &mut OpWriter<'_>) -> Result<(), WireError> {
+fn plan_rename(args: &Args<'_>, now: Moment, op: &mut OpWriter<'_>) -> Result<(), WireError> {
     plan_arguments(args, now, op)
 }
 
@@ -153,7 +153,7 @@ fn apply_renamenx(op: &mut OpReader<'_>, apply: &mut Apply<'_>, reply: &mut Repl
     Ok(())
 }
 
-fn plan_copy(args: &Args<'_>, now: Timestamp, op: &mut OpWriter<'_>) -> Result<(), WireError> {
+fn plan_copy(args: &Args<'_>, now: Moment, op: &mut OpWriter<'_>) -> Result<(), WireError> {
     let options = CopyOptions::parse(Argv::of_words(args.behind(3)), op.database())?;
     if options.database != op.database() {
         op.recode(COPY_ANYWHERE);

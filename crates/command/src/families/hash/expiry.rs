@@ -3,7 +3,7 @@
 use kvorum_keyspace::Event;
 use kvorum_keyspace::types::hash::{FIELD_EXPIRY_MAX, Hash};
 use kvorum_protocol::Reply;
-use kvorum_runtime::clock::Timestamp;
+use kvorum_runtime::clock::{Moment, Timestamp};
 
 use crate::errors::{HashError, WireError};
 use crate::families::hash::read::find;
@@ -39,16 +39,13 @@ pub fn take_field_count(args: &mut Argv<'_>, not_positive: HashError) -> Result<
 }
 
 /// The time at which a field is to expire, which may have passed.
-pub fn expire_time(
-    amount: i64,
-    unit: ExpireUnit,
-    now: Timestamp,
-    command: &'static str,
-) -> Result<Timestamp, WireError> {
+pub fn expire_time(amount: i64, unit: ExpireUnit, now: Moment, command: &'static str) -> Result<Timestamp, WireError> {
     if amount < 0 {
         return Err(HashError::NegativeExpireTime.into());
     }
-    unit.absolute(amount, now).filter(|at| *at <= FIELD_EXPIRY_MAX).ok_or(WireError::InvalidExpire(command))
+    unit.absolute(amount, now)
+        .filter(|at| now.offset.to_wall(*at) <= FIELD_EXPIRY_MAX)
+        .ok_or(WireError::InvalidExpire(command))
 }
 
 /// Like `DbMut::update`, for a change that may copy the values of the fields that `args` name. The change
@@ -88,7 +85,7 @@ fn expire(
     unit: ExpireUnit,
     command: &'static str,
 ) -> Result<(), WireError> {
-    let (now, due_at) = (db.now(), db.due_at());
+    let (now, due_at) = (db.moment(), db.due_at());
     update_fields(args, db, |hash, mut args| {
         let at = expire_time(args.integer()?, unit, now, command)?;
         let is_allowed = take_condition(&mut args)?;
@@ -155,11 +152,13 @@ fn hpttl(args: Argv<'_>, db: &mut Db<'_>, reply: &mut Reply) -> Result<(), WireE
 }
 
 fn hexpiretime(args: Argv<'_>, db: &mut Db<'_>, reply: &mut Reply) -> Result<(), WireError> {
-    reply_times(args, db, reply, |at| seconds_rounded_up(at.as_ms()))
+    let offset = db.time().offset;
+    reply_times(args, db, reply, |at| seconds_rounded_up(offset.to_wall(at).as_ms()))
 }
 
 fn hpexpiretime(args: Argv<'_>, db: &mut Db<'_>, reply: &mut Reply) -> Result<(), WireError> {
-    reply_times(args, db, reply, Timestamp::as_ms)
+    let offset = db.time().offset;
+    reply_times(args, db, reply, |at| offset.to_wall(at).as_ms())
 }
 
 fn reply_times(

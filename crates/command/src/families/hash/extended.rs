@@ -5,7 +5,7 @@ use std::iter::Take;
 use kvorum_keyspace::Event;
 use kvorum_keyspace::types::hash::{Field, Hash};
 use kvorum_protocol::{REPLY_BYTES_MAX, Reply};
-use kvorum_runtime::clock::Timestamp;
+use kvorum_runtime::clock::Moment;
 use kvorum_runtime::feature::Feature;
 
 use crate::errors::{HashError, WireError};
@@ -46,7 +46,7 @@ fn hgetdel(args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<
 }
 
 fn hgetex(args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {
-    let (now, due_at) = (db.now(), db.due_at());
+    let (now, due_at) = (db.moment(), db.due_at());
     update_fields(args, db, |hash, args| {
         let Options { words, expiry, .. } = Options::parse(args, Command::Get, now)?;
         let event = reply_values(hash, words, reply, |hash, name| {
@@ -96,7 +96,7 @@ fn reply_values(
 }
 
 fn hsetex(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {
-    let (key, now, due_at) = (args.word()?, db.now(), db.due_at());
+    let (key, now, due_at) = (args.word()?, db.moment(), db.due_at());
     let Options { words, expiry, must_exist, key_must_exist } = Options::parse(args, Command::Set, now)?;
     if key_must_exist.is_some() {
         db.require_level(Feature::Redis8Options.level())?;
@@ -140,7 +140,7 @@ fn hsetex(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Resu
 
 impl<'a> Options<'a> {
     /// Parses what follows the key. The options and the list of fields may come in any order.
-    fn parse(mut args: Argv<'a>, command: Command, now: Timestamp) -> Result<Self, WireError> {
+    fn parse(mut args: Argv<'a>, command: Command, now: Moment) -> Result<Self, WireError> {
         let (name, words_per_field, timeless_option, timeless_expiry) = match command {
             Command::Get => ("hgetex", 1, "PERSIST", Expiry::Never),
             Command::Set => ("hsetex", 2, "KEEPTTL", Expiry::Keep),

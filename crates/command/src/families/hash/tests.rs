@@ -4,7 +4,7 @@ use bytes::BytesMut;
 use kvorum_keyspace::{Applied, Bucket, HashSecret, Keyspace, Position, SlotState, Time};
 use kvorum_protocol::slot::KeySlot;
 use kvorum_protocol::{OwnedArgs, Protocol, Reply};
-use kvorum_runtime::clock::Timestamp;
+use kvorum_runtime::clock::{Moment, Timestamp};
 
 use crate::spec::{OpCode, ReadOutcome, Run};
 use crate::{op, plan_expire_due, table};
@@ -35,7 +35,10 @@ fn apply(keyspace: &Keyspace, batch: BytesMut, stamp: i64) {
 fn write(keyspace: &Keyspace, request: &str, stamp: i64) {
     let (request, mut batch) = (words(request), BytesMut::new());
     let (code, plan) = table::resolve(&request.args()).unwrap().run.plan().unwrap();
-    op::encode(&mut batch, code, KeySlot::of_key(KEY), |op| plan(&request.args(), Timestamp(stamp), op)).unwrap();
+    op::encode(&mut batch, code, KeySlot::of_key(KEY), |op| {
+        plan(&request.args(), Moment::at_wall(Timestamp(stamp)), op)
+    })
+    .unwrap();
     apply(keyspace, batch, stamp);
 }
 

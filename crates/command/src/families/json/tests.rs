@@ -5,7 +5,7 @@ use kvorum_keyspace::types::json::Document;
 use kvorum_keyspace::{Applied, HashSecret, Keyspace, Position, SlotState, Time};
 use kvorum_protocol::slot::KeySlot;
 use kvorum_protocol::{OwnedArgs, Protocol, Reply};
-use kvorum_runtime::clock::Timestamp;
+use kvorum_runtime::clock::{ClockOffset, Moment, Timestamp};
 
 use crate::op::{self, EntryFacts};
 use crate::spec::Db;
@@ -18,9 +18,13 @@ fn outcome(level: u16, document: &str, line: &str) -> String {
     for (index, line) in (1..).zip([&format!("JSON.SET k $ {document}"), line]) {
         let (request, mut batch) = (OwnedArgs::from_words(&line.split(' ').collect::<Vec<_>>()), BytesMut::new());
         let (code, plan) = table::resolve(&request.args()).expect("a command").run.plan().expect("a write");
-        op::encode(&mut batch, code, key_slot, |op| plan(&request.args(), stamp, op)).expect("any words are logged");
+        op::encode(&mut batch, code, key_slot, |op| plan(&request.args(), Moment::at_wall(stamp), op))
+            .expect("any words are logged");
         let op = op::decode(&mut batch.freeze()).expect("a plan wrote it").expect("there is one op");
-        let (entry, mut reply) = (EntryFacts { stamp, seq: index, level, op_shift: 0 }, Reply::new(Protocol::Resp2));
+        let (entry, mut reply) = (
+            EntryFacts { stamp, offset: ClockOffset::NONE, seq: index, level, op_shift: 0 },
+            Reply::new(Protocol::Resp2),
+        );
         let applied = op::apply_or_wait(&op, Position { index, op: 0 }, entry, &keyspace, &mut reply, &mut None);
         assert_eq!(applied, Applied::Done(()));
         if reply.buffer().starts_with(b"-") {

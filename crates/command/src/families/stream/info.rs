@@ -82,7 +82,7 @@ fn groups(mut args: Argv<'_>, db: &mut Db<'_>, reply: &mut Reply) -> Result<(), 
 }
 
 fn consumers(mut args: Argv<'_>, db: &mut Db<'_>, reply: &mut Reply) -> Result<(), WireError> {
-    let (key, now) = (args.word()?, db.time().clock);
+    let (key, now) = (args.word()?, db.time().moment().wall());
     let stream = db.get::<Stream>(key)?.ok_or(WireError::NoSuchKey)?;
     let consumers = stream.consumers(&existing_group(&stream, key, args.word()?)?);
     let ms_since = |then: Timestamp| now.as_ms().saturating_sub(then.as_ms()).max(0);
@@ -118,7 +118,7 @@ fn reply_idempotence(
     db: &mut Db<'_>,
     reply: &mut Reply,
 ) -> Result<(), WireError> {
-    let (oldest_id, mut producer_count, mut receipt_count) = (settings.oldest_id(db.time().clock), 0, 0);
+    let (oldest_id, mut producer_count, mut receipt_count) = (settings.oldest_id(db.time().moment().wall()), 0, 0);
     for producer in stream.producers() {
         db.work(LOOKUP_WORK_BYTES + producer.len())?;
         let count = stream.receipts_from(producer, oldest_id).len() as u64;

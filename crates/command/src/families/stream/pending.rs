@@ -120,7 +120,7 @@ impl<'a> Selection<'a> {
                 break;
             }
             db.work(ITEM_WORK_BYTES)?;
-            let idle_ms = (pending.owner != group.nobody()).then(|| pending.idle_ms(db.time().clock).max(0));
+            let idle_ms = (pending.owner != group.nobody()).then(|| pending.idle_ms(db.time().moment().wall()).max(0));
             if idle_ms.is_none_or(|idle_ms| idle_ms >= self.idle_ms_min) {
                 let owner = stream.consumer_name(pending.owner);
                 announce_item(owner.len(), db, reply)?;

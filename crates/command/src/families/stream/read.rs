@@ -125,7 +125,7 @@ fn check_keys(args: &mut Argv<'_>) -> Result<(), WireError> {
 }
 
 fn xread(args: Argv<'_>, db: &mut Db<'_>, reply: &mut Reply) -> Result<(), WireError> {
-    let request = ReadRequest::parse(args, Reader::Plain, db.time().clock)?;
+    let request = ReadRequest::parse(args, Reader::Plain, db.time().moment().wall())?;
     let (mut found, mut newest_ids, mut after_ids) = (Vec::new(), Vec::new(), Vec::new());
     for (index, (key, word)) in request.sources().enumerate() {
         let stream = db.get::<Stream>(key)?;

@@ -2,7 +2,7 @@
 
 use kvorum_keyspace::{Bucket, Entry, Lookup, Time};
 use kvorum_protocol::{Args, REPLY_BYTES_MAX, Reply};
-use kvorum_runtime::clock::Timestamp;
+use kvorum_runtime::clock::Moment;
 
 use crate::errors::WireError;
 use crate::parse::Argv;
@@ -94,7 +94,7 @@ fn clamp_range(start: i64, end: i64, length: usize) -> std::ops::Range<usize> {
 }
 
 /// Body: `key bytes`.
-fn plan_getdel(args: &Args<'_>, _now: Timestamp, op: &mut OpWriter<'_>) -> Result<(), WireError> {
+fn plan_getdel(args: &Args<'_>, _now: Moment, op: &mut OpWriter<'_>) -> Result<(), WireError> {
     op.bytes(&args[1]);
     Ok(())
 }

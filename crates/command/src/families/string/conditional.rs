@@ -27,7 +27,7 @@ const DIGEST_DIGITS: usize = 16;
 pub fn set_if(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {
     let (key, value) = (args.word()?, args.value()?);
     let options = Options::parse(args, Form::Set)?;
-    let expiry = options.expiry(db.now(), "set")?;
+    let expiry = options.expiry(db.moment(), "set")?;
     let (comparison, operand) = options.condition.ok_or(WireError::Syntax)?;
     let is_met = compare(key, comparison, operand, db)?;
     let value = match value {

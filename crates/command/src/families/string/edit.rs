@@ -2,7 +2,7 @@
 
 use kvorum_keyspace::{Event, Keyspace, PIECE_BYTES, Patch, Value};
 use kvorum_protocol::{Args, Reply};
-use kvorum_runtime::clock::Timestamp;
+use kvorum_runtime::clock::{Moment, Timestamp};
 
 use crate::errors::WireError;
 use crate::parse::{Argv, integer_argument};
@@ -18,7 +18,7 @@ commands! { [String]
 }
 
 /// Body: `key bytes | value bytes`.
-fn plan_append(args: &Args<'_>, _now: Timestamp, op: &mut OpWriter<'_>) -> Result<(), WireError> {
+fn plan_append(args: &Args<'_>, _now: Moment, op: &mut OpWriter<'_>) -> Result<(), WireError> {
     op.bytes(&args[1]);
     op.bytes(&args[2]);
     Ok(())
@@ -41,7 +41,7 @@ fn apply_append(op: &mut OpReader<'_>, apply: &mut Apply<'_>, reply: &mut Reply)
 }
 
 /// Body: `key bytes | offset u32 | value bytes`.
-fn plan_setrange(args: &Args<'_>, _now: Timestamp, op: &mut OpWriter<'_>) -> Result<(), WireError> {
+fn plan_setrange(args: &Args<'_>, _now: Moment, op: &mut OpWriter<'_>) -> Result<(), WireError> {
     let offset = integer_argument(&args[2])?;
     let offset = u64::try_from(offset).map_err(|_| WireError::OffsetOutOfRange)?;
     let value = &args[3];

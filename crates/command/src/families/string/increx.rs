@@ -64,7 +64,7 @@ fn add<N: Number>(
 ) -> Result<(), WireError> {
     let (lower, upper) = options.bounds::<N>()?;
     let expiry = match options.expire {
-        Some((unit, text)) => Expiry::At(unit.parse_positive(text, db.now(), "increx")?),
+        Some((unit, text)) => Expiry::At(unit.parse_positive(text, db.moment(), "increx")?),
         None if options.keeps_expiry => return Err(StringError::EnxWithoutExpiry.into()),
         None if options.persists => Expiry::Never,
         None => Expiry::Keep,

@@ -2,7 +2,7 @@
 
 use kvorum_keyspace::Event;
 use kvorum_protocol::{Args, Reply};
-use kvorum_runtime::clock::Timestamp;
+use kvorum_runtime::clock::Moment;
 
 use crate::errors::WireError;
 use crate::families::string::options::{Form, NX, Options, XX};
@@ -18,11 +18,11 @@ commands! { [String]
         split(Same, 6) split_if(is_unconditional) divisible() by_strings() is(IgnoresStrings);
 }
 
-fn plan_mset(args: &Args<'_>, _now: Timestamp, op: &mut OpWriter<'_>) -> Result<(), WireError> {
+fn plan_mset(args: &Args<'_>, _now: Moment, op: &mut OpWriter<'_>) -> Result<(), WireError> {
     plan_pairs(args, "mset", op)
 }
 
-fn plan_msetnx(args: &Args<'_>, _now: Timestamp, op: &mut OpWriter<'_>) -> Result<(), WireError> {
+fn plan_msetnx(args: &Args<'_>, _now: Moment, op: &mut OpWriter<'_>) -> Result<(), WireError> {
     plan_pairs(args, "msetnx", op)
 }
 
@@ -109,7 +109,7 @@ fn is_unconditional(options: &mut dyn Iterator<Item = &[u8]>) -> bool {
 fn msetex(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {
     let count = pair_count(&mut args)?;
     let options = Options::parse(args.clone().skip(2 * count), Form::Msetex)?;
-    let expiry = options.expiry(db.now(), "msetex")?;
+    let expiry = options.expiry(db.moment(), "msetex")?;
     let mut keys = args.clone().step_by(2).take(count);
     let is_refused = options.has(NX | XX) && keys.any(|key| db.entry(key).is_some() == options.has(NX));
     if !is_refused {

@@ -4,7 +4,7 @@
 
 use kvorum_keyspace::{Event, Value};
 use kvorum_protocol::{Args, Reply};
-use kvorum_runtime::clock::Timestamp;
+use kvorum_runtime::clock::Moment;
 
 use crate::errors::WireError;
 use crate::parse::{Float80, IntegerText, integer_argument, parse_integer};
@@ -23,22 +23,22 @@ commands! { [String]
         by_request(1, 1);
 }
 
-fn plan_incr(args: &Args<'_>, _now: Timestamp, op: &mut OpWriter<'_>) -> Result<(), WireError> {
+fn plan_incr(args: &Args<'_>, _now: Moment, op: &mut OpWriter<'_>) -> Result<(), WireError> {
     write_increment(op, &args[1], 1);
     Ok(())
 }
 
-fn plan_decr(args: &Args<'_>, _now: Timestamp, op: &mut OpWriter<'_>) -> Result<(), WireError> {
+fn plan_decr(args: &Args<'_>, _now: Moment, op: &mut OpWriter<'_>) -> Result<(), WireError> {
     write_increment(op, &args[1], -1);
     Ok(())
 }
 
-fn plan_incrby(args: &Args<'_>, _now: Timestamp, op: &mut OpWriter<'_>) -> Result<(), WireError> {
+fn plan_incrby(args: &Args<'_>, _now: Moment, op: &mut OpWriter<'_>) -> Result<(), WireError> {
     write_increment(op, &args[1], integer_argument(&args[2])?);
     Ok(())
 }
 
-fn plan_decrby(args: &Args<'_>, _now: Timestamp, op: &mut OpWriter<'_>) -> Result<(), WireError> {
+fn plan_decrby(args: &Args<'_>, _now: Moment, op: &mut OpWriter<'_>) -> Result<(), WireError> {
     let decrement = integer_argument(&args[2])?;
     let increment = decrement.checked_neg().ok_or(WireError::DecrementOverflow)?;
     write_increment(op, &args[1], increment);
@@ -73,7 +73,7 @@ fn apply_incrby(op: &mut OpReader<'_>, apply: &mut Apply<'_>, reply: &mut Reply)
     Ok(())
 }
 
-fn plan_incrbyfloat(args: &Args<'_>, _now: Timestamp, op: &mut OpWriter<'_>) -> Result<(), WireError> {
+fn plan_incrbyfloat(args: &Args<'_>, _now: Moment, op: &mut OpWriter<'_>) -> Result<(), WireError> {
     if Float80::parse(&args[2]).is_none() {
         return Err(WireError::NotAFloat);
     }

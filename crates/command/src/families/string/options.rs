@@ -1,6 +1,6 @@
 //! The options that SET, GETEX and MSETEX share. Hot path.
 
-use kvorum_runtime::clock::Timestamp;
+use kvorum_runtime::clock::{Moment, Timestamp};
 
 use crate::errors::WireError;
 use crate::parse::{ExpireUnit, Keyword};
@@ -95,11 +95,11 @@ impl<'a> Options<'a> {
     }
 
     #[inline]
-    pub fn expire_at(&self, now: Timestamp, command: &'static str) -> Result<Option<Timestamp>, WireError> {
+    pub fn expire_at(&self, now: Moment, command: &'static str) -> Result<Option<Timestamp>, WireError> {
         self.expire.map(|(unit, text)| unit.parse_positive(text, now, command)).transpose()
     }
 
-    pub fn expiry(&self, now: Timestamp, command: &'static str) -> Result<Expiry, WireError> {
+    pub fn expiry(&self, now: Moment, command: &'static str) -> Result<Expiry, WireError> {
         let otherwise = if self.has(KEEP_TTL) { Expiry::Keep } else { Expiry::Never };
         Ok(self.expire_at(now, command)?.map_or(otherwise, Expiry::At))
     }

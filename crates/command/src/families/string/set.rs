@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use kvorum_keyspace::{Bucket, Event};
 use kvorum_protocol::{Args, Reply};
-use kvorum_runtime::clock::Timestamp;
+use kvorum_runtime::clock::{Moment, Timestamp};
 use kvorum_runtime::planted::{self, Bug};
 use kvorum_runtime::random;
 
@@ -49,7 +49,7 @@ fn set_access(args: &Args<'_>) -> Access {
     if args.iter().skip(3).any(reads) { Access::Update } else { Access::Replace }
 }
 
-fn plan_set(args: &Args<'_>, now: Timestamp, op: &mut OpWriter<'_>) -> Result<(), WireError> {
+fn plan_set(args: &Args<'_>, now: Moment, op: &mut OpWriter<'_>) -> Result<(), WireError> {
     let options = Options::parse(args.iter().skip(3), Form::Set)?;
     if let Some((comparison, _)) = options.condition {
         op.recode(if comparison == Comparison::Equal { SET_IF_EQUAL } else { SET_IF });
@@ -60,24 +60,24 @@ fn plan_set(args: &Args<'_>, now: Timestamp, op: &mut OpWriter<'_>) -> Result<()
     Ok(())
 }
 
-fn plan_setnx(args: &Args<'_>, _now: Timestamp, op: &mut OpWriter<'_>) -> Result<(), WireError> {
+fn plan_setnx(args: &Args<'_>, _now: Moment, op: &mut OpWriter<'_>) -> Result<(), WireError> {
     write_set(op, &args[1], &args[2], None, NX | INTEGER_REPLY);
     Ok(())
 }
 
-fn plan_setex(args: &Args<'_>, now: Timestamp, op: &mut OpWriter<'_>) -> Result<(), WireError> {
+fn plan_setex(args: &Args<'_>, now: Moment, op: &mut OpWriter<'_>) -> Result<(), WireError> {
     let expire_at = ExpireUnit::Seconds.parse_positive(&args[2], now, "setex")?;
     write_set(op, &args[1], &args[3], Some(expire_at), 0);
     Ok(())
 }
 
-fn plan_psetex(args: &Args<'_>, now: Timestamp, op: &mut OpWriter<'_>) -> Result<(), WireError> {
+fn plan_psetex(args: &Args<'_>, now: Moment, op: &mut OpWriter<'_>) -> Result<(), WireError> {
     let expire_at = ExpireUnit::Milliseconds.parse_positive(&args[2], now, "psetex")?;
     write_set(op, &args[1], &args[3], Some(expire_at), 0);
     Ok(())
 }
 
-fn plan_getset(args: &Args<'_>, _now: Timestamp, op: &mut OpWriter<'_>) -> Result<(), WireError> {
+fn plan_getset(args: &Args<'_>, _now: Moment, op: &mut OpWriter<'_>) -> Result<(), WireError> {
     write_set(op, &args[1], &args[2], None, GET);
     Ok(())
 }
@@ -146,7 +146,7 @@ fn notify_set(bucket: &Bucket, key: &[u8], new_expire_at: Option<Timestamp>) {
     }
 }
 
-fn plan_getex(args: &Args<'_>, now: Timestamp, op: &mut OpWriter<'_>) -> Result<(), WireError> {
+fn plan_getex(args: &Args<'_>, now: Moment, op: &mut OpWriter<'_>) -> Result<(), WireError> {
     let options = Options::parse(args.iter().skip(2), Form::Getex)?;
     let (expire_at, refused) = match options.expire_at(now, "getex") {
         Ok(expire_at) => (expire_at, 0),

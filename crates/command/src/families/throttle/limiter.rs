@@ -45,6 +45,7 @@ fn cl_throttle(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) ->
         let moment_ns = now_ns.checked_add(lead_ns).ok_or(WireError::NotAnInteger)?;
         // § The expiry is rounded up, or the key would forget a part of a millisecond that is used up.
         let expire_at = Timestamp(moment_ns.unsigned_abs().div_ceil(NS_PER_MS).cast_signed());
+        let expire_at = db.moment().offset.to_group(expire_at);
         db.set_string(key, Value::Slice(IntegerText::new(moment_ns).as_bytes()), Expiry::At(expire_at));
         db.notify(Event::Silent, key);
     }

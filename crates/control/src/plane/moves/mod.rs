@@ -7,5 +7,5 @@ mod new_replicas;
 mod slot_orders;
 
 pub(super) use handle::Moves;
-pub use move_calls::{CallMoveError, MoveAnswer, STEP_WAIT_MAX};
+pub use move_calls::{CallMoveError, MoveAnswer, MoveStep, STEP_WAIT_MAX};
 pub use new_replicas::AwaitedSnapshot;

@@ -9,7 +9,8 @@
 //! question: postcard (group, slot, offset) | part of the page
 //! answer:   postcard Result<(), text>
 //! ```
-//! From feature level 5 on, `Begin` has the slot's size as a u64 in place of a page.
+//! From feature level 5 on, `Begin` has the slot's size as a u64 in place of a page. If the source's clock has an
+//! offset, the question is an `Ask::OffsetMove`, and begins with the postcard of that offset.
 //!
 //! A lost, late or duplicated question does no harm: see `group/state_machine/slots.rs`. The caller relies only on the
 //! state in the answer.
@@ -20,7 +21,8 @@ use bytes::Bytes;
 use kvorum_group::{Held, MoveOp};
 use kvorum_protocol::slot::{SLOT_COUNT, Slot};
 use kvorum_raft::Ask;
-use kvorum_runtime::clock::{Boottime, STAMP_LEAD_MS_MAX, Timestamp};
+use kvorum_runtime::clock::{Boottime, ClockOffset, STAMP_LEAD_MS_MAX, Timestamp};
+use kvorum_runtime::feature::Feature;
 use kvorum_topology::{GroupId, MoveId};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
@@ -30,6 +32,18 @@ use crate::plane::moves::handle::Moves;
 
 /// The timeout of a step that no client waits for.
 pub const STEP_WAIT_MAX: Duration = Duration::from_secs(2);
+
+/// Offsets that differ by no more were measured for the same step of the wall clocks, so expiry times move unchanged.
+const UNSHIFTED_MS_MAX: i64 = 50;
+/// How old the time in a step may be. An adoption has the source's last stamp, which is renewed every 10 seconds.
+const STEP_AGE_MS_MAX: i64 = 15_000;
+
+/// A step with the offset of its source's clock.
+#[derive(Debug, Clone, Copy)]
+pub struct MoveStep {
+    pub op: MoveOp,
+    pub offset: ClockOffset,
+}
 
 /// A slot's state at the target's leader, after the step was applied or ignored.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -69,7 +83,7 @@ impl Moves {
         &self,
         group: GroupId,
         slot: Slot,
-        step: &MoveOp,
+        step: MoveStep,
         page: &[u8],
         wait_max: Duration,
     ) -> Result<MoveAnswer, CallMoveError> {
@@ -93,8 +107,12 @@ impl Moves {
                 postcard::from_bytes(&answer).map_err(|error| unanswered(error.to_string()))?;
             taken.map_err(|error| CallMoveError::Refused { group, error })?;
         }
-        let body = question(&(group, slot, step, ahead.len()), rest);
-        let answer = self.peers.ask(leader.node, Ask::Move, &body, wait_max).await;
+        let head = (group, slot, step.op, ahead.len());
+        let (kind, body) = match step.offset {
+            ClockOffset::NONE => (Ask::Move, question(&head, rest)),
+            offset => (Ask::OffsetMove, question(&(offset, head), rest)),
+        };
+        let answer = self.peers.ask(leader.node, kind, &body, wait_max).await;
         let answer = answer.map_err(|error| unanswered(error.to_string()))?;
         let answer: Result<MoveAnswer, Refusal> =
             postcard::from_bytes(&answer).map_err(|error| unanswered(error.to_string()))?;
@@ -108,11 +126,17 @@ impl Moves {
         self.long_pages.add((group, slot), offset, part, Instant::now()).map_err(|error| error.to_string())
     }
 
-    pub(in crate::plane) async fn answer_move(&self, body: &Bytes) -> Vec<u8> {
+    pub(in crate::plane) async fn answer_offset_move(&self, body: &[u8]) -> Vec<u8> {
+        // An empty question is refused as damaged.
+        let (offset, body) = postcard::take_from_bytes(body).unwrap_or_default();
+        self.answer_move(offset, body).await
+    }
+
+    pub(in crate::plane) async fn answer_move(&self, offset: ClockOffset, body: &[u8]) -> Vec<u8> {
         let answer = match postcard::take_from_bytes::<(GroupId, Slot, MoveOp, usize)>(body) {
-            Ok(((group, slot, step, 0), page)) => self.log_step(group, slot, &step, page).await,
-            Ok(((group, slot, step, ahead), end)) => match self.long_pages.take((group, slot), ahead) {
-                Ok(page) => self.log_step(group, slot, &step, &[&page, end].concat()).await,
+            Ok(((group, slot, op, 0), page)) => self.log_step(group, slot, MoveStep { op, offset }, page).await,
+            Ok(((group, slot, op, ahead), end)) => match self.long_pages.take((group, slot), ahead) {
+                Ok(page) => self.log_step(group, slot, MoveStep { op, offset }, &[&page, end].concat()).await,
                 Err(error) => Err(Refusal::ForNow(error.to_string())),
             },
             Err(error) => Err(Refusal::ForNow(error.to_string())),
@@ -120,12 +144,13 @@ impl Moves {
         postcard::to_stdvec(&answer).expect("numbers and a text encode")
     }
 
-    async fn log_step(&self, group: GroupId, slot: Slot, step: &MoveOp, page: &[u8]) -> Result<MoveAnswer, Refusal> {
+    async fn log_step(&self, group: GroupId, slot: Slot, step: MoveStep, page: &[u8]) -> Result<MoveAnswer, Refusal> {
         let group = self.replicas.group(group).filter(|group| group.leads());
         let group = group.ok_or_else(|| Refusal::ForNow("it is led elsewhere".to_owned()))?;
         if slot.index() >= SLOT_COUNT {
             return Err(Refusal::ForNow(format!("there is no slot {slot}")));
         }
+        let (step, shift_ms) = step.converted_to(group.time().offset);
         let (page, coming_bytes, movable_bytes) = match step {
             MoveOp::Begin { .. } => {
                 // It drops what an earlier attempt has staged.
@@ -150,19 +175,35 @@ impl Moves {
         if group.refuses_writes() && !matches!(step, MoveOp::Settle { .. }) {
             return Err(Refusal::NoSpace);
         }
-        check_time(step, group.time().clock).inspect_err(|refusal| {
+        check_time(step, group.time().clock, self.replicas.level()).inspect_err(|refusal| {
             group.state().metrics.stamps_clamped.increment(1);
             tracing::warn!(group = %group.id(), %slot, ?refusal, "a slot is not taken");
         })?;
-        group.log_move(slot, step, page).await.map_err(|error| Refusal::ForNow(error.to_string()))?;
+        group
+            .log_shifted_move(slot, &step, page, shift_ms)
+            .await
+            .map_err(|error| Refusal::ForNow(error.to_string()))?;
         let (held, ended) = (group.held(slot), group.ended(slot));
         if let (MoveOp::Adopt { stamp, .. }, Some(Held::Adopted { .. })) = (step, held) {
             // The stamp is in the log now. Raise the clock to it, or the group's time would stand still until it caught
             // up.
-            group.state().clock.raise(*stamp, Boottime::now());
+            group.state().clock.raise(stamp, Boottime::now());
         }
         let (keys, _) = group.keyspace().slot_size(slot);
         Ok(MoveAnswer { held, ended, keys })
+    }
+}
+
+impl MoveStep {
+    /// The op with its time on the clock of a group with this offset, and the shift that the op is to be logged with.
+    fn converted_to(self, target: ClockOffset) -> (MoveOp, i64) {
+        let Self { mut op, offset } = self;
+        let shift_ms = Some(target.0.saturating_sub(offset.0)).filter(|ms| ms.saturating_abs() > UNSHIFTED_MS_MAX);
+        let shift_ms = shift_ms.unwrap_or(0);
+        if let MoveOp::Begin { stamp, .. } | MoveOp::Adopt { stamp, .. } = &mut op {
+            stamp.0 = stamp.0.saturating_add(shift_ms);
+        }
+        (op, if matches!(op, MoveOp::Adopt { .. }) { shift_ms } else { 0 })
     }
 }
 
@@ -175,10 +216,18 @@ fn question<T: Serialize>(head: &T, page: &[u8]) -> Vec<u8> {
 /// § The target's time must be later than every expiry that the source has seen, so it follows the source's time. It
 /// follows only as far as it would follow a new leader's wall clock. Otherwise one wrong clock would spread from group
 /// to group.
-fn check_time(step: &MoveOp, clock: Timestamp) -> Result<(), Refusal> {
+///
+/// § A slot from a group whose time is far behind would lose that much of its keys' lives. Such a difference lasts only
+/// until both groups have logged the same step of the wall clocks.
+fn check_time(step: MoveOp, clock: Timestamp, level: u16) -> Result<(), Refusal> {
     let (MoveOp::Begin { stamp, .. } | MoveOp::Adopt { stamp, .. }) = step else { return Ok(()) };
     let lead_ms = stamp.0.saturating_sub(clock.0);
-    if lead_ms <= STAMP_LEAD_MS_MAX {
+    if lead_ms < -STEP_AGE_MS_MAX && level >= Feature::ClockOffsets.level() {
+        return Err(Refusal::ForNow(format!(
+            "the time of the slot's group is {} ms behind this one's: check NTP on the machines that lead them",
+            lead_ms.unsigned_abs()
+        )));
+    } else if lead_ms <= STAMP_LEAD_MS_MAX {
         return Ok(());
     }
     Err(Refusal::ForGood(format!(
@@ -200,10 +249,30 @@ mod tests {
         for (lead_ms, refused) in [(-9_000_000, false), (0, false), (1000, false), (1001, true), (3_600_000, true)] {
             let (clock, stamp) = (Timestamp(50_000), Timestamp(50_000 + lead_ms));
             for step in [begin(stamp), adopt(stamp)] {
-                let answer = check_time(&step, clock);
+                let answer = check_time(step, clock, 7);
                 assert_eq!(matches!(answer, Err(Refusal::ForGood(_))), refused, "{lead_ms}: {answer:?}");
             }
         }
-        assert!(matches!(check_time(&adopt(Timestamp(i64::MAX)), Timestamp(-1)), Err(Refusal::ForGood(_))));
+        assert!(matches!(check_time(adopt(Timestamp(i64::MAX)), Timestamp(-1), 7), Err(Refusal::ForGood(_))));
+    }
+
+    #[test]
+    fn a_slot_is_shifted_by_the_offsets_and_waits_while_only_one_group_has_logged_a_step() {
+        const HOUR_MS: i64 = 3_600_000;
+        let (id, attempt, wall) = (MoveId(1), Attempt { term: 1, replica: 1, number: 1 }, 100 * HOUR_MS);
+        // Each group's lead on the wall clock and its logged offset, and the shift if the slot is taken.
+        for (source, target, expected) in [
+            ((0, 0), (0, 0), Some(0)),
+            ((HOUR_MS, HOUR_MS), (HOUR_MS + 9, HOUR_MS + 9), Some(0)),
+            ((HOUR_MS, HOUR_MS), (0, 0), Some(-HOUR_MS)),
+            ((-HOUR_MS, -HOUR_MS), (0, 0), Some(HOUR_MS)),
+            ((HOUR_MS, HOUR_MS), (HOUR_MS, 0), None),
+            ((HOUR_MS, 0), (HOUR_MS, HOUR_MS), None),
+        ] {
+            let op = MoveOp::Adopt { id, attempt, number: 0, checksum: 0, stamp: Timestamp(wall + source.0) };
+            let (op, shift_ms) = MoveStep { op, offset: ClockOffset(source.1) }.converted_to(ClockOffset(target.1));
+            let answer = check_time(op, Timestamp(wall + target.0), 8);
+            assert_eq!(answer.ok().map(|()| shift_ms), expected, "{source:?} to {target:?}");
+        }
     }
 }

@@ -143,6 +143,11 @@ impl Replicas {
         &self.walls
     }
 
+    /// How many milliseconds this node's wall clock is ahead of the other nodes', if they outvote it. Otherwise 0.
+    pub fn wall_error_ms(&self) -> i64 {
+        self.walls.own_error_ms()
+    }
+
     pub fn parameters(&self) -> &ConfigTable {
         &self.parameters
     }

@@ -194,6 +194,10 @@ impl Supply {
                     group.anchor_up_to(u64::MAX).await,
                 )
             }
+            GroupCall::Clock => {
+                group.read_index().await.map_err(|_| SupplyError::Unavailable)?;
+                (Label::Clock(group.time().clock), empty, None)
+            }
             GroupCall::Sizes => {
                 (Label::Sizes(group.served_slot_sizes().await.ok_or(SupplyError::Unavailable)?), empty, None)
             }

@@ -7,6 +7,7 @@
 use bytes::Bytes;
 use kvorum_group::{Anchor, CopyHead, LogPlace, SupplyError, Track};
 use kvorum_protocol::slot::{Slot, SlotSet};
+use kvorum_runtime::clock::Timestamp;
 use kvorum_runtime::feature::Feature;
 use kvorum_topology::{
     ClusterId, ConfigValues, Counterpart, Definitions, GroupId, KeyHashing, Lineage, Login, NodeId, Promotion,
@@ -72,6 +73,8 @@ pub(crate) enum GroupCall {
     Sizes,
     /// Fails unless the group's history has the request's anchor, even if its log has purged that entry.
     Prove,
+    /// The time on the group's clock.
+    Clock,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -132,6 +135,7 @@ pub enum Label {
     /// The memory of each slot that the group serves.
     Sizes(Vec<(Slot, u64)>),
     Proved,
+    Clock(Timestamp),
 }
 
 /// Identifies the download that a node keeps for the next `Fetch`. § It is valid for only one `Fetch`, so a lost piece
@@ -201,6 +205,7 @@ impl GroupCall {
             Self::Present | Self::Origin | Self::Entries(_) | Self::Copy => Feature::Standby.level(),
             Self::Sizes => Feature::StandbyAdditions.level(),
             Self::Prove => Feature::ProvenHistory.level(),
+            Self::Clock => Feature::ClockOffsets.level(),
         }
     }
 }
@@ -211,6 +216,7 @@ impl Label {
             Self::Track(_) | Self::Entries { .. } | Self::Copy(_) | Self::Continued => Feature::Standby.level(),
             Self::Sizes(_) => Feature::StandbyAdditions.level(),
             Self::Proved => Feature::ProvenHistory.level(),
+            Self::Clock(_) => Feature::ClockOffsets.level(),
         }
     }
 }

@@ -156,7 +156,7 @@ impl Supply {
         let bytes_max = match label {
             // Allow some excess, because an extract includes the entry that crosses its size limit.
             Label::Entries { total_bytes, .. } => total_bytes.min(bytes_max + bytes_max / 2),
-            Label::Track(_) | Label::Copy(_) | Label::Continued | Label::Sizes(_) | Label::Proved => {
+            Label::Track(_) | Label::Copy(_) | Label::Continued | Label::Sizes(_) | Label::Proved | Label::Clock(_) => {
                 bytes_max.min(FETCHED_BYTES_MAX)
             }
         };

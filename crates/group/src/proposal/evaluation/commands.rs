@@ -84,7 +84,7 @@ impl Evaluation<'_> {
         }
         self.note_read_of_copies();
         self.read(Keys::Copies, target, args, (database, marking), reply)?;
-        let time = Time { marking, ..Time::new(self.stamp(), self.stamp()) };
+        let time = Time { marking, offset: self.entry.offset, ..Time::new(self.stamp(), self.stamp()) };
         keys().for_each(|key| self.source.note_read(key, database, time));
         Ok(())
     }
@@ -140,7 +140,7 @@ impl Evaluation<'_> {
         database: u8,
         reply: &mut Reply,
     ) -> Result<(), NotOwned> {
-        let (start, number, stamp) = (self.chunk.ops.len(), self.chunk.op_count, self.stamp());
+        let (start, number, now) = (self.chunk.ops.len(), self.chunk.op_count, self.entry.moment());
         self.reservation.is_freeing = !grows(code) && self.growth_bytes() == 0;
         let op_bytes = args.span() + args.len() * OP_WORD_BYTES;
         self.reserve(op_bytes as u64)?;
@@ -148,7 +148,7 @@ impl Evaluation<'_> {
         self.chunk.ops.reserve(op_bytes);
         self.chunk.database = database;
         let planned: Result<(), WireError> =
-            self.chunk.push_op(code, target.key_slot, 0, |writer| target.plan(args, stamp, writer));
+            self.chunk.push_op(code, target.key_slot, 0, |writer| target.plan(args, now, writer));
         // `finish` counts the ops in runs instead.
         self.chunk.items.clear();
         if let Err(error) = planned {
@@ -209,7 +209,7 @@ impl Evaluation<'_> {
             Keys::Copies => self.scratch.keyspace(),
         };
         let stamp = if self.needs_entry || self.chunk_has_written() { self.stamp() } else { self.applied };
-        let (mark, time) = (reply.len(), Time { marking, ..Time::new(stamp, self.stamp()) });
+        let (mark, time) = (reply.len(), Time { marking, offset: self.entry.offset, ..Time::new(stamp, self.stamp()) });
         match target.read(args, keyspace, database, time, reply).ok_or(NotOwned)? {
             ReadOutcome::Done => (),
             ReadOutcome::Compute(job) => {

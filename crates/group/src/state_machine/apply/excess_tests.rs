@@ -5,6 +5,7 @@ use std::sync::{Arc, Weak};
 use kvorum_command::{Copies, Forecast, Precision};
 use kvorum_keyspace::{HashSecret, Keyspace, Scratch, SlotState};
 use kvorum_protocol::slot::KeySlot;
+use kvorum_runtime::clock::{ClockOffset, Moment};
 use kvorum_runtime::ledger::Ledger;
 use kvorum_topology::{GroupId, LATEST_LEVEL, ReplicaId};
 use parking_lot::Mutex;
@@ -15,7 +16,8 @@ use crate::credit::{Fitting, Headroom, Spare, load_keys};
 use crate::outcomes::CallTicket;
 use crate::state_machine::observer::{Observation, Observer, ObserverCell, ReportedEntry, Reporter};
 
-const FACTS: EntryFacts = EntryFacts { stamp: Timestamp(1), seq: 1, level: LATEST_LEVEL, op_shift: 0 };
+const FACTS: EntryFacts =
+    EntryFacts { stamp: Timestamp(1), offset: ClockOffset::NONE, seq: 1, level: LATEST_LEVEL, op_shift: 0 };
 const MB: usize = 1 << 20;
 
 /// A leader whose keys all have the hash tag `{k}`.
@@ -120,7 +122,7 @@ fn chunk_of(requests: &[String]) -> Chunk {
         let args = OwnedArgs::from_words(&request.split(' ').map(expand).collect::<Vec<_>>());
         let target = Target { row: table::resolve(&args.args()).unwrap(), key_slot: key_slot(), is_joint: false };
         match target.code() {
-            Some(_) => chunk.push_write(target, &args.args(), FACTS.stamp).unwrap(),
+            Some(_) => chunk.push_write(target, &args.args(), Moment::at_wall(FACTS.stamp)).unwrap(),
             None => chunk.push_targeted_read(target, args, Marking::default()),
         }
     }

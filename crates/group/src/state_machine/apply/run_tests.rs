@@ -7,13 +7,15 @@ use bytes::BytesMut;
 use kvorum_command::table;
 use kvorum_keyspace::{HashSecret, SlotState};
 use kvorum_protocol::slot::KeySlot;
+use kvorum_runtime::clock::{ClockOffset, Moment};
 use kvorum_topology::{Ballot, GroupId, LATEST_LEVEL, ReplicaId};
 use tokio::sync::oneshot;
 
 use super::*;
 use crate::outcomes::{CallId, CallTicket, Finding, Floor, MarkedRead, MarkerKind};
 
-const FACTS: EntryFacts = EntryFacts { stamp: Timestamp(1), seq: 1, level: LATEST_LEVEL, op_shift: 0 };
+const FACTS: EntryFacts =
+    EntryFacts { stamp: Timestamp(1), offset: ClockOffset::NONE, seq: 1, level: LATEST_LEVEL, op_shift: 0 };
 const PUSH: &str = "LPUSH list v";
 const READ: &str = "LLEN list";
 
@@ -30,7 +32,9 @@ fn chunk_of(requests: &[&str]) -> Chunk {
         let row = table::resolve(&args.args()).expect("the command exists");
         let target = Target { row, key_slot: KeySlot::of_key(b"list"), is_joint: false };
         match target.code() {
-            Some(_) => chunk.push_write(target, &args.args(), FACTS.stamp).expect("the request is valid"),
+            Some(_) => {
+                chunk.push_write(target, &args.args(), Moment::at_wall(FACTS.stamp)).expect("the request is valid")
+            }
             None => chunk.push_targeted_read(target, args, Marking::default()),
         }
     }

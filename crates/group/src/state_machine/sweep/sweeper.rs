@@ -188,10 +188,11 @@ impl Sweeper {
 
     /// Spills one batch. False if nothing was written.
     async fn spill(&mut self, states: &[Arc<GroupState>], total: ColdSize) -> bool {
-        let (mut sample, now) = (Vec::new(), Timestamp::wall_now());
+        let mut sample = Vec::new();
         let factor = if self.sweep.spills_all { 1 } else { SAMPLE_FACTOR };
         for (replica, state) in states.iter().enumerate() {
             let share = (state.keyspace.cold_size().spillable_bytes as f64 / total.spillable_bytes as f64).min(1.0);
+            let now = state.calibration.offset().to_group(Timestamp::wall_now());
             let found =
                 state.keyspace.sample_spillable((share * (factor * FETCHED_BYTES_AT_ONCE) as f64) as usize, now);
             let weight = if state.lease.get().is_some() { 1 } else { FOLLOWER_FACTOR };

@@ -33,6 +33,7 @@ impl KeyWriter {
             write_database(key.database.into(), &mut self.output);
         }
         write_expiry(key.expire_at(), &mut self.output);
+        self.output.offset = key.offset;
         append_value(Some(key.name()), key.value(), &mut self.output)
     }
 

@@ -35,11 +35,14 @@ pub fn select(args: &Args<'_>, context: &mut CommandContext<'_>) {
     }
 }
 
+/// § A node whose clock the others outvote answers with their time, because scripts and imports compute absolute expiry
+/// times from the answer.
 pub fn time(context: &mut CommandContext<'_>) {
-    let now = rustix::time::clock_gettime(rustix::time::ClockId::Realtime);
+    let own_us = std::time::UNIX_EPOCH.elapsed().unwrap_or_default().as_micros().cast_signed();
+    let now_us = own_us - 1000 * i128::from(context.shared.local.control.replicas.wall_error_ms());
     context.reply.array(2);
-    context.reply.bulk(now.tv_sec.to_string().as_bytes());
-    context.reply.bulk((now.tv_nsec / 1000).to_string().as_bytes());
+    context.reply.bulk((now_us / 1_000_000).to_string().as_bytes());
+    context.reply.bulk((now_us % 1_000_000).to_string().as_bytes());
 }
 
 /// As in Redis, the start of the process counts as a save.

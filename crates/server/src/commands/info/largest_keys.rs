@@ -69,7 +69,7 @@ pub(super) async fn scan_here(diagnostics: &Diagnostics<'_>, reader: Bytes) -> O
     let groups = diagnostics.local.control.replicas.led_groups();
     let scan = move || {
         let (_turn, reader, mut scanned) = (turn, Permissions::decode(&reader), Scanned::default());
-        let keyspaces: Vec<&Keyspace> = groups.iter().map(|group| -> &Keyspace { group.keyspace() }).collect();
+        let keyspaces: Vec<_> = groups.iter().map(|group| (group.keyspace(), group.time().clock)).collect();
         scanned.scan_all(&keyspaces, &reader, SCAN_TIME_MAX);
         scanned.groups = groups.iter().map(|group| group.id()).collect();
         scanned
@@ -79,12 +79,14 @@ pub(super) async fn scan_here(diagnostics: &Diagnostics<'_>, reader: Bytes) -> O
 
 impl Scanned {
     /// Each database of each keyspace gets an equal share of the time that is left. Small ones go first, and so leave
-    /// what they do not need to the large ones.
-    fn scan_all(&mut self, keyspaces: &[&Keyspace], reader: &Permissions, time_max: Duration) {
+    /// what they do not need to the large ones. Each keyspace comes with its group's time.
+    fn scan_all(&mut self, keyspaces: &[(&Keyspace, Timestamp)], reader: &Permissions, time_max: Duration) {
         let mut parts = Vec::new();
-        for keyspace in keyspaces {
+        for &(keyspace, now) in keyspaces {
             let counts = (0..=u8::MAX).take(DATABASE_COUNT).map(|number| (number, keyspace.key_counts(number).keys));
-            parts.extend(counts.filter(|(_, count)| *count > 0).map(|(database, count)| (count, *keyspace, database)));
+            parts.extend(
+                counts.filter(|(_, count)| *count > 0).map(|(database, count)| (count, (keyspace, now), database)),
+            );
         }
         parts.sort_unstable_by_key(|(count, ..)| Reverse(*count));
         let began = Instant::now();
@@ -98,8 +100,14 @@ impl Scanned {
     }
 
     /// `None` if the time has run out.
-    fn scan(&mut self, keyspace: &Keyspace, database: u8, reader: &Permissions, deadline: Instant) -> Option<()> {
-        let (first, now) = (random::draw_u64() % KEY_SLOT_COUNT as u64, Timestamp::wall_now());
+    fn scan(
+        &mut self,
+        (keyspace, now): (&Keyspace, Timestamp),
+        database: u8,
+        reader: &Permissions,
+        deadline: Instant,
+    ) -> Option<()> {
+        let first = random::draw_u64() % KEY_SLOT_COUNT as u64;
         for key_slots in [first..KEY_SLOT_COUNT as u64, 0..first] {
             let is_wanted = |key_slot: KeySlot| key_slots.contains(&u64::from(key_slot.get()));
             let mut cursor = ScanCursor(key_slots.start << 32);
@@ -164,7 +172,11 @@ mod tests {
         }
         let [whole, hasty] = [Duration::from_secs(3600), Duration::ZERO].map(|time_max| {
             let mut scanned = Scanned::default();
-            scanned.scan_all(&[&keyspace], &Permissions::new(b"default", &User::unrestricted()), time_max);
+            scanned.scan_all(
+                &[(&keyspace, Timestamp(2))],
+                &Permissions::new(b"default", &User::unrestricted()),
+                time_max,
+            );
             scanned
         });
         assert_eq!((whole.scanned_count, whole.skipped_count, whole.keys.len()), (3000, 0, LISTED_KEYS_MAX));

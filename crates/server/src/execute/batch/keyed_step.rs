@@ -99,7 +99,7 @@ pub fn run_keyed<'g>(
                 part.chunk.reserve(keyed.steps_left, keyed.args.span());
                 part.items.reserve(keyed.steps_left.min(64));
             }
-            match part.chunk.push_write(keyed.target, &keyed.args, group.time_at(keyed.now).clock) {
+            match part.chunk.push_write(keyed.target, &keyed.args, group.time_at(keyed.now).moment()) {
                 Ok(()) => {
                     part.wrote = true;
                     part.items.push(keyed.index);

@@ -19,7 +19,7 @@ use kvorum_command::{Flag, Plain};
 use kvorum_group::{Chunk, ChunkOutcome, Group};
 use kvorum_protocol::slot::Spread;
 use kvorum_protocol::{Protocol, Replies, Reply};
-use kvorum_runtime::clock::{Boottime, Timestamp};
+use kvorum_runtime::clock::{Boottime, Moment};
 use tokio::sync::oneshot;
 
 use crate::execute::evaluate::note::Note;
@@ -66,9 +66,9 @@ pub async fn propose_planned(
     let planner = caller(shared, session);
     let bytes = batch.all().take(count).map(|request| request.bytes).sum();
     let (sender, mut took) = oneshot::channel();
-    let plan_all = move |chunk: &mut Chunk, stamp| {
+    let plan_all = move |chunk: &mut Chunk, now| {
         let (began, Some(group)) = (Boottime::now(), weak_group.upgrade()) else { return false };
-        planned.requests[..count].iter().all(|one| plan(one, &group, &planner, chunk, stamp))
+        planned.requests[..count].iter().all(|one| plan(one, &group, &planner, chunk, now))
             && sender.send(Boottime::now().saturating_since(began)).is_ok()
     };
     let chunk =
@@ -92,7 +92,7 @@ pub async fn propose_whole(
     let bytes = first.0.bytes;
     let plan_first = move || {
         let began = Boottime::now();
-        let now = planning.time().clock;
+        let now = planning.time().moment();
         let chunk = chunk.planned_whole(bytes, |chunk| plan(&first, &planning, &planner, chunk, now))?;
         Some((chunk, Boottime::now().saturating_since(began)))
     };
@@ -180,7 +180,7 @@ fn is_plain_write(Queued { row, args }: &Queued) -> bool {
 }
 
 /// Adds a transaction's ops to `chunk`. False if one of its commands does not pass the checks of an evaluation.
-fn plan((request, key_slot): &Routable, group: &Group, caller: &Caller, chunk: &mut Chunk, stamp: Timestamp) -> bool {
+fn plan((request, key_slot): &Routable, group: &Group, caller: &Caller, chunk: &mut Chunk, now: Moment) -> bool {
     let shared = &caller.shared;
     request.commands().iter().all(|Queued { row, args }| {
         let args = args.args();
@@ -192,7 +192,7 @@ fn plan((request, key_slot): &Routable, group: &Group, caller: &Caller, chunk: &
         target_of(row, &args, &shared.local).is_ok_and(|target| {
             ((target.key_slot == *key_slot && !target.is_joint) || shared.local.has_single_group() || Spread::is_on())
                 && refusal_at(group, target, &args, &shared.local).is_none()
-                && chunk.push_write(target, &args, stamp).is_ok()
+                && chunk.push_write(target, &args, now).is_ok()
         })
     })
 }
