@@ -6,7 +6,7 @@
 #   docker run -p 127.0.0.1:6379:6379 -e KVORUM_REQUIREPASS -v kvorum-data:/data kvorum
 
 # The workspace with empty crates. It changes only with the manifests and the build of Lua.
-FROM rust:1.95-trixie AS outline
+FROM rust:1.100-trixie AS outline
 WORKDIR /source
 COPY Cargo.toml Cargo.lock ./
 COPY bench/micro bench/micro
@@ -18,7 +18,7 @@ RUN find . -type f ! -name 'Cargo.*' ! -name lib.rs ! -name main.rs ! -path ./cr
     && find . -type d -empty -delete \
     && find . -name lib.rs -exec truncate -s 0 {} + -o -name main.rs -exec truncate -s 0 {} +
 
-FROM rust:1.95-trixie AS build
+FROM rust:1.100-trixie AS build
 # For licences.py.
 RUN apt-get update && apt-get install -y --no-install-recommends python3
 WORKDIR /source

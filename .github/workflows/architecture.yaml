@@ -20,25 +20,25 @@ jobs:
       CARGO_INCREMENTAL: 0
     steps:
       - uses: actions/checkout@v5
-      - run: rustup toolchain install 1.95 --profile minimal
+      - run: rustup toolchain install 1.100 --profile minimal
       - name: Run the tests that do not depend on speed
         # Without CI=true, so that tests which need root or another server are skipped. The gate runs those.
         run: |
           unset CI
-          cargo +1.95 test --locked --profile checked --no-fail-fast
-          cargo +1.95 test --locked --profile checked --no-fail-fast -- --ignored ::ci_
+          cargo +1.100 test --locked --profile checked --no-fail-fast
+          cargo +1.100 test --locked --profile checked --no-fail-fast -- --ignored ::ci_
 
   packages:
     needs: tests
     runs-on: ${{ inputs.runner }}
     # The oldest Debian that the packages support, because they need a glibc at least as new as this one.
-    container: rust:1.95-bookworm
+    container: rust:1.100-bookworm
     timeout-minutes: 120
     steps:
       - uses: actions/checkout@v5
       - uses: actions/setup-node@v5
         with:
-          node-version: 20
+          node-version: 26
       - name: Check that the tag is the crate's version
         run: grep -qxF "version = \"${GITHUB_REF_NAME#v}\"" Cargo.toml
       - name: Install the tools

@@ -27,10 +27,10 @@ jobs:
       - uses: actions/checkout@v5
         with:
           persist-credentials: false
-      - run: rustup toolchain install 1.95 --profile minimal
-      - run: cargo +1.95 install --locked cargo-audit
+      - run: rustup toolchain install 1.100 --profile minimal
+      - run: cargo +1.100 install --locked cargo-audit
       - name: Check the lock file for known vulnerabilities
-        run: cargo +1.95 audit
+        run: cargo +1.100 audit
 
   architecture:
     strategy:

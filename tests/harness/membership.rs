@@ -126,7 +126,7 @@ pub fn call_and_say_removed(node: &Node) {
     listener.set_nonblocking(true).expect("a socket");
     let port = listener.local_addr().expect("it is bound").port();
     let here = |cluster: [u8; 16]| {
-        let presence = postcard::to_stdvec(&(cluster, [7_u8; 20], host.to_string(), [port; 3])).expect("encodes");
+        let presence = postcard::to_vec(&(cluster, [7_u8; 20], host.to_string(), [port; 3])).expect("encodes");
         let words = [&b"CLUSTER"[..], b"KVORUM", b"HERE", &presence];
         match Connection::open_at(node.address()).and_then(|mut connection| connection.call(&words)) {
             Ok(Reply::Bulk(own)) => own[..16].try_into().expect("the id of its cluster"),

@@ -11,15 +11,15 @@ runs:
         python-version: "3.11"
     - uses: actions/setup-node@v5
       with:
-        node-version: 20
+        node-version: 26
     - uses: mamba-org/setup-micromamba@v3
       with:
         init-shell: none
     - name: Install Rust
       shell: bash
       run: |
-        rustup toolchain install 1.95 --profile minimal --component clippy,rustfmt --target aarch64-unknown-linux-gnu
-        echo RUSTUP_TOOLCHAIN=1.95 >>"$GITHUB_ENV"
+        rustup toolchain install 1.100 --profile minimal --component clippy,rustfmt --target aarch64-unknown-linux-gnu
+        echo RUSTUP_TOOLCHAIN=1.100 >>"$GITHUB_ENV"
     - name: Make a cgroup for the tests' memory and processor limits
       if: runner.environment == 'github-hosted'
       shell: bash

@@ -44,7 +44,7 @@ const FEW_FIELDS_BYTES_MAX: usize = 4 << 10;
 pub struct Forecast {
     level: u16,
     /// The effects of the earlier entries that may not be applied yet.
-    earlier: SmallVec<[Arc<Effects>; 4]>,
+    earlier: SmallVec<Arc<Effects>, 4>,
     effects: Effects,
     /// Whether search index entries and fetches of cold strings count; see [`Self::of_committed_entry`].
     is_for_proposal: bool,

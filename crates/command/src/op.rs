@@ -101,7 +101,7 @@ pub fn decode(batch: &mut Bytes) -> Result<Option<Op>, DecodeError> {
 
 /// The keys of the first ops of `batch`, so that their memory can be prefetched. Most bodies begin with their key. For
 /// any other body this finds a wrong key or none, which does no harm. Consecutive ops on one key yield it once.
-pub fn first_keys(batch: &[u8]) -> SmallVec<[(KeySlot, &[u8]); WARMED_AT_ONCE]> {
+pub fn first_keys(batch: &[u8]) -> SmallVec<(KeySlot, &[u8]), WARMED_AT_ONCE> {
     let mut keys = SmallVec::new();
     for Outline { header, body } in Outline::all(batch).take(WARMED_AT_ONCE) {
         if let Some((key, _)) = split_word(body)

@@ -26,7 +26,7 @@ use crate::table;
 const BODY_BYTES_MAX: usize = LOCKED_BYTES_MAX / WORK_PER_BODY_BYTE / INSERTED_AT_ONCE;
 
 /// The words behind the key, of all ops of a run.
-type Words<'a> = SmallVec<[&'a [u8]; 2 * INSERTED_AT_ONCE]>;
+type Words<'a> = SmallVec<&'a [u8], { 2 * INSERTED_AT_ONCE }>;
 
 /// Finds the runs in one entry, and holds the replies of the last run until each op's turn comes.
 #[derive(Debug, Default)]

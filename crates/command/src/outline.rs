@@ -167,7 +167,7 @@ impl<'a> Outline<'a> {
             end = start + word.len() as u32;
             ArgRange { start, end }
         };
-        let ranges: SmallVec<[ArgRange; 8]> = self.words().map(range_of).collect();
+        let ranges: SmallVec<ArgRange, 8> = self.words().map(range_of).collect();
         read(Argv::of_words(Args::new(self.split().1, &ranges)))
     }
 

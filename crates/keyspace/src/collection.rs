@@ -23,14 +23,14 @@ const LEVEL_2_PARTS_MAX: usize = 8;
 pub const INSERTED_AT_ONCE: usize = 16;
 
 /// One value for each of the elements that are inserted together.
-pub(crate) type PerElement<T> = SmallVec<[T; INSERTED_AT_ONCE]>;
+pub(crate) type PerElement<T> = SmallVec<T, INSERTED_AT_ONCE>;
 
 /// Cloning takes O(1).
 #[derive(Debug, Clone)]
 pub struct Collection {
     shape: Shape,
     hasher: MemberHasher,
-    parts: SmallVec<[Tree; 2]>,
+    parts: SmallVec<Tree, 2>,
 }
 
 /// A view of a [`Collection`] as one of Redis's types.
@@ -161,7 +161,7 @@ impl Collection {
     }
 
     pub(super) fn of_leaf(shape: Shape, hasher: MemberHasher, leaf: Leaf) -> Self {
-        Self { shape, hasher, parts: SmallVec::from_buf_and_len([Tree::of_leaf(leaf), Tree::EMPTY], 1) }
+        Self { shape, hasher, parts: SmallVec::inline_with_length([Tree::of_leaf(leaf), Tree::EMPTY], 1) }
     }
 
     /// Moves the content out, and leaves an empty collection.

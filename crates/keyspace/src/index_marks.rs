@@ -107,7 +107,7 @@ impl IndexMarks {
         if !marked.dirty.contains_key(key) {
             let bytes = self.dirty_bytes.load(Relaxed);
             if marked.dirty.len() < DIRTY_KEYS_MAX && bytes < DIRTY_BYTES_MAX {
-                marked.dirty.insert(Key::from_slice(key), key_slot);
+                marked.dirty.insert(Key::from(key), key_slot);
                 self.dirty_count.store(marked.dirty.len(), Relaxed);
                 self.dirty_bytes.store(bytes + record.memory_bytes().min(key.len() + VALUE_BYTES_MAX), Relaxed);
             } else {

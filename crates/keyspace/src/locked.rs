@@ -31,7 +31,7 @@ thread_local! {
 pub struct LockedBuckets<'a> {
     keyspace: &'a Keyspace,
     key_slots: &'a [KeySlot],
-    guards: SmallVec<[RwLockWriteGuard<'a, Bucket>; 1]>,
+    guards: SmallVec<RwLockWriteGuard<'a, Bucket>, 1>,
 }
 
 /// One database of a read's buckets, under their read locks.

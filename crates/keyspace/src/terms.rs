@@ -8,7 +8,7 @@ use smallvec::SmallVec;
 use crate::storage::SharedValue;
 
 /// Short keys take no allocation each.
-pub type Key = SmallVec<[u8; 40]>;
+pub type Key = SmallVec<u8, 40>;
 
 /// Where an op stands in the log: index of its entry, then its number in the entry.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]

@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::{Context, Poll, Waker};
 
 use openraft::async_runtime::watch::{self, RecvError, SendError, WatchReceiver, WatchSender};
-use parking_lot::{Mutex, RwLock, RwLockReadGuard};
+use parking_lot::{Mutex, RecursiveRwLock, RecursiveRwLockReadGuard};
 use smallvec::SmallVec;
 
 pub struct Watch;
@@ -23,7 +23,7 @@ pub struct Receiver<T> {
 }
 
 struct Channel<T> {
-    value: RwLock<T>,
+    value: RecursiveRwLock<T>,
     /// § Raised under the value's write lock, and before `ends` is locked to wake the receivers. A receiver that holds
     /// either lock therefore misses no change.
     version: AtomicU64,
@@ -35,18 +35,18 @@ struct Ends {
     sender_count: usize,
     next_id: u64,
     /// At most one waker for each receiver, by its id.
-    wakers: SmallVec<[(u64, Waker); 2]>,
+    wakers: SmallVec<(u64, Waker), 2>,
 }
 
 impl watch::Watch for Watch {
     type Sender<T: openraft::OptionalSend + openraft::OptionalSync> = Sender<T>;
     type Receiver<T: openraft::OptionalSend + openraft::OptionalSync> = Receiver<T>;
-    type Ref<'a, T: openraft::OptionalSend + 'a> = RwLockReadGuard<'a, T>;
+    type Ref<'a, T: openraft::OptionalSend + 'a> = RecursiveRwLockReadGuard<'a, T>;
 
     fn channel<T: openraft::OptionalSend + openraft::OptionalSync>(value: T) -> (Sender<T>, Receiver<T>) {
         let ends = Mutex::new(Ends { sender_count: 1, next_id: 0, wakers: SmallVec::new() });
         let channel =
-            Arc::new(Channel { value: RwLock::new(value), version: 0.into(), receiver_count: 0.into(), ends });
+            Arc::new(Channel { value: RecursiveRwLock::new(value), version: 0.into(), receiver_count: 0.into(), ends });
         let receiver = Receiver::new(&channel, 0);
         (Sender(channel), receiver)
     }
@@ -83,8 +83,8 @@ impl<T: Send + Sync> WatchSender<Watch, T> for Sender<T> {
         true
     }
 
-    fn borrow_watched(&self) -> RwLockReadGuard<'_, T> {
-        self.0.value.read_recursive()
+    fn borrow_watched(&self) -> RecursiveRwLockReadGuard<'_, T> {
+        self.0.value.read()
     }
 
     fn subscribe(&self) -> Receiver<T> {
@@ -141,12 +141,12 @@ impl<T: Send + Sync> WatchReceiver<Watch, T> for Receiver<T> {
         poll_fn(|context| self.poll_changed(context)).await
     }
 
-    fn borrow_watched(&self) -> RwLockReadGuard<'_, T> {
-        self.channel.value.read_recursive()
+    fn borrow_watched(&self) -> RecursiveRwLockReadGuard<'_, T> {
+        self.channel.value.read()
     }
 
-    fn borrow_and_update(&mut self) -> RwLockReadGuard<'_, T> {
-        let value = self.channel.value.read_recursive();
+    fn borrow_and_update(&mut self) -> RecursiveRwLockReadGuard<'_, T> {
+        let value = self.channel.value.read();
         self.seen_version = self.channel.version.load(Ordering::Acquire);
         value
     }

@@ -16,7 +16,7 @@ pub(crate) const STRING_HEADER_BYTES: usize = 25;
 pub(crate) struct Builder<'a> {
     pub(crate) stack: Stack<'a>,
     pub(crate) bridge: &'a Bridge,
-    pending: SmallVec<[Step<'a>; BATCH_STEPS]>,
+    pending: SmallVec<Step<'a>, BATCH_STEPS>,
 }
 
 impl<'a> Builder<'a> {

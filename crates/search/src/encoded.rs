@@ -32,12 +32,12 @@ type Field<'a> = (&'a [u8], &'a [u8]);
 impl PartWriter {
     /// The buffer grows to the expected size of all rows, but not beyond `available_bytes` on a mere estimate.
     pub fn new((total, best_score, row_count): (u64, f64, usize), available_bytes: usize) -> Self {
-        let bytes = postcard::to_stdvec(&(total, best_score, row_count)).expect("plain data encodes");
+        let bytes = postcard::to_vec(&(total, best_score, row_count)).expect("plain data encodes");
         Self { bytes, row_count, written_count: 0, available_bytes }
     }
 
     pub fn push(&mut self, row: &Row, memory: &dyn Allowance) -> Result<(), Shortage> {
-        let (start, row_bytes) = (self.bytes.len(), postcard::experimental::serialized_size(row).expect("plain data"));
+        let (start, row_bytes) = (self.bytes.len(), postcard::serialized_size(row).expect("plain data"));
         let end = start + row_bytes;
         self.written_count += 1;
         if end > self.bytes.capacity() {

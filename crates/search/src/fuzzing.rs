@@ -72,7 +72,7 @@ pub fn check_query(input: &[u8]) {
         };
         assert!(part.rows.len() as u64 <= part.total && part.total <= DOCUMENTS.len() as u64);
         assert!(part.rows.iter().all(|row| !row.score.is_nan()));
-        let encoded = postcard::to_stdvec(&part).expect("plain data encodes");
+        let encoded = postcard::to_vec(&part).expect("plain data encodes");
         let part = EncodedPart::read(&encoded).expect("it was just encoded");
         request.reply(&request.merge(vec![part]), &mut Reply::new(protocol));
     }

@@ -17,7 +17,7 @@ const LOOKUP_RATIO: u64 = 16;
 
 pub(super) enum IdSet {
     /// In ascending order.
-    Few(SmallVec<[u32; 4]>),
+    Few(SmallVec<u32, 4>),
     Many(Box<Many>),
 }
 

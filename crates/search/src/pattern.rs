@@ -78,7 +78,7 @@ fn is_near(letters: &[char], term: &[u8], distance_max: usize) -> bool {
         return false;
     }
     // The distances from each prefix of `letters` to the part of the term that has been read.
-    let mut distances: smallvec::SmallVec<[usize; 32]> = (0..=letters.len()).collect();
+    let mut distances: smallvec::SmallVec<usize, 32> = (0..=letters.len()).collect();
     for letter in String::from_utf8_lossy(term).chars() {
         let mut diagonal = distances[0];
         distances[0] += 1;

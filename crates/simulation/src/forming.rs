@@ -133,7 +133,7 @@ impl Forming {
         let slot = answer.clone();
         let held = match &self.way {
             Way::Empty => None,
-            Way::Lost(_, held) => Some(postcard::to_stdvec(held).expect("numbers encode")),
+            Way::Lost(_, held) => Some(postcard::to_vec(held).expect("numbers encode")),
         };
         if let Some(shared) = leader.shared() {
             leader.spawn(async move {

@@ -12,7 +12,7 @@ use kvorum_runtime::collections::CollectTree;
 use kvorum_runtime::feature::Feature;
 use serde::{Deserialize, Serialize};
 
-use super::{MetaError, MetaOutcome, StoredIndexes, Topology, Zones};
+use super::{CodecError, MetaError, MetaOutcome, StoredIndexes, Topology, Zones};
 use crate::group_count::GroupPolicy;
 use crate::losses::Losses;
 use crate::proxies::Proxies;
@@ -108,6 +108,7 @@ impl Topology {
     /// Encodes the part of the topology that its `Serialize` form lacks. § Code that stores or sends a topology must
     /// append this at the very end. Empty below level 2.
     pub fn encode_trailer(&self) -> Vec<u8> {
+        const ENCODES: &str = "numbers and texts encode";
         let Self { config, libraries, group_policy, key_rollout, users, losses, proxies, zones, .. } = self;
         let uses_level_5 = self.followed.version > 0 || self.pairing.version > 0 || self.pairing.reset_count > 0;
         let uses_level_4 = uses_level_5 || *self.indexes != StoredIndexes::default();
@@ -120,24 +121,25 @@ impl Topology {
         {
             return Vec::new();
         }
-        let mut bytes = postcard::to_stdvec(&(config, &**libraries, group_policy, key_rollout, &**users, losses));
+        let mut bytes =
+            postcard::to_vec(&(config, &**libraries, group_policy, key_rollout, &**users, losses)).expect(ENCODES);
         if uses_level_3 {
-            bytes = bytes.and_then(|bytes| postcard::to_extend(&(proxies, self.last_backup, zones), bytes));
+            postcard::to_extend(&(proxies, self.last_backup, zones), &mut bytes).expect(ENCODES);
         }
         if uses_level_4 {
-            bytes = bytes.and_then(|bytes| postcard::to_extend(&*self.indexes, bytes));
+            postcard::to_extend(&*self.indexes, &mut bytes).expect(ENCODES);
         }
         if uses_level_5 {
-            bytes = bytes.and_then(|bytes| postcard::to_extend(&(&*self.followed, &*self.pairing), bytes));
+            postcard::to_extend(&(&*self.followed, &*self.pairing), &mut bytes).expect(ENCODES);
         }
         if !self.source_settings.is_empty() {
-            bytes = bytes.and_then(|bytes| postcard::to_extend(&*self.source_settings, bytes));
+            postcard::to_extend(&*self.source_settings, &mut bytes).expect(ENCODES);
         }
-        bytes.expect("numbers and texts encode")
+        bytes
     }
 
     /// Restores what [`Self::encode_trailer`] wrote. Ignores further bytes, which a later release may append.
-    pub fn decode_trailer(&mut self, bytes: &[u8]) -> Result<(), postcard::Error> {
+    pub fn decode_trailer(&mut self, bytes: &[u8]) -> Result<(), CodecError> {
         if !bytes.is_empty() {
             let ((config, libraries, group_policy, key_rollout, users, losses), mut rest) =
                 postcard::take_from_bytes(bytes)?;
@@ -251,7 +253,7 @@ mod tests {
     #[test]
     fn the_parameters_are_encoded_behind_what_release_0_1_reads() {
         let first = at_level(FIRST_LEVEL);
-        assert_eq!(first.encode(), postcard::to_stdvec(&first).unwrap());
+        assert_eq!(first.encode(), postcard::to_vec(&first).unwrap());
         let mut topology = at_level(Feature::ClusterConfig.level());
         topology.apply(&op(ConfigSource::Founding, &[("a", "1")])).unwrap();
         assert_eq!(Topology::decode(&topology.encode()).unwrap(), topology);

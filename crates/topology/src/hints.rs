@@ -11,7 +11,7 @@ use std::net::IpAddr;
 use kvorum_runtime::clock::Timestamp;
 use serde::{Deserialize, Serialize};
 
-use super::{Epoch, GroupId, NodeId, ReplicaId, Topology};
+use super::{CodecError, Epoch, GroupId, NodeId, ReplicaId, Topology};
 
 /// The most entries that a peer's hints may have: at most one data group per slot, plus the meta group.
 const HINT_COUNT_MAX: usize = kvorum_protocol::slot::SLOT_COUNT + 1;
@@ -89,7 +89,7 @@ pub struct Postscript {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum HintsError {
     #[error("leader hints cannot be decoded: {0}")]
-    Codec(#[from] postcard::Error),
+    Codec(#[from] CodecError),
     #[error("{0} leader hints, at most {HINT_COUNT_MAX} are possible")]
     Count(usize),
 }
@@ -159,7 +159,7 @@ impl Hints {
 
 impl News {
     pub fn encode(&self) -> Vec<u8> {
-        postcard::to_stdvec(self).expect("hints hold nothing that postcard cannot encode")
+        postcard::to_vec(self).expect("hints hold nothing that postcard cannot encode")
     }
 
     /// Never panics on damaged bytes.
@@ -168,7 +168,9 @@ impl News {
     }
 
     pub fn encode_with_postscript(&self, postscript: &Postscript) -> Vec<u8> {
-        postcard::to_extend(postscript, self.encode()).expect("numbers encode")
+        let mut bytes = self.encode();
+        postcard::to_extend(postscript, &mut bytes).expect("numbers encode");
+        bytes
     }
 
     pub fn decode_with_postscript(bytes: &[u8]) -> Result<(Self, Postscript), HintsError> {
@@ -248,7 +250,7 @@ mod tests {
         let bytes = news.encode_with_postscript(&postscript);
         assert_eq!(postcard::from_bytes(&bytes), Ok((news.clone(), epoch)), "as release 0.3 reads it");
         assert_eq!(News::decode_with_postscript(&bytes), Ok((news.clone(), postscript)));
-        let of_release_0_3 = postcard::to_stdvec(&(&news, epoch)).unwrap();
+        let of_release_0_3 = postcard::to_vec(&(&news, epoch)).unwrap();
         assert_eq!(News::decode_with_postscript(&of_release_0_3), Ok((news, Postscript { epoch, ips: [].into() })));
     }
 

@@ -103,3 +103,6 @@ pub use users::{
 };
 pub use view::{Absent, ClusterShard, ClusterView, Leaderless, PeerTraffic, SlotRange};
 pub use zones::Zones;
+
+/// Why postcard cannot decode a slice of bytes.
+pub type CodecError = postcard::DeserializerError<postcard::UnexpectedEnd, !>;

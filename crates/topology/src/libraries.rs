@@ -160,7 +160,7 @@ impl Libraries {
     }
 
     fn apply(&mut self, change: &LibraryChange) {
-        let checksum = crc32fast::hash(&postcard::to_stdvec(&change.edit).expect("numbers and texts encode"));
+        let checksum = crc32fast::hash(&postcard::to_vec(&change.edit).expect("numbers and texts encode"));
         let result = match self.edited(&change.edit) {
             Ok(by_name) => {
                 self.version += u64::from(by_name != self.by_name);

@@ -11,8 +11,9 @@ use kvorum_runtime::feature::Feature;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    Address, ClusterId, ClusterKey, ConfigChange, Epoch, Followed, FoundingPlan, GroupCount, GroupId, IndexChange,
-    LibraryChange, MoveEnd, MoveId, NodeId, NodeInfo, Order, ReplicaId, SettingsMismatch, UserChange, WantedSettings,
+    Address, ClusterId, ClusterKey, CodecError, ConfigChange, Epoch, Followed, FoundingPlan, GroupCount, GroupId,
+    IndexChange, LibraryChange, MoveEnd, MoveId, NodeId, NodeInfo, Order, ReplicaId, SettingsMismatch, UserChange,
+    WantedSettings,
 };
 use crate::config::CONFIG_BYTES_MAX;
 use crate::proxies::PROXY_COUNT_MAX;
@@ -406,11 +407,11 @@ impl MetaOp {
     }
 
     pub fn encode(&self) -> Vec<u8> {
-        postcard::to_stdvec(self).expect("a meta op holds nothing that postcard cannot encode")
+        postcard::to_vec(self).expect("a meta op holds nothing that postcard cannot encode")
     }
 
     /// Never panics on damaged bytes.
-    pub fn decode(bytes: &[u8]) -> Result<Self, postcard::Error> {
+    pub fn decode(bytes: &[u8]) -> Result<Self, CodecError> {
         postcard::from_bytes(bytes)
     }
 }

@@ -147,7 +147,7 @@ fn a_start_is_refused_whole_when_a_slot_is_moving_or_the_group_is_unknown() {
     assert!(matches!(start(&mut topology, B, &slots), Err(MetaError::SlotMoves { .. })));
     assert_eq!(start(&mut topology, GroupId(9), &slots), Err(MetaError::UnknownGroup(GroupId(9))));
     assert_eq!(start(&mut topology, A, &slots_of(&before, A, 9)), Ok(MetaOutcome::Unchanged), "they are there");
-    let damaged: BTreeSet<Slot> = postcard::from_bytes(&postcard::to_stdvec(&[5000u16].as_slice()).unwrap()).unwrap();
+    let damaged: BTreeSet<Slot> = postcard::from_bytes(&postcard::to_vec(&[5000u16].as_slice()).unwrap()).unwrap();
     assert!(matches!(start(&mut topology, B, &damaged), Err(MetaError::UnknownSlot(_))));
     assert_eq!(topology, before);
 }

@@ -213,7 +213,7 @@ impl FoundingPlan {
     }
 
     pub fn encode(&self) -> Vec<u8> {
-        postcard::to_stdvec(self).expect("a founding plan holds nothing that postcard cannot encode")
+        postcard::to_vec(self).expect("a founding plan holds nothing that postcard cannot encode")
     }
 
     /// Fails unless the bytes hold a consistent plan. Never panics on damaged bytes.

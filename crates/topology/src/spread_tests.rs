@@ -26,8 +26,8 @@ fn without_prefixes_a_topology_still_begins_with_its_id_and_ends_with_its_level(
     plan.set_spread(&Spread::default(), None);
     assert_eq!(plan.topology(), &topology(3, 3, 3));
     plan.set_level(99);
-    let bytes = postcard::to_stdvec(plan.topology()).unwrap();
-    assert!(bytes.starts_with(&postcard::to_stdvec(&plan.cluster_id()).unwrap()));
+    let bytes = postcard::to_vec(plan.topology()).unwrap();
+    assert!(bytes.starts_with(&postcard::to_vec(&plan.cluster_id()).unwrap()));
     assert_eq!(bytes.last(), Some(&99));
     assert!(plan.encode().ends_with(&bytes));
     assert!(MetaOp::Found(Box::new(plan)).encode().ends_with(&bytes));

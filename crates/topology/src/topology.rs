@@ -15,8 +15,8 @@ use kvorum_runtime::collections::CollectTree;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    Absence, ClusterConfig, ClusterId, Draining, Epoch, Event, Followed, GroupId, KeyRollout, Libraries, Move, MoveId,
-    NodeId, ReplicaId, Settings, StoredIndexes, StoredUsers, Zones,
+    Absence, ClusterConfig, ClusterId, CodecError, Draining, Epoch, Event, Followed, GroupId, KeyRollout, Libraries,
+    Move, MoveId, NodeId, ReplicaId, Settings, StoredIndexes, StoredUsers, Zones,
 };
 use crate::group_count::GroupPolicy;
 use crate::losses::Losses;
@@ -164,7 +164,7 @@ pub struct Topology {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum TopologyError {
     #[error("topology cannot be decoded: {0}")]
-    Codec(#[from] postcard::Error),
+    Codec(#[from] CodecError),
     #[error("topology maps {0} slots instead of {SLOT_COUNT}")]
     SlotCount(usize),
     #[error("topology has {0} nodes, at most {NODE_COUNT_MAX} are possible")]
@@ -312,7 +312,7 @@ impl Topology {
     }
 
     pub fn encode(&self) -> Vec<u8> {
-        let bytes = postcard::to_stdvec(self).expect("a topology holds nothing that postcard cannot encode");
+        let bytes = postcard::to_vec(self).expect("a topology holds nothing that postcard cannot encode");
         [bytes, self.encode_trailer()].concat()
     }
 

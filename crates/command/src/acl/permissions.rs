@@ -26,7 +26,7 @@ impl Permissions {
             name: name.to_vec(),
             selectors: user.selectors().to_vec(),
             is_unrestricted: user.selectors().iter().any(Selector::is_unrestricted),
-            encoded: postcard::to_stdvec(&(name, rules)).expect("bytes encode").into(),
+            encoded: postcard::to_vec(&(name, rules)).expect("bytes encode").into(),
         }
     }
 

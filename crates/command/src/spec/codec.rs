@@ -413,7 +413,7 @@ pub fn plan_arguments(args: &Args<'_>, _now: Moment, op: &mut OpWriter<'_>) -> R
 }
 
 /// Where the words lie in a body that [`plan_arguments`] wrote.
-pub fn argument_ranges(body: &Bytes) -> Result<SmallVec<[ArgRange; 8]>, DamagedBody> {
+pub fn argument_ranges(body: &Bytes) -> Result<SmallVec<ArgRange, 8>, DamagedBody> {
     let (mut reader, mut ranges) = (OpReader::new(body), SmallVec::new());
     while !reader.is_empty() {
         let length = reader.bytes()?.len();

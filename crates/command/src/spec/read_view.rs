@@ -51,7 +51,7 @@ pub struct Db<'a> {
     job: Option<Job>,
     wait: Option<Box<Wait>>,
     /// The collections that were found, and the work announced on them.
-    found: SmallVec<[Entry<'a>; 2]>,
+    found: SmallVec<Entry<'a>, 2>,
     work_bytes: usize,
 }
 

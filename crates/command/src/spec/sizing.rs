@@ -167,14 +167,14 @@ impl Sizing<'_> {
     }
 
     /// The scores that the ops ahead may give to this member of the key. `None` if they may give it any score.
-    pub fn pending_scores(&self, key: &[u8], member: &[u8]) -> Option<SmallVec<[f64; PENDING_SCORE_COUNT_MAX + 1]>> {
+    pub fn pending_scores(&self, key: &[u8], member: &[u8]) -> Option<SmallVec<f64, { PENDING_SCORE_COUNT_MAX + 1 }>> {
         let (pending, lane, checksum) = (self.pending(key), lane_of(KeySlot::of_key(key)), crc32fast::hash(member));
         let all = || self.all_effects().filter_map(|effects| effects.scored.as_deref());
         if pending.is_replaced || pending.added.bytes > all().map(|scored| scored.lanes[lane]).sum() {
             return None;
         }
         let own = all().flat_map(|scored| scored.scores.range((checksum, 0)..=(checksum, u64::MAX)));
-        let scores: SmallVec<_> =
+        let scores: SmallVec<_, _> =
             own.map(|(_, bits)| f64::from_bits(*bits)).take(PENDING_SCORE_COUNT_MAX + 1).collect();
         (scores.len() <= PENDING_SCORE_COUNT_MAX).then_some(scores)
     }

@@ -41,7 +41,7 @@ pub(crate) type WorstCaseFn = fn(Argv<'_>, &mut Sizing<'_>) -> Option<WorstCase>
 /// Returns `None` if the request is malformed, and so changes nothing.
 pub(crate) type ScoresFn = for<'a> fn(Argv<'a>) -> Option<Scores<'a>>;
 /// Members with their scores.
-pub(crate) type Scores<'a> = SmallVec<[(&'a [u8], f64); 4]>;
+pub(crate) type Scores<'a> = SmallVec<(&'a [u8], f64), 4>;
 
 /// Upper bounds of the memory of one op, or of several ops that are applied in turn.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]

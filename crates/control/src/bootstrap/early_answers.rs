@@ -101,8 +101,7 @@ impl EarlyAnswers {
             return Err(NOT_LISTED.to_owned()).into();
         }
         let (probe, key) = &*self.probe.lock();
-        let body =
-            Ok(postcard::to_stdvec(&(probe, known_level(), &self.config.zone)).expect("a probe's answer encodes"));
+        let body = Ok(postcard::to_vec(&(probe, known_level(), &self.config.zone)).expect("a probe's answer encodes"));
         Answer { body, key: key.filter(|_| matches!(probe, Probe::Planned { .. })) }
     }
 

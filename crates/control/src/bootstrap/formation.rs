@@ -389,7 +389,7 @@ pub(crate) async fn join(
         *settings =
             check_terms(&terms, *settings, config.storage, config.election_timeout).map_err(JoinFailure::Refused)?;
     }
-    let (body, held) = (op.encode(), postcard::to_stdvec(held).expect("numbers encode"));
+    let (body, held) = (op.encode(), postcard::to_vec(held).expect("numbers encode"));
     let words: [&[u8]; 4] = [b"JOIN", &body, &held, Newcomer::RETURNING];
     let said = if newcomer == Newcomer::Returning { words.len() } else { words.len() - 1 };
     let Answer { body, key } = ask(&words[..said]).await?;

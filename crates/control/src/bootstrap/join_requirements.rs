@@ -7,7 +7,7 @@ use std::time::Duration;
 use kvorum_config::Storage;
 use kvorum_protocol::slot::Spread;
 use kvorum_raft::{check_level, lease_objection};
-use kvorum_topology::{Settings, WantedSettings, WantedSpread};
+use kvorum_topology::{CodecError, Settings, WantedSettings, WantedSpread};
 use serde::{Deserialize, Serialize};
 
 /// The request for the terms, which any member answers at its client port.
@@ -27,14 +27,16 @@ pub struct Terms {
 
 impl Terms {
     pub fn encode(&self) -> Vec<u8> {
-        postcard::to_stdvec(&(self, self.is_group_count_set)).expect("numbers encode")
+        postcard::to_vec(&(self, self.is_group_count_set)).expect("numbers encode")
     }
 
     pub(crate) fn encode_with(&self, spread: &Spread) -> Vec<u8> {
-        postcard::to_extend(spread, self.encode()).expect("texts encode")
+        let mut bytes = self.encode();
+        postcard::to_extend(spread, &mut bytes).expect("texts encode");
+        bytes
     }
 
-    pub(super) fn decode(bytes: &[u8]) -> Result<Self, postcard::Error> {
+    pub(super) fn decode(bytes: &[u8]) -> Result<Self, CodecError> {
         let (terms, rest) = postcard::take_from_bytes(bytes)?;
         Ok(Self { is_group_count_set: postcard::from_bytes(rest).unwrap_or(false), ..terms })
     }

@@ -45,7 +45,7 @@ impl ProxyRequest {
 
     /// On success the answer's body is a topology that lists the proxy.
     pub(crate) async fn send(self, caller: &Caller, address: &Address) -> std::io::Result<Answer> {
-        caller.call(address, &[Self::WORD, &postcard::to_stdvec(&self).expect("numbers encode")]).await
+        caller.call(address, &[Self::WORD, &postcard::to_vec(&self).expect("numbers encode")]).await
     }
 }
 

@@ -96,5 +96,5 @@ async fn answer(control: &Arc<ControlPlane>, kind: Ask, body: &Bytes) -> Vec<u8>
 }
 
 fn encode<T: Serialize>(answer: &T) -> Vec<u8> {
-    postcard::to_stdvec(answer).expect("a text encodes")
+    postcard::to_vec(answer).expect("a text encodes")
 }

@@ -8,6 +8,7 @@ use kvorum_command::{Run, Target, table};
 use kvorum_keyspace::ValueType;
 use kvorum_protocol::OwnedArgs;
 use kvorum_protocol::slot::KeySlot;
+use kvorum_topology::CodecError;
 use serde::{Deserialize, Serialize};
 
 use crate::outcomes::ticket::CallId;
@@ -55,11 +56,11 @@ pub struct MarkedRead {
 
 impl Marker {
     pub fn append_to(&self, trailer: &mut Vec<u8>) {
-        postcard::to_io(self, trailer).expect("a marker holds nothing that postcard cannot encode");
+        postcard::to_extend(self, trailer).expect("a marker holds nothing that postcard cannot encode");
     }
 
     /// Takes the first marker off a trailer.
-    pub fn take(trailer: &mut &[u8]) -> Result<Self, postcard::Error> {
+    pub fn take(trailer: &mut &[u8]) -> Result<Self, CodecError> {
         let marker;
         (marker, *trailer) = postcard::take_from_bytes(trailer)?;
         Ok(marker)

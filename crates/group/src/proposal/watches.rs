@@ -16,7 +16,7 @@ use smallvec::SmallVec;
 const CHANGES_AT_ONCE: usize = 256;
 
 /// A tree, because a hash table would move all of its keys under the lock when it grows, and never shrink.
-type WatchersByKey = BTreeMap<Bytes, SmallVec<[Arc<Watcher>; 1]>>;
+type WatchersByKey = BTreeMap<Bytes, SmallVec<Arc<Watcher>, 1>>;
 
 /// The watches that are not broken yet, by key.
 #[derive(Debug, Default)]
@@ -118,7 +118,7 @@ fn breaks_watches(event: Event) -> bool {
     event.is_modification() && event != Event::Expired
 }
 
-fn retain(watchers: &mut WatchersByKey, key: &[u8], is_kept: impl Fn(&mut Arc<Watcher>) -> bool) {
+fn retain(watchers: &mut WatchersByKey, key: &[u8], is_kept: impl Fn(&Arc<Watcher>) -> bool) {
     let Some(of_key) = watchers.get_mut(key) else { return };
     of_key.retain(is_kept);
     if of_key.is_empty() {

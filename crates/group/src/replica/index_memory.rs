@@ -92,7 +92,7 @@ impl IndexMemory {
         let (ids, all) = (self.group.indexing.suspended.lock().clone(), &self.group.memory.suspensions);
         let stored: Vec<_> = ids.keys().filter_map(|id| all.to_stored(*id, self.obstacles.get(id))).collect();
         let Some((disk, path)) = self.file.as_ref().filter(|_| stored != self.stored).cloned() else { return };
-        let bytes = postcard::to_stdvec(&stored).expect("numbers and keys encode");
+        let bytes = postcard::to_vec(&stored).expect("numbers and keys encode");
         self.stored = stored;
         let write = move || {
             let temporary = path.with_extension("tmp");

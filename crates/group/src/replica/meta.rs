@@ -18,7 +18,9 @@ use kvorum_raft::{
     Batch, Completion, Entry, LeaderId, LogId, SnapshotMeta, StoredMembership, TypeConfig, blocking, is_full,
 };
 use kvorum_runtime::clock::Timestamp;
-use kvorum_topology::{Event, FIRST_LEVEL, MetaError, MetaOp, MetaOutcome, ReplicaId, Topology, apply_meta};
+use kvorum_topology::{
+    CodecError, Event, FIRST_LEVEL, MetaError, MetaOp, MetaOutcome, ReplicaId, Topology, apply_meta,
+};
 use openraft::EntryPayload;
 use openraft::alias::SnapshotOf;
 use openraft::errors::ClientWriteError;
@@ -78,12 +80,12 @@ impl MetaContent {
         Ok((header, answer))
     }
 
-    fn encode(&self) -> postcard::Result<Vec<u8>> {
+    fn encode(&self) -> Vec<u8> {
         let trailer = self.topology.as_ref().map(Topology::encode_trailer).unwrap_or_default();
-        Ok([postcard::to_stdvec(&(self, &self.archive))?, trailer].concat())
+        [postcard::to_vec(&(self, &self.archive)).expect("a topology encodes"), trailer].concat()
     }
 
-    fn decode(bytes: &[u8]) -> postcard::Result<Self> {
+    fn decode(bytes: &[u8]) -> Result<Self, CodecError> {
         let (mut content, mut rest): (Self, _) = postcard::take_from_bytes(bytes)?;
         if !rest.is_empty() {
             (content.archive, rest) = postcard::take_from_bytes(rest)?;
@@ -199,7 +201,7 @@ pub async fn propose(
     op: &MetaOp,
 ) -> Result<MetaOutcome, ProposeError> {
     let seq = state.seq.fetch_add(1, Ordering::Relaxed);
-    let body = postcard::to_stdvec(op).expect("a meta op encodes");
+    let body = postcard::to_vec(op).expect("a meta op encodes");
     let (kind, stamp, origin) = (BatchKind::Meta, Timestamp::wall_now(), state.origin);
     let level = state.level.load(Ordering::Relaxed);
     if op.level() > level {
@@ -295,7 +297,7 @@ impl RaftSnapshotBuilder<TypeConfig> for MetaSnapshotBuilder {
     async fn build_snapshot(&mut self) -> io::Result<SnapshotOf<TypeConfig, SnapshotFile>> {
         let meta = SnapshotMeta { last_log_id: self.content.log_id, last_membership: self.content.membership.clone() };
         let path = self.files.temporary();
-        let bytes: Arc<[u8]> = self.content.encode().map_err(io::Error::other)?.into();
+        let bytes: Arc<[u8]> = self.content.encode().into();
         let level = self.content.topology.as_ref().map_or(FIRST_LEVEL, Topology::level);
         let written = || {
             let (files, path, bytes) = (self.files.clone(), path.clone(), bytes.clone());
@@ -388,8 +390,8 @@ mod tests {
         let topology = fixture_topology(3, 3, 3);
         let event = Event { at: Timestamp(1), epoch: topology.epoch(), what: "it began".into(), why: String::new() };
         let content = MetaContent { topology: Some(topology), archive: [event].into(), ..MetaContent::default() };
-        assert_eq!(MetaContent::decode(&content.encode().unwrap()).unwrap().archive, content.archive);
-        let older = MetaContent::decode(&postcard::to_stdvec(&content).unwrap()).unwrap();
+        assert_eq!(MetaContent::decode(&content.encode()).unwrap().archive, content.archive);
+        let older = MetaContent::decode(&postcard::to_vec(&content).unwrap()).unwrap();
         assert_eq!((older.topology, older.archive.len()), (content.topology, 0));
     }
 
@@ -401,7 +403,7 @@ mod tests {
         let change = ConfigChange { source: ConfigSource::Upgrade, values, node: String::new() };
         topology.apply(&MetaOp::Configure(change)).unwrap();
         let content = MetaContent { topology: Some(topology), ..MetaContent::default() };
-        let restored = MetaContent::decode(&content.encode().unwrap()).unwrap().topology.unwrap();
+        let restored = MetaContent::decode(&content.encode()).unwrap().topology.unwrap();
         assert_eq!(restored.config().unwrap().values()["maxmemory"], "60%");
     }
 

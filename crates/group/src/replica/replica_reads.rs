@@ -47,7 +47,7 @@ pub async fn answer_read_index(body: &[u8], find: impl FnOnce(GroupId) -> Option
         group.state.progress.note_awaited(follower, index.entry?.index);
         Some(index)
     };
-    postcard::to_stdvec(&answer.await).expect("numbers encode")
+    postcard::to_vec(&answer.await).expect("numbers encode")
 }
 
 impl Group {
@@ -92,7 +92,7 @@ impl Group {
         if self.leads() {
             return self.own_read_index().await;
         }
-        let question = postcard::to_stdvec(&(self.id(), self.replica())).expect("numbers encode");
+        let question = postcard::to_vec(&(self.id(), self.replica())).expect("numbers encode");
         self.state.metrics.replica_read_rounds.increment(1);
         // This timeout is longer than the round's own, which therefore ends the wait.
         let answer =

@@ -135,7 +135,7 @@ impl Chunk {
     }
 
     pub(crate) fn push_follow(&mut self, op: &FollowOp) {
-        let body = postcard::to_stdvec(op).expect("numbers and texts encode");
+        let body = postcard::to_vec(op).expect("numbers and texts encode");
         self.push_silent(OpCode::FOLLOW, KeySlot::of_key(b""), |writer| writer.bytes(&body));
     }
 }

@@ -10,6 +10,7 @@ use kvorum_command::{OpCode, Outline};
 use kvorum_keyspace::{Position, SlotState};
 use kvorum_protocol::slot::Slot;
 use kvorum_runtime::planted::{self, Bug};
+use kvorum_topology::CodecError;
 
 use crate::proposal::Chunk;
 use crate::state_machine::group_state::GroupState;
@@ -22,7 +23,7 @@ impl Chunk {
     }
 
     pub(crate) fn push_shifted_move(&mut self, slot: Slot, op: &MoveOp, page: &[u8], shift_ms: i64) {
-        let step = if shift_ms == 0 { postcard::to_stdvec(op) } else { postcard::to_stdvec(&(op, shift_ms)) };
+        let step = if shift_ms == 0 { postcard::to_vec(op) } else { postcard::to_vec(&(op, shift_ms)) };
         let step = step.expect("numbers encode");
         self.push_silent(OpCode::MOVE, slot.key_slot_bounds().0, |writer| {
             writer.bytes(&step);
@@ -43,7 +44,7 @@ pub fn is_shifted_adoption(op: Outline<'_>) -> bool {
 }
 
 /// A step and its shift.
-fn decode_step(bytes: &[u8]) -> postcard::Result<(MoveOp, i64)> {
+fn decode_step(bytes: &[u8]) -> Result<(MoveOp, i64), CodecError> {
     let (step, rest) = postcard::take_from_bytes(bytes)?;
     Ok((step, if rest.is_empty() { 0 } else { postcard::from_bytes(rest)? }))
 }

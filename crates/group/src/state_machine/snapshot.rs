@@ -29,6 +29,7 @@ use kvorum_runtime::clock::{Calibration, Timestamp};
 use kvorum_runtime::ledger::{Part, Reservation, TransferReservation};
 use kvorum_runtime::planted::{self, Bug};
 use kvorum_runtime::platform;
+use kvorum_topology::CodecError;
 use openraft::storage::RaftSnapshotBuilder;
 use serde::{Deserialize, Serialize};
 
@@ -129,15 +130,13 @@ impl Head {
             // A calibration comes with an entry of level 8, which also adds a proposer.
             _ if !self.proposers.is_empty() => {
                 let level_8 = (&self.proposers, &pair.provable_groups, self.calibration);
-                postcard::to_stdvec(&(self, &self.following, cursors, &**pair, &pair.trailer, level_8))
+                postcard::to_vec(&(self, &self.following, cursors, &**pair, &pair.trailer, level_8))
             }
-            (0, _) => postcard::to_stdvec(self),
-            (_, 0) => postcard::to_stdvec(&(self, &self.following)),
-            _ if pair.trailer == PairTrailer::default() => {
-                postcard::to_stdvec(&(self, &self.following, cursors, &**pair))
-            }
+            (0, _) => postcard::to_vec(self),
+            (_, 0) => postcard::to_vec(&(self, &self.following)),
+            _ if pair.trailer == PairTrailer::default() => postcard::to_vec(&(self, &self.following, cursors, &**pair)),
             // Release 0.5 ignores the trailer.
-            (_, _) => postcard::to_stdvec(&(self, &self.following, cursors, &**pair, &pair.trailer)),
+            (_, _) => postcard::to_vec(&(self, &self.following, cursors, &**pair, &pair.trailer)),
         };
         encoded.map_err(io::Error::other)
     }
@@ -150,7 +149,7 @@ impl Head {
         Self::decode(&block).map_err(|_| reader.damaged("its header does not decode"))
     }
 
-    pub(super) fn decode(block: &[u8]) -> postcard::Result<Self> {
+    pub(super) fn decode(block: &[u8]) -> Result<Self, CodecError> {
         let (mut head, mut rest): (Self, _) = postcard::take_from_bytes(block)?;
         if !rest.is_empty() {
             (head.following, rest) = postcard::take_from_bytes(rest)?;
@@ -421,7 +420,7 @@ pub(crate) fn empty_head() -> Vec<u8> {
         proposers: Proposers::default(),
         calibration: Calibration::default(),
     };
-    postcard::to_stdvec(&head).expect("a head encodes")
+    postcard::to_vec(&head).expect("a head encodes")
 }
 
 #[derive(Debug)]

@@ -151,7 +151,7 @@ impl SpillDisk {
         loop {
             std::thread::sleep(Duration::from_secs(1));
             for seconds in &self.busy_seconds {
-                let before = seconds.fetch_update(Relaxed, Relaxed, |seconds| (seconds > 0).then_some(seconds + 1));
+                let before = seconds.try_update(Relaxed, Relaxed, |seconds| (seconds > 0).then_some(seconds + 1));
                 if before.is_ok_and(|seconds| seconds > BUSY_SECONDS_MAX) {
                     self.stop(&format_args!("it has not answered for {BUSY_SECONDS_MAX} seconds"));
                 }

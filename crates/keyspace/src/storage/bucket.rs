@@ -98,7 +98,7 @@ pub struct Bucket {
     /// A transaction is being applied to it; see `isolation.rs`.
     pub(crate) is_busy: bool,
     /// Most buckets have one, which is then found without another wait for memory.
-    pub(crate) tables: SmallVec<[TableRef; 1]>,
+    pub(crate) tables: SmallVec<TableRef, 1>,
     pub(crate) size: Size,
     /// What the keyspace's counters include of this bucket.
     pub(crate) reported: Size,

@@ -8,7 +8,7 @@ const WORD_BITS: usize = u64::BITS as usize;
 
 /// `None` if no bit is set. Otherwise the last word is not 0.
 #[derive(Debug, Default)]
-pub struct CacheBits(Option<Box<SmallVec<[u64; 2]>>>);
+pub struct CacheBits(Option<Box<SmallVec<u64, 2>>>);
 
 impl CacheBits {
     pub fn is_empty(&self) -> bool {
@@ -86,7 +86,7 @@ impl CacheBits {
     }
 
     /// For defragmentation.
-    pub fn allocation(&mut self) -> Option<&mut Box<SmallVec<[u64; 2]>>> {
+    pub fn allocation(&mut self) -> Option<&mut Box<SmallVec<u64, 2>>> {
         self.0.as_mut()
     }
 

@@ -255,7 +255,7 @@ impl Record {
         }
         let traits = self.traits();
         assert_ne!(traits.shape, Shape::STRING, "the caller has checked the type");
-        let (key, leaf) = (SmallVec::<[u8; 128]>::from_slice(self.key()), self.body.leaf(WRITE_SPARE_BYTES));
+        let (key, leaf) = (SmallVec::<u8, 128>::from(self.key()), self.body.leaf(WRITE_SPARE_BYTES));
         if matches!(self.body, Body::Large(_)) {
             // The leaf is the packed body, and can be changed in place only if the record lets go of it.
             self.body = Body::Inline { bytes: FixedArray::new(), key_bytes: 0, flags: 0 };

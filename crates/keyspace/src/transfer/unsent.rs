@@ -75,7 +75,7 @@ type Address = (Database, u32);
 /// The databases that are not scanned to their end, each with the next hash.
 type Cursors = BTreeMap<Database, u32>;
 /// The records with one hash that the target has, and their memory.
-type Note = (SmallVec<[Record; 1]>, usize);
+type Note = (SmallVec<Record, 1>, usize);
 
 enum Job {
     Remove(Database, Arc<SubTable>),
@@ -262,7 +262,7 @@ impl Bucket {
                 let is_released = backlog.released.remove(&address);
                 let is_kept = |record: &Record| !is_released && is_sent_by_difference(record);
                 let noted = |record: &Record| if is_kept(record) { record.clone() } else { name_of(record) };
-                let note: SmallVec<_> = self.records_with(hash).iter().map(noted).collect();
+                let note: SmallVec<_, _> = self.records_with(hash).iter().map(noted).collect();
                 let bytes = bytes_of(&note);
                 backlog.kept_bytes += bytes;
                 backlog.notes.insert(address, (note, bytes));

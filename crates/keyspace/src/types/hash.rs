@@ -131,20 +131,20 @@ impl Hash {
         if !stays_small || !self.are_all_new(pairs) {
             return fields.map(|field| self.insert(field)).collect();
         }
-        let mut bytes = SmallVec::<[u8; INSERTED_AT_ONCE * (1 + 2 * SMALL_BYTES_MAX)]>::new();
+        let mut bytes = SmallVec::<u8, { INSERTED_AT_ONCE * (1 + 2 * SMALL_BYTES_MAX) }>::new();
         fields.for_each(|field| field.write_small(&mut bytes));
         let mut rest = &bytes[..];
         let elements: PerElement<&[u8]> =
             pairs.iter().filter_map(|[name, value]| rest.split_off(..1 + name.len() + value.len())).collect();
         let len = self.len();
         self.0.part_mut(FIELDS).insert_all(len, &elements);
-        PerElement::from_elem(true, pairs.len())
+        smallvec::from_elem(true, pairs.len())
     }
 
     /// Changes the expiry of the field, if it exists.
     pub fn set_expiry(&mut self, name: &[u8], expire_at: Option<Timestamp>) {
         if let Some(field) = self.get(name).filter(|field| field.expire_at != expire_at) {
-            let value = SmallVec::<[u8; SMALL_BYTES_MAX]>::from_slice(field.value);
+            let value = SmallVec::<u8, SMALL_BYTES_MAX>::from(field.value);
             self.insert(Field { name, value: &value, expire_at });
         }
     }
@@ -153,7 +153,7 @@ impl Hash {
     pub(crate) fn convert_expiries(&mut self, convert: impl Fn(Timestamp) -> Timestamp) {
         for rank in 0..self.len() {
             if let Some(Field { name, expire_at: Some(at), .. }) = self.at(rank) {
-                let name = SmallVec::<[u8; SMALL_BYTES_MAX]>::from_slice(name);
+                let name = SmallVec::<u8, SMALL_BYTES_MAX>::from(name);
                 self.set_expiry(&name, Some(convert(at)));
             }
         }
@@ -203,7 +203,7 @@ impl Hash {
 
     /// Writes the field into part 0, and returns the expiry of the field that it replaces.
     fn put_small(&mut self, field: Field<'_>) -> Option<Option<Timestamp>> {
-        let mut element = SmallVec::<[u8; 256]>::new();
+        let mut element = SmallVec::<u8, 256>::new();
         field.write_small(&mut element);
         let old = self.find_small(field.name).map(|(rank, old)| (rank, old.expire_at));
         match old {
@@ -247,7 +247,7 @@ impl Hash {
         }
     }
 
-    fn expiry_element(&self, name: &[u8], at: Timestamp) -> SmallVec<[u8; 16]> {
+    fn expiry_element(&self, name: &[u8], at: Timestamp) -> SmallVec<u8, 16> {
         time_bytes(at).into_iter().chain(members::hash_of(self.0.hasher(), name)).collect()
     }
 }
@@ -264,13 +264,13 @@ impl<'a> Field<'a> {
 
     /// Appends the field's element in a small hash.
     #[inline]
-    fn write_small<const N: usize>(&self, out: &mut SmallVec<[u8; N]>) {
+    fn write_small<const N: usize>(&self, out: &mut SmallVec<u8, N>) {
         out.push(self.name.len() as u8 | if self.expire_at.is_some() { HAS_TIME } else { 0 });
         if let Some(at) = self.expire_at {
-            out.extend_from_slice(&time_bytes(at));
+            out.extend_from_slice_copy(&time_bytes(at));
         }
-        out.extend_from_slice(self.name);
-        out.extend_from_slice(self.value);
+        out.extend_from_slice_copy(self.name);
+        out.extend_from_slice_copy(self.value);
     }
 
     fn of_element(element: &'a [u8], is_large: bool) -> Self {

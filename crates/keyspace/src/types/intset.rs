@@ -10,7 +10,7 @@ use smallvec::SmallVec;
 /// The length of `-9223372036854775808`.
 const TEXT_BYTES_MAX: usize = 20;
 
-pub type Packed = SmallVec<[u8; 256]>;
+pub type Packed = SmallVec<u8, 256>;
 
 #[derive(Debug, Clone, Copy)]
 pub struct Intset<'a> {
@@ -59,11 +59,11 @@ impl<'a> Intset<'a> {
         let mut packed = Packed::with_capacity(1 + width * (self.len() + 1));
         packed.push(width as u8);
         if width == self.width {
-            packed.extend_from_slice(self.integers);
+            packed.extend_from_slice_copy(self.integers);
         } else {
-            (0..self.len()).for_each(|rank| packed.extend_from_slice(&self.get(rank).to_le_bytes()[..width]));
+            (0..self.len()).for_each(|rank| packed.extend_from_slice_copy(&self.get(rank).to_le_bytes()[..width]));
         }
-        packed.insert_from_slice(1 + rank * width, &integer.to_le_bytes()[..width]);
+        packed.insert_from_slice_copy(1 + rank * width, &integer.to_le_bytes()[..width]);
         packed
     }
 
@@ -72,8 +72,8 @@ impl<'a> Intset<'a> {
         let mut packed = Packed::with_capacity(self.integers.len());
         if self.len() > 1 {
             packed.push(self.width as u8);
-            packed.extend_from_slice(&self.integers[..rank * self.width]);
-            packed.extend_from_slice(&self.integers[(rank + 1) * self.width..]);
+            packed.extend_from_slice_copy(&self.integers[..rank * self.width]);
+            packed.extend_from_slice_copy(&self.integers[(rank + 1) * self.width..]);
         }
         packed
     }

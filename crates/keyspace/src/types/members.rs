@@ -21,7 +21,7 @@ pub struct Place {
     path: Path,
     is_taken: bool,
     /// The member's element without the value.
-    start: SmallVec<[u8; 128]>,
+    start: SmallVec<u8, 128>,
 }
 
 impl Place {
@@ -37,7 +37,7 @@ impl Place {
         start.push(length as u8);
         // § Otherwise the capacity is the next power of two, which a write's bound does not allow for.
         start.reserve_exact(member.len());
-        start.extend_from_slice(member);
+        start.extend_from_slice_copy(member);
         let (path, element) = table.locate(&start);
         let value = element.map(|element| &element[start.len()..]);
         (Self { path, is_taken: value.is_some(), start }, value)
@@ -47,7 +47,7 @@ impl Place {
     pub fn put(mut self, table: &mut Tree, parts: &[&[u8]]) {
         let element = &mut self.start;
         element.reserve_exact(parts.iter().map(|part| part.len()).sum());
-        parts.iter().for_each(|part| element.extend_from_slice(part));
+        parts.iter().for_each(|part| element.extend_from_slice_copy(part));
         if self.is_taken { table.replace_at(&self.path, element) } else { table.insert_at(&self.path, element) }
     }
 

@@ -222,10 +222,10 @@ impl SortedSet {
     }
 }
 
-fn element(member: &[u8], score: f64) -> SmallVec<[u8; 128]> {
-    let mut element = SmallVec::from_slice(ScoreBytes::new(score).as_bytes());
+fn element(member: &[u8], score: f64) -> SmallVec<u8, 128> {
+    let mut element = SmallVec::from(ScoreBytes::new(score).as_bytes());
     element.reserve_exact(member.len());
-    element.extend_from_slice(member);
+    element.extend_from_slice_copy(member);
     element
 }
 

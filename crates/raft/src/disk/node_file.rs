@@ -217,9 +217,9 @@ fn decode(bytes: &[u8]) -> Option<NodeRecord> {
 }
 
 fn write(directory: &Path, name: &str, record: &NodeRecord) -> io::Result<()> {
-    let mut body = postcard::to_stdvec(record).map_err(io::Error::other)?;
+    let mut body = postcard::to_vec(record).map_err(io::Error::other)?;
     if record.level() >= Feature::ClusterKey.level() {
-        body.extend(postcard::to_stdvec(&record.key).map_err(io::Error::other)?);
+        body.extend(postcard::to_vec(&record.key).map_err(io::Error::other)?);
     }
     if let Membership::Member { topology, .. } = &record.membership {
         body.extend(topology.encode_trailer());

@@ -166,7 +166,7 @@ impl ApplyMarks {
     }
 
     fn write(&self, cell: u64, content: Option<&Cell>) {
-        let body = content.map_or_else(Vec::new, |content| postcard::to_stdvec(content).expect("a cell encodes"));
+        let body = content.map_or_else(Vec::new, |content| postcard::to_vec(content).expect("a cell encodes"));
         let length = u16::try_from(body.len()).expect("the command is shortened").to_le_bytes();
         let bytes = [&length[..], &crc32fast::hash(&body).to_le_bytes(), &body].concat();
         let _ = self.file.write_all_at(&bytes, cell * CELL_BYTES as u64);

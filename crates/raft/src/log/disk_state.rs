@@ -102,7 +102,7 @@ impl Room {
     }
 
     fn change(&self, changed: impl Fn(u64) -> u64) {
-        let _ = self.free.fetch_update(Ordering::AcqRel, Ordering::Acquire, |free| Some(changed(free)));
+        let _ = self.free.try_update(Ordering::AcqRel, Ordering::Acquire, |free| Some(changed(free)));
     }
 
     /// True while the log cannot reserve more space. Writes then use up the reserve.

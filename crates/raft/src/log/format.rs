@@ -299,7 +299,7 @@ fn put_log_id(bytes: &mut BytesMut, log_id: &LogId) {
 }
 
 fn put_postcard(bytes: &mut BytesMut, value: &impl serde::Serialize) {
-    bytes.put_slice(&postcard::to_stdvec(value).expect("votes and memberships encode"));
+    bytes.put_slice(&postcard::to_vec(value).expect("votes and memberships encode"));
 }
 
 /// Decodes the entries that `GroupLog::encode` wrote. Ends with an error at the first record that is not an entry.

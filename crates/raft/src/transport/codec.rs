@@ -175,7 +175,7 @@ pub fn decode_reply(body: Bytes) -> Result<Result<Bytes, CallError>, LinkError> 
 }
 
 pub fn encode_rare(message: &impl Serialize) -> Bytes {
-    postcard::to_stdvec(message).expect("openraft's messages have serializable fields only").into()
+    postcard::to_vec(message).expect("openraft's messages have serializable fields only").into()
 }
 
 pub fn decode_rare<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, LinkError> {

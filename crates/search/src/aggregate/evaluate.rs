@@ -114,7 +114,7 @@ fn call(
         }
         Body::General(compute) => {
             let values = arguments.iter().map(|argument| argument.evaluate(cells, meter));
-            let values = values.collect::<Result<SmallVec<[Value; 4]>, _>>()?;
+            let values = values.collect::<Result<SmallVec<Value, 4>, _>>()?;
             compute(&Arguments { function: function.name, values: &values }, meter)
         }
     }

@@ -65,7 +65,7 @@ fn run(command: &str, group_count: usize) -> Result<Table, SearchError> {
         parts.push(index.search(aggregation.request(), &slots, &UNLIMITED)?);
         if aggregation.can_fold() {
             let fold = aggregation.fold((&index, &slots), usize::MAX, &UNLIMITED, &mut |_| ())?;
-            folds.push(postcard::from_bytes(&postcard::to_stdvec(&fold).unwrap()).unwrap());
+            folds.push(postcard::from_bytes(&postcard::to_vec(&fold).unwrap()).unwrap());
         }
     }
     let of_rows = aggregation.run(aggregation.request().merge(parts), &UNLIMITED);

@@ -116,5 +116,5 @@ pub async fn ask_all<T: DeserializeOwned>(local: &LocalNode, question: &Question
 }
 
 pub fn encode(message: &impl Serialize) -> Vec<u8> {
-    postcard::to_stdvec(message).expect("numbers and texts encode")
+    postcard::to_vec(message).expect("numbers and texts encode")
 }

@@ -240,7 +240,7 @@ pub fn read_commands(data: &[u8], commands: &mut Requests) -> Option<()> {
 pub fn seal(mut data: BytesMut, trailer: &impl Serialize) -> Bytes {
     let start = data.len();
     data.reserve(TRAILER_BYTES);
-    postcard::to_io(trailer, (&mut data).writer()).expect("a trailer holds nothing that postcard cannot encode");
+    postcard::to_extend(trailer, &mut data).expect("a trailer holds nothing that postcard cannot encode");
     let length = u32::try_from(data.len() - start).expect("a trailer is far below 4 GiB");
     data.put_u32_le(length);
     data.freeze()

@@ -277,7 +277,7 @@ pub(super) async fn submit_write(
     mut chunk: Chunk,
     slots: &SlotSet,
 ) -> Result<BytesMut, Failure> {
-    chunk.mark(session.ticket, || postcard::to_stdvec(slots).expect("plain data encodes").into());
+    chunk.mark(session.ticket, || postcard::to_vec(slots).expect("plain data encodes").into());
     match submit(session, group, chunk).await? {
         Taken::Reply(replies) => Ok(filled_in(replies)),
         Taken::Job(_) => unreachable!("only a read leaves a job"),

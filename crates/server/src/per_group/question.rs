@@ -95,7 +95,7 @@ pub struct Drawn {
 impl Question<'_> {
     /// The words to send. `command` is empty except for [`Task::Command`], searches and queries by label.
     pub fn words(&self, command: &[&[u8]]) -> OwnedArgs {
-        let question = postcard::to_stdvec(self).expect("plain data encodes");
+        let question = postcard::to_vec(self).expect("plain data encodes");
         OwnedArgs::from_words(&[&[&question[..]], command].concat())
     }
 }
@@ -108,7 +108,7 @@ pub(super) fn encode_answer(answer: Result<impl Serialize, WireError>) -> BytesM
     match answer {
         // Measured first, so that a large value is copied only once.
         Ok(value) => {
-            let len = postcard::experimental::serialized_size(&value).expect("plain data encodes");
+            let len = postcard::serialized_size(&value).expect("plain data encodes");
             let (mut bulk, start) = blank_bulk(len);
             postcard::to_slice(&value, &mut bulk[start..]).expect("it was measured");
             bulk

@@ -346,5 +346,5 @@ pub(crate) fn borrowed(words: &[Bytes]) -> Vec<&[u8]> {
 }
 
 fn encode(value: &impl Serialize) -> Bytes {
-    postcard::to_stdvec(value).expect("plain data encodes").into()
+    postcard::to_vec(value).expect("plain data encodes").into()
 }

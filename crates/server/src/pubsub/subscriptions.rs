@@ -46,7 +46,7 @@ const STEPS_PER_DELIVERY: usize = 16;
 
 pub type Name = Arc<[u8]>;
 /// In the order of their ids. Most names have one subscriber, which then takes no allocation.
-type Subscribers = SmallVec<[Arc<Client>; 1]>;
+type Subscribers = SmallVec<Arc<Client>, 1>;
 
 pub struct Subscriptions {
     registry: RwLock<Registry>,

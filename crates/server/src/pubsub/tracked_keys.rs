@@ -17,7 +17,7 @@ const KEY_BYTES: usize = 96;
 const READER_BYTES: usize = size_of::<u64>();
 
 /// Client ids, ascending.
-pub type Readers = SmallVec<[u64; 2]>;
+pub type Readers = SmallVec<u64, 2>;
 
 #[derive(Debug, Default)]
 pub struct TrackedKeys {

@@ -348,7 +348,7 @@ impl RemoteSession<'_> {
     }
 
     async fn inquire(&mut self, ticket: CallTicket) -> Responded {
-        let found = postcard::to_stdvec(&inquire_here(ticket, &self.shared.local).await).expect("plain data encodes");
+        let found = postcard::to_vec(&inquire_here(ticket, &self.shared.local).await).expect("plain data encodes");
         self.replied(Bytes::from(found).into())
     }
 

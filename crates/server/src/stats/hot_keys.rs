@@ -276,7 +276,7 @@ impl Stripe {
             return;
         }
         self.sums.sampled += load;
-        let keys: SmallVec<[&[u8]; 4]> = keys.collect();
+        let keys: SmallVec<&[u8], 4> = keys.collect();
         let count = keys.len() as u64;
         let share = Load { cpu_ns: load.cpu_ns / count, net_bytes: load.net_bytes / count, ..load };
         for summary in &mut self.summaries {

@@ -27,10 +27,10 @@ fn cms_incrby(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> 
         return Err(WireError::WrongArity("cms.incrby"));
     }
     let (items, row_bytes) = (args.clone().step_by(2), row_work_bytes(args.clone().step_by(2)));
-    let increments: Result<SmallVec<[u64; 8]>, _> = args.skip(1).step_by(2).map(parse_increment).collect();
+    let increments: Result<SmallVec<u64, 8>, _> = args.skip(1).step_by(2).map(parse_increment).collect();
     let has_changes = increments.iter().flatten().any(|increment| *increment > 0);
     let bytes = |sketch: &CountMinSketch| if sketch.exists() { work_bytes(sketch, row_bytes).unwrap_or(0) } else { 0 };
-    let estimates: SmallVec<[u32; 8]> = db.update_long(key, bytes, |sketch| {
+    let estimates: SmallVec<u32, 8> = db.update_long(key, bytes, |sketch| {
         if !sketch.exists() {
             return Err(CountMinError::NotFound.into());
         }

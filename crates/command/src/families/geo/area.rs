@@ -45,7 +45,7 @@ impl Area {
     }
 
     /// Ranges of scores that do not overlap, and that hold every place in the area.
-    pub fn covering_scores(&self) -> SmallVec<[Range<f64>; 9]> {
+    pub fn covering_scores(&self) -> SmallVec<Range<f64>, 9> {
         let (rows, columns) = self.bounds();
         let last = (1 << LEVEL_MAX) - 1;
         let row = i64::from(LATITUDE.index_of(self.center.latitude).min(last));

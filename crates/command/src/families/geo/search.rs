@@ -50,7 +50,7 @@ struct Search<'a> {
     query: &'a Query<'a>,
     zset: &'a SortedSet,
     /// The ranks of the members in the cells that cover the area.
-    candidates: SmallVec<[Range<usize>; 9]>,
+    candidates: SmallVec<Range<usize>, 9>,
 }
 
 struct Place<'a> {

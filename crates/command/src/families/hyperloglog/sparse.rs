@@ -83,7 +83,7 @@ pub fn raise(sketch: &mut Vec<u8>, start: usize, seen: Observation) -> Result<bo
         (replaced.end, raised.len) = (replaced.end + bytes, raised.len + run.len);
     }
     drop(rest);
-    let mut codes = SmallVec::<[u8; 8]>::new();
+    let mut codes = SmallVec::<u8, 8>::new();
     [lower, raised, upper].into_iter().for_each(|run| run.encode(&mut codes));
     sketch.splice(replaced, codes);
     Ok(true)

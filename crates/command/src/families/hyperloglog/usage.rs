@@ -33,7 +33,7 @@ fn pfadd(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Resul
     let (key, elements) = (args.word()?, args);
     let bytes = elements.clone().map(|element| element.len() + ELEMENT_WORK_BYTES).sum();
     let is_changed = if elements.len() <= EDITS_MAX {
-        let seen: SmallVec<[_; 4]> = db.compute(bytes, || elements.map(Observation::of).collect());
+        let seen: SmallVec<_, 4> = db.compute(bytes, || elements.map(Observation::of).collect());
         add_each(key, &seen, db)?
     } else {
         add_all(key, elements.map(Observation::of), bytes, db)?

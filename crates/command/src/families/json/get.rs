@@ -21,7 +21,7 @@ commands! { [Json]
 
 fn json_get(mut args: Argv<'_>, db: &mut Db<'_>, reply: &mut Reply) -> Result<(), WireError> {
     let (key, mut spacing, mut format) = (args.word()?, Spacing::default(), Format::String);
-    let mut words = SmallVec::<[&[u8]; 2]>::new();
+    let mut words = SmallVec::<&[u8], 2>::new();
     while let Some(word) = args.next() {
         match Keyword::new(word).as_bytes() {
             b"indent" => spacing.indent = args.word()?,

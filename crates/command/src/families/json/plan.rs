@@ -28,7 +28,7 @@ pub struct Plan<'w> {
 
 /// Each location refers to the document as it was before any of the changes. Equal changes in a row share their text.
 #[derive(Debug, Default)]
-pub struct Changes(SmallVec<[(Location, Rc<Change>); 1]>);
+pub struct Changes(SmallVec<(Location, Rc<Change>), 1>);
 
 impl<'w> Plan<'w> {
     pub fn new(document: &Document, work: &'w mut Work) -> Self {

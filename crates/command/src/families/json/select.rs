@@ -1,7 +1,7 @@
 //! Finds the values that a path matches, in the order of RFC 9535. Hot path.
 
 use kvorum_keyspace::types::json::{Kind, Node};
-use smallvec::{SmallVec, smallvec};
+use smallvec::SmallVec;
 
 use super::ascii_patterns::AsciiPatterns;
 use super::compare::{are_equal, order};
@@ -17,8 +17,8 @@ pub(super) const MATCH_COUNT_MAX: usize = 1 << 20;
 const LISTED_COUNT_MAX: usize = 4096;
 
 /// The index of a child at each level, from the root down.
-pub type Location = SmallVec<[u32; 6]>;
-pub type Matches<'a> = SmallVec<[Match<'a>; 1]>;
+pub type Location = SmallVec<u32, 6>;
+pub type Matches<'a> = SmallVec<Match<'a>, 1>;
 
 #[derive(Debug, Clone)]
 pub struct Match<'a> {
@@ -36,7 +36,7 @@ struct Search<'a, 'w> {
 /// The values that a read's path matches. Only the first are listed, and the others are found again for each pass.
 pub(super) struct Found<'a, 's> {
     pub count: usize,
-    listed: SmallVec<[Node<'a>; 1]>,
+    listed: SmallVec<Node<'a>, 1>,
     steps: &'s [Step],
     root: Node<'a>,
     /// The work of one search.
@@ -103,7 +103,7 @@ impl<'a, 'w> Search<'a, 'w> {
     }
 
     fn follow(&mut self, steps: &[Step], start: Node<'a>) -> Result<Matches<'a>, JsonError> {
-        let mut found: Matches<'a> = smallvec![Match { location: Location::new(), node: start }];
+        let mut found: Matches<'a> = SmallVec::inline([Match { location: Location::new(), node: start }]);
         for step in steps {
             self.work.spend(VISIT_BYTES)?;
             for parent in std::mem::take(&mut found) {
@@ -237,12 +237,12 @@ impl<'a, 'w> Search<'a, 'w> {
         }
     }
 
-    fn values<'v>(&mut self, operand: &'v Operand, current: Node<'a>) -> Result<SmallVec<[Node<'v>; 1]>, JsonError>
+    fn values<'v>(&mut self, operand: &'v Operand, current: Node<'a>) -> Result<SmallVec<Node<'v>, 1>, JsonError>
     where
         'a: 'v,
     {
         let found = match operand {
-            Operand::Literal(text) => return Ok(smallvec![text.node()]),
+            Operand::Literal(text) => return Ok(SmallVec::inline([text.node()])),
             Operand::Relative(steps) => self.follow(steps, current)?,
             Operand::Absolute(steps) => self.follow(steps, self.root)?,
         };

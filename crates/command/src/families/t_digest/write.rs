@@ -68,7 +68,7 @@ fn tdigest_add(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) ->
     let (key, value_count) = (args.word()?, args.len());
     let add = |digest: &mut TDigest| {
         let weight = figures_of(digest)?.weight();
-        let values: SmallVec<[f64; 8]> = args.map(observation_of).collect::<Result<_, _>>()?;
+        let values: SmallVec<f64, 8> = args.map(observation_of).collect::<Result<_, _>>()?;
         if weight + value_count as u64 > WEIGHT_MAX {
             return Err(TDigestError::Overflow.into());
         }

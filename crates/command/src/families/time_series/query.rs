@@ -25,7 +25,7 @@ const VALUE_WORK_BYTES: usize = 128;
 /// Says whether long rows may double to so many bytes.
 pub(super) type Admit<'a> = &'a mut dyn FnMut(usize) -> bool;
 
-pub(super) type Aggregators = SmallVec<[Aggregator; AGGREGATOR_COUNT_MAX]>;
+pub(super) type Aggregators = SmallVec<Aggregator, AGGREGATOR_COUNT_MAX>;
 
 #[derive(Debug, Clone)]
 pub(crate) struct RangeQuery {

@@ -91,7 +91,7 @@ fn parse_and_add(
         return Err(WireError::Syntax);
     }
     options.check(args.len() / 2)?;
-    let mut members = SmallVec::<[_; 8]>::new();
+    let mut members = SmallVec::<_, 8>::new();
     while let Some(score) = args.next() {
         members.push((args.word()?, double_argument(score)?));
     }

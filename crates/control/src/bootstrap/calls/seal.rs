@@ -105,7 +105,7 @@ impl Agreement {
 
 impl Seal {
     pub fn close(&self, direction: Direction, message: &impl Serialize) -> Vec<u8> {
-        let bytes = postcard::to_stdvec(message).expect("bytes and texts encode");
+        let bytes = postcard::to_vec(message).expect("bytes and texts encode");
         self.0.encrypt(&[direction as u8; 12].into(), &bytes[..]).expect("a call is far below the cipher's limit")
     }
 

@@ -50,7 +50,7 @@ impl Members {
             next: topology.next_group(),
             is_from_meta_leader: self.leads_meta_quorum(),
         };
-        postcard::to_stdvec(&live).expect("numbers encode")
+        postcard::to_vec(&live).expect("numbers encode")
     }
 
     /// Asks the members which of this node's groups have ended. Call this before the data replicas start. Returns true

@@ -27,7 +27,7 @@ impl Members {
     /// The answer to a forming node's probe: a cluster exists.
     pub fn probe(&self) -> Vec<u8> {
         let probe = Probe::Member { cluster: self.replicas.topology().cluster_id() };
-        postcard::to_stdvec(&probe).expect("a probe's answer encodes")
+        postcard::to_vec(&probe).expect("a probe's answer encodes")
     }
 
     /// The answer to [`ASK_TERMS`].
@@ -113,7 +113,7 @@ impl Members {
         let Some(leader) = leader else {
             return Err(JoinFailure::Later("the meta group has no leader now".to_owned()));
         };
-        let body = postcard::to_stdvec(&(op, newcomer)).expect("bytes encode");
+        let body = postcard::to_vec(&(op, newcomer)).expect("bytes encode");
         let answer = self.peers.ask(leader.node, Ask::Join, &body, JOIN_WAIT_MAX).await;
         let unanswered = |error: &dyn std::fmt::Display| {
             JoinFailure::Later(format!("the leader of the meta group does not answer: {error}"))
@@ -160,7 +160,7 @@ impl Members {
     }
 
     async fn commits(&self, group: GroupId) -> bool {
-        let body = postcard::to_stdvec(&group).expect("a number encodes");
+        let body = postcard::to_vec(&group).expect("a number encodes");
         match self.routes.hints().leader(group) {
             Some(leader) if leader.node == self.replicas.node() => self.answer_commit(&body).await.is_ok(),
             Some(leader) => {

@@ -68,7 +68,7 @@ impl Members {
     pub fn encoded_members(&self) -> Vec<u8> {
         let topology = self.replicas.newest_topology();
         let members = MemberList { epoch: topology.epoch(), nodes: topology.nodes().clone() };
-        postcard::to_stdvec(&members).expect("addresses encode")
+        postcard::to_vec(&members).expect("addresses encode")
     }
 
     /// The node to ask in this round. `None` if all peers and the meta leader are reachable.

@@ -99,7 +99,7 @@ impl Members {
             return false;
         }
         let own: Vec<(GroupId, ReplicaId)> = topology.replicas_on(self.replicas.node()).collect();
-        let body = postcard::to_stdvec(&own).expect("numbers encode");
+        let body = postcard::to_vec(&own).expect("numbers encode");
         let peers = topology.nodes().iter().filter(|(node, _)| **node != self.replicas.node() && !own.is_empty());
         let ask = async |(node, info): (&NodeId, &NodeInfo)| {
             self.await_link(*node, info).await;
@@ -191,7 +191,7 @@ impl Members {
     }
 
     async fn tell(&self, node: NodeId, group: GroupId, replica: ReplicaId) -> Option<Answer> {
-        let body = postcard::to_stdvec(&(group, replica)).expect("two numbers encode");
+        let body = postcard::to_vec(&(group, replica)).expect("two numbers encode");
         postcard::from_bytes(&self.peers.ask(node, Ask::RolledBack, &body, ANSWER_WAIT_MAX).await.ok()?).ok()
     }
 }

@@ -89,7 +89,7 @@ impl Meta {
         }
         let id = random::draw_u64();
         for (offset, bytes) in parts_of(&op) {
-            let body = postcard::to_stdvec(&Part { id, offset, total_bytes: op.len(), bytes }).expect("bytes encode");
+            let body = postcard::to_vec(&Part { id, offset, total_bytes: op.len(), bytes }).expect("bytes encode");
             self.ask_meta_leader(leader.node, Ask::ProposePart, &body).await?;
         }
         Ok(())

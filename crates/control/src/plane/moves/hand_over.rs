@@ -90,7 +90,7 @@ impl Moves {
                     group.id()
                 ))
             })?;
-            let body = postcard::to_stdvec(&(group.id(), group.replica())).expect("two numbers encode");
+            let body = postcard::to_vec(&(group.id(), group.replica())).expect("two numbers encode");
             let answer = self.peers.ask(leader.node, Ask::Transfer, &body, TRANSFER_WAIT_MAX).await;
             let answer = answer
                 .map_err(|error| Failure(format!("the leader of group {} does not answer: {error}", group.id())))?;

@@ -141,7 +141,7 @@ impl Moves {
             },
             Err(error) => Err(Refusal::ForNow(error.to_string())),
         };
-        postcard::to_stdvec(&answer).expect("numbers and a text encode")
+        postcard::to_vec(&answer).expect("numbers and a text encode")
     }
 
     async fn log_step(&self, group: GroupId, slot: Slot, step: MoveStep, page: &[u8]) -> Result<MoveAnswer, Refusal> {
@@ -208,7 +208,7 @@ impl MoveStep {
 }
 
 fn question<T: Serialize>(head: &T, page: &[u8]) -> Vec<u8> {
-    let mut body = postcard::to_stdvec(head).expect("numbers encode");
+    let mut body = postcard::to_vec(head).expect("numbers encode");
     body.extend_from_slice(page);
     body
 }

@@ -53,7 +53,7 @@ pub(in crate::plane) async fn call_with_presence(
     caller: &Caller,
     address: &Address,
 ) -> Option<Presence> {
-    let own = postcard::to_stdvec(own).expect("an address encodes");
+    let own = postcard::to_vec(own).expect("an address encodes");
     let answer = tokio::time::timeout(CALL_WAIT_MAX, caller.call(address, &[b"HERE", &own])).await;
     postcard::from_bytes(&answer.ok()?.ok()?.body.ok()?).ok()
 }
@@ -92,7 +92,7 @@ impl Peers {
     pub fn exchange_presence(&self, caller: &[u8], is_client: bool) -> Result<Vec<u8>, Failure> {
         let caller = postcard::from_bytes(caller).map_err(|error| Failure(error.to_string()))?;
         self.hear_presence(&caller, is_client);
-        Ok(postcard::to_stdvec(&self.presence()).expect("an address encodes"))
+        Ok(postcard::to_vec(&self.presence()).expect("an address encodes"))
     }
 
     /// § Two nodes may announce the same address because one of them is misconfigured. An address that another node

@@ -112,7 +112,7 @@ impl Peers {
         let mut is_queued = false;
         for (server, receivers) in by_server {
             let envelope = Envelope { sender: self.replicas.node(), number, receivers };
-            let head = postcard::to_stdvec(&(RELAYED, envelope)).expect("numbers encode");
+            let head = postcard::to_vec(&(RELAYED, envelope)).expect("numbers encode");
             let parts = [&[&head[..]], parts].concat();
             let fits = parts.iter().map(|part| part.len()).sum::<usize>() <= PUBLISHED_BYTES_MAX;
             is_queued |= fits && self.transport.send_record(server, &parts);

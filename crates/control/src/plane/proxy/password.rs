@@ -29,7 +29,7 @@ impl Proxy {
 
     async fn servers_have_other_passwords(&self) -> bool {
         let topology = self.replicas.topology();
-        let digest = postcard::to_stdvec(&self.peers.transport().password_digest()).expect("a number encodes");
+        let digest = postcard::to_vec(&self.peers.transport().password_digest()).expect("a number encodes");
         let asking =
             topology.nodes().keys().map(|node| self.peers.ask(*node, Ask::SharesPassword, &digest, LOOK_INTERVAL));
         let answers: Vec<bool> =

@@ -74,7 +74,7 @@ impl Proxy {
         let mut offset = 0;
         let mut request = PieceRequest::First { config_version: config_version_of(&known) };
         loop {
-            let body = postcard::to_stdvec(&request).expect("numbers encode");
+            let body = postcard::to_vec(&request).expect("numbers encode");
             let answer = self.peers.ask(server, Ask::Topology, &body, PIECE_WAIT_MAX).await.ok()?;
             let piece = postcard::from_bytes::<Option<Piece>>(&answer).ok()??;
             self.long_topology.add((), offset, &piece.bytes, Instant::now()).ok()?;

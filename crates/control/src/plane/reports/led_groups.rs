@@ -130,10 +130,10 @@ impl Reports {
 /// Encodes the groups, followed by (group, replica, stall) for as many stalled replicas as fit in an answer. Release
 /// 0.1 reads the groups and ignores the rest.
 fn encode_led(led: &BTreeMap<GroupId, LedGroup>) -> Vec<u8> {
-    let mut bytes = postcard::to_stdvec(led).expect("numbers encode");
+    let mut bytes = postcard::to_vec(led).expect("numbers encode");
     for (group, led) in led {
         for (replica, stall) in &led.stalls {
-            let record = postcard::to_stdvec(&(group, replica, stall)).expect("numbers encode");
+            let record = postcard::to_vec(&(group, replica, stall)).expect("numbers encode");
             if bytes.len() + record.len() <= ASK_BYTES_MAX {
                 bytes.extend(record);
             }
@@ -181,6 +181,6 @@ mod tests {
         assert!(encoded.len() <= ASK_BYTES_MAX);
         assert_eq!((decode_led(&encoded).len(), &decode_led(&encoded)[&GroupId(0)]), (all.len(), &led));
         let as_release_0_1_reads_it: BTreeMap<GroupId, LedGroup> = postcard::from_bytes(&encoded).unwrap();
-        assert_eq!(decode_led(&postcard::to_stdvec(&all).unwrap()), as_release_0_1_reads_it);
+        assert_eq!(decode_led(&postcard::to_vec(&all).unwrap()), as_release_0_1_reads_it);
     }
 }

@@ -114,7 +114,7 @@ impl Reports {
                 tokio::task::yield_now().await;
             }
         }
-        offer.map_or_else(Vec::new, |offer| postcard::to_stdvec(&offer).expect("numbers encode"))
+        offer.map_or_else(Vec::new, |offer| postcard::to_vec(&offer).expect("numbers encode"))
     }
 }
 
@@ -154,7 +154,7 @@ fn send(reports: &Arc<Reports>, outboxes: &mut SortedMap<NodeId, Outbox>, interv
         if !is_due || outbox.unanswered.len() >= UNANSWERED_MAX {
             continue;
         }
-        let mut body = postcard::to_stdvec(&Message { from, report: report.clone(), hints }).expect("numbers encode");
+        let mut body = postcard::to_vec(&Message { from, report: report.clone(), hints }).expect("numbers encode");
         if carries(Feature::Credit.level()) {
             body.extend(&appendix);
         }
@@ -185,7 +185,7 @@ fn begin_round(reports: &Reports, topology: &Topology) -> (Tally, Vec<u8>) {
         applications,
         spill_space_bytes: memory.spill_space_bytes(),
     };
-    (tally, postcard::to_stdvec(&appendix).expect("numbers encode"))
+    (tally, postcard::to_vec(&appendix).expect("numbers encode"))
 }
 
 /// One list, which may be empty, for each group that both nodes hold.

@@ -54,7 +54,7 @@ impl Reports {
     }
 
     pub(in crate::plane) async fn encoded_slot_loads(&self) -> Vec<u8> {
-        postcard::to_stdvec(&self.slot_loads_here().await).expect("numbers encode")
+        postcard::to_vec(&self.slot_loads_here().await).expect("numbers encode")
     }
 
     /// Each slot's requests per second, as measured by the meta leader. `None` if it has no figures yet or does not
@@ -82,7 +82,7 @@ impl Reports {
 
     pub(in crate::plane) fn encoded_slot_rates(&self) -> Vec<u8> {
         let rates = if self.meta.leads() { self.routes.slot_requests().rates.lock().clone() } else { None };
-        postcard::to_stdvec(&rates).expect("numbers encode")
+        postcard::to_vec(&rates).expect("numbers encode")
     }
 
     async fn slot_loads_here(&self) -> BTreeMap<Slot, SlotLoad> {

@@ -337,7 +337,7 @@ impl ClusterSettings {
         if self.replicas.newest_topology().level() < Feature::ClusterConfig.level() {
             return false;
         }
-        let body = postcard::to_stdvec(&self.config.lock().known).expect("numbers and texts encode");
+        let body = postcard::to_vec(&self.config.lock().known).expect("numbers and texts encode");
         let Ok(answer) = self.peers.ask(node, Ask::Config, &body, wait_max).await else { return false };
         self.learn_config(postcard::from_bytes(&answer).ok().flatten());
         true

@@ -83,7 +83,7 @@ impl ClusterSettings {
                 FollowChange::StartCluster(_) => Err(FollowRefusal::StreamsLevel),
             };
         }
-        let (deadline, body) = (Instant::now() + CHANGE_WAIT_MAX, postcard::to_stdvec(change).expect("texts encode"));
+        let (deadline, body) = (Instant::now() + CHANGE_WAIT_MAX, postcard::to_vec(change).expect("texts encode"));
         let generation = loop {
             let topology = self.replicas.newest_topology();
             let has_followed = topology.followed().generation > 0;

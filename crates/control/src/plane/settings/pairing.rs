@@ -153,7 +153,7 @@ impl ClusterSettings {
     pub(in crate::plane) fn encoded_pair_reports(&self) -> Vec<u8> {
         let reports = self.own_pair_reports();
         let trailers: Vec<_> = reports.iter().map(|report| report.trailer).collect();
-        postcard::to_stdvec(&(reports, trailers)).expect("numbers and texts encode")
+        postcard::to_vec(&(reports, trailers)).expect("numbers and texts encode")
     }
 
     fn differing_settings(&self, topology: &Topology) -> Vec<SettingDifference> {

@@ -51,7 +51,7 @@ impl ClusterSettings {
     pub(in crate::plane) async fn spread_standby_lag(&self, lag_ms: u64) {
         self.note_standby_lag(lag_ms);
         if self.replicas.newest_topology().level() >= Feature::StandbyAdditions.level() {
-            let body = postcard::to_stdvec(&lag_ms).expect("a number encodes");
+            let body = postcard::to_vec(&lag_ms).expect("a number encodes");
             let servers = self.peers.responsive_peers().into_iter().filter(|node| !node.is_proxy());
             join_all(servers.map(|node| self.peers.ask(node, Ask::StandbyLag, &body, SPREAD_WAIT_MAX))).await;
         }

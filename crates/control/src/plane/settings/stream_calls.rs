@@ -138,7 +138,7 @@ impl ClusterSettings {
         part: &[u8],
         wait: Duration,
     ) -> Result<Option<StreamAnswer>, Delay> {
-        let mut body = postcard::to_stdvec(question).expect("numbers and texts encode");
+        let mut body = postcard::to_vec(question).expect("numbers and texts encode");
         body.extend_from_slice(part);
         let answer = self.peers.ask(node, Ask::Stream, &body, wait).await.map_err(|_| Delay::Leader)?;
         postcard::from_bytes(&answer).unwrap_or(Err(Delay::Leader))

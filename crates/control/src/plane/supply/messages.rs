@@ -259,8 +259,8 @@ impl Answer {
 /// Encodes a message with its checksum. The buffer gets capacity for the labels in addition to `piece_bytes`, so that a
 /// large buffer does not have to grow and double its size.
 fn encode(message: &impl Serialize, piece_bytes: usize) -> Vec<u8> {
-    let buffer = Vec::with_capacity(piece_bytes + piece_bytes / 32 + 512);
-    let mut bytes = postcard::to_io(&([0_u8; 4], message), buffer).expect("numbers and texts encode");
+    let mut bytes = Vec::with_capacity(piece_bytes + piece_bytes / 32 + 512);
+    postcard::to_extend(&([0_u8; 4], message), &mut bytes).expect("numbers and texts encode");
     let checksum = crc32fast::hash(&bytes[4..]);
     bytes[..4].copy_from_slice(&checksum.to_le_bytes());
     bytes

@@ -180,7 +180,7 @@ impl Supply {
         let answer = if node == self.replicas.node() {
             tokio::time::timeout(WAIT_MAX, Box::pin(self.fill(order, known))).await.ok()
         } else {
-            let body = postcard::to_stdvec(&(order, known)).expect("numbers encode");
+            let body = postcard::to_vec(&(order, known)).expect("numbers encode");
             let answer = self.peers.ask(node, Ask::Supply, &body, WAIT_MAX).await;
             let answer = answer.ok().and_then(|answer| decode_with_trailer::<Result<Piece, _>, _>(&answer));
             answer.map(|(piece, anchor)| piece.map(|piece| Piece { anchor, ..piece }))

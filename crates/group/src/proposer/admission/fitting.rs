@@ -64,7 +64,7 @@ struct Place {
 
 impl Admission {
     pub fn begin_fitting(&self, round: &Round<'_>) -> Fitting {
-        let (mut in_flight, mut earlier) = (WorstCase::default(), SmallVec::<[_; 4]>::new());
+        let (mut in_flight, mut earlier) = (WorstCase::default(), SmallVec::<_, 4>::new());
         round.window().all(|entry| {
             if let Some(Load { worst_case, effects, .. }) = &entry.load {
                 in_flight = WorstCase {

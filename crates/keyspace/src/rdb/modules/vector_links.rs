@@ -135,7 +135,7 @@ impl<'a> Linker<'a> {
             let neighbours = self.nodes[next.node][layer].iter().map(|rank| *rank as usize);
             let is_new =
                 |other: &usize| std::mem::replace(&mut self.visits[*other], self.search_count) != self.search_count;
-            let unseen: SmallVec<[usize; CHOSEN_MAX * LINKS_PER_CHOSEN_MAX]> = neighbours.filter(is_new).collect();
+            let unseen: SmallVec<usize, { CHOSEN_MAX * LINKS_PER_CHOSEN_MAX }> = neighbours.filter(is_new).collect();
             // Loads that do not depend on each other wait for the memory together.
             let lines = unseen.iter().flat_map(|other| self.vectors[*other].0.iter().step_by(CACHE_LINE_BYTES));
             std::hint::black_box(lines.fold(0, |all, byte| all | byte));

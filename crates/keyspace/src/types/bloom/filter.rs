@@ -217,7 +217,7 @@ impl BloomFilter {
     /// Sets an item's bits in a layer, and says whether any of them was clear.
     fn set_bits(&mut self, index: usize, layer: &Layer, hashes: Hashes) -> bool {
         let bitmap = bitmap(index, layer);
-        let (mut stored, mut missing) = (SmallVec::<[_; 16]>::new(), Vec::new());
+        let (mut stored, mut missing) = (SmallVec::<_, 16>::new(), Vec::new());
         // All bytes are located before any is read, so that the waits for memory overlap.
         for bit in layer.bits_of(hashes) {
             let (offset, mask) = ((bit / 8) as usize, 1_u8 << (bit % 8));
@@ -231,7 +231,7 @@ impl BloomFilter {
             }
         }
         let clear = stored.into_iter().filter(|(byte, .., mask)| **byte & mask == 0);
-        let clear: SmallVec<[_; 16]> = clear.map(|(_, path, within, mask)| (path, within, mask)).collect();
+        let clear: SmallVec<_, 16> = clear.map(|(_, path, within, mask)| (path, within, mask)).collect();
         for &(path, within, mask) in &clear {
             self.0.part_mut(0).overwrite_at(&path, |page| page[within] |= mask);
         }

@@ -46,7 +46,7 @@ pub enum TextError {
 struct Writer {
     out: Vec<u8>,
     /// For each member of the open objects: the hash of its name, and where it starts in `out`.
-    members: SmallVec<[(u32, u32); 64]>,
+    members: SmallVec<(u32, u32), 64>,
 }
 
 impl Text {

@@ -62,7 +62,7 @@ pub(super) enum Part {
 
 /// An element that is being written.
 #[derive(Debug, Default)]
-pub(super) struct Packer(SmallVec<[u8; 256]>);
+pub(super) struct Packer(SmallVec<u8, 256>);
 
 /// The unread rest of an element.
 #[derive(Debug, Clone, Copy)]
@@ -165,7 +165,7 @@ impl Packer {
     }
 
     pub fn bytes(&mut self, bytes: &[u8]) -> &mut Self {
-        self.0.extend_from_slice(bytes);
+        self.0.extend_from_slice_copy(bytes);
         self
     }
 

@@ -33,7 +33,7 @@ pub fn decode<'a>(call: &mut Call<'a>, text: &'a [u8], settings: Settings) -> Re
 
 fn read_value(tokens: &mut Tokens<'_, '_>, settings: Settings) -> Result<(), LibraryError> {
     let depth_max = settings.decode_depth_max.min(JSON_DEPTH_MAX);
-    let mut open = SmallVec::<[OpenTable; 8]>::new();
+    let mut open = SmallVec::<OpenTable, 8>::new();
     let mut token = tokens.read()?;
     loop {
         match token {

@@ -24,7 +24,7 @@ enum OpenTable<'s> {
 pub(crate) fn encode(mut value: Value<'_>, settings: Settings, meter: &mut Meter<'_>) -> Result<Output, LibraryError> {
     let depth_max = settings.encode_depth_max.min(JSON_DEPTH_MAX);
     let mut encoder = Encoder { settings, meter, output: Output::default() };
-    let mut open = SmallVec::<[OpenTable<'_>; 8]>::new();
+    let mut open = SmallVec::<OpenTable<'_>, 8>::new();
     loop {
         encoder.meter.count_value()?;
         encoder.meter.check_output(&encoder.output)?;

@@ -42,7 +42,7 @@ enum Expected {
 impl<'a> Unpacker<'_, 'a> {
     /// Pushes the next value.
     pub fn value(&mut self) -> Result<(), LibraryError> {
-        let mut open = SmallVec::<[OpenTable; 8]>::new();
+        let mut open = SmallVec::<OpenTable, 8>::new();
         loop {
             self.call.meter.count_value()?;
             let value = match self.item()? {

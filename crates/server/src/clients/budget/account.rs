@@ -247,7 +247,7 @@ impl Account {
     /// already.
     pub(super) fn subtract(&self, buffer: Buffer, bytes: usize) {
         let less = |before: usize| Some(before.saturating_sub(bytes));
-        let (Ok(before) | Err(before)) = self.buffers[buffer as usize].fetch_update(Relaxed, Relaxed, less);
+        let (Ok(before) | Err(before)) = self.buffers[buffer as usize].try_update(Relaxed, Relaxed, less);
         self.budget.bytes.fetch_sub(before.min(bytes), Relaxed);
     }
 

@@ -119,7 +119,7 @@ pub(super) async fn ask_together(
         .into_iter()
         .map(|(call, index, kind)| ((call, index), Query { name: index.name.clone(), id: index.id.0, kind }))
         .unzip();
-    let (encoded, (first, _)) = (postcard::to_stdvec(&queries).expect("plain data encodes"), calls[0]);
+    let (encoded, (first, _)) = (postcard::to_vec(&queries).expect("plain data encodes"), calls[0]);
     let group_count = executor.local.control.replicas.topology().groups().len();
     let mut allowance = executor.searches.rows.at_once(group_count);
     let found = loop {

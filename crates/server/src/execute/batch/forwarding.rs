@@ -70,7 +70,7 @@ impl RequestBatch {
             }
             (_, _) => None,
         });
-        let mut written = SmallVec::<[GroupId; 8]>::new();
+        let mut written = SmallVec::<GroupId, 8>::new();
         for (index, _, group) in pending.clone() {
             if !written.contains(&group) && !self.steps[index].changes_nothing() {
                 written.push(group);

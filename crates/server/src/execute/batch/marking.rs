@@ -48,7 +48,8 @@ impl RequestBatch {
         let mut note = Vec::new();
         for (place, step) in self.steps.iter().enumerate() {
             if let ReplyLocation::Own { start, end } = step.location {
-                postcard::to_io(&(place, &context.reply.buffer()[start..end]), &mut note).expect("plain data encodes");
+                postcard::to_extend(&(place, &context.reply.buffer()[start..end]), &mut note)
+                    .expect("plain data encodes");
             }
         }
         part.chunk.mark(context.session.ticket, || note.into());

@@ -291,8 +291,8 @@ impl RequestBatch {
     /// Afterwards a step is answered, or in its group's chunk, or a job, or, if its group's trust is doubtful or the
     /// slot is not here, still pending.
     pub fn execute(&mut self, steps: impl Iterator<Item = usize>, context: &mut BatchContext<'_>) -> usize {
-        let handles: SmallVec<[Arc<Group>; 4]> = self.parts.iter().map(|part| part.group.clone()).collect();
-        let mut leases: SmallVec<[Lease<'_>; 4]> = self.parts.iter().map(|part| Lease::of(part.trust)).collect();
+        let handles: SmallVec<Arc<Group>, 4> = self.parts.iter().map(|part| part.group.clone()).collect();
+        let mut leases: SmallVec<Lease<'_>, 4> = self.parts.iter().map(|part| Lease::of(part.trust)).collect();
         let end = context.reply.total_len() + context.shared.clients.budget.part_bytes(LOCAL_BYTES_MAX);
         let mut progress = ExecutionProgress {
             chunk_bytes: 0,
@@ -408,7 +408,7 @@ impl RequestBatch {
         for steps in self.steps.chunks(WARMED_AT_ONCE).take(WARMED_STEPS_MAX / WARMED_AT_ONCE) {
             let Some((part, _)) = read_of(&steps[0]).filter(|_| steps.len() > 1) else { continue };
             let keys = steps.iter().filter_map(read_of).filter_map(|(own, key)| (own == part).then_some(key));
-            self.parts[part].group.keyspace().warm(&keys.collect::<SmallVec<[_; WARMED_AT_ONCE]>>());
+            self.parts[part].group.keyspace().warm(&keys.collect::<SmallVec<_, WARMED_AT_ONCE>>());
         }
     }
 

@@ -36,7 +36,7 @@ pub fn encode_requests(batch: &EvaluationBatch) -> (Call, CallWriter) {
         watch_count: request.watched().map_or(0, Watched::count),
     };
     let outlines: Vec<Outline> = batch.requests.iter().map(outline).collect();
-    let outlines = postcard::to_stdvec(&outlines).expect("numbers can be encoded").into();
+    let outlines = postcard::to_vec(&outlines).expect("numbers can be encoded").into();
     let publishing_count = batch.publishing_count;
     let is_mixed = publishing_count < batch.requests.len() || batch.all().any(Request::is_plain);
     let call = if is_mixed { Call::EvaluateMixed { outlines, publishing_count } } else { Call::Evaluate(outlines) };
@@ -85,9 +85,10 @@ pub fn decode_requests(
 
 pub fn encode_answers(answers: &[Answer]) -> Bytes {
     // A buffer that grew would hold a long reply several times.
-    let bytes = postcard::experimental::serialized_size(answers).unwrap_or(0);
-    let encoded = postcard::to_io(answers, Vec::with_capacity(bytes + TRAILER_BYTES));
-    encoded.expect("an answer holds nothing that postcard cannot encode").into()
+    let bytes = postcard::serialized_size(answers).unwrap_or(0);
+    let mut encoded = Vec::with_capacity(bytes + TRAILER_BYTES);
+    postcard::to_extend(answers, &mut encoded).expect("an answer holds nothing that postcard cannot encode");
+    encoded.into()
 }
 
 /// `None` if they are damaged, or do not fit the requests.

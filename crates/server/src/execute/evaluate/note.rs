@@ -24,16 +24,17 @@ pub struct Logged(Vec<Piece>, Vec<Message>, Vec<Message>);
 
 impl Note {
     pub fn of_planned(count: usize) -> Bytes {
-        postcard::to_stdvec(&Self::Planned(count)).expect("a number encodes").into()
+        postcard::to_vec(&Self::Planned(count)).expect("a number encodes").into()
     }
 
     /// `None` if the answers are too large.
     pub fn of_evaluated(answers: &[Answer]) -> Option<Bytes> {
         let parts = answers.iter().map(|answer| (&answer.pieces, &answer.handed_over, &answer.messages));
         let note = Note::Evaluated(parts.collect());
-        let bytes = postcard::serialize_with_flavor(&note, postcard::ser_flavors::Size::default()).ok()?;
-        let buffer = (bytes <= OUTCOME_BYTES_MAX).then(|| Vec::with_capacity(bytes))?;
-        postcard::to_io(&note, buffer).ok().map(Bytes::from)
+        let bytes = postcard::serialized_size(&note).ok()?;
+        let mut buffer = (bytes <= OUTCOME_BYTES_MAX).then(|| Vec::with_capacity(bytes))?;
+        postcard::to_extend(&note, &mut buffer).ok()?;
+        Some(buffer.into())
     }
 }
 

@@ -89,7 +89,7 @@ impl RunningRequest<'_, '_> {
             (!is_brief).then(|| self.reservation().keep_ahead(share, configured_bytes as u64) as usize);
         let memory_bytes =
             available_bytes.filter(|_| !is_metered).map_or(configured_bytes, |bytes| bytes.min(configured_bytes));
-        let words: SmallVec<[&[u8]; 16]> = args.iter().skip(3).collect();
+        let words: SmallVec<&[u8], 16> = args.iter().skip(3).collect();
         let (keys, arguments) = words.split_at(kvorum_command::keys_of(row, args).count());
         let mut host = ScriptHost {
             first_key: keys.first().copied(),

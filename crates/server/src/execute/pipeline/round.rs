@@ -17,7 +17,7 @@ use kvorum_command::{NodeCommand, Run, ScriptSource, TransactionError, WireError
 use kvorum_protocol::Reply;
 use kvorum_protocol::slot::{KeySlot, Spread};
 use kvorum_topology::GroupId;
-use smallvec::{SmallVec, smallvec};
+use smallvec::SmallVec;
 
 use crate::execute::batch::{CALLS_PER_NODE_MAX, compute};
 use crate::execute::dispatch::is_splittable;
@@ -34,7 +34,7 @@ use crate::shared::Shared;
 const HELD_BYTES_MAX: usize = 1 << 20;
 
 /// Most runs have one call, and many have one request.
-type Few<T> = SmallVec<[T; 1]>;
+type Few<T> = SmallVec<T, 1>;
 
 /// What the rounds of one run share.
 pub(super) struct Rounds<'a> {
@@ -234,7 +234,9 @@ impl<'a> Rounds<'a> {
         }
         let proposed: Few<_> = match &local[..] {
             [] if forwarded.len() <= 1 => Few::new(),
-            [(_, batch, group)] if forwarded.is_empty() => smallvec![propose(group, batch, shared, session).await],
+            [(_, batch, group)] if forwarded.is_empty() => {
+                SmallVec::inline([propose(group, batch, shared, session).await])
+            }
             all => {
                 let forwarder = shared.forwarder();
                 // § A leader closes a client whose long response is neither pulled nor parked, so none waits its turn.

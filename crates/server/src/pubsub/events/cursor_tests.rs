@@ -28,7 +28,7 @@ fn add(cursor: &mut Cursor, sender: Sender, entries: std::ops::Range<u64>) -> Ve
     let mut events = Vec::new();
     for index in entries.clone() {
         let event = KeyEvent::new(place(index), Event::Set, 0, b"key").expect("it has a notification");
-        events = postcard::to_extend(&event, events).expect("it is serializable");
+        postcard::to_extend(&event, &mut events).expect("it is serializable");
     }
     let range = Range::without_events(GroupId(1), place(entries.start), place(entries.end));
     cursor.add(Range { is_proposers: sender == Sender::Proposer, events: &events, ..range });
@@ -100,7 +100,7 @@ fn a_hole_that_nobody_fills_becomes_a_gap_also_without_further_events() {
 fn a_later_term_may_use_the_indexes_of_lost_entries_again() {
     let mut cursor = cursor_at(100);
     let first = EventPlace { term: 2, index: 50, number: 0 };
-    let events = postcard::to_extend(&KeyEvent::new(first, Event::Set, 0, b"key").unwrap(), Vec::new()).unwrap();
+    let events = postcard::to_vec(&KeyEvent::new(first, Event::Set, 0, b"key").unwrap()).unwrap();
     let range = Range::without_events(GroupId(1), place(50), EventPlace { index: 51, ..first });
     cursor.add(Range { is_proposers: true, events: &events, ..range });
     assert_eq!(delivered(&mut cursor), [50]);

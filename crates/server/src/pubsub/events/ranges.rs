@@ -75,7 +75,7 @@ impl Range<'_> {
                 from = place;
                 events.clear();
             }
-            events = postcard::to_extend(&event, events).expect("an event has serializable fields only");
+            postcard::to_extend(&event, &mut events).expect("an event has serializable fields only");
         }
         pass_on(Range { group, from, to, is_proposers, is_last, events: &events });
     }

@@ -132,7 +132,7 @@ impl FeedItem<'_> {
     }
 
     pub fn append_to(&self, items: &mut Vec<u8>) {
-        *items = postcard::to_extend(self, std::mem::take(items)).expect("an item has serializable fields only");
+        postcard::to_extend(self, items).expect("an item has serializable fields only");
     }
 }
 

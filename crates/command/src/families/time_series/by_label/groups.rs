@@ -220,7 +220,7 @@ mod tests {
                     let mut part = FoundGroups::default();
                     let add = |one: &Vec<_>| part.add((b"g", Bytes::new()), one.iter().copied(), reducer);
                     assert!(series.iter().map(add).sum::<isize>() < 100_000);
-                    merged.merge(postcard::from_bytes(&postcard::to_stdvec(&part).unwrap()).unwrap(), reducer);
+                    merged.merge(postcard::from_bytes(&postcard::to_vec(&part).unwrap()).unwrap(), reducer);
                 }
                 let rows = merged.0.into_values().next().unwrap().into_rows(&range, reducer);
                 assert!(rows.times_ms.iter().eq(tallies.keys()));

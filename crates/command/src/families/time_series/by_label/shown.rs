@@ -67,9 +67,9 @@ mod tests {
     #[test]
     fn labels_travel_as_the_list_of_pairs_that_earlier_releases_send() {
         let pairs = vec![(b"a".to_vec(), Some(b"1".to_vec())), (b"lacking".to_vec(), None), (vec![], Some(vec![]))];
-        let sent = postcard::to_allocvec(&pairs).unwrap();
+        let sent = postcard::to_vec(&pairs).unwrap();
         let labels: ShownLabels = postcard::from_bytes(&sent).unwrap();
         assert!(labels.iter().eq(pairs.iter().map(|(name, value)| (&name[..], value.as_deref()))));
-        assert_eq!(postcard::to_allocvec(&labels).unwrap(), sent);
+        assert_eq!(postcard::to_vec(&labels).unwrap(), sent);
     }
 }

@@ -35,7 +35,7 @@ impl<'a> Filter<'a> {
     }
 
     fn evaluate(&self, attributes: &[u8]) -> Option<bool> {
-        let mut stack = SmallVec::<[Value<'_>; 8]>::new();
+        let mut stack = SmallVec::<Value<'_>, 8>::new();
         for step in &self.steps {
             let value = match step {
                 Step::Constant(value) => value.borrowed(),
