@@ -44,6 +44,34 @@ fn ci_a_hybrid_query_ranks_alike_in_one_group_and_in_three() {
 }
 
 #[test]
+fn a_scores_name_may_stand_among_the_counted_words_or_behind_them() {
+    let cluster = Cluster::start(1, &[PLAIN, &["--groups", "3"]].concat());
+    let client = &mut connect(&cluster.nodes[0]);
+    check(
+        client,
+        &[
+            (&format!("FT.CREATE i SCHEMA t TEXT v VECTOR FLAT 6 {VECTOR}"), "OK"),
+            ("HSET a t dog v c ; HSET b t dog,dog v b ; HSET c t cat v a", "2 ; 2 ; 2"),
+        ],
+    );
+    for forms in [
+        ["COMBINE RRF 2 YIELD_SCORE_AS named", "COMBINE RRF 0 YIELD_SCORE_AS named"],
+        ["COMBINE RRF 4 YIELD_SCORE_AS named CONSTANT 1", "COMBINE RRF 2 CONSTANT 1 yield_score_as named"],
+        [
+            "COMBINE LINEAR 6 ALPHA 1 BETA 4 YIELD_SCORE_AS named SORTBY 2 @named ASC",
+            "COMBINE LINEAR 4 ALPHA 1 BETA 4 YIELD_SCORE_AS named SORTBY 2 @named ASC",
+        ],
+        ["KNN 4 K 2 YIELD_SCORE_AS named", "KNN 2 K 2 YIELD_SCORE_AS named"],
+        ["RANGE 4 RADIUS 1 YIELD_SCORE_AS named", "RANGE 2 RADIUS 1 YIELD_SCORE_AS named"],
+    ] {
+        let [among, behind] =
+            forms.map(|form| say(client, &format!("FT.HYBRID i SEARCH dog VSIM @v $v {form} PARAMS 2 v a")));
+        assert!(among.contains(" named ") && behind.contains(" named "), "{forms:?}: {among}, {behind}");
+        assert_eq!(without_time(&among), without_time(&behind), "{forms:?}");
+    }
+}
+
+#[test]
 fn a_document_of_chunks_is_found_once_also_after_a_restart() {
     let mut cluster = Cluster::start(1, PLAIN);
     let create = format!("FT.CREATE i ON JSON SCHEMA $.g AS g TAG $.chunks[*].v AS v VECTOR SVS-VAMANA 6 {VECTOR}");

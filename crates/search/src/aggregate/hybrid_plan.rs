@@ -123,7 +123,9 @@ impl<'a, 'w> VectorSide<'a, 'w> {
         let parameter = arguments.value("VSIM")?.strip_prefix(b"$").ok_or(bad("VSIM", "Expected $parameter"))?;
         let mut side = Self { field, parameter, method: None, filter: b"*", filter_attributes: &[], score_name: None };
         if let Some(method) = ["KNN", "RANGE"].into_iter().find(|method| arguments.accept(method)) {
-            side.method = Some((method, pairs(method, arguments.counted(method)?)?));
+            let attributes = pairs(method, arguments.counted(method)?)?;
+            side.method = Some((method, attributes));
+            side.score_name = counted_score_name(attributes)?;
         }
         if arguments.accept("FILTER") {
             if arguments.0.first().is_some_and(|word| parse::<usize>(word).is_some()) {
@@ -134,9 +136,7 @@ impl<'a, 'w> VectorSide<'a, 'w> {
                 side.filter = arguments.value("FILTER")?;
             }
         }
-        if arguments.accept("YIELD_SCORE_AS") {
-            side.score_name = Some(score_name(arguments.value("YIELD_SCORE_AS")?)?);
-        }
+        read_score_name(arguments, &mut side.score_name)?;
         Ok(side)
     }
 
@@ -170,6 +170,8 @@ impl<'a, 'w> VectorSide<'a, 'w> {
                 ("KNN", "EF_RUNTIME" | "SHARD_K_RATIO") => clause.set_knn_attribute((name, value))?,
                 ("RANGE", "RADIUS") => radius = Some(number("RADIUS", value, |radius| radius >= 0.0)? as f32),
                 ("RANGE", "EPSILON") => clause.epsilon = Some(number("EPSILON", value, |epsilon| epsilon > 0.0)?),
+                // `read` has taken the name.
+                (_, "YIELD_SCORE_AS") => {}
                 _ => return Err(unknown(name)),
             }
         }
@@ -235,6 +237,7 @@ impl Combination {
                 _ => return Err(unknown(name)),
             }
         }
+        read_score_name(arguments, &mut combination.score_name)?;
         check_limit(combination.window, ROWS_MAX, "rows in a WINDOW")?;
         match weights {
             [Some(alpha), Some(beta)] => combination.fusion = Fusion::Linear { weights: [alpha, beta] },
@@ -256,6 +259,22 @@ fn check_no_vectors(query: &Query) -> Result<(), SearchError> {
 fn pairs<'a, 'w>(option: &'static str, words: &'w [&'a [u8]]) -> Result<&'w [Pair<'a>], SearchError> {
     let (pairs, []) = words.as_chunks() else { return Err(bad(option, "Expected pairs of name and value")) };
     Ok(pairs)
+}
+
+fn counted_score_name(attributes: &[Pair<'_>]) -> Result<Option<Bytes>, SearchError> {
+    let pair = attributes.iter().rfind(|[name, _]| keyword(name) == "YIELD_SCORE_AS");
+    pair.map(|[_, value]| score_name(value)).transpose()
+}
+
+/// Reads a `YIELD_SCORE_AS` behind a clause's counted words. Clients put the option either there or among those words.
+fn read_score_name(arguments: &mut Arguments<'_, '_>, name: &mut Option<Bytes>) -> Result<(), SearchError> {
+    if !arguments.accept("YIELD_SCORE_AS") {
+        return Ok(());
+    }
+    match name.replace(score_name(arguments.value("YIELD_SCORE_AS")?)?) {
+        Some(_) => Err(bad("YIELD_SCORE_AS", "It may be given only once in a clause")),
+        None => Ok(()),
+    }
 }
 
 fn score_name(name: &[u8]) -> Result<Bytes, SearchError> {
