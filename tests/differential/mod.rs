@@ -14,6 +14,7 @@
 mod events;
 mod exchange;
 mod mixed;
+mod option_orders;
 mod server;
 mod servers;
 mod wrapping;

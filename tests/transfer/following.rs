@@ -102,6 +102,17 @@ fn keys_that_are_due_are_hidden_but_kept_until_the_source_or_the_cut_over_ends_t
 }
 
 #[test]
+fn a_link_applies_options_in_the_order_in_which_redis_passes_them_on() {
+    let cluster = Cluster::start(1, &[]);
+    let mut link = Link::with_snapshot(&follow_scripted(&cluster.nodes[0]), &string_record("k", "old"));
+    link.commit("HSET h a 1 b 2;HPEXPIREAT h 4000000000000 FIELDS 1 b NX;SET k new IFEQ old XX;SET n new IFNE old NX");
+    link.commit("MSETEX 1 ex px EX 9 EX 9 NX PXAT 4000000000000");
+    let client = &mut cluster.nodes[0].connect();
+    assert_eq!(say(client, "HPEXPIRETIME h FIELDS 2 a b;GET k;GET n"), "-1 4000000000000;new;new");
+    assert_eq!(say(client, "GET ex;PEXPIRETIME ex"), "px;4000000000000");
+}
+
+#[test]
 fn a_followed_compaction_rule_outlasts_a_rename_into_another_key_slot() {
     let cluster = Cluster::start(1, &[]);
     let mut link = Link::with_snapshot(&follow_scripted(&cluster.nodes[0]), b"");

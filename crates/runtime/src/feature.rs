@@ -145,5 +145,7 @@ features! {
         /// Entries and snapshots have the offset between their group's clock and the wall clock, and a standby asks
         /// for its source's clock.
         ClockOffsets,
+        /// The condition of HEXPIRE and its kin behind the fields or repeated, and NX or XX behind a comparison of SET.
+        OptionOrders,
     }
 }

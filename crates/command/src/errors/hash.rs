@@ -11,7 +11,7 @@ pub enum HashError {
     #[error("ERR NOVALUES option can only be used in HSCAN")]
     NoValuesOutsideHscan,
 
-    // Commands that end in a list of fields.
+    // Commands with a list of fields.
     #[error("ERR invalid expire time, must be >= 0")]
     NegativeExpireTime,
     #[error("ERR Mandatory argument FIELDS is missing or not at the right position")]
@@ -23,16 +23,18 @@ pub enum HashError {
     ExpireFieldCountNotPositive,
     #[error("ERR The `numfields` parameter must match the number of arguments")]
     FieldCountMismatch,
+    #[error("ERR FIELDS keyword specified multiple times")]
+    FieldsRepeated,
+    #[error("ERR Multiple condition flags specified")]
+    SeveralExpireConditions,
 
-    // HGETEX and HSETEX, whose options may come in any order.
+    // HGETEX and HSETEX.
     #[error("ERR unknown argument: {0}")]
     UnknownArgument(String),
     #[error("ERR invalid number of fields")]
     InvalidFieldCount,
     #[error("ERR wrong number of arguments")]
     TooFewFields,
-    #[error("ERR FIELDS keyword specified multiple times")]
-    FieldsRepeated,
     #[error("ERR missing FIELDS argument")]
     NoFields,
     #[error("ERR missing expire time")]

@@ -45,6 +45,8 @@ pub enum Mark {
     AddsPending,
     /// The write has a stream's options for trimming behind its key.
     TrimsStream,
+    /// The write has a count, so many pairs of key and value, and then the options of SET.
+    HasOptionsBehindPairs,
     /// The read always looks at the other series of its key's compaction rules, not only with LATEST.
     ReadsLinks,
     /// In RESP2 the command answers a timeout with a null array, but with a null string if it cannot wait.

@@ -2,7 +2,7 @@
 //!
 //! `reader` cuts the bytes into commands and transactions, `writes` turns those into ops, `libraries` follows
 //! FUNCTION, and `indexes` follows FT.CREATE and its relatives. `json` translates the writes of other JSON modules.
-//! `share` divides commands among groups.
+//! `leftovers` removes the options that no client may send, and `share` divides commands among groups.
 //! § The ops are right only for a keyspace whose expiry is suspended, and a command is never skipped for being unknown.
 
 mod error;
@@ -10,6 +10,7 @@ mod error;
 mod fuzzing;
 mod indexes;
 mod json;
+mod leftovers;
 mod libraries;
 mod reader;
 mod share;

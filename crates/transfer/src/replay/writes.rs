@@ -5,8 +5,7 @@ use std::sync::Arc;
 use bytes::BytesMut;
 use kvorum_command::op::{self, BODY_BYTES_MAX, OpWriter};
 use kvorum_command::{
-    ChannelKind, Flag, Mark, NodeCommand, OpCode, Parts, Row, Run, ScriptSource, Target, WireError, parse_integer,
-    table,
+    ChannelKind, Flag, NodeCommand, OpCode, Parts, Row, Run, ScriptSource, Target, WireError, parse_integer, table,
 };
 use kvorum_group::plan_flush_of;
 use kvorum_keyspace::rdb::file::StoredKey;
@@ -18,6 +17,7 @@ use kvorum_runtime::clock::{Moment, Timestamp};
 use super::error::ReplayError;
 use super::indexes::IndexStep;
 use super::json::JsonDialect;
+use super::leftovers::without_leftovers;
 use super::libraries::LibraryStep;
 use super::share::Share;
 use crate::rebuild::{Piece, rebuild};
@@ -149,8 +149,8 @@ impl Writes {
         let row = table::resolve(args).map_err(|_| unknown())?;
         match row.run {
             Run::Write { .. } | Run::Logged { .. } => {
-                let trimmed = without_trim_limit(row, args);
-                let args = &trimmed.as_ref().map_or(*args, OwnedArgs::args);
+                let tidied = without_leftovers(row, args);
+                let args = &tidied.as_ref().map_or(*args, OwnedArgs::args);
                 let target = target_of(row, args).map_err(|error| ReplayError::failed(row.name, error))?;
                 let is_divided = target.is_joint && (self.group_count() > 1 || Spread::is_on());
                 let Some(share) = self.share.as_ref().filter(|_| is_divided) else {
@@ -238,23 +238,4 @@ fn target_of(row: &'static Row, args: &Args<'_>) -> Result<Target, WireError> {
         }
         (Err(error), _) => Err(error),
     }
-}
-
-/// Redis makes an approximate trim exact but leaves its LIMIT in, which no client may send and which no longer counts.
-fn without_trim_limit(row: &Row, args: &Args<'_>) -> Option<OwnedArgs> {
-    if !row.is(Mark::TrimsStream) {
-        return None;
-    }
-    let (mut words, mut at) = (args.iter().collect::<Vec<_>>(), 2);
-    while at + 1 < words.len() {
-        match &words[at].to_ascii_lowercase()[..] {
-            b"limit" => drop(words.drain(at..at + 2)),
-            b"maxlen" | b"minid" => at += if matches!(words[at + 1], b"=" | b"~") { 3 } else { 2 },
-            b"nomkstream" | b"keepref" | b"delref" | b"acked" => at += 1,
-            b"idmpauto" => at += 2,
-            b"idmp" => at += 3,
-            _ => break,
-        }
-    }
-    (words.len() < args.len()).then(|| OwnedArgs::from_words(&words))
 }

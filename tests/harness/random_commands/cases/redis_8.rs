@@ -26,7 +26,7 @@ const POOLS: &[Pool] = &[
     // The first two are the digest of "abc".
     ("digest", &["78af5f94892f3950", "78AF5F94892F3950", "<0*16>", "<z*16>", "78af"]),
     ("comparison", &["IFEQ $text", "ifne $text", "IFDEQ $digest", "IFDNE $digest"]),
-    ("set_option", &["GET", "GET", "KEEPTTL", "EXAT 4000000000", "EX 0", "$comparison"]),
+    ("set_option", &["GET", "GET", "KEEPTTL", "EXAT 4000000000", "EX 0", "$comparison", "NX", "xx"]),
     ("amount", &["<-9..9>", "<-9..9>", "$integer", "-9223372036854775808"]),
     ("float", &["<-9..9>.<0..99>", "<-9..9>", "1e20", "-0", "inf", "-inf", "1e-4940"]),
     ("lifetime", &["EXAT $time", "PXAT $time_ms", "EXAT $time ENX", "PERSIST", "ENX"]),

@@ -28,8 +28,6 @@ const CASES: &[Cases] = &[
     ]),
     Cases::new(&["SET $key $value IFEQ $value $get? $expiry?"]).since(&[Redis(8, 4), Valkey(8, 1)]),
     Cases::new(&["SET $key $value $condition IFEQ $value"]).since(&[Redis(8, 4), Valkey(8, 1)]),
-    // Redis refuses two conditions only in the order above.
-    Cases::new(&["SET $key $value IFEQ $value $condition"]).since(&[Valkey(8, 1)]),
     Cases::new(&["DELIFEQ $key $value"]).since(&[Valkey(9, 0)]),
     Cases::new(&["MSETEX 1 $pair $condition? $expiry?", "MSETEX 2 $pair $pair $expiry? $condition?"])
         .since(&[Redis(8, 4), Valkey(9, 1)]),

@@ -1,13 +1,16 @@
 //! Setting, reading and removing the expiry of a hash's fields. Each command answers with one integer per field.
 
+use std::iter::Take;
+
 use kvorum_keyspace::Event;
 use kvorum_keyspace::types::hash::{FIELD_EXPIRY_MAX, Hash};
 use kvorum_protocol::Reply;
 use kvorum_runtime::clock::{Moment, Timestamp};
+use kvorum_runtime::feature::Feature;
 
 use crate::errors::{HashError, WireError};
 use crate::families::hash::read::find;
-use crate::parse::{Argv, ExpireUnit, Keyword, parse_integer};
+use crate::parse::{Argv, ExpireUnit, parse_integer};
 use crate::spec::{Db, DbMut, commands};
 
 // Changing an expiry copies the field's value, so a write is long if it names more than a few fields.
@@ -29,12 +32,30 @@ const UNCHANGED: i64 = 0;
 const CHANGED: i64 = 1;
 const DELETED: i64 = 2;
 
+/// When a field's expiry may be replaced by a new one.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Condition {
+    HasNone,
+    HasOne,
+    IsLater,
+    IsEarlier,
+}
+
+/// What follows the time in HEXPIRE and its kin.
+#[derive(Debug)]
+struct ExpireOptions<'a> {
+    names: Take<Argv<'a>>,
+    condition: Option<Condition>,
+    /// The condition is repeated, or stands behind the fields.
+    is_reordered: bool,
+}
+
 /// Takes `FIELDS count`, and checks that exactly so many words remain.
-pub fn take_field_count(args: &mut Argv<'_>, not_positive: HashError) -> Result<usize, WireError> {
+pub fn take_field_count(args: &mut Argv<'_>) -> Result<usize, WireError> {
     if !args.word()?.eq_ignore_ascii_case(b"fields") {
         return Err(HashError::FieldsMissing.into());
     }
-    let count = parse_integer(args.word()?).filter(|count| *count > 0).ok_or(not_positive)?;
+    let count = parse_integer(args.word()?).filter(|count| *count > 0).ok_or(HashError::FieldCountNotPositive)?;
     if count == args.len() as i64 { Ok(args.len()) } else { Err(HashError::FieldCountMismatch.into()) }
 }
 
@@ -86,14 +107,20 @@ fn expire(
     command: &'static str,
 ) -> Result<(), WireError> {
     let (now, due_at) = (db.moment(), db.due_at());
+    let may_reorder = db.require_level(Feature::OptionOrders.level());
     update_fields(args, db, |hash, mut args| {
         let at = expire_time(args.integer()?, unit, now, command)?;
-        let is_allowed = take_condition(&mut args)?;
-        reply.array(take_field_count(&mut args, HashError::ExpireFieldCountNotPositive)?);
+        let ExpireOptions { names, condition, is_reordered } = ExpireOptions::parse(args)?;
+        // § Release 0.7 logs such a request too, and then refuses it without a change.
+        if is_reordered {
+            may_reorder?;
+        }
+        reply.array(names.len());
         hash.allow_expiry();
+        let is_allowed = |old| condition.is_none_or(|condition| condition.allows(old, at));
         let mut event = None;
-        for name in args {
-            reply.integer(match hash.get(name).map(|field| is_allowed(field.expire_at, at)) {
+        for name in names {
+            reply.integer(match hash.get(name).map(|field| is_allowed(field.expire_at)) {
                 None => NO_FIELD,
                 Some(false) => UNCHANGED,
                 Some(true) if at <= due_at => {
@@ -112,24 +139,65 @@ fn expire(
     })
 }
 
-/// Whether a field's expiry may be replaced by a new one.
-type Condition = fn(Option<Timestamp>, Timestamp) -> bool;
+impl Condition {
+    fn allows(self, old: Option<Timestamp>, new: Timestamp) -> bool {
+        match self {
+            Self::HasNone => old.is_none(),
+            Self::HasOne => old.is_some(),
+            Self::IsLater => old.is_some_and(|old| new > old),
+            Self::IsEarlier => old.is_none_or(|old| new < old),
+        }
+    }
+}
 
-fn take_condition(args: &mut Argv<'_>) -> Result<Condition, WireError> {
-    let condition: Condition = match Keyword::new(args.clone().word()?).as_bytes() {
-        b"nx" => |old, _| old.is_none(),
-        b"xx" => |old, _| old.is_some(),
-        b"gt" => |old, new| old.is_some_and(|old| new > old),
-        b"lt" => |old, new| old.is_none_or(|old| new < old),
-        _ => return Ok(|_, _| true),
-    };
-    args.next();
-    Ok(condition)
+impl<'a> ExpireOptions<'a> {
+    /// Takes the condition and the list of fields in any order, as Redis 8.8 does. A wrong count or an unknown word
+    /// gets the error of Redis 7.4, the version that Kvorum announces.
+    fn parse(mut args: Argv<'a>) -> Result<Self, WireError> {
+        let mut names = None;
+        let mut condition = None;
+        let mut is_reordered = false;
+        let mut has_conflict = false;
+        while let Some(keyword) = args.keyword() {
+            let given = match keyword.as_bytes() {
+                b"nx" => Condition::HasNone,
+                b"xx" => Condition::HasOne,
+                b"gt" => Condition::IsLater,
+                b"lt" => Condition::IsEarlier,
+                b"fields" if names.is_some() => return Err(HashError::FieldsRepeated.into()),
+                b"fields" => {
+                    names = Some(take_names(&mut args)?);
+                    continue;
+                }
+                _ if names.is_some() => return Err(HashError::FieldCountMismatch.into()),
+                _ => return Err(HashError::FieldsMissing.into()),
+            };
+            is_reordered |= names.is_some() || condition.is_some();
+            has_conflict |= condition.replace(given).is_some_and(|earlier| earlier != given);
+        }
+        let names = names.ok_or(HashError::FieldsMissing)?;
+        if has_conflict {
+            return Err(HashError::SeveralExpireConditions.into());
+        }
+        Ok(Self { names, condition, is_reordered })
+    }
+}
+
+/// Takes a count and so many names.
+fn take_names<'a>(args: &mut Argv<'a>) -> Result<Take<Argv<'a>>, WireError> {
+    let count = parse_integer(args.word()?).and_then(|count| usize::try_from(count).ok()).filter(|count| *count > 0);
+    let count = count.ok_or(HashError::ExpireFieldCountNotPositive)?;
+    if count > args.len() {
+        return Err(HashError::FieldCountMismatch.into());
+    }
+    let names = args.clone().take(count);
+    args.nth(count - 1);
+    Ok(names)
 }
 
 fn hpersist(args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {
     update_fields(args, db, |hash, mut args| {
-        reply.array(take_field_count(&mut args, HashError::FieldCountNotPositive)?);
+        reply.array(take_field_count(&mut args)?);
         let mut is_changed = false;
         for name in args {
             let outcome = hash.get(name).map_or(NO_FIELD, |field| field.expire_at.map_or(NO_EXPIRY, |_| CHANGED));
@@ -168,7 +236,7 @@ fn reply_times(
     convert: impl Fn(Timestamp) -> i64,
 ) -> Result<(), WireError> {
     let hash = db.get_with_due::<Hash>(args.word()?)?;
-    reply.array(take_field_count(&mut args, HashError::FieldCountNotPositive)?);
+    reply.array(take_field_count(&mut args)?);
     for name in args {
         let field = find(hash.as_ref(), name, db)?;
         reply.integer(field.map_or(NO_FIELD, |field| field.expire_at.map_or(NO_EXPIRY, &convert)));

@@ -40,7 +40,7 @@ struct Options<'a> {
 
 fn hgetdel(args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {
     update_fields(args, db, |hash, mut args| {
-        let count = take_field_count(&mut args, HashError::FieldCountNotPositive)?;
+        let count = take_field_count(&mut args)?;
         reply_values(hash, args.take(count), reply, |hash, name| hash.remove(name).then_some(Event::Hdel))
     })
 }

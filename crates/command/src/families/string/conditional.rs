@@ -4,10 +4,11 @@
 use bytes::Bytes;
 use kvorum_keyspace::{SharedValue, Value};
 use kvorum_protocol::{Args, Reply};
+use kvorum_runtime::feature::Feature;
 use xxhash_rust::xxh3::Xxh3Default;
 
 use crate::errors::{StringError, WireError};
-use crate::families::string::options::{Comparison, Form, GET, Options};
+use crate::families::string::options::{Comparison, Form, GET, NX, Options, XX};
 use crate::parse::{Argv, Keyword};
 use crate::spec::{Access, Db, DbMut, OpCode, commands, reply_value};
 
@@ -27,9 +28,15 @@ const DIGEST_DIGITS: usize = 16;
 pub fn set_if(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {
     let (key, value) = (args.word()?, args.value()?);
     let options = Options::parse(args, Form::Set)?;
+    let asks_existence = options.has(NX | XX);
+    if asks_existence {
+        db.require_level(Feature::OptionOrders.level())?;
+    }
     let expiry = options.expiry(db.moment(), "set")?;
     let (comparison, operand) = options.condition.ok_or(WireError::Syntax)?;
-    let is_met = compare(key, comparison, operand, db)?;
+    // As in Redis, a key that NX or XX rules out is not compared, and so may have any type.
+    let is_ruled_out = asks_existence && db.entry(key).is_some() != options.has(XX);
+    let is_met = !is_ruled_out && compare(key, comparison, operand, db)?;
     let value = match value {
         // A value that shared the entry's memory would keep the old one alive beside it, where nothing counts it.
         Value::Shared(shared) if is_met && operand.len() > shared.len() / 8 => {

@@ -15,7 +15,7 @@ commands! { [String]
     "msetnx" -3 [Write DenyOom] keys(1, -1, 2, Create) planned(MSETNX, plan_msetnx, apply_msetnx) joint(49, msetnx)
         by_strings() is(IgnoresStrings);
     "msetex" -4 [Write DenyOom] counted_keys(1, 2, Replace, pair_count) tips(Split AllOk) write(36, msetex)
-        split(Same, 6) split_if(is_unconditional) divisible() by_strings() is(IgnoresStrings);
+        split(Same, 6) split_if(is_unconditional) divisible() by_strings() is(IgnoresStrings HasOptionsBehindPairs);
 }
 
 fn plan_mset(args: &Args<'_>, _now: Moment, op: &mut OpWriter<'_>) -> Result<(), WireError> {

@@ -57,7 +57,8 @@ impl Comparison {
 }
 
 impl<'a> Options<'a> {
-    /// As in Redis an option may be repeated, and then the last one counts.
+    /// As in Redis an option may be repeated, and then the last one counts. NX or XX may follow a comparison, but may
+    /// not precede it.
     #[inline]
     pub fn parse(mut words: impl Iterator<Item = &'a [u8]>, form: Form) -> Result<Self, WireError> {
         let mut options = Self::default();
@@ -69,7 +70,7 @@ impl<'a> Options<'a> {
                 (b"get", Form::Set) => options.flags |= GET,
                 (name, Form::Set) if let Some(comparison) = Comparison::of_option(name) => {
                     let earlier = options.condition.replace((comparison, words.next().ok_or(WireError::Syntax)?));
-                    if earlier.is_some_and(|(earlier, _)| earlier != comparison) {
+                    if options.has(NX | XX) || earlier.is_some_and(|(earlier, _)| earlier != comparison) {
                         return Err(WireError::Syntax);
                     }
                 }
@@ -80,9 +81,7 @@ impl<'a> Options<'a> {
                     options.expire = Some(unit.zip(words.next()).ok_or(WireError::Syntax)?);
                 }
             }
-            let conditions = [options.has(NX), options.has(XX), options.condition.is_some()];
-            let has_two_conditions = conditions.iter().filter(|given| **given).count() > 1;
-            if has_two_conditions || (options.expire.is_some() && options.has(KEEP_TTL | PERSIST)) {
+            if (options.has(NX) && options.has(XX)) || (options.expire.is_some() && options.has(KEEP_TTL | PERSIST)) {
                 return Err(WireError::Syntax);
             }
         }
