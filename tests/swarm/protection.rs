@@ -1,7 +1,8 @@
 //! What a seed with `evict-only` adds: its list, and keys that cross between the cache and the protected keys.
 //!
 //! § No protected key may be evicted. `evictions` checks each notification, the clients' mirrors excuse no difference in
-//! a protected key, and [`Witnesses`] checks that the destination decides after `RENAME`, `COPY`, `MOVE` and `SWAPDB`.
+//! a protected key, and [`Witnesses`] checks that the destination decides after `RENAME`, `COPY`, `MOVE` and `SWAPDB`,
+//! and that a set without an expiry stays although it has the cache's prefix.
 
 use std::net::SocketAddr;
 
@@ -32,6 +33,8 @@ pub enum CacheList {
 #[derive(Default)]
 pub struct Witnesses {
     protected: Vec<Place>,
+    /// Sets and sorted sets that have lost their expiry, outside the listed databases.
+    tags: Vec<Place>,
 }
 
 #[derive(Debug, Clone)]
@@ -100,21 +103,37 @@ impl Witnesses {
                 let is_moved = write(node, &source, &source.key) && succeeds(node, from, &request);
                 note(is_moved, Place { database: to, ..source });
             }
+            for command in ["SADD", "ZADD"] {
+                let tag = place(protected, CACHE_MARK, command, number);
+                let steps: [&[&str]; 3] =
+                    [&[command, &tag.key, "1", "1"], &["EXPIRE", &tag.key, WITNESS_SECONDS], &["PERSIST", &tag.key]];
+                let is_persistent = steps.iter().all(|request| succeeds(node, protected, request));
+                assert!(is_persistent || round > 0, "{VIOLATION}{tag:?} was not made");
+                self.tags.extend(is_persistent.then_some(tag));
+            }
         }
     }
 
     pub fn check(&self, node: SocketAddr) {
         for place in &self.protected {
-            let mut reply = None;
-            let is_read = || {
-                reply = ask(node, place.database, &["GET", &place.key]);
-                reply.is_some()
-            };
-            eventually(LIMIT, || format!("{place:?} is read"), is_read);
-            let is_kept = matches!(&reply, Some(Reply::Bulk(value)) if value == place.key.as_bytes());
+            let reply = read(node, "GET", place);
+            let is_kept = matches!(&reply, Reply::Bulk(value) if value == place.key.as_bytes());
             assert!(is_kept, "{VIOLATION}the protected key {place:?} has become {reply:?}");
         }
+        for tag in &self.tags {
+            assert_eq!(read(node, "EXISTS", tag), Reply::Integer(1), "{VIOLATION}the protected set {tag:?} is gone");
+        }
     }
+}
+
+fn read(node: SocketAddr, command: &str, place: &Place) -> Reply {
+    let mut reply = None;
+    let is_read = || {
+        reply = ask(node, place.database, &[command, &place.key]);
+        reply.is_some()
+    };
+    eventually(LIMIT, || format!("{place:?} is read"), is_read);
+    reply.expect("it was read")
 }
 
 fn write(node: SocketAddr, place: &Place, value: &str) -> bool {

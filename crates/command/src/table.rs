@@ -215,7 +215,13 @@ mod tests {
                 None => assert!(code.0 == 0 || code.level() >= LATEST_LEVEL, "{code:?} is free in a released level"),
                 Some(Applier::Group) => assert!(code.is_group_wide(), "{code:?}"),
                 Some(Applier::Planned(_))
-                    if matches!(code, OpCode::EVICT | OpCode::EVICT_VOLATILE | OpCode::EXPIRE_STEP) => {}
+                    if matches!(
+                        code,
+                        OpCode::EVICT
+                            | OpCode::EVICT_VOLATILE
+                            | OpCode::EVICT_UNLESS_PERSISTENT_SET
+                            | OpCode::EXPIRE_STEP
+                    ) => {}
                 Some(Applier::Planned(_)) => assert!(code.level() == 1 && !code.is_group_wide(), "{code:?}"),
                 Some(Applier::Logged { .. }) => assert!(code.level() > 1, "{code:?}"),
             }

@@ -207,7 +207,7 @@ mod tests {
             bucket.insert(b"k", Value::Slice(b"1"), None);
             bucket.insert(b"k", Value::Slice(b"2"), Some(Timestamp(5)));
             bucket.replace(b"k", Value::Slice(b"3"), None, Timestamp(5));
-            bucket.apply_eviction(Eviction { key: b"k", count: 0, is_volatile: false }, Timestamp(5));
+            bucket.apply_eviction(Eviction { key: b"k", count: 0, exemption: crate::Exemption::None }, Timestamp(5));
         });
         assert_eq!(changes, [Event::New, Event::Expired, Event::New, Event::Evicted].map(on_key));
     }

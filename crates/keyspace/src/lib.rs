@@ -68,7 +68,7 @@ pub use collection::{Collection, CollectionType, INSERTED_AT_ONCE, MemberHasher}
 pub use dice::Dice;
 pub use entry::{AnyValue, Entry, Lookup};
 pub use event::{Event, EventClass};
-pub use eviction::{AccessHint, Eviction, Picker, Policy, Ranking, Victim};
+pub use eviction::{AccessHint, Eviction, Exemption, Picker, Policy, Ranking, Victim};
 pub use expiry::{DUE_KEY_BYTES_MAX, DueKey, NOTHING_DUE};
 pub use field_expiry::{FIELD_REMOVAL_BYTES, FIELDS_PER_STEP};
 pub use index_marks::{DIRTY_KEYS_MAX, TakenMarks};

@@ -1,6 +1,7 @@
 //! The setting `evict-only`: the list that divides all keys into the *cache* and the *protected* keys.
 //!
 //! § Only a key's present database and name decide. The longest matching prefix wins, and otherwise the database does.
+//! The one exception is [`EvictOnly::protects_persistent_sets`].
 
 use std::cmp::Reverse;
 use std::fmt::{self, Write};
@@ -64,6 +65,14 @@ impl EvictOnly {
 
     pub fn has_database(&self, database: u8) -> bool {
         self.entries.contains(&Entry::Database(database))
+    }
+
+    /// § Whether the database's sets and sorted sets without an expiry are protected, whatever their names.
+    ///
+    /// Outside the listed databases, INFO says `noeviction`. Libraries such as Symfony then keep the keys of each tag
+    /// in such a set, and without that set the tagged keys could never be invalidated.
+    pub fn protects_persistent_sets(&self, database: u8) -> bool {
+        !self.is_empty() && !self.has_database(database)
     }
 }
 

@@ -101,6 +101,44 @@ fn a_keys_present_name_and_database_decide() {
 }
 
 #[test]
+fn a_set_without_an_expiry_is_protected_wherever_info_says_noeviction() {
+    let mut cluster = start(1, "noeviction", &["--cluster-enabled", "no", "--evict-only", "c:,db=1"]);
+    let counts = |node: &Node| ["evictable_keys", "protected_keys"].map(|name| info(node, name));
+    let await_counts = |node: &Node, expected: [usize; 2], step: &str| {
+        eventually(LIMIT, || format!("{expected:?} after {step}: {:?}", counts(node)), || counts(node) == expected);
+    };
+    let client = &mut connect(&cluster.nodes[0]);
+    for (step, replies, expected) in [
+        ("SADD c:tag a ; ZADD c:ranks 1 a", "1 ; 1", [0, 2]),
+        ("SET c:text v ; HSET c:hash f v ; RPUSH c:list a", "OK ; 1 ; 1", [3, 2]),
+        ("SADD c:brief a ; EXPIRE c:brief 9000 ; EXPIRE c:ranks 9000", "1 ; 1 ; 1", [5, 1]),
+        ("PERSIST c:ranks", "1", [4, 2]),
+        ("SET c:stored v ; SUNIONSTORE c:stored c:tag", "OK ; 1", [4, 3]),
+        ("SADD c:replaced a ; SET c:replaced v", "1 ; OK", [5, 3]),
+        ("SELECT 1 ; SADD c:listed a ; SADD c:moved a", "OK ; 1 ; 1", [7, 3]),
+        ("MOVE c:moved 0 ; SELECT 0", "1 ; OK", [6, 4]),
+    ] {
+        check(client, &[(step, replies)]);
+        await_counts(&cluster.nodes[0], expected, step);
+    }
+    restart(&mut cluster.nodes[0]);
+    let node = &cluster.nodes[0];
+    await_counts(node, [6, 4], "a restart");
+
+    // These push out every cache key.
+    let count = store(node, "kept", 2 * CAPACITY, 960, &[]);
+    check(
+        &mut connect(node),
+        &[
+            ("EXISTS c:tag c:ranks c:stored c:moved ; EXISTS c:text c:hash c:list c:brief c:replaced", "4 ; 0"),
+            ("SELECT 1 ; DBSIZE", "OK ; 0"),
+        ],
+    );
+    assert!(count < 2 * CAPACITY && queries::say(node, "INFO memory").contains("maxmemory_policy:noeviction"));
+    assert_eq!(info(node, "evictable_keys"), 0);
+}
+
+#[test]
 fn a_new_list_makes_a_store_of_the_other_keys_and_refuses_no_write_while_it_is_counted() {
     let cluster = start(1, "allkeys-lru", &[]);
     let node = &cluster.nodes[0];

@@ -24,6 +24,8 @@ mod top_k;
 mod vector_set;
 mod zset;
 
+use kvorum_keyspace::Exemption;
+
 use crate::spec::{Applier, Duration, Family, OpCode};
 
 pub(crate) use dump::restored_collection;
@@ -73,8 +75,15 @@ pub const FAMILIES: &[Family] = &[
 pub const OPS_WITHOUT_A_ROW: &[(OpCode, Applier)] = &[
     (OpCode::EXPIRE_DUE, Applier::Planned(generic::apply_expire_due)),
     (OpCode::EXPIRE_STEP, Applier::Planned(generic::apply_expire_step)),
-    (OpCode::EVICT, Applier::Planned(generic::apply_evict::<false>)),
-    (OpCode::EVICT_VOLATILE, Applier::Planned(generic::apply_evict::<true>)),
+    (OpCode::EVICT, Applier::Planned(|op, apply, _| generic::apply_evict(op, apply, Exemption::None))),
+    (
+        OpCode::EVICT_VOLATILE,
+        Applier::Planned(|op, apply, _| generic::apply_evict(op, apply, Exemption::PersistentKeys)),
+    ),
+    (
+        OpCode::EVICT_UNLESS_PERSISTENT_SET,
+        Applier::Planned(|op, apply, _| generic::apply_evict(op, apply, Exemption::PersistentSets)),
+    ),
     (OpCode::FLUSH, Applier::Group),
     (OpCode::FLUSH_ALL, Applier::Group),
     (OpCode::FLUSH_SLOTS, Applier::Group),

@@ -98,6 +98,8 @@ impl OpCode {
     pub const REPLAY: Self = Self(899);
     /// Sets back the clock of a group that follows a source. Group-wide: see `group/state_machine/group_op.rs`.
     pub const REWIND: Self = Self(900);
+    /// Evicts a key unless it is a set or a sorted set without an expiry.
+    pub const EVICT_UNLESS_PERSISTENT_SET: Self = Self(901);
     /// Every code is below this. Not every number below it is a code.
     pub const COUNT: usize = 1024;
 

@@ -278,7 +278,12 @@ impl MemoryAccounts {
 
     /// Whether the cluster's feature level allows eviction ops and reports.
     pub fn may_evict(&self) -> bool {
-        self.level.load(Relaxed) >= OpCode::EVICT.level()
+        self.level() >= OpCode::EVICT.level()
+    }
+
+    /// The cluster's feature level.
+    pub(super) fn level(&self) -> u16 {
+        self.level.load(Relaxed)
     }
 
     /// Whether the accounts must be refreshed after every applied entry.

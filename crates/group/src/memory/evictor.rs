@@ -69,10 +69,11 @@ impl Evictor {
         if victims.is_empty() {
             return Evictions::default();
         }
-        let code = eviction_code(policy);
         // `policy()` returns a policy only if the cluster's feature level allows its eviction op.
-        let mut chunk = Chunk::at_level(Protocol::Resp2, code.level());
+        let level = self.memory.level();
+        let mut chunk = Chunk::at_level(Protocol::Resp2, level);
         for victim in &victims {
+            let code = eviction_code(policy, &list, victim.address.database, level);
             chunk.database = victim.address.database;
             chunk.push_silent(code, victim.address.key_slot, |op| plan_eviction(victim, op));
         }

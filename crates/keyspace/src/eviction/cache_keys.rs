@@ -1,10 +1,11 @@
 //! Counts the keys that `evict-only` makes the cache, and marks them in their sub-tables (`storage/cache_bits.rs`).
 //!
-//! A new key is classified when it is inserted. After the list has changed, or databases were swapped, a *recount*
-//! passes over the other keys in steps. Until it has reached a key, that key counts as protected and is not sampled.
+//! A key is classified when it is inserted, and again when it becomes a persistent set or ceases to be one. After the
+//! list has changed, or databases were swapped, a *recount* passes over the other keys in steps. Until it has reached a
+//! key, that key counts as protected and is not sampled.
 //!
 //! § None of this is replicated, and no op's result depends on it. The marks only guide the search for victims:
-//! `picker.rs` checks each victim's name against the list.
+//! `picker.rs` checks each victim against the list.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
@@ -13,7 +14,7 @@ use kvorum_protocol::slot::{KEY_SLOT_COUNT, KeySlot};
 use kvorum_runtime::evict_only::{EntrySet, EvictOnly};
 use parking_lot::{Mutex, RwLock};
 
-use crate::storage::{Bucket, RECORDS_MAX, RecordIndex, Sign, Size};
+use crate::storage::{Bucket, RECORDS_MAX, Record, RecordIndex, Sign, Size};
 use crate::store::{Cell, Counters, Keyspace};
 use crate::terms::{KeyAddress, SlotState};
 
@@ -229,14 +230,16 @@ impl Bucket {
         self.cache.as_ref().map_or(0, |cache| cache.now.all.keys as usize)
     }
 
-    /// Marks a new record if it is a cache key, but does not count it. Returns whether the list protects the key.
-    pub(crate) fn classify_new(&mut self, index: RecordIndex) -> bool {
+    /// Marks a record that is not counted at present, and leaves it uncounted. Returns whether the list protects it.
+    pub(crate) fn classify(&mut self, index: RecordIndex) -> bool {
         let list = self.context.cache.list.read();
         let Some(list) = list.as_deref() else { return false };
-        let (is_cache, matching) = list.classify(self.database, self.record(index).key());
+        let (is_cache, matching) = classify_record(list, self.database, self.record(index));
         self.context.cache.note_matched(matching);
         if is_cache {
             self.tables[index.table].cache.set(index.record);
+        } else {
+            self.tables[index.table].cache.clear(index.record);
         }
         !is_cache
     }
@@ -272,7 +275,7 @@ impl Bucket {
         let table = bucket.table_of(if database == from.database { from.hash } else { 0 });
         let record_count = bucket.tables[table].table.len();
         for index in (0..record_count).map(|record| RecordIndex { table, record }) {
-            let (is_cache, matching) = list.classify(database, bucket.record(index).key());
+            let (is_cache, matching) = classify_record(list, database, bucket.record(index));
             bucket.context.cache.note_matched(matching);
             if is_cache && !bucket.tables[table].cache.get(index.record) {
                 bucket.tables[table].cache.set(index.record);
@@ -285,4 +288,10 @@ impl Bucket {
         };
         (next, record_count)
     }
+}
+
+/// Whether the record is a cache key, and all entries that match its name or database.
+pub(super) fn classify_record(list: &EvictOnly, database: u8, record: &Record) -> (bool, EntrySet) {
+    let (is_named, matching) = list.classify(database, record.key());
+    (is_named && !(record.is_persistent_set() && list.protects_persistent_sets(database)), matching)
 }

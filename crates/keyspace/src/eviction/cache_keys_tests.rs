@@ -6,9 +6,10 @@ use kvorum_protocol::slot::{KeySlot, Slot};
 use kvorum_runtime::evict_only::EvictOnly;
 
 use super::tests::{Cache, LATER, NOW, all_keys};
-use super::{Picker, Policy, Ranking};
+use super::{Exemption, Picker, Policy, Ranking};
 use crate::storage::{Bucket, Size};
-use crate::{Dice, Keyspace, SlotState, Value};
+use crate::types::set::Set;
+use crate::{Collection, Dice, Keyspace, SlotState, Value, ValueType};
 
 fn list(text: &str) -> Arc<EvictOnly> {
     Arc::new(text.parse().unwrap())
@@ -25,13 +26,28 @@ fn count_all(keyspace: &Keyspace, list: &Arc<EvictOnly>) {
     }
 }
 
-/// Compares the marks and the counters with what the names say.
+/// Adds a member to the key's set. A string is replaced in place.
+fn add_member(bucket: &mut Bucket, key: &[u8], member: &[u8]) {
+    let mut add = |collection: Collection| {
+        let mut set = Set::from(collection);
+        set.insert(member);
+        set.into()
+    };
+    if bucket.update_collection(key, NOW, ValueType::Set, &mut add).is_err() {
+        let set = add(Collection::new(ValueType::Set, bucket.member_hasher()));
+        bucket.insert_any(key, crate::AnyValue::Collection(set), None);
+    }
+}
+
+/// Compares the marks and the counters with what the names, types and expiries say.
 fn check_counts(keyspace: &Keyspace, list: &EvictOnly) {
     let (mut cache, mut all) = (Size::default(), Size::default());
     let mut check_database = |bucket: &Bucket, is_owned: bool| {
         for reference in &bucket.tables {
             for (index, record) in reference.table.records().iter().enumerate() {
-                let is_cache = list.is_cache(bucket.database, record.key());
+                let is_tag = record.shape().value_type() == ValueType::Set && record.expire_at().is_none();
+                let is_cache =
+                    list.is_cache(bucket.database, record.key()) && (!is_tag || list.has_database(bucket.database));
                 assert_eq!(reference.cache.get(index), is_cache, "{list}: {}", record.key().escape_ascii());
                 if is_owned {
                     all.add(record);
@@ -78,6 +94,7 @@ fn the_counts_are_exact_after_writes_swaps_and_new_lists_in_the_middle_of_a_reco
                 1..=2 => outer.swap_databases([0, 1]),
                 3..=999 => _ = outer.database_mut(database).set_expire(&key, expire_at),
                 _ if action < 2000 + round * 1100 => _ = outer.database_mut(database).remove(&key, NOW),
+                _ if action % 3 == 0 => add_member(outer.database_mut(database), &key, &value),
                 _ => outer.database_mut(database).insert(&key, Value::Slice(&value), expire_at),
             });
             if step == 5000 {
@@ -120,7 +137,7 @@ fn a_cache_of_a_few_keys_among_many_is_evicted_whole_and_nothing_else_is() {
     assert_eq!(victims.len(), 200 - 111 + 50 + 9);
     for victim in &victims {
         assert!(list.is_cache(victim.address.database, &victim.key));
-        cache.evict(victim, false);
+        cache.evict(victim, Exemption::None);
     }
     assert_eq!(cache.keyspace.cache_counters().bytes, 0);
     assert_eq!(picker.coldness(&cache.keyspace, cache_only(), NOW), None);
@@ -137,6 +154,32 @@ fn no_key_is_picked_by_the_marks_or_the_pool_of_an_earlier_list() {
     assert!(!picker.pick(&cache.keyspace, policy, NOW, 1000).is_empty());
     picker.set_list(&list("new:"));
     assert_eq!(picker.pick(&cache.keyspace, policy, NOW, 1000), []);
+}
+
+#[test]
+fn a_victim_that_has_become_a_persistent_set_stays() {
+    let mut cache = Cache::new();
+    let mut picker = Picker::default();
+    count_all(&cache.keyspace, &list("c:"));
+    picker.set_list(&list("c:"));
+    cache.fill(0, "c:", 2, None);
+    for (key, expire_at) in [(b"c:2", LATER), (b"c:3", LATER), (b"c:4", None)] {
+        cache.apply(key, |bucket| {
+            add_member(bucket, key, b"page");
+            bucket.set_expire(key, expire_at);
+        });
+    }
+    let victims = picker.pick(&cache.keyspace, cache_only(), NOW, u64::MAX);
+    assert_eq!(victims.len(), 4);
+    cache.apply(b"c:0", |bucket| add_member(bucket, b"c:0", b"page"));
+    cache.apply(b"c:2", |bucket| assert!(bucket.set_expire(b"c:2", None)));
+    for victim in &victims {
+        cache.evict(victim, Exemption::PersistentSets);
+    }
+    for key in [b"c:0", b"c:2", b"c:4"] {
+        cache.read(key, NOW);
+    }
+    assert_eq!([cache.keyspace.counters().keys, cache.keyspace.cache_counters().keys], [3, 0]);
 }
 
 #[test]

@@ -22,4 +22,4 @@ pub use ghosts::Ghosts;
 pub use hints::AccessHint;
 pub use picker::{Picker, Victim};
 pub use policy::{Policy, Ranking};
-pub use removal::Eviction;
+pub use removal::{Eviction, Exemption};

@@ -8,6 +8,7 @@ use bytes::Bytes;
 use kvorum_runtime::clock::Timestamp;
 use kvorum_runtime::evict_only::EvictOnly;
 
+use crate::eviction::cache_keys::classify_record;
 use crate::eviction::hands::{Candidate, Hands, Sampling};
 use crate::eviction::policy::{Judge, Policy, Ranking};
 use crate::memory::access;
@@ -165,8 +166,8 @@ fn keep_best(candidates: &mut Vec<Candidate>, count: usize) {
 
 /// `None` if the key has been removed, used or made persistent since it was scored.
 ///
-/// § The list is checked here, by the key's name. The marks that led to the candidate may be those of an earlier list,
-/// and a protected key may have the same hash.
+/// § The list is checked here, against the record itself. The marks that led to the candidate may be those of an
+/// earlier list, and a protected key may have the same hash.
 fn victim_of(keyspace: &Keyspace, candidate: Candidate, policy: Policy, list: &EvictOnly) -> Option<Victim> {
     let address = KeyAddress::unpack(candidate.address)?;
     keyspace.read(address.key_slot, |bucket| {
@@ -175,7 +176,7 @@ fn victim_of(keyspace: &Keyspace, candidate: Candidate, policy: Policy, list: &E
             record.mark.bits() == candidate.mark
                 && !keyspace.context.cold.is_spared(record)
                 && (!policy.is_volatile || record.expire_at().is_some())
-                && (!policy.is_cache_only || list.is_cache(address.database, record.key()))
+                && (!policy.is_cache_only || classify_record(list, address.database, record).0)
         })?;
         let count = access::count(candidate.mark) as u8;
         Some(Victim { address, key: record.shared_key(), bytes: record.memory_bytes() as u64, count })

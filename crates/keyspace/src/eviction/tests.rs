@@ -44,8 +44,8 @@ impl Cache {
         });
     }
 
-    pub fn evict(&mut self, victim: &Victim, is_volatile: bool) {
-        let eviction = Eviction { key: &victim.key, count: victim.count, is_volatile };
+    pub fn evict(&mut self, victim: &Victim, exemption: Exemption) {
+        let eviction = Eviction { key: &victim.key, count: victim.count, exemption };
         self.apply(&victim.key, |bucket| bucket.database_mut(victim.address.database).apply_eviction(eviction, NOW));
     }
 
@@ -88,7 +88,7 @@ fn victims_come_from_every_database() {
     for database in [0, 3, 15] {
         cache.fill(database, "key", 20, None);
     }
-    cache.pick(Ranking::Random, u64::MAX).iter().for_each(|victim| cache.evict(victim, false));
+    cache.pick(Ranking::Random, u64::MAX).iter().for_each(|victim| cache.evict(victim, Exemption::None));
     assert_eq!((cache.keyspace.counters().keys, cache.keyspace.counters().evicted), (0, 60));
 }
 
@@ -111,7 +111,7 @@ fn keys_past_their_expiry_go_first_and_count_as_expired() {
     for ranking in [Ranking::Lru, Ranking::Lfu, Ranking::Random, Ranking::Ttl, Ranking::Weighted] {
         assert_eq!(count_of(&cache.pick(ranking, 5000), "live"), 0, "{ranking:?}");
     }
-    cache.evict(&cache.pick(Ranking::Lru, 5000)[0], false);
+    cache.evict(&cache.pick(Ranking::Lru, 5000)[0], Exemption::None);
     assert_eq!((cache.keyspace.counters().expired, cache.keyspace.counters().evicted), (1, 0));
 }
 
@@ -133,7 +133,7 @@ fn a_volatile_eviction_spares_a_key_that_has_lost_its_expiry() {
     cache.fill(0, "key", 2, LATER);
     let victims = cache.pick(Ranking::Lru, u64::MAX);
     cache.apply(b"key0", |bucket| assert!(bucket.set_expire(b"key0", None)));
-    victims.iter().for_each(|victim| cache.evict(victim, true));
+    victims.iter().for_each(|victim| cache.evict(victim, Exemption::PersistentKeys));
     assert_eq!(cache.keyspace.counters().keys, 1);
     cache.read(b"key0", NOW);
 }
@@ -147,7 +147,7 @@ fn a_key_that_returns_soon_after_its_eviction_keeps_its_count() {
         cache.keyspace.set_marking(weighted(tick));
         cache.read(b"key0", NOW);
     }
-    cache.evict(&cache.pick(Ranking::Weighted, 1)[0], false);
+    cache.evict(&cache.pick(Ranking::Weighted, 1)[0], Exemption::None);
     cache.fill(0, "key", 1, None);
     assert_eq!(cache.pick(Ranking::Weighted, 1)[0].count, 7);
 }

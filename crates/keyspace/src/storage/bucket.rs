@@ -31,7 +31,6 @@ use crate::storage::prefetch::{prefetch, prefetch_shared};
 use crate::storage::record::{Discarded, Record};
 use crate::storage::rope::Patch;
 use crate::storage::series_list::SeriesList;
-use crate::storage::side_counts::Sign;
 use crate::storage::table::{HashRange, MERGE_RECORDS_MAX, RECORDS_MAX, SubTable};
 use crate::terms::{Position, SlotState, Time, Value};
 use crate::transfer::{Backlogs, Captures};
@@ -493,14 +492,14 @@ impl Bucket {
         index: RecordIndex,
         change: impl FnOnce(&mut Record) -> Option<Discarded>,
     ) {
-        self.count_record(index, Sign::Minus);
+        let uncounted = self.count_changing(index);
         let mut size = self.size;
         let record = self.record_mut(index);
         size.subtract(record);
         let discarded = change(record);
         size.add(record);
         self.size = size;
-        self.count_record(index, Sign::Plus);
+        self.count_changed(index, uncounted);
         self.note_expiries_of(index);
         if let Some(discarded) = discarded {
             self.context.graveyard.bury(discarded);

@@ -37,6 +37,13 @@ impl CacheBits {
         words[record / WORD_BITS] |= 1 << (record % WORD_BITS);
     }
 
+    pub fn clear(&mut self, record: usize) {
+        if let Some(word) = self.0.as_mut().and_then(|words| words.get_mut(record / WORD_BITS)) {
+            *word &= !(1 << (record % WORD_BITS));
+            self.trim();
+        }
+    }
+
     /// Makes a place for a new record, whose bit is not set.
     pub fn insert(&mut self, record: usize) {
         let Some(words) = &mut self.0 else { return };
@@ -60,10 +67,7 @@ impl CacheBits {
             words[index] = words[index] & staying | words[index] >> 1 & !staying | carry;
             staying = 0;
         }
-        while words.last() == Some(&0) {
-            words.pop();
-        }
-        self.0.take_if(|words| words.is_empty());
+        self.trim();
     }
 
     /// Keeps the bits of the first `len` records, and returns those of the others.
@@ -88,6 +92,14 @@ impl CacheBits {
     /// For defragmentation.
     pub fn allocation(&mut self) -> Option<&mut Box<SmallVec<u64, 2>>> {
         self.0.as_mut()
+    }
+
+    fn trim(&mut self) {
+        let Some(words) = &mut self.0 else { return };
+        while words.last() == Some(&0) {
+            words.pop();
+        }
+        self.0.take_if(|words| words.is_empty());
     }
 
     fn records(&self) -> impl Iterator<Item = usize> {
@@ -122,6 +134,9 @@ mod tests {
                 if model[record] {
                     bits.set(record);
                 }
+            } else if step % 5 == 0 {
+                model[record] = false;
+                bits.clear(record);
             } else {
                 assert_eq!(bits.get(record), model.remove(record));
                 bits.remove(record);

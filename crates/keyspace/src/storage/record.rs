@@ -12,7 +12,7 @@ use smallvec::SmallVec;
 
 use crate::collection::{Collection, MemberHasher};
 use crate::memory::{AccessMark, ElementCursor, Relocation, allocated, span_of};
-use crate::shape::Shape;
+use crate::shape::{Shape, ValueType};
 use crate::storage::body::{Big, Body, Content, FLAG_EDITED, Large, PACKED_BYTES_MAX, Traits, View};
 use crate::storage::prefetch::prefetch;
 use crate::storage::rope::{Patch, Piece, SharedValue};
@@ -153,6 +153,11 @@ impl Record {
             View::Flat(flat) => flat.expire_at(),
             View::Big(big) => big.traits.expire_at,
         }
+    }
+
+    /// Whether this is a set or a sorted set without an expiry.
+    pub fn is_persistent_set(&self) -> bool {
+        matches!(self.shape().value_type(), ValueType::Set | ValueType::SortedSet) && self.expire_at().is_none()
     }
 
     /// When the key ceases to exist: at its own expiry or with its last element, whichever is earlier.

@@ -13,12 +13,31 @@ pub(crate) enum Sign {
     Minus,
 }
 
+/// A record that has left the counts while it changes.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Uncounted {
+    was_persistent_set: bool,
+}
+
 impl Bucket {
-    /// § To be called with `Minus` before an existing record changes, and with `Plus` afterwards.
+    /// § To be called before an existing record changes. The result is for [`Self::count_changed`].
     #[inline]
-    pub(super) fn count_record(&mut self, index: RecordIndex, sign: Sign) {
+    pub(super) fn count_changing(&mut self, index: RecordIndex) -> Uncounted {
+        if !self.has_side_counts() {
+            return Uncounted { was_persistent_set: false };
+        }
+        self.count_aside(index, Sign::Minus);
+        Uncounted { was_persistent_set: self.record(index).is_persistent_set() }
+    }
+
+    /// § To be called after the change. A new type or expiry can move the key into the cache or out of it.
+    #[inline]
+    pub(super) fn count_changed(&mut self, index: RecordIndex, before: Uncounted) {
         if self.has_side_counts() {
-            self.count_aside(index, sign);
+            if self.record(index).is_persistent_set() != before.was_persistent_set {
+                self.classify(index);
+            }
+            self.count_aside(index, Sign::Plus);
         }
     }
 
@@ -27,7 +46,7 @@ impl Bucket {
     pub(super) fn count_inserted(&mut self, index: RecordIndex) -> bool {
         self.has_side_counts() && {
             self.tables[index.table].cache.insert(index.record);
-            let is_protected = self.classify_new(index);
+            let is_protected = self.classify(index);
             self.count_aside(index, Sign::Plus);
             is_protected
         }

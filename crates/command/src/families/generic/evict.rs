@@ -5,27 +5,54 @@
 //! ```
 //! The count is that of the leader's access mark, for the followers' ghost tables.
 
-use kvorum_keyspace::{Eviction, Policy, Victim};
-use kvorum_protocol::Reply;
+use kvorum_keyspace::{Eviction, Exemption, Policy, Victim};
+use kvorum_runtime::evict_only::EvictOnly;
 
 use crate::spec::{Apply, DamagedBody, OpCode, OpReader, OpWriter};
 
-pub fn eviction_code(policy: Policy) -> OpCode {
-    if policy.is_volatile { OpCode::EVICT_VOLATILE } else { OpCode::EVICT }
+/// The op for a victim in `database`, at the cluster's feature `level`.
+///
+/// § A write that is in flight can make the victim a key that must stay, so the op repeats what the leader has checked.
+pub fn eviction_code(policy: Policy, list: &EvictOnly, database: u8, level: u16) -> OpCode {
+    if policy.is_volatile {
+        OpCode::EVICT_VOLATILE
+    } else if list.protects_persistent_sets(database) && level >= OpCode::EVICT_UNLESS_PERSISTENT_SET.level() {
+        OpCode::EVICT_UNLESS_PERSISTENT_SET
+    } else {
+        OpCode::EVICT
+    }
 }
 
-/// Writes the body of either op.
+/// Writes the body of any of the ops.
 pub fn plan_eviction(victim: &Victim, op: &mut OpWriter<'_>) {
     op.bytes(&victim.key);
     op.u8(victim.count);
 }
 
-pub fn apply_evict<const IS_VOLATILE: bool>(
-    op: &mut OpReader<'_>,
-    apply: &mut Apply<'_>,
-    _reply: &mut Reply,
-) -> Result<(), DamagedBody> {
-    let eviction = Eviction { key: op.bytes()?, count: op.u8()?, is_volatile: IS_VOLATILE };
+pub fn apply_evict(op: &mut OpReader<'_>, apply: &mut Apply<'_>, exemption: Exemption) -> Result<(), DamagedBody> {
+    let eviction = Eviction { key: op.bytes()?, count: op.u8()?, exemption };
     apply.bucket.apply_eviction(eviction, apply.stamp);
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use kvorum_keyspace::Ranking;
+
+    use super::*;
+
+    #[test]
+    fn the_op_exempts_what_the_policy_protects_once_every_node_knows_that_op() {
+        for (list, is_volatile, database, level, expected) in [
+            ("none", false, 0, 8, OpCode::EVICT),
+            ("c:,db=1", false, 0, 8, OpCode::EVICT_UNLESS_PERSISTENT_SET),
+            ("c:,db=1", false, 0, 7, OpCode::EVICT),
+            ("c:,db=1", false, 1, 8, OpCode::EVICT),
+            ("c:,db=1", true, 0, 8, OpCode::EVICT_VOLATILE),
+        ] {
+            let policy = Policy { ranking: Ranking::Lru, is_volatile, samples: 5, is_cache_only: list != "none" };
+            let code = eviction_code(policy, &list.parse().unwrap(), database, level);
+            assert_eq!(code, expected, "{list}, database {database}, level {level}");
+        }
+    }
 }
