@@ -200,25 +200,38 @@ fn ci_what_logs_in_a_restricted_client_lets_no_node_join() {
 }
 
 #[test]
-fn an_invited_node_that_answers_like_release_0_1_is_not_sent_the_password() {
-    let mut cluster = Cluster::prepare(1, &["--requirepass", PASSWORD]);
-    cluster.add(&["--requirepass", "another"]);
-    cluster.nodes.iter_mut().zip([Build::Current, Build::Release01]).for_each(|(node, build)| start_as(node, build));
-    cluster.nodes.iter().for_each(wait_ready);
+fn a_server_that_answers_like_release_0_1_is_never_sent_the_password() {
+    let mut cluster = Cluster::prepare(1, &["--requirepass", "another"]);
+    start_as(&mut cluster.nodes[0], Build::Release01);
+    wait_ready(&cluster.nodes[0]);
     let (port, recordings) = (free_ports(1)[0], Recordings::default());
-    relay(port, cluster.nodes[1].port, &recordings);
-    let answer = log_in(&cluster.nodes[0], PASSWORD).call(&["CLUSTER", "KVORUM", "ADD", &format!("127.0.0.1:{port}")]);
-    assert!(answer.unwrap().text().contains("unknown subcommand"));
+    relay(port, cluster.nodes[0].port, &recordings);
+    let address = format!("127.0.0.1:{port}");
+    cluster.add(&["--requirepass", PASSWORD]);
+    cluster.add(&["--requirepass", PASSWORD, "--join", &address]);
+    cluster.add(&["--requirepass", PASSWORD, "--initial-cluster"]);
+    let [_, lone, joiner, founder] = &mut cluster.nodes[..] else { unreachable!() };
+    founder.flags.push(format!("{address},{}", founder.address()));
+    [&mut *lone, joiner, founder].into_iter().for_each(Node::start);
+
+    wait_ready(lone);
+    let refusal = "unknown subcommand";
+    let answers = [&["CLUSTER", "KVORUM", "ADD", &address], &["CLUSTER", "MEET", "127.0.0.1", &port.to_string()]]
+        .map(|words| log_in(lone, PASSWORD).call(words).unwrap().text());
+    assert!(!recordings.lock().iter().any(|(_, bytes)| contains(bytes, PASSWORD.as_bytes())));
+    assert!(answers.iter().all(|answer| answer.contains(refusal)), "{answers:?}");
+    for node in [joiner, founder] {
+        eventually(LIMIT, || node.log(), || node.log().contains(refusal));
+    }
     assert!(!recordings.lock().iter().any(|(_, bytes)| contains(bytes, PASSWORD.as_bytes())));
 }
 
 #[test]
 #[ignore = "long"]
 fn an_upgraded_cluster_gets_a_key_and_demands_it() {
-    let flags = ["--requirepass", PASSWORD];
-    let mut cluster = Cluster::prepare(2, &flags);
+    let mut cluster = Cluster::prepare(2, &[]);
     let seed = cluster.nodes[0].address().to_string();
-    cluster.add(&[&flags[..], &["--join", &seed]].concat());
+    cluster.add(&["--join", &seed]);
     for (node, build) in cluster.nodes.iter_mut().zip([Build::Release01, Build::Release01, Build::Current]) {
         start_as(node, build);
     }
@@ -233,7 +246,7 @@ fn an_upgraded_cluster_gets_a_key_and_demands_it() {
         eventually(LIMIT, || node.log(), || key_of(node).is_some() && answer_to_hello(node, 7).is_empty());
     }
     cluster.nodes.iter_mut().for_each(Node::kill);
-    cluster.add(&[&flags[..], &["--join", &seed]].concat());
+    cluster.add(&["--join", &seed]);
     cluster.nodes.iter_mut().for_each(Node::start);
     cluster.nodes.iter().for_each(wait_ready);
     assert!(cluster.nodes.iter().all(|node| key_of(node) == key_of(&cluster.nodes[0])));

@@ -121,7 +121,7 @@ async fn drive(
     let mut reporter = Reporter { told: Some(config.waits.clone()), ..Reporter::default() };
     let mut refusals = Reporter::default();
     loop {
-        let caller = Caller { may_call_0_1: true, ..config.caller(file.record.key_state()) };
+        let caller = config.caller(file.record.key_state());
         let Round { probes, level, mut keys, mut zones } = match probe_all(&node, &caller, &mut refusals).await {
             Ok(round) => round,
             Err(error) => return refused(error).await,

@@ -52,7 +52,7 @@ impl ProxyRequest {
 /// Asks all the given servers concurrently, until one admits a new proxy. A refusal counts only if none admits it.
 pub async fn join_as_proxy(config: &FormationConfig) -> Result<ProxyWelcome, String> {
     let request = ProxyRequest { node: NodeId::random_proxy(), port: config.info.port, tag: None };
-    let caller = Caller { may_call_0_1: false, ..config.caller(KeyState::Missing) };
+    let caller = config.caller(KeyState::Missing);
     let keep_asking = async |address: &Address| {
         let mut reporter = Reporter::default();
         loop {

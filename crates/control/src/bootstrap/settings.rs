@@ -38,6 +38,6 @@ pub struct FormationConfig {
 
 impl FormationConfig {
     pub(crate) fn caller(&self, key: KeyState) -> Caller {
-        Caller { tls: self.tls.clone(), key, password: self.password.clone(), may_call_0_1: key == KeyState::Missing }
+        Caller { tls: self.tls.clone(), key, password: self.password.clone() }
     }
 }

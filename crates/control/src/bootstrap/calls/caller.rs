@@ -1,9 +1,10 @@
 //! The calling node's side: chooses a proof, seals the question and opens the answer. Callers set the time limit.
+//!
+//! § The password is never sent, whatever the other side answers. Only a node without one asks in clear.
 
 use std::io;
 use std::time::Duration;
 
-use kvorum_command::WireError;
 use kvorum_config::Secret;
 use kvorum_config::tls::Tls;
 use kvorum_protocol::FRAME_BYTES_MAX;
@@ -15,9 +16,8 @@ use super::callee::WRONG_KEY;
 use super::seal::{Answer, Direction, KeyPair, Proof};
 use crate::resp_client::RespClient;
 
-/// How release 0.1 answers `CLUSTER PEER`: first if it may have a password, then if it certainly has none.
-const REPLIES_OF_0_1: [&str; 2] = ["ERR unknown subcommand", "NOAUTH"];
-const REPLIES_WITHOUT_PASSWORD: [&str; 3] = ["LOADING", "CLUSTERDOWN", "DENIED"];
+/// How release 0.1 answers `CLUSTER PEER`.
+const REPLIES_OF_0_1: [&str; 5] = ["ERR unknown subcommand", "NOAUTH", "LOADING", "CLUSTERDOWN", "DENIED"];
 /// How Redis and Valkey begin the only reply that they give in protected mode.
 const FOREIGN_DENIALS: [&str; 3] = ["DENIED Redis", "DENIED Valkey", "DENIED Running"];
 /// The refusal that a call returns for a server of another kind.
@@ -31,8 +31,6 @@ pub struct Caller {
     /// § Once the key is required, the password is never used, because the address may now belong to a stranger.
     pub key: KeyState,
     pub password: Option<Secret>,
-    /// Whether the other node may run release 0.1, which takes the question and the password in clear.
-    pub may_call_0_1: bool,
 }
 
 impl Caller {
@@ -46,8 +44,8 @@ impl Caller {
             }
         }
         match &self.password {
-            _ if known_level() < Feature::ClusterKey.level() => self.call_in_clear(address, words).await,
             Some(password) => self.call_with(Proof::Password, password.0.as_bytes(), address, words).await,
+            None if known_level() < Feature::ClusterKey.level() => self.call_in_clear(address, words).await,
             None => self.call_with(Proof::None, &[], address, words).await,
         }
     }
@@ -63,9 +61,10 @@ impl Caller {
         let mine = KeyPair::draw();
         let theirs = match connection.request(&[b"CLUSTER", b"PEER", b"HELLO", &mine.public]).await? {
             Ok(theirs) => theirs.try_into().map_err(|_| io::Error::other("not a Kvorum node"))?,
-            // § Redis refuses the call as release 0.1 does, and must not be sent the password.
-            Err(text) if is_foreign(&mut connection, &text).await? => return Ok(Err(NOT_KVORUM.to_owned()).into()),
-            Err(text) if self.may_call_0_1 => return self.call_0_1(text, address, words).await,
+            Err(text) if is_foreign(&mut connection, &text).await => return Ok(Err(NOT_KVORUM.to_owned()).into()),
+            Err(text) if proof == Proof::None && REPLIES_OF_0_1.iter().any(|start| text.starts_with(start)) => {
+                return self.call_in_clear(address, words).await;
+            }
             Err(text) => return Ok(Err(text).into()),
         };
         let seal = mine.agree_with_callee(theirs).into_seal(secret);
@@ -76,25 +75,8 @@ impl Caller {
         }
     }
 
-    /// Calls in clear if `refusal`, the reply to `CLUSTER PEER`, is that of release 0.1.
-    async fn call_0_1(&self, refusal: String, address: &Address, words: &[&[u8]]) -> io::Result<Answer> {
-        let is_among = |starts: &[&str]| starts.iter().any(|start| refusal.starts_with(start));
-        if is_among(&REPLIES_WITHOUT_PASSWORD) && self.password.is_some() {
-            Ok(Err(WireError::AuthWithoutPassword.to_string()).into())
-        } else if is_among(&REPLIES_WITHOUT_PASSWORD) || is_among(&REPLIES_OF_0_1) {
-            self.call_in_clear(address, words).await
-        } else {
-            Ok(Err(refusal).into())
-        }
-    }
-
     async fn call_in_clear(&self, address: &Address, words: &[&[u8]]) -> io::Result<Answer> {
         let mut connection = self.connect(address).await?;
-        if let Some(password) = &self.password
-            && let refusal @ Err(_) = connection.request(&[b"AUTH", password.0.as_bytes()]).await?
-        {
-            return Ok(refusal.into());
-        }
         Ok(connection.request(&[&[&b"CLUSTER"[..], b"KVORUM"], words].concat()).await?.into())
     }
 
@@ -104,19 +86,16 @@ impl Caller {
 }
 
 /// Whether the server that has answered `CLUSTER PEER` with `refusal` is not Kvorum. Needs no password.
-async fn is_foreign(connection: &mut RespClient, refusal: &str) -> io::Result<bool> {
+async fn is_foreign(connection: &mut RespClient, refusal: &str) -> bool {
     if refusal.starts_with("DENIED") {
-        return Ok(FOREIGN_DENIALS.iter().any(|start| refusal.starts_with(start)));
+        return FOREIGN_DENIALS.iter().any(|start| refusal.starts_with(start));
     }
-    let asked = async {
-        // A serving node of any release checks the number of arguments before the password, and names the command.
-        if connection.request(&[b"CLUSTER", b"KVORUM"]).await?.is_err_and(|text| text.contains("'cluster|kvorum'")) {
-            return Ok(false);
-        }
-        // A starting node refuses QUIT, which Redis accepts unless it was renamed.
-        Ok(connection.request(&[b"QUIT"]).await?.err().is_none_or(|text| text.starts_with("ERR unknown command")))
-    };
-    // A server that has closed the connection stays unidentified, so it gets no password.
-    let would_get_password = REPLIES_OF_0_1.iter().any(|start| refusal.starts_with(start));
-    asked.await.or_else(|error| if would_get_password { Err(error) } else { Ok(false) })
+    // A serving node of any release checks the number of arguments before the password, and names the command.
+    let Ok(reply) = connection.request(&[b"CLUSTER", b"KVORUM"]).await else { return false };
+    if reply.is_err_and(|text| text.contains("'cluster|kvorum'")) {
+        return false;
+    }
+    // A starting node refuses QUIT, which Redis accepts unless it was renamed.
+    let reply = connection.request(&[b"QUIT"]).await;
+    reply.is_ok_and(|reply| reply.err().is_none_or(|text| text.starts_with("ERR unknown command")))
 }

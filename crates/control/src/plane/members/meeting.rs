@@ -49,7 +49,7 @@ impl Members {
     pub async fn check_meeting(&self, address: &Address) -> Result<(), Failure> {
         self.check_alone()?;
         let words: [&[u8]; 1] = [b"PROBE"];
-        let answer = ask_at(address, &self.joining_caller(), &words).await?;
+        let answer = ask_at(address, &self.peers.outside_caller(), &words).await?;
         match postcard::from_bytes(&answer) {
             Ok(Probe::Member { cluster }) if cluster == self.replicas.topology().cluster_id() => {
                 Err(Failure(format!("{address} is this node itself")))
@@ -70,14 +70,9 @@ impl Members {
     ) -> Result<(), Failure> {
         let wanted = WantedSettings { groups, replicas, hash_check: self.replicas.topology().settings().hash_check };
         // A cluster that does not report its terms checks them itself when the node joins.
-        let Ok(terms) = ask_at(address, &self.joining_caller(), &ASK_TERMS).await else { return Ok(()) };
+        let Ok(terms) = ask_at(address, &self.peers.outside_caller(), &ASK_TERMS).await else { return Ok(()) };
         check_spread(&terms, spread).map_err(Failure)?;
         check_terms(&terms, wanted, storage, self.replicas.election_timeout()).map(drop).map_err(Failure)
-    }
-
-    /// A node that is alone and empty may join a cluster of release 0.1, as with `--join`.
-    fn joining_caller(&self) -> Caller {
-        Caller { may_call_0_1: true, ..self.peers.outside_caller() }
     }
 
     /// § Fails if this node has other members or any keys, which it would lose by joining another cluster.

@@ -88,17 +88,13 @@ impl Peers {
 
     /// For calls to other members.
     pub(in crate::plane) fn caller(&self) -> Caller {
-        let may_call_0_1 = self.replicas.newest_topology().level() == kvorum_topology::FIRST_LEVEL;
-        Caller { key: self.transport.key_state(), may_call_0_1, ..self.outside_caller() }
+        Caller { key: self.transport.key_state(), ..self.outside_caller() }
     }
 
-    /// For calls to a node outside this cluster, which an operator has named. § Above the first feature level, the
-    /// password is never sent in clear, so a mistyped address cannot leak it.
+    /// For calls to a node outside this cluster, at an address that an operator has named.
     pub(in crate::plane) fn outside_caller(&self) -> Caller {
         let password = self.replicas.parameters().tunables().requirepass.clone();
-        let may_call_0_1 =
-            password.is_none() || self.replicas.newest_topology().level() == kvorum_topology::FIRST_LEVEL;
-        Caller { tls: self.tls.clone(), key: KeyState::Missing, password, may_call_0_1 }
+        Caller { tls: self.tls.clone(), key: KeyState::Missing, password }
     }
 
     pub(in crate::plane) async fn ask(
