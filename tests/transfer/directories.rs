@@ -72,7 +72,7 @@ fn slots_can_be_chosen_and_those_without_data_are_named() {
     let (file, report) = recover(&directories, &["--slots", "300-700"]).unwrap();
     let chosen = keys.filter(|key| (300..=700).contains(&KeySlot::of_key(key.as_bytes()).slot().get()));
     assert!(keys_in(&file).into_keys().eq(chosen) && !report.contains("Warning"), "{report}");
-    let reports: String = directories.iter().map(|directory| recover(&[directory], &[]).unwrap().1).collect();
+    let reports: String = directories.iter().map(|directory| recover(&[directory], &["--partial"]).unwrap().1).collect();
     assert!(reports.contains("no data for slots 0-511") && reports.contains("no data for slots 512-1023"), "{reports}");
 
     for (flags, expected) in [
@@ -98,6 +98,30 @@ fn slots_can_be_chosen_and_those_without_data_are_named() {
 }
 
 #[test]
+#[ignore = "ci"]
+fn ci_a_part_replaces_a_whole_backup_only_on_request() {
+    let cluster = Cluster::start(2, &["--replicas", "1"]);
+    let mut client = cluster.client();
+    for number in 0..50 {
+        assert_eq!(client.call(&["SET", &format!("key{number}"), "v"]).unwrap().text(), "OK");
+    }
+    succeed(&cluster, &["backup", "saved.rdb"]);
+    let saved = cluster.directory().join("saved.rdb");
+    let backup = |flags: &[&str]| {
+        let mut command = Command::new(KVORUM);
+        command.arg("backup").arg(&saved).args(flags).arg("--data-dir").arg(&cluster.nodes[0].directory);
+        let output = command.output().unwrap();
+        (output.status.code(), String::from_utf8(output.stderr).unwrap(), keys_in(&fs::read(&saved).unwrap()).len())
+    };
+    for flags in [&[][..], &["--slots", "300-700"]] {
+        let (code, error, key_count) = backup(flags);
+        assert_eq!((code, key_count), (Some(1), 50), "{error}");
+        assert!(error.contains("no data for slots") && error.contains("--partial"), "{error}");
+    }
+    assert!(matches!(backup(&["--partial"]), (Some(0), _, 1..50)));
+}
+
+#[test]
 fn a_bad_byte_in_the_last_write_costs_that_write_alone() {
     let mut cluster = Cluster::start(1, &[]);
     let node = &mut cluster.nodes[0];
@@ -112,7 +136,9 @@ fn a_bad_byte_in_the_last_write_costs_that_write_alone() {
     node.start();
     eventually(LONG_WAIT, || "the start fails".into(), || node.has_ended());
     assert!(node.log().contains("kvorum backup FILE --data-dir DIR"), "{}", node.log());
-    let (file, report) = recover(&[&node.directory], &[]).unwrap();
+    let refusal = recover(&[&node.directory], &[]).unwrap_err();
+    assert!(refusal.contains("the log is damaged") && refusal.contains("--partial"), "{refusal}");
+    let (file, report) = recover(&[&node.directory], &["--partial"]).unwrap();
     assert!(keys_in(&file).into_keys().eq(["first"]) && report.contains("the log is damaged"), "{report}");
 }
 
@@ -162,13 +188,14 @@ fn a_damaged_directory_gives_a_prefix_of_the_writes_or_an_error() {
                 }
                 if round == 0 { fs::remove_file(&path) } else { fs::write(&path, bytes) }.unwrap();
                 let what = format!("{} at {at} in round {round}", path.display());
-                match recover(&[&node.directory], &[]) {
+                match recover(&[&node.directory], &["--partial"]) {
                     Ok((file, report)) => {
                         let found = keys_in(&file);
                         let count = found.get("count").map_or(0, |count| count.parse().unwrap());
                         let writes = (1..=count).flat_map(|step| [write_of(step), ("count".into(), step.to_string())]);
                         assert!(found == writes.collect(), "{VIOLATION}no prefix: {what}");
                         assert!(count == STEP_COUNT || report.contains("Warning"), "{what}: {report}");
+                        assert!(count == STEP_COUNT || recover(&[&node.directory], &[]).is_err(), "{what}: {report}");
                         counts.push(count);
                     }
                     // An older snapshot or the log's beginning stands in for any one damaged file.

@@ -203,7 +203,7 @@ fn ci_older_files_are_read_only_to_make_up_for_damage() {
     let (expected, node) = (digests_of(&cluster), &mut cluster.nodes[0]);
     node.kill();
     File::create(retired_files(node, "log").iter().min().unwrap()).unwrap();
-    let recovered = || recover(&[&node.directory], &[]).unwrap();
+    let recovered = || recover(&[&node.directory], &["--partial"]).unwrap();
     eventually(LONG_WAIT, || recovered().1, || !recovered().1.contains("Warning"));
     let all_old = Timestamp::wall_now().saturating_add(Duration::from_secs(1));
     eventually(LONG_WAIT, String::new, || Timestamp::wall_now() > all_old);

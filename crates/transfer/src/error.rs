@@ -22,6 +22,11 @@ pub enum TransferError {
     Tls(#[from] TlsError),
     #[error(transparent)]
     Salvage(#[from] SalvageError),
+    #[error(
+        "the directories hold only a part of the data:\n  {}\nName other nodes' directories too, choose slots with \
+         --slots, or give --partial to save what can be read.", .0.join("\n  ")
+    )]
+    OnlyPart(Vec<String>),
     #[error(transparent)]
     Sentinel(#[from] Sentinel),
     #[error("{}: {source}", path.display())]

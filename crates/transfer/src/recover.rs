@@ -42,6 +42,9 @@ pub struct RecoveryFlags {
     /// With --data-dir, save only these slots, such as 0-99,200.
     #[arg(long, value_name = "SLOTS", requires = "data_dir", conflicts_with_all = ["node", "keep"], value_parser = parse_slots)]
     slots: Option<SlotSet>,
+    /// With --data-dir, save what can be read even if slots are missing or files are damaged.
+    #[arg(long, requires = "data_dir", conflicts_with_all = ["node", "keep"])]
+    partial: bool,
     /// With --data-dir, keep the strings that do not fit in memory in this directory meanwhile [default: /var/tmp].
     #[arg(long, value_name = "DIR", requires = "data_dir", conflicts_with_all = ["node", "keep"])]
     spill_dir: Option<PathBuf>,
@@ -61,18 +64,22 @@ pub fn recover(
         None => Some(Path::new("/var/tmp")).filter(|path| path.is_dir()).and_then(|path| start_sweep(path).ok()),
     };
     let bar = progress::bar(None).with_message("replaying the directories");
-    let Salvage { topology, copies, warnings, .. } = salvage_directories(
+    let Salvage { topology, copies, losses, warnings, .. } = salvage_directories(
         directories,
         flags.slots.unwrap_or(SlotSet::ALL),
         &Until::earliest(&flags.until),
         sweep.as_ref(),
     )?;
+    // § Before the first byte, because a part would replace a whole backup, and a script would not notice.
+    if !losses.is_empty() && !flags.partial {
+        return Err(TransferError::OnlyPart(losses));
+    }
     bar.set_message("writing the file");
     let libraries: Vec<&[u8]> = topology.libraries().iter().map(|library| &library.source[..]).collect();
     let version = if libraries.is_empty() { Version::REDIS_5_0 } else { Version::REDIS_7_0 };
     let mut summary = FileSummary { key_count: 0, bytes: 0, version, needs_modules: false };
     let mut text: String = copies.iter().map(|copy| survey(copy, &mut summary)).collect();
-    text.extend(warnings.iter().map(|warning| format!("Warning: {warning}.\n")));
+    text.extend(losses.iter().chain(&warnings).map(|warning| format!("Warning: {warning}.\n")));
 
     let settings = with_settings.then(|| settings_field(&topology));
     let fields: Vec<_> = own_fields(summary.key_count, Timestamp::wall_now())

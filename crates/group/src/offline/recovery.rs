@@ -32,7 +32,10 @@ const CLOCK_MARGIN_MS: i64 = 1000;
 pub struct Salvage {
     pub topology: Topology,
     pub copies: Vec<GroupCopy>,
-    /// The damage that was found, and the data that is known to be missing.
+    /// The damage that was found, and the data that is known to be missing. § With any of these, the copies are only
+    /// a part of what was wanted.
+    pub losses: Vec<String>,
+    /// What else may differ from the wanted state, although no key is known to be missing.
     pub warnings: Vec<String>,
     /// Something is damaged or missing that older files might replace.
     has_gaps: bool,
@@ -95,7 +98,8 @@ fn salvage_since(
 ) -> Result<Salvage, SalvageError> {
     let until = end.time;
     let directories = paths.iter().map(|path| Directory::read(path, since, end)).collect::<io::Result<Vec<_>>>()?;
-    let mut warnings: Vec<String> = directories.iter().flat_map(|directory| directory.damage.clone()).collect();
+    let mut warnings = Vec::new();
+    let mut losses: Vec<String> = directories.iter().flat_map(|directory| directory.damage.clone()).collect();
     let mut topology = newest_topology(&directories)?;
     topology.spread().put_into_force()?;
     match until.map(|until| replay_topology(&directories, Some(until))) {
@@ -113,29 +117,29 @@ fn salvage_since(
 
     let obstacle_of = |group| choices.iter().find(|choice| choice.group == group)?.obstacle.as_ref();
     for GroupCopy { group, .. } in &copies {
-        warnings.extend(obstacle_of(*group).map(|obstacle| format!("group {group} ends early: {obstacle}")));
+        losses.extend(obstacle_of(*group).map(|obstacle| format!("group {group} ends early: {obstacle}")));
     }
     let mut missing = SortedMap::<GroupId, SlotSet>::new();
     for slot in copies.iter().fold(wanted, |left, copy| left.without(&copy.image.slots())).iter() {
         missing.entry(topology.group_of(slot)).or_default().insert(slot);
     }
-    let has_gaps = !warnings.is_empty() || missing.keys().any(|group| obstacle_of(*group).is_some());
+    let has_gaps = !losses.is_empty() || !warnings.is_empty() || missing.keys().any(|group| obstacle_of(*group).is_some());
     warnings.extend(doubts_of_end(&choices, &copies, end));
     for (group, slots) in &missing {
         let reason = obstacle_of(*group).map_or("these directories have no copy of them".into(), Obstacle::to_string);
-        warnings.push(format!("no data for slots {slots} of group {group}: {reason}"));
+        losses.push(format!("no data for slots {slots} of group {group}: {reason}"));
     }
     let has_not_begun = |choice: &Choice<'_>| {
         choice.replay.as_ref().is_some_and(|replay| replay.passes_time() && !replay.state.is_founded())
     };
     if missing.keys().any(|group| matches!(obstacle_of(*group), Some(Obstacle::TooEarly(_)))) {
-        Err(SalvageError::TooEarly(warnings))
+        Err(SalvageError::TooEarly(losses))
     } else if copies.is_empty() && choices.iter().any(has_not_begun) {
         Err(SalvageError::Nothing(vec!["the cluster was founded after that time".into()]))
     } else if copies.is_empty() {
-        Err(SalvageError::Nothing(warnings))
+        Err(SalvageError::Nothing([losses, warnings].concat()))
     } else {
-        Ok(Salvage { topology, copies, warnings, has_gaps })
+        Ok(Salvage { topology, copies, losses, warnings, has_gaps })
     }
 }
 

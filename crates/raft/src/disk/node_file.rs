@@ -35,7 +35,7 @@ pub const JOIN_ANEW: &str =
     "if other nodes hold its data, move the data directory away and start with --join HOST:PORT of one of them";
 /// The same advice for a directory that is damaged.
 pub const JOIN_OR_SALVAGE: &str = "if other nodes hold its data, move the data directory away and start with --join \
-    HOST:PORT of one of them. If none does, save what can be read with `kvorum backup FILE --data-dir DIR`";
+    HOST:PORT of one of them. If none does, save what can be read with `kvorum backup FILE --data-dir DIR --partial`";
 
 /// The state that survives a restart, apart from the log and the snapshots.
 #[derive(Debug, Clone, Serialize, Deserialize)]
