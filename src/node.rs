@@ -114,6 +114,9 @@ pub fn run(mut loaded: LoadedConfig) -> Result<(), NodeError> {
     }
     surroundings::settle(&mut loaded)?;
     password_files::settle(&mut loaded.config)?;
+    if !loaded.config.is_proxy {
+        redis_files::check_none_is_newer(&loaded)?;
+    }
     let rendered = kvorum_runtime::metrics::install();
     let workers = Workers::start(loaded.config.thread_count())?;
     let runtime = new_runtime()?;
@@ -173,10 +176,10 @@ async fn serve(
 
     let Some(opened) = open_unless_stopped(&config, &mut signal).await? else { return Ok(End::Stop) };
     let mut service = begin_service(&loaded, &opened.1.record).await?;
-    let first_load = first_load::FirstLoad::plan(&loaded, &opened.1.record)?;
     let suspect = rollback::suspect(&config, &opened)?;
     let is_restart = opened.1.record.is_member();
-    let formation = FormationConfig { tls: tls.clone(), ..formation_config(&config, opened.1.record.info()) };
+    let mut formation = FormationConfig { tls: tls.clone(), ..formation_config(&config, opened.1.record.info()) };
+    let first_load = first_load::FirstLoad::plan(&loaded, &opened.1.record, &mut formation)?;
     let found = find_unless_stopped(&config, opened, &formation, &health, &mut signal).await?;
     let Some((log, file, topology, open_port)) = found else { return Ok(End::Stop) };
     check_settings(&config, &formation, &topology)?;

@@ -17,6 +17,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use kvorum_config::{ByteSize, Config, ConfigTable, EVICT_ONLY, LoadedConfig, MAXMEMORY_POLICY, MemoryLimit, Storage};
+use kvorum_control::bootstrap::FormationConfig;
 use kvorum_control::bootstrap::power_loss::LOG_DIRECTORY;
 use kvorum_raft::{Membership, NodeFile, NodeLog, NodeRecord};
 use kvorum_runtime::task::Spawn;
@@ -26,7 +27,7 @@ use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-use super::redis_files::RedisFiles;
+use super::redis_files::{RedisFiles, holder_of};
 use crate::node::NodeError;
 use crate::web::Health;
 
@@ -60,11 +61,21 @@ pub fn discard_unfinished(directory: &Path) -> Result<(), NodeError> {
 
 impl FirstLoad {
     /// Call it with the data directory locked, before a cluster is founded.
-    pub fn plan(loaded: &LoadedConfig, record: &NodeRecord) -> Result<Self, NodeError> {
+    pub fn plan(loaded: &LoadedConfig, record: &NodeRecord, formation: &mut FormationConfig) -> Result<Self, NodeError> {
         let (config, files) = (&loaded.config, RedisFiles::find(loaded));
         match record.membership {
             Membership::Member { .. } | Membership::Planned(_) => files.without_backups().warn_of_skipping(),
-            Membership::Empty if config.names_peers() || config.names_source() => files.warn_of_skipping(),
+            Membership::Empty if config.replica_of().is_some() => files.warn_of_skipping(),
+            Membership::Empty if !config.join.is_empty() => {
+                if let Some(refusal) = files.without_backups().refusal() {
+                    return Err(refusal.into());
+                }
+            }
+            // A founder that has lost its directory may still return to its cluster.
+            Membership::Empty if config.names_peers() || config.names_source() => {
+                files.warn_of_skipping();
+                formation.founding_refusal = formation.founding_refusal.take().or(files.refusal());
+            }
             Membership::Empty => {
                 if let Some(dump) = files.into_newest()? {
                     kvorum_raft::replace_file(
@@ -102,8 +113,7 @@ impl FirstLoad {
             }
         };
         let report = report.map_err(|error| {
-            let is_manifest = path.extension().is_some_and(|extension| extension == "manifest");
-            let files = path.parent().filter(|_| is_manifest).unwrap_or(&path).display();
+            let files = holder_of(&path).display();
             format!(
                 "{error}\nNothing was loaded, and the next start tries again. To start without {files}, move it away."
             )

@@ -1,11 +1,16 @@
 //! Finds the data that Redis has left where this node starts, and decides which of it Redis would have loaded.
 //!
 //! § These files are only ever read, so that the operator can go back to Redis.
+//!
+//! § A node that does not load these files must not serve in their place, or counters would begin again and locks would
+//! be granted twice. Only with `replicaof` may it pass them over, since Redis too would replace them by its master's.
 
 use std::path::{Path, PathBuf};
+use std::time::SystemTime;
 
 use kvorum_config::LoadedConfig;
 use kvorum_control::files::is_backup;
+use kvorum_raft::LOG_DIRECTORY;
 
 pub struct RedisFiles {
     dump: Option<PathBuf>,
@@ -13,6 +18,23 @@ pub struct RedisFiles {
     append_only: Option<PathBuf>,
     /// `None` without a redis.conf, unless a flag or a variable gives it.
     appendonly: Option<bool>,
+}
+
+/// Fails if Redis has saved its data after this node last wrote to its log, as when the operator went back to Redis for
+/// a while. Call it before the log is opened.
+pub fn check_none_is_newer(loaded: &LoadedConfig) -> Result<(), String> {
+    let Some(logged_at) = last_change(&loaded.config.data_dir.join(LOG_DIRECTORY)) else { return Ok(()) };
+    let is_member = kvorum_raft::NodeFile::read(&loaded.config.data_dir).is_ok_and(|record| record.is_some_and(|record| record.is_member()));
+    // An unfinished first load is discarded and begins again.
+    let is_loading = loaded.config.data_dir.join(super::first_load::MARKER_FILE).exists();
+    if !is_member || is_loading || loaded.config.replica_of().is_some() {
+        return Ok(());
+    }
+    let files = RedisFiles::find(loaded).without_backups();
+    match files.loadable().find(|path| last_change(holder_of(path)) > Some(logged_at)) {
+        Some(path) => Err(format!("this node has run before, and Redis's data is newer than its own. {}", advice(path))),
+        None => Ok(()),
+    }
 }
 
 impl RedisFiles {
@@ -58,20 +80,47 @@ impl RedisFiles {
         }
     }
 
-    /// For a node that has run before, and has probably saved a backup itself.
+    /// For a node that is or was a member, and has probably saved a backup itself.
     pub fn without_backups(self) -> Self {
         Self { dump: self.dump.filter(|path| !is_backup(path)), ..self }
     }
 
+    /// Why a new node that has peers or a source may not start beside these files.
+    pub fn refusal(&self) -> Option<String> {
+        let path = self.loadable().next()?;
+        Some(format!("only a node without peers and without standby-of loads Redis's data. {}", advice(path)))
+    }
+
     pub fn warn_of_skipping(&self) {
-        let files: Vec<_> = self.dump.iter().chain(&self.append_only).map(|path| path.display().to_string()).collect();
-        if !files.is_empty() {
-            tracing::warn!(
-                files = files.join(" "),
-                "Redis's data files are not loaded now: only a node without peers loads them, at its first start. \
-                 `kvorum import` loads them at any time"
-            );
+        if let Some(path) = self.loadable().next() {
+            tracing::warn!(file = %holder_of(path).display(), "Redis's data is not loaded now; `kvorum import` loads it");
         }
+    }
+
+    /// The files that Redis may load, with the one that it prefers first.
+    fn loadable(&self) -> impl Iterator<Item = &Path> {
+        self.append_only.as_deref().filter(|_| self.appendonly != Some(false)).into_iter().chain(self.dump.as_deref())
+    }
+}
+
+/// The file itself, or the directory that holds a manifest and its files.
+pub fn holder_of(path: &Path) -> &Path {
+    let is_manifest = path.extension().is_some_and(|extension| extension == "manifest");
+    path.parent().filter(|_| is_manifest).unwrap_or(path)
+}
+
+fn advice(path: &Path) -> String {
+    format!(
+        "Move {} away and start the node. If you need its keys, load it with `kvorum import` before applications connect",
+        holder_of(path).display()
+    )
+}
+
+/// When a file, or any file in a directory, was last written.
+fn last_change(path: &Path) -> Option<SystemTime> {
+    match path.read_dir() {
+        Ok(entries) => entries.filter_map(|entry| entry.ok()?.metadata().ok()?.modified().ok()).max(),
+        Err(_) => path.metadata().ok()?.modified().ok(),
     }
 }
 

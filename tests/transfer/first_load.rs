@@ -1,11 +1,14 @@
 //! `kvorum redis.conf` beside the files that Redis has left.
 
 use std::fs;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, SystemTime};
 
+use crate::harness::flags::PLAIN;
 use crate::harness::requests::commands;
 use crate::harness::sample::{LIBRARY, ask, assert_same, contents, fill};
-use crate::harness::transfer::{rdb, rdb_string, start_oracle, string_record};
-use crate::harness::{Cluster, Connection, LONG_WAIT, Node, Reply, eventually};
+use crate::harness::transfer::{rdb, rdb_string, start_oracle, string_record, succeed};
+use crate::harness::{Cluster, Connection, LONG_WAIT, Node, Reply, WAIT, eventually};
 
 /// A node that is not started, with a redis.conf that ends in `lines`, beside `dump`.
 fn prepare(lines: &str, dump: &[u8]) -> Cluster {
@@ -130,20 +133,64 @@ fn ci_data_that_cannot_be_loaded_stops_every_start_until_it_is_moved_away() {
 
 #[test]
 #[ignore = "ci"]
-fn ci_a_node_that_has_run_before_or_has_peers_loads_nothing() {
-    let (mut used, mut founders) = (Cluster::start(1, &[]), Cluster::prepare(2, &[]));
-    used.nodes[0].kill();
-    for cluster in [&mut used, &mut founders] {
-        for node in &mut cluster.nodes {
-            fs::create_dir_all(&node.directory).unwrap();
-            fs::write(node.directory.join("dump.rdb"), rdb(&records(30))).unwrap();
-            node.start();
-        }
-        cluster.wait_ready();
-        for node in &cluster.nodes {
-            assert!(node.ask(&["DBSIZE"]) == Reply::Integer(0) && node.log().contains("not loaded"), "{}", node.log());
+fn ci_nodes_found_no_cluster_beside_the_data_of_redis() {
+    for (name, file) in [("dump.rdb", rdb(&string_record("count", "7"))), ("appendonly.aof", commands("SET count 7"))] {
+        // The first node writes the founding plan.
+        for place in [0, 1] {
+            let mut cluster = Cluster::prepare(2, PLAIN);
+            let path = leave_file(&cluster.nodes[place], name, &file);
+            cluster.nodes.iter_mut().for_each(Node::start);
+            check_refuses(&mut cluster.nodes[place], &path);
+            assert!(cluster.nodes[1 - place].ask(&["INCR", "count"]).text().starts_with("LOADING"));
+
+            fs::rename(&path, cluster.directory().join(name)).unwrap();
+            cluster.nodes[place].start();
+            cluster.wait_ready();
+            succeed(&cluster, &["import", name]);
+            assert_eq!(cluster.nodes[place].ask(&["INCR", "count"]), Reply::Integer(8));
         }
     }
+}
+
+#[test]
+#[ignore = "ci"]
+fn ci_a_new_node_neither_joins_nor_becomes_a_standby_beside_a_dump() {
+    let mut cluster = Cluster::start(1, &[]);
+    let member = cluster.nodes[0].address().to_string();
+    for flags in [["--join", &member], ["--standby-of", &member]] {
+        let index = cluster.add(&flags);
+        let node = &mut cluster.nodes[index];
+        let path = leave_file(node, "dump.rdb", &rdb(&records(3)));
+        node.start();
+        check_refuses(node, &path);
+    }
+}
+
+#[test]
+fn a_node_that_has_run_before_starts_beside_an_older_dump_but_not_beside_a_newer_one() {
+    let mut cluster = Cluster::start(1, &[]);
+    let node = &mut cluster.nodes[0];
+    assert_eq!(node.stop(), Some(0));
+    let path = leave_file(node, "dump.rdb", &rdb(&records(3)));
+    let date = |time| fs::File::open(&path).unwrap().set_modified(time).unwrap();
+    date(SystemTime::now() + Duration::from_secs(1));
+    node.start();
+    check_refuses(node, &path);
+    date(SystemTime::now() - Duration::from_hours(1));
+    start(node);
+    assert!(node.ask(&["DBSIZE"]) == Reply::Integer(0) && node.log().contains("not loaded"), "{}", node.log());
+}
+
+fn leave_file(node: &Node, name: &str, bytes: &[u8]) -> PathBuf {
+    let path = node.directory.join(name);
+    fs::create_dir_all(&node.directory).and_then(|()| fs::write(&path, bytes)).expect("it is written");
+    path
+}
+
+fn check_refuses(node: &mut Node, path: &Path) {
+    assert_eq!(node.wait(WAIT), Some(1), "{}", node.log());
+    let log = node.log();
+    assert!(log.contains(&format!("Move {} away", path.display())) && log.contains("`kvorum import`"), "{log}");
 }
 
 #[test]
