@@ -16,6 +16,7 @@
 //! | certificates | 1 s, SIGHUP | reloads changed certificates | `node/certificates.rs` |
 //! | ACL users (two) | topologies, a timer | puts them into force; logs this start's file | `node/users.rs` |
 //! | resident size | a timer | returns free memory, defragments | `node/resident.rs` |
+//! | strangers (two) | the start, a claim, a split | holds the first clients; rejoins | `node/strangers.rs` |
 //! | history | a timer | deletes old files of `--history` | `node/history.rs` |
 //! | HTTP | sockets | serves the pages and the API | `web/http.rs` |
 //! | health, metrics | timers | refreshes the HTTP pages | `web/node_pages.rs` |
@@ -60,6 +61,7 @@ mod serving;
 mod spilling;
 mod standby_of;
 mod stopping;
+mod strangers;
 mod surroundings;
 mod users;
 
@@ -209,6 +211,7 @@ async fn serve(
     users::StartingUsers { file: user_file, is_restart }.start(&shared, &mut background).await?;
     password::settle_removal(&loaded, &shared)?;
     first_load.announce(&shared);
+    strangers::start(&shared, &formation, is_restart, &mut background)?;
     let serving = Serving::start(&shared, open_port, workers.handles(), DRAIN_MAX)?;
     let Some(()) = first_load.run_unless_stopped(&shared, &health, &mut signal).await? else { return Ok(End::Stop) };
     node.get_or_init(|| Arc::downgrade(&shared));
@@ -275,7 +278,6 @@ fn start_upkeep(background: &mut JoinSet<()>, shared: &Arc<Shared>, formation: &
     background.start(rebalance::drive_moves(control.clone(), config.move_rate_max.0, config.park_time_max()));
     background.start(control.members.clone().watch_membership());
     background.start(control.members.clone().find_peers(formation.intent.addresses.clone()));
-    background.start(control.reports.clone().watch_splits(formation.intent.addresses.clone(), formation.purpose));
     background.start(rebalance::schedule(control.clone(), config.node_down_after()));
     background.start(rebalance::reset_lost_groups(control.clone(), config.election_timeout_max()));
     if control.replicas.topology().storage() == Storage::Disk {

@@ -23,7 +23,7 @@ groups:
         for: 30s
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }} is in another cluster than the nodes that it lists"
+          summary: "{{ $labels.instance }} is in another cluster than the nodes that it lists or that claim it"
           description: Clients see different data. Keep one cluster and join the other nodes to it; /readyz says how.
 
       - alert: KvorumMemoryFull

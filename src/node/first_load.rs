@@ -61,7 +61,11 @@ pub fn discard_unfinished(directory: &Path) -> Result<(), NodeError> {
 
 impl FirstLoad {
     /// Call it with the data directory locked, before a cluster is founded.
-    pub fn plan(loaded: &LoadedConfig, record: &NodeRecord, formation: &mut FormationConfig) -> Result<Self, NodeError> {
+    pub fn plan(
+        loaded: &LoadedConfig,
+        record: &NodeRecord,
+        formation: &mut FormationConfig,
+    ) -> Result<Self, NodeError> {
         let (config, files) = (&loaded.config, RedisFiles::find(loaded));
         match record.membership {
             Membership::Member { .. } | Membership::Planned(_) => files.without_backups().warn_of_skipping(),

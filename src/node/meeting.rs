@@ -50,11 +50,11 @@ pub async fn meet(
     meeting: Meeting,
     alone: Result<NodeId, Failure>,
 ) -> Option<Owed> {
-    let Meeting { address, asker } = meeting;
+    let Meeting { address, newcomer, asker } = meeting;
     let mut formation = formation.clone();
     formation.info.host = host_towards(config, &address.host, address.port).unwrap_or(formation.info.host);
     let joined = match alone {
-        Ok(node) => join_other(&formation, node, config.replicas, &address).await,
+        Ok(node) => join_other(&formation, node, newcomer, config.replicas, &address).await,
         Err(reason) => Err(reason.into()),
     };
     let aside = joined.and_then(|record| begin_anew(config, &record).map_err(|error| error.to_string()));

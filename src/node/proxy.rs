@@ -3,6 +3,7 @@
 //! Start: HTTP, joining, links to the servers, clients. Stop: finish what is in flight, and leave the cluster's list.
 
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use kvorum_config::daemon::{LogControl, Service, watch_shutdown};
 use kvorum_config::{Config, ConfigTable, LoadedConfig};
@@ -56,8 +57,7 @@ pub(super) async fn serve(
     let (router, transport) = connect(&config, &formation, welcome, &parameters, workers, &mut background)?;
     let control = router.replication();
     let mut routing = JoinSet::new();
-    background.start(control.reports.clone().watch_splits(formation.intent.addresses.clone(), formation.purpose));
-    routing.start(router.run(formation.intent.addresses));
+    routing.start(router.run(formation.intent.addresses.clone()));
 
     control.settings.start_config(None);
     let shared = Arc::new(Shared::new(control.clone(), config, loaded.file, parameters));
@@ -70,6 +70,7 @@ pub(super) async fn serve(
     background.start(kvorum_server::close_clients_on_demotion(shared.clone()));
     background.start(resident::keep_small(shared.clone(), None, workers.handles().to_vec()));
     control.proxy.wait_for_servers().await;
+    super::strangers::watch_list(&shared, &formation, Duration::ZERO, &mut background);
     let mut serving = Serving::start(&shared, OpenPort::default(), workers.handles(), DRAIN_MAX)?;
     node.get_or_init(|| Arc::downgrade(&shared));
     start_reporting(&mut background, &shared, health, rendered, logs);

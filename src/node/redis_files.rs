@@ -24,7 +24,8 @@ pub struct RedisFiles {
 /// a while. Call it before the log is opened.
 pub fn check_none_is_newer(loaded: &LoadedConfig) -> Result<(), String> {
     let Some(logged_at) = last_change(&loaded.config.data_dir.join(LOG_DIRECTORY)) else { return Ok(()) };
-    let is_member = kvorum_raft::NodeFile::read(&loaded.config.data_dir).is_ok_and(|record| record.is_some_and(|record| record.is_member()));
+    let is_member = kvorum_raft::NodeFile::read(&loaded.config.data_dir)
+        .is_ok_and(|record| record.is_some_and(|record| record.is_member()));
     // An unfinished first load is discarded and begins again.
     let is_loading = loaded.config.data_dir.join(super::first_load::MARKER_FILE).exists();
     if !is_member || is_loading || loaded.config.replica_of().is_some() {
@@ -32,7 +33,9 @@ pub fn check_none_is_newer(loaded: &LoadedConfig) -> Result<(), String> {
     }
     let files = RedisFiles::find(loaded).without_backups();
     match files.loadable().find(|path| last_change(holder_of(path)) > Some(logged_at)) {
-        Some(path) => Err(format!("this node has run before, and Redis's data is newer than its own. {}", advice(path))),
+        Some(path) => {
+            Err(format!("this node has run before, and Redis's data is newer than its own. {}", advice(path)))
+        }
         None => Ok(()),
     }
 }

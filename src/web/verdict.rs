@@ -153,7 +153,7 @@ fn critical_troubles(status: &ClusterStatus) -> Vec<Trouble> {
         Trouble::of_conditions(
             status,
             "node(s) in a SPLIT CLUSTER",
-            |own| Some(format!("lists {}, which is in another cluster", own.split_from.as_ref()?)),
+            |own| Some(format!("belongs with {}, which is in another cluster", own.split_from.as_ref()?)),
             SPLIT_ADVICE,
         ),
         Trouble::of_groups(status, "group(s) WITHOUT QUORUM", "has no quorum", &lacks_quorum),

@@ -72,7 +72,8 @@ fn slots_can_be_chosen_and_those_without_data_are_named() {
     let (file, report) = recover(&directories, &["--slots", "300-700"]).unwrap();
     let chosen = keys.filter(|key| (300..=700).contains(&KeySlot::of_key(key.as_bytes()).slot().get()));
     assert!(keys_in(&file).into_keys().eq(chosen) && !report.contains("Warning"), "{report}");
-    let reports: String = directories.iter().map(|directory| recover(&[directory], &["--partial"]).unwrap().1).collect();
+    let reports: String =
+        directories.iter().map(|directory| recover(&[directory], &["--partial"]).unwrap().1).collect();
     assert!(reports.contains("no data for slots 0-511") && reports.contains("no data for slots 512-1023"), "{reports}");
 
     for (flags, expected) in [

@@ -147,5 +147,7 @@ features! {
         ClockOffsets,
         /// The condition of HEXPIRE and its kin behind the fields or repeated, and NX or XX behind a comparison of SET.
         OptionOrders,
+        /// A cluster claims a lone node that runs at the address of a missing member.
+        Claims,
     }
 }

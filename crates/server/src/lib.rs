@@ -69,10 +69,10 @@ mod stats;
 mod tasks;
 
 pub use access::Access;
-pub use clients::{Client, ClientFilter, ClientNames, Clients, Diagnostics, Push, Signal};
+pub use clients::{Client, ClientFilter, ClientNames, Clients, Diagnostics, Paused, Push, Signal};
 pub use commands::{
-    REDIS_VERSION, answer_peers, hottest_keys, largest_keys, parse_replica_of, replay_index_edit, reset_libraries,
-    spread_refusals, traffic_everywhere,
+    REDIS_VERSION, answer_peers, begin_meeting, hottest_keys, largest_keys, parse_replica_of, replay_index_edit,
+    reset_libraries, spread_refusals, traffic_everywhere,
 };
 #[cfg(debug_assertions)]
 pub use connection::SimulatedConnection;

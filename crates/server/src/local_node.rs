@@ -76,6 +76,16 @@ impl LocalNode {
         self.control.replicas.groups().iter().any(|group| counts(group) && group.lacks_memory(|| Some(bytes)))
     }
 
+    /// The error for a request for data, if this node is a stranger; see `control/plane/reports/splits.rs`.
+    #[inline]
+    pub(crate) fn refusal_as_stranger(&self) -> Option<WireError> {
+        if !self.control.reports.is_stranger() {
+            return None;
+        }
+        let reason = self.control.readiness.check_unity().err()?;
+        Some(WireError::Stranger(reason.to_string().into()))
+    }
+
     /// The value of `redis-version`.
     pub(crate) fn redis_version(&self) -> String {
         self.parameters.tunables().redis_version.to_string()

@@ -32,6 +32,7 @@ fn check_split(cluster: &Cluster, node: &Node) {
     wait_for_page(node, "/readyz/node", "move their data directories away");
     wait_for_verdict(node, Some("critical"), "move their data directories away");
     wait_for_gauge(node, "cluster_split 1");
+    assert!(say(node, "GET own").starts_with("CLUSTERDOWN the listed node"));
     let (code, text) = outcome(kvorum(cluster.directory()).args(["health", "--node", &address(node)]));
     assert_eq!(code, Some(1), "{text}");
 }
@@ -43,7 +44,8 @@ fn start_apart(count: usize) -> Cluster {
         cluster.add(PLAIN);
     }
     cluster.nodes.iter_mut().for_each(Node::start);
-    cluster.nodes.iter().for_each(wait_ready);
+    // A node without keys would join another cluster by itself.
+    cluster.nodes.iter().for_each(|node| wait_for_reply(node, "SET own 1", "OK"));
     cluster
 }
 

@@ -279,7 +279,11 @@ fn a_node_answers_its_meet_as_a_member_with_the_same_id_which_a_copy_of_it_does_
 #[test]
 #[ignore = "long"]
 fn a_node_that_runs_alone_at_the_address_of_another_is_taken_in_when_that_is_lost() {
-    let mut cluster = Cluster::start(3, &["--node-down-after", "20"]);
+    let mut cluster = Cluster::prepare(3, &["--node-down-after", "20"]);
+    // A cluster at a later level claims the node.
+    cluster.nodes[0].set_environment("_KVORUM_LEVEL", "7");
+    cluster.nodes.iter_mut().for_each(Node::start);
+    cluster.wait_ready();
     cluster.nodes[2].kill();
     cluster.nodes[2].wipe();
     cluster.nodes[2].remove_flag("--initial-cluster");

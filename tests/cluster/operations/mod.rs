@@ -11,5 +11,6 @@ mod moves;
 mod replaced_binary;
 mod set_groups;
 mod stale_names;
+mod strangers;
 mod tools;
 mod zones;

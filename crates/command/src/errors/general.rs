@@ -235,6 +235,9 @@ pub enum WireError {
     KeysApart(Box<str>),
     #[error("CLUSTERDOWN The cluster is down")]
     ClusterDown,
+    /// Clients may take this node for a member of another cluster. The text says what to do.
+    #[error("CLUSTERDOWN {0}")]
+    Stranger(Box<str>),
     #[error("ERR This instance has cluster support disabled")]
     ClusterDisabled,
     #[error("CLUSTERDOWN Hash slot not served")]

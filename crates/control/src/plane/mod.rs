@@ -43,6 +43,7 @@
 //! | `reports/memory_reports` | a timer, memory pressure | sends memory use and access hints, and gets credit |
 //! | `reports/splits` | a timer | looks for other clusters at the listed addresses |
 //! | `members/addresses` (two) | topologies, a timer | registers this node; finds peers that have moved |
+//! | `members/claims` | a timer | claims lone nodes at the addresses of missing members |
 //! | `members/ended_groups` | a timer | stops the replicas of groups that were reset while this node was cut off |
 //! | `members/membership_discovery` | a timer | learns of changes made in this node's absence |
 //! | `members/group_count` | topologies | logs this node's `cluster-enabled` |
@@ -77,7 +78,7 @@ pub use coordinator::{Coordinator, Start, worker_of};
 pub use failure::Failure;
 pub use gauges::sample_metrics;
 pub use long_messages::PART_BYTES;
-pub use members::{ReplicaReport, check_no_copy, check_no_copy_over, join_other};
+pub use members::{ADMITS, CLAIM, CLAIM_WAIT, ReplicaReport, check_no_copy, check_no_copy_over, join_other};
 pub use moves::{AwaitedSnapshot, CallMoveError, MoveAnswer, MoveStep, STEP_WAIT_MAX};
 pub use parts::ControlPlane;
 pub use peers::{PeerInbox, Question, check_resolvable};
@@ -87,7 +88,7 @@ pub use released::{
     watch_stalls,
 };
 pub use replicas::Catalog;
-pub use reports::{LedGroup, SlotLoad};
+pub use reports::{LedGroup, SlotLoad, Unity};
 pub use routes::Route;
 pub(crate) use settings::LinkNote;
 pub use settings::{

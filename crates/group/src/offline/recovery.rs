@@ -123,7 +123,8 @@ fn salvage_since(
     for slot in copies.iter().fold(wanted, |left, copy| left.without(&copy.image.slots())).iter() {
         missing.entry(topology.group_of(slot)).or_default().insert(slot);
     }
-    let has_gaps = !losses.is_empty() || !warnings.is_empty() || missing.keys().any(|group| obstacle_of(*group).is_some());
+    let has_gaps =
+        !losses.is_empty() || !warnings.is_empty() || missing.keys().any(|group| obstacle_of(*group).is_some());
     warnings.extend(doubts_of_end(&choices, &copies, end));
     for (group, slots) in &missing {
         let reason = obstacle_of(*group).map_or("these directories have no copy of them".into(), Obstacle::to_string);

@@ -207,7 +207,7 @@ static METRICS: &[(&str, Described, &str)] = &[
     (PROXIES, Gauge, "Proxies that the cluster lists."),
     (GROUPS_WITHOUT_LEADER, Gauge, "Groups for which this node knows no leader, the meta group included."),
     (REPLICAS_STALLED, Gauge, "Replicas that are behind and store nothing, in the groups that this node leads."),
-    (CLUSTER_SPLIT, Gauge, "1 while this node is unready because another cluster answers at its listed addresses."),
+    (CLUSTER_SPLIT, Gauge, "1 while this node serves no data because it lists, or is claimed by, another cluster."),
     (MEMORY_AWAITED, Gauge, "1 while a replica on this node waits for memory."),
     (MEMORY_FULL, Gauge, "1 while data that cannot be evicted fills maxmemory or the capacity."),
     (MEMORY_NEARLY_FULL, Gauge, "1 while data that cannot be evicted takes 90% of maxmemory or of the capacity."),

@@ -30,7 +30,7 @@ mod watch;
 
 pub use across::run_split;
 pub use clients::connection::{Hello, check_client_text};
-pub use cluster::{PROTECTED_MODE_TEXT, QUESTIONERS_MAX, node_questions};
+pub use cluster::{PROTECTED_MODE_TEXT, QUESTIONERS_MAX, begin_meeting, node_questions};
 pub use context::{CommandContext, REDIS_VERSION};
 pub use following::parse_replica_of;
 pub use info::{hottest_keys, info_at_once, largest_keys, record_traffic, spread_refusals, traffic_everywhere};

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use bytes::BytesMut;
+use kvorum_control::bootstrap::Newcomer;
 use kvorum_protocol::{ReadLimits, RequestReader};
 use kvorum_runtime::task::{self, Place, Spawn};
 use tokio::sync::oneshot;
@@ -80,7 +81,7 @@ impl Open {
         drop(conversation);
         let asker = stream.into_tcp().filter(|_| is_kept);
         if let Some(address) = meets {
-            registered.shared.meeting.send_replace(Some(Meeting { address, asker }));
+            registered.shared.meeting.send_replace(Some(Meeting { address, newcomer: Newcomer::Stranger, asker }));
         }
     }
 }

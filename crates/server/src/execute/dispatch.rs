@@ -111,6 +111,11 @@ pub fn dispatch(
     if shared.local.is_loading.load(Ordering::Acquire) && !runs_while_loading(row) {
         return Dispatch::Refused { row: Some(row), error: WireError::Loading };
     }
+    if let Some(error) = shared.local.refusal_as_stranger()
+        && !runs_at_stranger(row)
+    {
+        return Dispatch::Refused { row: Some(row), error };
+    }
     if session.client.is_listener()
         && let Some(error) = commands::refusal_to_listener(row, session)
     {
@@ -145,6 +150,17 @@ fn runs_while_loading(row: &Row) -> bool {
     let Run::Node(command) = row.run else { return false };
     matches!(command, Auth | Client(_) | Command(_) | Hello | Info | Quit | Reset | Select | Transaction(_))
         || matches!(command, Config(ConfigCommand::Get) | Cluster(ClusterCommand::Peer))
+}
+
+/// What an operator needs to look at the node, save its keys and stop it. § Not the slot map, from which a cluster client
+/// would learn that this node has all keys.
+#[cold]
+fn runs_at_stranger(row: &Row) -> bool {
+    use NodeCommand::{Acl, Bgsave, Cluster, Config, Lastsave, Ping, Replconf, Save, Shutdown, Sync};
+    let Run::Node(command) = row.run else { return false };
+    runs_while_loading(row)
+        || matches!(command, Acl(_) | Bgsave | Config(_) | Lastsave | Ping | Replconf | Save | Shutdown | Sync)
+        || matches!(command, Cluster(ClusterCommand::Info | ClusterCommand::Kvorum | ClusterCommand::Myid))
 }
 
 fn dispatch_in_transaction(
@@ -243,7 +259,8 @@ fn is_named(args: &Args<'_>, names: &[&[u8]]) -> bool {
 
 fn is_held_back(row: &Row, args: &Args<'_>, paused: Paused, shared: &Shared) -> bool {
     match paused {
-        Paused::All => true,
+        // The calls of other nodes wait in `commands/cluster/node_calls.rs`, unless they cannot wait.
+        Paused::All => !matches!(row.run, Run::Node(NodeCommand::Cluster(ClusterCommand::Peer))),
         Paused::Writes => match row.run {
             Run::Node(NodeCommand::Publish(_)) => true,
             Run::Node(NodeCommand::Eval(source)) => {

@@ -51,7 +51,9 @@ pub fn argument_bytes(args: &Args<'_>) -> usize {
 /// refused write certainly does not happen.
 #[inline]
 pub fn refusal_at(group: &Group, target: Target, args: &Args<'_>, local: &LocalNode) -> Option<WireError> {
-    if target.is_joint && !local.has_single_group() {
+    if let Some(error) = local.refusal_as_stranger() {
+        Some(error)
+    } else if target.is_joint && !local.has_single_group() {
         Some(local.advise(WireError::CrossSlot))
     } else if group.is_following() {
         if is_write(target.row) {
@@ -72,7 +74,9 @@ pub fn refusal_at(group: &Group, target: Target, args: &Args<'_>, local: &LocalN
 
 /// [`refusal_at`] for FLUSHALL and FLUSHDB.
 pub fn refusal_of_flush(group: &Group, local: &LocalNode) -> Option<WireError> {
-    if group.is_following() {
+    if let Some(error) = local.refusal_as_stranger() {
+        Some(error)
+    } else if group.is_following() {
         Some(WireError::Following)
     } else if group.refuses_writes() {
         Some(WireError::DiskFull)

@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 
 use bytes::Bytes;
 use kvorum_config::{Config, ConfigTable};
+use kvorum_control::bootstrap::Newcomer;
 use kvorum_control::plane::{ControlPlane, sample_metrics};
 use kvorum_runtime::clock::{Boottime, Timestamp};
 use kvorum_runtime::metrics::{StageTimes, WriteStage};
@@ -105,6 +106,7 @@ pub struct Shared {
 #[derive(Debug)]
 pub struct Meeting {
     pub address: Address,
+    pub newcomer: Newcomer,
     /// The connection of the client that sent CLUSTER MEET, if it still waits for the reply.
     pub asker: Option<std::net::TcpStream>,
 }

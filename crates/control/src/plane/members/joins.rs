@@ -46,27 +46,43 @@ impl Members {
     /// is the encoded set of groups whose replicas the node is about to discard.
     pub async fn join(&self, op: &[u8], newcomer: Newcomer, held: Option<&[u8]>) -> Result<Vec<u8>, JoinFailure> {
         let decoded = self.check_join(op, newcomer)?;
+        let MetaOp::Join { node, info, .. } = &decoded else {
+            return Err(JoinFailure::Refused("not a join".to_owned()));
+        };
         if let Some(held) = held {
             let held = postcard::from_bytes(held).map_err(JoinFailure::refused)?;
             self.check_spared(&held, "this node").await?;
         }
         // Skip the check for a returning node with storage in memory, whose replicas ended with its process.
         if newcomer == Newcomer::Stranger || self.replicas.topology().storage() == Storage::Disk {
-            self.check_holder_spared(&decoded).await?;
+            self.check_holder_spared(&info.address(), Some(*node)).await?;
         }
         match self.admit(&decoded).await {
             Some(outcome) => outcome?,
             None => self.admit_elsewhere(op, newcomer).await?,
         }
-        let MetaOp::Join { node, .. } = decoded else { return Err(JoinFailure::Refused("not a join".to_owned())) };
         let mut topologies = self.replicas.newest_topologies();
         let knows =
-            |topology: &Option<Arc<Topology>>| topology.as_ref().is_some_and(|known| known.node(node).is_some());
+            |topology: &Option<Arc<Topology>>| topology.as_ref().is_some_and(|known| known.node(*node).is_some());
         match tokio::time::timeout(COMMIT_WAIT_MAX, topologies.wait_for(knows)).await {
             Ok(Ok(_)) => Ok(self.replicas.newest_topology().encode()),
             Ok(Err(_)) | Err(_) => {
                 Err(JoinFailure::Later("this node has not heard yet that it is a member".to_owned()))
             }
+        }
+    }
+
+    /// Whether a node that returns at `address` could be admitted now. It asks before it stops in order to join.
+    pub async fn check_admission(&self, address: &Address) -> Result<(), JoinFailure> {
+        // § Two clusters that list each other must not both give themselves up.
+        if self.reports.is_stranger() {
+            Err(JoinFailure::later("it does not serve its own cluster either"))
+        } else if !self.routes.is_led(GroupId::META) {
+            Err(JoinFailure::later("the meta group has no leader now"))
+        } else if self.replicas.topology().storage() == Storage::Disk {
+            self.check_holder_spared(address, None).await
+        } else {
+            Ok(())
         }
     }
 
@@ -150,10 +166,9 @@ impl Members {
 
     /// § Checks that the member whose address the newcomer takes can be spared. That member is forgotten at once, with
     /// its votes and its data, and even a member that was given up may hold a group's only replica.
-    async fn check_holder_spared(&self, join: &MetaOp) -> Result<(), JoinFailure> {
-        let MetaOp::Join { node, info, .. } = join else { return Ok(()) };
+    async fn check_holder_spared(&self, address: &Address, joiner: Option<NodeId>) -> Result<(), JoinFailure> {
         let topology = self.replicas.newest_topology();
-        let Some(holder) = topology.node_at(&info.address()).filter(|holder| holder != node) else { return Ok(()) };
+        let Some(holder) = topology.node_at(address).filter(|holder| Some(*holder) != joiner) else { return Ok(()) };
         let held = topology.replicas_on(holder).map(|(group, _)| group).collect_tree();
         let spared = self.check_spared(&held, &format!("node {holder}, whose address this is,")).await;
         spared.map_err(|reason| JoinFailure::Later(format!("{reason}; bring it back, or join at another address")))

@@ -17,6 +17,9 @@ use crate::plane::members::joins::check_given_up;
 use crate::plane::members::removal::leaves_already;
 use crate::plane::peers::CALL_ANSWER_WAIT_MAX;
 
+/// The call by which a stranger asks whether it could rejoin now. The second word is its client address.
+pub const ADMITS: &[u8] = b"ADMITS";
+
 /// How many times a node that was told to join tries before it gives up.
 const JOIN_ATTEMPTS: u32 = 20;
 const JOIN_PAUSE: Duration = Duration::from_millis(500);
@@ -57,6 +60,11 @@ impl Members {
             Ok(Probe::Member { .. }) => Ok(()),
             Ok(_) | Err(_) => Err(Failure(format!("{address} is not in a cluster"))),
         }
+    }
+
+    /// Whether the cluster of `member` could admit a node at the address `own` now.
+    pub async fn check_admission_at(&self, member: &Address, own: &Address) -> Result<(), Failure> {
+        ask_at(member, &self.peers.outside_caller(), &[ADMITS, own.to_string().as_bytes()]).await.map(drop)
     }
 
     /// Whether the cluster at `address` would accept this node, which was started with these flags.
@@ -114,17 +122,18 @@ async fn ask_at(address: &Address, caller: &Caller, words: &[&[u8]]) -> Result<V
 pub async fn join_other(
     config: &FormationConfig,
     own: NodeId,
+    newcomer: Newcomer,
     replicas: Option<u32>,
     address: &Address,
 ) -> Result<NodeRecord, String> {
     if is_unknown_at(address, &config.caller(KeyState::Missing), own).await {
-        let record = join_as(own, config, replicas, address).await?;
+        let record = join_as(own, newcomer, config, replicas, address).await?;
         // Two copies may join at once. Keep the id only if it was registered with this node's address.
         if record.info() == Some(&config.info) {
             return Ok(record);
         }
     }
-    join_as(NodeId::random(), config, replicas, address).await
+    join_as(NodeId::random(), newcomer, config, replicas, address).await
 }
 
 /// Whether the member at `address` reports that its cluster has never had this node.
@@ -138,6 +147,7 @@ async fn is_unknown_at(address: &Address, caller: &Caller, node: NodeId) -> bool
 
 async fn join_as(
     node: NodeId,
+    newcomer: Newcomer,
     config: &FormationConfig,
     replicas: Option<u32>,
     address: &Address,
@@ -146,7 +156,7 @@ async fn join_as(
     let op = MetaOp::Join { node, info: config.info.clone(), settings };
     let mut last = String::new();
     for _ in 0..JOIN_ATTEMPTS {
-        match formation::join(&op, Newcomer::Stranger, &BTreeSet::new(), config, KeyState::Missing, address).await {
+        match formation::join(&op, newcomer, &BTreeSet::new(), config, KeyState::Missing, address).await {
             Ok((topology, key)) => return Ok(NodeRecord::of_joiner(node, topology, key)),
             Err(JoinFailure::Refused(reason)) => return Err(reason),
             Err(JoinFailure::Later(reason)) => last = reason,

@@ -3,6 +3,7 @@
 //! | subject | files |
 //! |---|---|
 //! | adding and removing servers | `joins`, `meeting`, `removal` |
+//! | a lone node at a member's address | `claims` |
 //! | listing proxies | `roster` |
 //! | the number of groups | `group_count` |
 //! | nodes at another address, and copies of a node | `addresses`, `copies` |
@@ -10,6 +11,7 @@
 //! | replicas that have lost entries, or their memory | `rollback`, `recovery` |
 
 mod addresses;
+mod claims;
 mod copies;
 mod ended_groups;
 mod group_count;
@@ -22,8 +24,9 @@ mod removal;
 mod rollback;
 mod roster;
 
+pub use claims::{CLAIM, CLAIM_WAIT};
 pub use copies::{check_no_copy, check_no_copy_over};
 pub(super) use handle::Members;
-pub use meeting::join_other;
+pub use meeting::{ADMITS, join_other};
 pub(super) use recovery::Recovery;
 pub use recovery::ReplicaReport;

@@ -63,11 +63,13 @@ impl Readiness {
         self.first_readiness.has_passed()
     }
 
-    pub(super) fn check_unity(&self) -> Result<(), NotReady> {
+    /// The error says why this node serves no data, and what to do.
+    pub fn check_unity(&self) -> Result<(), NotReady> {
         match self.reports.unity() {
             Unity::Whole => Ok(()),
             Unity::Unknown => Err(NotReady::AsksListed),
             Unity::SplitFrom(address) => Err(NotReady::Split(address)),
+            Unity::ClaimedBy(address) => Err(NotReady::Claimed(address)),
         }
     }
 

@@ -12,6 +12,12 @@ pub enum NotReady {
     AsksListed,
     #[error("the listed node {0} is in another cluster, with other data. {advice}", advice = SPLIT_ADVICE)]
     Split(Address),
+    #[error(
+        "the cluster of {0} has a member at this node's address, so this node serves no data of its own. Without keys it \
+         rejoins that cluster as soon as it can. Otherwise save the keys with `kvorum backup` if you need them, stop the \
+         node, move its data directory away, and start it again"
+    )]
+    Claimed(Address),
     #[error("the meta group has not logged this node's cluster-wide settings yet")]
     UnloggedFlags,
     #[error("{AWAITS_SOURCE}")]

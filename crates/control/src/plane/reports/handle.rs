@@ -1,11 +1,13 @@
 //! The state that the reports share.
 
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 
 use arc_swap::ArcSwap;
 use kvorum_runtime::collections::SortedMap;
 use kvorum_topology::{FarPeer, GroupId};
 use parking_lot::Mutex;
+use tokio::sync::watch;
 
 use crate::plane::meta::Meta;
 use crate::plane::peers::Peers;
@@ -24,7 +26,9 @@ pub struct Reports {
     pub(super) settings: Arc<ClusterSettings>,
     /// The replication progress of the groups that this node leads.
     pub(super) progress: ArcSwap<SortedMap<GroupId, GroupProgress>>,
-    pub(super) unity: Mutex<Unity>,
+    pub(super) unity: watch::Sender<Unity>,
+    /// Follows `unity`, for the check on every request.
+    pub(super) is_stranger: AtomicBool,
     /// The farthest peer, if it is too far for the election timeouts.
     pub(super) far_peer: Mutex<Option<FarPeer>>,
 }
@@ -44,7 +48,8 @@ impl Reports {
             meta: meta.clone(),
             settings: settings.clone(),
             progress: ArcSwap::default(),
-            unity: Mutex::default(),
+            unity: watch::Sender::default(),
+            is_stranger: AtomicBool::new(false),
             far_peer: Mutex::default(),
         }
     }

@@ -20,4 +20,4 @@ mod status;
 pub(super) use handle::Reports;
 pub use led_groups::LedGroup;
 pub use slot_loads::SlotLoad;
-pub(super) use splits::Unity;
+pub use splits::Unity;

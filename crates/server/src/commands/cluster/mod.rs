@@ -9,6 +9,7 @@ mod slot_stats;
 mod slots;
 mod subcommands;
 
+pub use node_calls::begin_meeting;
 pub use node_questions::{PROTECTED_MODE_TEXT, QUESTIONERS_MAX};
 pub use slots::key_slot as parse_key_slot;
 pub use subcommands::run;

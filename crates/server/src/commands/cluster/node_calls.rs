@@ -11,7 +11,7 @@ use kvorum_command::acl::DEFAULT_USER;
 use kvorum_config::Secret;
 use kvorum_control::bootstrap::{Answer, Call, Callee, JoinFailure, Newcomer, Origin, Proof, ProxyRequest};
 use kvorum_control::files::acl_hash;
-use kvorum_control::plane::{ControlPlane, check_resolvable};
+use kvorum_control::plane::{ADMITS, CLAIM, ControlPlane, Unity, check_resolvable};
 use kvorum_protocol::slot::Spread;
 use kvorum_protocol::{Args, Reply};
 use kvorum_runtime::feature::Feature;
@@ -90,8 +90,25 @@ pub async fn answer_sealed(args: &Args<'_>, origin: Origin, callee: &mut Callee,
         return;
     };
     let words: Vec<&[u8]> = call.words.iter().map(Vec::as_slice).collect();
+    // § A node that has just started pauses its clients until it knows whether it is a stranger. These two calls tell
+    // it so, and all others must wait too, or a node or a proxy could join it meanwhile.
+    if !matches!(words[..], [CLAIM | b"HERE", ..]) {
+        shared.pause.wait().await;
+    }
+    let control = &shared.local.control;
     let body = match (Trust::of(&call, origin, shared), &words[..]) {
         _ if shared.local.control.replicas.is_proxy() => Some(Err(NOT_A_SERVER.to_owned())),
+        (Trust::Full, [CLAIM, member]) => {
+            let heard = parse_address(member).and_then(|member| Ok(control.reports.hear_claim(member)?));
+            Some(heard.map(|()| Vec::new()).map_err(|error| format!("ERR {error}")))
+        }
+        (Trust::Full, [ADMITS, address]) => Some(check_admission(address, control).await.map(|()| Vec::new())),
+        // § Nobody may join a claimed node, which could then no longer rejoin.
+        (Trust::Full, [b"PROBE" | b"TERMS" | b"JOIN" | ProxyRequest::WORD, ..])
+            if matches!(control.reports.unity(), Unity::ClaimedBy(_)) =>
+        {
+            shared.local.refusal_as_stranger().map(|error| Err(error.to_string()))
+        }
         // § A proxy is handed the cluster key, so it needs the same trust as a server that joins.
         (Trust::Full, [ProxyRequest::WORD, request]) if !shared.local.is_loading.load(Ordering::Acquire) => Some(
             shared.local.control.members.admit_proxy(request, origin.remote).await.map_err(|failure| failure.reply()),
@@ -144,7 +161,7 @@ async fn answer(words: &[&[u8]], trust: Trust, shared: &Shared) -> Option<Result
         (b"JOIN", [op, held @ ..]) if held.len() <= 2 => {
             return Some(join(op, held, control).await.map_err(|failure| failure.reply()));
         }
-        (b"MEET", [address]) => follow_invitation(&String::from_utf8_lossy(address), shared).await.map(|()| Vec::new()),
+        (b"MEET", [address]) => follow_invitation(address, shared).await.map(|()| Vec::new()),
         _ => return None,
     };
     Some(outcome.map_err(|error| format!("ERR {error}")))
@@ -157,9 +174,22 @@ async fn join(op: &[u8], held: &[&[u8]], control: &ControlPlane) -> Result<Vec<u
     control.members.join(op, Newcomer::of_word(held.get(1).copied()), held.first().copied()).await
 }
 
-/// Checks everything first, because the inviting node is answered before this one joins.
-async fn follow_invitation(address: &str, shared: &Shared) -> Result<(), String> {
-    let address = Address::parse(address).ok_or_else(|| format!("'{address}' is not HOST:PORT"))?;
+fn parse_address(word: &[u8]) -> Result<Address, String> {
+    let text = String::from_utf8_lossy(word);
+    Address::parse(&text).ok_or_else(|| format!("'{text}' is not HOST:PORT"))
+}
+
+async fn check_admission(address: &[u8], control: &ControlPlane) -> Result<(), String> {
+    control.members.check_admission(&parse_address(address)?).await.map_err(|failure| failure.reply())
+}
+
+async fn follow_invitation(address: &[u8], shared: &Shared) -> Result<(), String> {
+    begin_meeting(parse_address(address)?, Newcomer::Stranger, shared).await
+}
+
+/// Has this node give up its own cluster for that of the member at `address`. Checks everything first, because the node
+/// stops before it joins.
+pub async fn begin_meeting(address: Address, newcomer: Newcomer, shared: &Shared) -> Result<(), String> {
     shared.config.check_cluster(2, shared.config.replica_count())?;
     shared.local.control.members.check_meeting(&address).await?;
     let config = &shared.config;
@@ -170,6 +200,6 @@ async fn follow_invitation(address: &str, shared: &Shared) -> Result<(), String>
         .members
         .check_terms_and_storage_at(&address, config.groups, config.replicas, config.storage, &spread)
         .await?;
-    shared.meeting.send_replace(Some(Meeting { address, asker: None }));
+    shared.meeting.send_replace(Some(Meeting { address, newcomer, asker: None }));
     Ok(())
 }
