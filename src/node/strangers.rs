@@ -4,8 +4,8 @@
 //! § A node keeps its first clients waiting while it may be about to find out. That includes every node that has just
 //! founded a cluster alone, since an empty directory does not show whether a member ran there before.
 //!
-//! § A claim is stored, so that it holds after a restart at which the claiming cluster is silent. The file `claimed` has
-//! one line: the id of this node's own cluster, a blank, and the address of a member of the other.
+//! § A claim is stored, so that it holds after a restart at which the claiming cluster is silent. The file `claimed`
+//! has one line: the id of this node's own cluster, a blank, and the address of a member of the other.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -25,6 +25,9 @@ use super::{NodeError, host_towards};
 const CLAIM_FILE: &str = "claimed";
 /// Longer than the wait for a claim, and than the first calls to the listed addresses.
 const HOLD_MAX: Duration = Duration::from_secs(10);
+/// The further wait for a claim once another cluster has dialled the peer port. § That proves nothing, so it may only
+/// delay clients.
+const DIALLED_WAIT_MAX: Duration = Duration::from_secs(5);
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
 /// Starts a server's tasks. Call it before clients are accepted.
@@ -61,6 +64,11 @@ pub fn watch_list(
     let shared = shared.clone();
     background.start(async move {
         tokio::time::sleep(claim_wait).await;
+        if !claim_wait.is_zero() && shared.local.control.peers.has_refused_node() {
+            drop(
+                tokio::time::timeout(DIALLED_WAIT_MAX, unities.wait_for(|unity| unity.other_member().is_some())).await,
+            );
+        }
         // The sender is in `shared`.
         drop(unities.wait_for(|unity| *unity != Unity::Unknown).await);
         shared.pause.end();

@@ -157,7 +157,7 @@ fn ci_nodes_found_no_cluster_beside_the_data_of_redis() {
 fn ci_a_new_node_neither_joins_nor_becomes_a_standby_beside_a_dump() {
     let mut cluster = Cluster::start(1, &[]);
     let member = cluster.nodes[0].address().to_string();
-    for flags in [["--join", &member], ["--standby-of", &member]] {
+    for flags in [["--join", &member], ["--standby-of", &format!("redis://{member}")]] {
         let index = cluster.add(&flags);
         let node = &mut cluster.nodes[index];
         let path = leave_file(node, "dump.rdb", &rdb(&records(3)));

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::{IpAddr, SocketAddr};
-use std::sync::atomic::{AtomicU16, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU16, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -138,6 +138,7 @@ pub struct Shared {
     pub(super) handshakes: Arc<Semaphore>,
     pub(super) hint: Mutex<Option<Bytes>>,
     pub(super) refusals: Mutex<Throttle>,
+    pub(super) has_refused_node: AtomicBool,
     pub(super) messages: MessageInbox,
     pub(super) messages_dropped: metrics::Counter,
     pub(super) opened_channels: (mpsc::Sender<Channel>, tokio::sync::Mutex<mpsc::Receiver<Channel>>),
@@ -192,6 +193,7 @@ impl Transport {
             handshakes: Arc::new(Semaphore::new(HANDSHAKES_MAX)),
             hint: Mutex::default(),
             refusals: Mutex::default(),
+            has_refused_node: AtomicBool::new(false),
             messages: MessageInbox::default(),
             messages_dropped: PubsubMetrics::default().messages_dropped,
             opened_channels: (opened_channels, accepted_channels.into()),
@@ -216,6 +218,11 @@ impl Transport {
 
     pub fn key_state(&self) -> KeyState {
         *self.shared.key.lock()
+    }
+
+    /// Whether a node has dialled this one and failed the handshake, as a member of another cluster does.
+    pub fn has_refused_node(&self) -> bool {
+        self.shared.has_refused_node.load(Ordering::Relaxed)
     }
 
     /// Sets the key state for new connections. § The node file must already hold it, since peers assume it is stored.

@@ -2,6 +2,7 @@
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use arc_swap::ArcSwapOption;
@@ -259,14 +260,15 @@ async fn serve(shared: &Arc<Shared>, mut stream: Stream, from: SocketAddr, place
         Err(LinkError::Inquiry) => (),
         Err(LinkError::Refused(_)) if is_refusal_usual => (),
         Err(error) => {
+            // Probably a peer that is stopping, a port scan or a health check.
+            let is_idle = matches!(error, LinkError::Io(_) | LinkError::HandshakeTimedOut(_));
+            shared.has_refused_node.fetch_or(!is_idle, Ordering::Relaxed);
             let text = error.to_string();
             if shared.refusals.lock().admits(&text, Instant::now()) {
-                match error {
-                    // Probably a peer that is stopping, a port scan or a health check.
-                    LinkError::Io(_) | LinkError::HandshakeTimedOut(_) => {
-                        tracing::info!(%from, error = text, "a connection to the peer port came to nothing");
-                    }
-                    _ => tracing::warn!(%from, error = text, "a peer's connection was not accepted"),
+                if is_idle {
+                    tracing::info!(%from, error = text, "a connection to the peer port came to nothing");
+                } else {
+                    tracing::warn!(%from, error = text, "a peer's connection was not accepted");
                 }
             }
         }

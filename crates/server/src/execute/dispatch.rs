@@ -152,8 +152,8 @@ fn runs_while_loading(row: &Row) -> bool {
         || matches!(command, Config(ConfigCommand::Get) | Cluster(ClusterCommand::Peer))
 }
 
-/// What an operator needs to look at the node, save its keys and stop it. § Not the slot map, from which a cluster client
-/// would learn that this node has all keys.
+/// What an operator needs to look at the node, save its keys and stop it. § Not the slot map, from which a cluster
+/// client would learn that this node has all keys.
 #[cold]
 fn runs_at_stranger(row: &Row) -> bool {
     use NodeCommand::{Acl, Bgsave, Cluster, Config, Lastsave, Ping, Replconf, Save, Shutdown, Sync};

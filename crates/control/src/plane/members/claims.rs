@@ -4,8 +4,8 @@
 //!
 //! § A claim is believed only from a caller that could also send `CLUSTER MEET`, and never by a node that has peers.
 //!
-//! § The lone node has no cluster key, so a claim proves the password, as `add-node` does. It is sent only to an address
-//! in the topology, and only after that address has rejected the key.
+//! § The lone node has no cluster key, so a claim proves the password, as `add-node` does. It is sent only to an
+//! address in the topology, and only after that address has rejected the key.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -24,8 +24,8 @@ use crate::plane::peers::CALL_WAIT_MAX;
 
 /// The first word of the call. The second is the caller's client address.
 pub const CLAIM: &[u8] = b"CLAIM";
-/// How long a node that has just founded a cluster alone keeps its clients waiting. § A claim must arrive within this
-/// time, so it spans several calls.
+/// How long a node that has just founded a cluster alone keeps its clients waiting. § A cluster must call or dial within
+/// this time, so it spans several intervals.
 pub const CLAIM_WAIT: Duration = CALL_INTERVAL.saturating_mul(5);
 
 const CALL_INTERVAL: Duration = Duration::from_millis(100);

@@ -21,6 +21,11 @@ impl Peers {
         self.transport.peers()
     }
 
+    /// Whether a node that is not accepted as a peer has dialled this one.
+    pub fn has_refused_node(&self) -> bool {
+        self.transport.has_refused_node()
+    }
+
     /// Servers that this node is connected to, and itself.
     pub fn reachable(&self) -> BTreeSet<NodeId> {
         let peers = self.states();

@@ -3,9 +3,10 @@
 //! A node that was once started with no directory and no list has founded its own cluster. Clients that are spread over
 //! such nodes would see different data, and all get the same lock.
 //!
-//! § A node is a stranger once another cluster has claimed it (`members/claims.rs`). It is also one while it is *split*:
-//! another cluster is at a listed address, and its own holds no majority of the list. A stranger is not ready and serves
-//! no data. `node/strangers.rs` has it rejoin if it has no keys. Only the operator can choose to give up keys.
+//! § A node is a stranger once another cluster has claimed it (`members/claims.rs`). It is also one while it is
+//! *split*: another cluster is at a listed address, and its own holds no majority of the list. A stranger is not ready
+//! and serves no data. `node/strangers.rs` has it rejoin if it has no keys. Only the operator can choose to give up
+//! keys.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -76,8 +77,8 @@ impl Reports {
         self.unity.borrow().other_member().cloned()
     }
 
-    /// Takes the claim of the cluster that `member` is in. § A node with peers refuses it, so that a forgotten node of an
-    /// earlier cluster cannot take down the cluster that has its addresses now.
+    /// Takes the claim of the cluster that `member` is in. § A node with peers refuses it, so that a forgotten node of
+    /// an earlier cluster cannot take down the cluster that has its addresses now.
     pub fn hear_claim(&self, member: Address) -> Result<(), Failure> {
         if self.replicas.newest_topology().nodes().len() > 1 {
             return Err(Failure("this node has peers of its own".to_owned()));
