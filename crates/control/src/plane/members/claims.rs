@@ -20,12 +20,12 @@ use kvorum_topology::Address;
 
 use crate::bootstrap::{Caller, WRONG_KEY};
 use crate::plane::members::handle::Members;
-use crate::plane::peers::CALL_WAIT_MAX;
+use crate::plane::peers::CALL_ANSWER_WAIT_MAX;
 
 /// The first word of the call. The second is the caller's client address.
 pub const CLAIM: &[u8] = b"CLAIM";
-/// How long a node that has just founded a cluster alone keeps its clients waiting. § A cluster must call or dial within
-/// this time, so it spans several intervals.
+/// How long a node that has just founded a cluster alone keeps its clients waiting. § A cluster must call or dial
+/// within this time, so it spans several intervals.
 pub const CLAIM_WAIT: Duration = CALL_INTERVAL.saturating_mul(5);
 
 const CALL_INTERVAL: Duration = Duration::from_millis(100);
@@ -78,5 +78,5 @@ impl Members {
 
 /// Makes a call, and returns the text of its error reply if it gets one.
 async fn refusal_of(caller: &Caller, address: &Address, words: &[&[u8]]) -> Option<String> {
-    tokio::time::timeout(CALL_WAIT_MAX, caller.call(address, words)).await.ok()?.ok()?.body.err()
+    tokio::time::timeout(CALL_ANSWER_WAIT_MAX, caller.call(address, words)).await.ok()?.ok()?.body.err()
 }

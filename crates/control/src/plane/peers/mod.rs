@@ -23,4 +23,4 @@ pub(super) use discovered_peers::{MemberList, Witness};
 pub(super) use handle::{CALL_ANSWER_WAIT_MAX, Contact, Peers, set_peers};
 pub use inbox::{PeerInbox, Question};
 pub use presence::check_resolvable;
-pub(super) use presence::{CALL_WAIT_MAX, call_with_presence, check_reachable};
+pub(super) use presence::{CALL_WAIT_MAX, call_with_presence, call_with_presence_within, check_reachable};

@@ -53,8 +53,18 @@ pub(in crate::plane) async fn call_with_presence(
     caller: &Caller,
     address: &Address,
 ) -> Option<Presence> {
+    call_with_presence_within(CALL_WAIT_MAX, own, caller, address).await
+}
+
+/// [`call_with_presence`] with another time limit.
+pub(in crate::plane) async fn call_with_presence_within(
+    wait_max: Duration,
+    own: &Presence,
+    caller: &Caller,
+    address: &Address,
+) -> Option<Presence> {
     let own = postcard::to_vec(own).expect("an address encodes");
-    let answer = tokio::time::timeout(CALL_WAIT_MAX, caller.call(address, &[b"HERE", &own])).await;
+    let answer = tokio::time::timeout(wait_max, caller.call(address, &[b"HERE", &own])).await;
     postcard::from_bytes(&answer.ok()?.ok()?.body.ok()?).ok()
 }
 

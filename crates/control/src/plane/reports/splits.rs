@@ -20,7 +20,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use crate::plane::failure::Failure;
-use crate::plane::peers::{CALL_WAIT_MAX, call_with_presence};
+use crate::plane::peers::{CALL_ANSWER_WAIT_MAX, call_with_presence_within};
 use crate::plane::reports::handle::Reports;
 
 const PAUSE_MIN: Duration = Duration::from_millis(250);
@@ -152,7 +152,8 @@ impl Reports {
             return Holder::Own;
         }
         let own = self.peers.presence();
-        match call_with_presence(&own, &self.peers.outside_caller(), address).await {
+        // § A node serves once its first calls have ended, so a slow answer must not pass for none.
+        match call_with_presence_within(CALL_ANSWER_WAIT_MAX, &own, &self.peers.outside_caller(), address).await {
             // The list has another name for a member.
             Some(found) if found.cluster == own.cluster => Holder::Own,
             Some(_) => {
@@ -173,7 +174,7 @@ impl Reports {
     /// Whether the node at `address` says that it is in no cluster yet.
     async fn finds_new_node_at(&self, address: &Address) -> bool {
         let caller = self.peers.outside_caller();
-        let Ok(Ok(answer)) = tokio::time::timeout(CALL_WAIT_MAX, caller.call(address, &[b"PROBE"])).await else {
+        let Ok(Ok(answer)) = tokio::time::timeout(CALL_ANSWER_WAIT_MAX, caller.call(address, &[b"PROBE"])).await else {
             return false;
         };
         answer
