@@ -440,6 +440,7 @@ pub fn example() -> ClusterStatus {
         lag_entries: lag,
         stalled_seconds: None,
         lost_entries: false,
+        evicted_keys: None,
     };
     let group = |number, leader: Option<u32>, slot_count, slot_ranges| GroupStatus {
         id: number,

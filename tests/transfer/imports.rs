@@ -6,12 +6,33 @@ use std::process::Stdio;
 
 use kvorum::command::rdb_file::check_any_bytes;
 
+use crate::harness::queries::say;
 use crate::harness::sample::{LIBRARY, ask};
 use crate::harness::transfer::{backed_up, fail, kvorum, rdb, rdb_string, string_record, succeed};
 use crate::harness::{Cluster, LONG_WAIT, Reply, eventually};
 
 fn numbered_records(count: usize) -> Vec<u8> {
     (0..count).flat_map(|number| string_record(&format!("key{number}"), &number.to_string())).collect()
+}
+
+#[test]
+#[ignore = "ci"]
+fn ci_an_import_into_a_cache_says_how_many_keys_were_evicted() {
+    const KEY_COUNT: usize = 4000;
+    // No node has a replica of every group.
+    let cluster = Cluster::start(3, &["--replicas", "2", "--maxmemory", "2mb", "--maxmemory-policy", "allkeys-lru"]);
+    let records = (0..KEY_COUNT).flat_map(|number| string_record(&format!("key{number}"), &"v".repeat(1000)));
+    fs::write(cluster.directory().join("dump.rdb"), rdb(&records.collect::<Vec<_>>())).unwrap();
+    // The second import must not count the evictions of the first.
+    for _ in 0..2 {
+        let report = succeed(&cluster, &["import", "dump.rdb"]);
+        let (_, line) = report.split_once("The cluster was full, and evicted ").expect(&report);
+        let evicted: usize = line.split(' ').next().unwrap().replace(',', "").parse().unwrap();
+        let kept: usize = cluster.nodes.iter().map(|node| say(node, "DBSIZE").parse::<usize>().unwrap()).sum();
+        // On a busy machine, a leader may evict its last few keys after the import has ended.
+        assert!((KEY_COUNT - KEY_COUNT / 50..=KEY_COUNT).contains(&(evicted + kept)), "{kept} are kept. {report}");
+        cluster.nodes.iter().for_each(|node| assert_eq!(say(node, "FLUSHALL"), "OK"));
+    }
 }
 
 #[test]

@@ -314,4 +314,7 @@ pub struct ReplicaStatus {
     /// The replica has lost entries that it acknowledged, and has to be rebuilt.
     #[serde(default)]
     pub lost_entries: bool,
+    /// The keys that the replica has evicted since it started; `None` if its node does not answer.
+    #[serde(default)]
+    pub evicted_keys: Option<u64>,
 }

@@ -9,6 +9,7 @@ use kvorum_control::files::CarriedSettings;
 use super::check::{Existing, Findings, check};
 use super::dump::Dump;
 use super::error::{TransferError, keys};
+use super::evictions::Evictions;
 use super::indexes::FoundIndexes;
 use super::load::{Tally, load_keys, load_libraries};
 use super::prefixes::list_prefixes;
@@ -78,6 +79,7 @@ pub fn import(flags: &ImportFlags, access: &Access) -> Result<String, String> {
     let flag = if flags.replace { "--replace" } else { "--keep-existing" };
     let advice = format!("Remove the cause, then run it again with {flag}.");
     let mut tally = Tally::default();
+    let evictions = Evictions::ask(&mut target);
     for dump in &dumps {
         load_keys(dump, &findings, flags.existing(), &mut target, &mut tally)
             .map_err(|error| format!("{error}\nThe import stopped after {}. {advice}", keys(tally.written)))?;
@@ -90,6 +92,8 @@ pub fn import(flags: &ImportFlags, access: &Access) -> Result<String, String> {
         .indexes
         .create(flags.existing(), &mut target)
         .map_err(|error| format!("{error}\n{text}The import may have left out some search indexes. {advice}"))?;
+    // After the indexes, which take memory too, and before the users, which may end this user's access.
+    text += &Evictions::report_since(evictions, &mut target);
     if let Some(settings) = settings {
         restore_settings(&settings, access, &mut target)
             .map_err(|error| format!("{error}\n{text}The import may have left out some users or settings. {advice}"))?;

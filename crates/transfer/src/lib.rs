@@ -8,6 +8,7 @@
 //! | `recover`, `images` | a backup from data directories; writing keys that this process holds |
 //! | `in_process` | the import that a new node runs for itself |
 //! | `check`, `load` | an import's two passes over its dumps |
+//! | `evictions` | counting the keys that a cluster evicts during an import |
 //! | `prefixes` | listing a source's largest key prefixes |
 //! | `settings` | restoring the users and settings that a backup carries |
 //! | `indexes`, `index_info` | creating the search indexes of a source; reading their definitions from FT.INFO |
@@ -38,6 +39,7 @@ mod destination;
 mod download;
 mod dump;
 mod error;
+mod evictions;
 mod follow;
 mod images;
 mod import;

@@ -70,6 +70,7 @@ async fn answer(control: &Arc<ControlPlane>, kind: Ask, body: &Bytes) -> Vec<u8>
         Ask::SpreadSizes => encode(&control.reports.own_spread_sizes().await),
         Ask::FarPeer => encode(&control.reports.own_far_peer()),
         Ask::CacheUse => encode(&control.reports.own_cache_report()),
+        Ask::Evictions => encode(&control.reports.own_evictions()),
         Ask::Headroom => encode(&None::<()>),
         Ask::History => encode(&*control.replicas.space().history_seconds.lock()),
         Ask::LedGroups => control.reports.encoded_led_groups().await,

@@ -21,15 +21,17 @@ impl Reports {
     pub async fn status(&self) -> ClusterStatus {
         let topology = self.replicas.topology();
         let own_history = *self.replicas.space().history_seconds.lock();
-        let (led, memory, history, conditions, far_peers, caches, spread) = tokio::join!(
+        let (led, memory, history, conditions, far_peers, caches, evictions, spread) = tokio::join!(
             self.led_everywhere(),
             self.memory_everywhere(),
             self.ask_all_nodes(Ask::History, own_history),
             self.ask_all_nodes(Ask::Condition, self.own_condition()),
             Box::pin(self.ask_all_nodes(Ask::FarPeer, self.own_far_peer())),
             Box::pin(self.ask_all_nodes(Ask::CacheUse, self.own_cache_report())),
+            Box::pin(self.ask_all_nodes(Ask::Evictions, self.own_evictions())),
             Box::pin(self.spread_status(&topology))
         );
+        let evictions = evictions.into_values().flatten().collect_tree();
         let meta = topology.meta_members().into_iter().map(|(replica, (node, _))| (replica, node)).collect_tree();
         let all = |info: &GroupInfo| {
             info.replicas.iter().chain(&info.departing).map(|(id, node)| (*id, *node)).collect_tree()
@@ -37,7 +39,7 @@ impl Reports {
         let groups = topology.groups().iter().map(|(group, info)| (*group, all(info)));
         let groups = std::iter::once((GroupId::META, meta)).chain(groups);
         let groups = groups.map(|(group, replicas)| {
-            let status = self.group_status(&topology, group, &replicas, led.get(&group));
+            let status = self.group_status(&topology, group, &replicas, led.get(&group), &evictions);
             GroupStatus { move_trouble: lack_of_space(&topology, &led, group).or(status.move_trouble), ..status }
         });
         let (following, streams) = match self.settings.streams_status().await {
@@ -95,6 +97,10 @@ impl Reports {
         let capacity_bytes = ledger.is_limited().then(|| ledger.balance().expected_capacity_bytes());
         let bounds = capacity_bytes.into_iter().chain((memory.max_bytes > 0).then_some(memory.max_bytes));
         NodeMemory { max_bytes: bounds.min().unwrap_or(0), ..memory }
+    }
+
+    pub(in crate::plane) fn own_evictions(&self) -> Vec<(ReplicaId, u64)> {
+        self.replicas.groups().iter().map(|group| (group.replica(), group.keyspace().counters().evicted)).collect()
     }
 
     pub(in crate::plane) fn own_condition(&self) -> NodeCondition {
@@ -170,6 +176,7 @@ impl Reports {
         id: GroupId,
         replicas: &BTreeMap<ReplicaId, NodeId>,
         led: Option<&LedGroup>,
+        evictions: &BTreeMap<ReplicaId, u64>,
     ) -> GroupStatus {
         // A node with no replica of the group is not told when its leader loses the quorum, so it counts connections.
         let reachable = self.peers.reachable();
@@ -204,6 +211,7 @@ impl Reports {
                     lag_entries: led.filter(|_| is_led).and_then(|led| led.lag.get(replica).copied()),
                     stalled_seconds: known.stalls.get(replica).map(|stall| stall.seconds),
                     lost_entries: known.stalls.get(replica).is_some_and(|stall| stall.lost_entries),
+                    evicted_keys: evictions.get(replica).copied(),
                 })
                 .collect(),
             slot_count: slot_ranges.iter().map(|(first, last)| u32::from(last - first) + 1).sum(),
