@@ -101,7 +101,7 @@ pub use users::{
     FileRecord, REPLACED_PASSWORDS, StoredUser, StoredUsers, USERS_BYTES_MAX, UserChange, UserEdits, UserOutcome,
     UserRules,
 };
-pub use view::{Absent, ClusterShard, ClusterView, Leaderless, PeerTraffic, SlotRange};
+pub use view::{Absent, ClusterShard, ClusterView, Leaderless, PeerTraffic, SlotRange, shown_masters};
 pub use zones::Zones;
 
 /// Why postcard cannot decode a slice of bytes.

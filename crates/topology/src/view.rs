@@ -204,6 +204,12 @@ impl<'a> ClusterView<'a> {
     }
 }
 
+/// The nodes that CLUSTER SLOTS shows as masters. `lost` is that of [`Absent`].
+pub fn shown_masters(topology: &Topology, hints: &Hints, lost: &BTreeSet<NodeId>) -> BTreeSet<NodeId> {
+    let groups: BTreeSet<GroupId> = topology.slots().iter().copied().collect_tree();
+    groups.into_iter().map(|group| owner(topology, hints, lost, group)).collect_tree()
+}
+
 /// The node that is shown as a group's owner. It is always a registered node.
 fn owner(topology: &Topology, hints: &Hints, lost: &BTreeSet<NodeId>, group: GroupId) -> NodeId {
     let heard = hints.leader(group).map(|leader| leader.node).filter(|node| topology.node(*node).is_some());

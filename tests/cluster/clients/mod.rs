@@ -5,6 +5,7 @@ mod databases;
 mod early_clients;
 mod http_keys;
 mod introspection;
+mod new_masters;
 mod replica_reads;
 mod request_limits;
 mod scan_cursors;

@@ -332,6 +332,9 @@ pub enum WireError {
     /// Our own: a command over all keys of the groups led here lost one of them on the way.
     #[error("ERR the groups led by this node changed meanwhile, start again")]
     LeadershipMoved,
+    /// Our own: the client's slot map may lack a master. Cluster clients reload their map after this code.
+    #[error("CLUSTERDOWN the cluster has a new master, so reload the slot map and send this command to all masters")]
+    NewMaster,
     /// Our own: a write over several groups has happened in some of them. `reason` is the error of another one.
     #[error("ERR '{command}' was applied to only some of its keys; the others were refused: {reason}")]
     PartlyDone { command: &'static str, reason: Box<WireError> },

@@ -27,7 +27,7 @@ use crate::commands::search::{check_indexes_can_be_dropped, drop_all_indexes};
 use crate::forward::{Deadline, refusal_of_flush};
 use crate::local_node::LocalNode;
 use crate::per_group::{KeyFilter, ReadAllError, SLICE_KEYS, draw_key, read_led, read_slice};
-use crate::session::{Flow, append_long, growing_reply_bytes_max};
+use crate::session::{Flow, Session, append_long, growing_reply_bytes_max};
 
 /// The reply is no snapshot: a key that is written or deleted meanwhile may or may not be in it.
 pub async fn keys(args: &Args<'_>, context: &mut CommandContext<'_>) {
@@ -35,7 +35,8 @@ pub async fn keys(args: &Args<'_>, context: &mut CommandContext<'_>) {
     let filter = KeyFilter { database: context.session.database, pattern: Some(&args[1]), type_name: None };
     let found = if context.shared.config.cluster_enabled {
         let limits = context.shared.reply_limits();
-        read_whole(limits.local, |groups| find_keys(filter, groups, protocol, &limits)).await
+        let found = read_whole(limits.local, |groups| find_keys(filter, groups, protocol, &limits)).await;
+        context.session.known_masters.check(limits.local).and(found)
     } else {
         across::find_keys(&context.shared.executor(), context.session, filter).await
     };
@@ -121,7 +122,8 @@ async fn find_keys(
 pub async fn database_size(context: &mut CommandContext<'_>) {
     let database = context.session.database;
     let counted = if context.shared.config.cluster_enabled {
-        read_whole(&context.shared.local, |groups| count_keys(groups, database)).await
+        let counted = read_whole(&context.shared.local, |groups| count_keys(groups, database)).await;
+        context.session.known_masters.check(&context.shared.local).and(counted)
     } else {
         across::count_keys(&context.shared.executor(), context.session)
             .await
@@ -201,7 +203,7 @@ pub async fn flush(args: &Args<'_>, database: Option<u8>, context: &mut CommandC
     if !context.shared.config.cluster_enabled {
         return across::flush(database, context).await;
     }
-    match flush_led(&context.shared.local, database, context.session.protocol).await {
+    match flush_led(&context.shared.local, database, context.session).await {
         Flush::Done => finish_flush(database, context).await,
         Flush::Refused(error) => error.reply(context.reply),
         // § Neither OK nor an error would be true.
@@ -238,7 +240,8 @@ enum Flush {
 /// § A second flush of a key would delete writes that were acknowledged after the first. So no slot may change its
 /// group unnoticed between two ops. While no slot is unsettled and none has departed, any move is frozen and adopted by
 /// ops that are queued behind the flushes.
-async fn flush_led(local: &LocalNode, database: Option<u8>, protocol: Protocol) -> Flush {
+async fn flush_led(local: &LocalNode, database: Option<u8>, session: &mut Session) -> Flush {
+    let protocol = session.protocol;
     let mut deadline = Deadline::default();
     // Each group's count of departed slots when the first ops were submitted.
     let mut departed: BTreeMap<GroupId, u64> = BTreeMap::new();
@@ -265,6 +268,9 @@ async fn flush_led(local: &LocalNode, database: Option<u8>, protocol: Protocol) 
             return refused(error);
         }
         if emptied.is_empty() {
+            if let Err(error) = session.known_masters.check(local) {
+                return Flush::Refused(error);
+            }
             departed = groups.iter().map(|group| (group.id(), group.departures())).collect_tree();
         }
         let is_left = |group: &&Arc<Group>| departed.contains_key(&group.id()) && !emptied.contains(&group.id());

@@ -64,7 +64,13 @@ pub async fn scan(args: &Args<'_>, context: &mut CommandContext<'_>) {
         let mut options = parse(args)?;
         options.filter.database = context.session.database;
         if context.shared.config.cluster_enabled {
-            read_all(&context.shared.local, |groups| collect(&options, &context.shared.scan_marks, groups)).await
+            let local = &context.shared.local;
+            let slice = read_all(local, |groups| collect(&options, &context.shared.scan_marks, groups)).await;
+            // From then on, the cursor's mark notices a group that leaves.
+            if options.cursor == 0 {
+                context.session.known_masters.check(local)?;
+            }
+            slice
         } else {
             scan_cluster(&options, ScanScope { command: "scan", key_slot: None }, context).await
         }

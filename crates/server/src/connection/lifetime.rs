@@ -14,7 +14,7 @@ use crate::clients::Client;
 use crate::connection::handshake;
 use crate::connection::placement::Placement;
 use crate::connection::serving::{self, Conversation, Ending};
-use crate::session::{Accepted, Session, Stream};
+use crate::session::{Accepted, KnownMasters, Session, Stream};
 use crate::shared::{Meeting, Shared};
 
 /// Keeps a client in the registry for as long as its connection lives, however that ends.
@@ -41,11 +41,10 @@ pub(super) async fn serve(
     let Registered { client, shared } = &registered;
     // Boxed, because the state of a handshake would stay a part of every connection's task.
     let Some(stream) = Box::pin(handshake::open(accepted, client, shared.local.tls())).await else { return };
-    let conversation = Conversation {
-        session: Session::new(client.clone(), password_needed),
-        buffer: BytesMut::new(),
-        reader: RequestReader::new(ReadLimits::default()),
-    };
+    let mut session = Session::new(client.clone(), password_needed);
+    session.known_masters = KnownMasters::now(&shared.local);
+    let conversation =
+        Conversation { session, buffer: BytesMut::new(), reader: RequestReader::new(ReadLimits::default()) };
     let mut leaving = stay(Box::new(Open { conversation, stream, registered, placement: placement.clone() })).await;
     // This task owns the connection's task on each later worker, so aborting this task still ends the connection.
     while let (Some(mut open), Some(placement)) = (leaving, &placement) {

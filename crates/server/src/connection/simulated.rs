@@ -9,7 +9,7 @@ use kvorum_protocol::{Protocol, ReadLimits, Reply, RequestReader, Requests};
 
 use crate::clients::Signal;
 use crate::execute::{Pipeline, RequestBatch};
-use crate::session::{Flow, Output, Session};
+use crate::session::{Flow, KnownMasters, Output, Session};
 use crate::shared::Shared;
 
 pub struct SimulatedConnection {
@@ -35,7 +35,8 @@ impl SimulatedConnection {
         }
         let address = SocketAddr::from(([127, 0, 0, 1], 1));
         let client = shared.clients.register(address, address, 0, usize::MAX).expect("there is no limit");
-        let session = Session::new(client, false);
+        let mut session = Session::new(client, false);
+        session.known_masters = KnownMasters::now(&shared.local);
         let socket = tokio::net::TcpStream::from_std(socket).expect("on a runtime");
         Self { shared, session, batch: RequestBatch::default(), socket, peer }
     }

@@ -20,6 +20,7 @@ use crate::access::{Access, DenialContext, Users};
 use crate::clients::{Client, ClientNames, Signal};
 use crate::local_node::LocalNode;
 use crate::pubsub::Messaging;
+use crate::session::known_masters::KnownMasters;
 use crate::session::tracking::SessionTracking;
 use crate::session::transaction::{Transaction, Watched};
 use crate::session::write_sampler::WriteSampler;
@@ -98,6 +99,7 @@ pub struct Session {
     pub sync_options: SyncOptions,
     /// This node's slots in the last reply to CLUSTER NODES; see `backup/sync.rs`.
     pub shown_slots: Option<Box<SlotSet>>,
+    pub(crate) known_masters: KnownMasters,
     /// CLUSTER PEER.
     pub callee: Callee,
     pub(crate) sampler: WriteSampler,
@@ -130,6 +132,7 @@ impl Session {
             meets: None,
             sync_options: SyncOptions::default(),
             shown_slots: None,
+            known_masters: KnownMasters::default(),
             callee: Callee::default(),
         }
     }

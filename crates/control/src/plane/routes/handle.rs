@@ -4,13 +4,13 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use arc_swap::ArcSwap;
 use kvorum_group::{Group, Held, Late, Leaderships, ReplicaSeed};
 use kvorum_protocol::slot::{KeySlot, Slot};
 use kvorum_runtime::collections::SortedMap;
-use kvorum_topology::{GroupId, Hints, NodeId, RouteTable, Topology};
+use kvorum_topology::{GroupId, Hints, NodeId, RouteTable, Topology, shown_masters};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -60,6 +60,9 @@ pub struct Routes {
     changes: watch::Sender<u64>,
     /// Slots that this node has served at some time since it started.
     served: Mutex<BTreeSet<Slot>>,
+    /// The nodes that this node's slot map shows as masters.
+    masters: Mutex<BTreeSet<NodeId>>,
+    new_master_count: AtomicU64,
     slot_requests: SlotRequests,
 }
 
@@ -84,6 +87,8 @@ impl Routes {
             leaderships: seed.map(|seed| seed.leaderships.clone()).unwrap_or_default(),
             changes: seed.map(|seed| seed.changes.clone()).unwrap_or_default(),
             served: Mutex::default(),
+            masters: Mutex::new(shown_masters(&topology, &Hints::default(), &BTreeSet::new())),
+            new_master_count: AtomicU64::new(0),
             slot_requests: SlotRequests::default(),
         }
     }
@@ -167,6 +172,11 @@ impl Routes {
         *self.changes.borrow()
     }
 
+    /// How often another node has become a master in this node's slot map.
+    pub fn new_master_count(&self) -> u64 {
+        self.new_master_count.load(Ordering::Acquire)
+    }
+
     pub fn slot_requests(&self) -> &SlotRequests {
         &self.slot_requests
     }
@@ -214,9 +224,21 @@ impl Routes {
         self.served.lock().extend(Slot::all().filter(|slot| leads.contains(&topology.group_of(*slot))));
         self.leaderships.store(leaderships);
         self.hints.store(Arc::new(known.clone()));
-        self.table.store(Arc::new(table));
+        let masters = shown_masters(topology, known, &lost);
         self.lost.store(Arc::new(lost));
+        // § The count rises after the slot map shows a new master, and before a route leaves a group to that master.
+        self.note_masters(masters);
+        self.table.store(Arc::new(table));
         self.changes.send_modify(|count| *count += 1);
+    }
+
+    fn note_masters(&self, masters: BTreeSet<NodeId>) {
+        let mut shown = self.masters.lock();
+        // A client that sends a request to this node knows this node.
+        if masters.difference(&shown).any(|node| *node != self.replicas.node()) {
+            self.new_master_count.fetch_add(1, Ordering::Release);
+        }
+        *shown = masters;
     }
 
     #[cfg(debug_assertions)]

@@ -27,6 +27,7 @@ use crate::commands::cluster::{change, migrations, node_calls, slot_stats, slots
 use crate::commands::context::CommandContext;
 use crate::commands::led::route_in_time;
 use crate::per_group::read_led;
+use crate::session::KnownMasters;
 
 /// Each of them waits for a leader.
 const READ_TRIES_MAX: usize = 5;
@@ -71,6 +72,9 @@ fn info_text(view: &ClusterView<'_>, control: &ControlPlane) -> String {
 }
 
 async fn answer(command: ClusterCommand, args: &Args<'_>, context: &mut CommandContext<'_>) {
+    if matches!(command, ClusterCommand::Slots | ClusterCommand::Shards | ClusterCommand::Nodes) {
+        context.session.known_masters = KnownMasters::now(&context.shared.local);
+    }
     let control = context.shared.local.control.clone();
     let (topology, hints) = (control.replicas.topology(), control.routes.hints());
     let reached = match context.shared.config.announce_host {
