@@ -49,6 +49,7 @@ mod first_load;
 mod following;
 mod history;
 mod meeting;
+mod mode;
 mod open_files;
 mod opening;
 mod password;
@@ -184,6 +185,7 @@ async fn serve(
     let first_load = first_load::FirstLoad::plan(&loaded, &opened.1.record, &mut formation)?;
     let found = find_unless_stopped(&config, opened, &formation, &health, &mut signal).await?;
     let Some((log, file, topology, open_port)) = found else { return Ok(End::Stop) };
+    mode::take_from_cluster(&mut config, &parameters, &file, &topology);
     check_settings(&config, &formation, &topology)?;
     parameters.show_storage(topology.storage());
     parameters.show_spread(topology.spread().prefixes());
@@ -208,6 +210,7 @@ async fn serve(
     if is_restart {
         control.settings.catch_up_config().await;
     }
+    mode::check_at_start(&config, &control).await?;
     users::StartingUsers { file: user_file, is_restart }.start(&shared, &mut background).await?;
     password::settle_removal(&loaded, &shared)?;
     first_load.announce(&shared);

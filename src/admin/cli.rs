@@ -218,7 +218,8 @@ pub struct LocalFlags {
     /// Evict only these keys, and protect all others: PREFIX, db=NUMBER or keep=PREFIX. May be repeated.
     #[arg(long, value_name = "ENTRY,...")]
     pub evict_only: Vec<String>,
-    /// Also start a proxy, on the port after the last node's.
+    /// Also start a proxy, on the port after the last node's. A new cluster then has one group, unless the nodes get
+    /// --groups or --spread.
     #[arg(long)]
     pub proxy: bool,
     /// Flags to pass to every node, as in: kvorum local -- --appendfsync everysec

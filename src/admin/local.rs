@@ -108,6 +108,7 @@ async fn run(flags: &LocalFlags) -> Result<(), LocalError> {
     let mut plans = plan_nodes(flags, &dir);
     // Wrong flags are told once, here, and not by each node.
     let given = load_settings(&plans[0].flags)?.config;
+    found_one_group_for_proxy(&mut plans, &given, &dir);
     spread_ports(&mut plans, &given);
     spread_files(&mut plans, &given);
     add_pid_files(&mut plans, &given);
@@ -146,6 +147,14 @@ async fn run(flags: &LocalFlags) -> Result<(), LocalError> {
         say("Stopped.");
     }
     outcome
+}
+
+/// A proxy refuses the default groups of cluster mode. An existing cluster keeps its groups.
+fn found_one_group_for_proxy(plans: &mut [NodePlan], given: &Config, dir: &Path) {
+    let is_new = !dir.join(node_directory_name(1)).exists();
+    if is_new && given.cluster_enabled && given.groups.is_none() && plans.iter().any(|plan| plan.is_proxy) {
+        plans.iter_mut().for_each(|plan| plan.flags.push("--groups=1".to_owned()));
+    }
 }
 
 /// Gives each process an equal share of the machine's memory, unless the limit is set.

@@ -73,7 +73,7 @@ pub fn formation_config(config: &Config, registered: Option<&NodeInfo>) -> Forma
     FormationConfig {
         info,
         intent,
-        groups: config.groups,
+        groups: config.fixed_groups(),
         storage: config.storage,
         zone: config.availability_zone.clone(),
         purpose,
@@ -82,7 +82,7 @@ pub fn formation_config(config: &Config, registered: Option<&NodeInfo>) -> Forma
         election_timeout,
         waits,
         tls: Tls::default(),
-        spread: WantedSpread { spread, is_cluster_mode: config.cluster_enabled },
+        spread: WantedSpread { spread, cluster_enabled: config.chosen_mode() },
         inherited: None,
         founding_refusal: super::password_files::founding_refusal(config),
     }

@@ -9,7 +9,7 @@ use kvorum_control::plane::check_no_copy_over;
 use kvorum_raft::{JOIN_OR_SALVAGE, LogOptions, Membership, NodeFile, NodeLog, Recovered};
 use kvorum_runtime::ledger::Ledger;
 use kvorum_runtime::platform::{self, MemoryGauge};
-use kvorum_topology::{GroupCount, Topology, WantedSettings};
+use kvorum_topology::{GroupCount, Topology, WantedSettings, WantedSpread};
 use tokio::sync::watch;
 
 use crate::node::assembly::fsync_of;
@@ -182,8 +182,9 @@ pub(super) fn check_settings(
     topology: &Topology,
 ) -> Result<(), NodeError> {
     kvorum_raft::check_level(topology.level())?;
-    formation.spread.check(topology.spread(), "the cluster")?;
-    let wanted = WantedSettings { groups: config.groups, replicas: config.replicas, ..formation.intent.settings };
+    let spread = WantedSpread { cluster_enabled: Some(config.cluster_enabled), ..formation.spread.clone() };
+    spread.check(topology.spread(), "the cluster")?;
+    let wanted = WantedSettings { groups: formation.groups, replicas: config.replicas, ..formation.intent.settings };
     topology.check_wanted(wanted.with_hash_check_of(topology.settings()))?;
     topology.settings().check_storage(config.storage)?;
     config.check_history(topology.storage())?;
@@ -199,17 +200,7 @@ pub(super) fn check_settings(
         tracing::warn!("appendonly no and save \"\" have no effect, because this cluster's storage is disk");
     }
     let count = topology.group_count();
-    // With `--groups` or `--spread`, the operator has asked for several groups in plain mode.
-    let is_asked_for = config.groups.is_some_and(|groups| groups > 1) || !topology.spread().is_empty();
-    if !config.cluster_enabled && !is_asked_for && topology.groups().len() > 1 && count != GroupCount::Fixed(1) {
-        tracing::warn!(
-            "cluster-enabled is no, but this cluster has {} groups, so transactions and scripts over several keys get \
-             CROSSSLOT; to merge the groups and keep the data, run `kvorum cluster set-groups 1 --node {}`",
-            topology.groups().len(),
-            formation.info.address()
-        );
-    }
-    if let Some(groups) = config.groups.filter(|groups| count != GroupCount::Fixed(*groups)) {
+    if let Some(groups) = formation.groups.filter(|groups| count != GroupCount::Fixed(*groups)) {
         tracing::info!(
             "--groups {groups} is ignored, because `kvorum cluster set-groups` has set the count to {count}"
         );

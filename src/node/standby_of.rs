@@ -3,12 +3,12 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use kvorum_config::Config;
+use kvorum_config::{Config, GROUPS_AUTO};
 use kvorum_control::bootstrap::FormationConfig;
 use kvorum_control::standby::{OrderError, Site, check_source_is_open, dial_by_tcp, introduce, parse_login};
 use kvorum_runtime::task::Spawn;
 use kvorum_server::Shared;
-use kvorum_topology::Purpose;
+use kvorum_topology::{Purpose, WantedSpread};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
@@ -25,9 +25,10 @@ pub(super) fn fetch_secret(config: &Config, formation: &mut FormationConfig) -> 
         return fetching;
     };
     let (dial, (secret, awaited)) = (dial_by_tcp(config), watch::channel(Err(format!("asking the source at {login}"))));
-    let group_count = formation.intent.settings.groups.map_or(formation.intent.addresses.len(), |count| count as usize);
+    let groups = formation.intent.settings.groups.filter(|count| *count != GROUPS_AUTO);
+    let group_count = groups.map_or(formation.intent.addresses.len(), |count| count as usize);
     formation.inherited = Some(awaited);
-    let wanted = formation.spread.clone();
+    let wanted = WantedSpread { cluster_enabled: Some(config.cluster_enabled), ..formation.spread.clone() };
     fetching.start(async move {
         while secret.borrow().is_err() {
             let fetched = match introduce(&dial, &login, None).await {

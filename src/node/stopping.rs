@@ -110,6 +110,7 @@ async fn must_stop(shared: &Shared, failures: &mut mpsc::Receiver<String>, log: 
         }
         Err(error) = following::start_as_configured(&shared.local) => error.to_string(),
         Err(error) = super::standby_of::start_as_configured(shared) => error.to_string(),
+        Some(error) = super::mode::refused(&shared.config, &shared.local.control) => error.to_string(),
         Some(reason) = failures.recv() => reason,
         reason = log.failure() => format!("the log cannot be written: {reason}"),
     };

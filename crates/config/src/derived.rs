@@ -175,7 +175,19 @@ impl Config {
 
     /// Data groups of a new cluster: --groups, else one for each founding node.
     pub fn group_count(&self) -> u32 {
-        self.groups.unwrap_or_else(|| u32::try_from(self.initial_cluster.len().max(1)).unwrap_or(u32::MAX))
+        self.fixed_groups().unwrap_or_else(|| u32::try_from(self.initial_cluster.len().max(1)).unwrap_or(u32::MAX))
+    }
+
+    /// The number that --groups names, which an existing cluster must have too. `auto` fits any cluster.
+    #[doc(hidden)]
+    pub fn fixed_groups(&self) -> Option<u32> {
+        self.groups.filter(|count| *count != super::GROUPS_AUTO)
+    }
+
+    /// `cluster_enabled`, unless the node would take the mode of a cluster that it joins.
+    #[doc(hidden)]
+    pub fn chosen_mode(&self) -> Option<bool> {
+        (!self.is_mode_open).then_some(self.cluster_enabled)
     }
 
     pub fn thread_count(&self) -> usize {

@@ -48,7 +48,7 @@ pub use keyspace_events::KeyspaceEvents;
 pub use load::{
     ConfigError, ConfigFile, LoadedConfig, is_setting_variable, load, load_unchecked, load_with, unknown_variables,
 };
-pub use options::Config;
+pub use options::{Config, GROUPS_AUTO};
 pub use parameters::TCP_BACKLOG;
 pub use password_file::{password_in, stray_in_password, without_strays};
 pub use proxy::{flags_for_proxy, load_proxy, proxy_help};

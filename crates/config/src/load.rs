@@ -172,8 +172,9 @@ pub fn load_unchecked(
         config.tls_auth_clients = TlsAuthClients::Yes;
     }
     // Redis's default: the clients of such a node expect one server.
-    if (has_redis_file || config.is_socket_only()) && !given.contains("cluster-enabled") {
-        config.cluster_enabled = false;
+    if !given.contains("cluster-enabled") {
+        config.cluster_enabled = !has_redis_file && !config.is_socket_only();
+        config.is_mode_open = config.cluster_enabled;
     }
     // An empty flag beside a password from elsewhere is more likely an unset variable in a script than a decision.
     let is_password = |flag: &String| flag.strip_prefix("--requirepass=").is_some_and(|password| !password.is_empty());

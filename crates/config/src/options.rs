@@ -18,6 +18,9 @@ use super::units::{
 };
 
 pub(super) const REPLICAS_MAX: u32 = 7;
+/// The value of `--groups auto`, also in a cluster's stored settings. It gives the same groups as no value, but says
+/// that the operator has asked for them.
+pub const GROUPS_AUTO: u32 = 0;
 pub(super) const PEER_PORT_OFFSET: u16 = 10_000;
 pub(super) const HTTP_PORT_OFFSET: u16 = 1_000;
 
@@ -269,10 +272,14 @@ pub struct Config {
     pub history: TimeSpan,
 
     /// With yes, the node is a Redis Cluster node and redirects clients with MOVED. With no, it presents itself as one
-    /// Redis server and forwards commands to the leader, so clients need no cluster support.
+    /// Redis server and forwards commands to the leader, so clients need no cluster support. Unless this is given, a
+    /// node that joins takes its cluster's mode.
     #[arg(long, default_value = "yes", value_name = "YES|NO", action = clap::ArgAction::Set,
           value_parser = parse_yes_no, help_heading = "Cluster")]
     pub cluster_enabled: bool,
+    /// Nothing has chosen `cluster_enabled`, so a node that joins takes its cluster's mode.
+    #[arg(skip)]
+    pub is_mode_open: bool,
     /// Client addresses of all founding nodes, including this one. Give every node the same list and start them in any
     /// order. Without this or --join, a new node forms a cluster of one.
     #[arg(long, value_name = "HOST:PORT,...", value_delimiter = ',', action = clap::ArgAction::Set,
@@ -299,9 +306,10 @@ pub struct Config {
     #[arg(long, default_value = "", hide_default_value = true, value_name = "NAME",
           value_parser = super::zone::parse_zone, help_heading = "Cluster")]
     pub availability_zone: String,
-    /// Number of Raft groups that share the slots. Used when the cluster is founded; `kvorum cluster set-groups`
-    /// changes it later [default: one per node, adjusted as nodes join and leave; 1 in plain mode without --spread].
-    #[arg(long, value_name = "COUNT", value_parser = value_parser!(u32).range(1..=1024), help_heading = "Cluster")]
+    /// Number of Raft groups that share the slots, or auto for one per node, adjusted as nodes join and leave. Used
+    /// when the cluster is founded; `kvorum cluster set-groups` changes it later [default: 1 in plain mode without
+    /// --spread; otherwise like auto, but a proxy or a node in plain mode refuses several groups].
+    #[arg(long, value_name = "COUNT", value_parser = parse_groups, help_heading = "Cluster")]
     pub groups: Option<u32>,
     /// Spread only keys with these prefixes over the groups, and keep all others together as in one Redis. May be
     /// repeated. Needs --cluster-enabled no, and is fixed at founding [default: none; a joining node takes the
@@ -501,6 +509,13 @@ fn parse_announced_host(text: &str) -> Result<String, String> {
 
 fn parse_host_port(text: &str) -> Result<HostPort, String> {
     text.parse()
+}
+
+fn parse_groups(text: &str) -> Result<u32, String> {
+    if text.eq_ignore_ascii_case("auto") {
+        return Ok(GROUPS_AUTO);
+    }
+    text.parse().ok().filter(|count| (1..=1024).contains(count)).ok_or_else(|| "give 1 to 1024, or auto".to_owned())
 }
 
 fn parse_percentiles(text: &str) -> Result<String, String> {

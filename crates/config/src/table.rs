@@ -167,6 +167,12 @@ impl ConfigTable {
         self.values.lock().extend([("spread", prefixes.join(","))]);
     }
 
+    /// The same for a node that has taken plain mode from its cluster.
+    #[doc(hidden)]
+    pub fn show_plain_mode(&self) {
+        self.values.lock().insert("cluster-enabled", "no".to_owned());
+    }
+
     /// Sets the memory that a percentage in `maxmemory` refers to. Without it, a percentage means no limit.
     pub fn with_memory_bytes(self, memory_bytes: u64) -> Self {
         self.tunables.store(Arc::new(Tunables::from_values(&self.values.lock(), memory_bytes)));

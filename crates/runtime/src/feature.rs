@@ -149,5 +149,7 @@ features! {
         OptionOrders,
         /// A cluster claims a lone node that runs at the address of a missing member.
         Claims,
+        /// A cluster tells its default groups from groups that were asked for, and a joining node gets its mode.
+        AskedGroups,
     }
 }

@@ -400,6 +400,9 @@ impl Topology {
             self.config.await_leader();
             self.key_rollout = Some(super::KeyRollout::Needed);
         }
+        if self.level < Feature::AskedGroups.level() && level >= Feature::AskedGroups.level() {
+            self.keep_groups_as_asked();
+        }
         self.level = level;
         MetaOutcome::Changed
     }

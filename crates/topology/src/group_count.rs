@@ -11,6 +11,7 @@ use std::fmt;
 use std::str::FromStr;
 
 use kvorum_protocol::slot::SLOT_COUNT;
+use kvorum_runtime::collections::CollectTree;
 use kvorum_runtime::feature::Feature;
 use serde::{Deserialize, Serialize};
 
@@ -81,7 +82,38 @@ impl fmt::Display for GroupCount {
 
 impl Topology {
     pub fn group_count(&self) -> GroupCount {
-        self.group_policy.count.unwrap_or(self.settings.groups.map_or(GroupCount::Auto, GroupCount::Fixed))
+        self.group_policy.count.unwrap_or(self.settings.fixed_groups().map_or(GroupCount::Auto, GroupCount::Fixed))
+    }
+
+    /// Whether nobody has chosen the number of groups, by `--groups`, `set-groups` or `--spread`.
+    ///
+    /// § Release 0.7 served any cluster's groups behind one address, and its clusters must roll. So a cluster that it
+    /// founded counts as having asked, both below the level and after the rise ([`Self::keep_groups_as_asked`]).
+    fn is_group_count_default(&self) -> bool {
+        self.level >= Feature::AskedGroups.level()
+            && self.settings.groups.is_none()
+            && !self.is_group_count_set()
+            && self.spread.is_empty()
+    }
+
+    /// Records the automatic count of an earlier release's cluster as if `set-groups auto` had set it.
+    pub(super) fn keep_groups_as_asked(&mut self) {
+        if self.settings.groups.is_none() {
+            self.group_policy.count.get_or_insert(GroupCount::Auto);
+        }
+    }
+
+    /// § Fails if a proxy or a server in plain mode may not serve this cluster. Their clients expect one Redis, so
+    /// they get the weaker rules of several groups only if an operator has asked for those.
+    pub fn check_one_address(&self) -> Result<(), MetaError> {
+        if self.groups.len() > 1 && self.is_group_count_default() { Err(MetaError::UnaskedGroups) } else { Ok(()) }
+    }
+
+    /// Why the only group must not be divided. § The scheduler then sets the count to 1 for good. If it only waited,
+    /// it would divide the group while the proxy restarts, and the proxy would then be refused.
+    pub fn proxy_objection(&self) -> Option<String> {
+        (self.groups.len() == 1 && self.is_group_count_default() && !self.proxies().is_empty())
+            .then(|| "a proxy runs, and nobody has asked for several groups".to_owned())
     }
 
     /// True once an operator has set the count. From then on `--groups` is ignored.
@@ -97,6 +129,28 @@ impl Topology {
     /// Members that run with `--cluster-enabled no`, or did when they last ran.
     pub fn plain_nodes(&self) -> &BTreeSet<NodeId> {
         &self.group_policy.plain_nodes
+    }
+
+    /// Whether `node` has yet to report this mode.
+    pub fn lacks_mode(&self, node: NodeId, is_plain: bool) -> bool {
+        self.level >= Feature::GroupCount.level() && self.plain_nodes().contains(&node) != is_plain
+    }
+
+    /// Whether `node`, which has joined without being given a mode, runs in plain mode. It follows the other members
+    /// if they agree, and otherwise keeps the mode that is recorded for it.
+    pub fn suggests_plain_mode(&self, node: NodeId) -> bool {
+        let others = self.nodes.keys().filter(|other| **other != node);
+        let modes: BTreeSet<bool> = others.map(|other| self.plain_nodes().contains(other)).collect_tree();
+        let is_plain = if modes.len() == 1 { modes.contains(&true) } else { self.plain_nodes().contains(&node) };
+        is_plain || !self.spread.is_empty()
+    }
+
+    /// Records a joining node as plain if any member is, since the other members may not have reported their modes
+    /// yet. A node that was given another mode corrects the record.
+    pub(super) fn pass_on_mode(&mut self, joiner: NodeId) {
+        if self.level >= Feature::AskedGroups.level() && !self.plain_nodes().is_empty() {
+            self.group_policy.plain_nodes.insert(joiner);
+        }
     }
 
     /// Whether a node that was started with these settings fits the cluster.
@@ -223,6 +277,38 @@ mod tests {
         for (op, target) in [(lost, 1), (set(1, Fixed(4)), 4), (set(2, Auto), 1), (leaves, 1), (gone, 2)] {
             topology.apply(&op).unwrap();
             assert_eq!(topology.target_group_count(), target, "{op:?}");
+        }
+    }
+
+    #[test]
+    fn only_groups_that_were_asked_for_are_served_behind_one_address() {
+        let level = Feature::AskedGroups.level();
+        let mut by_default = Topology { level, ..founded(3, 0) };
+        assert_eq!(by_default.check_one_address(), Err(MetaError::UnaskedGroups));
+        assert_eq!(by_default.check_new_proxy(None), Err(MetaError::UnaskedGroups));
+        by_default.apply(&set(1, Auto)).unwrap();
+        let earlier = Topology { level: level - 1, ..founded(3, 0) };
+        let mut upgraded = earlier.clone();
+        upgraded.apply(&MetaOp::RaiseLevel { level }).unwrap();
+        let (named, single) = (Topology { level, ..founded(3, 3) }, Topology { level, ..founded(1, 0) });
+        for topology in [by_default, earlier, upgraded, named, single] {
+            assert_eq!(Topology::decode(&topology.encode()).unwrap().check_one_address(), Ok(()));
+        }
+    }
+
+    #[test]
+    fn a_joiner_follows_members_that_agree_and_otherwise_keeps_its_mode() {
+        let mut topology = Topology { level: Feature::AskedGroups.level(), ..founded(2, 1) };
+        topology.apply(&mode(1, true)).unwrap();
+        for (op, is_plain) in [
+            (join(&topology, 3, None), true),
+            (mode(1, false), false),
+            (mode(3, false), false),
+            (mode(1, true), false),
+            (mode(2, true), true),
+        ] {
+            topology.apply(&op).unwrap();
+            assert_eq!(topology.suggests_plain_mode(fixture_node(3)), is_plain, "{op:?}");
         }
     }
 

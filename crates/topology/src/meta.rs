@@ -337,6 +337,12 @@ pub enum MetaError {
     ConfigSize,
     #[error("the number of groups must be 1 to {SLOT_COUNT}, or auto")]
     GroupCountRange,
+    #[error(
+        "the cluster has several groups by default, so a proxy or a node in plain mode would not be atomic like one \
+         Redis. For one group, run `kvorum cluster set-groups 1`. To keep several, with the rules in \
+         docs/use/plain-mode.md, run `kvorum cluster set-groups auto`. A new cluster takes --groups 1 or --groups auto"
+    )]
+    UnaskedGroups,
     #[error("this cluster keeps its data on disk")]
     DiskStorage,
     #[error("group {0} is not fenced")]

@@ -171,6 +171,7 @@ impl Topology {
         // § A wiped node joins as a new member, never as its previous incarnation. All its replicas get fresh ids,
         // because the votes and entries that belong to the old ids are gone.
         let replicas = old.map(|old| self.replace_replicas(old, node)).unwrap_or_default();
+        self.pass_on_mode(node);
         if let Some(old) = old {
             self.remove_node(old);
         }

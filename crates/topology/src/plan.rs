@@ -5,6 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt;
 
+use kvorum_config::GROUPS_AUTO;
 use kvorum_protocol::slot::{SLOT_COUNT, Spread};
 use kvorum_runtime::collections::CollectTree;
 use kvorum_runtime::planted::{self, Bug};
@@ -89,8 +90,12 @@ impl Intent {
             true => format!("has prefixes with checksum {:08x}", wanted.hash_check as u32),
             false => "unset".to_owned(),
         };
+        let groups = |wanted: &WantedSettings| match wanted.groups {
+            Some(GROUPS_AUTO) => "auto".to_owned(),
+            count => number(count, "one per node"),
+        };
         let settings = [
-            ("groups", number(ours.groups, "one per node"), number(other.groups, "one per node")),
+            ("groups", groups(ours), groups(other)),
             ("replicas", number(ours.replicas, "unset"), number(other.replicas, "unset")),
             match ours.storage() == other.storage() {
                 true if ours.has_spread() || other.has_spread() => ("spread", spread(ours), spread(other)),
@@ -116,7 +121,7 @@ impl Intent {
         const REPLICAS_DEFAULT: u32 = 3;
         let WantedSettings { groups, replicas, hash_check } = self.settings;
         let replicas = replicas.unwrap_or(REPLICAS_DEFAULT);
-        if let Some(groups) = groups.filter(|groups| !(1..=SLOT_COUNT).contains(&(*groups as usize))) {
+        if let Some(groups) = groups.filter(|groups| *groups as usize > SLOT_COUNT) {
             return Err(PlanError::GroupCount(groups));
         }
         if replicas == 0 || replicas > REPLICA_COUNT_MAX {
@@ -290,7 +295,7 @@ fn lay_out(
         let replica = topology.draw_replica_id();
         topology.meta.insert(replica, *node);
     }
-    let group_count = settings.groups.map_or(order.len(), |groups| groups as usize);
+    let group_count = settings.fixed_groups().map_or(order.len(), |groups| groups as usize);
     let replica_count = order.len().min(settings.replicas as usize);
     for index in 0..group_count {
         let mut homes = Vec::new();

@@ -83,9 +83,6 @@ fn impossible_intents_are_refused() {
     let new = |nodes, groups, replicas| {
         FoundingPlan::new(1, node(1), intent(nodes, groups, replicas), &members(nodes), seed(1))
     };
-    let mut none = intent(3, 1, 3);
-    none.settings.groups = Some(0);
-    assert_eq!(FoundingPlan::new(1, node(1), none, &members(3), seed(1)), Err(PlanError::GroupCount(0)));
     assert_eq!(new(3, 1025, 3), Err(PlanError::GroupCount(1025)));
     assert_eq!(new(3, 3, 0), Err(PlanError::ReplicaCount(0)));
     assert_eq!(new(3, 3, 8), Err(PlanError::ReplicaCount(8)));

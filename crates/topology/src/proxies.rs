@@ -99,7 +99,7 @@ impl Topology {
         } else if self.proxies().len() >= PROXY_COUNT_MAX {
             Err(MetaError::ProxyCount)
         } else {
-            Ok(())
+            self.check_one_address()
         }
     }
 

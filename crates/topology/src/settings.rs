@@ -3,7 +3,7 @@
 
 use std::fmt;
 
-use kvorum_config::Storage;
+use kvorum_config::{GROUPS_AUTO, Storage};
 use kvorum_protocol::slot::Spread;
 use serde::{Deserialize, Serialize};
 
@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Settings {
     /// The number of data groups at founding; `Topology::group_count` has the current setting. `None` means one group
-    /// for each node, created and dissolved as nodes join and leave.
+    /// for each node, created and dissolved as nodes join and leave. [`GROUPS_AUTO`] says that this was asked for.
     pub groups: Option<u32>,
     /// The number of replicas that each group should have. A group has fewer while the cluster has too few nodes.
     pub replicas: u32,
@@ -63,6 +63,11 @@ impl Settings {
             Storage::Disk => Self::HASH_CHECK,
             Storage::Memory => Self::MEMORY_CHECK,
         }
+    }
+
+    /// `groups`, if that is a number of groups.
+    pub(super) fn fixed_groups(&self) -> Option<u32> {
+        self.groups.filter(|count| *count != GROUPS_AUTO)
     }
 
     pub fn storage(&self) -> Storage {
@@ -123,7 +128,7 @@ impl fmt::Display for SettingsMismatch {
         let Self { cluster, node } = self;
         f.write_str("settings differ from the cluster's:")?;
         let mut separator = " ";
-        let groups = cluster.groups.map_or("one per node".to_owned(), |groups| groups.to_string());
+        let groups = cluster.fixed_groups().map_or("one per node".to_owned(), |groups| groups.to_string());
         let differ = [
             ("groups", groups, node.groups.filter(|groups| cluster.groups != Some(*groups))),
             ("replicas", cluster.replicas.to_string(), node.replicas.filter(|replicas| *replicas != cluster.replicas)),

@@ -16,7 +16,8 @@ use super::{GroupId, Topology, WantedSettings};
 #[derive(Debug, Clone, Default)]
 pub struct WantedSpread {
     pub spread: Spread,
-    pub is_cluster_mode: bool,
+    /// `None` if the node takes the mode of its cluster.
+    pub cluster_enabled: Option<bool>,
 }
 
 /// § What a standby must share with its source. Ops carry their key slot, and the order of a large set, and so SPOP,
@@ -44,7 +45,7 @@ impl WantedSpread {
                  into a new cluster",
                 self.spread
             ))
-        } else if self.is_cluster_mode && !fixed.is_empty() {
+        } else if self.cluster_enabled == Some(true) && !fixed.is_empty() {
             Err(format!("{whose} has spread {fixed}, so cluster clients would not find keys; give cluster-enabled no"))
         } else {
             Ok(())

@@ -86,7 +86,7 @@ fn ci_a_store_that_refuses_writes_looks_full_in_info_also_through_a_proxy() {
 #[test]
 #[ignore = "long"]
 fn a_proxy_shows_the_memory_of_the_fullest_server() {
-    let mut cluster = Cluster::prepare(3, &["--memory-limit", "1gb"]);
+    let mut cluster = Cluster::prepare(3, &["--memory-limit", "1gb", "--groups", "auto"]);
     cluster.nodes[1].replace_flag("--memory-limit", "128mb");
     cluster.nodes.iter_mut().for_each(Node::start);
     cluster.wait_ready();

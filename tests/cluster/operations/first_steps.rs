@@ -5,10 +5,9 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
-use crate::harness::flags::{PLAIN, SPREAD, timers_unless_named};
+use crate::harness::flags::{SPREAD, timers_unless_named};
 use crate::harness::host::VIOLATION;
 use crate::harness::http_client::get;
-use crate::harness::launch::restart;
 use crate::harness::membership::{address, group_count, operate};
 use crate::harness::moves::place;
 use crate::harness::requests::{connect, say};
@@ -159,19 +158,6 @@ fn the_banner_of_a_sharded_cluster_names_the_plain_one_and_the_status_page() {
         assert!(banner.contains(text), "{text}: {banner}");
     }
     assert_eq!(local.stop(), Some(0));
-}
-
-#[test]
-#[ignore = "ci"]
-fn ci_plain_mode_on_a_sharded_cluster_says_so_and_names_the_cure() {
-    let mut cluster = Cluster::start(1, &[&["--groups", "3"], PLAIN].concat());
-    let node = &mut cluster.nodes[0];
-    assert!(!node.log().contains("set-groups"), "these groups were asked for: {}", node.log());
-    node.remove_flag("--groups");
-    restart(node);
-    let cure = format!("`kvorum cluster set-groups 1 --node {}`", address(node));
-    let is_warning = |line: &str| line.contains("WARN") && line.contains("has 3 groups") && line.contains(&cure);
-    assert!(node.log().lines().any(is_warning), "{}", node.log());
 }
 
 #[test]

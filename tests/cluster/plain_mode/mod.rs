@@ -1,5 +1,6 @@
 //! Several nodes that look like one Redis server, and their Sentinel port.
 
+mod defaults;
 mod forwarding;
 mod keyspace;
 mod pushes;

@@ -121,7 +121,7 @@ fn ci_a_cluster_gets_no_group_while_a_plain_node_is_a_member() {
 #[test]
 #[ignore = "long"]
 fn a_node_of_a_cluster_with_several_groups_restarts_and_rejoins_as_a_plain_one() {
-    let mut cluster = Cluster::start(3, &[]);
+    let mut cluster = Cluster::start(3, &["--groups", "auto"]);
     cluster.nodes.iter().for_each(wait_ready);
     let node = &mut cluster.nodes[2];
     node.flags.extend(PLAIN.iter().map(|flag| (*flag).to_owned()));

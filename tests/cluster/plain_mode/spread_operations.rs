@@ -61,7 +61,7 @@ fn a_joining_node_takes_the_spread_brings_a_group_and_outlasts_the_founder() {
     let join = ["--join", founder.as_str()];
     let other = cluster.add(&[PLAIN, &join, &["--spread", "other:"]].concat());
     check_refused(&mut cluster.nodes[other], r#"spread is "other:" here and "cache:" in the cluster"#);
-    let in_cluster_mode = cluster.add(&join);
+    let in_cluster_mode = cluster.add(&[&join[..], &["--cluster-enabled", "yes"]].concat());
     check_refused(&mut cluster.nodes[in_cluster_mode], "give cluster-enabled no");
 
     let joiner = cluster.add(&[PLAIN, &join].concat());

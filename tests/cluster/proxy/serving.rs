@@ -14,7 +14,7 @@ use crate::harness::{Cluster, Node, WAIT, eventually, requests};
 #[test]
 #[ignore = "long"]
 fn a_proxy_serves_all_kinds_of_request_in_front_of_either_mode() {
-    for flags in [PLAIN, &[], &["--storage", "memory"]] {
+    for flags in [PLAIN, &["--groups", "auto"], &["--groups", "auto", "--storage", "memory"]] {
         let cluster = Cluster::start(3, flags);
         let proxy = start_proxy(&cluster, &[]);
         let (client, waiter) = (&mut proxy.connect(), &mut proxy.connect());
@@ -51,7 +51,7 @@ fn a_proxy_serves_all_kinds_of_request_in_front_of_either_mode() {
 #[test]
 #[ignore = "long"]
 fn messages_notifications_and_invalidations_cross_between_proxies() {
-    for (count, flags) in [(1, PLAIN), (3, &[])] {
+    for (count, flags) in [(1, PLAIN), (3, &["--groups", "auto"])] {
         let cluster = Cluster::start(count, flags);
         let [one, other] = start_pair(&cluster);
         let mut listener = subscriber(&one, "subscribe", "news");
@@ -117,7 +117,7 @@ fn client_ids_are_unique_and_commands_about_clients_cover_other_proxies() {
 #[test]
 #[ignore = "long"]
 fn a_proxy_follows_users_libraries_settings_and_slots() {
-    let cluster = Cluster::start(3, &[]);
+    let cluster = Cluster::start(3, &["--groups", "auto"]);
     assert_eq!(say(&cluster.nodes[0], "ACL SETUSER early on >sesame ~* +@all"), "OK");
     let [one, other] = start_pair(&cluster);
     let early = log_in(&one, "early");

@@ -70,6 +70,9 @@ spec:
             - {name: KVORUM_ANNOUNCE_HOST, value: "$(POD_NAME).{{ $domain }}"}
             - {name: FOUNDERS, value: {{ include "kvorum.founders" . | quote }}}
             - {name: KVORUM_CLUSTER_ENABLED, value: {{ include "kvorum.word" (eq .Values.mode "cluster") }}}
+            {{- if eq .Values.mode "cluster" }}
+            - {name: KVORUM_GROUPS, value: auto}
+            {{- end }}
             {{- with .Values.spread }}
             - {name: KVORUM_SPREAD, value: {{ include "kvorum.word" (join "," .) }}}
             {{- end }}

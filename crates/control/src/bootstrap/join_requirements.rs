@@ -7,7 +7,7 @@ use std::time::Duration;
 use kvorum_config::Storage;
 use kvorum_protocol::slot::Spread;
 use kvorum_raft::{check_level, lease_objection};
-use kvorum_topology::{CodecError, Settings, WantedSettings, WantedSpread};
+use kvorum_topology::{CodecError, MetaError, Settings, Topology, WantedSettings, WantedSpread};
 use serde::{Deserialize, Serialize};
 
 /// The request for the terms, which any member answers at its client port.
@@ -30,9 +30,10 @@ impl Terms {
         postcard::to_vec(&(self, self.is_group_count_set)).expect("numbers encode")
     }
 
-    pub(crate) fn encode_with(&self, spread: &Spread) -> Vec<u8> {
+    pub(crate) fn encode_with(&self, topology: &Topology) -> Vec<u8> {
         let mut bytes = self.encode();
-        postcard::to_extend(spread, &mut bytes).expect("texts encode");
+        let refuses_plain_mode = topology.check_one_address().is_err();
+        postcard::to_extend(&(topology.spread(), refuses_plain_mode), &mut bytes).expect("texts encode");
         bytes
     }
 
@@ -60,8 +61,13 @@ pub fn check_terms(
     terms.election_timeouts.iter().find_map(|theirs| lease_objection(own, *theirs)).map_or(Ok(wanted), Err)
 }
 
-/// Like [`check_terms`], for the prefixes that follow the terms from release 0.5 on.
+/// Like [`check_terms`], for what follows the terms: the prefixes, and from release 0.8 on whether the cluster refuses
+/// plain mode.
 pub(crate) fn check_spread(terms: &[u8], wanted: &WantedSpread) -> Result<(), String> {
+    let refuses_plain_mode = matches!(postcard::from_bytes::<(Terms, bool, Spread, bool)>(terms), Ok((.., true)));
+    if refuses_plain_mode && wanted.cluster_enabled == Some(false) {
+        return Err(MetaError::UnaskedGroups.to_string());
+    }
     let fixed = postcard::from_bytes::<(Terms, bool, Spread)>(terms).map(|(_, _, spread)| spread);
     wanted.check(&fixed.unwrap_or_default(), "the cluster")
 }

@@ -107,7 +107,7 @@ async fn step(control: &ControlPlane, balance: &mut Balance, leaders: &mut Leade
     }
     if let Some(MetaOp::MakeGroup { epoch, .. }) = next {
         let Ok(rules) = control.members.rules_across_slots().await else { return true };
-        next = rules.map(|why| MetaOp::KeepOneGroup { epoch, why }).or(next);
+        next = rules.or_else(|| topology.proxy_objection()).map(|why| MetaOp::KeepOneGroup { epoch, why }).or(next);
     }
     // A standby has to read the end of a group's log before that is deleted, or else copy the group's slots again.
     let awaits_standby = matches!(next, Some(MetaOp::Dissolve { .. }))

@@ -83,9 +83,7 @@ impl Members {
     /// Keeps the topology's record of this node's `--cluster-enabled` up to date. Runs until aborted.
     pub async fn record_mode(self: Arc<Self>, is_plain: bool) {
         let (node, mut topologies) = (self.replicas.node(), self.replicas.newest_topologies());
-        let is_wrong = |known: &Topology| {
-            known.level() >= Feature::GroupCount.level() && known.plain_nodes().contains(&node) != is_plain
-        };
+        let is_wrong = |known: &Topology| known.lacks_mode(node, is_plain);
         while topologies.wait_for(|known| known.as_deref().is_some_and(is_wrong)).await.is_ok() {
             if let Err(reason) = self.meta.propose_anywhere(&MetaOp::SetMode { node, is_plain }).await {
                 tracing::debug!(%reason, "the meta group has not logged this node's cluster-enabled yet");

@@ -159,7 +159,7 @@ async fn answer(words: &[&[u8]], trust: Trust, shared: &Shared) -> Option<Result
         (b"STANDING", [cluster, node]) => Ok(control.members.standing_of(cluster, node).into()),
         (b"JOIN" | b"MEET" | ProxyRequest::WORD, _) if trust != Trust::Full => return Some(Err(PROTECTED.to_owned())),
         (b"JOIN", [op, held @ ..]) if held.len() <= 2 => {
-            return Some(join(op, held, control).await.map_err(|failure| failure.reply()));
+            return Some(join(op, held, shared).await.map_err(|failure| failure.reply()));
         }
         (b"MEET", [address]) => follow_invitation(address, shared).await.map(|()| Vec::new()),
         _ => return None,
@@ -167,7 +167,12 @@ async fn answer(words: &[&[u8]], trust: Trust, shared: &Shared) -> Option<Result
     Some(outcome.map_err(|error| format!("ERR {error}")))
 }
 
-async fn join(op: &[u8], held: &[&[u8]], control: &ControlPlane) -> Result<Vec<u8>, JoinFailure> {
+async fn join(op: &[u8], held: &[&[u8]], shared: &Shared) -> Result<Vec<u8>, JoinFailure> {
+    let control = &shared.local.control;
+    // § The joining node may take its mode from the topology, which has no modes just after the founding.
+    if control.replicas.newest_topology().lacks_mode(control.replicas.node(), !shared.config.cluster_enabled) {
+        return Err(JoinFailure::Later("this node has not reported its mode yet".to_owned()));
+    }
     if let Ok(MetaOp::Join { info, .. }) = MetaOp::decode(op) {
         check_resolvable(&info).await?;
     }
@@ -193,12 +198,12 @@ pub async fn begin_meeting(address: Address, newcomer: Newcomer, shared: &Shared
     shared.config.check_cluster(2, shared.config.replica_count())?;
     shared.local.control.members.check_meeting(&address).await?;
     let config = &shared.config;
-    let spread = WantedSpread { spread: Spread::new(&config.spread), is_cluster_mode: config.cluster_enabled };
+    let spread = WantedSpread { spread: Spread::new(&config.spread), cluster_enabled: config.chosen_mode() };
     shared
         .local
         .control
         .members
-        .check_terms_and_storage_at(&address, config.groups, config.replicas, config.storage, &spread)
+        .check_terms_and_storage_at(&address, config.fixed_groups(), config.replicas, config.storage, &spread)
         .await?;
     shared.meeting.send_replace(Some(Meeting { address, newcomer, asker: None }));
     Ok(())
