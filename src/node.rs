@@ -27,6 +27,7 @@
 //! | membership driver | a timer | changes the groups that this node leads | `rebalance/driver.rs` |
 //! | move driver, per busy group | topologies, a timer | moves slots | `rebalance/moves.rs` |
 //! | transport, per peer | frames | accepts, dials, carries messages | `raft/transport/tasks.rs` |
+//! | floors | a timer | lifts them after a damaged last write | `damaged_tail/catching_up.rs` |
 //! | log writer (thread) | its queue | writes and syncs | `raft/log/writer.rs` |
 //! | log sync (thread) | files to sync | syncs for `everysec` | `raft/log/background_sync.rs` |
 //! | file removal (thread) | unlinked files | frees them in steps | `raft/log/removal.rs` |
@@ -48,6 +49,7 @@ mod files_in_memory;
 mod first_load;
 mod following;
 mod history;
+mod losses;
 mod meeting;
 mod mode;
 mod open_files;
@@ -85,6 +87,7 @@ use kvorum_runtime::platform;
 use kvorum_runtime::task::{self, Spawn};
 use kvorum_runtime::workers::{Workers, new_runtime};
 use kvorum_server::{Shared, end_moved_subscriptions, notify_clients, relay_messages};
+use losses::Aftermath;
 use opening::{check_settings, find_unless_stopped, open_log, open_unless_stopped};
 use stopping::{RunningNode, wait_for_end};
 use tokio::sync::{mpsc, watch};
@@ -179,12 +182,11 @@ async fn serve(
 
     let Some(opened) = open_unless_stopped(&config, &mut signal).await? else { return Ok(End::Stop) };
     let mut service = begin_service(&loaded, &opened.1.record).await?;
-    let suspect = rollback::suspect(&config, &opened)?;
     let is_restart = opened.1.record.is_member();
     let mut formation = FormationConfig { tls: tls.clone(), ..formation_config(&config, opened.1.record.info()) };
     let first_load = first_load::FirstLoad::plan(&loaded, &opened.1.record, &mut formation)?;
     let found = find_unless_stopped(&config, opened, &formation, &health, &mut signal).await?;
-    let Some((log, file, topology, open_port)) = found else { return Ok(End::Stop) };
+    let Some((log, file, topology, open_port, aftermath)) = found else { return Ok(End::Stop) };
     mode::take_from_cluster(&mut config, &parameters, &file, &topology);
     check_settings(&config, &formation, &topology)?;
     parameters.show_storage(topology.storage());
@@ -198,7 +200,7 @@ async fn serve(
         Ground { file, is_restart, parameters, topology, log, failed, started, runtimes, wire, tls, disk }
     };
     let (coordinator, control, transport, mut background) = start_replication(&config, ground).await?;
-    rollback::check_at_start(&config, suspect, &control, &transport, &log).await?;
+    rollback::check_at_start(&config, aftermath, &control, &transport, &log).await?;
     if is_restart {
         control.members.learn_ended_groups().await;
     }
@@ -218,7 +220,7 @@ async fn serve(
     let serving = Serving::start(&shared, open_port, workers.handles(), DRAIN_MAX)?;
     let Some(()) = first_load.run_unless_stopped(&shared, &health, &mut signal).await? else { return Ok(End::Stop) };
     node.get_or_init(|| Arc::downgrade(&shared));
-    start_upkeep(&mut background, &shared, &formation);
+    start_upkeep(&mut background, &shared, &formation, aftermath);
     start_reporting(&mut background, &shared, health, rendered, logs);
     tracing::info!(port = config.port, address = %control.peers.address(), "serving clients");
     service.report_started();
@@ -275,7 +277,7 @@ fn start_reporting(
 }
 
 /// Starts the background tasks that need nothing but the running node.
-fn start_upkeep(background: &mut JoinSet<()>, shared: &Arc<Shared>, formation: &FormationConfig) {
+fn start_upkeep(background: &mut JoinSet<()>, shared: &Arc<Shared>, formation: &FormationConfig, aftermath: Aftermath) {
     let (control, config) = (&shared.local.control, &shared.config);
     background.start(rebalance::drive(control.clone()));
     background.start(rebalance::drive_moves(control.clone(), config.move_rate_max.0, config.park_time_max()));
@@ -296,6 +298,9 @@ fn start_upkeep(background: &mut JoinSet<()>, shared: &Arc<Shared>, formation: &
     background.start(control.reports.clone().watch_stalls());
     background.start(control.reports.clone().watch_distances(assembly::timers(config)));
     background.start(control.members.clone().report_rollbacks());
+    if aftermath.has_only_copy {
+        background.start(control.members.clone().report_cut());
+    }
     background.start(control.settings.clone().roll_out_key());
     background.start(control.members.clone().forget_absent_proxies());
     background.start(relay_messages(shared.clone()));

@@ -12,7 +12,7 @@ use std::time::Duration;
 use clap::{Args, CommandFactory, Parser, Subcommand};
 use kvorum_config::daemon::start_in_background;
 use kvorum_config::{Config, ConfigError, HostPort, LoadedConfig, LogFormat, YesNo, proxy_help};
-use kvorum_control::bootstrap::power_loss;
+use kvorum_control::bootstrap::{damaged_tail, power_loss};
 use kvorum_control::files::{arguments_as_text, load_proxy_settings, load_settings, settings_without_flags};
 use kvorum_transfer::client::{Access, AccessError, AccessFlags, check_health};
 use kvorum_transfer::{BackupFlags, ImportFlags, MigrateFlags};
@@ -183,9 +183,11 @@ enum ClusterCommand {
     ResetGroups(ResetGroupsFlags),
     /// Restart a cluster that may have lost writes in a power failure.
     ///
-    /// This is needed only with --appendfsync everysec or no, or after a data directory was restored from an older
-    /// copy. A node that may have lost acknowledged writes normally rejoins and copies the data from a majority of
-    /// intact nodes. If no such majority is left, the affected nodes wait.
+    /// This is needed only with --appendfsync everysec or no, after a data directory was restored from an older copy,
+    /// or if a node's last write is torn or damaged and another node never returns.
+    ///
+    /// A node that may have lost acknowledged writes normally gets them back from the other nodes.
+    /// If too few intact nodes are left, the affected nodes wait.
     ///
     /// Run this command on just enough nodes to form a majority, choosing those with the newest log entries. The others
     /// then rejoin automatically. Writes that none of the chosen nodes has are lost for good.
@@ -508,7 +510,9 @@ fn move_slots(flags: &MoveSlotsFlags, access: &Access) -> Result<String, String>
 
 fn accept_loss(flags: &AcceptLossFlags) -> Result<String, String> {
     let directory = flags.data_dir.display();
-    let report = power_loss::report(&flags.data_dir).map_err(|error| format!("{directory}: {error}"))?;
+    let reports = [power_loss::report(&flags.data_dir), damaged_tail::report(&flags.data_dir)];
+    let report = reports.into_iter().find_map(Result::transpose).transpose();
+    let report = report.map_err(|error| format!("{directory}: {error}"))?;
     let report = report.ok_or_else(|| format!("no node waits in {directory} for a loss to be accepted"))?;
     if !flags.yes {
         return Ok(format!(

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use kvorum_config::tls::Tls;
 use kvorum_config::{Appendfsync, Config, ConfigTable, HostPort, ReadMode, Storage};
-use kvorum_control::bootstrap::FormationConfig;
+use kvorum_control::bootstrap::{FormationConfig, damaged_tail};
 use kvorum_control::plane::{ControlPlane, Coordinator, PeerInbox, Start, answer_questions};
 use kvorum_group::{MemoryAccounts, Reads, ReplicaSeed, Timers};
 use kvorum_keyspace::HashSecret;
@@ -168,7 +168,7 @@ pub async fn start_replication(config: &Config, ground: Ground) -> Result<Runnin
         cycle: Arc::default(),
         space: Arc::new(Space::new(disk_state)),
         memory,
-        log,
+        log: log.clone(),
         storage,
         disk,
         transport: transport.clone(),
@@ -206,14 +206,15 @@ pub async fn start_replication(config: &Config, ground: Ground) -> Result<Runnin
     let coordinator = Coordinator::start(start).await?;
     let control = coordinator.replication();
     known.get_or_init(|| Arc::downgrade(&control));
-    let mut tasks = start_upkeep(config, &control);
+    let mut tasks = start_upkeep(config, &control, log);
     tasks.start(answer_questions(control.clone(), questions_received));
     tasks.start(keep_promise(config.data_dir.clone(), promised, timers.election_max, started));
     Ok((coordinator, control, transport, tasks))
 }
 
-fn start_upkeep(config: &Config, control: &Arc<ControlPlane>) -> JoinSet<()> {
+fn start_upkeep(config: &Config, control: &Arc<ControlPlane>, log: NodeLog) -> JoinSet<()> {
     let mut tasks = JoinSet::new();
+    tasks.start(damaged_tail::keep_floors(log, config.data_dir.clone()));
     tasks.start(control.peers.clone().keep_peer_ips(config.data_dir.clone()));
     tasks.start(control.members.clone().replace_lost_replicas());
     if !config.is_socket_only() {

@@ -15,7 +15,7 @@ const GROUP_AND_OTHERS: u32 = 0o077;
 /// Others can reach a file in the directory, but cannot list it.
 const PASSABLE: u32 = 0o711;
 /// What a node keeps at the top of its data directory. While a file is replaced, `.new` is added to its name.
-const OWN_NAMES: [&str; 15] = [
+const OWN_NAMES: [&str; 16] = [
     LOG_DIRECTORY,
     SET_ASIDE,
     super::first_load::MARKER_FILE,
@@ -29,6 +29,7 @@ const OWN_NAMES: [&str; 15] = [
     "last-settings",
     "password-required",
     "power-loss.txt",
+    "damaged-tail.txt",
     "accept-loss",
     "rolled-back",
 ];

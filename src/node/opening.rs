@@ -1,9 +1,7 @@
 //! Opens a node's data directory, and finds or founds its cluster.
 
-use std::net::SocketAddr;
-
 use kvorum_config::{Config, Storage};
-use kvorum_control::bootstrap::power_loss::{self, LOG_DIRECTORY, Resolution};
+use kvorum_control::bootstrap::power_loss::{self, LOG_DIRECTORY};
 use kvorum_control::bootstrap::{FormationConfig, OpenPort, form_keeping_port};
 use kvorum_control::plane::check_no_copy_over;
 use kvorum_raft::{JOIN_OR_SALVAGE, LogOptions, Membership, NodeFile, NodeLog, Recovered};
@@ -13,6 +11,7 @@ use kvorum_topology::{GroupCount, Topology, WantedSettings, WantedSpread};
 use tokio::sync::watch;
 
 use crate::node::assembly::fsync_of;
+use crate::node::losses::{self, Aftermath};
 use crate::node::{NodeError, fatal_entries, file_modes, first_load};
 use crate::web::{Health, tell_waits};
 
@@ -85,7 +84,7 @@ pub(super) async fn find_unless_stopped(
     formation: &FormationConfig,
     health: &watch::Sender<Health>,
     signal: impl Future<Output = &'static str>,
-) -> Result<Option<(NodeLog, NodeFile, Topology, OpenPort)>, NodeError> {
+) -> Result<Option<(NodeLog, NodeFile, Topology, OpenPort, Aftermath)>, NodeError> {
     tokio::select! {
         formed = find_cluster(config, opened, formation) => formed.map(Some),
         reason = signal => {
@@ -102,47 +101,14 @@ async fn find_cluster(
     config: &Config,
     opened: (NodeLog, NodeFile, Recovered),
     formation: &FormationConfig,
-) -> Result<(NodeLog, NodeFile, Topology, OpenPort), NodeError> {
+) -> Result<(NodeLog, NodeFile, Topology, OpenPort, Aftermath), NodeError> {
     check_no_copy_over(&formation.tls, &opened.1.record).await?;
     let listen = config.listen_addresses(config.port);
-    let (log, mut file) = settle_power_loss(config, opened, formation, &listen).await?;
+    let (log, mut file, aftermath) = losses::settle(config, opened, formation).await?;
     let mut formation = formation.clone();
     let _fetching = (!file.record.is_member()).then(|| super::standby_of::fetch_secret(config, &mut formation));
     let (formed, open_port) = form_keeping_port(&mut file, &formation, &listen).await?;
-    Ok((log, file, formed.topology, open_port))
-}
-
-/// § See `bootstrap/power_loss.rs`. Returns what the node goes on with.
-async fn settle_power_loss(
-    config: &Config,
-    (log, file, recovered): (NodeLog, NodeFile, Recovered),
-    formation: &FormationConfig,
-    listen: &[SocketAddr],
-) -> Result<(NodeLog, NodeFile), NodeError> {
-    let directory = &config.data_dir;
-    if !power_loss::is_suspected(directory, file.record.node, &recovered)? {
-        power_loss::settled(directory)?;
-        return Ok((log, file));
-    }
-    let resolution = power_loss::resolve(directory, &file, &recovered, formation, listen).await?;
-    log.close();
-    drop(log);
-    let accept = match resolution {
-        Resolution::Keep => true,
-        Resolution::Replace(record) => {
-            let aside = power_loss::set_aside(directory, &record)?;
-            tracing::warn!(
-                node = %record.node,
-                aside = %aside.display(),
-                "this node was taken in as a new member; what it had is set aside and may be deleted: the other nodes have what was acknowledged of it"
-            );
-            false
-        }
-    };
-    let config = config.clone();
-    let (log, _) = kvorum_raft::blocking(move || open_log(&config, accept)).await??;
-    power_loss::settled(directory)?;
-    Ok((log, NodeFile::open(directory)?))
+    Ok((log, file, formed.topology, open_port, aftermath))
 }
 
 pub(super) fn open_log(config: &Config, accept_loss: bool) -> Result<(NodeLog, Recovered), NodeError> {
@@ -167,9 +133,8 @@ pub(super) fn open_log(config: &Config, accept_loss: bool) -> Result<(NodeLog, R
             file = %dropped.path.display(),
             offset = dropped.offset,
             bytes = dropped.bytes,
-            "dropped the end of the log, which does not read well; nothing follows it. A machine that lost power, or a process that was killed, \
-             leaves a write behind that was never acknowledged; damage of the disk to the last write looks the same. If this machine did \
-             neither, check the disk: this node may lack what it has acknowledged"
+            "dropped the end of the log, which does not read well. A power failure or a kill can tear the last write; if \
+             this machine had neither, check its disk"
         );
     }
     Ok((log, recovered))

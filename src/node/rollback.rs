@@ -2,37 +2,28 @@
 //!
 //! It marks its data directory and starts again. That start finds the mark and joins the cluster as a new member.
 
-use std::io;
-
 use kvorum_config::Config;
 use kvorum_control::bootstrap::power_loss;
 use kvorum_control::plane::ControlPlane;
-use kvorum_raft::{NodeFile, NodeLog, Recovered, Transport};
-use kvorum_topology::NodeId;
+use kvorum_raft::{NodeLog, Transport};
 
 use crate::node::NodeError;
+use crate::node::losses::Aftermath;
 
 /// The directory is marked, and the process has to start again.
 #[derive(Debug, thiserror::Error)]
 #[error("entries that this node acknowledged are missing here, as after a restore from an older copy")]
 pub struct RolledBack;
 
-/// The node in the data directory, if it has to be replaced or have its loss accepted before it starts.
-pub fn suspect(config: &Config, (_, file, recovered): &(NodeLog, NodeFile, Recovered)) -> io::Result<Option<NodeId>> {
-    let node = file.record.node;
-    Ok(power_loss::is_suspected(&config.data_dir, node, recovered)?.then_some(node))
-}
-
 /// To be called before the data replicas start. On an error the node has been stopped.
 pub async fn check_at_start(
     config: &Config,
-    suspect: Option<NodeId>,
+    aftermath: Aftermath,
     control: &ControlPlane,
     transport: &Transport,
     log: &NodeLog,
 ) -> Result<(), NodeError> {
-    // A suspect keeps its id only by the operator's word.
-    if suspect == Some(control.replicas.node()) {
+    if aftermath.is_loss_accepted {
         control.members.accept_rollback();
     } else if control.members.lacks_acknowledged(log).await {
         transport.shutdown().await;

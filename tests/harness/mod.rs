@@ -14,6 +14,7 @@ pub mod flags;
 pub mod host;
 pub mod http_client;
 pub mod key_events;
+pub mod last_write;
 pub mod launch;
 pub mod length;
 pub mod membership;

@@ -7,6 +7,7 @@ use super::shared::Shared;
 use super::site::{Site, back_up};
 use crate::harness::Node;
 use crate::harness::host::VIOLATION;
+use crate::harness::last_write::tear;
 use crate::harness::membership::applied_indexes;
 use crate::harness::metrics::check_bounds;
 use crate::harness::moves::place;
@@ -40,6 +41,15 @@ pub fn run_event(event: Event, site: &mut Site<'_>, shared: &Shared<'_>, random:
         Event::HandOver => drop(say(&site.cluster.nodes[node], "CLUSTER FAILOVER")),
         Event::Pause => with_fault(site, shared, random, |node| node.signal("STOP"), |node| node.signal("CONT")),
         Event::Kill => with_fault(site, shared, random, Node::kill, Node::start),
+        Event::TornWrite => with_fault(site, shared, random, kill_and_tear, Node::start),
+    }
+}
+
+fn kill_and_tear(node: &mut Node) {
+    node.kill();
+    // A proxy has no log.
+    if node.directory.join("log").exists() {
+        tear(node);
     }
 }
 

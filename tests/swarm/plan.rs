@@ -112,6 +112,8 @@ pub enum Event {
     HandOver,
     Pause,
     Kill,
+    /// A kill that leaves half a batch at the end of the log.
+    TornWrite,
 }
 
 struct Draws {
@@ -244,6 +246,7 @@ impl Draws {
             ("PAUSES", Event::Pause, true),
             // A lone node in memory would lose its keys, as documented.
             ("KILLS", Event::Kill, cluster.is_on_disk || cluster.nodes > 1),
+            ("TORN_WRITES", Event::TornWrite, cluster.is_on_disk || cluster.nodes > 1),
         ];
         if !self.flag("EVENTS", 50) {
             return Vec::new();

@@ -44,9 +44,9 @@ pub use replica::TROUBLE_BYTES_MAX;
 pub(crate) use replica::meta;
 pub use replica::{
     BackupImage, BatchSizer, BatchWant, Confirmation, Extract, ExtractedEntry, Founding, Group, Heir, IndexFailure,
-    IndexFigures, Late, Leaderships, MetaGroup, MetaReplica, MetaState, NoLeader, OUTCOME_WAIT_MAX, ProposeError,
-    Reads, Replica, ReplicaSeed, SlotImage, Staleness, SupplyError, Timers, TransferError, Waiting, Watch,
-    answer_read_index, leader_transfer, retention,
+    IndexFigures, Late, Leaderships, LogEnd, MetaGroup, MetaReplica, MetaState, NoLeader, OUTCOME_WAIT_MAX,
+    ProposeError, Reads, Replica, ReplicaSeed, SlotImage, Staleness, SupplyError, Timers, TransferError, Waiting,
+    Watch, answer_read_index, leader_transfer, retention,
 };
 pub use state_machine::{
     Anchor, Attempt, BatchPlace, BatchResult, CopyHead, Cursor, EventPlace, EventRange, FollowOp, GroupState, Held,

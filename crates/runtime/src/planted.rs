@@ -26,6 +26,10 @@ pub enum Bug {
     /// A follower answers reads before it has applied up to the leader's read index.
     ReplicaReadsBeforeApplying,
     RestartForgetsVote,
+    /// A replica whose last write was damaged votes and stands as if its log were whole.
+    FloorIsIgnored,
+    /// A replica whose last write was damaged keeps its own vote, although the other replicas know a greater one.
+    LostVoteIsIgnored,
     /// A restarted voter votes at once, also while a leader that it has forgotten holds a lease.
     NoWaitAfterRestart,
     /// What is pending when leadership is lost is taken for what did not happen.

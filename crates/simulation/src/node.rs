@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use kvorum::node::{self, Ground};
 use kvorum_config::{Appendfsync, ByteSize, Config, ConfigTable, EvictionPolicy, HostPort, KeyspaceGaps, Storage};
-use kvorum_control::bootstrap::power_loss;
+use kvorum_control::bootstrap::{LogWitness, ReplicaStorage, power_loss};
 use kvorum_control::rebalance;
 use kvorum_control::standby::{Dial, Site};
 use kvorum_raft::{Disk, Fsync, LogOptions, Membership, NodeFile, NodeLog, SimulatedLog, SimulatedWriter, Wire};
@@ -18,7 +18,7 @@ use kvorum_runtime::random;
 use kvorum_runtime::random::simulated::Chance;
 use kvorum_runtime::task::{self, Spawn};
 use kvorum_server::Shared;
-use kvorum_topology::Address;
+use kvorum_topology::{Address, NodeId};
 use parking_lot::Mutex;
 use tempfile::TempDir;
 use tokio::runtime::{Builder, Runtime};
@@ -27,6 +27,7 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use crate::bank::ClientKind;
+use crate::doubt::Doubt;
 use crate::forming::Forming;
 use crate::invariants::{EventReports, RecordingObserver};
 use crate::limit_scripts::SCRIPT_BYTES_MAX;
@@ -76,6 +77,7 @@ pub struct Process {
     shared: Arc<Mutex<Option<Arc<Shared>>>>,
     /// Why it cannot go on.
     failure: Arc<Mutex<Option<String>>>,
+    doubt: Option<Arc<Doubt>>,
     /// Steps that it did not take while it was paused.
     missed: u64,
     pub paused: bool,
@@ -194,8 +196,36 @@ impl Machine {
             self.forming = Some(Forming::new(self, file, power_loss::held(&recovered)));
             return Ok(());
         }
-        self.run(file, log, writer);
+        let doubt = recovered.is_in_doubt.then(|| Doubt::new(self.witness(&file, &log)));
+        self.run(file, log, writer, doubt);
         Ok(())
+    }
+
+    fn witness(&self, file: &NodeFile, log: &NodeLog) -> LogWitness {
+        let Membership::Member { topology, .. } = file.record.membership.clone() else { unreachable!("formed before") };
+        let data_directory = self.directory.path().into();
+        let storage = ReplicaStorage { log: log.clone(), disk: self.log.disk(), data_directory };
+        LogWitness::new(file.record.node, topology.into(), &storage)
+    }
+
+    /// `Some` while its process waits for the other replicas' answers.
+    pub fn doubt(&self) -> Option<Arc<Doubt>> {
+        self.process.as_ref()?.doubt.clone().filter(|doubt| !doubt.has_ended())
+    }
+
+    /// The member that runs on this machine, or will run there again.
+    pub fn member(&self) -> Option<NodeId> {
+        let record = NodeFile::read(self.directory.path()).expect("the node's file")?;
+        (record.is_member() && !self.outside && self.forming.is_none()).then_some(record.node)
+    }
+
+    pub fn last_lsn(&self) -> u64 {
+        self.log.last_lsn()
+    }
+
+    /// See [`SimulatedLog::damage_after`].
+    pub fn damage_after(&mut self, lsn: u64, chance: &mut Chance) -> bool {
+        self.log.damage_after(lsn, chance)
     }
 
     /// What a machine that is formed goes on with; see `Forming`.
@@ -203,7 +233,7 @@ impl Machine {
         (self.log, self.disk_fails, self.has_run) = (SimulatedLog::default(), false, false);
     }
 
-    fn run(&mut self, file: NodeFile, log: NodeLog, writer: SimulatedWriter) {
+    fn run(&mut self, file: NodeFile, log: NodeLog, writer: SimulatedWriter, doubt: Option<Arc<Doubt>>) {
         let mut builder = Builder::new_current_thread();
         builder.max_blocking_threads(1).enable_all().start_paused(true);
         // tokio wakes those who watch a channel in an order that it draws.
@@ -217,12 +247,22 @@ impl Machine {
         let dial = self.scenario.standby_log_bytes.map(|_| self.gateway.clone().dial());
         let event_reports = self.scenario.has_subscribers.then(|| self.event_reports.clone());
         let disk = self.log.disk();
-        let place = Place { file, is_restart, log, wire, dial, event_reports, disk, runtime: runtime.handle().clone() };
+        let place = Place {
+            file,
+            is_restart,
+            log,
+            doubt: doubt.clone(),
+            wire,
+            dial,
+            event_reports,
+            disk,
+            runtime: runtime.handle().clone(),
+        };
         let (life, reason) = (live(self.config(), place, shared.clone()), failure.clone());
         task::spawn_on(runtime.handle(), async move { *reason.lock() = Some(life.await) });
         self.is_disk_stalled = Arc::default();
         task::spawn_on(runtime.handle(), write_log(writer, self.is_disk_stalled.clone(), Chance(random::draw_u64())));
-        self.process = Some(Process { runtime, shared, failure, missed: 0, paused: false });
+        self.process = Some(Process { runtime, shared, failure, doubt, missed: 0, paused: false });
     }
 
     pub fn kill(&mut self) {
@@ -317,6 +357,7 @@ struct Place {
     file: NodeFile,
     is_restart: bool,
     log: NodeLog,
+    doubt: Option<Arc<Doubt>>,
     wire: Arc<dyn Wire>,
     dial: Option<Dial>,
     event_reports: Option<EventReports>,
@@ -326,7 +367,16 @@ struct Place {
 
 /// Returns why the node cannot go on.
 async fn live(config: Config, place: Place, slot: Arc<Mutex<Option<Arc<Shared>>>>) -> String {
-    let Place { file, is_restart, log, wire, dial, event_reports, disk, runtime } = place;
+    if let Some(doubt) = &place.doubt
+        && let Err(error) = doubt.resolve(&place.log).await
+    {
+        return error.to_string();
+    }
+    serve(config, place, slot).await
+}
+
+async fn serve(config: Config, place: Place, slot: Arc<Mutex<Option<Arc<Shared>>>>) -> String {
+    let Place { file, is_restart, log, doubt: _, wire, dial, event_reports, disk, runtime } = place;
     let Membership::Member { topology, .. } = file.record.membership.clone() else { unreachable!("formed before") };
     let (failed, mut failures) = mpsc::channel(64);
     let parameters = Arc::new(ConfigTable::new(&config));

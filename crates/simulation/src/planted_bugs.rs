@@ -9,6 +9,7 @@ use parking_lot::Mutex;
 use crate::bank_scripts::{JOINT_BANK, MOVING_BANK, RETURNING_WATCH};
 use crate::cold_scripts::COLD_READS;
 use crate::collection_scripts::JOINT_COLLECTIONS;
+use crate::damage_scripts::{DAMAGED_SOLE_VOTER, DAMAGED_VOTE, DAMAGED_WRITE};
 use crate::event_scripts::{FAILOVER_EVENTS, SNAPSHOT_EVENTS};
 use crate::eviction_scripts::EVICTIONS;
 use crate::founder_scripts::LOST_FOUNDER;
@@ -65,6 +66,8 @@ const OUT_OF_TURN: &str = " out of turn, ahead of ";
 const NEEDLESSLY_CLOSED: &str = " has closed its subscriber, although ";
 /// Of replicas.
 const OTHER_ENTRY: &str = " where (LogId";
+/// A node's own check, of a leader that replaces an applied entry.
+const OTHER_HISTORY: &str = " have gone on without entries that are applied here";
 const OTHER_STATE: &str = " holds (";
 const BUCKET_AHEAD: &str = ", with a bucket ahead of it at ";
 /// Of a node that cannot start.
@@ -104,6 +107,9 @@ const BUGS: &[Row] = &[
     row(Bug::AcknowledgeBeforeQuorum, LONE_LEADER, 1, &[LOST, NOT_THERE_LATER, AMONG_ANOTHERS, OTHER_ENTRY]),
     row(Bug::AcknowledgeBeforeSync, DRAWN, 18, &[LOST, OTHER_ENTRY, AMONG_ANOTHERS]),
     row(Bug::EverySecondIsForgotten, EVERY_SECOND, 8, &[" is gone, acknowledged at "]),
+    row(Bug::FloorIsIgnored, DAMAGED_WRITE, 1, &[LOST, OTHER_ENTRY, AMONG_ANOTHERS, OTHER_HISTORY]),
+    row(Bug::FloorIsIgnored, DAMAGED_SOLE_VOTER, 1, &[OTHER_ENTRY, AMONG_ANOTHERS, OTHER_HISTORY]),
+    row(Bug::LostVoteIsIgnored, DAMAGED_VOTE, 1, &[LOST, OTHER_ENTRY, AMONG_ANOTHERS, OTHER_HISTORY]),
     row(Bug::LeaseWithoutMargin, SLOW_CLOCK, 1, &[TWO_LEASES]),
     row(Bug::LeaseWithoutEnd, DRAWN, 9, &[TWO_LEASES]),
     row(Bug::ReadUnconfirmed, PAUSED_READS, 1, &[STALE]),

@@ -6,6 +6,7 @@ use crate::cold_scripts::{COLD_BANK, COLD_FAULTS, COLD_MEMORY, COLD_MIXED, COLD_
 use crate::collection_scripts::{
     JOINT_COLLECTIONS, MOVING_COLLECTIONS, PLAIN_JOINT_COLLECTIONS, PLAIN_MOVING_COLLECTIONS,
 };
+use crate::damage_scripts::{DAMAGED_SOLE_VOTER, DAMAGED_VOTE, DAMAGED_VOTERS, DAMAGED_WRITE};
 use crate::deadline_scripts::LONG_SHORTAGES;
 use crate::event_scripts::{
     DIRECT_EVENTS, FAILOVER_EVENTS, FAULTY_EVENTS, GROUP_EVENTS, REFILL_EVENTS, SNAPSHOT_EVENTS,
@@ -47,7 +48,7 @@ use crate::standby_scripts::{
 };
 
 /// Without a planted bug, none of them finds anything.
-pub const SCRIPTS: [Scenario; 103] = [
+pub const SCRIPTS: [Scenario; 107] = [
     WIPE,
     LONE_LEADER,
     LOST_LEASE,
@@ -69,6 +70,10 @@ pub const SCRIPTS: [Scenario; 103] = [
     EVERY_SECOND,
     LOST_SENDER,
     FULL_DISKS,
+    DAMAGED_WRITE,
+    DAMAGED_VOTE,
+    DAMAGED_VOTERS,
+    DAMAGED_SOLE_VOTER,
     LOST_FOUNDER,
     GROWTH,
     MEMBER_CRASHES,

@@ -219,6 +219,7 @@ impl World {
         }
         if self.now_ms.is_multiple_of(ROUND_MS) {
             (0..self.machines.len()).for_each(|node| self.form(node));
+            (0..self.machines.len()).for_each(|node| self.inquire(node));
             (0..self.machines.len()).for_each(|node| self.ask_standing(node));
         }
         self.clients.step(&self.machines, self.now_ms, &mut self.chance, begin);

@@ -113,6 +113,7 @@ impl Topology {
             MetaOp::Leaderless { groups, .. } => {
                 (format!("{} NOT SERVED", named(groups)), "the meta group's leader hears of no leader with a quorum")
             }
+            MetaOp::CutOnlyCopy { node, .. } => self.cut_text(*node),
             MetaOp::EvenSlots => ("slots are to be evened out".to_owned(), ON_REQUEST),
             MetaOp::PauseRebalance => ("rebalancing is paused".to_owned(), ON_REQUEST),
             MetaOp::ResumeRebalance => ("rebalancing goes on".to_owned(), ON_REQUEST),
@@ -142,6 +143,11 @@ impl Topology {
         let op = order.bare_op();
         let outcome = before.clone().apply(&op).ok().filter(|outcome| *outcome != MetaOutcome::Unchanged)?;
         self.event_of(before, &op, &outcome, at)
+    }
+
+    fn cut_text(&self, node: NodeId) -> (String, &'static str) {
+        let what = format!("{} has cut an unreadable end off its log, and had the only copy", self.name_of(node));
+        (what, "a crash tore its last write, or its disk damaged that write")
     }
 
     fn mode_text(&self, node: NodeId, is_plain: bool) -> String {

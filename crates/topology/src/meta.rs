@@ -247,6 +247,12 @@ pub enum MetaOp {
         generation: u64,
         values: super::ConfigValues,
     },
+    /// Only records an event: `node` has cut an unreadable end off its log, and one of its groups has no other voter.
+    /// Valid only at `epoch`.
+    CutOnlyCopy {
+        epoch: Epoch,
+        node: NodeId,
+    },
 }
 
 /// What an applied entry did.
@@ -405,6 +411,7 @@ impl MetaOp {
             Self::Follow(_) => Feature::FollowedStreams.level(),
             Self::Pair(_) | Self::CopyDefinitions { .. } => Feature::Standby.level(),
             Self::NoteSourceSettings { .. } => Feature::StandbyAdditions.level(),
+            Self::CutOnlyCopy { .. } => Feature::TailInquiries.level(),
             Self::SetZone { .. } => Feature::Zones.level(),
             Self::GiveUpGroups { .. } => Feature::DiskReset.level(),
             Self::Order { .. } => Feature::Orders.level(),

@@ -89,6 +89,7 @@ impl Topology {
                 self.check_known(groups)?
             }
             MetaOp::Leaderless { epoch, groups } => self.check_epoch(*epoch).and_then(|()| self.check_known(groups))?,
+            MetaOp::CutOnlyCopy { epoch, node: _ } => self.check_epoch(*epoch).map(|()| MetaOutcome::Changed)?,
             MetaOp::Keep { epoch, group, replica, instead, why: _ } => {
                 self.check_epoch(*epoch).and_then(|()| self.keep(*group, *replica, *instead))?
             }

@@ -8,6 +8,7 @@ mod exact_outcomes;
 mod failing_start;
 mod failing_sync;
 mod failures;
+mod last_write;
 mod power_loss;
 mod processors;
 mod promises;

@@ -4,6 +4,8 @@
 //! § A probe's answer can hold the founding plan and the cluster key. It goes only to a caller that has the password
 //! or, in protected mode, runs on this host or a listed one. The key goes only into a sealed answer.
 
+use std::sync::Arc;
+
 use kvorum_command::WireError;
 use kvorum_protocol::{Args, Reply};
 use kvorum_raft::known_level;
@@ -13,6 +15,7 @@ use tokio::net::lookup_host;
 
 use crate::bootstrap::calls::{Answer, Callee, Origin, Proof};
 use crate::bootstrap::settings::FormationConfig;
+use crate::bootstrap::waiting_member::WaitingMember;
 
 const NOT_LISTED: &str = "DENIED in protected mode, a node answers only the hosts in --initial-cluster: give all nodes \
                           the same --requirepass, or --protected-mode no";
@@ -23,6 +26,8 @@ pub struct EarlyAnswers {
     pub probe: Mutex<(Probe, Option<ClusterKey>)>,
     /// The error that every other request gets.
     pub others: Box<dyn Fn() -> String + Send + Sync>,
+    /// Set if the node is a member already.
+    pub(super) member: Option<Arc<WaitingMember>>,
 }
 
 /// The state of one connection.
@@ -63,9 +68,14 @@ impl EarlyAnswers {
             [b"CLUSTER", b"PEER", ..] => {
                 let key = self.probe.lock().1;
                 let Some(call) = visitor.callee.receive(args, origin, key, password, reply) else { return };
-                let answer = match call.words == [b"PROBE"] {
-                    true => self.answer_probe(origin, call.proof).await,
-                    false => Err((self.others)()).into(),
+                let answer = if call.words == [b"PROBE"] {
+                    self.answer_probe(origin, call.proof).await
+                } else if let Some(member) = self.member.as_ref().filter(|_| call.proof == Proof::Key)
+                    && let Some(body) = member.answer(&call.words).await
+                {
+                    body.into()
+                } else {
+                    Err((self.others)()).into()
                 };
                 call.answer(&answer, reply);
             }

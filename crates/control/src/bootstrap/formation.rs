@@ -103,7 +103,7 @@ pub async fn form_keeping_port(
     let node = FormingNode { node: file.record.node, info, intent, purpose, plan };
     let probe = Mutex::new((node.answer(), file.record.key));
     let others = Box::new(move || format!("LOADING Kvorum is forming or joining its cluster: {}", *waits.borrow()));
-    let answers = Arc::new(EarlyAnswers { config: config.clone(), probe, others });
+    let answers = Arc::new(EarlyAnswers { config: config.clone(), probe, others, member: None });
     // Nobody probes a lone node, so its port opens only when it serves. Scripts that wait for the port rely on that.
     let is_alone = node.intent.addresses.iter().all(|address| *address == node.info.address());
     let port = EarlyPort::open(&answers, if is_alone { &[] } else { listen })?;
@@ -118,7 +118,7 @@ async fn drive(
     mut node: FormingNode,
     answers: &EarlyAnswers,
 ) -> Result<Formed, FormationError> {
-    let mut reporter = Reporter { told: Some(config.waits.clone()), ..Reporter::default() };
+    let mut reporter = Reporter::telling(config.waits.clone());
     let mut refusals = Reporter::default();
     loop {
         let caller = config.caller(file.record.key_state());
@@ -416,6 +416,10 @@ pub(crate) struct Reporter {
 }
 
 impl Reporter {
+    pub(super) fn telling(told: watch::Sender<String>) -> Self {
+        Self { last: None, told: Some(told) }
+    }
+
     fn report(&mut self, reason: &WaitReason) {
         match reason {
             WaitReason::Unreachable(missing) => {

@@ -22,7 +22,6 @@
 //! * An intact node that was away meanwhile may have applied such entries. It stops when it returns
 //!   (`transport/inbound.rs`).
 
-use std::collections::BTreeSet;
 use std::fmt::Write as _;
 use std::fs;
 use std::io;
@@ -33,23 +32,23 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use kvorum_raft::{
-    GROUPS_DIRECTORY, Membership, NODE_FILE_NAME, NodeFile, NodeRecord, Recovered, create_directory, named,
+    GROUPS_DIRECTORY, LogId, Membership, NODE_FILE_NAME, NodeFile, NodeRecord, Recovered, create_directory, named,
     replace_file, sync_directory,
 };
-use kvorum_runtime::collections::CollectTree;
-use kvorum_topology::{Address, GroupId, KeyState, MetaOp, NodeId, Probe, Topology, WantedSettings};
-use parking_lot::Mutex;
+use kvorum_topology::{GroupId, NodeId};
 
-use crate::bootstrap::early_answers::EarlyAnswers;
-use crate::bootstrap::early_port::EarlyPort;
-use crate::bootstrap::formation::{FormationError, Newcomer, Reporter, join};
-use crate::bootstrap::join_failure::JoinFailure;
+use crate::bootstrap::formation::{FormationError, Reporter};
+use crate::bootstrap::log_witness::{LogWitness, ReplicaStorage};
 use crate::bootstrap::settings::FormationConfig;
+pub use crate::bootstrap::waiting_member::held;
+use crate::bootstrap::waiting_member::{Rejoining, WaitingMember};
 
 pub const SET_ASIDE: &str = kvorum_raft::SET_ASIDE;
 
 const REPORT_FILE: &str = "power-loss.txt";
-const MARKER_FILE: &str = "accept-loss";
+/// The report of a node whose log is in doubt, or below a floor (`damaged_tail/`).
+pub(super) const TAIL_REPORT_FILE: &str = "damaged-tail.txt";
+pub(super) const MARKER_FILE: &str = "accept-loss";
 /// Holds the id of the node that was found to be rolled back.
 const ROLLBACK_FILE: &str = "rolled-back";
 const ROLLBACK_TEXT: &str = "A leader has found that entries which this node acknowledged are missing here: the data directory was \
@@ -75,7 +74,7 @@ pub enum Resolution {
 /// Decides what happens to the data. A node that has no peers decides at once. Any other node waits until the cluster
 /// readmits it or the operator accepts the loss, and meanwhile explains the problem on its client port.
 pub async fn resolve(
-    directory: &Path,
+    storage: &ReplicaStorage,
     file: &NodeFile,
     recovered: &Recovered,
     config: &FormationConfig,
@@ -92,48 +91,28 @@ pub async fn resolve(
         return Ok(Resolution::Keep);
     }
     let report = report_text(recovered);
+    let directory = &*storage.data_directory;
     replace_file(&directory.join(REPORT_FILE), &[report.as_bytes()])?;
     tracing::warn!("{report}");
-    let probe = Mutex::new((Probe::Member { cluster: topology.cluster_id() }, file.record.key));
-    let answers = EarlyAnswers { config: config.clone(), probe, others: Box::new(|| WAITING_TEXT.to_owned()) };
-    let port = EarlyPort::open(&Arc::new(answers), listen)?;
-    let resolution = wait(directory, &held(recovered), topology, file.record.key_state(), config).await;
+    let witness = LogWitness::new(file.record.node, Arc::new((**topology).clone()), storage);
+    let member = WaitingMember::new(witness, config, file.record.key_state());
+    let port = member.open_port(listen, || WAITING_TEXT.to_owned())?;
+    let resolution = wait(directory, recovered, &member).await;
     // Close the port: loading the replicas may take long, and a closed port makes clients try another node.
     drop(port.stop().await);
     resolution
 }
 
-async fn wait(
-    directory: &Path,
-    held: &BTreeSet<GroupId>,
-    topology: &Topology,
-    key: KeyState,
-    config: &FormationConfig,
-) -> Result<Resolution, FormationError> {
-    let settings = topology.settings();
-    let settings =
-        WantedSettings { groups: settings.groups, replicas: Some(settings.replicas), ..config.intent.settings };
-    let op = MetaOp::Join { node: NodeId::random(), info: config.info.clone(), settings };
-    let others = topology.nodes().values().map(kvorum_topology::NodeInfo::address);
-    let mut peers: BTreeSet<Address> = others.chain(config.intent.addresses.iter().cloned()).collect_tree();
-    peers.remove(&config.info.address());
+async fn wait(directory: &Path, recovered: &Recovered, member: &WaitingMember) -> Result<Resolution, FormationError> {
     let mut reporter = Reporter::default();
     loop {
-        if directory.join(MARKER_FILE).exists() {
-            tracing::warn!("the operator has accepted the loss: this node goes on with what it has");
+        if is_accepted(directory) {
             return Ok(Resolution::Keep);
         }
-        let mut reasons = Vec::new();
-        for address in &peers {
-            match join(&op, Newcomer::Returning, held, config, key, address).await {
-                Ok((topology, key)) => {
-                    let MetaOp::Join { node, .. } = op else { unreachable!("made above") };
-                    return Ok(Resolution::Replace(Box::new(NodeRecord::of_joiner(node, topology, key))));
-                }
-                Err(JoinFailure::Refused(reason)) => return Err(FormationError::Refused(reason)),
-                Err(JoinFailure::Later(reason)) => reasons.push(format!("{address}: {reason}")),
-            }
-        }
+        let reasons = match member.rejoin(recovered, &member.places(&member.witness.topology)).await? {
+            Rejoining::Admitted(record) => return Ok(Resolution::Replace(record)),
+            Rejoining::Later(reasons) => reasons,
+        };
         reporter.note(&format!(
             "acknowledged writes may be missing here after a power failure, a disk failure or a restore; not taken in anew ({}). If the others are up and that stays so, a quorum \
              has lost what is missing or is gone: run `kvorum cluster accept-loss --data-dir {}`, on as few nodes as make a quorum",
@@ -144,24 +123,37 @@ async fn wait(
     }
 }
 
-/// The data groups in which this node may have acknowledged entries. § A group with no entries here is left out,
-/// because its first entry is a membership, which is synced before anything is acknowledged. The meta group is left out
-/// because it has to commit the node's join anyway.
-pub fn held(recovered: &Recovered) -> BTreeSet<GroupId> {
-    let with_entries = recovered.replicas.iter().filter(|(_, last)| last.is_some());
-    with_entries.map(|((group, _), _)| *group).filter(|group| *group != GroupId::META).collect_tree()
+/// Whether the operator has accepted the loss. The caller must then go on, since this logs that it does.
+pub(super) fn is_accepted(directory: &Path) -> bool {
+    let is_accepted = directory.join(MARKER_FILE).exists();
+    if is_accepted {
+        tracing::warn!("the operator has accepted the loss: this node goes on with what it has");
+    }
+    is_accepted
 }
 
 fn report_text(recovered: &Recovered) -> String {
     let cause = if recovered.power_loss_suspected { POWER_LOSS_TEXT } else { ROLLBACK_TEXT };
-    let mut text = format!("{cause} What is here:");
+    format!("{cause} {}", list_replicas(recovered))
+}
+
+/// The last entry of each replica, for a report.
+pub(super) fn list_replicas(recovered: &Recovered) -> String {
+    let mut text = "What is here:".to_owned();
     for ((group, replica), last) in &recovered.replicas {
-        let last = last
-            .map_or_else(|| "nothing".to_owned(), |id| format!("up to term {} entry {}", id.leader_id.term, id.index));
-        let name = if *group == GroupId::META { "meta group".to_owned() } else { format!("group {group}") };
+        let name = name_group(*group);
+        let last = name_entries(*last);
         write!(text, "\n  {name}, replica {replica}: {last}").expect("writing to a string does not fail");
     }
     text
+}
+
+pub(super) fn name_group(group: GroupId) -> String {
+    if group == GroupId::META { "meta group".to_owned() } else { format!("group {group}") }
+}
+
+pub(super) fn name_entries(last: Option<LogId>) -> String {
+    last.map_or_else(|| "nothing".to_owned(), |id| format!("up to term {} entry {}", id.leader_id.term, id.index))
 }
 
 /// Marks `node` as rolled back. § The mark is durable, so that no later start runs its old replicas.
@@ -181,10 +173,14 @@ pub fn is_suspected(directory: &Path, node: NodeId, recovered: &Recovered) -> io
 
 /// The report written by a node that is waiting in this directory. `None` if there is none.
 pub fn report(directory: &Path) -> io::Result<Option<String>> {
-    match fs::read_to_string(directory.join(REPORT_FILE)) {
+    read_report(&directory.join(REPORT_FILE))
+}
+
+pub(super) fn read_report(path: &Path) -> io::Result<Option<String>> {
+    match fs::read_to_string(path) {
         Ok(text) => Ok(Some(text)),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-        Err(error) => Err(named(&directory.join(REPORT_FILE), &error)),
+        Err(error) => Err(named(path, &error)),
     }
 }
 
@@ -193,16 +189,20 @@ pub fn accept(directory: &Path) -> io::Result<()> {
     replace_file(&directory.join(MARKER_FILE), &[])
 }
 
-/// Writes a report before the node's data is set aside to join another cluster, so that a crash in between does not
+/// Writes a report before the node's data is set aside for a new membership, so that a crash in between does not
 /// look like a lost log.
 pub fn announce_new_member(directory: &Path) -> io::Result<()> {
-    let text = b"This node has joined another cluster; what it had is in set-aside.";
+    let text = b"This node is a new member of a cluster; what it had is in set-aside.";
     replace_file(&directory.join(REPORT_FILE), &[text])
 }
 
 /// Removes the report and the markers. Called once the node has opened a log that is no longer suspected of loss.
 pub fn settled(directory: &Path) -> io::Result<()> {
-    for name in [ROLLBACK_FILE, REPORT_FILE, MARKER_FILE] {
+    remove_files(directory, &[ROLLBACK_FILE, REPORT_FILE, TAIL_REPORT_FILE, MARKER_FILE])
+}
+
+pub(super) fn remove_files(directory: &Path, names: &[&str]) -> io::Result<()> {
+    for name in names {
         match fs::remove_file(directory.join(name)) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(named(&directory.join(name), &error)),
             Ok(()) | Err(_) => (),
@@ -273,6 +273,8 @@ fn move_aside(directory: &Path, name: &str) -> io::Result<()> {
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeSet;
+
     use super::*;
 
     const OLD: [(&str, &str); 3] = [("groups/1-2/snapshot", "a snapshot"), ("log/1.log", "a log"), (MARKER_FILE, "")];

@@ -88,6 +88,6 @@ impl Group {
         known: (Arc<Leaderships>, Arc<Late>),
         timers: Timers,
     ) -> impl Future<Output = ()> + use<> {
-        leader_transfer::succeed(self.raft.clone(), self.id(), self.replica(), lost, known, timers)
+        leader_transfer::succeed(self.raft.clone(), self.log.clone(), lost, known, timers)
     }
 }

@@ -13,6 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use kvorum_raft::election::sighted;
+use kvorum_raft::log::GroupLog;
 use kvorum_raft::membership;
 use kvorum_topology::{GroupId, NodeId, ReplicaId};
 use openraft::async_runtime::watch::WatchReceiver;
@@ -64,12 +65,12 @@ pub type Late = BTreeSet<(NodeId, GroupId)>;
 /// meanwhile.
 pub(crate) async fn succeed(
     raft: GroupRaft,
-    group: GroupId,
-    own: ReplicaId,
+    log: GroupLog,
     lost: ReplicaId,
     (leaderships, late): (Arc<Leaderships>, Arc<Late>),
     timers: Timers,
 ) {
+    let (group, own) = log.key();
     let status = membership::status(&raft);
     let heirs = status.voters.iter().filter(|voter| **voter != lost);
     let heirs: Vec<_> = heirs.map(|heir| (*heir, status.members.get(heir).copied())).collect();
@@ -78,6 +79,13 @@ pub(crate) async fn succeed(
     tokio::time::sleep(wait_of(turn, timers)).await;
     let leader = raft.server_metrics().borrow_watched().current_leader;
     if leader.is_none_or(|leader| leader == lost.0) {
+        stand(&raft, &log).await;
+    }
+}
+
+/// Starts an election, unless the replica has a floor (`raft/log/floors.rs`).
+async fn stand(raft: &GroupRaft, log: &GroupLog) {
+    if log.floor().lets_stand() {
         // This fails only if openraft's core has stopped, and then there is no election to hold.
         let _ = raft.trigger().elect(true).await;
     }
@@ -92,7 +100,7 @@ pub async fn stand_first(group: Arc<Group>, timers: Timers) {
     let (raft, found_term) = (group.raft(), group.state().found_term);
     let until = Instant::now() + timers.election_max + timers.election_min;
     while Instant::now() < until && sighted(raft, found_term) == (found_term, None) {
-        let _ = raft.trigger().elect(true).await;
+        stand(raft, &group.log).await;
         tokio::time::sleep(timers.heartbeat).await;
     }
 }

@@ -55,6 +55,10 @@ impl MetaContent {
         Self::decode(&block).map_err(|_| reader.damaged("its content does not decode"))
     }
 
+    pub(super) fn meta(&self) -> SnapshotMeta {
+        SnapshotMeta { last_log_id: self.log_id, last_membership: self.membership.clone() }
+    }
+
     /// Returns the header and the answer of the entry's op, if it has one.
     pub fn apply(&mut self, entry: &Entry) -> io::Result<Option<(BatchHeader, Answer)>> {
         let mut answered = None;
@@ -250,8 +254,7 @@ impl MetaMachine {
         let mut files = SnapshotFiles::open(disk, directory)?;
         if let Some(path) = files.newest() {
             let content = read(files.disk(), &path)?;
-            let meta = SnapshotMeta { last_log_id: content.log_id, last_membership: content.membership.clone() };
-            files.adopt(meta, path)?;
+            files.adopt(content.meta(), path)?;
             state.publish(content.topology.as_ref());
             *state.content.lock() = content;
         }
@@ -295,7 +298,7 @@ impl RaftSnapshotBuilder<TypeConfig> for MetaSnapshotBuilder {
     type SnapshotData = SnapshotFile;
 
     async fn build_snapshot(&mut self) -> io::Result<SnapshotOf<TypeConfig, SnapshotFile>> {
-        let meta = SnapshotMeta { last_log_id: self.content.log_id, last_membership: self.content.membership.clone() };
+        let meta = self.content.meta();
         let path = self.files.temporary();
         let bytes: Arc<[u8]> = self.content.encode().into();
         let level = self.content.topology.as_ref().map_or(FIRST_LEVEL, Topology::level);

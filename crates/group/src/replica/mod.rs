@@ -48,6 +48,7 @@ mod inquiry;
 pub mod leader_transfer;
 mod leadership;
 mod liveness;
+mod log_end;
 mod maintenance;
 pub mod meta;
 mod meta_group;
@@ -73,6 +74,7 @@ pub use image::BackupImage;
 pub use index_reads::{IndexFailure, IndexFigures};
 pub use leader_transfer::{Heir, Late, Leaderships};
 pub use liveness::OUTCOME_WAIT_MAX;
+pub use log_end::LogEnd;
 pub use meta::{MetaState, ProposeError};
 pub use meta_group::MetaGroup;
 #[cfg(debug_assertions)]

@@ -12,7 +12,7 @@ use arc_swap::ArcSwap;
 use kvorum_config::Storage;
 use kvorum_keyspace::{HashSecret, Keyspace};
 use kvorum_raft::election::{LeaderSighting, RoleChanges, won};
-use kvorum_raft::log::{Disk, GroupLog, NodeLog, Space};
+use kvorum_raft::log::{Disk, Floor, GroupLog, NodeLog, Space};
 use kvorum_raft::snapshot::{SnapshotFiles, SnapshotTurns};
 use kvorum_raft::{
     Acks, Entry, LeaderId, LogId, Member, OfferedSnapshot, ReplicaPlace, SET_ASIDE, Transport, Walls,
@@ -108,10 +108,29 @@ impl ReplicaSeed {
         replica_directory(&self.data_directory, group, replica)
     }
 
-    fn place(&self, storage: Storage, directory: PathBuf, heard_commit: Arc<Mutex<Option<LogId>>>) -> ReplicaPlace {
-        let set_aside = self.data_directory.join(SET_ASIDE);
-        let (disk, space, failed) = (self.disk.clone(), self.space.clone(), self.failed.clone());
-        ReplicaPlace { storage, live: None, disk, directory, space, set_aside, heard_commit, failed }
+    fn place(&self, storage: Storage, log: &GroupLog, heard_commit: Arc<Mutex<Option<LogId>>>) -> ReplicaPlace {
+        let (group, replica) = log.key();
+        ReplicaPlace {
+            storage,
+            live: None,
+            disk: self.disk.clone(),
+            directory: self.directory(group, replica),
+            space: self.space.clone(),
+            set_aside: self.data_directory.join(SET_ASIDE),
+            heard_commit,
+            floor: log.floor(),
+            failed: self.failed.clone(),
+        }
+    }
+
+    /// § A replica with a floor starts without openraft's own elections (`raft/log/floors.rs`). A sole voter would win
+    /// them without asking anybody.
+    fn raft_config_for(&self, log: &GroupLog) -> Arc<openraft::Config> {
+        if log.floor().lets_stand() {
+            return self.raft_config.clone();
+        }
+        let usual = openraft::Config::clone(&self.raft_config);
+        Arc::new(openraft::Config { enable_elect: false, enable_leader_restore: Some(false), ..usual })
     }
 
     /// Loads the replica's snapshot, if it has one on disk.
@@ -155,9 +174,9 @@ impl ReplicaSeed {
         state.progress.load_stalled(u64::MAX).await;
         let (directory, (port, mut offers)) = (self.directory(state.id, state.replica), stand_in());
         if files.is_none() {
-            *files = Some(SnapshotFiles::open(self.disk.clone(), directory.clone()).ok()?);
+            *files = Some(SnapshotFiles::open(self.disk.clone(), directory).ok()?);
         }
-        let place = self.place(Storage::Disk, directory, Arc::default());
+        let place = self.place(Storage::Disk, log, Arc::default());
         self.transport.register_port(state.id, state.replica, port, place);
         self.transport.attach_progress(state.id, state.replica, state.progress.clone());
         loop {
@@ -226,13 +245,13 @@ impl Replica {
         seed.memory.catch_up.note_sized(group);
         seed.wait_out_lost_leases(replica, &log).await;
         begin(&log, replica, &founding).await?;
-        let mut place = seed.place(seed.storage, seed.directory(group, replica), state.heard_commit.clone());
+        let mut place = seed.place(seed.storage, &log, state.heard_commit.clone());
         if seed.storage == Storage::Memory {
             place.live = Some(Arc::new(MemoryReplica { state: state.clone(), log: log.clone() }));
         }
         let (acks, (floor, floor_seen)) = (Arc::new(Acks::new(&seed.raft_config)), watch::channel(0));
         let network = seed.transport.network(group, acks.clone(), floor_seen).behind(state.progress.clone());
-        let (config, store) = (seed.raft_config.clone(), log.for_raft());
+        let (config, store) = (seed.raft_config_for(&log), log.for_raft());
         let start = async move { openraft::Raft::new(replica.0, config, network, store, machine).await };
         let raft = task::spawn_on(runtime, start).await.map_err(io::Error::other)?.map_err(io::Error::other)?;
         {
@@ -305,6 +324,7 @@ impl Replica {
             lapsed_ack: None,
         };
         tasks.start_on(leadership.run(), runtime);
+        tasks.start_on(elect_above_floor(raft, handle.log.floor()), runtime);
         start_maintenance(seed, &handle, floor, &mut tasks);
         tasks.start_on(run_read_rounds(handle.clone(), seed.transport.clone(), rounds_ended), runtime);
         let stopping = Arc::new(AtomicBool::new(false));
@@ -416,6 +436,15 @@ async fn end_with_failure(group: Arc<Group>, stopping: Arc<AtomicBool>, failed: 
     group.state().pending.unknown_all();
 }
 
+/// Turns openraft's own elections on as soon as the replica has no floor.
+async fn elect_above_floor<SM: openraft::storage::RaftStateMachine<kvorum_raft::TypeConfig>>(
+    raft: openraft::Raft<kvorum_raft::TypeConfig, SM>,
+    floor: Floor,
+) {
+    floor.lifted().await;
+    raft.runtime_config().elect(true);
+}
+
 /// Watches openraft's core until it ends. If the core stopped by itself, as after a log failure, this stops the node.
 async fn supervise<SM: openraft::storage::RaftStateMachine<kvorum_raft::TypeConfig>>(
     raft: openraft::Raft<kvorum_raft::TypeConfig, SM>,
@@ -481,20 +510,20 @@ impl MetaReplica {
         if let Some(founding) = founding {
             begin(&log, replica, &founding).await?;
         }
-        let received = machine.files.directory().to_owned();
         // Nothing is read under a lease of the meta group, and its log stays small.
         let acks = Arc::new(Acks::new(&seed.raft_config));
         let network = seed.transport.network(group, acks.clone(), watch::channel(0).1);
-        let (config, store) = (seed.raft_config.clone(), log.for_raft());
+        let (config, store) = (seed.raft_config_for(&log), log.for_raft());
         let start = async move { openraft::Raft::new(replica.0, config, network, store, machine).await };
         let raft = task::spawn_on(runtime, start).await.map_err(io::Error::other)?.map_err(io::Error::other)?;
         {
             // Register inside the replica's runtime, so that its requests are served there.
             let _on_runtime = runtime.enter();
-            seed.transport.register(group, replica, raft.clone(), seed.place(Storage::Disk, received, Arc::default()));
+            seed.transport.register(group, replica, raft.clone(), seed.place(Storage::Disk, &log, Arc::default()));
         }
         let mut tasks = JoinSet::new();
         tasks.start_on(supervise(raft.clone(), group, Arc::default(), seed.failed.clone()), runtime);
+        tasks.start_on(elect_above_floor(raft.clone(), log.floor()), runtime);
         tasks.start_on(report_meta_leader(raft.clone(), state.clone(), seed.sightings.clone()), runtime);
         Ok(Self { group: MetaGroup { raft, acks, state }, tasks })
     }

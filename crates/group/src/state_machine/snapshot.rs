@@ -168,7 +168,7 @@ impl Head {
         Ok(head)
     }
 
-    pub(super) fn meta(&self) -> SnapshotMeta {
+    pub fn meta(&self) -> SnapshotMeta {
         SnapshotMeta { last_log_id: self.last_log_id, last_membership: self.membership.clone() }
     }
 }

@@ -24,6 +24,8 @@ const STEP_BYTES: usize = 1 << 20;
 pub struct DirectFile {
     /// A buffered descriptor. It serves reads and all other operations, and writes too once direct I/O has ended.
     cached: File,
+    /// The file is reused, so buffered writes have to fill their last block too.
+    has_old_bytes: bool,
     end: Mutex<End>,
 }
 
@@ -42,22 +44,24 @@ struct End {
 impl DirectFile {
     /// Fails if the file exists.
     pub fn create(path: &Path) -> io::Result<Arc<dyn DiskFile>> {
-        Self::beside(private_file().read(true).create_new(true).open(path)?, path)
+        Ok(Arc::new(Self::beside(private_file().read(true).create_new(true).open(path)?, path)?))
+    }
+
+    /// Writes over `cached`, the file at `path`.
+    pub fn reuse(cached: File, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
+        Ok(Arc::new(Self { has_old_bytes: true, ..Self::beside(cached, path)? }))
     }
 
     /// Falls back to `cached`, the file at `path`, if there is no direct I/O or no second descriptor.
-    pub fn beside(cached: File, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
+    fn beside(cached: File, path: &Path) -> io::Result<Self> {
+        let open = |flags| private_file().read(true).custom_flags(flags).open(path).and_then(mark_open).ok();
         let cached = mark_open(cached)?;
-        let Some(flags) = platform::direct_write_flags() else { return Ok(Arc::new(cached)) };
-        match private_file().read(true).custom_flags(flags).open(path).and_then(mark_open) {
-            Ok(direct) => Ok(Arc::new(Self::new(direct, cached))),
-            Err(_) => Ok(Arc::new(cached)),
-        }
+        Ok(Self::new(platform::direct_write_flags().and_then(open), cached))
     }
 
-    fn new(direct: File, cached: File) -> Self {
-        let end = End { direct: Some(Arc::new(direct)), storage: Vec::new(), block: 0, bytes: Vec::new() };
-        Self { cached, end: Mutex::new(end) }
+    fn new(direct: Option<File>, cached: File) -> Self {
+        let end = End { direct: direct.map(Arc::new), storage: Vec::new(), block: 0, bytes: Vec::new() };
+        Self { cached, has_old_bytes: false, end: Mutex::new(end) }
     }
 }
 
@@ -113,6 +117,15 @@ impl DiskFile for DirectFile {
                 written => return written,
             }
         }
+        if self.has_old_bytes {
+            // The zeros go first, so that a kill never leaves old bytes behind a whole batch.
+            let end = offset + bytes.len() as u64;
+            FileExt::write_all_at(
+                &self.cached,
+                &[0; BLOCK][..(end.next_multiple_of(BLOCK_BYTES) - end) as usize],
+                end,
+            )?;
+        }
         FileExt::write_all_at(&self.cached, bytes, offset)
     }
 
@@ -158,7 +171,7 @@ mod tests {
         options.read(true);
         let cached = options.clone().create_new(true).open(&path).expect("creates");
         let direct = options.custom_flags(platform::direct_write_flags()?).open(&path).ok()?;
-        Some(DirectFile::new(direct, cached))
+        Some(DirectFile::new(Some(direct), cached))
     }
 
     fn check(file: &DirectFile, expected: &[u8]) {
@@ -216,11 +229,27 @@ mod tests {
         let cached = File::options().read(true).write(true).create_new(true).open(&path).expect("creates");
         // This file stands in for a file system without direct I/O: it returns EINVAL unless a number is written.
         let Ok(refusing) = File::options().write(true).open("/proc/self/oom_score_adj") else { return };
-        let file = DirectFile::new(refusing, cached);
+        let file = DirectFile::new(Some(refusing), cached);
         file.write_at(&[7; 5000], 0).expect("writes");
         assert!(file.end.lock().direct.is_none(), "it is not tried again");
         DiskFile::sync(&file).expect("syncs");
         assert_eq!(std::fs::read(&path).expect("reads"), [7; 5000]);
+    }
+
+    #[test]
+    fn a_write_over_old_bytes_fills_its_last_block_with_or_without_direct_writes() {
+        for directory in directories() {
+            let path = directory.path().join("file");
+            std::fs::write(&path, [9; 3 * BLOCK]).expect("writes");
+            let file = DirectFile::reuse(File::options().read(true).write(true).open(&path).expect("opens"), &path);
+            let file = file.expect("opens");
+            file.write_at(&[1; 100], 0).expect("writes");
+            // Ends the direct writes.
+            file.cut(3 * BLOCK_BYTES).expect("keeps its length");
+            file.write_at(&[2; BLOCK], 100).expect("writes");
+            let expected = [vec![1; 100], vec![2; BLOCK], vec![0; BLOCK - 100], vec![9; BLOCK]].concat();
+            assert!(std::fs::read(&path).expect("reads") == expected);
+        }
     }
 
     /// The log's write pattern: zeros ahead, then batches over the zeros, and possibly the last batch a second time.

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use kvorum_runtime::platform;
 
 use crate::disk::{create_directory, private_file, sync_directory};
-use crate::log::direct::DirectFile;
+use crate::log::direct::{BLOCK_BYTES, DirectFile};
 use crate::log::history;
 use crate::log::removal::{self, mark_open};
 
@@ -29,6 +29,12 @@ pub trait Disk: std::fmt::Debug + Send + Sync {
         self.create(path)
     }
     fn open(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>>;
+    fn open_or_create(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
+        match self.create(path) {
+            Err(error) if error.kind() == io::ErrorKind::AlreadyExists => self.open(path),
+            created => created,
+        }
+    }
     /// Opens a file to be written over, tuned like one from `create_for_syncs`. Fails if it is open elsewhere, or has
     /// another name too.
     fn open_unshared(&self, _path: &Path) -> io::Result<Arc<dyn DiskFile>> {
@@ -36,6 +42,13 @@ pub trait Disk: std::fmt::Debug + Send + Sync {
     }
     /// Removes the file. Open handles can still read it, and its space may be freed later.
     fn remove(&self, path: &Path) -> io::Result<()>;
+    /// Removes the file if it exists, and returns when the removal is durable.
+    fn remove_durably(&self, path: &Path) -> io::Result<()> {
+        match self.remove(path) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+            removed => removed.and_then(|()| self.sync_directory(path.parent().expect("a file has a directory"))),
+        }
+    }
     /// Removes a segment or a snapshot that is no longer needed. `--history` may keep it under another name.
     fn retire(&self, path: &Path) -> io::Result<()> {
         self.remove(path)
@@ -46,11 +59,15 @@ pub trait Disk: std::fmt::Debug + Send + Sync {
     fn free_bytes(&self, directory: &Path) -> io::Result<u64>;
     /// Makes creations, renames and removals in the directory durable.
     fn sync_directory(&self, directory: &Path) -> io::Result<()>;
+    /// The size of the blocks that [`DiskFile::write_at`] fills. A kill does not tear a write within one block.
+    fn block_bytes(&self) -> u64 {
+        BLOCK_BYTES
+    }
 }
 
 pub trait DiskFile: Send + Sync {
-    /// Writes all of `bytes`. After an error, the contents of the range are unknown. In a file from `create_for_syncs`,
-    /// the rest of the last block is filled with zeros.
+    /// Writes all of `bytes`. After an error, the contents of the range are unknown. § In a file from `open_unshared`,
+    /// the rest of the last block is filled with zeros, so that recovery can tell damage from the file's old bytes.
     fn write_at(&self, bytes: &[u8], offset: u64) -> io::Result<()>;
     /// Preallocates this range, so that writing it cannot fail for lack of space. The file's contents and length do not
     /// change. Does nothing if the file system cannot preallocate.
@@ -94,7 +111,7 @@ impl Disk for RealDisk {
     }
 
     fn open_unshared(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
-        DirectFile::beside(removal::open_unshared(path)?, path)
+        DirectFile::reuse(removal::open_unshared(path)?, path)
     }
 
     fn remove(&self, path: &Path) -> io::Result<()> {

@@ -1,9 +1,9 @@
 //! The durable LSN, kept in a file beside the segments: written in place, at most ten times a second.
 //!
-//! § Each batch records which earlier batches were durable, but no later batch does that for the last few. Without this
-//! file, damage to acknowledged batches at the end of the log, or the loss of the newest segment, would look like a
-//! torn write, and the replica would vote as if it had never acknowledged those entries. The file is written after the
-//! sync that it records and is not synced itself, so its value may be stale but is never too high.
+//! § Each batch records which earlier batches were durable, but no later batch does that for the last few. With this
+//! file, damage to acknowledged batches at the end of the log, or the loss of the newest segment, is known to be
+//! corruption. The file is written after the sync that it records and is not synced itself, so its value may be stale
+//! but is never too high. `doubt.rs` covers the batches beyond it.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -45,11 +45,7 @@ fn decode(bytes: &[u8]) -> Option<u64> {
 impl DurableLsn {
     pub fn open(disk: &dyn Disk, directory: &Path) -> Result<Self, LogError> {
         let path = directory.join(FILE);
-        let file = match disk.create(&path) {
-            Err(error) if error.kind() == io::ErrorKind::AlreadyExists => disk.open(&path),
-            created => created,
-        };
-        let file = file.map_err(|error| LogError::io("open", &path, error))?;
+        let file = disk.open_or_create(&path).map_err(|error| LogError::io("open", &path, error))?;
         Ok(Self { path, file, lsn: 0, behind_since: None })
     }
 

@@ -37,6 +37,5 @@ pub fn is_marked(disk: &dyn Disk, directory: &Path) -> io::Result<bool> {
 }
 
 pub fn clear(disk: &dyn Disk, directory: &Path) -> io::Result<()> {
-    disk.remove(&path(directory))?;
-    disk.sync_directory(directory)
+    disk.remove_durably(&path(directory))
 }

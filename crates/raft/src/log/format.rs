@@ -14,7 +14,7 @@
 //! a batch when it searches past damage.
 //!
 //! § A batch's durable LSN is the last LSN known to be on disk when the batch was written. Damage past the last
-//! recorded durable LSN is a torn tail, which was never acknowledged. Damage at or before that LSN is corruption.
+//! recorded durable LSN may be a torn write (`doubt.rs`). Damage at or before that LSN is corruption.
 //!
 //! Contents by kind:
 //!
@@ -130,6 +130,13 @@ pub enum SegmentHeader {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Malformed;
 
+impl StartMark {
+    /// Whether the process ran in the boot with this id, so that everything it wrote is still there.
+    pub fn is_of_boot(&self, boot_id: &[u8]) -> bool {
+        self.boot_id == boot_id && !boot_id.is_empty()
+    }
+}
+
 impl Salt {
     pub fn random() -> Self {
         Self(random::draw_u64())
@@ -200,6 +207,13 @@ pub fn read_batch_header(bytes: &[u8]) -> Option<(BatchHeader, u32, usize)> {
     let header =
         BatchHeader { lsn: fields.get_u64_le(), previous_crc: fields.get_u32_le(), durable_lsn: fields.get_u64_le() };
     Some((header, fields.get_u32_le(), body_bytes))
+}
+
+/// Whether `bytes` begin with a header, possibly damaged, that continues the batch with this LSN or with this crc.
+pub fn follows(bytes: &[u8], lsn: u64, crc: u32) -> bool {
+    // These fields come after the magic and the body's length.
+    let Some(mut fields) = bytes.get(8..20) else { return false };
+    fields.get_u64_le() == lsn + 1 || fields.get_u32_le() == crc
 }
 
 /// Offsets in `bytes` at which a batch may begin.

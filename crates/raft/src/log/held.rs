@@ -9,7 +9,7 @@ use openraft::EntryPayload;
 
 use crate::log::format::payload;
 use crate::log::place::{Found, Piece, Place, SegmentFile};
-use crate::types::{Batch, Entry, LogId};
+use crate::types::{Batch, Entry, LogId, StoredMembership};
 
 #[derive(Clone)]
 pub enum Held {
@@ -86,6 +86,13 @@ impl Held {
     pub fn batch_mut(&mut self) -> Option<&mut Batch> {
         let Self::Here(here) = self else { return None };
         if let EntryPayload::Normal(batch) = &mut here.0.payload { Some(batch) } else { None }
+    }
+
+    /// The entry's membership, if it is one. Such an entry never leaves memory.
+    pub fn membership(&self) -> Option<StoredMembership> {
+        let Self::Here(here) = self else { return None };
+        let EntryPayload::Membership(membership) = &here.0.payload else { return None };
+        Some(StoredMembership::new(Some(here.0.log_id), membership.clone()))
     }
 
     pub fn is_queued(&self) -> bool {

@@ -80,6 +80,8 @@ pub struct MemoryDisk(Arc<Mutex<State>>);
 struct MemoryFile {
     state: Arc<Mutex<State>>,
     id: FileId,
+    /// Each write fills the rest of its last sector with zeros.
+    is_reused: bool,
     _handle: Arc<()>,
 }
 
@@ -194,8 +196,14 @@ impl MemoryDisk {
         Self(Arc::new(Mutex::new(State { files, synced_names: names.clone(), names, ..State::default() })))
     }
 
+    fn open_file(&self, path: &Path) -> io::Result<MemoryFile> {
+        let mut state = self.0.lock();
+        let id = state.id(path)?;
+        let handle = state.handles.entry(id).or_default().clone();
+        Ok(MemoryFile { state: self.0.clone(), id, is_reused: false, _handle: handle })
+    }
+
     /// Changes a file behind the log's back.
-    #[cfg(test)]
     pub(crate) fn damage(&self, path: &Path, change: impl FnOnce(&mut Vec<u8>)) {
         let mut state = self.0.lock();
         let id = state.names[path];
@@ -286,9 +294,7 @@ impl Disk for MemoryDisk {
     }
 
     fn open(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
-        let mut state = self.0.lock();
-        let id = state.id(path)?;
-        Ok(Arc::new(MemoryFile { state: self.0.clone(), id, _handle: state.handles.entry(id).or_default().clone() }))
+        Ok(Arc::new(self.open_file(path)?))
     }
 
     fn open_unshared(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
@@ -298,7 +304,7 @@ impl Disk for MemoryDisk {
             return Err(io::ErrorKind::WouldBlock.into());
         }
         drop(state);
-        self.open(path)
+        Ok(Arc::new(MemoryFile { is_reused: true, ..self.open_file(path)? }))
     }
 
     fn remove(&self, path: &Path) -> io::Result<()> {
@@ -338,6 +344,10 @@ impl Disk for MemoryDisk {
         state.synced_names = state.names.clone();
         Ok(())
     }
+
+    fn block_bytes(&self) -> u64 {
+        SECTOR_BYTES as u64
+    }
 }
 
 impl DiskFile for MemoryFile {
@@ -349,7 +359,10 @@ impl DiskFile for MemoryFile {
         let (from, to) = (offset as usize, offset as usize + bytes.len());
         file.written.resize(file.written.len().max(to), 0);
         file.written[from..to].copy_from_slice(bytes);
-        file.unsynced.push((from, bytes.len()));
+        let is_padded = self.is_reused && fault.is_ok();
+        let end = if is_padded { to.next_multiple_of(SECTOR_BYTES).min(file.written.len()) } else { to };
+        file.written[to..end].fill(0);
+        file.unsynced.push((from, end - from));
         fault
     }
 

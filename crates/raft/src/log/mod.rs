@@ -26,6 +26,9 @@
 //! | `disk` | the file operations of the log and of snapshots, which tests replace (`memory_disk`) |
 //! | `node_log` | opening and closing the log, and the replicas' handles |
 //! | `failed_sync` | the marker file for a sync that failed after its writes were acknowledged |
+//! | `doubt` | the marker file for a cut end that may have been acknowledged, and that end's bytes |
+//! | `long_write` | the note which proves that a kill has torn the last batch |
+//! | `floors`, `resumption` | what a replica in doubt must reach before it votes freely; ending the doubt |
 //! | `apply_marks` | the file that tells the next start which entries the process died in |
 //! | `write_trace` | the times at which sampled writes pass their stages |
 //! | `error` | the log's errors |
@@ -36,14 +39,17 @@ mod committed;
 mod direct;
 mod disk;
 mod disk_state;
+mod doubt;
 mod durable_lsn;
 mod error;
 mod failed_sync;
+mod floors;
 mod format;
 #[cfg(fuzzing)]
 pub mod fuzzing;
 mod held;
 mod history;
+mod long_write;
 mod marks;
 #[cfg(debug_assertions)]
 mod memory_disk;
@@ -52,6 +58,7 @@ mod place;
 mod queue;
 mod recover;
 mod removal;
+mod resumption;
 mod salvage;
 mod search;
 mod segments;
@@ -78,12 +85,14 @@ pub use disk::{Disk, RealDisk};
 pub use disk_state::Room;
 pub use durable_lsn::read as read_durable_lsn;
 pub use error::LogError;
+pub use floors::Floor;
 pub use format::{LogKey, Record, entries_of};
 pub use history::{HISTORY_DIRECTORY, History, parse_retired, retire_replica};
 #[cfg(debug_assertions)]
 pub use memory_disk::{Fault, MemoryDisk};
 pub use node_log::{Fsync, LogOptions, NodeLog, Pin, Recovered};
 pub use removal::mark_open;
+pub use resumption::LossBound;
 pub use salvage::{Salvaged, StoredSegment, salvage};
 pub use segments::first_lsn;
 #[cfg(debug_assertions)]

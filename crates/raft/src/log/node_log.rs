@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::thread::JoinHandle;
 
@@ -29,10 +29,20 @@ use crate::log::spares::is_spare;
 use crate::log::store::{Backing, GroupLog};
 use crate::log::tail::Tail;
 use crate::log::writer::Writer;
-use crate::log::{durable_lsn, failed_sync};
+use crate::log::{doubt, durable_lsn, failed_sync, floors, long_write};
 use crate::types::LogId;
 
 const LOCK_FILE: &str = "lock";
+/// The files that describe the segments beside them.
+const SMALL_FILES: [&str; 7] = [
+    durable_lsn::FILE,
+    failed_sync::FILE,
+    long_write::FILE,
+    doubt::MARKER_FILE,
+    doubt::CUT_FILE,
+    floors::FILE,
+    floors::NEW_FILE,
+];
 /// The most entries that an idle replica drops from memory at a time, since its next append waits for the same lock.
 const RELEASED_AT_ONCE: usize = 4096;
 
@@ -68,6 +78,7 @@ pub struct LogOptions {
     /// A segment is full at this size; its last batch may exceed it.
     pub segment_bytes: u64,
     /// § Accepts whatever a power loss may have lost, which clears `power_loss_suspected` from this start on.
+    /// It also ends a doubt, and lifts all floors.
     pub accept_loss: bool,
     /// About how many bytes of entries stay in memory, for all replicas together. Older entries are read back when a
     /// follower or a restart needs them.
@@ -84,6 +95,9 @@ pub struct Recovered {
     /// entries before syncing them, and either a sync failed or the machine rebooted without a clean stop. The flag
     /// stays set at every later start until the loss is accepted.
     pub power_loss_suspected: bool,
+    /// § This start or an earlier one has cut an end off the log that may have been acknowledged. No replica may run
+    /// before [`NodeLog::end_doubt`].
+    pub is_in_doubt: bool,
     /// The last process closed the log before it ended.
     pub stopped_cleanly: bool,
 }
@@ -100,6 +114,8 @@ pub type Tails = SortedMap<LogKey, Arc<Mutex<Tail>>>;
 /// Cheap to clone; all clones are the same log.
 #[derive(Clone)]
 pub struct NodeLog {
+    disk: Arc<dyn Disk>,
+    directory: Arc<Path>,
     tails: Arc<Mutex<Tails>>,
     /// The logs that exist only in memory. The writer never sees them.
     tails_in_memory: Arc<Mutex<Tails>>,
@@ -131,10 +147,7 @@ impl NodeLog {
     /// Deletes the files of a log that is locked and not open. The directory stays, since it may be a mount point.
     pub fn erase(directory: &Path) -> io::Result<()> {
         let is_own = |path: &Path| {
-            first_lsn(path).is_some()
-                || is_spare(path)
-                || path.ends_with(durable_lsn::FILE)
-                || path.ends_with(failed_sync::FILE)
+            first_lsn(path).is_some() || is_spare(path) || SMALL_FILES.iter().any(|name| path.ends_with(name))
         };
         RealDisk.list(directory)?.iter().filter(|path| is_own(path)).try_for_each(std::fs::remove_file)?;
         sync_directory(directory)
@@ -173,22 +186,32 @@ impl NodeLog {
     ) -> Result<(Self, Recovered, Writer), LogError> {
         let failed = |error| LogError::io("look for the mark of a failed sync in", directory, error);
         let sync_failed = failed_sync::is_marked(&*disk, directory).map_err(failed)?;
-        let Replayed { mut tails, end, dropped, start, clean } = replay(&*disk, directory, options.memory_bytes)?;
-        let cut_short = start.is_some_and(|last| {
-            let same_boot = last.boot_id == boot_id && !boot_id.is_empty();
-            last.loss_suspected || !(last.synced || clean || same_boot)
-        });
+        let replayed = replay(&*disk, directory, options.memory_bytes, &boot_id)?;
+        let Replayed { mut tails, end, dropped, start, clean } = replayed;
+        let cut_short =
+            start.is_some_and(|last| last.loss_suspected || !(last.synced || clean || last.is_of_boot(&boot_id)));
+        if options.accept_loss {
+            let accepted = floors::write(&*disk, directory, &[]).and_then(|()| doubt::clear(&*disk, directory));
+            accepted.map_err(|error| LogError::io("remove the marks of a damaged tail from", directory, error))?;
+        }
+        let is_in_doubt = doubt::is_marked(&*disk, directory)?;
         let power_loss_suspected = !options.accept_loss && (cut_short || sync_failed);
         let recovered = Recovered {
             replicas: tails.iter().map(|(key, tail)| (*key, tail.last().max(tail.snapshot))).collect_tree(),
             dropped_tail: dropped,
             power_loss_suspected,
+            is_in_doubt,
             stopped_cleanly: clean,
         };
         if planted::is(Bug::RestartForgetsVote) {
             tails.values_mut().for_each(|tail| tail.vote = None);
         }
         let marks: Marks = tails.iter().map(|(key, tail)| (*key, mark(tail))).collect();
+        let stored = floors::read(&*disk, directory);
+        for (key, floor) in stored.map_err(|error| LogError::io("read", &directory.join(floors::FILE), error))? {
+            let tail = tails.entry(key).or_default();
+            tail.floor.set(Some(floor).filter(|floor| Some(*floor) > tail.last()));
+        }
         let tails: Tails = tails.into_iter().map(|(key, tail)| (key, Arc::new(Mutex::new(tail)))).collect();
         let tails = Arc::new(Mutex::new(tails));
         let synced = options.fsync == Fsync::Always;
@@ -205,6 +228,8 @@ impl NodeLog {
         }
         let closer = Closer { queue: queue.clone(), thread: Mutex::default(), _lock: lock };
         let log = Self {
+            disk,
+            directory: directory.into(),
             tails,
             tails_in_memory: Arc::default(),
             old_contents,
@@ -227,6 +252,19 @@ impl NodeLog {
     pub fn group(&self, group: GroupId, replica: ReplicaId) -> GroupLog {
         let key = (group, replica);
         let tail = self.tails.lock().entry(key).or_default().clone();
+        self.log_on_disk(key, tail)
+    }
+
+    /// The logs of all replicas that are on disk.
+    pub fn logs_on_disk(&self) -> Vec<GroupLog> {
+        self.tails.lock().iter().map(|(key, tail)| self.log_on_disk(*key, tail.clone())).collect()
+    }
+
+    pub(super) fn place(&self) -> (Arc<dyn Disk>, PathBuf) {
+        (self.disk.clone(), self.directory.to_path_buf())
+    }
+
+    fn log_on_disk(&self, key: LogKey, tail: Arc<Mutex<Tail>>) -> GroupLog {
         GroupLog {
             key,
             tail,

@@ -2,6 +2,7 @@
 //! what its file held before it was reused.
 //!
 //! § Damage past the last recorded durable LSN is a torn tail: it is truncated, physically and durably, and reported.
+//! Unless it provably was never acknowledged, the log is in doubt from then on (`doubt.rs`).
 //! Damage at or before that LSN is corruption, and the node refuses to start. Any of these proves that a damaged batch
 //! had been durable:
 //! * a later segment, because a segment is synced before the next is started, and the next is named by its first LSN;
@@ -15,13 +16,15 @@ use std::sync::Arc;
 use kvorum_runtime::collections::SortedMap;
 
 use crate::log::disk::Disk;
+use crate::log::doubt;
 use crate::log::durable_lsn;
 use crate::log::error::LogError;
 use crate::log::failed_sync;
 use crate::log::format::{
-    BATCH_HEADER_BYTES, LogKey, Record, SEGMENT_HEADER_BYTES, Salt, SegmentHeader, StartMark, payload,
+    BATCH_HEADER_BYTES, LogKey, Record, SEGMENT_HEADER_BYTES, Salt, SegmentHeader, StartMark, follows, payload,
     read_batch_header, read_segment_header, take_record, unseal,
 };
+use crate::log::long_write;
 use crate::log::marks::{Highest, OldSegment, drop_from};
 use crate::log::place::{Piece, Place, SegmentFile};
 use crate::log::search::find_batch;
@@ -32,9 +35,8 @@ use crate::log::writer::MOVED_BYTES_MIN;
 use crate::types::{Entry, LogId};
 
 /// Unreadable bytes after the last intact batch, with no proof that they had been durable. They are most likely a write
-/// that a crash cut short, although disk damage to a batch past the recorded durable LSN looks the same. If such a
-/// batch reads as all zeros, or has lost its header in a reused file, it cannot be told from unused space and is
-/// dropped without a report.
+/// that a crash cut short, although disk damage to a batch past the recorded durable LSN looks the same. A disk that
+/// gives a synced batch back as unwritten space has not honoured the sync, and that is not noticed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DroppedTail {
     pub path: PathBuf,
@@ -56,7 +58,8 @@ pub struct Replayed {
 }
 
 /// Replays all segments. About `memory_bytes` of entries stay in memory, divided equally between the replicas.
-pub fn replay(disk: &dyn Disk, directory: &Path, memory_bytes: u64) -> Result<Replayed, LogError> {
+/// `boot_id` identifies the kernel's current boot.
+pub fn replay(disk: &dyn Disk, directory: &Path, memory_bytes: u64, boot_id: &[u8]) -> Result<Replayed, LogError> {
     let listed = disk.list(directory).map_err(|error| LogError::io("list", directory, error))?;
     let mut paths: Vec<(u64, PathBuf)> =
         listed.into_iter().filter_map(|path| Some((first_lsn(&path)?, path))).collect();
@@ -87,9 +90,14 @@ pub fn replay(disk: &dyn Disk, directory: &Path, memory_bytes: u64) -> Result<Re
             // Older segments are deleted only after a newer one is durable. They are gone, so this one was durable.
             None if !begun && number == 0 && *first_lsn > 1 => return Err(replay.corrupt(path, &sound)),
             None if replay.was_durable(&mut window, &sound)? => return Err(replay.corrupt(path, &sound)),
-            None => match replay.torn_bytes(&mut window, &sound)? {
+            None => match replay.torn_bytes(&mut window, &sound, disk.block_bytes() as usize)? {
                 0 if begun => replay.keep(path, sound),
-                bytes => replay.cut(disk, directory, path, sound, bytes as u64)?,
+                bytes => {
+                    if bytes > 0 && !(begun && replay.is_tail_unacknowledged(disk, directory, boot_id)?) {
+                        doubt::record(disk, directory, &mut window, sound.bytes..sound.bytes + bytes)?;
+                    }
+                    replay.cut(disk, directory, path, sound, bytes as u64)?;
+                }
             },
         }
     }
@@ -346,13 +354,34 @@ impl Replay {
     }
 
     /// The length of the torn tail of the last segment.
-    fn torn_bytes(&self, window: &mut Window<'_>, sound: &Sound) -> Result<usize, LogError> {
+    ///
+    /// § In a reused file, old bytes follow the last block that was written. A batch that has lost its header shows in
+    /// the padding of that block, which is otherwise zeros. Where the log ends with a block, either of the two fields
+    /// that continue the log shows the batch. Nothing is written after a stop record.
+    fn torn_bytes(&self, window: &mut Window<'_>, sound: &Sound, block_bytes: usize) -> Result<usize, LogError> {
         if sound.bytes <= SEGMENT_HEADER_BYTES || self.replayed.start.as_ref().is_none_or(|start| !start.is_reused) {
             return window.used_bytes_from(sound.bytes);
         }
+        if self.replayed.clean {
+            return Ok(0);
+        }
+        let LogEnd { lsn, crc, .. } = self.replayed.end;
         let batch = window.batch(sound.bytes)?;
-        let is_next = read_batch_header(batch).is_some_and(|(header, ..)| header.lsn == self.replayed.end.lsn + 1);
-        Ok(if is_next { batch.len() } else { 0 })
+        if read_batch_header(batch).is_some_and(|(header, ..)| header.lsn == lsn + 1) {
+            return Ok(batch.len());
+        }
+        let is_next = follows(window.read(sound.bytes, BATCH_HEADER_BYTES)?, lsn, crc);
+        let padding = window.read(sound.bytes, sound.bytes.next_multiple_of(block_bytes) - sound.bytes)?;
+        let padding_bytes = padding.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1);
+        Ok(padding_bytes.max(if is_next { BATCH_HEADER_BYTES } else { 0 }))
+    }
+
+    /// Whether the bytes after the last intact batch were certainly never acknowledged: they follow a stop record, or
+    /// the last process ended while it wrote them.
+    fn is_tail_unacknowledged(&self, disk: &dyn Disk, directory: &Path, boot_id: &[u8]) -> Result<bool, LogError> {
+        let Replayed { end, start, clean, .. } = &self.replayed;
+        let is_same_boot = start.as_ref().is_some_and(|start| start.is_of_boot(boot_id));
+        Ok(*clean || (is_same_boot && long_write::was_interrupted(disk, directory, end.lsn, end.crc)?))
     }
 
     /// Cuts the torn tail off the last segment.
@@ -373,7 +402,7 @@ impl Replay {
             return disk.sync_directory(directory).map_err(failed);
         }
         let cut = disk.open(path).and_then(|file| file.cut(offset));
-        cut.inspect_err(|_| self.doubt(disk, directory)).map_err(failed)?;
+        cut.inspect_err(|_| self.suspect_loss(disk, directory)).map_err(failed)?;
         self.replayed.clean = false;
         self.keep(path, sound);
         Ok(())
@@ -382,7 +411,7 @@ impl Replay {
     /// § Called when a sync fails during recovery. The data just read may have been only in the page cache, and may be
     /// missing at the next start. Whether that data may have been acknowledged depends on the fsync mode of the run
     /// that wrote it, not on the current mode.
-    fn doubt(&self, disk: &dyn Disk, directory: &Path) {
+    fn suspect_loss(&self, disk: &dyn Disk, directory: &Path) {
         if self.replayed.start.as_ref().is_some_and(|last| !last.synced) {
             failed_sync::mark(disk, directory);
         }
@@ -398,7 +427,7 @@ impl Replay {
         }
         for segment in &self.replayed.end.segments {
             let synced = disk.open(&segment.path).and_then(|file| file.cut(segment.bytes));
-            let synced = synced.inspect_err(|_| self.doubt(disk, directory));
+            let synced = synced.inspect_err(|_| self.suspect_loss(disk, directory));
             synced.map_err(|error| match LogError::io("sync", &segment.path, error) {
                 LogError::Io { path, source, .. } => LogError::Unsynced { path, source },
                 error => error,

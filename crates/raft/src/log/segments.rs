@@ -29,6 +29,7 @@ use crate::log::failed_sync;
 use crate::log::format::{
     BATCH_HEADER_BYTES, BatchHeader, LogKey, Record, Salt, StartMark, put_record, seal, segment_header,
 };
+use crate::log::long_write::LongWrite;
 use crate::log::marks::{Highest, Marks, OldContents, OldSegment, drop_from};
 use crate::log::node_log::{Fsync, LogOptions};
 use crate::log::place::SegmentFile;
@@ -93,6 +94,7 @@ pub struct Segments {
     durable_lsn: u64,
     /// The file that records `durable_lsn` for the next start.
     noted: DurableLsn,
+    long_write: LongWrite,
     /// When the first batch that is not synced was written.
     dirty_since: Option<Boottime>,
     /// In `Fsync::EverySec` only.
@@ -122,6 +124,7 @@ impl Segments {
         };
         let noted = DurableLsn::open(&*disk, directory)?;
         Ok(Self {
+            long_write: LongWrite::open(&*disk, directory)?,
             spares: Spares::new(disk.clone(), directory)?,
             disk,
             directory: directory.to_owned(),
@@ -273,7 +276,12 @@ impl Segments {
         let crc = seal(batch, current.salt, header);
         let failed = |error| LogError::io("write", &current.path, error);
         let end = current.written + batch.len() as u64;
-        if let Err(error) = current.file.write_at(batch, current.written).map_err(failed) {
+        let block_bytes = self.disk.block_bytes();
+        if current.written / block_bytes != (end - 1) / block_bytes {
+            self.long_write.begin(self.lsn, self.crc)?;
+        }
+        let written = current.file.write_at(batch, current.written).map_err(failed);
+        if let Err(error) = written.and_then(|()| self.long_write.end()) {
             return Err(self.note_unwritten(error));
         }
         (self.lsn, self.crc) = (self.lsn + 1, crc);

@@ -7,10 +7,15 @@ use std::sync::Arc;
 use kvorum_runtime::random::simulated::Chance;
 
 use super::disk::Disk;
+use super::durable_lsn;
 use super::error::LogError;
+use super::format::{BATCH_HEADER_BYTES, Record, SEGMENT_HEADER_BYTES, read_batch_header, take_record};
 use super::memory_disk::{Fault, MemoryDisk};
 use super::node_log::{LogOptions, NodeLog, Recovered};
+use super::recover::replay;
 use super::writer::Writer;
+
+const DIRECTORY: &str = "/log";
 
 /// One simulated machine's disk, which outlives the machine's processes.
 #[derive(Default)]
@@ -30,7 +35,7 @@ impl SimulatedLog {
 
     pub fn open(&self, options: LogOptions) -> Result<(NodeLog, Recovered, SimulatedWriter), LogError> {
         let boot_id = self.boots.to_le_bytes().to_vec();
-        let (log, recovered, writer) = NodeLog::recover(self.disk(), Path::new("/log"), options, boot_id, None)?;
+        let (log, recovered, writer) = NodeLog::recover(self.disk(), Path::new(DIRECTORY), options, boot_id, None)?;
         Ok((log, recovered, SimulatedWriter(writer)))
     }
 
@@ -55,6 +60,43 @@ impl SimulatedLog {
     /// Simulates a process crash. Everything that the process wrote survives.
     pub fn kill(&mut self) {
         self.disk = self.disk.after_kill();
+    }
+
+    /// The LSN of the last batch that is written.
+    pub fn last_lsn(&self) -> u64 {
+        replay(&self.disk.after_kill(), Path::new(DIRECTORY), 0, &[]).expect("the log is sound").end.lsn
+    }
+
+    /// Changes one byte of each batch after `lsn`, while no process runs, as if the durable LSN had not been noted for
+    /// them. Returns false, and changes nothing, if there is no such batch or recovery could tell that they were
+    /// durable.
+    pub fn damage_after(&mut self, lsn: u64, chance: &mut Chance) -> bool {
+        let directory = Path::new(DIRECTORY);
+        let mut end = replay(&self.disk.after_kill(), directory, 0, &[]).expect("the log is sound").end;
+        let Some(segment) = end.segments.pop_back() else { return false };
+        let damaged = self.disk.after_kill();
+        let mut has_snapshot = false;
+        damaged.damage(&segment.path, |bytes| {
+            let mut offset = SEGMENT_HEADER_BYTES;
+            while offset < segment.bytes as usize {
+                let (header, _, body_bytes) = read_batch_header(&bytes[offset..]).expect("it was replayed");
+                let batch = &mut bytes[offset..][..BATCH_HEADER_BYTES + body_bytes];
+                if header.lsn > lsn {
+                    let mut body = &batch[BATCH_HEADER_BYTES..];
+                    while let Ok((_, record)) = take_record(&mut body) {
+                        has_snapshot |= matches!(record, Record::Snapshot(_));
+                    }
+                    batch[chance.below(batch.len() as u64) as usize] ^= 1;
+                }
+                offset += batch.len();
+            }
+        });
+        damaged.remove_durably(&directory.join(durable_lsn::FILE)).expect("this disk has no fault");
+        let is_cut = replay(&damaged.after_kill(), directory, 0, &[]).is_ok_and(|left| left.end.lsn < end.lsn);
+        if is_cut && !has_snapshot {
+            self.disk = damaged;
+        }
+        is_cut && !has_snapshot
     }
 
     /// Simulates a power loss. A random part of the unsynced data survives.

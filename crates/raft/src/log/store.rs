@@ -22,12 +22,13 @@ use crate::blocking::blocking;
 use crate::disk::JOIN_OR_SALVAGE;
 use crate::lease::LeaseCell;
 use crate::log::committed::stub;
+use crate::log::floors::Floor;
 use crate::log::format::{LogKey, Record, put_entry};
 use crate::log::place::Found;
 use crate::log::queue::{Item, Queue, Waiter};
 use crate::log::segments::RESERVE_BYTES;
 use crate::log::tail::{Allowance, Gap, Tail, found_bytes};
-use crate::types::{Entry, LogId, TypeConfig, Vote};
+use crate::types::{Entry, LogId, StoredMembership, TypeConfig, Vote};
 
 /// Bytes of one read for replication, so that a lagging follower does not make us clone the whole log.
 pub const READ_BYTES_MAX: u64 = 1 << 20;
@@ -80,6 +81,19 @@ impl GroupLog {
     /// How many entries with a batch have been appended since the log was opened.
     pub fn batch_count(&self) -> u64 {
         self.tail.lock().batch_count
+    }
+
+    pub fn key(&self) -> LogKey {
+        self.key
+    }
+
+    pub fn floor(&self) -> Floor {
+        self.tail.lock().floor.clone()
+    }
+
+    /// The newest membership among the entries that are not purged. Looks at every entry after it.
+    pub fn last_membership(&self) -> Option<StoredMembership> {
+        self.tail.lock().last_membership()
     }
 
     pub fn vote(&self) -> Option<Vote> {

@@ -5,10 +5,11 @@ use std::ops::RangeInclusive;
 
 use bytes::Bytes;
 
+use crate::log::floors::Floor;
 use crate::log::format::payload;
 use crate::log::held::Held;
 use crate::log::place::{Found, Place};
-use crate::types::{Entry, LogId, Vote};
+use crate::types::{Entry, LogId, StoredMembership, Vote};
 
 /// Bytes charged per entry, in addition to its payload, while it is queued or read.
 const ENTRY_OVERHEAD_BYTES: u64 = 64;
@@ -44,6 +45,7 @@ pub struct Tail {
     pub vote: Option<Vote>,
     pub purged: Option<LogId>,
     pub snapshot: Option<LogId>,
+    pub floor: Floor,
     entries: VecDeque<Kept>,
     /// Total bytes of all entries purged so far, which is the base for `Kept::end`.
     purged_bytes: u64,
@@ -295,6 +297,11 @@ impl Tail {
         assert_eq!(span, self.entry_count(), "the log's indexes are not contiguous");
         assert!(self.moved <= self.entries.len(), "more entries have left memory than the log holds");
         assert!(!self.entries.is_empty() || self.memory_bytes == 0, "an empty log counts payload bytes");
+    }
+
+    /// The newest membership among the entries.
+    pub fn last_membership(&self) -> Option<StoredMembership> {
+        self.entries.iter().rev().find_map(|kept| kept.held.membership())
     }
 
     /// The entries in [start, end) that the tail holds.

@@ -2,6 +2,7 @@
 //! log must then be in a state that it passed through, no older than its last acknowledged state.
 
 mod damage;
+mod doubt;
 mod failed_sync;
 mod full_disk;
 mod reuse;
@@ -417,8 +418,8 @@ async fn a_failed_sync_stops_the_log_for_good_and_says_so() {
     let mut replica = Replica::new(&node_log, KEYS[0]);
     replica.append(vec![entry(log_id(1, 0), vec![1])], Fsync::Always).await.expect("queued");
     replica.listen_to_all().await;
-    // Fail the sync that follows the write. Some file systems notice only then that they are full.
-    let sync = disk.operations() + 2;
+    // Fail the sync that follows the write and its note. Some file systems notice only then that they are full.
+    let sync = disk.operations() + 4;
     disk.fail_at(sync, Fault::Error(io::ErrorKind::StorageFull));
     let (callback, told) = TypeConfig::oneshot();
     replica.log.append(vec![entry(log_id(1, 1), vec![1])], IOFlushed::signal(callback)).await.expect("queued");

@@ -49,6 +49,11 @@ fn published_in(disk: &dyn Disk, directory: &Path) -> impl Iterator<Item = PathB
     files.into_iter().filter(|path| path.extension().is_some_and(|extension| extension == "kvs"))
 }
 
+/// The newest published file in a directory, by the index in its name.
+pub fn newest_in(disk: &dyn Disk, directory: &Path) -> Option<PathBuf> {
+    published_in(disk, directory).max()
+}
+
 impl SnapshotFiles {
     /// Creates the directory and removes temporary files that a crash left behind.
     pub fn open(disk: Arc<dyn Disk>, directory: PathBuf) -> io::Result<Self> {
@@ -70,9 +75,8 @@ impl SnapshotFiles {
         &self.directory
     }
 
-    /// The newest published file, by the index in its name.
     pub fn newest(&self) -> Option<PathBuf> {
-        published_in(&*self.disk, &self.directory).max()
+        newest_in(&*self.disk, &self.directory)
     }
 
     /// Makes a published file found at start the current snapshot, and removes the others. § Call this only after the

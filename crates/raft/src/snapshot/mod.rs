@@ -14,7 +14,7 @@ mod threshold;
 
 pub use arriving::Arriving;
 pub use file::{EntriesBehind, SnapshotFile};
-pub use files::{GroupSnapshot, PublishError, SnapshotFiles, wait_for_more};
+pub use files::{GroupSnapshot, PublishError, SnapshotFiles, newest_in, wait_for_more};
 pub use in_memory::{InMemory, LiveOutput, LiveReplica};
 pub(crate) use io::write_in_steps;
 pub use io::{BLOCK_BYTES_MAX, SnapshotReader, SnapshotWriter, put_block, put_end, put_magic, verify};

@@ -187,7 +187,7 @@ pub fn decode_rare<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, LinkError> {
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 pub struct VoteCall {
     vote: Vote,
-    last_log_id: Option<LogId>,
+    pub last_log_id: Option<LogId>,
     is_transfer: bool,
 }
 

@@ -221,6 +221,13 @@ impl<'a> Inbound<'a> {
                     self.append(registered, header, append);
                 }
             }
+            // § A replica below its floor may have acknowledged entries that it lacks now; see `log/floors.rs`.
+            Kind::Vote | Kind::PreVote
+                if !registered.place.floor.admits(codec::decode_rare::<VoteCall>(&body)?.last_log_id) =>
+            {
+                self.link.refuse(request, Refusal::Busy);
+            }
+            Kind::TransferLeader if !registered.place.floor.lets_stand() => self.link.refuse(request, Refusal::Busy),
             Kind::Vote => self.call(&registered, request, &body, |port, call: VoteCall| {
                 port.vote(call.into_request(port.stored_vote()))
             })?,

@@ -25,7 +25,7 @@ use super::backlog::Backlog;
 use super::codec::{AppendRequest, AppendResult};
 use super::receive_live::LoadTurn;
 use crate::lease::Progress;
-use crate::log::{Disk, Space};
+use crate::log::{Disk, Floor, Space};
 use crate::snapshot::{LiveReplica, SnapshotFile};
 use crate::types::{LogId, SnapshotMeta, TypeConfig, Vote};
 
@@ -147,6 +147,7 @@ pub struct ReplicaPlace {
     pub set_aside: PathBuf,
     /// The last entry that a leader has reported as committed, whether or not this replica has it.
     pub heard_commit: Arc<Mutex<Option<LogId>>>,
+    pub floor: Floor,
     /// Receives the reason when the node must stop.
     pub failed: mpsc::Sender<String>,
 }

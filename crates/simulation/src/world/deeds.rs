@@ -144,6 +144,16 @@ impl World {
         self.joined_ms = self.now_ms;
     }
 
+    /// A node in doubt asks the machines that it reaches.
+    pub(super) fn inquire(&mut self, node: usize) {
+        let asker = &self.machines[node];
+        let Some(doubt) = asker.doubt().filter(|_| !asker.is_paused()) else { return };
+        let is_linked = |other| other != node && !self.network.is_cut(other, node) && !self.network.is_cut(node, other);
+        let reached: Vec<&Machine> = self.machines.iter().filter(|machine| is_linked(machine.index)).collect();
+        doubt.ask(asker, &reached, &self.machines);
+        self.count("round of a node in doubt");
+    }
+
     pub fn cut_both_ways(&self, node: usize, other: usize) {
         self.network.cut(node, other);
         self.network.cut(other, node);

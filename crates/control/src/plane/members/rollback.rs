@@ -23,7 +23,7 @@ use kvorum_group::Group;
 use kvorum_raft::{Acks, Ask, LeaderId, MembershipStatus, NodeLog};
 use kvorum_runtime::clock::until_tick;
 use kvorum_runtime::feature::Feature;
-use kvorum_topology::{GroupId, NodeId, NodeInfo, ReplicaId};
+use kvorum_topology::{GroupId, MetaOp, NodeId, NodeInfo, ReplicaId};
 use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
 
@@ -139,6 +139,17 @@ impl Members {
             Some(Acknowledged { group, replica, leader, index })
         };
         asked.into_iter().filter_map(last).collect()
+    }
+
+    /// Records as an event that this node has cut the only copy of its last write (`bootstrap/damaged_tail/`).
+    pub async fn report_cut(self: Arc<Self>) {
+        loop {
+            let op = MetaOp::CutOnlyCopy { epoch: self.replicas.newest_topology().epoch(), node: self.replicas.node() };
+            if self.meta.propose_anywhere(&op).await.is_ok() {
+                return;
+            }
+            tokio::time::sleep(TELL_INTERVAL).await;
+        }
     }
 
     /// The operator has decided that this node goes on with what it has. Holds until the process ends.

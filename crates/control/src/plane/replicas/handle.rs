@@ -16,6 +16,7 @@ use kvorum_topology::{Event, GroupId, NodeId, ReplicaId, Topology};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
+use crate::bootstrap::{LogWitness, ReplicaStorage};
 use crate::plane::replicas::catalog::Catalog;
 
 /// What servers and proxies both start with.
@@ -37,6 +38,8 @@ pub struct Replicas {
     topology: ArcSwap<Topology>,
     groups: ArcSwap<Running>,
     space: Arc<Space>,
+    /// A proxy has none.
+    storage: Option<ReplicaStorage>,
     pub(super) memory: Arc<MemoryAccounts>,
     walls: Arc<Walls>,
     duties: Arc<kvorum_group::PairDuties>,
@@ -61,6 +64,11 @@ impl Replicas {
             topology: ArcSwap::new(topology),
             groups: ArcSwap::default(),
             space: seed.map_or_else(|| Arc::new(Space::new(Arc::default())), |seed| seed.space.clone()),
+            storage: seed.map(|seed| ReplicaStorage {
+                log: seed.log.clone(),
+                disk: seed.disk.clone(),
+                data_directory: seed.data_directory.as_path().into(),
+            }),
             memory: seed.map_or_else(own_accounts, |seed| seed.memory.clone()),
             walls: seed.map(|seed| seed.walls.clone()).unwrap_or_default(),
             observer: seed.map(|seed| seed.observer.clone()).unwrap_or_default(),
@@ -91,6 +99,12 @@ impl Replicas {
     /// Watches the topology in the local meta state machine.
     pub fn newest_topologies(&self) -> watch::Receiver<Option<Arc<Topology>>> {
         self.meta_state.topology()
+    }
+
+    /// Tells a node whose log is in doubt where this node's logs end.
+    pub async fn report_logs(&self, question: &[u8]) -> Result<Vec<u8>, String> {
+        let storage = self.storage.as_ref().ok_or("a proxy has no log")?;
+        LogWitness::new(self.node, self.newest_topology(), storage).answer(question).await
     }
 
     pub fn events(&self) -> VecDeque<Event> {

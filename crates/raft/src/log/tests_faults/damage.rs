@@ -40,6 +40,7 @@ async fn a_flipped_bit_is_refused_before_the_last_recorded_durable_batch_and_dro
             match opened {
                 Err(LogError::Corrupt { .. } | LogError::Foreign { .. }) if position < last_batch => (),
                 Ok((node_log, recovered)) if position >= last_batch => {
+                    assert!(recovered.is_in_doubt, "bit {bit} of byte {position}");
                     let dropped = recovered.dropped_tail.expect("reported");
                     assert_eq!((dropped.offset, dropped.bytes), (last_batch as u64, (length - last_batch) as u64));
                     assert_eq!(node_log.group(KEYS[1].0, KEYS[1].1).last_log_id(), Some(log_id(1, 3)));
@@ -62,13 +63,13 @@ async fn what_was_acknowledged_at_the_end_of_a_log_that_rested_is_missed() {
         replica.listen_to_all().await;
     }
     let directory = Path::new(DIRECTORY);
-    let end = replay(&disk.after_kill(), directory, u64::MAX).expect("reads").end.lsn;
+    let end = replay(&disk.after_kill(), directory, u64::MAX, &[]).expect("reads").end.lsn;
     while durable_lsn::read(&disk, directory).expect("reads") < end {
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
     let killed = disk.after_kill();
     node_log.close();
-    let end = replay(&disk, directory, u64::MAX).expect("reads").end.lsn;
+    let end = replay(&disk, directory, u64::MAX, &[]).expect("reads").end.lsn;
     assert_eq!(durable_lsn::read(&disk, directory).expect("reads"), end, "a stop waits for nothing");
     let segments = segments(&killed);
     let newest = segments.last().expect("there is one");
@@ -200,7 +201,7 @@ async fn ci_a_power_loss_while_an_old_segment_is_freed_is_not_corruption() {
         disk.shrink_retired_files();
         disk.fail_at(fail_at, Fault::Dead);
         let _ = live(&disk).await;
-        if let Err(error) = replay(&disk.after_loss_of_removals(), Path::new(DIRECTORY), 0) {
+        if let Err(error) = replay(&disk.after_loss_of_removals(), Path::new(DIRECTORY), 0, &[]) {
             panic!("power loss at operation {fail_at}: {error}");
         }
         if disk.operations() < fail_at {

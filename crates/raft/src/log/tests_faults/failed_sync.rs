@@ -10,8 +10,8 @@ async fn failed_sync(fsync: Fsync) -> MemoryDisk {
     let mut replica = Replica::new(&node_log, KEYS[0]);
     replica.append(vec![entry(log_id(1, 0), vec![1])], fsync).await.expect("queued");
     replica.listen_to_all().await;
-    // Fail the sync that follows the write.
-    disk.fail_at(disk.operations() + 2, Fault::Error(io::ErrorKind::Other));
+    // Fail the sync that follows the write and its note.
+    disk.fail_at(disk.operations() + 4, Fault::Error(io::ErrorKind::Other));
     replica.log.save_vote(&Vote::new(9, 1)).await.expect_err("not synced");
     assert!(matches!(*node_log.failure().await, LogError::Unsynced { .. }));
     node_log.close();
@@ -47,7 +47,7 @@ async fn a_start_that_cannot_sync_what_was_acknowledged_is_suspected_of_loss_by_
             .flat_map(|fsync| [(fsync, io::ErrorKind::Other), (fsync, io::ErrorKind::StorageFull)])
         {
             let mut met = 0;
-            for operation in 1..=5 {
+            for operation in 1..=12 {
                 let disk = written.after_kill();
                 disk.fail_at(operation, Fault::Error(kind));
                 let Err(error) = open(&disk, fsync) else { continue };

@@ -39,7 +39,7 @@ async fn ci_a_power_loss_at_any_step_of_a_reuse_loses_nothing_and_revives_nothin
         node_log.close();
         for seed in 0..4 {
             let after = disk.after_power_loss(&mut Chance(seed));
-            let start = replay(&after.after_kill(), Path::new(DIRECTORY), u64::MAX).unwrap().start;
+            let start = replay(&after.after_kill(), Path::new(DIRECTORY), u64::MAX, &[]).unwrap().start;
             reused_count += usize::from(start.unwrap().is_reused);
             let (node_log, _) = open(&after, Fsync::Always).unwrap();
             check(&node_log, &replica, End::PowerLoss, &format!("operation {operation}, seed {seed}"));
@@ -58,8 +58,10 @@ async fn old_bytes_are_no_torn_tail_and_hide_no_damage() {
     for index in 30..40 {
         replica.append(vec![entry(log_id(1, index), vec![7; 200])], Fsync::Always).await.unwrap();
         replica.listen_to_all().await;
+        // An idle writer may begin the next segment at any time.
+        let disk = disk.after_kill();
         assert_eq!(open(&disk.after_kill(), Fsync::Always).unwrap().1.dropped_tail, None);
-        let mut end = replay(&disk.after_kill(), Path::new(DIRECTORY), u64::MAX).unwrap().end;
+        let mut end = replay(&disk.after_kill(), Path::new(DIRECTORY), u64::MAX, &[]).unwrap().end;
         let last = end.segments.pop_back().unwrap();
         // The last batch has 274 bytes.
         let [torn, corrupt] = [1, 280].map(|distance| {
@@ -70,6 +72,12 @@ async fn old_bytes_are_no_torn_tail_and_hide_no_damage() {
         });
         assert!(matches!(corrupt, Err(LogError::Corrupt { .. })), "{index}: {corrupt:?}");
         assert_eq!(torn.unwrap().map(|dropped| dropped.bytes), Some(274), "{index}");
+        for in_header in 0..32 {
+            let damaged = disk.after_kill();
+            damaged.remove(&Path::new(DIRECTORY).join(durable_lsn::FILE)).unwrap();
+            damaged.damage(&last.path, |bytes| bytes[last.bytes as usize - 274 + in_header] ^= 1);
+            assert!(open(&damaged, Fsync::Always).unwrap().1.is_in_doubt, "{index}: byte {in_header}");
+        }
     }
 }
 

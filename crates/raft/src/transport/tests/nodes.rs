@@ -89,6 +89,7 @@ pub(super) fn place(directory: &Path) -> ReplicaPlace {
         space,
         set_aside,
         heard_commit,
+        floor: Default::default(),
         failed,
     }
 }

@@ -9,7 +9,9 @@ use std::sync::atomic::Ordering;
 use kvorum_command::WireError;
 use kvorum_command::acl::DEFAULT_USER;
 use kvorum_config::Secret;
-use kvorum_control::bootstrap::{Answer, Call, Callee, JoinFailure, Newcomer, Origin, Proof, ProxyRequest};
+use kvorum_control::bootstrap::{
+    Answer, Call, Callee, JoinFailure, LogQuestion, Newcomer, Origin, Proof, ProxyRequest,
+};
 use kvorum_control::files::acl_hash;
 use kvorum_control::plane::{ADMITS, CLAIM, ControlPlane, Unity, check_resolvable};
 use kvorum_protocol::slot::Spread;
@@ -108,6 +110,10 @@ pub async fn answer_sealed(args: &Args<'_>, origin: Origin, callee: &mut Callee,
             if matches!(control.reports.unity(), Unity::ClaimedBy(_)) =>
         {
             shared.local.refusal_as_stranger().map(|error| Err(error.to_string()))
+        }
+        // This is answered while the node loads too, because the asker may be needed for a quorum.
+        (Trust::Full, [LogQuestion::WORD, question]) => {
+            Some(control.replicas.report_logs(question).await.map_err(|reason| format!("ERR {reason}")))
         }
         // § A proxy is handed the cluster key, so it needs the same trust as a server that joins.
         (Trust::Full, [ProxyRequest::WORD, request]) if !shared.local.is_loading.load(Ordering::Acquire) => Some(
