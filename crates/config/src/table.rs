@@ -501,7 +501,7 @@ fn output_limits(text: &str, current: &str) -> Result<String, String> {
         return Err("Wrong number of arguments in buffer limit configuration.".to_string());
     }
     let mut limits: Vec<String> = current.split_whitespace().map(str::to_string).collect();
-    for limit in words.chunks_exact(4) {
+    for limit in words.as_chunks::<4>().0 {
         let class = match limit[0].to_ascii_lowercase().as_str() {
             "normal" => 0,
             "slave" | "replica" => 1,

@@ -48,7 +48,7 @@ use crate::standby_scripts::{
 };
 
 /// Without a planted bug, none of them finds anything.
-pub const SCRIPTS: [Scenario; 107] = [
+pub static SCRIPTS: [Scenario; 107] = [
     WIPE,
     LONE_LEADER,
     LOST_LEASE,

@@ -41,8 +41,8 @@ pub(super) fn op(topology: &Topology, kind: u8, number: u8, at: u8) -> MetaOp {
     match kind {
         3 => {
             let (remove, add) = (
-                Some(replica).filter(|_| !number.is_multiple_of(3)),
-                Some(node(number)).filter(|_| !at.is_multiple_of(3)),
+                (!number.is_multiple_of(3)).then_some(replica),
+                (!at.is_multiple_of(3)).then(|| node(number)),
             );
             MetaOp::Place { epoch, group, remove, add, why }
         }
@@ -54,7 +54,7 @@ pub(super) fn op(topology: &Topology, kind: u8, number: u8, at: u8) -> MetaOp {
         6 => MetaOp::Absent { node: node(number), counted_ms: at.into(), given_up: at.is_multiple_of(2) },
         7 => MetaOp::Drain {
             node: node(number),
-            successor: Some(node(at)).filter(|_| at.is_multiple_of(2)),
+            successor: at.is_multiple_of(2).then(|| node(at)),
             gone: at.is_multiple_of(3),
         },
         _ => MetaOp::Stay { node: node(number) },

@@ -78,7 +78,7 @@ fn parse_line(line: &[u8]) -> Option<(String, String)> {
     let mut parsed = Requests::default();
     RequestReader::new(ReadLimits::default()).decode(line, &mut parsed).ok().filter(|_| parsed.len() == 1)?;
     let words: Vec<_> = parsed.get(0, line).iter().map(String::from_utf8_lossy).collect();
-    let value = |name| words.chunks_exact(2).find(|pair| pair[0] == name).map(|pair| pair[1].to_string());
+    let value = |name| words.as_chunks::<2>().0.iter().find(|pair| pair[0] == name).map(|pair| pair[1].to_string());
     value("file").filter(|name| !name.contains('/')).zip(value("type"))
 }
 

@@ -203,7 +203,7 @@ fn endpoint_of<'a>(id: &str, slots: &'a Frame) -> Option<(&'a str, u16)> {
     items(slots).iter().flat_map(items).find_map(|node| match items(node) {
         [host, Frame::Integer(port), Frame::Bulk(own), ..] if own == id.as_bytes() => {
             let host = if let Frame::Bulk(host) = host { str::from_utf8(host).ok()? } else { "" };
-            Some((host, u16::try_from(*port).ok()?)).filter(|_| host != "?")
+            (host != "?").then_some((host, u16::try_from(*port).ok()?))
         }
         _ => None,
     })

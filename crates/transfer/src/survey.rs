@@ -58,10 +58,10 @@ pub fn is_moving_slots(connection: &mut Connection) -> Result<bool, ClientError>
 /// Valkey lists its atomic moves, the finished ones too.
 fn has_running_migration(connection: &mut Connection) -> Result<bool, ClientError> {
     let Some(Frame::Array(jobs)) = connection.try_call(&[b"CLUSTER", b"GETSLOTMIGRATIONS"])? else { return Ok(false) };
-    let is_running = |field: &[Frame]| {
+    let is_running = |field: &[Frame; 2]| {
         field[0] == bulk("state") && !["success", "failed", "cancelled"].map(bulk).contains(&field[1])
     };
-    Ok(jobs.iter().any(|job| matches!(job, Frame::Array(fields) if fields.chunks_exact(2).any(is_running))))
+    Ok(jobs.iter().any(|job| matches!(job, Frame::Array(fields) if fields.as_chunks().0.iter().any(is_running))))
 }
 
 /// The databases that may have keys.

@@ -339,8 +339,8 @@ fn a_node_whose_peers_were_all_replaced_while_it_was_away_is_brought_up_to_date_
     for old in 0..3 {
         order(&cluster, &["REMOVE", &address(&cluster.nodes[old])]);
     }
-    for old in 0..3 {
-        assert_eq!(cluster.nodes[old].wait(LIMIT), Some(0));
+    for old in &mut cluster.nodes[..3] {
+        assert_eq!(old.wait(LIMIT), Some(0));
     }
 
     // The others ask for it where it was.

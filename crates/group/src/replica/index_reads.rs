@@ -70,7 +70,11 @@ impl Group {
     ) -> Result<(SlotSet, T), IndexFailure> {
         let need_now =
             || Need { mark_count: self.keyspace().mark_count(), clock: self.time().clock, slots: wanted, fields };
-        let leased = self.lease().and_then(|lease| Some(need_now()).filter(|_| lease.confirm()));
+        let leased = self.lease().and_then(|lease| {
+            // § The lease is confirmed after the read.
+            let need = need_now();
+            lease.confirm().then_some(need)
+        });
         let need = match leased {
             Some(need) => need,
             None => self.read_past_lease().await.map(|()| need_now()).map_err(|_| IndexFailure::NotDone)?,

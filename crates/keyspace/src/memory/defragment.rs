@@ -72,7 +72,7 @@ impl Bucket {
         }
         let first = self.table_of(cursor.hash);
         let is_indexed = *self.hooks.get_mut() & INDEXED != 0 && self.state == SlotState::Owned;
-        let marks = Some(&self.context.index_marks).filter(|_| is_indexed);
+        let marks = is_indexed.then_some(&self.context.index_marks);
         for reference in &mut self.tables[first..] {
             if let Some(words) = reference.cache.allocation() {
                 relocation.relocate_box(words);

@@ -252,8 +252,8 @@ fn cut(bytes: &Bytes) -> Vec<Piece> {
 impl<'a> Patch<'a> {
     pub fn new(offset: usize, bytes: &'a [u8]) -> Self {
         let head = bytes.len().min(offset.next_multiple_of(PIECE_BYTES) - offset);
-        let copy = |piece: &[u8]| Piece::Own(Arc::new(piece.to_vec()));
-        let whole = bytes[head..].chunks_exact(PIECE_BYTES).map(copy).collect();
+        let copy = |piece: &[u8; PIECE_BYTES]| Piece::Own(Arc::new(piece.to_vec()));
+        let whole = bytes[head..].as_chunks().0.iter().map(copy).collect();
         Self { offset, bytes, whole }
     }
 

@@ -254,7 +254,7 @@ mod tests {
         });
         let mut requests = Box::pin(paced(Box::pin(input), acks, None, target));
         let leading = kvorum_runtime::task::spawn(async move {
-            for index in 1.. {
+            for index in 1..u64::MAX {
                 tokio::time::sleep(Duration::from_millis(1)).await;
                 appended.store(index + 1, Ordering::Relaxed);
                 acknowledged.record(FRONT, LEADER, Boottime::now(), Some(index.min(front)));

@@ -116,7 +116,7 @@ impl HeardEvents {
             for (group, known) in &self.groups {
                 let (cursor, promised) = (cursors.get(group).copied().unwrap_or_default(), hearing.promised(*group));
                 let next = match known.next(cursor.max(promised)) {
-                    Next::Event(place, next) => Some(place).filter(|_| *next == event),
+                    Next::Event(place, next) => (*next == event).then_some(place),
                     Next::Unreported(_) | Next::Nothing => None,
                 };
                 for (index, number) in known.find(&event, cursor, promised.0).into_iter().chain(next) {

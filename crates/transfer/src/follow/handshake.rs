@@ -143,7 +143,7 @@ fn ask_for_stream(
 fn json_dialect(connection: &mut Connection) -> Result<JsonDialect, ClientError> {
     fn field<'a>(map: &'a Frame, name: &str) -> Option<&'a Frame> {
         let Frame::Array(words) = map else { return None };
-        words.chunks_exact(2).find(|pair| pair[0] == Frame::Bulk(name.into())).map(|pair| &pair[1])
+        words.as_chunks::<2>().0.iter().find(|pair| pair[0] == Frame::Bulk(name.into())).map(|pair| &pair[1])
     }
     let hello = connection.try_call(&[b"HELLO", b"2"])?.unwrap_or(Frame::Null);
     let Some(Frame::Array(modules)) = field(&hello, "modules") else { return Ok(JsonDialect::default()) };

@@ -123,7 +123,8 @@ impl Source {
 
     /// Copies the elements that the request needs, and looks up their weights.
     fn weigh(self, request: &Request<'_>, view: &mut impl View) -> Result<Unsorted, WireError> {
-        let (ranks, order) = (self.ranks(request), Some(request.order).filter(|_| request.sorting != Sorting::Skipped));
+        let ranks = self.ranks(request);
+        let order = (request.sorting != Sorting::Skipped).then_some(request.order);
         let from = if order.is_none() && self.is_reversed(request.order) { End::Right } else { End::Left };
         let elements = view.compute(self.copy_bytes(ranks.clone()), || self.copy(ranks, from))?;
         let weights = match request.sorting {

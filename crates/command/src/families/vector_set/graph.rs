@@ -86,7 +86,7 @@ impl SetGraph {
     /// Follows the set's changes to the indexed vectors, and takes in up to `added_max` more. `None` if so little of
     /// the graph would remain that it should be built anew.
     pub fn plan(&self, set: &VectorSet, added_max: usize) -> Option<Update> {
-        let mut vectors = Some(set.vectors()).filter(|_| set.settings() == self.settings)?;
+        let mut vectors = (set.settings() == self.settings).then(|| set.vectors())?;
         vectors.truncate(vectors.count_up_to(self.indexed.last_number()).min(self.indexed.len()) + added_max);
         let (mut removed, mut put, changes_max) = (Vec::new(), Vec::new(), self.indexed.len() / 2 + added_max);
         let runs = vectors.changes_since(&self.indexed);

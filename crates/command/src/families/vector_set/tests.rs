@@ -55,7 +55,7 @@ fn random_writes_leave_the_elements_and_distances_of_a_model_also_after_a_dump()
                     assert_eq!(exists, model.get_mut(&name).map(|known| known.1 = attributes).is_some());
                 }
                 choice => {
-                    let (values, given) = (draw_values(&mut dice, 70), Some(attributes).filter(|_| choice == 2));
+                    let (values, given) = (draw_values(&mut dice, 70), (choice == 2).then_some(attributes));
                     let is_new = set.put(&name, StoredVector(&settings.quantize(values.clone())), given.as_deref());
                     let kept = given.or_else(|| Some(model.get(&name)?.1.clone())).unwrap_or_default();
                     assert_eq!(is_new, model.insert(name, (values, kept)).is_none());

@@ -139,7 +139,7 @@ impl<'call, 'a> Tokens<'call, 'a> {
 
 /// The character that one `\u` escape or a surrogate pair of them stands for, and the length of the escapes.
 fn unicode_escape(text: &[u8]) -> Option<(char, usize)> {
-    let units = text.chunks_exact(6).map_while(|escape| {
+    let units = text.as_chunks::<6>().0.iter().map_while(|escape| {
         let mut digits = escape.strip_prefix(b"\\u")?.iter();
         digits.try_fold(0_u16, |unit, digit| Some(unit << 4 | char::from(*digit).to_digit(16)? as u16))
     });

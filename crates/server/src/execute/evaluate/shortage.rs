@@ -20,6 +20,7 @@ use crate::session::Session;
 /// Reserves the copy of a large transaction that its ops or its forwarded call will be. Its connection has reserved
 /// only the queued commands, whereas a remote session has reserved all copies. The error is the transaction's answer.
 /// `at_leader_bytes` is the transaction's peak on another node, if it is forwarded.
+#[expect(clippy::result_large_err, reason = "the error is an answer, which the caller returns as it is")]
 pub async fn reserve_copy(
     request: &Request,
     at_leader_bytes: usize,
