@@ -217,6 +217,7 @@ async fn serve(
     password::settle_removal(&loaded, &shared)?;
     first_load.announce(&shared);
     strangers::start(&shared, &formation, is_restart, &mut background)?;
+    control.peers.wait_for_running_nodes().await;
     let serving = Serving::start(&shared, open_port, workers.handles(), DRAIN_MAX)?;
     let Some(()) = first_load.run_unless_stopped(&shared, &health, &mut signal).await? else { return Ok(End::Stop) };
     node.get_or_init(|| Arc::downgrade(&shared));

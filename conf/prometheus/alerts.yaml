@@ -162,10 +162,10 @@ groups:
           description: That delays other clients and heartbeats. The node's log names the command.
 
       - alert: KvorumNotificationsMissed
-        expr: increase(kvorum_keyspace_event_gaps_total[10m]) > 0
+        expr: increase(kvorum_keyspace_event_gaps_total[10m]) > 0 or increase(kvorum_pubsub_message_gaps_total[10m]) > 0
         labels: {severity: warning}
         annotations:
-          summary: "Subscribers of {{ $labels.instance }} may have missed keyspace notifications"
+          summary: "Subscribers of {{ $labels.instance }} may have missed messages or keyspace notifications"
           description: The node's log gives the reason. A copy that is kept up by notifications must be read again.
 
       - alert: KvorumUnknownOutcomes

@@ -18,6 +18,7 @@ pub mod last_write;
 pub mod launch;
 pub mod length;
 pub mod membership;
+pub mod messages;
 pub mod metrics;
 pub mod moves;
 mod nodes;

@@ -1,7 +1,8 @@
 //! Subscribers and caching clients: connections on which pushes arrive between the replies, in either protocol.
 
-use std::io::BufRead;
+use std::io::{BufRead, ErrorKind};
 
+use super::host::VIOLATION;
 use super::{Connection, Node, WAIT, encode};
 
 /// The push that invalidates all keys.
@@ -36,6 +37,14 @@ pub fn subscriber(node: &Node, command: &str, name: &str) -> Connection {
     let mut connection = node.connect();
     check(&mut connection, &format!("{command} {name}"), &[&format!("{command} {name} 1")]);
     connection
+}
+
+/// Waits until the node closes the subscriber, which must get nothing further before that.
+#[track_caller]
+pub fn check_closed(mut subscriber: Connection) {
+    subscriber.set_timeout(WAIT);
+    let end = subscriber.receive().map(|push| push.text()).map_err(|error| error.kind());
+    assert_eq!(end, Err(ErrorKind::UnexpectedEof), "{VIOLATION}the subscriber is not closed");
 }
 
 pub fn tracker(node: &Node, options: &str) -> Connection {

@@ -439,8 +439,8 @@ pub struct Config {
     /// Which keyspace notifications to publish, in Redis's letters, such as KEA or Ex. Cluster-wide.
     #[arg(long, default_value = "", value_name = "LETTERS", help_heading = "Observability")]
     pub notify_keyspace_events: KeyspaceEvents,
-    /// What a node does when its subscribers have missed keyspace notifications. Cluster-wide.
-    #[arg(long, value_enum, default_value = "count", value_name = "ACTION", help_heading = "Observability")]
+    /// What a node does when its subscribers have missed messages or keyspace notifications. Cluster-wide.
+    #[arg(long, value_enum, default_value = "close", value_name = "ACTION", help_heading = "Observability")]
     #[doc(hidden)]
     pub notify_keyspace_gaps: KeyspaceGaps,
     /// The version of Redis that INFO, HELLO and Lua announce, for clients that choose their commands by it. It changes

@@ -61,12 +61,12 @@ pub enum PubsubDefault {
     Allchannels,
 }
 
-/// What a node does when it knows that its subscribers have missed keyspace notifications.
+/// What a node does when it knows that its subscribers have missed messages or keyspace notifications.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum KeyspaceGaps {
-    /// Log and count the gap.
+    /// Only log and count the gap.
     Count,
-    /// Also close the connections that may receive notifications.
+    /// Also close the subscribers' connections.
     Close,
 }
 

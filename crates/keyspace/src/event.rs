@@ -24,6 +24,8 @@ macro_rules! events {
             $($($event,)+)+
             /// A change for which Redis publishes no notification, such as XACK. WATCH and tracking still see it.
             Silent,
+            /// Keys have come or gone without events, as in a new copy from a source. It names no key.
+            Replaced,
         }
 
         impl Event {
@@ -31,7 +33,7 @@ macro_rules! events {
             pub fn notification(self) -> Option<(EventClass, &'static str)> {
                 match self {
                     $($(Self::$event => Some((EventClass::$class, $name)),)+)+
-                    Self::Silent => None,
+                    Self::Silent | Self::Replaced => None,
                 }
             }
         }
@@ -74,6 +76,6 @@ events! {
 impl Event {
     /// Whether WATCH and tracking react to the event. `New` is always followed by the event of the write itself.
     pub fn is_modification(self) -> bool {
-        !matches!(self, Self::New | Self::KeyMiss)
+        !matches!(self, Self::New | Self::KeyMiss | Self::Replaced)
     }
 }

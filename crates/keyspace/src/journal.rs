@@ -94,6 +94,13 @@ impl Keyspace {
             self.context.journal.record(0, || Change::Flushed(database));
         }
     }
+
+    /// Records [`Event::Replaced`].
+    pub fn record_replacement(&self) {
+        if self.context.journal.is_on() {
+            self.context.journal.record(0, || Change::Key { event: Event::Replaced, database: 0, key: Bytes::new() });
+        }
+    }
 }
 
 impl Bucket {

@@ -151,5 +151,9 @@ features! {
         Claims,
         /// A cluster tells its default groups from groups that were asked for, and a joining node gets its mode.
         AskedGroups,
+        /// Published messages have numbers, and peers confirm them.
+        NumberedMessages,
+        /// A copy that replaces a group's keys has a place among the group's keyspace events.
+        ReplacementEvents,
     }
 }

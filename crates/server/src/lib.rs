@@ -79,7 +79,7 @@ pub use connection::SimulatedConnection;
 pub use connection::{GatewayConnection, GatewayError, GatewayPeer, Listener, serve_again};
 pub use local_node::LocalNode;
 pub use per_group::Executor;
-pub use pubsub::{Messaging, Source, publish};
+pub use pubsub::{Messaging, Source, publish_answered};
 pub use remote::serve_peers;
 pub use sentinel::SentinelListener;
 pub use shared::{Meeting, Shared};

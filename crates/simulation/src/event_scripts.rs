@@ -1,4 +1,4 @@
-//! Scripts for keyspace notifications, with a subscriber at each node and `notify-keyspace-gaps close`. The usual
+//! Scripts for keyspace notifications, with a subscriber at each node. The usual
 //! clients stay idle. `invariants/heard_events.rs` judges what the subscribers hear.
 
 use kvorum_config::Storage;

@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use kvorum::node::{self, Ground};
-use kvorum_config::{Appendfsync, ByteSize, Config, ConfigTable, EvictionPolicy, HostPort, KeyspaceGaps, Storage};
+use kvorum_config::{Appendfsync, ByteSize, Config, ConfigTable, EvictionPolicy, HostPort, Storage};
 use kvorum_control::bootstrap::{LogWitness, ReplicaStorage, power_loss};
 use kvorum_control::rebalance;
 use kvorum_control::standby::{Dial, Site};
@@ -115,8 +115,7 @@ impl Machine {
         let Scenario { nodes, groups, replicas, election_ms_max, read_mode, node_down_after, .. } = self.scenario;
         let founders = || (0..nodes).map(address_of).map(|Address { host, port }| HostPort { host, port });
         let (maxmemory, maxmemory_policy) = self.scenario.eviction.unwrap_or((0, EvictionPolicy::Noeviction));
-        let (events, notify_keyspace_gaps) =
-            if self.scenario.has_subscribers { ("EAn", KeyspaceGaps::Close) } else { ("", KeyspaceGaps::Count) };
+        let events = if self.scenario.has_subscribers { "EAn" } else { "" };
         let default = Config::default();
         Config {
             maxmemory: maxmemory.to_string().parse().expect("a number of bytes"),
@@ -152,7 +151,6 @@ impl Machine {
             log_bytes_max: ByteSize(LOG_BYTES_MAX),
             standby_log_bytes: ByteSize(self.scenario.standby_log_bytes.unwrap_or(0)),
             notify_keyspace_events: events.parse().expect("these are Redis's letters"),
-            notify_keyspace_gaps,
             ..default
         }
     }

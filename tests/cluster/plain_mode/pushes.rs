@@ -3,7 +3,7 @@
 use std::io::BufRead;
 
 use crate::harness::launch::failpoints_of;
-use crate::harness::pushes::{EVERYTHING, check, next, pushes, send, subscriber, tracker};
+use crate::harness::pushes::{EVERYTHING, check, check_closed, next, pushes, send, subscriber, tracker};
 use crate::harness::queries::{say, wait_for_info, wait_for_reply};
 use crate::harness::{Cluster, Connection, Node, WAIT, eventually};
 
@@ -269,13 +269,13 @@ fn ci_a_change_that_is_made_while_the_link_is_down_drops_the_cache() {
     let (cluster, [leader, origin, _]) = start(LONG_LEASE);
     let client = &mut tracker(&cluster.nodes[origin], "");
     cache_k(client);
-    let _witness = subscriber(&cluster.nodes[origin], "subscribe", "c");
+    let witness = subscriber(&cluster.nodes[origin], "subscribe", "c");
     cluster.nodes[origin].signal("STOP");
     wait_for_reply(&cluster.nodes[leader], "PUBSUB NUMSUB c", "c 0");
     assert_eq!(say(&cluster.nodes[leader], "SET k 1"), "OK");
     cluster.nodes[origin].signal("CONT");
     assert_eq!(next(client), EVERYTHING);
-    wait_for_reply(&cluster.nodes[leader], "PUBSUB NUMSUB c", "c 1");
+    check_closed(witness);
 }
 
 #[test]

@@ -3,7 +3,7 @@
 use crate::harness::flags::PLAIN;
 use crate::harness::membership::{operate, status};
 use crate::harness::proxies::{prepare_proxy, start_pair, start_proxy};
-use crate::harness::pushes::{check, next, subscriber};
+use crate::harness::pushes::{check, check_closed, next, subscriber};
 use crate::harness::queries::{say, wait_for_reply, wait_ready};
 use crate::harness::{Cluster, Node, WAIT, eventually};
 
@@ -70,15 +70,20 @@ fn proxies_make_no_majority_for_a_server_that_is_alone() {
 
 #[test]
 #[ignore = "long"]
-fn a_proxy_that_was_forgotten_while_paused_returns_with_its_clients() {
+fn a_proxy_that_was_forgotten_while_paused_returns_with_its_clients_but_not_its_subscribers() {
     let cluster = Cluster::start(3, PLAIN);
     let [paused, other] = start_pair(&cluster);
-    let (mut client, mut listener) = (paused.connect(), subscriber(&paused, "subscribe", "c"));
+    let (mut client, closed) = (paused.connect(), subscriber(&paused, "subscribe", "c"));
     let id = client.call(&["CLIENT", "ID"]).unwrap().text();
     paused.signal("STOP");
     cluster.nodes.iter().for_each(|server| wait_for_proxy_count(server, 1));
     check(&mut other.connect(), "PUBLISH c lost ; ACL SETUSER new", &["0", "OK"]);
     paused.signal("CONT");
+    check_closed(closed);
+    // A client that subscribes before all links are back can be closed once more.
+    wait_ready(&paused);
+    cluster.nodes.iter().for_each(|server| wait_for_proxy_count(server, 2));
+    let mut listener = subscriber(&paused, "subscribe", "c");
     wait_for_reply(&other, "PUBSUB NUMSUB c", "c 1");
     check(&mut client, "INCR k ; ACL USERS", &["1", "default new"]);
     assert_eq!(say(&other, "PUBLISH c back"), "1");

@@ -3,6 +3,7 @@
 use std::io::Read;
 
 use crate::harness::builds::{Build, start_as};
+use crate::harness::flags::PLAIN;
 use crate::harness::membership::wait_linked;
 use crate::harness::moves::{place, start_move};
 use crate::harness::pushes::{check, next, send, subscriber};
@@ -202,7 +203,8 @@ fn messages_reach_all_nodes_in_each_publishers_order() {
 #[test]
 #[ignore = "ci"]
 fn ci_a_message_behind_a_write_waits_for_its_commit() {
-    let cluster = start_linked(&[]);
+    // In cluster mode, PUBLISH would wait for the paused followers too.
+    let cluster = start_linked(PLAIN);
     let leader = cluster.leader_of("k");
     let node = &cluster.nodes[leader];
     let (mut listener, mut writer) = (subscriber(node, "subscribe", "a"), node.connect());

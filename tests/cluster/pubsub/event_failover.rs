@@ -10,7 +10,7 @@ use crate::harness::length::ByLength;
 use crate::harness::membership::{group_count, operate, take_leadership, wait_even, wait_linked};
 use crate::harness::moves::{place, start_move, wait_moved};
 use crate::harness::proxies::start_proxy;
-use crate::harness::pushes::{check, next, subscriber};
+use crate::harness::pushes::{check, check_closed, next, subscriber};
 use crate::harness::queries::{say, setting, wait_for_reply};
 use crate::harness::requests::connect;
 use crate::harness::{Cluster, Connection, Node, WAIT, eventually, holds_within};
@@ -54,7 +54,6 @@ fn stems() -> Vec<String> {
 /// leads every group in two rounds of three.
 fn check_twenty_faults(group_count: usize, faults: &[Fault]) {
     let (mut cluster, proxy) = start_plain(3, &["--groups", &group_count.to_string()]);
-    set_gaps(&proxy, "close");
     let (addresses, stems) = ([proxy.address(), cluster.nodes[0].address()], stems());
     let listeners = addresses.map(Listener::start);
     let mut writers = WitnessWriters::start(&addresses, &stems, WRITER_PAUSE);
@@ -146,41 +145,10 @@ fn patient_subscriber(node: &Node, command: &str, name: &str) -> Connection {
 
 #[test]
 #[ignore = "ci"]
-fn ci_with_close_a_proxy_that_was_paused_too_long_closes_only_its_keyspace_subscribers() {
+fn ci_with_count_a_proxy_that_was_paused_too_long_counts_the_gap_and_goes_on() {
     let (cluster, proxy) = start_plain(1, &[]);
     let server = &cluster.nodes[0];
-    set_gaps(&proxy, "close");
-    let closed = [("subscribe", SET_CHANNEL), ("psubscribe", "__key*"), ("psubscribe", "*")];
-    let closed = closed.map(|(command, name)| patient_subscriber(&proxy, command, name));
-    let kept = [("subscribe", "news"), ("psubscribe", "ne*")];
-    let mut kept = kept.map(|(command, name)| patient_subscriber(&proxy, command, name));
-    let (at_server, client) = (&mut patient_subscriber(server, "psubscribe", "__key*"), &mut proxy.connect());
-
-    cause_gap(server, &proxy);
-    // This event lies beyond the gap, so it must not arrive either.
-    assert_eq!(say(server, "SET later 1"), "OK");
-    for mut connection in closed {
-        let end = connection.receive().map_err(|error| error.kind());
-        assert_eq!(end, Err(std::io::ErrorKind::UnexpectedEof), "{VIOLATION}the subscriber is not closed");
-    }
-    assert_eq!([gap_count(proxy.address()), gap_count(server.address())], [1, 0]);
-    for key in ["missed", "later"] {
-        assert_eq!(next(at_server), format!("pmessage __key* {SET_CHANNEL} {key}"));
-    }
-    check(client, "PUBLISH news x", &["2"]);
-    assert_eq!(kept.each_mut().map(next), ["message news x", "pmessage ne* news x"]);
-
-    let again = &mut patient_subscriber(&proxy, "subscribe", SET_CHANNEL);
-    check(client, "SET again 1", &["OK"]);
-    assert_eq!(next(again), format!("message {SET_CHANNEL} again"));
-}
-
-#[test]
-#[ignore = "ci"]
-fn ci_by_default_a_proxy_that_was_paused_too_long_counts_the_gap_and_goes_on() {
-    let (cluster, proxy) = start_plain(1, &[]);
-    let server = &cluster.nodes[0];
-    assert_eq!(setting(&proxy, "notify-keyspace-gaps"), "count");
+    set_gaps(&proxy, "count");
     let listener = &mut patient_subscriber(&proxy, "subscribe", SET_CHANNEL);
 
     cause_gap(server, &proxy);
@@ -197,7 +165,6 @@ fn ci_by_default_a_proxy_that_was_paused_too_long_counts_the_gap_and_goes_on() {
 #[ignore = "long"]
 fn a_new_subscription_at_a_proxy_that_lags_costs_the_other_subscribers_no_event() {
     let (cluster, proxy) = start_plain(3, &[]);
-    set_gaps(&proxy, "close");
     let listeners = [Listener::start(proxy.address())];
     let mut writers = WitnessWriters::start(&[cluster.nodes[0].address()], &stems(), WRITER_PAUSE);
     for round in 0..4 {
@@ -216,16 +183,20 @@ fn a_new_subscription_at_a_proxy_that_lags_costs_the_other_subscribers_no_event(
 
 #[test]
 #[ignore = "ci"]
-fn ci_an_event_that_the_patterns_take_too_long_to_match_is_a_gap() {
+fn ci_an_event_that_the_patterns_take_too_long_to_match_closes_only_the_keyspace_subscribers() {
     let (_cluster, proxy) = start_plain(1, &[]);
-    set_gaps(&proxy, "close");
-    let mut listener = patient_subscriber(&proxy, "subscribe", SET_CHANNEL);
+    let closed = [("subscribe", SET_CHANNEL), ("psubscribe", "__key*"), ("psubscribe", "*")];
+    let closed = closed.map(|(command, name)| subscriber(&proxy, command, name));
+    let mut kept =
+        [("subscribe", "news"), ("psubscribe", "ne*")].map(|(command, name)| subscriber(&proxy, command, name));
     check(&mut proxy.connect(), "CONFIG SET notify-keyspace-events K$", &["OK"]);
     let _others: Vec<_> =
         (0..200).map(|number| subscriber(&proxy, "psubscribe", &format!("__keyspace@0__:*:user{number}"))).collect();
     assert_eq!(say(&proxy, &format!("SET {} 1", "k".repeat(100_000))), "OK");
-    assert_eq!(listener.receive().map_err(|error| error.kind()), Err(std::io::ErrorKind::UnexpectedEof));
+    closed.into_iter().for_each(check_closed);
     assert_eq!(gap_count(proxy.address()), 1);
+    assert_eq!(say(&proxy, "PUBLISH news x"), "2");
+    assert_eq!(kept.each_mut().map(next), ["message news x", "pmessage ne* news x"]);
 }
 
 /// Changes the letters at each server and proxy in turn, while a proxy has a subscriber.
@@ -268,7 +239,6 @@ fn ci_in_cluster_mode_a_proxy_hears_the_write_right_behind_new_letters() {
 #[ignore = "long"]
 fn raising_and_lowering_the_number_of_groups_leaves_no_gap() {
     let (cluster, proxy) = start_plain(3, &[["--groups", "1"], REPLICAS_FOR_MANY_MOVES.get()].concat());
-    set_gaps(&proxy, "close");
     let (server, addresses) = (&cluster.nodes[0], [proxy.address(), cluster.nodes[0].address()]);
     let listeners = addresses.map(Listener::start);
     let mut writers = WitnessWriters::start(&addresses, &stems(), 3 * WRITER_PAUSE);
@@ -284,18 +254,18 @@ fn raising_and_lowering_the_number_of_groups_leaves_no_gap() {
 }
 
 #[test]
-fn close_is_refused_below_feature_level_7() {
+fn a_change_of_the_setting_is_refused_below_feature_level_7() {
     let mut cluster = Cluster::prepare(1, &[]);
     cluster.nodes[0].set_environment("_KVORUM_LEVEL", "6");
     cluster.nodes[0].start();
     cluster.wait_ready();
-    let refusal = say(&cluster.nodes[0], "CONFIG SET notify-keyspace-gaps close");
+    let refusal = say(&cluster.nodes[0], "CONFIG SET notify-keyspace-gaps count");
     assert!(refusal.contains("feature level 7"), "{refusal}");
-    assert_eq!(setting(&cluster.nodes[0], "notify-keyspace-gaps"), "count");
+    assert_eq!(setting(&cluster.nodes[0], "notify-keyspace-gaps"), "close");
 
     cluster.nodes[0].kill();
     start_as(&mut cluster.nodes[0], Build::Current);
     wait_all_ready(&cluster);
-    set_gaps(&cluster.nodes[0], "close");
-    assert_eq!(setting(&cluster.nodes[0], "notify-keyspace-gaps"), "close");
+    set_gaps(&cluster.nodes[0], "count");
+    assert_eq!(setting(&cluster.nodes[0], "notify-keyspace-gaps"), "count");
 }

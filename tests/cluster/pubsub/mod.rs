@@ -2,6 +2,9 @@
 
 mod channels;
 mod event_failover;
+mod message_gaps;
 mod monitor;
 mod notifications;
+mod replaced_keys;
+mod stalled;
 mod tracking;

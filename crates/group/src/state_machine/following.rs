@@ -14,7 +14,7 @@ use kvorum_command::op::{DamagedBody, Op, OpReader};
 use kvorum_command::{OpCode, Outline};
 use kvorum_keyspace::{Applied, Position};
 use kvorum_protocol::Reply;
-use kvorum_protocol::slot::{KeySlot, Spread};
+use kvorum_protocol::slot::{KeySlot, SlotSet, Spread};
 use kvorum_runtime::feature::Feature;
 use kvorum_topology::FollowSource;
 use serde::{Deserialize, Serialize};
@@ -117,6 +117,11 @@ impl FollowState {
         }
     }
 
+    /// Whether a Redis's snapshot is being loaded, and which slots of a standby lack their copy.
+    fn copies_under_way(&self) -> (bool, SlotSet) {
+        (self.is_loading() || self.cursors.is_loading, self.pair.missing_slots())
+    }
+
     fn is_loading(&self) -> bool {
         self.source.is_some() && self.point.is_none()
     }
@@ -187,6 +192,7 @@ impl GroupState {
 
 pub(super) fn apply(state: &GroupState, op: &Op, position: Position) -> Result<(), DamagedBody> {
     let op = postcard::from_bytes(OpReader::new(&op.body).bytes()?).map_err(|_| DamagedBody)?;
+    let copies_before = state.following.lock().copies_under_way();
     // § Drop a partly loaded snapshot, so that clients cannot mistake it for all of the source's data.
     if matches!(op, FollowOp::End) && state.following.lock().is_loading() {
         KeySlot::all().for_each(|key_slot| state.keyspace.flush(key_slot, position));
@@ -204,6 +210,11 @@ pub(super) fn apply(state: &GroupState, op: &Op, position: Position) -> Result<(
     let is_home = Spread::is_on() && state.keyspace.owns(KeySlot::HOME.slot());
     state
         .update_following(|following| following.apply(op, &|key_slot| is_home || state.keyspace.owns(key_slot.slot())));
+    // § A copy removes and adds keys without their events. Subscribers have a gap when it begins, and again when it
+    // ends, for those that have come meanwhile.
+    if state.following.lock().copies_under_way() != copies_before {
+        state.keyspace.record_replacement();
+    }
     Ok(())
 }
 

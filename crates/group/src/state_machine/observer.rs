@@ -107,6 +107,8 @@ pub struct Report<'a> {
     is_own: bool,
     /// § The entry's level decides whether its events travel in ranges, so that no event takes both ways.
     is_ranged: bool,
+    /// § The level also decides this, because replicas of an earlier release give [`Event::Replaced`] no place.
+    has_replacements: bool,
     /// The range of `observations`, if the entry is numbered.
     range: Option<EventRange>,
     observations: Vec<Observation>,
@@ -145,7 +147,17 @@ impl Reporter {
         let group = self.group;
         let range = places.map(|(from, first)| EventRange { group, from, first, to: first, is_own, is_last: false });
         let reporter = (is_own || range.is_some()).then_some(self);
-        Report { reporter, is_own, is_ranged, range, observations: Vec::new(), key_bytes: 0, author: None }
+        let has_replacements = level >= Feature::ReplacementEvents.level();
+        Report {
+            reporter,
+            is_own,
+            is_ranged,
+            has_replacements,
+            range,
+            observations: Vec::new(),
+            key_bytes: 0,
+            author: None,
+        }
     }
 
     /// Turns the journal on, also for the rest of an entry that is being applied.
@@ -241,6 +253,9 @@ impl Report<'_> {
         for change in changes {
             if matches!(change, Change::Key { event: Event::KeyMiss, .. }) {
                 self.send_misses(vec![Observation::Changed { change, author }]);
+                continue;
+            }
+            if !self.has_replacements && matches!(change, Change::Key { event: Event::Replaced, .. }) {
                 continue;
             }
             if change == Change::Overflowed && self.range.is_some() {

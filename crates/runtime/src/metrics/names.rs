@@ -116,6 +116,7 @@ pub(super) const PARKED_SECONDS_MAX: &str = "kvorum_parked_seconds_max";
 pub(super) const PUBSUB_CLIENTS: &str = "kvorum_pubsub_clients";
 pub(super) const PUBSUB_PUBLISHED: &str = "kvorum_pubsub_messages_published_total";
 pub(super) const PUBSUB_DROPPED: &str = "kvorum_pubsub_messages_dropped_total";
+pub(super) const PUBSUB_GAPS: &str = "kvorum_pubsub_message_gaps_total";
 pub(super) const KEYSPACE_GAPS: &str = "kvorum_keyspace_event_gaps_total";
 pub(super) const MAILBOX_BYTES: &str = "kvorum_mailbox_bytes";
 pub(super) const MAILBOX_OVERFLOWS: &str = "kvorum_mailbox_overflows_total";
@@ -262,6 +263,7 @@ static METRICS: &[(&str, Described, &str)] = &[
     (PUBSUB_CLIENTS, Gauge, "Connections with at least one subscription."),
     (PUBSUB_PUBLISHED, Counter, "Messages published on this node by PUBLISH and SPUBLISH."),
     (PUBSUB_DROPPED, Counter, "Messages lost for a node: no link to it, a full queue, or patterns too slow to match."),
+    (PUBSUB_GAPS, Counter, "Times that this node's subscribers may have missed published messages."),
     (KEYSPACE_GAPS, Counter, "Times that this node's subscribers may have missed keyspace notifications."),
     (MAILBOX_BYTES, Gauge, "Messages, invalidations and MONITOR lines that wait for their connections."),
     (MAILBOX_OVERFLOWS, Counter, "Connections closed because they read their pushes too slowly."),

@@ -33,7 +33,7 @@ pub async fn publish_asking(kind: ChannelKind, args: &Args<'_>, context: &mut Co
 }
 
 fn publish_beside(remote_count: usize, kind: ChannelKind, args: &Args<'_>, context: &mut CommandContext<'_>) {
-    context.session.has_published_here = true;
+    context.session.note_published();
     match pubsub::publish(&context.shared.messaging(), kind, &args[1], &args[2]) {
         Ok(count) => context.reply.integer(count.saturating_add(remote_count) as i64),
         Err(error) => WireError::from(error).reply(context.reply),

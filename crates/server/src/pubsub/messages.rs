@@ -6,12 +6,17 @@
 //! kind u8 (0 plain, 1 shard) | channel length u32, little-endian | channel | message
 //! ```
 //! From feature level 3 on, that may follow the byte 128 and an id of 20 bytes (`server/pubsub/seen_messages.rs`).
+//! From level 8 on, a stamp comes first (`server/pubsub/numbers/`).
+
+use std::time::Duration;
 
 use kvorum_command::{ChannelKind, PubsubError};
 use kvorum_protocol::slot::KeySlot;
 use kvorum_raft::PUBLISHED_BYTES_MAX;
+use kvorum_topology::NodeId;
 
 use crate::pubsub::messaging::Messaging;
+use crate::pubsub::numbers::Addressees;
 use crate::pubsub::seen_messages::MessageId;
 use crate::pubsub::shards::ReplicaNodes;
 use crate::pubsub::subscriptions::NAME_BYTES_MAX;
@@ -23,8 +28,10 @@ const SHARD: u8 = 1;
 const WITH_ID: u8 = 128;
 /// Peers' messages are delivered on the thread of the peer links, so in bursts this much shorter than a client's.
 pub(super) const RELAY_BURST_DIVISOR: usize = 16;
+/// More than a stamp, an id, the kind and the length take together.
+const HEAD_BYTES_MAX: usize = 64;
 
-const _: () = assert!(1 + size_of::<MessageId>() + 1 + 4 + NAME_BYTES_MAX + MESSAGE_BYTES_MAX <= PUBLISHED_BYTES_MAX);
+const _: () = assert!(HEAD_BYTES_MAX + NAME_BYTES_MAX + MESSAGE_BYTES_MAX <= PUBLISHED_BYTES_MAX);
 
 /// The peers' messages that have been delivered since other tasks last ran.
 #[derive(Debug, Default)]
@@ -41,36 +48,63 @@ pub fn publish(
     channel: &[u8],
     message: &[u8],
 ) -> Result<usize, PubsubError> {
-    publish_as(None, messaging, kind, channel, message)
+    check_message(channel, message)?;
+    let count = messaging.subscriptions.deliver(kind, channel, message)?;
+    send_to_peers(None, messaging, kind, channel, message);
+    Ok(count)
 }
 
-/// The same for a message that may have an id. Each node delivers the first message with that id only.
-pub fn publish_as(
+/// The same for a message whose publisher cannot be told of an error, so that a loss is a gap.
+pub fn publish_answered(messaging: &Messaging<'_>, kind: ChannelKind, channel: &[u8], message: &[u8]) {
+    publish_as(None, messaging, kind, channel, message);
+}
+
+/// Like [`publish_answered`], for a message that may have an id.
+pub fn publish_as(id: Option<MessageId>, messaging: &Messaging<'_>, kind: ChannelKind, channel: &[u8], message: &[u8]) {
+    if let Err(error) = check_message(channel, message) {
+        messaging.subscriptions.metrics.messages_dropped.increment(1);
+        return messaging.lose_messages(&error.to_string());
+    }
+    deliver_once(id, messaging, kind, channel, message);
+    send_to_peers(id, messaging, kind, channel, message);
+}
+
+/// Delivers a message to this node's subscribers, unless they have had one with this id.
+pub fn deliver_once(
     id: Option<MessageId>,
     messaging: &Messaging<'_>,
     kind: ChannelKind,
     channel: &[u8],
     message: &[u8],
-) -> Result<usize, PubsubError> {
-    check_message(channel, message)?;
-    let count =
-        if messaging.seen_messages.admit(id) { messaging.subscriptions.deliver(kind, channel, message)? } else { 0 };
-    let [tag, id]: [&[u8]; 2] = id.as_ref().map_or([&[], &[]], |id| [&[WITH_ID], &id.0]);
-    messaging.subscriptions.metrics.messages_published.increment(1);
-    let length = (channel.len() as u32).to_le_bytes();
-    match kind {
-        ChannelKind::Plain => {
-            messaging.local.control.peers.publish(&[tag, id, &[PLAIN], &length, channel, message], |_| true)
-        }
-        ChannelKind::Shard => {
-            let nodes = ReplicaNodes::of(KeySlot::of_key(channel), messaging.local);
-            let plain_nodes = messaging.remote_listeners.origins();
-            let is_for =
-                |node| !messaging.local.config.cluster_enabled || nodes.contains(node) || plain_nodes.contains(&node);
-            messaging.local.control.peers.publish(&[tag, id, &[SHARD], &length, channel, message], is_for);
-        }
+) {
+    if messaging.seen_messages.admit(id) && messaging.subscriptions.deliver(kind, channel, message).is_err() {
+        messaging.subscriptions.metrics.messages_dropped.increment(1);
+        messaging.note_missed_messages(Duration::ZERO, "the patterns took too long to match a channel");
     }
-    Ok(count)
+}
+
+fn send_to_peers(id: Option<MessageId>, messaging: &Messaging<'_>, kind: ChannelKind, channel: &[u8], message: &[u8]) {
+    messaging.subscriptions.metrics.messages_published.increment(1);
+    let [tag, id]: [&[u8]; 2] = id.as_ref().map_or([&[], &[]], |id| [&[WITH_ID], &id.0]);
+    let length = (channel.len() as u32).to_le_bytes();
+    let (kind_byte, skipped) = match kind {
+        ChannelKind::Plain => (PLAIN, Vec::new()),
+        ChannelKind::Shard => (SHARD, servers_without(channel, messaging)),
+    };
+    let addressees = Addressees { skipped, uninterested: messaging.remote_listeners.origins_without(kind, channel) };
+    messaging.send_message(&[tag, id, &[kind_byte], &length, channel, message], &addressees);
+}
+
+/// The servers that do not serve this shard channel. § A server in plain mode serves all, also while it has no feed.
+fn servers_without(channel: &[u8], messaging: &Messaging<'_>) -> Vec<NodeId> {
+    if !messaging.local.config.cluster_enabled {
+        return Vec::new();
+    }
+    let topology = messaging.local.control.replicas.topology();
+    let replica_nodes = ReplicaNodes::of(KeySlot::of_key(channel), messaging.local);
+    let origins = messaging.remote_listeners.origins();
+    let is_plain = |node| topology.plain_nodes().contains(node) || origins.contains(node);
+    topology.nodes().keys().filter(|node| !replica_nodes.contains(**node) && !is_plain(*node)).copied().collect()
 }
 
 /// Checks the sizes of a message that is to be published.
@@ -87,6 +121,7 @@ pub fn check_message(channel: &[u8], message: &[u8]) -> Result<(), PubsubError> 
 impl Burst {
     /// Counts one message, and lets other tasks run if the burst is long enough.
     pub async fn count(&mut self, channel: &[u8], messaging: &Messaging<'_>) {
+        messaging.clients.budget.wait_to_push().await;
         self.message_count += 1;
         if self.message_count * RELAY_BURST_DIVISOR > messaging.subscriptions.burst_max(channel.len()) {
             self.message_count = 0;

@@ -7,6 +7,7 @@ use crate::local_node::LocalNode;
 use crate::pubsub::events::KeyEvents;
 use crate::pubsub::feeds::{Relay, RemoteListeners};
 use crate::pubsub::monitors::Monitors;
+use crate::pubsub::numbers::SentNumbers;
 use crate::pubsub::seen_messages::SeenMessages;
 use crate::pubsub::subscriptions::Subscriptions;
 use crate::pubsub::tracker::Tracker;
@@ -23,9 +24,16 @@ pub struct Messaging<'a> {
     pub(crate) relay: &'a Relay,
     pub(crate) remote_listeners: &'a RemoteListeners,
     pub(crate) seen_messages: &'a SeenMessages,
+    pub(crate) sent_numbers: &'a SentNumbers,
 }
 
 impl Messaging<'_> {
+    /// To be called between a client's messages and their replies. Cancel-safe.
+    pub(crate) async fn finish_publishing(&self) {
+        self.await_receipts().await;
+        self.clients.budget.wait_to_push().await;
+    }
+
     /// A feed whose echoes are later than this counts as interrupted.
     pub(crate) fn feed_lag_max(&self) -> Duration {
         self.local.config.election_timeout_max() + Relay::INTERVAL

@@ -60,6 +60,7 @@ impl Messaging<'_> {
                 continue;
             };
             let Some(event) = KeyEvent::new(EventPlace::default(), *event, *database, key) else { continue };
+            self.check_replacement(&event);
             event.notifications(filter, &mut buffer, |channel, message| {
                 self.publish_notification(channel, message);
                 if self.remote_listeners.has_subscribers() {

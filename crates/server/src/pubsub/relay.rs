@@ -5,15 +5,16 @@ use kvorum_runtime::clock::until_tick;
 use tokio::time::{Instant, MissedTickBehavior};
 
 use crate::pubsub::feeds::{FeedRecord, Feeds, RecordKind, Relay};
-use crate::pubsub::messages::{Burst, decode, split_id};
+use crate::pubsub::messages::{Burst, decode, deliver_once, split_id};
 use crate::pubsub::messaging::Messaging;
+use crate::pubsub::numbers::{Receipt, ReceivedNumbers, Stamp, Tally};
 
 /// After so many bytes of records, the peer links, which share the thread, go next.
 const BURST_BYTES: usize = 16 << 10;
 
 /// Runs until aborted.
 pub async fn relay_messages(messaging: &Messaging<'_>) {
-    tokio::join!(keep_feeds(messaging), confirm_letter_changes(messaging));
+    tokio::join!(keep_feeds(messaging), confirm_letter_changes(messaging), messaging.watch_contact());
 }
 
 /// Has each change of `notify-keyspace-events` confirmed by the sources of this node's subscribers.
@@ -32,6 +33,9 @@ async fn confirm_letter_changes(messaging: &Messaging<'_>) {
 
 async fn keep_feeds(messaging: &Messaging<'_>) {
     let (mut feeds, mut burst) = (Feeds::new(messaging), Burst::default());
+    let mut numbers = ReceivedNumbers::default();
+    let count_resets = || messaging.local.control.replicas.topology().lineage().reset_count;
+    let mut reset_count = count_resets();
     let mut changes = messaging.local.control.routes.changes();
     let mut tick = tokio::time::interval_at(Instant::now() + until_tick(Relay::INTERVAL), Relay::INTERVAL);
     tick.set_missed_tick_behavior(MissedTickBehavior::Skip);
@@ -40,7 +44,7 @@ async fn keep_feeds(messaging: &Messaging<'_>) {
         // Not biased: neither a stream of messages nor a stream of subscriptions may starve the other.
         let is_sweep_due = tokio::select! {
             records = messaging.local.control.peers.published() => {
-                receive(&records, &mut feeds, &mut burst, messaging).await;
+                receive(&records, &mut feeds, &mut numbers, &mut burst, messaging).await;
                 continue;
             }
             () = messaging.relay.wake.notified() => false,
@@ -50,6 +54,10 @@ async fn keep_feeds(messaging: &Messaging<'_>) {
                 true
             }
         };
+        let count = count_resets();
+        if std::mem::replace(&mut reset_count, count) != count {
+            messaging.note_reset();
+        }
         let reachable = messaging.local.control.peers.reachable_with_proxies();
         if is_sweep_due {
             messaging.remote_listeners.sweep(&reachable, messaging);
@@ -61,14 +69,26 @@ async fn keep_feeds(messaging: &Messaging<'_>) {
     }
 }
 
-async fn receive(records: &Records, feeds: &mut Feeds<'_>, burst: &mut Burst, messaging: &Messaging<'_>) {
-    for (id, body) in records.bodies().filter_map(|body| messaging.local.control.peers.open_record(body)).map(split_id)
-    {
+async fn receive(
+    records: &Records,
+    feeds: &mut Feeds<'_>,
+    numbers: &mut ReceivedNumbers,
+    burst: &mut Burst,
+    messaging: &Messaging<'_>,
+) {
+    for body in records.bodies().filter_map(|body| messaging.local.control.peers.open_record(body)) {
+        let (stamp, body) = Stamp::split_off(body);
+        let (id, body) = split_id(body);
         if let Some((kind, channel, message)) = decode(body) {
-            if messaging.seen_messages.admit(id) {
-                messaging.subscriptions.deliver_or_drop(kind, channel, message);
+            if let Some(stamp) = stamp {
+                numbers.take_message(stamp, messaging);
             }
+            deliver_once(id, messaging, kind, channel, message);
             burst.count(channel, messaging).await;
+        } else if let Some(tally) = Tally::decode(body) {
+            numbers.take_tally(tally, messaging);
+        } else if let Some(receipt) = Receipt::decode(body) {
+            messaging.sent_numbers.take_receipt(receipt);
         } else if let Some(record) = FeedRecord::decode(body) {
             match record.header.kind {
                 RecordKind::Update => messaging.remote_listeners.update(record, messaging),

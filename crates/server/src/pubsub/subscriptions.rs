@@ -10,12 +10,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use bytes::Bytes;
 use kvorum_command::{Audience, ChannelKind, GLOB_STEPS_MAX, PubsubError, SubscriptionKind, WireError, glob_matches};
 use kvorum_config::ConfigTable;
 use kvorum_protocol::Reply;
 use kvorum_protocol::slot::{KeySlot, Slot};
+use kvorum_runtime::clock::Boottime;
 use kvorum_runtime::collections::SortedMap;
 use kvorum_runtime::metrics::PubsubMetrics;
 use parking_lot::{RwLock, RwLockWriteGuard};
@@ -87,6 +89,8 @@ struct Registry {
     /// By [`SubscriptionKind`], as are the arrays in `by_client`.
     by_name: [BTreeMap<Name, Subscribers>; 3],
     by_client: BTreeMap<u64, [BTreeSet<Name>; 3]>,
+    /// The same clients, and since when each has had subscriptions.
+    since: BTreeMap<u64, (Arc<Client>, Boottime)>,
     /// The shard channels of each slot that has any.
     by_slot: SortedMap<Slot, BTreeSet<Name>>,
     bytes: usize,
@@ -191,11 +195,22 @@ impl Subscriptions {
             clients.extend(names.flat_map(|(_, subscribers)| subscribers).map(|client| (client.id, client.clone())));
         }
         drop(registry);
-        for client in clients.values() {
-            client.send(Signal::Kill);
-            self.forget(client);
-        }
+        clients.values().for_each(|client| self.close(client));
         clients.len()
+    }
+
+    /// The clients that have been subscribers for at least `age`.
+    pub(crate) fn subscribers_for(&self, age: Duration) -> Vec<Arc<Client>> {
+        let registry = self.registry.read();
+        let now = Boottime::now();
+        let old = registry.since.values().filter(|(_, since)| now.saturating_since(*since) >= age);
+        old.map(|(client, _)| client.clone()).collect()
+    }
+
+    /// Closes a subscriber's connection. It gets no further message.
+    pub(crate) fn close(&self, client: &Client) {
+        client.send(Signal::Kill);
+        self.forget(client);
     }
 
     /// The client's subscriptions of this kind.
@@ -237,18 +252,6 @@ impl Subscriptions {
             count += subscribers.len();
         }
         Ok(count)
-    }
-
-    /// [`Self::deliver`] for a message whose publisher cannot be told of an error: the loss is counted instead.
-    pub fn deliver_or_drop(&self, kind: ChannelKind, channel: &[u8], message: &[u8]) {
-        if self.deliver(kind, channel, message).is_err() {
-            self.metrics.messages_dropped.increment(1);
-        }
-    }
-
-    /// Publishes to this node's subscribers only, as keyspace notifications do.
-    pub fn publish_here(&self, channel: &[u8], message: &[u8]) {
-        self.deliver_or_drop(ChannelKind::Plain, channel, message);
     }
 
     /// A channel's audience on this node. No receivers if the patterns take too long to match.
@@ -447,6 +450,7 @@ impl Registry {
             }
         }
         self.by_client.entry(client.id).or_default()[kind as usize].insert(name);
+        self.since.entry(client.id).or_insert_with(|| (client.clone(), Boottime::now()));
         client.subscriptions[kind as usize].fetch_add(1, Ordering::Relaxed);
         client.set_subscriber(true);
     }
@@ -457,6 +461,7 @@ impl Registry {
         client.subscriptions[kind as usize].fetch_sub(1, Ordering::Relaxed);
         if own.iter().all(BTreeSet::is_empty) {
             self.by_client.remove(&client.id);
+            self.since.remove(&client.id);
             client.set_subscriber(false);
         }
         self.note_change(kind, &removed);

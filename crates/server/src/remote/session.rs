@@ -200,6 +200,9 @@ impl RemoteSession<'_> {
                 return Some(());
             }
         };
+        if std::mem::take(&mut self.session.awaits_receipts) {
+            Box::pin(self.shared.messaging().finish_publishing()).await;
+        }
         self.respond_in_pieces(responded);
         Some(())
     }

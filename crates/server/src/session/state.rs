@@ -86,6 +86,8 @@ pub struct Session {
     pub publishers: Vec<GroupId>,
     /// Whether this node has published messages for this connection that may still be under way.
     pub has_published_here: bool,
+    /// Whether the next replies have to wait for the receipts of such messages.
+    pub(crate) awaits_receipts: bool,
     /// From MULTI until EXEC or DISCARD.
     pub transaction: Option<Transaction>,
     pub watched: Option<Box<Watched>>,
@@ -106,6 +108,12 @@ pub struct Session {
 }
 
 impl Session {
+    /// This node has published a message for the connection.
+    pub(crate) fn note_published(&mut self) {
+        self.has_published_here = true;
+        self.awaits_receipts = true;
+    }
+
     /// `password_needed`: clients must authenticate first.
     pub fn new(client: Arc<Client>, password_needed: bool) -> Self {
         Self {
@@ -125,6 +133,7 @@ impl Session {
             was_redirected: AtomicBool::new(false),
             publishers: Vec::new(),
             has_published_here: false,
+            awaits_receipts: false,
             transaction: None,
             watched: None,
             notifications: None,

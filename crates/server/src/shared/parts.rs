@@ -21,7 +21,7 @@ use crate::clients::{Budget, ClientIds, Clients, LargeRequests, Pause};
 use crate::forward::{Departures, Parking, Tickets};
 use crate::local_node::LocalNode;
 use crate::per_group::ScanMarks;
-use crate::pubsub::{KeyEvents, Monitors, Relay, RemoteListeners, SeenMessages, Subscriptions, Tracker};
+use crate::pubsub::{KeyEvents, Monitors, Relay, RemoteListeners, SeenMessages, SentNumbers, Subscriptions, Tracker};
 use crate::resharding::{Migrations, SlotIntents};
 use crate::scripts::{Functions, RunningScripts, ScriptFlushes};
 use crate::search::{SearchFigures, Searches};
@@ -68,6 +68,7 @@ pub struct Shared {
     pub(crate) tickets: Arc<Tickets>,
     pub(crate) departures: Arc<Departures>,
     pub(crate) seen_messages: SeenMessages,
+    pub(crate) sent_numbers: SentNumbers,
     pub(crate) key_events: KeyEvents,
     pub(crate) searches: Arc<Searches>,
     pub saves: Saves,
@@ -158,6 +159,7 @@ impl Shared {
             tickets: Arc::default(),
             departures: Arc::default(),
             seen_messages: SeenMessages::default(),
+            sent_numbers: SentNumbers::default(),
             key_events: KeyEvents::new(ledger.clone()),
             saves: Saves::default(),
             scan_marks: ScanMarks::default(),

@@ -22,6 +22,7 @@ impl Shared {
             relay: &self.relay,
             remote_listeners: &self.remote_listeners,
             seen_messages: &self.seen_messages,
+            sent_numbers: &self.sent_numbers,
         }
     }
 

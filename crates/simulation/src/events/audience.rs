@@ -74,7 +74,7 @@ impl Audience {
         world.count("move");
     }
 
-    /// With `notify-keyspace-gaps close`, every gap that a node counts closes its subscriber. So a node whose
+    /// Every gap that a node counts closes its subscriber. So a node whose
     /// subscriber is still open has counted none.
     pub fn expect_open(&self, nodes: &[usize]) -> Result<(), String> {
         match nodes.iter().find(|node| self.closed_nodes.contains(node)) {

@@ -45,7 +45,7 @@ impl Observer for RecordingObserver {
         let event_of = |observation: &Observation| {
             let Observation::Changed { change, .. } = observation else { return None };
             let (event, _, key) = numbered_event(change)?;
-            let (_, name) = event.notification().expect("a numbered event has a notification");
+            let name = event.notification().map_or("replaced", |(_, name)| name);
             Some(KeyEvent { name: name.to_owned(), key: String::from_utf8_lossy(key).into_owned() })
         };
         self.reports.lock().push((range, observations.iter().filter_map(event_of).collect()));

@@ -15,7 +15,7 @@ use kvorum_keyspace::rdb::file::Record;
 use kvorum_protocol::OwnedArgs;
 use kvorum_runtime::collections::CollectTree;
 use kvorum_runtime::task;
-use kvorum_server::{publish, replay_index_edit, reset_libraries};
+use kvorum_server::{publish_answered, replay_index_edit, reset_libraries};
 use kvorum_topology::LinkState;
 use tokio::sync::oneshot;
 
@@ -66,6 +66,7 @@ impl<'a> Applier<'a> {
         if let (Sink::Groups(dispatcher), Start::Snapshot(point) | Start::Stream(point)) = (&mut self.sink, &start) {
             (writes.share, dispatcher.offset) = (Some(dispatcher.share.clone()), point.offset);
         }
+        self.check_messages(&start);
         let start = match start {
             Start::Snapshot(point) => {
                 let loaded = self.load(&mut source, &mut writes);
@@ -90,6 +91,21 @@ impl<'a> Applier<'a> {
                 Ok(false) | Err(ReplayError::CutOff) => return Ok(()),
                 Err(error) => return Err(error.into()),
             }
+        }
+    }
+
+    /// § A new snapshot skips the source's messages. So does a resumption behind an entry whose messages this link has
+    /// not published, since the earlier leader may have died before it published them.
+    fn check_messages(&self, start: &Start) {
+        let has_followed =
+            self.link.group.read_following(|state| state.point.is_some() || !state.cursors.all.is_empty());
+        let is_whole = match start {
+            Start::Snapshot(_) => !has_followed,
+            Start::Stream(point) => *self.link.published_offset.lock() == Some(point.offset),
+        };
+        if !is_whole {
+            let _runtime = self.link.group.runtime.enter();
+            self.link.shared.messaging().lose_messages("the link to Redis has started anew");
         }
     }
 
@@ -195,12 +211,11 @@ impl<'a> Applier<'a> {
         };
         result.blocking_recv().ok().filter(|_| self.link.is_wanted()).ok_or(LinkError::Uncommitted)??;
         self.spool.note_committed(spooled_bytes, point.as_ref().map(|point| point.offset));
+        *self.link.published_offset.lock() = point.as_ref().map(|point| point.offset);
         self.link.report_stream(|report| report.point = point);
         let _runtime = self.link.group.runtime.enter();
         for (kind, message) in messages {
-            if let Err(error) = publish(&self.link.shared.messaging(), kind, &message.args()[1], &message.args()[2]) {
-                tracing::warn!(%error, "a message from Redis was not published");
-            }
+            publish_answered(&self.link.shared.messaging(), kind, &message.args()[1], &message.args()[2]);
         }
         Ok(())
     }

@@ -43,6 +43,8 @@ pub(super) struct Link {
     pub is_ended: AtomicBool,
     /// The `run_id` of the source's process that this link has followed last.
     pub source_run_id: Mutex<Option<String>>,
+    /// The offset in the source's stream up to which this link has published the messages.
+    pub published_offset: Mutex<Option<u64>>,
 }
 
 pub(super) enum Job {

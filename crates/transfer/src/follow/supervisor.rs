@@ -75,6 +75,7 @@ fn links_of(shared: &Arc<Shared>, group: &Arc<Group>) -> Vec<Link> {
         job,
         is_ended: AtomicBool::new(false),
         source_run_id: Mutex::default(),
+        published_offset: Mutex::default(),
     };
     let topology = shared.local.control.replicas.newest_topology();
     let Followed { source: Some(source), generation, streams, is_cluster, .. } = topology.followed() else {

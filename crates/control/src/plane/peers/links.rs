@@ -8,6 +8,7 @@ use kvorum_runtime::collections::{CollectTree, SortedMap};
 use kvorum_topology::{Absent, Leaderless, NodeId};
 
 use crate::plane::peers::handle::Peers;
+use crate::plane::polling::wait_until;
 
 /// A node is shown as failed after this long without a connection. This is a fifth of Redis's `cluster-node-timeout`,
 /// and long enough to hide a restart or a brief network fault.
@@ -15,6 +16,8 @@ const FAILED_AFTER: Duration = Duration::from_secs(3);
 /// How long proxies are given to reach a server that has come back. It outlasts the usual DNS cache of 30 s, on which a
 /// proxy of release 0.3 depends.
 const REACH_WAIT_MAX: Duration = Duration::from_secs(40);
+/// How long a starting server waits for its links to the running nodes. Those dial it several times a second.
+const START_WAIT_MAX: Duration = Duration::from_secs(1);
 
 impl Peers {
     pub fn states(&self) -> Vec<PeerState> {
@@ -42,6 +45,24 @@ impl Peers {
     /// Whether `node` is this node, or is connected to it or to one of its peers.
     pub fn has_any_link(&self, node: NodeId) -> bool {
         self.reachable().contains(&node) || self.is_reached_by_peer(node)
+    }
+
+    /// How many links this node has had to its present peers, servers and proxies.
+    pub fn connect_count(&self) -> u64 {
+        self.states().iter().chain(&self.transport.proxies()).map(|peer| peer.connects).sum()
+    }
+
+    /// Whether the peers reach a server or proxy that is not in `reachable`.
+    pub fn misses_running_node(&self, reachable: &BTreeSet<NodeId>) -> bool {
+        let topology = self.replicas.topology();
+        let mut nodes = topology.nodes().keys().chain(topology.proxies().keys());
+        nodes.any(|node| !reachable.contains(node) && self.is_reached_by_peer(*node))
+    }
+
+    /// Call this before a server takes clients. A node without a link to it would miss what those clients publish, and
+    /// would have to close its subscribers.
+    pub async fn wait_for_running_nodes(&self) {
+        wait_until(START_WAIT_MAX, || !self.misses_running_node(&self.reachable_with_proxies())).await;
     }
 
     /// The pairs of connected members that both report having no connection to each other. The smaller id comes first.

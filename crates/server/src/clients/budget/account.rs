@@ -20,6 +20,7 @@ use kvorum_runtime::platform;
 use parking_lot::Mutex;
 
 use crate::clients::budget::pool::{MemoryPool, Peak};
+use crate::clients::budget::pushes::PushHold;
 
 /// Replies of at least this size must be admitted by the budget. Smaller replies never wait for it. A lower threshold
 /// lets slow readers delay ordinary replies, and a higher one lets many clients exceed the budget further.
@@ -50,6 +51,7 @@ pub struct Budget {
     pub(super) response_bytes: Arc<AtomicUsize>,
     /// Mailboxes keep their own sum; see `Mailbox::new`.
     pub mailbox_bytes: Arc<AtomicUsize>,
+    pub(super) push_hold: PushHold,
     /// The number of clients whose unsent replies refer to each value.
     pins: Mutex<HashMap<Extent, usize>>,
     /// The bytes of the clients that are exempt from the limit, as of the last review in `eviction.rs`. No client has

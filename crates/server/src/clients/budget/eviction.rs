@@ -19,6 +19,7 @@ use kvorum_runtime::ledger::{Balance, PINNED_TIME_MAX, Reservation};
 use tokio::time::Instant;
 
 use crate::clients::budget::account::{Activity, Buffer, CROWDED_INTERVAL};
+use crate::clients::budget::pushes::HoldDebt;
 use crate::clients::client::{Client, Clients, Signal};
 use crate::stats::Stats;
 
@@ -65,6 +66,7 @@ pub struct Eviction {
     recorded: Option<Reservation>,
     /// Since when the client with priority has waited for another node, or since the last pass.
     stuck_since: Option<Instant>,
+    hold_debt: HoldDebt,
 }
 
 #[derive(Debug)]
@@ -90,6 +92,7 @@ impl Eviction {
         if budget.pool.ledger.take_unpinning_demand() {
             close_pinning(clients, stats);
         }
+        self.hold_debt.review(&budget.push_hold);
         let is_short = budget.pool.is_awaited.swap(false, Relaxed) || balance.is_low();
         let (bytes, bytes_max) = (budget.bytes() + budget.wanted_bytes.load(Relaxed), budget.bytes_max());
         let is_crowded = bytes > bytes_max / 2 || ((is_short || budget.pool.is_tight()) && bytes + reserved_bytes > 0);

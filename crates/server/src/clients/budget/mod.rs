@@ -7,7 +7,8 @@
 //! `pool` lowers the limit when the node's ledger has little free memory. Large requests (`requests`) and large replies
 //! also reserve their memory in the ledger itself, and no client is exempt from that. A `lane` orders the requests that
 //! wait for reservations. `responses` bounds the responses that are queued for other nodes. `registration` admits state
-//! that outlasts its request, such as subscriptions.
+//! that outlasts its request, such as subscriptions. `pushes` holds deliveries back until stalled subscribers are
+//! closed.
 //!
 //! Every wait for the ledger counts towards the request's one deadline (`group/proposal/memory_wait.rs`). Waiting for a
 //! turn behind other clients does not, because clients that stall are closed.
@@ -26,6 +27,7 @@ mod eviction;
 mod lane;
 mod meter;
 mod pool;
+mod pushes;
 mod reads;
 mod registration;
 mod requests;

@@ -84,10 +84,7 @@ impl Answer {
 }
 
 impl Message {
-    /// The publisher has its reply already, so a message that cannot be delivered is dropped.
     pub fn publish(&self, messaging: &Messaging<'_>) {
-        if pubsub::publish_as(self.id, messaging, self.kind, &self.channel, &self.body).is_err() {
-            messaging.subscriptions.metrics.messages_dropped.increment(1);
-        }
+        pubsub::publish_as(self.id, messaging, self.kind, &self.channel, &self.body);
     }
 }

@@ -38,8 +38,10 @@ impl Proposed {
         if let Some((group, entry)) = self.entry {
             session.note_answer(group, entry);
         }
-        if let Attempt::Done(answers) = &self.attempt {
-            session.has_published_here |= answers.iter().any(|answer| answer.has_published);
+        if let Attempt::Done(answers) = &self.attempt
+            && answers.iter().any(|answer| answer.has_published)
+        {
+            session.note_published();
         }
         self.attempt
     }

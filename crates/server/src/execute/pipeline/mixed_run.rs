@@ -308,7 +308,7 @@ impl Pipeline<'_, '_> {
                 self.session,
             ))
             .await;
-            self.session.has_published_here = true;
+            self.session.note_published();
         }
         for message in &answer.messages {
             message.publish(&self.shared.messaging());

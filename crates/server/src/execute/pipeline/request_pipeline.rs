@@ -87,6 +87,9 @@ impl Pipeline<'_, '_> {
             let (answered, flow) = self.answer_batch(&mut deadline).await?;
             // A command that blocks may follow, and the client must not be closed for replies that it has read.
             self.output.account().end_pins();
+            if std::mem::take(&mut self.session.awaits_receipts) {
+                Box::pin(self.shared.messaging().finish_publishing()).await;
+            }
             next += answered;
             window = if answered < collected { window.narrowed(answered) } else { window.widened() };
             if flow == Flow::Close {
@@ -96,6 +99,9 @@ impl Pipeline<'_, '_> {
             // A pass that met its bounds leaves the rest of what was collected for the next round.
             if answered == collected && !matches!(end, BatchEnd::Bound) {
                 let (count, flow) = self.pass_batch_end(end, next, &mut deadline).await?;
+                if std::mem::take(&mut self.session.awaits_receipts) {
+                    Box::pin(self.shared.messaging().finish_publishing()).await;
+                }
                 if flow == Flow::Close {
                     return Ok(Flow::Close);
                 }

@@ -1,7 +1,8 @@
 //! Keyspace notifications that survive a failover, for the subscribers of proxies and of servers in plain mode.
 //!
 //! § A subscriber whose connection stays open hears every event of every committed write once, in each group's order.
-//! A node that cannot ensure this has a *gap*. It then closes the subscriber, if `notify-keyspace-gaps` is `close`.
+//! A node that cannot ensure this has a *gap*. It then closes the subscriber, unless `notify-keyspace-gaps` is `count`.
+//! Keys that a copy or a reset replaces without events are a gap too.
 //!
 //! Every replica applies every entry, and the subscriber's node, the *origin*, has a feed at every server. So each
 //! replica reports ranges of places with the events in them (`group/state_machine/numbering.rs`), and the origin drops

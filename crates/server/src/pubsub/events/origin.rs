@@ -14,9 +14,9 @@ use kvorum_runtime::ledger::{Ledger, Part, Reservation};
 use kvorum_topology::GroupId;
 use parking_lot::Mutex;
 
-use crate::clients::{Client, Signal};
+use crate::clients::Client;
 use crate::pubsub::events::cursor::{Cursor, HOLE_TICKS_MAX};
-use crate::pubsub::events::ranges::{EventFilter, Range};
+use crate::pubsub::events::ranges::{EventFilter, KeyEvent, Range};
 use crate::pubsub::messages::RELAY_BURST_DIVISOR;
 use crate::pubsub::messaging::Messaging;
 
@@ -85,8 +85,7 @@ impl Messaging<'_> {
     pub(crate) async fn confirm_subscription(&self, client: &Client) {
         if !self.confirm_events().await {
             self.count_gap("a subscription was not confirmed in time", || {
-                client.send(Signal::Kill);
-                self.subscriptions.forget(client);
+                self.subscriptions.close(client);
                 1
             });
         }
@@ -134,13 +133,14 @@ impl Messaging<'_> {
         Range::encode(
             (reported.from, reported),
             observations,
-            |event| filter.has(event.class),
+            |event| filter.selects(event),
             |range| {
                 order.add(range, self);
             },
         );
         // Apply delivers no more than its own events, and leaves the rest to the relay task.
-        let is_delivered = order.deliver(reported.group, &mut (observations.len() + 1), self);
+        let must_wait = self.clients.budget.holds_pushes() && order.has_memory();
+        let is_delivered = !must_wait && order.deliver(reported.group, &mut (observations.len() + 1), self);
         if !is_delivered || !order.has_memory() {
             self.relay.wake.notify_one();
         }
@@ -159,6 +159,7 @@ impl Messaging<'_> {
     /// Delivers all events that are next, in bursts.
     pub(crate) async fn deliver_events(&self) {
         while self.key_events.is_wanted() {
+            self.clients.budget.wait_to_push().await;
             let burst = self.subscriptions.burst_max(USUAL_CHANNEL_BYTES) / RELAY_BURST_DIVISOR;
             if self.key_events.order.lock().as_mut().is_none_or(|order| order.deliver_all(burst.max(1), self)) {
                 return;
@@ -178,6 +179,25 @@ impl Messaging<'_> {
     pub(crate) fn note_gap(&self, reason: &str) {
         if self.subscriptions.has_event_subscribers() {
             self.count_gap(reason, || self.subscriptions.close_event_subscribers());
+        }
+    }
+
+    /// A group that has lost its quorum has been replaced by an empty one.
+    pub(crate) fn note_reset(&self) {
+        if self.local.parameters.keyspace_events().is_on() {
+            self.note_gap("a group has been reset");
+        }
+        // The old group's cursor would close the next subscribers too.
+        let topology = self.local.control.replicas.topology();
+        if let Some(order) = self.key_events.order.lock().as_mut() {
+            order.cursors.retain(|group, _| topology.group(*group).is_some());
+        }
+    }
+
+    /// To be called for each event, before its notifications are published.
+    pub(crate) fn check_replacement(&self, event: &KeyEvent<'_>) {
+        if event.is_replacement() {
+            self.note_gap("a copy from the source replaces keys");
         }
     }
 
@@ -228,6 +248,7 @@ impl Order {
         let (filter, mut buffer) = (self.filter, Vec::new());
         self.cursors.get_mut(&group).is_none_or(|cursor| {
             cursor.deliver(|event| {
+                messaging.check_replacement(&event);
                 let publish = |channel: &[u8], message: &[u8]| messaging.publish_notification(channel, message);
                 event.notifications(filter, &mut buffer, publish);
                 *budget -= 1;
@@ -276,6 +297,13 @@ impl Order {
         for group in topology.groups().keys() {
             if !self.cursors.contains_key(group) && topology.slots_of(*group).next().is_some() {
                 self.cursors.insert(*group, Cursor::default());
+            }
+        }
+        // An own replica has no echo that would show a hole behind its last range.
+        for group in messaging.local.control.replicas.groups() {
+            let next = group.next_event_place();
+            if let Some(cursor) = self.cursors.get_mut(&group.id()) {
+                cursor.add(Range::without_events(group.id(), next, next));
             }
         }
         let mut reason = None;

@@ -18,6 +18,8 @@ use crate::pubsub::feeds::{RECORD_BYTES, in_one_piece};
 const CHANNEL_PREFIX: &[u8] = b"__key";
 /// The letters of `notify-keyspace-events` that a filter has bits for.
 const LETTERS: [char; 14] = ['K', 'E', 'g', '$', 'l', 's', 'h', 'z', 't', 'x', 'e', 'n', 'm', 'd'];
+/// The class of [`Event::Replaced`]. It is no letter, so no filter makes a notification of that event.
+const REPLACEMENT: u8 = b'!';
 
 /// The places from `from` up to `to`, without `to`, and all events there that the origin wants.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -82,10 +84,18 @@ impl Range<'_> {
 }
 
 impl<'a> KeyEvent<'a> {
-    /// `None` if the event has no notification.
+    /// `None` if the event means nothing to subscribers.
     pub fn new(place: EventPlace, event: Event, database: u8, key: &'a [u8]) -> Option<Self> {
+        if event == Event::Replaced {
+            return Some(Self { place, database, class: REPLACEMENT, name: "", key });
+        }
         let (class, name) = event.notification()?;
         Some(Self { place, database, class: letter_of(class), name, key })
+    }
+
+    /// Whether keys have changed without events at this place, so that subscribers have a gap.
+    pub fn is_replacement(&self) -> bool {
+        self.class == REPLACEMENT
     }
 
     /// Splits off the first event. `None` if there is none, or if it is damaged.
@@ -112,7 +122,11 @@ impl EventFilter {
         Self(LETTERS.into_iter().filter(|letter| events.has(*letter)).fold(0, |bits, letter| bits | 1 << letter as u8))
     }
 
-    pub fn has(self, letter: u8) -> bool {
+    pub fn selects(self, event: &KeyEvent<'_>) -> bool {
+        self.has(event.class) || event.is_replacement()
+    }
+
+    fn has(self, letter: u8) -> bool {
         self.0.checked_shr(letter.into()).is_some_and(|bits| bits & 1 == 1)
     }
 }

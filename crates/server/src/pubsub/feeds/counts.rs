@@ -115,9 +115,9 @@ impl Counts {
         self.by_name[SubscriptionKind::from(kind) as usize].get(channel).map_or(0, |count| *count as usize)
     }
 
-    /// Like [`Self::receiver_count`] for a plain channel, but leaves the matching of patterns to the other node.
-    pub fn may_receive(&self, channel: &[u8]) -> bool {
-        self.may_receive_any() || self.subscriber_count(ChannelKind::Plain, channel) > 0
+    /// Like [`Self::receiver_count`], but leaves the matching of patterns to the other node.
+    pub fn may_receive(&self, kind: ChannelKind, channel: &[u8]) -> bool {
+        self.may_receive_any() || self.subscriber_count(kind, channel) > 0
     }
 
     /// Whether [`Self::may_receive`] is true for every channel.

@@ -132,6 +132,12 @@ impl RemoteListeners {
         self.feeds.read().keys().copied().collect()
     }
 
+    /// The origins that are known to have no subscriber for a channel.
+    pub(crate) fn origins_without(&self, kind: ChannelKind, channel: &[u8]) -> Vec<NodeId> {
+        let feeds = self.feeds.read();
+        feeds.values().filter(|feed| !feed.counts.may_receive(kind, channel)).map(|feed| feed.origin).collect()
+    }
+
     /// The sum of a figure over the subscriptions of all origins.
     pub fn sum(&self, figure: impl Fn(&Counts) -> usize) -> usize {
         if self.has_subscribers() { self.feeds.read().values().map(|feed| figure(&feed.counts)).sum() } else { 0 }
@@ -165,7 +171,9 @@ impl RemoteListeners {
                     self.send_for_clients(feed, &std::mem::take(&mut items));
                 }
             };
-            for (channel, message) in notifications.iter().filter(|(channel, _)| feed.counts.may_receive(channel)) {
+            for (channel, message) in
+                notifications.iter().filter(|(channel, _)| feed.counts.may_receive(ChannelKind::Plain, channel))
+            {
                 add(FeedItem::Notification { channel, message });
             }
             if feed.interests.tracking {
@@ -186,11 +194,13 @@ impl RemoteListeners {
         for feed in self.feeds.read().values() {
             let Some(filter) = feed.wanted_events else { continue };
             let is_wanted = |event: &KeyEvent<'_>| {
-                if feed.counts.may_receive_any() {
-                    return filter.has(event.class);
+                if feed.counts.may_receive_any() || event.is_replacement() {
+                    return filter.selects(event);
                 }
                 let mut has_receiver = false;
-                event.notifications(filter, &mut buffer, |channel, _| has_receiver |= feed.counts.may_receive(channel));
+                event.notifications(filter, &mut buffer, |channel, _| {
+                    has_receiver |= feed.counts.may_receive(ChannelKind::Plain, channel)
+                });
                 has_receiver
             };
             feed.unsent.lock().add(reported, observations, is_wanted, |range| {

@@ -167,7 +167,7 @@ impl<'a> Feeds<'a> {
                 }
                 FeedItem::Interrupted => observations.push(Observation::Interrupted),
                 FeedItem::Notification { channel, message } => {
-                    messaging.subscriptions.publish_here(channel, message);
+                    messaging.publish_notification(channel, message);
                     burst.count(channel, messaging).await;
                 }
                 FeedItem::MonitorLine(line) => messaging.monitors.show_here(line),

@@ -1,0 +1,33 @@
+//! How a node knows that its subscribers have missed no published message.
+//!
+//! § A subscriber whose connection stays open gets every message whose publisher has had its reply. A node that cannot
+//! ensure this has a *gap*, and closes its subscribers, unless `notify-keyspace-gaps` is `count`.
+//!
+//! Each process numbers the messages that it publishes. It also sends its peers a *tally*, which says how far it has
+//! come, and they answer with a *receipt*. No message is kept or sent again.
+//!
+//! | A message is lost because | What prevents a silent loss |
+//! |---|---|
+//! | A link or a relaying server fails, or a queue is full | The next message or tally shows the missing number |
+//! | The publishing node dies with messages in its queues | Their publishers get a reply only after the receipts |
+//! | That node has stopped waiting for this one, and has ended since | This node has noticed that it was out of touch |
+//! | The patterns take too long to match | The node with those patterns has a gap |
+//!
+//! So the death of a node closes no subscriber elsewhere. One loss cannot be noticed: a server that is cut off from all
+//! other nodes takes messages from its own clients, and ends before it is reached again.
+//!
+//! | file | holds |
+//! |---|---|
+//! | `records` | the formats |
+//! | `sender` | numbering, tallies, and the wait for receipts |
+//! | `receiver` | finding missing numbers, and what a gap does |
+//! | `contact` | when a node counts as out of touch |
+
+mod contact;
+mod receiver;
+mod records;
+mod sender;
+
+pub use receiver::ReceivedNumbers;
+pub use records::{Receipt, Stamp, Tally};
+pub use sender::{Addressees, SentNumbers};

@@ -1,0 +1,225 @@
+//! The publishing side: numbering messages, sending tallies, and waiting for receipts. Hot path.
+//!
+//! § Records are queued under the lock that gives out the numbers, so that they leave in the order of those numbers.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use kvorum_control::plane::ControlPlane;
+use kvorum_runtime::clock::Boottime;
+use kvorum_runtime::collections::SortedMap;
+use kvorum_runtime::feature::Feature;
+use kvorum_runtime::random;
+use kvorum_topology::NodeId;
+use parking_lot::Mutex;
+use smallvec::SmallVec;
+use tokio::sync::watch;
+
+use crate::pubsub::feeds::Relay;
+use crate::pubsub::messaging::Messaging;
+use crate::pubsub::numbers::contact::STANDSTILL_MAX;
+use crate::pubsub::numbers::records::{Receipt, Stamp, Tally};
+
+/// Publishers stop waiting for a peer that has sent no receipt for so many ticks, although it still has a link.
+const SILENT_TICKS_MAX: u32 = 30;
+/// A peer that has not confirmed all messages gets a tally every so many ticks, and so finds a loss at the end.
+const TALLY_TICKS: u32 = 5;
+
+// § A peer that has stood still for so long that nobody waits for it must count as out of touch.
+const _: () = assert!(Relay::INTERVAL.as_millis() * SILENT_TICKS_MAX as u128 > STANDSTILL_MAX.as_millis());
+
+#[derive(Debug)]
+pub struct SentNumbers {
+    sequence: Mutex<Sequence>,
+    /// Notified when a wait for receipts may have ended.
+    progress: watch::Sender<()>,
+}
+
+/// A message is for all peers, with these exceptions.
+#[derive(Debug)]
+pub struct Addressees {
+    /// The servers that are not sent the message, because they do not serve its shard channel.
+    pub skipped: Vec<NodeId>,
+    /// The peers that nobody waits for, because they are known to have no subscriber for the message.
+    pub uninterested: Vec<NodeId>,
+}
+
+#[derive(Debug)]
+struct Sequence {
+    id: u64,
+    /// The number of the last message, and its time.
+    number: u64,
+    published_at: Boottime,
+    peers: SortedMap<NodeId, Peer>,
+    /// For each server that the latest messages were not meant for, the number ahead of those.
+    skipped: SortedMap<NodeId, u64>,
+}
+
+/// A reachable server or proxy.
+#[derive(Debug, Default)]
+struct Peer {
+    /// Publishers wait only for a peer that has been sending receipts. One that is still starting has no subscribers.
+    is_answering: bool,
+    /// The last message that its subscribers may be due.
+    due: u64,
+    /// The numbers in the last tally and in the last receipt.
+    tallied: u64,
+    confirmed: u64,
+    /// The ticks since its last receipt, while it has not confirmed all messages.
+    silent_ticks: u32,
+}
+
+impl Default for SentNumbers {
+    fn default() -> Self {
+        let sequence = Sequence {
+            id: random::draw_u64(),
+            number: 0,
+            published_at: Boottime::now(),
+            peers: SortedMap::new(),
+            skipped: SortedMap::new(),
+        };
+        Self { sequence: Mutex::new(sequence), progress: watch::Sender::new(()) }
+    }
+}
+
+impl SentNumbers {
+    pub fn take_receipt(&self, receipt: Receipt) {
+        let mut sequence = self.sequence.lock();
+        if receipt.sequence == sequence.id
+            && let Some(peer) = sequence.peers.get_mut(&receipt.from)
+        {
+            peer.is_answering = true;
+            peer.confirmed = peer.confirmed.max(receipt.number);
+            peer.silent_ticks = 0;
+            self.progress.send_replace(());
+        }
+    }
+}
+
+impl Messaging<'_> {
+    /// Sends a message, the concatenation of `parts`, to the peers.
+    pub(crate) fn send_message(&self, parts: &[&[u8]], Addressees { skipped, uninterested }: &Addressees) {
+        let control = &self.local.control;
+        let is_for = |node| !skipped.contains(&node);
+        if !self.numbers_messages() {
+            return control.peers.publish(parts, is_for);
+        }
+        let now = Boottime::now();
+        let mut sequence = self.sent_numbers.sequence.lock();
+        sequence.skip(skipped, control);
+        let stamp = sequence.draw(now);
+        for (node, peer) in &mut sequence.peers {
+            if is_for(*node) && !uninterested.contains(node) {
+                peer.due = stamp.number;
+            }
+        }
+        let head = stamp.encode();
+        let record: SmallVec<&[u8], 8> = std::iter::once(&head[..]).chain(parts.iter().copied()).collect();
+        control.peers.publish(&record, is_for);
+    }
+
+    /// Gives all nodes a gap, because this node should have published some messages and cannot.
+    pub fn lose_messages(&self, reason: &str) {
+        self.note_missed_messages(Duration::ZERO, reason);
+        if self.numbers_messages() {
+            let mut sequence = self.sent_numbers.sequence.lock();
+            sequence.skip(&[], &self.local.control);
+            sequence.draw(Boottime::now());
+        }
+    }
+
+    /// § Call this before a publisher gets its reply. It waits until this node's messages so far have been delivered
+    /// on the peers, so that its death cannot lose them. Cancel-safe.
+    pub(crate) async fn await_receipts(&self) {
+        let SentNumbers { sequence, progress } = self.sent_numbers;
+        let mut changes = progress.subscribe();
+        let number = sequence.lock().ask_for_receipts(&self.local.control);
+        while sequence.lock().peers.values().any(|peer| peer.owes(number)) {
+            changes.changed().await.expect("the sender is in `self`");
+        }
+    }
+
+    /// To be called every [`Relay::INTERVAL`].
+    pub(super) fn send_tallies(&self, reachable: &BTreeSet<NodeId>) {
+        if !self.numbers_messages() {
+            return;
+        }
+        let control = &self.local.control;
+        let mut sequence = self.sent_numbers.sequence.lock();
+        sequence.peers.retain(|node, _| reachable.contains(node));
+        let number = sequence.number;
+        for node in reachable.iter().filter(|node| **node != control.replicas.node()) {
+            if sequence.peers.entry(*node).or_default().tick(number) {
+                sequence.send_tally(*node, control);
+            }
+        }
+        self.sent_numbers.progress.send_replace(());
+    }
+
+    fn numbers_messages(&self) -> bool {
+        self.local.control.replicas.topology().level() >= Feature::NumberedMessages.level()
+    }
+}
+
+impl Sequence {
+    /// The stamp of the next message.
+    fn draw(&mut self, now: Boottime) -> Stamp {
+        self.number += 1;
+        let stamp = self.stamp(now);
+        self.published_at = self.published_at.max(now);
+        stamp
+    }
+
+    fn stamp(&self, now: Boottime) -> Stamp {
+        let idle_ms = now.saturating_since(self.published_at).as_millis().try_into().unwrap_or(u32::MAX);
+        Stamp { sequence: self.id, number: self.number, idle_ms }
+    }
+
+    /// The next message is not for these servers. § Any other server first learns which numbers it was spared.
+    fn skip(&mut self, servers: &[NodeId], control: &ControlPlane) {
+        let resumed: Vec<NodeId> = self.skipped.keys().filter(|node| !servers.contains(node)).copied().collect();
+        for node in resumed {
+            self.send_tally(node, control);
+            self.skipped.remove(&node);
+        }
+        for node in servers {
+            self.skipped.entry(*node).or_insert(self.number);
+        }
+    }
+
+    /// Returns the number of the last message.
+    fn ask_for_receipts(&mut self, control: &ControlPlane) -> u64 {
+        let unasked = self.peers.iter().filter(|(_, peer)| peer.owes(self.number) && peer.tallied < peer.due);
+        for node in unasked.map(|(node, _)| *node).collect::<Vec<_>>() {
+            self.send_tally(node, control);
+        }
+        self.number
+    }
+
+    fn send_tally(&mut self, node: NodeId, control: &ControlPlane) {
+        let previous = self.skipped.get(&node).copied().unwrap_or(self.number);
+        let tally = Tally { from: control.replicas.node(), stamp: self.stamp(Boottime::now()), previous };
+        let is_queued = control.peers.send_record(node, &[&tally.encode()]);
+        if let Some(peer) = self.peers.get_mut(&node) {
+            peer.tallied = self.number;
+            peer.is_answering &= is_queued;
+        }
+    }
+}
+
+impl Peer {
+    /// Whether the publisher of the messages up to `number` has to wait for this peer.
+    fn owes(&self, number: u64) -> bool {
+        self.is_answering && self.confirmed < self.due.min(number)
+    }
+
+    /// Returns whether a tally is to be sent. `number` is that of the last message.
+    fn tick(&mut self, number: u64) -> bool {
+        if self.is_answering && self.confirmed == number {
+            return false;
+        }
+        self.silent_ticks = self.silent_ticks.saturating_add(1);
+        self.is_answering &= self.silent_ticks <= SILENT_TICKS_MAX;
+        !self.is_answering || self.silent_ticks.is_multiple_of(TALLY_TICKS)
+    }
+}
