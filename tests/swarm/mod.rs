@@ -5,8 +5,8 @@
 //!
 //! `plan` draws the features, `site` starts the nodes, and `events` disturbs them. Each `client` sends the `pipelines`
 //! that it draws from the `families`, on `keys` of its own, and its `mirror` compares the replies with an oracle's.
-//! With `evict-only`, `protection` says which keys must stay. With `notifications`, subscribers check that they hear
-//! every keyspace event. To add a feature, draw it in `plan`.
+//! With `evict-only`, `protection` says which keys must stay. In `notifications`, subscribers check that they hear
+//! every message and keyspace event. To add a feature, draw it in `plan`.
 //!
 //! | Variable | Sets |
 //! |---|---|

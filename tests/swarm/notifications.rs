@@ -1,9 +1,10 @@
-//! What a seed with keyspace notifications adds: a subscriber to all events at the proxy and at each server in plain
-//! mode, with `notify-keyspace-gaps close`.
+//! The subscribers that listen through a whole seed, under the default of `notify-keyspace-gaps`. Every seed has one to
+//! numbered messages at each server and at the proxy. A seed with keyspace notifications adds one to all events at the
+//! proxy and at each server in plain mode.
 //!
-//! § A subscriber that is open at the end has heard each event once. The witness keys show that for their own events,
-//! and all such subscribers must agree on the events of the clients' keys. Before the first fault, a subscriber is
-//! closed only for a reason that the manual gives.
+//! § A subscriber that is open at the end has heard each acknowledged message and each event once. The witness keys
+//! show that for their own events, and all such subscribers must agree on the events of the clients' keys. Before the
+//! first fault, a subscriber is closed only for a reason that the manual gives.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -14,20 +15,21 @@ use super::plan::{Event, SPREAD_PREFIX};
 use super::shared::Shared;
 use crate::harness::host::VIOLATION;
 use crate::harness::key_events::{Listener, Order, WitnessWriters, gap_count};
+use crate::harness::messages::{MessageWitnesses, message_gap_count};
 use crate::harness::{Connection, holds_within};
 
 /// The witnesses take little of the nodes' time and memory.
 const WRITER_PAUSE: Duration = Duration::from_millis(50);
 
-/// Does nothing in a seed without notifications.
 #[derive(Default)]
 pub struct Subscribers {
     listeners: Vec<Listener>,
     writers: Option<WitnessWriters>,
+    messages: Option<MessageWitnesses>,
 }
 
 impl Subscribers {
-    /// Must precede the first write, so that all subscribers are due the same events.
+    /// No client may write meanwhile, so that all subscribers are due the same events.
     pub fn subscribe(&mut self, shared: &Shared<'_>) {
         self.listeners = addresses(shared).into_iter().map(Listener::start).collect();
     }
@@ -39,6 +41,8 @@ impl Subscribers {
             let tag = key.split(['{', '}']).nth(1).unwrap_or(key);
             format!("{start}heard:{{{tag}}}")
         };
+        let processes: Vec<SocketAddr> = shared.nodes.iter().chain(&shared.proxy).copied().collect();
+        self.messages = Some(MessageWitnesses::start(&processes, WRITER_PAUSE));
         if shared.plan.has_notifications {
             let stems: BTreeSet<String> = shared.keys.lock().iter().map(stem_beside).collect();
             self.writers = Some(WitnessWriters::start(&addresses(shared), &Vec::from_iter(stems), WRITER_PAUSE));
@@ -47,9 +51,11 @@ impl Subscribers {
 
     /// Forgets the subscribers that were closed, and fails if nothing explains that.
     pub fn check_closed(&mut self, shared: &Shared<'_>) {
-        for Listener { address, .. } in self.listeners.extract_if(.., |listener| !listener.is_open()) {
-            // A full node may lack the memory to record events, or to hold them back.
-            let is_short_of_memory = || shared.plan.memory.limit_mib.is_some() && gap_count(address) > 0;
+        let closed = self.listeners.extract_if(.., |listener| !listener.is_open()).map(|listener| listener.address);
+        for address in closed.chain(self.messages.iter().flat_map(MessageWitnesses::take_closed)) {
+            // A full node may lack the memory to record events, to hold them back, or to queue its peers' records.
+            let is_short_of_memory =
+                || shared.plan.memory.limit_mib.is_some() && gap_count(address) + message_gap_count(address) > 0;
             let is_explained = || {
                 shared.has_fault_since(0)
                     || has_passed_output_limit(address)
@@ -69,6 +75,11 @@ impl Subscribers {
 
     /// No client may write meanwhile.
     pub fn check_heard(&mut self, shared: &Shared<'_>) {
+        let messages = self.messages.as_mut().expect("the witnesses have been started");
+        messages.check();
+        println!("the open subscribers have missed none of {} messages", messages.acknowledged_count());
+        assert!(messages.acknowledged_count() > 0, "the witnesses have published nothing");
+        self.check_closed(shared);
         let Some(mut writers) = self.writers.take() else { return };
         let order = if shared.plan.events.contains(&Event::SlotMove) { Order::Any } else { Order::Kept };
         writers.check(&self.listeners, order);

@@ -59,7 +59,6 @@ pub fn run_seed(seed: u64) {
 fn run_and_check<'a>(site: &mut Site<'_>, shared: &Shared<'_>, clients: &mut [Client<'a>]) {
     let plan = site.plan;
     site.start();
-    site.subscribers.subscribe(shared);
     let (mut time, mut random) = (plan.time, plan.random("events"));
     if site.follows() {
         time /= 2;
@@ -72,6 +71,8 @@ fn run_and_check<'a>(site: &mut Site<'_>, shared: &Shared<'_>, clients: &mut [Cl
         site.cut_over();
         clients.iter_mut().for_each(Client::note_cut_over);
     }
+    // The snapshot of a followed Redis would be a gap.
+    site.subscribers.subscribe(shared);
     site.open_for_writes();
     let is_standby_late = plan.standby.as_ref().is_some_and(|standby| standby.is_late);
     if !is_standby_late {

@@ -15,7 +15,7 @@ use crate::harness::key_events::ALL_EVENTS;
 use crate::harness::metrics::check_bounds;
 use crate::harness::oracle::{Oracle, Version};
 use crate::harness::proxies::prepare_proxy;
-use crate::harness::queries::{call, say, setting};
+use crate::harness::queries::{call, say};
 use crate::harness::spilling::let_spill;
 use crate::harness::standby::{ONE_COPY, catch_up, differing_keys, url_of};
 use crate::harness::transfer::{Digests, digests_in, kvorum};
@@ -73,11 +73,6 @@ impl<'a> Site<'a> {
     pub fn start(&mut self) {
         self.processes().for_each(Node::start);
         self.wait_ready();
-        if self.plan.has_notifications {
-            // The setting waits for its feature level.
-            let closes = |node: &Node| setting(node, "notify-keyspace-gaps") == "close";
-            self.wait("a gap closes subscribers", |site| site.cluster.nodes.iter().chain(&site.proxy).all(closes));
-        }
         let load = ["FUNCTION", "LOAD", LIBRARY];
         let loaded = Connection::open_at(self.oracle_address()).and_then(|mut oracle| oracle.call(&load));
         assert_eq!(loaded.expect("the oracle answers").text(), "swarm");
@@ -259,7 +254,7 @@ fn prepare_cluster(plan: &Plan, nodes: usize, groups: usize, further: &[&str]) -
         (plan.cluster.has_short_log, "--log-segment-bytes 4mb --log-bytes-max 8mb".to_owned()),
         (!policy.is_empty(), eviction),
         (!policy.is_empty() && !plan.has_notifications, format!("--notify-keyspace-events {NOTIFICATIONS}")),
-        (plan.has_notifications, format!("--notify-keyspace-events {ALL_EVENTS} --notify-keyspace-gaps close")),
+        (plan.has_notifications, format!("--notify-keyspace-events {ALL_EVENTS}")),
     ] {
         if is_on {
             flags = format!("{flags} {words}");
