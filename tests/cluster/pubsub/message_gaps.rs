@@ -61,6 +61,20 @@ fn ci_a_proxy_that_has_stood_still_closes_its_subscribers_and_drops_its_clients_
 }
 
 #[test]
+#[ignore = "ci"]
+fn ci_a_message_that_has_waited_at_a_paused_proxy_reaches_the_other_nodes_and_closes_nobody_there() {
+    let cluster = Cluster::start(1, PLAIN);
+    let server = &cluster.nodes[0];
+    let [paused, other] = start_pair(&cluster);
+    let mut listeners = [server, &other].map(|node| subscriber(node, "subscribe", "news"));
+    let mut publisher = paused.connect();
+    check(&mut publisher, "PING", &["PONG"]);
+    stand_still(&paused, server, || send(&mut publisher, "PUBLISH news late"));
+    next(&mut publisher);
+    assert_eq!(listeners.each_mut().map(next), ["message news late"; 2]);
+}
+
+#[test]
 #[ignore = "long"]
 fn a_proxy_notices_the_messages_of_a_proxy_that_has_come_and_gone_during_its_pause() {
     let cluster = Cluster::start(1, PLAIN);
@@ -204,7 +218,7 @@ fn in_plain_mode_the_death_of_a_node_loses_no_message_and_closes_no_other_subscr
 #[test]
 #[ignore = "long"]
 fn in_cluster_mode_the_death_of_a_node_loses_no_message_and_closes_no_other_subscriber() {
-    check_deaths_and_restarts(&[]);
+    check_deaths_and_restarts(&["--groups", "3"]);
 }
 
 #[test]

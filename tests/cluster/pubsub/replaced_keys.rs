@@ -83,7 +83,8 @@ fn ci_a_new_snapshot_of_a_followed_redis_is_a_gap_for_events_and_messages_but_a_
 #[test]
 #[ignore = "long"]
 fn the_reset_of_a_group_is_a_gap_at_the_other_servers_in_cluster_mode() {
-    let mut cluster = Cluster::start(3, &[EVENTS, &["--storage", "memory", "--replicas", "1"]].concat());
+    let mut cluster =
+        Cluster::start(3, &[EVENTS, &["--storage", "memory", "--replicas", "1", "--groups", "3"]].concat());
     wait_linked(&cluster);
     let owner = cluster.leader_of("k");
     assert_eq!(say(&cluster.nodes[owner], "SET k lost"), "OK");

@@ -20,10 +20,12 @@
 //! |---|---|
 //! | `records` | the formats |
 //! | `sender` | numbering, tallies, and the wait for receipts |
+//! | `held` | the messages that wait for the links after a standstill |
 //! | `receiver` | finding missing numbers, and what a gap does |
 //! | `contact` | when a node counts as out of touch |
 
 mod contact;
+mod held;
 mod receiver;
 mod records;
 mod sender;

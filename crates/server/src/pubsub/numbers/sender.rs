@@ -18,6 +18,7 @@ use tokio::sync::watch;
 use crate::pubsub::feeds::Relay;
 use crate::pubsub::messaging::Messaging;
 use crate::pubsub::numbers::contact::STANDSTILL_MAX;
+use crate::pubsub::numbers::held::{HOLDING_STANDSTILL, HeldMessages};
 use crate::pubsub::numbers::records::{Receipt, Stamp, Tally};
 
 /// Publishers stop waiting for a peer that has sent no receipt for so many ticks, although it still has a link.
@@ -36,7 +37,7 @@ pub struct SentNumbers {
 }
 
 /// A message is for all peers, with these exceptions.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub struct Addressees {
     /// The servers that are not sent the message, because they do not serve its shard channel.
     pub skipped: Vec<NodeId>,
@@ -53,6 +54,9 @@ struct Sequence {
     peers: SortedMap<NodeId, Peer>,
     /// For each server that the latest messages were not meant for, the number ahead of those.
     skipped: SortedMap<NodeId, u64>,
+    /// When this node was last known to run.
+    awake_at: Boottime,
+    held: Option<HeldMessages>,
 }
 
 /// A reachable server or proxy.
@@ -77,6 +81,8 @@ impl Default for SentNumbers {
             published_at: Boottime::now(),
             peers: SortedMap::new(),
             skipped: SortedMap::new(),
+            awake_at: Boottime::now(),
+            held: None,
         };
         Self { sequence: Mutex::new(sequence), progress: watch::Sender::new(()) }
     }
@@ -98,24 +104,18 @@ impl SentNumbers {
 
 impl Messaging<'_> {
     /// Sends a message, the concatenation of `parts`, to the peers.
-    pub(crate) fn send_message(&self, parts: &[&[u8]], Addressees { skipped, uninterested }: &Addressees) {
+    pub(crate) fn send_message(&self, parts: &[&[u8]], addressees: &Addressees) {
         let control = &self.local.control;
-        let is_for = |node| !skipped.contains(&node);
         if !self.numbers_messages() {
-            return control.peers.publish(parts, is_for);
+            return control.peers.publish(parts, |node| !addressees.skipped.contains(&node));
         }
-        let now = Boottime::now();
         let mut sequence = self.sent_numbers.sequence.lock();
-        sequence.skip(skipped, control);
-        let stamp = sequence.draw(now);
-        for (node, peer) in &mut sequence.peers {
-            if is_for(*node) && !uninterested.contains(node) {
-                peer.due = stamp.number;
-            }
+        let now = Boottime::now();
+        sequence.note_awake(now, control);
+        if !sequence.held.as_mut().is_some_and(|held| held.add(parts, addressees)) {
+            sequence.send_held(now, control);
+            sequence.send(parts, addressees, now, control);
         }
-        let head = stamp.encode();
-        let record: SmallVec<&[u8], 8> = std::iter::once(&head[..]).chain(parts.iter().copied()).collect();
-        control.peers.publish(&record, is_for);
     }
 
     /// Gives all nodes a gap, because this node should have published some messages and cannot.
@@ -133,6 +133,9 @@ impl Messaging<'_> {
     pub(crate) async fn await_receipts(&self) {
         let SentNumbers { sequence, progress } = self.sent_numbers;
         let mut changes = progress.subscribe();
+        while sequence.lock().held.is_some() {
+            changes.changed().await.expect("the sender is in `self`");
+        }
         let number = sequence.lock().ask_for_receipts(&self.local.control);
         while sequence.lock().peers.values().any(|peer| peer.owes(number)) {
             changes.changed().await.expect("the sender is in `self`");
@@ -146,6 +149,11 @@ impl Messaging<'_> {
         }
         let control = &self.local.control;
         let mut sequence = self.sent_numbers.sequence.lock();
+        let now = Boottime::now();
+        sequence.note_awake(now, control);
+        if sequence.held.as_mut().is_some_and(|held| held.tick(reachable)) {
+            sequence.send_held(now, control);
+        }
         sequence.peers.retain(|node, _| reachable.contains(node));
         let number = sequence.number;
         for node in reachable.iter().filter(|node| **node != control.replicas.node()) {
@@ -162,11 +170,41 @@ impl Messaging<'_> {
 }
 
 impl Sequence {
+    /// Begins to hold the messages if this node has stood still.
+    fn note_awake(&mut self, now: Boottime, control: &ControlPlane) {
+        let standstill = now.saturating_since(std::mem::replace(&mut self.awake_at, now));
+        if standstill >= HOLDING_STANDSTILL && !self.peers.is_empty() && self.held.is_none() {
+            self.held = Some(HeldMessages::new(self.peers.keys().copied().collect(), control.replicas.ledger()));
+        }
+    }
+
+    fn send_held(&mut self, now: Boottime, control: &ControlPlane) {
+        if let Some(held) = self.held.take() {
+            for (message, addressees) in &held.messages {
+                self.send(&[message], addressees, now, control);
+            }
+        }
+    }
+
+    fn send(&mut self, parts: &[&[u8]], addressees: &Addressees, now: Boottime, control: &ControlPlane) {
+        let is_for = |node| !addressees.skipped.contains(&node);
+        self.skip(&addressees.skipped, control);
+        let stamp = self.draw(now);
+        for (node, peer) in &mut self.peers {
+            if is_for(*node) && !addressees.uninterested.contains(node) {
+                peer.due = stamp.number;
+            }
+        }
+        let head = stamp.encode();
+        let record: SmallVec<&[u8], 8> = std::iter::once(&head[..]).chain(parts.iter().copied()).collect();
+        control.peers.publish(&record, is_for);
+    }
+
     /// The stamp of the next message.
     fn draw(&mut self, now: Boottime) -> Stamp {
         self.number += 1;
         let stamp = self.stamp(now);
-        self.published_at = self.published_at.max(now);
+        self.published_at = now;
         stamp
     }
 
