@@ -5,7 +5,7 @@
 //!           | ops ... | trailer | clock
 //! op:  code u16 | key slot u16 | body length u32 | body                     (see command/op.rs)
 //! trailer:  markers ... | their length u32                                  (see group/outcomes/marker.rs)
-//! clock:  offset i64 | doubt i64                                            (see runtime/clock.rs)
+//! clock:  offset i64 | doubt i64 | setback i64                              (see runtime/clock.rs)
 //! ```
 //! All integers are little-endian.
 //! * `kind` is 1 for ops of a data group and 2 for a meta op (one postcard value). From feature level 2 on, it is 3 for
@@ -36,7 +36,7 @@ const FLAGS_AT: usize = 3;
 const DURABLE: u8 = 1;
 const MARKED: u8 = 2;
 const CALIBRATED: u8 = 4;
-const CALIBRATION_BYTES: usize = 16;
+const CALIBRATION_BYTES: usize = 24;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum BatchKind {
@@ -108,6 +108,7 @@ pub fn encode_in_place(header: &BatchHeader, mut bytes: BytesMut, markers: &[u8]
         bytes[FLAGS_AT] |= CALIBRATED;
         bytes.put_i64_le(header.calibration.offset.0);
         bytes.put_i64_le(header.calibration.doubt_ms);
+        bytes.put_i64_le(header.calibration.setback_ms);
     }
     Batch(bytes.freeze())
 }
@@ -161,7 +162,8 @@ pub fn decode(batch: &Batch) -> Result<(BatchHeader, Bytes), BatchError> {
     let mut calibration = Calibration::default();
     if flags & CALIBRATED != 0 {
         let mut clock = bytes.split_off(bytes.len() - CALIBRATION_BYTES);
-        calibration = Calibration { offset: ClockOffset(clock.get_i64_le()), doubt_ms: clock.get_i64_le() };
+        let offset = ClockOffset(clock.get_i64_le());
+        calibration = Calibration { offset, doubt_ms: clock.get_i64_le(), setback_ms: clock.get_i64_le() };
     }
     bytes.truncate(bytes.len() - trailer_bytes(markers));
     let durable = flags & DURABLE != 0;
@@ -212,7 +214,7 @@ mod tests {
                 kind: BatchKind::Ops,
                 count: 2,
                 stamp: Timestamp(-5),
-                calibration: Calibration { offset: ClockOffset(offset_ms), doubt_ms },
+                calibration: Calibration { offset: ClockOffset(offset_ms), doubt_ms, setback_ms: 2 * doubt_ms },
                 origin: Origin { replica: 7, nonce: 9 },
                 seq: 11,
                 durable,

@@ -86,13 +86,15 @@ pub struct Calibration {
     pub offset: ClockOffset,
     /// The wall clocks disagree, and the right one may be this much later than `offset` assumes.
     pub doubt_ms: i64,
+    /// The wall clocks went back this far while the group was down, and have not come forward again.
+    pub setback_ms: i64,
 }
 
 impl Calibration {
     /// The group's time after a downtime that only the wall clock can measure. § The doubtful part of the downtime does
     /// not count, because a clock that was behind may have been set right meanwhile.
     pub fn resume_at(self, wall: Timestamp) -> Timestamp {
-        Timestamp(self.offset.to_group(wall).0.saturating_sub(self.doubt_ms))
+        Timestamp(self.offset.to_group(wall).0.saturating_sub(self.doubt_ms.max(self.setback_ms)))
     }
 }
 
@@ -101,6 +103,7 @@ impl Calibration {
 pub struct AtomicCalibration {
     offset_ms: AtomicI64,
     doubt_ms: AtomicI64,
+    setback_ms: AtomicI64,
 }
 
 impl AtomicCalibration {
@@ -110,13 +113,15 @@ impl AtomicCalibration {
     }
 
     pub fn load(&self) -> Calibration {
-        Calibration { offset: self.offset(), doubt_ms: self.doubt_ms.load(Ordering::Acquire) }
+        let (doubt_ms, setback_ms) = (self.doubt_ms.load(Ordering::Acquire), self.setback_ms.load(Ordering::Acquire));
+        Calibration { offset: self.offset(), doubt_ms, setback_ms }
     }
 
     pub fn store(&self, calibration: Calibration) {
         if self.load() != calibration {
             self.offset_ms.store(calibration.offset.0, Ordering::Release);
             self.doubt_ms.store(calibration.doubt_ms, Ordering::Release);
+            self.setback_ms.store(calibration.setback_ms, Ordering::Release);
         }
     }
 }

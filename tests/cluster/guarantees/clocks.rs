@@ -189,6 +189,23 @@ fn a_restart_with_a_clock_that_is_behind_shortens_no_life_once_the_clock_is_set_
 
 #[test]
 #[ignore = "long"]
+fn a_restart_with_a_clock_that_is_behind_shortens_no_life_if_the_clock_is_set_right_while_the_nodes_are_down() {
+    for ahead_seconds in [&[0][..], &[0; 3]] {
+        let Some((mut cluster, clocks)) = start_with_clocks(ahead_seconds, &[]) else { return };
+        let old = Mortals::set(&cluster.nodes[0], "old");
+        for ahead_seconds in [-HOUR_SECONDS, 0] {
+            cluster.nodes.iter_mut().for_each(Node::kill);
+            clocks.set_all(ahead_seconds);
+            cluster.nodes.iter_mut().for_each(Node::start);
+            cluster.wait_ready();
+            await_wall_time(&cluster.nodes[0], ahead_seconds);
+        }
+        old.check(&cluster.nodes[0]);
+    }
+}
+
+#[test]
+#[ignore = "long"]
 fn one_wrong_clock_of_three_changes_no_time_even_on_its_own_node() {
     for ahead_seconds in [HOUR_SECONDS, -HOUR_SECONDS] {
         let Some((mut cluster, _clocks)) = start_with_clocks(&[ahead_seconds, 0, 0], &[]) else { return };

@@ -27,11 +27,13 @@ pub(super) struct Timekeeper {
     walls: Arc<Walls>,
     /// Since when the agreed wall clock has been a step away from the group's.
     stepped_since: Option<Boottime>,
+    /// Whether this process has seen the group's clock fit the wall clocks, or has taken it from a running leader.
+    is_settled: bool,
 }
 
 impl Timekeeper {
     pub fn new(group: Arc<Group>, walls: Arc<Walls>) -> Self {
-        Self { group, walls, stepped_since: None }
+        Self { group, walls, stepped_since: None, is_settled: false }
     }
 
     /// Compares the group's clock with the wall clocks. Called on every replica, several times a second.
@@ -42,6 +44,7 @@ impl Timekeeper {
             self.walls.usual_calibration.store(state.calibration.load());
         }
         if !self.group.leads() || state.present_level() < Feature::ClockOffsets.level() {
+            self.is_settled |= !state.clock.has_led() && state.last_stamp().seen.is_some();
             return;
         }
         let follows_redis = state.keyspace.is_expiry_suspended();
@@ -53,15 +56,21 @@ impl Timekeeper {
         let clock = state.clock.now(now);
         let old = state.proposed_calibration.load();
         let mut offset = offset_for(clock, old.offset, agreed);
-        if offset != old.offset {
+        let fits = offset == old.offset;
+        if !fits {
             let since = *self.stepped_since.insert(stepped_since.unwrap_or(now));
             let is_witnessed = is_near(Timestamp::wall_now(), offset.to_wall(clock));
             if !(is_witnessed || now.saturating_since(since) >= HEARSAY_WAIT) {
                 offset = old.offset;
             }
         }
-        let new = Calibration { offset, doubt_ms: doubt_ms_for(offset.to_wall(clock), old.doubt_ms, agreed) };
-        if new == old || !self.knows_walls_of_quorum() {
+        let doubt_ms = doubt_ms_for(offset.to_wall(clock), old.doubt_ms, agreed);
+        let new = Calibration { offset, doubt_ms, setback_ms: setback_ms_for(offset, old, self.is_settled) };
+        if (new == old && self.is_settled) || !self.knows_walls_of_quorum() {
+            return;
+        }
+        self.is_settled |= fits || offset != old.offset;
+        if new == old {
             return;
         }
         if follows_redis {
@@ -134,6 +143,14 @@ fn doubt_ms_for(wall: Timestamp, old_ms: i64, agreed: AgreedTime) -> i64 {
     }
 }
 
+/// § A wall clock that is found behind the log at a start may be set right during a later downtime, which must then not
+/// look longer. A step back while the group runs is taken for a correction. Any step forward makes up for a setback.
+fn setback_ms_for(offset: ClockOffset, old: Calibration, is_settled: bool) -> i64 {
+    let back_ms = offset.0.saturating_sub(old.offset.0);
+    let setback_ms = old.setback_ms.saturating_add(if is_settled { back_ms.min(0) } else { back_ms });
+    if setback_ms <= STEP_MS_MIN { 0 } else { setback_ms }
+}
+
 fn is_near(one: Timestamp, other: Timestamp) -> bool {
     one.0.abs_diff(other.0) <= STEP_MS_MIN.unsigned_abs()
 }
@@ -161,7 +178,8 @@ mod tests {
         ] {
             let agreed = AgreedTime { earlier: Timestamp(clock.0 + earlier), later: Timestamp(clock.0 + later) };
             let offset = offset_for(clock, ClockOffset(old), agreed);
-            let calibration = Calibration { offset, doubt_ms: doubt_ms_for(offset.to_wall(clock), 0, agreed) };
+            let doubt_ms = doubt_ms_for(offset.to_wall(clock), 0, agreed);
+            let calibration = Calibration { offset, doubt_ms, setback_ms: 0 };
             assert_eq!((offset.0, calibration.doubt_ms), expected, "{old} {earlier} {later}");
             assert!(calibration.resume_at(agreed.later).0 <= clock.0 + STEP_MS_MIN, "a restart shortens lives");
         }
