@@ -60,6 +60,7 @@ pub fn watch_list(
         return;
     }
     shared.pause.start(Paused::All, HOLD_MAX);
+    shared.node_pause.start(Paused::All, HOLD_MAX);
     let mut unities = reports.unities();
     let shared = shared.clone();
     background.start(async move {
@@ -72,6 +73,7 @@ pub fn watch_list(
         // The sender is in `shared`.
         drop(unities.wait_for(|unity| *unity != Unity::Unknown).await);
         shared.pause.end();
+        shared.node_pause.end();
     });
 }
 

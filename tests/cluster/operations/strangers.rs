@@ -179,3 +179,14 @@ fn a_forgotten_node_does_not_take_down_the_cluster_that_has_its_peers_addresses_
     assert!(!forgotten.has_ended());
     [&*first, second].into_iter().for_each(|node| wait_for_reply(node, "SET key 2", "OK"));
 }
+
+#[test]
+#[ignore = "ci"]
+fn ci_a_node_joins_through_a_member_whose_clients_writes_are_paused() {
+    let mut cluster = Cluster::start(1, PLAIN);
+    assert_eq!(say(&cluster.nodes[0], "CLIENT PAUSE 600000 WRITE"), "OK");
+    let member = address(&cluster.nodes[0]);
+    let index = cluster.add(&[PLAIN, &["--join", &member]].concat());
+    cluster.nodes[index].start();
+    wait_for_votes(&cluster);
+}

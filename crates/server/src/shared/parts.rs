@@ -64,6 +64,8 @@ pub struct Shared {
     /// One permit, for the search for the largest keys.
     pub(crate) scanning_sizes: Arc<Semaphore>,
     pub pause: Pause,
+    /// Holds back other nodes' calls while this node may be a stranger. `CLIENT PAUSE` does not touch them.
+    pub node_pause: Pause,
     pub parking: Parking,
     pub(crate) tickets: Arc<Tickets>,
     pub(crate) departures: Arc<Departures>,
@@ -156,6 +158,7 @@ impl Shared {
             hot_keys: Arc::default(),
             scanning_sizes: Arc::new(Semaphore::new(1)),
             pause: Pause::default(),
+            node_pause: Pause::default(),
             tickets: Arc::default(),
             departures: Arc::default(),
             seen_messages: SeenMessages::default(),

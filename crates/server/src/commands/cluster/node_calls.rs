@@ -92,10 +92,10 @@ pub async fn answer_sealed(args: &Args<'_>, origin: Origin, callee: &mut Callee,
         return;
     };
     let words: Vec<&[u8]> = call.words.iter().map(Vec::as_slice).collect();
-    // § A node that has just started pauses its clients until it knows whether it is a stranger. These two calls tell
-    // it so, and all others must wait too, or a node or a proxy could join it meanwhile.
-    if !matches!(words[..], [CLAIM | b"HERE", ..]) {
-        shared.pause.wait().await;
+    // § A node that has just started pauses its clients until it knows whether it is a stranger. Two calls tell it so,
+    // and one only reads its logs. All others must wait too, or a node or a proxy could join it meanwhile.
+    if !matches!(words[..], [CLAIM | b"HERE" | LogQuestion::WORD, ..]) {
+        shared.node_pause.wait().await;
     }
     let control = &shared.local.control;
     let body = match (Trust::of(&call, origin, shared), &words[..]) {
