@@ -120,9 +120,6 @@ pub fn run(mut loaded: LoadedConfig) -> Result<(), NodeError> {
     }
     surroundings::settle(&mut loaded)?;
     password_files::settle(&mut loaded.config)?;
-    if !loaded.config.is_proxy {
-        redis_files::check_none_is_newer(&loaded)?;
-    }
     let rendered = kvorum_runtime::metrics::install();
     let workers = Workers::start(loaded.config.thread_count())?;
     let runtime = new_runtime()?;

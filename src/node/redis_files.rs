@@ -2,15 +2,13 @@
 //!
 //! § These files are only ever read, so that the operator can go back to Redis.
 //!
-//! § A node that does not load these files must not serve in their place, or counters would begin again and locks would
-//! be granted twice. Only with `replicaof` may it pass them over, since Redis too would replace them by its master's.
+//! § A new node that does not load these files must not serve in their place, or counters would begin again and locks
+//! would be granted twice. Only with `replicaof` may it pass them over, since Redis too would replace them.
 
 use std::path::{Path, PathBuf};
-use std::time::SystemTime;
 
 use kvorum_config::LoadedConfig;
 use kvorum_control::files::is_backup;
-use kvorum_raft::LOG_DIRECTORY;
 
 pub struct RedisFiles {
     dump: Option<PathBuf>,
@@ -18,26 +16,6 @@ pub struct RedisFiles {
     append_only: Option<PathBuf>,
     /// `None` without a redis.conf, unless a flag or a variable gives it.
     appendonly: Option<bool>,
-}
-
-/// Fails if Redis has saved its data after this node last wrote to its log, as when the operator went back to Redis for
-/// a while. Call it before the log is opened.
-pub fn check_none_is_newer(loaded: &LoadedConfig) -> Result<(), String> {
-    let Some(logged_at) = last_change(&loaded.config.data_dir.join(LOG_DIRECTORY)) else { return Ok(()) };
-    let is_member = kvorum_raft::NodeFile::read(&loaded.config.data_dir)
-        .is_ok_and(|record| record.is_some_and(|record| record.is_member()));
-    // An unfinished first load is discarded and begins again.
-    let is_loading = loaded.config.data_dir.join(super::first_load::MARKER_FILE).exists();
-    if !is_member || is_loading || loaded.config.replica_of().is_some() {
-        return Ok(());
-    }
-    let files = RedisFiles::find(loaded).without_backups();
-    match files.loadable().find(|path| last_change(holder_of(path)) > Some(logged_at)) {
-        Some(path) => {
-            Err(format!("this node has run before, and Redis's data is newer than its own. {}", advice(path)))
-        }
-        None => Ok(()),
-    }
 }
 
 impl RedisFiles {
@@ -117,14 +95,6 @@ fn advice(path: &Path) -> String {
         "Move {} away and start the node. If you need its keys, load it with `kvorum import` before applications connect",
         holder_of(path).display()
     )
-}
-
-/// When a file, or any file in a directory, was last written.
-fn last_change(path: &Path) -> Option<SystemTime> {
-    match path.read_dir() {
-        Ok(entries) => entries.filter_map(|entry| entry.ok()?.metadata().ok()?.modified().ok()).max(),
-        Err(_) => path.metadata().ok()?.modified().ok(),
-    }
 }
 
 /// A directory that cannot be listed may have contents.

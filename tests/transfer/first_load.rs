@@ -2,7 +2,6 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::time::{Duration, SystemTime};
 
 use crate::harness::flags::PLAIN;
 use crate::harness::requests::commands;
@@ -167,16 +166,11 @@ fn ci_a_new_node_neither_joins_nor_becomes_a_standby_beside_a_dump() {
 }
 
 #[test]
-fn a_node_that_has_run_before_starts_beside_an_older_dump_but_not_beside_a_newer_one() {
+fn a_node_that_has_run_before_starts_beside_a_dump_without_loading_it() {
     let mut cluster = Cluster::start(1, &[]);
     let node = &mut cluster.nodes[0];
     assert_eq!(node.stop(), Some(0));
-    let path = leave_file(node, "dump.rdb", &rdb(&records(3)));
-    let date = |time| fs::File::open(&path).unwrap().set_modified(time).unwrap();
-    date(SystemTime::now() + Duration::from_secs(1));
-    node.start();
-    check_refuses(node, &path);
-    date(SystemTime::now() - Duration::from_hours(1));
+    leave_file(node, "dump.rdb", &rdb(&records(3)));
     start(node);
     assert!(node.ask(&["DBSIZE"]) == Reply::Integer(0) && node.log().contains("not loaded"), "{}", node.log());
 }
