@@ -85,6 +85,11 @@ fn a_damaged_write_is_kept_although_its_node_and_one_that_lags_start_first() {
     assert!(String::from_utf8_lossy(&cut).contains(&VALUE[..VALUE.len() - 1]), "the cut bytes are kept");
     // The tail is cut by now, and the doubt remains.
     cluster.nodes[damaged].kill();
+    let mut backup = Command::new(KVORUM);
+    backup.arg("backup").arg(cluster.directory().join("saved.rdb"));
+    let output = backup.arg("--data-dir").arg(&cluster.nodes[damaged].directory).output().unwrap();
+    let names_doubt = String::from_utf8_lossy(&output.stderr).contains("may have been acknowledged");
+    assert!(!output.status.success() && names_doubt, "{output:?}");
     cluster.nodes[damaged].start();
     wait_until_it_waits(&cluster.nodes[damaged], &cluster.nodes[intact]);
     cluster.nodes[intact].start();

@@ -7,7 +7,9 @@ use std::path::{Path, PathBuf};
 
 use kvorum_command::{OpCode, Outline};
 use kvorum_protocol::slot::Slot;
-use kvorum_raft::log::{LogKey, RealDisk, Record, Salvaged, StoredSegment, read_durable_lsn, salvage};
+use kvorum_raft::log::{
+    LogKey, RealDisk, Record, Salvaged, StoredSegment, may_lack_acknowledged, read_durable_lsn, salvage,
+};
 use kvorum_raft::{Entry, LOG_DIRECTORY, LogId, Membership, NodeFile, batch, named};
 use kvorum_runtime::clock::{Moment, Timestamp};
 use kvorum_runtime::collections::SortedMap;
@@ -72,6 +74,12 @@ impl Directory {
             Self { path, topology, segments: Vec::new(), snapshots, logs, meta_entries, late_adoptions, damage };
         if segments.is_empty() {
             directory.damage.push(format!("the log is missing from {}", directory.path.display()));
+        }
+        if may_lack_acknowledged(&directory.path.join(LOG_DIRECTORY)) {
+            let path = directory.path.display();
+            directory
+                .damage
+                .push(format!("an unreadable end was cut off the log of {path}, and may have been acknowledged"));
         }
         let _ = salvage(&segments, durable_lsn, |found| {
             directory.note(found, end);

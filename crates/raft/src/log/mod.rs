@@ -83,6 +83,7 @@ pub use committed::Committed;
 pub(crate) use disk::DiskFile;
 pub use disk::{Disk, RealDisk};
 pub use disk_state::Room;
+pub use doubt::may_lack_acknowledged;
 pub use durable_lsn::read as read_durable_lsn;
 pub use error::LogError;
 pub use floors::Floor;
