@@ -77,11 +77,9 @@ async fn answer(command: ClusterCommand, args: &Args<'_>, context: &mut CommandC
     }
     let control = context.shared.local.control.clone();
     let (topology, hints) = (control.replicas.topology(), control.routes.hints());
-    let reached = match context.shared.config.announce_host {
-        // Behind a port mapping, the announced loopback address is right and the connection's own address is not.
-        Some(_) => None,
-        None => as_reached(&topology, control.replicas.node(), context.session.client.laddr.ip().to_canonical()),
-    };
+    // Behind a port mapping, the announced loopback address is right and the connection's own address is not.
+    let own_ip = context.shared.config.announce_host.is_none().then(|| context.session.client.laddr.ip());
+    let reached = own_ip.and_then(|ip| as_reached(&topology, control.replicas.node(), ip.to_canonical()));
     let absent = control.peers.absent();
     let view = || ClusterView::new(reached.as_ref().unwrap_or(&topology), &hints, &absent);
     let lists_replicas =
@@ -96,12 +94,12 @@ async fn answer(command: ClusterCommand, args: &Args<'_>, context: &mut CommandC
             reply.verbatim("txt", view().nodes_text(control.replicas.node()).as_bytes());
             Ok(())
         }
-        ClusterCommand::Slots if lists_replicas && topology.level() > FIRST_LEVEL => {
-            slots_with_followers(&view(), &absent, PortForm::of_followers(&context.session.client.names()), reply);
-            Ok(())
-        }
         ClusterCommand::Slots => {
-            slots(&view(), reply);
+            if lists_replicas && topology.level() > FIRST_LEVEL {
+                slots_with_followers(&view(), &absent, PortForm::of_followers(&context.session.client.names()), reply);
+            } else {
+                slots(&view(), reply);
+            }
             Ok(())
         }
         ClusterCommand::Shards => {
