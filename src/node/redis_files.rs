@@ -73,8 +73,10 @@ impl RedisFiles {
     }
 
     pub fn warn_of_skipping(&self) {
-        if let Some(path) = self.loadable().next() {
-            tracing::warn!(file = %holder_of(path).display(), "Redis's data is not loaded now; `kvorum import` loads it");
+        let paths = self.dump.iter().chain(&self.append_only);
+        let files: Vec<_> = paths.map(|path| holder_of(path).display().to_string()).collect();
+        if !files.is_empty() {
+            tracing::warn!(files = files.join(" "), "Redis's data is not loaded now; `kvorum import` loads it");
         }
     }
 
