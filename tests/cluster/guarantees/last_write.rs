@@ -74,9 +74,18 @@ fn accept_loss(node: &Node) -> String {
     String::from_utf8(output.stdout).unwrap()
 }
 
+fn check_backup_is_refused(cluster: &Cluster, damaged: usize) {
+    let mut backup = Command::new(KVORUM);
+    backup.arg("backup").arg(cluster.directory().join("saved.rdb"));
+    let output = backup.arg("--data-dir").arg(&cluster.nodes[damaged].directory).output().unwrap();
+    let names_doubt = String::from_utf8_lossy(&output.stderr).contains("may have been acknowledged");
+    assert!(!output.status.success() && names_doubt, "{output:?}");
+}
+
 #[test]
 fn a_damaged_write_is_kept_although_its_node_and_one_that_lags_start_first() {
     let (mut cluster, Roles { damaged, intact, lagging }) = crash();
+    check_backup_is_refused(&cluster, damaged);
     cluster.nodes[damaged].start();
     cluster.nodes[lagging].start();
     wait_until_it_waits(&cluster.nodes[damaged], &cluster.nodes[intact]);
@@ -85,11 +94,7 @@ fn a_damaged_write_is_kept_although_its_node_and_one_that_lags_start_first() {
     assert!(String::from_utf8_lossy(&cut).contains(&VALUE[..VALUE.len() - 1]), "the cut bytes are kept");
     // The tail is cut by now, and the doubt remains.
     cluster.nodes[damaged].kill();
-    let mut backup = Command::new(KVORUM);
-    backup.arg("backup").arg(cluster.directory().join("saved.rdb"));
-    let output = backup.arg("--data-dir").arg(&cluster.nodes[damaged].directory).output().unwrap();
-    let names_doubt = String::from_utf8_lossy(&output.stderr).contains("may have been acknowledged");
-    assert!(!output.status.success() && names_doubt, "{output:?}");
+    check_backup_is_refused(&cluster, damaged);
     cluster.nodes[damaged].start();
     wait_until_it_waits(&cluster.nodes[damaged], &cluster.nodes[intact]);
     cluster.nodes[intact].start();

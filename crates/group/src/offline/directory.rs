@@ -75,11 +75,9 @@ impl Directory {
         if segments.is_empty() {
             directory.damage.push(format!("the log is missing from {}", directory.path.display()));
         }
-        if may_lack_acknowledged(&directory.path.join(LOG_DIRECTORY)) {
+        if may_lack_acknowledged(&directory.path.join(LOG_DIRECTORY), &segments) {
             let path = directory.path.display();
-            directory
-                .damage
-                .push(format!("an unreadable end was cut off the log of {path}, and may have been acknowledged"));
+            directory.damage.push(format!("an end of the log of {path} is unreadable, and may have been acknowledged"));
         }
         let _ = salvage(&segments, durable_lsn, |found| {
             directory.note(found, end);

@@ -53,8 +53,3 @@ pub fn is_marked(disk: &dyn Disk, directory: &Path) -> Result<bool, LogError> {
 pub fn clear(disk: &dyn Disk, directory: &Path) -> io::Result<()> {
     disk.remove_durably(&directory.join(MARKER_FILE))
 }
-
-/// Whether the log may still lack entries that it had acknowledged: it has the marker, or floors.
-pub fn may_lack_acknowledged(directory: &Path) -> bool {
-    [MARKER_FILE, super::floors::FILE].iter().any(|name| directory.join(name).exists())
-}

@@ -17,6 +17,7 @@
 //! | `background_sync` | the thread that syncs for `appendfsync everysec` |
 //! | `durable_lsn` | the file that tells the next start how far the log was synced |
 //! | `recover` | reading the segments at start, and telling a torn tail from corruption |
+//! | `torn_end` | whether a log ends in a torn tail, and whether that tail may have been acknowledged |
 //! | `window` | the piece of a segment that recovery has in memory |
 //! | `search` | searching past damage for an intact batch |
 //! | `salvage` | reading the intact parts of the segments, for a backup from a directory |
@@ -74,6 +75,7 @@ mod tests;
 mod tests_faults;
 #[cfg(test)]
 mod tests_moved;
+mod torn_end;
 mod window;
 mod write_trace;
 mod writer;
@@ -83,7 +85,6 @@ pub use committed::Committed;
 pub(crate) use disk::DiskFile;
 pub use disk::{Disk, RealDisk};
 pub use disk_state::Room;
-pub use doubt::may_lack_acknowledged;
 pub use durable_lsn::read as read_durable_lsn;
 pub use error::LogError;
 pub use floors::Floor;
@@ -94,7 +95,7 @@ pub use memory_disk::{Fault, MemoryDisk};
 pub use node_log::{Fsync, LogOptions, NodeLog, Pin, Recovered};
 pub use removal::mark_open;
 pub use resumption::LossBound;
-pub use salvage::{Salvaged, StoredSegment, salvage};
+pub use salvage::{Salvaged, StoredSegment, may_lack_acknowledged, salvage};
 pub use segments::first_lsn;
 #[cfg(debug_assertions)]
 pub use simulated::{SimulatedLog, SimulatedWriter};

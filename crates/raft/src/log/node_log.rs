@@ -397,6 +397,12 @@ pub(super) fn boot_id() -> Vec<u8> {
     }
 }
 
+/// Whether a process has the log open.
+pub(super) fn is_locked(directory: &Path) -> bool {
+    let is_held = |file| rustix::fs::flock(file, FlockOperation::NonBlockingLockShared) == Err(Errno::WOULDBLOCK);
+    File::open(directory.join(LOCK_FILE)).is_ok_and(is_held)
+}
+
 fn lock(directory: &Path) -> Result<File, LogError> {
     let path = directory.join(LOCK_FILE);
     let open = private_file().create(true).truncate(false).open(&path);

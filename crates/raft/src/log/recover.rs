@@ -21,15 +21,15 @@ use crate::log::durable_lsn;
 use crate::log::error::LogError;
 use crate::log::failed_sync;
 use crate::log::format::{
-    BATCH_HEADER_BYTES, LogKey, Record, SEGMENT_HEADER_BYTES, Salt, SegmentHeader, StartMark, follows, payload,
-    read_batch_header, read_segment_header, take_record, unseal,
+    BATCH_HEADER_BYTES, LogKey, Record, SEGMENT_HEADER_BYTES, Salt, SegmentHeader, StartMark, payload,
+    read_segment_header, take_record, unseal,
 };
-use crate::log::long_write;
 use crate::log::marks::{Highest, OldSegment, drop_from};
 use crate::log::place::{Piece, Place, SegmentFile};
 use crate::log::search::find_batch;
 use crate::log::segments::{LogEnd, first_lsn};
 use crate::log::tail::{Allowance, Tail};
+use crate::log::torn_end::IntactEnd;
 use crate::log::window::Window;
 use crate::log::writer::MOVED_BYTES_MIN;
 use crate::types::{Entry, LogId};
@@ -80,8 +80,8 @@ pub fn replay(disk: &dyn Disk, directory: &Path, memory_bytes: u64, boot_id: &[u
             // stop too, because the failed sync may have been that of the stop record.
             window.write_again(sound.durable..sound.bytes)?;
         }
-        // A segment without a batch was interrupted while it was being created.
-        let begun = sound.bytes > SEGMENT_HEADER_BYTES;
+        let end = replay.intact_end(&sound);
+        let begun = end.is_begun();
         match paths.get(number + 1) {
             None if replay.replayed.end.lsn < noted_lsn => return Err(replay.corrupt(path, &sound)),
             // An older segment is complete if its batches reach the next segment's first LSN. The rest is unused space.
@@ -90,13 +90,14 @@ pub fn replay(disk: &dyn Disk, directory: &Path, memory_bytes: u64, boot_id: &[u
             // Older segments are deleted only after a newer one is durable. They are gone, so this one was durable.
             None if !begun && number == 0 && *first_lsn > 1 => return Err(replay.corrupt(path, &sound)),
             None if replay.was_durable(&mut window, &sound)? => return Err(replay.corrupt(path, &sound)),
-            None => match replay.torn_bytes(&mut window, &sound, disk.block_bytes() as usize)? {
-                0 if begun => replay.keep(path, sound),
-                bytes => {
-                    if bytes > 0 && !(begun && replay.is_tail_unacknowledged(disk, directory, boot_id)?) {
-                        doubt::record(disk, directory, &mut window, sound.bytes..sound.bytes + bytes)?;
+            None => match end.torn_range(disk, &mut window)? {
+                torn if torn.is_empty() && begun => replay.keep(path, sound),
+                torn => {
+                    let bytes = torn.len() as u64;
+                    if bytes > 0 && !end.is_tail_unacknowledged(disk, directory, boot_id)? {
+                        doubt::record(disk, directory, &mut window, torn)?;
                     }
-                    replay.cut(disk, directory, path, sound, bytes as u64)?;
+                    replay.cut(disk, directory, path, sound, bytes)?;
                 }
             },
         }
@@ -353,35 +354,9 @@ impl Replay {
         Ok(find_batch(window, from, sound.salt, |header| header.durable_lsn > self.replayed.end.lsn)?.is_some())
     }
 
-    /// The length of the torn tail of the last segment.
-    ///
-    /// § In a reused file, old bytes follow the last block that was written. A batch that has lost its header shows in
-    /// the padding of that block, which is otherwise zeros. Where the log ends with a block, either of the two fields
-    /// that continue the log shows the batch. Nothing is written after a stop record.
-    fn torn_bytes(&self, window: &mut Window<'_>, sound: &Sound, block_bytes: usize) -> Result<usize, LogError> {
-        if sound.bytes <= SEGMENT_HEADER_BYTES || self.replayed.start.as_ref().is_none_or(|start| !start.is_reused) {
-            return window.used_bytes_from(sound.bytes);
-        }
-        if self.replayed.clean {
-            return Ok(0);
-        }
-        let LogEnd { lsn, crc, .. } = self.replayed.end;
-        let batch = window.batch(sound.bytes)?;
-        if read_batch_header(batch).is_some_and(|(header, ..)| header.lsn == lsn + 1) {
-            return Ok(batch.len());
-        }
-        let is_next = follows(window.read(sound.bytes, BATCH_HEADER_BYTES)?, lsn, crc);
-        let padding = window.read(sound.bytes, sound.bytes.next_multiple_of(block_bytes) - sound.bytes)?;
-        let padding_bytes = padding.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1);
-        Ok(padding_bytes.max(if is_next { BATCH_HEADER_BYTES } else { 0 }))
-    }
-
-    /// Whether the bytes after the last intact batch were certainly never acknowledged: they follow a stop record, or
-    /// the last process ended while it wrote them.
-    fn is_tail_unacknowledged(&self, disk: &dyn Disk, directory: &Path, boot_id: &[u8]) -> Result<bool, LogError> {
+    fn intact_end(&self, sound: &Sound) -> IntactEnd {
         let Replayed { end, start, clean, .. } = &self.replayed;
-        let is_same_boot = start.as_ref().is_some_and(|start| start.is_of_boot(boot_id));
-        Ok(*clean || (is_same_boot && long_write::was_interrupted(disk, directory, end.lsn, end.crc)?))
+        IntactEnd { offset: sound.bytes, lsn: end.lsn, crc: end.crc, start: start.clone(), is_clean: *clean }
     }
 
     /// Cuts the torn tail off the last segment.

@@ -13,15 +13,18 @@ use bytes::BytesMut;
 use kvorum_runtime::collections::SortedMap;
 use openraft::EntryPayload;
 
-use crate::log::disk::DiskFile;
+use crate::log::disk::{DiskFile, RealDisk};
 use crate::log::error::LogError;
 use crate::log::format::{
     BATCH_HEADER_BYTES, LogKey, Record, SEGMENT_HEADER_BYTES, Salt, SealedBatch, SegmentHeader, payload,
     read_segment_header, take_record, unchecked_salt, unseal,
 };
+use crate::log::node_log::{boot_id, is_locked};
 use crate::log::place::SegmentFile;
 use crate::log::search::find_batch;
+use crate::log::torn_end::IntactEnd;
 use crate::log::window::{READ_BYTES, Window};
+use crate::log::{doubt, floors};
 use crate::types::{Batch, Entry, LogId};
 
 pub struct StoredSegment {
@@ -75,6 +78,17 @@ pub fn salvage<B>(
     if next_lsn <= durable_lsn { visit(Salvaged::Gap { path, offset }) } else { ControlFlow::Continue(()) }
 }
 
+/// Whether the log in `directory` may lack entries that it had acknowledged: a start has found its end unreadable and
+/// has not made up for that yet, or the next start would find so.
+pub fn may_lack_acknowledged(directory: &Path, segments: &[StoredSegment]) -> bool {
+    if [doubt::MARKER_FILE, floors::FILE].iter().any(|name| directory.join(name).exists()) {
+        return true;
+    }
+    let is_end_in_doubt = |newest: &StoredSegment| newest.is_end_in_doubt(directory).unwrap_or(true);
+    // The end of a running node's log is a write in progress.
+    segments.last().is_some_and(is_end_in_doubt) && !is_locked(directory)
+}
+
 impl StoredSegment {
     pub fn new(file: File, path: PathBuf, first_lsn: u64) -> io::Result<Self> {
         let (bytes, file) = (file.length()? as usize, SegmentFile { file: Arc::new(file), path });
@@ -86,6 +100,24 @@ impl StoredSegment {
         // The salt may have survived damage to the header. If not, no batch matches its checksum.
         let salt = header.first_chunk().map_or(Salt(0), unchecked_salt);
         Ok(Self { file, first_lsn, bytes, salt })
+    }
+
+    fn is_end_in_doubt(&self, directory: &Path) -> Result<bool, LogError> {
+        let mut end = IntactEnd { offset: SEGMENT_HEADER_BYTES, ..IntactEnd::default() };
+        let _ = self.read_batches(|SealedBatch { header, crc, mut body }, offset| {
+            while let Ok((_, record)) = take_record(&mut body) {
+                end.is_clean = matches!(record, Record::Stop);
+                if let Record::Start(mark) = record {
+                    end.start = Some(mark);
+                }
+            }
+            end.offset = offset as usize;
+            end.lsn = header.lsn;
+            end.crc = crc;
+            ControlFlow::<()>::Continue(())
+        });
+        let torn = end.torn_range(&RealDisk, &mut Window::tolerant(&self.file, self.bytes))?;
+        Ok(!torn.is_empty() && !end.is_tail_unacknowledged(&RealDisk, directory, &boot_id())?)
     }
 
     /// Visits each intact batch, with the offset of its end.
