@@ -105,7 +105,7 @@ impl SourceLogin {
             Connector::default()
         };
         let password = url.password.as_ref().or(self.source_password.as_ref()).filter(|secret| !secret.0.is_empty());
-        Ok(Access { user: url.user.clone(), password: password.cloned(), tls })
+        Ok(Access { user: url.user.clone(), password: password.cloned(), tls, ..Access::default() })
     }
 }
 

@@ -1,12 +1,15 @@
 //! Config, password and PEM files as editors and shells save them.
 
 use std::fs;
+use std::path::Path;
+use std::process::Command;
 
 use crate::harness::launch::{check_refused, node, restart};
+use crate::harness::membership::address;
 use crate::harness::queries::{setting, wait_ready};
 use crate::harness::requests::check;
 use crate::harness::tls::Site;
-use crate::harness::{Cluster, Node, WAIT};
+use crate::harness::{Cluster, KVORUM, Node, WAIT};
 
 fn utf16(text: &str) -> Vec<u8> {
     format!("\u{feff}{text}").encode_utf16().flat_map(u16::to_le_bytes).collect()
@@ -15,6 +18,12 @@ fn utf16(text: &str) -> Vec<u8> {
 fn check_password(node: &Node, password: &str) {
     wait_ready(node);
     assert_eq!(node.ask(&["AUTH", password]).text(), "OK", "{password:?}");
+}
+
+fn check_health(node: &Node, password_file: &Path) {
+    let mut command = Command::new(KVORUM);
+    let output = command.args(["health", "--node", &address(node), "--password-file"]).arg(password_file).output();
+    assert!(output.as_ref().unwrap().status.success(), "{output:?}");
 }
 
 #[test]
@@ -103,6 +112,7 @@ fn ci_a_member_keeps_its_password_when_the_file_gains_stray_characters() {
         fs::write(&path, text).unwrap();
         node.start();
         check_password(node, "sesame");
+        check_health(node, &path);
         node.kill();
     }
     fs::write(&path, "another \n").unwrap();
@@ -124,6 +134,7 @@ fn a_cluster_whose_password_has_stray_characters_restarts_and_replaces_its_nodes
     node.flags.push(format!("--requirepass-file={}", path.display()));
     restart(node);
     check_password(node, PASSWORD);
+    check_health(node, &path);
     assert!(node.log().contains("has a byte order mark, which counts as part of the password"), "{}", node.log());
     node.kill();
     node.wipe();

@@ -7,7 +7,7 @@ use std::path::PathBuf;
 
 use clap::Args;
 use kvorum_config::tls::{Connector, IdentityFiles, TlsError};
-use kvorum_config::{Config, ConfigError, Secret, stray_in_password};
+use kvorum_config::{Config, ConfigError, Secret, stray_in_password, without_strays};
 use kvorum_control::files::{read_password, settings_from_variables};
 
 const HEADING: &str = "Connection";
@@ -18,6 +18,8 @@ pub struct Access {
     /// `None` is the default user.
     pub user: Option<String>,
     pub password: Option<Secret>,
+    /// Tried if `password` is refused. A member keeps its password when its file gains stray characters.
+    pub password_without_strays: Option<Secret>,
     pub tls: Connector,
 }
 
@@ -73,11 +75,16 @@ impl AccessFlags {
         let file =
             self.password_file.as_deref().or(node.requirepass_file.as_deref()).filter(|_| self.password.is_none());
         let password = self.password.clone().or(from_file).unwrap_or_else(|| node.requirepass.clone());
-        if let Some(stray) = file.and_then(|path| stray_in_password(path, &password)) {
-            eprintln!("warning: {stray}, which is sent as part of the password");
+        let stray = file.and_then(|path| stray_in_password(path, &password));
+        if let Some(stray) = &stray {
+            eprintln!("warning: {stray}; it is tried as it is, and then without such characters");
         }
-        let password = Some(password).filter(|password| !password.0.is_empty());
-        Ok(Access { user: self.user.clone(), password, tls: self.connector(node)? })
+        Ok(Access {
+            user: self.user.clone(),
+            password_without_strays: stray.map(|_| without_strays(&password)),
+            password: Some(password).filter(|password| !password.0.is_empty()),
+            tls: self.connector(node)?,
+        })
     }
 
     fn connector(&self, node: &Config) -> Result<Connector, TlsError> {

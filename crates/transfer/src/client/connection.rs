@@ -5,7 +5,7 @@ use std::net::{TcpStream, ToSocketAddrs};
 use std::time::Duration;
 
 use kvorum_command::parse_integer;
-use kvorum_config::HostPort;
+use kvorum_config::{HostPort, Secret};
 use kvorum_protocol::{FRAME_BYTES_MAX, Frame, LINE_BYTES_MAX, decode_frame, encode_command};
 
 use crate::client::access::Access;
@@ -72,7 +72,7 @@ impl Connection {
 
     /// Whether the server refuses clients that do not log in. `access` supplies only the TLS settings.
     pub(crate) fn needs_login(address: &HostPort, access: &Access) -> Result<bool, ClientError> {
-        let anonymous = Access { user: None, password: None, tls: access.tls.clone() };
+        let anonymous = Access { tls: access.tls.clone(), ..Access::default() };
         match Self::open(address, &anonymous, CONNECT_WAIT_MAX)?.call(&[b"PING"]) {
             Err(ClientError::Refused { message, .. }) => Ok(message.starts_with("NOAUTH")),
             reply => reply.map(|_| false),
@@ -80,7 +80,17 @@ impl Connection {
     }
 
     fn authenticate(&mut self, access: &Access) -> Result<(), ClientError> {
-        match (access.user.as_deref(), access.password.as_ref().map(|password| password.0.as_str())) {
+        let user = access.user.as_deref();
+        match self.log_in(user, access.password.as_ref()) {
+            Err(ClientError::Refused { .. }) if let Some(password) = &access.password_without_strays => {
+                self.log_in(user, Some(password))
+            }
+            outcome => outcome,
+        }
+    }
+
+    fn log_in(&mut self, user: Option<&str>, password: Option<&Secret>) -> Result<(), ClientError> {
+        match (user, password.map(|password| password.0.as_str())) {
             (None, None) => Ok(()),
             (None, Some(password)) => self.request(&["AUTH", password]).map(drop),
             // A user with `nopass` accepts any password.

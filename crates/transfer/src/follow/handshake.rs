@@ -180,7 +180,7 @@ pub fn access(Link { shared, source, .. }: &Link) -> Result<Access, LinkError> {
         )
     };
     let tls = source.has_tls.then(connector).transpose()?.unwrap_or_default();
-    Ok(Access { user: given(&source.user), password: given(&source.password).map(Secret), tls })
+    Ok(Access { user: given(&source.user), password: given(&source.password).map(Secret), tls, ..Access::default() })
 }
 
 fn advise(error: ClientError) -> LinkError {
