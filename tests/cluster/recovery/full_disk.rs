@@ -33,6 +33,16 @@ fn start_with(nodes: usize, size: &str, flags: &[&str]) -> Option<(Cluster, Vec<
     Some((cluster, disks))
 }
 
+/// Three nodes. About half of each disk is left for files.
+fn start_on_btrfs() -> Option<(Cluster, Vec<Disk>)> {
+    let mut cluster = Cluster::prepare(3, &[FLAGS, &["--disk-free-min", "8mb"]].concat());
+    let disks = cluster.nodes.iter().map(|node| Disk::mount_btrfs(&node.directory, 160 << 20));
+    let disks = disks.collect::<Option<Vec<_>>>()?;
+    cluster.nodes.iter_mut().for_each(Node::start);
+    cluster.wait_ready();
+    Some((cluster, disks))
+}
+
 /// A client that remembers what it was told.
 struct Writer {
     client: ClusterClient,
@@ -124,7 +134,59 @@ fn a_node_with_a_full_disk_leaves_its_groups_to_the_others_and_catches_up_by_its
 #[test]
 #[ignore = "long"]
 fn with_every_disk_full_reads_go_on_and_writes_are_refused_until_there_is_space() {
-    let Some((mut cluster, disks)) = start(3, "8mb") else { return };
+    let Some((cluster, disks)) = start(3, "8mb") else { return };
+    check_every_disk_full(cluster, &disks);
+}
+
+#[test]
+#[ignore = "long"]
+fn the_reserve_holds_on_btrfs_too() {
+    let Some((cluster, disks)) = start_on_btrfs() else { return };
+    check_every_disk_full(cluster, &disks);
+}
+
+#[test]
+#[ignore = "long"]
+#[cfg(target_os = "linux")]
+fn a_log_that_btrfs_has_copied_on_write_goes_on_in_files_that_it_writes_in_place() {
+    use std::fs::File;
+    use std::path::Path;
+
+    use rustix::fs::{IFlags, ioctl_getflags};
+
+    let mut cluster = Cluster::prepare(1, FLAGS);
+    // The log keeps spares only on a disk with much free space.
+    let Some(_disk) = Disk::mount_btrfs(&cluster.nodes[0].directory, 8 << 30) else { return };
+    let log = cluster.nodes[0].directory.join("log");
+    let is_in_place = |path: &Path| {
+        let flags = ioctl_getflags(File::open(path).expect("opens")).expect("btrfs has flags");
+        flags.contains(IFlags::NOCOW)
+    };
+    // With the fallbacks for other systems, a node sets no flag, like release 0.7.
+    cluster.nodes[0].program.splice(..0, ["env", "_KVORUM_PORTABLE=1"].map(str::to_owned));
+    cluster.nodes[0].start();
+    cluster.wait_ready();
+    let mut writer = Writer::new(&cluster);
+    (0..40).for_each(|_| assert!(writer.write()));
+    assert_eq!(cluster.nodes[0].stop(), Some(0));
+    assert_eq!(is_in_place(&log), !cfg!(debug_assertions));
+
+    cluster.nodes[0].program.drain(..2);
+    cluster.nodes[0].start();
+    cluster.wait_ready();
+    writer.client = cluster.client();
+    writer.read_all();
+    let note = log.join("long-write");
+    assert!(is_in_place(&note) && note.metadata().expect("it is there").len() == 4096);
+    for _ in 0..150 {
+        assert!(writer.write());
+        let paths = std::fs::read_dir(&log).expect("lists").flatten().map(|file| file.path());
+        let newest = paths.filter(|path| path.extension().is_some_and(|extension| extension == "log")).max();
+        assert!(is_in_place(&newest.expect("there is a segment")));
+    }
+}
+
+fn check_every_disk_full(mut cluster: Cluster, disks: &[Disk]) {
     let mut writer = Writer::new(&cluster);
     (0..40).for_each(|_| assert!(writer.write()));
     disks.iter().for_each(Disk::fill);

@@ -35,8 +35,8 @@ pub trait Disk: std::fmt::Debug + Send + Sync {
             created => created,
         }
     }
-    /// Opens a file to be written over, tuned like one from `create_for_syncs`. Fails if it is open elsewhere, or has
-    /// another name too.
+    /// Opens a file to be written over, tuned like one from `create_for_syncs`. Fails if it is open elsewhere, has
+    /// another name too, or would be copied on write.
     fn open_unshared(&self, _path: &Path) -> io::Result<Arc<dyn DiskFile>> {
         Err(io::ErrorKind::Unsupported.into())
     }

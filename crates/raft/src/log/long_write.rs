@@ -8,6 +8,7 @@
 //!
 //! ```text
 //! LSN u64 | crc u32      of the batch before the one being written, little-endian; zeros between such writes
+//! padding                only on btrfs (`in_place.rs`)
 //! ```
 
 use std::io;
@@ -30,7 +31,7 @@ pub struct LongWrite {
 pub fn was_interrupted(disk: &dyn Disk, directory: &Path, lsn: u64, crc: u32) -> Result<bool, LogError> {
     let path = directory.join(FILE);
     match disk.read(&path) {
-        Ok(bytes) => Ok(bytes == encode(lsn, crc)),
+        Ok(bytes) => Ok(bytes.starts_with(&encode(lsn, crc))),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
         Err(error) => Err(LogError::io("read", &path, error)),
     }

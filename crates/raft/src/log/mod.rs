@@ -14,6 +14,7 @@
 //! | `spares` | old segments that are kept to be written over |
 //! | `marks` | what is recorded of each replica, and which old segments are still needed |
 //! | `direct` | direct I/O for `appendfsync always` |
+//! | `in_place` | keeping btrfs from copying the log's files on write |
 //! | `background_sync` | the thread that syncs for `appendfsync everysec` |
 //! | `durable_lsn` | the file that tells the next start how far the log was synced |
 //! | `recover` | reading the segments at start, and telling a torn tail from corruption |
@@ -50,6 +51,7 @@ mod format;
 pub mod fuzzing;
 mod held;
 mod history;
+mod in_place;
 mod long_write;
 mod marks;
 #[cfg(debug_assertions)]

@@ -29,7 +29,7 @@ use crate::log::spares::is_spare;
 use crate::log::store::{Backing, GroupLog};
 use crate::log::tail::Tail;
 use crate::log::writer::Writer;
-use crate::log::{doubt, durable_lsn, failed_sync, floors, long_write};
+use crate::log::{doubt, durable_lsn, failed_sync, floors, in_place, long_write};
 use crate::types::LogId;
 
 const LOCK_FILE: &str = "lock";
@@ -156,6 +156,9 @@ impl NodeLog {
     /// Creates the directory if needed, takes its lock, recovers, starts the writer. Blocks.
     pub fn open(directory: &Path, options: LogOptions) -> Result<(Self, Recovered), LogError> {
         let lock = Self::lock(directory)?;
+        if let Err(error) = in_place::prepare(directory) {
+            tracing::warn!(%error, "the log may be copied on write, and then cannot store votes on a full disk");
+        }
         let (mut log, recovered) = Self::open_on(Arc::new(RealDisk), directory, options, boot_id(), Some(lock))?;
         log.apply_marks = ApplyMarks::open(directory, &recovered).map(Arc::new);
         Ok((log, recovered))

@@ -15,6 +15,7 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
 use std::thread::{Builder, sleep};
 use std::time::{Duration, Instant};
 
+use kvorum_runtime::platform;
 use rustix::fs::OFlags;
 
 use crate::log::disk::{Disk, RealDisk};
@@ -56,11 +57,14 @@ pub fn is_marked_open(path: &Path) -> bool {
     File::open(path).is_ok_and(|file| matches!(file.try_lock(), Err(TryLockError::WouldBlock)))
 }
 
-/// Fails if a reader may have marked the file, or if it is linked from elsewhere.
+/// Fails if a reader may have marked the file, if it is linked from elsewhere, or if it cannot be written in place.
 pub fn open_unshared(path: &Path) -> io::Result<File> {
     let file = File::options().read(true).write(true).custom_flags(OFlags::NOFOLLOW.bits().cast_signed()).open(path)?;
     file.try_lock()?;
     file.unlock()?;
+    if platform::is_copied_on_write(&file) {
+        return Err(io::ErrorKind::Unsupported.into());
+    }
     if file.metadata()?.nlink() == 1 { Ok(file) } else { Err(io::ErrorKind::TooManyLinks.into()) }
 }
 

@@ -232,7 +232,7 @@ impl Segments {
     }
 
     /// § If a write fails for lack of space, `Room` must report it, even if the space was preallocated. NFS does
-    /// not really reserve space, and btrfs needs extra space to write into a reserved range.
+    /// not really reserve space, and a file system that copies on write needs more to write into a reserved range.
     fn note_unwritten(&mut self, error: LogError) -> LogError {
         if matches!(error, LogError::Full { .. }) {
             let current = self.current.as_mut().expect("a segment is open");

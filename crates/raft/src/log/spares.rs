@@ -7,7 +7,7 @@
 //! * § A spare's old batches never pass for new ones: they have another salt and lower LSNs.
 //! * § A spare is written only after its renaming is durable, and gets a segment's name only after its new first batch
 //!   is. So recovery never finds an old header under a new name, or a new header under an old name.
-//! * § A file that a reader still has open, or that has a second link, is not written over.
+//! * § A file that a reader still has open, that has a second link, or that btrfs would copy, is not written over.
 //! * § Spares are given up long before the disk is low (`Room::reusable_bytes`).
 
 use std::collections::VecDeque;

@@ -44,6 +44,38 @@ pub fn reserve_space(file: &File, offset: u64, bytes: u64) -> io::Result<()> {
     Ok(())
 }
 
+/// On btrfs, has the files that are created in `directory` from now on written in place. Returns false, and does
+/// nothing, on other file systems and in the fallback.
+pub fn forbid_copy_on_write(directory: &File) -> io::Result<bool> {
+    #[cfg(target_os = "linux")]
+    if is_on_btrfs(directory) {
+        use rustix::fs::{IFlags, ioctl_getflags, ioctl_setflags};
+        let flags = ioctl_getflags(directory)?;
+        if !flags.contains(IFlags::NOCOW) {
+            // btrfs compresses only what it copies, and refuses the two flags together.
+            ioctl_setflags(directory, (flags - IFlags::COMPRESSED) | IFlags::NOCOW)?;
+        }
+        return Ok(true);
+    }
+    Ok(false)
+}
+
+/// Whether the file is on btrfs, and was created without [`forbid_copy_on_write`]. False in the fallback.
+pub fn is_copied_on_write(file: &File) -> bool {
+    #[cfg(target_os = "linux")]
+    if is_on_btrfs(file) {
+        use rustix::fs::{IFlags, ioctl_getflags};
+        return !ioctl_getflags(file).is_ok_and(|flags| flags.contains(IFlags::NOCOW));
+    }
+    false
+}
+
+#[cfg(target_os = "linux")]
+fn is_on_btrfs(file: &File) -> bool {
+    const BTRFS_SUPER_MAGIC: i128 = 0x9123_683E;
+    is_native() && rustix::fs::fstatfs(file).is_ok_and(|system| i128::from(system.f_type) == BTRFS_SUPER_MAGIC)
+}
+
 /// Limits how many unsent bytes the kernel queues for a connection. The fallback limits the whole send buffer, which
 /// includes unacknowledged bytes and so lowers throughput on links with a long round trip.
 pub fn limit_unsent_bytes(socket: &SockRef<'_>, bytes: u32) -> io::Result<()> {

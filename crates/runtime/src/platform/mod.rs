@@ -19,7 +19,9 @@ pub use disk_space::{free_disk_bytes, is_in_memory};
 pub use gauge::MemoryGauge;
 pub(crate) use gauge::{GaugeReading, Taken};
 pub use huge_pages::{HugePages, disable_automatic_huge_pages};
-pub use linux::{boot_id, direct_write_flags, limit_unsent_bytes, proc_text, reserve_space};
+pub use linux::{
+    boot_id, direct_write_flags, forbid_copy_on_write, is_copied_on_write, limit_unsent_bytes, proc_text, reserve_space,
+};
 pub use listen::{bound_buffers, check_listen, listen};
 pub use memory::memory_bytes_max;
 pub use open_files::raise_open_files_limit;

@@ -112,7 +112,7 @@ async fn a_log_that_opened_on_a_full_disk_notices_space_without_another_write() 
     node_log.close();
 }
 
-/// Preallocation guarantees nothing on NFS, or on btrfs, which copies on write.
+/// Preallocation guarantees nothing on NFS, or on ZFS, which copies on write.
 #[tokio::test]
 async fn a_disk_that_keeps_no_space_is_known_to_be_full_while_a_batch_waits() {
     let disk = MemoryDisk::default();
