@@ -80,7 +80,8 @@ pub struct News {
 /// What follows the [`News`] on the wire. An older release reads as much of it as it knows.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize)]
 pub struct Postscript {
-    /// The epoch of the sender's topology, which tells a proxy to copy it. It is 0 if none was sent.
+    /// The epoch of the sender's topology, which tells a proxy or a lagging server to copy it. It is 0 if none was
+    /// sent.
     pub epoch: Epoch,
     /// Where the sender is connected to the servers that are registered by name.
     pub ips: BTreeMap<NodeId, IpAddr>,

@@ -13,4 +13,5 @@ mod power_loss;
 mod processors;
 mod promises;
 mod redisraft;
+mod slow_disk;
 mod slowness;

@@ -1,34 +1,37 @@
 //! The task that updates the parts of a server's `ControlPlane`. It receives leader sightings, hints, connection
 //! changes and topologies. It starts the replicas that the topology assigns to this node, and stops those that it
-//! removes. `leaders.rs` tracks the leaders and builds the route table, and `log_release.rs` keeps the log within its
-//! limit.
+//! removes. `leaders.rs` tracks the leaders and builds the route table, `topologies.rs` puts new topologies into use and
+//! stores them, and `log_release.rs` keeps the log within its limit.
+//!
+//! § The task's loop awaits nothing but its next event. Whatever may wait for the disk runs in a task of its own, whose
+//! end is such an event. Otherwise a slow disk would freeze the routes, the gossip and the readiness.
 
 mod leaders;
 mod log_release;
+mod topologies;
 
 use std::collections::BTreeSet;
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::FutureExt;
 use kvorum_config::ConfigTable;
 use kvorum_config::tls::Tls;
-use kvorum_group::{Founding, MetaReplica, Replica, ReplicaSeed, leader_transfer, retention};
+use kvorum_group::{Founding, Group, MetaReplica, Replica, ReplicaSeed, leader_transfer, retention};
 use kvorum_keyspace::HashSecret;
-use kvorum_raft::{JOIN_ANEW, LeaderSighting, NodeFile, Transport, blocking, is_full, retire_replica};
+use kvorum_raft::{JOIN_ANEW, LeaderSighting, NodeFile, Transport, blocking, retire_replica};
 use kvorum_runtime::clock::until_tick;
 use kvorum_runtime::collections::{CollectTree, SortedMap};
 use kvorum_runtime::task::{self, Spawn};
 use kvorum_topology::{FoundingPlan, GroupId, Hints, MetaOp, MetaRole, NodeId, NodeInfo, ReplicaId, Topology};
-use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior};
 
+use self::topologies::Topologies;
 use crate::plane::parts::{ControlPlane, ServerBasis};
 use crate::plane::peers::{Contact, set_peers};
 use crate::plane::replicas::Basis;
@@ -80,23 +83,22 @@ pub struct Coordinator {
     /// Peers that were recently removed from the cluster, and when.
     parting: SortedMap<NodeId, Instant>,
     start: StartRest,
-    /// Groups whose replica is still starting. Starts run concurrently, so one slow snapshot does not delay the rest.
-    starting: BTreeSet<GroupId>,
+    topologies: Topologies,
+    /// Groups whose replica is starting or stopping. These steps run concurrently, so one slow snapshot does not delay
+    /// the rest.
+    unsettled: BTreeSet<GroupId>,
+    /// Each task stops a replica, and returns its handle.
+    stops: JoinSet<Arc<Group>>,
     /// Groups whose local replica was stopped during this process's life, and when.
     stopped: SortedMap<GroupId, Instant>,
     /// Sightings from replicas that this task has not yet registered as started.
     early: SortedMap<GroupId, LeaderSighting>,
     proposals: JoinSet<()>,
     log_checked: Instant,
-    /// The newest topology could not be written to a full disk, and must be tried again.
-    untaken: bool,
-    /// The topology in use has slot owners that are not yet in the node file.
-    unwritten: bool,
     started: (mpsc::Sender<StartedReplica>, mpsc::Receiver<StartedReplica>),
 }
 
 struct StartRest {
-    file: Arc<Mutex<NodeFile>>,
     seed: ReplicaSeed,
     runtimes: Vec<Handle>,
     sightings: mpsc::Receiver<LeaderSighting>,
@@ -133,15 +135,21 @@ impl Coordinator {
         let meta = MetaReplica::start(&seed, &runtimes[0], replica, topology.clone(), founding).await?;
         let (meta_state, level, election_timeout) =
             (meta.group.state.clone(), seed.level.clone(), seed.timers.election_max);
+        let topologies = Topologies::new(file, topology.clone());
         let basis = Basis { node, meta_state, topology, parameters, level, election_timeout };
         let server = ServerBasis { seed: &seed, meta: meta.group.clone(), is_restart: start.is_restart };
         let control = ControlPlane::new(basis, Contact { announced, transport, tls: start.tls }, Some(server));
-        let file = Arc::new(Mutex::new(file));
-        let rest = StartRest { file, seed, runtimes, sightings, hint_messages: hints, connections };
-        Ok(Self::new(control, meta, plan, rest))
+        let rest = StartRest { seed, runtimes, sightings, hint_messages: hints, connections };
+        Ok(Self::new(control, meta, plan, topologies, rest))
     }
 
-    fn new(control: Arc<ControlPlane>, meta: MetaReplica, plan: Option<FoundingPlan>, start: StartRest) -> Self {
+    fn new(
+        control: Arc<ControlPlane>,
+        meta: MetaReplica,
+        plan: Option<FoundingPlan>,
+        topologies: Topologies,
+        start: StartRest,
+    ) -> Self {
         Self {
             control,
             meta,
@@ -154,13 +162,13 @@ impl Coordinator {
             leaderless_told: BTreeSet::new(),
             parting: SortedMap::new(),
             start,
-            starting: BTreeSet::new(),
+            topologies,
+            unsettled: BTreeSet::new(),
+            stops: JoinSet::new(),
             stopped: SortedMap::new(),
             early: SortedMap::new(),
             proposals: JoinSet::new(),
             log_checked: Instant::now(),
-            untaken: false,
-            unwritten: false,
             started: mpsc::channel(STARTING_MAX),
         }
     }
@@ -198,12 +206,7 @@ impl Coordinator {
                     self.part();
                     self.control.peers.drop_forgotten_proxies();
                     self.release_log();
-                    if std::mem::take(&mut self.untaken) {
-                        topologies.mark_changed();
-                    } else if std::mem::take(&mut self.unwritten) {
-                        let topology = self.control.replicas.topology();
-                        self.write_down(topology).await;
-                    }
+                    self.topologies.start_write();
                 }
                 _ = late_interval.tick(), if !self.control.routes.late_here().is_empty() => self.look_again(),
                 // Announce low disk space at once: a leader refuses writes only when it knows that a majority is short.
@@ -214,18 +217,24 @@ impl Coordinator {
                 Ok(()) = topologies.changed() => {
                     let topology = topologies.borrow_and_update().clone();
                     if let Some(topology) = topology {
-                        self.take_topology(topology).await;
+                        self.take_applied(topology);
+                    }
+                }
+                Some(Ok(written)) = self.topologies.write.join_next() => self.take_written(written),
+                Some(Ok(copy)) = self.topologies.copy.join_next() => {
+                    if let Some(topology) = copy {
+                        self.learn_topology(Arc::new(topology));
                     }
                 }
                 Ok(()) = first_replica.changed() => self.arrange_replicas(),
-                Ok(()) = ended.changed() => {
-                    self.stop_outdated().await;
-                    self.arrange_replicas();
-                    self.publish();
-                }
-                Some(started) = self.started.1.recv() => self.take_replica(started).await,
+                Ok(()) = ended.changed() => self.rearrange(),
+                Some(Ok(group)) = self.stops.join_next() => self.note_stop(group),
+                Some(started) = self.started.1.recv() => self.take_replica(started),
             }
         }
+        // § The caller may go on to set the directory's contents aside, so no write of the node file may be left.
+        self.topologies.write.join_all().await;
+        self.stops.join_all().await;
         for (_, (_, replica)) in self.replicas {
             replica.stop().await;
         }
@@ -250,16 +259,16 @@ impl Coordinator {
         while self.proposals.try_join_next().is_some() {}
     }
 
-    /// Deletes the logs and directories of replicas that the topology has removed, whether just now, before a crash, or
-    /// while this node was down.
+    /// Deletes the logs and directories of replicas that the stored topology has removed, whether just now, before a
+    /// crash, or while this node was down.
     fn forget_removed(&mut self) {
-        let topology = self.control.replicas.topology();
+        let topology = self.control.replicas.stored_topology();
         let mut kept: BTreeSet<(GroupId, ReplicaId)> =
             topology.replicas_on(self.control.replicas.node()).collect_tree();
         kept.extend(self.replicas.iter().map(|(group, (replica, _))| (*group, *replica)));
         kept.insert((GroupId::META, self.meta.group.state.replica));
         let seed = &self.start.seed;
-        for directory in retention::forget_others(&seed.log, &seed.data_directory, &kept, &self.starting) {
+        for directory in retention::forget_others(&seed.log, &seed.data_directory, &kept, &self.unsettled) {
             self.proposals.start(async move {
                 let removed = directory.clone();
                 // A failure is retried at the next topology change or start.
@@ -275,67 +284,6 @@ impl Coordinator {
             return Some(self.meta.group.state.replica);
         }
         self.replicas.get(&group).map(|(replica, _)| *replica)
-    }
-
-    async fn take_topology(&mut self, topology: Arc<Topology>) {
-        self.control.peers.drop_forgotten_proxies();
-        if !topology.proxies().is_empty() {
-            // The news carries the epoch, which tells proxies that there is a new topology to copy.
-            self.control.peers.announce();
-        }
-        // § Replicas are started and stopped only by a topology that is in the node file. A change of slots alone need
-        // not wait for the file, because each group knows which slots it owns and redirects requests for others. The
-        // file is written later, so clients of a moved slot wait neither for the write nor for a full disk.
-        if topology.differs_in_slots_alone(&self.control.replicas.topology()) {
-            self.unwritten = true;
-            self.control.replicas.set_topology(topology);
-            return self.publish();
-        }
-        let node = self.control.replicas.node();
-        set_peers(self.control.peers.transport(), &topology);
-        for peer in self.control.replicas.topology().nodes().keys().filter(|peer| topology.node(**peer).is_none()) {
-            self.parting.entry(*peer).or_insert_with(Instant::now);
-        }
-        self.part();
-        self.hints.forget_dissolved(&topology);
-        // § Write the file before removing any replica. If the file still named a removed replica, the next start would
-        // bring it back empty under its old id.
-        if !self.write_down(topology.clone()).await {
-            return;
-        }
-        if topology.node(node).is_none() {
-            // This node was removed. Until it stops, it keeps using the last topology that included it.
-            return self.control.members.mark_removed();
-        }
-        self.start.seed.level.fetch_max(topology.level(), Ordering::Relaxed);
-        self.control.replicas.set_topology(topology);
-        let catalog = self.control.replicas.catalog();
-        self.replicas.values().for_each(|(_, replica)| catalog.hand_to(&replica.group));
-        self.stop_outdated().await;
-        self.arrange_replicas();
-        self.publish();
-    }
-
-    /// Writes the node file, and returns false if that fails. A full disk is retried later; any other error stops the
-    /// node.
-    async fn write_down(&mut self, topology: Arc<Topology>) -> bool {
-        let file = self.start.file.clone();
-        let written = blocking(move || file.lock().update_topology(&topology)).await;
-        match written.and_then(|written| written) {
-            Ok(()) => {
-                self.unwritten = false;
-                self.control.peers.transport().set_key_state(self.start.file.lock().record.key_state());
-            }
-            Err(error) if is_full(&error) => {
-                self.untaken = true;
-                return false;
-            }
-            Err(error) => {
-                self.fail(format!("cannot write the node file: {error}"));
-                return false;
-            }
-        }
-        true
     }
 
     /// Drops removed peers after `PARTING`. The delay lets a removed node receive the entry that tells it of its
@@ -356,11 +304,18 @@ impl Coordinator {
         let _ = self.start.seed.failed.try_send(reason);
     }
 
-    /// Stops the replicas that the topology no longer assigns to this node. Also stops an empty replica that has since
-    /// been named its group's initializer, so that it initializes the group when it restarts; see
+    /// Brings the replicas into line with the stored topology, and publishes the routes.
+    fn rearrange(&mut self) {
+        self.stop_outdated();
+        self.arrange_replicas();
+        self.publish();
+    }
+
+    /// Stops the replicas that the stored topology no longer assigns to this node. Also stops an empty replica that has
+    /// since been named its group's initializer, so that it initializes the group when it restarts; see
     /// `GroupInfo::initializer`.
-    async fn stop_outdated(&mut self) {
-        let topology = self.control.replicas.topology();
+    fn stop_outdated(&mut self) {
+        let topology = self.control.replicas.stored_topology();
         let wanted = self.control.members.runnable_replicas(&topology);
         let begins = |group: &GroupId, (id, replica): &(ReplicaId, Replica)| {
             let is_named = topology.group(*group).is_some_and(|info| info.initializer == *id);
@@ -380,26 +335,36 @@ impl Coordinator {
             self.leads.remove(&group);
             self.publish_groups();
             self.control.peers.transport().deregister(group, id);
-            let stopped = replica.group.clone();
-            replica.stop().await;
-            self.stopped.insert(group, Instant::now());
-            // Freeing millions of keys takes a while, so do it on a blocking thread.
-            self.proposals.start(blocking(move || drop(stopped)).map(drop));
+            self.unsettled.insert(group);
+            // A replica that is storing a vote stops only when the disk has taken it.
+            self.stops.start(async move {
+                let stopped = replica.group.clone();
+                replica.stop().await;
+                stopped
+            });
         }
         self.forget_removed();
     }
 
-    /// Starts the replicas that the topology assigns to this node, and publishes which fenced groups have stopped here.
-    /// Call this after `stop_outdated`.
+    fn note_stop(&mut self, stopped: Arc<Group>) {
+        self.unsettled.remove(&stopped.id());
+        self.stopped.insert(stopped.id(), Instant::now());
+        // Freeing millions of keys takes a while, so do it on a blocking thread.
+        self.proposals.start(blocking(move || drop(stopped)).map(drop));
+        self.rearrange();
+    }
+
+    /// Starts the replicas that the stored topology assigns to this node, and publishes which fenced groups have
+    /// stopped here. Call this after `stop_outdated`.
     fn arrange_replicas(&mut self) {
-        let topology = self.control.replicas.topology();
+        let topology = self.control.replicas.stored_topology();
         let is_stopped = |group: &GroupId| {
-            topology.is_fenced(*group) && !self.replicas.contains_key(group) && !self.starting.contains(group)
+            topology.is_fenced(*group) && !self.replicas.contains_key(group) && !self.unsettled.contains(group)
         };
         self.control.members.note_stopped(topology.groups().keys().copied().filter(is_stopped).collect_tree());
         let mut new = Vec::new();
         for (group, replica) in self.control.members.runnable_replicas(&topology) {
-            if self.replicas.contains_key(&group) || !self.starting.insert(group) {
+            if self.replicas.contains_key(&group) || !self.unsettled.insert(group) {
                 continue;
             }
             let Some(info) = topology.group(group) else { continue };
@@ -423,8 +388,8 @@ impl Coordinator {
         }
     }
 
-    async fn take_replica(&mut self, (group, id, result): StartedReplica) {
-        self.starting.remove(&group);
+    fn take_replica(&mut self, (group, id, result): StartedReplica) {
+        self.unsettled.remove(&group);
         match result {
             Ok(replica) => {
                 let handle = replica.group.clone();
@@ -440,9 +405,7 @@ impl Coordinator {
                 }
                 // The topology may have changed during the start, and may even assign another replica of the group
                 // here.
-                self.stop_outdated().await;
-                self.arrange_replicas();
-                self.publish();
+                self.rearrange();
             }
             Err(error) => self.fail(format!("replica {id} of group {group} does not start: {error}")),
         }

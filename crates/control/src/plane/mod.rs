@@ -28,7 +28,7 @@
 //!
 //! | task in | wakes on | does |
 //! |---|---|---|
-//! | `coordinator` | topologies, leader gossip | keeps the routes, starts replicas |
+//! | `coordinator` | topologies, leader gossip | keeps the routes and the node file, starts replicas |
 //! | `proxy_router` | leader gossip, links, 100 ms | on a proxy, keeps routes, copies the topology, rejoins |
 //! | `answers` | peers | answers their questions |
 //! | `peers/peer_ips` | connections | stores the IP addresses of peers |

@@ -139,7 +139,8 @@ impl LeadershipTask {
     }
 
     async fn evaluate(&mut self) -> Look {
-        let own = won(&self.raft, self.state.found_term);
+        // openraft reports the end of a leadership only when the disk has taken the vote that ended it.
+        let own = won(&self.raft, self.state.found_term).filter(|own| !self.state.lease.has_voted_past(*own));
         let applied = self.state.applied();
         let first_entry_applied = own.is_some() && applied.log_id.map(|log_id| log_id.leader_id) == own;
         let is_voter = applied.membership.voter_ids().any(|voter| voter == self.state.replica.0);
@@ -365,13 +366,17 @@ impl LeadershipTask {
         }
     }
 
+    /// Also waits for the log to be committed, as long as there is time. This replica applies nothing while it stores
+    /// its vote for the target, so the clients of uncommitted entries would wait for the disk.
     async fn wait_until_caught_up(&self, target: ReplicaId) -> Result<(), TransferError> {
         let deadline = Instant::now() + CATCH_UP_WAIT_MAX;
         loop {
-            if self.has_whole_log(target) {
+            let is_late = Instant::now() > deadline;
+            let Look { logged, committed, .. } = self.look(None);
+            if self.has_whole_log(target) && (committed == logged || is_late) {
                 return Ok(());
             }
-            if Instant::now() > deadline {
+            if is_late {
                 return Err(TransferError::Lagging);
             }
             tokio::time::sleep(CATCH_UP_POLL).await;

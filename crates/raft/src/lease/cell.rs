@@ -121,6 +121,11 @@ impl LeaseCell {
         }
     }
 
+    /// Whether this replica has voted for a later candidate than `leader`, even if that vote is not stored yet.
+    pub fn has_voted_past(&self, leader: LeaderId) -> bool {
+        *self.candidate.lock() > Some(leader)
+    }
+
     /// § Ends a sole voter's endless lease. Called when the group has, or is about to have, other voters, which could
     /// elect a leader without this replica. The next quorum acknowledgement gives the lease a deadline.
     pub fn end_endless(&self) {

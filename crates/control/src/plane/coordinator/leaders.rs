@@ -181,7 +181,7 @@ impl Coordinator {
     /// The groups that are in an election, whose leader is unreachable, or whose leader is this node and has not heard
     /// from a quorum for a while. Redirects, readiness and the reported cluster state all use this one definition.
     fn leaderless_now(&self, topology: &Topology, hints: &Hints) -> BTreeSet<GroupId> {
-        let is_led = |group: &GroupId| match self.leads.contains(group) {
+        let is_led = |group: &GroupId| match self.still_leads(*group) {
             true => self.hears_quorum(*group),
             // § Only this node can say that it leads. A peer's hint may name it for a leadership from before its
             // restart.
@@ -191,6 +191,13 @@ impl Coordinator {
             }
         };
         all_groups(topology).filter(|group| !is_led(group)).collect_tree()
+    }
+
+    /// Whether this node leads the group, and has heard of no successor. A replica that waits for the disk may be the
+    /// last to learn that it was replaced.
+    fn still_leads(&self, group: GroupId) -> bool {
+        let is_own = |leader: LeaderHint| leader.node == self.control.replicas.node();
+        self.leads.contains(&group) && self.hints.leader(group).is_none_or(is_own)
     }
 
     fn hears_quorum(&self, group: GroupId) -> bool {
@@ -222,6 +229,7 @@ impl Coordinator {
                 if self.hints.merge(&hints) || self.lost.len() != lost {
                     self.publish();
                 }
+                self.learn_epoch(from, postscript.epoch);
             }
             Err(error) => tracing::warn!(%error, "a peer's leader hints were dropped"),
         }
@@ -291,10 +299,11 @@ impl Coordinator {
     pub(super) fn publish(&mut self) {
         let topology = self.control.replicas.topology();
         let usable = self.hints_for_routing(&topology);
+        let leads = self.leads.iter().copied().filter(|group| self.still_leads(*group)).collect_tree();
         let leaders = Leaders {
             known: &self.hints,
             usable: &usable,
-            leads: &self.leads,
+            leads: &leads,
             leaderless: self.leaderless_now(&topology, &usable),
             lost: self.lost.keys().copied().collect_tree(),
             leaderships: self.leaderships(),

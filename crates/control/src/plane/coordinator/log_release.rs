@@ -31,7 +31,7 @@ impl Coordinator {
         // snapshots that would replace it.
         let is_short = seed.space.is_short();
         // The share of a replica that is still loading its snapshot is not known yet.
-        if !is_short && !self.starting.is_empty() {
+        if !is_short && !self.unsettled.is_empty() {
             return;
         }
         let bytes_max = if is_short { usual.min(all_data) } else { usual };

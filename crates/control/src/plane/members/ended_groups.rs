@@ -56,7 +56,7 @@ impl Members {
     /// Asks the members which of this node's groups have ended. Call this before the data replicas start. Returns true
     /// if no member can know more.
     pub async fn learn_ended_groups(&self) -> bool {
-        let (topology, caller) = (self.replicas.topology(), &self.peers.caller());
+        let (topology, caller) = (self.replicas.stored_topology(), &self.peers.caller());
         if topology.level() < Feature::DiskReset.level() || topology.storage() == Storage::Memory {
             return true;
         }

@@ -52,7 +52,7 @@ impl Members {
         };
         self.meta.propose_anywhere(&op).await.map_err(unknown)?;
         // A timeout is ignored: the change is committed even if this node's replica of the meta group is slow.
-        wait_until(CHANGE_WAIT_MAX, || self.replicas.topology().has_set_groups(request)).await;
+        wait_until(CHANGE_WAIT_MAX, || self.replicas.stored_topology().has_set_groups(request)).await;
         Ok(())
     }
 

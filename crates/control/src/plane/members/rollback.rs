@@ -93,7 +93,7 @@ impl Members {
     /// Whether a running peer remembers an acknowledgement that `log` has lost. § Call this before the data replicas
     /// start: with their old logs they could elect a leader that lacks committed entries.
     pub async fn lacks_acknowledged(&self, log: &NodeLog) -> bool {
-        let topology = self.replicas.topology();
+        let topology = self.replicas.stored_topology();
         // Replicas in memory are never started again.
         if topology.level() < Feature::RollbackReports.level() || topology.storage() == Storage::Memory {
             return false;

@@ -76,7 +76,7 @@ impl Peers {
 
     pub(in crate::plane) fn drop_old_hearsay(&self) {
         let heard = self.hearsay.lock().news.as_ref().map(|members| members.epoch);
-        if heard.is_some_and(|heard| heard <= self.replicas.topology().epoch()) {
+        if heard.is_some_and(|heard| heard <= self.replicas.newest_topology().epoch()) {
             self.set_news(None, false);
         }
     }

@@ -13,13 +13,13 @@ use crate::plane::replicas::Replicas;
 /// How long a starting proxy waits for servers that may be down.
 const LINKS_WAIT_MAX: Duration = Duration::from_millis(500);
 
-/// How a proxy stays a part of its cluster. On a server this only hands out copies of the topology.
+/// How a proxy stays a part of its cluster. A server uses only the copies of the topology.
 pub struct Proxy {
     pub(super) replicas: Arc<Replicas>,
     pub(super) peers: Arc<Peers>,
     pub(super) meta: Arc<Meta>,
     pub(super) topology_copies: TopologyCopies,
-    /// The copy that this proxy is receiving.
+    /// The copy that this node is receiving.
     pub(super) long_topology: LongMessages<()>,
 }
 

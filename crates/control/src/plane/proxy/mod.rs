@@ -7,7 +7,7 @@
 //! |---|---|---|
 //! | `rejoining` | proxies | finds the cluster again after an absence |
 //! | `password` | proxies | notices that the servers have another `requirepass` |
-//! | `topology_copies` | both | carries the topology from a server to a proxy |
+//! | `topology_copies` | both | carries the topology from a server to a proxy, or to a lagging server |
 //!
 //! `../proxy_router.rs` starts a proxy and keeps its routes, `../members/roster.rs` lists it, and
 //! `../peers/relaying.rs` connects it to other proxies.

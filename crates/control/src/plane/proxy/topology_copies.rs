@@ -1,4 +1,4 @@
-//! Carries the topology from a server to a proxy, in pieces that fit into one answer each.
+//! Carries the topology from a server to a proxy, or to a lagging server, in pieces that fit into one answer each.
 //!
 //! Users, function libraries and index definitions can take megabytes, so they are left out if the proxy has their
 //! current version.

@@ -59,7 +59,7 @@ impl Readiness {
         // This is read first, because a learner passes for caught up, and may be promoted at any moment.
         let unvoted = self.groups_awaiting_vote().into_iter().find(|group| self.routes.is_led(*group));
         let topology = self.replicas.topology();
-        for (group, _) in topology.replicas_on(self.replicas.node()) {
+        for (group, _) in self.replicas.stored_topology().replicas_on(self.replicas.node()) {
             if self.replicas.group(group).is_none() {
                 return Err(NotReady::Starting(group));
             }

@@ -18,7 +18,7 @@ impl Readiness {
         self.check_unity()?;
         self.check_proxy_links()?;
         self.check_memory()?;
-        let topology = self.replicas.topology();
+        let topology = self.replicas.stored_topology();
         // § This applies to a leaderless group too. It may still elect a leader, unless the next restart takes its
         // quorum.
         if let Some(group) = self.members.groups_being_refilled().first() {

@@ -36,6 +36,7 @@ pub struct Replicas {
     node: NodeId,
     meta_state: Arc<MetaState>,
     topology: ArcSwap<Topology>,
+    stored_topology: ArcSwap<Topology>,
     groups: ArcSwap<Running>,
     space: Arc<Space>,
     /// A proxy has none.
@@ -61,6 +62,7 @@ impl Replicas {
             node,
             meta_state,
             duties,
+            stored_topology: ArcSwap::new(topology.clone()),
             topology: ArcSwap::new(topology),
             groups: ArcSwap::default(),
             space: seed.map_or_else(|| Arc::new(Space::new(Arc::default())), |seed| seed.space.clone()),
@@ -87,11 +89,18 @@ impl Replicas {
         self.node.is_proxy()
     }
 
+    /// The topology that requests are routed by.
     pub fn topology(&self) -> Arc<Topology> {
         self.topology.load_full()
     }
 
-    /// The topology in the local meta state machine. `topology()` catches up with it a moment later.
+    /// The topology in the node file, by which this node's replicas run. A proxy has no file, and gives `topology()`.
+    pub(in crate::plane) fn stored_topology(&self) -> Arc<Topology> {
+        if self.is_proxy() { self.topology() } else { self.stored_topology.load_full() }
+    }
+
+    /// The topology in the local meta state machine. `topology()` catches up with it a moment later, and may be ahead
+    /// while that machine lags; see `coordinator/topologies.rs`.
     pub fn newest_topology(&self) -> Arc<Topology> {
         self.meta_state.topology().borrow().clone().unwrap_or_else(|| self.topology())
     }
@@ -183,6 +192,10 @@ impl Replicas {
     pub(in crate::plane) fn set_topology(&self, topology: Arc<Topology>) {
         self.duties.follow(&topology);
         self.topology.store(topology);
+    }
+
+    pub(in crate::plane) fn set_stored_topology(&self, topology: Arc<Topology>) {
+        self.stored_topology.store(topology);
     }
 
     pub(in crate::plane) fn raise_level(&self, level: u16) {

@@ -311,11 +311,11 @@ impl ClusterSettings {
     }
 
     /// Waits until the known parameters are in the node file. § A restarted node serves before it has replayed the meta
-    /// group's log, so a change has to be in that file when CONFIG SET returns. The coordinator publishes a topology
-    /// with new parameters only after it has written the file.
+    /// group's log, so a change has to be in that file when CONFIG SET returns.
     async fn wait_until_stored(&self) {
         let known = self.config.lock().known.as_ref().map(ClusterConfig::version);
-        wait_until(STORE_WAIT_MAX, || self.replicas.topology().config().map(ClusterConfig::version) >= known).await;
+        let is_stored = || self.replicas.stored_topology().config().map(ClusterConfig::version) >= known;
+        wait_until(STORE_WAIT_MAX, is_stored).await;
     }
 
     /// Exchanges parameters with each connected peer that is not in `exchanged`, and updates that set.
