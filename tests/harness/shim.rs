@@ -78,9 +78,14 @@ impl Shim {
 
     /// From the node's next start on.
     pub fn load_into(&self, node: &mut Node) {
+        self.load_without_undo_into(node);
+        node.set_environment("KVORUM_TEST_UNDO", &self.undo.display().to_string());
+    }
+
+    /// The same for a node that loses no power. Its writes then take no further time or memory.
+    pub fn load_without_undo_into(&self, node: &mut Node) {
         node.set_environment("LD_PRELOAD", &self.library.display().to_string());
         node.set_environment("KVORUM_TEST_SHIM", &self.path.display().to_string());
-        node.set_environment("KVORUM_TEST_UNDO", &self.undo.display().to_string());
     }
 
     /// Of a node that was killed: takes back what its files were given since they were last synced. Returns how many bytes of its log are gone.

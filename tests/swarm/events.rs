@@ -74,6 +74,8 @@ fn with_fault(site: &mut Site<'_>, shared: &Shared<'_>, random: &mut Random, beg
     begin(process);
     site.killed = Some(process.port);
     let_pass(Duration::from_millis(random.pick(&OUTAGES_MS)), site, shared);
+    // A start takes many syncs, one after the other.
+    site.speed_disk_up();
     let process = site.processes().nth(number).expect("the process exists");
     end(process);
     drop(process.connect());
@@ -88,4 +90,5 @@ fn with_fault(site: &mut Site<'_>, shared: &Shared<'_>, random: &mut Random, beg
     });
     site.wait_ready();
     shared.note_fault_edge();
+    site.slow_disk_down();
 }

@@ -40,6 +40,7 @@ pub struct Plan {
     pub oracle: String,
     pub load: LoadPlan,
     pub events: Vec<Event>,
+    pub slow_disk: Option<SlowDiskPlan>,
 }
 
 pub struct ClusterPlan {
@@ -75,6 +76,12 @@ pub struct StandbyPlan {
     pub groups: usize,
     /// The standby makes its copy under load.
     pub is_late: bool,
+}
+
+/// One node's syncs are slow while the clients run. That is no fault, so it excuses nothing.
+pub struct SlowDiskPlan {
+    pub node: usize,
+    pub sync_time: Duration,
 }
 
 pub struct LoadPlan {
@@ -137,6 +144,10 @@ impl Plan {
         let oracles = [VALKEY, VALKEY, VALKEY, "redis-server-8.8", "redis-server-7.4", LONE_NODE, LONE_NODE, LONE_NODE];
         let oracle = draws.word("ORACLE", if follows { &oracles[..5] } else { &oracles });
         let (load, events) = (draws.load(), draws.events(&cluster));
+        let slow_disk = (cluster.nodes > 1 && draws.flag("SLOW_DISK", 20)).then(|| SlowDiskPlan {
+            node: draws.choice("SLOW_NODE", &[0, 1, 2]),
+            sync_time: Duration::from_millis(draws.choice("SLOW_SYNC_MS", &[100, 1000, 6000]) as u64),
+        });
         let (text, time) = (draws.drawn.join(" "), Duration::from_secs(variable("SECONDS").unwrap_or(24)));
         Self {
             seed,
@@ -152,6 +163,7 @@ impl Plan {
             oracle,
             load,
             events,
+            slow_disk,
         }
     }
 

@@ -91,11 +91,13 @@ fn run_and_check<'a>(site: &mut Site<'_>, shared: &Shared<'_>, clients: &mut [Cl
             shared.awaits_eviction.store(false, SeqCst);
             witnesses.cross(plan, shared.nodes[0], 1);
         }
+        site.slow_disk_down();
         run_events(time / 4, site, shared, &mut random);
         if is_standby_late {
             site.start_standby();
         }
         run_events(time - time / 4, site, shared, &mut random);
+        site.speed_disk_up();
     });
     site.subscribers.stop_witnesses();
     beside_once(clients, |client| client.finish(), shared, || ());

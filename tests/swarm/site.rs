@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
+use std::time::Duration;
 
 use super::evictions::NOTIFICATIONS;
 use super::families::LIBRARY;
@@ -16,6 +17,7 @@ use crate::harness::metrics::check_bounds;
 use crate::harness::oracle::{Oracle, Version};
 use crate::harness::proxies::prepare_proxy;
 use crate::harness::queries::{call, say};
+use crate::harness::shim::Shim;
 use crate::harness::spilling::let_spill;
 use crate::harness::standby::{ONE_COPY, catch_up, differing_keys, url_of};
 use crate::harness::transfer::{Digests, digests_in, kvorum};
@@ -48,6 +50,8 @@ pub struct Site<'a> {
     /// The port of the process that an event has killed, until it runs again.
     pub killed: Option<u16>,
     pub subscribers: Subscribers,
+    /// Is loaded into the node with the slow disk.
+    shim: Option<Shim>,
 }
 
 /// The server whose replies are right by definition.
@@ -61,13 +65,18 @@ impl<'a> Site<'a> {
     pub fn prepare(plan: &'a Plan) -> Self {
         let real = (plan.oracle != LONE_NODE).then(|| Oracle::start_known(&plan.oracle, &ORACLE_FLAGS)).flatten();
         let oracle = real.map_or_else(|| Reference::LoneNode(start_lone_node(plan)), Reference::Real);
-        let cluster = prepare_cluster(plan, plan.cluster.nodes, plan.cluster.groups, &[]);
+        let mut cluster = prepare_cluster(plan, plan.cluster.nodes, plan.cluster.groups, &[]);
+        let shim = plan.slow_disk.as_ref().and_then(|slow| {
+            let shim = Shim::build(cluster.directory(), "slow-disk")?;
+            shim.load_without_undo_into(&mut cluster.nodes[slow.node]);
+            Some(shim)
+        });
         let mut proxy = plan.has_proxy.then(|| prepare_proxy(&cluster, &[]));
         if let Some(proxy) = &mut proxy {
             proxy.program[0].clone_from(&plan.binary);
             proxy.cgroup = plan.memory.limit_mib.map(|_| Cgroup::new(PROXY_LIMIT_MIB));
         }
-        Self { plan, proxy, standby: None, cluster, oracle, killed: None, subscribers: Subscribers::default() }
+        Self { plan, proxy, standby: None, cluster, oracle, killed: None, subscribers: Subscribers::default(), shim }
     }
 
     pub fn start(&mut self) {
@@ -94,6 +103,19 @@ impl<'a> Site<'a> {
             for index in INDEXES {
                 assert_eq!(say(node, index), "OK");
             }
+        }
+    }
+
+    /// Does nothing unless the seed has drawn a slow disk.
+    pub fn slow_disk_down(&self) {
+        if let Some((shim, slow)) = self.shim.as_ref().zip(self.plan.slow_disk.as_ref()) {
+            shim.slow_syncs(slow.sync_time);
+        }
+    }
+
+    pub fn speed_disk_up(&self) {
+        if let Some(shim) = &self.shim {
+            shim.slow_syncs(Duration::ZERO);
         }
     }
 
