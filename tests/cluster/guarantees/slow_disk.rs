@@ -13,10 +13,11 @@ use crate::harness::{Cluster, Node, WAIT, eventually};
 const SLOW_SYNC: Duration = Duration::from_secs(6);
 /// How long the slow node's client goes on after a change.
 const WATCH_TIME: Duration = Duration::from_secs(4);
+const ONE_GROUP: &[&str] = &["--groups", "1"];
 
 /// Three nodes in plain mode, and what slows each node's disk.
-fn start(groups: &str) -> Option<(Cluster, Vec<Shim>)> {
-    let mut cluster = Cluster::prepare(3, &[PLAIN, DEFAULT_TIMERS, &["--groups", groups]].concat());
+fn start(flags: &[&str]) -> Option<(Cluster, Vec<Shim>)> {
+    let mut cluster = Cluster::prepare(3, &[PLAIN, DEFAULT_TIMERS, flags].concat());
     let shims = ["a", "b", "c"].iter().map(|name| Shim::build(cluster.directory(), name));
     let shims = shims.collect::<Option<Vec<_>>>()?;
     for (shim, node) in shims.iter().zip(&mut cluster.nodes) {
@@ -60,7 +61,7 @@ fn check_is_served(node: &Node, change: impl FnOnce() + Send) {
 #[test]
 #[ignore = "long"]
 fn a_follower_that_is_storing_a_setting_finds_the_next_leader() {
-    let Some((cluster, shims)) = start("1") else { return };
+    let Some((cluster, shims)) = start(ONE_GROUP) else { return };
     let first = cluster.leader_of("k");
     let [leader, slow, next] = [0, 1, 2].map(|offset| &cluster.nodes[(first + offset) % 3]);
     shims[(first + 1) % 3].slow_syncs(SLOW_SYNC);
@@ -71,7 +72,7 @@ fn a_follower_that_is_storing_a_setting_finds_the_next_leader() {
 #[test]
 #[ignore = "long"]
 fn a_leader_that_is_storing_its_vote_finds_its_successor() {
-    let Some((cluster, shims)) = start("1") else { return };
+    let Some((cluster, shims)) = start(ONE_GROUP) else { return };
     let first = cluster.leader_of("k");
     shims[first].slow_syncs(SLOW_SYNC);
     check_is_served(&cluster.nodes[first], || take_leadership(&cluster.nodes[(first + 1) % 3]));
@@ -79,8 +80,23 @@ fn a_leader_that_is_storing_its_vote_finds_its_successor() {
 
 #[test]
 #[ignore = "long"]
+fn a_leader_whose_disk_falls_too_far_behind_hands_over() {
+    // Under this limit, the log's queue holds less than half of what is written.
+    let Some((cluster, shims)) = start(&[ONE_GROUP, &["--memory-limit", "256mb"]].concat()) else { return };
+    let first = cluster.leader_of("k");
+    let slow = &cluster.nodes[first];
+    shims[first].slow_syncs(10 * SLOW_SYNC);
+    let value = "x".repeat(500_000);
+    for _ in 0..100 {
+        assert_eq!(slow.ask(&["SET", "k", &value]).text(), "OK", "{}", slow.log());
+    }
+    assert_ne!(cluster.leader_of("k"), first);
+}
+
+#[test]
+#[ignore = "long"]
 fn a_node_whose_log_is_held_up_follows_a_slot_to_its_new_group() {
-    let Some((mut cluster, shims)) = start("2") else { return };
+    let Some((mut cluster, shims)) = start(&["--groups", "2"]) else { return };
     let first = meta_leader(&cluster);
     let slow = (first + 2) % 3;
     let (slot, group) = place(&cluster, slow, "k").expect("the node answers");
@@ -102,7 +118,7 @@ fn a_node_whose_log_is_held_up_follows_a_slot_to_its_new_group() {
 #[test]
 #[ignore = "long"]
 fn a_follower_that_is_storing_a_setting_is_not_ready_once_it_is_cut_off() {
-    let Some((cluster, shims)) = start("1") else { return };
+    let Some((cluster, shims)) = start(ONE_GROUP) else { return };
     let first = cluster.leader_of("k");
     let [leader, slow, other] = [0, 1, 2].map(|offset| &cluster.nodes[(first + offset) % 3]);
     shims[(first + 1) % 3].slow_syncs(2 * SLOW_SYNC);

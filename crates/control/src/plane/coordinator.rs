@@ -1,7 +1,7 @@
 //! The task that updates the parts of a server's `ControlPlane`. It receives leader sightings, hints, connection
 //! changes and topologies. It starts the replicas that the topology assigns to this node, and stops those that it
-//! removes. `leaders.rs` tracks the leaders and builds the route table, `topologies.rs` puts new topologies into use and
-//! stores them, and `log_release.rs` keeps the log within its limit.
+//! removes. `leaders.rs` tracks the leaders and builds the route table, `topologies.rs` puts new topologies into use
+//! and stores them, and `log_release.rs` keeps the log within its limit.
 //!
 //! § The task's loop awaits nothing but its next event. Whatever may wait for the disk runs in a task of its own, whose
 //! end is such an event. Otherwise a slow disk would freeze the routes, the gossip and the readiness.

@@ -48,6 +48,9 @@ const HEIR_WAIT_MAX: Duration = Duration::from_secs(2);
 /// An election that has not deposed the leader within this time is assumed to have failed.
 const ELECTION_WAIT_MAX: Duration = Duration::from_secs(1);
 
+/// How long a leader's writes wait for its own disk before it hands over to a voter that has kept up.
+const QUEUE_FULL_MAX: Duration = Duration::from_secs(1);
+
 /// A group that this node leads.
 struct Led {
     since: Instant,
@@ -55,6 +58,8 @@ struct Led {
     awaited: Option<AwaitedSnapshot>,
     /// Since when a hand-over has been due because this node is draining or its replica is being removed.
     due: Option<Instant>,
+    /// Since when the log's queue has been full at every look.
+    queue_full_since: Option<Instant>,
     wish: Wish,
 }
 
@@ -111,13 +116,22 @@ pub async fn drive(control: Arc<ControlPlane>) {
         let groups = control.replicas.led_groups();
         led.retain(|id, _| groups.iter().any(|group| group.id() == *id));
         for group in groups {
-            let begun = || Led { since: Instant::now(), awaited: None, due: None, wish: Wish::default() };
+            let begun = || Led {
+                since: Instant::now(),
+                awaited: None,
+                due: None,
+                queue_full_since: None,
+                wish: Wish::default(),
+            };
             let known = led.entry(group.id()).or_insert_with(begun);
             let done = step_group(&control, &group, known).await;
             busy |= !done;
             let topology = control.replicas.topology();
             let stays = |heir: &Heir| topology.draining(heir.node).is_none();
-            if control.replicas.space().is_short() || control.replicas.accounts().stands_aside() {
+            known.queue_full_since =
+                group.log.is_queue_full().then(|| known.queue_full_since.unwrap_or_else(Instant::now));
+            let is_disk_slow = known.queue_full_since.is_some_and(|since| since.elapsed() >= QUEUE_FULL_MAX);
+            if is_disk_slow || control.replicas.space().is_short() || control.replicas.accounts().stands_aside() {
                 hand_over(&control, &group, stays).await;
             } else if done && known.since.elapsed() > PREFERENCE_DELAY && !refills(&topology, &group) {
                 let turn = turn_of(&topology, control.replicas.node(), Timestamp::wall_now());

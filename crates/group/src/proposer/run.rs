@@ -24,6 +24,7 @@ const ALARM_CHECK_MS: u64 = 1000;
 
 pub struct Proposer {
     state: Arc<GroupState>,
+    log: GroupLog,
     backlog: Backlog,
     collector: Collector,
     following: FollowGate,
@@ -54,8 +55,9 @@ impl Proposer {
             following: FollowGate::default(),
             evaluator: Evaluator::new(state.clone()),
             admission: Admission::new(state.clone(), evictor, space),
-            appender: Appender::new(state.clone(), raft, log, cycle),
+            appender: Appender::new(state.clone(), raft, log.clone(), cycle),
             state,
+            log,
         }
     }
 
@@ -81,6 +83,9 @@ impl Proposer {
                 round.refuse_stray_calls(&mut submissions);
                 // A step gives `None` when the leadership has ended or is being handed over.
                 async {
+                    if self.log.is_queue_full() {
+                        Box::pin(round.while_leading(self.log.queue_capacity())).await?;
+                    }
                     if self.state.keyspace.is_in_wide_entry() {
                         Box::pin(round.while_leading(self.state.await_wide_entry())).await?;
                     }

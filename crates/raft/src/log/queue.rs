@@ -1,8 +1,9 @@
 //! The writer's input queue. Each replica has its own lane and the lanes are served in turn, so that one group's 512 MB
 //! entry does not delay another group's vote. Hot path.
 //!
-//! The queue holds at most about `QUEUE_BYTES_MAX`, and less under a low memory limit; `append` waits while the queue
-//! is full. Votes, truncations and purges never wait: they are few and small.
+//! The queue holds at most about `QUEUE_BYTES_MAX`, and less under a low memory limit. While the queue is full, a
+//! follower waits in `append`, and a leader waits before it proposes. Votes, truncations and purges never wait: they
+//! are few and small.
 
 use std::collections::VecDeque;
 use std::io;
@@ -209,7 +210,7 @@ impl Queue {
         self.bytes_max.load(Ordering::Relaxed)
     }
 
-    fn is_full(&self) -> bool {
+    pub fn is_full(&self) -> bool {
         let bytes_max = self.bytes_max() + self.largest_bytes.load(Ordering::Relaxed);
         self.bytes.load(Ordering::Relaxed) >= bytes_max.min(QUEUE_BYTES_MAX)
     }

@@ -119,6 +119,18 @@ impl GroupLog {
         matches!(self.backing, Backing::Disk(_))
     }
 
+    /// Whether the node's disk is as far behind as the writer's queue allows. A leader must then await
+    /// [`Self::queue_capacity`] before it proposes clients' writes.
+    pub fn is_queue_full(&self) -> bool {
+        matches!(&self.backing, Backing::Disk(queue) if queue.is_full())
+    }
+
+    pub async fn queue_capacity(&self) {
+        if let Backing::Disk(queue) = &self.backing {
+            queue.capacity().await;
+        }
+    }
+
     /// Drops from memory all entries that can be read back.
     pub fn drop_payloads(&self) {
         self.tail.lock().move_to_disk(Allowance { applied_bytes: 0, bytes: 0, large_bytes: 0 }, usize::MAX);
@@ -436,7 +448,11 @@ impl RaftLogStorage<TypeConfig> for GroupLog {
                 return Ok(());
             }
         };
-        queue.capacity().await;
+        // § A leader has waited before it proposed. If it waited here, openraft's core would send no heartbeats, apply
+        // nothing that the followers have committed, and could not hand the group over.
+        if queue.is_full() && self.vote().is_none_or(|vote| vote.leader_id.node_id != self.key.1.0) {
+            queue.capacity().await;
+        }
         let mut tail = self.tail.lock();
         let pushed = queue.push_all(self.key, |push| {
             let mut traces = Vec::new();
