@@ -353,7 +353,7 @@ fn announce(plans: &[NodePlan], flags: &LocalFlags, given: &Config) {
         let proxy = proxies.first().map(|proxy| format!(" (proxy: {})", port_of(proxy))).unwrap_or_default();
         say(&format!("  Sentinel  ports {}{proxy}, master name {}", ports.join(" "), given.sentinel_name));
     }
-    if given.cluster_enabled {
+    if given.cluster_enabled && proxies.is_empty() {
         say("This is a sharded cluster. For a client without cluster support, run `kvorum local --plain` instead.");
     }
     if cfg!(debug_assertions) {

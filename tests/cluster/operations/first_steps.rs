@@ -70,6 +70,16 @@ fn status_with_a_node_down(directory: &Path, port: u16) -> String {
 }
 
 #[test]
+#[ignore = "ci"]
+fn ci_a_local_cluster_with_a_proxy_starts_without_a_warning_or_advice_against_itself() {
+    let directory = tempfile::tempdir().unwrap();
+    let mut local = start_local(directory.path(), "local --proxy", 4);
+    let banner = local.log();
+    assert_eq!(local.stop(), Some(0));
+    assert!(!banner.contains("sharded") && !banner.contains("less than was asked for"), "{banner}");
+}
+
+#[test]
 #[ignore = "long"]
 fn the_readmes_lines_count_exactly_through_a_kill_of_the_leader() {
     if Command::new("redis-cli").arg("--version").output().is_err() {

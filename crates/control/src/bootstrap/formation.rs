@@ -194,9 +194,11 @@ fn is_founding(action: &Action) -> bool {
 
 fn initialize(file: &mut NodeFile, config: &FormationConfig, node: &FormingNode) -> Result<Formed, FormationError> {
     let plan = node.plan.as_ref().expect("only a founder with a plan initializes");
-    let is_default =
-        |warning: &_| config.groups.is_none() && matches!(warning, PlanWarning::FewerGroupsThanNodes { .. });
-    for warning in plan.warnings().into_iter().filter(|warning| !is_default(warning)) {
+    // A single group is what proxies and plain mode want, however many nodes there are.
+    let is_intended = |warning: &_| {
+        matches!(config.groups, None | Some(1)) && matches!(warning, PlanWarning::FewerGroupsThanNodes { .. })
+    };
+    for warning in plan.warnings().into_iter().filter(|warning| !is_intended(warning)) {
         tracing::warn!(%warning, "the cluster is founded with less than was asked for");
     }
     let topology = plan.topology().clone();
