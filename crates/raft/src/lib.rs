@@ -57,8 +57,9 @@ pub use snapshot::{SnapshotFile, SnapshotTurns};
 pub use transport::fuzzing::messages as fuzz_messages;
 pub use transport::{
     ASK_BYTES_MAX, Ask, AskReply, CHANNEL_BYTES_MAX, CallError, Channel, ChannelLoad, ChannelSender, GroupNetwork,
-    MESSAGE_BYTES_MAX, OfferedSnapshot, PUBLISHED_BYTES_MAX, PeerNetwork, PeerState, RaftPort, Receiver, Records,
-    Refusal, ReplicaPlace, Tcp, Transport, TransportConfig, Wire, inquire, lease_objection, stand_in,
+    MESSAGE_BYTES_MAX, OfferedSnapshot, PUBLISHED_BYTES_MAX, PeerNetwork, PeerState, RaftPort, Receiver, Record,
+    Records, Refusal, ReplicaPlace, Tcp, Transport, TransportConfig, Wire, inquire, lease_objection, reserve_message,
+    stand_in,
 };
 #[cfg(debug_assertions)]
 pub use transport::{Copied, Listener, Stream, WrittenFrames};

@@ -3,6 +3,7 @@
 mod channels;
 mod event_failover;
 mod message_gaps;
+mod message_load;
 mod monitor;
 mod notifications;
 mod replaced_keys;

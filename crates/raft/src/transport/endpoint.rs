@@ -1,5 +1,6 @@
 //! The transport of one node: its peers, its replicas, and what the node layer sends.
 
+use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -29,7 +30,7 @@ use super::frame::{FRAGMENT_BYTES_MAX, Header, Kind};
 use super::handshake::{BuildHashes, Hello, PROTOCOL_BOTH_DIAL, PROTOCOL_OLDEST, PROTOCOL_VERSION, protocol_of};
 use super::inbound::Receiver;
 use super::link::Link;
-use super::messages::{MessageInbox, Records, encode_record};
+use super::messages::{MessageInbox, Record, Records};
 use super::network::GroupNetwork;
 use super::peer::{self, Dialler, Peer};
 use super::registry::{RaftPort, Registry, ReplicaPlace};
@@ -406,14 +407,17 @@ impl Transport {
     /// Sends a published message, the concatenation of `parts`, to the peers that `is_for` chooses. A peer without a
     /// connection or with a full queue misses it.
     pub fn publish(&self, parts: &[&[u8]], is_for: impl Fn(NodeId) -> bool) {
-        let mut record = None;
+        self.publish_record(|| Record::new(parts), is_for);
+    }
+
+    /// Like [`Self::publish`]. `record` is called only if a peer takes it.
+    pub fn publish_record(&self, record: impl FnOnce() -> Record, is_for: impl Fn(NodeId) -> bool) {
+        let record = LazyCell::new(record);
         for peer in self.shared.peers.read().values().filter(|peer| is_for(peer.node)) {
             let is_lost = match peer.link.load().as_ref() {
                 // § Release 0.1 would treat the frame as damage. It has no subscribers, so nothing is lost.
                 Some(link) if !link.carries(Kind::Messages.level()) => false,
-                Some(link) => {
-                    !link.send_message(record.get_or_insert_with(|| encode_record(parts)).clone(), self.shared.ledger())
-                }
+                Some(link) => !link.send_message([record.0.clone()], self.shared.ledger()),
                 // A proxy without a link has most likely ended, and its subscribers with it.
                 None => !peer.node.is_proxy(),
             };
@@ -425,7 +429,13 @@ impl Transport {
 
     /// Sends a record to one peer in the stream of published messages. False if it is dropped.
     pub fn send_record(&self, node: NodeId, parts: &[&[u8]]) -> bool {
-        self.shared.link(node).is_some_and(|link| link.send_message(encode_record(parts), self.shared.ledger()))
+        self.shared.link(node).is_some_and(|link| link.send_message([Record::new(parts).0], self.shared.ledger()))
+    }
+
+    /// Like [`Self::send_record`], for a body that is `envelope` and then the body of `record`, which is not copied.
+    pub fn send_wrapped(&self, node: NodeId, envelope: &[u8], record: &Record) -> bool {
+        let Some(pieces) = record.wrapped_in(envelope) else { return false };
+        self.shared.link(node).is_some_and(|link| link.send_message(pieces, self.shared.ledger()))
     }
 
     /// Waits for the next messages that peers have published. Only one task may call this. Cancel-safe.

@@ -164,11 +164,8 @@ impl<'a> Inbound<'a> {
                 }
             }
             Kind::Messages => {
-                if let Some(records) = self.messages.read(&body)? {
-                    self.shared
-                        .messages_dropped
-                        .increment(self.shared.messages.offer(records, self.shared.ledger()) as u64);
-                }
+                let dropped_count = self.messages.read(&body, &self.shared.messages, self.shared.ledger())?;
+                self.shared.messages_dropped.increment(dropped_count as u64);
             }
             Kind::Append
             | Kind::Heartbeat

@@ -194,11 +194,11 @@ impl Link {
         }
     }
 
-    /// Queues the record of a published message. False if it is dropped.
-    pub(super) fn send_message(&self, record: Bytes, ledger: &Arc<Ledger>) -> bool {
+    /// Queues the pieces of the record of a published message. False if it is dropped.
+    pub(super) fn send_message<const N: usize>(&self, pieces: [Bytes; N], ledger: &Arc<Ledger>) -> bool {
         let mut state = self.state.lock();
         let is_queued =
-            !state.is_closed && self.carries(Kind::Messages.level()) && state.lanes.messages.push(record, ledger);
+            !state.is_closed && self.carries(Kind::Messages.level()) && state.lanes.messages.push(pieces, ledger);
         drop(state);
         self.wake.notify_one();
         is_queued

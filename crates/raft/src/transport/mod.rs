@@ -72,7 +72,7 @@ pub use endpoint::{ASK_BYTES_MAX, PeerState, Transport, TransportConfig};
 pub use errors::{CallError, Refusal};
 pub use handshake::{inquire, lease_objection};
 pub use inbound::{AskReply, Receiver};
-pub use messages::{PUBLISHED_BYTES_MAX, Records};
+pub use messages::{PUBLISHED_BYTES_MAX, Record, Records, reserve_message};
 pub use network::{GroupNetwork, PeerNetwork};
 pub use registry::{RaftPort, ReplicaPlace};
 pub use stand_in::{OfferedSnapshot, stand_in};

@@ -15,7 +15,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use kvorum_config::{BufferLimit, ConfigTable};
 use kvorum_protocol::{Protocol, Reply};
+use kvorum_raft::reserve_message;
 use kvorum_runtime::clock::Boottime;
+use kvorum_runtime::ledger::{ASKED_BYTES_MIN, Ledger};
 use parking_lot::Mutex;
 
 use crate::clients::budget::Budget;
@@ -27,6 +29,8 @@ const PART_BYTES: usize = 32 << 10;
 /// While all mailboxes of a node together hold more than this, none may hold more than [`CROWDED_BYTES_MAX`].
 const NODE_BYTES_MAX: usize = 1 << 30;
 const CROWDED_BYTES_MAX: usize = 1 << 20;
+/// Room for a short push, or for the framing around the words of a large one.
+const FRAMING_BYTES: usize = 256;
 
 /// One push for any number of clients. It is encoded at most once per protocol.
 pub struct Push<F> {
@@ -35,6 +39,8 @@ pub struct Push<F> {
     encoded: [Option<Bytes>; 2],
     listener_limit: BufferLimit,
     other_bytes_max: usize,
+    /// For a push whose encodings have to be reserved: the bytes of its words, and the node's ledger.
+    large: Option<(usize, Arc<Ledger>)>,
 }
 
 /// What became of a push.
@@ -86,18 +92,31 @@ impl<F: Fn(&mut Reply)> Push<F> {
     pub fn new(parameters: &ConfigTable, write: F) -> Self {
         let tunables = parameters.tunables();
         let (listener_limit, other_bytes_max) = (tunables.pubsub_output_limit, tunables.client_output_limit);
-        Self { write, encoded: [None, None], listener_limit, other_bytes_max }
+        Self { write, encoded: [None, None], listener_limit, other_bytes_max, large: None }
     }
 
-    fn encoded(&mut self, protocol: Protocol) -> &Bytes {
-        self.encoded[usize::from(protocol == Protocol::Resp3)].get_or_insert_with(|| {
+    /// Declares the bytes of the push's words. A client is closed if the node has no memory to encode them.
+    pub(crate) fn with_size(mut self, bytes: usize, ledger: &Arc<Ledger>) -> Self {
+        self.large = (bytes as u64 > ASKED_BYTES_MIN).then(|| (bytes, ledger.clone()));
+        self
+    }
+
+    /// `None` if the node has no memory for it.
+    fn encoded(&mut self, protocol: Protocol) -> Option<&Bytes> {
+        let encoded = &mut self.encoded[usize::from(protocol == Protocol::Resp3)];
+        if encoded.is_none() {
+            let (bytes, _reservation) = match &self.large {
+                Some((bytes, ledger)) => (*bytes, Some(reserve_message(*bytes, ledger)?)),
+                None => (0, None),
+            };
             let mut reply = Reply::new(protocol);
-            reply.buffer_mut().reserve(256);
+            reply.buffer_mut().reserve(FRAMING_BYTES + bytes);
             (self.write)(&mut reply);
             // A buffer that has doubled would hold more memory than the mailboxes count.
             let is_wasteful = reply.len() > COPIED_BYTES_MAX && reply.buffer().capacity() > reply.len() * 5 / 4;
-            if is_wasteful { Bytes::copy_from_slice(&reply.take()) } else { reply.take().freeze() }
-        })
+            *encoded = Some(if is_wasteful { Bytes::copy_from_slice(&reply.take()) } else { reply.take().freeze() });
+        }
+        encoded.as_ref()
     }
 }
 
@@ -148,7 +167,8 @@ impl Mailbox {
         if queue.has_overflowed || (audience, queue.protocol) == (Audience::Other, Protocol::Resp2) {
             return Posted::Ignored;
         }
-        let (held, added) = (queue.parts_bytes + queue.tail.len(), push.encoded(queue.protocol).len());
+        let Some(added) = push.encoded(queue.protocol).map(Bytes::len) else { return self.overflow(&mut queue) };
+        let held = queue.parts_bytes + queue.tail.len();
         let is_over = match audience {
             Audience::Listener => queue.passes(push.listener_limit, held + unsent_bytes, added, Boottime::now),
             Audience::Other => held + added > push.other_bytes_max,
@@ -159,11 +179,9 @@ impl Mailbox {
             || lacks_memory
             || (held > CROWDED_BYTES_MAX && self.node_bytes.load(Ordering::Relaxed) > NODE_BYTES_MAX)
         {
-            queue.has_overflowed = true;
-            self.discard(&mut queue);
-            return Posted::Overflowed;
+            return self.overflow(&mut queue);
         }
-        let encoded = push.encoded(queue.protocol);
+        let encoded = push.encoded(queue.protocol).expect("it was encoded above");
         if added > COPIED_BYTES_MAX || queue.tail.len() + added > PART_BYTES {
             self.seal(&mut queue);
         }
@@ -236,6 +254,12 @@ impl Mailbox {
         }
     }
 
+    fn overflow(&self, queue: &mut Queue) -> Posted {
+        queue.has_overflowed = true;
+        self.discard(queue);
+        Posted::Overflowed
+    }
+
     /// Turns the tail into a part of exactly its size.
     fn seal(&self, queue: &mut Queue) {
         if !queue.tail.is_empty() {
@@ -289,7 +313,7 @@ mod tests {
 
     fn post(mailbox: &Mailbox, bytes: &[u8], listener_limit: BufferLimit, audience: Audience) -> Posted {
         let write = |reply: &mut Reply| reply.append_raw(bytes);
-        let mut push = Push { write, encoded: [None, None], listener_limit, other_bytes_max: 100 };
+        let mut push = Push { write, encoded: [None, None], listener_limit, other_bytes_max: 100, large: None };
         mailbox.post(&mut push, 0, || audience)
     }
 

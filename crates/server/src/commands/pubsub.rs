@@ -34,9 +34,9 @@ pub async fn publish_asking(kind: ChannelKind, args: &Args<'_>, context: &mut Co
 
 fn publish_beside(remote_count: usize, kind: ChannelKind, args: &Args<'_>, context: &mut CommandContext<'_>) {
     context.session.note_published();
-    match pubsub::publish(&context.shared.messaging(), kind, &args[1], &args[2]) {
+    match pubsub::publish(context.session.client.id, &context.shared.messaging(), kind, &args[1], &args[2]) {
         Ok(count) => context.reply.integer(count.saturating_add(remote_count) as i64),
-        Err(error) => WireError::from(error).reply(context.reply),
+        Err(error) => error.reply(context.reply),
     }
 }
 

@@ -10,9 +10,10 @@
 
 use std::time::Duration;
 
-use kvorum_command::{ChannelKind, PubsubError};
+use kvorum_command::{ChannelKind, PubsubError, WireError};
 use kvorum_protocol::slot::KeySlot;
-use kvorum_raft::PUBLISHED_BYTES_MAX;
+use kvorum_raft::{PUBLISHED_BYTES_MAX, reserve_message};
+use kvorum_runtime::ledger::Reservation;
 use kvorum_topology::NodeId;
 
 use crate::pubsub::messaging::Messaging;
@@ -39,34 +40,54 @@ pub struct Burst {
     message_count: usize,
 }
 
-/// Publishes a message, and returns the number of its receivers on this node. After an error nobody has got it.
+/// Publishes a message for the client with the id `publisher`, and returns the number of its receivers on this node.
+/// After an error nobody has got it.
 ///
 /// § The caller must wait until the writes that precede the message on its connection have committed.
 pub fn publish(
+    publisher: u64,
     messaging: &Messaging<'_>,
     kind: ChannelKind,
     channel: &[u8],
     message: &[u8],
-) -> Result<usize, PubsubError> {
-    check_message(channel, message)?;
-    let count = messaging.subscriptions.deliver(kind, channel, message)?;
-    send_to_peers(None, messaging, kind, channel, message);
+) -> Result<usize, WireError> {
+    let _reservation = reserve_record(messaging, channel, message)?;
+    let count = messaging.subscriptions.deliver(kind, channel, message, messaging.local.control.replicas.ledger())?;
+    send_to_peers(None, Some(publisher), messaging, kind, channel, message);
     Ok(count)
 }
 
 /// The same for a message whose publisher cannot be told of an error, so that a loss is a gap.
 pub fn publish_answered(messaging: &Messaging<'_>, kind: ChannelKind, channel: &[u8], message: &[u8]) {
-    publish_as(None, messaging, kind, channel, message);
+    publish_as(None, None, messaging, kind, channel, message);
 }
 
-/// Like [`publish_answered`], for a message that may have an id.
-pub fn publish_as(id: Option<MessageId>, messaging: &Messaging<'_>, kind: ChannelKind, channel: &[u8], message: &[u8]) {
-    if let Err(error) = check_message(channel, message) {
-        messaging.subscriptions.metrics.messages_dropped.increment(1);
-        return messaging.lose_messages(&error.to_string());
+/// Like [`publish_answered`], for a message that may have an id, and a client that waits for its receipts.
+pub fn publish_as(
+    id: Option<MessageId>,
+    publisher: Option<u64>,
+    messaging: &Messaging<'_>,
+    kind: ChannelKind,
+    channel: &[u8],
+    message: &[u8],
+) {
+    match reserve_record(messaging, channel, message) {
+        Ok(_reservation) => {
+            deliver_once(id, messaging, kind, channel, message);
+            send_to_peers(id, publisher, messaging, kind, channel, message);
+        }
+        Err(error) => {
+            messaging.subscriptions.metrics.messages_dropped.increment(1);
+            messaging.lose_messages(&error.to_string());
+        }
     }
-    deliver_once(id, messaging, kind, channel, message);
-    send_to_peers(id, messaging, kind, channel, message);
+}
+
+/// Checks a message, and reserves the one copy of it that all peers' queues share.
+fn reserve_record(messaging: &Messaging<'_>, channel: &[u8], message: &[u8]) -> Result<Reservation, WireError> {
+    check_message(channel, message)?;
+    let bytes = HEAD_BYTES_MAX + channel.len() + message.len();
+    reserve_message(bytes, messaging.local.control.replicas.ledger()).ok_or(WireError::NoMemoryLeft)
 }
 
 /// Delivers a message to this node's subscribers, unless they have had one with this id.
@@ -77,13 +98,21 @@ pub fn deliver_once(
     channel: &[u8],
     message: &[u8],
 ) {
-    if messaging.seen_messages.admit(id) && messaging.subscriptions.deliver(kind, channel, message).is_err() {
+    let ledger = messaging.local.control.replicas.ledger();
+    if messaging.seen_messages.admit(id) && messaging.subscriptions.deliver(kind, channel, message, ledger).is_err() {
         messaging.subscriptions.metrics.messages_dropped.increment(1);
         messaging.note_missed_messages(Duration::ZERO, "the patterns took too long to match a channel");
     }
 }
 
-fn send_to_peers(id: Option<MessageId>, messaging: &Messaging<'_>, kind: ChannelKind, channel: &[u8], message: &[u8]) {
+fn send_to_peers(
+    id: Option<MessageId>,
+    publisher: Option<u64>,
+    messaging: &Messaging<'_>,
+    kind: ChannelKind,
+    channel: &[u8],
+    message: &[u8],
+) {
     messaging.subscriptions.metrics.messages_published.increment(1);
     let [tag, id]: [&[u8]; 2] = id.as_ref().map_or([&[], &[]], |id| [&[WITH_ID], &id.0]);
     let length = (channel.len() as u32).to_le_bytes();
@@ -91,7 +120,8 @@ fn send_to_peers(id: Option<MessageId>, messaging: &Messaging<'_>, kind: Channel
         ChannelKind::Plain => (PLAIN, Vec::new()),
         ChannelKind::Shard => (SHARD, servers_without(channel, messaging)),
     };
-    let addressees = Addressees { skipped, uninterested: messaging.remote_listeners.origins_without(kind, channel) };
+    let uninterested = messaging.remote_listeners.origins_without(kind, channel);
+    let addressees = Addressees { publisher, skipped, uninterested };
     messaging.send_message(&[tag, id, &[kind_byte], &length, channel, message], &addressees);
 }
 

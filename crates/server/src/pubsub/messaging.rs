@@ -28,9 +28,9 @@ pub struct Messaging<'a> {
 }
 
 impl Messaging<'_> {
-    /// To be called between a client's messages and their replies. Cancel-safe.
-    pub(crate) async fn finish_publishing(&self) {
-        self.await_receipts().await;
+    /// To be called between the messages of the client with the id `publisher` and their replies. Cancel-safe.
+    pub(crate) async fn finish_publishing(&self, publisher: u64) {
+        self.await_receipts(publisher).await;
         self.clients.budget.wait_to_push().await;
     }
 

@@ -76,7 +76,7 @@ async fn receive(
     burst: &mut Burst,
     messaging: &Messaging<'_>,
 ) {
-    for body in records.bodies().filter_map(|body| messaging.local.control.peers.open_record(body)) {
+    for body in records.bodies().filter_map(|body| messaging.local.control.peers.open_record(records, body)) {
         let (stamp, body) = Stamp::split_off(body);
         let (id, body) = split_id(body);
         if let Some((kind, channel, message)) = decode(body) {

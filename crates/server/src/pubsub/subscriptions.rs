@@ -19,6 +19,7 @@ use kvorum_protocol::Reply;
 use kvorum_protocol::slot::{KeySlot, Slot};
 use kvorum_runtime::clock::Boottime;
 use kvorum_runtime::collections::SortedMap;
+use kvorum_runtime::ledger::Ledger;
 use kvorum_runtime::metrics::PubsubMetrics;
 use parking_lot::{RwLock, RwLockWriteGuard};
 use smallvec::SmallVec;
@@ -235,7 +236,13 @@ impl Subscriptions {
     }
 
     /// Posts a message to this node's subscribers and returns their number. After an error nobody has got it.
-    pub fn deliver(&self, kind: ChannelKind, channel: &[u8], message: &[u8]) -> Result<usize, PubsubError> {
+    pub fn deliver(
+        &self,
+        kind: ChannelKind,
+        channel: &[u8],
+        message: &[u8],
+        ledger: &Arc<Ledger>,
+    ) -> Result<usize, PubsubError> {
         let registry = self.registry.read();
         let mut count = 0;
         for (pattern, subscribers) in registry.receivers(kind, channel)? {
@@ -247,7 +254,8 @@ impl Subscriptions {
                     (ChannelKind::Plain, None) => b"message",
                 });
                 pattern.into_iter().chain([channel, message]).for_each(|word| reply.bulk(word));
-            });
+            })
+            .with_size(pattern.map_or(0, |pattern| pattern.len()) + channel.len() + message.len(), ledger);
             subscribers.iter().for_each(|client| client.push_to_listener(&mut push));
             count += subscribers.len();
         }

@@ -201,7 +201,7 @@ impl RemoteSession<'_> {
             }
         };
         if std::mem::take(&mut self.session.awaits_receipts) {
-            Box::pin(self.shared.messaging().finish_publishing()).await;
+            Box::pin(self.shared.messaging().finish_publishing(self.session.client.id)).await;
         }
         self.respond_in_pieces(responded);
         Some(())

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use kvorum_config::tls::Tls;
-use kvorum_raft::{Ask, CallError, Channel, Records, Transport};
+use kvorum_raft::{Ask, CallError, Channel, Record, Records, Transport};
 use kvorum_runtime::collections::SortedMap;
 use kvorum_topology::{Address, KeyState, NodeId, NodeInfo, Topology};
 use parking_lot::Mutex;
@@ -113,9 +113,12 @@ impl Peers {
     /// See [`Transport::publish`].
     pub fn publish(&self, parts: &[&[u8]], is_for: impl Fn(NodeId) -> bool) {
         if self.replicas.is_proxy() {
-            self.relay_record(parts, &is_for);
+            let record = Record::new(parts);
+            self.relay_record(&record, &is_for);
+            self.transport.publish_record(|| record, is_for);
+        } else {
+            self.transport.publish(parts, is_for);
         }
-        self.transport.publish(parts, is_for);
     }
 
     /// Whether the link to `node` carries the features of `level`.
@@ -126,7 +129,7 @@ impl Peers {
     /// See [`Transport::send_record`].
     pub fn send_record(&self, node: NodeId, parts: &[&[u8]]) -> bool {
         if self.is_relayed(node) {
-            return self.relay_record(parts, |proxy| proxy == node);
+            return self.relay_record(&Record::new(parts), |proxy| proxy == node);
         }
         self.transport.send_record(node, parts)
     }

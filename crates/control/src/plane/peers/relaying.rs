@@ -12,7 +12,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bytes::Bytes;
-use kvorum_raft::{Ask, CallError, PUBLISHED_BYTES_MAX};
+use kvorum_raft::{Ask, CallError, Record, Records};
 use kvorum_runtime::collections::{CollectTree, SortedMap};
 use kvorum_topology::{ClientTag, NodeId};
 use parking_lot::Mutex;
@@ -100,7 +100,7 @@ impl Peers {
     }
 
     /// Sends a record to the other proxies that `is_for` chooses. False if no copy was queued.
-    pub(super) fn relay_record(&self, parts: &[&[u8]], is_for: impl Fn(NodeId) -> bool) -> bool {
+    pub(super) fn relay_record(&self, record: &Record, is_for: impl Fn(NodeId) -> bool) -> bool {
         let mut outgoing = self.relays.outgoing.lock();
         outgoing.last_number += 1;
         let (number, mut by_server) = (outgoing.last_number, SortedMap::<NodeId, Vec<_>>::new());
@@ -113,22 +113,22 @@ impl Peers {
         for (server, receivers) in by_server {
             let envelope = Envelope { sender: self.replicas.node(), number, receivers };
             let head = postcard::to_vec(&(RELAYED, envelope)).expect("numbers encode");
-            let parts = [&[&head[..]], parts].concat();
-            let fits = parts.iter().map(|part| part.len()).sum::<usize>() <= PUBLISHED_BYTES_MAX;
-            is_queued |= fits && self.transport.send_record(server, &parts);
+            is_queued |= self.transport.send_wrapped(server, &head, record);
         }
         is_queued
     }
 
     /// Every record from a peer passes through here. Returns the contents that are meant for this node, if any. A
-    /// server forwards a relayed record, and a proxy unwraps the first copy that it receives.
-    pub fn open_record<'a>(&self, body: &'a [u8]) -> Option<&'a [u8]> {
+    /// server forwards a relayed record, and a proxy unwraps the first copy that it receives. `body` is in
+    /// `records`.
+    pub fn open_record<'a>(&self, records: &Records, body: &'a [u8]) -> Option<&'a [u8]> {
         let Some(wrapped) = body.strip_prefix(&[RELAYED]) else { return Some(body) };
         let (Envelope { sender, number, receivers }, record) = postcard::take_from_bytes(wrapped).ok()?;
         let topology = self.replicas.newest_topology();
         if !self.replicas.is_proxy() {
             let proxies: Vec<NodeId> = receivers.iter().filter_map(|(tag, _)| topology.node_with_tag(*tag)).collect();
-            self.transport.publish(&[body], |node| node.is_proxy() && proxies.contains(&node));
+            self.transport
+                .publish_record(|| records.record_of(body), |node| node.is_proxy() && proxies.contains(&node));
             return None;
         }
         let own = topology.proxies().get(&self.replicas.node())?.tag;

@@ -11,6 +11,7 @@ use bytes::Bytes;
 use kvorum_command::{Audience, ChannelKind, WireError};
 use kvorum_group::Evaluation;
 use kvorum_protocol::{Args, Reply};
+use kvorum_runtime::ledger::{Ledger, signed};
 
 use crate::commands::count_elsewhere;
 use crate::execute::evaluate::request::{Answer, Caller, Message};
@@ -20,6 +21,10 @@ use crate::pubsub::{MessageId, Messaging};
 
 /// Applying an entry must not take long, so a request with more messages leaves them to its connection.
 const MESSAGES_AT_APPLY_MAX: usize = 1024;
+/// A message is in memory twice when it leaves: as the request has kept it, and as a record for the peers.
+const COPIES: u64 = 2;
+/// A shorter message is not refused, since its record may use the node's reserve.
+const REFUSED_BYTES_MIN: usize = 1 << 20;
 
 impl RunningRequest<'_, '_> {
     /// Keeps the message, and answers with the number of receivers that it has now.
@@ -29,6 +34,10 @@ impl RunningRequest<'_, '_> {
         let shared = &self.caller.shared;
         if let Err(error) = pubsub::check_message(channel, body) {
             WireError::from(error).reply(reply);
+            return Ok(());
+        }
+        if lacks_memory_for(body, shared.local.control.replicas.ledger()) {
+            WireError::NoMemoryLeft.reply(reply);
             return Ok(());
         }
         let (mut remote_count, partial) = shared.remote_listeners.count(Audience::Receivers, kind, channel);
@@ -48,6 +57,17 @@ impl RunningRequest<'_, '_> {
         });
         Ok(())
     }
+}
+
+/// Whether a message is unlikely to find memory after the commit, when its loss would be a gap. The evaluation's own
+/// reservation has ended by then, so only the charge counts.
+fn lacks_memory_for(body: &[u8], ledger: &Ledger) -> bool {
+    if body.len() < REFUSED_BYTES_MIN {
+        return false;
+    }
+    let balance = ledger.measure();
+    signed(COPIES * body.len() as u64)
+        > signed(balance.limit_bytes - balance.reserve_bytes) - signed(balance.charge_bytes)
 }
 
 impl Answer {
@@ -72,10 +92,11 @@ impl Answer {
         }
         // Weak, because an entry that is never applied must not keep the node's state alive.
         let shared = Arc::downgrade(&caller.shared);
+        let publisher = caller.client.id;
         evaluation.at_apply(move || {
             if let Some(shared) = shared.upgrade() {
                 for message in messages.iter() {
-                    message.publish(&shared.messaging());
+                    message.publish(publisher, &shared.messaging());
                 }
             }
         });
@@ -84,7 +105,8 @@ impl Answer {
 }
 
 impl Message {
-    pub fn publish(&self, messaging: &Messaging<'_>) {
-        pubsub::publish_as(self.id, messaging, self.kind, &self.channel, &self.body);
+    /// `publisher` is the id of the client that waits for the receipts.
+    pub fn publish(&self, publisher: u64, messaging: &Messaging<'_>) {
+        pubsub::publish_as(self.id, Some(publisher), messaging, self.kind, &self.channel, &self.body);
     }
 }

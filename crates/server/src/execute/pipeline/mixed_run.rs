@@ -311,7 +311,7 @@ impl Pipeline<'_, '_> {
             self.session.note_published();
         }
         for message in &answer.messages {
-            message.publish(&self.shared.messaging());
+            message.publish(self.session.client.id, &self.shared.messaging());
         }
         // A transaction that was refused has only its error as a piece.
         let mut searched = Vec::new();

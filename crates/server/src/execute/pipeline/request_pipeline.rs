@@ -88,7 +88,7 @@ impl Pipeline<'_, '_> {
             // A command that blocks may follow, and the client must not be closed for replies that it has read.
             self.output.account().end_pins();
             if std::mem::take(&mut self.session.awaits_receipts) {
-                Box::pin(self.shared.messaging().finish_publishing()).await;
+                Box::pin(self.shared.messaging().finish_publishing(self.session.client.id)).await;
             }
             next += answered;
             window = if answered < collected { window.narrowed(answered) } else { window.widened() };
@@ -100,7 +100,7 @@ impl Pipeline<'_, '_> {
             if answered == collected && !matches!(end, BatchEnd::Bound) {
                 let (count, flow) = self.pass_batch_end(end, next, &mut deadline).await?;
                 if std::mem::take(&mut self.session.awaits_receipts) {
-                    Box::pin(self.shared.messaging().finish_publishing()).await;
+                    Box::pin(self.shared.messaging().finish_publishing(self.session.client.id)).await;
                 }
                 if flow == Flow::Close {
                     return Ok(Flow::Close);

@@ -203,7 +203,8 @@ impl Messaging<'_> {
 
     /// Publishes a notification to this node's subscribers.
     pub(crate) fn publish_notification(&self, channel: &[u8], message: &[u8]) {
-        if self.subscriptions.deliver(ChannelKind::Plain, channel, message).is_err() {
+        let ledger = self.local.control.replicas.ledger();
+        if self.subscriptions.deliver(ChannelKind::Plain, channel, message, ledger).is_err() {
             self.subscriptions.metrics.messages_dropped.increment(1);
             self.note_gap("the patterns took too long to match a channel");
         }

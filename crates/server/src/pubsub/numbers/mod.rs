@@ -8,13 +8,17 @@
 //!
 //! | A message is lost because | What prevents a silent loss |
 //! |---|---|
-//! | A link or a relaying server fails, or a queue is full | The next message or tally shows the missing number |
+//! | A link or a relay fails, or a queue or the memory is full | The next message or tally shows the missing number |
 //! | The publishing node dies with messages in its queues | Their publishers get a reply only after the receipts |
 //! | That node has stopped waiting for this one, and has ended since | This node has noticed that it was out of touch |
 //! | The patterns take too long to match | The node with those patterns has a gap |
 //!
 //! So the death of a node closes no subscriber elsewhere. One loss cannot be noticed: a server that is cut off from all
 //! other nodes takes messages from its own clients, and ends before it is reached again.
+//!
+//! A publisher waits only for the peers that may have subscribers for its own messages. The others get the messages
+//! too, since a subscription may be on its way. So that their queues do not overflow, the messages for each peer are
+//! counted in *windows*, and all publishers wait for a peer that has not confirmed its last full window.
 //!
 //! | file | holds |
 //! |---|---|

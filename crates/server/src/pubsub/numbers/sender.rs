@@ -25,6 +25,10 @@ use crate::pubsub::numbers::records::{Receipt, Stamp, Tally};
 const SILENT_TICKS_MAX: u32 = 30;
 /// A peer that has not confirmed all messages gets a tally every so many ticks, and so finds a loss at the end.
 const TALLY_TICKS: u32 = 5;
+/// The size of a window. A larger one fills the queues of a small node, and a smaller one costs more round trips.
+const WINDOW_BYTES: usize = 512 << 10;
+/// What a message counts in a window beside its bytes: about its stamp, its envelope and its entries in the queues.
+const MESSAGE_OVERHEAD_BYTES: usize = 256;
 
 // § A peer that has stood still for so long that nobody waits for it must count as out of touch.
 const _: () = assert!(Relay::INTERVAL.as_millis() * SILENT_TICKS_MAX as u128 > STANDSTILL_MAX.as_millis());
@@ -39,9 +43,11 @@ pub struct SentNumbers {
 /// A message is for all peers, with these exceptions.
 #[derive(Debug, Clone)]
 pub struct Addressees {
+    /// The id of the client that waits for the receipts, if any does.
+    pub publisher: Option<u64>,
     /// The servers that are not sent the message, because they do not serve its shard channel.
     pub skipped: Vec<NodeId>,
-    /// The peers that nobody waits for, because they are known to have no subscriber for the message.
+    /// The peers that are known to have no subscriber for the message. They are awaited only after a full window.
     pub uninterested: Vec<NodeId>,
 }
 
@@ -64,8 +70,11 @@ struct Sequence {
 struct Peer {
     /// Publishers wait only for a peer that has been sending receipts. One that is still starting has no subscribers.
     is_answering: bool,
-    /// The last message that its subscribers may be due.
-    due: u64,
+    /// By client id, the last message whose receipt that publisher needs. Confirmed messages are removed.
+    dues: SortedMap<u64, u64>,
+    /// The bytes in the current window, and the number of the message that filled the previous one.
+    window_bytes: usize,
+    window_end: u64,
     /// The numbers in the last tally and in the last receipt.
     tallied: u64,
     confirmed: u64,
@@ -91,11 +100,16 @@ impl Default for SentNumbers {
 impl SentNumbers {
     pub fn take_receipt(&self, receipt: Receipt) {
         let mut sequence = self.sequence.lock();
+        let is_complete = receipt.number == sequence.number;
         if receipt.sequence == sequence.id
             && let Some(peer) = sequence.peers.get_mut(&receipt.from)
         {
             peer.is_answering = true;
             peer.confirmed = peer.confirmed.max(receipt.number);
+            peer.dues.retain(|_, due| *due > receipt.number);
+            if is_complete {
+                peer.window_bytes = 0;
+            }
             peer.silent_ticks = 0;
             self.progress.send_replace(());
         }
@@ -128,16 +142,21 @@ impl Messaging<'_> {
         }
     }
 
-    /// § Call this before a publisher gets its reply. It waits until this node's messages so far have been delivered
-    /// on the peers, so that its death cannot lose them. Cancel-safe.
-    pub(crate) async fn await_receipts(&self) {
+    /// § Call this before the client with the id `publisher` gets its reply. It waits until that client's messages have
+    /// been delivered on the peers, so that this node's death cannot lose them. Cancel-safe.
+    pub(crate) async fn await_receipts(&self, publisher: u64) {
         let SentNumbers { sequence, progress } = self.sent_numbers;
         let mut changes = progress.subscribe();
         while sequence.lock().held.is_some() {
             changes.changed().await.expect("the sender is in `self`");
         }
-        let number = sequence.lock().ask_for_receipts(&self.local.control);
-        while sequence.lock().peers.values().any(|peer| peer.owes(number)) {
+        let number = sequence.lock().ask_for_receipts(publisher, &self.local.control);
+        while sequence
+            .lock()
+            .peers
+            .values()
+            .any(|peer| peer.owed(publisher).is_some_and(|due| peer.confirmed < due.min(number)))
+        {
             changes.changed().await.expect("the sender is in `self`");
         }
     }
@@ -190,9 +209,12 @@ impl Sequence {
         let is_for = |node| !addressees.skipped.contains(&node);
         self.skip(&addressees.skipped, control);
         let stamp = self.draw(now);
-        for (node, peer) in &mut self.peers {
-            if is_for(*node) && !addressees.uninterested.contains(node) {
-                peer.due = stamp.number;
+        let bytes = MESSAGE_OVERHEAD_BYTES + parts.iter().map(|part| part.len()).sum::<usize>();
+        for (node, peer) in self.peers.iter_mut().filter(|(node, _)| is_for(**node)) {
+            peer.add_to_window(stamp.number, bytes);
+            let is_awaited = peer.confirmed < peer.window_end || !addressees.uninterested.contains(node);
+            if is_awaited && let Some(publisher) = addressees.publisher {
+                peer.dues.insert(publisher, stamp.number);
             }
         }
         let head = stamp.encode();
@@ -226,8 +248,8 @@ impl Sequence {
     }
 
     /// Returns the number of the last message.
-    fn ask_for_receipts(&mut self, control: &ControlPlane) -> u64 {
-        let unasked = self.peers.iter().filter(|(_, peer)| peer.owes(self.number) && peer.tallied < peer.due);
+    fn ask_for_receipts(&mut self, publisher: u64, control: &ControlPlane) -> u64 {
+        let unasked = self.peers.iter().filter(|(_, peer)| peer.owed(publisher).is_some_and(|due| peer.tallied < due));
         for node in unasked.map(|(node, _)| *node).collect::<Vec<_>>() {
             self.send_tally(node, control);
         }
@@ -246,9 +268,17 @@ impl Sequence {
 }
 
 impl Peer {
-    /// Whether the publisher of the messages up to `number` has to wait for this peer.
-    fn owes(&self, number: u64) -> bool {
-        self.is_answering && self.confirmed < self.due.min(number)
+    /// The message whose receipt the client with the id `publisher` has to wait for.
+    fn owed(&self, publisher: u64) -> Option<u64> {
+        self.dues.get(&publisher).copied().filter(|_| self.is_answering)
+    }
+
+    fn add_to_window(&mut self, number: u64, bytes: usize) {
+        self.window_bytes += bytes;
+        if self.window_bytes >= WINDOW_BYTES {
+            self.window_bytes = 0;
+            self.window_end = number;
+        }
     }
 
     /// Returns whether a tally is to be sent. `number` is that of the last message.
@@ -257,7 +287,10 @@ impl Peer {
             return false;
         }
         self.silent_ticks = self.silent_ticks.saturating_add(1);
-        self.is_answering &= self.silent_ticks <= SILENT_TICKS_MAX;
+        if self.silent_ticks > SILENT_TICKS_MAX {
+            self.is_answering = false;
+            self.dues.clear();
+        }
         !self.is_answering || self.silent_ticks.is_multiple_of(TALLY_TICKS)
     }
 }
