@@ -147,6 +147,8 @@ features! {
         ClockOffsets,
         /// The condition of HEXPIRE and its kin behind the fields or repeated, and NX or XX behind a comparison of SET.
         OptionOrders,
+        /// XGROUP lowers ENTRIESREAD to the number of entries that were ever added.
+        BoundedEntriesRead,
         /// A cluster claims a lone node that runs at the address of a missing member.
         Claims,
         /// A cluster tells its default groups from groups that were asked for, and a joining node gets its mode.

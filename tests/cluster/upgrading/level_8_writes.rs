@@ -1,4 +1,4 @@
-//! The orders of options that release 0.7 refuses, during an upgrade from that release.
+//! The writes that release 0.7 refuses or applies differently, during an upgrade from that release.
 
 use crate::harness::builds::{Build, start_as, start_cluster, wait_for_latest_level};
 use crate::harness::requests::read;
@@ -64,4 +64,21 @@ fn new_orders_of_options_are_refused_beside_release_0_7_and_its_log_replays_as_i
     }
     run_all(&cluster, &tags[0], NEW_WRITES);
     assert_eq!(contents(&cluster, &tags[0]), ["new new", "4100000000 4200000000 -2 -2 4000000000"]);
+}
+
+#[test]
+#[ignore = "long"]
+fn entries_read_is_bounded_only_in_the_entries_of_level_8() {
+    let writes = ["XADD @ 1 f v", "XGROUP CREATE @ a 0 ENTRIESREAD 9", "XGROUP CREATE @ b 0", "XGROUP SETID @ b 0 ENTRIESREAD 9"];
+    let mut cluster = start_cluster(&[Build::Current, Build::Release07]);
+    run_all(&cluster, "old", &writes);
+    cluster.nodes.iter_mut().for_each(Node::kill);
+    cluster.nodes.iter_mut().for_each(|node| start_as(node, Build::Current));
+    cluster.wait_ready();
+    wait_for_latest_level(&cluster);
+    run_all(&cluster, "new", &writes);
+    for (key, expected) in [("old", "entries-read 9"), ("new", "entries-read 1")] {
+        let groups = read(&cluster, &mut cluster.client(), &["XINFO", "GROUPS", key]).text();
+        assert_eq!(groups.matches(expected).count(), 2, "{key}: {groups}");
+    }
 }

@@ -23,20 +23,22 @@ pub enum HashError {
     ExpireFieldCountNotPositive,
     #[error("ERR The `numfields` parameter must match the number of arguments")]
     FieldCountMismatch,
+    #[error("ERR FIELDS requires at least numfields and one field argument")]
+    ExpireFieldsCutOff,
     #[error("ERR FIELDS keyword specified multiple times")]
     FieldsRepeated,
     #[error("ERR Multiple condition flags specified")]
     SeveralExpireConditions,
-
-    // HGETEX and HSETEX.
     #[error("ERR unknown argument: {0}")]
     UnknownArgument(String),
-    #[error("ERR invalid number of fields")]
-    InvalidFieldCount,
     #[error("ERR wrong number of arguments")]
     TooFewFields,
     #[error("ERR missing FIELDS argument")]
     NoFields,
+
+    // HGETEX and HSETEX.
+    #[error("ERR invalid number of fields")]
+    InvalidFieldCount,
     #[error("ERR missing expire time")]
     NoExpireTime,
     #[error("ERR Only one of EX, PX, EXAT, PXAT or {0} arguments can be specified")]

@@ -59,6 +59,7 @@ const CASES: &[Cases] = &[
         "XINFO STREAM $key FULL",
         "XGROUP CREATE $key $group $group_id ENTRIESREAD $entries_read",
         "XGROUP SETID $key $group $group_id ENTRIESREAD $entries_read",
+        "DEL $key ; XADD $same 1 a 1 ; XADD $same 2 a 2 ; XGROUP CREATE $same $group $group_id ENTRIESREAD <1..2>",
     ])
     .compared(described)
     .since(&[Redis(7, 4)]),
@@ -98,7 +99,8 @@ const POOLS: &[Pool] = &[
     ("group", &["g", "g", "g", "g", "streams"]),
     ("consumer", &["alice", "alice", "bob", "", "STREAMS"]),
     ("group_id", &["0", "0", "$", "$id", "-"]),
-    ("entries_read", &["<-2..10>"]),
+    // Redis 7.4 keeps a count above the entries that were added. `option_orders.txt` compares those with Redis 8.8.
+    ("entries_read", &["<-2..0>"]),
     ("read_id", &["0", "$id", "$id", "$", ">"]),
     ("group_read_id", &[">", ">", "0", "0", "$id", "$", "+"]),
     ("read_option", &["$count_option", "$count_option", "NOACK"]),

@@ -10,7 +10,7 @@ use kvorum_runtime::feature::Feature;
 
 use crate::errors::{HashError, WireError};
 use crate::families::hash::read::find;
-use crate::parse::{Argv, ExpireUnit, parse_integer};
+use crate::parse::{Argv, ExpireUnit, Keyword, parse_integer};
 use crate::spec::{Db, DbMut, commands};
 
 // Changing an expiry copies the field's value, so a write is long if it names more than a few fields.
@@ -151,15 +151,14 @@ impl Condition {
 }
 
 impl<'a> ExpireOptions<'a> {
-    /// Takes the condition and the list of fields in any order, as Redis 8.8 does. A wrong count or an unknown word
-    /// gets the error of Redis 7.4, the version that Kvorum announces.
+    /// Takes the condition and the list of fields in any order, as Redis 8.8 does.
     fn parse(mut args: Argv<'a>) -> Result<Self, WireError> {
         let mut names = None;
         let mut condition = None;
         let mut is_reordered = false;
         let mut has_conflict = false;
-        while let Some(keyword) = args.keyword() {
-            let given = match keyword.as_bytes() {
+        while let Some(word) = args.next() {
+            let given = match Keyword::new(word).as_bytes() {
                 b"nx" => Condition::HasNone,
                 b"xx" => Condition::HasOne,
                 b"gt" => Condition::IsLater,
@@ -169,13 +168,12 @@ impl<'a> ExpireOptions<'a> {
                     names = Some(take_names(&mut args)?);
                     continue;
                 }
-                _ if names.is_some() => return Err(HashError::FieldCountMismatch.into()),
-                _ => return Err(HashError::FieldsMissing.into()),
+                _ => return Err(HashError::UnknownArgument(WireError::echo(word)).into()),
             };
             is_reordered |= names.is_some() || condition.is_some();
             has_conflict |= condition.replace(given).is_some_and(|earlier| earlier != given);
         }
-        let names = names.ok_or(HashError::FieldsMissing)?;
+        let names = names.ok_or(HashError::NoFields)?;
         if has_conflict {
             return Err(HashError::SeveralExpireConditions.into());
         }
@@ -185,13 +183,13 @@ impl<'a> ExpireOptions<'a> {
 
 /// Takes a count and so many names.
 fn take_names<'a>(args: &mut Argv<'a>) -> Result<Take<Argv<'a>>, WireError> {
-    let count = parse_integer(args.word()?).and_then(|count| usize::try_from(count).ok()).filter(|count| *count > 0);
-    let count = count.ok_or(HashError::ExpireFieldCountNotPositive)?;
-    if count > args.len() {
-        return Err(HashError::FieldCountMismatch.into());
+    if args.len() < 2 {
+        return Err(HashError::ExpireFieldsCutOff.into());
     }
+    let count = parse_integer(args.word()?).and_then(|count| i32::try_from(count).ok()).filter(|count| *count > 0);
+    let count = count.ok_or(HashError::ExpireFieldCountNotPositive)? as usize;
     let names = args.clone().take(count);
-    args.nth(count - 1);
+    args.nth(count - 1).ok_or(HashError::TooFewFields)?;
     Ok(names)
 }
 

@@ -3,6 +3,7 @@
 use kvorum_keyspace::Event;
 use kvorum_keyspace::types::stream::{ConsumerGroup, Stream, StreamId};
 use kvorum_protocol::Reply;
+use kvorum_runtime::feature::Feature;
 
 use crate::errors::{StreamError, WireError};
 use crate::families::stream::ids::{parse_id, parse_id_or_extreme};
@@ -38,6 +39,7 @@ fn create(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Resu
             _ => return Err(malformed()),
         }
     }
+    let entries_read = bounded(entries_read, db);
     db.update(key, |stream: &mut Stream| {
         if !may_create && !stream.exists() {
             return Err(StreamError::GroupWithoutKey.into());
@@ -46,7 +48,7 @@ fn create(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Resu
         }
         let figures = stream.figures();
         let last_id = if id == b"$" { figures.last_id } else { parse_id(id)? };
-        stream.create_group(name, last_id, entries_read).ok_or(StreamError::GroupExists)?;
+        stream.create_group(name, last_id, entries_read(figures.entries_added)).ok_or(StreamError::GroupExists)?;
         stream.set_figures(figures);
         Ok(())
     })?;
@@ -65,13 +67,14 @@ fn setid(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Resul
         }
         entries_read = parse_entries_read(&mut args)?;
     }
+    let entries_read = bounded(entries_read, db);
     db.update(key, |stream: &mut Stream| {
         let (mut group, figures) = (existing_group(stream, key, name)?, stream.figures());
         if option_words > SETID_OPTION_WORDS_MAX {
             return Err(malformed());
         }
         group.last_id = if id == b"$" { figures.last_id } else { parse_id_or_extreme(id)? };
-        group.entries_read = entries_read;
+        group.entries_read = entries_read(figures.entries_added);
         stream.set_group(name, &group);
         Ok(())
     })?;
@@ -132,6 +135,13 @@ fn parse_entries_read(args: &mut Argv<'_>) -> Result<Option<i64>, WireError> {
         -1 => Ok(None),
         count => Ok(Some(count)),
     }
+}
+
+/// Gives the count to store, from the number of entries that were ever added. A group cannot have read more than those.
+/// § Release 0.7 stores the count as it is given.
+fn bounded(entries_read: Option<i64>, db: &DbMut<'_, '_>) -> impl Fn(i64) -> Option<i64> + use<> {
+    let is_bounded = db.require_level(Feature::BoundedEntriesRead.level()).is_ok();
+    move |entries_added| entries_read.map(|count| if is_bounded { count.min(entries_added) } else { count })
 }
 
 fn work_on_group(stream: &Stream, name: &[u8]) -> usize {
