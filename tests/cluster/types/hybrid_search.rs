@@ -72,6 +72,30 @@ fn a_scores_name_may_stand_among_the_counted_words_or_behind_them() {
 }
 
 #[test]
+fn a_filter_behind_the_vector_scores_name_restricts_the_vector_side_unless_it_is_a_stage() {
+    let cluster = Cluster::start(1, PLAIN);
+    let client = &mut connect(&cluster.nodes[0]);
+    check(
+        client,
+        &[
+            (&format!("FT.CREATE i SCHEMA t TEXT v VECTOR FLAT 6 {VECTOR}"), "OK"),
+            ("HSET a t dog v c ; HSET b t bird v b ; HSET c t cat v a", "2 ; 2 ; 2"),
+        ],
+    );
+    for forms in [
+        ["YIELD_SCORE_AS near FILTER 1 bird", "FILTER 1 bird YIELD_SCORE_AS near"],
+        ["YIELD_SCORE_AS near FILTER 3 bird POLICY ADHOC", "FILTER 3 bird POLICY ADHOC YIELD_SCORE_AS near"],
+        ["YIELD_SCORE_AS near FILTER bird COMBINE RRF 0", "FILTER bird YIELD_SCORE_AS near COMBINE RRF 0"],
+        ["YIELD_SCORE_AS near FILTER exists(@near)", "YIELD_SCORE_AS near COMBINE RRF 0 FILTER exists(@near)"],
+    ] {
+        let [behind, usual] =
+            forms.map(|form| say(client, &format!("FT.HYBRID i SEARCH dog VSIM @v $v KNN 2 K 1 {form} PARAMS 2 v a")));
+        assert!(behind.contains(" near "), "{forms:?}: {behind}");
+        assert_eq!(without_time(&behind), without_time(&usual), "{forms:?}");
+    }
+}
+
+#[test]
 fn a_document_of_chunks_is_found_once_also_after_a_restart() {
     let mut cluster = Cluster::start(1, PLAIN);
     let create = format!("FT.CREATE i ON JSON SCHEMA $.g AS g TAG $.chunks[*].v AS v VECTOR SVS-VAMANA 6 {VECTOR}");

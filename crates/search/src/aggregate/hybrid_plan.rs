@@ -127,6 +127,9 @@ impl<'a, 'w> VectorSide<'a, 'w> {
             side.method = Some((method, attributes));
             side.score_name = counted_score_name(attributes)?;
         }
+        if is_name_before_filter(arguments.0) {
+            read_score_name(arguments, &mut side.score_name)?;
+        }
         if arguments.accept("FILTER") {
             if arguments.0.first().is_some_and(|word| parse::<usize>(word).is_some()) {
                 let mut counted = Arguments(arguments.counted("FILTER")?);
@@ -275,6 +278,15 @@ fn read_score_name(arguments: &mut Arguments<'_, '_>, name: &mut Option<Bytes>) 
         Some(_) => Err(bad("YIELD_SCORE_AS", "It may be given only once in a clause")),
         None => Ok(()),
     }
+}
+
+/// Whether the words begin with `YIELD_SCORE_AS name` and then the vector side's `FILTER`, as in Redis's manual. Redis
+/// itself takes a `FILTER` behind the name for a stage, so only one that cannot be a stage belongs to the vector side:
+/// it has a count, or `COMBINE` follows it.
+fn is_name_before_filter(words: &[&[u8]]) -> bool {
+    let [option, _, filter, first, next, ..] = words else { return false };
+    let is_no_stage = parse::<usize>(first).is_some() || keyword(next) == "COMBINE";
+    keyword(option) == "YIELD_SCORE_AS" && keyword(filter) == "FILTER" && is_no_stage
 }
 
 fn score_name(name: &[u8]) -> Result<Bytes, SearchError> {
