@@ -441,6 +441,8 @@ pub fn example() -> ClusterStatus {
         stalled_seconds: None,
         lost_entries: false,
         evicted_keys: None,
+        evicting: false,
+        applied_index: None,
     };
     let group = |number, leader: Option<u32>, slot_count, slot_ranges| GroupStatus {
         id: number,

@@ -29,8 +29,7 @@ fn ci_an_import_into_a_cache_says_how_many_keys_were_evicted() {
         let (_, line) = report.split_once("The cluster was full, and evicted ").expect(&report);
         let evicted: usize = line.split(' ').next().unwrap().replace(',', "").parse().unwrap();
         let kept: usize = cluster.nodes.iter().map(|node| say(node, "DBSIZE").parse::<usize>().unwrap()).sum();
-        // On a busy machine, a leader may evict its last few keys after the import has ended.
-        assert!((KEY_COUNT - KEY_COUNT / 50..=KEY_COUNT).contains(&(evicted + kept)), "{kept} are kept. {report}");
+        assert_eq!(evicted + kept, KEY_COUNT, "{kept} are kept. {report}");
         cluster.nodes.iter().for_each(|node| assert_eq!(say(node, "FLUSHALL"), "OK"));
     }
 }

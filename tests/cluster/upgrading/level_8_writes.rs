@@ -69,7 +69,12 @@ fn new_orders_of_options_are_refused_beside_release_0_7_and_its_log_replays_as_i
 #[test]
 #[ignore = "long"]
 fn entries_read_is_bounded_only_in_the_entries_of_level_8() {
-    let writes = ["XADD @ 1 f v", "XGROUP CREATE @ a 0 ENTRIESREAD 9", "XGROUP CREATE @ b 0", "XGROUP SETID @ b 0 ENTRIESREAD 9"];
+    let writes = [
+        "XADD @ 1 f v",
+        "XGROUP CREATE @ a 0 ENTRIESREAD 9",
+        "XGROUP CREATE @ b 0",
+        "XGROUP SETID @ b 0 ENTRIESREAD 9",
+    ];
     let mut cluster = start_cluster(&[Build::Current, Build::Release07]);
     run_all(&cluster, "old", &writes);
     cluster.nodes.iter_mut().for_each(Node::kill);

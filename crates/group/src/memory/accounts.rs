@@ -73,6 +73,8 @@ pub struct Account {
     pub coldness: Mutex<Option<f32>>,
     /// Wakes the proposer of a led group when some node is under memory pressure.
     pub pressed: Notify,
+    /// Each chunk of evictions holds a clone, so the token is shared while victims are picked and not yet removed.
+    pub(crate) eviction_token: Arc<()>,
 }
 
 #[derive(Debug)]
@@ -338,9 +340,16 @@ impl MemoryAccounts {
     pub fn open_account(&self, state: Arc<GroupState>, leads: watch::Receiver<bool>) -> Arc<Account> {
         let is_replaying = AtomicBool::new(!state.has_replayed());
         let (group, turnover) = (state.id, state.keyspace.turnover());
-        let (wanted_bytes, coldness, pressed) = (AtomicU64::new(0), Mutex::new(None), Notify::new());
-        let is_nearly_full = AtomicBool::new(false);
-        let account = Arc::new(Account { state, leads, is_replaying, is_nearly_full, wanted_bytes, coldness, pressed });
+        let account = Arc::new(Account {
+            state,
+            leads,
+            is_replaying,
+            is_nearly_full: AtomicBool::new(false),
+            wanted_bytes: AtomicU64::new(0),
+            coldness: Mutex::new(None),
+            pressed: Notify::new(),
+            eviction_token: Arc::default(),
+        });
         self.books.lock().accounts.insert(group, (account.clone(), turnover));
         self.refresh();
         account

@@ -30,14 +30,14 @@ pub struct Evictions {
     pub chunk: Option<Chunk>,
     /// The victims' current size, with their share of the search indexes.
     pub bytes: u64,
-    victims: Vec<KeyAddress>,
+    victims: Box<[KeyAddress]>,
 }
 
 #[derive(Debug)]
 struct InFlight {
     /// The bytes that the entry's writes may add, less the size of its victims.
     growth_bytes: i64,
-    victims: Vec<KeyAddress>,
+    victims: Box<[KeyAddress]>,
 }
 
 impl Evictor {
@@ -72,6 +72,7 @@ impl Evictor {
         // `policy()` returns a policy only if the cluster's feature level allows its eviction op.
         let level = self.memory.level();
         let mut chunk = Chunk::at_level(Protocol::Resp2, level);
+        chunk.eviction_token = Some(self.account.eviction_token.clone());
         for victim in &victims {
             let code = eviction_code(policy, &list, victim.address.database, level);
             chunk.database = victim.address.database;

@@ -86,6 +86,8 @@ pub struct Chunk {
     pub(crate) follows_links: bool,
     /// A ride-along read may take long under its locks.
     pub(crate) has_long_read: bool,
+    /// A chunk of evictions holds `Account::eviction_token` until it is applied or given up.
+    pub(crate) eviction_token: Option<Arc<()>>,
     /// Bytes held by ride-along reads, or by `requests`.
     read_bytes: usize,
     /// Transactions and scripts that the proposer has yet to evaluate. A chunk has these instead of items.
@@ -208,6 +210,7 @@ impl Chunk {
             is_whole: false,
             follows_links: false,
             has_long_read: false,
+            eviction_token: None,
             read_bytes: 0,
             requests: None,
             follows: None,

@@ -179,6 +179,11 @@ impl Group {
         (limit_bytes > 0 || is_nearly_full) && bytes().is_some_and(is_refused)
     }
 
+    /// Whether the group will evict keys even if nothing more is written to it, as far as this node knows.
+    pub fn is_evicting(&self) -> bool {
+        self.memory.demand(self.id(), 0).is_pressed || Arc::strong_count(&self.account.eviction_token) > 1
+    }
+
     /// Whether a snapshot is being installed. The data is then cleared or partial, whatever the applied index says.
     #[cfg(debug_assertions)]
     pub fn is_installing(&self) -> bool {

@@ -104,7 +104,7 @@ ask_kinds! {
     FarPeer = 112, level 6;
     /// Report how the receiver's data divides by `evict-only`. The body is empty; see `reports/cache_sizes.rs`.
     CacheUse = 113, level 7;
-    /// Report how many keys each of the receiver's replicas has evicted. The body is empty.
+    /// Report how far each of the receiver's replicas is with its evictions. The body is empty.
     Evictions = 114, level 8;
     /// A step of a move from a group whose clock has an offset; see `move_calls.rs`.
     OffsetMove = 130, level 8;

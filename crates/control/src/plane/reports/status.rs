@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::future::join_all;
+use kvorum_group::Group;
 use kvorum_raft::{Ask, MembershipStatus};
 use kvorum_runtime::collections::{CollectTree, SortedMap};
 use kvorum_topology::{
@@ -12,9 +13,18 @@ use kvorum_topology::{
     ReplicaId, ReplicaStatus, Topology,
 };
 use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
 
 use crate::plane::reports::handle::Reports;
 use crate::plane::reports::led_groups::{ANSWER_WAIT_MAX, LedGroup};
+
+/// One replica's part of the answer to [`Ask::Evictions`].
+#[derive(Debug, Serialize, Deserialize)]
+pub(in crate::plane) struct EvictionProgress {
+    applied_index: u64,
+    is_evicting: bool,
+    evicted_keys: u64,
+}
 
 impl Reports {
     /// The cluster as this node sees it, with the leaders' own figures.
@@ -99,8 +109,14 @@ impl Reports {
         NodeMemory { max_bytes: bounds.min().unwrap_or(0), ..memory }
     }
 
-    pub(in crate::plane) fn own_evictions(&self) -> Vec<(ReplicaId, u64)> {
-        self.replicas.groups().iter().map(|group| (group.replica(), group.keyspace().counters().evicted)).collect()
+    pub(in crate::plane) fn own_evictions(&self) -> Vec<(ReplicaId, EvictionProgress)> {
+        // § The figures are read in this order, so that each covers at least the entries that the one before covers.
+        let progress = |group: &Group| EvictionProgress {
+            applied_index: group.applied_index(),
+            is_evicting: group.is_evicting(),
+            evicted_keys: group.keyspace().counters().evicted,
+        };
+        self.replicas.groups().iter().map(|group| (group.replica(), progress(group))).collect()
     }
 
     pub(in crate::plane) fn own_condition(&self) -> NodeCondition {
@@ -176,7 +192,7 @@ impl Reports {
         id: GroupId,
         replicas: &BTreeMap<ReplicaId, NodeId>,
         led: Option<&LedGroup>,
-        evictions: &BTreeMap<ReplicaId, u64>,
+        evictions: &BTreeMap<ReplicaId, EvictionProgress>,
     ) -> GroupStatus {
         // A node with no replica of the group is not told when its leader loses the quorum, so it counts connections.
         let reachable = self.peers.reachable();
@@ -211,7 +227,9 @@ impl Reports {
                     lag_entries: led.filter(|_| is_led).and_then(|led| led.lag.get(replica).copied()),
                     stalled_seconds: known.stalls.get(replica).map(|stall| stall.seconds),
                     lost_entries: known.stalls.get(replica).is_some_and(|stall| stall.lost_entries),
-                    evicted_keys: evictions.get(replica).copied(),
+                    evicted_keys: evictions.get(replica).map(|progress| progress.evicted_keys),
+                    evicting: evictions.get(replica).is_some_and(|progress| progress.is_evicting),
+                    applied_index: evictions.get(replica).map(|progress| progress.applied_index),
                 })
                 .collect(),
             slot_count: slot_ranges.iter().map(|(first, last)| u32::from(last - first) + 1).sum(),
