@@ -17,11 +17,13 @@ def connect() -> RedisCluster:
 def main() -> None:
     input()
     lister, counter, scanner, flusher = clients = [connect() for _ in range(4)]
-    # The lister has a connection to each master. The other clients stay idle.
+    # The lister and the flusher have a connection to each master, which is more masters than they have retries. The
+    # other clients stay idle.
     for key in KEYS:
         lister.set(key, "value")
-    assert all(len(client.get_primaries()) == 2 for client in clients)
-    print("they know two masters", flush=True)
+        flusher.get(key)
+    assert all(len(client.get_primaries()) == 4 for client in clients)
+    print("they know four masters", flush=True)
 
     input()
     assert sorted(lister.keys(target_nodes=RedisCluster.PRIMARIES)) == sorted(KEYS)

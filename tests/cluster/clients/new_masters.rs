@@ -2,7 +2,7 @@
 
 use crate::harness::membership::take_leadership;
 use crate::harness::queries::{say, wait_for_reply, wait_ready};
-use crate::harness::{Cluster, Connection, LIMIT, eventually};
+use crate::harness::{Cluster, Connection, LIMIT, Node, eventually};
 
 const COMMANDS: [&[&str]; 5] = [&["KEYS", "*"], &["DBSIZE"], &["SCAN", "0"], &["FLUSHDB"], &["FLUSHALL"]];
 
@@ -40,4 +40,29 @@ fn a_connection_from_before_a_master_returned_is_told_once_to_reload_its_map() {
         assert!(asks_for_reload(connection, words), "{words:?}");
         assert!(!asks_for_reload(connection, words), "{words:?}");
     }
+}
+
+#[test]
+#[ignore = "long"]
+fn after_one_master_has_refused_a_client_the_others_let_one_command_pass() {
+    let mut cluster = Cluster::start(3, &[]);
+    cluster.nodes.iter().for_each(wait_ready);
+    assert_eq!(cluster.nodes[2].stop(), Some(0));
+    let port = cluster.nodes[2].port.to_string();
+    let shows_third = |node: &Node| say(node, "CLUSTER SLOTS").split(' ').any(|word| word == port);
+    eventually(LIMIT, || "the maps lack the node".to_owned(), || !cluster.nodes[..2].iter().any(shows_third));
+    let [mut first, mut second, mut of_another_client] = [0, 1, 1].map(|node| {
+        let mut connection = cluster.nodes[node].connect();
+        assert_eq!(connection.call(&["PING"]).unwrap().text(), "PONG");
+        connection
+    });
+
+    cluster.nodes[2].start();
+    wait_ready(&cluster.nodes[2]);
+    take_leadership(&cluster.nodes[2]);
+    eventually(LIMIT, || "the maps have the node".to_owned(), || cluster.nodes[..2].iter().all(shows_third));
+    cluster.nodes[..2].iter().for_each(|node| wait_for_reply(node, "DBSIZE", "0"));
+    assert!(asks_for_reload(&mut first, &["DBSIZE"]));
+    assert!(!asks_for_reload(&mut second, &["DBSIZE"]));
+    assert!(asks_for_reload(&mut of_another_client, &["DBSIZE"]));
 }

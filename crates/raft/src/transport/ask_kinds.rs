@@ -106,6 +106,8 @@ ask_kinds! {
     CacheUse = 113, level 7;
     /// Report how far each of the receiver's replicas is with its evictions. The body is empty.
     Evictions = 114, level 8;
+    /// The body is postcard of the IP address of a client that is told to reload its slot map; see `map_reloads.rs`.
+    MapReload = 115, level 8;
     /// A step of a move from a group whose clock has an offset; see `move_calls.rs`.
     OffsetMove = 130, level 8;
 }

@@ -36,7 +36,7 @@ pub async fn keys(args: &Args<'_>, context: &mut CommandContext<'_>) {
     let found = if context.shared.config.cluster_enabled {
         let limits = context.shared.reply_limits();
         let found = read_whole(limits.local, |groups| find_keys(filter, groups, protocol, &limits)).await;
-        context.session.known_masters.check(limits.local).and(found)
+        context.session.check_known_masters(limits.local).await.and(found)
     } else {
         across::find_keys(&context.shared.executor(), context.session, filter).await
     };
@@ -123,7 +123,7 @@ pub async fn database_size(context: &mut CommandContext<'_>) {
     let database = context.session.database;
     let counted = if context.shared.config.cluster_enabled {
         let counted = read_whole(&context.shared.local, |groups| count_keys(groups, database)).await;
-        context.session.known_masters.check(&context.shared.local).and(counted)
+        context.session.check_known_masters(&context.shared.local).await.and(counted)
     } else {
         across::count_keys(&context.shared.executor(), context.session)
             .await
@@ -268,7 +268,7 @@ async fn flush_led(local: &LocalNode, database: Option<u8>, session: &mut Sessio
             return refused(error);
         }
         if emptied.is_empty() {
-            if let Err(error) = session.known_masters.check(local) {
+            if let Err(error) = session.check_known_masters(local).await {
                 return Flush::Refused(error);
             }
             departed = groups.iter().map(|group| (group.id(), group.departures())).collect_tree();

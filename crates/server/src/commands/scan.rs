@@ -68,7 +68,7 @@ pub async fn scan(args: &Args<'_>, context: &mut CommandContext<'_>) {
             let slice = read_all(local, |groups| collect(&options, &context.shared.scan_marks, groups)).await;
             // From then on, the cursor's mark notices a group that leaves.
             if options.cursor == 0 {
-                context.session.known_masters.check(local)?;
+                context.session.check_known_masters(local).await?;
             }
             slice
         } else {

@@ -7,10 +7,13 @@
 //! § So these commands fail once on each connection that is older than another node's becoming a master, unless the
 //! connection has read the map since. Every master does this, because an idle client may have kept only one connection.
 //! A client that has kept none cannot be told from a client with the present map.
+//!
+//! One refusal is enough, so the other masters let the client's retry pass; see `control/plane/peers/map_reloads.rs`.
 
 use kvorum_command::WireError;
 
 use crate::local_node::LocalNode;
+use crate::session::state::Session;
 
 /// The value of `Routes::new_master_count` that the client is assumed to know of.
 #[derive(Debug, Default)]
@@ -21,10 +24,20 @@ impl KnownMasters {
     pub fn now(local: &LocalNode) -> Self {
         Self(local.control.routes.new_master_count())
     }
+}
 
-    /// § Call this after the command has chosen its groups, so that no group leaves for a new master in between.
-    pub fn check(&mut self, local: &LocalNode) -> Result<(), WireError> {
-        let known = std::mem::replace(self, Self::now(local));
-        if known.0 == self.0 { Ok(()) } else { Err(WireError::NewMaster) }
+impl Session {
+    /// § Call this after the command has chosen its groups, so that no group leaves for a new master in between. It
+    /// waits only if it refuses.
+    pub(crate) async fn check_known_masters(&mut self, local: &LocalNode) -> Result<(), WireError> {
+        let known = std::mem::replace(&mut self.known_masters, KnownMasters::now(local));
+        let address = self.client.addr.ip();
+        // § Any connection uses up the pass, so that none is left for another client at the same address.
+        let has_reloaded = local.control.peers.take_map_reload(address);
+        if has_reloaded || known.0 == self.known_masters.0 {
+            return Ok(());
+        }
+        Box::pin(local.control.peers.announce_map_reload(address)).await;
+        Err(WireError::NewMaster)
     }
 }

@@ -13,6 +13,7 @@ use parking_lot::Mutex;
 
 use crate::bootstrap::Caller;
 use crate::plane::peers::discovered_peers::Hearsay;
+use crate::plane::peers::map_reloads::MapReloads;
 use crate::plane::peers::outages::Attendance;
 use crate::plane::peers::relaying::Relays;
 use crate::plane::peers::server_questions::ServerQuestions;
@@ -42,6 +43,7 @@ pub struct Peers {
     /// The highest feature level that each connected node supports.
     pub(super) levels: Mutex<SortedMap<NodeId, u16>>,
     pub(super) attendances: Mutex<SortedMap<NodeId, Attendance>>,
+    pub(super) map_reloads: MapReloads,
     pub(super) relays: Relays,
     pub(super) server_questions: ServerQuestions,
 }
@@ -58,6 +60,7 @@ impl Peers {
             connected: Mutex::default(),
             levels: Mutex::default(),
             attendances: Mutex::default(),
+            map_reloads: MapReloads::default(),
             relays: Relays::default(),
             server_questions: ServerQuestions::default(),
         }

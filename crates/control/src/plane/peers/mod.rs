@@ -6,12 +6,14 @@
 //! | who is linked to whom, and what peers report | `links`, `news`, `outages` |
 //! | where peers are | `presence`, `discovered_peers`, `peer_ips` |
 //! | records and questions between two proxies | `relaying`, `arrivals` |
+//! | which clients have been told to reload their slot map | `map_reloads` |
 
 mod arrivals;
 mod discovered_peers;
 mod handle;
 mod inbox;
 mod links;
+mod map_reloads;
 mod news;
 mod outages;
 mod peer_ips;
