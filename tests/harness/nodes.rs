@@ -256,6 +256,12 @@ impl Drop for Node {
             assert!(has_test_failed, "{VIOLATION}node {port} has {what}");
             println!("{VIOLATION}node {port} has {what}");
         }
+        if has_test_failed {
+            // Only the log says why a node has closed its subscribers.
+            for line in log.lines().filter(|line| line.contains("subscribers may have missed")).take(TAIL_LINES) {
+                println!("node {port} has logged: {line}");
+            }
+        }
         if has_test_failed && (self.is_plain() || self.program.iter().any(|word| word == "proxy")) {
             // No election explains a MOVED then; see `.ci/noise.py`.
             println!("node {port} redirects no client");
