@@ -1,5 +1,6 @@
 //! Keyspace notifications at proxies and at servers in plain mode, while leaders, slots and settings change.
 
+use std::process::Command;
 use std::time::Duration;
 
 use crate::harness::builds::{Build, start_as, wait_all_ready};
@@ -25,6 +26,8 @@ const GAP_WAIT: Duration = Duration::from_secs(7);
 const UNCOMMITTED_TIME: Duration = Duration::from_millis(300);
 /// Longer than a subscription waits for a silent peer, and shorter than a link outlasts silence.
 const LAG: Duration = Duration::from_millis(1200);
+/// A node begins to store a changed topology within half of this time.
+const NODE_FILE_DELAY: Duration = Duration::from_secs(1);
 const SET_CHANNEL: &str = "__keyevent@0__:set";
 
 #[derive(Debug, Clone, Copy)]
@@ -124,6 +127,25 @@ fn ci_a_proxy_hears_the_writes_that_the_successor_of_a_killed_leader_commits() {
     writers.wait_for_writes(WRITE_COUNT);
     writers.check(&listeners, Order::Kept);
     assert!(listeners[0].is_open(), "{VIOLATION}the proxy has closed its subscriber");
+}
+
+#[test]
+#[ignore = "long"]
+fn the_death_of_a_server_is_no_gap_while_the_others_wait_for_their_node_files() {
+    let (mut cluster, proxy) = start_plain(3, &["--groups", "1"]);
+    let listeners = [proxy.address(), cluster.nodes[0].address()].map(Listener::start);
+    for node in [&cluster.nodes[0], &cluster.nodes[2]] {
+        // A named pipe makes the next write of the node file hang. This fails during a write.
+        let make_pipe = || Command::new("mkfifo").arg(node.directory.join("node.kvn.new")).status().unwrap().success();
+        eventually(WAIT, || "the pipe is made".to_owned(), make_pipe);
+    }
+    // A new proxy changes the topology. No reply shows when the writes have begun.
+    let _other_proxy = start_proxy(&cluster, &[]);
+    std::thread::sleep(NODE_FILE_DELAY);
+    cluster.nodes[1].kill();
+
+    holds_within(2 * GAP_WAIT, || !listeners.iter().all(Listener::is_open));
+    listeners.iter().for_each(assert_no_gap);
 }
 
 /// Pauses the proxy until the server has stopped reporting to it, and sets the key `missed` meanwhile.
