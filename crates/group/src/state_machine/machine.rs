@@ -19,6 +19,10 @@ use crate::state_machine::group_state::{Applied, GroupState};
 use crate::state_machine::live_snapshot;
 use crate::state_machine::snapshot::{GroupSnapshotBuilder, SnapshotStore};
 
+/// A debug build is up to ten times slower, so it yields that much sooner. On a busy machine, a replica that replays
+/// its log would otherwise keep the links on its thread silent until the peers drop them.
+const BUILD_SLOWNESS: usize = if cfg!(debug_assertions) { 10 } else { 1 };
+
 /// An entry with much extra work is *wide* from this size on, at which it can name about 50,000 keys.
 const WIDE_BYTES_MIN: usize = 512 << 10;
 
@@ -115,7 +119,7 @@ impl RaftStateMachine<TypeConfig> for GroupMachine {
             // § An entry that is applied twice would repeat its group-wide ops, which no position guards.
             let last = self.state.applied_id();
             assert!(last.is_none_or(|last| last.index < entry.log_id.index), "{} is not after {last:?}", entry.log_id);
-            if applied >= APPLIED_AT_ONCE {
+            if applied >= APPLIED_AT_ONCE / BUILD_SLOWNESS {
                 tokio::task::yield_now().await;
                 applied = 0;
             }
