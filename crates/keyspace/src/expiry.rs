@@ -76,7 +76,7 @@ impl Keyspace {
         for step in 0..KEY_SLOT_COUNT {
             let key_slot = KeySlot::new(((start + step) % KEY_SLOT_COUNT) as u16).expect("reduced modulo the count");
             *resume = key_slot;
-            if self.cells[key_slot.index()].next_expiry.load(Relaxed) > clock.0 {
+            if !self.may_have_due(key_slot, clock) {
                 continue;
             }
             let mut from = Some(Resume::default());
@@ -91,6 +91,11 @@ impl Keyspace {
         }
     }
 
+    #[inline]
+    pub(super) fn may_have_due(&self, key_slot: KeySlot, time: Timestamp) -> bool {
+        self.cells.get(key_slot).is_some_and(|cell| cell.next_expiry.load(Relaxed) <= time.0)
+    }
+
     fn collect_from(
         &self,
         key_slot: KeySlot,
@@ -99,7 +104,7 @@ impl Keyspace {
         end: usize,
         out: &mut Vec<DueKey>,
     ) -> ControlFlow<Resume> {
-        let cell = &self.cells[key_slot.index()];
+        let cell = self.cells.get_or_make(key_slot);
         let outer = cell.bucket.read();
         // What is not served expires where it is.
         if outer.state != SlotState::Owned {

@@ -35,7 +35,7 @@ impl Keyspace {
     /// How many fields a write to the key at `stamp` has to remove one by one.
     pub fn due_field_count(&self, key: &[u8], database: u8, stamp: Timestamp) -> usize {
         let key_slot = KeySlot::of_key(key);
-        if self.cells[key_slot.index()].next_expiry.load(Relaxed) > stamp.0 {
+        if !self.may_have_due(key_slot, stamp) {
             return 0;
         }
         self.read_owned(key_slot, database, |bucket| bucket.due_field_count(key, stamp)).unwrap_or(0)
@@ -45,7 +45,7 @@ impl Keyspace {
     /// records the event for. A snapshot may be taken between two steps, since a replay takes the remaining ones.
     pub fn thin_due_fields(&self, key: &[u8], database: u8, stamp: Timestamp, position: Position) {
         while self.due_field_count(key, database, stamp) > FIELDS_PER_STEP {
-            let cell = &self.cells[KeySlot::of_key(key).index()];
+            let cell = self.cells.get_or_make(KeySlot::of_key(key));
             let mut bucket = cell.bucket.write();
             if bucket.position >= position || bucket.state != SlotState::Owned {
                 return;

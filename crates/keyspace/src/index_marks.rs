@@ -133,10 +133,14 @@ impl Keyspace {
         prefixes.dedup_by(|longer, shorter| longer.starts_with(shorter));
         let is_on = !prefixes.is_empty();
         let was_on = !std::mem::replace(&mut self.context.index_marks.marked.lock().prefixes, prefixes).is_empty();
-        if is_on != was_on {
-            for cell in &self.cells {
-                cell.bucket.read().hooks.fetch_xor(INDEXED, Relaxed);
-            }
+        if is_on == was_on {
+            return;
+        }
+        // § A bucket that is still vacant at its turn passes the hook on to its cell.
+        for key_slot in KeySlot::all() {
+            self.read(key_slot, |bucket| {
+                if is_on { bucket.hooks.fetch_or(INDEXED, Relaxed) } else { bucket.hooks.fetch_and(!INDEXED, Relaxed) }
+            });
         }
     }
 
@@ -184,9 +188,7 @@ impl Keyspace {
 
     /// Has the indexes read every key again.
     pub fn mark_all_stale(&self) {
-        for cell in &self.cells {
-            cell.bucket.write().mark_stale();
-        }
+        KeySlot::all().for_each(|key_slot| self.read(key_slot, Bucket::mark_stale));
     }
 
     /// No op may be applied until the caller has read the marked keys.
@@ -209,8 +211,8 @@ impl Bucket {
     }
 
     /// § To be called whenever this database's keys are replaced without `before_change`.
-    pub(super) fn mark_stale(&mut self) {
-        if *self.hooks.get_mut() & INDEXED != 0 {
+    pub(super) fn mark_stale(&self) {
+        if self.hooks.load(Relaxed) & INDEXED != 0 {
             let marks = &self.context.index_marks;
             let mut marked = marks.marked.lock();
             marked.stale.insert(self.key_slot);

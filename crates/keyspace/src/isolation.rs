@@ -26,8 +26,8 @@ impl Keyspace {
 
 impl Isolation<'_> {
     fn mark(&self, is_busy: bool) {
-        for key_slot in &self.key_slots {
-            self.keyspace.cells[key_slot.index()].bucket.write().is_busy = is_busy;
+        for cell in self.key_slots.iter().filter_map(|key_slot| self.keyspace.cells.get_for_use(*key_slot)) {
+            cell.bucket.write().is_busy = is_busy;
         }
     }
 }

@@ -5,7 +5,7 @@
 //!
 //! | files | hold |
 //! |---|---|
-//! | `store`, `locked` | the keyspace, its counters, and the ways to lock buckets |
+//! | `store`, `cells`, `locked` | the keyspace and its counters; its buckets; the ways to lock them |
 //! | `storage/` | how keys and strings lie in memory |
 //! | `cold/` | strings that have left memory |
 //! | `tree/`, `collection`, `types/` | the B+tree; collections as storage and as commands see them |
@@ -25,6 +25,7 @@
 //! This crate is a part of Kvorum and promises no stable interface. Other programs use the crate `kvorum`.
 
 mod attached;
+mod cells;
 mod cold;
 mod collection;
 #[cfg(test)]

@@ -59,14 +59,15 @@ impl Keyspace {
         if locked.guards.iter().any(|bucket| bucket.position >= position) {
             return Applied::Skipped;
         }
-        if locked.guards.iter().any(|bucket| bucket.state == SlotState::Absent) {
+        let is_any_vacant = locked.guards.len() < key_slots.len();
+        if is_any_vacant || locked.guards.iter().any(|bucket| bucket.state == SlotState::Absent) {
             return Applied::NotOwned;
         }
         let result = run(&mut locked);
         let bytes_before = self.bytes.load(Relaxed);
         for bucket in &mut locked.guards {
             bucket.position = position;
-            self.settle(&self.cells[bucket.key_slot.index()], bucket);
+            self.settle(self.cells.get_or_make(bucket.key_slot), bucket);
         }
         drop(locked);
         self.is_in_bulk_write.store(false, Relaxed);
@@ -114,7 +115,7 @@ impl Keyspace {
     /// The bucket under its read lock; `None` if clients may not read it now.
     #[inline]
     pub(super) fn lock_for_client(&self, key_slot: KeySlot) -> Option<RwLockReadGuard<'_, Bucket>> {
-        let lock = &self.cells[key_slot.index()].bucket;
+        let lock = &self.cells.get_for_use(key_slot)?.bucket;
         let mut guard = lock.try_read();
         let may_be_held_long = || self.is_in_bulk_write.load(Relaxed) || self.is_in_wide_entry();
         while guard.is_none() && (IS_BETWEEN_OPS.get() || !may_be_held_long()) {
@@ -157,8 +158,8 @@ impl<'a> LockedBuckets<'a> {
     #[inline]
     fn lock(&mut self) {
         let cells = &self.keyspace.cells;
-        for key_slot in self.key_slots {
-            self.guards.push(cells[key_slot.index()].bucket.write());
+        for cell in self.key_slots.iter().filter_map(|key_slot| cells.get_for_use(*key_slot)) {
+            self.guards.push(cell.bucket.write());
         }
         // No snapshot can capture these buckets from here on, until the locks are released.
         if self.guards.len() > 1 {

@@ -138,7 +138,7 @@ impl Keyspace {
         left: &mut usize,
         visit: &mut dyn FnMut(&[u8], Entry<'_>),
     ) -> ControlFlow<u32> {
-        let outer = self.cells[key_slot.index()].bucket.read();
+        let outer = self.cells.read(key_slot);
         // § Ownership is read under the same lock as the keys.
         let bucket = outer.database(database).filter(|bucket| outer.state == SlotState::Owned && !bucket.is_empty());
         let Some(bucket) = bucket else { return ControlFlow::Continue(()) };

@@ -51,8 +51,7 @@ impl Scratch {
         let (hasher, member_hasher) = (source.context.hasher.clone(), source.context.member_hasher);
         let mut context = Context { hasher, member_hasher, ..Context::new(HashSecret([0; 4])) };
         context.index_marks.schemas = source.context.index_marks.schemas.clone();
-        let keyspace = Keyspace::of_context(context);
-        Slot::all().for_each(|slot| keyspace.set_state(slot, SlotState::Owned));
+        let keyspace = Keyspace::of_context(context, SlotState::Owned);
         let (loaded, shared, loaded_counts) = Default::default();
         Self {
             keyspace,
@@ -174,6 +173,11 @@ impl Scratch {
             });
         }
         bytes as u64
+    }
+
+    /// The most that loading keys of so many key slots allocates for their buckets.
+    pub fn bucket_bytes_max(&self, key_slot_count: usize) -> u64 {
+        self.keyspace.cells.making_bytes_max(key_slot_count) as u64
     }
 
     /// The most that a write to these keys copies of the sub-tables that are shared with the source.

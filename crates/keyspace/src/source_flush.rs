@@ -24,14 +24,6 @@ impl Keyspace {
         }
     }
 
-    /// Empties one database of a bucket, or all.
-    pub fn flush_in(&self, key_slot: KeySlot, database: Option<u8>, position: Position) {
-        match database {
-            Some(database) => self.flush_database(key_slot, database, position),
-            None => self.flush(key_slot, position),
-        }
-    }
-
     /// § The lock is released after each sub-table, and the position stays. So a snapshot that is taken meanwhile is
     /// followed by a replay of this op, which removes the rest.
     fn remove_by_hash(
@@ -41,7 +33,8 @@ impl Keyspace {
         database: u8,
         position: Position,
     ) {
-        let (cell, mut next) = (&self.cells[key_slot.index()], Some(0));
+        let Some(cell) = self.cells.get(key_slot) else { return };
+        let mut next = Some(0);
         while let Some(hash) = next {
             let mut outer = cell.bucket.write();
             if outer.position >= position

@@ -4,13 +4,13 @@
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
-use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU32, AtomicU64};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64};
 
 use kvorum_protocol::slot::{KeySlot, SLOT_COUNT, Slot};
 use kvorum_runtime::clock::Timestamp;
 use kvorum_runtime::hash_secret::HashSecret;
-use parking_lot::RwLock;
 
+use crate::cells::{Cell, Cells};
 use crate::storage::{Bucket, Context, DATABASE_COUNT, Size, WarmStep, prefetch};
 use crate::terms::{Applied, Position, SlotState};
 use crate::types::time_series::TimeSeries;
@@ -21,7 +21,7 @@ const CELL_LINES: usize = 3;
 
 #[derive(Debug)]
 pub struct Keyspace {
-    pub(super) cells: Box<[Cell]>,
+    pub(super) cells: Cells,
     pub(super) context: Arc<Context>,
     /// What a reader sees of a database that has no keys in a bucket.
     pub(super) empty: Bucket,
@@ -43,18 +43,6 @@ pub struct Keyspace {
     spare_bytes: AtomicU64,
     pub(super) is_expiry_suspended: AtomicBool,
     pub(super) computed_bytes: AtomicU64,
-}
-
-/// A bucket with what can be asked about it without its lock.
-#[derive(Debug)]
-pub struct Cell {
-    pub bucket: RwLock<Bucket>,
-    /// Of all databases; 0 while the bucket is not owned.
-    pub keys: AtomicU32,
-    /// Those of `keys` that are counted as cache keys.
-    pub cache_keys: AtomicU32,
-    /// Lower bound of the bucket's earliest expiry.
-    pub next_expiry: AtomicI64,
 }
 
 #[derive(Debug, Default)]
@@ -85,22 +73,18 @@ pub struct KeyCounts {
 
 impl Keyspace {
     pub fn new(secret: HashSecret) -> Self {
-        Self::of_context(Context::new(secret))
+        Self::of_context(Context::new(secret), SlotState::Absent)
     }
 
-    pub(super) fn of_context(context: Context) -> Self {
+    /// All slots begin in this `state`.
+    pub(super) fn of_context(context: Context, state: SlotState) -> Self {
         let context = Arc::new(context);
-        let cell = |key_slot| Cell {
-            bucket: RwLock::new(Bucket::new(context.clone(), key_slot, 0)),
-            keys: AtomicU32::new(0),
-            cache_keys: AtomicU32::new(0),
-            next_expiry: AtomicI64::new(i64::MAX),
-        };
+        let owned_bits = if state == SlotState::Owned { u64::MAX } else { 0 };
         Self {
-            cells: KeySlot::all().map(cell).collect(),
+            cells: Cells::new(&context, state),
             empty: Bucket::new(context.clone(), KeySlot::of_key(b""), 0),
             context,
-            owned: Default::default(),
+            owned: std::array::from_fn(|_| owned_bits.into()),
             is_copy_of_part: AtomicBool::new(false),
             totals: Default::default(),
             bytes: AtomicI64::new(0),
@@ -130,7 +114,7 @@ impl Keyspace {
     }
 
     pub fn read<R>(&self, key_slot: KeySlot, read: impl FnOnce(&Bucket) -> R) -> R {
-        read(&self.cells[key_slot.index()].bucket.read())
+        read(&self.cells.read(key_slot))
     }
 
     /// Prefetches the memory that applying ops to these keys will need, so that the waits for memory overlap. A
@@ -139,13 +123,14 @@ impl Keyspace {
         let mut hashes = [0; WARMED_AT_ONCE];
         let keys = &keys[..keys.len().min(WARMED_AT_ONCE)];
         for (hash, (key_slot, key)) in hashes.iter_mut().zip(keys) {
-            prefetch(&self.cells[key_slot.index()], CELL_LINES);
+            if let Some(cell) = self.cells.get(*key_slot) {
+                prefetch(cell, CELL_LINES);
+            }
             *hash = self.context.hash(key);
         }
         // § Only try the locks: a thread that holds a bucket's lock must not wait for another bucket, or for the same
         // bucket again behind a writer.
-        let buckets: [_; WARMED_AT_ONCE] =
-            std::array::from_fn(|at| self.cells[keys.get(at)?.0.index()].bucket.try_read());
+        let buckets: [_; WARMED_AT_ONCE] = std::array::from_fn(|at| self.cells.get(keys.get(at)?.0)?.bucket.try_read());
         for step in [WarmStep::Table, WarmStep::Records, WarmStep::Body] {
             for (hash, bucket) in hashes.iter().zip(&buckets) {
                 if let Some(bucket) = bucket {
@@ -158,7 +143,8 @@ impl Keyspace {
     /// Runs one op on a bucket. § Replay skips an op at or below the bucket's position, and the position is set under
     /// the same lock as the op's effect, so that an export can never show one without the other.
     pub fn apply<R>(&self, key_slot: KeySlot, position: Position, run: impl FnOnce(&mut Bucket) -> R) -> Applied<R> {
-        self.change(key_slot, |bucket| {
+        let Some(cell) = self.cells.get_for_use(key_slot) else { return Applied::NotOwned };
+        self.change_cell(cell, |bucket| {
             if bucket.position >= position {
                 return Applied::Skipped;
             }
@@ -175,24 +161,30 @@ impl Keyspace {
 
     /// FLUSHALL's step on one bucket, skipped like any op. The emptied bucket keeps its position as a tombstone.
     pub fn flush(&self, key_slot: KeySlot, position: Position) {
-        match self.apply(key_slot, position, Bucket::clear) {
-            Applied::Skipped | Applied::NotOwned | Applied::Done(()) => (),
-        }
+        self.flush_in(key_slot, None, position);
     }
 
     /// The same for FLUSHDB.
     pub fn flush_database(&self, key_slot: KeySlot, database: u8, position: Position) {
-        let _ = self.apply(key_slot, position, |bucket| {
-            if bucket.database(database).is_some() {
-                bucket.database_mut(database).clear_database();
-            }
+        self.flush_in(key_slot, Some(database), position);
+    }
+
+    /// Empties one database of a bucket, or all.
+    pub fn flush_in(&self, key_slot: KeySlot, database: Option<u8>, position: Position) {
+        if self.cells.get(key_slot).is_none() {
+            return;
+        }
+        let _ = self.apply(key_slot, position, |bucket| match database {
+            None => bucket.clear(),
+            Some(database) if bucket.database(database).is_some() => bucket.database_mut(database).clear_database(),
+            Some(_) => (),
         });
     }
 
     /// Empties everything before a snapshot is installed: no keys, no positions, nothing owned.
     pub fn clear_for_import(&self) {
         for key_slot in KeySlot::all() {
-            self.change(key_slot, |bucket| {
+            self.change_unless_vacant(key_slot, |bucket| {
                 bucket.clear();
                 bucket.position = Position::default();
                 bucket.set_state(SlotState::Absent);
@@ -202,7 +194,11 @@ impl Keyspace {
     }
 
     pub fn set_state(&self, slot: Slot, state: SlotState) {
-        slot.key_slots().for_each(|key_slot| self.change(key_slot, |bucket| bucket.set_state(state)));
+        for key_slot in slot.key_slots() {
+            if self.read(key_slot, Bucket::state) != state {
+                self.change(key_slot, |bucket| bucket.set_state(state));
+            }
+        }
         let (word, bit) = (&self.owned[slot.index() / 64], 1 << (slot.index() % 64));
         match state {
             SlotState::Owned => word.fetch_or(bit, Release),
@@ -391,7 +387,7 @@ impl Keyspace {
     }
 
     pub fn keys_in_slot(&self, key_slot: KeySlot) -> usize {
-        self.cells[key_slot.index()].keys.load(Relaxed) as usize
+        self.cells.get(key_slot).map_or(0, |cell| cell.keys.load(Relaxed) as usize)
     }
 
     /// Takes up to `steps` steps of freeing what was removed, each a sub-table of at most 1,000 keys or a few megabytes
@@ -405,7 +401,19 @@ impl Keyspace {
     /// Changes a bucket under its write lock and updates the counters. What it discarded is freed after the lock.
     #[inline]
     pub(super) fn change<R>(&self, key_slot: KeySlot, change: impl FnOnce(&mut Bucket) -> R) -> R {
-        let cell = &self.cells[key_slot.index()];
+        self.change_cell(self.cells.get_or_make(key_slot), change)
+    }
+
+    pub(super) fn change_unless_vacant<R>(
+        &self,
+        key_slot: KeySlot,
+        change: impl FnOnce(&mut Bucket) -> R,
+    ) -> Option<R> {
+        Some(self.change_cell(self.cells.get(key_slot)?, change))
+    }
+
+    #[inline]
+    fn change_cell<R>(&self, cell: &Cell, change: impl FnOnce(&mut Bucket) -> R) -> R {
         let mut bucket = cell.bucket.write();
         let result = change(&mut bucket);
         let bytes_before = self.bytes.load(Relaxed);

@@ -19,7 +19,9 @@ const SEARCHED_BYTES_MIN: u64 = 1 << 20;
 pub(crate) fn loading_bytes(scratch: &Scratch, source: &Keyspace, op: Outline<'_>) -> u64 {
     let is_wide = op.concerns_all_keys() || reaches_other_keys(op);
     let sharing_bytes = if is_wide { scratch.sharing_bytes_max(source, None, &|_| false) } else { 0 };
-    sharing_bytes + op.possible_keys().count() as u64 * LOADED_KEY_BYTES_MAX
+    let key_count = op.possible_keys().count();
+    let bucket_bytes = scratch.bucket_bytes_max(if op.concerns_all_keys() { usize::MAX } else { key_count });
+    sharing_bytes + bucket_bytes + key_count as u64 * LOADED_KEY_BYTES_MAX
 }
 
 /// Loads the keys that the op may touch.

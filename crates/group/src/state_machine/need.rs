@@ -20,7 +20,7 @@ const BYTES_PER_EXTRA_OP_MAX: u64 = 16 << 10;
 const MOVE_STEP_BYTES_MAX: u64 = 256;
 /// The memory that must be free before an empty scratch keyspace is created. With less, the entry is not measured, so a
 /// much higher figure would leave a full node only the entry's loose bound.
-const SCRATCH_BYTES: u64 = 4 << 20;
+const SCRATCH_BYTES: u64 = 256 << 10;
 
 /// A generous estimate of the memory for an entry or a block of `bytes`, made without decoding any op. Hot path.
 pub(super) fn guessed_bytes(bytes: usize, extra_ops: usize) -> u64 {

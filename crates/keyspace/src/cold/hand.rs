@@ -62,7 +62,10 @@ impl Keyspace {
     /// anew.
     fn turn(&self, hand: &mut Hand, search: &mut Search<'_>) -> bool {
         let has_only_owned_keys = self.moving_bytes() == 0;
-        while let Some(cell) = self.cells.get(hand.key_slot) {
+        while let Some((key_slot, cell)) = self.cells.first_from(hand.key_slot) {
+            if key_slot > hand.key_slot {
+                *hand = Hand { key_slot, database: 0, hash: 0 };
+            }
             if search.bytes == 0 || search.look_count >= LOOKS_MAX {
                 return false;
             }

@@ -118,7 +118,7 @@ impl Keyspace {
     /// Performs the swap, or skips it if its bucket is busy or its sub-table is shared. § The caller holds the apply
     /// turn, so that no string spills between apply's fetch and its op.
     pub fn try_swap(&self, Swap { old, new }: Swap) {
-        let cell = &self.cells[old.key_slot.index()];
+        let cell = self.cells.get_or_make(old.key_slot);
         let Some(mut outer) = cell.bucket.try_write_for(LOCK_POLL) else { return };
         let (bucket, hash) = (outer.database_mut(old.database), old.record.hash);
         let is_shared = bucket.tables.get(bucket.table_of(hash)).is_some_and(|one| Arc::strong_count(&one.table) > 1);

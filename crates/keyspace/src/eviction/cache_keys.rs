@@ -14,8 +14,9 @@ use kvorum_protocol::slot::{KEY_SLOT_COUNT, KeySlot};
 use kvorum_runtime::evict_only::{EntrySet, EvictOnly};
 use parking_lot::{Mutex, RwLock};
 
+use crate::cells::Cell;
 use crate::storage::{Bucket, RECORDS_MAX, Record, RecordIndex, Sign, Size};
-use crate::store::{Cell, Counters, Keyspace};
+use crate::store::{Counters, Keyspace};
 use crate::terms::{KeyAddress, SlotState};
 
 /// One step of a recount looks at about this many records and buckets, which takes under a millisecond.
@@ -101,7 +102,7 @@ impl Keyspace {
                 Some(index) => {
                     recount.stale_count = index;
                     let key_slot = KeySlot::new(index as u16).expect("no more key slots are stale than exist");
-                    self.change(key_slot, |outer| outer.for_each_database(Bucket::forget_cache_keys));
+                    self.change_unless_vacant(key_slot, |outer| outer.for_each_database(Bucket::forget_cache_keys));
                     1
                 }
                 None => self.recount_table(&mut recount, list.as_deref()),
@@ -139,7 +140,8 @@ impl Keyspace {
     /// Counts the sub-table at the recount's address, and moves on. Returns the cost.
     fn recount_table(&self, recount: &mut Recount, list: Option<&EvictOnly>) -> usize {
         let from = KeyAddress::unpack(recount.at).expect("the recount wraps around");
-        let (next, cost) = list.map_or((None, 0), |list| self.change(from.key_slot, |outer| outer.recount(from, list)));
+        let counted = list.and_then(|list| self.change_unless_vacant(from.key_slot, |outer| outer.recount(from, list)));
+        let (next, cost) = counted.unwrap_or((None, 0));
         let next = next.unwrap_or_else(|| {
             recount.remaining_slots -= 1;
             let key_slot = KeySlot::new(((from.key_slot.index() + 1) % KEY_SLOT_COUNT) as u16);

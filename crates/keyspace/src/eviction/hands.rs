@@ -8,11 +8,12 @@
 
 use std::sync::atomic::Ordering::Relaxed;
 
-use kvorum_protocol::slot::KEY_SLOT_COUNT;
+use kvorum_protocol::slot::{KEY_SLOT_COUNT, KeySlot};
 
+use crate::cells::Cell;
 use crate::eviction::policy::{Judge, Policy};
 use crate::storage::{Bucket, RECORDS_MAX, TableRef};
-use crate::store::{Cell, Keyspace};
+use crate::store::Keyspace;
 use crate::terms::{KeyAddress, SlotState};
 
 const HANDS: usize = 16;
@@ -86,8 +87,8 @@ impl Hands {
         self.laps = self.laps.wrapping_add(1);
         let total = if policy.is_cache_only { keyspace.cache_counters() } else { keyspace.counters() }.keys as usize;
         let mut starts = vec![0];
-        let (mut passed, mut cell_count, mut index) = (0, 0, next_cell(keyspace, 0, policy));
-        while let Some(cell) = keyspace.cells.get(index) {
+        let (mut passed, mut cell_count, mut from) = (0, 0, 0);
+        while let Some((index, cell)) = next_cell(keyspace, from, policy) {
             let keys = seen_count(cell, policy);
             while starts.len() < HANDS && total * starts.len() / HANDS < passed + keys {
                 let rank = (total * starts.len() / HANDS).saturating_sub(passed);
@@ -95,7 +96,7 @@ impl Hands {
             }
             passed += keys;
             cell_count += 1;
-            index = next_cell(keyspace, index + 1, policy);
+            from = index + 1;
         }
         let ends = starts.iter().skip(1).copied().chain([(KEY_SLOT_COUNT as u64) << KEY_SLOT_SHIFT]);
         self.hands = starts.iter().zip(ends).map(|(at, end)| Hand { at: *at, end }).collect();
@@ -110,12 +111,15 @@ impl Hand {
         while self.at < self.end && sampling.found.len() < goal && sampling.budget > 0 {
             sampling.budget -= 1;
             let index = self.at >> KEY_SLOT_SHIFT;
-            let cell = &sampling.keyspace.cells[index as usize];
-            let has_none =
-                seen_count(cell, policy) == 0 || (policy.is_volatile && cell.next_expiry.load(Relaxed) == i64::MAX);
-            let stop = if has_none { None } else { self.cross(&cell.bucket.read(), sampling, goal) };
-            self.at = stop
-                .unwrap_or_else(|| (next_cell(sampling.keyspace, index as usize + 1, policy) as u64) << KEY_SLOT_SHIFT);
+            let has_some = |cell: &&Cell| {
+                seen_count(cell, policy) > 0 && !(policy.is_volatile && cell.next_expiry.load(Relaxed) == i64::MAX)
+            };
+            let cell = KeySlot::new(index as u16).and_then(|key_slot| sampling.keyspace.cells.get(key_slot));
+            let stop = cell.filter(has_some).and_then(|cell| self.cross(&cell.bucket.read(), sampling, goal));
+            self.at = stop.unwrap_or_else(|| {
+                let next = next_cell(sampling.keyspace, index as usize + 1, policy);
+                (next.map_or(KEY_SLOT_COUNT, |(index, _)| index) as u64) << KEY_SLOT_SHIFT
+            });
         }
     }
 
@@ -190,8 +194,8 @@ impl Hand {
 }
 
 /// The first cell at `index` or behind it in which the hands may see keys.
-fn next_cell(keyspace: &Keyspace, index: usize, policy: Policy) -> usize {
-    if policy.is_cache_only { keyspace.context.cache.next_occupied(index) } else { index }
+fn next_cell(keyspace: &Keyspace, index: usize, policy: Policy) -> Option<(usize, &Cell)> {
+    keyspace.cells.first_from(if policy.is_cache_only { keyspace.context.cache.next_occupied(index) } else { index })
 }
 
 /// How many keys of the bucket the hands see.

@@ -34,7 +34,10 @@ impl Keyspace {
     /// page.
     pub fn defragment(&self, cursor: &mut DefragmentCursor, relocation: &mut Relocation) -> bool {
         relocation.begin_step();
-        while let Some(cell) = self.cells.get(cursor.key_slot) {
+        while let Some((key_slot, cell)) = self.cells.first_from(cursor.key_slot) {
+            if key_slot > cursor.key_slot {
+                *cursor = DefragmentCursor::at(key_slot, 0, 0);
+            }
             // § A long read or write on another thread must not hold up this worker.
             let Some(mut bucket) = cell.bucket.try_write_for(LOCK_POLL) else { return true };
             let mut is_done = true;
