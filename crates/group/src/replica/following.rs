@@ -15,11 +15,8 @@ use kvorum_topology::{FollowStatus, LinkState, LinkStatus};
 use crate::credit::{Fitting, Headroom};
 use crate::proposal::{ChunkOutcome, FollowFence, Item};
 use crate::replica::handle::Group;
-use crate::replica::moves::PAGE_COPIES;
+use crate::replica::moves::{OVERDRAFT_PART, PAGE_COPIES};
 use crate::state_machine::{FollowOp, FollowState, PairChange, PairState, StreamStep};
-
-/// A standby's data leaves the working memory divided by this, for its batches and its readers.
-const STANDBY_FREE_PART: u64 = 4;
 
 impl Group {
     /// Whether clients' writes are refused.
@@ -128,12 +125,10 @@ impl Group {
         self.standby_headroom().growth_bytes.saturating_add_unsigned(self.memory.spill_space_bytes().unwrap_or(0))
     }
 
-    /// § A standby's data may exceed the capacity by most of the working memory, as far as that memory is free. A
-    /// source with the same limit fills its own capacity, and the evictions that free memory come later in its log. Its
-    /// capacity can also be the higher one, since the overhead depends on the number of groups and on fragmentation.
+    /// § A standby's data may exceed the capacity by as much as during a slot move. A source with the same limit fills
+    /// its own capacity, and the evictions that free memory come later in its log.
     fn standby_headroom(&self) -> Headroom {
-        let working_bytes = self.memory.ledger.working_bytes();
-        self.memory.headroom(self.id()).overdrawn(working_bytes - working_bytes / STANDBY_FREE_PART)
+        self.memory.headroom(self.id()).overdrawn(self.memory.ledger.working_bytes() / OVERDRAFT_PART)
     }
 
     /// Logs `ops` and then `last` as one entry, if `fence` holds. True if that entry is known to be applied.

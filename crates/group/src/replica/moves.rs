@@ -18,7 +18,7 @@ use crate::state_machine::{Held, MoveOp, Moved};
 /// Limit on the text of a move's failure, so that the texts of a thousand groups fit in one frame.
 pub const TROUBLE_BYTES_MAX: usize = 96;
 /// Arriving slots may exceed the capacity by this part of the working memory, so that full nodes can still move slots.
-const OVERDRAFT_PART: u64 = 4;
+pub(super) const OVERDRAFT_PART: u64 = 4;
 /// They may displace this part of a cache.
 const DISPLACED_PART: i64 = 3;
 /// A cache within this part of its limit may be evicting.
