@@ -187,6 +187,12 @@ impl Topology {
         self.groups.len() + self.missing_groups() - self.leaving_groups().len()
     }
 
+    /// The most replicas that one node has, if those of so many groups are spread evenly.
+    pub fn replicas_per_node(&self, group_count: usize) -> usize {
+        let nodes = self.staying().count().max(1);
+        (group_count * nodes.min(self.settings.replicas as usize)).div_ceil(nodes)
+    }
+
     /// § The random `request` id keeps a late duplicate from undoing a later change. Slots that an operator has placed
     /// are released, because new groups might otherwise get no slots.
     pub(super) fn set_groups(&mut self, request: u64, count: GroupCount) -> Result<MetaOutcome, MetaError> {

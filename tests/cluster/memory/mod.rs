@@ -18,6 +18,8 @@ mod full_node_clients;
 #[cfg(target_os = "linux")]
 mod full_node_commands;
 #[cfg(target_os = "linux")]
+mod groups;
+#[cfg(target_os = "linux")]
 mod hosts;
 #[cfg(target_os = "linux")]
 mod indexes;
@@ -39,5 +41,7 @@ mod revoking;
 mod spilling;
 #[cfg(target_os = "linux")]
 mod transfers;
+#[cfg(target_os = "linux")]
+mod unequal_nodes;
 mod unread;
 mod used_memory;

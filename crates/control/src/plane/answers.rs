@@ -72,6 +72,7 @@ async fn answer(control: &Arc<ControlPlane>, kind: Ask, body: &Bytes) -> Vec<u8>
         Ask::CacheUse => encode(&control.reports.own_cache_report()),
         Ask::Evictions => encode(&control.reports.own_evictions()),
         Ask::MapReload => encode(&postcard::from_bytes(body).map(|client| control.peers.hear_map_reload(client)).ok()),
+        Ask::ReplicaCountMax => encode(&control.replicas.replica_count_max()),
         Ask::Headroom => encode(&None::<()>),
         Ask::History => encode(&*control.replicas.space().history_seconds.lock()),
         Ask::LedGroups => control.reports.encoded_led_groups().await,

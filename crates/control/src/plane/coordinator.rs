@@ -34,7 +34,7 @@ use tokio::time::{Instant, MissedTickBehavior};
 use self::topologies::Topologies;
 use crate::plane::parts::{ControlPlane, ServerBasis};
 use crate::plane::peers::{Contact, set_peers};
-use crate::plane::replicas::Basis;
+use crate::plane::replicas::{Basis, check_replicas_fit};
 
 /// Hints are sent at every change, and also at this interval for peers that missed one.
 const HINT_INTERVAL: Duration = Duration::from_millis(500);
@@ -128,6 +128,7 @@ impl Coordinator {
         topology.spread().put_into_force()?;
         let (node, topology) = (file.record.node, Arc::new(topology));
         let replica = topology.meta_replica_on(node).ok_or_else(no_longer_member)?;
+        check_replicas_fit(seed.memory.ledger.limit_bytes(), topology.replicas_on(node).count())?;
         set_peers(&transport, &topology);
         // § Only the founder initializes the meta group. After a crash it does so again if its log is still empty.
         let plan = file.plan().cloned();

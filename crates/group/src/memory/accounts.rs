@@ -24,7 +24,7 @@ use self::books::Books;
 pub use self::evictable::CacheUse;
 use crate::credit::{Application, Credit, Headroom, Offer, Spare};
 use crate::indexing::Suspensions;
-use crate::memory::shares::{self, Demand, NodeUse};
+use crate::memory::shares::{self, Demand, GroupUse, NodeUse};
 use crate::proposal::Relief;
 use crate::state_machine::{CatchUp, GroupState, Sweep};
 
@@ -438,12 +438,22 @@ impl MemoryAccounts {
         holders.any(|(node, maxmemory)| !fits(maxmemory) || node.is_exhausted())
     }
 
-    /// The report for this node's peers. § A replica that is catching up is left out, because its size is outdated and
-    /// no eviction now would change it.
-    pub fn report(&self) -> Report {
+    /// The report for this node's peers. `assigned` are the groups of which the topology gives this node a replica.
+    ///
+    /// § The size of a replica that is starting or catching up is outdated, so it is not reported. A cache reports such
+    /// a replica as empty, and each leader puts its own size in. The others may have outgrown this node while it was
+    /// away, and it can catch up only if they evict for it.
+    pub fn report(&self, assigned: impl Iterator<Item = GroupId>) -> Report {
         let mut books = self.books.lock();
         let mut node = books.nodes(self).swap_remove(0);
-        node.groups.retain(|held| !self.stands_aside() && !books.accounts[&held.group].0.is_replaying.load(Relaxed));
+        node.groups.retain(|held| !books.accounts[&held.group].0.is_replaying.load(Relaxed));
+        if self.policy().is_some() {
+            let behind: Vec<GroupId> = assigned.filter(|group| node.find(*group).is_none()).collect();
+            node.groups.extend(behind.into_iter().map(GroupUse::empty));
+        }
+        if self.stands_aside() {
+            node.groups.clear();
+        }
         Report { node, tick: books.tick }
     }
 

@@ -80,6 +80,12 @@ impl Demand {
     }
 }
 
+impl GroupUse {
+    pub(super) fn empty(group: GroupId) -> Self {
+        Self { group, bytes: 0, evictable_bytes: 0, coldness: None, wanted_bytes: 0, is_led: false }
+    }
+}
+
 impl NodeUse {
     pub fn used_bytes(&self) -> u64 {
         self.groups.iter().fold(0, |sum, group| sum.saturating_add(group.bytes))
@@ -100,6 +106,12 @@ impl NodeUse {
     pub fn is_exhausted(&self) -> bool {
         let is_over = self.limit_bytes > 0 && self.used_bytes() > self.limit_bytes;
         is_over && self.groups.iter().all(|group| group.evictable_bytes == 0)
+    }
+
+    /// True if the node would be above its limit even without all that can be evicted.
+    pub(super) fn is_beyond_help(&self) -> bool {
+        let evictable_bytes: u64 = self.groups.iter().map(|group| group.evictable_bytes).sum();
+        self.limit_bytes > 0 && self.used_bytes().saturating_sub(evictable_bytes) > self.limit_bytes
     }
 
     /// The memory kept free below the limit for other groups' writes. A node with a single group needs none.

@@ -243,6 +243,7 @@ impl Replica {
         let waits_end = WaitsEnd(state.clone());
         let machine = seed.open_machine(state.clone(), log.clone()).await?;
         seed.memory.catch_up.note_sized(group);
+        let _claim = state.await_memory_to_run().await?;
         seed.wait_out_lost_leases(replica, &log).await;
         begin(&log, replica, &founding).await?;
         let mut place = seed.place(seed.storage, &log, state.heard_commit.clone());

@@ -21,7 +21,7 @@ use std::time::Duration;
 use kvorum_keyspace::Picked;
 use kvorum_raft::log::GroupLog;
 use kvorum_raft::{Batch, Entry, LogId, blocking, pause, rest};
-use kvorum_runtime::ledger::{Balance, Ledger, POLL_INTERVAL, Part, Reservation, signed};
+use kvorum_runtime::ledger::{Balance, Ledger, POLL_INTERVAL, Part, REPLICA_BYTES, Reservation, signed};
 use kvorum_runtime::planted::{self, Bug};
 use kvorum_runtime::platform;
 use openraft::EntryPayload;
@@ -101,7 +101,7 @@ pub(super) enum Thread {
 /// Memory that an entry is about to fill, and that the node's other replicas must not count on.
 #[must_use]
 #[derive(Default)]
-pub(super) struct Claim<'a>(Option<(&'a AtomicU64, u64)>);
+pub(crate) struct Claim<'a>(Option<(&'a AtomicU64, u64)>);
 
 /// Ends the replica's waits when it is dropped, so that a replica that waits for memory can be stopped.
 #[derive(Debug)]
@@ -294,6 +294,14 @@ impl GroupState {
     pub(super) fn note_loaded(&self) {
         *self.apply_memory.course.load.lock() = None;
         self.apply_memory.uncounted.lock().iter_mut().for_each(|reservation| reservation.record(self.keyspace.bytes()));
+    }
+
+    /// Waits until there is memory for the replica's tasks and buffers.
+    pub(crate) async fn await_memory_to_run(&self) -> io::Result<Claim<'_>> {
+        match self.apply_memory.claim(REPLICA_BYTES, 0) {
+            Some(claim) => Ok(claim),
+            None => self.await_memory(Arc::new(|| REPLICA_BYTES), None, Thread::Worker).await,
+        }
     }
 
     /// Whether this process has proposed the entry, or has no memory limit.

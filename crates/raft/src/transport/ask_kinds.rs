@@ -108,6 +108,8 @@ ask_kinds! {
     Evictions = 114, level 8;
     /// The body is postcard of the IP address of a client that is told to reload its slot map; see `map_reloads.rs`.
     MapReload = 115, level 8;
+    /// Report how many data replicas fit into the receiver's memory. The body is empty.
+    ReplicaCountMax = 120, level 8;
     /// A step of a move from a group whose clock has an offset; see `move_calls.rs`.
     OffsetMove = 130, level 8;
 }

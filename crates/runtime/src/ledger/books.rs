@@ -8,6 +8,7 @@ use crate::ledger::balance::{Balance, signed};
 use crate::ledger::capacity::{Lasting, Spilled, cache_working_bytes, reserve_bytes, working_bytes};
 use crate::ledger::connections::kept_free_bytes;
 use crate::ledger::others::{Others, Sharing};
+use crate::ledger::replicas::ReplicaCounts;
 use crate::ledger::reservation::{Held, Part};
 use crate::platform::{GaugeReading, Taken};
 
@@ -60,6 +61,7 @@ pub(super) struct Books {
     unmeasured_bytes: u64,
     wanted_bytes: u64,
     pub connection_count: u64,
+    pub replicas: ReplicaCounts,
     lasting: Lasting,
     aftermath_began: Option<Instant>,
     stuck_since: Option<Instant>,
@@ -166,7 +168,7 @@ impl Books {
     fn available_bytes(&self, overhead_bytes: u64) -> u64 {
         let (reserve_bytes, working_bytes) = (reserve_bytes(self.limit_bytes), self.working_bytes());
         let kept_bytes = reserve_bytes + working_bytes + kept_free_bytes(self.connection_count, working_bytes);
-        self.limit_bytes.saturating_sub(kept_bytes + overhead_bytes)
+        self.limit_bytes.saturating_sub(kept_bytes + self.replicas.planned_bytes() + overhead_bytes)
     }
 
     /// The capacity for data in memory, given this overhead.
@@ -205,7 +207,8 @@ impl Books {
             None => (data_bytes + reserved_bytes - self.promised_bytes).saturating_sub(spilled.bytes),
         };
         let untouched_bytes = self.untouched_bytes.min(data_bytes);
-        let overhead_bytes = (own_bytes + untouched_bytes + spilled.bytes).saturating_sub(data_bytes + reserved_bytes);
+        let explained_bytes = data_bytes + reserved_bytes + self.replicas.assigned_bytes();
+        let overhead_bytes = (own_bytes + untouched_bytes + spilled.bytes).saturating_sub(explained_bytes);
         let charge_bytes = own_bytes.saturating_add(self.taken.in_cgroup_bytes);
         // § What two keys share counts twice as data, but takes memory only once. Apply copies it without a claim
         // (`state_machine/copies.rs`), so nobody else may reserve the difference.

@@ -15,9 +15,9 @@
 //! `books` does this arithmetic, and `node` gives it the time and the measurements. `balance` is the result.
 //! `reservation` is one holder's entry in the books, and `capacity` decides how much data the node can hold.
 //! `transfers` keeps writers from waiting long for a snapshot, a backup or a slot move, and `connections` limits the
-//! number of clients. `others` accounts for the processes and files that share the limit. `metered` is a reservation
-//! that grows with the allocations that the meter counts. `group/memory/` turns the capacity into evictions, and the
-//! free memory into credit for leaders.
+//! number of clients. `replicas` accounts for the memory of the replicas themselves, and `others` for the processes and
+//! files that share the limit. `metered` is a reservation that grows with the allocations that the meter counts.
+//! `group/memory/` turns the capacity into evictions, and the free memory into credit for leaders.
 
 mod balance;
 mod books;
@@ -26,6 +26,7 @@ mod connections;
 mod metered;
 mod node;
 mod others;
+mod replicas;
 mod reservation;
 mod transfers;
 
@@ -34,5 +35,6 @@ pub use capacity::Spilled;
 pub use connections::{CONNECTION_BYTES, CountedConnection};
 pub use metered::{MeteredReservation, Share};
 pub use node::{ASKED_BYTES_MIN, Ledger, PINNED_TIME_MAX, POLL_INTERVAL};
+pub use replicas::{REPLICA_BYTES, ReplicaCounts, limit_for_replicas};
 pub use reservation::{Part, Reservation};
 pub use transfers::{Patience, ReleaseRequest, STALL_POLL, TransferReservation};

@@ -9,6 +9,7 @@ use tokio::time::Instant;
 use crate::ledger::balance::{Balance, signed};
 use crate::ledger::books::{Books, UNLIMITED_BYTES};
 use crate::ledger::capacity::Spilled;
+use crate::ledger::replicas::ReplicaCounts;
 use crate::ledger::reservation::{Held, Part};
 use crate::platform::MemoryGauge;
 
@@ -107,6 +108,18 @@ impl Ledger {
 
     pub fn note_spilled(&self, spilled: Spilled) {
         self.state.lock().books.spilled = spilled;
+    }
+
+    pub fn note_replicas(&self, replicas: ReplicaCounts) {
+        self.state.lock().books.replicas = replicas;
+    }
+
+    /// How many data replicas the node can hold beside `kept_bytes` of data that it may not evict.
+    pub fn replica_count_max(&self, kept_bytes: u64) -> u64 {
+        let books = &self.measured_within(POLL_INTERVAL).books;
+        let balance = books.balance();
+        let spillable_bytes = balance.cold_capacity_bytes.min(kept_bytes);
+        books.replicas.count_max(balance.hot_capacity_bytes(), kept_bytes - spillable_bytes)
     }
 
     /// Says that the log and the snapshots are on a file system in memory, where they count as the memory of others

@@ -4,9 +4,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use kvorum_raft::Ask;
+use kvorum_runtime::collections::SortedMap;
 use kvorum_runtime::feature::Feature;
 use kvorum_runtime::random;
-use kvorum_topology::{GroupCount, MetaError, MetaOp, NodeMemory, Topology};
+use kvorum_topology::{GroupCount, MetaError, MetaOp, NodeId, NodeMemory, Topology};
 use tokio::time::Instant;
 
 use crate::plane::failure::Failure;
@@ -38,6 +39,7 @@ impl Members {
         let mut planned = Topology::clone(&topology);
         planned.apply(&op).map_err(|error| Failure(error.to_string()))?;
         check_memory(&planned, &self.reports.memory_everywhere().await.into_values().collect::<Vec<_>>())?;
+        check_replica_counts(&planned, self.reports.replica_counts_max().await)?;
         let no_quorum =
             |reason| Failure(format!("this needs a quorum of the meta group; nothing was changed ({reason})"));
         self.settings.check_meta_quorum().await.map_err(no_quorum)?;
@@ -99,7 +101,7 @@ fn check_memory(planned: &Topology, memories: &[NodeMemory]) -> Result<(), Failu
     let nodes = planned.staying().count().max(1);
     let copies = nodes.min(planned.settings().replicas as usize);
     // The fraction of all data that the fullest node holds.
-    let share = |groups: usize| (groups * copies).div_ceil(nodes) as f64 / groups as f64;
+    let share = |groups: usize| planned.replicas_per_node(groups) as f64 / groups as f64;
     let (before, after) = (share(planned.groups().len()), share(planned.target_group_count()));
     let mean_bytes = memories.iter().map(|memory| memory.used_bytes as f64).sum::<f64>() / memories.len() as f64;
     let needed_bytes = (mean_bytes * nodes as f64 / copies as f64 * after) as u64;
@@ -108,6 +110,24 @@ fn check_memory(planned: &Topology, memories: &[NodeMemory]) -> Result<(), Failu
             "with {} group(s) a node would hold about {needed_bytes} bytes, and has room for {max_bytes}: raise \
              maxmemory or the memory limit, or delete keys first",
             planned.target_group_count()
+        ))),
+        Some(_) | None => Ok(()),
+    }
+}
+
+/// § Each replica takes memory even without keys, so a count is refused if some server could not hold its share of
+/// them. `counts_max` come from the nodes that answered. A replica on any other node waits for its memory.
+fn check_replica_counts(planned: &Topology, counts_max: SortedMap<NodeId, u64>) -> Result<(), Failure> {
+    let servers = counts_max.into_iter().filter(|(node, _)| planned.staying().any(|server| server == *node));
+    let Some((node, count_max)) = servers.min_by_key(|(_, count)| *count) else { return Ok(()) };
+    let fits =
+        |groups: &usize| *groups <= planned.groups().len() || planned.replicas_per_node(*groups) as u64 <= count_max;
+    let wanted = planned.target_group_count();
+    match (1..=wanted).rev().find(fits) {
+        Some(groups) if groups < wanted => Err(Failure(format!(
+            "{wanted} groups do not fit into the memory of {}, but {groups} would: choose at most that many, raise the \
+             memory limit, or delete keys first",
+            planned.name_of(node)
         ))),
         Some(_) | None => Ok(()),
     }

@@ -6,3 +6,4 @@ mod memory;
 
 pub use catalog::Catalog;
 pub(super) use handle::{Basis, Replicas, all_groups};
+pub(in crate::plane) use memory::check_replicas_fit;

@@ -72,6 +72,7 @@ impl Reports {
         let (mut outboxes, mut pickers, mut probed) = (SortedMap::new(), SortedMap::new(), Instant::now());
         let mut interval = Duration::ZERO;
         loop {
+            self.replicas.count_replicas();
             // Pick up changed settings even if no entry is being applied.
             memory.refresh();
             let is_active = memory.is_active() && memory.may_evict();
@@ -136,7 +137,8 @@ fn probe(reports: &Reports, pickers: &mut SortedMap<GroupId, Picker>) {
 /// A peer that shares a group gets a report if its last is `interval` old.
 fn send(reports: &Arc<Reports>, outboxes: &mut SortedMap<NodeId, Outbox>, interval: Duration) {
     let (topology, from, memory) = (reports.replicas.topology(), reports.replicas.node(), reports.replicas.accounts());
-    let (report, (tally, appendix)) = (memory.report(), begin_round(reports, &topology));
+    let report = memory.report(topology.replicas_on(from).map(|(group, _)| group));
+    let (tally, appendix) = begin_round(reports, &topology);
     let groups = reports.replicas.groups();
     let hints: Vec<_> = groups.iter().map(|group| (group.id(), group.keyspace().take_hints())).collect();
     outboxes.retain(|peer, _| topology.node(*peer).is_some());

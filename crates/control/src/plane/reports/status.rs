@@ -101,6 +101,11 @@ impl Reports {
         self.ask_all_nodes(Ask::Memory, self.own_memory()).await
     }
 
+    /// For each node that answers, how many data replicas fit into its memory.
+    pub(in crate::plane) async fn replica_counts_max(&self) -> SortedMap<NodeId, u64> {
+        self.ask_all_nodes(Ask::ReplicaCountMax, self.replicas.replica_count_max()).await
+    }
+
     /// This node's data, and the lower of its two bounds.
     pub(in crate::plane) fn own_memory(&self) -> NodeMemory {
         let (memory, ledger) = (self.replicas.memory(), self.replicas.ledger());

@@ -88,6 +88,11 @@ impl Books {
                 if let Some(available_bytes) = self.spill_spaces.get(id).filter(|_| node.limit_bytes > 0) {
                     node.limit_bytes += node.used_bytes().saturating_sub(peer.used_bytes()).min(*available_bytes);
                 }
+                // § A peer that cannot hold even the protected keys will not catch up. It must neither empty the cache
+                // nor stop the writes, so the replicas that it has reported as empty do not count.
+                if policy.is_some() && node.is_beyond_help() {
+                    node.groups.retain(|held| peer.find(held.group).is_some_and(|reported| reported.bytes > 0));
+                }
                 nodes.push(node);
             }
         }
