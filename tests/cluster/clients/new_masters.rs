@@ -66,3 +66,26 @@ fn after_one_master_has_refused_a_client_the_others_let_one_command_pass() {
     assert!(!asks_for_reload(&mut second, &["DBSIZE"]));
     assert!(asks_for_reload(&mut of_another_client, &["DBSIZE"]));
 }
+
+#[test]
+#[ignore = "long"]
+fn a_client_that_does_not_reload_its_map_stays_refused() {
+    let mut cluster = Cluster::start(3, &[]);
+    cluster.nodes.iter().for_each(wait_ready);
+    assert_eq!(cluster.nodes[2].stop(), Some(0));
+    let port = cluster.nodes[2].port.to_string();
+    let shows_third = |node: &Node| say(node, "CLUSTER SLOTS").split(' ').any(|word| word == port);
+    eventually(LIMIT, || "the maps lack the node".to_owned(), || !cluster.nodes[..2].iter().any(shows_third));
+    let mut connection = cluster.nodes[0].connect();
+    assert!(!asks_for_reload(&mut connection, &["DBSIZE"]));
+
+    cluster.nodes[2].start();
+    eventually(LIMIT, || "the node leads again".to_owned(), || asks_for_reload(&mut connection, &["DBSIZE"]));
+    wait_for_reply(&cluster.nodes[0], "DBSIZE", "0");
+    for words in COMMANDS {
+        assert!(asks_for_reload(&mut connection, words), "{words:?}");
+    }
+    // The client reads the map on another connection, and at another node.
+    eventually(LIMIT, || "the map has the node".to_owned(), || shows_third(&cluster.nodes[1]));
+    assert!(!asks_for_reload(&mut connection, &["DBSIZE"]));
+}

@@ -71,7 +71,9 @@ async fn answer(control: &Arc<ControlPlane>, kind: Ask, body: &Bytes) -> Vec<u8>
         Ask::FarPeer => encode(&control.reports.own_far_peer()),
         Ask::CacheUse => encode(&control.reports.own_cache_report()),
         Ask::Evictions => encode(&control.reports.own_evictions()),
-        Ask::MapReload => encode(&postcard::from_bytes(body).map(|client| control.peers.hear_map_reload(client)).ok()),
+        Ask::MapReload => {
+            encode(&postcard::from_bytes(body).ok().and_then(|client| control.peers.hear_map_reload(client)))
+        }
         Ask::ReplicaCountMax => encode(&control.replicas.replica_count_max()),
         Ask::Headroom => encode(&None::<()>),
         Ask::History => encode(&*control.replicas.space().history_seconds.lock()),

@@ -9,35 +9,43 @@
 //! A client that has kept none cannot be told from a client with the present map.
 //!
 //! One refusal is enough, so the other masters let the client's retry pass; see `control/plane/peers/map_reloads.rs`.
+//!
+//! § Some clients, such as ioredis and node-redis, do not reload their map after the error. So a connection that was
+//! refused stays refused for as long as the newest map that its address has read lacks a master.
 
 use kvorum_command::WireError;
 
 use crate::local_node::LocalNode;
 use crate::session::state::Session;
 
-/// The value of `Routes::new_master_count` that the client is assumed to know of.
 #[derive(Debug, Default)]
-pub struct KnownMasters(u64);
+pub struct KnownMasters {
+    /// The value of `Routes::new_master_count` that the client is assumed to know of.
+    new_master_count: u64,
+    /// At the last refusal, the newest map of the client's address lacked a master.
+    lacks_master: bool,
+}
 
 impl KnownMasters {
     /// For a connection that is opened now, or is about to get the slot map.
     pub fn now(local: &LocalNode) -> Self {
-        Self(local.control.routes.new_master_count())
+        Self { new_master_count: local.control.routes.new_master_count(), lacks_master: false }
     }
 }
 
 impl Session {
     /// § Call this after the command has chosen its groups, so that no group leaves for a new master in between. It
-    /// waits only if it refuses.
+    /// waits only if it refuses, or has refused the command before.
     pub(crate) async fn check_known_masters(&mut self, local: &LocalNode) -> Result<(), WireError> {
         let known = std::mem::replace(&mut self.known_masters, KnownMasters::now(local));
         let address = self.client.addr.ip();
         // § Any connection uses up the pass, so that none is left for another client at the same address.
         let has_reloaded = local.control.peers.take_map_reload(address);
-        if has_reloaded || known.0 == self.known_masters.0 {
+        let is_up_to_date = known.new_master_count == self.known_masters.new_master_count;
+        if !known.lacks_master && (has_reloaded || is_up_to_date) {
             return Ok(());
         }
-        Box::pin(local.control.peers.announce_map_reload(address)).await;
-        Err(WireError::NewMaster)
+        self.known_masters.lacks_master = Box::pin(local.control.peers.announce_map_reload(address)).await;
+        if is_up_to_date && !self.known_masters.lacks_master { Ok(()) } else { Err(WireError::NewMaster) }
     }
 }

@@ -61,7 +61,7 @@ pub struct Routes {
     /// Slots that this node has served at some time since it started.
     served: Mutex<BTreeSet<Slot>>,
     /// The nodes that this node's slot map shows as masters.
-    masters: Mutex<BTreeSet<NodeId>>,
+    masters: Mutex<Arc<BTreeSet<NodeId>>>,
     new_master_count: AtomicU64,
     slot_requests: SlotRequests,
 }
@@ -87,7 +87,7 @@ impl Routes {
             leaderships: seed.map(|seed| seed.leaderships.clone()).unwrap_or_default(),
             changes: seed.map(|seed| seed.changes.clone()).unwrap_or_default(),
             served: Mutex::default(),
-            masters: Mutex::new(shown_masters(&topology, &Hints::default(), &BTreeSet::new())),
+            masters: Mutex::new(Arc::new(shown_masters(&topology, &Hints::default(), &BTreeSet::new()))),
             new_master_count: AtomicU64::new(0),
             slot_requests: SlotRequests::default(),
         }
@@ -172,6 +172,11 @@ impl Routes {
         *self.changes.borrow()
     }
 
+    /// The nodes that this node's slot map shows as masters.
+    pub(in crate::plane) fn masters(&self) -> Arc<BTreeSet<NodeId>> {
+        self.masters.lock().clone()
+    }
+
     /// How often another node has become a master in this node's slot map.
     pub fn new_master_count(&self) -> u64 {
         self.new_master_count.load(Ordering::Acquire)
@@ -238,7 +243,9 @@ impl Routes {
         if masters.difference(&shown).any(|node| *node != self.replicas.node()) {
             self.new_master_count.fetch_add(1, Ordering::Release);
         }
-        *shown = masters;
+        if **shown != masters {
+            *shown = Arc::new(masters);
+        }
     }
 
     #[cfg(debug_assertions)]
