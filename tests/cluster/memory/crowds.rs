@@ -1,9 +1,11 @@
 //! Many small demands that add up on a full node: forwarded calls, stalled clients, and the elements of a reply.
 
-use std::io::BufRead;
+use std::collections::BTreeMap;
+use std::io::{BufRead, BufReader, Write};
+use std::net::TcpStream;
 
-use super::full_node_clients::{NO_MEMORY, WAIT, call, connect, fill, info, start};
-use crate::harness::cgroup::check_within_limit;
+use super::full_node_clients::{NO_MEMORY, WAIT, call, connect, fill, info, may_open_files, start};
+use crate::harness::cgroup::{check_within_limit, start_limited};
 use crate::harness::proxies::start_proxy;
 use crate::harness::{encode, eventually};
 
@@ -87,4 +89,44 @@ fn a_long_slow_log_fits_a_full_node() {
     (0..1000).for_each(|_| drop(call(client, &words)));
     assert!((128..1000).contains(&call(client, &["SLOWLOG", "LEN"]).parse::<usize>().unwrap()));
     check_within_limit(node);
+}
+
+#[test]
+#[ignore = "long"]
+fn all_the_connections_that_a_node_admits_can_send_and_read_at_once() {
+    if !may_open_files(15_000) {
+        return;
+    }
+    let mut cluster = start_limited(1, 256, &["--threads", "2"]);
+    let node = &mut cluster.nodes[0];
+    let open = |_| {
+        let client = TcpStream::connect(node.address()).unwrap();
+        client.set_read_timeout(Some(WAIT)).unwrap();
+        BufReader::with_capacity(64, client)
+    };
+    let mut clients: Vec<_> = (0..9900).map(open).collect();
+    eventually(WAIT, || node.log_tail(), || info(node, "connected_clients") > clients.len());
+    // The smaller request would fit into one ordinary read.
+    for bytes in [20_000, 15_000] {
+        let value = "v".repeat(bytes);
+        for (words, expected) in [(&["SET", "k", &value][..], "+OK"), (&["GET", "k"], &value)] {
+            node.signal("STOP");
+            node.wait_stopped();
+            let request = encode(words);
+            clients.iter_mut().for_each(|client| client.get_mut().write_all(&request).unwrap());
+            node.signal("CONT");
+            let mut counts = BTreeMap::<String, usize>::new();
+            clients.iter_mut().for_each(|client| *counts.entry(last_line_of_reply(client)).or_default() += 1);
+            check_within_limit(node);
+            let served_count = counts.remove(expected).unwrap_or(0);
+            println!("{served_count} {}s of {bytes} bytes were served, and these were not: {counts:?}", words[0]);
+            assert!(counts.keys().all(|reply| reply.starts_with("-OOM ")) && served_count > clients.len() / 2);
+        }
+    }
+}
+
+/// Empty if the connection has ended.
+fn last_line_of_reply(client: &mut impl BufRead) -> String {
+    let mut lines = client.lines().map_while(Result::ok);
+    lines.find(|line| !line.starts_with('$')).unwrap_or_default()
 }

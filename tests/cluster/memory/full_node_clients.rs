@@ -47,6 +47,18 @@ pub(super) fn fill(node: &Node) {
     assert!((0..count).take_while(|number| store(*number) == "OK").count() > count / 2);
 }
 
+/// Raises this process's limit of open files, or says that the test is skipped.
+pub(super) fn may_open_files(count: u64) -> bool {
+    use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+    let maximum = getrlimit(Resource::Nofile).maximum;
+    let is_raised = maximum.is_none_or(|maximum| maximum >= count)
+        && setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum }).is_ok();
+    if !is_raised {
+        skip(&format!("a limit of {count} open files"));
+    }
+    is_raised
+}
+
 pub(super) fn start_proxy(cluster: &Cluster) -> Node {
     let mut proxy = prepare_proxy(cluster, &[]);
     proxy.cgroup = Some(Cgroup::new(256));
@@ -101,12 +113,8 @@ fn a_store_at_its_capacity_refuses_what_redis_refuses_at_maxmemory() {
 #[test]
 #[ignore = "long"]
 fn a_full_store_refuses_connections_without_free_memory_and_a_cache_evicts_for_them() {
-    use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
-    let maximum = getrlimit(Resource::Nofile).maximum;
-    if maximum.is_some_and(|count| count < 8000)
-        || setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum }).is_err()
-    {
-        return skip("a limit of 8000 open files");
+    if !may_open_files(8000) {
+        return;
     }
     let mut cluster = start(128, "noeviction");
     let node = &mut cluster.nodes[0];

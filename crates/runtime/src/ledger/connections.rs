@@ -43,6 +43,10 @@ impl Drop for CountedConnection {
 }
 
 impl Ledger {
+    pub fn connection_count(&self) -> u64 {
+        self.connection_count.load(Relaxed)
+    }
+
     /// Waits until there is memory for another connection. Returns false if there is none within `PATIENCE`.
     /// Cancel-safe.
     pub async fn admits_connection(&self) -> bool {

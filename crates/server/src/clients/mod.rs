@@ -23,7 +23,8 @@ mod watched_keys;
 
 pub(crate) use budget::{
     ADMITTED_BYTES_MIN, Account, Activity, Budget, Buffer, Eviction, LARGE_REQUEST_BYTES_MIN, LargeRequests, Meter,
-    Need, Peak, ReadReservation, Refusal, Registration, RequestReservation, SOCKET_BYTES, Shortage, Use,
+    Need, Peak, ReadReservation, Refusal, Registration, RequestReservation, SOCKET_BYTES, Shortage,
+    UNRESERVED_BYTES_MAX, Use,
 };
 pub use client::{CLIENT_TEXT_BYTES_MAX, Client, ClientFilter, ClientNames, Clients, Signal, Unblocked};
 pub use diagnostics::Diagnostics;

@@ -34,6 +34,11 @@ impl<'a> Input<'a> {
         Self { socket, ahead: VecDeque::new(), ahead_bytes: 0, account }
     }
 
+    /// How much may be read without a reservation.
+    pub fn unreserved_bytes_max(&self) -> usize {
+        self.account.budget().pool.unreserved_bytes_max()
+    }
+
     pub fn is_ahead(&self) -> bool {
         !self.ahead.is_empty()
     }

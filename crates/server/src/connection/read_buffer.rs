@@ -79,11 +79,13 @@ pub(super) fn reserve_expected(buffer: &mut BytesMut, need: Need, account: &Acco
 
 /// Reads what has arrived. The buffer is not allocated until there is something to read, so that idle connections that
 /// were trimmed stay small. Cancel-safe.
-pub(super) async fn fill(input: &mut Input<'_>, buffer: &mut BytesMut, wanted: usize) -> io::Result<usize> {
+pub(super) async fn fill(input: &mut Input<'_>, buffer: &mut BytesMut, mut wanted: usize) -> io::Result<usize> {
     if buffer.capacity() == 0 {
         input.readable().await?;
+        // § Thousands of clients may have connected during the wait.
+        wanted = wanted.min(input.unreserved_bytes_max());
     }
-    if buffer.capacity() - buffer.len() < READ_BYTES_MIN / 2 {
+    if buffer.capacity() - buffer.len() < wanted.min(READ_BYTES_MIN) / 2 {
         buffer.reserve(wanted);
     }
     input.read_buf(buffer).await
@@ -98,11 +100,12 @@ pub(super) async fn fill_word(
     wanted: usize,
     end: usize,
 ) -> io::Result<usize> {
+    let beyond_bytes = READ_BYTES_MIN.min(input.unreserved_bytes_max());
     if buffer.capacity() == buffer.len() {
-        buffer.reserve(wanted + READ_BYTES_MIN);
+        buffer.reserve(wanted + beyond_bytes);
     }
     let is_in_line = end == 0 && buffer.len() >= LARGE_REQUEST_BYTES_MIN;
-    let bytes_max = if is_in_line { 1 } else { end.saturating_sub(buffer.len()) + READ_BYTES_MIN };
+    let bytes_max = if is_in_line { 1 } else { end.saturating_sub(buffer.len()) + beyond_bytes };
     input.read_buf(&mut buffer.limit(bytes_max)).await
 }
 

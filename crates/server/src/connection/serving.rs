@@ -24,7 +24,9 @@ use kvorum_runtime::task::{self, Place};
 use tokio::io::AsyncReadExt;
 use tokio::sync::broadcast::{self, error::RecvError};
 
-use crate::clients::{Activity, Buffer, Client, LARGE_REQUEST_BYTES_MIN, RequestReservation, Signal};
+use crate::clients::{
+    Activity, Buffer, Client, LARGE_REQUEST_BYTES_MIN, RequestReservation, Signal, UNRESERVED_BYTES_MAX,
+};
 use crate::connection::input::Input;
 use crate::connection::placement::Placement;
 use crate::connection::read_buffer::{
@@ -46,8 +48,6 @@ const GATHERED_REQUEST_BYTES_MIN: usize = 1 << 10;
 const READ_BYTES_UNAUTHENTICATED: usize = 4 << 10;
 /// The most reply bytes that may wait for a client that has yet to authenticate.
 const UNREAD_BYTES_MAX_UNAUTHENTICATED: usize = 4 << 10;
-/// See [`Connection::kept_bytes_max`].
-const KEPT_BYTES_MAX: usize = 64 << 10;
 /// § A stopping node closes a connection only after it has been silent for this long, because a client never learns the
 /// outcome of a request that is in transit at the close. Clients with a slot map learn from their next requests that
 /// this node leads nothing, and leave by themselves. A client that was not told in time fails at the closed port (the
@@ -86,6 +86,7 @@ pub(super) async fn serve(
     shared: &Arc<Shared>,
     placement: Option<&Placement>,
 ) -> Ending {
+    client.account.budget().pool.divide_share();
     let may_be_kept = stream.is_tcp() && !shared.config.exit_with_parent;
     let (read_half, write_half) = stream.split();
     let mut connection = Connection {
@@ -122,7 +123,7 @@ struct Connection<'a> {
     input: Input<'a>,
     output: Output<'a>,
     buffer: BytesMut,
-    /// The minimum size of the next read.
+    /// The minimum size of the next read, as far as memory allows.
     read_bytes: usize,
     /// The size of the largest pipeline so far. The buffer for a later request may grow to this size at once.
     brought: usize,
@@ -258,7 +259,7 @@ impl Connection<'_> {
         let announced = self.reader.wanted();
         let queued_bytes = self.session.queued_bytes();
         let bytes = announced + queued_bytes;
-        let needs_reservation = bytes > READ_BYTES_MIN && bytes > self.kept_bytes_max();
+        let needs_reservation = bytes > self.kept_bytes_max();
         let need = (needs_reservation && !self.reservation.covers(announced, queued_bytes)).then(|| {
             // This may be the connection's first request.
             self.session.refresh_permissions(&self.shared.users);
@@ -282,7 +283,8 @@ impl Connection<'_> {
                 announced_bytes: announced,
                 buffered_bytes: self.buffer.len(),
                 wanted_bytes: wanted,
-                is_reserved_tightly: needs_reservation && client.account.budget().pool.is_tight(),
+                is_reserved_tightly: needs_reservation
+                    && client.account.budget().pool.unreserved_bytes_max() < UNRESERVED_BYTES_MAX,
                 lacks_memory: self.lacks_memory,
             };
             match next_read(state) {
@@ -315,6 +317,7 @@ impl Connection<'_> {
             || awaited >= LARGE_REQUEST_BYTES_MIN
             || self.session.must_authenticate(&self.shared.access())
             || !self.output.account().has_capacity()
+            || self.kept_bytes_max() < READ_BYTES_MIN
             || !self.output.account().budget().may_gather()
             || !self.input.has_unread()
         {
@@ -331,7 +334,7 @@ impl Connection<'_> {
 
     /// Answers all requests that are complete.
     async fn answer(&mut self) -> io::Result<Flow> {
-        self.read_bytes = if self.buffer.len() >= READ_BYTES_MIN { self.kept_bytes_max() } else { READ_BYTES_MIN };
+        self.read_bytes = if self.buffer.len() >= READ_BYTES_MIN { UNRESERVED_BYTES_MAX } else { READ_BYTES_MIN };
         if self.lacks_memory
             && let Some(transaction) = &mut self.session.transaction
         {
@@ -430,17 +433,16 @@ impl Connection<'_> {
         Ok(())
     }
 
-    /// The size of a busy connection's reads. It is also the largest request that needs no reservation, and the most
-    /// capacity that an empty read buffer keeps. It is smaller when memory is tight.
     fn kept_bytes_max(&self) -> usize {
-        if self.output.account().budget().pool.is_tight() { READ_BYTES_MIN } else { KEPT_BYTES_MAX }
+        self.output.account().budget().pool.unreserved_bytes_max()
     }
 
     fn next_read_bytes(&self) -> usize {
         if self.session.must_authenticate(&self.shared.access()) {
             return READ_BYTES_UNAUTHENTICATED;
         }
-        next_read_bytes(self.reader.wanted(), self.buffer.len(), self.brought).max(self.read_bytes)
+        next_read_bytes(self.reader.wanted(), self.buffer.len(), self.brought)
+            .max(self.read_bytes.min(self.kept_bytes_max()))
     }
 
     /// § Answers the requests that have already arrived. Closing a socket with unread data makes the kernel reset it,
@@ -535,11 +537,11 @@ impl Connection<'_> {
         }
         let rest_bytes = self.buffer.len() - bytes;
         // The start of the next request would keep all of a large buffer alive.
-        if bytes > READ_BYTES_MIN && bytes > 2 * self.kept_bytes_max().max(rest_bytes) {
+        if bytes > 2 * self.kept_bytes_max().max(rest_bytes) {
             self.buffer = BytesMut::from(&self.buffer[bytes..]);
         } else if bytes < self.buffer.len() {
             self.buffer.advance(bytes);
-        } else if self.buffer.capacity() > READ_BYTES_MIN && self.buffer.capacity() > self.kept_bytes_max() {
+        } else if self.buffer.capacity() > self.kept_bytes_max() {
             self.buffer = BytesMut::new();
         } else {
             self.buffer.clear();

@@ -13,7 +13,7 @@ use bytes::{Bytes, BytesMut};
 use kvorum_protocol::{Protocol, Reply};
 use tokio::io::Interest;
 
-use crate::clients::{Account, Activity, Buffer, Client, Mailbox, ReplyLimits, SOCKET_BYTES};
+use crate::clients::{Account, Activity, Buffer, Client, Mailbox, ReplyLimits, SOCKET_BYTES, UNRESERVED_BYTES_MAX};
 use crate::session::reply_locations::Rest;
 use crate::session::stream::WriteHalf;
 
@@ -179,9 +179,11 @@ impl<'a> Output<'a> {
             self.written_bytes += sent as u64;
             if sent == self.reply.len() {
                 self.reply.truncate(0);
-                let capacity = self.reply.buffer().capacity();
-                if capacity > SMALL_PART_BYTES && (capacity > KEPT_BYTES_MAX || self.account().budget().pool.is_tight())
-                {
+                let kept_bytes_max = match self.account().budget().pool.unreserved_bytes_max() {
+                    UNRESERVED_BYTES_MAX => KEPT_BYTES_MAX,
+                    bytes => bytes,
+                };
+                if self.reply.buffer().capacity() > kept_bytes_max {
                     *self.reply.buffer_mut() = BytesMut::new();
                 }
                 return Ok(());

@@ -36,7 +36,7 @@ mod responses;
 pub(crate) use account::{ADMITTED_BYTES_MIN, Account, Activity, Budget, Buffer};
 pub(crate) use eviction::{Eviction, SOCKET_BYTES};
 pub(crate) use meter::Meter;
-pub(crate) use pool::Peak;
+pub(crate) use pool::{Peak, UNRESERVED_BYTES_MAX};
 pub(crate) use reads::{ReadReservation, Refusal, Shortage};
 pub(crate) use registration::Registration;
 pub(crate) use requests::{LARGE_REQUEST_BYTES_MIN, LargeRequests, Need, RequestReservation, Use};

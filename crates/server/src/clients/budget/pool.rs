@@ -8,7 +8,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicUsize};
 
 use kvorum_group::{MemoryAccounts, MemoryWait, Relief, ReplyMemory};
-use kvorum_runtime::ledger::{Balance, Ledger, POLL_INTERVAL, Part, Reservation, signed};
+use kvorum_runtime::ledger::{Balance, CONNECTION_BYTES, Ledger, POLL_INTERVAL, Part, Reservation, signed};
 use tokio::time::Instant;
 
 use crate::clients::budget::reads::ReadQueues;
@@ -22,6 +22,11 @@ const TIGHT_BYTES_MAX: u64 = 128 << 20;
 /// Until a request's size is known, a cache evicts at most `1 / UNKNOWN_PART` of its keys for it, unless the request is
 /// likely to fit.
 const UNKNOWN_PART: u64 = 3;
+/// The most that a connection reads or keeps without a reservation, if memory is ample and if it is tight.
+pub(crate) const UNRESERVED_BYTES_MAX: usize = 64 << 10;
+const TIGHT_UNRESERVED_BYTES_MAX: usize = 16 << 10;
+/// A connection's unreserved bytes can be in memory this often: twice in a buffer that has doubled, and once as ops.
+const UNRESERVED_COPIES: usize = 3;
 
 #[derive(Debug)]
 pub(crate) struct MemoryPool {
@@ -34,6 +39,7 @@ pub(crate) struct MemoryPool {
     /// The bytes of the requests under way in all lanes.
     pub(super) placed_bytes: AtomicUsize,
     is_tight: AtomicBool,
+    unreserved_bytes_max: AtomicUsize,
     /// Whether a client has waited for the ledger since the last review.
     pub(super) is_awaited: AtomicBool,
 }
@@ -73,7 +79,18 @@ impl MemoryPool {
         let ledger = accounts.as_ref().map(|accounts| accounts.ledger.clone()).unwrap_or_default();
         let (reads, share_bytes, placed_bytes, is_tight, is_awaited) = Default::default();
         let replies = Arc::new(ReplyMemory::Refusable(ledger.clone()));
-        let pool = Self { ledger, accounts, replies, reads, share_bytes, placed_bytes, is_tight, is_awaited };
+        let unreserved_bytes_max = AtomicUsize::default();
+        let pool = Self {
+            ledger,
+            accounts,
+            replies,
+            reads,
+            share_bytes,
+            placed_bytes,
+            is_tight,
+            unreserved_bytes_max,
+            is_awaited,
+        };
         pool.review(0);
         pool
     }
@@ -88,7 +105,23 @@ impl MemoryPool {
         let share_bytes = (spare_bytes / 2).max(0).unsigned_abs().max(self.least_bytes());
         self.share_bytes.store(share_bytes as usize, Relaxed);
         self.is_tight.store(share_bytes < balance.working_bytes.min(TIGHT_BYTES_MAX), Relaxed);
+        self.divide_share();
         balance
+    }
+
+    /// Recomputes [`Self::unreserved_bytes_max`]. Called at each review and for each new connection.
+    pub fn divide_share(&self) {
+        let own_bytes = self.share_bytes() / self.ledger.connection_count().max(1) as usize + CONNECTION_BYTES as usize;
+        let bytes_max = if self.is_tight() { TIGHT_UNRESERVED_BYTES_MAX } else { UNRESERVED_BYTES_MAX };
+        self.unreserved_bytes_max.store(bytes_max.min(own_bytes / UNRESERVED_COPIES), Relaxed);
+    }
+
+    /// The size of a busy connection's reads, of the largest request that needs no reservation, and of the largest
+    /// buffer that a connection keeps. § All connections may send at once, so together these bytes stay within the
+    /// clients' share and what the ledger keeps free for each connection. Hot path.
+    #[inline]
+    pub fn unreserved_bytes_max(&self) -> usize {
+        self.unreserved_bytes_max.load(Relaxed)
     }
 
     /// Hot path.
