@@ -230,3 +230,24 @@ fn a_full_cache_evicts_for_large_writes_and_scripts_on_its_smallest_node() {
     cluster.wait_ready();
     cluster.nodes.iter_mut().for_each(check_within_limit);
 }
+
+#[test]
+#[ignore = "long"]
+fn a_cache_with_a_limited_address_space_evicts_for_the_padding_of_large_values() {
+    for (value_bytes, count) in [(40_000_000, 50), (17_000_000, 80)] {
+        let mut cluster = Cluster::prepare(1, &["--storage", "memory", "--maxmemory-policy", "allkeys-lru"]);
+        let node = &mut cluster.nodes[0];
+        node.program.splice(..0, ["sh", "-c", "ulimit -v 1536000 && exec \"$@\"", "sh"].map(str::to_owned));
+        node.start();
+        cluster.wait_ready();
+        let mut connection = cluster.nodes[0].connect();
+        connection.set_timeout(Duration::from_secs(60));
+        let value = "v".repeat(value_bytes);
+        for number in 0..count {
+            let reply = connection.call(&["SET", &format!("k{number}"), &value]).map(|reply| reply.text());
+            assert_eq!(reply.ok().as_deref(), Some("OK"), "{number}: {}", cluster.nodes[0].log_tail());
+        }
+        let kept: usize = call(&mut connection, "DBSIZE").parse().unwrap();
+        assert!(kept * value_bytes > 300_000_000, "{kept} values of {value_bytes} bytes are kept");
+    }
+}
