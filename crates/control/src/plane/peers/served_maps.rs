@@ -17,8 +17,10 @@ use tokio::time::Instant;
 /// Beyond this many addresses, the one that has asked longest ago is forgotten.
 const ADDRESS_COUNT_MAX: usize = 4096;
 
+type Masters = Arc<BTreeSet<NodeId>>;
+
 #[derive(Default)]
-pub(super) struct ServedMaps(Mutex<SortedMap<IpAddr, (Instant, Arc<BTreeSet<NodeId>>)>>);
+pub(super) struct ServedMaps(Mutex<SortedMap<IpAddr, (Instant, Masters)>>);
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(in crate::plane) struct ServedMap {
@@ -27,7 +29,7 @@ pub(in crate::plane) struct ServedMap {
 }
 
 impl ServedMaps {
-    pub fn note(&self, client: IpAddr, masters: Arc<BTreeSet<NodeId>>) {
+    pub fn note(&self, client: IpAddr, masters: Masters) {
         let mut maps = self.0.lock();
         maps.insert(client, (Instant::now(), masters));
         if maps.len() > ADDRESS_COUNT_MAX
