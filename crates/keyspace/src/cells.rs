@@ -25,8 +25,8 @@ pub struct Cells {
     /// In the order of the key slots.
     blocks: Box<[OnceLock<Box<Block>>; SLOT_COUNT]>,
     block_count: AtomicUsize,
-    /// Stands in for one vacant bucket at a time. § Cells are made under this lock, so a vacant bucket stays empty while
-    /// it is read, as any bucket stays the same under its lock.
+    /// Stands in for one vacant bucket at a time. § Cells are made under this lock, so a vacant bucket stays empty
+    /// while it is read, as any bucket stays the same under its lock.
     stand_in: RwLock<Bucket>,
     /// The state of vacant buckets.
     vacant_state: SlotState,

@@ -33,7 +33,7 @@ impl ReplicaCounts {
         bytes_of(self.planned)
     }
 
-    /// How many replicas fit beside `kept_bytes` of data that cannot be evicted, if the capacity is `capacity_bytes` now.
+    /// How many replicas fit beside `kept_bytes` of data that cannot be evicted, at the present `capacity_bytes`.
     pub(super) fn count_max(self, capacity_bytes: u64, kept_bytes: u64) -> u64 {
         let whole_bytes = capacity_bytes + self.planned_bytes();
         let available_bytes = whole_bytes.saturating_sub(kept_bytes).min(whole_bytes / CAPACITY_PART);
