@@ -106,6 +106,7 @@ const DRAIN_MAX: Duration = Duration::from_secs(2);
 pub extern "C" fn prepare_memory() {
     platform::disable_automatic_huge_pages();
     platform::use_one_libc_arena();
+    platform::spare_address_space();
     platform::return_free_memory_promptly();
 }
 

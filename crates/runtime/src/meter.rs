@@ -16,15 +16,6 @@ use std::alloc::{GlobalAlloc, Layout};
 use std::cell::Cell;
 use std::hint::black_box;
 use std::sync::LazyLock;
-use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
-
-/// The units in which mimalloc hands out address space.
-const CHUNK_BYTES: usize = 32 << 20;
-const SLICE_BYTES: usize = 64 << 10;
-/// Smaller blocks waste less than the eighth of the address space that the memory limit leaves out. A power of two.
-const PADDED_BYTES_MIN: usize = CHUNK_BYTES / 8;
-
-static PADDING_BYTES: AtomicUsize = AtomicUsize::new(0);
 
 /// Counts what the wrapped allocator allocates and frees.
 #[derive(Debug)]
@@ -130,35 +121,10 @@ impl Drop for PeakSpan {
 fn count(added_bytes: usize, freed_bytes: usize) {
     let bytes = NET_BYTES.get().wrapping_add(added_bytes.wrapping_sub(freed_bytes) as i64);
     NET_BYTES.set(bytes);
-    if added_bytes | freed_bytes >= PADDED_BYTES_MIN {
-        count_padding(added_bytes, freed_bytes);
-    }
     #[cfg(debug_assertions)]
     if added_bytes > 0 && bytes > PEAK_BYTES.get() {
         PEAK_BYTES.set(bytes);
     }
-}
-
-#[cold]
-fn count_padding(added_bytes: usize, freed_bytes: usize) {
-    PADDING_BYTES.fetch_add(padding_of(added_bytes).wrapping_sub(padding_of(freed_bytes)), Relaxed);
-}
-
-/// The address space that a block leaves unusable for blocks of its own size. mimalloc gives whole chunks to a block
-/// that is larger than a chunk, and places no smaller block across two chunks.
-fn padding_of(bytes: usize) -> usize {
-    // A block has a header, so one of exactly half a chunk does not fit twice.
-    let taken_bytes = bytes + SLICE_BYTES;
-    match taken_bytes {
-        _ if bytes < PADDED_BYTES_MIN => 0,
-        ..=CHUNK_BYTES => CHUNK_BYTES / (CHUNK_BYTES / taken_bytes) - bytes,
-        _ => taken_bytes.next_multiple_of(CHUNK_BYTES) - bytes,
-    }
-}
-
-/// The address space that the large blocks of all threads take beyond their sizes. It is not resident.
-pub(crate) fn padding_bytes() -> u64 {
-    PADDING_BYTES.load(Relaxed) as u64
 }
 
 /// Counts a call that has returned `pointer`, unless the call has failed.

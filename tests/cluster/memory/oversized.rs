@@ -233,9 +233,11 @@ fn a_full_cache_evicts_for_large_writes_and_scripts_on_its_smallest_node() {
 
 #[test]
 #[ignore = "long"]
-fn a_cache_with_a_limited_address_space_evicts_for_the_padding_of_large_values() {
-    for (value_bytes, count) in [(40_000_000, 50), (17_000_000, 80)] {
-        let mut cluster = Cluster::prepare(1, &["--storage", "memory", "--maxmemory-policy", "allkeys-lru"]);
+fn a_cache_with_a_limited_address_space_evicts_large_values_in_time() {
+    for (storage, value_bytes, count) in
+        [("disk", 40_000_000, 50), ("memory", 40_000_000, 50), ("memory", 17_000_000, 80)]
+    {
+        let mut cluster = Cluster::prepare(1, &["--storage", storage, "--maxmemory-policy", "allkeys-lru"]);
         let node = &mut cluster.nodes[0];
         node.program.splice(..0, ["sh", "-c", "ulimit -v 1536000 && exec \"$@\"", "sh"].map(str::to_owned));
         node.start();
@@ -248,6 +250,6 @@ fn a_cache_with_a_limited_address_space_evicts_for_the_padding_of_large_values()
             assert_eq!(reply.ok().as_deref(), Some("OK"), "{number}: {}", cluster.nodes[0].log_tail());
         }
         let kept: usize = call(&mut connection, "DBSIZE").parse().unwrap();
-        assert!(kept * value_bytes > 300_000_000, "{kept} values of {value_bytes} bytes are kept");
+        assert!(kept * value_bytes > 800_000_000, "{kept} values of {value_bytes} bytes are kept");
     }
 }

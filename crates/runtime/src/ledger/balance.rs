@@ -29,7 +29,7 @@ pub struct Balance {
     /// little.
     pub swept_free_bytes: Option<u64>,
     pub spilled: Spilled,
-    /// The process's own charge, less the data in memory, the reservations, many replicas and the padding of blocks.
+    /// The process's own charge, less the data in memory, the reservations and the figure for many replicas.
     pub overhead_bytes: u64,
     /// The part of the overhead that does not count as lasting, because no defragmentation pass has failed to return it
     /// yet.

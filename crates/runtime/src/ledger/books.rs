@@ -41,8 +41,6 @@ pub(super) struct Books {
     /// The process's own charge. `None` where the system does not say. The sum of the data and the settled reservations
     /// is then used instead.
     charge_bytes: Option<u64>,
-    /// The part of the charge that no defragmentation pass can return, so that it lowers the capacity at once.
-    padding_bytes: u64,
     taken: Taken,
     others: Others,
     pub has_files_in_memory: bool,
@@ -143,7 +141,6 @@ impl Books {
         if let Some(reading) = reading {
             self.limit_bytes = reading.limit_bytes.unwrap_or(UNLIMITED_BYTES).min(UNLIMITED_BYTES);
             (self.charge_bytes, self.taken, self.block_bytes) = (reading.own_bytes, reading.taken, reading.block_bytes);
-            self.padding_bytes = reading.padding_bytes;
         }
         let elapsed = self.measured.replace(now).map_or(Duration::ZERO, |before| now - before);
         self.unmeasured_bytes = 0;
@@ -171,8 +168,7 @@ impl Books {
     fn available_bytes(&self, overhead_bytes: u64) -> u64 {
         let (reserve_bytes, working_bytes) = (reserve_bytes(self.limit_bytes), self.working_bytes());
         let kept_bytes = reserve_bytes + working_bytes + kept_free_bytes(self.connection_count, working_bytes);
-        self.limit_bytes
-            .saturating_sub(kept_bytes + self.replicas.planned_bytes() + self.padding_bytes + overhead_bytes)
+        self.limit_bytes.saturating_sub(kept_bytes + self.replicas.planned_bytes() + overhead_bytes)
     }
 
     /// The capacity for data in memory, given this overhead.
@@ -211,7 +207,7 @@ impl Books {
             None => (data_bytes + reserved_bytes - self.promised_bytes).saturating_sub(spilled.bytes),
         };
         let untouched_bytes = self.untouched_bytes.min(data_bytes);
-        let explained_bytes = data_bytes + reserved_bytes + self.replicas.assigned_bytes() + self.padding_bytes;
+        let explained_bytes = data_bytes + reserved_bytes + self.replicas.assigned_bytes();
         let overhead_bytes = (own_bytes + untouched_bytes + spilled.bytes).saturating_sub(explained_bytes);
         let charge_bytes = own_bytes.saturating_add(self.taken.in_cgroup_bytes);
         // § What two keys share counts twice as data, but takes memory only once. Apply copies it without a claim
@@ -257,10 +253,7 @@ mod tests {
         let mut books = Books::new(1024 * MB);
         books.note_size(data_mib * MB, 0);
         let own_bytes = Some(own_mib * MB);
-        books.measure(
-            Some(GaugeReading { limit_bytes: Some(1024 * MB), own_bytes, taken, ..GaugeReading::default() }),
-            now,
-        );
+        books.measure(Some(GaugeReading { limit_bytes: Some(1024 * MB), own_bytes, taken, block_bytes: None }), now);
         books
     }
 
@@ -309,7 +302,7 @@ mod tests {
             books.note_size(888 * MB, 300 * MB);
             books.book(Part::Clients, Held::default(), held(used, 0));
             let (limit_bytes, own_bytes) = (Some(1024 * MB), Some(own * MB));
-            let reading = GaugeReading { limit_bytes, own_bytes, taken: Taken::default(), ..GaugeReading::default() };
+            let reading = GaugeReading { limit_bytes, own_bytes, taken: Taken::default(), block_bytes: None };
             books.measure(Some(reading), Instant::now());
             let balance = books.balance();
             assert_eq!(

@@ -12,7 +12,6 @@ use super::cgroup::{Cgroup, ReadFile};
 use super::linux::{is_native, proc_text};
 use super::memory::{Pool, addressable_bytes_max, block_bytes_max, kilobytes_field};
 use super::resident::anonymous_bytes_in;
-use crate::meter;
 
 /// How often the limit is read again, since a container's limit can change while it runs.
 const LIMIT_INTERVAL: Duration = Duration::from_secs(1);
@@ -32,13 +31,11 @@ pub struct MemoryGauge {
 }
 
 /// An optional figure is `None` where the system does not say.
-#[derive(Debug, Clone, Copy, Default)]
+#[derive(Debug, Clone, Copy)]
 pub(crate) struct GaugeReading {
     pub limit_bytes: Option<u64>,
     /// This process's own part of the charge.
     pub own_bytes: Option<u64>,
-    /// The part of `own_bytes` that is address space beside large blocks; see `meter::padding_bytes`.
-    pub padding_bytes: u64,
     pub taken: Taken,
     pub block_bytes: Option<u64>,
 }
@@ -57,8 +54,6 @@ pub(crate) struct Taken {
 #[derive(Debug)]
 struct Bounds {
     limit_bytes: Option<u64>,
-    /// The address space beyond what the limit needs; `None` unless the address space is limited.
-    spare_address_bytes: Option<u64>,
     /// The cgroup or machine in which the memory of other processes is measured.
     pool: Option<Pool>,
 }
@@ -97,13 +92,9 @@ impl MemoryGauge {
             let beside = self.bounds.beside(&|| self.resident_bytes(), &proc_text);
             (self.beside, self.beside_due) = (beside.unwrap_or(self.beside), now + BESIDE_INTERVAL);
         }
-        // § The padding of large blocks is not resident, but uses up a limited address space.
-        let padding_bytes =
-            self.bounds.spare_address_bytes.map_or(0, |spare| meter::padding_bytes().saturating_sub(spare));
         GaugeReading {
             limit_bytes: self.bounds.limit_bytes,
-            own_bytes: self.resident_bytes().map(|bytes| bytes + self.beside.own_bytes + padding_bytes),
-            padding_bytes,
+            own_bytes: self.resident_bytes().map(|bytes| bytes + self.beside.own_bytes),
             taken: self.beside.taken,
             block_bytes: block_bytes_max(),
         }
@@ -124,10 +115,8 @@ impl Taken {
 
 impl Bounds {
     fn new(set_bytes: u64, pool: Option<Pool>, read: ReadFile<'_>) -> Self {
-        let addressable_bytes = addressable_bytes_max();
-        let limits = [(set_bytes > 0).then_some(set_bytes), pool.as_ref().map(Pool::bytes_max), addressable_bytes];
-        let limit_bytes = limits.into_iter().flatten().min();
-        let spare_address_bytes = addressable_bytes.zip(limit_bytes).map(|(addressable, limit)| addressable - limit);
+        let limits =
+            [(set_bytes > 0).then_some(set_bytes), pool.as_ref().map(Pool::bytes_max), addressable_bytes_max()];
         let pool = match pool {
             // With a `memory-limit` below the machine's memory, the operator vouches for that share, so the rest of the
             // machine is not watched. The setting may stand for a limit that a container cannot see.
@@ -136,7 +125,7 @@ impl Bounds {
             }
             pool => pool,
         };
-        Self { limit_bytes, spare_address_bytes, pool }
+        Self { limit_bytes: limits.into_iter().flatten().min(), pool }
     }
 
     /// `None` if a figure cannot be read now.

@@ -23,7 +23,7 @@ pub use linux::{
     boot_id, direct_write_flags, forbid_copy_on_write, is_copied_on_write, limit_unsent_bytes, proc_text, reserve_space,
 };
 pub use listen::{bound_buffers, check_listen, listen};
-pub use memory::memory_bytes_max;
+pub use memory::{memory_bytes_max, spare_address_space};
 pub use open_files::raise_open_files_limit;
 pub use program::{own_program, program_path, restore_process_name};
 pub use resident::{
