@@ -18,3 +18,15 @@ pub fn skip(needs: &str) {
         let _ = std::io::stderr().write_all(line.as_bytes());
     }
 }
+
+/// Raises this process's limit of open files, or says that the test is skipped.
+pub fn may_open_files(count: u64) -> bool {
+    use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+    let maximum = getrlimit(Resource::Nofile).maximum;
+    let is_raised = maximum.is_none_or(|maximum| maximum >= count)
+        && setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum }).is_ok();
+    if !is_raised {
+        skip(&format!("a limit of {count} open files"));
+    }
+    is_raised
+}

@@ -1,13 +1,13 @@
 //! Many small demands that add up on a full node: forwarded calls, stalled clients, and the elements of a reply.
 
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpStream;
 
-use super::full_node_clients::{NO_MEMORY, WAIT, call, connect, fill, info, may_open_files, start};
+use super::full_node_clients::{NO_MEMORY, WAIT, call, connect, fill, info, start};
 use crate::harness::cgroup::{check_within_limit, start_limited};
 use crate::harness::proxies::start_proxy;
-use crate::harness::{encode, eventually};
+use crate::harness::{encode, eventually, may_open_files};
 
 #[test]
 #[ignore = "long"]
@@ -97,31 +97,33 @@ fn all_the_connections_that_a_node_admits_can_send_and_read_at_once() {
     if !may_open_files(15_000) {
         return;
     }
-    let mut cluster = start_limited(1, 256, &["--threads", "2"]);
-    let node = &mut cluster.nodes[0];
-    let open = |_| {
-        let client = TcpStream::connect(node.address()).unwrap();
-        client.set_read_timeout(Some(WAIT)).unwrap();
-        BufReader::with_capacity(64, client)
-    };
-    let mut clients: Vec<_> = (0..9900).map(open).collect();
-    eventually(WAIT, || node.log_tail(), || info(node, "connected_clients") > clients.len());
     // The smaller request would fit into one ordinary read.
     for bytes in [20_000, 15_000] {
+        let mut cluster = start_limited(1, 256, &["--threads", "2"]);
+        let node = &mut cluster.nodes[0];
         let value = "v".repeat(bytes);
+        assert_eq!(call(&mut connect(node), &["SET", "k", &value]), "OK");
+        let open = |_| {
+            let client = TcpStream::connect(node.address()).unwrap();
+            client.set_read_timeout(Some(WAIT)).unwrap();
+            BufReader::with_capacity(64, client)
+        };
+        let mut clients: Vec<_> = (0..9900).map(open).collect();
+        eventually(WAIT, || node.log_tail(), || info(node, "connected_clients") > clients.len());
         for (words, expected) in [(&["SET", "k", &value][..], "+OK"), (&["GET", "k"], &value)] {
             node.signal("STOP");
             node.wait_stopped();
             let request = encode(words);
             clients.iter_mut().for_each(|client| client.get_mut().write_all(&request).unwrap());
             node.signal("CONT");
-            let mut counts = BTreeMap::<String, usize>::new();
-            clients.iter_mut().for_each(|client| *counts.entry(last_line_of_reply(client)).or_default() += 1);
+            let replies: BTreeSet<String> = clients.iter_mut().map(last_line_of_reply).collect();
             check_within_limit(node);
-            let served_count = counts.remove(expected).unwrap_or(0);
-            println!("{served_count} {}s of {bytes} bytes were served, and these were not: {counts:?}", words[0]);
-            assert!(counts.keys().all(|reply| reply.starts_with("-OOM ")) && served_count > clients.len() / 2);
+            // So many connections can use up a store's capacity.
+            let is_right = |reply: &String| reply == expected || (words[0] == "SET" && reply.starts_with("-OOM "));
+            assert!(replies.iter().all(is_right), "{}: {replies:.100?}", words[0]);
         }
+        drop(clients);
+        eventually(WAIT, || node.log_tail(), || node.ask(&["SET", "k", &value]).text() == "OK");
     }
 }
 

@@ -7,7 +7,7 @@ use crate::harness::cgroup::{Cgroup, check_within_limit, start_limited};
 use crate::harness::proxies::prepare_proxy;
 use crate::harness::queries::wait_ready;
 use crate::harness::requests::{receive, say};
-use crate::harness::{Cluster, Connection, Node, encode, eventually, skip};
+use crate::harness::{Cluster, Connection, Node, encode, eventually, may_open_files};
 
 pub(super) const WAIT: Duration = Duration::from_secs(120);
 pub(super) const NO_MEMORY: &str = "OOM command not allowed when it may need more memory than a node has left.";
@@ -45,18 +45,6 @@ pub(super) fn fill(node: &Node) {
     let count = info(node, "memory_capacity").saturating_sub(info(node, "used_memory")) / value.len();
     let mut store = |number| call(client, &["SET", &format!("fill{number}"), &value, "EX", "9000"]);
     assert!((0..count).take_while(|number| store(*number) == "OK").count() > count / 2);
-}
-
-/// Raises this process's limit of open files, or says that the test is skipped.
-pub(super) fn may_open_files(count: u64) -> bool {
-    use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
-    let maximum = getrlimit(Resource::Nofile).maximum;
-    let is_raised = maximum.is_none_or(|maximum| maximum >= count)
-        && setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum }).is_ok();
-    if !is_raised {
-        skip(&format!("a limit of {count} open files"));
-    }
-    is_raised
 }
 
 pub(super) fn start_proxy(cluster: &Cluster) -> Node {
