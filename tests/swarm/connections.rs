@@ -103,7 +103,9 @@ impl<'a> Connections<'a> {
             let unknown = if is_full { metric_at(wire.address, "kvorum_unknown_outcomes_total") } else { None };
             self.shared.explain_closing(wire.address, unknown.unwrap_or(0))
         };
-        let is_explained = || wire.is_disturbed() || self.shared.has_failed() || is_counted();
+        // A node that has been removed closes its clients.
+        let is_visitor = !self.shared.nodes.iter().chain(&self.shared.proxy).any(|own| *own == wire.address);
+        let is_explained = || is_visitor || wire.is_disturbed() || self.shared.has_failed() || is_counted();
         assert!(holds_within(COUNTER_WAIT, is_explained), "{VIOLATION}{} has closed a connection", wire.address);
     }
 

@@ -2,6 +2,7 @@
 
 use std::time::{Duration, Instant};
 
+use super::operations::{add_and_remove_node, change_setting, send_crowd, set_groups};
 use super::plan::Event;
 use super::shared::Shared;
 use super::site::{Site, back_up};
@@ -42,6 +43,10 @@ pub fn run_event(event: Event, site: &mut Site<'_>, shared: &Shared<'_>, random:
         Event::Pause => with_fault(site, shared, random, |node| node.signal("STOP"), |node| node.signal("CONT")),
         Event::Kill => with_fault(site, shared, random, Node::kill, Node::start),
         Event::TornWrite => with_fault(site, shared, random, kill_and_tear, Node::start),
+        Event::SetGroups => set_groups(site, random),
+        Event::Visitor => add_and_remove_node(site, shared, random),
+        Event::Setting => change_setting(site, node, random),
+        Event::Crowd => send_crowd(shared.proxy.filter(|_| node == 0).unwrap_or(shared.nodes[node]), shared, random),
     }
 }
 

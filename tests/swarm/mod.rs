@@ -3,8 +3,9 @@
 //! A run with every feature spends little time on any pair of them, so leaving features out finds more faults (Groce and
 //! others, "Swarm Testing", 2012). A seed repeats its draws, but not the operating system's timing.
 //!
-//! `plan` draws the features, `site` starts the nodes, and `events` disturbs them. Each `client` sends the `pipelines`
-//! that it draws from the `families`, on `keys` of its own, and its `mirror` compares the replies with an oracle's.
+//! `plan` draws the features, `site` starts the nodes, and `events` and `operations` disturb them. Each `client` sends the
+//! `pipelines` that it draws from the `families`, on `keys` of its own, and its `mirror` compares the replies with an
+//! oracle's.
 //! With `evict-only`, `protection` says which keys must stay. In `notifications`, subscribers check that they hear
 //! every message and keyspace event. To add a feature, draw it in `plan`.
 //!
@@ -27,6 +28,7 @@ mod journal;
 mod keys;
 mod mirror;
 mod notifications;
+mod operations;
 mod pipelines;
 mod plan;
 mod protection;

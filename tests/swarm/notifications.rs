@@ -81,7 +81,8 @@ impl Subscribers {
         assert!(messages.acknowledged_count() > 0, "the witnesses have published nothing");
         self.check_closed(shared);
         let Some(mut writers) = self.writers.take() else { return };
-        let order = if shared.plan.events.contains(&Event::SlotMove) { Order::Any } else { Order::Kept };
+        let moves_slots = shared.plan.events.iter().any(|event| matches!(event, Event::SlotMove | Event::SetGroups));
+        let order = if moves_slots { Order::Any } else { Order::Kept };
         writers.check(&self.listeners, order);
         self.check_closed(shared);
         let (event_count, write_count) =

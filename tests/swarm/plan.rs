@@ -41,6 +41,9 @@ pub struct Plan {
     pub load: LoadPlan,
     pub events: Vec<Event>,
     pub slow_disk: Option<SlowDiskPlan>,
+    /// How much higher than `limit_mib` the limits of all servers but the last are.
+    pub further_mib: usize,
+    pub has_deaf_subscribers: bool,
 }
 
 pub struct ClusterPlan {
@@ -121,6 +124,11 @@ pub enum Event {
     Kill,
     /// A kill that leaves half a batch at the end of the log.
     TornWrite,
+    SetGroups,
+    /// A further node joins, and is removed again.
+    Visitor,
+    Setting,
+    Crowd,
 }
 
 struct Draws {
@@ -143,11 +151,19 @@ impl Plan {
         let follows = memory.limit_mib.is_none() && draws.flag("FOLLOW", 20);
         let oracles = [VALKEY, VALKEY, VALKEY, "redis-server-8.8", "redis-server-7.4", LONE_NODE, LONE_NODE, LONE_NODE];
         let oracle = draws.word("ORACLE", if follows { &oracles[..5] } else { &oracles });
-        let (load, events) = (draws.load(), draws.events(&cluster));
+        let load = draws.load();
+        let events = [draws.events(&cluster), draws.operations(&cluster)].concat();
         let slow_disk = (cluster.nodes > 1 && draws.flag("SLOW_DISK", 20)).then(|| SlowDiskPlan {
             node: draws.choice("SLOW_NODE", &[0, 1, 2]),
             sync_time: Duration::from_millis(draws.choice("SLOW_SYNC_MS", &[100, 1000, 6000]) as u64),
         });
+        // Only a cache that may evict any key can make room for a node that it has outgrown.
+        let can_shrink =
+            memory.cache_list.is_none() && memory.policy.as_ref().is_some_and(|name| name.starts_with("allkeys"));
+        let has_outages = events.iter().any(|event| matches!(event, Event::Pause | Event::Kill | Event::TornWrite));
+        let may_be_unequal = cluster.nodes > 1 && memory.limit_mib.is_some() && (can_shrink || !has_outages);
+        let further_mib = if may_be_unequal && draws.flag("UNEQUAL", 40) { 64 } else { 0 };
+        let has_deaf_subscribers = draws.flag("DEAF_SUBSCRIBERS", 20);
         let (text, time) = (draws.drawn.join(" "), Duration::from_secs(variable("SECONDS").unwrap_or(24)));
         Self {
             seed,
@@ -164,6 +180,8 @@ impl Plan {
             load,
             events,
             slow_disk,
+            further_mib,
+            has_deaf_subscribers,
         }
     }
 
@@ -263,8 +281,26 @@ impl Draws {
         if !self.flag("EVENTS", 50) {
             return Vec::new();
         }
-        let drawn = events.into_iter().filter(|(name, _, is_possible)| *is_possible && self.flag(name, 55));
-        drawn.map(|(_, event, _)| event).collect()
+        self.some_of(&events)
+    }
+
+    fn operations(&mut self, cluster: &ClusterPlan) -> Vec<Event> {
+        let events = [
+            ("SET_GROUPS", Event::SetGroups, cluster.groups > 1),
+            ("VISITORS", Event::Visitor, cluster.nodes > 1),
+            ("SETTINGS", Event::Setting, true),
+            ("CROWDS", Event::Crowd, true),
+        ];
+        if !self.flag("OPERATIONS", 25) {
+            return Vec::new();
+        }
+        self.some_of(&events)
+    }
+
+    /// Each event comes with the name of its draw, and with whether it is possible.
+    fn some_of(&mut self, events: &[(&str, Event, bool)]) -> Vec<Event> {
+        let drawn = events.iter().filter(|(name, _, is_possible)| *is_possible && self.flag(name, 55));
+        drawn.map(|(_, event, _)| *event).collect()
     }
 
     fn flag(&mut self, name: &str, percent: usize) -> bool {

@@ -11,6 +11,7 @@ use kvorum::clock::Timestamp;
 use super::client::Client;
 use super::events::{let_pass, run_event};
 use super::families::{select, select_hoard};
+use super::operations::subscribe_deaf;
 use super::plan::Plan;
 use super::protection::Witnesses;
 use super::shared::{Shared, Tally};
@@ -82,6 +83,7 @@ fn run_and_check<'a>(site: &mut Site<'_>, shared: &Shared<'_>, clients: &mut [Cl
         shared.nodes.iter().for_each(|node| shared.evictions.watch(*node, plan.memory.cache_list));
     }
     site.subscribers.start_witnesses(shared);
+    let _deaf = plan.has_deaf_subscribers.then(|| subscribe_deaf(shared));
     let mut witnesses = Witnesses::default();
     witnesses.cross(plan, shared.nodes[0], 0);
     beside(clients, Client::step, shared, || {

@@ -45,6 +45,8 @@ pub struct Site<'a> {
     pub plan: &'a Plan,
     pub proxy: Option<Node>,
     pub standby: Option<Cluster>,
+    /// A further server, while an event has it in the cluster.
+    pub visitor: Option<Node>,
     pub cluster: Cluster,
     oracle: Reference,
     /// The port of the process that an event has killed, until it runs again.
@@ -76,7 +78,17 @@ impl<'a> Site<'a> {
             proxy.program[0].clone_from(&plan.binary);
             proxy.cgroup = plan.memory.limit_mib.map(|_| Cgroup::new(PROXY_LIMIT_MIB));
         }
-        Self { plan, proxy, standby: None, cluster, oracle, killed: None, subscribers: Subscribers::default(), shim }
+        Self {
+            plan,
+            proxy,
+            standby: None,
+            visitor: None,
+            cluster,
+            oracle,
+            killed: None,
+            subscribers: Subscribers::default(),
+            shim,
+        }
     }
 
     pub fn start(&mut self) {
@@ -125,6 +137,17 @@ impl<'a> Site<'a> {
         self.standby.insert(prepare_cluster(self.plan, 1, plan.groups, &["--standby-of", &url])).nodes[0].start();
     }
 
+    pub fn start_visitor(&mut self) -> &Node {
+        let member = self.cluster.nodes[0].address().to_string();
+        let mut flags = node_flags(self.plan, self.plan.cluster.groups);
+        flags.extend(["--join".to_owned(), member]);
+        self.cluster.add(&flags.iter().map(String::as_str).collect::<Vec<_>>());
+        let visitor = self.visitor.insert(self.cluster.nodes.pop().expect("it was added"));
+        equip(visitor, self.plan, 0);
+        visitor.start();
+        visitor
+    }
+
     pub fn oracle_address(&self) -> SocketAddr {
         match &self.oracle {
             Reference::Real(oracle) => ([127, 0, 0, 1], oracle.port()).into(),
@@ -161,10 +184,10 @@ impl<'a> Site<'a> {
         self.wait("the cut-over is known", |site| site.cluster.nodes.iter_mut().chain(&mut site.proxy).all(is_primary));
     }
 
-    /// The nodes, the proxy and the standby.
+    /// The nodes, the proxy, the standby and the visitor.
     pub fn processes(&mut self) -> impl Iterator<Item = &mut Node> {
         let standby = self.standby.iter_mut().flat_map(|standby| &mut standby.nodes);
-        self.cluster.nodes.iter_mut().chain(&mut self.proxy).chain(standby)
+        self.cluster.nodes.iter_mut().chain(&mut self.proxy).chain(standby).chain(&mut self.visitor)
     }
 
     pub fn check_alive(&mut self) {
@@ -258,6 +281,16 @@ fn is_ready(node: &Node) -> bool {
 }
 
 fn prepare_cluster(plan: &Plan, nodes: usize, groups: usize, further: &[&str]) -> Cluster {
+    let flags = node_flags(plan, groups);
+    let flags: Vec<&str> = flags.iter().map(String::as_str).chain(further.iter().copied()).collect();
+    let mut cluster = Cluster::prepare(nodes, &flags);
+    for (number, node) in (1..).zip(&mut cluster.nodes) {
+        equip(node, plan, if number < nodes { plan.further_mib } else { 0 });
+    }
+    cluster
+}
+
+fn node_flags(plan: &Plan, groups: usize) -> Vec<String> {
     let mut flags =
         format!("--groups {groups} --threads {} {}", plan.cluster.threads, variable("FLAGS").unwrap_or(String::new()));
     let policy = plan.memory.policy.as_deref().unwrap_or_default();
@@ -265,9 +298,6 @@ fn prepare_cluster(plan: &Plan, nodes: usize, groups: usize, further: &[&str]) -
         Some(list) => format!("--evict-only {} --evict-only-policy {policy}", list.setting()),
         None => format!("--maxmemory-policy {policy}"),
     };
-    // A seed with a list goes on until the nodes evict, so its spill disk must fill too.
-    let spill_mib =
-        plan.memory.limit_mib.unwrap_or(if plan.memory.cache_list.is_some() { SPILL_MIB_MIN } else { 4096 });
     for (is_on, words) in [
         (plan.cluster.is_plain, PLAIN.join(" ")),
         (plan.cluster.is_spread, format!("--spread {SPREAD_PREFIX}")),
@@ -282,19 +312,22 @@ fn prepare_cluster(plan: &Plan, nodes: usize, groups: usize, further: &[&str]) -
             flags = format!("{flags} {words}");
         }
     }
-    let flags: Vec<&str> = flags.split_whitespace().chain(further.iter().copied()).collect();
-    let mut cluster = Cluster::prepare(nodes, &flags);
-    for node in &mut cluster.nodes {
-        node.program[0].clone_from(&plan.binary);
-        node.cgroup = plan.memory.limit_mib.map(|mib| Cgroup::new(mib as u64));
-        if plan.memory.spills {
-            let_spill(node, &format!("{spill_mib}mb"));
-        }
-        if plan.memory.is_cold {
-            node.set_environment("_KVORUM_SPILL_ALL", "1");
-        }
+    flags.split_whitespace().map(str::to_owned).collect()
+}
+
+/// Gives a server its binary, its memory limit and its spill disk.
+fn equip(node: &mut Node, plan: &Plan, further_mib: usize) {
+    node.program[0].clone_from(&plan.binary);
+    node.cgroup = plan.memory.limit_mib.map(|mib| Cgroup::new((mib + further_mib) as u64));
+    // A seed with a list goes on until the nodes evict, so its spill disk must fill too.
+    let spill_mib =
+        plan.memory.limit_mib.unwrap_or(if plan.memory.cache_list.is_some() { SPILL_MIB_MIN } else { 4096 });
+    if plan.memory.spills {
+        let_spill(node, &format!("{spill_mib}mb"));
     }
-    cluster
+    if plan.memory.is_cold {
+        node.set_environment("_KVORUM_SPILL_ALL", "1");
+    }
 }
 
 fn start_lone_node(plan: &Plan) -> Cluster {
