@@ -5,7 +5,7 @@ use std::io::BufRead;
 use crate::harness::launch::failpoints_of;
 use crate::harness::pushes::{EVERYTHING, check, check_closed, next, pushes, send, subscriber, tracker};
 use crate::harness::queries::{say, wait_for_info, wait_for_reply};
-use crate::harness::{Cluster, Connection, Node, WAIT, eventually};
+use crate::harness::{Cluster, Connection, Node, WAIT, encode, eventually};
 
 /// For tests that expect exact pushes: on a busy machine, a short lease may lapse at any time.
 const LONG_LEASE: &[&str] = &["--election-timeout-max-ms", "4000"];
@@ -390,4 +390,15 @@ fn the_invalidation_of_a_transaction_or_script_arrives_with_its_reply_and_behind
             assert!(arrived.contains("+OK\r\n>2\r\n$10\r\ninvalidate\r\n_\r\n"), "{lines}: {arrived:?}");
         }
     }
+}
+
+#[test]
+fn pipelined_subscriptions_take_effect_together() {
+    let (cluster, [leader, follower, _]) = start(&[]);
+    let mut client = cluster.nodes[follower].connect();
+    let mut publisher = cluster.nodes[leader].connect();
+    let requests = (0..300).flat_map(|number| encode(&["SUBSCRIBE", &format!("c{number}")]));
+    client.send_raw(&requests.collect::<Vec<_>>()).unwrap();
+    assert_eq!(client.receive().unwrap().text(), "subscribe c0 1");
+    assert_eq!(publisher.call(&["PUBLISH", "c299", "news"]).unwrap().text(), "1");
 }

@@ -49,8 +49,7 @@ pub async fn run(command: PubsubCommand, setting: Setting, args: &Args<'_>, cont
         // § A client that has read the confirmations is counted on all nodes, and hears the events of all later writes.
         context.shared.messaging().confirm_subscription(&context.session.client).await;
     } else if matches!(command, PubsubCommand::Subscribe(_) | PubsubCommand::Unsubscribe(_)) {
-        // § The confirmations leave after this, so a client that has read them is counted on all nodes.
-        context.shared.tell_peers().await;
+        context.session.has_untold_subscriptions = true;
     }
 }
 

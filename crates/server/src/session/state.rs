@@ -88,6 +88,8 @@ pub struct Session {
     pub has_published_here: bool,
     /// Whether the next replies have to wait for the receipts of such messages.
     pub(crate) awaits_receipts: bool,
+    /// Whether the next replies have to wait until the peers know the client's subscriptions.
+    pub(crate) has_untold_subscriptions: bool,
     /// From MULTI until EXEC or DISCARD.
     pub transaction: Option<Transaction>,
     pub watched: Option<Box<Watched>>,
@@ -133,6 +135,7 @@ impl Session {
             was_redirected: AtomicBool::new(false),
             publishers: Vec::new(),
             has_published_here: false,
+            has_untold_subscriptions: false,
             awaits_receipts: false,
             transaction: None,
             watched: None,

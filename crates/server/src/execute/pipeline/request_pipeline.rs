@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use kvorum_command::{NodeCommand, Row, Target, WireError, table};
+use kvorum_command::{NodeCommand, PubsubCommand, Row, Run, Target, WireError, table};
 use kvorum_protocol::slot::KeySlot;
 use kvorum_protocol::{Args, Reply, Requests};
 use kvorum_runtime::clock::Boottime;
@@ -111,6 +111,16 @@ impl Pipeline<'_, '_> {
                 self.session.end_caching_exception(&self.requests.get(first, self.bytes));
             }
             self.end_round(next - first);
+            if self.session.has_untold_subscriptions {
+                // § The confirmations leave after the peers are told, so a client that has read them is counted on all
+                // nodes. A series of subscriptions tells them once. Otherwise a client that does not wait for its
+                // confirmations, as Celery does not, would subscribe later and later, and miss messages.
+                if self.is_subscription(next) {
+                    continue;
+                }
+                self.session.has_untold_subscriptions = false;
+                Box::pin(self.shared.tell_peers()).await;
+            }
             if next < self.requests.len() {
                 self.await_next_batch(&mut deadline).await?;
             }
@@ -254,6 +264,18 @@ impl Pipeline<'_, '_> {
     /// Whether the batch was one SWAPDB, whose reply has come from the log and is not in the output yet.
     fn has_only_swapped(&self) -> bool {
         matches!(self.batch.steps[..], [Step { request, location: ReplyLocation::Foreign { .. }, .. }] if self.is_swap(request))
+    }
+
+    /// Whether there is such a request, and it subscribes or unsubscribes.
+    fn is_subscription(&self, request: usize) -> bool {
+        let args = (request < self.requests.len()).then(|| self.requests.get(request, self.bytes));
+        let row = args.and_then(|args| table::lookup(args.get(0)?));
+        row.is_some_and(|row| {
+            matches!(
+                row.run,
+                Run::Node(NodeCommand::Pubsub(PubsubCommand::Subscribe(_) | PubsubCommand::Unsubscribe(_)))
+            )
+        })
     }
 
     pub(super) fn is_swap(&self, request: usize) -> bool {
