@@ -74,7 +74,7 @@ pub(super) fn addressable_bytes_max() -> Option<u64> {
     getrlimit(Resource::As).current.map(resident_in_address_space)
 }
 
-/// The program and the threads' stacks take address space, and the allocator maps up to a sixth more than a block's size.
+/// The program and the threads' stacks take address space, and the allocator maps up to a sixth more than it hands out.
 fn resident_in_address_space(bytes: u64) -> u64 {
     (bytes.saturating_sub(192 << 20) / 6 * 5).max(bytes / 2)
 }
