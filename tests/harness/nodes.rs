@@ -101,7 +101,7 @@ impl Node {
         self.flags.drain(position..position + 2);
     }
 
-    fn log_path(&self) -> PathBuf {
+    pub fn log_path(&self) -> PathBuf {
         self.directory.with_extension("log")
     }
 

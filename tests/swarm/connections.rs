@@ -101,7 +101,7 @@ impl<'a> Connections<'a> {
         let is_full = self.shared.plan.memory.limit_mib.is_some();
         let is_counted = || {
             let unknown = if is_full { metric_at(wire.address, "kvorum_unknown_outcomes_total") } else { None };
-            self.shared.explain_closing(wire.address, unknown.unwrap_or(0))
+            self.shared.closings.explain(wire.address, unknown.unwrap_or(0))
         };
         // A node that has been removed closes its clients.
         let is_visitor = !self.shared.nodes.iter().chain(&self.shared.proxy).any(|own| *own == wire.address);

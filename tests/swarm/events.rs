@@ -84,7 +84,7 @@ fn with_fault(site: &mut Site<'_>, shared: &Shared<'_>, random: &mut Random, beg
     let process = site.processes().nth(number).expect("the process exists");
     end(process);
     drop(process.connect());
-    shared.closings.lock().remove(&process.address());
+    shared.closings.note_restart(process.address());
     site.killed = None;
 
     // A node that was paused says that it is ready before it learns how far it is behind.

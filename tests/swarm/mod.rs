@@ -19,6 +19,7 @@
 //! | `KVORUM_SWARM_NAME` | Forces the draw `NAME`. Each seed prints its draws in this form |
 
 mod client;
+mod closings;
 mod companion;
 mod connections;
 mod events;

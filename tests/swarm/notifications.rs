@@ -13,10 +13,10 @@ use std::time::Duration;
 use super::connections::COUNTER_WAIT;
 use super::plan::{Event, SPREAD_PREFIX};
 use super::shared::Shared;
+use crate::harness::holds_within;
 use crate::harness::host::VIOLATION;
 use crate::harness::key_events::{Listener, Order, WitnessWriters, gap_count};
 use crate::harness::messages::{MessageWitnesses, message_gap_count};
-use crate::harness::{Connection, holds_within};
 
 /// The witnesses take little of the nodes' time and memory.
 const WRITER_PAUSE: Duration = Duration::from_millis(50);
@@ -58,9 +58,9 @@ impl Subscribers {
                 || shared.plan.memory.limit_mib.is_some() && gap_count(address) + message_gap_count(address) > 0;
             let is_explained = || {
                 shared.has_fault_since(0)
-                    || has_passed_output_limit(address)
+                    || shared.closings.has_passed_output_limit(address)
                     || is_short_of_memory()
-                    || shared.explain_closing(address, 0)
+                    || shared.closings.explain(address, 0)
             };
             assert!(holds_within(COUNTER_WAIT, is_explained), "{VIOLATION}{address} has closed its subscriber");
             println!("{address} has closed its subscriber");
@@ -100,13 +100,4 @@ impl Subscribers {
 fn addresses(shared: &Shared<'_>) -> Vec<SocketAddr> {
     let servers = shared.nodes.iter().filter(|_| shared.plan.cluster.is_plain);
     servers.chain(&shared.proxy).copied().filter(|_| shared.plan.has_notifications).collect()
-}
-
-fn has_passed_output_limit(address: SocketAddr) -> bool {
-    let Ok(stats) = Connection::open_at(address).and_then(|mut node| node.call(&["INFO", "stats"])) else {
-        return false;
-    };
-    let stats = stats.text();
-    let count = stats.lines().find_map(|line| line.strip_prefix("client_output_buffer_limit_disconnections:"));
-    count.is_some_and(|count| count != "0")
 }

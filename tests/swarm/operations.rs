@@ -61,8 +61,7 @@ pub fn send_crowd(address: SocketAddr, shared: &Shared<'_>, random: &mut Random)
         return;
     }
     let request = encode(&["SET", "crowd", &"v".repeat(random.pick(&[100, 6000, 20_000])), "XX"]);
-    let connect = |_| TcpStream::connect(address).expect("the process listens");
-    let mut clients: Vec<_> = (0..CROWD_COUNT).map(connect).collect();
+    let mut clients: Vec<_> = (0..CROWD_COUNT).map(|_| shared.closings.connect_bystander(address)).collect();
     clients.retain_mut(|client| client.write_all(&request).is_ok());
     for mut client in clients {
         client.set_read_timeout(Some(shared.plan.reply_wait_max())).expect("the socket is open");
@@ -73,8 +72,8 @@ pub fn send_crowd(address: SocketAddr, shared: &Shared<'_>, random: &mut Random)
 
 /// Subscribers to all channels, at every node and proxy. They never read.
 pub fn subscribe_deaf(shared: &Shared<'_>) -> Vec<TcpStream> {
-    let subscribe = |address| {
-        let mut client = TcpStream::connect(address).expect("the process listens");
+    let subscribe = |address: &SocketAddr| {
+        let mut client = shared.closings.connect_bystander(*address);
         client.write_all(&encode(&["PSUBSCRIBE", "*"])).expect("the request is sent");
         client
     };

@@ -9,6 +9,7 @@ use std::time::{Duration, Instant, SystemTime};
 use kvorum::clock::Timestamp;
 
 use super::client::Client;
+use super::closings::Closings;
 use super::events::{let_pass, run_event};
 use super::families::{select, select_hoard};
 use super::operations::subscribe_deaf;
@@ -31,7 +32,8 @@ pub fn run_seed(seed: u64) {
     let mut site = Site::prepare(&plan);
     let (nodes, proxy) =
         (site.cluster.nodes.iter().map(Node::address).collect(), site.proxy.as_ref().map(Node::address));
-    let shared = Shared::new(&plan, nodes, proxy, site.oracle_address());
+    let closings = Closings::new(site.cluster.nodes.iter().chain(&site.proxy));
+    let shared = Shared::new(&plan, nodes, proxy, site.oracle_address(), closings);
 
     let selections = select(&plan, site.oracle_version());
     println!("families: {}", selections.iter().map(|one| one.family.name).collect::<Vec<_>>().join(","));

@@ -7,11 +7,11 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 
+use super::closings::Closings;
 use super::evictions::Evictions;
 use super::plan::{Habit, Plan};
 use super::verdicts::{Refusal, Verdict};
 use crate::harness::host::VIOLATION;
-use crate::harness::metrics::metric_at;
 
 const COMPARED_MIN: usize = 100;
 
@@ -22,8 +22,7 @@ pub struct Shared<'a> {
     pub oracle: SocketAddr,
     pub evictions: Evictions,
     pub tally: Mutex<Tally>,
-    /// How many closed connections each process has explained by its counters since its start.
-    pub closings: Mutex<BTreeMap<SocketAddr, u64>>,
+    pub closings: Closings,
     /// Keys that the clients use, for the events that move slots.
     pub keys: Mutex<Vec<String>>,
     /// The data has reached the memory limit, or the seed has no limit.
@@ -74,7 +73,13 @@ impl Tally {
 }
 
 impl<'a> Shared<'a> {
-    pub fn new(plan: &'a Plan, nodes: Vec<SocketAddr>, proxy: Option<SocketAddr>, oracle: SocketAddr) -> Self {
+    pub fn new(
+        plan: &'a Plan,
+        nodes: Vec<SocketAddr>,
+        proxy: Option<SocketAddr>,
+        oracle: SocketAddr,
+        closings: Closings,
+    ) -> Self {
         Self {
             plan,
             nodes,
@@ -82,24 +87,13 @@ impl<'a> Shared<'a> {
             oracle,
             evictions: Evictions::default(),
             tally: Mutex::default(),
-            closings: Mutex::default(),
+            closings,
             keys: Mutex::default(),
             is_filled: AtomicBool::new(plan.memory.filled_bytes().is_none()),
             awaits_eviction: AtomicBool::new(plan.memory.cache_list.is_some()),
             fault_edges: AtomicU64::new(0),
             has_failed: AtomicBool::new(false),
         }
-    }
-
-    /// Whether the clients that a process has evicted, and `further_count` others, include a closed connection that is
-    /// not explained yet. That connection then counts as explained.
-    pub fn explain_closing(&self, address: SocketAddr, further_count: u64) -> bool {
-        let count = metric_at(address, "kvorum_evicted_clients_total").unwrap_or(0) + further_count;
-        let mut closings = self.closings.lock();
-        let explained = closings.entry(address).or_default();
-        let is_counted = count > *explained;
-        *explained += u64::from(is_counted);
-        is_counted
     }
 
     pub fn note_fault_edge(&self) {
