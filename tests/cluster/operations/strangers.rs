@@ -1,12 +1,13 @@
 //! Nodes that clients could take for a member of another cluster than their own.
 
 use crate::harness::flags::PLAIN;
+use crate::harness::launch::failpoints_of;
 use crate::harness::membership::{address, operate};
 use crate::harness::proxies::prepare_proxy;
 use crate::harness::queries::{say, wait_for_page, wait_for_reply, wait_ready};
 use crate::harness::tls::Site;
 use crate::harness::transfer::keys_in;
-use crate::harness::{Cluster, KVORUM, LONG_WAIT, Node, eventually, eventually_with_backoff};
+use crate::harness::{Cluster, KVORUM, LONG_WAIT, Node, eventually, eventually_with_backoff, skip};
 
 const CLAIMED: &str = "has a member at this node's address";
 
@@ -124,6 +125,35 @@ fn ci_a_lone_node_whose_join_names_another_cluster_joins_it_once_it_has_no_keys(
     stranger.flags.extend(["--join".to_owned(), address(member)]);
     stranger.start();
     check_lock_is_held(stranger, "(nil)");
+}
+
+#[test]
+#[ignore = "ci"]
+fn ci_a_lone_node_keeps_the_keys_that_it_has_yet_to_replay_when_its_join_names_another_cluster() {
+    if !cfg!(debug_assertions) {
+        return skip("a build with debug assertions, for its failpoints");
+    }
+    let mut cluster = Cluster::start(1, PLAIN);
+    cluster.add(PLAIN);
+    let [member, stranger] = &mut cluster.nodes[..] else { unreachable!() };
+    stranger.start();
+    wait_for_reply(stranger, "SET own 1", "OK");
+    stranger.kill();
+    let halts = failpoints_of(stranger);
+    std::fs::create_dir_all(&halts).unwrap();
+    std::fs::write(halts.join("apply-1"), "").unwrap();
+    stranger.set_environment("_KVORUM_HALTS", &halts.display().to_string());
+    stranger.flags.extend(["--join".to_owned(), address(member)]);
+    stranger.start();
+    let has_decided = || ["cannot_rejoin", "starts again"].iter().any(|text| stranger.log().contains(text));
+    eventually(LONG_WAIT, || stranger.log(), has_decided);
+    std::fs::remove_file(halts.join("apply-1")).unwrap();
+    assert!(!stranger.log().contains("starts again"), "{}", stranger.log());
+
+    stranger.kill();
+    stranger.remove_flag("--join");
+    stranger.start();
+    wait_for_reply(stranger, "GET own", "1");
 }
 
 #[test]

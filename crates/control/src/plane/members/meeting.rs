@@ -94,7 +94,8 @@ impl Members {
             )));
         }
         let groups = self.replicas.groups();
-        if groups.len() < topology.groups().len() {
+        // § A replica that has not replayed its log looks empty.
+        if groups.len() < topology.groups().len() || groups.iter().any(|group| !group.state().has_replayed()) {
             return Err(Failure(format!("{} is starting", self.peers.address())));
         }
         match groups.iter().map(|group| group.keyspace().counters().keys).sum::<u64>() {
