@@ -69,7 +69,7 @@ pub(super) async fn start_as_configured(shared: &Shared) -> Result<(), NodeError
             site.begin_once(login.clone()).await
         };
         let pause = match Box::pin(begin).await {
-            Ok(()) | Err(OrderError::Unknown(_)) => STORED_POLL,
+            Ok(()) | Err(OrderError::Unknown(_) | OrderError::Unsettled) => STORED_POLL,
             Err(OrderError::Source(error)) => {
                 if std::mem::replace(&mut told, error.to_string()) != told {
                     tracing::warn!(%error, "standby-of is not in force yet");

@@ -19,7 +19,11 @@ impl Site {
             return Ok(());
         }
         let source = self.meet(&topology, login).await?;
-        if self.control.replicas.groups().iter().any(|group| !group.is_following() && !group.state().is_vacant()) {
+        let groups = self.control.replicas.groups();
+        // § A replica that has not replayed its log looks empty.
+        if groups.iter().any(|group| !group.state().has_replayed()) {
+            return Err(OrderError::Unsettled);
+        } else if groups.iter().any(|group| !group.is_following() && !group.state().is_vacant()) {
             return Err(OrderError::NotEmpty);
         }
         self.record(&topology, &|next| next.copy(&source)).await
