@@ -3,6 +3,7 @@
 use std::io::{BufRead, Read};
 use std::time::Duration;
 
+use crate::harness::proxies::start_proxy;
 use crate::harness::queries::peak_memory_mib;
 use crate::harness::requests::{receive, say};
 use crate::harness::spilling::figure;
@@ -238,18 +239,15 @@ fn ci_a_leader_that_stops_completes_the_replies_that_it_has_begun() {
 
 #[test]
 #[ignore = "long"]
-fn large_replies_pass_between_nodes_of_peer_protocols_7_and_8() {
-    let mut cluster = Cluster::prepare(3, &[&PLAIN[..], &["--groups", "3"]].concat());
-    cluster.nodes[0].set_environment("_KVORUM_LEVEL", "2");
-    cluster.nodes.iter_mut().for_each(Node::start);
-    cluster.wait_ready();
-    for key in ["a", "b", "c", "d"] {
-        let value = store(&cluster.nodes[1], key, 1);
-        for node in &cluster.nodes {
-            let replies = say(&mut send(node, ""), &format!("GET {key} ; MULTI ; GET {key} ; EXEC"));
-            assert!(replies == format!("{value} ; OK ; QUEUED ; {value}"));
-        }
-    }
+fn a_transaction_whose_reply_a_proxy_cannot_hold_gets_oom_and_its_neighbours_their_replies() {
+    let cluster = Cluster::start(1, &PLAIN);
+    store(&cluster.nodes[0], "k", 1);
+    let proxy = start_proxy(&cluster, &["--memory-limit", "128mb"]);
+    let small = "MULTI\r\nEXISTS k\r\nEXEC\r\n";
+    let client = &mut send(&proxy, format!("{small}MULTI\r\n{}EXEC\r\n{small}", "GET k\r\n".repeat(60)));
+    let replies: Vec<String> = (0..68).map(|_| receive(client)).filter(|reply| reply != "QUEUED").collect();
+    let starts: Vec<&str> = replies.iter().map(|reply| &reply[..reply.len().min(3)]).collect();
+    assert_eq!(starts, ["OK", "1", "OK", "OOM", "OK", "1"]);
 }
 
 #[test]

@@ -199,6 +199,11 @@ impl Exchange {
         self.sender().send(Call::Withdraw.alone());
     }
 
+    /// Whether this node had no memory for the response. A call that is then `NotDone` would fare no better again.
+    pub fn lacks_memory(&self) -> bool {
+        self.line.lacks_memory
+    }
+
     /// Whether the leader is lost, or another node is known to lead by now.
     pub fn is_superseded(&self, subject: Subject, local: &LocalNode) -> bool {
         self.is_lost || subject.has_left(self.line.node, local)

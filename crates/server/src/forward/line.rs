@@ -25,6 +25,8 @@ pub struct Line {
     arrived: Option<(Bytes, (Response, FeedMark), Option<Floor>)>,
     /// The data of a long response, as far as it has been pulled.
     gathering: Option<Box<(Incoming, BytesMut)>>,
+    /// A response was given up, because this node has no memory for it.
+    pub lacks_memory: bool,
 }
 
 /// A response and its data.
@@ -53,7 +55,7 @@ impl Line {
     }
 
     fn new(node: NodeId, channel: Channel, client: &Arc<Client>) -> Self {
-        Self { node, channel, client: client.clone(), arrived: None, gathering: None }
+        Self { node, channel, client: client.clone(), arrived: None, gathering: None, lacks_memory: false }
     }
 
     /// Sends a call that needs neither commands nor the session's settings. `None` if it was not sent.
@@ -89,7 +91,9 @@ impl Line {
             incoming.park(&self.channel);
             // Answers are decoded, and then appended to the client's output.
             let is_evaluated = matches!(unseal(self.arrived.as_ref()?.0.clone())?.1, Response::Evaluated { .. });
-            Some(self.client.account.admit(bytes, if is_evaluated { 3 } else { 1 }).await?)
+            let reservation = self.client.account.admit(bytes, if is_evaluated { 3 } else { 1 }).await;
+            self.lacks_memory = reservation.is_none();
+            Some(reservation?)
         } else {
             None
         };

@@ -1,6 +1,7 @@
 //! One question to the leader of a group.
 
 use bytes::BytesMut;
+use kvorum_command::WireError;
 use kvorum_group::CallOutcome;
 use kvorum_protocol::Args;
 use kvorum_topology::GroupId;
@@ -32,10 +33,14 @@ pub async fn ask_leader(
         return Attempt::NotDone;
     };
     let words = CallWriter::of([*args].into_iter());
-    let Some(exchange) = exchange.offer(Call::Group(group), words, subject, &executor.forwarder, session).await else {
+    let Some(mut exchange) = exchange.offer(Call::Group(group), words, subject, &executor.forwarder, session).await
+    else {
         return Attempt::NotDone;
     };
-    match exchange.complete([subject].into_iter(), &executor.forwarder, session).await {
+    let received = exchange.receive([subject].into_iter(), &executor.forwarder).await;
+    let lacks_memory = exchange.lacks_memory();
+    match exchange.end(received, session) {
+        (_, Response::NotDone) if lacks_memory => Attempt::Done(encode_answer(Err::<(), _>(WireError::NoMemoryLeft))),
         (reply, Response::Replied { .. }) => Attempt::Done(reply.into()),
         (_, Response::Recovered(outcome)) => recovered_answer(*outcome),
         (_, Response::NotDone) => Attempt::NotDone,

@@ -67,6 +67,11 @@ impl Forwarded {
         }
     }
 
+    /// See [`Exchange::lacks_memory`].
+    pub fn lacks_memory(&self) -> bool {
+        self.exchange.lacks_memory()
+    }
+
     /// There may be fewer answers than requests. The other requests have not run.
     pub async fn complete(
         mut self,
@@ -77,7 +82,12 @@ impl Forwarded {
         self.receive(batch, forwarder).await;
         let Self { exchange, group, received } = self;
         let ticket = exchange.ticket();
+        // Of several requests, any may have had the long reply.
+        let is_too_large = exchange.lacks_memory() && batch.requests.len() == 1;
         match exchange.end(received.flatten(), session) {
+            (_, Response::NotDone) if is_too_large => {
+                Attempt::Done(vec![answer_with(session, |reply| WireError::NoMemoryLeft.reply(reply))])
+            }
             (_, Response::NotDone) => Attempt::NotDone,
             (data, Response::Evaluated { .. }) => {
                 let sent = batch.clone();

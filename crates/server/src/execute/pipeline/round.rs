@@ -44,6 +44,8 @@ pub(super) struct Rounds<'a> {
     /// A request may have been left over because it published too early. Requests that might publish now wait for their
     /// turn, instead of being evaluated in vain.
     is_publishing: bool,
+    /// This node had no memory for the answers to a call. Requests now go one by one, so that only the large one fails.
+    sends_singly: bool,
 }
 
 /// § A write may or may not have happened, so the connection must be closed.
@@ -60,7 +62,7 @@ struct Call {
 
 impl<'a> Rounds<'a> {
     pub fn new(shared: &'a Arc<Shared>, has_several_calls: bool) -> Self {
-        Self { shared, retry: Retry::new(&shared.local), has_several_calls, is_publishing: false }
+        Self { shared, retry: Retry::new(&shared.local), has_several_calls, is_publishing: false, sends_singly: false }
     }
 
     /// Makes one round. The first of the requests must be open.
@@ -148,7 +150,7 @@ impl<'a> Rounds<'a> {
         let mut compiling = None;
         for (place, RunRequest { state, .. }) in waiting.iter().enumerate() {
             let OpenRequest { request, key_slot, is_joint, .. } = match state {
-                State::Open(open) if held_bytes < HELD_BYTES_MAX => open,
+                State::Open(open) if held_bytes < HELD_BYTES_MAX && (!self.sends_singly || calls.is_empty()) => open,
                 State::Open(_) | State::Split(_) | State::InParts(_) => break,
                 State::Answered(_, answer) => {
                     held_bytes += answer.bytes();
@@ -254,7 +256,11 @@ impl<'a> Rounds<'a> {
         }
         for (places, batch, sent) in forwarded {
             let attempt = match sent {
-                Ok(sent) => Box::pin(sent.complete(&batch, &shared.forwarder(), session)).await,
+                Ok(mut sent) => {
+                    Box::pin(sent.receive(&batch, &shared.forwarder())).await;
+                    self.sends_singly |= sent.lacks_memory();
+                    Box::pin(sent.complete(&batch, &shared.forwarder(), session)).await
+                }
                 Err(attempt) => attempt,
             };
             result = self.place(attempt, &places, &batch, waiting).and(result);
