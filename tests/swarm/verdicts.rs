@@ -14,9 +14,10 @@ const SPLIT_COMMANDS: [&str; 10] =
 /// Is part of the error of a write that has happened in part. The cause follows it.
 const PARTIAL: &str = "was applied to only some of its keys";
 /// The errors of docs/reference/errors.md that the swarm can cause, by a part of their text. The first match counts.
-const REFUSALS: [(&str, Refusal); 13] = [
+const REFUSALS: [(&str, Refusal); 14] = [
     ("OOM ", Refusal::Memory),
     ("MOVED ", Refusal::Moved),
+    ("the cluster has a new master", Refusal::Moved),
     ("CLUSTERDOWN ", Refusal::Unavailable),
     ("LOADING ", Refusal::Unavailable),
     ("TRYAGAIN ", Refusal::Unavailable),
