@@ -60,15 +60,23 @@ impl Closings {
         self.count_others(address, "kvorum_mailbox_overflows_total", OVERFLOWED) > 0
     }
 
+    /// Whether a process has closed this very client because its unread pushes did not fit.
+    pub fn has_overflowed(&self, address: SocketAddr, client: SocketAddr) -> bool {
+        self.logged_clients(address, OVERFLOWED).contains(&client)
+    }
+
     /// The counter, less the bystanders that the log names with this message.
     fn count_others(&self, address: SocketAddr, counter: &str, message: &str) -> u64 {
         let count = metric_at(address, counter).unwrap_or(0);
+        let closed = self.logged_clients(address, message);
+        let bystanders = |process: &SinceStart| process.bystanders.intersection(&closed).count() as u64;
+        count.saturating_sub(self.processes.lock().get(&address).map_or(0, bystanders))
+    }
+
+    fn logged_clients(&self, address: SocketAddr, message: &str) -> BTreeSet<SocketAddr> {
         let log = self.logs.get(&address).and_then(|path| std::fs::read(path).ok()).unwrap_or_default();
         let log = String::from_utf8_lossy(&log);
         let client_of = |line: &str| line.split(' ').find_map(|word| word.strip_prefix("client=")?.parse().ok());
-        let closed: BTreeSet<SocketAddr> =
-            log.lines().filter(|line| line.contains(message)).filter_map(client_of).collect();
-        let bystanders = |process: &SinceStart| process.bystanders.intersection(&closed).count() as u64;
-        count.saturating_sub(self.processes.lock().get(&address).map_or(0, bystanders))
+        log.lines().filter(|line| line.contains(message)).filter_map(client_of).collect()
     }
 }

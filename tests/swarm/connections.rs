@@ -96,7 +96,8 @@ impl<'a> Connections<'a> {
     }
 
     /// Without a fault, a node closes a client only for lack of memory: for the clients' buffers, or on a full node for
-    /// the reply to a committed write. The node counts both.
+    /// the reply to a committed write, or for the invalidations that a client has not read. The node counts the first
+    /// two, and logs the last.
     pub fn check_closed(&self, wire: &Wire<'_>) {
         let is_full = self.shared.plan.memory.limit_mib.is_some();
         let is_counted = || {
@@ -105,7 +106,9 @@ impl<'a> Connections<'a> {
         };
         // A node that has been removed closes its clients.
         let is_visitor = !self.shared.nodes.iter().chain(&self.shared.proxy).any(|own| *own == wire.address);
-        let is_explained = || is_visitor || wire.is_disturbed() || self.shared.has_failed() || is_counted();
+        let has_overflowed = || is_full && self.shared.closings.has_overflowed(wire.address, wire.own_address);
+        let is_explained =
+            || is_visitor || wire.is_disturbed() || self.shared.has_failed() || has_overflowed() || is_counted();
         assert!(holds_within(COUNTER_WAIT, is_explained), "{VIOLATION}{} has closed a connection", wire.address);
     }
 

@@ -19,6 +19,7 @@ const SLOW_PIECE: (usize, Duration) = (8 << 10, Duration::from_millis(10));
 
 pub struct Wire<'a> {
     pub address: SocketAddr,
+    pub own_address: SocketAddr,
     reader: BufReader<Socket<'a>>,
 }
 
@@ -61,9 +62,10 @@ impl<'a> Wire<'a> {
         let stream = TcpStream::connect_timeout(&address, WAIT)?;
         stream.set_nodelay(true)?;
         stream.set_read_timeout(Some(READ_WAIT))?;
+        let own_address = stream.local_addr()?;
         let (unsent, pace, began) = (Vec::new(), Pace::default(), Instant::now());
         let socket = Socket { stream, shared, mark, unsent, sent_bytes: 0, pace, began };
-        Ok(Self { address, reader: BufReader::with_capacity(64 << 10, socket) })
+        Ok(Self { address, own_address, reader: BufReader::with_capacity(64 << 10, socket) })
     }
 
     /// Returns the replies that came, without any pushes between them.
