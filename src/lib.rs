@@ -26,14 +26,14 @@
 //! | `server` | client connections, pipelines, the commands that a node answers itself |
 //! | `transfer` | imports, backups, and following a Redis |
 //!
-//! This crate puts them together, and `crates/simulation` runs whole clusters of the result in one process.
+//! This crate puts them together, and `crates/simulation` runs whole clusters of the result in one process. Its library
+//! serves the binary, the simulation and the fuzz targets, and promises no stable interface.
 //!
 //! | Module | Holds |
 //! |---|---|
 //! | `web` | the HTTP port: probes, metrics, the status page and the API |
 //! | [`node`] | wiring the layers together; starting and stopping them in order |
 //! | [`admin`] | the command line |
-//! | `released` | [`config`], and hidden modules with the items that earlier releases made public |
 //! | `fuzzing` | the entry points for `tests/fuzz` |
 //!
 //! `docs/internals/architecture.md` has the glossary, the life of a SET and the file formats, and [`node`] says where
@@ -46,7 +46,4 @@ pub mod admin;
 #[cfg(fuzzing)]
 pub mod fuzzing;
 pub mod node;
-mod released;
 mod web;
-
-pub use released::*;

@@ -1,6 +1,7 @@
 //! One node from start to stop, in order.
 //!
 //! Start: log files, worker threads, HTTP, data directory, write-ahead log, formation, transport, replicas, clients.
+//! A directory of an earlier release rises before the transport starts (`node/earlier.rs`).
 //! Stop: hand leadership over, send the clients after it, accept no more, finish what is in flight, flush, and exit
 //! within the time limit.
 //!
@@ -42,6 +43,7 @@ mod assembly;
 mod bind_file;
 mod certificates;
 mod cluster_flags;
+mod earlier;
 mod error;
 mod fatal_entries;
 mod file_modes;
@@ -178,12 +180,13 @@ async fn serve(
     let responder = responder(node.clone(), rendered.clone(), health_seen, workers);
     serve_pages(&config, &tls, &responder, &stopped, &mut from_start)?;
 
+    earlier::inquire(&config, &tls).await?;
     let Some(opened) = open_unless_stopped(&config, &mut signal).await? else { return Ok(End::Stop) };
-    let mut service = begin_service(&loaded, &opened.1.record).await?;
+    let mut service = begin_service(&loaded, &opened.1.record)?;
     let is_restart = opened.1.record.is_member();
     let mut formation = FormationConfig { tls: tls.clone(), ..formation_config(&config, opened.1.record.info()) };
     let first_load = first_load::FirstLoad::plan(&loaded, &opened.1.record, &mut formation)?;
-    let found = find_unless_stopped(&config, opened, &formation, &health, &mut signal).await?;
+    let found = find_unless_stopped(&config, &loaded, opened, &formation, &health, &mut signal).await?;
     let Some((log, file, topology, open_port, aftermath)) = found else { return Ok(End::Stop) };
     mode::take_from_cluster(&mut config, &parameters, &file, &topology);
     check_settings(&config, &formation, &topology)?;
@@ -235,14 +238,14 @@ async fn serve(
 }
 
 /// The steps that need the data directory locked, and come before the node talks to any other.
-async fn begin_service(loaded: &LoadedConfig, record: &kvorum_raft::NodeRecord) -> Result<Service, NodeError> {
+fn begin_service(loaded: &LoadedConfig, record: &kvorum_raft::NodeRecord) -> Result<Service, NodeError> {
     let config = &loaded.config;
-    password::check(loaded, record).await?;
+    password::check(loaded, record)?;
     spilling::open_directory(config)?;
     loaded.names_bind.then(|| bind_file::keep(config)).transpose()?;
     let mut service = Service::begin(config);
     // The node may have to wait for others, which a script starts only after this start has returned.
-    if config.names_peers() {
+    if config.names_peers() || earlier::waits_for_peers(record) {
         service.report_started();
     }
     Ok(service)
@@ -300,7 +303,7 @@ fn start_upkeep(background: &mut JoinSet<()>, shared: &Arc<Shared>, formation: &
     if aftermath.has_only_copy {
         background.start(control.members.clone().report_cut());
     }
-    background.start(control.settings.clone().roll_out_key());
+    background.start(kvorum_control::plane::roll_out_key(control.clone()));
     background.start(control.members.clone().forget_absent_proxies());
     background.start(relay_messages(shared.clone()));
     background.start(end_moved_subscriptions(shared.clone()));

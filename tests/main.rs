@@ -8,7 +8,6 @@ mod differential;
 mod docs;
 mod faults;
 mod harness;
-mod public_paths;
 #[cfg(target_os = "linux")]
 mod soak;
 #[cfg(target_os = "linux")]

@@ -15,10 +15,10 @@ ARITHMETIC="crates/runtime/src/hash_secret.rs crates/runtime/src/exact_sum.rs cr
   crates/command/src/parse/double.rs crates/command/src/parse/float80.rs crates/command/src/families/geo \
   crates/command/src/families/hyperloglog crates/search/src/vector crates/script/patches"
 
-subject=src/released.rs piece public-api .ci/public-api
-for version in "${VERSIONS[@]}"; do
-  subject="$FORMATS" piece "upgrades-$version" check_upgrades "$version"
+for version in "${VERSIONS[@]::${#VERSIONS[@]}-1}"; do
+  subject="$FORMATS" piece "upgrades-$version" check_whole_stop "$version"
 done
+subject="$FORMATS" piece "upgrades-${VERSIONS[-1]}" check_rolling_upgrade "${VERSIONS[-1]}"
 subject="$ARITHMETIC" piece arm check_arm
 
 # Usage: build_earlier VERSION; builds target/release-VERSION/kvorum, with assertions. The releases share their
@@ -36,19 +36,24 @@ build_earlier() {
   cp "$target/releases/debug/kvorum" "$tree/kvorum"
 }
 
-# Usage: check_upgrades VERSION; this build stands in for the other releases, which have pieces of their own.
-check_upgrades() {
-  local previous="$target/release-$1/kvorum" filters=(upgrades:: level_3) other
+# Usage: check_whole_stop VERSION
+check_whole_stop() {
+  local filters=(earlier_binaries::)
+  build_earlier "$1"
+  # Standbys came with release 0.5.
+  [[ "$1" != 0.[1-4] ]] || filters+=(--skip a_standby_)
+  step "beside release $1, and after a whole stop of it"
+  KVORUM_EARLIER_RELEASE="$target/release-$1/kvorum" main_tests "${filters[@]}"
+}
+
+# Usage: check_rolling_upgrade VERSION
+check_rolling_upgrade() {
+  local previous="$target/release-$1/kvorum"
   build_earlier "$1"
   export "KVORUM_RELEASE_${1/./_}=$previous"
-  # The other tests that name release 0.1 are written for its stand-in.
-  [ "$1" = 0.1 ] || filters+=("release_${1/./_}")
-  for other in "${VERSIONS[@]}"; do
-    [ "$other" = "$1" ] || filters+=(--skip "nodes_of_release_${other/./_}_")
-  done
 
   step "rolling upgrades from release $1"
-  main_tests --nocapture "${filters[@]}"
+  main_tests --nocapture upgrades:: "release_${1/./_}"
 
   step "client checks, with that upgrade under load"
   tests/clients/run --kvorum "$target/checked/kvorum" --python "$venv/bin/python" --previous "$previous"

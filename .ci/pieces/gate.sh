@@ -19,12 +19,12 @@ build_gate() {
   wait $!
 }
 
-# The pieces `gate-swarm`, `soak-assertions`, `faults-memory` and `arm` run the tests that are left out.
+# The pieces `gate-swarm`, `soak-assertions`, `faults-memory`, `arm` and `upgrades-*` run the tests that are left out.
 check_long_tier() {
   install_browser
   step "the long tier, in its short form"
   .ci/test --tier long --suite units --suite main --repeat-noise --report-time \
-    --skip swarm:: --skip soak::drift:: --skip the_control_finds --skip an_arm_node_
+    --skip swarm:: --skip soak::drift:: --skip the_control_finds --skip an_arm_node_ --skip earlier_binaries::
 }
 
 check_gate_simulation() {

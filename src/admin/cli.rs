@@ -375,7 +375,7 @@ impl ClusterCommand {
     }
 }
 
-/// Like [`run`], for this process's own arguments. Refuses an argument that is not UTF-8, and hides secrets from
+/// Like `run`, for this process's own arguments. Refuses an argument that is not UTF-8, and hides secrets from
 /// process lists.
 pub fn run_arguments(arguments: Vec<OsString>, run_node: RunNode) -> ExitCode {
     match arguments_as_text(arguments) {
@@ -388,7 +388,7 @@ pub fn run_arguments(arguments: Vec<OsString>, run_node: RunNode) -> ExitCode {
 }
 
 /// Runs the command that `words` (program name first) ask for.
-pub fn run(mut words: Vec<String>, run_node: RunNode) -> ExitCode {
+fn run(mut words: Vec<String>, run_node: RunNode) -> ExitCode {
     // Redis's spelling.
     if let Some(word) = words.get_mut(1).filter(|word| *word == "-v") {
         *word = "--version".to_owned();

@@ -170,16 +170,13 @@ pub fn rebalance(members: &Members, dry_run: bool) -> Result<String, String> {
 
 /// Sets the number of groups, and watches until they exist and their slots are even.
 pub fn set_groups(mut members: Members, count: GroupCount) -> Result<String, String> {
-    if members.status()?.group_count.is_none() {
-        return Err(format!("{} runs release 0.1: upgrade all nodes first", members.addresses[0]));
-    }
     members.order(&["SET-GROUPS", &count.to_string()])?;
     say(&format!("The number of groups is set to {count}. {ONLY_WATCHING}"));
     let (mut progress, mut epoch) = (Progress::default(), None);
     let status = loop {
         match members.status() {
             Ok(status) => {
-                let Some(known) = &status.group_count else { return Err("a node runs release 0.1".to_owned()) };
+                let known = &status.group_count;
                 // Another member may answer with an older topology.
                 if known.setting != count && epoch.is_some_and(|epoch| status.epoch > epoch) {
                     return Err(format!("somebody has set the number of groups to {} since", known.setting));
@@ -198,7 +195,7 @@ pub fn set_groups(mut members: Members, count: GroupCount) -> Result<String, Str
         std::thread::sleep(LOOK_INTERVAL);
     };
     drop(progress);
-    let known = status.group_count.as_ref().expect("the loop has checked it");
+    let known = &status.group_count;
     if known.target > 1 {
         watch_plan(&members, status.epoch)?;
     }

@@ -28,15 +28,13 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use crate::node::spilling::with_sweep;
+use crate::node::spilling::start_sweep;
 use crate::node::{NodeError, files_in_memory};
 
 /// Hints and questions of peers that wait for the coordinator.
 pub(super) const INBOX_MAX: usize = 1024;
 /// A peer connection silent for so long is dropped and made anew.
 const PEER_SILENT_MAX: Duration = Duration::from_secs(2);
-/// Peers of release 0.1 compare the ahash of this text in the handshake.
-const HASH_TEST_TEXT: &[u8] = b"kvorum hash test vector";
 
 /// `registered`: what the others know of this node, if it is a member. The caller sets `tls`.
 pub fn formation_config(config: &Config, registered: Option<&NodeInfo>) -> FormationConfig {
@@ -140,6 +138,18 @@ pub struct Ground {
 }
 
 pub async fn start_replication(config: &Config, ground: Ground) -> Result<Running, NodeError> {
+    let log = ground.log.clone();
+    let (coordinator, control, transport, mut tasks) = start_control_plane(config, ground).await?;
+    start_sweep(control.replicas.accounts(), config, control.replicas.topology().storage())?;
+    tasks.start(damaged_tail::keep_floors(log, config.data_dir.clone()));
+    tasks.start(control.members.clone().replace_lost_replicas());
+    tasks.start(control.reports.clone().report_memory());
+    tasks.start(control.supply.clone().drop_idle_downloads());
+    Ok((coordinator, control, transport, tasks))
+}
+
+/// The part of [`start_replication`] that the meta group needs.
+pub(super) async fn start_control_plane(config: &Config, ground: Ground) -> Result<Running, NodeError> {
     let Ground { file, is_restart, parameters, topology, log, failed, started, runtimes, wire, tls, disk } = ground;
     let (hints, hints_received) = mpsc::channel(INBOX_MAX);
     let (questions, questions_received) = mpsc::channel(INBOX_MAX);
@@ -152,7 +162,7 @@ pub async fn start_replication(config: &Config, ground: Ground) -> Result<Runnin
     let (identity, timers) = ((file.record.node, file.record.key_state()), timers(config));
     let peers = transport_config(config, parameters.clone(), disk_state.clone(), identity, &topology, disk.clone());
     let (level, peers) = (peers.level.clone(), TransportConfig { workers: runtimes.clone(), ..peers });
-    let memory = Arc::new(with_sweep(MemoryAccounts::new(parameters.clone(), level.clone()), config, storage)?);
+    let memory = Arc::new(MemoryAccounts::new(parameters.clone(), level.clone()));
     let transport = {
         // Beside the groups of the first worker: with one worker a commit then crosses no thread but the log's.
         let _on_worker = runtimes[0].enter();
@@ -168,7 +178,7 @@ pub async fn start_replication(config: &Config, ground: Ground) -> Result<Runnin
         cycle: Arc::default(),
         space: Arc::new(Space::new(disk_state)),
         memory,
-        log: log.clone(),
+        log,
         storage,
         disk,
         transport: transport.clone(),
@@ -206,23 +216,14 @@ pub async fn start_replication(config: &Config, ground: Ground) -> Result<Runnin
     let coordinator = Coordinator::start(start).await?;
     let control = coordinator.replication();
     known.get_or_init(|| Arc::downgrade(&control));
-    let mut tasks = start_upkeep(config, &control, log);
-    tasks.start(answer_questions(control.clone(), questions_received));
-    tasks.start(keep_promise(config.data_dir.clone(), promised, timers.election_max, started));
-    Ok((coordinator, control, transport, tasks))
-}
-
-fn start_upkeep(config: &Config, control: &Arc<ControlPlane>, log: NodeLog) -> JoinSet<()> {
     let mut tasks = JoinSet::new();
-    tasks.start(damaged_tail::keep_floors(log, config.data_dir.clone()));
     tasks.start(control.peers.clone().keep_peer_ips(config.data_dir.clone()));
-    tasks.start(control.members.clone().replace_lost_replicas());
     if !config.is_socket_only() {
         tasks.start(control.members.clone().announce_address());
     }
-    tasks.start(control.reports.clone().report_memory());
-    tasks.start(control.supply.clone().drop_idle_downloads());
-    tasks
+    tasks.start(answer_questions(control.clone(), questions_received));
+    tasks.start(keep_promise(config.data_dir.clone(), promised, timers.election_max, started));
+    Ok((coordinator, control, transport, tasks))
 }
 
 /// Whether a node is a member or a listed proxy: by the newest topology once the replication layer exists, and until
@@ -291,7 +292,6 @@ pub(super) fn transport_config(
         cluster: topology.cluster_id(),
         key,
         hash_secret: HashSecret(topology.hash_secret()),
-        hash_vector: HashSecret(topology.hash_secret()).hash(HASH_TEST_TEXT),
         level: Arc::new(AtomicU16::new(topology.level())),
         parameters,
         room: disk_state,

@@ -1,9 +1,9 @@
 //! Opens a node's data directory, and finds or founds its cluster.
 
-use kvorum_config::{Config, Storage};
+use kvorum_config::{Config, LoadedConfig, Storage};
 use kvorum_control::bootstrap::power_loss::{self, LOG_DIRECTORY};
-use kvorum_control::bootstrap::{FormationConfig, OpenPort, form_keeping_port};
-use kvorum_control::plane::check_no_copy_over;
+use kvorum_control::bootstrap::{FormationConfig, OpenPort, form};
+use kvorum_control::plane::check_no_copy;
 use kvorum_raft::{JOIN_OR_SALVAGE, LogOptions, Membership, NodeFile, NodeLog, Recovered};
 use kvorum_runtime::ledger::Ledger;
 use kvorum_runtime::platform::{self, MemoryGauge};
@@ -12,7 +12,7 @@ use tokio::sync::watch;
 
 use crate::node::assembly::fsync_of;
 use crate::node::losses::{self, Aftermath};
-use crate::node::{NodeError, fatal_entries, file_modes, first_load};
+use crate::node::{NodeError, earlier, fatal_entries, file_modes, first_load};
 use crate::web::{Health, tell_waits};
 
 /// For the entries of all replicas together. A follower that is further behind is fed from the log's files.
@@ -80,13 +80,14 @@ fn open_data(config: &Config) -> Result<(NodeLog, NodeFile, Recovered), NodeErro
 /// Like [`find_cluster`], and reports what the node waits for. `None` if the node is told to stop first.
 pub(super) async fn find_unless_stopped(
     config: &Config,
+    loaded: &LoadedConfig,
     opened: (NodeLog, NodeFile, Recovered),
     formation: &FormationConfig,
     health: &watch::Sender<Health>,
     signal: impl Future<Output = &'static str>,
 ) -> Result<Option<(NodeLog, NodeFile, Topology, OpenPort, Aftermath)>, NodeError> {
     tokio::select! {
-        formed = find_cluster(config, opened, formation) => formed.map(Some),
+        formed = find_cluster(config, loaded, opened, formation) => formed.map(Some),
         reason = signal => {
             // The log is closed as it is dropped.
             tracing::info!(reason, "stopping before the cluster was formed");
@@ -96,19 +97,25 @@ pub(super) async fn find_unless_stopped(
     }
 }
 
-/// Returns when this node is a member of one.
+/// Returns when this node is a member of a cluster that has reached the floor level.
 async fn find_cluster(
     config: &Config,
+    loaded: &LoadedConfig,
     opened: (NodeLog, NodeFile, Recovered),
     formation: &FormationConfig,
 ) -> Result<(NodeLog, NodeFile, Topology, OpenPort, Aftermath), NodeError> {
-    check_no_copy_over(&formation.tls, &opened.1.record).await?;
+    check_no_copy(&formation.tls, &opened.1.record).await?;
     let listen = config.listen_addresses(config.port);
     let (log, mut file, aftermath) = losses::settle(config, opened, formation).await?;
     let mut formation = formation.clone();
     let _fetching = (!file.record.is_member()).then(|| super::standby_of::fetch_secret(config, &mut formation));
-    let (formed, open_port) = form_keeping_port(&mut file, &formation, &listen).await?;
-    Ok((log, file, formed.topology, open_port, aftermath))
+    let (formed, open_port) = form(&mut file, &formation, &listen).await?;
+    if formed.topology.has_risen() {
+        return Ok((log, file, formed.topology, open_port, aftermath));
+    }
+    drop(open_port);
+    let (file, topology) = earlier::rise(config, loaded, (&log, file, formed.topology), &formation, aftermath).await?;
+    Ok((log, file, topology, OpenPort::default(), aftermath))
 }
 
 pub(super) fn open_log(config: &Config, accept_loss: bool) -> Result<(NodeLog, Recovered), NodeError> {

@@ -62,7 +62,7 @@ pub(super) async fn serve(
     control.settings.start_config(None);
     let shared = Arc::new(Shared::new(control.clone(), config, loaded.file, parameters));
     // § Before the first client, or the proxy would admit anybody.
-    shared.update_users();
+    shared.access().update_users();
     background.start(users::follow(shared.clone()));
     background.start(control.settings.clone().follow_config());
     background.start(relay_messages(shared.clone()));

@@ -11,12 +11,8 @@ pub(super) fn open_directory(config: &Config) -> Result<Option<Directory>, Spill
     (config.spill_max.0 > 0).then(|| Directory::open(config.spill_directory())).transpose()
 }
 
-pub(super) fn with_sweep(
-    memory: MemoryAccounts,
-    config: &Config,
-    storage: Storage,
-) -> Result<MemoryAccounts, NodeError> {
-    let Some(directory) = open_directory(config)? else { return Ok(memory) };
+pub(super) fn start_sweep(memory: &MemoryAccounts, config: &Config, storage: Storage) -> Result<(), NodeError> {
+    let Some(directory) = open_directory(config)? else { return Ok(()) };
     let is_beside_log = storage == Storage::Disk && directory.shares_disk_with(&config.data_dir);
     let settings = SweepSettings {
         bytes_max: config.spill_max.0,
@@ -26,5 +22,5 @@ pub(super) fn with_sweep(
     };
     let sweep = Sweep::start(directory, settings, memory.ledger.clone())?;
     memory.sweep.get_or_init(|| sweep);
-    Ok(memory)
+    Ok(())
 }

@@ -4,7 +4,6 @@
 //! |---|---|
 //! | founds or joins a cluster | is loaded if the cluster has never had users |
 //! | is restarted | is loaded if it differs from the files that the node, and the cluster, last loaded or saved |
-//! | is in a cluster below feature level 2 | holds on this node alone, and is loaded when the level rises |
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -136,8 +135,8 @@ impl Change {
 /// Runs until aborted.
 pub(super) async fn follow(shared: Arc<Shared>) {
     let mut topologies = shared.local.control.replicas.newest_topologies();
-    shared.update_users();
+    shared.access().update_users();
     while topologies.changed().await.is_ok() {
-        shared.update_users();
+        shared.access().update_users();
     }
 }

@@ -3,17 +3,14 @@
 //! The status page for browsers and the API are in `web/`.
 
 use std::fmt::Write as _;
-use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
 use hyper::body::Incoming;
 use hyper::{Method, Request, StatusCode};
-use kvorum_config::tls::Tls;
 use kvorum_topology::ClusterStatus;
-use tokio::net::TcpListener;
 use tokio::sync::watch;
 
-use super::http::{HttpResponder, HttpResponse, http_response, serve_requests};
+use super::http::{HttpResponse, http_response};
 use crate::web::status_table::table;
 
 /// Whether the node serves its share of the cluster, and if not, why.
@@ -30,15 +27,6 @@ pub struct HttpPages {
     pub metrics: Box<dyn Fn() -> String + Send + Sync>,
     /// `None` while the node belongs to no cluster yet.
     pub status: Box<dyn Fn() -> Option<BoxFuture<'static, ClusterStatus>> + Send + Sync>,
-}
-
-/// Serves these pages alone, without TLS, until `stop` turns true or its sender is gone.
-pub async fn serve_http(listener: TcpListener, pages: Arc<HttpPages>, stop: watch::Receiver<bool>) {
-    let responder: HttpResponder = Arc::new(move |request, _| {
-        let pages = pages.clone();
-        Box::pin(async move { pages.respond(&request).await })
-    });
-    serve_requests(listener, Tls::default(), responder, stop).await;
 }
 
 impl HttpPages {
@@ -99,12 +87,15 @@ fn escaped(text: &str) -> String {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::Arc;
     use std::time::Duration;
 
+    use kvorum_config::tls::Tls;
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
-    use tokio::net::TcpStream;
+    use tokio::net::{TcpListener, TcpStream};
 
     use super::*;
+    use crate::web::http::{HttpResponder, serve_requests};
 
     async fn get(port: u16, path: &str) -> (u16, String) {
         let mut stream = TcpStream::connect(("127.0.0.1", port)).await.unwrap();
@@ -127,7 +118,12 @@ mod tests {
             metrics: Box::new(|| "kvorum_keys 1\n".to_string()),
             status: Box::new(|| Some(Box::pin(std::future::ready(crate::web::status_table::example())))),
         };
-        let server = kvorum_runtime::task::spawn(serve_http(listener, Arc::new(pages), stop_seen));
+        let pages = Arc::new(pages);
+        let responder: HttpResponder = Arc::new(move |request, _| {
+            let pages = pages.clone();
+            Box::pin(async move { pages.respond(&request).await })
+        });
+        let server = kvorum_runtime::task::spawn(serve_requests(listener, Tls::default(), responder, stop_seen));
 
         assert_eq!(get(port, "/readyz").await, (503, "group 2 has no leader\n".to_string()));
         health.send(Health { ready: true, reason: String::new() }).unwrap();

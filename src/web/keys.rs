@@ -95,7 +95,7 @@ impl Keys {
         shared: &Arc<Shared>,
     ) -> Result<KeyClient, ApiError> {
         // The server would refuse the command too, but only after the body has been read.
-        if credentials.is_none() && shared.has_password() {
+        if credentials.is_none() && shared.access().has_password() {
             return Err(ApiError::Unauthorized);
         }
         let runtime = &self.runtimes[self.next_runtime.fetch_add(1, Ordering::Relaxed) % self.runtimes.len()];

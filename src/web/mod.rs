@@ -35,7 +35,7 @@ mod verdict;
 
 #[cfg(fuzzing)]
 pub(crate) use fuzzing::check_requests;
-pub use http_pages::{Health, HttpPages, serve_http};
+pub use http_pages::Health;
 pub use node_pages::{keep_metrics, responder, serve_pages, tell_waits, watch_health};
 #[cfg(test)]
 pub use status_table::example;

@@ -58,9 +58,7 @@ pub fn table(status: &ClusterStatus) -> String {
     if let Some(explanation) = slots_explained(status) {
         line(format_args!("{explanation}"));
     }
-    if let Some(count) = &status.group_count {
-        line(format_args!("{}", group_count_text(status, count)));
-    }
+    line(format_args!("{}", group_count_text(status, &status.group_count)));
     status.spread.iter().for_each(|spread| line(format_args!("{}", spread_text(spread))));
     if status.nodes.len() == 1 && status.replicas > 1 {
         line(format_args!("only 1 of {} replicas, until more nodes join", status.replicas));
@@ -130,9 +128,7 @@ fn sorted_by_address(mut status: ClusterStatus) -> ClusterStatus {
     if let Some(list) = &mut status.evict_only {
         list.nodes.sort_by_key(|sizes| position(&sizes.node));
     }
-    if let Some(count) = &mut status.group_count {
-        count.plain_nodes.sort_by_cached_key(|address| natural_order(address));
-    }
+    status.group_count.plain_nodes.sort_by_cached_key(|address| natural_order(address));
     status
 }
 
@@ -144,7 +140,7 @@ fn natural_order(address: &str) -> Vec<(usize, Vec<u8>)> {
 
 /// In plain mode no client sees `MOVED`, and with one group there is no key to locate either.
 fn slots_explained(status: &ClusterStatus) -> Option<&'static str> {
-    let is_plain = status.group_count.as_ref().is_some_and(|count| count.plain_nodes.len() == status.nodes.len());
+    let is_plain = status.group_count.plain_nodes.len() == status.nodes.len();
     if !is_plain {
         return Some(SLOTS_EXPLAINED);
     }
@@ -483,9 +479,8 @@ pub fn example() -> ClusterStatus {
         cuts: vec![],
         far_peers: vec![],
         evict_only: None,
-        waiting_lists: vec![],
         feature_level: 2,
-        group_count: None,
+        group_count: GroupCountStatus { setting: GroupCount::Auto, target: 2, leaving: vec![], plain_nodes: vec![] },
     }
 }
 
@@ -588,7 +583,7 @@ a move from group 1 is tried again: group 2 has no leader now
     fn with_spread_both_kinds_of_key_are_shown_and_plain_nodes_hold_back_no_group() {
         let spread = r#"{"prefixes": [":1:", "cache:"], "home_group": 1, "home_keys": 7, "home_bytes": 1572864}"#;
         let plain_nodes = vec!["10.0.0.1:7001".to_owned()];
-        let group_count = Some(GroupCountStatus { setting: GroupCount::Auto, target: 2, leaving: vec![], plain_nodes });
+        let group_count = GroupCountStatus { plain_nodes, ..example().group_count };
         let shown = table(&ClusterStatus { spread: serde_json::from_str(spread).unwrap(), group_count, ..example() });
         let expected = "(one per node)\nat home in group 1: 7 key(s), 1.5 MB\nspread by \":1:,cache:\": ?\n";
         assert!(shown.contains(expected), "{shown}");
@@ -616,7 +611,7 @@ a move from group 1 is tried again: group 2 has no leader now
             status.groups.truncate(1 + data_group_count);
             let plain_nodes = status.nodes.iter().take(plain_count).map(|node| node.address.clone()).collect();
             status.group_count =
-                Some(GroupCountStatus { setting: GroupCount::Auto, target: 1, leaving: vec![], plain_nodes });
+                GroupCountStatus { setting: GroupCount::Auto, target: 1, leaving: vec![], plain_nodes };
             assert_eq!(table(&status).lines().find(|line| line.contains("locate")), expected);
         }
     }

@@ -109,7 +109,7 @@ impl TopKeys {
         origin::check_own_page(&head.headers, &shared.access())?;
         // § Without a password, operators guard the client port with the network, and may open this port more widely.
         let is_same_host = peer.remote.ip().to_canonical().is_loopback() || peer.remote.ip() == peer.local.ip();
-        if !(shared.has_password() || is_same_host || shared.config.http_keys.is_yes()) {
+        if !(shared.access().has_password() || is_same_host || shared.config.http_keys.is_yes()) {
             let advice = "a node without a password shows keys to other hosts only with --http-keys yes";
             return Err(ApiError::Forbidden(advice.to_owned()));
         }

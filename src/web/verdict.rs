@@ -250,19 +250,10 @@ fn group_warnings(status: &ClusterStatus) -> Vec<Trouble> {
 fn evict_only_warnings(status: &ClusterStatus) -> Vec<Trouble> {
     let unmatched = status.evict_only.iter().flat_map(|list| &list.unmatched_entries);
     let mut unmatched = unmatched.map(|entry| format!("the entry {entry:?} of evict-only has matched no key"));
-    let mut waiting =
-        status.waiting_lists.iter().map(|node| format!("the flag --evict-only of {node} waits for feature level 7"));
-    let troubles = [
-        Trouble::of("evict-only entry(s) UNMATCHED", &mut unmatched).map(|trouble| Trouble {
-            advice: Some("Compare it with the application's keys, and correct or remove it."),
-            ..trouble
-        }),
-        Trouble::of("node(s) with evict-only WAITING", &mut waiting).map(|trouble| Trouble {
-            advice: Some("Upgrade all nodes and proxies. Until then, maxmemory-policy applies to all keys."),
-            ..trouble
-        }),
-    ];
-    troubles.into_iter().flatten().collect()
+    let advice = Some("Compare it with the application's keys, and correct or remove it.");
+    Vec::from_iter(
+        Trouble::of("evict-only entry(s) UNMATCHED", &mut unmatched).map(|trouble| Trouble { advice, ..trouble }),
+    )
 }
 
 /// Beside a list, an evicting `maxmemory-policy` is refused.

@@ -1,6 +1,6 @@
 //! Generates the reference of the commands from the command table.
 
-use kvorum::command::{Group, Row, Run, table};
+use kvorum_command::{Group, Row, Run, table};
 
 use super::pages::{assert_current, read};
 

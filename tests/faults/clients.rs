@@ -10,7 +10,7 @@ use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use kvorum::slot::KeySlot;
+use kvorum_protocol::slot::KeySlot;
 
 use super::bank::ClientKind;
 use super::history::{Answer, Call, Op, Outcome};

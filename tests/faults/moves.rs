@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use kvorum::cluster::{ClusterStatus, MoveProgress, NodeState};
+use kvorum_topology::{ClusterStatus, MoveProgress, NodeState};
 
 use super::clients::{HotKeys, slot_of};
 use super::nodes::{FOUNDERS, Nodes};

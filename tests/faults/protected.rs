@@ -5,8 +5,9 @@ use std::path::Path;
 use std::time::Duration;
 
 use super::net::Net;
+use crate::harness::fixtures::unpack;
 use crate::harness::http_client::{Response, send};
-use crate::harness::membership::call_and_say_removed;
+use crate::harness::strangers::call_and_say_removed;
 use crate::harness::{Connection, Node, eventually};
 
 const PORT: u16 = 6379;
@@ -19,24 +20,20 @@ fn wait_ready(nodes: &[&Node]) {
     }
 }
 
-/// The nodes know feature levels up to `level`.
-fn found(net: &Net, count: usize, level: &str, directory: &Path) -> Vec<Node> {
+/// Nodes that list each other, not started.
+fn prepare(net: &Net, count: usize, directory: &Path) -> Vec<Node> {
     let list: Vec<String> = (0..count).map(|node| SocketAddr::from((net.node(node), PORT)).to_string()).collect();
-    let nodes: Vec<Node> = (0..count)
-        .map(|index| {
-            let (host, place) = (net.node(index), directory.join(format!("node-{index}")));
-            let (bind, data) = (host.to_string(), place.display().to_string());
-            let flags = ["--bind", &bind, "--initial-cluster", &list.join(","), "--data-dir", &data];
-            let mut node = Node::new(PORT, place, flags.map(str::to_owned).to_vec());
-            node.host = host;
-            node.set_environment("_KVORUM_LEVEL", level);
-            node.program = [net.enter(index), node.program.clone()].concat();
-            node.start();
-            node
-        })
-        .collect();
-    wait_ready(&nodes.iter().collect::<Vec<_>>());
-    nodes
+    let node = |index| {
+        let host = net.node(index);
+        let place = directory.join(format!("node-{index}"));
+        let [bind, data] = [host.to_string(), place.display().to_string()];
+        let flags = ["--bind", &bind, "--initial-cluster", &list.join(","), "--data-dir", &data];
+        let mut node = Node::new(PORT, place, flags.map(str::to_owned).to_vec());
+        node.host = host;
+        node.program = [net.enter(index), node.program.clone()].concat();
+        node
+    };
+    (0..count).map(node).collect()
 }
 
 #[test]
@@ -44,7 +41,9 @@ fn found(net: &Net, count: usize, level: &str, directory: &Path) -> Vec<Node> {
 fn listed_nodes_found_a_cluster_but_no_other_host_joins_in_protected_mode() {
     let Some(net) = Net::build(3) else { return };
     let directory = tempfile::tempdir().expect("a directory");
-    let mut nodes = found(&net, 3, "", directory.path());
+    let mut nodes = prepare(&net, 3, directory.path());
+    nodes.iter_mut().for_each(Node::start);
+    wait_ready(&nodes.iter().collect::<Vec<_>>());
     nodes[2].kill();
     nodes[2].wipe();
     nodes[2].start();
@@ -60,14 +59,19 @@ fn listed_nodes_found_a_cluster_but_no_other_host_joins_in_protected_mode() {
 #[test]
 #[ignore = "ci"]
 fn ci_a_node_without_a_cluster_key_does_not_stop_on_the_word_of_an_outsider() {
-    let Some(net) = Net::build(2) else { return };
-    let directory = tempfile::tempdir().expect("a directory");
-    let mut nodes = found(&net, 2, "1", directory.path());
-    nodes[1].kill();
-    call_and_say_removed(&nodes[0]);
-    eventually(READY_WAIT, || nodes[0].log(), || nodes[0].log().contains("is not believed in protected mode"));
-    nodes[1].start();
+    let Some(net) = Net::build(3) else { return };
+    // A cluster of release 0.1 requires no key while a member is missing.
+    let (stored, _) = unpack("cluster.tar.xz", 3);
+    let mut nodes = prepare(&net, 3, stored.directory());
+    for (from, to) in stored.nodes.iter().zip(&nodes) {
+        std::fs::rename(&from.directory, &to.directory).expect("it is renamed");
+    }
+    nodes[..2].iter_mut().for_each(Node::start);
     wait_ready(&[&nodes[0], &nodes[1]]);
+    call_and_say_removed(&nodes[0], None);
+    eventually(READY_WAIT, || nodes[0].log(), || nodes[0].log().contains("is not believed in protected mode"));
+    nodes[2].start();
+    wait_ready(&nodes.iter().collect::<Vec<_>>());
 }
 
 #[test]
@@ -145,7 +149,9 @@ fn who_waited_for_a_password_to_go_is_kept_out_by_protected_mode() {
 fn ci_protected_mode_covers_keys_over_http() {
     let Some(net) = Net::build(1) else { return };
     let directory = tempfile::tempdir().expect("a directory");
-    let mut node = found(&net, 1, "", directory.path()).remove(0);
+    let mut node = prepare(&net, 1, directory.path()).remove(0);
+    node.start();
+    wait_ready(&[&node]);
     for (flag, expected) in [("--http-keys=yes", "protected mode"), ("--protected-mode=no", "no_such_key")] {
         node.kill();
         node.flags.push(flag.to_owned());
@@ -161,7 +167,9 @@ fn ci_protected_mode_covers_keys_over_http() {
 fn ci_a_node_without_a_password_shows_key_names_to_other_hosts_only_with_http_keys() {
     let Some(net) = Net::build(1) else { return };
     let directory = tempfile::tempdir().expect("a directory");
-    let mut node = found(&net, 1, "", directory.path()).remove(0);
+    let mut node = prepare(&net, 1, directory.path()).remove(0);
+    node.start();
+    wait_ready(&[&node]);
     for (flag, status) in [("--protected-mode=no", 403), ("--http-keys=yes", 200)] {
         node.kill();
         node.flags.push(flag.to_owned());

@@ -1,22 +1,16 @@
 //! Nodes of other releases and processors.
 //!
-//! `KVORUM_RELEASE_0_1` to `KVORUM_RELEASE_0_7` may name binaries of those releases. Without them, this build stands in:
-//! it then knows only the release's feature level and speaks only its peer protocol. `KVORUM_ARM` may name what
+//! `KVORUM_RELEASE_0_7` may name a binary of the last release. Without it, this build stands in: it then knows only
+//! that release's feature level and speaks only its peer protocol. `KVORUM_ARM` may name what
 //! `tests/build-arm` prints; its stand-in has other key hashes.
 
-use kvorum::raft::known_level;
+use kvorum_raft::known_level;
 
 use super::membership::status;
 use super::{Cluster, KVORUM, LIMIT, Node, eventually, eventually_with_backoff};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Build {
-    Release01,
-    Release02,
-    Release03,
-    Release04,
-    Release05,
-    Release06,
     Release07,
     Current,
     /// The current release with other key hashes, as with another ahash or `target-cpu=native`.
@@ -30,12 +24,6 @@ pub enum Build {
 impl Build {
     pub fn level(self) -> u64 {
         match self {
-            Self::Release01 => 1,
-            Self::Release02 => 2,
-            Self::Release03 => 3,
-            Self::Release04 => 4,
-            Self::Release05 => 5,
-            Self::Release06 => 6,
             Self::Release07 => 7,
             Self::Current | Self::OtherHash | Self::Arm => known_level().into(),
             Self::Next => Self::Current.level() + 1,

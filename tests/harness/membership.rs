@@ -1,13 +1,11 @@
 //! `kvorum cluster`, and the members, replicas and leaders that a node reports.
 
 use std::collections::BTreeMap;
-use std::io::{Read, Write};
-use std::net::{TcpListener, TcpStream};
 use std::process::Command;
 
 use super::plain_load::WAIT_MAX;
 use super::queries::{say, wait_for_info};
-use super::{Cluster, Connection, KVORUM, LIMIT, Node, Reply, eventually, eventually_with_backoff};
+use super::{Cluster, KVORUM, LIMIT, Node, eventually, eventually_with_backoff};
 
 pub fn address(node: &Node) -> String {
     format!("127.0.0.1:{}", node.port)
@@ -117,30 +115,6 @@ pub fn wait_linked(cluster: &Cluster) {
 /// A node that is catching up is refused at first.
 pub fn take_leadership(node: &Node) {
     eventually(WAIT_MAX, || format!("the node leads\n{}", node.log()), || say(node, "CLUSTER FAILOVER") == "OK");
-}
-
-/// Calls a node that misses a peer, as a member would that it does not know, and answers its question that it was removed.
-pub fn call_and_say_removed(node: &Node) {
-    let host = TcpStream::connect(node.address()).and_then(|stream| stream.local_addr()).expect("it listens").ip();
-    let listener = TcpListener::bind((host, 0)).expect("a port");
-    listener.set_nonblocking(true).expect("a socket");
-    let port = listener.local_addr().expect("it is bound").port();
-    let here = |cluster: [u8; 16]| {
-        let presence = postcard::to_vec(&(cluster, [7_u8; 20], host.to_string(), [port; 3])).expect("encodes");
-        let words = [&b"CLUSTER"[..], b"KVORUM", b"HERE", &presence];
-        match Connection::open_at(node.address()).and_then(|mut connection| connection.call(&words)) {
-            Ok(Reply::Bulk(own)) => own[..16].try_into().expect("the id of its cluster"),
-            other => panic!("{other:?}"),
-        }
-    };
-    let cluster = here([0; 16]);
-    let has_asked = || {
-        here(cluster);
-        listener.accept().is_ok_and(|(mut asker, _)| {
-            asker.read(&mut [0; 1024]).is_ok() && asker.write_all(b"$7\r\nremoved\r\n").is_ok()
-        })
-    };
-    eventually(LIMIT, || node.log(), has_asked);
 }
 
 /// The index that each group has applied. Empty if the node does not answer.

@@ -39,6 +39,7 @@ mod skipping;
 pub mod snapshots;
 pub mod spilling;
 pub mod standby;
+pub mod strangers;
 pub mod tls;
 pub mod transfer;
 pub mod typed_load;

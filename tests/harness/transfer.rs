@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::process::{Command, Output};
 
-use kvorum::command::rdb_file::{Checksum, FileReader, Record, payload_of};
-use kvorum::keyspace::AnyValue;
+use kvorum_keyspace::AnyValue;
+use kvorum_keyspace::rdb::file::{Checksum, FileReader, Record, payload_of};
 
 use super::host::VIOLATION;
 use super::oracle::Oracle;

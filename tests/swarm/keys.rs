@@ -6,8 +6,8 @@
 
 use std::collections::BTreeSet;
 
-use kvorum::protocol::OwnedArgs;
-use kvorum::slot::KeySlot;
+use kvorum_protocol::OwnedArgs;
+use kvorum_protocol::slot::KeySlot;
 
 use super::families::{Selection, row_of};
 use super::plan::{ClusterPlan, Plan, SPREAD_PREFIX};

@@ -2,7 +2,7 @@
 
 use std::collections::{HashMap, HashSet};
 
-use kvorum::command::{Flag, table};
+use kvorum_command::{Flag, table};
 
 use super::families::CUT;
 use super::keys::Keys;

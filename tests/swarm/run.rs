@@ -6,7 +6,7 @@ use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::time::{Duration, Instant, SystemTime};
 
-use kvorum::clock::Timestamp;
+use kvorum_runtime::clock::Timestamp;
 
 use super::client::Client;
 use super::closings::Closings;

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use kvorum::command::Flag;
+use kvorum_command::Flag;
 
 use super::families::row_of;
 use crate::harness::random_commands::reply::{Compare, exact};

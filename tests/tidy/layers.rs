@@ -34,7 +34,7 @@ const LAYERS: &[(&str, &[&str])] = &[
     ("keyspace", &[REST, "rdb", "spill"]),
     ("control", &["resp_client", "bootstrap", "plane", "files", "rebalance", "standby"]),
     ("transfer", &["client", REST]),
-    (ROOT_CRATE, &["web", "node", "admin", "main", "released"]),
+    (ROOT_CRATE, &["web", "node", "admin", "main"]),
     (
         "raft",
         &[
@@ -56,18 +56,7 @@ const LAYERS: &[(&str, &[&str])] = &[
     ),
     (
         "group",
-        &[
-            "outcomes",
-            "credit",
-            "proposal",
-            "indexing",
-            "state_machine",
-            "memory",
-            "proposer",
-            "replica",
-            "released",
-            "offline",
-        ],
+        &["outcomes", "credit", "proposal", "indexing", "state_machine", "memory", "proposer", "replica", "offline"],
     ),
     (
         "control/plane",
@@ -75,7 +64,6 @@ const LAYERS: &[(&str, &[&str])] = &[
             "failure",
             "polling",
             "long_messages",
-            "trailers",
             "replicas",
             "routes",
             "peers",
@@ -92,7 +80,7 @@ const LAYERS: &[(&str, &[&str])] = &[
             "answers",
             "coordinator",
             "proxy_router",
-            "released",
+            "earlier",
         ],
     ),
     (
@@ -271,7 +259,7 @@ fn the_pure_layers_know_no_tasks_sockets_or_files() {
 fn the_control_plane_only_holds_its_parts() {
     let mut offences = Vec::new();
     for source in sources().iter().filter(|source| source.is_library()) {
-        let is_allowed = source.is_in("control/plane/parts") || source.is_in("control/plane/released");
+        let is_allowed = source.is_in("control/plane/parts");
         let blocks = source.code().filter(|(_, line)| !is_allowed && line.starts_with("impl ControlPlane "));
         offences.extend(blocks.map(|(number, _)| format!("{}:{number}", source.path)));
     }

@@ -5,14 +5,30 @@
 
 use super::source::{assert_none, identifiers_after, sources};
 
-const RELEASED: &str = concat!(
+const EARLIER: &str = concat!(
     include_str!("../fixtures/release-0.2/enums.txt"),
     include_str!("../fixtures/release-0.3/enums.txt"),
     include_str!("../fixtures/release-0.4/enums.txt"),
     include_str!("../fixtures/release-0.5/enums.txt"),
-    include_str!("../fixtures/release-0.6/enums.txt"),
-    include_str!("../fixtures/release-0.7/enums.txt")
+    include_str!("../fixtures/release-0.6/enums.txt")
 );
+/// Every peer knows the variants of the last release.
+const LAST: &str = include_str!("../fixtures/release-0.7/enums.txt");
+/// The code that applies, sizes or decodes what is stored. § No other code may depend on a level below the floor.
+const READERS_OF_OLD_DATA: [&str; 12] = [
+    "runtime/feature",
+    "keyspace/collection",
+    "topology/changes",
+    "topology/config",
+    "topology/key",
+    "topology/proxies",
+    "command/op",
+    "command/spec/write_view",
+    "command/families",
+    "command/earlier_tests",
+    "raft/disk/node_file",
+    "group/state_machine",
+];
 /// Only a variant's place is sent or stored, so its name may change.
 const RENAMED: [(&str, &str); 1] = [("NeedsRoom", "NeedsMemory")];
 
@@ -36,12 +52,14 @@ fn without_level<'a>(text: &'a str, released: &str) -> Option<Vec<&'a str>> {
 
 #[test]
 fn released_variants_keep_their_places_and_new_ones_state_their_level() {
-    let (sources, mut offences) = (sources(), Vec::new());
-    let under_present_names = RENAMED.iter().fold(RELEASED.to_owned(), |text, (old, new)| text.replace(old, new));
-    for released in under_present_names.lines() {
+    let sources = sources();
+    let mut offences = Vec::new();
+    let earlier = RENAMED.iter().fold(EARLIER.to_owned(), |text, (old, new)| text.replace(old, new));
+    for (released, is_last) in earlier.lines().map(|line| (line, false)).chain(LAST.lines().map(|line| (line, true))) {
         let declaration = format!("enum {}", released.split(' ').next().unwrap());
         let mut files = sources.iter().filter(|source| source.is_library() && source.text.contains(&declaration));
         match files.find_map(|source| Some((&source.path, without_level(&source.text, released)?))) {
+            Some(_) if !is_last => (),
             Some((path, variants)) => {
                 offences.extend(variants.iter().map(|name| format!("{path}: {name} has no level")))
             }
@@ -52,6 +70,15 @@ fn released_variants_keep_their_places_and_new_ones_state_their_level() {
         "Add a variant at the end, name it in the enum's `fn level`, and check that before sending.",
         &offences,
     );
+}
+
+#[test]
+fn only_the_code_that_reads_old_data_asks_what_it_meant() {
+    let sources = sources();
+    let asking = sources.iter().filter(|source| source.code().any(|(_, line)| line.contains("Formerly::")));
+    let others = asking.filter(|source| source.is_library() && !READERS_OF_OLD_DATA.iter().any(|at| source.is_in(at)));
+    let offences: Vec<_> = others.map(|source| source.path.clone()).collect();
+    assert_none("No node serves below the floor level, so serving code needs no `Formerly`.", &offences);
 }
 
 #[test]

@@ -4,7 +4,7 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
-use kvorum::slot::KeySlot;
+use kvorum_protocol::slot::KeySlot;
 
 use crate::harness::flags::{PLAIN, SMALL_FILES};
 use crate::harness::host::VIOLATION;

@@ -5,7 +5,7 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
-use kvorum::slot::KeySlot;
+use kvorum_protocol::slot::KeySlot;
 use rustix::process::{Pid, Resource, Rlimit, prlimit};
 
 use crate::harness::sample::ask;

@@ -2,10 +2,10 @@
 
 use std::fs;
 
-use kvorum::command::rdb_file::{check_any_bytes, dumped_key};
+use kvorum_keyspace::rdb::file::{check_any_bytes, dumped_key};
 
+use crate::harness::Cluster;
 use crate::harness::transfer::{fail, rdb, rdb_headed, succeed};
-use crate::harness::{Cluster, LONG_WAIT, Reply, eventually};
 
 /// The template 7, with the fields `a` and `b`.
 const TEMPLATE: &[u8] = b"\xf2\x07\x02\x01a\x01b";
@@ -20,18 +20,9 @@ fn payload(body: &[u8], version: u16) -> Vec<u8> {
     [summed, crc.to_le_bytes().to_vec()].concat()
 }
 
-/// A node that logs only what release 0.2 can read.
-fn start_at_level_2() -> Cluster {
-    let mut cluster = Cluster::prepare(1, &[]);
-    cluster.nodes[0].set_environment("_KVORUM_LEVEL", "2");
-    cluster.nodes[0].start();
-    eventually(LONG_WAIT, || cluster.nodes[0].log(), || cluster.nodes[0].is_ready());
-    cluster
-}
-
 #[test]
-fn a_hash_is_imported_from_every_version_and_form_even_at_feature_level_2() {
-    let (cluster, plain) = (start_at_level_2(), b"\x04\x01h\x02\x01a\xc0\x01\x01b\x01x");
+fn a_hash_is_imported_from_every_version_and_form() {
+    let (cluster, plain) = (Cluster::start(1, &[]), b"\x04\x01h\x02\x01a\xc0\x01\x01b\x01x");
     let unsummed = |head: &str, records: &[u8]| [head.as_bytes(), records, b"\xff"].concat();
     let files = [
         unsummed("REDIS0002", b"\xfe\0\x09\x01h\x0e\x02\x01a\x01\x021..\x01b\x01\0x\xff"),
@@ -63,18 +54,16 @@ fn a_hash_is_imported_from_every_version_and_form_even_at_feature_level_2() {
 }
 
 #[test]
-fn restore_takes_the_payloads_of_later_versions_from_feature_level_3() {
+fn restore_takes_the_payloads_of_later_versions() {
     let restore = |cluster: &Cluster, version| {
         let words: [&[u8]; 5] = [b"RESTORE", b"k", b"0", &payload(b"\0\x01v", version), b"REPLACE"];
         cluster.nodes[0].connect().call(&words).unwrap().text()
     };
-    let (old, new) = (start_at_level_2(), Cluster::start(1, &[]));
+    let cluster = Cluster::start(1, &[]);
     for version in [15, 81] {
-        assert!(restore(&old, version).contains("level"));
-        assert_eq!(restore(&new, version), "OK");
+        assert_eq!(restore(&cluster, version), "OK");
     }
-    assert_eq!(old.nodes[0].ask(&["EXISTS", "k"]), Reply::Integer(0));
-    assert_eq!(restore(&new, 999), "ERR DUMP payload version or checksum are wrong");
+    assert_eq!(restore(&cluster, 999), "ERR DUMP payload version or checksum are wrong");
 }
 
 #[test]

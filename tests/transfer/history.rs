@@ -4,8 +4,8 @@ use std::fs::File;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use kvorum::clock::Timestamp;
-use kvorum::slot::KeySlot;
+use kvorum_protocol::slot::KeySlot;
+use kvorum_runtime::clock::Timestamp;
 
 use crate::harness::disks::Disk;
 use crate::harness::flags::SMALL_FILES;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::process::Stdio;
 
-use kvorum::command::rdb_file::check_any_bytes;
+use kvorum_keyspace::rdb::file::check_any_bytes;
 
 use crate::harness::queries::say;
 use crate::harness::sample::{LIBRARY, ask};

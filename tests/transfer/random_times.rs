@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use kvorum::slot::KeySlot;
+use kvorum_protocol::slot::KeySlot;
 
 use crate::harness::flags::{PLAIN, SMALL_FILES};
 use crate::harness::length::is_long;

@@ -1,6 +1,6 @@
 //! The writes that a client's node splits among groups also reach a standby, and come through a link from Redis.
 
-use kvorum::command::table;
+use kvorum_command::table;
 
 use crate::harness::copies::{assert_equal, await_copy, await_info, follow, say};
 use crate::harness::flags::SPREAD;

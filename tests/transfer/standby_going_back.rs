@@ -23,18 +23,6 @@ fn ci_a_source_that_goes_back_to_a_copy_of_its_directory_stops_its_standby() {
 
 #[test]
 #[ignore = "long"]
-fn a_source_that_goes_back_to_release_0_5_stops_its_standby() {
-    check_going_back(Build::Release05);
-}
-
-#[test]
-#[ignore = "long"]
-fn a_source_that_goes_back_to_release_0_6_stops_its_standby() {
-    check_going_back(Build::Release06);
-}
-
-#[test]
-#[ignore = "long"]
 fn a_source_that_goes_back_to_release_0_7_stops_its_standby() {
     check_going_back(Build::Release07);
 }

@@ -2,14 +2,13 @@
 
 use std::time::Duration;
 
-use crate::harness::builds::{Build, start_as};
 use crate::harness::flags::PLAIN;
 use crate::harness::membership::{status, take_leadership};
 use crate::harness::proxies::start_proxy;
 use crate::harness::pushes::{check, next, subscriber};
 use crate::harness::queries::{say, wait_for_reply};
 use crate::harness::relay::Relay;
-use crate::harness::standby::{catch_up, check_equal, start_standby, url_of};
+use crate::harness::standby::{check_equal, start_standby, url_of};
 use crate::harness::transfer::{fail, succeed};
 use crate::harness::{Cluster, Connection, Node, WAIT, eventually, free_ports};
 
@@ -124,24 +123,6 @@ fn ci_a_standby_names_no_master_if_its_source_is_sealed_or_has_another_name() {
 
     succeed(&source, &["cluster", "promote", "--force", "--yes"]);
     wait_for_master(&ports[0], master);
-}
-
-#[test]
-#[ignore = "ci"]
-fn ci_a_standby_names_no_master_until_its_source_of_release_0_6_is_upgraded() {
-    let mut source = Cluster::prepare(1, &[PLAIN, &["--sentinel-port", &free_ports(1)[0].to_string()]].concat());
-    start_as(&mut source.nodes[0], Build::Release06);
-    source.wait_ready();
-    let (standby, ports) = start_with_sentinels(1, &["--standby-of", &url_of([source.nodes[0].address()])]);
-    // The call that copies a user would also have brought the master.
-    wait_for_reply(&source.nodes[0], "ACL SETUSER copied", "OK");
-    eventually(WAIT, || standby.nodes[0].log(), || say(&standby.nodes[0], "ACL USERS").contains("copied"));
-    catch_up(&standby.nodes[0]);
-    wait_for_master(&ports[0], None);
-
-    assert_eq!(source.nodes[0].stop(), Some(0));
-    start_as(&mut source.nodes[0], Build::Current);
-    wait_for_master(&ports[0], Some(source.nodes[0].port));
 }
 
 #[test]

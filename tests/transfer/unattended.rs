@@ -94,16 +94,6 @@ fn every_node_knows_the_time_of_the_last_backup_also_after_a_restart() {
 }
 
 #[test]
-fn during_an_upgrade_a_backup_succeeds_without_a_record() {
-    let mut cluster = Cluster::prepare(1, &[]);
-    cluster.nodes[0].set_environment("_KVORUM_LEVEL", "2");
-    cluster.nodes[0].start();
-    cluster.wait_ready();
-    assert_ends(&kvorum(&cluster, &["backup", "b.rdb"]).output().unwrap(), 0, &["warning", "feature level 3"]);
-    fail(&cluster, &["cluster", "record-backup"], "feature level 3");
-}
-
-#[test]
 fn retention_deletes_only_its_own_oldest_backups_and_only_after_a_success() {
     let cluster = Cluster::start(1, &[]);
     let directory = cluster.directory().join("series");

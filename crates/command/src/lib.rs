@@ -29,8 +29,6 @@
 //! | `listing.rs` | how large a write's reply may be |
 //! | `index_content.rs` | the values of hashes and JSON documents, for search indexes |
 //! | `acl/` | ACL rules and files, and the check of a request against them |
-//!
-//! This crate is a part of Kvorum and promises no stable interface. Other programs use the crate `kvorum`.
 
 pub mod acl;
 #[cfg(test)]
@@ -39,6 +37,8 @@ mod allocation_tests;
 mod bound_check;
 mod cold_keys;
 mod copies;
+#[cfg(test)]
+mod earlier_tests;
 mod errors;
 mod families;
 mod feed;

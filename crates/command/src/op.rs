@@ -10,7 +10,7 @@ use kvorum_keyspace::{Applied, FIELD_REMOVAL_BYTES, Keyspace, PIECE_BYTES, Posit
 use kvorum_protocol::slot::KeySlot;
 use kvorum_protocol::{Args, Reply};
 use kvorum_runtime::clock::{ClockOffset, Moment, Timestamp};
-use kvorum_runtime::feature::Feature;
+use kvorum_runtime::feature::Formerly;
 use kvorum_topology::LATEST_LEVEL;
 use smallvec::SmallVec;
 
@@ -262,7 +262,7 @@ fn try_apply(
         Outline::of(op).possible_keys().for_each(|key| keyspace.thin_due_fields(key, op.database, due_at, position));
     }
     let (mut applier, mut joint) = (table::applier(op.code), None);
-    if Outline::of(op).follows_links() && level >= Feature::RulesAcrossSlots.level() {
+    if Outline::of(op).follows_links() && !Formerly::NoRulesAcrossSlots.holds_at(level) {
         joint = join_linked(op, position, keyspace);
         // The op of a RENAME within one bucket holds its arguments, as the joint op does.
         if let Some((code, _)) = joint.as_ref().and_then(|_| table::row_of(op.code)?.joint) {

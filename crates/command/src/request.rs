@@ -4,7 +4,6 @@ use kvorum_keyspace::{Keyspace, Time};
 use kvorum_protocol::slot::KeySlot;
 use kvorum_protocol::{Args, Reply, WORKER_WORD_COUNT_MAX};
 use kvorum_runtime::clock::Moment;
-use kvorum_runtime::feature::Feature;
 
 use crate::errors::WireError;
 use crate::families::sort_lookup_option;
@@ -37,9 +36,6 @@ impl Target {
         op.name_key_slots(&key_slots_of(self.row, args)?);
         if let Some((code, _)) = self.row.joint {
             op.recode(code);
-        }
-        if self.row.swaps_databases() && args[1] == args[2] {
-            op.require(Feature::SwapWithItself);
         }
         plan_arguments(args, now, op)
     }

@@ -209,7 +209,7 @@ mod tests {
     }
 
     #[test]
-    fn the_ops_of_level_1_keep_their_own_encoding_and_later_ones_log_their_arguments() {
+    fn the_basic_ops_keep_their_own_encoding_and_later_ones_log_their_arguments() {
         for code in (0..=u16::MAX).map(OpCode) {
             match applier(code) {
                 None => assert!(code.0 == 0 || code.level() >= LATEST_LEVEL, "{code:?} is free in a released level"),
@@ -222,8 +222,8 @@ mod tests {
                             | OpCode::EVICT_UNLESS_PERSISTENT_SET
                             | OpCode::EXPIRE_STEP
                     ) => {}
-                Some(Applier::Planned(_)) => assert!(code.level() == 1 && !code.is_group_wide(), "{code:?}"),
-                Some(Applier::Logged { .. }) => assert!(code.level() > 1, "{code:?}"),
+                Some(Applier::Planned(_)) => assert!(code.is_basic() && !code.is_group_wide(), "{code:?}"),
+                Some(Applier::Logged { .. }) => assert!(!code.is_basic(), "{code:?}"),
             }
         }
     }

@@ -16,7 +16,6 @@ const PREFIX_BYTES_MAX: usize = 256;
 
 impl Config {
     /// Refuses settings that a cluster of so many nodes, with so many copies of each key, can never satisfy.
-    #[doc(hidden)]
     pub fn check_cluster(&self, node_count: usize, replicas: u32) -> Result<(), String> {
         let (wanted, awaited) = (self.min_replicas_to_write, replicas / 2);
         if self.is_socket_only() && node_count > 1 && !self.is_proxy {
@@ -31,7 +30,6 @@ impl Config {
         }
     }
 
-    #[doc(hidden)]
     pub fn check_history(&self, storage: Storage) -> Result<(), String> {
         if storage == Storage::Memory && !self.history.0.is_zero() {
             return Err("history: it needs storage disk, because with memory no log is written".to_owned());

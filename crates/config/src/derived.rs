@@ -21,7 +21,6 @@ impl Config {
     ///
     /// § Requests that wait for memory stay in their sockets. Where those are charged, a thousand clients could
     /// otherwise fill more than the node keeps free.
-    #[doc(hidden)]
     pub fn client_socket_bytes(&self) -> Option<u32> {
         let bytes = match self.client_socket_buffer.0 {
             0 => (MemoryGauge::new(self.memory_limit.0).limit_on_sockets()? / SOCKET_PART).max(SOCKET_BYTES_MIN),
@@ -30,7 +29,6 @@ impl Config {
         u32::try_from(bytes).ok().filter(|_| bytes < TUNED_SOCKET_BYTES_MIN)
     }
 
-    #[doc(hidden)]
     pub fn spill_directory(&self) -> &PathBuf {
         self.spill_dir.as_ref().unwrap_or(&self.data_dir)
     }
@@ -45,25 +43,21 @@ impl Config {
     }
 
     /// `port 0`: clients come through the Unix socket, and the node can have no peers.
-    #[doc(hidden)]
     pub fn is_socket_only(&self) -> bool {
         self.port == 0 && self.unixsocket.is_some()
     }
 
     /// The last value of one of `parameters`.
-    #[doc(hidden)]
     pub fn parameter(&self, name: &str) -> Option<&str> {
         self.parameters.iter().rfind(|(given, _)| given == name).map(|(_, value)| value.0.trim())
     }
 
     /// The host and the port of the Redis to follow, with a space between them.
-    #[doc(hidden)]
     pub fn replica_of(&self) -> Option<&str> {
         self.parameter("replicaof").filter(|words| !words.is_empty())
     }
 
     /// Whether the node's data is to come from a running Redis or Kvorum.
-    #[doc(hidden)]
     pub fn names_source(&self) -> bool {
         self.replica_of().is_some() || !self.standby_of.0.is_empty()
     }
@@ -145,7 +139,6 @@ impl Config {
     }
 
     /// True if the node is to found a cluster with other nodes, or to join one.
-    #[doc(hidden)]
     pub fn names_peers(&self) -> bool {
         self.initial_cluster.len() > 1 || !self.join.is_empty()
     }
@@ -179,13 +172,11 @@ impl Config {
     }
 
     /// The number that --groups names, which an existing cluster must have too. `auto` fits any cluster.
-    #[doc(hidden)]
     pub fn fixed_groups(&self) -> Option<u32> {
         self.groups.filter(|count| *count != super::GROUPS_AUTO)
     }
 
     /// `cluster_enabled`, unless the node would take the mode of a cluster that it joins.
-    #[doc(hidden)]
     pub fn chosen_mode(&self) -> Option<bool> {
         (!self.is_mode_open).then_some(self.cluster_enabled)
     }

@@ -8,8 +8,6 @@
 //! The settings read no file and no clock; callers bring the text, which [`TextFile`] decodes. Two folders put settings
 //! into effect: [`tls`] holds certificates and encrypted connections, and [`daemon`] holds logging, signals and service
 //! managers.
-//!
-//! This crate is a part of Kvorum and promises no stable interface. Other programs use the crate `kvorum`.
 
 mod checks;
 pub mod daemon;

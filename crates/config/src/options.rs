@@ -147,12 +147,10 @@ pub struct Config {
     /// Name a master even while the cluster is a standby and refuses writes, for clients that only read.
     #[arg(long, default_value = "no", value_name = "YES|NO", action = clap::ArgAction::Set,
           value_parser = parse_yes_no, help_heading = "Sentinel")]
-    #[doc(hidden)]
     pub sentinel_standby_as_master: bool,
     /// While the cluster is a standby, list its nodes as replicas, for clients that accept reading old data.
     #[arg(long, default_value = "no", value_name = "YES|NO", action = clap::ArgAction::Set,
           value_parser = parse_yes_no, help_heading = "Sentinel")]
-    #[doc(hidden)]
     pub sentinel_list_replicas: bool,
     /// Password of the Sentinel port, where --requirepass and ACL users do not apply.
     #[arg(long, default_value = "", value_name = "PASSWORD", hide_default_value = true, help_heading = "Sentinel")]
@@ -260,7 +258,6 @@ pub struct Config {
     /// Where the other cluster of a pair reaches this one: `HOST:PORT[,HOST:PORT...]`. After a promotion, the old
     /// source follows these addresses [default: the nodes' announced addresses].
     #[arg(long, default_value = "", value_name = "ADDRESSES", hide_default_value = true, help_heading = "Storage")]
-    #[doc(hidden)]
     pub standby_address: String,
     /// Log that each replica keeps while the cluster has a standby, as far as disk and memory allow. A standby that
     /// falls further behind is copied again.
@@ -362,7 +359,6 @@ pub struct Config {
     /// What the kernel buffers of each client's unread requests and unsent replies. From 512kb on, the kernel decides.
     /// 0 means 1/16384 of the memory limit, at least 16kb, under cgroup v2, and elsewhere that the kernel decides.
     #[arg(long, default_value = "0", value_name = "SIZE", help_heading = "Limits")]
-    #[doc(hidden)]
     pub client_socket_buffer: ByteSize,
     /// Most memory for the buffers of all clients of this node: a size, or a percentage (10%) of --maxmemory; 0 means
     /// no limit. At the limit, large requests and replies wait, and the largest clients that make no progress are
@@ -441,12 +437,10 @@ pub struct Config {
     pub notify_keyspace_events: KeyspaceEvents,
     /// What a node does when its subscribers have missed messages or keyspace notifications. Cluster-wide.
     #[arg(long, value_enum, default_value = "close", value_name = "ACTION", help_heading = "Observability")]
-    #[doc(hidden)]
     pub notify_keyspace_gaps: KeyspaceGaps,
     /// The version of Redis that INFO, HELLO and Lua announce, for clients that choose their commands by it. It changes
     /// no command. Cluster-wide.
     #[arg(long, default_value = DEFAULT_REDIS_VERSION, value_name = "X.Y.Z", help_heading = "Observability")]
-    #[doc(hidden)]
     pub redis_version: RedisVersion,
 
     /// Run in the background. The command returns once the node has started, or with the node's error.

@@ -7,18 +7,15 @@ const NAME_BYTES_MAX: usize = 256;
 
 impl Config {
     /// `None` when the Sentinel port is off.
-    #[doc(hidden)]
     pub fn sentinel_port(&self) -> Option<u16> {
         (self.sentinel_port != 0).then_some(self.sentinel_port)
     }
 
     /// The port that the other nodes list for this node.
-    #[doc(hidden)]
     pub fn announced_sentinel_port(&self) -> Option<u16> {
         self.sentinel_port().map(|port| self.announce_sentinel_port.unwrap_or(port))
     }
 
-    #[doc(hidden)]
     pub fn sentinel_password(&self) -> Option<&Secret> {
         Some(&self.sentinel_password).filter(|password| !password.0.is_empty())
     }

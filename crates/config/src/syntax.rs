@@ -27,7 +27,6 @@ pub(super) struct Line<'a> {
 
 impl Syntax {
     /// A file named `*.toml` is TOML. Otherwise its first setting decides, and a file without settings gives `None`.
-    #[doc(hidden)]
     pub fn of(path: &Path, text: &str) -> Option<Self> {
         if path.extension().is_some_and(|extension| extension.eq_ignore_ascii_case("toml")) {
             return Some(Self::Toml);

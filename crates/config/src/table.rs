@@ -4,7 +4,7 @@
 //! then swaps the whole set, so no reader sees half a CONFIG SET.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::atomic::{AtomicBool, AtomicU16, Ordering};
+use std::sync::atomic::{AtomicU16, Ordering};
 use std::sync::{Arc, LazyLock};
 
 use arc_swap::ArcSwap;
@@ -12,9 +12,7 @@ use clap::ValueEnum;
 use kvorum_runtime::evict_only::EvictOnly;
 use parking_lot::Mutex;
 
-use super::evict_only::{
-    CONFLICT, EVICT_ONLY, EVICT_ONLY_POLICY, EVICTION_SETTINGS, MAXMEMORY_POLICY, NO_LIST, NOEVICTION, imply_policy,
-};
+use super::evict_only::{CONFLICT, EVICT_ONLY, EVICT_ONLY_POLICY, MAXMEMORY_POLICY, NO_LIST, NOEVICTION, imply_policy};
 use super::glob::glob_matches;
 use super::keyspace_events::KeyspaceEvents;
 use super::load::{check_redis_text, text_flags, toml_mistake};
@@ -77,13 +75,9 @@ pub struct Tunables {
     pub tracking_table_max_keys: usize,
     /// Empty for none.
     pub availability_zone: String,
-    #[doc(hidden)]
     pub redis_version: RedisVersion,
-    #[doc(hidden)]
     pub evict_only: Arc<EvictOnly>,
-    #[doc(hidden)]
     pub evict_only_policy: EvictionPolicy,
-    #[doc(hidden)]
     pub keyspace_gaps: KeyspaceGaps,
 }
 
@@ -115,8 +109,6 @@ pub struct ConfigTable {
     syntax: Syntax,
     /// The next start reads the password from `requirepass-file`, so CONFIG REWRITE must not copy it elsewhere.
     has_password_file: bool,
-    /// See [`Self::has_waiting_list`].
-    has_waiting_list: AtomicBool,
 }
 
 impl ConfigTable {
@@ -141,7 +133,6 @@ impl ConfigTable {
             values: Mutex::new(values),
             changed: Mutex::default(),
             has_password_file: config.requirepass_file.is_some(),
-            has_waiting_list: AtomicBool::new(false),
             tunables,
             keyspace_events,
             clients_max: u32::MAX,
@@ -162,13 +153,11 @@ impl ConfigTable {
     }
 
     /// The same for the cluster's prefixes.
-    #[doc(hidden)]
     pub fn show_spread(&self, prefixes: &[String]) {
         self.values.lock().extend([("spread", prefixes.join(","))]);
     }
 
     /// The same for a node that has taken plain mode from its cluster.
-    #[doc(hidden)]
     pub fn show_plain_mode(&self) {
         self.values.lock().insert("cluster-enabled", "no".to_owned());
     }
@@ -180,26 +169,13 @@ impl ConfigTable {
     }
 
     /// `memory-limit`; 0 if it is left to the system.
-    #[doc(hidden)]
     pub fn memory_limit_bytes(&self) -> u64 {
         self.memory_limit_bytes
     }
 
     /// False if the size of the machine's memory is unknown, as in a simulation.
-    #[doc(hidden)]
     pub fn knows_memory(&self) -> bool {
         self.memory_bytes > 0
-    }
-
-    /// Whether this node was started with `evict-only` or its policy, and the cluster does not have them yet.
-    #[doc(hidden)]
-    pub fn has_waiting_list(&self) -> bool {
-        self.has_waiting_list.load(Ordering::Relaxed)
-    }
-
-    #[doc(hidden)]
-    pub fn set_waiting_list(&self, is_waiting: bool) {
-        self.has_waiting_list.store(is_waiting, Ordering::Relaxed);
     }
 
     /// Hot path: one atomic load.
@@ -242,7 +218,6 @@ impl ConfigTable {
 
     /// Checks the changes as [`Self::set`] does, but changes nothing. Returns the cluster-wide ones, normalized, and
     /// the rest as they were given.
-    #[doc(hidden)]
     pub fn split<'a>(&self, changes: &[Setting<'a>]) -> Result<(ClusterValues, Vec<Setting<'a>>), String> {
         let next = self.validated(&self.values.lock(), changes)?;
         let (mut shared, mut own) = (ClusterValues::new(), Vec::new());
@@ -257,21 +232,18 @@ impl ConfigTable {
     }
 
     /// The current values of the cluster-wide parameters. A percentage stays a percentage.
-    #[doc(hidden)]
     pub fn cluster_values(&self) -> ClusterValues {
         let values = self.values.lock();
         cluster_wide().map(|row| (row.name.to_owned(), values[row.name].clone())).collect()
     }
 
     /// Whether one of Redis's directives that has no flag of its own sets this parameter, under either of its names.
-    #[doc(hidden)]
     pub fn is_directive_of(config: &Config, name: &str) -> bool {
         config.parameters.iter().any(|(given, _)| find(given).is_ok_and(|row| row.name == name))
     }
 
     /// Sets every cluster-wide parameter to its value in `shared`, or else to its default. A newer release may have
     /// written `shared`: unknown names are ignored, and the reasons for skipping invalid values are returned.
-    #[doc(hidden)]
     pub fn adopt(&self, shared: &ClusterValues) -> Vec<String> {
         static DEFAULTS: LazyLock<Config> = LazyLock::new(Config::default);
         let mut values = self.values.lock();
@@ -298,12 +270,9 @@ impl ConfigTable {
     }
 
     /// Like [`Self::rewritten`], and also returns the cluster-wide values that it wrote.
-    #[doc(hidden)]
     pub fn rewrite(&self, file_text: &str) -> Result<(String, ClusterValues), String> {
         let values = self.values.lock();
-        let mut changed = self.changed.lock().clone();
-        // § The file must keep a list that waits, or the next start would clear the cluster's.
-        changed.retain(|name| !self.has_waiting_list() || !EVICTION_SETTINGS.contains(name));
+        let changed = self.changed.lock().clone();
         let rows = PARAMETERS.iter().filter(|row| changed.contains(row.name));
         let rows = rows.filter(|row| row.name != "requirepass" || !self.has_password_file);
         let changes = rows.map(|row| (row, values[row.name].as_str()));
@@ -527,7 +496,6 @@ fn pubsub_limit(limits: &str) -> BufferLimit {
 
 impl Tunables {
     /// The policy by which keys are marked and evicted: `evict-only-policy` if there is a list.
-    #[doc(hidden)]
     pub fn policy_in_force(&self) -> EvictionPolicy {
         if self.evict_only.is_empty() { self.eviction_policy } else { self.evict_only_policy }
     }

@@ -19,7 +19,6 @@ pub struct TimeSpan(pub Duration);
 
 impl TimeSpan {
     /// In the two largest units, such as `6h 12m`.
-    #[doc(hidden)]
     pub fn rounded(self) -> String {
         let mut left = self.0.as_secs();
         let parts = UNITS.iter().skip_while(|(_, size)| *size > self.0.as_secs().max(1)).take(2).map(|(unit, size)| {

@@ -77,7 +77,6 @@ impl Config {
     }
 
     /// The file and the directory of authorities, as far as they are set.
-    #[doc(hidden)]
     pub fn tls_authorities(&self) -> impl Iterator<Item = &Path> {
         self.tls_ca_cert_file.iter().chain(&self.tls_ca_cert_dir).map(PathBuf::as_path)
     }

@@ -58,7 +58,6 @@ impl SourceUrl {
 
 impl super::Config {
     /// `None` unless `standby-address` is set.
-    #[doc(hidden)]
     pub fn standby_addresses(&self) -> Option<Vec<HostPort>> {
         let hosts = Some(&self.standby_address).filter(|hosts| !hosts.is_empty() && !hosts.contains(['@', '/']))?;
         SourceUrl::parse_cluster(&format!("redis://{hosts}")).map(|(_, addresses)| addresses)

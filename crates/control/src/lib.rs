@@ -10,8 +10,6 @@
 //! | `plane` | all replicas of a node: routes, peers, members, cluster-wide settings, proxies |
 //! | `bootstrap` | founding or joining a cluster; questions at other nodes' client ports |
 //! | `resp_client` | sending a command to another node's client port |
-//!
-//! This crate is a part of Kvorum and promises no stable interface. Other programs use the crate `kvorum`.
 
 pub mod bootstrap;
 pub mod files;

@@ -6,7 +6,6 @@
 //! | folder | what it holds |
 //! |---|---|
 //! | `offline` | replaying data directories without Raft |
-//! | `released` | the names that methods had in earlier releases |
 //! | `replica` | one running replica, of a data group or of the meta group: its handle and its tasks |
 //! | `proposer` | the task that turns waiting writes into entries |
 //! | `memory` | the memory limit: what nodes use, and what each leader evicts |
@@ -15,8 +14,6 @@
 //! | `proposal` | writes on their way into the log |
 //! | `credit` | the memory that a leader's writes may take on its group's nodes |
 //! | `outcomes` | what has become of forwarded writes |
-//!
-//! This crate is a part of Kvorum and promises no stable interface. Other programs use the crate `kvorum`.
 
 mod credit;
 #[cfg(fuzzing)]
@@ -27,7 +24,6 @@ pub mod offline;
 mod outcomes;
 mod proposal;
 mod proposer;
-mod released;
 mod replica;
 mod state_machine;
 

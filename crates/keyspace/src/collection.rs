@@ -4,7 +4,7 @@
 //! the types in `types/`. A collection whose trees are all empty does not exist: its key is removed.
 
 use kvorum_runtime::clock::Timestamp;
-use kvorum_runtime::feature::Feature;
+use kvorum_runtime::feature::Formerly;
 use kvorum_runtime::hash_secret::HashSecret;
 use siphasher::sip::SipHasher13;
 use smallvec::SmallVec;
@@ -80,7 +80,7 @@ impl Collection {
     /// The lowest feature level at which the collection may be stored.
     pub fn level(&self) -> u16 {
         let has_later_parts = self.parts.iter().skip(LEVEL_2_PARTS_MAX).any(|part| !part.is_empty());
-        self.value_type().level().max(if has_later_parts { Feature::StreamExtensions.level() } else { 1 })
+        self.value_type().level().max(if has_later_parts { Formerly::PlainStreams.end_level() } else { 1 })
     }
 
     /// Panics if the type has no such encoding.

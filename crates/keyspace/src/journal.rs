@@ -73,7 +73,6 @@ impl Keyspace {
     }
 
     /// With a reservation, the journal reserves memory as it grows, and overflows if that is refused.
-    #[doc(hidden)]
     pub fn reserve_changes_in(&self, reservation: Option<Reservation>) {
         self.context.journal.untaken.lock().reservation = reservation;
     }

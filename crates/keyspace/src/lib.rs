@@ -21,8 +21,6 @@
 //!
 //! Two folders build on all of this. [`rdb`] is Redis's format for values and for whole files. [`spill`] keeps the
 //! files that hold cold strings, and is the only part that is not pure.
-//!
-//! This crate is a part of Kvorum and promises no stable interface. Other programs use the crate `kvorum`.
 
 mod attached;
 mod cells;

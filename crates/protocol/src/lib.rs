@@ -1,8 +1,6 @@
 //! Bytes to requests, replies to bytes. Knows RESP2, RESP3 and inline commands; knows no command.
 //!
 //! [`slot`] hashes keys to key slots and slots.
-//!
-//! This crate is a part of Kvorum and promises no stable interface. Other programs use the crate `kvorum`.
 
 mod args;
 mod client;

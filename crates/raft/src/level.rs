@@ -1,17 +1,13 @@
 //! Feature levels: which release's ops and formats a cluster may use.
 //!
-//! | level | release | op codes | snapshot | oldest peer protocol |
+//! | level | release | op codes | snapshot | peer protocol |
 //! |---|---|---|---|---|
-//! | 1 | 0.1 | 1 to 30 | `KVSNAP01` | 6 |
-//! | 2 | 0.2 | up to 285 | `KVSNAP02` | 7 |
-//! | 3 | 0.3 | up to 400 | `KVSNAP03` | 8 |
-//! | 4 | 0.4 | up to 590 | `KVSNAP04` | 9 |
-//! | 5 | 0.5 | up to 899 | `KVSNAP05` | 10 |
-//! | 6 | 0.6 | up to 899 | `KVSNAP06` | 11 |
-//! | 7 | 0.7 | up to 899 | `KVSNAP07` | 12 |
+//! | 1 to 6 | 0.1 to 0.6 | up to 899 | `KVSNAP01` to `KVSNAP06` | 6 to 11, not spoken |
+//! | 7, the floor | 0.7 | up to 899 | `KVSNAP07` | 12 |
 //! | 8 | 0.8 | 900 to 999 | `KVSNAP08` | 13 |
 //!
-//! `runtime/feature.rs` lists what each level has added.
+//! `runtime/feature.rs` lists what level 8 has added, and what differs below the floor. A cluster below the floor
+//! rises to it before it serves (`control/plane/earlier/`).
 //!
 //! The topology holds the cluster's level. A cluster is founded at the highest level that all founding nodes know, and
 //! the meta leader raises the level when every member is connected and knows a higher one. It never falls.
@@ -29,9 +25,8 @@
 //! | op code | `OpCode::level` | `Chunk::push_op` |
 //! | new option or meaning of a logged command | its function | `DbMut::require_level` |
 //! | value shape | `SHAPES` | the op that makes it; `DbMut` asserts that in debug builds |
-//! | marker of a forwarded call | `Feature::Tickets` | `Group::floor`, without which no call has a ticket |
 //! | meta op | `MetaOp::level` | `group/replica/meta.rs`, before it is proposed |
-//! | frame, question to a peer | `Kind::level`, `ask_kinds!` | `Link::carries` |
+//! | question to a peer | `ask_kinds!` | `Link::carries` |
 //! | variant of a stored or sent enum | the enum's `level`, which `tests/tidy/levels.rs` demands | its sender |
 //!
 //! § An op is applied by the level of its entry, never by the node's, so that it replays as it first ran.
@@ -39,6 +34,7 @@
 use std::path::Path;
 use std::sync::LazyLock;
 
+use kvorum_runtime::feature::FLOOR_LEVEL;
 use kvorum_topology::LATEST_LEVEL;
 
 /// The highest feature level that this version knows. § A replica that meets a higher level stops instead of guessing.
@@ -55,6 +51,14 @@ pub fn check_level(level: u16) -> Result<(), String> {
         return Err(format!("the cluster is at feature level {level}, this version knows {known}: upgrade this node"));
     }
     Ok(())
+}
+
+/// Like [`check_level`], for a running cluster, which must also have reached the floor.
+pub fn check_running_level(level: u16) -> Result<(), String> {
+    if level < FLOOR_LEVEL {
+        return Err(format!("the cluster is at feature level {level}, and must be upgraded to 0.{FLOOR_LEVEL} first"));
+    }
+    check_level(level)
 }
 
 /// The error text for a file whose format version is above `known`. § The file is sound, so the text must not call it

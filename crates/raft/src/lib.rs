@@ -13,8 +13,6 @@
 //! | `disk` | the data directory's small files |
 //! | `batch` `level` | the entry format; feature levels |
 //! | `types` `runtime` `watch` `blocking` `failpoints` | openraft's types and runtime, tools for all folders |
-//!
-//! This crate is a part of Kvorum and promises no stable interface. Other programs use the crate `kvorum`.
 
 pub mod batch;
 mod blocking;
@@ -44,7 +42,7 @@ pub use election::LeaderSighting;
 pub use lease::{
     Acks, AgreedTime, DISK_WAIT_MAX, LeaseCell, LeaseGuard, Progress, Walls, lease_of, restart_vote_delay,
 };
-pub use level::{check_level, known_level, newer_format, version_in_magic};
+pub use level::{check_level, check_running_level, known_level, newer_format, version_in_magic};
 pub use log::{
     Disk, Floor, Fsync, GroupLog, History, LogError, LogOptions, LossBound, NodeLog, RealDisk, Recovered, Room, Space,
     Suspect, WRITTEN_AGAIN_MAX, WriteTrace, retire_replica, watch_space,
@@ -57,9 +55,9 @@ pub use snapshot::{SnapshotFile, SnapshotTurns};
 pub use transport::fuzzing::messages as fuzz_messages;
 pub use transport::{
     ASK_BYTES_MAX, Ask, AskReply, CHANNEL_BYTES_MAX, CallError, Channel, ChannelLoad, ChannelSender, GroupNetwork,
-    MESSAGE_BYTES_MAX, OfferedSnapshot, PUBLISHED_BYTES_MAX, PeerNetwork, PeerState, RaftPort, Receiver, Record,
-    Records, Refusal, ReplicaPlace, Tcp, Transport, TransportConfig, Wire, inquire, lease_objection, reserve_message,
-    stand_in,
+    Inquired, MESSAGE_BYTES_MAX, OfferedSnapshot, PUBLISHED_BYTES_MAX, PeerNetwork, PeerState, RaftPort, Receiver,
+    Record, Records, Refusal, ReplicaPlace, Tcp, Transport, TransportConfig, Wire, inquire, lease_objection,
+    reserve_message, stand_in,
 };
 #[cfg(debug_assertions)]
 pub use transport::{Copied, Listener, Stream, WrittenFrames};

@@ -10,7 +10,7 @@ pub struct HashSecret(pub [u64; 4]);
 
 impl HashSecret {
     /// The ahash of a text. § It differs between ahash's versions and between builds for different CPUs, so it is
-    /// never stored, and only nodes of release 0.1 compare it.
+    /// never stored or sent.
     pub fn hash(self, text: &[u8]) -> u64 {
         self.hasher().hash_one(text)
     }

@@ -13,8 +13,6 @@
 //! | `workers`, `task` | worker threads; starting tasks, and measuring how long each keeps its worker |
 //! | `meter` | the allocator that counts each thread's bytes |
 //! | `ledger` | the node's memory limit, and the reservations that are taken from it |
-//!
-//! This crate is a part of Kvorum and promises no stable interface. Other programs use the crate `kvorum`.
 
 #[cfg(all(test, not(debug_assertions)))]
 compile_error!(

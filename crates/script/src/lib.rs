@@ -14,8 +14,6 @@
 //! | `api`, `to_lua`, `to_reply` | `redis.*` and the conversions between RESP and Lua |
 //! | `sandbox`, `strings`, `pattern`, `random` | the globals, and replacements for parts of Lua's standard library |
 //! | `libraries` | `cjson`, `cmsgpack`, `struct` and `bit` |
-//!
-//! This crate is a part of Kvorum and promises no stable interface. Other programs use the crate `kvorum`.
 
 mod api;
 mod bridge;

@@ -1,11 +1,10 @@
 //! An index's definition, as FT.CREATE and FT.ALTER give it. The meta group stores it as the words of FT.CREATE.
 
 use bytes::Bytes;
-use kvorum_runtime::feature::Feature;
 
 use super::arguments::{Arguments, keyword};
 use super::error::{SearchError, check_limit, echo};
-use super::field::{Field, FieldKind};
+use super::field::Field;
 use super::language::Language;
 use super::tokens::fold_case;
 
@@ -112,12 +111,6 @@ impl Definition {
         // Outside its schema, an index takes only what starts with `$` for a path.
         let is_readable = |field: &Field| self.key_type == KeyType::Hash || field.identifier.starts_with(b"$");
         added.iter().all(is_readable) && *former == Self { fields: fields.to_vec(), ..self.clone() }
-    }
-
-    /// § The feature level whose nodes can parse the definition.
-    pub fn level(&self) -> u16 {
-        let is_vamana = |field: &Field| matches!(&field.kind, FieldKind::Vector(spec) if spec.vamana.is_some());
-        if self.fields.iter().any(is_vamana) { Feature::Vamana.level() } else { Feature::Search.level() }
     }
 
     pub fn covers(&self, key: &[u8]) -> bool {

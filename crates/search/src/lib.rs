@@ -3,8 +3,6 @@
 //! The engine is pure: it has no clock, lock or thread, and it sees keys only through [`Content`]. An index is a
 //! function of its definition and the documents that were put into it. Each group's index answers a request with a
 //! [`Part`], and the node that the client asked merges the parts.
-//!
-//! This crate is a part of Kvorum and promises no stable interface. Other programs use the crate `kvorum`.
 
 mod aggregate;
 mod arguments;

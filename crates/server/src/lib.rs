@@ -42,8 +42,6 @@
 //! | `backup/leader` (thread) | image being fetched | space in its queue of pieces | encodes keys as RDB |
 //! | `commands/peer_answers` | node | peers | answers for this node's clients, scripts, and hot and large keys |
 //! | `commands/info/traffic` | node | a timer | samples the figures for the status page |
-//!
-//! This crate is a part of Kvorum and promises no stable interface. Other programs use the crate `kvorum`.
 
 // The futures of a connection nest deeper than the default allows for computing their layout.
 #![recursion_limit = "256"]

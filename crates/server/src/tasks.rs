@@ -1,6 +1,4 @@
 //! The long-lived tasks of the services. Each keeps [`Shared`] alive, and lends a service its parts.
-//!
-//! § Most of these signatures are released, which `.ci/public-api` checks.
 
 use std::sync::Arc;
 

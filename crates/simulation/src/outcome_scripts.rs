@@ -235,7 +235,7 @@ fn stale_users(world: &mut World) -> Result<(), String> {
             .change_users::<UserFailure>(None, |_| Ok(edits.clone()))
             .await
             .expect("there is no fault");
-        shared.update_users();
+        shared.access().update_users();
     });
     world.idle(CALM_MS)?;
     let denied = |command: &str| format!("NOPERM User default has no permissions to run the '{command}' command");
@@ -256,7 +256,7 @@ fn stale_users(world: &mut World) -> Result<(), String> {
         client
     });
     world.idle(COMMIT_MS)?;
-    world.machines.iter().filter_map(|machine| machine.shared()).for_each(|shared| shared.update_users());
+    world.machines.iter().filter_map(|machine| machine.shared()).for_each(|shared| shared.access().update_users());
     clients.iter_mut().try_for_each(|client| client.finish(world))
 }
 

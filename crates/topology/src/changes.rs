@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use kvorum_protocol::slot::{SLOT_COUNT, Slot};
 use kvorum_runtime::collections::{CollectTree, SortedMap};
-use kvorum_runtime::feature::Feature;
+use kvorum_runtime::feature::{Feature, Formerly};
 use kvorum_runtime::planted::{self, Bug};
 use serde::{Deserialize, Serialize};
 
@@ -396,7 +396,7 @@ impl Topology {
         if level <= self.level {
             return MetaOutcome::Unchanged;
         }
-        if self.level < Feature::ClusterConfig.level() {
+        if Formerly::NothingShared.holds_at(self.level) {
             self.config.await_leader();
             self.key_rollout = Some(super::KeyRollout::Needed);
         }

@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use kvorum_runtime::collections::CollectTree;
-use kvorum_runtime::feature::Feature;
+use kvorum_runtime::feature::{FLOOR_LEVEL, Formerly};
 use serde::{Deserialize, Serialize};
 
 use super::{CodecError, MetaError, MetaOutcome, StoredIndexes, Topology, Zones};
@@ -102,7 +102,12 @@ impl Topology {
     /// The cluster-wide parameters. `None` while every node still has its own: below level 2, and after the
     /// rise until the meta leader's values are logged.
     pub fn config(&self) -> Option<&ClusterConfig> {
-        (self.level >= Feature::ClusterConfig.level() && !self.config.awaits_leader).then_some(&self.config)
+        (!Formerly::NothingShared.holds_at(self.level) && !self.config.awaits_leader).then_some(&self.config)
+    }
+
+    /// Whether a node may serve by this topology: it has the floor level, and the cluster-wide parameters.
+    pub fn has_risen(&self) -> bool {
+        self.level >= FLOOR_LEVEL && self.config().is_some()
     }
 
     /// Encodes the part of the topology that its `Serialize` form lacks. § Code that stores or sends a topology must
@@ -164,9 +169,6 @@ impl Topology {
     }
 
     pub(super) fn configure(&mut self, change: &ConfigChange) -> Result<MetaOutcome, MetaError> {
-        if self.level < Feature::ClusterConfig.level() {
-            return Err(MetaError::Level { needed: Feature::ClusterConfig.level() });
-        }
         let config = &mut self.config;
         if config.includes(change) {
             return Ok(MetaOutcome::Unchanged);
@@ -224,7 +226,7 @@ mod tests {
 
     #[test]
     fn neither_a_late_duplicate_nor_a_late_founder_undoes_a_change() {
-        let mut topology = at_level(Feature::ClusterConfig.level());
+        let mut topology = at_level(FLOOR_LEVEL);
         let first = op(ConfigSource::Command { request: 7 }, &[("a", "1")]);
         let founder = op(ConfigSource::Founding, &[("a", "3"), ("b", "3")]);
         for op in [&first, &op(ConfigSource::Restart { request: 8 }, &[("a", "2")]), &founder] {
@@ -240,13 +242,12 @@ mod tests {
     fn after_the_rise_only_the_first_leaders_values_count() {
         let mut topology = at_level(FIRST_LEVEL);
         let leader = op(ConfigSource::Upgrade, &[("a", "1"), ("b", "1")]);
-        assert_eq!(topology.apply(&leader), Err(MetaError::Level { needed: Feature::ClusterConfig.level() }));
-        topology.apply(&MetaOp::RaiseLevel { level: Feature::ClusterConfig.level() }).unwrap();
+        topology.apply(&MetaOp::RaiseLevel { level: FLOOR_LEVEL }).unwrap();
         topology.apply(&op(ConfigSource::Command { request: 1 }, &[("b", "2")])).unwrap();
         assert_eq!(values(&topology), None);
         topology.apply(&leader).unwrap();
         topology.apply(&op(ConfigSource::Upgrade, &[("c", "3")])).unwrap();
-        topology.apply(&MetaOp::RaiseLevel { level: Feature::ClusterConfig.level() + 1 }).unwrap();
+        topology.apply(&MetaOp::RaiseLevel { level: FLOOR_LEVEL + 1 }).unwrap();
         assert_eq!(values(&topology).unwrap(), "a=1 b=2");
     }
 
@@ -254,18 +255,15 @@ mod tests {
     fn the_parameters_are_encoded_behind_what_release_0_1_reads() {
         let first = at_level(FIRST_LEVEL);
         assert_eq!(first.encode(), postcard::to_vec(&first).unwrap());
-        let mut topology = at_level(Feature::ClusterConfig.level());
+        let mut topology = at_level(FLOOR_LEVEL);
         topology.apply(&op(ConfigSource::Founding, &[("a", "1")])).unwrap();
         assert_eq!(Topology::decode(&topology.encode()).unwrap(), topology);
-        assert_eq!(
-            postcard::from_bytes::<Topology>(&topology.encode()).unwrap().level(),
-            Feature::ClusterConfig.level()
-        );
+        assert_eq!(postcard::from_bytes::<Topology>(&topology.encode()).unwrap().level(), FLOOR_LEVEL);
     }
 
     #[test]
     fn values_and_remembered_requests_are_bounded() {
-        let mut topology = at_level(Feature::ClusterConfig.level());
+        let mut topology = at_level(FLOOR_LEVEL);
         let large = op(ConfigSource::Founding, &[("a", "1"), ("b", &"x".repeat(CONFIG_BYTES_MAX))]);
         assert_eq!(topology.apply(&large), Err(MetaError::ConfigSize));
         for request in 0..2 * REQUESTS_KEPT as u64 {

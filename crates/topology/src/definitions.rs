@@ -31,7 +31,7 @@ impl Topology {
         Definitions { version: self.definitions_version(), libraries, indexes, users }
     }
 
-    /// Empty unless the cluster is a standby, and has heard them from a source of release 0.6 or later.
+    /// Empty unless the cluster is a standby, and has heard them from its source.
     pub fn source_settings(&self) -> &ConfigValues {
         &self.source_settings
     }

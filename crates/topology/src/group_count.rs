@@ -133,7 +133,7 @@ impl Topology {
 
     /// Whether `node` has yet to report this mode.
     pub fn lacks_mode(&self, node: NodeId, is_plain: bool) -> bool {
-        self.level >= Feature::GroupCount.level() && self.plain_nodes().contains(&node) != is_plain
+        self.plain_nodes().contains(&node) != is_plain
     }
 
     /// Whether `node`, which has joined without being given a mode, runs in plain mode. It follows the other members
@@ -196,7 +196,6 @@ impl Topology {
     /// § The random `request` id keeps a late duplicate from undoing a later change. Slots that an operator has placed
     /// are released, because new groups might otherwise get no slots.
     pub(super) fn set_groups(&mut self, request: u64, count: GroupCount) -> Result<MetaOutcome, MetaError> {
-        self.check_policy_level()?;
         if self.has_set_groups(request) {
             return Ok(MetaOutcome::Unchanged);
         }
@@ -211,19 +210,10 @@ impl Topology {
     }
 
     pub(super) fn set_mode(&mut self, node: NodeId, is_plain: bool) -> Result<MetaOutcome, MetaError> {
-        self.check_policy_level()?;
         self.node(node).ok_or(MetaError::UnknownNode(node))?;
         let nodes = &mut self.group_policy.plain_nodes;
         let has_changed = if is_plain { nodes.insert(node) } else { nodes.remove(&node) };
         Ok(if has_changed { MetaOutcome::Changed } else { MetaOutcome::Unchanged })
-    }
-
-    fn check_policy_level(&self) -> Result<(), MetaError> {
-        if self.level < Feature::GroupCount.level() {
-            Err(MetaError::Level { needed: Feature::GroupCount.level() })
-        } else {
-            Ok(())
-        }
     }
 }
 
@@ -231,11 +221,11 @@ impl Topology {
 mod tests {
     use super::GroupCount::{Auto, Fixed};
     use super::*;
-    use crate::{FIRST_LEVEL, MetaOp, fixture_info, fixture_node, fixture_topology};
+    use crate::{MetaOp, fixture_info, fixture_node, fixture_topology};
 
     /// `groups` of 0 is the automatic count.
     fn founded(nodes: usize, groups: u32) -> Topology {
-        Topology { level: Feature::GroupCount.level(), ..fixture_topology(nodes, groups, 3) }
+        Topology { level: Feature::AskedGroups.level() - 1, ..fixture_topology(nodes, groups, 3) }
     }
 
     fn set(request: u64, count: GroupCount) -> MetaOp {
@@ -326,15 +316,5 @@ mod tests {
         for (node, groups) in [(4, 1), (5, 3)] {
             topology.apply(&join(&topology, node, Some(groups))).unwrap();
         }
-    }
-
-    #[test]
-    fn nothing_of_it_is_logged_or_stored_at_the_level_of_release_0_1() {
-        let mut topology = Topology { level: FIRST_LEVEL, ..founded(3, 0) };
-        for op in [set(1, Fixed(1)), mode(1, true)] {
-            assert_eq!(op.level(), Feature::GroupCount.level());
-            assert_eq!(topology.apply(&op), Err(MetaError::Level { needed: Feature::GroupCount.level() }));
-        }
-        assert!(topology.encode_trailer().is_empty());
     }
 }

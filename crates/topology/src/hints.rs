@@ -77,11 +77,10 @@ pub struct News {
     pub late: BTreeSet<GroupId>,
 }
 
-/// What follows the [`News`] on the wire. An older release reads as much of it as it knows.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize)]
+/// What follows the [`News`] on the wire.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Postscript {
-    /// The epoch of the sender's topology, which tells a proxy or a lagging server to copy it. It is 0 if none was
-    /// sent.
+    /// The epoch of the sender's topology, which tells a proxy or a lagging server to copy it.
     pub epoch: Epoch,
     /// Where the sender is connected to the servers that are registered by name.
     pub ips: BTreeMap<NodeId, IpAddr>,
@@ -159,25 +158,13 @@ impl Hints {
 }
 
 impl News {
-    pub fn encode(&self) -> Vec<u8> {
-        postcard::to_vec(self).expect("hints hold nothing that postcard cannot encode")
+    pub fn encode(&self, postscript: &Postscript) -> Vec<u8> {
+        postcard::to_vec(&(self, postscript)).expect("hints hold nothing that postcard cannot encode")
     }
 
     /// Never panics on damaged bytes.
-    pub fn decode(bytes: &[u8]) -> Result<Self, HintsError> {
-        Self::decode_with_postscript(bytes).map(|(news, _)| news)
-    }
-
-    pub fn encode_with_postscript(&self, postscript: &Postscript) -> Vec<u8> {
-        let mut bytes = self.encode();
-        postcard::to_extend(postscript, &mut bytes).expect("numbers encode");
-        bytes
-    }
-
-    pub fn decode_with_postscript(bytes: &[u8]) -> Result<(Self, Postscript), HintsError> {
-        let (news, rest): (Self, _) = postcard::take_from_bytes(bytes)?;
-        let (epoch, rest) = postcard::take_from_bytes(rest).unwrap_or_default();
-        let postscript = Postscript { epoch, ips: postcard::from_bytes(rest).unwrap_or_default() };
+    pub fn decode(bytes: &[u8]) -> Result<(Self, Postscript), HintsError> {
+        let (news, postscript): (Self, Postscript) = postcard::from_bytes(bytes)?;
         let count = news.hints.groups.len();
         if count > HINT_COUNT_MAX { Err(HintsError::Count(count)) } else { Ok((news, postscript)) }
     }
@@ -245,17 +232,6 @@ mod tests {
     }
 
     #[test]
-    fn the_postscript_is_read_as_far_as_both_releases_know_it() {
-        let (news, epoch) = (News::default(), Epoch(7));
-        let postscript = Postscript { epoch, ips: [(NodeId([7; 20]), IpAddr::from([10, 0, 0, 1]))].into() };
-        let bytes = news.encode_with_postscript(&postscript);
-        assert_eq!(postcard::from_bytes(&bytes), Ok((news.clone(), epoch)), "as release 0.3 reads it");
-        assert_eq!(News::decode_with_postscript(&bytes), Ok((news.clone(), postscript)));
-        let of_release_0_3 = postcard::to_vec(&(&news, epoch)).unwrap();
-        assert_eq!(News::decode_with_postscript(&of_release_0_3), Ok((news, Postscript { epoch, ips: [].into() })));
-    }
-
-    #[test]
     fn hints_survive_encoding_and_damage_is_refused() {
         let mut hints = Hints::default();
         hints.learn(GROUP, hint(4, 1));
@@ -269,8 +245,9 @@ mod tests {
             connected: [NodeId([7; 20])].into(),
             late: [GROUP].into(),
         };
-        let bytes = news.encode();
-        assert_eq!(News::decode(&bytes), Ok(news));
+        let postscript = Postscript { epoch: Epoch(3), ips: [(NodeId([7; 20]), [127, 0, 0, 1].into())].into() };
+        let bytes = news.encode(&postscript);
+        assert_eq!(News::decode(&bytes), Ok((news, postscript)));
         for length in 0..bytes.len() {
             assert!(News::decode(&bytes[..length]).is_err());
         }
@@ -278,7 +255,7 @@ mod tests {
         for group in 0..=HINT_COUNT_MAX as u32 {
             crowd.hints.learn(GroupId(group), hint(1, 1));
         }
-        assert_eq!(News::decode(&crowd.encode()), Err(HintsError::Count(HINT_COUNT_MAX + 1)));
+        assert_eq!(News::decode(&crowd.encode(&Postscript::default())), Err(HintsError::Count(HINT_COUNT_MAX + 1)));
     }
 
     #[test]

@@ -9,7 +9,6 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use kvorum_runtime::feature::Feature;
 use serde::{Deserialize, Serialize};
 
 use super::{MetaError, MetaOutcome, Topology};
@@ -241,9 +240,6 @@ impl Topology {
 
     /// A refused change is recorded too, so that its node finds the result in [`StoredIndexes::result_of`].
     pub(super) fn change_indexes(&mut self, change: &IndexChange) -> Result<MetaOutcome, MetaError> {
-        if self.level < Feature::Search.level() {
-            return Err(MetaError::Level { needed: Feature::Search.level() });
-        }
         if self.indexes.result_of(change.request).is_some() {
             return Ok(MetaOutcome::Unchanged);
         }

@@ -1,6 +1,6 @@
 //! The rules by which the meta group changes definitions and aliases.
 
-use kvorum_runtime::feature::Feature;
+use kvorum_runtime::feature::FLOOR_LEVEL;
 
 use super::IndexEdit::{AddAlias, Alter, Create, DeleteAlias, DropAll, UpdateAlias};
 use super::IndexRefusal::{AliasExists, IndexExists, Outdated, TooLarge, TooManyIndexes};
@@ -21,7 +21,7 @@ fn op(request: u64, edit: IndexEdit) -> MetaOp {
 
 #[test]
 fn names_are_unique_and_ids_are_never_reused() {
-    let (mut topology, alias) = (at_level(Feature::Search.level()), || Bytes::from("x"));
+    let (mut topology, alias) = (at_level(FLOOR_LEVEL), || Bytes::from("x"));
     let large = Create { words: vec!["c".into(), vec![0; INDEXES_BYTES_MAX].into()] };
     // The last column has the ids that the names a, b and x lead to.
     let steps = [
@@ -56,7 +56,7 @@ fn names_are_unique_and_ids_are_never_reused() {
 
 #[test]
 fn a_late_duplicate_does_nothing() {
-    let mut topology = at_level(Feature::Search.level());
+    let mut topology = at_level(FLOOR_LEVEL);
     for op in [op(1, DropAll), op(2, create("a"))] {
         assert_eq!(topology.apply(&op), Ok(MetaOutcome::Changed));
     }
@@ -71,14 +71,4 @@ fn the_numbers_of_indexes_and_receipts_are_limited() {
     indexes.receipts = vec![(0, Ok(())); RECEIPTS_KEPT].into();
     indexes.apply(&IndexChange { request: 1, edit: create("a") });
     assert_eq!((indexes.result_of(1), indexes.receipts.len()), (Some(Err(TooManyIndexes)), RECEIPTS_KEPT));
-}
-
-#[test]
-fn nothing_is_stored_below_level_4() {
-    let (mut topology, op) = (at_level(Feature::Search.level() - 1), op(1, create("a")));
-    assert_eq!(
-        (op.level(), topology.apply(&op)),
-        (Feature::Search.level(), Err(MetaError::Level { needed: Feature::Search.level() }))
-    );
-    assert!(topology.encode_trailer().is_empty());
 }

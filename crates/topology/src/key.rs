@@ -11,7 +11,7 @@
 
 use std::fmt;
 
-use kvorum_runtime::feature::Feature;
+use kvorum_runtime::feature::Formerly;
 use serde::{Deserialize, Serialize};
 
 use super::{Epoch, MetaError, MetaOutcome, Topology};
@@ -52,7 +52,7 @@ impl KeyState {
 }
 
 impl Topology {
-    /// `None` below `Feature::ClusterKey`, and once the key is required.
+    /// `None` at feature level 1, and once the key is required.
     pub fn key_rollout(&self) -> Option<KeyRollout> {
         self.key_rollout
     }
@@ -65,7 +65,7 @@ impl Topology {
     }
 
     pub fn requires_key(&self) -> bool {
-        self.level >= Feature::ClusterKey.level() && self.key_rollout.is_none()
+        !Formerly::NothingShared.holds_at(self.level) && self.key_rollout.is_none()
     }
 
     /// § The first offer wins, because members may have stored it already.
@@ -103,7 +103,7 @@ mod tests {
         let mut topology = fixture_topology(3, 3, 3);
         let offer = |byte| MetaOp::OfferKey(ClusterKey([byte; 32]));
         assert_eq!(topology.apply(&offer(1)), Ok(MetaOutcome::Unchanged));
-        topology.apply(&MetaOp::RaiseLevel { level: Feature::ClusterKey.level() }).unwrap();
+        topology.apply(&MetaOp::RaiseLevel { level: 2 }).unwrap();
         let before_offer = MetaOp::RequireKey { epoch: topology.epoch() };
         for op in [&before_offer, &offer(2), &offer(3)] {
             topology.apply(op).unwrap();

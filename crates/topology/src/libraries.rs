@@ -9,7 +9,6 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use kvorum_runtime::collections::CollectTree;
-use kvorum_runtime::feature::Feature;
 use serde::{Deserialize, Serialize};
 
 use super::{MetaError, MetaOutcome, NodeId, Topology};
@@ -230,9 +229,6 @@ impl Topology {
 
     /// A refused change is recorded too, so that its node finds the result in [`Libraries::result_of`].
     pub(super) fn change_libraries(&mut self, change: &LibraryChange) -> Result<MetaOutcome, MetaError> {
-        if self.level < Feature::Libraries.level() {
-            return Err(MetaError::Level { needed: Feature::Libraries.level() });
-        }
         if self.libraries.result_of(change.request).is_some() {
             return Ok(MetaOutcome::Unchanged);
         }
@@ -257,7 +253,7 @@ mod tests {
     use super::LibraryEdit::{Add, Delete, Replace, Reset};
     use super::LibraryRefusal::{FunctionExists, LibraryExists, NotFound, TooLarge, TooMany};
     use super::*;
-    use crate::{FIRST_LEVEL, MetaOp, fixture_node, fixture_topology};
+    use crate::{LATEST_LEVEL, MetaOp, fixture_node, fixture_topology};
 
     fn at_level(level: u16) -> Topology {
         Topology { level, ..fixture_topology(3, 3, 3) }
@@ -285,7 +281,7 @@ mod tests {
 
     #[test]
     fn a_conflict_or_a_limit_refuses_the_whole_change() {
-        let mut topology = at_level(Feature::Libraries.level());
+        let mut topology = at_level(LATEST_LEVEL);
         let large = StoredLibrary { source: vec![0; LIBRARIES_BYTES_MAX - 50].into(), ..library("b", "g") };
         let many = (0..LIBRARY_COUNT_MAX).map(|number| library(&format!("l{number}"), &format!("f{number}"))).collect();
         for (edit, expected, left) in [
@@ -308,7 +304,7 @@ mod tests {
 
     #[test]
     fn a_change_succeeds_once_through_each_node_while_its_effect_is_in_place() {
-        let mut topology = at_level(Feature::Libraries.level());
+        let mut topology = at_level(LATEST_LEVEL);
         let (add, delete) = (Add(vec![library("a", "f")]), Delete("a".into()));
         let mut results = |edit: &LibraryEdit, nodes: &[_]| -> Vec<bool> {
             nodes.iter().map(|node| send(&mut topology, fixture_node(*node), edit.clone()).is_ok()).collect()
@@ -324,7 +320,7 @@ mod tests {
 
     #[test]
     fn a_late_duplicate_does_nothing_even_if_the_original_was_refused() {
-        let mut topology = at_level(Feature::Libraries.level());
+        let mut topology = at_level(LATEST_LEVEL);
         let early = [op(1, Reset(Vec::new())), op(2, Delete("a".into()))];
         for op in early.iter().chain([&op(3, Add(vec![library("a", "f")]))]) {
             assert_eq!(topology.apply(op), Ok(MetaOutcome::Changed));
@@ -337,15 +333,5 @@ mod tests {
             topology.apply(&op(request, Add(Vec::new()))).unwrap();
         }
         assert_eq!(topology.libraries().receipts.len(), RECEIPTS_KEPT);
-    }
-
-    #[test]
-    fn nothing_is_stored_below_level_2() {
-        let (mut topology, op) = (at_level(FIRST_LEVEL), op(1, Reset(Vec::new())));
-        assert_eq!(
-            (op.level(), topology.apply(&op)),
-            (Feature::Libraries.level(), Err(MetaError::Level { needed: Feature::Libraries.level() }))
-        );
-        assert!(topology.encode_trailer().is_empty());
     }
 }

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use kvorum_protocol::slot::{SLOT_COUNT, Slot};
 use kvorum_runtime::clock::Timestamp;
-use kvorum_runtime::feature::Feature;
+use kvorum_runtime::feature::{FLOOR_LEVEL, Feature};
 use serde::{Deserialize, Serialize};
 
 use super::{
@@ -15,6 +15,7 @@ use super::{
     IndexChange, LibraryChange, MoveEnd, MoveId, NodeId, NodeInfo, Order, ReplicaId, SettingsMismatch, UserChange,
     WantedSettings,
 };
+use crate::FIRST_LEVEL;
 use crate::config::CONFIG_BYTES_MAX;
 use crate::proxies::PROXY_COUNT_MAX;
 use crate::topology::NODE_COUNT_MAX;
@@ -366,56 +367,15 @@ pub enum MetaError {
 }
 
 impl MetaOp {
-    /// The feature level that introduced this op. § It must not be logged or sent below that level, because older
-    /// releases cannot decode it.
+    /// The feature level that the op needs. § It must not be logged or sent below that level, because older releases
+    /// cannot decode it. Only the ops that a cluster needs to rise are allowed below the floor.
     pub fn level(&self) -> u16 {
-        match self {
-            Self::Found(_)
-            | Self::Join { .. }
-            | Self::UpdateAddress { .. }
-            | Self::Forget { .. }
-            | Self::Place { .. }
-            | Self::Prefer { .. }
-            | Self::Departed { .. }
-            | Self::Absent { .. }
-            | Self::Drain { .. }
-            | Self::PauseRebalance
-            | Self::ResumeRebalance
-            | Self::StartMoves { .. }
-            | Self::CommitMove { .. }
-            | Self::AbortMove { .. }
-            | Self::FinishMove { .. }
-            | Self::MakeGroup { .. }
-            | Self::Dissolve { .. }
-            | Self::EvenSlots
-            | Self::ConfirmMove { .. }
-            | Self::RaiseLevel { .. }
-            | Self::Led { .. }
-            | Self::Keep { .. }
-            | Self::Stay { .. }
-            | Self::Leaderless { .. } => 1,
-            Self::Configure(_)
-            | Self::ChangeLibraries(_)
-            | Self::SetGroups { .. }
-            | Self::SetMode { .. }
-            | Self::OfferKey(_)
-            | Self::RequireKey { .. }
-            | Self::ChangeUsers(_)
-            | Self::LoseReplicas { .. }
-            | Self::FenceGroup { .. }
-            | Self::ResetGroup { .. }
-            | Self::WriteOff { .. } => 2,
-            Self::AddProxy { .. } | Self::ForgetProxies { .. } => Feature::Proxies.level(),
-            Self::RecordBackup { .. } => Feature::LastBackup.level(),
-            Self::KeepOneGroup { .. } => Feature::RulesAcrossSlots.level(),
-            Self::Follow(_) => Feature::FollowedStreams.level(),
-            Self::Pair(_) | Self::CopyDefinitions { .. } => Feature::Standby.level(),
-            Self::NoteSourceSettings { .. } => Feature::StandbyAdditions.level(),
-            Self::CutOnlyCopy { .. } => Feature::TailInquiries.level(),
-            Self::SetZone { .. } => Feature::Zones.level(),
-            Self::GiveUpGroups { .. } => Feature::DiskReset.level(),
-            Self::Order { .. } => Feature::Orders.level(),
-            Self::ChangeIndexes(_) => Feature::Search.level(),
+        if matches!(self, Self::Found(_) | Self::UpdateAddress { .. } | Self::RaiseLevel { .. }) {
+            FIRST_LEVEL
+        } else if matches!(self, Self::CutOnlyCopy { .. }) {
+            Feature::TailInquiries.level()
+        } else {
+            FLOOR_LEVEL
         }
     }
 

@@ -1,10 +1,9 @@
 //! An operator's orders that a later order can undo.
 //!
 //! § A proposer that saw no outcome tries again, so such an op may be logged once more behind the order that undid it:
-//! a pause behind the resume, or an evening behind a move by hand. From feature level 4 on, an order is therefore
-//! logged with a random id, and takes effect once.
+//! a pause behind the resume, or an evening behind a move by hand. An order is therefore logged with a random id, and
+//! takes effect once.
 
-use kvorum_runtime::feature::Feature;
 use serde::{Deserialize, Serialize};
 
 use super::{Epoch, MetaError, MetaOp, MetaOutcome, NodeId, Topology};
@@ -21,11 +20,6 @@ pub enum Order {
 }
 
 impl Order {
-    /// The op to log in a cluster of this feature level. `request` is random.
-    pub fn op_at(self, level: u16, request: u64) -> MetaOp {
-        if level >= Feature::Orders.level() { MetaOp::Order { request, order: self } } else { self.bare_op() }
-    }
-
     pub(super) fn bare_op(self) -> MetaOp {
         match self {
             Self::PauseRebalance => MetaOp::PauseRebalance,
@@ -73,17 +67,17 @@ mod tests {
             (drain, MetaOp::Stay { node }),
             (Order::Stay { node }, drain.bare_op()),
         ] {
-            let (mut state, op) = (Some(topology.clone()), order.op_at(Feature::Orders.level(), 7));
+            let (mut state, op) = (Some(topology.clone()), MetaOp::Order { request: 7, order });
             assert_eq!(apply_meta(&mut state, &op, Timestamp(1)), Ok(MetaOutcome::Changed));
             let mut bare = Some(topology.clone());
-            apply_meta(&mut bare, &order.op_at(Feature::Orders.level() - 1, 7), Timestamp(1)).unwrap();
+            apply_meta(&mut bare, &order.bare_op(), Timestamp(1)).unwrap();
             let (mut state, bare) = (state.unwrap(), bare.unwrap());
             assert_eq!((state.epoch.0, &state.events), (topology.epoch.0 + 1, &bare.events), "{order:?}");
             state.apply(&later).unwrap();
             let before = state.clone();
             assert_eq!(state.apply(&op), Ok(MetaOutcome::Unchanged));
             assert_eq!(state, before, "{order:?}");
-            assert_eq!(state.apply(&order.op_at(Feature::Orders.level(), 8)), Ok(MetaOutcome::Changed));
+            assert_eq!(state.apply(&MetaOp::Order { request: 8, order }), Ok(MetaOutcome::Changed));
         }
     }
 }

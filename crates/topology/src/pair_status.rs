@@ -18,13 +18,10 @@ pub struct PairStatus {
     /// Why a promotion waits or was cancelled, or why definitions are not copied.
     pub trouble: Option<String>,
     /// On a source: the standby may lack the writes of this long. It keeps rising while no standby reports.
-    #[serde(default)]
     pub standby_lag_ms: Option<u64>,
     /// The slots that the last promotion left without keys, because they were missing. In ranges such as `0-3,7`.
-    #[serde(default)]
     pub emptied_slots: String,
     /// On a standby: the cluster-wide settings that its source had otherwise, when it last answered.
-    #[serde(default)]
     pub differing_settings: Vec<SettingDifference>,
 }
 
@@ -66,7 +63,6 @@ pub struct StandbyStatus {
     /// Every slot has a whole copy, however old.
     pub is_whole: bool,
     /// The slots that have no whole copy, in ranges such as `0-3,7`.
-    #[serde(default)]
     pub missing_slots: String,
     /// How many slots have been copied since the cluster became a standby. The first copy has 1024.
     pub copied_slots: u64,

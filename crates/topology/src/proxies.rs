@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use kvorum_runtime::feature::Feature;
+use kvorum_runtime::feature::Formerly;
 use serde::{Deserialize, Serialize};
 
 use super::{MetaError, MetaOutcome, NodeId, ReplicaId, Topology};
@@ -64,12 +64,12 @@ impl Topology {
         Self { users: other.users.clone(), libraries: other.libraries.clone(), indexes: other.indexes.clone(), ..self }
     }
 
-    /// Draws the meta replica id for a new server. § Ids whose tags are in use are skipped, but not below
-    /// `Feature::Proxies`, where release 0.2 applies the same entry and must draw the same id.
+    /// Draws the meta replica id for a new server. § Ids whose tags are in use are skipped, except where an entry
+    /// of release 0.2 must draw the id that it first drew.
     pub(super) fn draw_meta_replica_id(&mut self) -> ReplicaId {
         loop {
             let replica = self.draw_replica_id();
-            if self.level < Feature::Proxies.level() || self.node_with_tag(tag_of(replica)).is_none() {
+            if Formerly::NoProxies.holds_at(self.level) || self.node_with_tag(tag_of(replica)).is_none() {
                 return replica;
             }
         }
@@ -92,9 +92,7 @@ impl Topology {
     }
 
     pub fn check_new_proxy(&self, tag: Option<ClientTag>) -> Result<(), MetaError> {
-        if self.level < Feature::Proxies.level() {
-            Err(MetaError::Level { needed: Feature::Proxies.level() })
-        } else if tag.is_some_and(|tag| !self.is_free(tag)) {
+        if tag.is_some_and(|tag| !self.is_free(tag)) {
             Err(MetaError::TagTaken)
         } else if self.proxies().len() >= PROXY_COUNT_MAX {
             Err(MetaError::ProxyCount)
@@ -148,7 +146,7 @@ mod tests {
 
     #[test]
     fn proxies_are_limited_in_number_and_change_nothing_else() {
-        let mut topology = at_level(Feature::Proxies.level());
+        let mut topology = at_level(crate::LATEST_LEVEL);
         let before = topology.clone();
         assert!((0..PROXY_COUNT_MAX).all(|_| add(&mut topology, None).is_ok()));
         assert_eq!(add(&mut topology, None), Err(MetaError::ProxyCount));
@@ -160,7 +158,7 @@ mod tests {
 
     #[test]
     fn tags_stay_unique_when_either_counter_wraps() {
-        let mut topology = at_level(Feature::Proxies.level());
+        let mut topology = at_level(crate::LATEST_LEVEL);
         assert_eq!(add(&mut topology, None), Ok(65_535));
         topology.proxies.last_tag = 5;
         assert_eq!([add(&mut topology, None), add(&mut topology, None)], [Ok(4), Ok(65_534)]);
@@ -170,7 +168,7 @@ mod tests {
 
     #[test]
     fn a_returning_proxy_gets_its_tag_only_if_that_is_free() {
-        let mut topology = at_level(Feature::Proxies.level());
+        let mut topology = at_level(crate::LATEST_LEVEL);
         assert_eq!(add(&mut topology, Some(900)), Ok(900));
         for tag in [0, 1, 900] {
             assert_eq!(add(&mut topology, Some(tag)), Err(MetaError::TagTaken));
@@ -178,9 +176,8 @@ mod tests {
     }
 
     #[test]
-    fn level_2_has_no_proxies_and_draws_ids_as_release_0_2_does() {
+    fn level_2_draws_ids_as_release_0_2_does() {
         let mut topology = Topology { next_replica_id: ReplicaId(65_536), ..at_level(2) };
-        assert_eq!(add(&mut topology, None), Err(MetaError::Level { needed: Feature::Proxies.level() }));
         assert_eq!(topology.draw_meta_replica_id(), ReplicaId(65_536));
     }
 }

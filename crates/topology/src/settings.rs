@@ -38,17 +38,16 @@ pub struct SettingsMismatch {
 }
 
 impl Settings {
-    /// The `hash_check` of release 0.1 as built by default, so that such nodes can take part in founding a cluster.
+    /// Marks a cluster with `--storage disk`.
     pub const HASH_CHECK: u64 = 0xd2fa_8a91_29a6_3894;
-    /// § Marks a cluster with `--storage memory`. Release 0.1 would run such a cluster's replicas from disk, so this
-    /// value keeps it from founding or joining the cluster.
+    /// Marks a cluster with `--storage memory`.
     const MEMORY_CHECK: u64 = u64::from_be_bytes(*b"KVMEMORY");
 
     /// The upper half of `hash_check` with `--spread`.
     const SPREAD_ON_DISK: u32 = u32::from_be_bytes(*b"KVSD");
     const SPREAD_IN_MEMORY: u32 = u32::from_be_bytes(*b"KVSM");
 
-    /// § Founding nodes compare this value, so they agree on the prefixes, and none runs an earlier release.
+    /// § Founding nodes compare this value, so they agree on the prefixes.
     pub fn hash_check_with(storage: Storage, spread: &Spread) -> u64 {
         let mark = if storage == Storage::Disk { Self::SPREAD_ON_DISK } else { Self::SPREAD_IN_MEMORY };
         if spread.is_empty() {

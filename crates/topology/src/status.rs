@@ -24,35 +24,22 @@ pub struct ClusterStatus {
     /// The meta group (0) first, then the data groups.
     pub groups: Vec<GroupStatus>,
     /// Oldest first.
-    #[serde(default)]
     pub moves: Vec<MoveStatus>,
     /// Slots that stay where an operator has moved them.
-    #[serde(default)]
     pub held_slots: usize,
     /// Groups that get no slots, since an operator has moved theirs away.
-    #[serde(default)]
     pub held_empty: Vec<u32>,
     /// Rebalancing is paused by an operator.
-    #[serde(default)]
     pub paused: bool,
     /// The number of replicas that each group should have, given enough nodes.
-    #[serde(default)]
     pub replicas: u32,
     /// Pairs of addresses of nodes that are connected to the asked node but not to each other.
-    #[serde(default)]
     pub cuts: Vec<[String; 2]>,
-    /// The cluster's feature level. A node of release 0.1 does not send it.
-    #[serde(default = "first_level")]
     pub feature_level: u16,
-    /// `None` from a node of release 0.1, which does not send this field.
-    #[serde(default)]
-    pub group_count: Option<GroupCountStatus>,
-    #[serde(default)]
+    pub group_count: GroupCountStatus,
     pub storage: Storage,
-    #[serde(default)]
     pub proxies: Vec<ProxyStatus>,
     /// The Redis that the cluster follows.
-    #[serde(default)]
     pub following: Option<super::FollowStatus>,
     /// Its shards, if it is followed in streams.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -60,21 +47,17 @@ pub struct ClusterStatus {
     /// `None` unless the cluster has had a standby, or has been one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pair: Option<super::PairStatus>,
-    /// From the asked node, and from each server that answers. Releases before 0.5 report none.
-    #[serde(default)]
+    /// From the asked node, and from each server that answers.
     pub conditions: Vec<NodeCondition>,
     /// `None` without `--spread`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub spread: Option<SpreadStatus>,
-    /// At most one from each server that answers. Releases before 0.6 report none.
+    /// At most one from each server that answers.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub far_peers: Vec<FarPeer>,
     /// `None` without `evict-only`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub evict_only: Option<EvictOnlyStatus>,
-    /// The client addresses of the nodes whose flag `--evict-only` waits for feature level 7.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub waiting_lists: Vec<String>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -197,10 +180,6 @@ pub struct GroupCountStatus {
     pub plain_nodes: Vec<String>,
 }
 
-fn first_level() -> u16 {
-    super::FIRST_LEVEL
-}
-
 /// A slot move that is undecided, or is not cleaned up yet.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct MoveStatus {
@@ -232,16 +211,12 @@ pub struct NodeStatus {
     pub peer_address: String,
     pub state: NodeState,
     /// The node is being removed. Unlike `state`, this shows the removal even while the node is down.
-    #[serde(default)]
     pub leaves: bool,
-    /// `None` if the node does not answer, or runs release 0.1.
-    #[serde(default)]
+    /// `None` if the node does not answer.
     pub memory: Option<NodeMemory>,
     /// The availability zone, if the node names one.
-    #[serde(default)]
     pub zone: Option<String>,
     /// How far back `--history` reaches; `None` if the node keeps none or does not answer.
-    #[serde(default)]
     pub history_seconds: Option<u64>,
 }
 
@@ -288,12 +263,9 @@ pub struct GroupStatus {
     pub keys: Option<u64>,
     /// The keys that the leader's process has sent to other groups since it started; `None` if the leader does not
     /// answer.
-    #[serde(default)]
     pub moved_keys: Option<u64>,
-    #[serde(default)]
     pub moved_bytes: Option<u64>,
     /// Why the last step of a move to another group failed, unless a move has completed since.
-    #[serde(default)]
     pub move_trouble: Option<String>,
 }
 
@@ -304,15 +276,12 @@ pub struct ReplicaStatus {
     pub node: String,
     pub voter: bool,
     /// The replica will be removed once the group no longer needs it.
-    #[serde(default)]
     pub leaving: bool,
     /// How many log entries the replica is behind the leader; `None` if the leader does not answer.
     pub lag_entries: Option<u64>,
     /// For how long the replica has been behind without storing an entry; `None` while it makes progress.
-    #[serde(default)]
     pub stalled_seconds: Option<u32>,
     /// The replica has lost entries that it acknowledged, and has to be rebuilt.
-    #[serde(default)]
     pub lost_entries: bool,
     /// The keys that the replica has evicted since it started; `None` if its node does not answer.
     #[serde(default)]

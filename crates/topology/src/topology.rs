@@ -436,11 +436,14 @@ impl NodeInfo {
     pub fn address(&self) -> Address {
         Address { host: self.host.clone(), port: self.port }
     }
+
+    pub fn peer_address(&self) -> Address {
+        Address { host: self.host.clone(), port: self.peer_port }
+    }
 }
 
 impl Address {
     /// Replaces a loopback host, which a client on another machine cannot use, by the address that the client reached.
-    #[doc(hidden)]
     pub fn replace_loopback(&mut self, reached: IpAddr) {
         if !reached.is_loopback() && self.host.parse::<IpAddr>().is_ok_and(|host| host.is_loopback()) {
             self.host = reached.to_string();

@@ -10,7 +10,6 @@ use std::fmt;
 use std::sync::Arc;
 
 use kvorum_runtime::collections::CollectTree;
-use kvorum_runtime::feature::Feature;
 use serde::{Deserialize, Serialize};
 
 use super::{MetaError, MetaOutcome, NodeId, Topology};
@@ -166,9 +165,6 @@ impl Topology {
     }
 
     pub(super) fn change_users(&mut self, change: &UserChange) -> Result<MetaOutcome, MetaError> {
-        if self.level < Feature::Users.level() {
-            return Err(MetaError::Level { needed: Feature::Users.level() });
-        }
         if self.users.outcome_of(change.request).is_some() {
             return Ok(MetaOutcome::Unchanged);
         }

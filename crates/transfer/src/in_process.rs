@@ -30,7 +30,7 @@ pub fn import_in_process(
     };
     let (dump, mut target) = (Dump::open(path, &config.data_dir)?, Target::new(&config.announce(), Box::new(dial)));
     target.spread = topology.spread().clone();
-    target.rule_reach = RuleReach::of_cluster(topology.groups().len(), topology.level());
+    target.rule_reach = RuleReach::of_cluster(topology.groups().len());
     if dump.is_cut_off && config.parameter("aof-load-truncated").is_some_and(|value| value.eq_ignore_ascii_case("no")) {
         return Err(TransferError::CutOff(dump.name));
     }

@@ -28,8 +28,6 @@
 //! is killed, that key expires after ten minutes. A dry run does not compare function libraries with the cluster's. A
 //! source need not allow INFO: its databases are then found with SELECT. Of several files with users and settings, the
 //! first counts.
-//!
-//! This crate is a part of Kvorum and promises no stable interface. Other programs use the crate `kvorum`.
 
 mod append_only;
 mod backup;

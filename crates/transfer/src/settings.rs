@@ -18,7 +18,6 @@ pub fn restore_list(carried: &mut CarriedSettings, target: &mut Target) -> Resul
     let policy_here = setting_at(target, EVICT_ONLY_POLICY, &Config::default().evict_only_policy.to_string())?;
     let mut changes = Vec::new();
     for (name, here) in [(EVICT_ONLY, &list_here), (EVICT_ONLY_POLICY, &policy_here)] {
-        // A cluster below feature level 7 refuses these names, even with their present values.
         if let Some(value) = carried.values.get(name).filter(|value| here.as_ref() != Some(value)) {
             changes.extend([name.as_bytes(), value.as_bytes()]);
         }

@@ -148,8 +148,7 @@ impl Target {
                 && status["moves"].as_array().is_some_and(Vec::is_empty);
             let group_count = status["groups"].as_array().map_or(0, |groups| groups.len().saturating_sub(1));
             let planned_count = status["group_count"]["target"].as_u64().and_then(|count| count.try_into().ok());
-            let level = status["feature_level"].as_u64().and_then(|level| level.try_into().ok());
-            target.rule_reach = RuleReach::of_cluster(group_count.max(planned_count.unwrap_or(0)), level.unwrap_or(0));
+            target.rule_reach = RuleReach::of_cluster(group_count.max(planned_count.unwrap_or(0)));
             let prefixes = status["spread"]["prefixes"].as_array().into_iter().flatten();
             target.spread =
                 Spread::new(&Vec::from_iter(prefixes.filter_map(|prefix| Some(prefix.as_str()?.to_owned()))));

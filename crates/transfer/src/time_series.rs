@@ -9,7 +9,6 @@ use kvorum_keyspace::types::time_series::{Direction, Settings, TIME_MS_MAX, Time
 use kvorum_keyspace::{AnyValue, Collection, ValueType};
 use kvorum_protocol::double_text;
 use kvorum_protocol::slot::Spread;
-use kvorum_runtime::feature::Feature;
 
 use super::pieces::{PIECE_BYTES_MAX, Run};
 use super::rebuild::RESTORE_BYTES_MAX;
@@ -27,8 +26,8 @@ pub enum RuleReach {
 }
 
 impl RuleReach {
-    pub fn of_cluster(group_count: usize, level: u16) -> Self {
-        if group_count == 1 && level >= Feature::RulesAcrossSlots.level() { Self::AllSlots } else { Self::KeySlot }
+    pub fn of_cluster(group_count: usize) -> Self {
+        if group_count == 1 { Self::AllSlots } else { Self::KeySlot }
     }
 }
 
@@ -56,7 +55,7 @@ pub fn lost_rules(key: &StoredKey, reach: RuleReach, spread: &Spread) -> Vec<Los
         let reason = if is_apart && !spread.is_empty() {
             "whose keys the setting spread keeps apart".to_owned()
         } else if is_apart {
-            "whose keys are in different key slots, which needs one group and feature level 5".to_owned()
+            "whose keys are in different key slots, which needs one group".to_owned()
         } else {
             is_too_large.then(|| format!("one of whose series has over {} MiB", WHOLE_BYTES_MAX >> 20))?
         };

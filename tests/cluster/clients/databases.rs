@@ -35,22 +35,6 @@ fn swapdb_of_a_database_with_itself_keeps_its_keys() {
 }
 
 #[test]
-#[cfg(debug_assertions)]
-fn swapdb_of_a_database_with_itself_is_refused_while_an_older_replica_could_empty_it() {
-    let mut cluster = Cluster::prepare(1, &[]);
-    cluster.nodes[0].set_environment("_KVORUM_LEVEL", "6");
-    cluster.nodes[0].start();
-    cluster.wait_ready();
-    let client = &mut cluster.nodes[0].connect();
-    check(client, &[("SET k v", "OK")]);
-    for request in [&["SWAPDB", "0", "0"][..], &["EVAL", "return redis.call('SWAPDB', 0, 0)", "0"]] {
-        let reply = client.call(request).expect("answers").text();
-        assert!(reply.contains("feature level 7"), "{reply}");
-    }
-    check(client, &[("GET k", "v")]);
-}
-
-#[test]
 #[ignore = "ci"]
 fn ci_databases_keep_their_keys_apart_also_after_a_restart() {
     let mut cluster = Cluster::start(1, &[]);

@@ -2,7 +2,6 @@
 
 use std::path::PathBuf;
 
-use crate::harness::builds::{Build, start_as};
 use crate::harness::flags::PLAIN;
 use crate::harness::launch::failpoints_of;
 use crate::harness::moves::{place, start_move, wait_moved};
@@ -291,23 +290,6 @@ fn reads_at_replicas_follow_a_slot_to_its_new_group() {
         answered() - before == 2 * 4
     };
     eventually(WAIT, || "two followers answer for each key".to_owned(), all_are_answered_by_followers);
-}
-
-#[test]
-#[ignore = "ci"]
-fn ci_followers_answer_no_reads_until_the_last_node_is_upgraded() {
-    let mut cluster = Cluster::prepare(3, &["--groups", "1"]);
-    let builds = [Build::Current, Build::Current, Build::Release01];
-    cluster.nodes.iter_mut().zip(builds).for_each(|(node, build)| start_as(node, build));
-    cluster.wait_ready();
-    let follower = usize::from(cluster.leader_of("k") == 0);
-    let client = &mut reader(&cluster.nodes[follower]);
-    assert_moved(client, "GET k");
-    assert_eq!(ask_slots(client).items()[0].items().len(), 3, "no follower is listed");
-    cluster.nodes[2].stop();
-    start_as(&mut cluster.nodes[2], Build::Current);
-    let is_answered = |node: &Node| ask(&mut reader(node), "GET k") == "(nil)";
-    eventually(WAIT, || "all nodes answer".to_owned(), || cluster.nodes.iter().all(is_answered));
 }
 
 fn ask_slots(connection: &mut Connection) -> Reply {

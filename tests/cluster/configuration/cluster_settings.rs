@@ -2,11 +2,10 @@
 
 use std::fs;
 
-use crate::harness::builds::{Build, start_as};
 use crate::harness::launch::restart;
 use crate::harness::membership::{address, operate};
 use crate::harness::queries::{setting, wait_ready};
-use crate::harness::{Cluster, LIMIT, Node, eventually};
+use crate::harness::{Cluster, LIMIT, Node};
 
 fn set(node: &Node, words: &[&str]) -> String {
     let mut connection = node.connect();
@@ -170,30 +169,4 @@ fn ci_a_rewritten_file_keeps_the_percentage_and_does_not_undo_a_later_change() {
     fs::write(&file, "maxmemory = 1000\n").unwrap();
     restart(node);
     assert_eq!(setting(node, "maxmemory"), "1000");
-}
-
-#[test]
-#[ignore = "ci"]
-fn ci_below_level_2_settings_are_each_nodes_own_and_at_the_rise_the_meta_leaders_count() {
-    let mut cluster = Cluster::prepare(3, &[]);
-    let builds = [Build::Current, Build::Current, Build::Release01];
-    add_flags(&mut cluster.nodes[0], &["--maxmemory", "1000"]);
-    cluster.nodes.iter_mut().zip(builds).for_each(|(node, build)| start_as(node, build));
-    cluster.nodes.iter().for_each(wait_ready);
-    assert_eq!(set(&cluster.nodes[1], &["maxmemory", "2000"]), "OK");
-    let values: Vec<String> = cluster.nodes.iter().map(|node| setting(node, "maxmemory")).collect();
-    assert_eq!(values, ["1000", "2000", "0"]);
-    assert!(!operate(&cluster.nodes[2], &["events"]).unwrap().contains("maxmemory"));
-
-    assert_eq!(cluster.nodes[2].stop(), Some(0));
-    start_as(&mut cluster.nodes[2], Build::Current);
-    let events = || operate(&cluster.nodes[0], &["events"]).unwrap_or_default();
-    eventually(LIMIT, events, || events().contains("when the feature level rose"));
-    let told = events();
-    let leader = cluster.nodes.iter().position(|node| told.contains(&format!("meta leader {} had", address(node))));
-    for node in &cluster.nodes {
-        eventually(LIMIT, || node.log(), || setting(node, "maxmemory") == values[leader.unwrap()]);
-    }
-    assert_eq!(set(&cluster.nodes[2], &["maxmemory", "3000"]), "OK");
-    check_everywhere(&cluster, "maxmemory", "3000");
 }

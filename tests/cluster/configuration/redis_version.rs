@@ -48,16 +48,6 @@ fn redis_version_is_cluster_wide_and_reaches_proxies() {
     cluster.nodes.iter().chain([&proxy]).for_each(|node| check_announced(node, "8.6.0", 0x08_0600));
 }
 
-#[test]
-#[cfg(debug_assertions)]
-fn redis_version_cannot_be_set_until_every_node_knows_it() {
-    use crate::harness::builds::{Build, start_cluster};
-
-    let cluster = start_cluster(&[Build::Release05]);
-    let reply = call(&cluster.nodes[0], &["CONFIG", "SET", "redis-version", "8.6.0"]);
-    assert!(reply.contains("feature level 6") || reply.contains("Unknown option"), "{reply}");
-}
-
 /// The commands and subcommands of a reply to COMMAND DOCS, as the manual spells them, each with its `since`.
 fn commands_in(docs: &Reply) -> Vec<(String, String)> {
     let describe = |pair: &[Reply]| {

@@ -215,49 +215,6 @@ fn no_key_is_evicted_once_the_config_set_that_protects_it_has_returned() {
 }
 
 #[test]
-#[ignore = "long"]
-#[cfg(debug_assertions)]
-fn a_flag_waits_for_the_last_node_of_release_0_6_and_blocks_no_other_change() {
-    use crate::harness::builds::{Build, start_as, start_cluster, wait_all_ready, wait_for_latest_level};
-    use crate::harness::membership::address;
-
-    let mut cluster = start_cluster(&[Build::Release06; 3]);
-    assert_eq!(queries::say(&cluster.nodes[0], "CONFIG SET maxmemory-policy allkeys-lru"), "OK");
-    let upgrade = |cluster: &mut Cluster, index: usize, flags: &[&str]| {
-        cluster.nodes[index].kill();
-        cluster.nodes[index].flags.extend(flags.iter().map(|flag| (*flag).to_owned()));
-        start_as(&mut cluster.nodes[index], Build::Current);
-        wait_all_ready(cluster);
-    };
-    let settings =
-        |node: &Node| ["evict-only", "maxmemory-policy", "maxmemory-samples"].map(|name| setting(node, name));
-    let path = give_file(&mut cluster.nodes[0], "evict-only = 'c:'\n");
-    // The chart always gives the policy.
-    upgrade(&mut cluster, 0, &["--maxmemory-policy", "noeviction", "--maxmemory-samples", "7"]);
-    assert_eq!(queries::say(&cluster.nodes[0], "CONFIG REWRITE"), "OK");
-    assert!(std::fs::read_to_string(path).unwrap().contains("evict-only = 'c:'"));
-    // The flag is not recorded while it waits, so it survives a restart.
-    upgrade(&mut cluster, 0, &[]);
-    assert_eq!(settings(&cluster.nodes[0]), ["none", "allkeys-lru", "7"]);
-    assert!(queries::say(&cluster.nodes[0], "CONFIG SET evict-only d:").contains("feature level 7"));
-    assert_eq!(queries::say(&cluster.nodes[0], "CONFIG SET maxmemory-samples 8"), "OK");
-    let joiner = cluster.add(&["--join", &address(&cluster.nodes[0]), "--evict-only", "db=0"]);
-    cluster.nodes[joiner].start();
-    wait_ready(&cluster.nodes[joiner]);
-
-    (1..3).for_each(|index| upgrade(&mut cluster, index, &[]));
-    wait_for_latest_level(&cluster);
-    for node in &cluster.nodes {
-        queries::wait_for_reply(node, "CONFIG GET evict-only", "evict-only c:");
-        assert_eq!(settings(node), ["c:", "noeviction", "8"]);
-    }
-    assert_eq!(queries::say(&cluster.nodes[1], "CONFIG SET evict-only d:"), "OK");
-    upgrade(&mut cluster, joiner, &[]);
-    upgrade(&mut cluster, 0, &[]);
-    assert_eq!(settings(&cluster.nodes[0]), ["d:", "noeviction", "8"]);
-}
-
-#[test]
 fn a_restart_with_unchanged_flags_keeps_what_config_set_and_rewrite_have_done() {
     let evicting = ("evict-only none maxmemory-policy allkeys-lru", ["none", "allkeys-lru"]);
     for (flags, steps) in [

@@ -87,25 +87,6 @@ fn the_status_names_an_entry_that_matches_nothing_and_the_advice_fits_a_list() {
 }
 
 #[test]
-#[ignore = "long"]
-#[cfg(debug_assertions)]
-fn the_status_warns_of_a_flag_that_waits_for_a_node_of_release_0_6() {
-    use crate::harness::builds::{Build, start_as, start_cluster, wait_all_ready};
-
-    let mut cluster = start_cluster(&[Build::Release06, Build::Current, Build::Current]);
-    cluster.nodes[1].kill();
-    cluster.nodes[1].flags.extend(["--evict-only".to_owned(), "c:".to_owned()]);
-    start_as(&mut cluster.nodes[1], Build::Current);
-    wait_all_ready(&cluster);
-    wait_for_table(&cluster.nodes[2], &format!("--evict-only of {} waits for", cluster.nodes[1].address()));
-    assert!(table(&cluster.nodes[0]).contains("GROUP"));
-    cluster.nodes[0].kill();
-    start_as(&mut cluster.nodes[0], Build::Current);
-    wait_for_table(&cluster.nodes[2], "evict-only \"c:\"");
-    wait_for_table(&cluster.nodes[2], "all well");
-}
-
-#[test]
 #[ignore = "ci"]
 fn ci_a_standby_shows_its_differing_list_and_uses_it_only_after_its_promotion() {
     let source = start(1, "noeviction", &["--evict-only", "a:", "--evict-only-policy", "allkeys-lru"]);
@@ -125,18 +106,6 @@ fn ci_a_standby_shows_its_differing_list_and_uses_it_only_after_its_promotion() 
     assert_eq!(say(&standby.nodes[0], "CONFIG SET maxmemory 3mb"), "OK");
     write(&standby, "b:", 0..2 * CAPACITY, &[]);
     assert_eq!(present(&standby, "a:", 0..2 * CAPACITY), count);
-}
-
-#[test]
-#[ignore = "long"]
-#[cfg(debug_assertions)]
-fn a_standby_shows_that_a_source_of_release_0_6_has_no_list() {
-    use crate::harness::builds::{Build, start_cluster};
-
-    let source = start_cluster(&[Build::Release06]);
-    let standby = start_standby(1, &url_of([source.nodes[0].address()]), &["--evict-only", "c:"]);
-    wait_for_table(&standby.nodes[0], r#"evict-only is "c:" here, and "none" at the source"#);
-    assert_eq!(table(&standby.nodes[0]).matches(" at the source").count(), 1);
 }
 
 #[test]
@@ -180,19 +149,4 @@ fn a_backups_policy_replaces_the_clusters_list_only_if_the_backup_clears_that_li
     write_backup(&cluster, &["evict-only none", "maxmemory-policy allkeys-lru"], &[("key", 1)]);
     succeed(&cluster, IMPORT);
     assert_eq!(eviction_settings(&cluster.nodes[0]), ["none", "allkeys-weighted", "allkeys-lru"]);
-}
-
-#[test]
-#[ignore = "long"]
-#[cfg(debug_assertions)]
-fn a_cluster_below_level_7_takes_a_backups_settings_unless_they_have_a_list() {
-    use crate::harness::builds::{Build, start_cluster};
-
-    let cluster = start_cluster(&[Build::Release06]);
-    write_backup(&cluster, &["evict-only c:"], &[("key", 1)]);
-    assert!(fail(&cluster, IMPORT, "No keys were imported").contains("CONFIG SET"));
-    assert_eq!(present(&cluster, "key", 0..1), 0);
-    write_backup(&cluster, &["evict-only none", "maxmemory-policy allkeys-lru"], &[("key", 1)]);
-    succeed(&cluster, IMPORT);
-    assert_eq!(setting(&cluster.nodes[0], "maxmemory-policy"), "allkeys-lru");
 }

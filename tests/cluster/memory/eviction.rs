@@ -371,16 +371,6 @@ fn object_freq_shows_the_count_under_a_weighted_policy() {
 }
 
 #[test]
-fn nothing_is_evicted_below_the_feature_level_of_the_eviction_ops() {
-    let mut cluster = Cluster::prepare(1, &["--maxmemory", "1mb", "--maxmemory-policy", "allkeys-lru"]);
-    cluster.nodes[0].set_environment("_KVORUM_LEVEL", "1");
-    cluster.nodes[0].start();
-    cluster.wait_ready();
-    assert_eq!(try_write(&cluster, "key", 0..CAPACITY, &[]).last().unwrap().text(), OOM);
-    assert_eq!(present(&cluster, "key", HOT), HOT.len());
-}
-
-#[test]
 #[ignore = "long"]
 fn an_indexed_cache_takes_ten_times_its_size_and_stays_full() {
     const DIMENSIONS: usize = 256;

@@ -202,30 +202,6 @@ fn a_full_leader_frees_memory_for_a_large_forwarded_request_or_refuses_it_unsent
 
 #[test]
 #[ignore = "long"]
-fn a_full_leader_refuses_a_large_call_that_an_earlier_release_has_not_announced() {
-    let mut cluster =
-        Cluster::prepare(1, &["--cluster-enabled", "no", "--storage", "memory", "--park-ms-max", "30000"]);
-    let mut proxy = prepare_proxy(&cluster, &[]);
-    let node = &mut cluster.nodes[0];
-    node.cgroup = Some(Cgroup::new(128));
-    for one in [&mut *node, &mut proxy] {
-        one.set_environment("_KVORUM_LEVEL", "4");
-        one.start();
-        wait_ready(one);
-    }
-    let (client, word) = (&mut connect(&proxy), "x".repeat(14_000_000));
-    let requests = [&["SREM", "k", &word][..], &["EVAL", "return 0", "1", "k", &word]];
-    fill(node);
-    for reply in requests.map(|words| call(client, words)) {
-        // A call that finds no free memory even to be received is cut off, until its origin gives up.
-        assert!(reply == NO_MEMORY || reply.starts_with("CLUSTERDOWN"), "{reply}");
-    }
-    assert_eq!(call(client, &["SREM", "k", &word[..200_000]]), "0");
-    check_within_limit(node);
-}
-
-#[test]
-#[ignore = "long"]
 fn a_full_cache_closes_stalled_clients_and_goes_on_writing() {
     let mut cluster = start(128, "volatile-lru");
     let node = &mut cluster.nodes[0];

@@ -170,30 +170,29 @@ fn a_stalled_refill_is_abandoned_and_the_next_leader_completes_it() {
 #[test]
 #[cfg(debug_assertions)]
 #[ignore = "long"]
-fn a_leader_of_release_0_4_completes_a_refill_although_it_has_the_missing_entries() {
+fn a_leader_completes_a_refill_although_it_has_the_missing_entries() {
     check_refill_outlasts_its_leader(20);
 }
 
 #[test]
 #[cfg(debug_assertions)]
 #[ignore = "long"]
-fn a_refill_ends_under_a_leader_of_release_0_4_that_has_never_purged_its_log() {
+fn a_refill_ends_under_a_leader_that_has_never_purged_its_log() {
     check_refill_outlasts_its_leader(0);
 }
 
 /// `earlier_count` writes of 500 KB come before those that the follower misses.
 #[cfg(debug_assertions)]
 fn check_refill_outlasts_its_leader(earlier_count: usize) {
-    use crate::harness::builds::{Build, start_as};
     use crate::harness::{holds_within, membership, requests};
 
     let mut cluster = Cluster::prepare(3, &["--storage", "memory", "--groups", "1"]);
     // The other nodes keep 8 MiB of their logs.
     cluster.nodes[0].flags.extend(["--log-bytes-max", "1mb"].map(str::to_owned));
-    for (node, build) in cluster.nodes.iter_mut().zip([Build::Release04, Build::Release04, Build::Current]) {
+    for node in &mut cluster.nodes {
         std::fs::create_dir(failpoints_of(node)).expect("a new directory");
         node.set_environment("_KVORUM_HALTS", &failpoints_of(node).display().to_string());
-        start_as(node, build);
+        node.start();
     }
     cluster.wait_ready();
     let [leader, heir, follower] = &mut cluster.nodes[..] else { panic!("three nodes") };

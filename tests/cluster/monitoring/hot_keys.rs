@@ -7,7 +7,6 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
 
-use crate::harness::builds::{Build, start_as};
 use crate::harness::flags::PLAIN;
 use crate::harness::http_client::{Response, send};
 use crate::harness::proxies::start_proxy;
@@ -200,20 +199,4 @@ fn a_user_is_shown_only_the_keys_that_it_may_read() {
     let [key] = &hottest["keys"].as_array().unwrap()[..] else { panic!("{hottest}") };
     assert!(key["key"] == "app:small" && key["requests_per_second"].as_f64() > Some(0.0), "{hottest}");
     assert_eq!(report(&mut admins[1])["tracking-active"], "1", "the page leaves the session of HOTKEYS alone");
-}
-
-#[test]
-fn beside_a_node_of_release_0_3_a_node_covers_its_own_clients_and_says_so() {
-    let mut cluster = Cluster::prepare(2, PLAIN);
-    start_as(&mut cluster.nodes[0], Build::Current);
-    start_as(&mut cluster.nodes[1], Build::Release03);
-    cluster.wait_ready();
-    let [new, old] = &mut [0, 1].map(|node| cluster.nodes[node].connect());
-    check(new, &[("HOTKEYS START METRICS 1 NET ; GET a", "OK ; (nil)")]);
-    check(old, &[("SET b 1", "OK")]);
-    let found = report(new);
-    assert_eq!(
-        [&found["by-net-bytes"], &found["nodes-not-covered"]],
-        ["a 25", &cluster.nodes[1].address().to_string()]
-    );
 }

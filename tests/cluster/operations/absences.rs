@@ -5,8 +5,9 @@ use std::time::Duration;
 
 use crate::harness::host::VIOLATION;
 use crate::harness::length::is_long;
-use crate::harness::membership::{address, call_and_say_removed, homes, operate, wait_spread};
+use crate::harness::membership::{address, homes, operate, wait_spread};
 use crate::harness::shim::Shim;
+use crate::harness::strangers::call_and_say_removed;
 use crate::harness::{Cluster, ClusterClient, LIMIT, Node, eventually, eventually_with_backoff};
 
 #[test]
@@ -251,13 +252,10 @@ fn a_learner_that_is_away_holds_up_no_vote_that_goes_to_another() {
 #[test]
 #[ignore = "ci"]
 fn ci_a_node_hears_of_its_removal_from_a_member_that_it_does_not_know() {
-    // The stand-in for that member has no cluster key, so it speaks as release 0.1 does.
-    let mut cluster = Cluster::prepare(2, &[]);
-    cluster.nodes.iter_mut().for_each(|node| node.set_environment("_KVORUM_LEVEL", "1"));
-    cluster.nodes.iter_mut().for_each(Node::start);
-    cluster.wait_ready();
+    let mut cluster = Cluster::start(2, &[]);
     cluster.nodes[1].kill();
-    call_and_say_removed(&cluster.nodes[0]);
+    let record = kvorum_raft::NodeFile::read(&cluster.nodes[0].directory).unwrap().unwrap();
+    call_and_say_removed(&cluster.nodes[0], record.key);
     assert_eq!(cluster.nodes[0].wait(LIMIT), Some(0), "{}", cluster.nodes[0].log());
 }
 
@@ -267,7 +265,7 @@ fn ci_a_node_does_not_believe_its_removal_from_a_caller_without_the_key() {
     let mut cluster = Cluster::start(2, &[]);
     cluster.nodes[1].kill();
     // It could not ask a second time if it had believed the first answer.
-    (0..2).for_each(|_| call_and_say_removed(&cluster.nodes[0]));
+    (0..2).for_each(|_| call_and_say_removed(&cluster.nodes[0], None));
     assert!(!cluster.nodes[0].has_ended());
 }
 

@@ -4,7 +4,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use crate::harness::builds::{Build, start_as};
 use crate::harness::flags::REPLICAS_FOR_MANY_MOVES;
 use crate::harness::length::ByLength;
 use crate::harness::membership::{address, group_count, operate, status, wait_even};
@@ -116,12 +115,7 @@ fn a_refused_change_says_why_and_changes_nothing() {
     let node = &mut cluster.nodes[0];
     let refusal =
         |node: &Node, words: &[&str]| node.ask(&[&["CLUSTER", "KVORUM", "SET-GROUPS"], words].concat()).text();
-    start_as(node, Build::Release01);
-    wait_ready(node);
-    let too_old = operate(node, &["set-groups", "2"]).unwrap_err();
-    assert!(too_old.contains("upgrade"), "{too_old}");
-    assert_eq!(node.stop(), Some(0));
-    start_as(node, Build::Current);
+    node.start();
     wait_ready(node);
 
     for count in ["0", "1025", "many"] {

@@ -2,9 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use kvorum::slot::{KeySlot, SLOT_COUNT};
+use kvorum_protocol::slot::{KeySlot, SLOT_COUNT};
 
-use crate::harness::builds::{Build, start_as};
 use crate::harness::membership::{address, operate, status, wait_spread};
 use crate::harness::queries::{say, wait_ready};
 use crate::harness::{Cluster, Connection, LIMIT, Node, Reply, encode, eventually};
@@ -97,15 +96,12 @@ fn a_running_cluster_spreads_once_its_nodes_name_their_zones() {
 }
 
 #[test]
-fn a_node_reports_its_zone_and_logs_it_only_from_level_3_on() {
+fn a_node_reports_its_zone_and_logs_it() {
     let mut cluster = Cluster::prepare(1, &["--availability-zone", "west-1"]);
     let node = &mut cluster.nodes[0];
     let logged = |node: &Node| status(node)["nodes"][0]["zone"].clone();
-    start_as(node, Build::Release02);
+    node.start();
     wait_ready(node);
-    assert!(logged(node).is_null());
-    assert_eq!(node.stop(), Some(0));
-    start_as(node, Build::Current);
     eventually(LIMIT, || node.log(), || logged(node) == "west-1");
 
     for bad in ["a\r\nrole:slave", &"x".repeat(256)] {

@@ -1,6 +1,6 @@
 //! Nodes with `--cluster-enabled no` forward their clients' requests to the leader.
 
-use kvorum::slot::KeySlot;
+use kvorum_protocol::slot::KeySlot;
 
 use crate::harness::flags::PLAIN;
 use crate::harness::pushes::{next, send, subscriber};

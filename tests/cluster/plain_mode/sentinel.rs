@@ -254,20 +254,6 @@ fn a_node_that_is_cut_off_closes_its_connections_only_if_it_has_the_port() {
 }
 
 #[test]
-#[ignore = "ci"]
-fn ci_each_node_names_itself_until_an_upgrade_is_finished() {
-    let mut cluster = prepare(3, &[]);
-    cluster.nodes[2].set_environment("_KVORUM_LEVEL", "2");
-    cluster.nodes.iter_mut().for_each(Node::start);
-    cluster.wait_ready();
-    cluster.nodes.iter().for_each(|node| wait_for(node, ADDRESS, &address_of(node)));
-    cluster.nodes[2].stop();
-    cluster.nodes[2].set_environment("_KVORUM_LEVEL", "3");
-    cluster.nodes[2].start();
-    wait_until_all_name_the_leader(&cluster, &[0, 1, 2]);
-}
-
-#[test]
 fn a_proxy_names_itself_and_no_server_names_a_proxy() {
     let mut cluster = start(1, &[]);
     cluster.wait_ready();

@@ -206,30 +206,6 @@ fn a_script_at_home_scans_and_deletes_its_own_keys_in_steps_and_reads_no_spread_
 }
 
 #[test]
-#[cfg(debug_assertions)]
-fn msetex_is_split_only_when_every_leader_knows_its_parts() {
-    let mut cluster = Cluster::prepare(1, SPREAD);
-    cluster.nodes[0].set_environment("_KVORUM_LEVEL", "5");
-    cluster.nodes[0].start();
-    cluster.wait_ready();
-    let replies = run(&mut connect(&cluster.nodes[0]), "MSETEX 2 cache:a 1 cache:e 1 ; DBSIZE");
-    assert!(replies.contains("feature level 6") && replies.ends_with(" ; 0"), "{replies}");
-}
-
-#[test]
-#[cfg(debug_assertions)]
-fn json_mset_is_split_only_when_every_node_splits_it() {
-    let mut cluster = Cluster::prepare(1, SPREAD);
-    cluster.nodes[0].set_environment("_KVORUM_LEVEL", "6");
-    cluster.nodes[0].start();
-    cluster.wait_ready();
-    let (client, request) = (&mut connect(&cluster.nodes[0]), "JSON.MSET cache:a $ 1 cache:e $ 1");
-    assert!(run(client, request).starts_with("CROSSSLOT"));
-    assert!(run(client, &format!("MULTI ; {request} ; EXEC")).starts_with("OK ; CROSSSLOT"));
-    check(client, "DBSIZE", &["0"]);
-}
-
-#[test]
 #[ignore = "long"]
 fn a_full_node_refuses_a_part_of_a_spread_transaction_or_evicts_both_kinds_of_key() {
     let cluster = Cluster::start(1, &[SPREAD, &["--groups", "3", "--maxmemory", "2mb"]].concat());

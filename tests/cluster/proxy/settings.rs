@@ -28,18 +28,6 @@ fn flags_that_do_not_apply_are_refused_with_the_reason() {
 }
 
 #[test]
-#[cfg(debug_assertions)]
-fn a_cluster_below_feature_level_3_takes_no_proxy() {
-    for level in ["1", "2"] {
-        let mut cluster = Cluster::prepare(1, &[]);
-        cluster.nodes[0].set_environment("_KVORUM_LEVEL", level);
-        cluster.nodes[0].start();
-        cluster.wait_ready();
-        check_refused(&mut prepare_proxy(&cluster, &[]), "a proxy needs feature level 3");
-    }
-}
-
-#[test]
 fn a_proxy_needs_the_password_asks_for_it_and_admits_no_node() {
     let password = ["--requirepass", "sesame"];
     let mut cluster = Cluster::prepare(1, &password);

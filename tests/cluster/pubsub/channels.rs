@@ -2,7 +2,6 @@
 
 use std::io::Read;
 
-use crate::harness::builds::{Build, start_as};
 use crate::harness::flags::PLAIN;
 use crate::harness::membership::wait_linked;
 use crate::harness::moves::{place, start_move};
@@ -234,26 +233,6 @@ fn messages_flow_while_a_node_is_dead_and_reach_it_when_it_is_back() {
     let mut returned = subscriber(&cluster.nodes[2], "subscribe", "a");
     assert_eq!(say(&cluster.nodes[0], "PUBLISH a 2"), "0");
     assert_eq!([next(&mut listener), next(&mut returned)], ["message a 2"; 2]);
-}
-
-#[test]
-#[ignore = "ci"]
-fn ci_a_peer_of_release_0_1_is_sent_no_message() {
-    let mut cluster = Cluster::prepare(3, &[]);
-    let builds = [Build::Current, Build::Current, Build::Release01];
-    cluster.nodes.iter_mut().zip(builds).for_each(|(node, build)| start_as(node, build));
-    cluster.wait_ready();
-    wait_linked(&cluster);
-    let mut current = subscriber(&cluster.nodes[1], "subscribe", "a");
-    // The build that stands in for 0.1 can subscribe, and would deliver what it is sent.
-    let mut previous = cluster.nodes[2].connect();
-    let can_subscribe = previous.call(&["SUBSCRIBE", "a"]).unwrap().text() == "subscribe a 1";
-    let disconnections = || cluster.nodes[2].log().matches("peer disconnected").count();
-    let before = disconnections();
-    assert_eq!((say(&cluster.nodes[0], "PUBLISH a m"), next(&mut current)), ("0".into(), "message a m".into()));
-    assert_eq!(cluster.client().call(&["SET", "k", "v"]).unwrap().text(), "OK");
-    check(&mut previous, "PING", &[if can_subscribe { "pong " } else { "PONG" }]);
-    assert_eq!(disconnections(), before);
 }
 
 #[test]

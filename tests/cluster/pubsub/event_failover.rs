@@ -3,7 +3,6 @@
 use std::process::Command;
 use std::time::Duration;
 
-use crate::harness::builds::{Build, start_as, wait_all_ready};
 use crate::harness::flags::{PLAIN, REPLICAS_FOR_MANY_MOVES};
 use crate::harness::host::VIOLATION;
 use crate::harness::key_events::{ALL_EVENTS, Listener, Order, WitnessWriters, assert_no_gap, gap_count};
@@ -12,7 +11,7 @@ use crate::harness::membership::{group_count, operate, take_leadership, wait_eve
 use crate::harness::moves::{place, start_move, wait_moved};
 use crate::harness::proxies::start_proxy;
 use crate::harness::pushes::{check, check_closed, next, subscriber};
-use crate::harness::queries::{say, setting, wait_for_reply};
+use crate::harness::queries::{say, wait_for_reply};
 use crate::harness::requests::connect;
 use crate::harness::{Cluster, Connection, Node, WAIT, eventually, holds_within};
 
@@ -273,21 +272,4 @@ fn raising_and_lowering_the_number_of_groups_leaves_no_gap() {
     writers.check(&listeners, Order::Any);
     holds_within(GAP_WAIT, || !listeners.iter().all(Listener::is_open));
     listeners.iter().for_each(assert_no_gap);
-}
-
-#[test]
-fn a_change_of_the_setting_is_refused_below_feature_level_7() {
-    let mut cluster = Cluster::prepare(1, &[]);
-    cluster.nodes[0].set_environment("_KVORUM_LEVEL", "6");
-    cluster.nodes[0].start();
-    cluster.wait_ready();
-    let refusal = say(&cluster.nodes[0], "CONFIG SET notify-keyspace-gaps count");
-    assert!(refusal.contains("feature level 7"), "{refusal}");
-    assert_eq!(setting(&cluster.nodes[0], "notify-keyspace-gaps"), "close");
-
-    cluster.nodes[0].kill();
-    start_as(&mut cluster.nodes[0], Build::Current);
-    wait_all_ready(&cluster);
-    set_gaps(&cluster.nodes[0], "count");
-    assert_eq!(setting(&cluster.nodes[0], "notify-keyspace-gaps"), "count");
 }

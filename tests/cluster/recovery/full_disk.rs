@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use kvorum::slot::{KeySlot, SLOT_COUNT};
+use kvorum_protocol::slot::{KeySlot, SLOT_COUNT};
 
 use crate::harness::disks::Disk;
 use crate::harness::host::VIOLATION;

@@ -1,6 +1,6 @@
 //! `kvorum cluster reset-groups`, and `CLUSTER FAILOVER`, in clusters on disk that have lost a quorum.
 
-use kvorum::slot::KeySlot;
+use kvorum_protocol::slot::KeySlot;
 
 use crate::harness::membership::{address, homes, operate, status, wait_spread};
 use crate::harness::queries::{say, wait_ready};

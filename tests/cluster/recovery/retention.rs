@@ -5,7 +5,7 @@ use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use kvorum::cluster::ClusterStatus;
+use kvorum_topology::ClusterStatus;
 
 use crate::harness::host::{Stopwatch, VIOLATION};
 use crate::harness::{Cluster, Node, Reply, encode, eventually};

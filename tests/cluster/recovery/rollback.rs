@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::process::Command;
 use std::time::Duration;
 
-use kvorum::cluster::ClusterStatus;
+use kvorum_topology::ClusterStatus;
 
 use crate::harness::host::VIOLATION;
 use crate::harness::shim::Shim;

@@ -1,6 +1,5 @@
 //! Function libraries and the script cache on real nodes.
 
-use crate::harness::builds::{Build, start_as};
 use crate::harness::membership::{address, operate};
 use crate::harness::queries::{call, wait_ready};
 use crate::harness::requests::connect;
@@ -189,25 +188,6 @@ fn without_a_quorum_nothing_changes_and_the_error_says_so() {
     cluster.nodes[1..].iter_mut().for_each(Node::start);
     cluster.nodes.iter().for_each(wait_ready);
     assert_eq!(load(&cluster.nodes[0], &library("f", "return 1")), "f");
-    check_names(&cluster, &["f"]);
-}
-
-#[test]
-#[ignore = "ci"]
-fn ci_below_level_2_no_library_is_loaded_and_flush_answers_ok() {
-    let mut cluster = Cluster::prepare(2, &[]);
-    cluster.nodes.iter_mut().zip([Build::Current, Build::Release01]).for_each(|(node, build)| start_as(node, build));
-    cluster.nodes.iter().for_each(wait_ready);
-    let (node, source) = (&cluster.nodes[0], library("f", "return 1"));
-    assert!(load(node, &source).starts_with("ERR this command needs feature level 2, but the cluster is at level 1"));
-    assert_eq!(call(node, &["FUNCTION", "FLUSH"]), "OK");
-    assert_eq!(call(node, &["FUNCTION", "DELETE", "f"]), "ERR Library not found");
-    assert_eq!(restore(node, &dump(node), "APPEND"), "OK");
-    assert!(names(node).is_empty());
-
-    assert_eq!(cluster.nodes[1].stop(), Some(0));
-    start_as(&mut cluster.nodes[1], Build::Current);
-    eventually(LIMIT, || cluster.nodes[0].log(), || load(&cluster.nodes[0], &source) == "f");
     check_names(&cluster, &["f"]);
 }
 

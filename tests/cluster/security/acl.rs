@@ -1,6 +1,6 @@
 //! ACL rules and the ACL command, on one node.
 
-use kvorum::command::{Flag, Row, Run, table};
+use kvorum_command::{Flag, Row, Run, table};
 
 use crate::harness::requests::{check, say};
 use crate::harness::users::{NO_KEY, log_in};

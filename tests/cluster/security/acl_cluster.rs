@@ -187,14 +187,3 @@ fn user_directives_change_only_the_users_that_they_name_or_have_named() {
     restart(node);
     assert_eq!(say(&mut log_in(node, "ops"), "ACL USERS"), "default made new ops");
 }
-
-#[test]
-fn below_feature_level_2_a_node_has_the_users_that_it_was_started_with() {
-    let mut cluster = Cluster::prepare(1, &["--user", "ops", "on", ">sesame", "+acl"]);
-    let node = &mut cluster.nodes[0];
-    node.set_environment("_KVORUM_LEVEL", "1");
-    node.start();
-    wait_ready(node);
-    let refusal = "ERR changing ACL users needs feature level 2";
-    check(&mut log_in(node, "ops"), &[("PING", "NOPERM"), ("ACL SETUSER app", refusal)]);
-}

@@ -1,6 +1,6 @@
 //! The ACL rules that limit a user to some databases.
 
-use kvorum::command::{Flag, Run, table};
+use kvorum_command::{Flag, Run, table};
 
 use crate::harness::launch::restart;
 use crate::harness::oracle::Oracle;

@@ -1,5 +1,6 @@
 //! A node that is restarted without the password it had.
 
+use crate::harness::fixtures::unpack;
 use crate::harness::queries::wait_ready;
 use crate::harness::{Cluster, Node, WAIT};
 
@@ -50,14 +51,15 @@ fn ci_a_member_refuses_to_start_without_its_password_unless_the_flag_removes_it(
 #[test]
 #[ignore = "ci"]
 fn ci_a_member_that_release_0_1_left_without_a_record_asks_its_peers() {
-    let mut cluster = Cluster::prepare(2, &[]);
-    cluster.nodes[0].set_environment("_KVORUM_LEVEL", "1");
-    cluster.nodes.iter_mut().for_each(Node::start);
-    cluster.nodes.iter().for_each(wait_ready);
-    assert_eq!(cluster.nodes[0].ask(&["CONFIG", "SET", "requirepass", "sesame"]).text(), "OK");
-    let node = &mut cluster.nodes[1];
-    node.kill();
+    let (mut cluster, _) = unpack("cluster.tar.xz", 3);
+    for node in &mut cluster.nodes[..2] {
+        node.flags.extend(["--requirepass", "sesame"].map(str::to_owned));
+        node.start();
+    }
+    cluster.nodes[..2].iter().for_each(wait_ready);
+    let node = &mut cluster.nodes[2];
     check_refuses(node, "peers have a password");
+    check_refuses(node, "had a password");
     node.flags.extend(["--requirepass".to_owned(), String::new()]);
     check_starts_without_password(node);
 }

@@ -4,10 +4,10 @@ use std::io::{Read, Write};
 use std::net::{Shutdown, TcpListener, TcpStream};
 use std::sync::Arc;
 
-use kvorum::raft::NodeFile;
+use kvorum_raft::NodeFile;
 use parking_lot::Mutex;
 
-use crate::harness::builds::{Build, start_as};
+use crate::harness::fixtures::unpack;
 use crate::harness::oracle::Oracle;
 use crate::harness::queries::wait_ready;
 use crate::harness::{Cluster, Connection, LIMIT, Node, Reply, encode, eventually, free_ports};
@@ -158,7 +158,7 @@ fn a_caller_without_the_key_or_the_password_is_told_nothing() {
         assert!(connection.call(&["CLUSTER", "KVORUM", "PROBE"]).unwrap().text().starts_with("NOAUTH"));
     }
     let in_clear = log_in(node, PASSWORD).call(&["CLUSTER", "KVORUM", "JOIN", ""]).unwrap().text();
-    assert!(in_clear.contains("not sent in clear"), "{in_clear}");
+    assert!(in_clear.contains("unknown question"), "{in_clear}");
 }
 
 #[test]
@@ -200,47 +200,15 @@ fn ci_what_logs_in_a_restricted_client_lets_no_node_join() {
 }
 
 #[test]
-fn a_server_that_answers_like_release_0_1_is_never_sent_the_password() {
-    let mut cluster = Cluster::prepare(1, &["--requirepass", "another"]);
-    start_as(&mut cluster.nodes[0], Build::Release01);
-    wait_ready(&cluster.nodes[0]);
-    let (port, recordings) = (free_ports(1)[0], Recordings::default());
-    relay(port, cluster.nodes[0].port, &recordings);
-    let address = format!("127.0.0.1:{port}");
-    cluster.add(&["--requirepass", PASSWORD]);
-    cluster.add(&["--requirepass", PASSWORD, "--join", &address]);
-    cluster.add(&["--requirepass", PASSWORD, "--initial-cluster"]);
-    let [_, lone, joiner, founder] = &mut cluster.nodes[..] else { unreachable!() };
-    founder.flags.push(format!("{address},{}", founder.address()));
-    [&mut *lone, joiner, founder].into_iter().for_each(Node::start);
-
-    wait_ready(lone);
-    let refusal = "unknown subcommand";
-    let answers = [&["CLUSTER", "KVORUM", "ADD", &address], &["CLUSTER", "MEET", "127.0.0.1", &port.to_string()]]
-        .map(|words| log_in(lone, PASSWORD).call(words).unwrap().text());
-    assert!(!recordings.lock().iter().any(|(_, bytes)| contains(bytes, PASSWORD.as_bytes())));
-    assert!(answers.iter().all(|answer| answer.contains(refusal)), "{answers:?}");
-    for node in [joiner, founder] {
-        eventually(LIMIT, || node.log(), || node.log().contains(refusal));
-    }
-    assert!(!recordings.lock().iter().any(|(_, bytes)| contains(bytes, PASSWORD.as_bytes())));
-}
-
-#[test]
 #[ignore = "long"]
 fn an_upgraded_cluster_gets_a_key_and_demands_it() {
-    let mut cluster = Cluster::prepare(2, &[]);
+    let (mut cluster, _) = unpack("cluster.tar.xz", 3);
     let seed = cluster.nodes[0].address().to_string();
-    cluster.add(&["--join", &seed]);
-    for (node, build) in cluster.nodes.iter_mut().zip([Build::Release01, Build::Release01, Build::Current]) {
-        start_as(node, build);
-    }
-    for index in 0..2 {
-        cluster.nodes.iter().for_each(wait_ready);
-        assert!(answer_to_hello(&cluster.nodes[2], 6).starts_with(b"KVPEER"));
-        assert_eq!(cluster.nodes[index].stop(), Some(0));
-        start_as(&mut cluster.nodes[index], Build::Current);
-    }
+    cluster.nodes[..2].iter_mut().for_each(Node::start);
+    cluster.nodes[..2].iter().for_each(wait_ready);
+    // The missing member has no key yet.
+    assert!(answer_to_hello(&cluster.nodes[0], 6).starts_with(b"KVPEER"));
+    cluster.nodes[2].start();
     cluster.nodes.iter().for_each(wait_ready);
     for node in &cluster.nodes {
         eventually(LIMIT, || node.log(), || key_of(node).is_some() && answer_to_hello(node, 7).is_empty());

@@ -2,9 +2,9 @@
 
 use std::io::{ErrorKind, Read};
 
-use kvorum::config::Config;
-use kvorum::raft::Wire;
-use kvorum::tls::Tls;
+use kvorum_config::Config;
+use kvorum_config::tls::Tls;
+use kvorum_raft::Wire;
 
 use crate::harness::tls::{Authority, Site, large_value};
 use crate::harness::{Cluster, Connection, LONG_WAIT, Node, eventually};

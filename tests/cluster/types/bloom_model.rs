@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use kvorum::keyspace::Dice;
+use kvorum_keyspace::Dice;
 
 use crate::harness::{Cluster, Connection, Reply};
 

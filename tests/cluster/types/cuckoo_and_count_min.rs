@@ -2,7 +2,6 @@
 //! replies.
 
 use crate::harness::Cluster;
-use crate::harness::builds::{Build, start_as};
 use crate::harness::flags::PLAIN;
 use crate::harness::requests::check_contains;
 
@@ -36,18 +35,4 @@ fn limits_permissions_and_resp3_replies_hold_on_a_node() {
     connection.send_raw(requests.as_bytes()).unwrap();
     let replies = std::io::read_to_string(connection.reader()).unwrap().replace("\r\n", " ");
     assert!(replies.ends_with("*3 #t #t #f *2 :0 :-1 #t %3 +width :9 +depth :2 +count :14 +OK "), "{replies}");
-}
-
-#[test]
-fn writes_are_refused_while_a_node_of_release_0_3_is_a_member() {
-    let mut cluster = Cluster::prepare(2, PLAIN);
-    start_as(&mut cluster.nodes[0], Build::Current);
-    start_as(&mut cluster.nodes[1], Build::Release03);
-    cluster.wait_ready();
-    let client = &mut cluster.nodes[0].connect();
-    check_contains(
-        client,
-        &["CF.RESERVE f 9", "CF.ADD f a", "CMS.INITBYDIM s 9 2"].map(|line| (line, "feature level 4")),
-    );
-    check_contains(client, &[("EXISTS f s", "0")]);
 }

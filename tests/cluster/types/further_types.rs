@@ -1,6 +1,5 @@
 //! One key of each type of feature level 4 among the other features. The transcripts cover the types' own replies.
 
-use crate::harness::builds::{Build, start_as, wait_for_latest_level};
 use crate::harness::flags::PLAIN;
 use crate::harness::membership::operate;
 use crate::harness::moves::place;
@@ -126,40 +125,4 @@ fn ci_each_type_survives_a_slot_move_a_restart_and_a_backup_that_is_imported() {
     succeed(&cluster, &["backup", path.to_str().unwrap()]);
     succeed(&target, &["import", path.to_str().unwrap()]);
     check_all(&target);
-}
-
-#[test]
-#[ignore = "long"]
-fn writes_and_payloads_are_refused_while_a_node_of_release_0_3_is_a_member() {
-    let (source, mut cluster) = (Cluster::start(1, PLAIN), Cluster::prepare(2, PLAIN));
-    start_as(&mut cluster.nodes[0], Build::Current);
-    start_as(&mut cluster.nodes[1], Build::Release03);
-    let maker = &mut source.nodes[0].connect();
-    KINDS.iter().for_each(|kind| kind.make(maker));
-    cluster.wait_ready();
-    let client = &mut cluster.nodes[0].connect();
-    for kind in &KINDS {
-        let write = kind.write(1);
-        let script = format!("EVAL return(redis.call(unpack(ARGV))) 1 {} {write}", kind.key());
-        for requests in [kind.fill_in(kind.create), format!("MULTI ; {write} ; EXEC"), script, write] {
-            let reply = say(client, &requests);
-            assert!(reply.contains("feature level 4"), "{requests}: {reply}");
-        }
-        // The rate limiter's key is a plain string.
-        if kind.type_name != "string" {
-            let reply = restore(client, &kind.key(), &kind.dump(maker));
-            assert!(reply.starts_with("ERR"), "{}: {reply}", kind.type_name);
-        }
-    }
-    // This write needs the old node for a quorum, so that node has not stopped at any entry.
-    assert_eq!(say(client, "DBSIZE ; SET {t} 1"), "0 ; OK");
-
-    assert_eq!(cluster.nodes[1].stop(), Some(0));
-    start_as(&mut cluster.nodes[1], Build::Current);
-    wait_for_latest_level(&cluster);
-    cluster.wait_ready();
-    for kind in &KINDS {
-        assert_eq!(restore(client, &kind.key(), &kind.dump(maker)), "OK");
-        kind.check(client, &kind.key());
-    }
 }

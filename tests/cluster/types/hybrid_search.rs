@@ -1,7 +1,6 @@
 //! What agent libraries send, on real nodes: FT.HYBRID, SVS-VAMANA, documents of chunks, and long filters.
 
 use crate::harness::Cluster;
-use crate::harness::builds::{Build, start_cluster};
 use crate::harness::flags::PLAIN;
 use crate::harness::proxies::start_proxy;
 use crate::harness::requests::{check, connect, say};
@@ -132,24 +131,5 @@ fn the_most_deeply_nested_queries_fit_into_the_stack() {
         for options in ["DIALECT 1", "DIALECT 2", "DIALECT 2 SCORER DISMAX"] {
             assert_eq!(say(client, &format!("FT.SEARCH i {query} NOCONTENT TIMEOUT 30000 {options}")), "1 a");
         }
-    }
-}
-
-#[test]
-#[ignore = "long"]
-fn what_release_0_6_cannot_read_is_refused_while_a_member_runs_it() {
-    let cluster = start_cluster(&[Build::Current, Build::Release06]);
-    let refusal = "ERR this command needs feature level 7";
-    check(
-        &mut connect(&cluster.nodes[0]),
-        &[
-            (&format!("FT.CREATE i SCHEMA v VECTOR SVS-VAMANA 6 {VECTOR}"), refusal),
-            (&format!("FT.CREATE i SCHEMA v VECTOR FLAT 6 {VECTOR}"), "OK"),
-            (&format!("FT.ALTER i SCHEMA ADD w VECTOR SVS-VAMANA 6 {VECTOR}"), refusal),
-            ("FT.HYBRID i SEARCH * VSIM @v $v PARAMS 2 v a", refusal),
-        ],
-    );
-    for node in &cluster.nodes {
-        assert!(say(&mut connect(node), "FT.INFO i").contains("last indexing error N/A"));
     }
 }

@@ -1,9 +1,8 @@
 //! JSON documents and Bloom filters among the other features, and at their limits. The transcripts cover the replies.
 
-use crate::harness::builds::{Build, start_as, wait_for_latest_level};
+use crate::harness::Cluster;
 use crate::harness::flags::PLAIN;
 use crate::harness::requests::check_contains;
-use crate::harness::{Cluster, Connection};
 
 #[test]
 #[ignore = "ci"]
@@ -127,27 +126,4 @@ fn resp3_replies_have_native_types() {
     connection.send_raw(requests.as_bytes()).unwrap();
     let replies = std::io::read_to_string(connection.reader()).unwrap().replace("\r\n", " ");
     assert!(replies.ends_with("*3 :2 ,1.5 _ *1 $6 object *1 *1 %1 $1 a *3 :2 ,1.5 #t #t +OK "), "{replies}");
-}
-
-#[test]
-#[ignore = "ci"]
-fn ci_writes_payloads_and_acl_rules_are_refused_while_a_node_of_release_0_2_is_a_member() {
-    let mut cluster = Cluster::prepare(2, PLAIN);
-    start_as(&mut cluster.nodes[0], Build::Current);
-    start_as(&mut cluster.nodes[1], Build::Release02);
-    cluster.wait_ready();
-    let payload = b"\x07\x81E\xe2R8\xdf\x91,\x03\x05\x017\x00\x09\x00\xe7q\x81\xf1\xc0\x9a\x0b\xc6";
-    let lines = ["JSON.SET doc $ 1", "BF.RESERVE seen 0.1 9", "ACL SETUSER a +@json", "ACL SETUSER a (~* +bf.add)"];
-    let client = &mut cluster.nodes[0].connect();
-    let restore = |client: &mut Connection| client.call(&[&b"RESTORE"[..], b"copy", b"0", payload]).unwrap().text();
-    check_contains(client, &lines.map(|line| (line, "feature level 3")));
-    assert!(restore(client).starts_with("ERR"));
-    check_contains(client, &[("EXISTS doc seen copy", "0"), ("ACL SETUSER a +get -module", "OK")]);
-
-    assert_eq!(cluster.nodes[1].stop(), Some(0));
-    start_as(&mut cluster.nodes[1], Build::Current);
-    wait_for_latest_level(&cluster);
-    cluster.wait_ready();
-    check_contains(client, &lines.map(|line| (line, "OK")));
-    assert_eq!(restore(client), "OK");
 }

@@ -1,7 +1,7 @@
 //! Random changes to a JSON document, compared with the same changes to serde_json's tree. The values are sized so that
 //! containers at all depths cross from text to the spread form.
 
-use kvorum::keyspace::Dice;
+use kvorum_keyspace::Dice;
 use serde_json::{Value, json};
 
 use crate::harness::{Cluster, Reply};

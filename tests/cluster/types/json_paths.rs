@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::fmt;
 
-use kvorum::keyspace::Dice;
+use kvorum_keyspace::Dice;
 use serde_json::{Value, json};
 
 use crate::harness::{Cluster, Connection, Reply};

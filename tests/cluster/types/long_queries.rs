@@ -3,7 +3,7 @@
 use std::io::Write;
 use std::time::Duration;
 
-use kvorum::keyspace::Dice;
+use kvorum_keyspace::Dice;
 
 use crate::harness::copies::field;
 use crate::harness::flags::PLAIN;
@@ -102,15 +102,6 @@ fn check_reductions(cluster: &Cluster) {
 #[ignore = "long"]
 fn groups_reduce_their_own_rows_and_series_to_one_exact_result() {
     check_reductions(&Cluster::start(3, &["--groups", "3"]));
-}
-
-#[test]
-#[cfg(debug_assertions)]
-#[ignore = "long"]
-fn the_origin_reduces_while_a_member_runs_release_0_4() {
-    use crate::harness::builds::{Build, start_cluster};
-
-    check_reductions(&start_cluster(&[Build::Release04, Build::Release04, Build::Current]));
 }
 
 #[test]

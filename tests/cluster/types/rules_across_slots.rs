@@ -1,9 +1,8 @@
 //! Compaction rules between keys without a common hash tag. `time_series.rs` compares them with a model.
 
-use crate::harness::builds::{Build, start_as};
 use crate::harness::flags::{PLAIN, SMALL_FILES};
 use crate::harness::membership::{address, group_count, operate};
-use crate::harness::requests::{check_contains, connect, say};
+use crate::harness::requests::{connect, say};
 use crate::harness::{Cluster, LONG_WAIT, eventually};
 
 const RULE: &str = "TS.CREATE a ; TS.CREATE b LABELS kind sum ; TS.CREATERULE a b AGGREGATION sum 10";
@@ -72,23 +71,4 @@ fn ci_such_rules_keep_the_cluster_at_one_group_and_are_named() {
     let set_groups = || first.ask(&["CLUSTER", "KVORUM", "SET-GROUPS", "2"]).text();
     eventually(LONG_WAIT, set_groups, || set_groups() == "OK");
     eventually(LONG_WAIT, events, || group_count(first) == 2);
-}
-
-#[test]
-fn while_a_node_of_release_0_4_is_a_member_writes_do_what_they_do_there() {
-    let mut cluster = Cluster::prepare(2, PLAIN);
-    start_as(&mut cluster.nodes[0], Build::Current);
-    start_as(&mut cluster.nodes[1], Build::Release04);
-    cluster.wait_ready();
-    let client = &mut connect(&cluster.nodes[0]);
-    eventually(LONG_WAIT, || "feature level 4".into(), || say(client, "TS.CREATE {a}sum") == "OK");
-    let replies = say(client, RULE);
-    assert!(replies.contains("feature level 5") || replies.contains("CROSSSLOT"), "{replies}");
-    let steps = [
-        ("TS.CREATERULE a {a}sum AGGREGATION sum 10", "OK"),
-        ("RENAME a c", "OK"),
-        ("TS.INFO {a}sum", "sourceKey (nil)"),
-        ("TS.CREATE d 0", "syntax error"),
-    ];
-    check_contains(client, &steps);
 }

@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 use std::io::Read;
 
-use crate::harness::builds::{Build, start_cluster};
 use crate::harness::flags::PLAIN;
 use crate::harness::host::Stopwatch;
 use crate::harness::length::is_long;
@@ -357,20 +356,6 @@ fn cursors_take_at_most_half_of_the_memory_for_clients() {
     );
     let open = "FT.AGGREGATE i * LOAD 1 @w WITHCURSOR COUNT 1";
     check(&mut client, &[(open, "2 w x"), (open, "ERR the cursors of this node would hold more")]);
-}
-
-#[test]
-#[ignore = "ci"]
-fn ci_no_index_is_created_while_a_member_runs_release_0_3() {
-    let cluster = start_cluster(&[Build::Current, Build::Release03]);
-    check(
-        &mut connect(&cluster.nodes[0]),
-        &[
-            (CREATE, "ERR this command needs feature level 4"),
-            ("FT.SEARCH i * ; FLUSHALL", "Unknown index name ; OK"),
-            ("ACL SETUSER app +@search", "ERR"),
-        ],
-    );
 }
 
 #[test]

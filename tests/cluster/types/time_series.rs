@@ -2,9 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use kvorum::keyspace::Dice;
+use kvorum_keyspace::Dice;
 
-use crate::harness::builds::{Build, start_as};
 use crate::harness::flags::PLAIN;
 use crate::harness::length::is_long;
 use crate::harness::requests::check_contains;
@@ -168,16 +167,6 @@ fn ci_madd_is_split_among_groups_and_answers_in_the_order_of_its_samples() {
         ("TS.CREATERULE a b AGGREGATION sum 1", "CROSSSLOT"),
     ];
     check_contains(client, &steps);
-}
-
-#[test]
-fn series_are_refused_while_a_node_of_release_0_3_is_a_member() {
-    let mut cluster = Cluster::prepare(2, PLAIN);
-    start_as(&mut cluster.nodes[0], Build::Current);
-    start_as(&mut cluster.nodes[1], Build::Release03);
-    cluster.wait_ready();
-    let lines = ["TS.CREATE a", "TS.ADD a 1 1", "TS.MADD a 1 1 b 1 1"];
-    check_contains(&mut cluster.nodes[0].connect(), &lines.map(|line| (line, "feature level 4")));
 }
 
 #[test]

@@ -2,7 +2,6 @@
 
 use std::io::Read;
 
-use crate::harness::builds::{Build, start_cluster};
 use crate::harness::flags::PLAIN;
 use crate::harness::moves::{place, start_move, wait_moved};
 use crate::harness::proxies::start_proxy;
@@ -153,10 +152,4 @@ fn a_result_that_outgrows_its_first_allowance_is_complete() {
     (0..5).for_each(|key| check(client, &[(&format!("TS.CREATE {key} LABELS k v long {long}"), "OK")]));
     let reply = client.call(&["TS.MGET", "WITHLABELS", "FILTER", "k=v"]).unwrap();
     assert_eq!(reply.items().iter().filter(|series| series.text().contains(&long)).count(), 5);
-}
-
-#[test]
-fn no_leader_is_asked_while_a_member_runs_release_0_3() {
-    let cluster = start_cluster(&[Build::Current, Build::Release03]);
-    check(&mut connect(&cluster.nodes[0]), &[("TS.QUERYINDEX k=v", "ERR this command needs feature level 4")]);
 }

@@ -1,8 +1,9 @@
-//! Rolling upgrades from earlier releases, and the data that those stored.
+//! Rolling upgrades from the last release, and the data that earlier releases stored.
 
-mod level_3_writes;
+mod earlier_binaries;
 mod level_8_writes;
 mod pairs;
+mod rising;
 mod stored_by_0_5;
 mod stored_by_0_6;
 mod stored_by_0_7;

@@ -8,23 +8,8 @@ use crate::harness::{Cluster, Node};
 
 #[test]
 #[ignore = "long"]
-fn a_pair_of_release_0_5_upgrades_standby_first_without_a_copy() {
-    check_pair_upgrade(Build::Release05);
-}
-
-#[test]
-#[ignore = "long"]
-fn a_pair_of_release_0_6_upgrades_standby_first_without_a_copy() {
-    check_pair_upgrade(Build::Release06);
-}
-
-#[test]
-#[ignore = "long"]
 fn a_pair_of_release_0_7_upgrades_standby_first_without_a_copy() {
-    check_pair_upgrade(Build::Release07);
-}
-
-fn check_pair_upgrade(old: Build) {
+    let old = Build::Release07;
     let source = start_release(old, &["--groups", "2"]);
     append(&source, "copied");
     let standby = start_release(old, &["--standby-of", &url_of(source.nodes.iter().map(Node::address))]);

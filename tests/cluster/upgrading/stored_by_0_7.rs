@@ -2,7 +2,7 @@
 //! `tests/fixtures/release-0.7/make.py` says what they hold.
 
 use super::stored_data::{check_recorded_fixture_with, check_rules_and_indexes};
-use crate::harness::builds::{level_at, wait_for_latest_level};
+use crate::harness::builds::wait_for_latest_level;
 use crate::harness::fixtures::{check_answers, unpack_archive};
 use crate::harness::flags::PLAIN;
 use crate::harness::membership::status;
@@ -40,17 +40,6 @@ fn of_the_unequal_tails_of_release_0_7_the_overruled_one_is_dropped() {
     let mut client = cluster.client();
     read(&cluster, &mut client, &["SELECT", "1"]);
     assert_eq!(read(&cluster, &mut client, &["MGET", "committed", "overruled"]).text(), "yes (nil)");
-}
-
-#[test]
-#[ignore = "long"]
-fn directories_that_release_0_7_wrote_at_level_6_open_without_their_third_node() {
-    let (mut cluster, listings) = unpack_archive("release-0.7/level-6.tar.xz", 3, PLAIN);
-    cluster.nodes.truncate(2);
-    cluster.nodes.iter_mut().for_each(Node::start);
-    cluster.wait_ready();
-    check_answers(&cluster, &listings["answers.resp"]);
-    assert_eq!(level_at(&cluster.nodes[0]), 6, "the level waits for the missing node");
 }
 
 fn open(cluster: &mut Cluster) {

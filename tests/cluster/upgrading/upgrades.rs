@@ -1,12 +1,12 @@
-//! Upgrades from earlier releases, feature levels, and builds whose key hashes differ. `harness/builds.rs` says which
-//! binaries run.
+//! Rolling upgrades from the last release, feature levels, and builds whose key hashes differ. `harness/builds.rs`
+//! says which binaries run.
 
 use std::fs;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use kvorum::raft::known_level;
+use kvorum_raft::known_level;
 
 use crate::harness::builds::{Build, level_at, start_as, start_cluster, wait_all_ready, wait_for_latest_level};
 use crate::harness::fixtures::{check_keys, unpack};
@@ -22,15 +22,6 @@ use crate::harness::{
     Cluster, ClusterClient, Connection, LIMIT, Node, Reply, encode, eventually, eventually_with_backoff,
 };
 
-const RELEASES: [Build; 7] = [
-    Build::Release01,
-    Build::Release02,
-    Build::Release03,
-    Build::Release04,
-    Build::Release05,
-    Build::Release06,
-    Build::Release07,
-];
 /// The stages of a rolling upgrade at which the cluster is exercised.
 const ROUNDS: [&str; 3] = ["one-upgraded", "two-upgraded", "all-upgraded"];
 
@@ -100,58 +91,18 @@ fn check_rounds(cluster: &Cluster, rounds: &[&str]) {
 
 #[test]
 #[ignore = "long"]
-fn nodes_of_release_0_1_are_upgraded_under_load_and_can_go_back_until_the_last_one_is() {
-    check_rolling_upgrade(Build::Release01, "all-upgraded");
-}
-
-#[test]
-#[ignore = "long"]
-fn nodes_of_release_0_2_are_upgraded_under_load_and_can_go_back_until_the_last_one_is() {
-    check_rolling_upgrade(Build::Release02, "two-upgraded");
-}
-
-#[test]
-#[ignore = "long"]
-fn nodes_of_release_0_3_are_upgraded_under_load_and_can_go_back_until_the_last_one_is() {
-    check_rolling_upgrade(Build::Release03, "one-upgraded");
-}
-
-#[test]
-#[ignore = "long"]
-fn nodes_of_release_0_4_are_upgraded_under_load_and_can_go_back_until_the_last_one_is() {
-    check_rolling_upgrade(Build::Release04, "two-upgraded");
-}
-
-#[test]
-#[ignore = "long"]
-fn nodes_of_release_0_5_are_upgraded_under_load_and_can_go_back_until_the_last_one_is() {
-    check_rolling_upgrade(Build::Release05, "one-upgraded");
-}
-
-#[test]
-#[ignore = "long"]
-fn nodes_of_release_0_6_are_upgraded_under_load_and_can_go_back_until_the_last_one_is() {
-    check_rolling_upgrade(Build::Release06, "two-upgraded");
-}
-
-#[test]
-#[ignore = "long"]
 fn nodes_of_release_0_7_are_upgraded_under_load_and_can_go_back_until_the_last_one_is() {
-    check_rolling_upgrade(Build::Release07, "two-upgraded");
-}
-
-/// The short form exercises the cluster only in `short_round`, and the releases cover all rounds between them.
-fn check_rolling_upgrade(old: Build, short_round: &str) {
+    let old = Build::Release07;
     let mut cluster = start_cluster(&[old; 3]);
     let stop = Arc::new(AtomicBool::new(false));
     let clients = write_at_ease(&stop, &cluster.ports(), Duration::from_millis(ByLength { short: 50, long: 2 }.get()));
-    let rounds = ByLength { short: vec![short_round], long: ROUNDS.to_vec() }.get();
+    let rounds = ByLength { short: vec!["two-upgraded"], long: ROUNDS.to_vec() }.get();
     let exercise_if_chosen = |cluster: &mut Cluster, odd, round| {
         if rounds.contains(&round) {
             exercise(cluster, odd, round);
         }
     };
-    let typed_load = (old != Build::Release01).then(|| TypedLoad::start(&stop, &cluster.ports()));
+    let typed_load = TypedLoad::start(&stop, &cluster.ports());
     restart_as(&mut cluster, 0, Build::OtherHash);
     exercise_if_chosen(&mut cluster, 0, "one-upgraded");
     restart_as(&mut cluster, 1, Build::Current);
@@ -177,9 +128,7 @@ fn check_rolling_upgrade(old: Build, short_round: &str) {
     stop.store(true, Ordering::Relaxed);
     let written: Vec<Written> = clients.into_iter().map(|client| client.join().expect("no client fails")).collect();
     check_nothing_lost(&cluster, &written);
-    if let Some(load) = typed_load {
-        load.check(&cluster);
-    }
+    typed_load.check(&cluster);
     check_rounds(&cluster, &rounds);
     let sum = |count: fn(&Written) -> u64| written.iter().map(count).sum::<u64>();
     let writes = sum(|written| written.keys.values().map(|(last, _)| *last).max().unwrap_or(0));
@@ -190,41 +139,8 @@ fn check_rolling_upgrade(old: Build, short_round: &str) {
 
 #[test]
 #[ignore = "long"]
-fn nodes_of_release_0_2_and_upgraded_ones_forward_requests_to_each_other() {
-    check_forwarding_during_an_upgrade(Build::Release02);
-}
-
-#[test]
-#[ignore = "long"]
-fn nodes_of_release_0_3_and_upgraded_ones_forward_requests_to_each_other() {
-    check_forwarding_during_an_upgrade(Build::Release03);
-}
-
-#[test]
-#[ignore = "long"]
-fn nodes_of_release_0_4_and_upgraded_ones_forward_requests_to_each_other() {
-    check_forwarding_during_an_upgrade(Build::Release04);
-}
-
-#[test]
-#[ignore = "long"]
-fn nodes_of_release_0_5_and_upgraded_ones_forward_requests_to_each_other() {
-    check_forwarding_during_an_upgrade(Build::Release05);
-}
-
-#[test]
-#[ignore = "long"]
-fn nodes_of_release_0_6_and_upgraded_ones_forward_requests_to_each_other() {
-    check_forwarding_during_an_upgrade(Build::Release06);
-}
-
-#[test]
-#[ignore = "long"]
 fn nodes_of_release_0_7_and_upgraded_ones_forward_requests_to_each_other() {
-    check_forwarding_during_an_upgrade(Build::Release07);
-}
-
-fn check_forwarding_during_an_upgrade(old: Build) {
+    let old = Build::Release07;
     let mut cluster = Cluster::prepare(3, &["--cluster-enabled", "no", "--groups", "3"]);
     cluster.nodes.iter_mut().for_each(|node| start_as(node, old));
     wait_all_ready(&cluster);
@@ -278,37 +194,6 @@ fn check_mixed_pipeline(port: u16, key: &str) {
 }
 
 #[test]
-#[ignore = "ci"]
-fn ci_a_write_of_level_2_is_refused_alone_until_the_last_node_is_upgraded() {
-    let mut cluster = start_cluster(&[Build::Current, Build::Release01]);
-    let mut keys = (0..).map(|number| format!("key:{number}"));
-    let key = keys.find(|key| cluster.nodes[0].ask(&["GET", key]) == Reply::Null).unwrap();
-    let refusal = "ERR this command needs feature level 2, but the cluster is at level 1: upgrade every node, and the \
-                   level rises by itself";
-    let pipeline: [(&[&str], &str); 8] = [
-        (&["GET", &key], "(nil)"),
-        (&["SET", &key, "a"], "OK"),
-        (&["SETBIT", &key, "6", "1"], refusal),
-        (&["APPEND", &key, "b"], "2"),
-        (&["SET", &key, "other", "IFEQ", "ab"], refusal),
-        (&["DELIFEQ", &key, "ab"], refusal),
-        (&["GETBIT", &key, "7"], "1"),
-        (&["GET", &key], "ab"),
-    ];
-    let mut connection = cluster.nodes[0].connect();
-    connection.send_raw(&pipeline.iter().flat_map(|(words, _)| encode(words)).collect::<Vec<_>>()).unwrap();
-    for (words, expected) in pipeline {
-        assert_eq!(connection.receive().unwrap().text(), expected, "{words:?}");
-    }
-
-    // The old node has not stopped at any entry: this write needs it for a quorum.
-    assert_eq!(cluster.client().call(&["APPEND", &key, "c"]).unwrap().text(), "3");
-    restart_as(&mut cluster, 1, Build::Current);
-    assert_eq!(cluster.client().call(&["SETBIT", &key, "6", "1"]).unwrap().text(), "0");
-    assert_eq!(cluster.client().call(&["GET", &key]).unwrap().text(), "cbc");
-}
-
-#[test]
 #[ignore = "long"]
 fn the_first_write_of_level_2_after_a_start_is_never_refused() {
     let (upgraded, _) = unpack("single.tar.xz", 1);
@@ -331,28 +216,7 @@ fn the_first_write_of_level_2_after_a_start_is_never_refused() {
 #[test]
 #[ignore = "ci"]
 fn ci_the_level_waits_for_a_proxy_of_the_earlier_release() {
-    check_level_waits_for_a_proxy(Build::Release07);
-}
-
-#[test]
-#[ignore = "long"]
-fn the_level_waits_for_a_proxy_of_release_0_6() {
-    check_level_waits_for_a_proxy(Build::Release06);
-}
-
-#[test]
-#[ignore = "long"]
-fn the_level_waits_for_a_proxy_of_release_0_5() {
-    check_level_waits_for_a_proxy(Build::Release05);
-}
-
-#[test]
-#[ignore = "ci"]
-fn ci_the_level_waits_for_a_proxy_of_release_0_4() {
-    check_level_waits_for_a_proxy(Build::Release04);
-}
-
-fn check_level_waits_for_a_proxy(old: Build) {
+    let old = Build::Release07;
     let mut cluster = Cluster::prepare(1, &["--cluster-enabled", "no"]);
     start_as(&mut cluster.nodes[0], old);
     cluster.wait_ready();
@@ -376,7 +240,8 @@ fn a_new_cluster_starts_at_the_latest_level_and_refuses_earlier_releases() {
     assert_eq!(cluster.nodes.iter().map(level_at).collect::<Vec<_>>(), [Build::Current.level(); 3]);
     let joiner = cluster.add(&["--join", &address(&cluster.nodes[0])]);
     assert_eq!(cluster.nodes[2].stop(), Some(0));
-    for (node, old) in [joiner, 2].into_iter().flat_map(|node| RELEASES.map(|old| (node, old))) {
+    let old = Build::Release07;
+    for node in [joiner, 2] {
         let node = &mut cluster.nodes[node];
         start_as(node, old);
         assert_eq!(node.wait(LIMIT), Some(1));
@@ -393,9 +258,9 @@ fn a_new_cluster_starts_at_the_latest_level_and_refuses_earlier_releases() {
 #[test]
 #[ignore = "long"]
 fn a_cluster_founded_with_a_node_of_an_earlier_release_starts_at_its_level() {
-    let releases = ByLength { short: &[Build::Release01, Build::Release07][..], long: &RELEASES[..] }.get();
+    let old = Build::Release07;
     // The first node writes the founding plan.
-    for (old, place) in releases.iter().flat_map(|&old| [(old, 0), (old, 1)]) {
+    for place in [0, 1] {
         let mut builds = [Build::OtherHash; 2];
         builds[place] = old;
         let mut cluster = start_cluster(&builds);

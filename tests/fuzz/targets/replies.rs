@@ -2,7 +2,7 @@
 
 #![no_main]
 
-use kvorum::protocol::decode_frame;
+use kvorum_protocol::decode_frame;
 use libfuzzer_sys::fuzz_target;
 
 fuzz_target!(|bytes: &[u8]| {

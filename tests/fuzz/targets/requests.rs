@@ -4,7 +4,7 @@
 
 #![no_main]
 
-use kvorum::protocol::{ProtocolError, ReadLimits, RequestReader, Requests};
+use kvorum_protocol::{ProtocolError, ReadLimits, RequestReader, Requests};
 use libfuzzer_sys::fuzz_target;
 use redis_protocol::resp2::decode::decode;
 use redis_protocol::resp2::types::OwnedFrame;

@@ -8,7 +8,7 @@ mod sized;
 
 use std::collections::BTreeSet;
 
-use kvorum::command::{Row, table};
+use kvorum_command::{Row, table};
 
 pub use self::further::LIBRARY;
 pub use self::sized::CUT;

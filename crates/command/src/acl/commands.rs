@@ -1,8 +1,8 @@
 //! The rules that allow and deny commands, such as `+@read -keys +config|get`. The last rule that matches decides.
 
 use kvorum_protocol::Args;
-use kvorum_runtime::feature::Feature;
-use kvorum_topology::{FIRST_LEVEL, LATEST_LEVEL, UserEdits};
+use kvorum_runtime::feature::FLOOR_LEVEL;
+use kvorum_topology::{LATEST_LEVEL, UserEdits};
 
 use super::error::{Mistake, RuleError};
 use crate::{Category, ClusterCommand, NodeCommand, Row, Run, table};
@@ -115,10 +115,9 @@ pub fn is_command(name: &[u8]) -> bool {
     table::lookup_full(name).is_some() || REDIS_COMMANDS.split(' ').any(|known| known.as_bytes() == name)
 }
 
-/// § A release cannot read a user with a later command, category or kind of rule, so these need their feature level.
+/// § A release cannot read a user with a later command, so that needs its feature level.
 pub fn check_level(edits: UserEdits, level: u16) -> Result<UserEdits, RuleError> {
-    // Below `Feature::Users` no user is replicated, and the caller says so.
-    let is_new = |word: &&[u8]| level_of_rule(word) > level.max(Feature::Users.level());
+    let is_new = |word: &&[u8]| level_of_rule(word) > level;
     let rules = edits.values().flatten().flat_map(|rules| &rules.0).take_while(|_| level < LATEST_LEVEL);
     match rules.flat_map(|rule| rule.split(|byte| matches!(byte, b' ' | b')'))).find(is_new) {
         Some(word) => Err(RuleError::Level(String::from_utf8_lossy(word).into_owned())),
@@ -126,24 +125,13 @@ pub fn check_level(edits: UserEdits, level: u16) -> Result<UserEdits, RuleError>
     }
 }
 
-/// The feature level of the first release that can read this word of a rule.
+/// The feature level that this word of a rule needs.
 pub(super) fn level_of_rule(word: &[u8]) -> u16 {
-    match word {
-        b"resetdbs" | [b'd', b'b', b'=', ..] => crate::DenialReason::Database.level(),
-        [b'+' | b'-', b'@', name @ ..] => match category_named(name) {
-            Some(Category::Json | Category::Bloom) => Feature::JsonAndBloom.level(),
-            Some(Category::Search) => Feature::Search.level(),
-            Some(Category::Cuckoo | Category::CountMin | Category::TopK | Category::TDigest | Category::TimeSeries) => {
-                Feature::SketchesAndSeries.level()
-            }
-            _ => FIRST_LEVEL,
-        },
-        [b'+' | b'-', name @ ..] => table::rows_and_subcommands()
-            .filter(|row| includes(row.name.as_bytes(), name))
-            .filter(|row| !REDIS_COMMANDS.split(' ').any(|known| known == row.name))
-            .fold(FIRST_LEVEL, |level, row| level.max(row.docs.level())),
-        _ => FIRST_LEVEL,
-    }
+    let [b'+' | b'-', name @ ..] = word else { return FLOOR_LEVEL };
+    table::rows_and_subcommands()
+        .filter(|row| includes(row.name.as_bytes(), name))
+        .filter(|row| !REDIS_COMMANDS.split(' ').any(|known| known == row.name))
+        .fold(FLOOR_LEVEL, |level, row| level.max(row.docs.level()))
 }
 
 /// Checks the form `command|argument`, which is for commands without subcommands.

@@ -75,7 +75,7 @@ impl DatabaseRule {
         Ok(Self::Only { numbers, allowed })
     }
 
-    /// § `alldbs` is never printed or stored, because release 0.4 and Redis cannot read it.
+    /// § `alldbs` is never printed or stored, because Redis cannot read it.
     pub(super) fn text(&self) -> Option<Vec<u8>> {
         let Self::Only { numbers, .. } = self else { return None };
         let list = numbers.iter().map(i32::to_string).collect::<Vec<_>>().join(",");
@@ -120,21 +120,16 @@ pub fn database_selected_by(row: &Row, args: &Args<'_>) -> Option<u8> {
 #[cfg(test)]
 mod tests {
     use kvorum_config::PubsubDefault::Resetchannels;
-    use kvorum_topology::UserEdits;
 
-    use crate::acl::{User, check_level};
+    use crate::acl::User;
 
     #[test]
-    fn only_a_rule_that_restricts_databases_needs_level_5() {
+    fn rules_on_databases_survive_being_stored() {
         let restricting = ["db=1", "DB=0,99", "resetdbs", "(db=1)", "(resetdbs)"];
         for rule in restricting.into_iter().chain(["alldbs", "(db=1 alldbs)", "~db=1"]) {
             let user = User::new(Resetchannels).with(&[rule], Resetchannels).unwrap();
             assert_eq!(User::from_rules(&user.rules()).as_ref(), Ok(&user));
             assert!(!String::from_utf8_lossy(&user.rules().0.concat()).contains("alldbs"), "{rule}");
-            let mut edits = UserEdits::new();
-            edits.insert(b"app".to_vec(), Some(user.rules()));
-            assert_eq!(check_level(edits.clone(), 4).is_err(), restricting.contains(&rule), "{rule}");
-            assert!(check_level(edits, 5).is_ok(), "{rule}");
         }
     }
 }

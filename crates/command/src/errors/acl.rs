@@ -2,7 +2,6 @@
 
 use std::fmt;
 
-use kvorum_runtime::feature::Feature;
 use serde::{Deserialize, Serialize};
 
 use crate::errors::general::WireError;
@@ -90,14 +89,6 @@ impl fmt::Display for Denial {
 }
 
 impl DenialReason {
-    /// The feature level from which a rule can give this reason.
-    pub(crate) const fn level(self) -> u16 {
-        match self {
-            Self::Auth | Self::Command | Self::Key | Self::Channel => Feature::Users.level(),
-            Self::Database => Feature::DatabaseRules.level(),
-        }
-    }
-
     /// As ACL LOG prints it.
     pub fn text(self) -> &'static str {
         match self {

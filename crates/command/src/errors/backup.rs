@@ -25,8 +25,6 @@ pub enum BackupError {
     Stopping,
     #[error("NOPERM a backup with users and settings needs the permissions for ACL LIST and CONFIG GET")]
     SettingsDenied,
-    #[error("ERR recording a backup needs feature level {0}, which the cluster reaches when all nodes are upgraded")]
-    RecordLevel(u16),
     #[error("ERR the meta group did not confirm the time of the backup ({0})")]
     RecordUnknown(String),
     #[error("ERR this node is short of disk space, and takes by itself the snapshots that fit")]

@@ -24,9 +24,6 @@ pub enum WireError {
     // Form of a request.
     #[error("ERR unknown command '{name}', with args beginning with: {args}")]
     UnknownCommand { name: String, args: String },
-    /// No longer sent; it is a public item of release 0.1.
-    #[error("ERR not run: it follows MULTI, which is not known here")]
-    MultiRefused,
     #[error("ERR unknown subcommand '{name}'. Try {container} HELP.")]
     UnknownSubcommand { name: String, container: String },
     #[error("ERR unknown subcommand or wrong number of arguments for '{name}'. Try {container} HELP.")]
@@ -350,9 +347,6 @@ pub enum WireError {
          the level rises by itself"
     )]
     FeatureLevel { needed: u16, current: u16 },
-    /// Release 0.1's reply to `CLIENT TRACKING ON`. No node sends it any more; it stays for programs that name it.
-    #[error("ERR CLIENT TRACKING ON is not supported: no client is told of keys that change")]
-    TrackingNotSupported,
     #[error("TRYAGAIN Multiple keys request during rehashing of slot")]
     TryAgain,
     #[error("LOADING Redis is loading the dataset in memory")]

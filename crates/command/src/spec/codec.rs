@@ -22,7 +22,7 @@ pub use kvorum_protocol::STRING_BYTES_MAX;
 use kvorum_protocol::slot::{KEY_SLOT_COUNT, KeySlot};
 use kvorum_protocol::{ArgRange, Args, Reply};
 use kvorum_runtime::clock::{Moment, Timestamp};
-use kvorum_runtime::feature::Feature;
+use kvorum_runtime::feature::FLOOR_LEVEL;
 use smallvec::SmallVec;
 
 use crate::errors::WireError;
@@ -107,15 +107,17 @@ impl OpCode {
     /// the codes of a released level never change, gaps included. The table refuses a code that has no level here.
     pub fn level(self) -> u16 {
         match self.0 {
-            0..=30 => 1,
-            31..=38 | 40..=50 | 100..=113 | 140..=157 | 170..=176 | 190..=205 => 2,
-            230..=242 | 260..=262 | 270..=273 | 280 | 285 => 2,
-            300..=315 | 340..=344 | 350..=357 | 400 => 3,
-            520..=527 | 530..=533 | 540..=542 | 550..=553 | 560..=568 | 580..=582 | 590 => 4,
-            899 => 5,
+            0..=38 | 40..=50 | 100..=113 | 140..=157 | 170..=176 | 190..=205 | 230..=242 | 260..=262 => FLOOR_LEVEL,
+            270..=273 | 280 | 285 | 300..=315 | 340..=344 | 350..=357 | 400 | 520..=527 | 530..=533 => FLOOR_LEVEL,
+            540..=542 | 550..=553 | 560..=568 | 580..=582 | 590 | 899 => FLOOR_LEVEL,
             900..=999 => 8,
             _ => u16::MAX,
         }
+    }
+
+    /// Ops 1 to 30, which have encodings of their own and draw no random numbers.
+    pub fn is_basic(self) -> bool {
+        self.0 <= 30
     }
 
     /// Ops that the group carries out itself, over all its buckets.
@@ -254,13 +256,11 @@ pub struct OpWriter<'a> {
     recoded: Option<OpCode>,
     database: u8,
     is_joint: bool,
-    /// The level that the op's arguments need.
-    required_level: u16,
 }
 
 impl<'a> OpWriter<'a> {
     pub fn new(buffer: &'a mut BytesMut) -> Self {
-        Self { buffer, recoded: None, database: 0, is_joint: false, required_level: 1 }
+        Self { buffer, recoded: None, database: 0, is_joint: false }
     }
 
     pub fn database(&self) -> u8 {
@@ -281,17 +281,7 @@ impl<'a> OpWriter<'a> {
 
     /// The lowest feature level at which the op may be logged. `code` is its command's.
     pub fn level(&self, code: OpCode) -> u16 {
-        let of_code = self.recoded.unwrap_or(code).level();
-        if self.database == 0 && !self.is_joint {
-            return of_code;
-        }
-        of_code.max(Feature::ExtendedOpHeaders.level()).max(self.required_level)
-    }
-
-    /// Keeps a joint op out of the log until the cluster has the feature.
-    pub fn require(&mut self, feature: Feature) {
-        assert!(self.is_joint, "only the level of a joint op depends on its arguments");
-        self.required_level = self.required_level.max(feature.level());
+        self.recoded.unwrap_or(code).level()
     }
 
     /// Logs the op under another code than its command's. This is for an option that the command's own op cannot

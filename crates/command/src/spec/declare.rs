@@ -30,8 +30,8 @@
 //! | `reach(check)` | options can make it read keys that are not named; see `Row::check_reach` |
 //! | `raw_read(function)`, `planned(CODE, plan, apply)` | a hand-made path: GET, and ops 1 to 30 |
 //! | `joint(code, function)` | beside `planned`: a `write` function for keys of several key slots |
-//! | `split(Merge, level)` | from that feature level on, a request is split into one part for each group (`split.rs`) |
-//! | `split_by_key_slot(level)` | the same with one part for each key slot, for a write that is not `divisible` |
+//! | `split(Merge)` | a request is split into one part for each group (`split.rs`) |
+//! | `split_by_key_slot()` | the same with one part for each key slot, for a write that is not `divisible` |
 //! | `split_if(function)` | beside `split`: whether a request's options leave its keys independent |
 //! | `divisible()` | beside `split`: a standby may divide the logged op by key; see `Row::is_divisible` |
 //! | `node(NodeCommand)` | the server layer answers it; `work.rs` says how its work is bounded |
@@ -177,11 +177,11 @@ macro_rules! clause {
     ($line:ident $name:literal joint($code:literal, $function:path)) => {
         $line.joint(spec::OpCode($code), $function)
     };
-    ($line:ident $name:literal split($merge:ident, $level:literal)) => {
-        $line.split(spec::Parts::PerGroup(spec::Merge::$merge), $level)
+    ($line:ident $name:literal split($merge:ident)) => {
+        $line.split(spec::Parts::PerGroup(spec::Merge::$merge))
     };
-    ($line:ident $name:literal split_by_key_slot($level:literal)) => {
-        $line.split(spec::Parts::PerKeySlot, $level)
+    ($line:ident $name:literal split_by_key_slot()) => {
+        $line.split(spec::Parts::PerKeySlot)
     };
     ($line:ident $name:literal split_if($function:path)) => {
         $line.split_if($function)
@@ -330,8 +330,8 @@ impl Declaration {
         Self { run_applier: Some(applier), ..self }
     }
 
-    pub(crate) fn split(self, parts: Parts, level: u16) -> Self {
-        let split = Split::new(&self.key_specs, parts, level).expect("split follows a clause with one run of keys");
+    pub(crate) fn split(self, parts: Parts) -> Self {
+        let split = Split::new(&self.key_specs, parts).expect("split follows a clause with one run of keys");
         Self { split: Some(split), ..self }
     }
 

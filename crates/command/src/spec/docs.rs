@@ -12,6 +12,7 @@
 //! A fourth field, if there is one, is a note on the command's first key specification.
 
 use crate::spec::syntax::{self, Argument};
+use kvorum_runtime::feature::FLOOR_LEVEL;
 
 /// The documentation of one command.
 #[derive(Debug, Clone, Copy)]
@@ -31,18 +32,9 @@ pub struct Docs {
 }
 
 impl Docs {
-    /// The feature level of the release that added the command. A node of an earlier release does not know its name.
+    /// The feature level that the command needs. A node of the last release does not know the name of a newer one.
     pub fn level(&self) -> u16 {
-        match self.since {
-            "0.1.0" => 1,
-            "0.2.0" => 2,
-            "0.3.0" => 3,
-            "0.4.0" => 4,
-            "0.5.0" => 5,
-            "0.6.0" => 6,
-            "0.7.0" => 7,
-            _ => kvorum_topology::LATEST_LEVEL,
-        }
+        if self.since == "0.8.0" { kvorum_topology::LATEST_LEVEL } else { FLOOR_LEVEL }
     }
 }
 
@@ -197,8 +189,7 @@ mod tests {
     /// § A command under the heading of a release that lacks it would be sent to nodes that do not know it.
     #[test]
     fn no_command_is_added_to_a_release_that_is_out() {
-        let count_at = |level| crate::table::rows_and_subcommands().filter(|row| row.docs.level() == level).count();
-        let counts = [1, 2, 3, 4, 5, 6].map(count_at);
-        assert_eq!(counts, [157, 221, 60, 94, 1, 0], "list a new command under the coming release in docs.txt");
+        let released = crate::table::rows_and_subcommands().filter(|row| row.docs.level() == super::FLOOR_LEVEL);
+        assert_eq!(released.count(), 533, "list a new command under the coming release in docs.txt");
     }
 }

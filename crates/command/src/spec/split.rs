@@ -22,8 +22,6 @@ const OPTIONS_BYTES_MAX: usize = 256;
 #[derive(Debug, Clone, Copy)]
 pub struct Split {
     pub parts: Parts,
-    /// The lowest feature level at which every node knows the rule.
-    pub level: u16,
     /// The number of words that belong to each key, the key included.
     pub(crate) words_per_key: usize,
     pub(crate) layout: Layout,
@@ -64,7 +62,7 @@ pub(crate) type OptionsFn = fn(&mut dyn Iterator<Item = &[u8]>) -> bool;
 
 impl Split {
     /// `None` unless the command's keys are one run that begins with its first argument.
-    pub(crate) fn new(key_specs: &[KeySpec], parts: Parts, level: u16) -> Option<Self> {
+    pub(crate) fn new(key_specs: &[KeySpec], parts: Parts) -> Option<Self> {
         let [KeySpec { begin: KeyBegin::Index(1), find, .. }] = key_specs else { return None };
         let (layout, step) = match *find {
             KeyFind::Range { last: last @ ..0, step, limit: 0 } => {
@@ -73,7 +71,7 @@ impl Split {
             KeyFind::Range { .. } => return None,
             KeyFind::Counted { step } => (Layout::Counted, step),
         };
-        Some(Self { parts, level, words_per_key: usize::try_from(step).ok()?, layout, are_independent: None })
+        Some(Self { parts, words_per_key: usize::try_from(step).ok()?, layout, are_independent: None })
     }
 
     /// Whether the options of this request let it be split.

@@ -16,7 +16,7 @@ use kvorum_keyspace::{
 use kvorum_protocol::Reply;
 use kvorum_runtime::clock::{ClockOffset, Moment, Timestamp};
 use kvorum_runtime::collections::CollectTree;
-use kvorum_runtime::feature::Feature;
+use kvorum_runtime::feature::Formerly;
 
 use crate::errors::WireError;
 use crate::spec::codec::STRING_BYTES_MAX;
@@ -134,14 +134,19 @@ impl<'a, 'lock> DbMut<'a, 'lock> {
         if needed <= self.level { Ok(()) } else { Err(WireError::FeatureLevel { needed, current: self.level }) }
     }
 
-    /// The feature level that the op's entry was logged with.
-    pub(crate) fn level(&self) -> u16 {
-        self.level
+    /// Whether the op's entry was logged with this earlier meaning.
+    pub(crate) fn formerly(&self, meaning: Formerly) -> bool {
+        meaning.holds_at(self.level)
+    }
+
+    /// Fails as [`Self::require_level`] does, if the op's entry was logged with this earlier meaning.
+    pub(crate) fn refuse_formerly(&self, meaning: Formerly) -> Result<(), WireError> {
+        self.require_level(meaning.end_level())
     }
 
     /// Whether compaction rules may span key slots. The op then has the buckets that its keys are linked to.
     pub(crate) fn links_across_slots(&self) -> bool {
-        self.level >= Feature::RulesAcrossSlots.level() && self.buckets.keyspace().links_across_slots()
+        !self.formerly(Formerly::NoRulesAcrossSlots) && self.buckets.keyspace().links_across_slots()
     }
 
     /// The key's entry, of any type, marked as used.

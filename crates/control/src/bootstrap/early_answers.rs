@@ -6,6 +6,7 @@
 
 use std::sync::Arc;
 
+use futures_util::future::BoxFuture;
 use kvorum_command::WireError;
 use kvorum_protocol::{Args, Reply};
 use kvorum_raft::known_level;
@@ -13,9 +14,8 @@ use kvorum_topology::{ClusterKey, Probe};
 use parking_lot::Mutex;
 use tokio::net::lookup_host;
 
-use crate::bootstrap::calls::{Answer, Callee, Origin, Proof};
+use crate::bootstrap::calls::{Answer, Call, Callee, Origin, Proof};
 use crate::bootstrap::settings::FormationConfig;
-use crate::bootstrap::waiting_member::WaitingMember;
 
 const NOT_LISTED: &str = "DENIED in protected mode, a node answers only the hosts in --initial-cluster: give all nodes \
                           the same --requirepass, or --protected-mode no";
@@ -27,7 +27,13 @@ pub struct EarlyAnswers {
     /// The error that every other request gets.
     pub others: Box<dyn Fn() -> String + Send + Sync>,
     /// Set if the node is a member already.
-    pub(super) member: Option<Arc<WaitingMember>>,
+    pub(super) member: Option<Arc<dyn EarlyMember>>,
+}
+
+/// A member that does not serve yet, but answers some calls of the other members.
+pub(crate) trait EarlyMember: Send + Sync {
+    /// `None` unless the call is answered here.
+    fn answer<'a>(&'a self, call: &'a Call) -> BoxFuture<'a, Option<Result<Vec<u8>, String>>>;
 }
 
 /// The state of one connection.
@@ -70,8 +76,8 @@ impl EarlyAnswers {
                 let Some(call) = visitor.callee.receive(args, origin, key, password, reply) else { return };
                 let answer = if call.words == [b"PROBE"] {
                     self.answer_probe(origin, call.proof).await
-                } else if let Some(member) = self.member.as_ref().filter(|_| call.proof == Proof::Key)
-                    && let Some(body) = member.answer(&call.words).await
+                } else if let Some(member) = &self.member
+                    && let Some(body) = member.answer(&call).await
                 {
                     body.into()
                 } else {
@@ -93,19 +99,11 @@ impl EarlyAnswers {
             }
             _ if visitor.awaits_login && !self.is_authenticated(visitor) => reply.error(&(self.others)()),
             _ if !self.is_authenticated(visitor) => WireError::NoAuth.reply(reply),
-            // Release 0.1 probes in clear, and has no TLS.
-            [b"CLUSTER", b"KVORUM", b"PROBE"] if !self.config.tls.is_on() => {
-                match self.answer_probe(origin, Proof::None).await.body {
-                    Ok(bytes) => reply.bulk(&bytes),
-                    Err(text) => reply.error(&text),
-                }
-            }
             _ => reply.error(&(self.others)()),
         }
     }
 
-    /// Encodes the probe's answer, followed by this node's highest feature level and its zone. Older releases ignore
-    /// the trailing fields that they do not know.
+    /// Encodes the probe's answer, followed by this node's highest feature level and its zone.
     async fn answer_probe(&self, origin: Origin, proof: Proof) -> Answer {
         if proof == Proof::None && self.config.is_protected && !origin.is_same_host() && !self.is_listed(origin).await {
             return Err(NOT_LISTED.to_owned()).into();

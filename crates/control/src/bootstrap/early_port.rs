@@ -12,6 +12,8 @@ use kvorum_config::TCP_BACKLOG;
 use kvorum_config::tls::Stream;
 use kvorum_protocol::{Protocol, ReadLimits, Reply, RequestReader, Requests};
 use kvorum_runtime::task::Spawn;
+use kvorum_topology::{ClusterId, KeyState, Probe};
+use parking_lot::Mutex;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
@@ -19,7 +21,8 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout_at};
 
 use crate::bootstrap::calls::Origin;
-use crate::bootstrap::early_answers::{EarlyAnswers, Visitor};
+use crate::bootstrap::early_answers::{EarlyAnswers, EarlyMember, Visitor};
+use crate::bootstrap::settings::FormationConfig;
 
 const CONNECTIONS_MAX: usize = 256;
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
@@ -60,6 +63,19 @@ impl EarlyPort {
             tasks.start(accept(listener, answers.clone(), running.subscribe()));
         }
         Ok(Self { running, tasks })
+    }
+
+    /// Opens the port of a member of `cluster`. Clients get the error that `refusal` returns.
+    pub(crate) fn open_for(
+        member: Arc<dyn EarlyMember>,
+        (cluster, key): (ClusterId, KeyState),
+        config: &FormationConfig,
+        addresses: &[SocketAddr],
+        refusal: impl Fn() -> String + Send + Sync + 'static,
+    ) -> io::Result<Self> {
+        let probe = Mutex::new((Probe::Member { cluster }, key.key()));
+        let answers = EarlyAnswers { config: config.clone(), probe, others: Box::new(refusal), member: Some(member) };
+        Self::open(&Arc::new(answers), addresses)
     }
 
     pub(crate) async fn stop(self) -> OpenPort {

@@ -15,7 +15,7 @@ use futures_util::future::join_all;
 use kvorum_protocol::slot::Spread;
 use kvorum_raft::{Membership, NodeFile, NodeRecord, known_level};
 use kvorum_runtime::collections::{CollectTree, SortedMap};
-use kvorum_runtime::feature::Feature;
+use kvorum_runtime::feature::FLOOR_LEVEL;
 use kvorum_runtime::random;
 use kvorum_topology::{
     Action, Address, ClusterId, ClusterKey, FIRST_LEVEL, FormingNode, FoundingPlan, GroupId, KeyHashing, KeyState,
@@ -64,6 +64,8 @@ pub enum FormationError {
         shown(listed)
     )]
     NotListed { own: Address, listed: BTreeSet<Address> },
+    #[error("{address} runs release 0.{level}, with which this release cannot found a cluster: upgrade that node")]
+    TooOld { address: Address, level: u16 },
     #[error(transparent)]
     Plan(#[from] kvorum_topology::PlanError),
     #[error("the cluster refused this node: {0}")]
@@ -77,17 +79,8 @@ pub enum FormationError {
 }
 
 /// Founds or joins a cluster, and returns once this node's membership is durable. Meanwhile it answers probes on
-/// `listen`, the client port, which it closes before returning.
+/// `listen`, the client port, which it returns with its connections for the server to take over.
 pub async fn form(
-    file: &mut NodeFile,
-    config: &FormationConfig,
-    listen: &[SocketAddr],
-) -> Result<Formed, FormationError> {
-    form_keeping_port(file, config, listen).await.map(|(formed, _)| formed)
-}
-
-/// Like [`form`], but returns the port and its connections, for the server to take over.
-pub async fn form_keeping_port(
     file: &mut NodeFile,
     config: &FormationConfig,
     listen: &[SocketAddr],
@@ -142,9 +135,7 @@ async fn drive(
             plan.set_spread(&spread, config.groups);
             zones.set(node.node, &config.zone);
             plan.spread_over(&zones);
-            keys.extend(
-                (level >= Feature::ClusterKey.level()).then(|| (plan.cluster_id(), ClusterKey(random::draw()))),
-            );
+            keys.insert(plan.cluster_id(), ClusterKey(random::draw()));
         }
         match action {
             Action::Wait(reason) => reporter.report(&reason),
@@ -262,11 +253,11 @@ fn draw_seed(config: &FormationConfig) -> (PlanSeed, Spread, Option<String>) {
     (PlanSeed { cluster_id: ClusterId::random(), hash_secret: secret }, spread, inherited.and_then(Result::err))
 }
 
-/// A forming node's answer: the probe, the highest feature level that the node knows, and its zone. Release 0.1 sends
-/// only the probe, and 0.2 no zone.
-fn decode_probe(bytes: &[u8]) -> (Probe, u16, &str) {
+/// A forming node's answer is the probe, the highest feature level that the node knows, and its zone. A serving member
+/// sends only the probe.
+fn decode_probe(bytes: &[u8]) -> (Probe, Option<u16>, &str) {
     let (probe, rest) = postcard::take_from_bytes(bytes).unwrap_or((Probe::Unreachable, &[]));
-    let (level, rest) = postcard::take_from_bytes(rest).unwrap_or((FIRST_LEVEL, &[]));
+    let (level, rest) = postcard::take_from_bytes(rest).map_or((None, rest), |(level, rest)| (Some(level), rest));
     (probe, level, postcard::from_bytes(rest).unwrap_or_default())
 }
 
@@ -274,7 +265,7 @@ fn decode_probe(bytes: &[u8]) -> (Probe, u16, &str) {
 struct Round {
     /// Each peer's answer. Peers that did not answer are left out.
     probes: BTreeMap<Address, Probe>,
-    /// The highest feature level that this node and all answering peers support.
+    /// The highest feature level that this node and all forming peers support.
     level: u16,
     /// The keys of the plans that peers hold.
     keys: SortedMap<ClusterId, ClusterKey>,
@@ -302,6 +293,11 @@ async fn probe_all(node: &FormingNode, caller: &Caller, refusals: &mut Reporter)
             Ok(Ok(Answer { body: Ok(bytes), key })) => {
                 let (probe, level, zone) = decode_probe(&bytes);
                 if let Probe::Empty { founder, .. } | Probe::Planned { founder, .. } = &probe {
+                    let level = level.unwrap_or(FIRST_LEVEL);
+                    if level < FLOOR_LEVEL {
+                        return Err(FormationError::TooOld { address, level });
+                    }
+                    round.level = round.level.min(level);
                     round.zones.set(founder.node, zone);
                 }
                 if let Probe::Planned { plan, .. } = &probe
@@ -312,7 +308,6 @@ async fn probe_all(node: &FormingNode, caller: &Caller, refusals: &mut Reporter)
                     let Some(key) = key else { continue };
                     round.keys.insert(plan.cluster_id(), key);
                 }
-                round.level = round.level.min(level);
                 round.probes.insert(address, probe);
             }
             Ok(Ok(Answer { body: Err(text), .. })) if is_about_password(&text) => {
@@ -403,12 +398,6 @@ pub(crate) async fn join(
     }
 }
 
-/// Whether the node at this client address answers and asks for a password. This is for peers of release 0.1, so it
-/// does not use TLS.
-pub async fn demands_password(address: Address) -> bool {
-    tokio::time::timeout(PROBE_WAIT_MAX, Caller::default().finds_password_at(&address)).await.unwrap_or(false)
-}
-
 /// Logs what the node is waiting for: at every change, and otherwise every `REPORT_INTERVAL`.
 #[derive(Debug, Default)]
 pub(crate) struct Reporter {
@@ -418,7 +407,7 @@ pub(crate) struct Reporter {
 }
 
 impl Reporter {
-    pub(super) fn telling(told: watch::Sender<String>) -> Self {
+    pub(crate) fn telling(told: watch::Sender<String>) -> Self {
         Self { last: None, told: Some(told) }
     }
 

@@ -1,6 +1,6 @@
 //! Why a server or a proxy was not admitted, and how that travels.
 //!
-//! § In the released protocol the reason is a text, and a final refusal is marked by a prefix. Only this file writes or
+//! § On the wire the reason is a text, and a final refusal is marked by a prefix. Only this file writes or
 //! reads that prefix.
 
 use std::fmt::Display;

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use kvorum_config::Storage;
 use kvorum_protocol::slot::Spread;
-use kvorum_raft::{check_level, lease_objection};
-use kvorum_topology::{CodecError, MetaError, Settings, Topology, WantedSettings, WantedSpread};
+use kvorum_raft::{check_running_level, lease_objection};
+use kvorum_topology::{MetaError, Settings, Topology, WantedSettings, WantedSpread};
 use serde::{Deserialize, Serialize};
 
 /// The request for the terms, which any member answers at its client port.
@@ -20,26 +20,14 @@ pub struct Terms {
     pub settings: Settings,
     /// The maximum election timeout of each running member, in milliseconds.
     pub election_timeouts: BTreeSet<u32>,
-    /// An operator has set the number of groups, so `--groups` is ignored. Release 0.1 neither sends nor reads this.
-    #[serde(skip)]
+    /// An operator has set the number of groups, so `--groups` is ignored.
     pub is_group_count_set: bool,
 }
 
 impl Terms {
-    pub fn encode(&self) -> Vec<u8> {
-        postcard::to_vec(&(self, self.is_group_count_set)).expect("numbers encode")
-    }
-
     pub(crate) fn encode_with(&self, topology: &Topology) -> Vec<u8> {
-        let mut bytes = self.encode();
         let refuses_plain_mode = topology.check_one_address().is_err();
-        postcard::to_extend(&(topology.spread(), refuses_plain_mode), &mut bytes).expect("texts encode");
-        bytes
-    }
-
-    pub(super) fn decode(bytes: &[u8]) -> Result<Self, CodecError> {
-        let (terms, rest) = postcard::take_from_bytes(bytes)?;
-        Ok(Self { is_group_count_set: postcard::from_bytes(rest).unwrap_or(false), ..terms })
+        postcard::to_vec(&(self, topology.spread(), refuses_plain_mode)).expect("numbers and texts encode")
     }
 }
 
@@ -51,8 +39,8 @@ pub fn check_terms(
     storage: Option<Storage>,
     election_timeout: Duration,
 ) -> Result<WantedSettings, String> {
-    let terms = Terms::decode(terms).map_err(|error| format!("its terms do not decode: {error}"))?;
-    check_level(terms.level)?;
+    let terms = postcard::from_bytes::<Terms>(terms).map_err(|error| format!("its terms do not decode: {error}"))?;
+    check_running_level(terms.level)?;
     terms.settings.check_storage(storage)?;
     let groups = wanted.groups.filter(|_| !terms.is_group_count_set);
     let wanted = WantedSettings { groups, ..wanted.with_hash_check_of(terms.settings) };
@@ -64,10 +52,10 @@ pub fn check_terms(
 /// Like [`check_terms`], for what follows the terms: the prefixes, and from release 0.8 on whether the cluster refuses
 /// plain mode.
 pub(crate) fn check_spread(terms: &[u8], wanted: &WantedSpread) -> Result<(), String> {
-    let refuses_plain_mode = matches!(postcard::from_bytes::<(Terms, bool, Spread, bool)>(terms), Ok((.., true)));
+    let refuses_plain_mode = matches!(postcard::from_bytes::<(Terms, Spread, bool)>(terms), Ok((.., true)));
     if refuses_plain_mode && wanted.cluster_enabled == Some(false) {
         return Err(MetaError::UnaskedGroups.to_string());
     }
-    let fixed = postcard::from_bytes::<(Terms, bool, Spread)>(terms).map(|(_, _, spread)| spread);
+    let fixed = postcard::from_bytes::<(Terms, Spread)>(terms).map(|(_, spread)| spread);
     wanted.check(&fixed.unwrap_or_default(), "the cluster")
 }

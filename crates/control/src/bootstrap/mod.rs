@@ -18,11 +18,13 @@ mod proxy_join;
 mod settings;
 mod waiting_member;
 
-pub use calls::{Answer, Call, Callee, Origin, Proof};
-pub(crate) use calls::{Caller, WRONG_KEY};
+pub(crate) use calls::WRONG_KEY;
+pub use calls::{Answer, Call, Callee, Caller, Origin, Proof};
+pub(crate) use early_answers::EarlyMember;
+pub(crate) use early_port::EarlyPort;
 pub use early_port::{EarlyClient, OpenPort};
 pub(crate) use formation::Reporter;
-pub use formation::{FormationError, Formed, Newcomer, demands_password, form, form_keeping_port};
+pub use formation::{FormationError, Formed, Newcomer, form};
 pub use join_failure::JoinFailure;
 pub(crate) use join_requirements::{ASK_TERMS, Terms, check_spread, check_terms};
 pub use log_witness::{LogQuestion, LogWitness, ReplicaStorage};

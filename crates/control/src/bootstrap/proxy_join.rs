@@ -3,8 +3,7 @@
 use std::time::Duration;
 
 use futures_util::future::{select_all, select_ok};
-use kvorum_raft::check_level;
-use kvorum_runtime::feature::Feature;
+use kvorum_raft::check_running_level;
 use kvorum_topology::{Address, ClientTag, ClusterKey, KeyState, NodeId, Topology};
 use serde::{Deserialize, Serialize};
 
@@ -81,31 +80,18 @@ pub async fn join_as_proxy(config: &FormationConfig) -> Result<ProxyWelcome, Str
 
 async fn ask(request: ProxyRequest, caller: &Caller, address: &Address) -> Result<ProxyWelcome, JoinFailure> {
     let terms = caller.call(address, &ASK_TERMS).await.map_err(JoinFailure::later)?.body.map_err(failure_of)?;
-    let terms = Terms::decode(&terms).map_err(JoinFailure::later)?;
-    // § The request is new in this level, and must not be sent to an older cluster.
-    if terms.level < Feature::Proxies.level() {
-        return Err(too_old());
-    }
-    check_level(terms.level).map_err(JoinFailure::Refused)?;
+    let terms: Terms = postcard::from_bytes(&terms).map_err(JoinFailure::later)?;
+    check_running_level(terms.level).map_err(JoinFailure::Refused)?;
     let Answer { body, key } = request.send(caller, address).await.map_err(JoinFailure::later)?;
     let topology = Topology::decode(&body.map_err(failure_of)?).map_err(JoinFailure::later)?;
     let key = key.ok_or_else(|| JoinFailure::later("the answer lacks the cluster key"))?;
     Ok(ProxyWelcome { node: request.node, topology, key, election_timeout_ms: terms.election_timeouts.last().copied() })
 }
 
-fn too_old() -> JoinFailure {
-    JoinFailure::Refused(format!(
-        "a proxy needs feature level {}, which the cluster reaches when all its servers run release 0.3 or later",
-        Feature::Proxies.level()
-    ))
-}
-
 /// What a server's error reply means.
 fn failure_of(text: String) -> JoinFailure {
     if let refusal @ JoinFailure::Refused(_) = JoinFailure::of_reply(&text) {
         refusal
-    } else if text.starts_with("ERR unknown subcommand") {
-        too_old()
     } else if is_about_password(&text) {
         JoinFailure::Refused(format!("give the proxy the same --requirepass as the servers ({text})"))
     } else if REFUSALS.iter().any(|start| text.starts_with(start)) {

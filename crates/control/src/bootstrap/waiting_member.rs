@@ -6,12 +6,14 @@ use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use futures_util::future::BoxFuture;
 use kvorum_raft::{NodeRecord, Recovered};
 use kvorum_runtime::collections::CollectTree;
-use kvorum_topology::{Address, GroupId, KeyState, MetaOp, NodeId, NodeInfo, Probe, Topology, WantedSettings};
+use kvorum_topology::{Address, GroupId, KeyState, MetaOp, NodeId, NodeInfo, Topology, WantedSettings};
 use parking_lot::Mutex;
 
-use crate::bootstrap::early_answers::EarlyAnswers;
+use crate::bootstrap::calls::{Call, Proof};
+use crate::bootstrap::early_answers::EarlyMember;
 use crate::bootstrap::early_port::EarlyPort;
 use crate::bootstrap::formation::{FormationError, Newcomer, join};
 use crate::bootstrap::join_failure::JoinFailure;
@@ -47,15 +49,12 @@ impl WaitingMember {
         listen: &[SocketAddr],
         refusal: impl Fn() -> String + Send + Sync + 'static,
     ) -> io::Result<EarlyPort> {
-        let probe = Mutex::new((Probe::Member { cluster: self.witness.topology.cluster_id() }, self.key.key()));
-        let answers =
-            EarlyAnswers { config: self.config.clone(), probe, others: Box::new(refusal), member: Some(self.clone()) };
-        EarlyPort::open(&Arc::new(answers), listen)
+        EarlyPort::open_for(self.clone(), (self.witness.topology.cluster_id(), self.key), &self.config, listen, refusal)
     }
 
-    /// Takes a question of a caller that has proved the cluster key. `None` unless it is answered here.
-    pub async fn answer(&self, words: &[Vec<u8>]) -> Option<Result<Vec<u8>, String>> {
-        let [word, argument] = words else { return None };
+    /// Answers only a caller that has proved the cluster key.
+    async fn answer_call(&self, call: &Call) -> Option<Result<Vec<u8>, String>> {
+        let ([word, argument], Proof::Key) = (&call.words[..], call.proof) else { return None };
         // A member that has moved looks for this node, and says where it is.
         if (word == b"HERE" || word == LogQuestion::WORD)
             && let Ok(Asker { node, info, .. }) = postcard::from_bytes(argument)
@@ -97,6 +96,12 @@ impl WaitingMember {
             }
         }
         Ok(Rejoining::Later(reasons))
+    }
+}
+
+impl EarlyMember for WaitingMember {
+    fn answer<'a>(&'a self, call: &'a Call) -> BoxFuture<'a, Option<Result<Vec<u8>, String>>> {
+        Box::pin(self.answer_call(call))
     }
 }
 

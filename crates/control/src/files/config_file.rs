@@ -11,11 +11,8 @@ use super::settings::read_config_file;
 
 /// Writes changed settings into the file that the node was started with. Blocks on the disk: call it off the async
 /// workers. After a crash the file is the old one or the new one, whole.
-pub fn rewrite_config_file(table: &ConfigTable, path: &Path) -> io::Result<()> {
-    rewrite_settings(table, path, None).map(drop)
-}
-
-/// Like [`rewrite_config_file`], and returns the cluster-wide settings that it wrote. `users` replace the `user` lines.
+///
+/// Returns the cluster-wide settings that it wrote. `users` replace the `user` lines.
 pub fn rewrite_settings(table: &ConfigTable, path: &Path, users: Option<&[u8]>) -> io::Result<ConfigValues> {
     let file = read_config_file(path)?;
     let (mut text, cluster_wide) = table.rewrite(&file.text).map_err(io::Error::other)?;
@@ -54,7 +51,7 @@ mod tests {
         fs::write(&path, "# ours\n#timeout = 0\n").unwrap();
         let table = ConfigTable::new(&Config::default());
         table.set(&[("timeout", "30")]).unwrap();
-        rewrite_config_file(&table, &path).unwrap();
+        rewrite_settings(&table, &path, None).unwrap();
         assert_eq!(fs::read_to_string(&path).unwrap(), "# ours\ntimeout = 30\n");
         assert_eq!(fs::read_dir(directory.path()).unwrap().count(), 1);
     }

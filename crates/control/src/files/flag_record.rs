@@ -7,7 +7,7 @@
 //! "KVFLAG01" | line feed | JSON of FlagRecord
 //! ```
 //!
-//! The two digits are the format version. Release 0.1 ignores the file.
+//! The two digits are the format version.
 
 use std::fs;
 use std::io;
@@ -68,14 +68,6 @@ impl FlagRecord {
         let mut values = self.values();
         values.retain(|name, value| ![&earlier.flags, &earlier.file].iter().any(|had| had.get(name) == Some(value)));
         values
-    }
-
-    /// Adds this record's values to the one in the directory. Blocks.
-    pub fn add_to_stored(self, directory: &Path) -> io::Result<()> {
-        let Some(mut stored) = Self::read(directory)? else { return Ok(()) };
-        stored.flags.extend(self.flags);
-        stored.file.extend(self.file);
-        stored.write(directory)
     }
 
     /// Adds values that CONFIG REWRITE has written to the config file. Blocks.

@@ -19,7 +19,7 @@ mod spool;
 pub use backup_file::{PartialFile, is_backup, temporary_file};
 pub use backup_indexes::{INDEXES_FIELD, add_carried_indexes, indexes_field};
 pub use backup_settings::{CarriedError, CarriedSettings, SETTINGS_FIELD, settings_field};
-pub use config_file::{replace_contents, rewrite_config_file, rewrite_settings};
+pub use config_file::{replace_contents, rewrite_settings};
 pub use flag_record::FlagRecord;
 pub use password_history::{PasswordHistory, acl_hash};
 pub use password_record::{forget_password, had_password, record_password};

@@ -7,7 +7,7 @@
 //! "KVHIST01" | line feed | JSON of PasswordHistory
 //! ```
 //!
-//! The two digits are the format version. Releases before 0.3 ignore the file.
+//! The two digits are the format version.
 
 use std::fs;
 use std::io;

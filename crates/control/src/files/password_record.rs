@@ -8,7 +8,7 @@
 //! ```
 //!
 //! The two digits are the format version. In version 1 the file's existence is all that counts, so a damaged file still
-//! protects the node. Release 0.1 ignores the file.
+//! protects the node.
 
 use std::fs;
 use std::io;

@@ -71,6 +71,9 @@ pub struct Coordinator {
     control: Arc<ControlPlane>,
     meta: MetaReplica,
     plan: Option<FoundingPlan>,
+    /// § False if the node has started below the floor level. This coordinator then only serves the rise, and starts no
+    /// data replica. So no new entry of a data group has a level below the floor.
+    runs_data: bool,
     replicas: SortedMap<GroupId, (ReplicaId, Replica)>,
     hints: Hints,
     leads: BTreeSet<GroupId>,
@@ -152,6 +155,7 @@ impl Coordinator {
         start: StartRest,
     ) -> Self {
         Self {
+            runs_data: control.replicas.stored_topology().has_risen(),
             control,
             meta,
             plan,
@@ -358,6 +362,9 @@ impl Coordinator {
     /// Starts the replicas that the stored topology assigns to this node, and publishes which fenced groups have
     /// stopped here. Call this after `stop_outdated`.
     fn arrange_replicas(&mut self) {
+        if !self.runs_data {
+            return;
+        }
         let topology = self.control.replicas.stored_topology();
         let is_stopped = |group: &GroupId| {
             topology.is_fenced(*group) && !self.replicas.contains_key(group) && !self.unsettled.contains(group)

@@ -17,6 +17,7 @@
 //! | `members` | nodes that join, leave, move or come back |
 //! | `proxy` | how a proxy stays in its cluster |
 //! | `readiness` | whether this node is ready |
+//! | `earlier` | the rise of a cluster that an earlier release has stopped |
 //!
 //! `failure`, `polling`, `long_messages` and `trailers` lie below all parts. On top, `answers` hands each question of a
 //! peer to its part, and `gauges` samples the metrics. Only `coordinator` on a server, or `proxy_router` on a proxy,
@@ -53,6 +54,7 @@
 
 mod answers;
 mod coordinator;
+mod earlier;
 mod failure;
 mod gauges;
 mod long_messages;
@@ -65,28 +67,23 @@ mod polling;
 mod proxy;
 mod proxy_router;
 mod readiness;
-mod released;
 mod replicas;
 mod reports;
 mod routes;
 mod settings;
 mod supply;
-mod trailers;
 
 pub use answers::answer_questions;
 pub use coordinator::{Coordinator, Start, worker_of};
+pub use earlier::{check_no_old_member, rise_to_floor, roll_out_key};
 pub use failure::Failure;
 pub use gauges::sample_metrics;
 pub use long_messages::PART_BYTES;
-pub use members::{ADMITS, CLAIM, CLAIM_WAIT, ReplicaReport, check_no_copy, check_no_copy_over, join_other};
+pub use members::{ADMITS, CLAIM, CLAIM_WAIT, ReplicaReport, check_no_copy, join_other};
 pub use moves::{AwaitedSnapshot, CallMoveError, MoveAnswer, MoveStep, STEP_WAIT_MAX};
 pub use parts::ControlPlane;
 pub use peers::{PeerInbox, Question, check_resolvable};
 pub use proxy_router::{ProxyRouter, ProxyStart};
-pub use released::{
-    announce_address, check_name, find_peers, follow_config, report_memory, report_rollbacks, watch_membership,
-    watch_stalls,
-};
 pub use replicas::Catalog;
 pub use reports::{LedGroup, SlotLoad, Unity};
 pub use routes::Route;

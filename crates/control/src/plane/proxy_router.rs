@@ -123,8 +123,7 @@ impl ProxyRouter {
     }
 
     fn learn_news(&mut self, server: NodeId, bytes: &[u8]) {
-        let Ok((News { mut hints, connected, .. }, Postscript { epoch, ips })) = News::decode_with_postscript(bytes)
-        else {
+        let Ok((News { mut hints, connected, .. }, Postscript { epoch, ips })) = News::decode(bytes) else {
             return tracing::warn!(%server, "a server's leader hints were dropped");
         };
         self.control.peers.transport().hear_ips(&ips);

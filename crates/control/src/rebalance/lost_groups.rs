@@ -9,8 +9,7 @@ use std::collections::BTreeSet;
 
 use kvorum_config::Storage;
 use kvorum_runtime::collections::CollectTree;
-use kvorum_runtime::feature::Feature;
-use kvorum_topology::{GroupId, MetaError, MetaOp, NodeId};
+use kvorum_topology::{GroupId, MetaOp, NodeId};
 use serde::{Deserialize, Serialize};
 
 use crate::plane::{ControlPlane, Failure};
@@ -62,9 +61,6 @@ async fn check_resettable(control: &ControlPlane) -> Result<(), Failure> {
                     `kvorum cluster remove-node --force`"
                 .to_owned(),
         ));
-    }
-    if topology.level() < Feature::DiskReset.level() {
-        return Err(Failure(format!("{}. {NEW_CLUSTER}", MetaError::Level { needed: Feature::DiskReset.level() })));
     }
     let no_quorum =
         |_| Failure(format!("this node reaches no quorum of the meta group, so no group can be reset. {NEW_CLUSTER}"));

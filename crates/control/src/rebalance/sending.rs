@@ -8,7 +8,6 @@ use kvorum_keyspace::{Delta, Encoded, Fetch, Unsent, Urgency};
 use kvorum_protocol::slot::Slot;
 use kvorum_raft::failpoints;
 use kvorum_runtime::clock::Timestamp;
-use kvorum_runtime::feature::Feature;
 use kvorum_runtime::ledger::{Ledger, Patience, TransferReservation, signed};
 use kvorum_topology::{GroupId, MoveId, MoveState};
 use tokio::time::Instant;
@@ -135,8 +134,7 @@ impl<'a> Sending<'a> {
         let keyspace = self.group.keyspace();
         let size =
             [keyspace.slot_size(self.slot).1, keyspace.movable_bytes_of(self.slot)].map(u64::to_le_bytes).concat();
-        let size = if self.control.replicas.topology().level() >= Feature::MoveSizes.level() { &size[..] } else { &[] };
-        let answer = self.call(&MoveOp::Begin { id, attempt, stamp }, size).await?;
+        let answer = self.call(&MoveOp::Begin { id, attempt, stamp }, &size).await?;
         self.check_staged(&answer)
     }
 

@@ -6,7 +6,6 @@
 //! own copy needs no additional memory, so it passes the check at once.
 
 use kvorum_protocol::slot::{SLOT_COUNT, SlotSet};
-use kvorum_runtime::feature::Feature;
 use kvorum_runtime::ledger::signed;
 use kvorum_topology::{GroupId, NodeId};
 
@@ -18,15 +17,12 @@ use crate::plane::{Call, GroupCall, Label};
 /// The least memory that a new copy must free for `would_relieve` to consider it worth taking.
 const FREED_BYTES_MIN: u64 = 256 << 10;
 
-/// The memory usage of each slot at the source. `None` if the source is at release 0.5, which does not report it.
-pub(super) struct SourceSizes(Option<Vec<u64>>);
+/// The memory usage of each slot at the source.
+pub(super) struct SourceSizes(Vec<u64>);
 
 impl SourceSizes {
     pub async fn ask(source: &mut Source) -> Result<Self, LinkError> {
         let (hello, mut sizes) = (source.call(Call::Hello).await?, vec![0; SLOT_COUNT]);
-        if hello.level() < Feature::StandbyAdditions.level() {
-            return Ok(Self(None));
-        }
         let calls = hello.groups.iter().map(|group| (*group, GroupCall::Sizes)).collect();
         for piece in source.call(Call::Groups { calls, slots: SlotSet::ALL, bytes_max: 0 }).await?.pieces {
             let Label::Sizes(served) = piece?.label else { return Err(LinkError::Damaged) };
@@ -34,33 +30,24 @@ impl SourceSizes {
                 *sizes.get_mut(slot.index()).ok_or(LinkError::Damaged)? = bytes;
             }
         }
-        Ok(Self(Some(sizes)))
+        Ok(Self(sizes))
     }
 
-    pub fn bytes_of(&self, slots: SlotSet) -> Option<u64> {
-        let sizes = self.0.as_ref()?;
-        Some(slots.iter().map(|slot| sizes[slot.index()]).fold(0, u64::saturating_add))
+    pub fn bytes_of(&self, slots: SlotSet) -> u64 {
+        slots.iter().map(|slot| self.0[slot.index()]).fold(0, u64::saturating_add)
     }
 
     /// Fails unless a copy of `slots` fits in memory together with the other groups' copies. `copy_bytes` is the copy's
     /// size, or 0 before the copy has arrived.
     pub async fn check_capacity(&self, writer: &Writer, slots: SlotSet, copy_bytes: u64) -> Result<(), LinkError> {
         let held_bytes = slots.iter().map(|slot| writer.group.slot_bytes(slot)).sum();
-        let new_bytes = self.bytes_of(slots).unwrap_or(0).max(copy_bytes);
+        let new_bytes = self.bytes_of(slots).max(copy_bytes);
         let own_bytes @ 1.. = new_bytes.saturating_sub(held_bytes) else { return Ok(()) };
         let (topology, own) = (writer.site.topology(), writer.group.id());
         let held = writer.site.control.settings.held_bytes(&topology).await;
         let growth_of = |group: GroupId| {
             let held_bytes = held.iter().find(|(other, _)| *other == group).map_or(0, |(_, bytes)| *bytes);
-            let theirs: SlotSet = topology.slots_of(group).collect();
-            let scaled =
-                |bytes: u64| (bytes / slots.iter().count() as u64).saturating_mul(theirs.iter().count() as u64);
-            match self.bytes_of(theirs) {
-                Some(bytes) => bytes.saturating_sub(held_bytes),
-                // The source reports no sizes. Assume that each slot of the other group grows by as much as an average
-                // slot of this copy, but to no larger a size.
-                None => scaled(own_bytes).min(scaled(new_bytes).saturating_sub(held_bytes)),
-            }
+            self.bytes_of(topology.slots_of(group).collect()).saturating_sub(held_bytes)
         };
         let others = topology.groups().iter().filter(|(group, _)| **group != own);
         let others: Vec<_> = others.map(|(group, info)| (info, growth_of(*group))).collect();
@@ -82,9 +69,8 @@ impl SourceSizes {
         let topology = writer.site.topology();
         let bytes_of = |group: GroupId| self.bytes_of(topology.slots_of(group).collect());
         let groups = writer.site.control.replicas.groups();
-        let growths =
-            groups.iter().map(|group| signed(bytes_of(group.id()).unwrap_or(0)) - signed(group.all_slot_bytes()));
-        bytes_of(writer.group.id()).is_some_and(|present| present.saturating_add(FREED_BYTES_MIN) < bytes)
+        let growths = groups.iter().map(|group| signed(bytes_of(group.id())) - signed(group.all_slot_bytes()));
+        bytes_of(writer.group.id()).saturating_add(FREED_BYTES_MIN) < bytes
             && writer.check_growth(growths.fold(0, i64::saturating_add)).is_ok()
     }
 }

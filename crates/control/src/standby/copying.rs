@@ -59,7 +59,7 @@ pub(super) async fn copy_wanted(
         sizes.check_capacity(writer, wanted, 0).await?;
     }
     let note_plan = |writer: &Writer, bytes| writer.site.note(writer.group.id(), &|note| note.planned_bytes = bytes);
-    note_plan(writer, sizes.bytes_of(planner.own).unwrap_or(0));
+    note_plan(writer, sizes.bytes_of(planner.own));
     for groups in holders.chunks(if has_old_keys { usize::MAX } else { 1 }) {
         let (mut copies, before) = (Vec::new(), wanted);
         for group in groups {
@@ -76,8 +76,7 @@ pub(super) async fn copy_wanted(
             return Err(LinkError::Ended);
         }
         let loaded_bytes: u64 = planner.own.without(&before).iter().map(|slot| writer.group.slot_bytes(slot)).sum();
-        let planned =
-            [loaded_bytes, sizes.bytes_of(slots).unwrap_or(0).max(bytes), sizes.bytes_of(wanted).unwrap_or(0)];
+        let planned = [loaded_bytes, sizes.bytes_of(slots).max(bytes), sizes.bytes_of(wanted)];
         let planned_bytes = planned.into_iter().fold(0, u64::saturating_add);
         note_plan(writer, planned_bytes);
         let slot_count = slots.iter().count();

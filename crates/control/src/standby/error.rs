@@ -12,7 +12,7 @@ pub enum LinkError {
     Unreachable { address: String, reason: String },
     #[error("{address} refuses the login, or does not allow its user `+standby ~*`: {message}")]
     Login { address: String, message: String },
-    #[error("{0} is not a node of Kvorum 0.5 or later")]
+    #[error("{0} is not a node of Kvorum 0.7 or later")]
     NotKvorum(String),
     #[error("{address} answered: {message}")]
     Refused { address: String, message: String },
@@ -20,6 +20,8 @@ pub enum LinkError {
     Damaged,
     #[error("the source writes at feature level {0}; upgrade the standby")]
     Level(u16),
+    #[error("the source is below feature level 7; upgrade the source")]
+    OldSource,
     #[error(transparent)]
     Supply(#[from] SupplyError),
     #[error(transparent)]

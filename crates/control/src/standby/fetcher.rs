@@ -3,7 +3,7 @@
 use std::convert::Infallible;
 use std::time::Duration;
 
-use kvorum_group::{ExtractedEntry, LogPlace, SupplyError};
+use kvorum_group::{ExtractedEntry, LogPlace};
 use kvorum_protocol::slot::SlotSet;
 use kvorum_raft::batch::BATCH_BYTES_MAX;
 use kvorum_runtime::clock::Timestamp;
@@ -68,14 +68,7 @@ impl Fetcher<'_> {
         let calls = cursors.iter().map(|(group, place)| (*group, GroupCall::Entries(*place))).collect();
         let (trailer, asked_at) =
             (RequestTrailer { anchors: self.backlog.anchors(), lag_ms: None }, Timestamp::wall_now());
-        let has_anchors = !trailer.anchors.is_empty();
-        let mut answer = self.source.call_with(Call::Groups { calls, slots: self.slots, bytes_max }, trailer).await?;
-        // § Release 0.5 does not check anchors. A source that once sent an anchor can run that release only if it was
-        // restored from an older data directory, so treat its log as diverged.
-        if has_anchors && !answer.checks_anchors() {
-            let served = answer.pieces.iter_mut().filter(|piece| matches!(piece, Ok(_) | Err(SupplyError::Purged)));
-            served.for_each(|piece| *piece = Err(SupplyError::Diverged));
-        }
+        let answer = self.source.call_with(Call::Groups { calls, slots: self.slots, bytes_max }, trailer).await?;
         let (groups, next_group) = (answer.groups, answer.next_group);
         let mut poll = Poll { asked_at, groups, next_group, is_full: false, pieces: Vec::new() };
         let mut reservation = Reservation::new(self.site.control.replicas.ledger(), Part::Transfers);

@@ -75,8 +75,7 @@ impl Planner {
     pub fn anchor(&mut self, anchors: Vec<(GroupId, Anchor)>) {
         for (group, anchor) in anchors {
             let is_tracked = self.state.tracks.iter().any(|(own, _)| *own == group);
-            if self.level >= Feature::StandbyAdditions.level() && is_tracked && self.state.anchor(group) < Some(anchor)
-            {
+            if is_tracked && self.state.anchor(group) < Some(anchor) {
                 self.change(PairChange::Anchor { group, anchor });
             }
         }
@@ -184,9 +183,7 @@ impl Planner {
         } else if entry.facts.level >= Feature::ProvenHistory.level() {
             self.mark_provable(group);
         }
-        let is_divisible = self.level >= Feature::StandbyAdditions.level()
-            && !entry.is_isolated
-            && entry.ops().all(|(_, op, _)| !op.header.code.is_group_wide());
+        let is_divisible = !entry.is_isolated && entry.ops().all(|(_, op, _)| !op.header.code.is_group_wide());
         if self.open.ops.bytes.len() + entry.op_bytes() > self.sizer.logged_bytes_max && !self.open.ops.bytes.is_empty()
         {
             self.close_batch();

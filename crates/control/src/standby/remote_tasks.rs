@@ -95,9 +95,7 @@ impl RemoteTasks<'_> {
         let topology = self.site.topology();
         if let Some(values) = trailer.settings.filter(|values| values != topology.source_settings()) {
             let op = MetaOp::NoteSourceSettings { generation: pairing.generation, values };
-            if op.level() <= topology.level() {
-                self.site.control.meta.propose_anywhere(&op).await?;
-            }
+            self.site.control.meta.propose_anywhere(&op).await?;
         }
         // § Adopt the source's era, so that a later forced promotion of this standby begins a higher era.
         if lineage.era > pairing.era {

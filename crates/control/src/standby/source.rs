@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use kvorum_config::{Config, HostPort};
 use kvorum_raft::known_level;
+use kvorum_runtime::feature::FLOOR_LEVEL;
 use kvorum_topology::{Counterpart, GroupId, Lineage, Login};
 use tokio::sync::Semaphore;
 
@@ -159,7 +160,9 @@ impl Caller {
             match line.call(request.encode()).await {
                 Ok(reply) => {
                     self.line = Some(line);
-                    return Answer::decode(&reply).ok_or(LinkError::Damaged);
+                    let answer = Answer::decode(&reply).ok_or(LinkError::Damaged)?;
+                    // § A source of an earlier release may not check anchors, and could diverge unnoticed.
+                    return if answer.level() < FLOOR_LEVEL { Err(LinkError::OldSource) } else { Ok(answer) };
                 }
                 Err(error @ LinkError::Unreachable { .. }) => failure = failure.or(Some(error)),
                 Err(error) => failure = Some(error),

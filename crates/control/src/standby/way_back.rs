@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use futures_util::future::select_ok;
 use kvorum_config::{HostPort, SOURCE_ADDRESS_COUNT_MAX};
-use kvorum_runtime::feature::Feature;
 use kvorum_topology::{Address, GroupId, Lineage, Login};
 
 use super::error::{LinkError, OrderError};
@@ -49,8 +48,7 @@ impl Site {
         })
     }
 
-    /// Fails if the source could not replicate from this cluster with the login `back`. A source of release 0.5 cannot
-    /// test the login, so only its feature level is checked.
+    /// Fails if the source could not replicate from this cluster with the login `back`.
     pub async fn check_way_back(&self, back: Option<Login>) -> Result<(), OrderError> {
         let topology = self.topology();
         let counterpart = topology.pairing().source().ok_or(OrderError::NoStandby)?;
@@ -58,8 +56,6 @@ impl Site {
         let (back, level) = (back.ok_or(OrderError::NoWayBack)?, source.call(Call::Hello).await?.level());
         if level < topology.level() {
             return Err(OrderError::WayBack(format!("it is at feature level {level}, and must be upgraded first")));
-        } else if level < Feature::StandbyAdditions.level() {
-            return Ok(());
         }
         let trouble = source.call(Call::TryWayBack(back, topology.lineage())).await?.trailer.way_back_trouble;
         trouble.map_or(Ok(()), |reason| Err(OrderError::WayBack(reason.replace(char::is_control, " "))))

@@ -5,7 +5,7 @@
 //! write the leader asks for a *loan*, which is a reservation in each node's ledger until that node has applied the
 //! write.
 //!
-//! § A replica that is silent, lagging, waiting for memory or of an older release does not limit the credit. Such a
+//! § A replica that is silent, lagging or waiting for memory does not limit the credit. Such a
 //! replica checks its own memory before it applies an entry (`group/state_machine/apply_memory.rs`).
 //!
 //! `offers` is the leader's side and `loans` the follower's. `headroom` is the memory that the offers leave for one

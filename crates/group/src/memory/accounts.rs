@@ -9,7 +9,6 @@ mod evictable;
 use std::sync::atomic::{AtomicBool, AtomicU16, AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, OnceLock};
 
-use kvorum_command::OpCode;
 use kvorum_config::ConfigTable;
 use kvorum_keyspace::{MarkSettings, Ranking, Turnover};
 use kvorum_runtime::ledger::{Balance, Ledger};
@@ -278,11 +277,6 @@ impl MemoryAccounts {
         Some(self.parameters.tunables().maxmemory_clients_bytes / 2).filter(|bytes| *bytes > 0).unwrap_or(usize::MAX)
     }
 
-    /// Whether the cluster's feature level allows eviction ops and reports.
-    pub fn may_evict(&self) -> bool {
-        self.level() >= OpCode::EVICT.level()
-    }
-
     /// The cluster's feature level.
     pub(super) fn level(&self) -> u16 {
         self.level.load(Relaxed)
@@ -457,14 +451,8 @@ impl MemoryAccounts {
         Report { node, tick: books.tick }
     }
 
-    pub fn hear(&self, peer: NodeId, report: Report) {
-        let maxmemory_bytes = report.node.limit_bytes;
-        self.hear_under(peer, report, maxmemory_bytes);
-    }
-
-    /// Like [`Self::hear`], but takes the peer's `maxmemory` separately, because the limit in its report may be its
-    /// capacity.
-    pub fn hear_under(&self, peer: NodeId, report: Report, maxmemory_bytes: u64) {
+    /// Takes a peer's report. The limit in it may be the peer's capacity, so its `maxmemory` comes separately.
+    pub fn hear(&self, peer: NodeId, report: Report, maxmemory_bytes: u64) {
         let mut books = self.books.lock();
         if report.tick > books.tick {
             (books.tick, books.turnover) = (report.tick, Turnover::default());

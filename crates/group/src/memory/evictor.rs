@@ -69,7 +69,6 @@ impl Evictor {
         if victims.is_empty() {
             return Evictions::default();
         }
-        // `policy()` returns a policy only if the cluster's feature level allows its eviction op.
         let level = self.memory.level();
         let mut chunk = Chunk::at_level(Protocol::Resp2, level);
         chunk.eviction_token = Some(self.account.eviction_token.clone());

@@ -12,8 +12,7 @@ use kvorum_raft::MESSAGE_BYTES_MAX;
 use kvorum_raft::batch::{self, BATCH_BYTES_MAX, CHUNK_BYTES_MAX};
 use kvorum_raft::log::WriteTrace;
 use kvorum_runtime::clock::Moment;
-use kvorum_runtime::feature::Feature;
-use kvorum_topology::FIRST_LEVEL;
+use kvorum_runtime::feature::FLOOR_LEVEL;
 
 use crate::outcomes::{Awaited, CallTicket};
 use crate::proposal::evaluation::Evaluation;
@@ -187,9 +186,9 @@ impl Item {
 }
 
 impl Chunk {
-    /// A chunk for ops of the first feature level. `Group::new_chunk` makes one for all ops that the cluster allows.
+    /// A chunk for ops of the floor level. `Group::new_chunk` makes one for all ops that the cluster allows.
     pub fn new(protocol: Protocol) -> Self {
-        Self::at_level(protocol, FIRST_LEVEL)
+        Self::at_level(protocol, FLOOR_LEVEL)
     }
 
     /// § `level` must be one that the cluster has reached.
@@ -230,7 +229,7 @@ impl Chunk {
         self,
         bytes: usize,
         evaluate: impl FnOnce(&mut Evaluation<'_>) + Send + Sync + 'static,
-    ) -> Result<Self, WireError> {
+    ) -> Self {
         self.with_requests(bytes, Requests::Evaluate { run: Box::new(evaluate), may_be_brief: false, reach: None })
     }
 
@@ -250,14 +249,13 @@ impl Chunk {
         bytes: usize,
         reach: Arc<dyn Reach>,
         plan: impl FnOnce(&mut Self, Moment) -> bool + Send + Sync + 'static,
-    ) -> Result<Self, WireError> {
+    ) -> Self {
         self.with_requests(bytes, Requests::Plan(Box::new(plan), reach))
     }
 
     /// Like [`Self::planned_by`], for transactions of any size. `plan` runs at once and adds at most `bytes` of ops.
     /// The chunk then borrows memory or waits for it like a plain write. `None` if `plan` returns false.
     pub fn planned_whole(mut self, bytes: usize, plan: impl FnOnce(&mut Self) -> bool) -> Option<Self> {
-        self.check_evaluation_level().ok()?;
         (self.is_whole, self.header_bytes) = (true, batch::HEADER_BYTES);
         self.ops.reserve(self.header_bytes + bytes + WHOLE_TRAILER_BYTES);
         self.ops.resize(self.header_bytes, 0);
@@ -267,14 +265,8 @@ impl Chunk {
         Some(self)
     }
 
-    fn with_requests(self, bytes: usize, requests: Requests) -> Result<Self, WireError> {
-        self.check_evaluation_level()?;
-        Ok(Self { read_bytes: bytes, requests: Some(Box::new(requests)), ..self })
-    }
-
-    fn check_evaluation_level(&self) -> Result<(), WireError> {
-        let (needed, current) = (Feature::Evaluations.level(), self.level);
-        if current < needed { Err(WireError::FeatureLevel { needed, current }) } else { Ok(()) }
+    fn with_requests(self, bytes: usize, requests: Requests) -> Self {
+        Self { read_bytes: bytes, requests: Some(Box::new(requests)), ..self }
     }
 
     /// Whether it is a chunk of transactions and scripts that the proposer has yet to turn into ops.
@@ -530,17 +522,16 @@ mod tests {
     #[test]
     fn an_op_above_the_feature_level_is_refused_and_leaves_nothing() {
         let push = |chunk: &mut Chunk, code| chunk.push_op(OpCode(code), KeySlot::of_key(b"key"), 0, |_| Ok(()));
-        let (mut first, mut second) = (Chunk::new(Protocol::Resp2), Chunk::at_level(Protocol::Resp2, 2));
-        assert_eq!(push(&mut first, 31), Err(WireError::FeatureLevel { needed: 2, current: 1 }));
-        let recoded = first.push_op(OpCode::SET, KeySlot::of_key(b"key"), 0, |op| {
-            op.recode(OpCode(31));
+        let mut floor = Chunk::new(Protocol::Resp2);
+        let refusal = Err(WireError::FeatureLevel { needed: 8, current: 7 });
+        assert_eq!(push(&mut floor, 900), refusal);
+        let recoded = floor.push_op(OpCode::SET, KeySlot::of_key(b"key"), 0, |op| {
+            op.recode(OpCode(900));
             Ok(())
         });
-        assert_eq!(recoded, Err(WireError::FeatureLevel { needed: 2, current: 1 }));
-        assert!(first.is_empty() && first.bytes() == 0);
-        let mut other_database = Chunk::new(Protocol::Resp2).in_database(1);
-        assert_eq!(push(&mut other_database, 1), Err(WireError::FeatureLevel { needed: 2, current: 1 }));
-        assert_eq!((push(&mut first, 30), push(&mut second, 31)), (Ok(()), Ok(())));
+        assert_eq!(recoded, refusal);
+        assert!(floor.is_empty() && floor.bytes() == 0);
+        assert_eq!((push(&mut floor, 899), push(&mut Chunk::at_level(Protocol::Resp2, 8), 900)), (Ok(()), Ok(())));
     }
 
     #[test]

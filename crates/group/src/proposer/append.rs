@@ -210,7 +210,6 @@ fn encode(header: &BatchHeader, submissions: &mut [Submission]) -> Batch {
     let (mut markers, mut first_op) = (Vec::new(), 0);
     for Submission { chunk, .. } in submissions.iter_mut() {
         if let Some(marker) = chunk.make_marker(first_op) {
-            assert!(header.level >= Feature::Tickets.level(), "a leader hands out no floor below this level");
             marker.append_to(&mut markers);
         }
         first_op += chunk.op_count;

@@ -25,8 +25,7 @@ const WINDOW_ENTRIES: usize = 4;
 const WINDOW_PART: u64 = 16;
 /// The log counts a little more for each entry than the window does.
 const REWRITTEN_BYTES_MAX: u64 = WRITTEN_AGAIN_MAX - (16 << 10);
-/// No further entry is proposed while this many bytes are in flight. A follower of release 0.2 answers a heartbeat only
-/// when the entries before it are on disk, so a larger window would end leases during an upgrade.
+/// No further entry is proposed while this many bytes are in flight.
 const WINDOW_BYTES: usize = 4 << 20;
 /// A batch is full when it holds this many ops, or `BATCH_BYTES_MAX`; one larger chunk makes a larger entry.
 pub(super) const BATCH_OPS_MAX: u32 = 1024;

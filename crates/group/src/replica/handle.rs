@@ -285,7 +285,6 @@ impl Group {
     }
 
     /// Where this replica's next range of keyspace events begins.
-    #[doc(hidden)]
     pub fn next_event_place(&self) -> EventPlace {
         self.state.reporter.next_place()
     }

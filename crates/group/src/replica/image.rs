@@ -3,7 +3,7 @@
 use std::io;
 use std::sync::Arc;
 
-use kvorum_keyspace::{Image, ImageKey, ParkedCapture, ReadAhead, SnapshotCapture};
+use kvorum_keyspace::{ImageKey, ParkedCapture, ReadAhead, SnapshotCapture};
 use kvorum_protocol::slot::{Slot, SlotSet};
 use kvorum_raft::blocking;
 use kvorum_runtime::clock::Moment;
@@ -16,7 +16,8 @@ use crate::state_machine::GroupState;
 const PASS_COUNT: u64 = 2;
 
 /// An image that costs only the records which writers replace before they are visited. Those are visited, and freed,
-/// first. With an [`Image`], one small write would copy a whole sub-table, which no write's worst case allows for.
+/// first. With a `keyspace::Image`, one small write would copy a whole sub-table, which no write's worst case allows
+/// for.
 pub struct BackupImage {
     state: Arc<GroupState>,
     pub slots: SlotSet,
@@ -55,11 +56,8 @@ impl Group {
     /// § The image holds every write to its slots that was acknowledged before the call, because leadership is
     /// confirmed first. It is taken between two entries, so it holds all of a transaction or none of it. Applying
     /// pauses while one pointer per sub-table is copied; reads and heartbeats go on.
-    pub async fn take_image(&self, wanted: SlotSet) -> Option<Image> {
-        self.between_entries(wanted, |state, slots| state.keyspace.image(slots, state.moment())).await
-    }
-
-    /// Like [`Self::take_image`], within the node's memory limit.
+    ///
+    /// It stays within the node's memory limit.
     pub async fn take_backup_image(&self, wanted: SlotSet) -> Option<BackupImage> {
         let ledger = self.memory.ledger.clone();
         let take = move |state: &Arc<GroupState>, slots| BackupImage {

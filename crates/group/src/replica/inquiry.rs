@@ -1,9 +1,6 @@
 //! A replica's answers to a node that forwards calls (an origin): the floor for its next calls, and the outcome of an
 //! earlier call (`group/outcomes/`).
 
-use std::sync::atomic::Ordering;
-
-use kvorum_runtime::feature::Feature;
 use kvorum_runtime::planted::{self, Bug};
 
 use crate::outcomes::{CallTicket, Finding, Floor, ballot_of};
@@ -11,15 +8,10 @@ use crate::proposal::ChunkOutcome;
 use crate::replica::handle::{Group, chunk_without_effect};
 
 impl Group {
-    /// Whether the cluster's feature level allows markers in the log.
-    pub fn takes_tickets(&self) -> bool {
-        self.state.level.load(Ordering::Relaxed) >= Feature::Tickets.level()
-    }
-
-    /// The floor for calls that are sent from now on. `None` unless this replica takes tickets, and has proposed the
-    /// last entry that it has applied.
+    /// The floor for calls that are sent from now on. `None` unless this replica has proposed the last entry that it
+    /// has applied.
     pub fn floor(&self) -> Option<Floor> {
-        let applied = self.state.applied_id().filter(|_| self.takes_tickets())?;
+        let applied = self.state.applied_id()?;
         let ballot = ballot_of(applied.leader_id);
         (ballot.replica == self.replica()).then_some(Floor { ballot, index: applied.index })
     }

@@ -221,12 +221,11 @@ impl Upkeep {
         let key_bytes: usize = due.iter().map(|due| due.key.len()).sum();
         let (mut more, mut field_count) = (due.len() >= DUE_KEYS_MAX || key_bytes >= DUE_KEY_BYTES_MAX, 0);
         let mut chunk = self.group.new_chunk(Protocol::Resp2);
-        let code = if chunk.level >= OpCode::EXPIRE_STEP.level() { OpCode::EXPIRE_STEP } else { OpCode::EXPIRE_DUE };
         for DueKey { key_slot, database, key } in due {
             chunk.database = database;
             let fields = self.group.keyspace().due_field_count(&key, database, clock).min(DUE_FIELDS_MAX);
             for _ in 0..fields.div_ceil(FIELDS_PER_STEP).max(1) {
-                chunk.push_silent(code, key_slot, |op| plan_expire_due([&key[..]], op));
+                chunk.push_silent(OpCode::EXPIRE_STEP, key_slot, |op| plan_expire_due([&key[..]], op));
             }
             field_count += fields;
             if field_count >= DUE_FIELDS_MAX {

@@ -383,7 +383,7 @@ impl RaftStateMachine<TypeConfig> for MetaMachine {
 
 #[cfg(test)]
 mod tests {
-    use kvorum_runtime::feature::Feature;
+
     use kvorum_topology::{ConfigChange, ConfigSource, fixture_topology};
 
     use super::*;
@@ -401,7 +401,7 @@ mod tests {
     #[test]
     fn snapshots_hold_the_cluster_wide_parameters() {
         let mut topology = fixture_topology(3, 3, 3);
-        topology.apply(&MetaOp::RaiseLevel { level: Feature::ClusterConfig.level() }).unwrap();
+        topology.apply(&MetaOp::RaiseLevel { level: 2 }).unwrap();
         let values = [("maxmemory".to_owned(), "60%".to_owned())].into();
         let change = ConfigChange { source: ConfigSource::Upgrade, values, node: String::new() };
         topology.apply(&MetaOp::Configure(change)).unwrap();

@@ -10,7 +10,6 @@ use std::sync::atomic::Ordering;
 use kvorum_keyspace::{Keyspace, Time};
 use kvorum_raft::{Ask, LogId, Transport};
 use kvorum_runtime::clock::{Boottime, Timestamp};
-use kvorum_runtime::feature::Feature;
 use kvorum_runtime::planted::{self, Bug};
 use kvorum_topology::{GroupId, NodeId, ReplicaId};
 use openraft::async_runtime::watch::WatchReceiver;
@@ -51,11 +50,6 @@ pub async fn answer_read_index(body: &[u8], find: impl FnOnce(GroupId) -> Option
 }
 
 impl Group {
-    /// Whether the cluster's feature level allows reads at followers.
-    pub fn allows_replica_reads(&self) -> bool {
-        self.state.level.load(Ordering::Relaxed) >= Feature::ReplicaReads.level()
-    }
-
     /// Confirms that this replica is fresh enough for reads that arrived before the call. § `None` if no confirmation
     /// comes; the reads must then go to the leader.
     pub async fn confirm_replica(&self, staleness: Staleness) -> Option<Confirmation> {

@@ -38,11 +38,7 @@ impl Group {
     }
 
     /// Makes the first attempt, and returns when it has an outcome or has registered the waiter.
-    pub async fn begin_waiting(&self, request: BlockingRequest) -> Result<Waiting<'_>, WireError> {
-        self.begin_waiting_for(request, None, std::future::pending()).await
-    }
-
-    /// Like [`Self::begin_waiting`], for a command that may have been forwarded with a ticket.
+    /// The command may have been forwarded with a ticket.
     ///
     /// § If `gone` ends before the first attempt does, that attempt is the last one. The next entry may follow at once,
     /// and must not serve a client that has gone. An attempt that is waiting for memory then does not run, and ends as

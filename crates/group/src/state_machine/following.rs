@@ -15,7 +15,7 @@ use kvorum_command::{OpCode, Outline};
 use kvorum_keyspace::{Applied, Position};
 use kvorum_protocol::Reply;
 use kvorum_protocol::slot::{KeySlot, SlotSet, Spread};
-use kvorum_runtime::feature::Feature;
+use kvorum_runtime::feature::FLOOR_LEVEL;
 use kvorum_topology::FollowSource;
 use serde::{Deserialize, Serialize};
 
@@ -79,11 +79,8 @@ pub struct FollowState {
 
 impl FollowOp {
     pub(crate) fn level(&self) -> u16 {
-        match self {
-            Self::Start(_) | Self::Load | Self::Advance(_) | Self::Stop(_) | Self::End => OpCode::FOLLOW.level(),
-            Self::Stream(_) => Feature::FollowedStreams.level(),
-            Self::Pair(changes) => changes.iter().map(PairChange::level).fold(Feature::Standby.level(), u16::max),
-        }
+        let Self::Pair(changes) = self else { return FLOOR_LEVEL };
+        changes.iter().map(PairChange::level).fold(FLOOR_LEVEL, u16::max)
     }
 }
 

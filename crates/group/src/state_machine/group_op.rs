@@ -18,7 +18,7 @@ use crate::state_machine::slots::SlotTable;
 use crate::state_machine::{following, move_op};
 
 /// A set of slots in an op has one bit per slot. The body of FOUND is such a bitmap. The body of FLUSH_SLOTS is a
-/// bitmap and one byte: 1 for all databases, 0 for the op's database. From feature level 5 its bitmap may have a bit
+/// bitmap and one byte: 1 for all databases, 0 for the op's database. Its bitmap may have a bit
 /// per key slot instead. It then empties those of them that the group owns.
 const BITMAP_BYTES: usize = SLOT_COUNT / 8;
 const ALL_DATABASES: u8 = 1;
@@ -40,15 +40,13 @@ impl Chunk {
 
     /// FLUSHALL: every bucket of the group is emptied.
     pub fn push_flush(&mut self) {
-        // Below feature level 2 there is only database 0.
-        let code = if self.level >= OpCode::FLUSH_ALL.level() { OpCode::FLUSH_ALL } else { OpCode::FLUSH };
         self.database = 0;
-        self.push_op(code, any_key_slot(), 0, |_| Ok(())).expect("the level allows this op");
+        self.push_op(OpCode::FLUSH_ALL, any_key_slot(), 0, |_| Ok(())).expect("every level allows this op");
     }
 
     /// FLUSHDB: the chunk's database is emptied in every bucket of the group.
-    pub fn push_flush_database(&mut self) -> Result<(), WireError> {
-        self.push_op(OpCode::FLUSH, any_key_slot(), 0, |_| Ok(()))
+    pub fn push_flush_database(&mut self) {
+        self.push_op(OpCode::FLUSH, any_key_slot(), 0, |_| Ok(())).expect("every level allows this op");
     }
 
     /// Empties exactly these slots, in one database or in all. If the group does not own all of them when the op is

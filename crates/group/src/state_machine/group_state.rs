@@ -13,8 +13,9 @@ use kvorum_raft::snapshot::SnapshotThreshold;
 use kvorum_raft::{LeaderId, LeaseCell, LogId, Progress, StoredMembership};
 use kvorum_runtime::clock::{AtomicCalibration, Boottime, GroupClock, LastStamp, Moment, STAMP_LEAD_MS_MAX, Timestamp};
 use kvorum_runtime::collections::SortedMap;
+use kvorum_runtime::feature::FLOOR_LEVEL;
 use kvorum_runtime::metrics::GroupMetrics;
-use kvorum_topology::{DiskSpace, FIRST_LEVEL, GroupId, LinkStatus, ReplicaId};
+use kvorum_topology::{DiskSpace, GroupId, LinkStatus, ReplicaId};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, Semaphore, watch};
 use tokio::time::Instant;
@@ -177,7 +178,7 @@ impl GroupState {
             found_last,
             restored_last: AtomicU64::new(0),
             found_term: 0,
-            level: Arc::new(AtomicU16::new(FIRST_LEVEL)),
+            level: Arc::new(AtomicU16::new(FLOOR_LEVEL)),
             applied: Mutex::default(),
             direct: DirectPath::default(),
             refilled: Refilled::default(),

@@ -6,7 +6,6 @@
 
 use std::collections::VecDeque;
 use std::io;
-use std::sync::atomic::Ordering;
 
 use bytes::BytesMut;
 use kvorum_keyspace::{BucketExport, ReadAhead};
@@ -52,8 +51,7 @@ pub(super) async fn write(state: &GroupState, log: &GroupLog, output: LiveOutput
     output.meta.send(head.meta()).map_err(|_| closed())?;
     let needed = output.needed.await.map_err(|_| closed())?;
     let mut encoder = Encoder::default();
-    let level = state.level.load(Ordering::Relaxed);
-    put_magic(&mut encoder.out, level);
+    put_magic(&mut encoder.out, state.present_level());
     encoder.put(&head.encode()?);
     loop {
         let exports = capture.by_ref().take(EXPORTS_AT_ONCE - encoder.exports.len());
@@ -70,7 +68,7 @@ pub(super) async fn write(state: &GroupState, log: &GroupLog, output: LiveOutput
         }
         encoder.block.reserve(PIECE_BYTES);
         // Encode on another thread: one value may have 512 MB, and this thread has heartbeats to send.
-        encoder = blocking(move || encoder.encode(level)).await?;
+        encoder = blocking(move || encoder.encode()).await?;
         if encoder.out.len() >= PIECE_BYTES {
             output.pieces.send(std::mem::take(&mut encoder.out)).await.map_err(|_| closed())?;
         }
@@ -100,11 +98,11 @@ struct Encoder {
 
 impl Encoder {
     /// Encodes exports until there are none left or a piece is full.
-    fn encode(mut self, level: u16) -> Self {
+    fn encode(mut self) -> Self {
         let mut block = std::mem::take(&mut self.block);
         while self.out.len() < PIECE_BYTES {
             let next =
-                || Some(self.ahead.next_of(&mut std::iter::from_fn(|| self.exports.pop_front()))?.at_level(level));
+                || Some(self.ahead.next_of(&mut std::iter::from_fn(|| self.exports.pop_front()))?.with_string_parts());
             let Some(mut export) = self.begun.take().or_else(next) else { break };
             if export.encode_into(&mut block) {
                 self.put(&block);

@@ -15,6 +15,7 @@ use kvorum_keyspace::{Bucket, Change, Event, Keyspace, Listening, Lookup, Time};
 use kvorum_protocol::slot::{KeySlot, Slot};
 use kvorum_raft::LogId;
 use kvorum_runtime::feature::Feature;
+use kvorum_runtime::feature::Formerly;
 use kvorum_runtime::ledger::{Ledger, Part, Reservation};
 use kvorum_runtime::meter;
 use kvorum_runtime::planted::{self, Bug};
@@ -37,23 +38,19 @@ pub trait Observer: Send + Sync {
     fn observe(&self, observations: Vec<Observation>);
 
     /// Called once per entry: whether some node has subscribers that want ranges of events.
-    #[doc(hidden)]
     fn wants_ranges(&self) -> bool {
         false
     }
 
     /// `observations` has all events of the range, among other things.
-    #[doc(hidden)]
     fn observe_range(&self, _range: EventRange, _observations: &[Observation]) {}
 
     /// Like [`Self::observe`], for events that reach the nodes in plain mode only through ranges.
-    #[doc(hidden)]
     fn observe_beside_ranges(&self, observations: Vec<Observation>) {
         self.observe(observations);
     }
 
     /// Entries that this process has proposed may be committed, and will not be observed here.
-    #[doc(hidden)]
     fn observe_lost_entries(&self) {}
 }
 
@@ -132,7 +129,7 @@ impl Reporter {
         let is_wanted = observer.as_ref().is_some_and(|observer| observer.wants_ranges());
         let is_left_out = !is_own && level > 0 && planted::is(Bug::OnlyProposerReports);
         let places = recording.numbering.begin(log_id, is_wanted && !is_left_out);
-        let is_ranged = level >= Feature::EventRanges.level();
+        let is_ranged = !Formerly::NoEventRanges.holds_at(level);
         recording.is_observed = is_own && observer.is_some_and(|observer| observer.is_interested());
         let has_events = places.is_some() && is_ranged;
         if recording.is_observed || has_events {

@@ -66,7 +66,7 @@ pub struct Head {
     pub stamp: Timestamp,
     founded: bool,
     slots: SlotTable,
-    /// Encoded behind the other fields, and only if the group has ever followed, which needs feature level 3.
+    /// Encoded behind the other fields, and only if the group has ever followed.
     #[serde(skip)]
     following: FollowState,
     /// Encoded behind `following`. It is empty below feature level 8.
@@ -135,7 +135,6 @@ impl Head {
             (0, _) => postcard::to_vec(self),
             (_, 0) => postcard::to_vec(&(self, &self.following)),
             _ if pair.trailer == PairTrailer::default() => postcard::to_vec(&(self, &self.following, cursors, &**pair)),
-            // Release 0.5 ignores the trailer.
             (_, _) => postcard::to_vec(&(self, &self.following, cursors, &**pair, &pair.trailer)),
         };
         encoded.map_err(io::Error::other)
@@ -530,7 +529,7 @@ async fn write(
     let mut saved = Reservation::new(&state.apply_memory.ledger, Part::Transfers);
     let (mut capture, mut ahead) = (begin_capture(state).await, ReadAhead::default());
     while let Some(export) = ahead.next_of(&mut capture) {
-        let mut export = export.at_level(state.level.load(Ordering::Relaxed));
+        let mut export = export.with_string_parts();
         if !wanted() {
             return Ok(());
         }

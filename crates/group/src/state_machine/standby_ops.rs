@@ -19,7 +19,6 @@ use kvorum_command::op::{self, DamagedBody, EntryFacts, Op, OpCode, OpReader, Op
 use kvorum_keyspace::{Position, SlotState};
 use kvorum_protocol::slot::{KeySlot, Slot, SlotSet};
 use kvorum_runtime::clock::{ClockOffset, Timestamp};
-use kvorum_topology::FIRST_LEVEL;
 use kvorum_topology::Topology;
 
 use crate::state_machine::group_op::plan_flush_with;
@@ -65,9 +64,8 @@ impl PairDuties {
 impl StandbyOps {
     /// Adds an encoded op, which had this `number` in the source's entry.
     pub fn push_replayed(&mut self, entry: EntryFacts, number: u32, code: OpCode, op: &[u8]) {
-        // The ops of level 1 draw no random numbers, so a gap ahead of a SET needs no REPLAY.
-        let kept =
-            self.next.filter(|(facts, next)| *facts == entry && (*next == number || code.level() == FIRST_LEVEL));
+        // Basic ops draw no random numbers, so a gap ahead of a SET needs no REPLAY.
+        let kept = self.next.filter(|(facts, next)| *facts == entry && (*next == number || code.is_basic()));
         if kept.is_none() {
             self.push(OpCode::REPLAY, KeySlot::of_key(b""), &|writer| {
                 writer.i64(entry.stamp.0);

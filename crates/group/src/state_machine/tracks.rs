@@ -8,6 +8,7 @@
 
 use kvorum_protocol::slot::{Slot, SlotSet};
 use kvorum_runtime::clock::Timestamp;
+use kvorum_runtime::feature::FLOOR_LEVEL;
 use kvorum_runtime::feature::Feature;
 use kvorum_runtime::planted::{self, Bug};
 use kvorum_topology::{GroupId, MoveId, Promotion};
@@ -161,13 +162,7 @@ pub enum PairChange {
 
 impl PairChange {
     pub(super) fn level(&self) -> u16 {
-        if matches!(self, Self::Anchor { .. } | Self::Pass { .. }) {
-            Feature::StandbyAdditions.level()
-        } else if matches!(self, Self::Provable(_)) {
-            Feature::ProvenHistory.level()
-        } else {
-            Feature::Standby.level()
-        }
+        if matches!(self, Self::Provable(_)) { Feature::ProvenHistory.level() } else { FLOOR_LEVEL }
     }
 }
 

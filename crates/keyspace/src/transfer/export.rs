@@ -16,7 +16,6 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use kvorum_protocol::slot::KeySlot;
-use kvorum_runtime::feature::Feature;
 
 use crate::collection::MemberHasher;
 use crate::shape::Shape;
@@ -93,9 +92,9 @@ impl BucketExport {
         }
     }
 
-    /// Encodes in the format of this feature level, instead of one that every release reads.
-    pub fn at_level(self, level: u16) -> Self {
-        Self { string_offset: (level >= Feature::StringParts.level()).then_some(0), ..self }
+    /// Has long strings encoded in parts.
+    pub fn with_string_parts(self) -> Self {
+        Self { string_offset: Some(0), ..self }
     }
 
     pub fn key_slot(&self) -> KeySlot {

@@ -47,11 +47,6 @@ impl Image {
         self.slots
     }
 
-    pub fn remove_slots(&mut self, slots: &SlotSet) {
-        self.slots = self.slots.without(slots);
-        self.buckets.retain(|bucket| !slots.contains(bucket.key_slot().slot()));
-    }
-
     pub fn keys(&self) -> impl Iterator<Item = ImageKey<'_>> {
         self.buckets.iter().flat_map(|bucket| bucket.live_keys(self.moment()))
     }

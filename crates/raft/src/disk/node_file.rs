@@ -15,7 +15,7 @@ use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use kvorum_runtime::feature::Feature;
+use kvorum_runtime::feature::Formerly;
 use kvorum_topology::{ClusterKey, FIRST_LEVEL, FoundingPlan, KeyState, NodeId, NodeInfo, Topology};
 use serde::{Deserialize, Serialize};
 
@@ -74,6 +74,7 @@ impl NodeRecord {
         self.key.map_or(KeyState::Missing, if is_required { KeyState::Required } else { KeyState::Stored })
     }
 
+    /// The feature level of the cluster or the plan.
     fn level(&self) -> u16 {
         match &self.membership {
             Membership::Member { topology, .. } => topology.level(),
@@ -207,7 +208,7 @@ fn decode(bytes: &[u8]) -> Option<NodeRecord> {
     let (crc, body) = rest.split_first_chunk::<4>()?;
     (crc32fast::hash(body) == u32::from_le_bytes(*crc)).then_some(())?;
     let (mut record, mut trailer): (NodeRecord, _) = postcard::take_from_bytes(body).ok()?;
-    if record.level() >= Feature::ClusterKey.level() {
+    if !Formerly::NothingShared.holds_at(record.level()) {
         (record.key, trailer) = postcard::take_from_bytes(trailer).ok()?;
     }
     if let Membership::Member { topology, .. } = &mut record.membership {
@@ -218,7 +219,7 @@ fn decode(bytes: &[u8]) -> Option<NodeRecord> {
 
 fn write(directory: &Path, name: &str, record: &NodeRecord) -> io::Result<()> {
     let mut body = postcard::to_vec(record).map_err(io::Error::other)?;
-    if record.level() >= Feature::ClusterKey.level() {
+    if !Formerly::NothingShared.holds_at(record.level()) {
         body.extend(postcard::to_vec(&record.key).map_err(io::Error::other)?);
     }
     if let Membership::Member { topology, .. } = &record.membership {

@@ -4,8 +4,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use tokio::sync::Notify;
 
-/// The state of the disk: whether the log could reserve more space at its last attempt, and how much space is free. The
-/// name is part of released signatures.
+/// The state of the disk: whether the log could reserve more space at its last attempt, and how much space is free.
 #[derive(Debug)]
 pub struct Room {
     ended: AtomicBool,

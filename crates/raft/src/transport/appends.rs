@@ -9,7 +9,6 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use futures_util::StreamExt;
-use kvorum_runtime::feature::Feature;
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
 
@@ -67,10 +66,8 @@ impl AppendStream {
             let requests = futures_util::stream::poll_fn(move |context| receiver.poll_recv(context)).boxed();
             let answers = if kind != Kind::Heartbeat {
                 replica.port.stream_append(requests).map(Answer::Core).boxed()
-            } else if link.carries(Feature::Promises.level()) {
-                heartbeats::answer_all(Arc::clone(&replica), requests)
             } else {
-                heartbeats::ordinary_answers(&replica, requests).map(Answer::Core).boxed()
+                heartbeats::answer_all(Arc::clone(&replica), requests)
             };
             tokio::select! {
                 biased;

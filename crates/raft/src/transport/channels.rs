@@ -10,8 +10,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
 use bytes::Bytes;
-use kvorum_runtime::feature::Feature;
-use kvorum_runtime::ledger::{Ledger, signed};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, mpsc, oneshot};
 
@@ -138,11 +136,6 @@ impl Channel {
         Some(&self.sender.link).filter(|link| link.worker.is_none() && !self.is_pinned)
     }
 
-    /// Whether the peer's release knows this feature level.
-    pub fn carries(&self, level: u16) -> bool {
-        self.sender.link.carries(level)
-    }
-
     /// Whether the peer has closed the channel, or the link has ended.
     pub fn is_closed(&self) -> bool {
         self.inbox.is_closed()
@@ -224,11 +217,7 @@ impl Link {
     }
 
     /// Handles a received frame. Returns the new channel if the frame opens one.
-    pub(super) fn receive_on_channel(
-        self: &Arc<Self>,
-        frame: ChannelFrame,
-        ledger: &Ledger,
-    ) -> Result<Option<Channel>, LinkError> {
+    pub(super) fn receive_on_channel(self: &Arc<Self>, frame: ChannelFrame) -> Result<Option<Channel>, LinkError> {
         let (id, mut state) = (frame.channel, self.channels.state.lock());
         let refuse = || self.send_on_channel(ChannelFrame::signal(id, Piece::Close));
         match frame.piece {
@@ -243,11 +232,7 @@ impl Link {
             Piece::Last | Piece::More => {
                 // The local end of the channel may have been dropped meanwhile.
                 let Some(inbox) = state.inboxes.get_mut(&id) else { return Ok(None) };
-                // § An unannounced call is cut off once there is not enough critical free memory to join its pieces.
-                let is_unannounced =
-                    inbox.partial_bytes > 0 && !id.is_opened_here && !self.carries(Feature::AnnouncedCalls.level());
-                let is_short_of_memory = || signed(inbox.partial_bytes as u64) > ledger.measure().critical_free_bytes();
-                if (is_unannounced && is_short_of_memory()) || !inbox.take_in(frame) {
+                if !inbox.take_in(frame) {
                     state.inboxes.remove(&id);
                     refuse();
                 }

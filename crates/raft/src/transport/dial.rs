@@ -1,7 +1,7 @@
 //! Dialling a peer whenever it has no connection, at all the places where it may be (`whereabouts.rs`).
 //!
-//! Up to protocol 8, only the node with the smaller id dials. Since protocol 9 both do, because a restarted node can
-//! find its peers while they still resolve its name to its old address. `Peer::greeting` keeps that to one connection.
+//! Both nodes of a pair dial, because a restarted node can find its peers while they still resolve its name to its old
+//! address. `Peer::greeting` keeps that to one connection.
 
 use std::io;
 use std::net::IpAddr;
@@ -14,7 +14,7 @@ use tokio::time::Instant;
 use super::challenge;
 use super::endpoint::Shared;
 use super::errors::LinkError;
-use super::handshake::{self, BuildHashes};
+use super::handshake;
 use super::peer::{Connection, Dialler, Peer};
 use super::whereabouts::{Source, Target};
 use super::wire::Stream;
@@ -23,8 +23,7 @@ const DIAL_WAIT_MAX: Duration = Duration::from_secs(2);
 const REDIAL_PAUSE_MIN: Duration = Duration::from_millis(20);
 /// Kept short, because a restarted node and its clients may wait this long to learn who the leaders are.
 const REDIAL_PAUSE_MAX: Duration = Duration::from_millis(100);
-/// The node with the larger id waits this long before it dials. The other has usually connected by then, which spares
-/// a peer of an older release a call that it would refuse with a warning.
+/// The node with the larger id waits this long before it dials. The other has usually connected by then.
 const HEAD_START: Duration = Duration::from_millis(250);
 /// A warning is logged once a peer has been unreachable for this long.
 const ABSENT_AFTER: Duration = Duration::from_secs(5);
@@ -94,9 +93,6 @@ async fn keep_dialling(shared: &Shared, peer: &Peer, source: Source) -> Connecti
                 }
                 return connection;
             }
-            Err(LinkError::OtherBuild { test_vector, password }) => {
-                *peer.hashes.lock() = Some(BuildHashes { test_vector, password });
-            }
             // Log each error once, not at every attempt. A hint is expected to go stale.
             Err(error) if target.ip.is_none() && !may_pass(shared, peer, &error) && error.to_string() != last_error => {
                 last_error = error.to_string();
@@ -144,7 +140,6 @@ async fn greet(
         return Err(LinkError::Replaced);
     }
     let mine = shared.hello();
-    let sent = mine.echoing(*peer.hashes.lock());
-    let theirs = handshake::dial(&mut stream, &sent, peer.node).await?;
+    let theirs = handshake::dial(&mut stream, &mine, peer.node).await?;
     Ok(peer.adopt(stream, ip, Dialler::ThisNode, &mine, &theirs))
 }

@@ -27,7 +27,7 @@ use super::channels::Channel;
 use super::dial::dial_loop;
 use super::errors::{CallError, LinkError};
 use super::frame::{FRAGMENT_BYTES_MAX, Header, Kind};
-use super::handshake::{BuildHashes, Hello, PROTOCOL_BOTH_DIAL, PROTOCOL_OLDEST, PROTOCOL_VERSION, protocol_of};
+use super::handshake::{Hello, PROTOCOL_VERSION, protocol_of};
 use super::inbound::Receiver;
 use super::link::Link;
 use super::messages::{MessageInbox, Record, Records};
@@ -62,8 +62,6 @@ pub struct TransportConfig {
     pub key: KeyState,
     /// The cluster's hash secret.
     pub hash_secret: HashSecret,
-    /// The ahash of a fixed text under the cluster's secret. Peers of release 0.1 compare it with their own.
-    pub hash_vector: u64,
     /// The feature level that this node writes with.
     pub level: Arc<AtomicU16>,
     /// Fingerprint of the settings that all nodes must share, such as the group count.
@@ -164,10 +162,9 @@ impl Transport {
         let local_addresses = listeners.iter().map(|listener| listener.local_address()).collect::<io::Result<_>>()?;
         let hello = Hello {
             version: protocol_of(known_level()),
-            oldest: PROTOCOL_OLDEST,
+            oldest: 0,
             cluster: config.cluster,
             node: config.node,
-            hashes: BuildHashes { test_vector: config.hash_vector, password: 0 },
             settings_fingerprint: config.settings_fingerprint,
             election_timeout: u32::try_from(config.election_timeout.as_millis()).unwrap_or(u32::MAX),
             password_digest: 0,
@@ -243,7 +240,7 @@ impl Transport {
             is_new = known.registered.is_none();
             known.register((host.to_owned(), peer_port));
         });
-        if is_new && (self.shared.hello.node < node || self.shared.hello.version >= PROTOCOL_BOTH_DIAL) {
+        if is_new {
             self.shared.tasks.spawn_on(&self.shared.runtime, dial_loop(Arc::clone(&self.shared), peer));
         }
     }
@@ -352,6 +349,11 @@ impl Transport {
         self.shared.hello().password_digest
     }
 
+    /// Whether any peer had another `requirepass` than this node at its last handshake.
+    pub fn has_met_other_password(&self) -> bool {
+        self.shared.peers.read().values().any(|peer| peer.has_other_password.load(Ordering::Relaxed))
+    }
+
     /// Whether anything is received from `node` within `wait`, which shows that it is running and reachable.
     pub async fn answers_within(&self, node: NodeId, wait: Duration) -> bool {
         let Some(link) = self.shared.link(node) else { return false };
@@ -415,8 +417,6 @@ impl Transport {
         let record = LazyCell::new(record);
         for peer in self.shared.peers.read().values().filter(|peer| is_for(peer.node)) {
             let is_lost = match peer.link.load().as_ref() {
-                // § Release 0.1 would treat the frame as damage. It has no subscribers, so nothing is lost.
-                Some(link) if !link.carries(Kind::Messages.level()) => false,
                 Some(link) => !link.send_message([record.0.clone()], self.shared.ledger()),
                 // A proxy without a link has most likely ended, and its subscribers with it.
                 None => !peer.node.is_proxy(),
@@ -443,9 +443,9 @@ impl Transport {
         self.shared.messages.next().await
     }
 
-    /// `None` without a connection to `node`, or if that node is stopping or runs release 0.1.
+    /// `None` without a connection to `node`, or if that node is stopping.
     pub fn open_channel(&self, node: NodeId) -> Option<Channel> {
-        let main = self.shared.link(node).filter(|link| link.carries(Kind::Channel.level()))?;
+        let main = self.shared.link(node)?;
         side_links::of_this_worker(&self.shared, node, &main).and_then(Channel::open).or_else(|| Channel::open(main))
     }
 
@@ -462,8 +462,7 @@ impl Transport {
     /// Returns when every connected peer has confirmed `Link::retire_channels`, or has gone.
     pub async fn retire_channels(&self) {
         let links: Vec<_> = self.shared.peers.read().values().filter_map(|peer| peer.link.load_full()).collect();
-        let current = links.iter().filter(|link| link.carries(Kind::Channel.level()));
-        let all = current.flat_map(|main| main.sides.seal().into_iter().chain([Arc::clone(main)]));
+        let all = links.iter().flat_map(|main| main.sides.seal().into_iter().chain([Arc::clone(main)]));
         futures_util::future::join_all(all.map(|link| link.retire_channels())).await;
     }
 
@@ -498,10 +497,6 @@ impl Shared {
         self.ledger.get().unwrap_or(&self.unlimited)
     }
 
-    pub(super) fn level(&self) -> u16 {
-        self.level.load(Ordering::Relaxed)
-    }
-
     pub(super) async fn stopping(&self) {
         // The sender is in `self`, so waiting cannot fail.
         self.stop.subscribe().wait_for(|stop| *stop).await.ok();
@@ -513,7 +508,6 @@ impl Shared {
         let (password, [a, b, c, d]) = (password.0.as_bytes(), self.hash_secret.0);
         Hello {
             oldest: protocol_of(self.level.load(Ordering::Relaxed)),
-            hashes: BuildHashes { password: self.hash_secret.hash(password), ..self.hello.hashes },
             password_digest: SipHasher13::new_with_keys(a ^ c, b ^ d).hash(password),
             ..self.hello.clone()
         }
@@ -561,9 +555,6 @@ impl Shared {
 
     /// The reason to refuse a node that has dialled this one, if there is any.
     pub(super) fn objection(&self, node: NodeId) -> Option<String> {
-        if node > self.hello.node && self.hello.version < PROTOCOL_BOTH_DIAL {
-            return Some(format!("of two nodes the smaller id dials: {} here, {node} there", self.hello.node));
-        }
         let known = self.peers.read().contains_key(&node) || self.receiver.knows(node);
         (!known).then(|| format!("node {node} is not known to node {}", self.hello.node))
     }

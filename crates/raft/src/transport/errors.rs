@@ -34,8 +34,6 @@ pub enum LinkError {
     Refused(String),
     #[error("refused by the peer: {0}")]
     RefusedByPeer(String),
-    #[error("the peer runs release 0.1 and expects the values of its own ahash")]
-    OtherBuild { test_vector: u64, password: u64 },
     #[error("the peer's release does not know the cluster's feature level: upgrade it")]
     Outdated,
     #[error("a node that starts has only asked where it is registered")]
@@ -74,23 +72,7 @@ pub enum CallError {
     Stalled { data_bytes_max: u64 },
 }
 
-impl CallError {
-    /// § Whether the peer may have acted on the request. Every error must say whether its effect is known.
-    pub fn outcome_is_unknown(&self) -> bool {
-        match self {
-            Self::TimedOut | Self::Lost | Self::Unreadable(_) | Self::Behind => true,
-            Self::NotConnected | Self::QueueFull | Self::TooLarge | Self::Stalled { .. } => false,
-            Self::Refused(refusal) => match refusal {
-                Refusal::NoSuchReplica | Refusal::Busy | Refusal::NoSpace => false,
-                Refusal::Stopped
-                | Refusal::NoTransfer
-                | Refusal::SnapshotDamaged
-                | Refusal::Storage
-                | Refusal::Syncing => true,
-            },
-        }
-    }
-}
+impl CallError {}
 
 /// The peer's reason for refusing a request. It is sent as one byte.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]

@@ -96,26 +96,6 @@ impl Kind {
         })
     }
 
-    /// The feature level that introduced the frame. An older peer would treat it as damage.
-    pub fn level(self) -> u16 {
-        match self {
-            Self::Append
-            | Self::Heartbeat
-            | Self::Vote
-            | Self::PreVote
-            | Self::TransferLeader
-            | Self::SnapshotBegin
-            | Self::SnapshotChunk
-            | Self::SnapshotEnd
-            | Self::Reply
-            | Self::Hint
-            | Self::Ask
-            | Self::Ping
-            | Self::Pong => 1,
-            Self::Messages | Self::Channel => 2,
-        }
-    }
-
     /// Control overtakes bulk; bulk of one group stays in order.
     pub fn lane(self) -> Lane {
         match self {

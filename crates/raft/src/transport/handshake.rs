@@ -2,11 +2,10 @@
 //! are, then both say whether they accept the other.
 //!
 //! ```text
-//! hello    "KVPEER\r\n" 8 | version u16 | oldest u16 | cluster id 16 | node id 20 | hash of the test vector u64 |
-//!          settings fingerprint u32 | election timeout u32 (ms) | password check u64 |
+//! hello    "KVPEER\r\n" 8 | version u16 | oldest u16 | cluster id 16 | node id 20 | unused 8 |
+//!          settings fingerprint u32 | election timeout u32 (ms) | unused 8 |
 //!          crc32 of all before u32                                                            little-endian
-//! verdict  0 u8 | 0 u16                         accepted, protocol 6
-//!          0 u8 | 0 u16 | password digest u64   accepted, from protocol 7 on
+//! verdict  0 u8 | 0 u16 | password digest u64   accepted
 //!          1 u8 | length u16 | text             refused, with the reason, which both sides log
 //!
 //! dialler:  hello ............................... verdict
@@ -19,14 +18,14 @@
 //! A hello of version 1 asks for a side link (`side_links.rs`), and has the dialler's worker in place of `oldest`. The
 //! acceptor answers with its hello and a verdict of three bytes, or closes the connection.
 //!
-//! § The hash of the test vector and the password check come from ahash, whose output differs between builds. Protocol
-//! 7 ignores both and compares passwords by the digest, a SipHash-1-3 under the cluster's secret. A peer of protocol 6
-//! refuses any hash but its own, although no message depends on it, so such a peer is sent its own values back.
+//! § `oldest` is the protocol of the sender's feature level. A node links to no peer below the floor, and states at
+//! least the floor's protocol itself, so that no release before the last one links to it.
 
 use std::fmt::Display;
 use std::time::Duration;
 
-use kvorum_topology::{Address, ClusterId, ClusterKey, FIRST_LEVEL, KeyState, LATEST_LEVEL, NodeId};
+use kvorum_runtime::feature::FLOOR_LEVEL;
+use kvorum_topology::{Address, ClusterId, ClusterKey, KeyState, LATEST_LEVEL, NodeId};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
 use super::challenge;
@@ -36,13 +35,9 @@ use super::wire::Duplex;
 pub const HANDSHAKE_WAIT_MAX: Duration = Duration::from_secs(2);
 /// Raised whenever the handshake, frames or bodies change their form.
 pub const PROTOCOL_VERSION: u16 = 13;
-/// From this protocol on, the node with the larger id dials too.
-pub const PROTOCOL_BOTH_DIAL: u16 = 9;
-/// From this protocol on, a node accepts side links.
-pub const PROTOCOL_SIDE_LINKS: u16 = 9;
-/// The protocol of release 0.1.
-pub const PROTOCOL_OLDEST: u16 = 6;
-const _: () = assert!(PROTOCOL_VERSION - PROTOCOL_OLDEST == LATEST_LEVEL - FIRST_LEVEL, "one protocol for each level");
+/// Each feature level has one protocol, whose number is higher by this much.
+const PROTOCOL_LEAD: u16 = PROTOCOL_VERSION - LATEST_LEVEL;
+const _: () = assert!(PROTOCOL_LEAD == 5, "the protocol and the feature level rise together");
 
 /// The version in a hello that only asks for the sender's registered address. The refusal's text is that address.
 const INQUIRY: u16 = 0;
@@ -56,16 +51,19 @@ pub const GREETING_BYTES: usize = HELLO_BYTES + 1 + 2 + 8;
 const CHECKED_BYTES: usize = HELLO_BYTES - 4;
 const REASON_BYTES_MAX: usize = 1024;
 
-/// The protocol of the release that introduced this feature level. An older peer cannot read the level's data.
+/// The protocol that a peer needs to read the data of this feature level.
 pub fn protocol_of(level: u16) -> u16 {
-    PROTOCOL_OLDEST + (level.clamp(FIRST_LEVEL, LATEST_LEVEL) - FIRST_LEVEL)
+    level.clamp(FLOOR_LEVEL, LATEST_LEVEL) + PROTOCOL_LEAD
 }
 
-/// The values in a hello that come from ahash. Only protocol 6 uses them.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct BuildHashes {
-    pub test_vector: u64,
-    pub password: u64,
+/// What a member answers to an inquiry.
+#[derive(Debug)]
+pub struct Inquired {
+    pub node: NodeId,
+    /// The feature level that the member runs at, or the floor if it is rising to that.
+    pub level: u16,
+    /// The peer address that the member has registered for the asking node.
+    pub registered: Option<Address>,
 }
 
 /// One side's description of itself.
@@ -75,11 +73,10 @@ pub struct Hello {
     pub oldest: u16,
     pub cluster: ClusterId,
     pub node: NodeId,
-    pub hashes: BuildHashes,
     pub settings_fingerprint: u32,
     /// The node's maximum election timeout, in milliseconds.
     pub election_timeout: u32,
-    /// Sent in the verdict, not in the hello. It stays 0 for a peer of protocol 6.
+    /// A SipHash-1-3 of `requirepass` under the cluster's secret. It is sent in the verdict, not in the hello.
     pub password_digest: u64,
 }
 
@@ -94,18 +91,9 @@ impl Hello {
         (self.version == SIDE_LINK).then_some(self.oldest.into())
     }
 
-    /// Whether the two passwords differ. False if that is unknown because a peer of protocol 6 has a different ahash.
-    pub fn has_other_password(&self, other: &Self) -> bool {
-        if self.protocol_with(other) > PROTOCOL_OLDEST {
-            return self.password_digest != other.password_digest;
-        }
-        self.hashes.test_vector == other.hashes.test_vector && self.hashes.password != other.hashes.password
-    }
-
-    /// This hello as a peer of protocol 6 with these hashes expects it.
-    pub fn echoing(&self, theirs: Option<BuildHashes>) -> Self {
-        let other_build = theirs.filter(|theirs| theirs.test_vector != self.hashes.test_vector);
-        Self { hashes: other_build.unwrap_or(self.hashes), ..self.clone() }
+    /// The feature level that the sender runs at.
+    fn level(&self) -> u16 {
+        self.oldest.saturating_sub(PROTOCOL_LEAD)
     }
 
     pub(super) fn encode(&self) -> [u8; HELLO_BYTES] {
@@ -115,10 +103,10 @@ impl Hello {
         out.extend_from_slice(&self.oldest.to_le_bytes());
         out.extend_from_slice(&self.cluster.0);
         out.extend_from_slice(&self.node.0);
-        out.extend_from_slice(&self.hashes.test_vector.to_le_bytes());
+        out.extend_from_slice(&[0; 8]);
         out.extend_from_slice(&self.settings_fingerprint.to_le_bytes());
         out.extend_from_slice(&self.election_timeout.to_le_bytes());
-        out.extend_from_slice(&self.hashes.password.to_le_bytes());
+        out.extend_from_slice(&[0; 8]);
         out.extend_from_slice(&crc32fast::hash(&out).to_le_bytes());
         out.try_into().expect("the fields add up to HELLO_BYTES")
     }
@@ -135,20 +123,18 @@ impl Hello {
         if crc != bytes[CHECKED_BYTES..] {
             return Err(LinkError::Damaged("checksum of the hello"));
         }
-        let (mut cluster, mut node, mut hash, mut password) = ([0; 16], [0; 20], [0; 8], [0; 8]);
+        let (mut cluster, mut node) = ([0; 16], [0; 20]);
         let (mut settings, mut timeout) = ([0; 4], [0; 4]);
         take(&mut rest, &mut cluster);
         take(&mut rest, &mut node);
-        take(&mut rest, &mut hash);
+        take(&mut rest, &mut [0; 8]);
         take(&mut rest, &mut settings);
         take(&mut rest, &mut timeout);
-        take(&mut rest, &mut password);
         Ok(Self {
             version: u16::from_le_bytes(version),
             oldest: u16::from_le_bytes(oldest),
             cluster: ClusterId(cluster),
             node: NodeId(node),
-            hashes: BuildHashes { test_vector: u64::from_le_bytes(hash), password: u64::from_le_bytes(password) },
             settings_fingerprint: u32::from_le_bytes(settings),
             election_timeout: u32::from_le_bytes(timeout),
             password_digest: 0,
@@ -170,6 +156,10 @@ impl Hello {
                     versions(self),
                     versions(other)
                 )
+            })
+            .or_else(|| {
+                let level = other.level();
+                (level < FLOOR_LEVEL).then(|| format!("it runs at feature level {level}; upgrade it to this release"))
             })
             .or_else(|| differ("cluster id", self.cluster, other.cluster))
             .or_else(|| differ("settings fingerprint", self.settings_fingerprint, other.settings_fingerprint))
@@ -193,8 +183,7 @@ fn take<const N: usize>(rest: &mut &[u8], field: &mut [u8; N]) {
     *rest = tail;
 }
 
-/// The dialler's side of the handshake. Returns the peer's hello. `expected` is the node that should answer. After
-/// `LinkError::OtherBuild` the caller should dial again with the peer's hashes.
+/// The dialler's side of the handshake. Returns the peer's hello. `expected` is the node that should answer.
 pub async fn dial(
     stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
     mine: &Hello,
@@ -204,22 +193,12 @@ pub async fn dial(
         stream.write_all(&mine.encode()).await?;
         stream.flush().await?;
         let mut theirs = read_hello(stream).await?;
-        let verdict = read_verdict(stream, mine, &mut theirs).await;
+        read_verdict(stream).await?;
+        theirs.password_digest = stream.read_u64_le().await?;
         let objection = mine.objection(&theirs).or_else(|| {
             (theirs.node != expected).then(|| format!("node {expected} was dialled, node {} answered", theirs.node))
         });
-        if verdict.is_ok() {
-            write_verdict(stream, mine, &theirs, objection.as_deref()).await?;
-        } else if objection.is_none()
-            && theirs.version == PROTOCOL_OLDEST
-            && theirs.hashes.test_vector != mine.hashes.test_vector
-        {
-            return Err(LinkError::OtherBuild {
-                test_vector: theirs.hashes.test_vector,
-                password: theirs.hashes.password,
-            });
-        }
-        verdict?;
+        write_verdict(stream, mine, objection.as_deref()).await?;
         objection.map_or(Ok(theirs), |reason| Err(LinkError::Refused(reason)))
     })
     .await
@@ -231,11 +210,11 @@ pub async fn dial_side(stream: &mut impl Duplex, mine: &Hello, worker: u16, expe
         let asking = Hello { version: SIDE_LINK, oldest: worker, ..mine.clone() };
         stream.write_all(&asking.encode()).await?;
         stream.flush().await?;
-        let mut theirs = read_hello(stream).await?;
+        let theirs = read_hello(stream).await?;
         if (theirs.cluster, theirs.node) != (mine.cluster, expected) {
             return Err(LinkError::Refused(format!("node {expected} was dialled, node {} answered", theirs.node)));
         }
-        read_verdict(stream, &asking, &mut theirs).await
+        read_verdict(stream).await
     })
     .await
 }
@@ -249,14 +228,14 @@ pub async fn accept_side(stream: &mut impl Duplex) -> Result<(), LinkError> {
     .await
 }
 
-/// Asks the node at a peer port for its id, and for the peer address that it has registered for `node`. `None` if it
-/// does not answer or belongs to another cluster. `proof` is the cluster key and the node that should answer.
+/// Asks the node at a peer port about itself and about `node`. Every release answers. `None` if the node is silent or
+/// belongs to another cluster. `proof` is the cluster key and the node that should answer.
 pub async fn inquire(
     stream: &mut impl Duplex,
     proof: Option<(ClusterKey, NodeId)>,
     cluster: ClusterId,
     node: NodeId,
-) -> Option<(NodeId, Option<Address>)> {
+) -> Option<Inquired> {
     if let Some((key, expected)) = proof {
         challenge::dial(stream, key, expected).await.ok()?;
     }
@@ -265,18 +244,17 @@ pub async fn inquire(
         oldest: INQUIRY,
         cluster,
         node,
-        hashes: BuildHashes { test_vector: 0, password: 0 },
         settings_fingerprint: 0,
         election_timeout: 0,
         password_digest: 0,
     };
     stream.write_all(&inquiry.encode()).await.ok()?;
     stream.flush().await.ok()?;
-    let mut theirs = read_hello(stream).await.ok().filter(|theirs| theirs.cluster == cluster)?;
-    let Err(LinkError::RefusedByPeer(text)) = read_verdict(stream, &inquiry, &mut theirs).await else {
+    let theirs = read_hello(stream).await.ok().filter(|theirs| theirs.cluster == cluster)?;
+    let Err(LinkError::RefusedByPeer(text)) = read_verdict(stream).await else {
         return None;
     };
-    Some((theirs.node, Address::parse(&text)))
+    Some(Inquired { node: theirs.node, level: theirs.level(), registered: Address::parse(&text) })
 }
 
 /// The acceptor's side of the handshake. Returns the dialler's hello. `objection` may refuse a node whose hello is
@@ -290,21 +268,21 @@ pub async fn accept(
 ) -> Result<Hello, LinkError> {
     in_time(async {
         let mut theirs = read_proved_hello(stream, key, mine.node).await?;
-        let expected = (theirs.version == PROTOCOL_OLDEST).then_some(theirs.hashes);
-        stream.write_all(&mine.echoing(expected).encode()).await?;
+        stream.write_all(&mine.encode()).await?;
         if theirs.version == INQUIRY {
-            write_verdict(stream, mine, &theirs, Some(&registered(theirs.node))).await?;
+            write_verdict(stream, mine, Some(&registered(theirs.node))).await?;
             return Err(LinkError::Inquiry);
         }
         if theirs.version == SIDE_LINK && theirs.cluster == mine.cluster {
             return Ok(theirs);
         }
         let objection = mine.objection(&theirs).or_else(|| objection(theirs.node));
-        write_verdict(stream, mine, &theirs, objection.as_deref()).await?;
+        write_verdict(stream, mine, objection.as_deref()).await?;
         if let Some(reason) = objection {
             return Err(LinkError::Refused(format!("node {}: {reason}", theirs.node)));
         }
-        read_verdict(stream, mine, &mut theirs).await?;
+        read_verdict(stream).await?;
+        theirs.password_digest = stream.read_u64_le().await?;
         Ok(theirs)
     })
     .await
@@ -338,7 +316,6 @@ pub(super) async fn read_hello(stream: &mut (impl AsyncRead + Unpin)) -> Result<
 async fn write_verdict(
     stream: &mut (impl AsyncWrite + Unpin),
     mine: &Hello,
-    theirs: &Hello,
     objection: Option<&str>,
 ) -> Result<(), LinkError> {
     let reason = objection.unwrap_or_default();
@@ -346,19 +323,15 @@ async fn write_verdict(
     let mut out = vec![u8::from(objection.is_some())];
     out.extend_from_slice(&(reason.len() as u16).to_le_bytes());
     out.extend_from_slice(reason);
-    if objection.is_none() && mine.protocol_with(theirs) > PROTOCOL_OLDEST {
+    if objection.is_none() {
         out.extend_from_slice(&mine.password_digest.to_le_bytes());
     }
     stream.write_all(&out).await?;
     Ok(stream.flush().await?)
 }
 
-/// Sets the password digest of `theirs` if the verdict carries one.
-async fn read_verdict(
-    stream: &mut (impl AsyncRead + Unpin),
-    mine: &Hello,
-    theirs: &mut Hello,
-) -> Result<(), LinkError> {
+/// Reads a verdict up to its password digest.
+async fn read_verdict(stream: &mut (impl AsyncRead + Unpin)) -> Result<(), LinkError> {
     let refused = stream.read_u8().await?;
     let len = stream.read_u16_le().await?;
     if usize::from(len) > REASON_BYTES_MAX {
@@ -368,9 +341,6 @@ async fn read_verdict(
     stream.read_exact(&mut reason).await?;
     if refused != 0 {
         return Err(LinkError::RefusedByPeer(String::from_utf8_lossy(&reason).escape_debug().to_string()));
-    }
-    if mine.protocol_with(theirs) > PROTOCOL_OLDEST {
-        theirs.password_digest = stream.read_u64_le().await?;
     }
     Ok(())
 }
@@ -382,10 +352,9 @@ mod tests {
     fn hello(node: u8) -> Hello {
         Hello {
             version: PROTOCOL_VERSION,
-            oldest: PROTOCOL_OLDEST,
+            oldest: protocol_of(FLOOR_LEVEL),
             cluster: ClusterId([1; 16]),
             node: NodeId([node; 20]),
-            hashes: BuildHashes { test_vector: 7, password: 9 },
             settings_fingerprint: 8,
             election_timeout: 400,
             password_digest: 10,
@@ -421,32 +390,25 @@ mod tests {
         assert_eq!(meet(hello(2), newer(), 1).await, (String::new(), String::new()));
     }
 
-    const OTHER_BUILD: BuildHashes = BuildHashes { test_vector: 70, password: 90 };
-
     #[tokio::test]
-    async fn builds_with_different_hashes_connect_and_compare_passwords() {
+    async fn both_sides_learn_whether_their_passwords_differ() {
         for (password_digest, differs) in [(10, false), (11, true)] {
-            let (dialler, acceptor) = (Hello { hashes: OTHER_BUILD, password_digest, ..hello(1) }, hello(2));
+            let (dialler, acceptor) = (Hello { password_digest, ..hello(1) }, hello(2));
             let (mut a, mut b) = tokio::io::duplex(4096);
             let (answered, dialled) = tokio::join!(
                 dial(&mut a, &dialler, acceptor.node),
                 accept(&mut b, &acceptor, KeyState::Missing, |_| None, |_| String::new())
             );
-            assert_eq!(dialler.has_other_password(&answered.unwrap()), differs);
-            assert_eq!(acceptor.has_other_password(&dialled.unwrap()), differs);
+            assert_eq!(dialler.password_digest != answered.unwrap().password_digest, differs);
+            assert_eq!(acceptor.password_digest != dialled.unwrap().password_digest, differs);
         }
     }
 
     #[tokio::test]
-    async fn a_dialler_of_protocol_6_gets_its_own_hashes_and_a_verdict_of_three_bytes() {
-        let old = Hello { version: 6, hashes: OTHER_BUILD, ..hello(1) };
-        let (mut a, mut b) = tokio::io::duplex(4096);
-        a.write_all(&[&old.encode()[..], &[0; 3]].concat()).await.unwrap();
-        accept(&mut b, &hello(2), KeyState::Missing, |_| None, |_| String::new()).await.unwrap();
-        drop(b);
-        let mut answer = Vec::new();
-        a.read_to_end(&mut answer).await.unwrap();
-        assert_eq!(answer, [&Hello { hashes: OTHER_BUILD, ..hello(2) }.encode()[..], &[0; 3]].concat());
+    async fn the_last_release_is_refused_while_it_runs_below_the_floor() {
+        let lagging = || Hello { version: 12, oldest: 11, ..hello(1) };
+        assert!(meet(lagging(), hello(2), 2).await.1.contains("it runs at feature level 6"));
+        assert!(meet(hello(2), lagging(), 1).await.0.contains("it runs at feature level 6"));
     }
 
     #[tokio::test]
@@ -464,13 +426,13 @@ mod tests {
             (
                 Hello { version: 100, oldest: 99, ..hello(1) },
                 "protocol version",
-                format!("6 to {PROTOCOL_VERSION}"),
+                format!("12 to {PROTOCOL_VERSION}"),
                 "99 to 100".to_owned(),
             ),
             (
                 Hello { version: 2, oldest: 0, ..hello(1) },
                 "protocol version",
-                format!("6 to {PROTOCOL_VERSION}"),
+                format!("12 to {PROTOCOL_VERSION}"),
                 "0 to 2".to_owned(),
             ),
             (Hello { settings_fingerprint: 80, ..hello(1) }, "settings fingerprint", "8".to_owned(), "80".to_owned()),

@@ -50,7 +50,7 @@ struct Unanswered {
 ///
 /// § openraft waits only for the entries that the heartbeat names, which the follower has acknowledged already. It
 /// would answer at once with a hung disk, and the leader would take that follower for fit to lead or to vote.
-pub fn ordinary_answers(
+fn ordinary_answers(
     replica: &Registered,
     requests: BoxStream<'static, AppendRequest>,
 ) -> BoxStream<'static, CoreAnswer> {

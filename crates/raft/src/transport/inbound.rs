@@ -7,7 +7,6 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use bytes::{Buf, Bytes};
 use kvorum_runtime::collections::SortedMap;
-use kvorum_runtime::feature::Feature;
 use kvorum_runtime::ledger::signed;
 use kvorum_runtime::planted::{self, Bug};
 use kvorum_topology::{GroupId, NodeId, ReplicaId};
@@ -26,7 +25,6 @@ use super::lanes::Body;
 use super::link::Link;
 use super::messages::RecordReader;
 use super::peer::Peer;
-use super::receive_live::demand_snapshot;
 use super::receive_snapshot::{Step, Transfer};
 use super::registry::Registered;
 use crate::disk::JOIN_ANEW;
@@ -158,7 +156,7 @@ impl<'a> Inbound<'a> {
             Kind::Ask => return self.ask(header.request, body),
             Kind::Channel => {
                 let frame = ChannelFrame::decode(header.request, body)?;
-                if let Some(channel) = self.link.receive_on_channel(frame, self.shared.ledger())? {
+                if let Some(channel) = self.link.receive_on_channel(frame)? {
                     // If too many channels are waiting to be accepted, this one is dropped, which closes it.
                     let _ = self.shared.opened_channels.0.try_send(channel);
                 }
@@ -196,10 +194,11 @@ impl<'a> Inbound<'a> {
                 let named = append.prev_log_id.into_iter().chain(append.entries.iter().map(|entry| entry.log_id));
                 if self.is_of_other_history(&registered, &append.vote, named) {
                     self.link.refuse(request, Refusal::Stopped);
-                } else if !append.entries.is_empty() && registered.lacks_keys() && !planted::is(Bug::ElectedWithoutKeys)
+                } else if !append.entries.is_empty()
+                    && (registered.lacks_keys() && !planted::is(Bug::ElectedWithoutKeys)
+                        || registered.stalled_load_bytes().is_some())
                 {
-                    demand_snapshot(self.link, request, &append);
-                } else if !append.entries.is_empty() && registered.stalled_load_bytes().is_some() {
+                    // This makes the leader send a snapshot (`network.rs`).
                     self.link.refuse(request, Refusal::NoTransfer);
                 } else if self.shared.disk_state.is_spent()
                     && brings_ops(&append.entries, registered.port.last_log_id())
@@ -281,10 +280,8 @@ impl<'a> Inbound<'a> {
     /// Refuses an append. A stalled replica tells its leader which snapshot it could hold in place of the entries.
     fn refuse_for_memory(&self, request: u64, to: Option<&Registered>) {
         match to.and_then(|to| to.progress.get()?.replacement_bytes_max()) {
-            Some(bytes) if self.link.carries(Feature::StalledAnswers.level()) => {
-                self.link.answer(request, codec::encode_stalled(bytes))
-            }
-            _ => self.link.refuse(request, Refusal::Busy),
+            Some(bytes) => self.link.answer(request, codec::encode_stalled(bytes)),
+            None => self.link.refuse(request, Refusal::Busy),
         }
     }
 

@@ -83,7 +83,7 @@ impl Link {
         Self {
             protocol,
             worker: None,
-            sides: SideLinks::new(worker_count, protocol),
+            sides: SideLinks::new(worker_count),
             channels: Channels::default(),
             state: Mutex::default(),
             wake: Notify::new(),
@@ -131,7 +131,7 @@ impl Link {
     fn enqueue(&self, mut header: Header, body: Body, reply: ReplyTo) -> Result<u64, CallError> {
         header.request = self.next_request.fetch_add(1, Ordering::Relaxed);
         let mut state = self.state.lock();
-        if state.is_closed || !self.carries(header.kind.level()) {
+        if state.is_closed {
             return Err(CallError::NotConnected);
         }
         if state.lanes.push(header, body).is_err() {
@@ -164,7 +164,7 @@ impl Link {
     /// Queues a frame that has no reply. If the queue is full because the peer does not read, the link is closed.
     pub fn send(&self, header: Header, body: Body) {
         let mut state = self.state.lock();
-        if state.is_closed || !self.carries(header.kind.level()) {
+        if state.is_closed {
             return;
         }
         if state.lanes.push(header, body).is_err() {
@@ -197,8 +197,7 @@ impl Link {
     /// Queues the pieces of the record of a published message. False if it is dropped.
     pub(super) fn send_message<const N: usize>(&self, pieces: [Bytes; N], ledger: &Arc<Ledger>) -> bool {
         let mut state = self.state.lock();
-        let is_queued =
-            !state.is_closed && self.carries(Kind::Messages.level()) && state.lanes.messages.push(pieces, ledger);
+        let is_queued = !state.is_closed && state.lanes.messages.push(pieces, ledger);
         drop(state);
         self.wake.notify_one();
         is_queued

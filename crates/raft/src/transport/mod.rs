@@ -70,7 +70,7 @@ pub use channels::{CHANNEL_BYTES_MAX, Channel, ChannelLoad, ChannelSender};
 pub use copies::{Copied, WrittenFrames};
 pub use endpoint::{ASK_BYTES_MAX, PeerState, Transport, TransportConfig};
 pub use errors::{CallError, Refusal};
-pub use handshake::{inquire, lease_objection};
+pub use handshake::{Inquired, inquire, lease_objection};
 pub use inbound::{AskReply, Receiver};
 pub use messages::{PUBLISHED_BYTES_MAX, Record, Records, reserve_message};
 pub use network::{GroupNetwork, PeerNetwork};

@@ -9,7 +9,6 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt, stream};
 use kvorum_runtime::clock::Boottime;
-use kvorum_runtime::feature::Feature;
 use kvorum_runtime::ledger::Ledger;
 use kvorum_runtime::planted::{self, Bug};
 use kvorum_topology::{GroupId, NodeId, ReplicaId};
@@ -35,7 +34,6 @@ use super::registry::Registered;
 use super::source::Source;
 use super::{pace, send_snapshot, side_links};
 use crate::lease::{Acks, Hold, Progress};
-use crate::level::known_level;
 use crate::log::Disk;
 use crate::snapshot::SnapshotFile;
 use crate::types::{Member, TypeConfig, Vote};
@@ -230,8 +228,7 @@ impl PeerNetwork {
     #[cold]
     fn note_refusal(&self, error: &CallError, index: u64) -> bool {
         let CallError::Stalled { data_bytes_max } = *error else {
-            return *error == CallError::Refused(Refusal::NoTransfer)
-                && known_level() >= Feature::SnapshotDemands.level();
+            return *error == CallError::Refused(Refusal::NoTransfer);
         };
         let would_help = self.progress.as_ref().is_some_and(|own| own.can_replace(index, data_bytes_max));
         if would_help {

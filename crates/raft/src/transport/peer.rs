@@ -2,7 +2,7 @@
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use arc_swap::ArcSwapOption;
@@ -13,7 +13,7 @@ use tokio::time::Instant;
 
 use super::endpoint::Shared;
 use super::errors::LinkError;
-use super::handshake::{self, BuildHashes, Hello};
+use super::handshake::{self, Hello};
 use super::inbound::Inbound;
 use super::link::Link;
 use super::side_links;
@@ -43,8 +43,8 @@ pub struct Peer {
     pub lost_at: Mutex<Instant>,
     /// The peer's maximum election timeout in milliseconds, from the last handshake.
     pub election_timeout: Mutex<Option<u32>>,
-    /// The hashes that the peer expects in a hello, if it has refused this build's.
-    pub hashes: Mutex<Option<BuildHashes>>,
+    /// The peer's `requirepass` differed from this node's at the last handshake.
+    pub has_other_password: AtomicBool,
     /// Set when the peer is removed or the node stops.
     pub gone: watch::Sender<bool>,
 }
@@ -76,7 +76,7 @@ impl Peer {
             dialler: Mutex::default(),
             lost_at: Mutex::new(Instant::now()),
             election_timeout: Mutex::default(),
-            hashes: Mutex::default(),
+            has_other_password: AtomicBool::new(false),
             gone: watch::Sender::new(false),
         }
     }
@@ -118,8 +118,10 @@ impl Peer {
     ) -> Connection {
         *self.election_timeout.lock() = Some(theirs.election_timeout);
         *self.dialler.lock() = Some(dialler);
+        let has_other_password = mine.password_digest != theirs.password_digest;
+        self.has_other_password.store(has_other_password, Ordering::Relaxed);
         // Only a warning: while an operator changes the password node by node, both values must coexist.
-        if mine.has_other_password(theirs) {
+        if has_other_password {
             tracing::warn!(
                 peer = %theirs.node,
                 "the peer's requirepass differs from this node's: a client that has one password is refused by the other node"

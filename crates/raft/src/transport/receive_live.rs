@@ -6,24 +6,18 @@
 
 use std::pin::pin;
 use std::sync::Arc;
-use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::{StreamExt, stream};
-use kvorum_runtime::feature::Feature;
 use kvorum_runtime::ledger::{Part, Reservation};
 use openraft::raft::{SnapshotResponse, StreamAppendError};
 use tokio::sync::{Notify, Semaphore, mpsc};
 
 use super::codec::{self, AppendRequest};
 use super::errors::Refusal;
-use super::link::Link;
 use super::receive_snapshot::{Arrival, Incoming};
 use crate::snapshot::{InMemory, LiveReplica, SnapshotFile};
-use crate::types::{SnapshotMeta, TypeConfig};
-
-/// How often a whole copy from a deposed leader looks for the next leader.
-const SUCCESSOR_POLL: Duration = Duration::from_millis(50);
+use crate::types::TypeConfig;
 
 /// Lets one transfer at a time load into a replica. Transfers from two leaders come over different links.
 pub(super) struct LoadTurn {
@@ -35,19 +29,6 @@ pub(super) struct LoadTurn {
 impl Default for LoadTurn {
     fn default() -> Self {
         Self { permit: Semaphore::new(1), wanted: Notify::new() }
-    }
-}
-
-/// Refuses the entries of `append` in a way that makes their leader send a snapshot (`network.rs`).
-///
-/// § Release 0.4 only retries after `NoTransfer`. So it is told that each position conflicts, until its search for a
-/// common entry reaches the purged part of its log.
-pub(super) fn demand_snapshot(link: &Link, request: u64, append: &AppendRequest) {
-    match append.prev_log_id.filter(|_| !link.carries(Feature::SnapshotDemands.level())) {
-        Some(previous) => {
-            link.answer(request, codec::encode_append_answer(&Err(StreamAppendError::Conflict(previous))))
-        }
-        None => link.refuse(request, Refusal::NoTransfer),
     }
 }
 
@@ -85,7 +66,7 @@ impl Incoming {
         let first = tokio::select! {
             biased;
             () = &mut replaced => return None,
-            first = self.first_chunks(replica, &mut reservation) => first?,
+            first = self.first_chunk(&mut reservation) => first?,
         };
         let is_needed = !self.has_last_entry().await? || replica.lacks_keys();
         let (sender, chunks) = mpsc::channel(1);
@@ -102,34 +83,9 @@ impl Incoming {
         let (loaded, passed) = tokio::join!(replica.load(last, chunks), passing);
         let group = self.registered.group;
         let meta = loaded.inspect_err(|error| tracing::warn!(%group, %error, "a snapshot was not loaded")).ok();
-        self.install_copy(replica, passed.and(meta)?, replaced).await
-    }
-
-    /// Tells openraft of a copy that has been loaded.
-    ///
-    /// § If the sender was deposed meanwhile, a successor of release 0.4 may never send a snapshot. The copy is then
-    /// installed under the successor's vote. That is safe, since every later leader has the copy's committed entries.
-    async fn install_copy(
-        &self,
-        replica: &dyn LiveReplica,
-        meta: SnapshotMeta,
-        mut replaced: impl Future<Output = ()> + Unpin,
-    ) -> Option<SnapshotResponse<TypeConfig>> {
-        let (port, mut vote) = (&self.registered.port, self.begin.vote);
-        loop {
-            let response = port.install_snapshot(vote, meta.clone(), SnapshotFile::of_memory(InMemory)).await?;
-            if response.vote == vote {
-                return replica.resume().then_some(response);
-            }
-            if self.level >= Feature::SnapshotDemands.level()
-                || tokio::time::timeout(SUCCESSOR_POLL, &mut replaced).await.is_ok()
-            {
-                return Some(response);
-            }
-            if response.vote.committed && response.vote.leader_id.node_id != self.registered.replica.0 {
-                vote = response.vote;
-            }
-        }
+        let file = SnapshotFile::of_memory(InMemory);
+        let response = self.registered.port.install_snapshot(vote, passed.and(meta)?, file).await?;
+        (response.vote != vote || replica.resume()).then_some(response)
     }
 
     /// Whether the log has the snapshot's last entry. `None` if the core refuses the sender's vote.
@@ -144,35 +100,24 @@ impl Incoming {
         }
     }
 
-    /// The chunks that arrive before the keys are dropped: usually one. § A leader of release 0.4 that has purged
-    /// nothing meets no demand. While that release may lead, the keys are kept until the buffered chunks make memory
-    /// low.
-    async fn first_chunks(&mut self, replica: &dyn LiveReplica, reservation: &mut Reservation) -> Option<Vec<Bytes>> {
-        let mut chunks = Vec::new();
-        while let Arrival::Chunk(request, bytes) = self.next().await? {
-            reservation.record(reservation.bytes() + bytes.len() as u64);
-            chunks.push(bytes);
-            self.link.answer(request, codec::encode_answer(&[]));
-            if self.level >= Feature::SnapshotDemands.level() || replica.lacks_keys() || self.ledger.balance().is_low()
-            {
-                break;
-            }
-        }
-        Some(chunks)
+    /// Awaits the first chunk before the keys are dropped. The inner `None` is a snapshot without chunks.
+    async fn first_chunk(&mut self, reservation: &mut Reservation) -> Option<Option<Bytes>> {
+        let Arrival::Chunk(request, bytes) = self.next().await? else { return Some(None) };
+        reservation.record(bytes.len() as u64);
+        self.link.answer(request, codec::encode_answer(&[]));
+        Some(Some(bytes))
     }
 
     /// Hands all chunks to the loader, or discards them if there is none.
     async fn pass_on(
         &mut self,
-        first: Vec<Bytes>,
+        first: Option<Bytes>,
         mut reservation: Reservation,
         loader: Option<mpsc::Sender<Bytes>>,
     ) -> Option<()> {
-        for bytes in first {
-            reservation.record(reservation.bytes() - bytes.len() as u64);
-            if let Some(loader) = &loader {
-                loader.send(bytes).await.ok()?;
-            }
+        reservation.record(0);
+        if let Some((loader, bytes)) = loader.as_ref().zip(first) {
+            loader.send(bytes).await.ok()?;
         }
         while let Arrival::Chunk(request, bytes) = self.next().await? {
             self.link.answer(request, codec::encode_answer(&[]));

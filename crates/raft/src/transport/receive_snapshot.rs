@@ -56,12 +56,11 @@ impl Transfer {
         let path = registered.place.directory.join(name);
         let path = RemoveOnDrop(registered.place.disk.clone(), path);
         let (live, crc32) = (registered.place.live.clone(), crc32fast::Hasher::new());
-        let (ledger, level) = (shared.ledger().clone(), shared.level());
+        let ledger = shared.ledger().clone();
         shared.tasks.spawn_on(&runtime, async move {
             let _window = window_reservation(&ledger);
             let incoming = Incoming {
                 ledger,
-                level,
                 registered,
                 begin,
                 steps,
@@ -104,8 +103,6 @@ impl Drop for RemoveOnDrop {
 
 pub(super) struct Incoming {
     pub ledger: Arc<Ledger>,
-    /// The feature level when the transfer began.
-    pub level: u16,
     pub registered: Arc<Registered>,
     pub begin: SnapshotBegin,
     steps: mpsc::Receiver<Step>,

@@ -134,17 +134,16 @@ pub(super) async fn send_live(
         let meta = begun.await.map_err(|error| Unreachable::new(&error))?;
         let begin = ledger.unless_stalled(Patience::Step, Transfer::begin(network, 0, vote, meta));
         let (mut transfer, answer) = begin.await.ok_or_else(abandon)??;
-        // The answer of release 0.4 is empty. A writer that has gone reports its own error.
+        // A writer that has gone reports its own error.
         let _ = tell_needed.send(codec::decode_rare(&answer).unwrap_or(None));
         while let Some(piece) = written.recv().await {
             ledger.unless_stalled(Patience::Step, transfer.send(piece)).await.ok_or_else(abandon)??;
         }
-        // Release 0.4 loads the whole snapshot before it answers the last step.
-        Ok((transfer, if answer.is_empty() { Patience::Phase } else { Patience::Step }))
+        Ok(transfer)
     };
     // § End the transfer only after the writer has reported success.
-    let ((), (transfer, patience)) = try_join(writing, sending).await?;
-    let response = decode_answer(ledger.unless_stalled(patience, transfer.end()).await.ok_or_else(abandon)?)?;
+    let ((), transfer) = try_join(writing, sending).await?;
+    let response = decode_answer(ledger.unless_stalled(Patience::Step, transfer.end()).await.ok_or_else(abandon)?)?;
     hold.note_delivered();
     Ok(response)
 }

@@ -20,7 +20,7 @@ use tokio::runtime::Handle;
 use super::dial;
 use super::endpoint::Shared;
 use super::errors::LinkError;
-use super::handshake::{self, PROTOCOL_SIDE_LINKS};
+use super::handshake;
 use super::link::Link;
 use super::peer::{Peer, carry};
 use super::whereabouts::Source;
@@ -61,8 +61,8 @@ enum Origin {
 }
 
 impl SideLinks {
-    pub fn new(worker_count: usize, protocol: u16) -> Self {
-        let count = if protocol >= PROTOCOL_SIDE_LINKS { worker_count.min(WORKER_COUNT_MAX) } else { 0 };
+    pub fn new(worker_count: usize) -> Self {
+        let count = worker_count.min(WORKER_COUNT_MAX);
         Self { dialled: (0..count).map(|_| Slot::default()).collect(), attached: Mutex::default() }
     }
 

@@ -143,11 +143,6 @@ impl CommandStats {
         }
     }
 
-    /// LATENCY RESET of the histograms alone.
-    pub fn reset_latency(&self, command: usize) {
-        self.stripes.iter().for_each(|stripe| stripe[command].latency.reset());
-    }
-
     /// Appends Prometheus text: four counters per used command and a histogram with buckets a factor of 4 apart.
     pub fn render(&self, out: &mut String) {
         let used: Vec<_> = self.used().collect();

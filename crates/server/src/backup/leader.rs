@@ -52,7 +52,7 @@ pub enum Answer {
         key_count: u64,
         rdb_version: u16,
     },
-    /// An empty piece ends a turn: other groups' keys may follow. Release 0.4 ignores it.
+    /// An empty piece ends a turn: other groups' keys may follow.
     Piece(Bytes),
     End,
 }
@@ -92,15 +92,6 @@ pub async fn serve_part(channel: &mut Channel, local: &LocalNode) {
             channel.sender().send(seal(BytesMut::new(), &answer));
         } else {
             return;
-        }
-    }
-}
-
-impl Step {
-    pub fn level(self) -> u16 {
-        match self {
-            Self::Take { .. } | Self::Survey { .. } | Self::Fetch => 2,
-            Self::Hold => 5,
         }
     }
 }

@@ -53,13 +53,10 @@ impl Part {
     }
 
     /// Tells the leader that the backup advances. A lost image is noticed at the part's next turn.
-    pub fn hold(&self, local: &LocalNode) {
+    pub fn hold(&self) {
         match &self.holder {
             Holder::Local(held) => held.note_progress(),
-            Holder::Remote(channel) if local.control.replicas.topology().level() >= Step::Hold.level() => {
-                channel.sender().send(seal(BytesMut::new(), &Step::Hold));
-            }
-            Holder::Remote(_) => (),
+            Holder::Remote(channel) => drop(channel.sender().send(seal(BytesMut::new(), &Step::Hold))),
         }
     }
 

@@ -22,7 +22,6 @@ use kvorum_control::files::settings_field;
 use kvorum_protocol::slot::{KeySlot, SlotSet};
 use kvorum_protocol::{Args, OwnedArgs, Reply};
 use kvorum_runtime::clock::Timestamp;
-use kvorum_runtime::feature::Feature;
 use kvorum_runtime::random;
 use kvorum_topology::MetaOp;
 
@@ -113,9 +112,6 @@ async fn standby_lag_ms(local: &LocalNode) -> Option<u64> {
 /// § A standby's backup counts from the time up to which it has its source's writes. Otherwise a standby that is cut
 /// off would silence the alert about missing backups.
 async fn record_backup(local: &LocalNode, age_ms: u64) -> Result<(), BackupError> {
-    if local.control.replicas.newest_topology().level() < Feature::LastBackup.level() {
-        return Err(BackupError::RecordLevel(Feature::LastBackup.level()));
-    }
     let age_ms = age_ms.max(standby_lag_ms(local).await.unwrap_or(0));
     let op = MetaOp::RecordBackup { at: Timestamp(Timestamp::wall_now().0.saturating_sub_unsigned(age_ms).max(0)) };
     local.control.meta.propose_anywhere(&op).await.map_err(|failure| BackupError::RecordUnknown(failure.into()))

@@ -92,7 +92,7 @@ impl<'a> Backup<'a> {
             }
             if self.held.elapsed() >= STALL_POLL {
                 self.held = Instant::now();
-                self.parts.iter().for_each(|part| part.hold(self.local));
+                self.parts.iter().for_each(|part| part.hold());
             }
         }
         if let (Some(piece), Some(checksum)) = (&piece, &mut self.checksum) {

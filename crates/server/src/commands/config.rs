@@ -7,11 +7,10 @@ use std::sync::atomic::Ordering;
 
 use kvorum_command::acl::UserFile;
 use kvorum_command::{ConfigCommand, WireError};
-use kvorum_config::{ConfigTable, EVICT_ONLY, EVICT_ONLY_POLICY, Storage, Syntax};
+use kvorum_config::{ConfigTable, Storage, Syntax};
 use kvorum_control::files::{FlagRecord, PasswordHistory, forget_password, record_password, rewrite_settings};
 use kvorum_protocol::{Args, Reply};
 use kvorum_runtime::collections::SortedMap;
-use kvorum_runtime::feature::Feature;
 use kvorum_runtime::task;
 use kvorum_topology::Topology;
 
@@ -20,14 +19,6 @@ use crate::commands::context::CommandContext;
 use crate::commands::info::lookups;
 use crate::shared::Shared;
 use crate::stats::Baseline;
-
-/// The cluster-wide settings that came after `Feature::ClusterConfig`.
-const LATER_SETTINGS: [(&str, Feature); 4] = [
-    ("notify-keyspace-gaps", Feature::EventRanges),
-    ("redis-version", Feature::RedisVersion),
-    (EVICT_ONLY, Feature::EvictOnly),
-    (EVICT_ONLY_POLICY, Feature::EvictOnly),
-];
 
 pub async fn run(command: ConfigCommand, args: &Args<'_>, context: &mut CommandContext<'_>) {
     let shared = context.shared;
@@ -96,12 +87,6 @@ async fn set(shared: &Arc<Shared>, changes: &[(&str, &str)]) -> Result<(), Strin
         }
     }
     let (cluster_wide, own) = shared.parameters.split(changes)?;
-    // § A node of an earlier release would ignore these settings.
-    let current = shared.local.control.replicas.newest_topology().level();
-    let levels = LATER_SETTINGS.iter().filter(|(name, _)| cluster_wide.contains_key(*name)).map(|(_, one)| one.level());
-    if let Some(needed) = levels.max().filter(|needed| current < *needed) {
-        return Err(WireError::FeatureLevel { needed, current }.to_string());
-    }
     let own: Vec<(String, String)> = own.into_iter().map(|(name, value)| (name.into(), value.into())).collect();
     let shared = shared.clone();
     // In a task of its own, which finishes even if the client's connection is closed in between.
@@ -211,7 +196,7 @@ async fn rewrite(shared: Arc<Shared>) -> Result<(), Failure> {
     // The record of this start's flags is written first.
     shared.local.control.settings.wait_for_flags().await.map_err(rewrite_error)?;
     let (config, topology, writer) = (&shared.config, shared.local.control.replicas.newest_topology(), shared.clone());
-    let has_users = topology.level() >= Feature::Users.level() && topology.users().version() > 0;
+    let has_users = topology.users().version() > 0;
     if config.syntax == Syntax::Redis && config.aclfile.is_none() && has_users {
         let write = move |users: UserFile| {
             let (lines, record) = users.into_directives(&writer.config)?;

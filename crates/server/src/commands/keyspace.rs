@@ -310,9 +310,8 @@ async fn empty(group: &Group, database: Option<u8>, protocol: Protocol) -> (Grou
     let mut chunk = group.new_chunk(protocol).in_database(database.unwrap_or(0));
     if database.is_none() {
         chunk.push_flush();
-    } else if chunk.push_flush_database().is_err() {
-        // The feature level is too low for this database, so it has no keys.
-        return (group.id(), Emptied::Now { departures: group.departures() });
+    } else {
+        chunk.push_flush_database();
     }
     let outcome = match group.submit(chunk).await {
         // § The empty reply: a slot waited for a move's outcome, and nothing was emptied.

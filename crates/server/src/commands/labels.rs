@@ -22,11 +22,6 @@ pub(super) async fn run(which: LabelCommand, args: &Args<'_>, context: &mut Comm
 
 async fn answer(which: LabelCommand, args: &Args<'_>, context: &mut CommandContext<'_>) -> Result<Reply, WireError> {
     let (shared, session, row) = (context.shared, &mut *context.session, kvorum_command::table::resolve(args)?);
-    let (needed, current) =
-        (Task::Labels { available_bytes: 0 }.level(), shared.local.control.replicas.newest_topology().level());
-    if current < needed {
-        return Err(WireError::FeatureLevel { needed, current });
-    }
     // A malformed query is refused before any leader is asked. Offloaded work is dropped only when the node stops.
     let request = OwnedArgs::copy(args);
     let parse = move || LabelQuery::parse(which, Argv::of_request(request.args())).map(|query| (query, request));
@@ -35,7 +30,7 @@ async fn answer(which: LabelCommand, args: &Args<'_>, context: &mut CommandConte
     // The series use the memory allowance for searches' rows, which is kept until the series have become the reply.
     let group_count = shared.local.control.replicas.topology().groups().len();
     let mut allowance = shared.searches.rows.at_once(group_count);
-    let reduces = query.has_groups() && current >= Task::LabelGroups { available_bytes: 0 }.level();
+    let reduces = query.has_groups();
     let parts = loop {
         let available_bytes = allowance.group_bytes;
         let task = if reduces { Task::LabelGroups { available_bytes } } else { Task::Labels { available_bytes } };

@@ -46,7 +46,7 @@ pub async fn answer_peers(shared: Arc<Shared>) {
                 encode(&shared.config.announced_sentinel_port().filter(|_| name == shared.config.sentinel_name))
             }
             Question::UpdateUsers => {
-                shared.update_users();
+                shared.access().update_users();
                 Vec::new()
             }
             Question::FlushScripts(stamp) => {

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use futures_util::future::join_all;
 use kvorum_command::{Audience, ChannelKind};
 use kvorum_script::Origin;
-use kvorum_topology::{FIRST_LEVEL, NodeId};
+use kvorum_topology::NodeId;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
@@ -63,23 +63,6 @@ pub enum Question {
     Names { kind: u8, pattern: Option<Bytes>, after: Option<Bytes> },
 }
 
-impl Question {
-    /// The feature level that the cluster must have before this is asked.
-    fn level(&self) -> u16 {
-        if matches!(self, Self::Audience { .. } | Self::Names { .. }) {
-            6
-        } else if matches!(self, Self::Commits) {
-            5
-        } else if let Self::Keys(survey) = self {
-            survey.level()
-        } else if matches!(self, Self::SentinelPort { .. }) {
-            3
-        } else {
-            FIRST_LEVEL
-        }
-    }
-}
-
 /// A cached script, with the first piece of its source.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct ScriptStart {
@@ -104,9 +87,6 @@ pub async fn ask_within<T: DeserializeOwned>(
     question: &Question,
     wait_max: Duration,
 ) -> Option<T> {
-    if question.level() > local.control.replicas.topology().level() {
-        return None;
-    }
     postcard::from_bytes(&local.control.peers.ask_server(node, &encode(question), wait_max).await?).ok()
 }
 

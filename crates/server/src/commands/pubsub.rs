@@ -57,7 +57,7 @@ pub async fn run(command: PubsubCommand, setting: Setting, args: &Args<'_>, cont
 pub async fn monitor(context: &mut CommandContext<'_>) {
     if !context.session.client.is_monitor() {
         context.shared.monitors.add(&context.session.client);
-        context.shared.tell_peers().await;
+        context.shared.relay.tell_peers(&context.shared.local).await;
         context.reply.ok();
     }
 }

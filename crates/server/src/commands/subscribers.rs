@@ -1,8 +1,7 @@
 //! Counts and lists the subscribers of the whole cluster, for PUBLISH and PUBSUB.
 //!
 //! A node normally reads its copies of its peers' counts (`server/pubsub/feeds/counts.rs`). § If it has had no memory
-//! for all of a peer's names, it asks that peer each time. Its copy stands in only if the peer does not answer, or the
-//! cluster is below the feature level of the questions.
+//! for all of a peer's names, it asks that peer each time. Its copy stands in only if the peer does not answer.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -39,8 +39,8 @@ pub enum GatewayError {
 impl GatewayConnection {
     /// Opens a connection whose commands run on `runtime`.
     pub fn open(shared: Arc<Shared>, peer: GatewayPeer, runtime: &Handle) -> Result<Self, GatewayError> {
-        let password_needed = shared.has_password();
-        if !password_needed && !shared.is_open_to(peer.remote.ip()) {
+        let password_needed = shared.access().has_password();
+        if !password_needed && !shared.access().is_open_to(peer.remote.ip()) {
             return Err(GatewayError::Protected);
         }
         let (socket, served) = UnixStream::pair()?;

@@ -252,7 +252,7 @@ impl AcceptedBy {
         let admission = if has_capacity { self.admit(&stream, addr, shared) } else { reject(shared) };
         match (admission, stream) {
             (Admission::Client(client), stream) => {
-                let password_needed = shared.has_password() && !has_logged_in;
+                let password_needed = shared.access().has_password() && !has_logged_in;
                 let (registered, placement) = (Registered { client, shared: shared.clone() }, self.placement.clone());
                 tasks.start_on(lifetime::serve(stream, registered, password_needed, Some(placement)), runtime);
             }
@@ -279,7 +279,7 @@ impl AcceptedBy {
     }
 
     fn admit(&self, stream: &Accepted, addr: SocketAddr, shared: &Shared) -> Admission {
-        if !shared.has_password() && !shared.is_open_to(addr.ip()) {
+        if !shared.access().has_password() && !shared.access().is_open_to(addr.ip()) {
             return match self.questioners.clone().try_acquire_owned() {
                 Ok(place) => Admission::PerhapsNode(place),
                 Err(_) => {

@@ -67,7 +67,6 @@ impl SimulatedConnection {
     }
 
     /// Waits for pushes, and returns them. `None` if the connection would be closed.
-    #[doc(hidden)]
     pub async fn pushes(&mut self) -> Option<BytesMut> {
         let client = &self.session.client;
         while client.mailbox.is_empty() {

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use kvorum_command::{
-    ClusterCommand, ConfigCommand, Flag, Mark, NodeCommand, Parts, Row, Run, ScriptSource, Target, Timeout,
+    ClusterCommand, ConfigCommand, Flag, Mark, NodeCommand, Row, Run, ScriptSource, Target, Timeout,
     TransactionCommand, WireError,
 };
 use kvorum_control::plane::Route;
@@ -19,7 +19,7 @@ use kvorum_topology::NodeId;
 use crate::clients::Paused;
 use crate::commands;
 use crate::forward::{Detour, argument_bytes, refusal_at, target_of};
-use crate::local_node::{LocalNode, moved};
+use crate::local_node::moved;
 use crate::pubsub::{ShardRoute, route_shard_command};
 use crate::session::{Queued, Session, Transaction};
 use crate::shared::Shared;
@@ -195,7 +195,7 @@ fn dispatch_row(
         Run::Read(_) | Run::Write { .. } | Run::Logged { .. } => {
             match dispatch_keyed(row, args, shared, session, cache) {
                 Dispatch::Refused { error, .. }
-                    if !shared.config.cluster_enabled && is_splittable(row, args, &error, &shared.local) =>
+                    if !shared.config.cluster_enabled && is_splittable(row, args, &error) =>
                 {
                     Dispatch::Split(row)
                 }
@@ -349,13 +349,6 @@ fn may_block(row: &Row, args: &Args<'_>) -> bool {
 }
 
 /// Whether a node with `--cluster-enabled no` splits the command instead of refusing it with `error`.
-pub fn is_splittable(row: &Row, args: &Args<'_>, error: &WireError, local: &LocalNode) -> bool {
-    let Some(split) = row.split.filter(|_| error.is_cross_slot()) else { return false };
-    let is_in_force = match split.parts {
-        // Below the rule's level, the split itself answers with the level that it needs.
-        Parts::PerGroup(_) => true,
-        // § A leader leaves a splittable command to its origin, which must therefore know the rule too.
-        Parts::PerKeySlot => local.control.replicas.topology().level() >= split.level,
-    };
-    is_in_force && split.allows(args)
+pub fn is_splittable(row: &Row, args: &Args<'_>, error: &WireError) -> bool {
+    error.is_cross_slot() && row.split.is_some_and(|split| split.allows(args))
 }

@@ -12,7 +12,6 @@ use bytes::{Buf, Bytes};
 use kvorum_group::{CallTicket, Finding};
 use kvorum_protocol::Protocol;
 use kvorum_raft::{Channel, ChannelLoad, ChannelSender};
-use kvorum_runtime::feature::Feature;
 use kvorum_runtime::planted::{self, Bug};
 use kvorum_topology::{GroupId, NodeId};
 
@@ -99,9 +98,7 @@ impl Exchange {
         };
         if let Purpose::Write(group) = purpose {
             exchange.issued = forwarder.tickets.issue(group, node);
-            if exchange.issued.is_none()
-                && forwarder.local.control.replicas.topology().level() >= Feature::Tickets.level()
-            {
+            if exchange.issued.is_none() {
                 Box::pin(exchange.fetch_ticket(group, forwarder)).await?;
             }
         }
@@ -111,13 +108,10 @@ impl Exchange {
     /// Every response to a write brings a floor, so only the first write after a pause needs this round trip.
     async fn fetch_ticket(&mut self, group: GroupId, forwarder: &Forwarder<'_>) -> Option<()> {
         let node = self.line.node;
-        let (_, Response::Floor(floor)) = self.ask(Call::Floor(group), Subject::Group(group), forwarder).await? else {
-            return None;
-        };
-        if let Some(floor) = floor {
-            forwarder.tickets.learn_floor(group, node, floor);
-            self.issued = Some(forwarder.tickets.issue(group, node)?);
-        }
+        let response = self.ask(Call::Floor(group), Subject::Group(group), forwarder).await?;
+        let (_, Response::Floor(Some(floor))) = response else { return None };
+        forwarder.tickets.learn_floor(group, node, floor);
+        self.issued = Some(forwarder.tickets.issue(group, node)?);
         Some(())
     }
 
@@ -125,7 +119,7 @@ impl Exchange {
     /// call in its socket, as it does a client's request, because heartbeats come the same way. So it allows each
     /// origin some bytes of calls, and is asked before any call beyond them is sent.
     pub async fn announce(&mut self, bytes: usize, subject: Subject, forwarder: &Forwarder<'_>) -> Option<bool> {
-        if bytes < ChannelLoad::COUNTED_BYTES_MIN || !self.line.channel.carries(Feature::AnnouncedCalls.level()) {
+        if bytes < ChannelLoad::COUNTED_BYTES_MIN {
             return Some(true);
         }
         let load = self.line.channel.load().clone();
@@ -187,10 +181,8 @@ impl Exchange {
             // § The watch lives in this channel's remote session.
             self.line.channel.pin();
         }
-        self.line.channel.carries(call.level()).then_some(())?;
         let users_version = (self.purpose != Purpose::Status).then_some(session.users_version);
-        let terms =
-            self.line.channel.carries(Feature::Tickets.level()).then(|| Terms { users_version, ticket: self.ticket() });
+        let terms = Some(Terms { users_version, ticket: self.ticket() });
         self.sender().send(seal_extended(commands.into_data(), &head(call, session), terms)).then_some(self)
     }
 

@@ -60,7 +60,7 @@ impl Line {
 
     /// Sends a call that needs neither commands nor the session's settings. `None` if it was not sent.
     pub fn ask(&self, call: Call) -> Option<()> {
-        (self.channel.carries(call.level()) && self.channel.sender().send(call.alone())).then_some(())
+        self.channel.sender().send(call.alone()).then_some(())
     }
 
     /// Waits until a response begins to arrive. `None` if the channel ends first. Cancel-safe.

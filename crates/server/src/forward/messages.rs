@@ -8,10 +8,10 @@
 //! [`CallHead`]. The leader sends responses, whose data is replies in RESP and whose trailer is a [`Response`] and a
 //! `FeedMark`.
 //!
-//! From protocol 8 on, a response may announce more bytes than it holds. The origin then asks for them with [`Pull`],
+//! A response may announce more bytes than it holds. The origin then asks for them with [`Pull`],
 //! and each piece comes as a bare message, without a trailer.
 //!
-//! Also from protocol 8 on, a trailer may be followed by an *extension*, which counts towards its length: the [`Terms`]
+//! A trailer may be followed by an *extension*, which counts towards its length: the [`Terms`]
 //! of a call, or the leader's present `Floor` in the response to a call with a ticket.
 
 use std::net::SocketAddr;
@@ -19,7 +19,6 @@ use std::net::SocketAddr;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use kvorum_group::{CallOutcome, CallTicket, Floor};
 use kvorum_protocol::{ArgRange, Args, Requests};
-use kvorum_runtime::feature::Feature;
 use kvorum_topology::GroupId;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -139,7 +138,7 @@ pub enum Response {
     Long { bytes: u32 },
     /// Like `Batch`. The tails are to be pulled, one after the other.
     LongBatch { ends: Vec<u32>, remainder: Remainder, written: Written, tails: Vec<Tail> },
-    /// `None` if the leader takes no tickets yet.
+    /// Never `None`. The `Option` is part of the wire format.
     Floor(Option<Floor>),
     /// A blocking command has no outcome up to this index, which becomes its floor. Another response follows.
     StillWaiting { index: u64 },
@@ -163,32 +162,8 @@ impl Call {
         )
     }
 
-    /// The feature level that introduced the call. § A leader of an older release is not sent it.
-    pub fn level(&self) -> u16 {
-        match self {
-            Self::Batch | Self::Evaluate(_) | Self::Watch | Self::Block | Self::Group(_) => 2,
-            Self::Withdraw | Self::Unwatch | Self::Backup => 2,
-            Self::Pull(_) => Feature::LongResponses.level(),
-            Self::Floor(_) | Self::Inquire(_) => Feature::Tickets.level(),
-            Self::EvaluateMixed { .. } => Feature::MixedRuns.level(),
-            Self::Announce { .. } => Feature::AnnouncedCalls.level(),
-        }
-    }
-
     pub fn is_evaluated(&self) -> bool {
         matches!(self, Self::Evaluate(_) | Self::EvaluateMixed { .. })
-    }
-}
-
-impl Response {
-    /// The feature level that introduced the response. § An origin of an older release is not sent it.
-    pub fn level(&self) -> u16 {
-        match self {
-            Self::NotDone | Self::Unknown | Self::Replied { .. } | Self::Batch { .. } | Self::Evaluated { .. } => 2,
-            Self::Waiting { .. } | Self::FoundNothing => 2,
-            Self::Long { .. } | Self::LongBatch { .. } => Feature::LongResponses.level(),
-            Self::Floor(_) | Self::StillWaiting { .. } | Self::Recovered(_) => Feature::Tickets.level(),
-        }
     }
 }
 

@@ -66,7 +66,7 @@ pub async fn answer_for_group(
             slots,
             task @ (Task::Labels { available_bytes } | Task::LabelGroups { available_bytes }),
         )) if args.len() > 1 => {
-            let asked = (slots, available_bytes, task.level());
+            let asked = (slots, available_bytes, matches!(task, Task::LabelGroups { .. }));
             let found = Box::pin(find_series(&executor.limits, session, group, asked, &args.behind(1))).await;
             kvorum_raft::blocking(move || outcome_of(found)).await.unwrap_or(Attempt::NotDone)
         }

@@ -7,11 +7,10 @@ use std::time::Duration;
 
 use kvorum_command::{Argv, FoundGroups, FoundSeries, LabelPart, LabelQuery, LabelScope, NodeCommand, Run, WireError};
 use kvorum_group::Group;
-use kvorum_keyspace::{Time, ValueType};
+use kvorum_keyspace::Time;
 use kvorum_protocol::slot::SlotSet;
 use kvorum_protocol::{Args, OwnedArgs};
 use kvorum_runtime::clock::Boottime;
-use kvorum_runtime::feature::Feature;
 use kvorum_runtime::task;
 use serde::de::{SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize};
@@ -34,15 +33,6 @@ pub(crate) enum Labelled {
     NeedsMemory(usize),
     /// Only in answer to a `Task::LabelGroups`.
     Grouped(FoundGroups),
-}
-
-impl Labelled {
-    fn level(&self) -> u16 {
-        match self {
-            Self::Found(_) | Self::NeedsMemory(_) => ValueType::TimeSeries.level(),
-            Self::Grouped(_) => Feature::PartialResults.level(),
-        }
-    }
 }
 
 /// Allocates the list once. serde's own list keeps doubling, which leaves as much freed memory behind as it takes.
@@ -70,19 +60,18 @@ fn deserialize_series<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<
 
 /// § Once the leadership is confirmed, the replica has every write that was acknowledged before the call, and its
 /// buckets only move forward from there. A slot that arrives later brings all its earlier writes. So the long read that
-/// follows needs no lease. `level` is that of the question's task.
+/// follows needs no lease. `reduces` is set for a query with GROUPBY.
 pub(super) async fn find_series(
     limits: &ReplyLimits<'_>,
     session: &Session,
     group: &Arc<Group>,
-    (wanted, available_bytes, level): (SlotSet, usize, u16),
+    (wanted, available_bytes, reduces): (SlotSet, usize, bool),
     args: &Args<'_>,
 ) -> Result<Covered<Labelled>, Failure> {
     let row = kvorum_command::table::resolve(args)?;
     let Run::Node(NodeCommand::Labels(which)) = row.run else {
         return Err(WireError::Misunderstood.into());
     };
-    let reduces = level >= Labelled::Grouped(FoundGroups::default()).level();
     let time = Time { marking: session.marking(limits.local), ..read_leading(group, Group::time).await? };
     let permit = limits.computing.clone().acquire_owned().await.map_err(|_| Failure::NotDone)?;
     task::name_command(row.name);

@@ -10,10 +10,9 @@
 use bytes::{Bytes, BytesMut};
 use kvorum_command::WireError;
 use kvorum_group::Group;
-use kvorum_keyspace::{DATABASE_COUNT, KeyCounts, ValueType};
+use kvorum_keyspace::{DATABASE_COUNT, KeyCounts};
 use kvorum_protocol::slot::SlotSet;
 use kvorum_protocol::{OwnedArgs, Protocol, Reply};
-use kvorum_runtime::feature::Feature;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
@@ -60,20 +59,6 @@ pub enum Task<'a> {
     Labels { available_bytes: usize },
     /// The same for a query with GROUPBY, whose series the leader reduces.
     LabelGroups { available_bytes: usize },
-}
-
-impl Task<'_> {
-    /// The feature level that introduced the task. § An older release cannot decode it.
-    pub(crate) fn level(&self) -> u16 {
-        match self {
-            Self::Count | Self::Scan { .. } | Self::Draw { .. } | Self::Flush { .. } | Self::Command => {
-                Feature::GroupQuestions.level()
-            }
-            Self::Search { .. } => Feature::Search.level(),
-            Self::Labels { .. } => ValueType::TimeSeries.level(),
-            Self::LabelGroups { .. } => Feature::PartialResults.level(),
-        }
-    }
 }
 
 /// The result of a task, and exactly the slots that it was run on.

@@ -11,7 +11,6 @@ use kvorum_command::{IndexError, WireError};
 use kvorum_group::{Fields, Group, IndexFailure, IndexFigures, IndexId, MemoryBudget};
 use kvorum_protocol::slot::SlotSet;
 use kvorum_runtime::clock::Boottime;
-use kvorum_runtime::feature::Feature;
 use kvorum_runtime::ledger::POLL_INTERVAL;
 use kvorum_runtime::task;
 use kvorum_search::{
@@ -95,33 +94,20 @@ pub(crate) struct IndexReport {
 }
 
 impl IndexReport {
-    /// § What later releases have added follows the report, where earlier releases ignore it and do not send it.
     fn encode(&self) -> Bytes {
         encode(&(self, self.is_suspended, self.stats.last_failure.as_deref()))
     }
 
     pub fn decode(answer: &[u8]) -> Result<Self, WireError> {
-        let (mut report, rest) = postcard::take_from_bytes::<Self>(answer).map_err(|_| WireError::Misunderstood)?;
-        if let [is_suspended, last_failure @ ..] = rest {
-            report.is_suspended = *is_suspended == 1;
-            report.stats.last_failure = postcard::from_bytes::<Option<_>>(last_failure).ok().flatten().map(Arc::new);
-        }
+        let (mut report, is_suspended, last_failure): (Self, _, Option<_>) =
+            postcard::from_bytes(answer).map_err(|_| WireError::Misunderstood)?;
+        report.is_suspended = is_suspended;
+        report.stats.last_failure = last_failure.map(Arc::new);
         Ok(report)
     }
 }
 
 impl QueryKind {
-    /// The feature level that introduced it.
-    pub fn level(&self) -> u16 {
-        match self {
-            Self::Search(_) | Self::Aggregate(_) | Self::Keys(_) | Self::TagValues(_) | Self::Report => {
-                Feature::Search.level()
-            }
-            Self::Fold(_) => Feature::PartialResults.level(),
-            Self::Hybrid(_) => Feature::HybridSearch.level(),
-        }
-    }
-
     fn command(&self) -> &'static str {
         match self {
             Self::Search(_) => "ft.search",

@@ -2,7 +2,7 @@
 //! Peers in plain mode get both for their own clients.
 //!
 //! Notifications reach nodes in plain mode through ranges (`events/`). Only the proposer publishes the others:
-//! `keymiss`, those of entries below `Feature::EventRanges`, and those for a server's own clients in cluster mode.
+//! `keymiss`, those of entries below the floor level, and those for a server's own clients in cluster mode.
 
 use bytes::Bytes;
 use kvorum_group::{EventPlace, EventRange, Observation};

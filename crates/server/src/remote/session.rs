@@ -15,7 +15,6 @@ use kvorum_keyspace::DATABASE_COUNT;
 use kvorum_protocol::slot::KeySlot;
 use kvorum_protocol::{Args, OwnedArgs, Protocol, Reply, Requests};
 use kvorum_raft::{CHANNEL_BYTES_MAX, Channel};
-use kvorum_runtime::feature::Feature;
 use kvorum_runtime::task::{self, Place};
 use kvorum_topology::{GroupId, NodeId};
 use tokio::time::Instant;
@@ -164,14 +163,10 @@ impl RemoteSession<'_> {
             self.session.client.account.set(Buffer::Requests, data.len());
         }
         let only = (commands.len() == 1).then(|| commands.get(0, &data));
-        let is_unannounced =
-            data.len() >= LARGE_REQUEST_BYTES_MIN && !self.channel.carries(Feature::AnnouncedCalls.level());
-        let is_short_of_memory = is_unannounced && !Box::pin(self.admit_unannounced(data.len())).await;
         // The rare calls are boxed, because their state would make every session's task larger.
         let responded = match head.call {
             _ if usize::from(head.database) >= DATABASE_COUNT => return None,
             _ if terms.users_version.is_some_and(|version| version < self.shared.users.version()) => not_done(),
-            _ if is_short_of_memory => self.refusal(&head.call, commands, &data),
             Call::Batch => {
                 self.batch(commands, &data).await;
                 return Some(());
@@ -222,42 +217,9 @@ impl RemoteSession<'_> {
         (data, Response::Replied { written: Vec::new() })
     }
 
-    /// Asks for the copies of a call that has arrived. § An origin of release 0.4 announces nothing.
-    async fn admit_unannounced(&mut self, bytes: usize) -> bool {
-        /// The call, which has been gathered already, its ops and the data that they add.
-        const UNANNOUNCED_COPIES: usize = 3;
-        let purpose = if self.session.ticket.is_some() { Use::Write } else { Use::Other };
-        let need = Need { announced_bytes: bytes, expected_bytes: bytes, queued_bytes: 0, purpose };
-        let has_capacity = self.reservation.ask(need, &|| Peak::known(UNANNOUNCED_COPIES * bytes), &|| false).await;
-        self.reservation.settle();
-        has_capacity
-    }
-
-    /// OOM for a call's first request, or for the largest of a batch. The origin sends the others again.
-    fn refusal(&mut self, call: &Call, commands: &Requests, data: &[u8]) -> Responded {
-        let (refuse, written) = (|reply: &mut Reply| WireError::NoMemoryLeft.reply(reply), Vec::new());
-        if call.is_evaluated() {
-            return (encode_answers(&[answer_with(&self.session, refuse)]).into(), Response::Evaluated { written });
-        }
-        refuse(&mut self.reply);
-        let error = self.reply.take();
-        if *call == Call::Batch {
-            let largest = (0..commands.len()).max_by_key(|index| commands.get(*index, data).span());
-            let ends = std::iter::repeat_n(0, largest.unwrap_or(0)).chain([error.len() as u32]).collect();
-            return (error, Response::Batch { ends, remainder: Remainder::NotDone, written });
-        }
-        // Any reply to a WATCH means that the keys are watched.
-        if *call == Call::Watch { not_done() } else { self.replied(error) }
-    }
-
-    /// § An origin of release 0.2 cannot pull.
-    fn whole_bytes_max(&self) -> usize {
-        if self.channel.carries(Feature::LongResponses.level()) { WHOLE_BYTES_MAX } else { usize::MAX }
-    }
-
     /// Announces a long response, and sends any other as it is.
     fn respond_in_pieces(&mut self, (data, response): Responded) {
-        if data.len() <= self.whole_bytes_max() || data.len() > CHANNEL_BYTES_MAX {
+        if data.len() <= WHOLE_BYTES_MAX || data.len() > CHANNEL_BYTES_MAX {
             return self.respond((data, response));
         }
         let bytes = u32::try_from(data.len()).expect("a message is below 4 GiB");
@@ -269,8 +231,8 @@ impl RemoteSession<'_> {
         let mark = self.origin.map(|origin| self.shared.remote_listeners.mark(origin)).unwrap_or_default();
         let floor =
             self.session.ticket.and_then(|ticket| self.shared.local.control.replicas.group(ticket.group)?.floor());
-        let message = self.channel.carries(response.level()).then(|| seal_extended(data, &(response, mark), floor));
-        let message = message.filter(|message| message.len() <= CHANNEL_BYTES_MAX);
+        let message = seal_extended(data, &(response, mark), floor);
+        let message = Some(message).filter(|message| message.len() <= CHANNEL_BYTES_MAX);
         let message = message.unwrap_or_else(|| seal(BytesMut::new(), &(Response::Unknown, mark)));
         self.shared.clients.budget.respond(&self.channel, message);
     }
@@ -280,9 +242,8 @@ impl RemoteSession<'_> {
     }
 
     async fn batch(&mut self, requests: &Requests, bytes: &[u8]) {
-        let (usual_bytes, budget, channel) = (self.whole_bytes_max(), &self.shared.clients.budget, &self.channel);
-        let is_backed_up = || budget.is_backed_up(channel) && channel.carries(Feature::LongResponses.level());
-        let whole_bytes_max = || if is_backed_up() { BACKED_UP_BYTES_MAX } else { usual_bytes };
+        let (budget, channel) = (&self.shared.clients.budget, &self.channel);
+        let whole_bytes_max = || if budget.is_backed_up(channel) { BACKED_UP_BYTES_MAX } else { WHOLE_BYTES_MAX };
         let mut context =
             BatchContext { shared: self.shared, session: &mut self.session, reply: &mut self.reply, requests, bytes };
         let BatchReplies { data, ends, remainder, long } =
@@ -344,10 +305,7 @@ impl RemoteSession<'_> {
         let Route::Local(group) = route_group_after_long_work(group, &self.shared.local).await else {
             return not_done();
         };
-        match group.floor() {
-            None if group.takes_tickets() => not_done(),
-            floor => (BytesMut::new(), Response::Floor(floor)),
-        }
+        group.floor().map_or_else(not_done, |floor| (BytesMut::new(), Response::Floor(Some(floor))))
     }
 
     async fn inquire(&mut self, ticket: CallTicket) -> Responded {
@@ -356,7 +314,6 @@ impl RemoteSession<'_> {
     }
 
     /// The origin has checked the keys, and sends only those that are not watched yet.
-    /// § Release 0.4 takes a refusal for a watch. Its EXEC then fails, because it names one watch too many.
     async fn watch(&mut self, args: &Args<'_>) -> Responded {
         let registration = self.session.watched.get_or_insert_default().registration(args);
         let _reservation = match self.session.client.account.admit_registration(registration).await {

@@ -1,11 +1,11 @@
 //! [`Shared`], which owns the state of all services of a node.
 //!
 //! Only connections, the execution of requests and the commands see it. A service below them gets a struct with just
-//! the parts that it uses (`services`). `parts` builds the state and samples its figures, and `released` has the
-//! methods of earlier releases.
+//! the parts that it uses (`services`). `parts` builds the state and samples its figures, and `observing`
+//! connects it to the node's groups.
 
+mod observing;
 mod parts;
-mod released;
 mod services;
 
 pub use parts::{Meeting, Shared};

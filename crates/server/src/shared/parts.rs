@@ -36,8 +36,6 @@ const NOTIFICATIONS_KEPT: usize = 64;
 #[derive(Debug)]
 pub struct Shared {
     pub local: Arc<LocalNode>,
-    /// The same as `local.control`, under its released name.
-    pub replication: Arc<ControlPlane>,
     /// The configuration as it was resolved at start.
     pub config: Config,
     /// The current settings, including the changes made by CONFIG SET.
@@ -130,7 +128,6 @@ impl Shared {
         let clients = Clients::new(ids, Budget::new(parameters.clone(), control.replicas.memory_accounts().clone()));
         let local = Arc::new(LocalNode::new(control.clone(), config.clone(), parameters.clone()));
         Self {
-            replication: control,
             parking: Parking::new(config.park_bytes_max.as_usize()),
             computing: Arc::new(Semaphore::new(COMPUTING_MAX)),
             pubsub: Subscriptions::new(parameters.clone(), plain_relay, remote_listeners.clone()),
@@ -197,6 +194,11 @@ impl Shared {
         for (stage, time) in WriteStage::ALL.into_iter().zip(times) {
             self.note_latency(LatencyEvent::Write(stage), u64::try_from(time.as_millis()).unwrap_or(u64::MAX));
         }
+    }
+
+    /// Adds a sample for LATENCY, if it took as long as `latency-monitor-threshold` asks for.
+    pub(crate) fn note_latency(&self, event: LatencyEvent, ms: u64) {
+        self.latency.note(event, ms, &self.parameters);
     }
 
     /// Called every second: takes the sample from which INFO's rates are computed.

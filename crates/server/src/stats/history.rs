@@ -24,7 +24,7 @@ pub struct TrafficSample {
     /// The execution times of commands, as in [`Durations`].
     pub latencies: BTreeMap<u64, u64>,
     pub used_bytes: u64,
-    /// The commit times of log entries. Release 0.4 does not expect them, so peers ask for them separately.
+    /// The commit times of log entries. Peers ask for them separately.
     #[serde(skip)]
     pub commits: Durations,
 }

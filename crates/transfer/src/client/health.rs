@@ -30,7 +30,7 @@ pub fn check_started(address: &HostPort, access: &Access, timeout: Duration) -> 
 
 fn check_slots(client: &mut Connection) -> Result<(), String> {
     client.request(&["PING"]).map_err(|error| error.to_string())?;
-    // Release 0.1 knows only the first form, and a node with `--cluster-enabled no` answers only the second.
+    // A node with `--cluster-enabled no` answers only the second.
     let info = match client.request(&["CLUSTER", "INFO"]) {
         Err(ClientError::Refused { message, .. }) if message == WireError::ClusterDisabled.to_string() => {
             client.request(&["CLUSTER", "KVORUM", "INFO"])

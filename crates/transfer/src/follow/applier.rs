@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::FutureExt;
-use kvorum_command::{ChannelKind, OpCode, parse_integer};
+use kvorum_command::{ChannelKind, parse_integer};
 use kvorum_control::files::{BUFFER_BYTES, Spool};
 use kvorum_group::{BatchPlace, FollowFence, FollowOp, ResumePoint};
 use kvorum_keyspace::rdb::file::Record;
@@ -60,8 +60,7 @@ impl<'a> Applier<'a> {
     /// MULTI/EXEC block.
     pub fn run(mut self, start: Start, dialect: JsonDialect) -> Result<(), LinkError> {
         let mut source = BufReader::with_capacity(BUFFER_BYTES.min(self.link.batch_bytes_max()), self.intake);
-        let mut writes =
-            Writes::new(self.link.shared.local.control.replicas.topology().level().max(OpCode::FOLLOW.level()));
+        let mut writes = Writes::new(self.link.shared.local.control.replicas.topology().level());
         writes.bytes_max = writes.bytes_max.min(self.link.batch_bytes_max());
         if let (Sink::Groups(dispatcher), Start::Snapshot(point) | Start::Stream(point)) = (&mut self.sink, &start) {
             (writes.share, dispatcher.offset) = (Some(dispatcher.share.clone()), point.offset);

@@ -94,7 +94,7 @@ impl Writes {
             return Ok(());
         }
         // § Without the rule, the later writes to its source would not reach its destination.
-        let reach = RuleReach::of_cluster(self.group_count(), self.level);
+        let reach = RuleReach::of_cluster(self.group_count());
         if let Some(rule) = lost_rules(key, reach, Spread::in_force().unwrap_or(&Spread::default())).into_iter().next()
         {
             return Err(ReplayError::LostRule(rule.text).into());

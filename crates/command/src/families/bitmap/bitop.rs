@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use kvorum_keyspace::{SharedValue, Value};
 use kvorum_protocol::Reply;
-use kvorum_runtime::feature::Feature;
+use kvorum_runtime::feature::Formerly;
 
 use crate::errors::WireError;
 use crate::parse::{Argv, Keyword};
@@ -39,10 +39,10 @@ fn bitop(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Resul
         b"or" => Operation::Or,
         b"xor" => Operation::Xor,
         b"not" => Operation::Not,
-        b"diff" => db.require_level(Feature::Redis8Options.level()).map(|()| Operation::Diff)?,
-        b"diff1" => db.require_level(Feature::Redis8Options.level()).map(|()| Operation::Diff1)?,
-        b"andor" => db.require_level(Feature::Redis8Options.level()).map(|()| Operation::AndOr)?,
-        b"one" => db.require_level(Feature::Redis8Options.level()).map(|()| Operation::One)?,
+        b"diff" => db.refuse_formerly(Formerly::NoRedis8Options).map(|()| Operation::Diff)?,
+        b"diff1" => db.refuse_formerly(Formerly::NoRedis8Options).map(|()| Operation::Diff1)?,
+        b"andor" => db.refuse_formerly(Formerly::NoRedis8Options).map(|()| Operation::AndOr)?,
+        b"one" => db.refuse_formerly(Formerly::NoRedis8Options).map(|()| Operation::One)?,
         _ => return Err(WireError::Syntax),
     };
     let (destination, sources) = (args.word()?, args);

@@ -13,7 +13,7 @@ use kvorum_keyspace::types::vector_set::VectorSet;
 use kvorum_keyspace::{AnyValue, Collection, Entry, Event, HashSecret, MemberHasher, ValueType};
 use kvorum_protocol::{REPLY_BYTES_MAX, Reply};
 use kvorum_runtime::clock::{ClockOffset, Moment, Timestamp};
-use kvorum_runtime::feature::Feature;
+use kvorum_runtime::feature::Formerly;
 
 use crate::errors::WireError;
 use crate::families::time_series::unlink_unreachable;
@@ -103,12 +103,12 @@ fn restore(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Res
         ms => Expiry::At(now.saturating_add(Duration::from_millis(ms.unsigned_abs()))),
     };
     if stated_version(payload).is_some_and(Version::is_later) || rdb::is_module_payload(payload) {
-        db.require_level(Feature::LaterPayloads.level())?;
+        db.refuse_formerly(Formerly::NoLaterPayloads)?;
     }
     if let Some(level) = rdb::payload_level(payload) {
         db.require_level(level)?;
     }
-    let has_level_2_streams = db.require_level(Feature::StreamExtensions.level()).is_err();
+    let has_level_2_streams = db.formerly(Formerly::PlainStreams);
     let (hasher, due_at) = (Collection::from(db.empty::<List>()).hasher(), db.due_at());
     let mut value = db.compute(restore_work_bytes(payload), || {
         open(payload, Reading { hasher, due_at, offset, has_level_2_streams })

@@ -9,11 +9,11 @@ use crate::spec::{Apply, DamagedBody, Db, DbMut, OpReader, OpWriter, commands};
 
 commands! { [Keyspace]
     "del"      -2 [Write]         keys(1, -1, 1, Delete) tips(Split Sum) planned(DEL, plan_del, apply_del) joint(41, del)
-        split(Sum, 1) divisible() by_request(0, 1) plain(Always) is(DeletesKeys);
+        split(Sum) divisible() by_request(0, 1) plain(Always) is(DeletesKeys);
     "unlink"   -2 [Write Fast]    keys(1, -1, 1, Delete) tips(Split Sum) planned(UNLINK, plan_del, apply_del) joint(42, del)
-        split(Sum, 1) divisible() by_request(0, 1) plain(Always) is(DeletesKeys);
-    "exists"   -2 [Readonly Fast] keys(1, -1, 1, Peek) tips(Split Sum) read(exists) split(Sum, 1);
-    "touch"    -2 [Readonly Fast] keys(1, -1, 1, Peek) tips(Split Sum) read(touch) split(Sum, 1);
+        split(Sum) divisible() by_request(0, 1) plain(Always) is(DeletesKeys);
+    "exists"   -2 [Readonly Fast] keys(1, -1, 1, Peek) tips(Split Sum) read(exists) split(Sum);
+    "touch"    -2 [Readonly Fast] keys(1, -1, 1, Peek) tips(Split Sum) read(touch) split(Sum);
     "type"      2 [Readonly Fast] key(1, Peek) read(type_of);
 }
 

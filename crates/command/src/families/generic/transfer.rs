@@ -7,7 +7,7 @@ use kvorum_keyspace::{AnyValue, Entry, Event};
 use kvorum_protocol::slot::KEY_SLOT_COUNT;
 use kvorum_protocol::{Args, Reply};
 use kvorum_runtime::clock::{Moment, Timestamp};
-use kvorum_runtime::feature::Feature;
+use kvorum_runtime::feature::Formerly;
 
 use crate::errors::WireError;
 use crate::families::time_series::{relink_renamed, relink_within, unlink};
@@ -115,8 +115,7 @@ fn swapdb(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Resu
             .ok_or(WireError::InvalidSwappedDb(ordinal))?;
     }
     let (first, second) = (database_argument(first)?, database_argument(second)?);
-    // § An entry of an earlier level is applied as its other replicas have applied it. This release logs no such entry.
-    if first != second || db.level() < Feature::SwapWithItself.level() {
+    if first != second || db.formerly(Formerly::SwapEmpties) {
         db.swap_databases([first, second]);
     }
     reply.ok();

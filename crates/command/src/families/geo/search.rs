@@ -5,7 +5,7 @@ use std::ops::Range;
 use kvorum_keyspace::Event;
 use kvorum_keyspace::types::zset::SortedSet;
 use kvorum_protocol::{Args, Reply};
-use kvorum_runtime::feature::Feature;
+use kvorum_runtime::feature::Formerly;
 use smallvec::SmallVec;
 
 use crate::errors::{GeoError, WireError};
@@ -115,7 +115,7 @@ fn write(mut args: Argv<'_>, form: Form, db: &mut DbMut<'_, '_>, reply: &mut Rep
     let zset = db.get::<SortedSet>(args.word()?)?;
     let query = Query::parse(args, form, zset.as_ref())?;
     if query.polygon().is_some() {
-        db.require_level(Feature::Redis8Options.level())?;
+        db.refuse_formerly(Formerly::NoRedis8Options)?;
     }
     let destination = first_key.or(query.destination);
     if destination.is_none() && reply.is_discarded() {

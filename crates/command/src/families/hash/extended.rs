@@ -6,7 +6,7 @@ use kvorum_keyspace::Event;
 use kvorum_keyspace::types::hash::{Field, Hash};
 use kvorum_protocol::{REPLY_BYTES_MAX, Reply};
 use kvorum_runtime::clock::Moment;
-use kvorum_runtime::feature::Feature;
+use kvorum_runtime::feature::Formerly;
 
 use crate::errors::{HashError, WireError};
 use crate::families::hash::expiry::{expire_time, take_field_count, update_fields};
@@ -99,7 +99,7 @@ fn hsetex(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Resu
     let (key, now, due_at) = (args.word()?, db.moment(), db.due_at());
     let Options { words, expiry, must_exist, key_must_exist } = Options::parse(args, Command::Set, now)?;
     if key_must_exist.is_some() {
-        db.require_level(Feature::Redis8Options.level())?;
+        db.refuse_formerly(Formerly::NoRedis8Options)?;
     }
     let mut has_removed = false;
     let is_set = db.update(key, |hash: &mut Hash| {

@@ -16,7 +16,7 @@ use crate::spec::{Db, commands};
 
 commands! { [Json]
     "json.get"  -2 [Readonly] key(1, Read) long_read(json_get);
-    "json.mget" -3 [Readonly] keys(1, -2, 1, Read) long_read(json_mget) split(Array, 4);
+    "json.mget" -3 [Readonly] keys(1, -2, 1, Read) long_read(json_mget) split(Array);
 }
 
 fn json_get(mut args: Argv<'_>, db: &mut Db<'_>, reply: &mut Reply) -> Result<(), WireError> {

@@ -3,7 +3,7 @@
 use std::cmp::Ordering;
 
 use kvorum_keyspace::types::json::Text;
-use kvorum_runtime::feature::Feature;
+use kvorum_runtime::feature::Formerly;
 
 use crate::spec::DbMut;
 
@@ -79,11 +79,11 @@ pub enum Operator {
 
 impl Dialect {
     pub(super) fn of(db: &DbMut<'_, '_>) -> Self {
-        Self::at(db.level())
+        if db.formerly(Formerly::AsciiJsonPaths) { Self::Level3 } else { Self::Current }
     }
 
     pub(super) fn at(level: u16) -> Self {
-        if level >= Feature::CurrentJsonPaths.level() { Self::Current } else { Self::Level3 }
+        if Formerly::AsciiJsonPaths.holds_at(level) { Self::Level3 } else { Self::Current }
     }
 }
 

@@ -18,7 +18,7 @@ use crate::spec::{DbMut, Expiry, WORK_PER_BODY_BYTE, commands};
 commands! { [Json]
     "json.set"  -4 [Write DenyOom] key(1, Edit) path_write(315, json_set) by_keys(worst_case::of_set) indexed(Texts);
     "json.mset" -4 [Write DenyOom] keys(1, -1, 3, Edit) path_write(301, json_mset) by_keys(worst_case::of_mset)
-        split_by_key_slot(7) indexed(Texts);
+        split_by_key_slot() indexed(Texts);
 }
 
 #[derive(Debug, Default)]

@@ -4,7 +4,7 @@ use kvorum_keyspace::Event;
 use kvorum_keyspace::types::stream::{Figures, Receipt, Stream, StreamId};
 use kvorum_protocol::Reply;
 use kvorum_runtime::clock::Timestamp;
-use kvorum_runtime::feature::Feature;
+use kvorum_runtime::feature::Formerly;
 
 use crate::errors::{StreamError, WireError};
 use crate::families::stream::idempotence::{Producer, note_repeat, record};
@@ -88,7 +88,7 @@ impl<'a> Options<'a> {
             match (keyword.as_bytes(), args.len()) {
                 (b"nomkstream", _) => options.may_create = false,
                 (b"idmp", 2..) | (b"idmpauto", 1..) => {
-                    db.require_level(Feature::StreamExtensions.level())?;
+                    db.refuse_formerly(Formerly::PlainStreams)?;
                     if options.producer.is_some() {
                         return Err(StreamError::ProducerRepeated.into());
                     }

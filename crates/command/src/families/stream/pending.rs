@@ -3,7 +3,7 @@
 use kvorum_keyspace::Event;
 use kvorum_keyspace::types::stream::{ConsumerGroup, Pending, Stream, StreamId};
 use kvorum_protocol::Reply;
-use kvorum_runtime::feature::Feature;
+use kvorum_runtime::feature::Formerly;
 
 use crate::errors::{StreamError, WireError};
 use crate::families::stream::ids::{parse_end, parse_id, parse_start, reply_id};
@@ -57,7 +57,7 @@ fn xpending(mut args: Argv<'_>, db: &mut Db<'_>, reply: &mut Reply) -> Result<()
 
 /// § From feature level 3 on, a count stays at its maximum, which XNACK FATAL sets. Release 0.2 lets it wrap.
 pub fn delivery_adder(db: &DbMut<'_, '_>) -> DeliveryAdder {
-    if db.require_level(Feature::StreamExtensions.level()).is_ok() { i64::saturating_add } else { i64::wrapping_add }
+    if db.formerly(Formerly::PlainStreams) { i64::wrapping_add } else { i64::saturating_add }
 }
 
 pub fn no_key_or_group(key: &[u8], group: &[u8]) -> StreamError {

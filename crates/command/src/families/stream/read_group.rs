@@ -8,7 +8,7 @@ use kvorum_keyspace::types::stream::{Consumer, ConsumerGroup, Pending, Stream, S
 use kvorum_keyspace::{AnyValue, Event};
 use kvorum_protocol::{Args, Reply};
 use kvorum_runtime::clock::Timestamp;
-use kvorum_runtime::feature::Feature;
+use kvorum_runtime::feature::Formerly;
 
 use crate::errors::{StreamError, WireError};
 use crate::families::stream::ids::{parse_id, reply_id};
@@ -142,7 +142,7 @@ impl<'a> Reading<'a> {
     fn parse(args: Argv<'a>, db: &DbMut<'_, '_>) -> Result<Self, WireError> {
         let request = ReadRequest::parse(args, Reader::Group, db.now())?;
         if request.claim_idle_ms.is_some() {
-            db.require_level(Feature::Redis8Options.level())?;
+            db.refuse_formerly(Formerly::NoRedis8Options)?;
         }
         let (group, consumer) = request.group.ok_or(StreamError::MissingGroup)?;
         Ok(Self { request, group, consumer, now: db.now(), add_deliveries: delivery_adder(db) })

@@ -7,7 +7,7 @@
 use kvorum_keyspace::Event;
 use kvorum_keyspace::types::stream::{Stream, StreamId};
 use kvorum_protocol::Reply;
-use kvorum_runtime::feature::Feature;
+use kvorum_runtime::feature::Formerly;
 
 use crate::errors::{StreamError, WireError};
 use crate::families::stream::delete::References;
@@ -48,7 +48,7 @@ impl Trim {
         db: &DbMut<'_, '_>,
     ) -> Result<bool, WireError> {
         if let (None, Some(references)) = (self.references, References::of_option(keyword)) {
-            db.require_level(Feature::Redis8Options.level())?;
+            db.refuse_formerly(Formerly::NoRedis8Options)?;
             self.references = Some(references);
             return Ok(true);
         }

@@ -12,7 +12,7 @@ use crate::spec::{
 
 commands! { [String]
     "get"       2 [Readonly Fast] key(1, Read) raw_read(read_get);
-    "mget"     -2 [Readonly Fast] keys(1, -1, 1, Read) tips(Split) read(mget) split(Array, 1);
+    "mget"     -2 [Readonly Fast] keys(1, -1, 1, Read) tips(Split) read(mget) split(Array);
     "strlen"    2 [Readonly Fast] key(1, Peek) read(strlen);
     "getrange"  4 [Readonly]      key(1, Read) read(getrange);
     "substr"    4 [Readonly]      key(1, Read) read(getrange);

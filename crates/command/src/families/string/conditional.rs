@@ -20,7 +20,7 @@ commands! { [String]
 
 /// The op of a SET with IFEQ, which SET's own op cannot express.
 pub const SET_IF_EQUAL: OpCode = OpCode(34);
-/// The op of a SET with another comparison. § Release 0.2 knows only IFEQ, so this code has feature level 3.
+/// The op of a SET with another comparison.
 pub const SET_IF: OpCode = OpCode(350);
 
 const DIGEST_DIGITS: usize = 16;

@@ -11,11 +11,11 @@ use crate::spec::{Apply, DamagedBody, DbMut, Expiry, OpReader, OpWriter, command
 
 commands! { [String]
     "mset"   -3 [Write DenyOom] keys(1, -1, 2, Replace) tips(Split AllOk) planned(MSET, plan_mset, apply_mset) joint(48, mset)
-        split(Same, 1) divisible() by_strings() plain(Always) is(IgnoresStrings);
+        split(Same) divisible() by_strings() plain(Always) is(IgnoresStrings);
     "msetnx" -3 [Write DenyOom] keys(1, -1, 2, Create) planned(MSETNX, plan_msetnx, apply_msetnx) joint(49, msetnx)
         by_strings() is(IgnoresStrings);
     "msetex" -4 [Write DenyOom] counted_keys(1, 2, Replace, pair_count) tips(Split AllOk) write(36, msetex)
-        split(Same, 6) split_if(is_unconditional) divisible() by_strings() is(IgnoresStrings HasOptionsBehindPairs);
+        split(Same) split_if(is_unconditional) divisible() by_strings() is(IgnoresStrings HasOptionsBehindPairs);
 }
 
 fn plan_mset(args: &Args<'_>, _now: Moment, op: &mut OpWriter<'_>) -> Result<(), WireError> {

@@ -16,7 +16,7 @@ use crate::spec::{DbMut, commands};
 commands! { [TimeSeries]
     "ts.add"    -4 [Write DenyOom] key(1, Edit) series_write(562, ts_add) by_request(6, 2);
     "ts.madd"   -4 [Write DenyOom] keys(1, -1, 3, Edit) series_write(563, ts_madd) by_keys(madd_worst_case)
-        split(Array, 4) divisible();
+        split(Array) divisible();
     "ts.incrby" -3 [Write DenyOom] key(1, Update) series_write(564, ts_incrby) by_request(6, 2);
     "ts.decrby" -3 [Write DenyOom] key(1, Update) series_write(565, ts_decrby) by_request(6, 2);
     "ts.del"     4 [Write]         key(1, Edit) long_write(566, ts_del) by_request(6, 0);

@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 
 use kvorum_keyspace::types::time_series::{Refusal, Sample, TimeSeries};
-use kvorum_runtime::feature::Feature;
+use kvorum_runtime::feature::Formerly;
 
 use super::links::deliver;
 use crate::errors::{TimeSeriesError, WireError};
@@ -28,11 +28,7 @@ impl<'a> LateSamples<'a> {
     pub fn new(db: &DbMut<'_, '_>) -> Self {
         // Redis has stored the samples that it passes on.
         let bytes_left = if db.is_from_redis() { usize::MAX } else { REVISION_BYTES_MAX };
-        Self {
-            unrevised: BTreeMap::new(),
-            bytes_left,
-            shares_revisions: db.level() >= Feature::SharedRevisions.level(),
-        }
+        Self { unrevised: BTreeMap::new(), bytes_left, shares_revisions: !db.formerly(Formerly::RevisionPerSample) }
     }
 
     /// To be called before each sample. Aggregates the buckets that this sample does not share, and returns the time of

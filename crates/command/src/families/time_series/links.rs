@@ -10,7 +10,7 @@ use kvorum_keyspace::types::time_series::{
 use kvorum_keyspace::{AnyValue, Event, ValueType};
 use kvorum_protocol::Reply;
 use kvorum_protocol::slot::KeySlot;
-use kvorum_runtime::feature::Feature;
+use kvorum_runtime::feature::Formerly;
 
 use super::options::{as_module_error, parse_time};
 use super::query::parse_aggregation;
@@ -81,7 +81,7 @@ pub(in crate::families) fn unlink(value: &mut AnyValue) {
 
 /// Drops the links that a restored series cannot have here, so that no backup carries them.
 pub(in crate::families) fn unlink_unreachable(value: &mut AnyValue, key: &[u8], db: &DbMut<'_, '_>) {
-    let Some(series) = series_in(value).filter(|_| db.level() >= Feature::RulesAcrossSlots.level()) else { return };
+    let Some(series) = series_in(value).filter(|_| !db.formerly(Formerly::NoRulesAcrossSlots)) else { return };
     let mut kept = series.clone();
     for other in series.linked_keys().filter(|other| !can_link(key, other, db)) {
         kept.remove_rule(other);
@@ -188,7 +188,7 @@ fn ts_createrule(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) 
     } else if source_key.len().max(destination_key.len()) > LINKED_KEY_BYTES_MAX {
         TimeSeriesError::Limit { what: "bytes in the key of a rule", max: LINKED_KEY_BYTES_MAX }
     } else if !can_link(source_key, destination_key, db) {
-        db.require_level(Feature::RulesAcrossSlots.level())?;
+        db.refuse_formerly(Formerly::NoRulesAcrossSlots)?;
         TimeSeriesError::RuleAcrossSlots
     } else {
         drop((source, destination));

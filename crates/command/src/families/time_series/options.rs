@@ -5,7 +5,7 @@ use std::ops::RangeInclusive;
 use kvorum_keyspace::types::time_series::{
     DuplicatePolicy, LABEL_BYTES_MAX, LABEL_COUNT_MAX, Settings, TIME_MS_MAX, TimeSeries,
 };
-use kvorum_runtime::feature::Feature;
+use kvorum_runtime::feature::Formerly;
 
 use crate::errors::{TimeSeriesError, WireError};
 use crate::parse::{Argv, Keyword, parse_double, parse_integer};
@@ -36,7 +36,7 @@ impl<'a> Options<'a> {
                 b"retention" | b"encoding" | b"chunk_size" | b"duplicate_policy" | b"on_duplicate" => _ = rest.next(),
                 b"timestamp" if matches!(command, "ts.incrby" | "ts.decrby") => _ = rest.next(),
                 b"ignore" => _ = rest.nth(1),
-                _ if db.level() >= Feature::IgnoredSeriesOptions.level() || db.is_from_redis() => break,
+                _ if !db.formerly(Formerly::SeriesOptionsRefused) || db.is_from_redis() => break,
                 _ => return Err(WireError::Syntax),
             }
         }

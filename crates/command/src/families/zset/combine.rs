@@ -4,7 +4,7 @@ use std::iter::Take;
 
 use kvorum_keyspace::Event;
 use kvorum_protocol::Reply;
-use kvorum_runtime::feature::Feature;
+use kvorum_runtime::feature::Formerly;
 
 use crate::errors::{SortedSetError, WireError};
 use crate::families::zset::inputs::{Aggregate, Inputs, Operation, Sources};
@@ -141,7 +141,7 @@ fn store(
     let sources = Sources::fetch(keys.clone(), fetch)?;
     let options = Options::parse(options, operation, keys.len(), |_| false)?;
     if options.names_count {
-        db.require_level(Feature::Redis8Options.level())?;
+        db.refuse_formerly(Formerly::NoRedis8Options)?;
     }
     let inputs = Inputs::new(operation, &sources, keys, &options.weights);
     let members = db.compute(inputs.work_bytes(), || inputs.combine(options.aggregate, &mut Reply::discard()))?;

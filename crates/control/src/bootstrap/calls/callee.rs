@@ -7,8 +7,6 @@ use std::net::IpAddr;
 use kvorum_command::WireError;
 use kvorum_config::Secret;
 use kvorum_protocol::{Args, Reply};
-use kvorum_raft::known_level;
-use kvorum_runtime::feature::Feature;
 use kvorum_topology::ClusterKey;
 
 use super::seal::{Agreement, Answer, Direction, KeyPair, Proof, Seal};
@@ -38,7 +36,7 @@ pub struct Callee {
 /// A question whose proof has been verified.
 pub struct Call {
     pub proof: Proof,
-    /// The question, as the arguments that would follow `CLUSTER KVORUM`.
+    /// The question's name and its arguments.
     pub words: Vec<Vec<u8>>,
     seal: Seal,
 }
@@ -67,10 +65,7 @@ impl Callee {
         reply: &mut Reply,
     ) -> Option<Call> {
         let (step, body) = (args.get(2).unwrap_or_default(), args.get(3).unwrap_or_default());
-        if known_level() < Feature::ClusterKey.level() {
-            // A test has made this build stand in for release 0.1.
-            WireError::unknown_subcommand("CLUSTER", b"PEER").reply(reply);
-        } else if origin.lacks_certificate {
+        if origin.lacks_certificate {
             reply.error("ERR a node must present a certificate");
         } else if let (b"HELLO", Ok(theirs), false) = (step, body.try_into(), self.is_greeted) {
             let mine = KeyPair::draw();

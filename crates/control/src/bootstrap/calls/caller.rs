@@ -1,6 +1,6 @@
 //! The calling node's side: chooses a proof, seals the question and opens the answer. Callers set the time limit.
 //!
-//! § The password is never sent, whatever the other side answers. Only a node without one asks in clear.
+//! § The password is never sent, whatever the other side answers.
 
 use std::io;
 use std::time::Duration;
@@ -8,16 +8,12 @@ use std::time::Duration;
 use kvorum_config::Secret;
 use kvorum_config::tls::Tls;
 use kvorum_protocol::FRAME_BYTES_MAX;
-use kvorum_raft::known_level;
-use kvorum_runtime::feature::Feature;
 use kvorum_topology::{Address, KeyState};
 
 use super::callee::WRONG_KEY;
 use super::seal::{Answer, Direction, KeyPair, Proof};
 use crate::resp_client::RespClient;
 
-/// How release 0.1 answers `CLUSTER PEER`.
-const REPLIES_OF_0_1: [&str; 5] = ["ERR unknown subcommand", "NOAUTH", "LOADING", "CLUSTERDOWN", "DENIED"];
 /// How Redis and Valkey begin the only reply that they give in protected mode.
 const FOREIGN_DENIALS: [&str; 3] = ["DENIED Redis", "DENIED Valkey", "DENIED Running"];
 /// The refusal that a call returns for a server of another kind.
@@ -34,8 +30,7 @@ pub struct Caller {
 }
 
 impl Caller {
-    /// Asks a question. `words` are the arguments that would follow `CLUSTER KVORUM`. A refused proof is returned as an
-    /// error in the answer's body.
+    /// Asks a question. A refused proof is returned as an error in the answer's body.
     pub async fn call(&self, address: &Address, words: &[&[u8]]) -> io::Result<Answer> {
         if let Some(key) = self.key.key() {
             let answer = self.call_with(Proof::Key, &key.0, address, words).await?;
@@ -45,26 +40,17 @@ impl Caller {
         }
         match &self.password {
             Some(password) => self.call_with(Proof::Password, password.0.as_bytes(), address, words).await,
-            None if known_level() < Feature::ClusterKey.level() => self.call_in_clear(address, words).await,
             None => self.call_with(Proof::None, &[], address, words).await,
         }
     }
 
-    /// Whether the node at `address` answers, and asks its clients for a password.
-    pub async fn finds_password_at(&self, address: &Address) -> bool {
-        let answer = async { self.connect(address).await?.request(&[b"ECHO", b"?"]).await };
-        matches!(answer.await, Ok(Err(text)) if text.starts_with("NOAUTH"))
-    }
-
     async fn call_with(&self, proof: Proof, secret: &[u8], address: &Address, words: &[&[u8]]) -> io::Result<Answer> {
-        let mut connection = self.connect(address).await?;
+        let stream = self.tls.connect(&address.host, address.port).await?;
+        let mut connection = RespClient::new(stream, FRAME_BYTES_MAX, Duration::MAX);
         let mine = KeyPair::draw();
         let theirs = match connection.request(&[b"CLUSTER", b"PEER", b"HELLO", &mine.public]).await? {
             Ok(theirs) => theirs.try_into().map_err(|_| io::Error::other("not a Kvorum node"))?,
             Err(text) if is_foreign(&mut connection, &text).await => return Ok(Err(NOT_KVORUM.to_owned()).into()),
-            Err(text) if proof == Proof::None && REPLIES_OF_0_1.iter().any(|start| text.starts_with(start)) => {
-                return self.call_in_clear(address, words).await;
-            }
             Err(text) => return Ok(Err(text).into()),
         };
         let seal = mine.agree_with_callee(theirs).into_seal(secret);
@@ -73,15 +59,6 @@ impl Caller {
             Ok(sealed) => seal.open(Direction::Answer, &sealed).ok_or_else(|| io::Error::other("the answer is forged")),
             Err(text) => Ok(Err(text).into()),
         }
-    }
-
-    async fn call_in_clear(&self, address: &Address, words: &[&[u8]]) -> io::Result<Answer> {
-        let mut connection = self.connect(address).await?;
-        Ok(connection.request(&[&[&b"CLUSTER"[..], b"KVORUM"], words].concat()).await?.into())
-    }
-
-    async fn connect(&self, address: &Address) -> io::Result<RespClient> {
-        Ok(RespClient::new(self.tls.connect(&address.host, address.port).await?, FRAME_BYTES_MAX, Duration::MAX))
     }
 }
 

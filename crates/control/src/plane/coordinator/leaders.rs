@@ -209,7 +209,7 @@ impl Coordinator {
     }
 
     pub(super) fn learn_news(&mut self, from: NodeId, bytes: &[u8]) {
-        match News::decode_with_postscript(bytes) {
+        match News::decode(bytes) {
             Ok((News { mut hints, space, level, wall, leaving, connected, late }, postscript)) => {
                 // § The wait after an outage must begin before the rest of the news makes the peer eligible to lead.
                 self.control.peers.note_attendance(from, leaving);

@@ -17,7 +17,6 @@ use futures_util::{StreamExt, stream};
 use kvorum_config::Storage;
 use kvorum_runtime::clock::until_tick;
 use kvorum_runtime::collections::CollectTree;
-use kvorum_runtime::feature::Feature;
 use kvorum_topology::{Address, ClusterId, GroupId, MetaRole};
 use serde::{Deserialize, Serialize};
 
@@ -57,7 +56,7 @@ impl Members {
     /// if no member can know more.
     pub async fn learn_ended_groups(&self) -> bool {
         let (topology, caller) = (self.replicas.stored_topology(), &self.peers.caller());
-        if topology.level() < Feature::DiskReset.level() || topology.storage() == Storage::Memory {
+        if topology.storage() == Storage::Memory {
             return true;
         }
         let ask = |address: Address| async move {

@@ -5,10 +5,8 @@ use std::time::Duration;
 
 use kvorum_raft::Ask;
 use kvorum_runtime::collections::SortedMap;
-use kvorum_runtime::feature::Feature;
 use kvorum_runtime::random;
 use kvorum_topology::{GroupCount, MetaError, MetaOp, NodeId, NodeMemory, Topology};
-use tokio::time::Instant;
 
 use crate::plane::failure::Failure;
 use crate::plane::members::handle::Members;
@@ -21,11 +19,7 @@ const RETRY_PAUSE: Duration = Duration::from_millis(200);
 impl Members {
     /// Returns when the new count is logged and known here. The scheduler then makes or dissolves groups.
     pub async fn set_groups(&self, count: GroupCount) -> Result<(), Failure> {
-        self.peers.wait_for_level_rise(Instant::now() + CHANGE_WAIT_MAX).await;
         let topology = self.replicas.newest_topology();
-        if topology.level() < Feature::GroupCount.level() {
-            return Err(Failure(MetaError::Level { needed: Feature::GroupCount.level() }.to_string()));
-        }
         if !topology.is_primary() {
             return Err(Failure(MetaError::NotPrimary.to_string()));
         } else if self.settings.follow_status().await.is_some() {
@@ -62,7 +56,7 @@ impl Members {
     /// leader of the only group has found none.
     pub(crate) async fn rules_across_slots(&self) -> Result<Option<String>, Failure> {
         let topology = self.replicas.newest_topology();
-        let may_have_rules = topology.groups().len() == 1 && topology.level() >= Feature::RulesAcrossSlots.level();
+        let may_have_rules = topology.groups().len() == 1;
         let Some(group) = topology.groups().keys().next().filter(|_| may_have_rules) else { return Ok(None) };
         let leader = self.routes.hints().leader(*group).map(|leader| leader.node);
         let answer = match leader.filter(|node| *node != self.replicas.node()) {
@@ -150,7 +144,6 @@ mod tests {
             (3, 1, 101, 100, true),
         ] {
             let mut planned = fixture_topology(nodes, 0, 3);
-            planned.apply(&MetaOp::RaiseLevel { level: Feature::GroupCount.level() }).unwrap();
             planned.apply(&MetaOp::SetGroups { request: 1, count: GroupCount::Fixed(count) }).unwrap();
             let memories = vec![NodeMemory { used_bytes, max_bytes }; nodes];
             assert_eq!(check_memory(&planned, &memories).is_ok(), fits, "{nodes} nodes, {count} groups, {used_bytes}");

@@ -37,7 +37,6 @@ impl Members {
                     "{address} says that this node was removed, and is not believed in protected mode: if it is a member, name it in --join"
                 )),
                 Some(Ok(answer)) if answer == b"member" => {
-                    // An older release does not answer `MEMBERS`.
                     if let Some(Ok(answer)) = ask(&self, &address, &[b"MEMBERS"]).await
                         && let Ok(members) = postcard::from_bytes(&answer)
                     {
@@ -53,8 +52,21 @@ impl Members {
         }
     }
 
+    /// Answers the calls by which members find each other. `None` for any other call. `is_trusted` is true if the
+    /// caller is allowed to send any command.
+    pub fn answer_discovery(&self, words: &[&[u8]], is_trusted: bool) -> Option<Result<Vec<u8>, String>> {
+        Some(match words {
+            [b"HERE", caller] => {
+                self.peers.exchange_presence(caller, is_trusted).map_err(|error| format!("ERR {error}"))
+            }
+            [b"MEMBERS"] => Ok(self.encoded_members()),
+            [b"STANDING", cluster, node] => Ok(self.standing_of(cluster, node).into()),
+            _ => return None,
+        })
+    }
+
     /// The answer to a node that asks for its own standing: "member", "removed" or "unknown".
-    pub fn standing_of(&self, cluster: &[u8], node: &[u8]) -> &'static str {
+    fn standing_of(&self, cluster: &[u8], node: &[u8]) -> &'static str {
         let topology = self.replicas.newest_topology();
         match NodeId::parse(node) {
             Some(_) if cluster != topology.cluster_id().to_string().as_bytes() => "unknown",
@@ -65,7 +77,7 @@ impl Members {
     }
 
     /// The encoded list of members, for a node that may have missed changes to it.
-    pub fn encoded_members(&self) -> Vec<u8> {
+    fn encoded_members(&self) -> Vec<u8> {
         let topology = self.replicas.newest_topology();
         let members = MemberList { epoch: topology.epoch(), nodes: topology.nodes().clone() };
         postcard::to_vec(&members).expect("addresses encode")

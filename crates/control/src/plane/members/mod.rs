@@ -25,7 +25,8 @@ mod rollback;
 mod roster;
 
 pub use claims::{CLAIM, CLAIM_WAIT};
-pub use copies::{check_no_copy, check_no_copy_over};
+pub use copies::check_no_copy;
+pub(super) use copies::inquire_at;
 pub(super) use handle::Members;
 pub use meeting::{ADMITS, join_other};
 pub(super) use recovery::Recovery;

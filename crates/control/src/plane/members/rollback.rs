@@ -22,7 +22,6 @@ use kvorum_config::Storage;
 use kvorum_group::Group;
 use kvorum_raft::{Acks, Ask, LeaderId, MembershipStatus, NodeLog};
 use kvorum_runtime::clock::until_tick;
-use kvorum_runtime::feature::Feature;
 use kvorum_topology::{GroupId, MetaOp, NodeId, NodeInfo, ReplicaId};
 use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
@@ -95,7 +94,7 @@ impl Members {
     pub async fn lacks_acknowledged(&self, log: &NodeLog) -> bool {
         let topology = self.replicas.stored_topology();
         // Replicas in memory are never started again.
-        if topology.level() < Feature::RollbackReports.level() || topology.storage() == Storage::Memory {
+        if topology.storage() == Storage::Memory {
             return false;
         }
         let own: Vec<(GroupId, ReplicaId)> = topology.replicas_on(self.replicas.node()).collect();

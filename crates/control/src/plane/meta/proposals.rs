@@ -6,7 +6,7 @@ use std::time::Duration;
 use kvorum_group::ProposeError;
 use kvorum_raft::{ASK_BYTES_MAX, Ask};
 use kvorum_runtime::random;
-use kvorum_topology::{FIRST_LEVEL, GroupId, MetaError, MetaOp, NodeId, Order};
+use kvorum_topology::{GroupId, MetaError, MetaOp, NodeId, Order};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
@@ -70,9 +70,9 @@ impl Meta {
         }
     }
 
-    /// Proposes an operator's order, in the form that a retry cannot repeat if the feature level allows it.
+    /// Proposes an operator's order, in a form that a retry cannot repeat.
     pub async fn propose_order(&self, order: Order) -> Result<(), Failure> {
-        self.propose_anywhere(&order.op_at(self.replicas.newest_topology().level(), random::draw_u64())).await
+        self.propose_anywhere(&MetaOp::Order { request: random::draw_u64(), order }).await
     }
 
     /// Sends `op` to the meta leader, whose answer says whether it was applied.
@@ -80,7 +80,7 @@ impl Meta {
         let Some(leader) = self.routes.hints().leader(GroupId::META) else {
             return Err(NotProposed::Later("the meta group has no leader now".to_owned()));
         };
-        if op.level() > FIRST_LEVEL && !self.peers.transport().carries(leader.node, op.level()) {
+        if !self.peers.transport().carries(leader.node, op.level()) {
             return Err(NotProposed::Later("the leader of the meta group is not connected".to_owned()));
         }
         let op = op.encode();

@@ -9,7 +9,7 @@
 //! question: postcard (group, slot, offset) | part of the page
 //! answer:   postcard Result<(), text>
 //! ```
-//! From feature level 5 on, `Begin` has the slot's size as a u64 in place of a page. If the source's clock has an
+//! `Begin` has the slot's size as a u64 in place of a page. If the source's clock has an
 //! offset, the question is an `Ask::OffsetMove`, and begins with the postcard of that offset.
 //!
 //! A lost, late or duplicated question does no harm: see `group/state_machine/slots.rs`. The caller relies only on the

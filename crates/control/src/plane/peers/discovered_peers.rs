@@ -12,7 +12,7 @@ use crate::plane::peers::presence::check_reachable;
 /// Limit on the nodes that are dialled because another node has reported them.
 const HEARD_NODES_MAX: usize = 1024;
 
-/// The answer to `CLUSTER KVORUM MEMBERS`, in postcard.
+/// The answer to the call `MEMBERS`, in postcard.
 #[derive(Debug, Serialize, Deserialize)]
 pub(in crate::plane) struct MemberList {
     pub epoch: Epoch,

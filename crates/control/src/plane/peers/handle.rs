@@ -127,9 +127,9 @@ impl Peers {
         }
     }
 
-    /// Whether the link to `node` carries the features of `level`.
-    pub fn carries(&self, node: NodeId, level: u16) -> bool {
-        self.transport.carries(node, level)
+    /// See [`Transport::has_met_other_password`].
+    pub fn has_met_other_password(&self) -> bool {
+        self.transport.has_met_other_password()
     }
 
     /// See [`Transport::send_record`].

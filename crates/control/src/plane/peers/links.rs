@@ -13,8 +13,7 @@ use crate::plane::polling::wait_until;
 /// A node is shown as failed after this long without a connection. This is a fifth of Redis's `cluster-node-timeout`,
 /// and long enough to hide a restart or a brief network fault.
 const FAILED_AFTER: Duration = Duration::from_secs(3);
-/// How long proxies are given to reach a server that has come back. It outlasts the usual DNS cache of 30 s, on which a
-/// proxy of release 0.3 depends.
+/// How long proxies are given to reach a server that has come back. It outlasts the usual DNS cache of 30 s.
 const REACH_WAIT_MAX: Duration = Duration::from_secs(40);
 /// How long a starting server waits for its links to the running nodes. Those dial it several times a second.
 const START_WAIT_MAX: Duration = Duration::from_secs(1);

@@ -28,7 +28,7 @@ impl Peers {
         };
         let mut ips = self.transport.proved_ips();
         ips.retain(|node, _| news.connected.contains(node));
-        let bytes = news.encode_with_postscript(&Postscript { epoch: topology.epoch(), ips });
+        let bytes = news.encode(&Postscript { epoch: topology.epoch(), ips });
         let fits = self.transport.broadcast_hint(bytes.into());
         debug_assert!(fits, "hints of every group fit a frame");
     }

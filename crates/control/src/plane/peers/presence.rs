@@ -16,7 +16,7 @@ pub(in crate::plane) const CALL_WAIT_MAX: Duration = Duration::from_secs(1);
 /// The longest DNS host name, with some slack.
 const HOST_BYTES_MAX: usize = 255;
 
-/// A node's description of itself: the argument and the answer of `CLUSTER KVORUM HERE`, in postcard.
+/// A node's description of itself: the argument and the answer of the call `HERE`, in postcard.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Presence {
     pub cluster: ClusterId,

@@ -49,7 +49,7 @@ impl Peers {
         heard(self.transport.proxies()).chain(self.relayed_proxies()).collect()
     }
 
-    /// `None` if the peer does not answer in time. § Release 0.1 does not know the question and is not asked.
+    /// `None` if the peer does not answer in time.
     pub async fn ask_server(&self, node: NodeId, body: &[u8], wait_max: Duration) -> Option<Bytes> {
         let asking = async {
             let _place = self.server_questions.places.acquire().await.ok()?;

@@ -17,7 +17,8 @@ pub(in crate::plane) struct CacheReport {
     list: String,
     cache: CacheUse,
     memory: NodeMemory,
-    pub(super) has_waiting_list: bool,
+    /// Always false. Release 0.7 reads this field.
+    has_waiting_list: bool,
 }
 
 impl Reports {
@@ -26,11 +27,11 @@ impl Reports {
             list: self.replicas.parameters().tunables().evict_only.to_string(),
             cache: self.replicas.accounts().cache_use(),
             memory: self.own_memory(),
-            has_waiting_list: self.replicas.parameters().has_waiting_list(),
+            has_waiting_list: false,
         }
     }
 
-    /// `None` if the peer does not answer, or runs release 0.6.
+    /// `None` if the peer does not answer.
     pub async fn cache_use_at(&self, node: NodeId) -> Option<CacheUse> {
         let answer = self.peers.ask(node, Ask::CacheUse, &[], ANSWER_WAIT_MAX).await.ok()?;
         postcard::from_bytes(&answer).ok().map(|report: CacheReport| report.cache)

@@ -55,7 +55,7 @@ impl Reports {
         let mut shortest = Duration::MAX;
         for _ in 0..PROBE_COUNT {
             let sent = Instant::now();
-            // Every release since 0.2 answers this question at once.
+            // A node answers this question at once.
             self.peers.ask(node, Ask::HasKey, &[], PROBE_WAIT_MAX).await.ok()?;
             shortest = shortest.min(sent.elapsed());
             if shortest <= round_trip_max {

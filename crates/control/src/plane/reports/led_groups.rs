@@ -127,8 +127,7 @@ impl Reports {
     }
 }
 
-/// Encodes the groups, followed by (group, replica, stall) for as many stalled replicas as fit in an answer. Release
-/// 0.1 reads the groups and ignores the rest.
+/// Encodes the groups, followed by (group, replica, stall) for as many stalled replicas as fit in an answer.
 fn encode_led(led: &BTreeMap<GroupId, LedGroup>) -> Vec<u8> {
     let mut bytes = postcard::to_vec(led).expect("numbers encode");
     for (group, led) in led {

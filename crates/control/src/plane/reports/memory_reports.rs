@@ -1,23 +1,20 @@
 //! What nodes tell each other about memory, outside the log and at best effort: their use, credit and access hints.
 //!
-//! A report is a postcard `Message`. From feature level 5 an `Appendix` follows it, and the answer is an `Offer`.
+//! A report is postcard of a `Message` and an `Appendix`, and the answer is an `Offer`.
 //!
 //! An access hint is the mark of a key that was read at one replica. Without hints, a leader would evict the keys that
 //! are read most at followers, and a new leader those that were read most at its predecessor.
 //!
 //! § These messages never hold up Raft. Each is small, few are unanswered per peer, and what cannot be sent is dropped.
-//! § They are sent only at a feature level that allows eviction, and only to peers whose protocol carries that level.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use kvorum_command::OpCode;
 use kvorum_group::{Application, Offer, Report, Tally};
 use kvorum_keyspace::{AccessHint, Picker};
 use kvorum_raft::Ask;
 use kvorum_runtime::clock::until_tick;
 use kvorum_runtime::collections::SortedMap;
-use kvorum_runtime::feature::Feature;
 use kvorum_runtime::task::Spawn;
 use kvorum_topology::{GroupId, NodeId, Topology};
 use serde::{Deserialize, Serialize};
@@ -75,7 +72,7 @@ impl Reports {
             self.replicas.count_replicas();
             // Pick up changed settings even if no entry is being applied.
             memory.refresh();
-            let is_active = memory.is_active() && memory.may_evict();
+            let is_active = memory.is_active();
             if !is_active && !memory.ledger.is_limited() {
                 tokio::time::sleep(until_tick(UNUSED_INTERVAL)).await;
                 continue;
@@ -94,16 +91,14 @@ impl Reports {
         }
     }
 
-    /// Without an appendix the answer is empty, and only tells the sender that it may send more.
     pub(in crate::plane) async fn hear_memory(&self, body: &[u8]) -> Vec<u8> {
-        let Ok((Message { from, report, hints }, rest)) = postcard::take_from_bytes(body) else { return Vec::new() };
-        let (memory, appendix) = (self.replicas.accounts(), postcard::from_bytes::<Appendix>(rest).ok());
-        let offer = appendix.as_ref().map(|appendix| memory.offer(from, &appendix.applications));
-        memory.hear_spill_space(from, appendix.as_ref().and_then(|appendix| appendix.spill_space_bytes));
-        match appendix {
-            Some(appendix) => memory.hear_under(from, report, appendix.maxmemory_bytes),
-            None => memory.hear(from, report),
-        }
+        let Ok((Message { from, report, hints }, appendix)) = postcard::from_bytes::<(_, Appendix)>(body) else {
+            return Vec::new();
+        };
+        let memory = self.replicas.accounts();
+        let offer = memory.offer(from, &appendix.applications);
+        memory.hear_spill_space(from, appendix.spill_space_bytes);
+        memory.hear(from, report, appendix.maxmemory_bytes);
         for (group, hints) in hints {
             let Some(group) = self.replicas.group(group) else { continue };
             // Hints are not worth a long wait for locks.
@@ -115,7 +110,7 @@ impl Reports {
                 tokio::task::yield_now().await;
             }
         }
-        offer.map_or_else(Vec::new, |offer| postcard::to_vec(&offer).expect("numbers encode"))
+        postcard::to_vec(&offer).expect("numbers encode")
     }
 }
 
@@ -143,8 +138,7 @@ fn send(reports: &Arc<Reports>, outboxes: &mut SortedMap<NodeId, Outbox>, interv
     let hints: Vec<_> = groups.iter().map(|group| (group.id(), group.keyspace().take_hints())).collect();
     outboxes.retain(|peer, _| topology.node(*peer).is_some());
     for peer in topology.nodes().keys().copied().filter(|peer| *peer != from) {
-        let carries = |level| reports.peers.transport().carries(peer, level);
-        if !memory.may_evict() || !carries(OpCode::EVICT.level()) {
+        if !reports.peers.transport().is_connected(peer) {
             memory.credit.hear(peer, tally, None);
             continue;
         }
@@ -157,9 +151,7 @@ fn send(reports: &Arc<Reports>, outboxes: &mut SortedMap<NodeId, Outbox>, interv
             continue;
         }
         let mut body = postcard::to_vec(&Message { from, report: report.clone(), hints }).expect("numbers encode");
-        if carries(Feature::Credit.level()) {
-            body.extend(&appendix);
-        }
+        body.extend(&appendix);
         let reports = reports.clone();
         outbox.sent = Some(Instant::now());
         memory.credit.note_sent(peer);

@@ -21,7 +21,7 @@ pub(in crate::plane) struct GroupSizes {
 }
 
 impl Reports {
-    /// `None` without the setting, so no node of an earlier release is asked.
+    /// `None` without the setting.
     pub(super) async fn spread_status(&self, topology: &Topology) -> Option<SpreadStatus> {
         let home_group = topology.home_group()?;
         let answers = self.ask_all_nodes(Ask::SpreadSizes, self.own_spread_sizes().await).await;

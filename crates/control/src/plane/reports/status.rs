@@ -57,7 +57,6 @@ impl Reports {
             None if !topology.is_primary() => (None, Vec::new()),
             None => (self.settings.follow_status().await, Vec::new()),
         };
-        let waiting = caches.iter().filter(|(_, report)| report.has_waiting_list);
         ClusterStatus {
             cluster_id: topology.cluster_id().to_string(),
             epoch: topology.epoch().0,
@@ -68,7 +67,6 @@ impl Reports {
             streams,
             spread,
             evict_only: self.evict_only_status(&caches),
-            waiting_lists: waiting.map(|(node, _)| topology.name_of(*node)).collect(),
             pair: Box::pin(self.settings.pair_status()).await,
             conditions: conditions.into_values().collect(),
             far_peers: far_peers.into_values().flatten().collect(),
@@ -77,7 +75,7 @@ impl Reports {
             held_slots: topology.held_count(),
             held_empty: topology.groups_held_empty().map(|group| group.0).collect(),
             feature_level: topology.level(),
-            group_count: Some(group_count_status(&topology)),
+            group_count: group_count_status(&topology),
             paused: topology.is_paused(),
             storage: topology.storage(),
             replicas: topology.settings().replicas,

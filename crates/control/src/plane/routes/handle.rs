@@ -135,7 +135,7 @@ impl Routes {
         let mut owners = groups.values().filter(|group| group.keyspace().owns(key_slot.slot()));
         let owner = owners.next().filter(|owner| owner.id() == named && !owner.leads())?;
         // § Two replicas here own a slot only if one of them has yet to apply its move.
-        (owners.next().is_none() && owner.allows_replica_reads() && !owner.lacks_snapshot()).then(|| owner.clone())
+        (owners.next().is_none() && !owner.lacks_snapshot()).then(|| owner.clone())
     }
 
     /// Where commands for all keys of a group go.

@@ -7,4 +7,3 @@ mod slot_requests;
 
 pub use handle::Route;
 pub(super) use handle::{Leaders, Routes};
-pub use slot_requests::SlotRequests;

@@ -14,7 +14,6 @@ use kvorum_config::EVICTION_SETTINGS;
 use kvorum_raft::Ask;
 use kvorum_runtime::clock::until_tick;
 use kvorum_runtime::collections::SortedMap;
-use kvorum_runtime::feature::Feature;
 use kvorum_runtime::random;
 use kvorum_topology::{ClusterConfig, ConfigChange, ConfigSource, ConfigValues, GroupId, MetaOp, NodeId};
 use parking_lot::Mutex;
@@ -66,7 +65,7 @@ pub enum ConfigureError {
     Unknown(String),
 }
 
-/// What applies to the whole cluster: parameters, users, libraries, the key, and the Redis that it follows.
+/// What applies to the whole cluster: parameters, users, libraries, and the Redis that it follows.
 pub struct ClusterSettings {
     pub(super) replicas: Arc<Replicas>,
     pub(super) routes: Arc<Routes>,
@@ -112,20 +111,12 @@ impl ClusterSettings {
         }
     }
 
-    /// Follows the meta group's log and new connections, and contributes the meta leader's values after an upgrade.
-    /// Runs until aborted.
+    /// Follows the meta group's log and new connections. Runs until aborted.
     pub async fn follow_config(self: Arc<Self>) {
         let mut topologies = self.replicas.newest_topologies();
         let mut exchanged = BTreeSet::new();
         loop {
             self.learn_config(None);
-            let topology = self.replicas.newest_topology();
-            if topology.level() >= Feature::ClusterConfig.level() && topology.config().is_none() && self.meta.leads() {
-                let change = self.config_change(ConfigSource::Upgrade, self.replicas.parameters().cluster_values());
-                if let Err(error) = self.meta.propose(&MetaOp::Configure(change)).await {
-                    tracing::debug!(%error, "this node's settings are not the cluster's yet");
-                }
-            }
             self.exchange_with_new(&mut exchanged).await;
             // The sender lives as long as `self`.
             let _ = tokio::time::timeout(until_tick(LOOK_INTERVAL), topologies.changed()).await;
@@ -151,9 +142,7 @@ impl ClusterSettings {
     pub async fn catch_up_config(&self) {
         let (topology, mut exchanged) = (self.replicas.newest_topology(), BTreeSet::new());
         let asking = async {
-            while topology.level() >= Feature::ClusterConfig.level()
-                && 2 * (exchanged.len() + 1) <= topology.nodes().len()
-            {
+            while 2 * (exchanged.len() + 1) <= topology.nodes().len() {
                 tokio::time::sleep(POLL).await;
                 self.exchange_with_new(&mut exchanged).await;
             }
@@ -174,16 +163,6 @@ impl ClusterSettings {
         self.config.lock().flags = None;
     }
 
-    /// Logs the flags that set `evict-only`, once the feature level allows them. § Until then they are not in force on
-    /// this node either, and they hold up no other change.
-    pub async fn commit_waiting_list(&self, flags: ConfigChange) {
-        let may_commit =
-            || self.replicas.newest_topology().level() >= Feature::EvictOnly.level() && !self.has_unlogged_flags();
-        while !may_commit() || self.commit_config(&flags).await.is_err() {
-            tokio::time::sleep(until_tick(LOOK_INTERVAL)).await;
-        }
-    }
-
     pub(in crate::plane) fn has_unlogged_flags(&self) -> bool {
         self.config.lock().flags.is_some()
     }
@@ -197,19 +176,7 @@ impl ClusterSettings {
     }
 
     /// Changes cluster-wide parameters to these validated values. On success they are in force on every reachable node.
-    /// Below `Feature::ClusterConfig` they change on this node alone.
     pub async fn configure(&self, values: ConfigValues) -> Result<(), ConfigureError> {
-        self.peers.wait_for_level_rise(Instant::now() + CHANGE_WAIT_MAX).await;
-        if self.replicas.newest_topology().level() < Feature::ClusterConfig.level() {
-            let in_force = self.config.lock();
-            // A peer may have told this node of the rise already.
-            if in_force.known.is_none() {
-                let mut own = self.replicas.parameters().cluster_values();
-                own.extend(values);
-                self.replicas.parameters().adopt(&own);
-                return Ok(());
-            }
-        }
         self.wait_for_flags().await?;
         self.check_meta_quorum().await.map_err(|reason| ConfigureError::NoQuorum(reason.into()))?;
         let is_of_eviction = EVICTION_SETTINGS.iter().any(|name| values.contains_key(*name));
@@ -255,10 +222,7 @@ impl ClusterSettings {
         // § A leader without a quorum would keep the change in its log and might commit it later. So a no-op entry goes
         // first, and in the usual failure it is certain that nothing changed.
         let probe = self.config_change(ConfigSource::Founding, ConfigValues::new());
-        self.meta.propose_anywhere(&MetaOp::Configure(probe)).await.map_err(|reason| Failure(reason.into()))?;
-        // Just after the rise to level 2 there are no cluster-wide parameters yet whose version could be exchanged.
-        wait_until(CHANGE_WAIT_MAX, || self.replicas.newest_topology().config().is_some()).await;
-        Ok(())
+        self.meta.propose_anywhere(&MetaOp::Configure(probe)).await
     }
 
     /// True if a peer has recently reported a version that this node's replica of the meta group has not applied.
@@ -333,10 +297,6 @@ impl ClusterSettings {
     }
 
     async fn exchange_config_within(&self, node: NodeId, wait_max: Duration) -> bool {
-        // § Release 0.1 does not know the question.
-        if self.replicas.newest_topology().level() < Feature::ClusterConfig.level() {
-            return false;
-        }
         let body = postcard::to_vec(&self.config.lock().known).expect("numbers and texts encode");
         let Ok(answer) = self.peers.ask(node, Ask::Config, &body, wait_max).await else { return false };
         self.learn_config(postcard::from_bytes(&answer).ok().flatten());

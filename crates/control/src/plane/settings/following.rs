@@ -5,11 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::BytesMut;
-use kvorum_command::OpCode;
 use kvorum_group::{FollowFence, FollowOp, Group};
 use kvorum_protocol::slot::KeySlot;
 use kvorum_raft::Ask;
-use kvorum_runtime::feature::Feature;
 use kvorum_topology::{FollowSource, FollowStatus, Topology};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
@@ -42,7 +40,8 @@ pub enum FollowError {
     SeveralGroups,
     #[error("this cluster has keys or functions, which following would delete; run FLUSHALL and FUNCTION FLUSH first")]
     NotEmpty,
-    #[error("following a Redis needs feature level 3; upgrade all nodes first")]
+    /// Never sent. It keeps the places of the variants.
+    #[error("the cluster's feature level is too low")]
     Level,
     #[error("no leader has confirmed the change, so it may or may not happen; try again")]
     Unknown,
@@ -53,8 +52,6 @@ pub enum FollowError {
 pub enum FollowRefusal {
     #[error(transparent)]
     Follow(#[from] FollowError),
-    #[error("following a Redis Cluster, or with several groups, needs feature level 5; upgrade all nodes first")]
-    StreamsLevel,
     #[error("this cluster follows another kind of source; send it REPLICAOF NO ONE, FLUSHALL and FUNCTION FLUSH first")]
     OtherKind,
     #[error("this cluster is moving slots or changing its number of groups; try again when that has ended")]
@@ -63,25 +60,10 @@ pub enum FollowRefusal {
     NotPrimary,
 }
 
-impl FollowChange {
-    fn level(&self) -> u16 {
-        match self {
-            Self::Start(_) | Self::StartOnce(_) | Self::End => OpCode::FOLLOW.level(),
-            Self::StartCluster(_) => Feature::FollowedStreams.level(),
-        }
-    }
-}
-
 impl ClusterSettings {
     pub async fn change_following(&self, change: &FollowChange) -> Result<(), FollowRefusal> {
         if !self.replicas.newest_topology().is_primary() {
             return if matches!(change, FollowChange::StartOnce(_)) { Ok(()) } else { Err(FollowRefusal::NotPrimary) };
-        } else if self.replicas.newest_topology().level() < change.level() {
-            return match change {
-                FollowChange::End => Ok(()),
-                FollowChange::Start(_) | FollowChange::StartOnce(_) => Err(FollowError::Level.into()),
-                FollowChange::StartCluster(_) => Err(FollowRefusal::StreamsLevel),
-            };
         }
         let (deadline, body) = (Instant::now() + CHANGE_WAIT_MAX, postcard::to_vec(change).expect("texts encode"));
         let generation = loop {
@@ -176,9 +158,7 @@ impl ClusterSettings {
 
     fn check_vacant(&self, group: &Group) -> Result<(), FollowError> {
         let topology = self.replicas.newest_topology();
-        if self.replicas.level() < OpCode::FOLLOW.level() {
-            Err(FollowError::Level)
-        } else if is_sharded(&topology) {
+        if is_sharded(&topology) {
             Err(FollowError::SeveralGroups)
         } else if group.keyspace().counters().keys > 0 || topology.libraries().iter().next().is_some() {
             Err(FollowError::NotEmpty)

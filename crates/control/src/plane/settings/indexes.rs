@@ -2,11 +2,8 @@
 
 use std::sync::Arc;
 
-use kvorum_runtime::feature::Feature;
 use kvorum_runtime::random;
-use kvorum_search::Definition;
 use kvorum_topology::{IndexChange, IndexEdit, IndexRefusal, MetaOp};
-use tokio::time::Instant;
 
 use crate::plane::polling::{CHANGE_WAIT_MAX, wait_until};
 use crate::plane::replicas::Catalog;
@@ -19,8 +16,6 @@ pub enum IndexChangeError {
     Refused(IndexRefusal),
     /// The cluster is a standby, or is sealed.
     ReadOnly,
-    /// The cluster's feature level has no indexes, or none of this kind.
-    Level { needed: u16, current: u16 },
     /// Nothing was changed. The text gives the reason.
     NoQuorum(String),
     /// The change may or may not happen. The text gives the reason.
@@ -43,11 +38,7 @@ impl ClusterSettings {
 
     /// On success the change is in force on every reachable node.
     pub async fn change_indexes(&self, edit: IndexEdit) -> Result<(), IndexChangeError> {
-        self.peers.wait_for_level_rise(Instant::now() + CHANGE_WAIT_MAX).await;
-        let (needed, current) = (level_of(&edit), self.replicas.newest_topology().level());
-        if current < needed {
-            return Err(IndexChangeError::Level { needed, current });
-        } else if self.replicas.newest_topology().is_read_only() {
+        if self.replicas.newest_topology().is_read_only() {
             return Err(IndexChangeError::ReadOnly);
         }
         self.check_meta_quorum().await.map_err(|reason| IndexChangeError::NoQuorum(reason.into()))?;
@@ -58,10 +49,4 @@ impl ClusterSettings {
             .map_err(|reason| IndexChangeError::Unknown(reason.into()))?
             .map_err(IndexChangeError::Refused)
     }
-}
-
-fn level_of(edit: &IndexEdit) -> u16 {
-    let (IndexEdit::Create { words } | IndexEdit::Alter { words, .. }) = edit else { return Feature::Search.level() };
-    let words: Vec<&[u8]> = words.iter().map(|word| &word[..]).collect();
-    Definition::parse(&words).map_or(Feature::Search.level(), |definition| definition.level())
 }

@@ -6,10 +6,8 @@
 use std::sync::Arc;
 
 use kvorum_raft::rest;
-use kvorum_runtime::feature::Feature;
 use kvorum_runtime::random;
 use kvorum_topology::{Libraries, LibraryChange, LibraryEdit, LibraryRefusal, MetaOp, Repeat};
-use tokio::time::Instant;
 
 use crate::plane::polling::{CHANGE_WAIT_MAX, POLL, wait_until};
 use crate::plane::settings::cluster_config::ClusterSettings;
@@ -19,8 +17,6 @@ use crate::plane::settings::cluster_config::ClusterSettings;
 pub enum LibraryFailure {
     /// Nothing was changed.
     Refused(LibraryRefusal),
-    /// The cluster is at this feature level, which has no libraries.
-    Level(u16),
     /// Nothing was changed. The text gives the reason.
     NoQuorum(String),
     /// The change may or may not happen. The text gives the reason.
@@ -46,18 +42,6 @@ impl ClusterSettings {
 
     /// On success the change is in force on every reachable node.
     pub async fn change_libraries(&self, edit: LibraryEdit, repeat: Repeat) -> Result<(), LibraryFailure> {
-        self.peers.wait_for_level_rise(Instant::now() + CHANGE_WAIT_MAX).await;
-        let level = self.replicas.newest_topology().level();
-        if level < Feature::Libraries.level() {
-            // There are no libraries, so there are none to flush either.
-            return match edit {
-                LibraryEdit::Delete(_) => Err(LibraryFailure::Refused(LibraryRefusal::NotFound)),
-                _ if edit.added().is_empty() => Ok(()),
-                LibraryEdit::Add(_) | LibraryEdit::Replace(_) | LibraryEdit::Reset(_) => {
-                    Err(LibraryFailure::Level(level))
-                }
-            };
-        }
         self.check_meta_quorum().await.map_err(|reason| LibraryFailure::NoQuorum(reason.into()))?;
         let request = random::draw_u64();
         let op = MetaOp::ChangeLibraries(LibraryChange { request, node: self.replicas.node(), edit, repeat });

@@ -3,7 +3,6 @@
 mod cluster_config;
 mod following;
 mod indexes;
-mod key_rollout;
 mod libraries;
 mod pairing;
 mod source_master;

@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use kvorum_config::{Config, EVICT_ONLY, EVICT_ONLY_POLICY, NO_LIST};
 use kvorum_group::Group;
 use kvorum_protocol::slot::SlotSet;
 use kvorum_raft::Ask;
@@ -17,7 +16,6 @@ use serde::{Deserialize, Serialize};
 use crate::plane::failure::Failure;
 use crate::plane::polling::{CHANGE_WAIT_MAX, wait_until};
 use crate::plane::settings::cluster_config::ClusterSettings;
-use crate::plane::trailers::decode_with_trailer;
 
 const WAIT_MAX: Duration = Duration::from_millis(500);
 const NO_LEADER: &str = "a group of this standby has no leader that answers";
@@ -158,11 +156,6 @@ impl ClusterSettings {
 
     fn differing_settings(&self, topology: &Topology) -> Vec<SettingDifference> {
         let mut theirs = topology.source_settings().clone();
-        // § A source of release 0.6 lacks these names, and acts as with their defaults.
-        if !theirs.is_empty() && !theirs.contains_key(EVICT_ONLY) {
-            theirs.insert(EVICT_ONLY.to_owned(), NO_LIST.to_owned());
-            theirs.insert(EVICT_ONLY_POLICY.to_owned(), Config::default().evict_only_policy.to_string());
-        }
         let difference = |(name, here): (String, String)| {
             let at_source = theirs.remove(&name).filter(|value| *value != here)?;
             Some(SettingDifference { name, here, at_source })
@@ -223,8 +216,7 @@ impl ClusterSettings {
             join_all(leaders.into_iter().map(|node| self.peers.ask(node, Ask::PairReport, &[], WAIT_MAX))).await;
         let mut reports = self.own_pair_reports();
         for answer in answers.iter().flatten() {
-            let (theirs, trailers): (Vec<PairReport>, Vec<_>) = decode_with_trailer(answer).unwrap_or_default();
-            let trailers = trailers.into_iter().chain(std::iter::repeat(ReportTrailer::default()));
+            let (theirs, trailers): (Vec<PairReport>, Vec<_>) = postcard::from_bytes(answer).unwrap_or_default();
             reports.extend(theirs.into_iter().zip(trailers).map(|(report, trailer)| PairReport { trailer, ..report }));
         }
         reports.sort_unstable_by_key(|report| (report.group, std::cmp::Reverse(report.generation)));

@@ -24,7 +24,6 @@ const ASK_INTERVAL: Duration = Duration::from_millis(200);
 const ANSWER_WAIT_MAX: Duration = Duration::from_millis(500);
 
 /// The master that a Sentinel port names.
-#[doc(hidden)]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SentinelMaster {
     /// The port's `sentinel-name`.
@@ -77,7 +76,7 @@ impl ClusterSettings {
                 let _ = topologies.changed().await;
             }
             let leader = self.routes.hints().leader(GroupId::META).map(|leader| leader.node);
-            // Without an answer, as from a leader of release 0.6, the known master stays until it expires.
+            // Without an answer, the known master stays until it expires.
             if let Some(leader) = leader.filter(|leader| *leader != self.replicas.node())
                 && let Ok(answer) = self.peers.ask(leader, Ask::SourceMaster, &[], ANSWER_WAIT_MAX).await
                 && let Ok(report) = postcard::from_bytes::<Option<SourceMasterReport>>(&answer)

@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use kvorum_raft::Ask;
-use kvorum_runtime::feature::Feature;
 use tokio::time::Instant;
 
 use crate::plane::settings::cluster_config::ClusterSettings;
@@ -35,7 +34,7 @@ impl ClusterSettings {
     pub fn standby_lag_ms(&self) -> Option<u64> {
         let (topology, mut known) = (self.replicas.newest_topology(), self.standby_lag.lock());
         let (pairing, is_proxy) = (topology.pairing(), self.replicas.node().is_proxy());
-        let awaits_reports = pairing.has_standby && topology.level() >= Feature::StandbyAdditions.level() && !is_proxy;
+        let awaits_reports = pairing.has_standby && !is_proxy;
         let first = KnownLag { generation: pairing.generation, at: Instant::now(), reported_ms: None };
         *known = awaits_reports.then(|| known.filter(|known| known.generation == first.generation).unwrap_or(first));
         known.map(KnownLag::present_ms)
@@ -50,10 +49,8 @@ impl ClusterSettings {
 
     pub(in crate::plane) async fn spread_standby_lag(&self, lag_ms: u64) {
         self.note_standby_lag(lag_ms);
-        if self.replicas.newest_topology().level() >= Feature::StandbyAdditions.level() {
-            let body = postcard::to_vec(&lag_ms).expect("a number encodes");
-            let servers = self.peers.responsive_peers().into_iter().filter(|node| !node.is_proxy());
-            join_all(servers.map(|node| self.peers.ask(node, Ask::StandbyLag, &body, SPREAD_WAIT_MAX))).await;
-        }
+        let body = postcard::to_vec(&lag_ms).expect("a number encodes");
+        let servers = self.peers.responsive_peers().into_iter().filter(|node| !node.is_proxy());
+        join_all(servers.map(|node| self.peers.ask(node, Ask::StandbyLag, &body, SPREAD_WAIT_MAX))).await;
     }
 }

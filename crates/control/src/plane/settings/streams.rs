@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use kvorum_group::StreamStep;
-use kvorum_runtime::feature::Feature;
 use kvorum_topology::{FollowSource, Followed, MetaOp, Topology};
 
 use crate::plane::polling::{CHANGE_WAIT_MAX, wait_until};
@@ -71,9 +70,7 @@ impl ClusterSettings {
         is_cluster: bool,
     ) -> Result<(), FollowRefusal> {
         let (known, is_new) = (topology.followed(), !topology.follows_streams());
-        if topology.level() < Feature::FollowedStreams.level() {
-            return Err(FollowRefusal::StreamsLevel);
-        } else if (is_new && self.follow_status().await.is_some()) || (!is_new && known.is_cluster != is_cluster) {
+        if (is_new && self.follow_status().await.is_some()) || (!is_new && known.is_cluster != is_cluster) {
             return Err(FollowRefusal::OtherKind);
         } else if is_new && topology.is_reshaping() {
             return Err(FollowRefusal::Reshaping);
@@ -97,9 +94,6 @@ impl ClusterSettings {
 
     /// § This is logged even if nothing seems to be followed, because this node's topology may be outdated.
     async fn end_streams(&self, topology: &Topology) -> Result<(), FollowRefusal> {
-        if topology.level() < Feature::FollowedStreams.level() {
-            return Ok(());
-        }
         let next = topology.followed().with(&Followed::end);
         self.record_followed(&next).await?;
         Ok(self.tell_groups(topology, &next).await.map(drop)?)

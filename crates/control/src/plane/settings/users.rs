@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use kvorum_runtime::feature::Feature;
 use kvorum_runtime::random;
 use kvorum_topology::{FileRecord, MetaOp, StoredUsers, USERS_BYTES_MAX, UserChange, UserEdits, UserOutcome};
 
@@ -15,10 +14,6 @@ const ATTEMPTS_MAX: usize = 64;
 /// Why a change of the users is not known to be in force.
 #[derive(Debug, thiserror::Error)]
 pub enum UserFailure {
-    #[error(
-        "changing ACL users needs feature level {}, which the cluster reaches when all nodes are upgraded", Feature::Users.level()
-    )]
-    Level,
     #[error("ACL users are cluster-wide and need a quorum of the meta group; no user was changed ({0})")]
     NoQuorum(String),
     #[error("the meta group did not confirm the change, so ACL users may or may not have changed ({0})")]
@@ -44,9 +39,6 @@ impl ClusterSettings {
         file: Option<FileRecord>,
         plan: impl Fn(&StoredUsers) -> Result<UserEdits, E>,
     ) -> Result<Arc<StoredUsers>, E> {
-        if self.replicas.newest_topology().level() < Feature::Users.level() {
-            return Err(UserFailure::Level.into());
-        }
         self.check_meta_quorum().await.map_err(|reason| UserFailure::NoQuorum(reason.into()))?;
         for _ in 0..ATTEMPTS_MAX {
             let before = self.users().await;

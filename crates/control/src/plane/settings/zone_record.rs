@@ -4,7 +4,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use kvorum_runtime::clock::until_tick;
-use kvorum_runtime::feature::Feature;
 use kvorum_topology::MetaOp;
 
 use crate::plane::settings::cluster_config::ClusterSettings;
@@ -17,8 +16,7 @@ impl ClusterSettings {
         loop {
             let (topology, zone) =
                 (self.replicas.newest_topology(), self.replicas.parameters().tunables().availability_zone.clone());
-            if topology.level() >= Feature::Zones.level()
-                && topology.zones().of(self.replicas.node()).unwrap_or_default() != zone
+            if topology.zones().of(self.replicas.node()).unwrap_or_default() != zone
                 && let Err(reason) =
                     self.meta.propose_anywhere(&MetaOp::SetZone { node: self.replicas.node(), zone }).await
             {

@@ -12,7 +12,6 @@ use kvorum_group::{Anchor, Extract, SlotImage, SupplyError};
 use kvorum_protocol::slot::SlotSet;
 use kvorum_raft::blocking;
 use kvorum_runtime::collections::SortedMap;
-use kvorum_runtime::feature::Feature;
 use kvorum_runtime::ledger::{Part, Patience, Reservation, STALL_POLL};
 use kvorum_runtime::random;
 use kvorum_topology::GroupId;
@@ -26,7 +25,6 @@ use crate::plane::peers::Peers;
 use crate::plane::replicas::Replicas;
 use crate::plane::routes::Routes;
 use crate::plane::settings::ClusterSettings;
-use crate::plane::trailers::decode_with_trailer;
 
 /// The largest payload of a piece. Small enough that the payload and its label fit into one answer to a peer.
 const PIECE_BYTES_MAX: usize = 224 << 10;
@@ -98,7 +96,7 @@ impl Supply {
     }
 
     pub(in crate::plane) async fn answer_peer(&self, body: &[u8]) -> (Result<Piece, SupplyError>, Option<Anchor>) {
-        let Some((order, known)) = decode_with_trailer(body) else { return (Err(SupplyError::Unavailable), None) };
+        let Ok((order, known)) = postcard::from_bytes(body) else { return (Err(SupplyError::Unavailable), None) };
         let piece = self.fill(order, known).await;
         let anchor = piece.as_ref().ok().and_then(|piece| piece.anchor);
         (piece, anchor)
@@ -119,8 +117,6 @@ impl Supply {
         if label.level() > self.replicas.level() {
             return Err(SupplyError::Unavailable);
         }
-        // § An anchor also tells the standby that this cluster can never run release 0.5 again.
-        let anchor = anchor.filter(|_| self.replicas.level() >= Feature::StandbyAdditions.level());
         if let Some(mut image) = download.image.take_if(|_| download.parts.is_empty()) {
             let encode = move || {
                 let frames = image.next_frames(PIECE_BYTES_MAX / 4 * 3)?;

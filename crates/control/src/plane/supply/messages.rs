@@ -1,13 +1,14 @@
 //! What a standby and its source tell each other, as the argument and the reply of `STANDBY CALL`.
 //!
 //! Each message is a CRC-32 followed by postcard. A request begins with the standby's feature level, so that a later
-//! release can refuse it without decoding the rest. Requests and answers both end with a trailer (`trailers.rs`).
-//! Since release 0.7, the master of the source's Sentinel port follows an answer's trailer in the same way.
+//! release can refuse it without decoding the rest. Requests and answers both end with a trailer, and the master
+//! of the source's Sentinel port follows that of an answer.
 
 use bytes::Bytes;
 use kvorum_group::{Anchor, CopyHead, LogPlace, SupplyError, Track};
 use kvorum_protocol::slot::{Slot, SlotSet};
 use kvorum_runtime::clock::Timestamp;
+use kvorum_runtime::feature::FLOOR_LEVEL;
 use kvorum_runtime::feature::Feature;
 use kvorum_topology::{
     ClusterId, ConfigValues, Counterpart, Definitions, GroupId, KeyHashing, Lineage, Login, NodeId, Promotion,
@@ -15,7 +16,6 @@ use kvorum_topology::{
 use serde::{Deserialize, Serialize};
 
 use crate::plane::settings::SentinelMaster;
-use crate::plane::trailers::decode_with_trailer;
 
 /// The largest answer that a standby accepts. It exceeds the maximum of `Supply::budget_bytes`, and the size of the
 /// definitions or of all groups' tracks.
@@ -153,7 +153,7 @@ pub enum SourceRefusal {
     Damaged,
     #[error("the source is at feature level {own} and the standby at {theirs}; upgrade the standby")]
     OlderStandby { own: u16, theirs: u16 },
-    #[error("a standby needs its source at feature level 5; upgrade all of the source's nodes")]
+    #[error("the source's feature level is too low for this request; upgrade all of the source's nodes")]
     Level,
     #[error("this is cluster {own}, and the standby's source is cluster {expected}; see `kvorum cluster follow`")]
     OtherCluster { own: ClusterId, expected: ClusterId },
@@ -184,7 +184,7 @@ impl Request {
         if let Some(theirs) = postcard::from_bytes(message).ok().filter(|theirs| *theirs < own) {
             return Err(SourceRefusal::OlderStandby { own, theirs });
         }
-        let (request, trailer) = decode_with_trailer(message).ok_or(SourceRefusal::Damaged)?;
+        let (request, trailer) = postcard::from_bytes(message).map_err(|_| SourceRefusal::Damaged)?;
         Ok(Self { trailer, ..request })
     }
 }
@@ -192,18 +192,15 @@ impl Request {
 impl Call {
     /// The level that the source must have.
     pub(super) fn level(&self) -> u16 {
-        if let Self::Groups { calls, .. } = self {
-            return calls.iter().map(|(_, call)| call.level()).fold(Feature::Standby.level(), u16::max);
-        }
-        if matches!(self, Self::TryWayBack(..)) { Feature::StandbyAdditions.level() } else { Feature::Standby.level() }
+        let Self::Groups { calls, .. } = self else { return FLOOR_LEVEL };
+        calls.iter().map(|(_, call)| call.level()).fold(FLOOR_LEVEL, u16::max)
     }
 }
 
 impl GroupCall {
     fn level(self) -> u16 {
         match self {
-            Self::Present | Self::Origin | Self::Entries(_) | Self::Copy => Feature::Standby.level(),
-            Self::Sizes => Feature::StandbyAdditions.level(),
+            Self::Present | Self::Origin | Self::Entries(_) | Self::Copy | Self::Sizes => FLOOR_LEVEL,
             Self::Prove => Feature::ProvenHistory.level(),
             Self::Clock => Feature::ClockOffsets.level(),
         }
@@ -213,8 +210,7 @@ impl GroupCall {
 impl Label {
     pub(super) fn level(&self) -> u16 {
         match self {
-            Self::Track(_) | Self::Entries { .. } | Self::Copy(_) | Self::Continued => Feature::Standby.level(),
-            Self::Sizes(_) => Feature::StandbyAdditions.level(),
+            Self::Track(_) | Self::Entries { .. } | Self::Copy(_) | Self::Continued | Self::Sizes(_) => FLOOR_LEVEL,
             Self::Proved => Feature::ProvenHistory.level(),
             Self::Clock(_) => Feature::ClockOffsets.level(),
         }
@@ -228,14 +224,9 @@ impl Answer {
         self.groups.len() == 1 && self.hashing.as_ref().is_none_or(|hashing| hashing.spread.is_empty())
     }
 
-    /// The source's feature level. A node of release 0.5 does not send it.
+    /// The source's feature level. It is 0 for a source of release 0.5, which does not send it.
     pub(crate) fn level(&self) -> u16 {
-        self.trailer.level.max(Feature::Standby.level())
-    }
-
-    /// Whether the source checks the request's anchors. False for a node of release 0.5, which ignores them.
-    pub(crate) fn checks_anchors(&self) -> bool {
-        self.trailer.level > 0
+        self.trailer.level
     }
 
     pub(super) fn encode(&self) -> Vec<u8> {
@@ -245,10 +236,9 @@ impl Answer {
 
     pub(crate) fn decode(bytes: &[u8]) -> Option<Self> {
         let (mut answer, rest) = postcard::take_from_bytes::<Self>(verified(bytes)?).ok()?;
-        if rest.is_empty() {
-            return Some(answer);
-        }
-        let (trailer, sentinel_master): (AnswerTrailer, _) = decode_with_trailer(rest)?;
+        // A source below the floor sends less. Its answer is read far enough to be refused for its level.
+        let (trailer, rest) = postcard::take_from_bytes::<AnswerTrailer>(rest).unwrap_or_default();
+        let sentinel_master = postcard::from_bytes(rest).unwrap_or_default();
         for (piece, anchor) in answer.pieces.iter_mut().zip(&trailer.anchors) {
             piece.iter_mut().for_each(|piece| piece.anchor = *anchor);
         }
@@ -295,14 +285,12 @@ mod tests {
             trailer: AnswerTrailer { level: 6, sentinel_master: Some(master.clone()), ..AnswerTrailer::default() },
         };
         for (release, bytes, expected) in [
-            ("0.5", encode(&answer, 0), (5, None)),
+            ("0.5", encode(&answer, 0), (0, None)),
             ("0.6", encode(&(&answer, &answer.trailer), 0), (6, None)),
             ("0.7", answer.encode(), (6, Some(master))),
         ] {
             let decoded = Answer::decode(&bytes).expect(release);
             assert_eq!((decoded.level(), decoded.trailer.sentinel_master), expected, "{release}");
         }
-        let as_0_6_reads = decode_with_trailer::<Answer, AnswerTrailer>(verified(&answer.encode()).unwrap());
-        assert_eq!(as_0_6_reads.unwrap().1.level, 6);
     }
 }

@@ -8,7 +8,6 @@ use kvorum_config::SOURCE_ADDRESS_COUNT_MAX;
 use kvorum_group::{Anchor, SupplyError};
 use kvorum_protocol::slot::{SLOT_COUNT, SlotSet};
 use kvorum_raft::Ask;
-use kvorum_runtime::feature::Feature;
 use kvorum_runtime::ledger::{Part, Reservation};
 use kvorum_topology::{GroupId, Lineage, Login, NodeId, Pairing, Role, Topology};
 use tokio::time::Instant;
@@ -16,7 +15,6 @@ use tokio::time::Instant;
 use super::downloads::{Order, Supply};
 use super::messages::{Answer, AnswerTrailer, Call, GroupCall, Label, Piece, Request, SourceRefusal};
 use crate::plane::settings::SentinelMaster;
-use crate::plane::trailers::decode_with_trailer;
 
 const REQUEST_BYTES_MAX: usize = 64 << 10;
 const GATHER_TIME_MAX: Duration = Duration::from_millis(500);
@@ -182,7 +180,7 @@ impl Supply {
         } else {
             let body = postcard::to_vec(&(order, known)).expect("numbers encode");
             let answer = self.peers.ask(node, Ask::Supply, &body, WAIT_MAX).await;
-            let answer = answer.ok().and_then(|answer| decode_with_trailer::<Result<Piece, _>, _>(&answer));
+            let answer = answer.ok().and_then(|answer| postcard::from_bytes::<(Result<Piece, _>, _)>(&answer).ok());
             answer.map(|(piece, anchor)| piece.map(|piece| Piece { anchor, ..piece }))
         };
         answer.unwrap_or(Err(SupplyError::Unavailable))
@@ -192,9 +190,7 @@ impl Supply {
 /// Whether the answer has the master of this node's Sentinel port. § A sealed source tells none, even if its own port
 /// names one because of `sentinel-standby-as-master`.
 fn tells_master(topology: &Topology, call: &Call) -> bool {
-    matches!(call, Call::Definitions(_))
-        && topology.pairing().role == Role::Primary
-        && topology.level() >= Feature::SourceMaster.level()
+    matches!(call, Call::Definitions(_)) && topology.pairing().role == Role::Primary
 }
 
 /// Validates a request. § If this is the wrong cluster, its era is too low or a group was reset, the request is

@@ -25,17 +25,14 @@ pub struct CacheUse {
 
 impl MemoryAccounts {
     /// How victims are picked; `None` if nothing is evicted.
-    ///
-    /// § Below the feature level of the eviction ops every policy acts as `noeviction`. Nodes of the older release
-    /// would stop at the ops, and their groups would not give up their share.
     pub fn policy(&self) -> Option<Policy> {
-        policy_of(&self.parameters.tunables()).filter(|_| self.may_evict())
+        policy_of(&self.parameters.tunables())
     }
 
     /// § Both come from one version of the settings. The cache's policy must never be used without its list.
     pub(crate) fn policy_and_list(&self) -> (Option<Policy>, Arc<EvictOnly>) {
         let tunables = self.parameters.tunables();
-        (policy_of(&tunables).filter(|_| self.may_evict()), tunables.evict_only.clone())
+        (policy_of(&tunables), tunables.evict_only.clone())
     }
 
     /// The part of [`Self::used_bytes`] that the policy may not evict.

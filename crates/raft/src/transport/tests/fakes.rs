@@ -1,6 +1,7 @@
 //! Stand-ins for the other end of a connection: a replica that only records what reaches it, and a raw socket.
 
 use futures_util::StreamExt;
+use kvorum_runtime::feature::FLOOR_LEVEL;
 use kvorum_topology::{GroupId, ReplicaId};
 use openraft::EntryPayload;
 use openraft::base::{BoxFuture, BoxStream};
@@ -14,7 +15,7 @@ use tokio::sync::{Semaphore, watch};
 use super::nodes::*;
 use crate::snapshot::SnapshotFile;
 use crate::transport::codec::{AppendRequest, AppendResult};
-use crate::transport::handshake::{self, BuildHashes, Hello, PROTOCOL_OLDEST, PROTOCOL_VERSION};
+use crate::transport::handshake::{self, Hello, PROTOCOL_VERSION};
 use crate::transport::network::PeerNetwork;
 use crate::transport::registry::RaftPort;
 use crate::types::{Batch, Entry, LogId, Member, SnapshotMeta, TypeConfig, Vote};
@@ -130,10 +131,9 @@ pub(super) fn hello(number: u8, version: u16) -> Hello {
     let config = config(number);
     Hello {
         version,
-        oldest: PROTOCOL_OLDEST,
+        oldest: handshake::protocol_of(FLOOR_LEVEL),
         cluster: config.cluster,
         node: config.node,
-        hashes: BuildHashes { test_vector: config.hash_vector, password: 0 },
         settings_fingerprint: config.settings_fingerprint,
         election_timeout: 400,
         password_digest: 0,

@@ -1,28 +1,23 @@
 //! Tests of which peers are accepted, and of what a peer with an older protocol is sent.
 
+use kvorum_runtime::feature::FLOOR_LEVEL;
 use openraft::EntryPayload;
 use openraft::network::{RaftNetworkFactory, RaftNetworkV2};
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::io::AsyncReadExt;
 use tokio::sync::watch;
 
 use super::fakes::{GROUP, append, hello, knowing_node_0, option, raw_of_version};
 use super::nodes::*;
 use crate::transport::CallError;
-use crate::transport::handshake::{self, BuildHashes, Hello, PROTOCOL_OLDEST, PROTOCOL_VERSION};
+use crate::transport::handshake::{self, Hello, PROTOCOL_VERSION};
 use crate::types::{Batch, Member};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_peer_is_sent_nothing_above_the_feature_level_of_its_protocol() {
-    check_nothing_newer_is_sent(1, crate::transport::Ask::Config as u8).await;
-    check_nothing_newer_is_sent(2, crate::transport::Ask::History as u8).await;
-    check_nothing_newer_is_sent(3, u8::MAX).await;
-    check_nothing_newer_is_sent(5, u8::MAX).await;
-    check_nothing_newer_is_sent(6, u8::MAX).await;
-    check_nothing_newer_is_sent(7, u8::MAX).await;
-}
-
-async fn check_nothing_newer_is_sent(known: u16, newer_question: u8) {
-    let (protocol, newer) = (PROTOCOL_OLDEST + known - 1, known + 1);
+    let known = FLOOR_LEVEL;
+    let newer = known + 1;
+    let protocol = handshake::protocol_of(known);
+    let newer_question = crate::transport::Ask::Evictions as u8;
     let config = config(1);
     let level = config.level.clone();
     let node = start_with(config, knowing_node_0());
@@ -43,25 +38,21 @@ async fn check_nothing_newer_is_sent(known: u16, newer_question: u8) {
     }
     let refusal = raw_of_version(&node, protocol).await.unwrap_err();
     let expected =
-        format!("{} to {PROTOCOL_VERSION} here, 6 to {protocol} there; upgrade the older node", protocol + 1);
+        format!("{} to {PROTOCOL_VERSION} here, {protocol} to {protocol} there; upgrade the older node", protocol + 1);
     assert!(refusal.contains(&expected), "{refusal}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_peer_of_protocol_6_that_refuses_this_builds_hashes_is_dialled_again_with_its_own() {
-    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let node = start(1);
-    node.transport.set_peer(node_id(2), "127.0.0.1", listener.local_addr().unwrap().port());
-    let old = Hello { hashes: BuildHashes { test_vector: 70, password: 90 }, ..hello(2, 6) };
-    let mut streams = Vec::new();
-    for is_accepted in [false, true] {
-        // Accept the connection as release 0.1 does.
-        let (mut stream, _) = tokio::net::TcpListener::accept(&listener).await.unwrap();
-        assert_eq!(handshake::read_hello(&mut stream).await.unwrap().hashes == old.hashes, is_accepted);
-        stream.write_all(&[&old.encode()[..], &[u8::from(!is_accepted), 0, 0]].concat()).await.unwrap();
-        streams.push(stream);
+async fn a_peer_below_the_floor_is_refused_even_if_it_knows_the_last_protocol() {
+    let node = start_with(config(1), knowing_node_0());
+    for (oldest, version, reason) in [(6, 6, "no common protocol"), (11, 11, "no common protocol"), (11, 12, "level 6")]
+    {
+        let mut stream = tokio::net::TcpStream::connect(node.transport.local_addresses()[0]).await.unwrap();
+        let old = Hello { oldest, ..hello(0, version) };
+        let refusal = handshake::dial(&mut stream, &old, node.id).await.unwrap_err().to_string();
+        assert!(refusal.contains(reason), "{refusal}");
     }
-    until("connected", || node.transport.is_connected(old.node)).await;
+    assert!(!node.transport.is_connected(node_id(0)));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

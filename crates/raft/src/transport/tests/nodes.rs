@@ -6,8 +6,8 @@ pub(super) use std::time::{Duration, Instant};
 
 pub(super) use bytes::Bytes;
 use kvorum_config::{Config, ConfigTable};
+use kvorum_runtime::feature::FLOOR_LEVEL;
 use kvorum_runtime::hash_secret::HashSecret;
-use kvorum_topology::FIRST_LEVEL;
 pub(super) use kvorum_topology::{ClusterId, NodeId};
 pub(super) use parking_lot::Mutex;
 
@@ -64,8 +64,7 @@ pub(super) fn config(number: u8) -> TransportConfig {
         node: node_id(number),
         cluster: ClusterId([7; 16]),
         key: Default::default(),
-        hash_vector: 1,
-        level: Arc::new(FIRST_LEVEL.into()),
+        level: Arc::new(FLOOR_LEVEL.into()),
         settings_fingerprint: 2,
         election_timeout: Duration::from_millis(400),
         hash_secret: HashSecret([1; 4]),

@@ -62,10 +62,6 @@ async fn answer(
     if !split.has_whole_keys(args) {
         return Err(WriteError::Refused(WireError::WrongArity(row.name)));
     }
-    let (needed, current) = (split.level, context.shared.local.control.replicas.topology().level());
-    if needed > current.max(1) {
-        return Err(WriteError::Refused(WireError::FeatureLevel { needed, current }));
-    }
     admit_parts(row, args, &context.session.client.account).await.map_err(WriteError::Refused)?;
     let slots =
         kvorum_command::key_slots_of(row, args).map_err(WriteError::Refused)?.into_iter().map(KeySlot::slot).collect();

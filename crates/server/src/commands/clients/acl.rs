@@ -13,7 +13,6 @@ use kvorum_control::files::{acl_hash, replace_contents};
 use kvorum_control::plane::UserFailure;
 use kvorum_protocol::{Args, Reply};
 use kvorum_runtime::collections::CollectTree;
-use kvorum_runtime::feature::Feature;
 use kvorum_topology::{FileRecord, REPLACED_PASSWORDS, StoredUsers, UserEdits, UserRules};
 use tokio::sync::SemaphorePermit;
 
@@ -115,9 +114,8 @@ pub async fn replace_default_password(access: &Access<'_>, password: &str) -> Re
     access.update_users();
     let topology = access.local.control.replicas.newest_topology();
     let has_acl_passwords = access.users.get(DEFAULT_USER).is_some_and(|account| !account.user.is_nopass);
-    let is_one_of_many = (!access.local.config.cluster_enabled && topology.nodes().len() > 1
-        || !topology.proxies().is_empty())
-        && topology.level() >= Feature::Users.level();
+    let is_one_of_many =
+        !access.local.config.cluster_enabled && topology.nodes().len() > 1 || !topology.proxies().is_empty();
     let was_set_for_all = has_acl_passwords && topology.users().replaced_passwords().is_some();
     if password.is_empty() && was_set_for_all && !topology.is_one_process() {
         return Err(Failure::OthersKeepPassword);
@@ -132,14 +130,12 @@ pub async fn replace_default_password(access: &Access<'_>, password: &str) -> Re
         let user = stored.get(DEFAULT_USER).map_or(Ok(User::unrestricted()), |user| User::from_rules(&user.rules))?;
         let mut edits = UserEdits::new();
         // § Other nodes still have the old value, and so has this one after a restart. It must admit no node there.
-        if topology.level() >= Feature::ReplacedPasswords.level() {
-            let earlier = stored.replaced_passwords().unwrap_or_default().iter().cloned();
-            // The new password is not among them, also if it was replaced once.
-            let mut seen = BTreeSet::from([acl_hash(&Secret(password.to_owned()))]);
-            let replaced = own.iter().cloned().chain(user.hashes().map(Vec::from)).chain(earlier);
-            let replaced = replaced.filter(|hash| seen.insert(hash.clone())).take(REPLACED_COUNT_MAX);
-            edits.insert(REPLACED_PASSWORDS.to_vec(), Some(UserRules(replaced.collect())));
-        }
+        let earlier = stored.replaced_passwords().unwrap_or_default().iter().cloned();
+        // The new password is not among them, also if it was replaced once.
+        let mut seen = BTreeSet::from([acl_hash(&Secret(password.to_owned()))]);
+        let replaced = own.iter().cloned().chain(user.hashes().map(Vec::from)).chain(earlier);
+        let replaced = replaced.filter(|hash| seen.insert(hash.clone())).take(REPLACED_COUNT_MAX);
+        edits.insert(REPLACED_PASSWORDS.to_vec(), Some(UserRules(replaced.collect())));
         edits.insert(DEFAULT_USER.to_vec(), Some(user.with_only_password(password.as_bytes()).rules()));
         Ok(edits)
     };
@@ -220,9 +216,6 @@ async fn change(
 /// § Also waits until the file that this node was started with is logged, so that it cannot undo a later change.
 async fn take_turn<'a>(access: &Access<'a>) -> Result<SemaphorePermit<'a>, UserFailure> {
     access.local.control.peers.wait_for_level_rise(tokio::time::Instant::now() + TURN_WAIT_MAX).await;
-    if access.local.control.replicas.newest_topology().level() < Feature::Users.level() {
-        return Err(UserFailure::Level);
-    }
     let turn = async {
         while access.users.has_unlogged_edits() {
             tokio::time::sleep(POLL).await;

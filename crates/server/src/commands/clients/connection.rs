@@ -60,7 +60,7 @@ pub fn set_readonly(context: &mut CommandContext<'_>, readonly: bool) {
 pub fn auth(args: &Args<'_>, context: &mut CommandContext<'_>) {
     let outcome = match (args.get(1), args.get(2), args.len()) {
         (Some(password), None, 2) => {
-            if context.shared.has_password() {
+            if context.shared.access().has_password() {
                 authenticate(DEFAULT_USER, password, &context.shared.access(), context.session)
             } else {
                 Err(WireError::AuthWithoutPassword)

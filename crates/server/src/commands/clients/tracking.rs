@@ -47,7 +47,7 @@ pub async fn tracking(args: &Args<'_>, context: &mut CommandContext<'_>) -> Resu
         // § The peers must be reporting changes before the client starts tracking. If a leader's reports begin later,
         // the client drops all keys at that point.
         let _starting = shared.relay.start_tracker();
-        shared.tell_peers().await;
+        shared.relay.tell_peers(&shared.local).await;
         let TrackingOptions { mode, skips_own_writes, .. } = options;
         session.tracking = Some(SessionTracking { mode, skips_own_writes, has_exception: false });
         shared.tracker.start(&session.client, options);

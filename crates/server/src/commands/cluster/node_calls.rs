@@ -16,7 +16,6 @@ use kvorum_control::files::acl_hash;
 use kvorum_control::plane::{ADMITS, CLAIM, ControlPlane, Unity, check_resolvable};
 use kvorum_protocol::slot::Spread;
 use kvorum_protocol::{Args, Reply};
-use kvorum_runtime::feature::Feature;
 use kvorum_topology::{Address, MetaOp, WantedSpread};
 
 use crate::commands::context::CommandContext;
@@ -32,7 +31,7 @@ const REPLACED: &str = "WRONGPASS CONFIG SET requirepass has replaced this passw
 
 /// What a caller may ask.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Trust {
+enum Trust {
     Full,
     /// Protected mode keeps the caller out, but it may be a member of a cluster that has no key yet. It is told where
     /// the members are, and is not believed.
@@ -43,10 +42,10 @@ pub enum Trust {
 
 impl Trust {
     /// For a caller that has proved nothing, at a node without `requirepass`.
-    pub fn without_proof(origin: Origin, shared: &Shared) -> Self {
-        if shared.has_password() || shared.users.is_default_restricted_with(b"") {
+    fn without_proof(origin: Origin, shared: &Shared) -> Self {
+        if shared.access().has_password() || shared.users.is_default_restricted_with(b"") {
             Self::Denied(RESTRICTED)
-        } else if origin.is_same_host() || shared.is_open_to(origin.remote) {
+        } else if origin.is_same_host() || shared.access().is_open_to(origin.remote) {
             Self::Full
         } else if shared.local.control.peers.key_state().is_required() {
             Self::Denied(PROTECTED)
@@ -126,24 +125,8 @@ pub async fn answer_sealed(args: &Args<'_>, origin: Origin, callee: &mut Callee,
     call.answer(&Answer { body, key }, reply);
 }
 
-/// Answers `CLUSTER KVORUM`, by which release 0.1 asks. False if the request is no question of a node.
-pub async fn answer_in_clear(args: &Args<'_>, trust: Trust, shared: &Shared, reply: &mut Reply) -> bool {
-    let words: Vec<&[u8]> = args.iter().skip(2).collect();
-    if is_join(&words) && shared.local.control.replicas.newest_topology().level() >= Feature::ClusterKey.level() {
-        reply.error(&JoinFailure::refused("the cluster key is not sent in clear; upgrade this node").reply());
-        return true;
-    }
-    match answer(&words, trust, shared).await {
-        Some(Ok(_)) if words[0].eq_ignore_ascii_case(b"MEET") => reply.ok(),
-        Some(Ok(bytes)) => reply.bulk(&bytes),
-        Some(Err(text)) => reply.error(&text.replace(['\r', '\n'], " ")),
-        None => return false,
-    }
-    true
-}
-
 fn is_join(words: &[&[u8]]) -> bool {
-    words.first().is_some_and(|word| word.eq_ignore_ascii_case(b"JOIN") || *word == ProxyRequest::WORD)
+    words.first().is_some_and(|word| matches!(*word, b"JOIN" | ProxyRequest::WORD))
 }
 
 /// The answer's bytes or the text of an error reply. `None` for an unknown question.
@@ -156,19 +139,16 @@ async fn answer(words: &[&[u8]], trust: Trust, shared: &Shared) -> Option<Result
         return Some(Err(WireError::Loading.to_string()));
     }
     let (control, (question, rest)) = (&shared.local.control, words.split_first()?);
-    let outcome = match (question.to_ascii_uppercase().as_slice(), rest) {
+    let outcome = match (*question, rest) {
         (b"PROBE", []) => Ok(control.members.probe()),
         (b"TERMS", []) => Ok(control.members.terms()),
-        (b"HERE", [caller]) => control.peers.exchange_presence(caller, trust == Trust::Full).map_err(String::from),
-        (b"MEMBERS", []) => Ok(control.members.encoded_members()),
         (b"GROUPS", []) => Ok(control.members.encoded_live_groups()),
-        (b"STANDING", [cluster, node]) => Ok(control.members.standing_of(cluster, node).into()),
         (b"JOIN" | b"MEET" | ProxyRequest::WORD, _) if trust != Trust::Full => return Some(Err(PROTECTED.to_owned())),
         (b"JOIN", [op, held @ ..]) if held.len() <= 2 => {
             return Some(join(op, held, shared).await.map_err(|failure| failure.reply()));
         }
         (b"MEET", [address]) => follow_invitation(address, shared).await.map(|()| Vec::new()),
-        _ => return None,
+        _ => return control.members.answer_discovery(words, trust == Trust::Full),
     };
     Some(outcome.map_err(|error| format!("ERR {error}")))
 }

@@ -6,16 +6,14 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use kvorum_command::WireError;
 use kvorum_config::tls::Stream;
 use kvorum_control::bootstrap::{Callee, Origin};
-use kvorum_protocol::{Args, Protocol, ReadLimits, Reply, RequestReader, Requests};
+use kvorum_protocol::{Protocol, ReadLimits, Reply, RequestReader, Requests};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::sync::{OwnedSemaphorePermit, watch};
 
 use crate::commands::cluster::node_calls;
-use crate::commands::cluster::node_calls::Trust;
 use crate::shared::Shared;
 
 /// Such connections at a time; they do not count as clients, who would else be kept out by strangers.
@@ -67,39 +65,15 @@ async fn answer(stream: TcpStream, shared: &Shared) -> io::Result<()> {
             continue;
         }
         let args = requests.get(0, &buffer);
-        if !answer_stranger(&args, origin, &mut callee, shared, &mut reply).await {
+        let is = |index: usize, name: &[u8]| args.get(index).is_some_and(|word| word.eq_ignore_ascii_case(name));
+        if !is(0, b"cluster") || !is(1, b"peer") {
             return refuse(stream, shared).await;
         }
+        node_calls::answer_sealed(&args, origin, &mut callee, shared, &mut reply).await;
         stream.write_all(reply.buffer()).await?;
         stream.flush().await?;
         buffer.drain(..consumed);
     }
-}
-
-/// False if that is refused.
-async fn answer_stranger(
-    args: &Args<'_>,
-    origin: Origin,
-    callee: &mut Callee,
-    shared: &Shared,
-    reply: &mut Reply,
-) -> bool {
-    let is = |index: usize, name: &[u8]| args.get(index).is_some_and(|word| word.eq_ignore_ascii_case(name));
-    // A node with a password is to hear that there is none here.
-    if is(0, b"auth") && args.len() == 2 {
-        WireError::AuthWithoutPassword.reply(reply);
-        return true;
-    }
-    if is(0, b"cluster") && is(1, b"peer") {
-        node_calls::answer_sealed(args, origin, callee, shared, reply).await;
-        return true;
-    }
-    // Only release 0.1 asks in clear.
-    let is_of_0_1 = is(0, b"cluster")
-        && is(1, b"kvorum")
-        && !origin.lacks_certificate
-        && !shared.local.control.peers.key_state().is_required();
-    is_of_0_1 && node_calls::answer_in_clear(args, Trust::without_proof(origin, shared), shared, reply).await
 }
 
 async fn refuse(mut stream: Stream, shared: &Shared) -> io::Result<()> {

@@ -16,12 +16,9 @@ use kvorum_protocol::slot::{KeySlot, Slots};
 use kvorum_protocol::{Args, Reply};
 use kvorum_raft::PeerState;
 use kvorum_runtime::clock::Timestamp;
-use kvorum_topology::{
-    Absent, ClusterView, FIRST_LEVEL, GroupId, NodeId, NodeInfo, PeerTraffic, SLOTS_NAMED, Topology,
-};
+use kvorum_topology::{Absent, ClusterView, GroupId, NodeId, NodeInfo, PeerTraffic, SLOTS_NAMED, Topology};
 
 use crate::commands::cluster::change::registered;
-use crate::commands::cluster::node_calls::Trust;
 use crate::commands::cluster::replicas::{PortForm, ranges_with_followers};
 use crate::commands::cluster::{change, migrations, node_calls, slot_stats, slots};
 use crate::commands::context::CommandContext;
@@ -96,7 +93,7 @@ async fn answer(command: ClusterCommand, args: &Args<'_>, context: &mut CommandC
             Ok(())
         }
         ClusterCommand::Slots => {
-            if lists_replicas && topology.level() > FIRST_LEVEL {
+            if lists_replicas {
                 slots_with_followers(&view(), &absent, PortForm::of_followers(&context.session.client.names()), reply);
             } else {
                 slots(&view(), reply);
@@ -171,9 +168,6 @@ fn check_failover(args: &Args<'_>) -> Result<(), WireError> {
 
 async fn kvorum(args: &Args<'_>, context: &mut CommandContext<'_>) {
     let control = context.shared.local.control.clone();
-    if node_calls::answer_in_clear(args, Trust::Full, context.shared, context.reply).await {
-        return;
-    }
     match (args[2].to_ascii_uppercase().as_slice(), args.get(3)) {
         (b"MOVE", Some(slots)) => {
             let outcome = match (std::str::from_utf8(slots).ok().and_then(Slots::parse), args.get(4).map(parse_group)) {

@@ -2,7 +2,7 @@
 //! questions to peers, these are also asked in cluster mode.
 //!
 //! § Each node leaves out the keys that the asking user may not read. A node that gives no answer is named in the
-//! result. That includes all other nodes until the cluster is at feature level 4.
+//! result.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -55,11 +55,6 @@ pub struct HottestKeys {
 }
 
 impl Survey {
-    /// The feature level that the cluster must have before this is asked.
-    pub fn level(&self) -> u16 {
-        if matches!(self, Self::Refusals { .. }) { 6 } else { 4 }
-    }
-
     /// This node's encoded answer.
     pub async fn answer(self, diagnostics: &Diagnostics<'_>) -> Option<Vec<u8>> {
         Some(match self {

@@ -10,7 +10,6 @@ use kvorum_command::{FunctionCommand, FunctionError, WireError, open_libraries};
 use kvorum_control::plane::LibraryFailure;
 use kvorum_protocol::{Args, Reply};
 use kvorum_runtime::clock::{Boottime, ProcessorTime};
-use kvorum_runtime::feature::Feature;
 use kvorum_script::{ScriptError, Stop};
 use kvorum_topology::{LIBRARIES_BYTES_MAX, LIBRARY_COUNT_MAX, LibraryEdit, LibraryRefusal, Repeat, StoredLibrary};
 
@@ -175,9 +174,6 @@ async fn change(edit: LibraryEdit, shared: &Shared) -> Result<(), Failure> {
     let repeat = if shared.config.cluster_enabled { Repeat::OncePerNode } else { Repeat::Refused };
     let Err(failure) = shared.local.control.settings.change_libraries(edit, repeat).await else { return Ok(()) };
     let error = match failure {
-        LibraryFailure::Level(current) => {
-            return Err(WireError::FeatureLevel { needed: Feature::Libraries.level(), current }.into());
-        }
         LibraryFailure::NoQuorum(reason) => FunctionError::NoQuorum(reason),
         LibraryFailure::Unknown(reason) => FunctionError::Unknown(reason),
         LibraryFailure::Refused(LibraryRefusal::LibraryExists(name)) => FunctionError::LibraryExists(name),

@@ -111,10 +111,6 @@ pub(super) async fn ask_together(
     session: &mut Session,
 ) -> Result<(Vec<Answers>, RowAllowance), Failure> {
     let task = |available_bytes| Task::Search { version: catalog.version(), available_bytes };
-    let (needed, current) = (task(0).level(), executor.local.control.replicas.newest_topology().level());
-    if current < needed {
-        return Err(WireError::FeatureLevel { needed, current }.into());
-    }
     let (calls, queries): (Vec<_>, Vec<_>) = asked
         .into_iter()
         .map(|(call, index, kind)| ((call, index), Query { name: index.name.clone(), id: index.id.0, kind }))

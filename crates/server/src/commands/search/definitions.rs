@@ -12,7 +12,6 @@ use kvorum_command::{IndexError, SearchCommand, WireError, check_index_path};
 use kvorum_control::plane::{Catalog, IndexChangeError};
 use kvorum_protocol::OwnedArgs;
 use kvorum_protocol::slot::{KEY_SLOT_COUNT, KeySlot, SlotSet};
-use kvorum_runtime::feature::Feature;
 use kvorum_search::{Definition, IndexStats, KeyType, Part, SearchError};
 use kvorum_topology::{INDEXES_BYTES_MAX, IndexEdit, IndexRefusal};
 
@@ -207,8 +206,7 @@ pub(crate) async fn check_indexes_can_be_dropped(local: &LocalNode) -> Result<()
 }
 
 async fn has_indexes(local: &LocalNode) -> bool {
-    local.control.replicas.newest_topology().level() >= Feature::Search.level()
-        && local.control.settings.catalog().await.stored().iter().len() > 0
+    local.control.settings.catalog().await.stored().iter().len() > 0
 }
 
 /// Drops every definition, as Redis does after FLUSHALL and after FLUSHDB in database 0. A cluster without indexes
@@ -245,7 +243,6 @@ async fn change(edit: IndexEdit, executor: &Executor<'_>) -> Result<(), Failure>
     let _turn = turn.map_err(|_| IndexError::TooManyChanges)?;
     let Err(error) = executor.local.control.settings.change_indexes(edit).await else { return Ok(()) };
     Err(match error {
-        IndexChangeError::Level { needed, current } => WireError::FeatureLevel { needed, current }.into(),
         IndexChangeError::ReadOnly => WireError::Following.into(),
         IndexChangeError::NoQuorum(reason) => IndexError::NoQuorum(reason).into(),
         IndexChangeError::Unknown(reason) => IndexError::Unknown(reason).into(),

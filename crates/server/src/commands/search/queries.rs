@@ -98,14 +98,12 @@ async fn plan(
     let index = call.find(&call.args[1], catalog, &executor.access, session)?;
     let words: Vec<Bytes> = call.args.iter().skip(2).map(Bytes::copy_from_slice).collect();
     let (command, definition) = (call.command, index.definition.clone());
-    let level = executor.local.control.replicas.newest_topology().level();
-    let may_fold = level >= QueryKind::Fold(Vec::new()).level();
     let parse = move || -> Result<_, SearchError> {
         Ok(if command == SearchCommand::Search {
             (Merge::Search(Request::parse(&definition, &borrowed(&words))?), QueryKind::Search(words))
         } else if command == SearchCommand::Aggregate {
             let aggregation = Aggregation::parse(&definition, &borrowed(&words))?;
-            if may_fold && aggregation.can_fold() {
+            if aggregation.can_fold() {
                 (Merge::Aggregate(aggregation, Parts::Folds), QueryKind::Fold(words))
             } else {
                 (Merge::Aggregate(aggregation, Parts::Rows), QueryKind::Aggregate(words))
@@ -118,9 +116,6 @@ async fn plan(
         })
     };
     let (merge, kind) = offload_if_long(call.args.span(), parse).await.ok_or(WireError::ClusterDown)??;
-    if level < kind.level() {
-        return Err(WireError::FeatureLevel { needed: kind.level(), current: level }.into());
-    }
     Ok((index, kind, merge))
 }
 

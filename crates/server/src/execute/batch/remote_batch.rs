@@ -110,9 +110,7 @@ impl RequestBatch {
             match dispatch {
                 Dispatch::Refused { error: WireError::Moved { .. } | WireError::ClusterDown, .. } => return,
                 // The origin splits it, once it knows that there are several groups.
-                Dispatch::Refused { row: Some(row), error }
-                    if is_splittable(row, &args, &error, &context.shared.local) =>
-                {
+                Dispatch::Refused { row: Some(row), error } if is_splittable(row, &args, &error) => {
                     return;
                 }
                 // A delete ahead of it may free enough memory.

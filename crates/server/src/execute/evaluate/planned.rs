@@ -73,7 +73,6 @@ pub async fn propose_planned(
     };
     let chunk =
         group.new_chunk(session.protocol).in_database(session.database).planned_by(bytes, batch.clone(), plan_all);
-    let Ok(chunk) = chunk else { return Attempt::NotDone };
     submit(group, chunk, (batch, count), move || took.try_recv().unwrap_or_default(), logged, shared, session).await
 }
 

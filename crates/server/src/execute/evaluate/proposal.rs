@@ -112,7 +112,7 @@ async fn evaluate(
     // Weak, because a chunk that waits in the group's queue must not keep the group alive.
     let (sender, mut answers) = oneshot::channel();
     let weak_group = Arc::downgrade(group);
-    let chunk = group.new_chunk(caller.protocol).evaluated_by(batch.bytes(), move |evaluation| {
+    let mut chunk = group.new_chunk(caller.protocol).evaluated_by(batch.bytes(), move |evaluation| {
         let Some(group) = weak_group.upgrade() else { return };
         let _ = sender.send((
             answer_all(&evaluated, &caller, &group, evaluation),
@@ -120,15 +120,6 @@ async fn evaluate(
             evaluation.needs_plan(),
         ));
     });
-    let mut chunk = match chunk {
-        Ok(chunk) => chunk,
-        Err(error) => {
-            Box::pin(shared.local.await_level_rise()).await;
-            let has_risen = group.new_chunk(session.protocol).evaluated_by(0, |_| ()).is_ok();
-            let refusal = answer_with(session, |reply| error.reply(reply));
-            return if has_risen { Attempt::NotDone } else { Attempt::Done(vec![refusal]) };
-        }
-    };
     session.describe_chunk(&mut chunk, group.id());
     chunk.mark(session.ticket, Bytes::new);
     chunk.describe_requests(batch.clone(), this_attempt.may_be_brief);

@@ -21,7 +21,6 @@ use kvorum_protocol::slot::KeySlot;
 use kvorum_protocol::{OwnedArgs, Reply};
 use kvorum_raft::CHUNK_BYTES_MAX;
 use kvorum_runtime::clock::Boottime;
-use kvorum_runtime::feature::Feature;
 
 use crate::commands;
 use crate::commands::CommandContext;
@@ -88,9 +87,7 @@ impl Pipeline<'_, '_> {
     /// A monitor sees a script when it is evaluated and a plain command when it is answered, which would show a mixed
     /// run out of order.
     fn may_mix(&self) -> bool {
-        self.may_share_a_run()
-            && !self.shared.monitors.is_in_use()
-            && self.shared.local.control.replicas.topology().level() >= Feature::MixedRuns.level()
+        self.may_share_a_run() && !self.shared.monitors.is_in_use()
     }
 
     /// CLIENT REPLY applies to each request, and CLIENT CACHING to one.

@@ -119,7 +119,7 @@ impl Pipeline<'_, '_> {
                     continue;
                 }
                 self.session.has_untold_subscriptions = false;
-                Box::pin(self.shared.tell_peers()).await;
+                Box::pin(self.shared.relay.tell_peers(&self.shared.local)).await;
             }
             if next < self.requests.len() {
                 self.await_next_batch(&mut deadline).await?;

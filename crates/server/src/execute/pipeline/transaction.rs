@@ -9,7 +9,7 @@ use kvorum_control::plane::Route;
 use kvorum_protocol::slot::{KeySlot, Spread};
 use kvorum_protocol::{Args, Reply};
 use kvorum_runtime::clock::Boottime;
-use kvorum_runtime::feature::Feature;
+use kvorum_runtime::feature::FLOOR_LEVEL;
 
 use crate::commands::{check_queued_search, is_search};
 use crate::execute::dispatch::is_splittable;
@@ -124,7 +124,7 @@ impl Pipeline<'_, '_> {
         // § A transaction is forwarded whole, and a leader of an earlier release cannot decode the commands of later
         // ones.
         let needed = row.docs.level();
-        if needed >= Feature::CheckedTransactions.level()
+        if needed > FLOOR_LEVEL
             && let current = self.shared.local.control.replicas.topology().level()
             && current < needed
         {
@@ -148,7 +148,7 @@ impl Pipeline<'_, '_> {
                 // EXEC waits for a leader, or is forwarded.
                 Route::Moved(_) | Route::Park => (),
             },
-            Err(error) if Spread::is_on() && is_splittable(row, args, &error, &self.shared.local) => {
+            Err(error) if Spread::is_on() && is_splittable(row, args, &error) => {
                 let mix = KeyMix::of(kvorum_command::keys_of(row, args));
                 if mix.has_home() {
                     return Err(mix.error());

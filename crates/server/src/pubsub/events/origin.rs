@@ -9,7 +9,6 @@ use kvorum_command::ChannelKind;
 use kvorum_config::KeyspaceGaps;
 use kvorum_group::{EventRange, Observation};
 use kvorum_runtime::collections::SortedMap;
-use kvorum_runtime::feature::Feature;
 use kvorum_runtime::ledger::{Ledger, Part, Reservation};
 use kvorum_topology::GroupId;
 use parking_lot::Mutex;
@@ -222,10 +221,9 @@ impl Messaging<'_> {
 }
 
 impl Order {
-    /// Whether a hole matters. It does not while the cursors are being set, or while some replicas may send no ranges.
-    fn is_promised(&self, messaging: &Messaging<'_>) -> bool {
+    /// Whether a hole matters. It does not while the cursors are being set.
+    fn is_promised(&self) -> bool {
         self.confirmed_ticket.is_some()
-            && messaging.local.control.replicas.topology().level() >= Feature::EventRanges.level()
     }
 
     fn add(&mut self, range: Range<'_>, messaging: &Messaging<'_>) {
@@ -235,7 +233,7 @@ impl Order {
                 return;
             }
         }
-        let is_promised = self.is_promised(messaging);
+        let is_promised = self.is_promised();
         // § A group that is created later starts at zero. The others start at the highest place that a replica echoes.
         let cursor = self.cursors.entry(range.group).or_default();
         if !is_promised {
@@ -293,7 +291,7 @@ impl Order {
     }
 
     fn tick(&mut self, messaging: &Messaging<'_>) {
-        let (topology, is_promised) = (messaging.local.control.replicas.topology(), self.is_promised(messaging));
+        let (topology, is_promised) = (messaging.local.control.replicas.topology(), self.is_promised());
         // A group that is lost before any of its replicas has reported must be noticed too.
         for group in topology.groups().keys() {
             if !self.cursors.contains_key(group) && topology.slots_of(*group).next().is_some() {

@@ -242,7 +242,7 @@ impl RemoteListeners {
             feed.counts.check_capacity(ledger);
         }
         items.into_iter().filter_map(|item| feed.apply(item, messaging)).for_each(|item| item.append_to(&mut answers));
-        if feed.counts.take_renewal(ledger) && self.control.replicas.topology().level() >= FeedItem::Recount.level() {
+        if feed.counts.take_renewal(ledger) {
             FeedItem::Recount.append_to(&mut answers);
         }
         let starts_tracking = feed.interests.tracking && !was_tracking;

@@ -117,7 +117,6 @@ impl<'a> Feeds<'a> {
             feed.sent = probe;
             if let Some(item) = &wanted_events
                 && !node.is_proxy()
-                && messaging.local.control.peers.carries(*node, item.level())
             {
                 item.append_to(&mut items);
             }

@@ -7,8 +7,7 @@
 
 use bytes::Buf;
 use kvorum_control::plane::ControlPlane;
-use kvorum_runtime::feature::Feature;
-use kvorum_topology::{FIRST_LEVEL, NodeId};
+use kvorum_topology::NodeId;
 use serde::{Deserialize, Serialize, Serializer};
 
 use crate::pubsub::events::{EventFilter, Range};
@@ -120,17 +119,6 @@ impl FeedHeader {
 }
 
 impl FeedItem<'_> {
-    /// The feature level from which every node that has feeds knows the item.
-    pub(super) fn level(&self) -> u16 {
-        if matches!(self, Self::WantedEvents(_) | Self::Events(_)) {
-            Feature::EventRanges.level()
-        } else if matches!(self, Self::Recount) {
-            5
-        } else {
-            FIRST_LEVEL
-        }
-    }
-
     pub fn append_to(&self, items: &mut Vec<u8>) {
         postcard::to_extend(self, items).expect("an item has serializable fields only");
     }
