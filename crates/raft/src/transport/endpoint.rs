@@ -135,6 +135,8 @@ pub struct Shared {
     pub(super) workers: Vec<Handle>,
     pub(super) side_link_places: Semaphore,
     pub(super) handshakes: Arc<Semaphore>,
+    /// Each snapshot file that is arriving holds a clone.
+    pub(super) arriving_files: Arc<()>,
     pub(super) hint: Mutex<Option<Bytes>>,
     pub(super) refusals: Mutex<Throttle>,
     pub(super) has_refused_node: AtomicBool,
@@ -189,6 +191,7 @@ impl Transport {
             workers: if config.workers.is_empty() { vec![Handle::current()] } else { config.workers },
             side_link_places: Semaphore::new(config.side_links_max),
             handshakes: Arc::new(Semaphore::new(HANDSHAKES_MAX)),
+            arriving_files: Arc::default(),
             hint: Mutex::default(),
             refusals: Mutex::default(),
             has_refused_node: AtomicBool::new(false),

@@ -8,13 +8,14 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::OptionFuture;
-use kvorum_runtime::ledger::Ledger;
+use kvorum_runtime::ledger::{Ledger, signed};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
 use super::codec::{self, SnapshotBegin, SnapshotChunk, SnapshotEnd};
 use super::endpoint::Shared;
 use super::errors::Refusal;
+use super::frame::FRAGMENT_BYTES_MAX;
 use super::link::Link;
 use super::registry::Registered;
 use super::send_snapshot::window_reservation;
@@ -25,6 +26,8 @@ use crate::snapshot::{SnapshotFile, verify, write_in_steps};
 
 /// Limit on the steps that wait for the disk: twice what a sender may have in flight.
 const STEPS_WAITING_MAX: usize = 2 * super::send_snapshot::CHUNKS_IN_FLIGHT_MAX;
+/// The chunks in flight of one file, in the link's buffers and again in the steps.
+const ARRIVING_BYTES: usize = STEPS_WAITING_MAX * FRAGMENT_BYTES_MAX;
 /// A transfer that receives nothing for this long is abandoned.
 const STEP_WAIT_MAX: Duration = Duration::from_secs(30);
 /// A snapshot replaces a stalled load only if it is smaller by this part.
@@ -57,6 +60,7 @@ impl Transfer {
         let path = RemoveOnDrop(registered.place.disk.clone(), path);
         let (live, crc32) = (registered.place.live.clone(), crc32fast::Hasher::new());
         let ledger = shared.ledger().clone();
+        let turn = live.is_none().then(|| take_turn(shared)).flatten();
         shared.tasks.spawn_on(&runtime, async move {
             let _window = window_reservation(&ledger);
             let incoming = Incoming {
@@ -71,9 +75,10 @@ impl Transfer {
                 received: 0,
                 end_request: None,
             };
-            match live {
-                Some(replica) => incoming.run_live(request, replica).await,
-                None => incoming.run(request).await,
+            match (live, turn) {
+                (Some(replica), _) => incoming.run_live(request, replica).await,
+                (None, Some(turn)) => incoming.run(request, turn).await,
+                (None, None) => incoming.link.refuse(request, Refusal::Busy),
             }
         });
         Self { id, steps: sender }
@@ -90,6 +95,15 @@ impl Transfer {
             }
         }
     }
+}
+
+/// § A file arrives before its replica gives up any key, so a node that waits for memory receives it in its reserve.
+/// Files therefore arrive side by side only while there is memory for all their chunks. `None` if this one has to wait.
+fn take_turn(shared: &Shared) -> Option<Arc<()>> {
+    let turn = shared.arriving_files.clone();
+    let file_count = Arc::strong_count(&turn) - 1;
+    let fits = || signed((file_count * ARRIVING_BYTES) as u64) <= shared.ledger().measure().critical_free_bytes();
+    (file_count == 1 || fits()).then_some(turn)
 }
 
 /// Removes the temporary file, even if the task is aborted.
@@ -175,7 +189,7 @@ impl Incoming {
         created.inspect_err(|error| self.fail(request, Some(error), Refusal::Storage)).ok()
     }
 
-    async fn run(mut self, request: u64) {
+    async fn run(mut self, request: u64, turn: Arc<()>) {
         // openraft would not install a snapshot that is no newer, and would answer only after the stalled load.
         if let Some(bytes) = self.registered.stalled_load_bytes()
             && (self.begin.len >= bytes - bytes / SMALLER_PART
@@ -188,7 +202,7 @@ impl Incoming {
         while let Some(arrival) = self.next().await {
             let (request, bytes) = match arrival {
                 Arrival::Chunk(request, bytes) => (request, bytes),
-                Arrival::End(request) => return self.finish(request, file).await,
+                Arrival::End(request) => return self.finish(request, file, turn).await,
             };
             let (file, offset) = (file.clone(), self.received - bytes.len() as u64);
             if let Err(error) = blocking(move || write_in_steps(&*file, &bytes, offset)).await.flatten() {
@@ -202,9 +216,12 @@ impl Incoming {
     /// must be on disk first. The state machine also stops the node if it finds damage. The transfer's checksum does
     /// not detect damage on the sender's disk, so without verification such a file would stop every node that received
     /// it.
-    async fn finish(self, request: u64, file: Arc<dyn DiskFile>) {
+    async fn finish(self, request: u64, file: Arc<dyn DiskFile>, turn: Arc<()>) {
         let (disk, path) = (self.path.0.clone(), self.path.1.clone());
-        match blocking(move || file.sync().and_then(|()| verify(&*disk, &path))).await.flatten() {
+        let verified = blocking(move || file.sync().and_then(|()| verify(&*disk, &path))).await.flatten();
+        // The install may wait for the memory that another group's snapshot frees.
+        drop(turn);
+        match verified {
             Ok(()) => {
                 self.registered.place.space.take_snapshot(self.registered.group);
                 let file = SnapshotFile::new(self.path.1.clone(), self.received);
