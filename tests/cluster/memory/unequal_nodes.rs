@@ -7,16 +7,16 @@ use crate::harness::queries::{say, wait_for_page};
 use crate::harness::standby::write_mib;
 use crate::harness::{Cluster, LONG_WAIT, Node, eventually};
 
-const LIMITS_MIB: [u64; 3] = [160, 160, 96];
+const SMALL_MIB: u64 = 96;
 
 fn used_mib(node: &Node) -> u64 {
     field(&node.ask(&["INFO"]).text(), "used_memory").parse::<u64>().unwrap() >> 20
 }
 
 /// The last node is the small one. It is stopped while the others grow beyond its limit, and has just started again.
-fn outgrow_small_node(flags: &[&str]) -> Cluster {
+fn outgrow_small_node(large_mib: u64, flags: &[&str]) -> Cluster {
     let mut cluster = Cluster::prepare(3, &[&["--cluster-enabled", "no", "--threads", "2"], flags].concat());
-    for (node, limit_mib) in cluster.nodes.iter_mut().zip(LIMITS_MIB) {
+    for (node, limit_mib) in cluster.nodes.iter_mut().zip([large_mib, large_mib, SMALL_MIB]) {
         node.cgroup = Some(Cgroup::new(limit_mib));
         node.start();
     }
@@ -35,8 +35,10 @@ fn outgrow_small_node(flags: &[&str]) -> Cluster {
 #[test]
 #[ignore = "long"]
 fn a_cache_evicts_for_a_small_node_that_it_has_outgrown() {
-    for layout in [["--groups", "1"], ["--groups", "3"], ["--storage", "memory"]] {
-        let mut cluster = outgrow_small_node(&[&layout[..], &["--maxmemory-policy", "allkeys-lru"]].concat());
+    // The largest nodes are never half full.
+    for (large_mib, layout) in [(160, ["--groups", "1"]), (400, ["--groups", "3"]), (160, ["--storage", "memory"])] {
+        let mut cluster =
+            outgrow_small_node(large_mib, &[&layout[..], &["--maxmemory-policy", "allkeys-lru"]].concat());
         let [large, _, small] = &cluster.nodes[..] else { unreachable!("there are three") };
         let is_ready = || small.ask_http("/readyz/node").contains(" 200 ");
         let is_back = || is_ready() && say(large, "DEBUG DIGEST") == say(small, "DEBUG DIGEST");
@@ -49,7 +51,7 @@ fn a_cache_evicts_for_a_small_node_that_it_has_outgrown() {
 #[test]
 #[ignore = "long"]
 fn a_node_that_is_too_small_for_the_protected_keys_costs_the_others_nothing() {
-    let mut cluster = outgrow_small_node(&["--evict-only", "cache:"]);
+    let mut cluster = outgrow_small_node(160, &["--evict-only", "cache:"]);
     let [large, _, small] = &cluster.nodes[..] else { unreachable!("there are three") };
     assert_eq!(say(large, "SET cache:page kept"), "OK");
     wait_for_page(small, "/readyz/node", "waits for memory");

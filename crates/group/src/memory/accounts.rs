@@ -204,11 +204,11 @@ impl MemoryAccounts {
         });
         let cache_bytes =
             capacity_bytes.saturating_sub(wanted_bytes.saturating_sub(working_bytes / 2)).max(least_bytes);
-        let is_half_full =
-            |(_, peer, _): &(_, NodeUse, _)| peer.limit_bytes > 0 && peer.used_bytes() > peer.limit_bytes / 2;
+        // § A node that catches up does not know how large the others have grown, so it always states its limit.
+        let is_behind = books.accounts.values().any(|(account, _)| account.is_replaying.load(Relaxed));
         let applies = policy.is_some()
             && self.ledger.is_limited()
-            && (data_bytes > cache_bytes / 2 || books.peers.values().any(is_half_full));
+            && (data_bytes > cache_bytes / 2 || is_behind || books.is_any_peer_half_full());
         let step_bytes = (limit_bytes / STEP_PART).max(1);
         self.cache_bytes.store(if applies { (cache_bytes / step_bytes).max(1) * step_bytes } else { 0 }, Relaxed);
         (

@@ -52,6 +52,14 @@ impl Books {
         })
     }
 
+    /// § A peer reports a replica that catches up as empty, so the size of the local replica counts if it is larger.
+    pub(super) fn is_any_peer_half_full(&self) -> bool {
+        let local_bytes = |held: &GroupUse| self.accounts.get(&held.group).map_or(0, |(account, _)| account.bytes());
+        self.peers.values().filter(|(_, peer, _)| peer.limit_bytes > 0).any(|(_, peer, _)| {
+            peer.groups.iter().map(|held| held.bytes.max(local_bytes(held))).sum::<u64>() > peer.limit_bytes / 2
+        })
+    }
+
     pub(super) fn moving_bytes(&self) -> u64 {
         self.accounts.values().map(|(account, _)| account.moving_bytes()).sum()
     }
