@@ -37,6 +37,12 @@ impl Requests {
         self.ends.is_empty()
     }
 
+    /// The memory that stays allocated for the next turn.
+    #[inline]
+    pub fn capacity_bytes(&self) -> usize {
+        (self.ranges.capacity() + self.ends.capacity()) * size_of::<ArgRange>() + self.unquoted.capacity()
+    }
+
     pub fn clear(&mut self) {
         self.ranges.clear();
         self.ranges.shrink_to(KEPT_WORD_COUNT_MAX);
@@ -174,6 +180,19 @@ impl RequestReader {
             partial_bytes: 0,
             discarded: None,
             searched: 0,
+        }
+    }
+
+    /// The memory that [`Self::trim`] would free.
+    #[inline]
+    pub fn capacity_bytes(&self) -> usize {
+        if self.begun.is_some() { 0 } else { self.partial.capacity() * size_of::<ArgRange>() }
+    }
+
+    /// Frees the list of words, unless a request is arriving.
+    pub fn trim(&mut self) {
+        if self.begun.is_none() {
+            self.partial = Vec::new();
         }
     }
 

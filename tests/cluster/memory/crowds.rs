@@ -127,6 +127,34 @@ fn all_the_connections_that_a_node_admits_can_send_and_read_at_once() {
     }
 }
 
+#[test]
+#[ignore = "long"]
+fn a_crowd_may_send_many_short_commands_or_words() {
+    if !may_open_files(15_000) {
+        return;
+    }
+    let fields: Vec<String> = (0..2000).map(|number| (number / 2).to_string()).collect();
+    let hset = encode(&[&["HSET".to_owned(), "hash".to_owned()], &fields[..]].concat());
+    let pipeline = encode(&["INCR", "n"]).repeat(800);
+    let sets = encode(&["SET", "k", &"v".repeat(100)]).repeat(100);
+    let transaction = [encode(&["MULTI"]), sets, encode(&["EXEC"])].concat();
+    for (name, client_count, requests) in [("HSET", 9000, hset), ("INCR", 4000, pipeline), ("MULTI", 9000, transaction)]
+    {
+        println!("{name}");
+        let mut cluster = start_limited(1, 256, &["--threads", "2"]);
+        let node = &mut cluster.nodes[0];
+        let mut clients: Vec<_> = (0..client_count).map(|_| TcpStream::connect(node.address()).unwrap()).collect();
+        eventually(WAIT, || node.log_tail(), || info(node, "connected_clients") > clients.len());
+        let requests = [requests, encode(&["ECHO", "end"])].concat();
+        clients.iter_mut().for_each(|client| client.write_all(&requests).unwrap());
+        let has_ended =
+            |client: &&TcpStream| BufReader::new(*client).lines().map_while(Result::ok).any(|line| line == "end");
+        let answered_count = clients.iter().filter(has_ended).count();
+        check_within_limit(node);
+        assert!(answered_count > client_count / 2, "{answered_count} clients are answered");
+    }
+}
+
 /// Empty if the connection has ended.
 fn last_line_of_reply(client: &mut impl BufRead) -> String {
     let mut lines = client.lines().map_while(Result::ok);

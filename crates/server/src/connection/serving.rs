@@ -40,6 +40,9 @@ use crate::stats::Verdict;
 
 /// The most requests in one pipeline. Further requests that have arrived form the next pipeline.
 const REQUEST_COUNT_MAX: usize = 1024;
+/// § Between pipelines, the lists of requests and words may keep this part of the size of a buffer. Otherwise each of
+/// thousands of connections would keep the memory of its longest request.
+const KEPT_LISTS_PART: usize = 2;
 /// The most bytes that [`Connection::gather`] buffers before the requests are run.
 const GATHERED_BYTES_MAX: usize = 1 << 20;
 /// Only requests of at least this size make [`Connection::gather`] read on.
@@ -346,7 +349,7 @@ impl Connection<'_> {
             }
             let is_stranger = self.session.must_authenticate(&self.shared.access());
             // AUTH lifts the limits for the very next request.
-            let requests_max = if is_stranger { 1 } else { REQUEST_COUNT_MAX };
+            let requests_max = if is_stranger { 1 } else { self.request_count_max() };
             self.session.sampler.begin_pipeline();
             let (consumed, malformed) = self.decode(requests_max);
             if !self.requests.is_empty() && self.answer_turn().await? == Flow::Close {
@@ -384,6 +387,9 @@ impl Connection<'_> {
             if last && !discards {
                 break;
             }
+        }
+        if self.requests.capacity_bytes() + self.reader.capacity_bytes() > self.kept_bytes_max() / KEPT_LISTS_PART {
+            self.free_lists();
         }
         self.publish_memory();
         Ok(Flow::Continue)
@@ -435,6 +441,10 @@ impl Connection<'_> {
 
     fn kept_bytes_max(&self) -> usize {
         self.output.account().budget().pool.unreserved_bytes_max()
+    }
+
+    fn request_count_max(&self) -> usize {
+        REQUEST_COUNT_MAX.min(self.output.account().budget().pool.request_count_max())
     }
 
     fn next_read_bytes(&self) -> usize {
@@ -565,13 +575,19 @@ impl Connection<'_> {
         self.output.account().set(Buffer::Requests, if bytes < LARGE_REQUEST_BYTES_MIN { 0 } else { bytes });
     }
 
+    /// Frees the lists that are otherwise kept from one pipeline to the next.
+    fn free_lists(&mut self) {
+        self.requests = Requests::default();
+        self.batch = RequestBatch::default();
+        self.reader.trim();
+    }
+
     /// Frees the buffers that an idle connection does not need.
     fn trim(&mut self) {
         if self.buffer.is_empty() {
             self.buffer = BytesMut::new();
             self.brought = 0;
-            self.requests = Requests::default();
-            self.batch = RequestBatch::default();
+            self.free_lists();
         }
         self.output.trim();
         self.session.client.mailbox.trim();

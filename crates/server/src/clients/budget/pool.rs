@@ -25,8 +25,12 @@ const UNKNOWN_PART: u64 = 3;
 /// The most that a connection reads or keeps without a reservation, if memory is ample and if it is tight.
 pub(crate) const UNRESERVED_BYTES_MAX: usize = 64 << 10;
 const TIGHT_UNRESERVED_BYTES_MAX: usize = 16 << 10;
-/// A connection's unreserved bytes can be in memory this often: twice in a buffer that has doubled, and once as ops.
-const UNRESERVED_COPIES: usize = 3;
+/// A connection's unreserved bytes can be in memory this often: twice in a buffer that has doubled, once as the
+/// positions of short words, and once as ops.
+const UNRESERVED_COPIES: usize = 4;
+/// What a request that is being answered takes beside its bytes: its step in a batch, its op's header and its reply, in
+/// lists that have doubled. The figure is measured with INCR.
+const BYTES_PER_REQUEST: usize = 512;
 
 #[derive(Debug)]
 pub(crate) struct MemoryPool {
@@ -40,6 +44,7 @@ pub(crate) struct MemoryPool {
     pub(super) placed_bytes: AtomicUsize,
     is_tight: AtomicBool,
     unreserved_bytes_max: AtomicUsize,
+    request_count_max: AtomicUsize,
     /// Whether a client has waited for the ledger since the last review.
     pub(super) is_awaited: AtomicBool,
 }
@@ -89,6 +94,7 @@ impl MemoryPool {
             placed_bytes,
             is_tight,
             unreserved_bytes_max,
+            request_count_max: AtomicUsize::default(),
             is_awaited,
         };
         pool.review(0);
@@ -109,11 +115,19 @@ impl MemoryPool {
         balance
     }
 
-    /// Recomputes [`Self::unreserved_bytes_max`]. Called at each review and for each new connection.
+    /// Recomputes what each connection may take. Called at each review and for each new connection.
     pub fn divide_share(&self) {
         let own_bytes = self.share_bytes() / self.ledger.connection_count().max(1) as usize + CONNECTION_BYTES as usize;
         let bytes_max = if self.is_tight() { TIGHT_UNRESERVED_BYTES_MAX } else { UNRESERVED_BYTES_MAX };
         self.unreserved_bytes_max.store(bytes_max.min(own_bytes / UNRESERVED_COPIES), Relaxed);
+        self.request_count_max.store(own_bytes / BYTES_PER_REQUEST, Relaxed);
+    }
+
+    /// How many requests a connection may answer at a time. § Short requests take far more memory than their bytes.
+    /// Hot path.
+    #[inline]
+    pub fn request_count_max(&self) -> usize {
+        self.request_count_max.load(Relaxed)
     }
 
     /// The size of a busy connection's reads, of the largest request that needs no reservation, and of the largest
@@ -141,13 +155,12 @@ impl MemoryPool {
 
     /// The bytes that a client may still reserve while leaving the margin free.
     pub fn spare_bytes(&self) -> usize {
-        (self.ledger.balance().reservable_bytes() - signed(self.least_bytes())).max(0).unsigned_abs() as usize
+        (self.ledger.balance().free_bytes - signed(self.least_bytes())).max(0).unsigned_abs() as usize
     }
 
     /// Whether `bytes` more would take the node far into its reserve.
     pub fn is_endangered_by(&self, bytes: usize) -> bool {
-        let balance = self.ledger.measure();
-        signed(bytes as u64) > balance.critical_free_bytes().min(signed(balance.block_bytes))
+        signed(bytes as u64) > self.ledger.measure().critical_free_bytes()
     }
 
     pub fn new_reservation(&self) -> Reservation {
