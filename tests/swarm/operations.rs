@@ -41,7 +41,12 @@ pub fn add_and_remove_node(site: &mut Site<'_>, shared: &Shared<'_>, random: &mu
     };
     site.wait("the node has joined", |site| is_member(site) == Some(true));
     let_pass(Duration::from_millis(random.pick(&[0, 2000, 6000])), site, shared);
-    assert_eq!(say(&site.cluster.nodes[0], &format!("CLUSTER KVORUM REMOVE {name}")), "OK");
+    let mut reply = say(&site.cluster.nodes[0], &format!("CLUSTER KVORUM REMOVE {name}"));
+    // A full store has grown into the further node's memory. Force makes the others take more than fits.
+    if reply.contains("would have to hold") && site.plan.memory.limit_mib.or(site.plan.memory.maxmemory_mib).is_some() {
+        reply = say(&site.cluster.nodes[0], &format!("CLUSTER KVORUM REMOVE {name} force"));
+    }
+    assert_eq!(reply, "OK");
     // The node ends by itself when it has left, and until then the cluster can do without it.
     let mut visitor = site.visitor.take().expect("it was started");
     site.wait("the node has left", |site| is_member(site) == Some(false));

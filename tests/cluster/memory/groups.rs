@@ -60,3 +60,25 @@ fn a_standby_with_more_groups_keeps_up_with_a_full_cache_of_its_own_size() {
     assert_eq!(check_equal(&source, &standby), ONE_COPY);
     source.nodes.iter_mut().chain(&mut standby.nodes).for_each(check_within_limit);
 }
+
+#[test]
+#[ignore = "long"]
+fn many_groups_are_refused_while_a_server_cannot_say_whether_they_fit() {
+    let mut cluster = Cluster::start(3, &[]);
+    cluster.nodes[2].kill();
+    let refusal = operate(&cluster.nodes[0], &["set-groups", "200"]).unwrap_err();
+    assert!(refusal.contains(&format!("{}, which is not connected", cluster.nodes[2].address())), "{refusal}");
+}
+
+#[test]
+#[ignore = "long"]
+fn a_store_keeps_a_node_whose_data_would_not_fit_on_the_others() {
+    let cluster = Cluster::start(4, &[&PLAIN[..], &["--groups", "4", "--maxmemory", "20mb"]].concat());
+    let member = &cluster.nodes[0];
+    write_mib(member, 0..22);
+    let leaving = cluster.nodes[3].address().to_string();
+    let refusal = operate(member, &["remove-node", &leaving]).unwrap_err();
+    assert!(refusal.contains("would have to hold"), "{refusal}");
+    assert_eq!(say(member, "CONFIG SET maxmemory 40mb"), "OK");
+    eventually(LIMIT, || member.log_tail(), || operate(member, &["remove-node", &leaving]).is_ok());
+}

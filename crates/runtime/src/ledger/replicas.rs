@@ -10,6 +10,8 @@ pub const REPLICA_BYTES: u64 = 512 << 10;
 const COVERED_COUNT: u64 = 8;
 /// Replicas may take at most the capacity divided by this, even if the rest is free or could be evicted.
 const CAPACITY_PART: u64 = 2;
+/// They leave the capacity divided by this for writes. A store that they filled would refuse even overwrites.
+const WRITES_PART: u64 = 20;
 /// Replicas may take this share of the limit at a start. The rest covers the reserve and the working memory.
 const STARTING_PERCENT: u64 = 70;
 
@@ -36,6 +38,7 @@ impl ReplicaCounts {
     /// How many replicas fit beside `kept_bytes` of data that cannot be evicted, at the present `capacity_bytes`.
     pub(super) fn count_max(self, capacity_bytes: u64, kept_bytes: u64) -> u64 {
         let whole_bytes = capacity_bytes + self.planned_bytes();
+        let kept_bytes = kept_bytes + whole_bytes / WRITES_PART;
         let available_bytes = whole_bytes.saturating_sub(kept_bytes).min(whole_bytes / CAPACITY_PART);
         (COVERED_COUNT + available_bytes / REPLICA_BYTES).max(self.assigned)
     }
@@ -59,8 +62,8 @@ mod tests {
     fn replicas_fit_into_what_the_data_leaves_of_half_the_capacity() {
         for (case, assigned, planned, capacity_mib, kept_mib, expected) in [
             ("an empty node, or a cache", 3, 3, 180, 0, 188),
-            ("a store", 3, 3, 180, 160, 48),
-            ("an earlier order has lowered the capacity", 3, 48, 160, 160, 48),
+            ("a store", 3, 3, 180, 151, 48),
+            ("an earlier order has lowered the capacity", 3, 48, 160, 151, 48),
             ("a full store", 3, 3, 180, 181, 8),
             ("the present replicas always fit", 48, 48, 160, 175, 48),
         ] {

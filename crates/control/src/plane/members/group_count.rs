@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use kvorum_raft::Ask;
 use kvorum_runtime::collections::SortedMap;
+use kvorum_runtime::ledger::limit_for_replicas;
 use kvorum_runtime::random;
 use kvorum_topology::{GroupCount, MetaError, MetaOp, NodeId, NodeMemory, Topology};
 
@@ -15,6 +16,8 @@ use crate::plane::polling::{CHANGE_WAIT_MAX, wait_until};
 /// The leader may have to look through millions of series.
 const RULES_WAIT_MAX: Duration = Duration::from_secs(5);
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
+/// A refusal advises a count that is lower than the greatest by this part, because the capacity varies.
+const ADVICE_MARGIN_PART: u64 = 10;
 
 impl Members {
     /// Returns when the new count is logged and known here. The scheduler then makes or dissolves groups.
@@ -33,6 +36,7 @@ impl Members {
         let mut planned = Topology::clone(&topology);
         planned.apply(&op).map_err(|error| Failure(error.to_string()))?;
         check_memory(&planned, &self.reports.memory_everywhere().await.into_values().collect::<Vec<_>>())?;
+        self.check_servers_answer(&planned).await?;
         check_replica_counts(&planned, self.reports.replica_counts_max().await)?;
         let no_quorum =
             |reason| Failure(format!("this needs a quorum of the meta group; nothing was changed ({reason})"));
@@ -50,6 +54,23 @@ impl Members {
         // A timeout is ignored: the change is committed even if this node's replica of the meta group is slow.
         wait_until(CHANGE_WAIT_MAX, || self.replicas.stored_topology().has_set_groups(request)).await;
         Ok(())
+    }
+
+    /// § A server that is away cannot say whether its memory holds further replicas. Every node has room for a few.
+    async fn check_servers_answer(&self, planned: &Topology) -> Result<(), Failure> {
+        let count = planned.target_group_count();
+        let takes_memory =
+            count > planned.groups().len() && limit_for_replicas(planned.replicas_per_node(count) as u64) > 0;
+        let absent = || planned.staying().find(|server| takes_memory && !self.peers.reachable().contains(server));
+        // A server that has just started is a member before it is connected.
+        wait_until(CHANGE_WAIT_MAX, || absent().is_none()).await;
+        match absent() {
+            Some(server) => Err(Failure(format!(
+                "{count} groups may not fit into the memory of {}, which is not connected: start or remove it first",
+                planned.name_of(server)
+            ))),
+            None => Ok(()),
+        }
     }
 
     /// Names the compaction rules that a second group would break, if there are any. § No group is added unless the
@@ -114,17 +135,20 @@ fn check_memory(planned: &Topology, memories: &[NodeMemory]) -> Result<(), Failu
 fn check_replica_counts(planned: &Topology, counts_max: SortedMap<NodeId, u64>) -> Result<(), Failure> {
     let servers = counts_max.into_iter().filter(|(node, _)| planned.staying().any(|server| server == *node));
     let Some((node, count_max)) = servers.min_by_key(|(_, count)| *count) else { return Ok(()) };
-    let fits =
-        |groups: &usize| *groups <= planned.groups().len() || planned.replicas_per_node(*groups) as u64 <= count_max;
+    let fits = |groups: usize, count_max: u64| {
+        groups <= planned.groups().len() || planned.replicas_per_node(groups) as u64 <= count_max
+    };
     let wanted = planned.target_group_count();
-    match (1..=wanted).rev().find(fits) {
-        Some(groups) if groups < wanted => Err(Failure(format!(
-            "{wanted} groups do not fit into the memory of {}, but {groups} would: choose at most that many, raise the \
-             memory limit, or delete keys first",
-            planned.name_of(node)
-        ))),
-        Some(_) | None => Ok(()),
+    if fits(wanted, count_max) {
+        return Ok(());
     }
+    let groups = (1..wanted).rev().find(|groups| fits(*groups, count_max - count_max / ADVICE_MARGIN_PART));
+    Err(Failure(format!(
+        "{wanted} groups do not fit into the memory of {}, but {} would: choose at most that many, raise the memory \
+         limit, or delete keys first",
+        planned.name_of(node),
+        groups.unwrap_or(1)
+    )))
 }
 
 #[cfg(test)]

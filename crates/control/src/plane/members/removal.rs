@@ -4,7 +4,8 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use kvorum_config::Storage;
-use kvorum_topology::{Address, NodeId, Order, Topology};
+use kvorum_runtime::collections::SortedMap;
+use kvorum_topology::{Address, NodeId, NodeMemory, Order, Topology};
 use tokio::time::Instant;
 
 use crate::plane::failure::Failure;
@@ -15,6 +16,9 @@ const CONNECT_WAIT_MAX: Duration = Duration::from_secs(5);
 const CONNECT_PAUSE: Duration = Duration::from_millis(100);
 /// The fewest hex digits of an id that can name a node.
 const ID_PREFIX_MIN: usize = 4;
+/// A node's data may pass its capacity by that capacity divided by this, as that of a full store does for a moment.
+/// Without this allowance, no node of a full store could be replaced.
+const EXCESS_PART: u64 = 32;
 
 impl Members {
     /// Finds the member that an operator names by its id, a prefix of its id, or its address.
@@ -46,6 +50,11 @@ impl Members {
                 return Err(refusal);
             }
             tokio::time::sleep(CONNECT_PAUSE).await;
+        }
+        // A cache evicts for the replicas that it receives. A successor takes them all, so no other node grows.
+        let is_store = self.replicas.memory_accounts().policy().is_none();
+        if is_store && !gone && successor.is_none() {
+            check_data_fits(&self.replicas.newest_topology(), node, &self.reports.memory_everywhere().await)?;
         }
         let gone = gone && !self.peers.reachable().contains(&node);
         if gone {
@@ -161,4 +170,30 @@ impl Members {
 
 pub(super) fn leaves_already(name: &str) -> String {
     format!("{name} is leaving already (`kvorum cluster remove-node {name} --cancel` keeps it)")
+}
+
+/// § The nodes that stay must hold the data of the one that leaves. They would otherwise stop halfway, and wait for
+/// memory. `memories` come from the nodes that answered.
+fn check_data_fits(
+    topology: &Topology,
+    leaving: NodeId,
+    memories: &SortedMap<NodeId, NodeMemory>,
+) -> Result<(), Failure> {
+    let heirs: Vec<NodeId> = topology.staying().filter(|node| *node != leaving).collect();
+    let group_count = topology.groups().len();
+    let replica_count = group_count * topology.settings().replicas as usize;
+    if heirs.len() < topology.settings().replicas as usize || topology.draining(leaving).is_some() {
+        return Ok(());
+    }
+    let replica_bytes = memories.values().map(|memory| memory.used_bytes).sum::<u64>() / replica_count as u64;
+    let needed_bytes = replica_bytes * replica_count.div_ceil(heirs.len()) as u64;
+    let bounds = heirs.iter().filter_map(|heir| Some((memories.get(heir)?.max_bytes, *heir)));
+    match bounds.filter(|(bytes, _)| *bytes > 0).min() {
+        Some((max_bytes, heir)) if needed_bytes > max_bytes + max_bytes / EXCESS_PART => Err(Failure(format!(
+            "{} would have to hold about {needed_bytes} bytes, and has room for {max_bytes}: add a node, raise maxmemory \
+             or the memory limit, or delete keys first",
+            topology.name_of(heir)
+        ))),
+        Some(_) | None => Ok(()),
+    }
 }

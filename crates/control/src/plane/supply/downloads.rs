@@ -72,7 +72,7 @@ impl Supply {
 
     /// How many bytes of entries or pages this node should hold at once, for one request of a standby.
     pub(crate) fn budget_bytes(&self) -> usize {
-        (self.replicas.ledger().balance().reservable_bytes() / 16).clamp(64 << 10, 4 << 20) as usize
+        (self.replicas.ledger().balance().free_bytes / 16).clamp(64 << 10, 4 << 20) as usize
     }
 
     /// Drops the downloads that the standby has stopped fetching. Runs until aborted.
