@@ -253,3 +253,32 @@ fn a_cache_with_a_limited_address_space_evicts_large_values_in_time() {
         assert!(kept * value_bytes > 800_000_000, "{kept} values of {value_bytes} bytes are kept");
     }
 }
+
+#[test]
+#[ignore = "long"]
+fn in_a_limited_address_space_a_cache_changes_the_size_of_its_values_and_restarts() {
+    const WRITER_COUNT: usize = 3;
+    const WRITTEN_BYTES: usize = 600_000_000;
+    let mut cluster = Cluster::prepare(1, &["--maxmemory-policy", "allkeys-lru"]);
+    let node = &mut cluster.nodes[0];
+    node.program.splice(..0, ["sh", "-c", "ulimit -v 819200 && exec \"$@\"", "sh"].map(str::to_owned));
+    node.start();
+    cluster.wait_ready();
+    for value_bytes in [100_000, 5_000_000, 600_000, 20_000_000] {
+        let node = &cluster.nodes[0];
+        let value = "v".repeat(value_bytes);
+        let write = |writer| {
+            let mut connection = node.connect();
+            connection.set_timeout(Duration::from_secs(60));
+            for number in 0..WRITTEN_BYTES / WRITER_COUNT / value_bytes {
+                let reply = connection.call(&["SET", &format!("{value_bytes}:{writer}:{number}"), &value]);
+                assert_eq!(reply.map(|reply| reply.text()).ok().as_deref(), Some("OK"), "{}", node.log_tail());
+            }
+        };
+        std::thread::scope(|scope| (0..WRITER_COUNT).for_each(|writer| drop(scope.spawn(move || write(writer)))));
+    }
+    cluster.nodes[0].kill();
+    cluster.nodes[0].start();
+    cluster.wait_ready();
+    assert!(call(&mut cluster.nodes[0].connect(), "DBSIZE").parse::<usize>().unwrap() >= 10);
+}

@@ -53,10 +53,9 @@ pub(crate) struct Headroom {
 impl Spare {
     pub fn new(balance: &Balance, evictable_bytes: u64, replica_count: usize) -> Self {
         let growth_bytes = signed(balance.capacity_bytes) - signed(balance.data_bytes.saturating_sub(evictable_bytes));
-        let in_block = balance.block_bytes.saturating_add(evictable_bytes + balance.overhead_bytes);
-        let bytes_max = in_block.min(balance.swept_free_bytes.unwrap_or(u64::MAX));
+        let bytes_max = balance.swept_free_bytes.unwrap_or(u64::MAX);
         Self {
-            free_bytes: balance.reservable_bytes(),
+            free_bytes: balance.free_bytes,
             growth_bytes,
             hoped_bytes: (growth_bytes + signed(balance.working_bytes)).min(signed(bytes_max)),
             is_low: balance.is_low(),

@@ -35,10 +35,7 @@ impl ReplyMeter for ReplyMemory {
         if bytes >= self.ledger().working_bytes() / LARGE_STEP_PART {
             self.ledger().note_passing_use();
         }
-        let has_critical_memory = || {
-            let balance = self.ledger().measure();
-            signed(bytes) <= balance.critical_free_bytes() && bytes <= balance.block_bytes
-        };
+        let has_critical_memory = || signed(bytes) <= self.ledger().measure().critical_free_bytes();
         step.try_resize(bytes) || (matches!(self, Self::Committed(_)) && has_critical_memory())
     }
 
@@ -47,7 +44,7 @@ impl ReplyMeter for ReplyMemory {
         let (balance, bytes) = (self.ledger().balance(), bytes as u64);
         let available_bytes = balance.critical_free_bytes().max(0).unsigned_abs();
         let wanted = if bytes > available_bytes / COPIED_PART { available_bytes } else { 2 * bytes };
-        wanted.min(balance.block_bytes / 2).max(bytes) as usize
+        wanted.max(bytes) as usize
     }
 
     fn bytes_max(&self) -> usize {

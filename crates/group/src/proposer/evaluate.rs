@@ -273,7 +273,7 @@ impl Evaluator {
             let evaluated = job.run(&state, &mut scratch, Some(&is_abandoned));
             // The pages of the scratch copy would otherwise have the loan refused, in every try.
             let (bytes, ledger) = (needed_bytes(evaluated.fitting.worst_case), &state.apply_memory.ledger);
-            if bytes > SMALL_WRITE_BYTES_MAX && signed(bytes) > ledger.measure().reservable_bytes() {
+            if bytes > SMALL_WRITE_BYTES_MAX && signed(bytes) > ledger.measure().free_bytes {
                 platform::release_free_memory();
                 ledger.measure();
             }

@@ -36,8 +36,6 @@ pub struct Balance {
     pub fragmented_bytes: u64,
     /// The memory that is free for new reservations. Negative when the node is using its reserve.
     pub free_bytes: i64,
-    /// The largest single allocation, which can be less than the free memory if the address space is limited.
-    pub block_bytes: u64,
     /// The memory that waiting writes need in addition to the data; see `Reservation::evict_for`.
     pub wanted_bytes: u64,
     /// The sum of the reservations of each part, in the order of `Part::ALL`.
@@ -62,16 +60,10 @@ impl Balance {
         bytes.clamp(self.capacity_bytes, self.capacity_bytes_max())
     }
 
-    /// The most that one caller can reserve. A caller does not say how its bytes are divided into allocations, so they
-    /// have to fit in a single allocation.
-    pub fn reservable_bytes(&self) -> i64 {
-        self.free_bytes.min(signed(self.block_bytes))
-    }
-
-    /// Like [`Self::reservable_bytes`], plus a quarter of the reserve, for work that frees memory. The next quarter is
+    /// The free memory plus a quarter of the reserve, for work that frees memory. The next quarter is
     /// left to [`Self::critical_free_bytes`].
     pub(super) fn reservable_for_freeing_bytes(&self) -> i64 {
-        (self.free_bytes + signed(self.reserve_bytes / 4)).min(signed(self.block_bytes))
+        self.free_bytes + signed(self.reserve_bytes / 4)
     }
 
     /// Whether less than half of the working memory is free. Writers then slow down, and the node gives back what

@@ -45,7 +45,6 @@ pub(super) struct Books {
     others: Others,
     pub has_files_in_memory: bool,
     pub is_cache: bool,
-    block_bytes: Option<u64>,
     data_bytes: u64,
     shared_bytes: u64,
     pub spilled: Spilled,
@@ -140,7 +139,8 @@ impl Books {
     pub fn measure(&mut self, reading: Option<GaugeReading>, now: Instant) -> bool {
         if let Some(reading) = reading {
             self.limit_bytes = reading.limit_bytes.unwrap_or(UNLIMITED_BYTES).min(UNLIMITED_BYTES);
-            (self.charge_bytes, self.taken, self.block_bytes) = (reading.own_bytes, reading.taken, reading.block_bytes);
+            self.charge_bytes = reading.own_bytes;
+            self.taken = reading.taken;
         }
         let elapsed = self.measured.replace(now).map_or(Duration::ZERO, |before| now - before);
         self.unmeasured_bytes = 0;
@@ -235,7 +235,6 @@ impl Books {
             overhead_bytes,
             fragmented_bytes: overhead_bytes.saturating_sub(lasting_bytes),
             free_bytes: signed(limit_bytes - reserve_bytes) - signed(charge_bytes.saturating_add(withheld_bytes)),
-            block_bytes: self.block_bytes.unwrap_or(u64::MAX),
             wanted_bytes,
             part_bytes,
         }
@@ -253,7 +252,7 @@ mod tests {
         let mut books = Books::new(1024 * MB);
         books.note_size(data_mib * MB, 0);
         let own_bytes = Some(own_mib * MB);
-        books.measure(Some(GaugeReading { limit_bytes: Some(1024 * MB), own_bytes, taken, block_bytes: None }), now);
+        books.measure(Some(GaugeReading { limit_bytes: Some(1024 * MB), own_bytes, taken }), now);
         books
     }
 
@@ -302,7 +301,7 @@ mod tests {
             books.note_size(888 * MB, 300 * MB);
             books.book(Part::Clients, Held::default(), held(used, 0));
             let (limit_bytes, own_bytes) = (Some(1024 * MB), Some(own * MB));
-            let reading = GaugeReading { limit_bytes, own_bytes, taken: Taken::default(), block_bytes: None };
+            let reading = GaugeReading { limit_bytes, own_bytes, taken: Taken::default() };
             books.measure(Some(reading), Instant::now());
             let balance = books.balance();
             assert_eq!(

@@ -148,7 +148,7 @@ impl MeteredReservation {
 
     fn free_bytes(&self) -> u64 {
         let balance = self.reservation.ledger().measure();
-        let bytes = if self.is_freeing { balance.reservable_for_freeing_bytes() } else { balance.reservable_bytes() };
+        let bytes = if self.is_freeing { balance.reservable_for_freeing_bytes() } else { balance.free_bytes };
         bytes.max(0).unsigned_abs().saturating_sub(self.later_bytes)
     }
 }

@@ -262,7 +262,7 @@ mod tests {
 
     /// The reading holds until the next call, since these ledgers have no gauge.
     fn read(ledger: &Ledger, own_bytes: Option<u64>, taken: Taken) {
-        let reading = GaugeReading { limit_bytes: Some(ledger.limit_bytes()), own_bytes, taken, block_bytes: None };
+        let reading = GaugeReading { limit_bytes: Some(ledger.limit_bytes()), own_bytes, taken };
         ledger.state.lock().books.measure(Some(reading), Instant::now());
     }
 

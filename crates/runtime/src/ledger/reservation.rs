@@ -77,7 +77,7 @@ impl Reservation {
 
     /// Resizes the reservation to `bytes`. Returns false, and changes nothing, if it would grow by more than is free.
     pub fn try_resize(&mut self, bytes: u64) -> bool {
-        self.try_resize_within(bytes, Balance::reservable_bytes)
+        self.try_resize_within(bytes, |balance| balance.free_bytes)
     }
 
     /// Like [`Self::try_resize`], for a write that frees as much as it allocates. Such a write may use a part of the

@@ -8,9 +8,10 @@ use std::fs::File;
 use std::os::unix::fs::FileExt;
 use std::time::{Duration, Instant};
 
+use super::address_space::{addressable_bytes_max, addressable_free_bytes};
 use super::cgroup::{Cgroup, ReadFile};
 use super::linux::{is_native, proc_text};
-use super::memory::{Pool, addressable_bytes_max, block_bytes_max, kilobytes_field};
+use super::memory::{Pool, kilobytes_field};
 use super::resident::anonymous_bytes_in;
 
 /// How often the limit is read again, since a container's limit can change while it runs.
@@ -37,7 +38,6 @@ pub(crate) struct GaugeReading {
     /// This process's own part of the charge.
     pub own_bytes: Option<u64>,
     pub taken: Taken,
-    pub block_bytes: Option<u64>,
 }
 
 /// The part of the limit that this process cannot have, because others use it.
@@ -92,18 +92,24 @@ impl MemoryGauge {
             let beside = self.bounds.beside(&|| self.resident_bytes(), &proc_text);
             (self.beside, self.beside_due) = (beside.unwrap_or(self.beside), now + BESIDE_INTERVAL);
         }
-        GaugeReading {
-            limit_bytes: self.bounds.limit_bytes,
-            own_bytes: self.resident_bytes().map(|bytes| bytes + self.beside.own_bytes),
-            taken: self.beside.taken,
-            block_bytes: block_bytes_max(),
-        }
+        let limit_bytes = self.bounds.limit_bytes;
+        let own_bytes = self.measure(|statm| {
+            // § What the address space has no room for counts as used, even if it is not resident.
+            let addressed_bytes =
+                addressable_free_bytes(statm).zip(limit_bytes).map(|(free, all)| all.saturating_sub(free));
+            (anonymous_bytes_in(statm) + self.beside.own_bytes).max(addressed_bytes.unwrap_or(0))
+        });
+        GaugeReading { limit_bytes, own_bytes, taken: self.beside.taken }
     }
 
     fn resident_bytes(&self) -> Option<u64> {
+        self.measure(anonymous_bytes_in)
+    }
+
+    fn measure(&self, bytes_in: impl FnOnce(&str) -> u64) -> Option<u64> {
         let mut text = [0; 160];
         let length = self.statm.as_ref()?.read_at(&mut text, 0).ok()?;
-        Some(anonymous_bytes_in(str::from_utf8(&text[..length]).ok()?))
+        Some(bytes_in(str::from_utf8(&text[..length]).ok()?))
     }
 }
 

@@ -1,18 +1,9 @@
 //! How much memory this process may use, and whom it shares that with: its cgroup, or else the machine.
 
-use std::ffi::c_long;
 use std::process::Command;
-
-use mimalloc::sys;
-use rustix::process::{Resource, getrlimit};
 
 use super::cgroup::{Cgroup, ReadFile};
 use super::linux::{is_native, output_of, proc_text};
-
-/// The unit in which the allocator reserves address space.
-const CHUNK_BYTES: u64 = 32 << 20;
-/// Blocks up to this size waste less than an eighth of a chunk.
-const SMALL_BLOCK_BYTES_MAX: u64 = 4 << 20;
 
 /// This part of a pool, up to `MARGIN_BYTES_MAX`, stays for the files of running programs. The kernel counts those as
 /// available, but thrashes without them.
@@ -67,41 +58,6 @@ impl Pool {
 /// The bytes in a line of /proc/meminfo or /proc/self/status.
 pub(super) fn kilobytes_field(text: &str, name: &str) -> Option<u64> {
     text.split_once(name)?.1.split_once("kB")?.0.trim().parse::<u64>().ok()?.checked_mul(1024)
-}
-
-/// The resident size that fits into this process's address space; `None` unless that is limited.
-pub(super) fn addressable_bytes_max() -> Option<u64> {
-    getrlimit(Resource::As).current.map(resident_in_address_space)
-}
-
-/// The program and the threads' stacks take address space, and the allocator maps up to a sixth more than it hands out.
-fn resident_in_address_space(bytes: u64) -> u64 {
-    (bytes.saturating_sub(192 << 20) / 6 * 5).max(bytes / 2)
-}
-
-/// If the address space is limited, makes the allocator map each large block by itself, and reserve little for the
-/// small ones. Call this before anything is allocated.
-///
-/// § In its reserved ranges the allocator gives a large block whole chunks of 32 MiB, so that 40 MB take 64. The rest
-/// is not resident, and the node would run out of addresses long before it reaches its limit.
-pub fn spare_address_space() {
-    if getrlimit(Resource::As).current.is_some() {
-        mimalloc::option_set(sys::mi_option_arena_max_object_size, (SMALL_BLOCK_BYTES_MAX >> 10) as c_long);
-        mimalloc::option_set(sys::mi_option_arena_reserve, (CHUNK_BYTES >> 10) as c_long);
-        // A buffer that grows would otherwise reserve twice its size.
-        mimalloc::option_set(sys::mi_option_remap_threshold, 0);
-    }
-}
-
-/// About the largest block that can be allocated now; `None` unless the address space is limited. The allocator never
-/// gives back the address space of small blocks, so this can be much less than the free memory.
-pub(super) fn block_bytes_max() -> Option<u64> {
-    let limit_bytes = getrlimit(Resource::As).current?;
-    let page_count: u64 = proc_text("/proc/self/statm").split(' ').next()?.parse().ok()?;
-    let reserved_bytes = page_count * rustix::param::page_size() as u64;
-    // Half a chunk stays for small blocks, which the allocator maps page by page if it cannot reserve a chunk.
-    let bytes = limit_bytes.saturating_sub(reserved_bytes + CHUNK_BYTES / 2) / 7 * 6;
-    Some(bytes.max(SMALL_BLOCK_BYTES_MAX))
 }
 
 #[cfg(test)]

@@ -1,5 +1,6 @@
 //! Calls to the operating system that differ between platforms, or whose defaults do. `clock.rs` selects its own clock.
 
+mod address_space;
 mod arguments;
 mod cgroup;
 mod disk_space;
@@ -14,6 +15,7 @@ mod program;
 mod resident;
 mod socket_file;
 
+pub use address_space::spare_address_space;
 pub use arguments::{given_arguments, show_arguments};
 pub use disk_space::{free_disk_bytes, is_in_memory};
 pub use gauge::MemoryGauge;
@@ -23,7 +25,7 @@ pub use linux::{
     boot_id, direct_write_flags, forbid_copy_on_write, is_copied_on_write, limit_unsent_bytes, proc_text, reserve_space,
 };
 pub use listen::{bound_buffers, check_listen, listen};
-pub use memory::{memory_bytes_max, spare_address_space};
+pub use memory::memory_bytes_max;
 pub use open_files::raise_open_files_limit;
 pub use program::{own_program, program_path, restore_process_name};
 pub use resident::{

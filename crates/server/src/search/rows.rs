@@ -96,7 +96,7 @@ impl SearchRows {
     }
 
     fn reservable_bytes(&self) -> usize {
-        usize::try_from(self.ledger.balance().reservable_bytes()).unwrap_or(0)
+        usize::try_from(self.ledger.balance().free_bytes).unwrap_or(0)
     }
 
     fn share(&self, group_bytes: usize, group_count: usize) -> u32 {

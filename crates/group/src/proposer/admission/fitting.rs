@@ -271,7 +271,7 @@ impl Admission {
             // § Return the pages that measuring has used. They could otherwise cause the write's loan to be refused,
             // and the write would be measured again.
             let bytes = fitting.worst_case.bytes();
-            if is_long && fits && bytes > SMALL_WRITE_BYTES_MAX && signed(bytes) > ledger.measure().reservable_bytes() {
+            if is_long && fits && bytes > SMALL_WRITE_BYTES_MAX && signed(bytes) > ledger.measure().free_bytes {
                 platform::release_free_memory();
                 ledger.measure();
             }

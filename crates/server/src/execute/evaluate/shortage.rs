@@ -103,7 +103,7 @@ impl RunningRequest<'_, '_> {
     /// refuses in the end. § The request also waits for more than it has just had, or it could be evaluated again
     /// without end.
     pub fn lack_for_reply(&mut self, reply_bytes: usize, wanted_bytes: usize) -> Interruption {
-        let free_bytes = self.caller.shared.local.control.replicas.ledger().balance().reservable_bytes();
+        let free_bytes = self.caller.shared.local.control.replicas.ledger().balance().free_bytes;
         let had_bytes = (reply_bytes as u64).saturating_add_signed(free_bytes.max(0));
         let bytes = self.reservation().needed_bytes().saturating_add(had_bytes.max(2 * wanted_bytes as u64));
         self.lack_of(usize::try_from(bytes).unwrap_or(usize::MAX))
