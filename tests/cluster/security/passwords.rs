@@ -1,6 +1,5 @@
 //! A node that is restarted without the password it had.
 
-use crate::harness::fixtures::unpack;
 use crate::harness::queries::wait_ready;
 use crate::harness::{Cluster, Node, WAIT};
 
@@ -48,10 +47,37 @@ fn ci_a_member_refuses_to_start_without_its_password_unless_the_flag_removes_it(
     check_starts_without_password(node);
 }
 
+/// Nodes with different passwords do not tell each other where they are.
+#[cfg(debug_assertions)]
+fn register_addresses_without_rising(cluster: &mut Cluster) {
+    use kvorum_raft::{Membership, NodeFile};
+
+    use crate::harness::{LIMIT, eventually};
+
+    let halts = tempfile::tempdir().unwrap();
+    std::fs::write(halts.path().join("rise"), "").unwrap();
+    for node in &mut cluster.nodes {
+        node.set_environment("_KVORUM_HALTS", &halts.path().display().to_string());
+        node.start();
+    }
+    for node in &cluster.nodes {
+        let knows_all = || match NodeFile::read(&node.directory).unwrap().unwrap().membership {
+            Membership::Member { topology, .. } => {
+                topology.nodes().values().all(|info| cluster.ports().contains(&info.address().port))
+            }
+            Membership::Planned(_) | Membership::Empty => false,
+        };
+        eventually(LIMIT, || node.log(), knows_all);
+    }
+    cluster.nodes.iter_mut().for_each(Node::kill);
+}
+
 #[test]
+#[cfg(debug_assertions)]
 #[ignore = "ci"]
 fn ci_a_member_that_release_0_1_left_without_a_record_asks_its_peers() {
-    let (mut cluster, _) = unpack("cluster.tar.xz", 3);
+    let (mut cluster, _) = crate::harness::fixtures::unpack("cluster.tar.xz", 3);
+    register_addresses_without_rising(&mut cluster);
     for node in &mut cluster.nodes[..2] {
         node.flags.extend(["--requirepass", "sesame"].map(str::to_owned));
         node.start();

@@ -5,8 +5,8 @@ use crate::harness::launch::check_refused;
 use crate::harness::queries::say;
 use crate::harness::requests::read;
 use crate::harness::snapshots::files_in;
-use crate::harness::standby::{url_of, wait_for_trouble};
-use crate::harness::{Cluster, KVORUM, Node, skip};
+use crate::harness::standby::url_of;
+use crate::harness::{Cluster, KVORUM, LIMIT, Node, eventually, skip};
 
 const KEY_COUNT: usize = 50;
 
@@ -77,5 +77,7 @@ fn a_standby_copies_nothing_from_an_earlier_source() {
     let Some(source) = start_earlier(1) else { return };
     let mut standby = Cluster::prepare(1, &["--standby-of", &url_of([source.nodes[0].address()])]);
     standby.nodes[0].start();
-    wait_for_trouble(&standby.nodes[0], "upgrade the source");
+    let node = &standby.nodes[0];
+    eventually(LIMIT, || node.log(), || node.log().contains("upgrade the source"));
+    assert!(say(node, "DBSIZE").starts_with("LOADING"));
 }

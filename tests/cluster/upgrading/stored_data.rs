@@ -153,17 +153,21 @@ fn a_cluster_that_followed_a_redis_under_release_0_3_resumes_where_it_was() {
     assert!(cluster.nodes[0].ask(&["SET", "key", "value"]).text().starts_with("READONLY"));
 
     // The source continues in database 2 without another SELECT.
-    let (mut client, mut links) = (cluster.client(), Vec::new());
+    let mut client = cluster.client();
     read(&cluster, &mut client, &["SELECT", "2"]);
     let has_resumed = || {
-        links.extend(source.accept().ok().and_then(|(link, _)| resume(link, &listings["psync.txt"]).ok()));
+        // The node asks for INFO on a second connection, while its link waits.
+        while let Ok((link, _)) = source.accept() {
+            let psync = listings["psync.txt"].clone();
+            std::thread::spawn(move || resume(link, &psync));
+        }
         read(&cluster, &mut client, &["GET", "counter"]).text() == "2"
     };
     eventually(LONG_WAIT, || cluster.nodes.iter().map(Node::log).collect(), has_resumed);
 }
 
-/// Answers a replica's handshake, and sends one write. Fails if the replica has given up this connection meanwhile.
-fn resume(mut link: TcpStream, psync: &[u8]) -> std::io::Result<TcpStream> {
+/// Answers a replica's handshake, sends one write, and reads until the replica closes the connection.
+fn resume(mut link: TcpStream, psync: &[u8]) -> std::io::Result<u64> {
     link.set_nonblocking(false)?;
     link.set_read_timeout(Some(LONG_WAIT))?;
     let (mut reader, mut requests) = (BufReader::new(link.try_clone()?), Vec::new());
@@ -173,7 +177,7 @@ fn resume(mut link: TcpStream, psync: &[u8]) -> std::io::Result<TcpStream> {
             assert_eq!(request.as_bytes(), psync);
             assert!(requests.contains(&"AUTH default source-password".to_owned()), "{requests:?}");
             link.write_all(&[&b"+CONTINUE\r\n"[..], &encode(&["INCR", "counter"])].concat())?;
-            return Ok(link);
+            return std::io::copy(&mut reader, &mut std::io::sink());
         }
         requests.push(request);
         link.write_all(b"+OK\r\n")?;

@@ -9,7 +9,7 @@ use std::time::Duration;
 use kvorum_raft::known_level;
 
 use crate::harness::builds::{Build, level_at, start_as, start_cluster, wait_all_ready, wait_for_latest_level};
-use crate::harness::fixtures::{check_keys, unpack};
+use crate::harness::fixtures::{check_keys, unpack, unpack_archive};
 use crate::harness::length::{ByLength, is_long};
 use crate::harness::membership::{address, operate};
 use crate::harness::proxies::prepare_proxy;
@@ -322,7 +322,7 @@ fn a_file_of_a_newer_format_is_reported_as_such_and_kept() {
         ("groups/0-", magic.as_bytes(), &version),
         ("groups/2-", magic.as_bytes(), &version),
     ] {
-        let (mut cluster, _) = unpack("cluster.tar.xz", 3);
+        let (mut cluster, _) = unpack_archive("release-0.7/cluster.tar.xz", 3, &[]);
         let mut files = files_in(&cluster.nodes[0].directory).into_iter();
         let (path, mut bytes) = files.rfind(|(path, _)| path.to_string_lossy().contains(name)).unwrap();
         bytes[..start.len()].copy_from_slice(start);
