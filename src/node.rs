@@ -188,11 +188,7 @@ async fn serve(
     let first_load = first_load::FirstLoad::plan(&loaded, &opened.1.record, &mut formation)?;
     let found = find_unless_stopped(&config, &loaded, opened, &formation, &health, &mut signal).await?;
     let Some((log, file, topology, open_port, aftermath)) = found else { return Ok(End::Stop) };
-    mode::take_from_cluster(&mut config, &parameters, &file, &topology);
-    check_settings(&config, &formation, &topology)?;
-    parameters.show_storage(topology.storage());
-    parameters.show_spread(topology.spread().prefixes());
-    let flags = ClusterFlags::read(&loaded, &parameters, &file, &topology)?;
+    let flags = adopt_settings(&mut config, &loaded, &parameters, &formation, &file, &topology)?;
 
     let (failed, mut failures) = mpsc::channel(FAILURES_MAX);
     let (runtimes, wire, disk) = (workers.handles().to_vec(), Arc::new(tls.clone()), Arc::new(RealDisk));
@@ -235,6 +231,22 @@ async fn serve(
         owed = meeting::meet(&config, &formation, meeting, alone) => Ok(End::StartAgain(owed)),
         _ = &mut signal => Ok(End::Stop),
     }
+}
+
+/// Compares this node's settings with its cluster's, and takes those that the cluster decides.
+fn adopt_settings(
+    config: &mut Config,
+    loaded: &LoadedConfig,
+    parameters: &Arc<ConfigTable>,
+    formation: &FormationConfig,
+    file: &kvorum_raft::NodeFile,
+    topology: &kvorum_topology::Topology,
+) -> Result<ClusterFlags, NodeError> {
+    mode::take_from_cluster(config, parameters, file, topology);
+    check_settings(config, formation, topology)?;
+    parameters.show_storage(topology.storage());
+    parameters.show_spread(topology.spread().prefixes());
+    Ok(ClusterFlags::read(loaded, parameters, file, topology)?)
 }
 
 /// The steps that need the data directory locked, and come before the node talks to any other.

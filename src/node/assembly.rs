@@ -10,7 +10,7 @@ use std::time::Duration;
 use kvorum_config::tls::Tls;
 use kvorum_config::{Appendfsync, Config, ConfigTable, HostPort, ReadMode, Storage};
 use kvorum_control::bootstrap::{FormationConfig, damaged_tail};
-use kvorum_control::plane::{ControlPlane, Coordinator, PeerInbox, Start, answer_questions};
+use kvorum_control::plane::{ControlPlane, Coordinator, PeerInbox, Question, Start, answer_questions};
 use kvorum_group::{MemoryAccounts, Reads, ReplicaSeed, Timers};
 use kvorum_keyspace::HashSecret;
 use kvorum_protocol::slot::{Slot, Spread};
@@ -216,14 +216,20 @@ pub(super) async fn start_control_plane(config: &Config, ground: Ground) -> Resu
     let coordinator = Coordinator::start(start).await?;
     let control = coordinator.replication();
     known.get_or_init(|| Arc::downgrade(&control));
+    let mut tasks = start_peer_tasks(config, &control, questions_received);
+    tasks.start(keep_promise(config.data_dir.clone(), promised, timers.election_max, started));
+    Ok((coordinator, control, transport, tasks))
+}
+
+/// The tasks by which the peers find this node, and get its answers.
+fn start_peer_tasks(config: &Config, control: &Arc<ControlPlane>, questions: mpsc::Receiver<Question>) -> JoinSet<()> {
     let mut tasks = JoinSet::new();
     tasks.start(control.peers.clone().keep_peer_ips(config.data_dir.clone()));
     if !config.is_socket_only() {
         tasks.start(control.members.clone().announce_address());
     }
-    tasks.start(answer_questions(control.clone(), questions_received));
-    tasks.start(keep_promise(config.data_dir.clone(), promised, timers.election_max, started));
-    Ok((coordinator, control, transport, tasks))
+    tasks.start(answer_questions(control.clone(), questions));
+    tasks
 }
 
 /// Whether a node is a member or a listed proxy: by the newest topology once the replication layer exists, and until

@@ -79,5 +79,5 @@ fn a_standby_copies_nothing_from_an_earlier_source() {
     standby.nodes[0].start();
     let node = &standby.nodes[0];
     eventually(LIMIT, || node.log(), || node.log().contains("upgrade the source"));
-    assert!(say(node, "DBSIZE").starts_with("LOADING"));
+    assert!(node.ask_http("/readyz").starts_with("HTTP/1.0 503"));
 }
