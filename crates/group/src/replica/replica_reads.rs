@@ -5,7 +5,6 @@
 //! knew of when the round began. `lease/progress.rs` explains why it holds nothing that a later read could miss.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use kvorum_keyspace::{Keyspace, Time};
 use kvorum_raft::{Ask, LogId, Transport};
@@ -73,7 +72,7 @@ impl Group {
     /// Delays the apply of each later entry by `ms` milliseconds.
     #[cfg(debug_assertions)]
     pub fn delay_applies(&self, ms: u64) {
-        self.state.progress.delay_ms.store(ms, Ordering::Relaxed);
+        self.state.progress.delay_ms.store(ms, std::sync::atomic::Ordering::Relaxed);
     }
 
     /// `None` unless this replica led at some time during the call.
