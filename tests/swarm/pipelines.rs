@@ -17,6 +17,9 @@ use crate::harness::random_commands::template::{Request, Templates};
 const EDGES: [usize; 10] = [16, 32, 64, 128, 256, 512, 1024, 2048, 4096, 5000];
 /// The reply that is expected of a template which has not been answered yet.
 const UNKNOWN_REPLY_BYTES: usize = 256 << 10;
+/// A transaction's replies come as one, so they stay within this even if each is the largest that its client has seen.
+/// A template's recent replies say too little: its next key may hold far more.
+const TRANSACTION_REPLY_BYTES_MAX: usize = 128 << 20;
 /// What a command without keys counts, since it may look at all keys.
 const KEYLESS_BYTES: usize = 128 << 10;
 /// A pipeline has at most one of these numbers of removals from a hoard. More would empty the hoard, and the run would
@@ -47,6 +50,8 @@ pub struct Generator<'a> {
     pub random: Random,
     /// The size of each template's recent replies, by the template's address.
     reply_bytes: HashMap<usize, usize>,
+    /// The largest request or reply so far.
+    largest_bytes: usize,
     pipeline_count: usize,
     /// How many more removals from a hoard the present pipeline may have.
     cuts_left: usize,
@@ -70,6 +75,7 @@ impl<'a> Generator<'a> {
             keys,
             random,
             reply_bytes: HashMap::new(),
+            largest_bytes: 1,
             pipeline_count: 0,
             cuts_left: 0,
             large_templates: HashSet::new(),
@@ -156,6 +162,7 @@ impl<'a> Generator<'a> {
         for (template, reply) in steps.iter().zip(replies).filter_map(|(step, reply)| Some((step.template?, reply))) {
             let bytes = self.reply_bytes.entry(template.as_ptr() as usize).or_default();
             *bytes = size_of_reply(reply).max(*bytes - *bytes / 64);
+            self.largest_bytes = self.largest_bytes.max(*bytes);
         }
     }
 
@@ -213,7 +220,7 @@ impl<'a> Generator<'a> {
         let kind_of = |keys: &Keys, set: usize| (keys.sets[set].prefix, keys.sets[set].selection.is_compared);
         let kind = kind_of(&self.keys, *unit.sets.first().expect("a unit of commands has a key set"));
         let related: Vec<Choice> = choices.iter().copied().filter(|one| kind_of(&self.keys, one.set) == kind).collect();
-        let len = self.random.pick(&[1, 2, 5, 5, len_max]);
+        let len = self.random.pick(&[1, 2, 5, 5, len_max]).min(TRANSACTION_REPLY_BYTES_MAX / self.largest_bytes);
         let mut bytes = self.expected_bytes(unit);
         for _ in (1..len).take_while(|_| !related.is_empty()) {
             let choice = self.random.pick(&related);
@@ -255,6 +262,7 @@ impl<'a> Generator<'a> {
         let adopt = |mut request| Step { keys: set.adopt(&mut request), request, compare, template: Some(template) };
         let steps: Vec<Step> = requests.into_iter().map(adopt).collect();
         let unit = Unit { purpose: Purpose::Commands, steps, sets: [index].into() };
+        self.largest_bytes = self.largest_bytes.max(unit.request_bytes());
         if unit.request_bytes() > SMALL_REQUEST_BYTES_MAX {
             self.large_templates.insert(template.as_ptr() as usize);
         }
