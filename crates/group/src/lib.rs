@@ -32,7 +32,7 @@ pub use indexing::{Fields, IndexId, MemoryBudget};
 pub use memory::{CacheUse, MemoryAccounts, Report};
 pub use outcomes::{CallId, CallOutcome, CallTicket, Finding, Floor, OUTCOME_BYTES_MAX, ReplyMemory};
 pub use proposal::{
-    BlockingRequest, Chunk, ChunkJob, ChunkOutcome, Cycle, Evaluation, FollowFence, MemoryWait, Reach, Refusal, Relief,
+    BlockingRequest, Chunk, ChunkJob, ChunkOutcome, Cycle, Evaluation, FollowFence, Halt, MemoryWait, Reach, Relief,
     TrackingNotice, script_peak_bytes,
 };
 #[cfg(debug_assertions)]

@@ -28,7 +28,7 @@ pub use cadence::Cadence;
 pub(crate) use chunk::Mark;
 pub use chunk::{Chunk, ChunkJob, ChunkOutcome, FollowFence, Item, Reach, WaiterId};
 pub use cycle::Cycle;
-pub use evaluation::{Allowance, Evaluation, Lent, Refusal, script_peak_bytes};
+pub use evaluation::{Allowance, Evaluation, Halt, Lent, script_peak_bytes};
 pub use group_commit::Cohorts;
 pub(crate) use inflights::Load;
 pub use inflights::{InFlight, Window};

@@ -4,11 +4,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
-use kvorum_keyspace::{Listening, Lookup, NotOwned, SlotState};
+use kvorum_keyspace::{Listening, Lookup, SlotState};
 use kvorum_protocol::slot::KeySlot;
 use kvorum_runtime::planted::{self, Bug};
 
-use crate::proposal::{Evaluation, Watcher};
+use crate::proposal::{Evaluation, Halt, Watcher};
 use crate::replica::handle::Group;
 use crate::state_machine::GroupState;
 
@@ -57,7 +57,7 @@ impl Watch {
     }
 
     /// Whether none of the keys has been written, evicted, flushed or has expired, up to this point of the evaluation.
-    pub fn holds(&self, group: &Group, evaluation: &mut Evaluation<'_>) -> Result<bool, NotOwned> {
+    pub fn holds(&self, group: &Group, evaluation: &mut Evaluation<'_>) -> Result<bool, Halt> {
         if !self.is_kept_by(group) || self.is_broken() {
             return Ok(false);
         }

@@ -16,12 +16,12 @@
 //!
 //! § The meter decides whether and when a request is logged, never what a logged op does.
 
-use kvorum_command::{Copies, NeededStubs, Outline, Precision, op};
-use kvorum_keyspace::{NotOwned, Picked};
+use kvorum_command::{Copies, NeededStubs, Outline, Precision, WorstCase, op};
+use kvorum_keyspace::Picked;
 use kvorum_runtime::ledger::MeteredReservation;
 
-use crate::credit::{copying_bytes, needed_bytes};
-use crate::proposal::evaluation::Evaluation;
+use crate::credit::{Fitting, copying_bytes, needed_bytes};
+use crate::proposal::evaluation::{Allowance, Evaluation, Halt};
 use crate::proposal::memory_wait::Lack;
 
 /// Limit on the work of one write in a brief evaluation, in the unit of `op::extra_bytes_max`.
@@ -44,6 +44,20 @@ const SCRIPT_COPIES: u64 = 4;
 /// A request of known size that lacks memory waits for that size and `1 / MARGIN_PART` more, for fragmentation.
 const MARGIN_PART: u64 = 16;
 
+/// What the evaluation may take, here and on the group's other nodes.
+#[derive(Debug)]
+pub(super) struct Memory<'a> {
+    pub allowance: Allowance,
+    /// The bounds of the entry's ops, against what the group's nodes can hold.
+    pub fitting: &'a mut Fitting,
+    /// The bound of the ops that belong to finished requests.
+    pub kept_worst_case: WorstCase,
+    pub reservation: MeteredReservation,
+    pub need: Need,
+    /// The request under way could be planned: logged as ops without an evaluation.
+    may_plan: bool,
+}
+
 /// What is known of the memory that the chunk under way needs.
 #[derive(Debug, Default)]
 pub(super) struct Need {
@@ -59,13 +73,11 @@ pub(super) struct Need {
     pub dropped_bytes: usize,
 }
 
-/// Why a request was refused. Sending it again would not help.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Refusal {
-    /// Its entry would never fit on the group's nodes.
-    TooLarge,
-    /// This node has no free memory for the request's evaluation, and will not evict for it.
-    Shortage,
+impl<'a> Memory<'a> {
+    pub fn new(allowance: Allowance, fitting: &'a mut Fitting, reservation: MeteredReservation) -> Self {
+        let kept_worst_case = fitting.worst_case;
+        Self { allowance, fitting, kept_worst_case, reservation, need: Need::default(), may_plan: false }
+    }
 }
 
 /// The peak of a script that stores its arguments of `bytes`, with the request itself.
@@ -76,62 +88,51 @@ pub fn script_peak_bytes(bytes: u64) -> u64 {
 impl Evaluation<'_> {
     /// Call this before a script is given arguments of `bytes`.
     pub fn note_script_arguments(&mut self, bytes: u64) {
-        self.need.script_bytes += bytes;
+        self.memory.need.script_bytes += bytes;
     }
 
     /// Whether the writes so far have used up the memory that `maxmemory` leaves them.
     pub fn is_out_of_memory(&self) -> bool {
-        self.growth_bytes() > self.allowance.request_bytes
-    }
-
-    /// Takes the reason why the request was refused, if it was. Call this after a command has failed.
-    pub fn take_refusal(&mut self) -> Option<Refusal> {
-        self.refusal.take()
+        self.growth_bytes() > self.memory.allowance.request_bytes
     }
 
     /// Begins a request. `may_plan` says that the request could be logged without an evaluation. If such a request
     /// finds no memory, its evaluation ends so that it can be planned instead.
     pub fn begin_request(&mut self, may_plan: bool) {
-        (self.may_plan, self.reservation.is_freeing) = (may_plan, false);
-    }
-
-    /// Whether a request of this chunk has ended in order to be planned.
-    pub fn needs_plan(&self) -> bool {
-        self.needs_plan
+        self.memory.may_plan = may_plan;
+        self.memory.reservation.is_freeing = false;
     }
 
     pub fn reservation(&mut self) -> &mut MeteredReservation {
-        &mut self.reservation
+        &mut self.memory.reservation
     }
 
     /// Begins a try of a chunk whose requests hold `request_bytes`.
     pub(crate) fn begin_try(&mut self, request_bytes: u64, earlier: Lack) {
-        self.need = Need { request_bytes, earlier, ..Need::default() };
-        self.fitting.is_sizing = earlier.needs_sizing;
+        self.memory.need = Need { request_bytes, earlier, ..Need::default() };
+        self.memory.fitting.is_sizing = earlier.needs_sizing;
     }
 
     /// Takes what the chunk has to wait for before its next try.
     pub(crate) fn take_lack(&mut self) -> Option<Lack> {
-        self.need.lack.take()
+        self.memory.need.lack.take()
     }
 
     /// Call this when a request has run to its end. Fails if that was a sizing try, and the request has to be
     /// discarded.
-    pub fn end_request(&mut self) -> Result<(), NotOwned> {
-        if self.need.dropped_bytes == 0 {
+    pub fn end_request(&mut self) -> Result<(), Halt> {
+        if self.memory.need.dropped_bytes == 0 {
             return Ok(());
         }
-        let own_bytes = self.reservation.used_bytes() + (WRITTEN_COPIES - 1) * self.need.dropped_bytes as u64;
-        let bytes = own_bytes.max(needed_bytes(self.fitting.worst_case));
-        self.fitting.is_sizing = false;
-        if !self.awaits(bytes, bytes) {
-            self.refusal = Some(Refusal::TooLarge);
-        }
-        Err(NotOwned)
+        let own_bytes =
+            self.memory.reservation.used_bytes() + (WRITTEN_COPIES - 1) * self.memory.need.dropped_bytes as u64;
+        let bytes = own_bytes.max(needed_bytes(self.memory.fitting.worst_case));
+        self.memory.fitting.is_sizing = false;
+        Err(if self.awaits(bytes, bytes) { Halt::AwaitsEvictions } else { Halt::TooLarge })
     }
 
-    /// Call this when `bytes` of memory were not enough for the request. Returns true if the request overruns and will
-    /// wait until more is free.
+    /// Call this when `bytes` of memory were not enough for the request. Returns true if the proposer will wait until
+    /// more is free. The caller must then halt the request with [`Halt::AwaitsEvictions`].
     pub fn awaits_more_than(&mut self, bytes: u64) -> bool {
         self.awaits(bytes, 0)
     }
@@ -139,13 +140,13 @@ impl Evaluation<'_> {
     /// Like [`Self::awaits_more_than`], for a reply and its copy, whose size is known. § They may take half of the
     /// memory that evictions could free, which leaves room for the value that the reply is made from.
     pub fn awaits_for_reply(&mut self, bytes: u64) -> bool {
-        bytes <= self.fitting.headroom.hoped_bytes() / 2 && self.awaits(bytes, bytes)
+        bytes <= self.memory.fitting.headroom.hoped_bytes() / 2 && self.awaits(bytes, bytes)
     }
 
     /// `known_bytes` is the part of `bytes` that does not depend on how long the request goes on.
     fn awaits(&mut self, bytes: u64, known_bytes: u64) -> bool {
-        let Need { request_bytes, script_bytes, earlier, .. } = self.need;
-        let hoped_bytes = self.fitting.headroom.hoped_bytes();
+        let Need { request_bytes, script_bytes, earlier, .. } = self.memory.need;
+        let hoped_bytes = self.memory.fitting.headroom.hoped_bytes();
         let possible_bytes = hoped_bytes.saturating_sub(request_bytes);
         // A request is expected to write what it brings, if that can fit.
         let brought_bytes = WRITTEN_COPIES * request_bytes + SCRIPT_COPIES * script_bytes;
@@ -159,7 +160,7 @@ impl Evaluation<'_> {
         };
         let known_bytes = known_bytes.max(earlier.known_bytes).max(brought_bytes.unwrap_or(0));
         let bytes_max = (unknown_bytes + known_bytes).min(possible_bytes);
-        let (is_sizing, is_freeing) = (self.fitting.is_sizing, self.reservation.is_freeing);
+        let (is_sizing, is_freeing) = (self.memory.fitting.is_sizing, self.memory.reservation.is_freeing);
         let may_size = self.may_evict() && self.logged_bytes() > 0 && !earlier.is_sized;
         let lack = if bytes <= bytes_max {
             // The request may go on to need more. Doubling the unknown part bounds how often it is evaluated.
@@ -170,133 +171,132 @@ impl Evaluation<'_> {
         } else {
             return false;
         };
-        self.need.lack = Some(lack);
-        self.has_overrun = true;
+        self.memory.need.lack = Some(lack);
         true
     }
 
     /// Only a limit on the data makes the node evict.
     fn may_evict(&self) -> bool {
-        self.allowance.entry_bytes < u64::MAX
+        self.memory.allowance.entry_bytes < u64::MAX
     }
 
     /// In a sizing try, takes the op at `start` out of the entry. It stays counted.
     #[inline]
     pub(super) fn drop_op_if_sizing(&mut self, start: usize) {
-        if self.fitting.is_sizing {
-            self.need.dropped_bytes += self.chunk.ops.len() - start;
-            self.chunk.ops.truncate(start);
+        if self.memory.fitting.is_sizing {
+            self.memory.need.dropped_bytes += self.writes.chunk.ops.len() - start;
+            self.writes.chunk.ops.truncate(start);
         }
     }
 
     /// Extends the metered reservation before a step that allocates at most `bytes`. Fails if the memory is not
     /// available.
     #[inline]
-    pub(super) fn reserve(&mut self, bytes: u64) -> Result<(), NotOwned> {
+    pub(super) fn reserve(&mut self, bytes: u64) -> Result<(), Halt> {
         if self.has_capacity_for(bytes) { Ok(()) } else { Err(self.note_shortage(bytes)) }
     }
 
     /// Checks that the op at `start` fits on the group's nodes, and reserves the memory to run it here. § Call this
     /// before the op runs on the scratch copy.
-    pub(super) fn make_room_for_write(&mut self, start: usize) -> Result<(), NotOwned> {
-        let (op, keyspace, stamp) = (self.op_at(start), self.scratch.keyspace(), self.stamp());
+    pub(super) fn make_room_for_write(&mut self, start: usize) -> Result<(), Halt> {
+        let (op, keyspace, stamp) = (self.op_at(start), self.view.scratch.keyspace(), self.stamp());
         let copied_bytes = match keyspace.bytes() {
             ..=SMALL_SCRATCH_BYTES_MAX => 0,
             _ => Copies::of([op], keyspace, stamp, Precision::Quick).bytes(),
         };
-        let bytes = &self.chunk.ops[start..];
+        let bytes = &self.writes.chunk.ops[start..];
         let work_bytes =
             || op::extra_bytes_in(bytes, keyspace).saturating_add(op::expiry_bytes(bytes, keyspace, stamp));
-        if self.is_brief && work_bytes() > BRIEF_WORK_BYTES_MAX {
+        if self.pace.is_brief && work_bytes() > BRIEF_WORK_BYTES_MAX {
             self.begin_long_work()?;
         }
         self.fit_write(start)?;
         self.fetch_for_write(start)?;
         let op = self.op_at(start);
-        let own_bytes = self.fitting.scratch_bytes(op);
-        let table_bytes = self.scratch.table_copy_bytes(op.possible_keys(), op.header.database);
+        let own_bytes = self.memory.fitting.scratch_bytes(op);
+        let table_bytes = self.view.scratch.table_copy_bytes(op.possible_keys(), op.header.database);
         if self.has_capacity_for(own_bytes + copied_bytes + table_bytes) {
             return Ok(());
         }
         self.begin_long_work()?;
-        self.reserve(own_bytes + copying_bytes(self.scratch, self.op_at(start), stamp))
+        self.reserve(own_bytes + copying_bytes(self.view.scratch, self.op_at(start), stamp))
     }
 
     fn op_at(&self, start: usize) -> Outline<'_> {
-        Outline::all(&self.chunk.ops[start..]).next().expect("it was just encoded")
+        Outline::all(&self.writes.chunk.ops[start..]).next().expect("it was just encoded")
     }
 
     /// Tries to reserve `bytes`. § The reservation also covers one more copy of the ops, which is made when their
     /// buffer grows and when they become an entry.
     #[inline]
     fn has_capacity_for(&mut self, bytes: u64) -> bool {
-        self.reservation.later_bytes = self.chunk.ops.len() as u64;
-        self.reservation.reserve(bytes).is_some()
+        self.memory.reservation.later_bytes = self.writes.chunk.ops.len() as u64;
+        self.memory.reservation.reserve(bytes).is_some()
     }
 
     #[cold]
-    fn note_shortage(&mut self, step_bytes: u64) -> NotOwned {
-        if self.is_brief {
-            self.has_overrun = true;
-        } else if self.may_plan {
+    fn note_shortage(&mut self, step_bytes: u64) -> Halt {
+        if self.pace.is_brief {
+            Halt::TooLong
+        } else if self.memory.may_plan {
             // Apply changes the values in place, and needs no scratch copy.
-            self.needs_plan = true;
-        } else if !self.awaits(self.reservation.needed_bytes(), self.known_part(step_bytes)) {
-            self.refusal = Some(Refusal::Shortage);
+            Halt::NeedsPlan
+        } else if self.awaits(self.memory.reservation.needed_bytes(), self.known_part(step_bytes)) {
+            Halt::AwaitsEvictions
+        } else {
+            Halt::NoMemory
         }
-        NotOwned
     }
 
     /// Adds the op at `start` to the entry's bounds, or fails if it does not fit on the group's nodes. Only an
     /// evaluation on another thread may go beyond the group's credit, since the proposer then asks for a loan. A
     /// request that has to wait for memory overruns.
-    fn fit_write(&mut self, start: usize) -> Result<(), NotOwned> {
+    fn fit_write(&mut self, start: usize) -> Result<(), Halt> {
         // § A simulation has no meter, and draws its shortages from its seed.
         #[cfg(debug_assertions)]
         if kvorum_runtime::clock::simulated::clocks().is_some()
-            && !self.is_brief
+            && !self.pace.is_brief
             && kvorum_runtime::random::draw_u64().is_multiple_of(64)
         {
-            self.needs_plan |= self.may_plan;
-            if self.may_plan || self.awaits_more_than(0) {
-                return Err(NotOwned);
+            if self.memory.may_plan {
+                return Err(Halt::NeedsPlan);
+            } else if self.awaits_more_than(0) {
+                return Err(Halt::AwaitsEvictions);
             }
         }
-        let op = Outline::all(&self.chunk.ops[start..]).next().expect("it was just encoded");
-        self.fitting.limit_kept(self.scratch);
-        if self.fitting.try_add_next(op, self.scratch.keyspace()) {
+        let op = Outline::all(&self.writes.chunk.ops[start..]).next().expect("it was just encoded");
+        self.memory.fitting.limit_kept(self.view.scratch);
+        if self.memory.fitting.try_add_next(op, self.view.scratch.keyspace()) {
             return Ok(());
         }
-        if !self.is_brief && self.fitting.try_add_measured(op, self.scratch.keyspace()) {
+        if !self.pace.is_brief && self.memory.fitting.try_add_measured(op, self.view.scratch.keyspace()) {
             return Ok(());
         }
-        self.has_overrun |= self.is_brief;
-        if let Some(lacked) = self.fitting.lacked.take().filter(|_| !self.is_brief) {
-            let bytes = needed_bytes(lacked);
-            let step_bytes = bytes.saturating_sub(needed_bytes(self.fitting.worst_case));
-            self.awaits(bytes, if self.may_evict() { self.known_part(step_bytes) } else { bytes });
-        }
-        self.refusal = (!self.has_overrun).then_some(Refusal::TooLarge);
-        Err(NotOwned)
+        let lacked = self.memory.fitting.lacked.take();
+        self.begin_long_work()?;
+        let bytes = needed_bytes(lacked.ok_or(Halt::TooLarge)?);
+        let step_bytes = bytes.saturating_sub(needed_bytes(self.memory.fitting.worst_case));
+        let known_bytes = if self.may_evict() { self.known_part(step_bytes) } else { bytes };
+        Err(if self.awaits(bytes, known_bytes) { Halt::AwaitsEvictions } else { Halt::TooLarge })
     }
 
     /// A step's own bound counts as known if it is the larger part of what the request needs so far. A request that
     /// repeats such a step soon has more behind it.
     fn known_part(&self, step_bytes: u64) -> u64 {
-        if step_bytes > self.reservation.used_bytes() { step_bytes } else { 0 }
+        if step_bytes > self.memory.reservation.used_bytes() { step_bytes } else { 0 }
     }
 
     /// Makes the strings of the op at `start` hot in the scratch copy. § A worker must not wait for the disk, so a
     /// brief evaluation overruns instead.
-    fn fetch_for_write(&mut self, start: usize) -> Result<(), NotOwned> {
-        if self.source.does_any_replica_spill() {
-            let mut needed = NeededStubs::new(self.scratch.keyspace());
+    fn fetch_for_write(&mut self, start: usize) -> Result<(), Halt> {
+        if self.view.source.does_any_replica_spill() {
+            let mut needed = NeededStubs::new(self.view.scratch.keyspace());
             needed.add_op(self.op_at(start));
             let stubs = needed.stubs;
             if !stubs.is_empty() {
                 self.begin_long_work()?;
                 self.reserve(stubs.iter().map(Picked::memory_bytes).sum())?;
-                self.scratch.keyspace().fetch_and_make_hot(stubs);
+                self.view.scratch.keyspace().fetch_and_make_hot(stubs);
             }
         }
         Ok(())

@@ -7,7 +7,8 @@
 //! | `forwarding`, `forwarded` | sending requests to another node, and their encoding |
 //! | `note` | what the log keeps of forwarded answers |
 //! | `run`, `script` | running one request and its commands; the host of a Lua script |
-//! | `shortage` | what becomes of a request that finds too little memory |
+//! | `next_step` | what becomes of a request that an evaluation has given up |
+//! | `shortage` | the memory of a request, and how much it has lacked |
 //! | `whole_keyspace`, `messages` | the commands that concern all keys; PUBLISH |
 //! | `waiters_turn` | where an evaluation batch ends for the sake of blocked clients |
 //! | `tally` | the counts of the commands that have run |
@@ -17,6 +18,7 @@
 mod forwarded;
 mod forwarding;
 mod messages;
+mod next_step;
 mod note;
 mod planned;
 mod proposal;

@@ -4,14 +4,15 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use kvorum_command::{TransactionError, WireError};
-use kvorum_group::{ChunkOutcome, Group, MemoryWait, Reach};
+use kvorum_group::{ChunkOutcome, Group, Halt, MemoryWait, Reach};
 use kvorum_protocol::Reply;
 use kvorum_topology::GroupId;
 use tokio::sync::oneshot;
 
+use crate::execute::evaluate::next_step::{Next, next_after};
 use crate::execute::evaluate::planned::{is_large_plan, planned_count, propose_planned, propose_whole};
 use crate::execute::evaluate::request::{Answer, Caller, EvaluationBatch, Piece, Request};
-use crate::execute::evaluate::run::answer_all;
+use crate::execute::evaluate::run::{Answered, answer_all};
 use crate::forward::Attempt;
 use crate::session::Session;
 use crate::shared::Shared;
@@ -24,12 +25,11 @@ pub struct Proposed {
     entry: Option<(GroupId, u64)>,
 }
 
-/// One evaluation. A request that has overrun its time or its memory is submitted again at once.
-struct EvaluationAttempt {
+/// What an evaluation may do. A request that has overrun its time or its memory is submitted again with less freedom.
+#[derive(Debug, Clone, Copy)]
+struct Leeway {
     may_be_brief: bool,
     may_plan: bool,
-    has_overrun: bool,
-    needs_plan: bool,
 }
 
 impl Proposed {
@@ -60,34 +60,39 @@ pub async fn propose(
         count => Box::pin(propose_planned(group, batch, count, &mut entry, shared, session)).await,
     };
     // A monitor would see the commands of a request that overruns twice.
-    let mut may_be_brief = !shared.monitors.is_in_use() && !batch.all().any(Request::is_barrier);
-    let mut may_plan = true;
+    let may_be_brief = !shared.monitors.is_in_use() && !batch.all().any(Request::is_barrier);
+    let mut leeway = Leeway { may_be_brief, may_plan: true };
     let mut needs_plan = is_large_plan(&batch.requests[0].0);
     let wait = &session.client.account.memory_wait;
     while matches!(attempt, Attempt::NotDone) {
         if std::mem::take(&mut needs_plan) {
             attempt = Box::pin(propose_whole(group, batch, &mut entry, shared, session)).await;
-            may_plan = false;
+            leeway.may_plan = false;
             continue;
         }
-        let mut this_attempt = EvaluationAttempt { may_be_brief, may_plan, has_overrun: false, needs_plan: false };
         let lack_count = wait.lack_count();
-        attempt = evaluate(group, batch, &mut this_attempt, &mut entry, shared, session).await;
-        if !matches!(attempt, Attempt::NotDone) {
-            break;
-        }
+        let halt = match evaluate(group, batch, leeway, &mut entry, shared, session).await {
+            Ok(ended) => {
+                attempt = ended;
+                break;
+            }
+            Err(halt) => halt,
+        };
+        // The proposer also notes a lack if the group's other nodes lend no memory for a finished evaluation.
         let has_lacked = wait.lack_count() > lack_count;
-        // § The proposer lets no brief request wait for memory, so its deadline would never come.
-        may_be_brief &= !(this_attempt.has_overrun || has_lacked);
-        needs_plan = this_attempt.needs_plan;
         if has_lacked && wait.is_over(shared.local.control.replicas.memory_accounts().relief()) {
             attempt = Attempt::Done(vec![answer_with(session, |reply| refusal(wait, group).reply(reply))]);
-        } else if !(session.client.account.reserve_deferred().await
-            || has_lacked
-            || this_attempt.has_overrun
-            || needs_plan)
-        {
             break;
+        }
+        // § The proposer lets no brief request wait for memory, so its deadline would never come.
+        leeway.may_be_brief &= !has_lacked;
+        let has_waited = session.client.account.reserve_deferred().await;
+        match next_after(halt) {
+            Next::EvaluateElsewhere => leeway.may_be_brief = false,
+            Next::Plan => needs_plan = true,
+            Next::AwaitBuffers | Next::AwaitMemoryOnce | Next::Reroute if has_waited || has_lacked => (),
+            Next::AwaitBuffers | Next::AwaitMemoryOnce | Next::Reroute => break,
+            Next::Refuse => unreachable!("the refusal is the request's answer"),
         }
     }
     Proposed { attempt, entry: entry.map(|entry| (group.id(), entry)) }
@@ -98,43 +103,37 @@ fn refusal(wait: &MemoryWait, group: &Group) -> WireError {
     if wait.was_freeing(group.id()) { TransactionError::DeletesTooMuch.into() } else { WireError::NoMemoryLeft }
 }
 
-/// Sets `logged` if an entry has answered.
+/// Fails if nothing has happened. Sets `logged` if an entry has answered.
 async fn evaluate(
     group: &Arc<Group>,
     batch: &Arc<EvaluationBatch>,
-    this_attempt: &mut EvaluationAttempt,
+    leeway: Leeway,
     logged: &mut Option<u64>,
     shared: &Arc<Shared>,
     session: &Session,
-) -> Attempt<Vec<Answer>> {
-    let caller = Caller { may_plan: this_attempt.may_plan, ..caller(shared, session) };
+) -> Result<Attempt<Vec<Answer>>, Halt> {
+    let caller = Caller { may_plan: leeway.may_plan, ..caller(shared, session) };
     let evaluated = batch.clone();
     // Weak, because a chunk that waits in the group's queue must not keep the group alive.
     let (sender, mut answers) = oneshot::channel();
     let weak_group = Arc::downgrade(group);
     let mut chunk = group.new_chunk(caller.protocol).evaluated_by(batch.bytes(), move |evaluation| {
         let Some(group) = weak_group.upgrade() else { return };
-        let _ = sender.send((
-            answer_all(&evaluated, &caller, &group, evaluation),
-            evaluation.has_overrun(),
-            evaluation.needs_plan(),
-        ));
+        let _ = sender.send(answer_all(&evaluated, &caller, &group, evaluation));
     });
     session.describe_chunk(&mut chunk, group.id());
     chunk.mark(session.ticket, Bytes::new);
-    chunk.describe_requests(batch.clone(), this_attempt.may_be_brief);
+    chunk.describe_requests(batch.clone(), leeway.may_be_brief);
     match group.submit(chunk).await {
         ChunkOutcome::Replied { entry, .. } => *logged = Some(entry),
         ChunkOutcome::Unlogged { leadership } if group.confirms_unlogged(leadership).await => (),
         ChunkOutcome::Unlogged { .. } | ChunkOutcome::Reroute | ChunkOutcome::FoundNothing { .. } => {
-            return Attempt::NotDone;
+            return Err(Halt::SentBack);
         }
-        ChunkOutcome::Unknown => return Attempt::Unknown,
+        ChunkOutcome::Unknown => return Ok(Attempt::Unknown),
     }
-    let (answers, has_overrun, needs_plan) = answers.try_recv().unwrap_or_default();
-    this_attempt.has_overrun = has_overrun;
-    this_attempt.needs_plan = needs_plan;
-    if answers.is_empty() { Attempt::NotDone } else { Attempt::Done(answers) }
+    let Answered { answers, halt } = answers.try_recv().unwrap_or_default();
+    if answers.is_empty() { Err(halt.unwrap_or(Halt::OutOfTurn)) } else { Ok(Attempt::Done(answers)) }
 }
 
 impl Reach for EvaluationBatch {

@@ -6,14 +6,14 @@ use kvorum_command::{
     ChannelKind, ClientCommand, Flag, NodeCommand, Row, Run, ScriptCommand, Target, TransactionError, WireError,
     database_argument,
 };
-use kvorum_group::{Evaluation, Group};
-use kvorum_keyspace::NotOwned;
+use kvorum_group::{Evaluation, Group, Halt};
 use kvorum_protocol::slot::{KeySlot, Spread};
 use kvorum_protocol::{Args, REPLY_BYTES_MAX, Reply, ReplyMeter};
 use kvorum_runtime::clock::Boottime;
 use kvorum_runtime::ledger::MeteredReservation;
 use kvorum_script::{Origin, Stop};
 
+use crate::execute::evaluate::next_step::{Next, next_after};
 use crate::execute::evaluate::note::Note;
 use crate::execute::evaluate::planned::can_be_planned;
 use crate::execute::evaluate::request::{Answer, Caller, EvaluationBatch, Message, Piece, Request, Work};
@@ -75,21 +75,35 @@ enum Step {
 pub enum Interruption {
     /// A script without keys has come to a command with this key slot, and is to be routed by it.
     NeedsKeys(KeySlot),
-    /// A slot has left the group, the leadership is ending, the reply has to wait for memory, or the request has
-    /// overrun or would publish too early.
-    Reroute,
+    Halted(Halt),
+    /// Its script was killed, or has met one of its limits.
     Stopped(Stop),
     Refused(WireError),
 }
 
-/// Answers the first requests, as many as fit in the log entry. The others have not run.
+/// The interruptions that are not told to the client, because the request runs again.
+enum Unanswered {
+    NeedsKeys(KeySlot),
+    Halted(Halt),
+}
+
+/// The answers to the first requests of a batch. The others have not run.
+#[derive(Debug, Default)]
+pub struct Answered {
+    pub answers: Vec<Answer>,
+    /// Why the evaluation has given up the next request, if it has.
+    pub halt: Option<Halt>,
+}
+
+/// Answers as many requests as fit in the log entry.
 pub fn answer_all(
     batch: &EvaluationBatch,
     caller: &Caller,
     group: &Group,
     evaluation: &mut Evaluation<'_>,
-) -> Vec<Answer> {
+) -> Answered {
     let mut answers = Vec::with_capacity(batch.requests.len());
+    let mut halt = None;
     let mut reply_bytes = 0;
     let mut read_bytes = 0;
     // Up to the last request that has written or published.
@@ -104,7 +118,14 @@ pub fn answer_all(
         let may_publish = index < batch.publishing_count;
         evaluation.begin_request(caller.may_plan && can_be_planned(request));
         let place = Place { group, key_slot: *key_slot, evaluation, may_publish, waiters: waiters.as_ref() };
-        let Ok(mut answer) = answer(request, caller, Some(place)) else { break };
+        let mut answer = match answer(request, caller, Some(place)) {
+            Ok(answer) => answer,
+            Err(Unanswered::Halted(cause)) => {
+                halt = Some(cause);
+                break;
+            }
+            Err(Unanswered::NeedsKeys(_)) => unreachable!("the request has a place"),
+        };
         answer.hand_over_messages(&mut places, caller, evaluation);
         let bytes_of = |piece: &Piece| if let Piece::Reply(bytes) = piece { bytes.len() } else { 0 };
         let bytes = answer.pieces.iter().map(bytes_of).sum::<usize>();
@@ -129,16 +150,19 @@ pub fn answer_all(
     if caller.call.is_some() && noted_count > 0 {
         evaluation.leave_note(Note::of_evaluated(&answers[..noted_count]));
     }
-    answers
+    Answered { answers, halt }
 }
 
 /// Answers a request that names no key, or returns the key slot that it has turned out to need. `Err(None)` if the node
 /// has no memory for its reply.
 pub fn answer_without_keys(request: &Request, caller: &Caller) -> Result<Answer, Option<KeySlot>> {
-    answer(request, caller, None)
+    answer(request, caller, None).map_err(|unanswered| match unanswered {
+        Unanswered::NeedsKeys(key_slot) => Some(key_slot),
+        Unanswered::Halted(_) => None,
+    })
 }
 
-fn answer(request: &Request, caller: &Caller, place: Option<Place<'_, '_>>) -> Result<Answer, Option<KeySlot>> {
+fn answer(request: &Request, caller: &Caller, place: Option<Place<'_, '_>>) -> Result<Answer, Unanswered> {
     let began = Boottime::now();
     let mut reply = Reply::new(caller.protocol);
     reply.reserve(USUAL_REPLY_BYTES);
@@ -157,27 +181,25 @@ fn answer(request: &Request, caller: &Caller, place: Option<Place<'_, '_>>) -> R
         Work::Script(call) => running.script(call.row, &call.args.args(), &mut reply),
         Work::Command(command) => running.plain(command, &mut reply),
     };
-    let result = result.and_then(|()| running.end_request());
-    let reply_bytes = running.pieces.iter().map(Piece::bytes).sum::<usize>() + reply.total_len();
-    // The reply is copied on its way to the client, when the request can no longer be refused. Values that it
-    // shares with the keyspace cost one more copy.
-    let copied_bytes = if reply.total_len() > reply.len() { 2 * reply_bytes } else { reply_bytes };
-    let has_capacity = || reply_bytes <= BRIEF_BYTES_MAX || caller.shared.clients.budget.pool.replies.add(copied_bytes);
-    let result =
-        result.and_then(|()| if has_capacity() { Ok(()) } else { Err(running.lack_of(reply_bytes + copied_bytes)) });
-    let result =
-        result.and_then(|()| caller.client.account.try_admit(reply_bytes).then_some(()).ok_or(Interruption::Reroute));
+    let result = result.and_then(|()| running.end_request(&reply).map_err(Interruption::Halted));
+    let result = result.map_err(|interruption| running.refuse_if_hopeless(interruption));
     let RunningRequest { place, mut pieces, mut messages, tally, .. } = running;
     if let Some(Place { evaluation, .. }) = place {
-        if result.is_ok() { evaluation.keep() } else { evaluation.discard() }
+        match result {
+            Ok(()) => evaluation.keep(),
+            Err(Interruption::Halted(halt)) => evaluation.give_up(halt),
+            Err(Interruption::NeedsKeys(_) | Interruption::Stopped(_) | Interruption::Refused(_)) => {
+                evaluation.discard()
+            }
+        }
     }
     if let Err(interruption) = result {
         pieces = Vec::new();
         messages = Vec::new();
         reply = Reply::new(caller.protocol);
         match interruption {
-            Interruption::NeedsKeys(key_slot) => return Err(Some(key_slot)),
-            Interruption::Reroute => return Err(None),
+            Interruption::NeedsKeys(key_slot) => return Err(Unanswered::NeedsKeys(key_slot)),
+            Interruption::Halted(halt) => return Err(Unanswered::Halted(halt)),
             Interruption::Stopped(stop) if matches!(request.work, Work::Script(_)) => stop.reply(&mut reply),
             Interruption::Stopped(stop) => reply.error(&format!("EXECABORT Transaction discarded because of: {stop}")),
             Interruption::Refused(error) => {
@@ -191,6 +213,17 @@ fn answer(request: &Request, caller: &Caller, place: Option<Place<'_, '_>>) -> R
 }
 
 impl RunningRequest<'_, '_> {
+    /// Turns a halt into an error for the client, if another try would not help.
+    fn refuse_if_hopeless(&mut self, interruption: Interruption) -> Interruption {
+        let Interruption::Halted(halt) = interruption else { return interruption };
+        let is_hopeless = match next_after(halt) {
+            Next::Reroute | Next::EvaluateElsewhere | Next::Plan | Next::AwaitBuffers => false,
+            Next::AwaitMemoryOnce => !self.caller.client.account.defer(),
+            Next::Refuse => true,
+        };
+        if is_hopeless { Interruption::Refused(self.refusal_for(halt)) } else { interruption }
+    }
+
     fn transaction(
         &mut self,
         commands: &[Queued],
@@ -255,9 +288,9 @@ impl RunningRequest<'_, '_> {
         match checked {
             Ok(target) => self.keyed(target, &args, reply)?,
             // The cluster has got a second group. The connection splits the command, or refuses it.
-            Err(error) if error.is_cross_slot() => return Err(Interruption::Reroute),
+            Err(error) if error.is_cross_slot() => return Err(Halt::SlotMoved.into()),
             // A delete ahead of it may free enough memory.
-            Err(WireError::OutOfMemory) if evaluation.chunk_has_written() => return Err(Interruption::Reroute),
+            Err(WireError::OutOfMemory) if evaluation.chunk_has_written() => return Err(Halt::OutOfTurn.into()),
             Err(error) => return Err(Interruption::Refused(error)),
         }
         if reply.total_len() > REPLY_BYTES_MAX {
@@ -268,7 +301,7 @@ impl RunningRequest<'_, '_> {
 
     /// § To be called before a command that publishes; see [`EvaluationBatch::publishing_count`].
     pub fn check_turn_to_publish(&self) -> Result<(), Interruption> {
-        if self.place.as_ref().is_none_or(|place| place.may_publish) { Ok(()) } else { Err(Interruption::Reroute) }
+        if self.place.as_ref().is_none_or(|place| place.may_publish) { Ok(()) } else { Err(Halt::OutOfTurn.into()) }
     }
 
     pub fn is_brief(&self) -> bool {
@@ -276,8 +309,8 @@ impl RunningRequest<'_, '_> {
     }
 
     /// See [`Evaluation::begin_long_work`].
-    pub fn begin_long_work(&mut self) -> Result<(), Interruption> {
-        Ok(self.place.as_mut().map_or(Ok(()), |place| place.evaluation.begin_long_work())?)
+    pub fn begin_long_work(&self) -> Result<(), Interruption> {
+        Ok(self.place.as_ref().map_or(Ok(()), |place| place.evaluation.begin_long_work())?)
     }
 
     /// § All commands of a transaction are checked before the first one runs.
@@ -375,14 +408,11 @@ impl RunningRequest<'_, '_> {
         let wanted_bytes = reply.wanted_len();
         let has_written = evaluation.op_count() > first_op;
         if !reply.end_meter(0) {
-            return Err(if has_written {
-                self.lack_for_reply(reply_bytes, wanted_bytes)
-            } else {
-                self.lack_of_memory()
-            });
-        } else if ran.is_err() {
-            return Err(self.interruption());
+            let halt =
+                if has_written { self.lack_for_reply(reply_bytes, wanted_bytes) } else { Halt::NoMemoryForReply };
+            return Err(halt.into());
         }
+        ran?;
         if let Some(source) = self.notice_source {
             for notice in source.notices(target.row, args, self.database) {
                 evaluation.add_notice(first_op, notice);
@@ -392,8 +422,8 @@ impl RunningRequest<'_, '_> {
     }
 }
 
-impl From<NotOwned> for Interruption {
-    fn from(NotOwned: NotOwned) -> Self {
-        Self::Reroute
+impl From<Halt> for Interruption {
+    fn from(halt: Halt) -> Self {
+        Self::Halted(halt)
     }
 }

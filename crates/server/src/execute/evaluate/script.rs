@@ -6,7 +6,7 @@ use futures_util::FutureExt;
 use kvorum_command::{
     AclError, ChannelKind, EvalError, Flag, NodeCommand, Row, Run, ScriptSource, Target, WireError, table,
 };
-use kvorum_group::Group;
+use kvorum_group::{Group, Halt};
 use kvorum_protocol::slot::Spread;
 use kvorum_protocol::{Args, OwnedArgs, Reply};
 use kvorum_runtime::clock::{Boottime, ProcessorTime};
@@ -127,7 +127,7 @@ impl RunningRequest<'_, '_> {
         if result == Err(Stop::MemoryLimit) {
             self.begin_long_work()?;
             if interruption.is_none() && self.was_short_of(configured_bytes as u64) {
-                return Err(self.lack_of_heap());
+                return Err(self.lack_of_heap().into());
             }
         }
         result.map_err(|stop| interruption.unwrap_or(Interruption::Stopped(stop)))
@@ -144,7 +144,7 @@ impl RunningRequest<'_, '_> {
         if let Some(place) = &mut self.place {
             place.evaluation.note_script_arguments(bytes);
         }
-        if self.reservation().reserve(bytes).is_some() { Ok(()) } else { Err(self.lack_of_heap()) }
+        if self.reservation().reserve(bytes).is_some() { Ok(()) } else { Err(self.lack_of_heap().into()) }
     }
 
     /// Finds or compiles what the request names, or appends an error.
@@ -264,10 +264,10 @@ impl Host for ScriptHost<'_, '_, '_> {
             self.time_limit = self.time_limit.saturating_sub(Duration::from_millis(50));
         }
         let now = Boottime::now();
-        let is_over =
-            |place: &mut Place<'_, '_>| place.evaluation.is_abandoned() || place.evaluation.check_time(now).is_err();
-        if self.running.place.as_mut().is_some_and(is_over) {
-            Err(self.interrupt(Interruption::Reroute))
+        if let Some(Place { evaluation, .. }) = &mut self.running.place
+            && let Err(halt) = evaluation.check_leadership().and_then(|()| evaluation.check_time(now))
+        {
+            Err(self.interrupt(halt.into()))
         } else if self.registered.is_killed() {
             Err(Stop::Killed)
         } else if self.time.has_reached(self.time_limit, now) {
@@ -304,7 +304,7 @@ impl ScriptHost<'_, '_, '_> {
                 if let Some(waiters) = self.running.place.as_ref().and_then(|place| place.waiters)
                     && kvorum_command::keys_of(row, args).any(|key| waiters.comes_before_use_of(key))
                 {
-                    return Err(Interruption::Reroute.into());
+                    return Err(Interruption::Halted(Halt::OutOfTurn).into());
                 }
                 self.running.keyed(target, args, reply)?;
             }

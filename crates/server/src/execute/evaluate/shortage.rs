@@ -1,4 +1,4 @@
-//! What becomes of a request that finds too little memory.
+//! The memory of a request, and what the request is halted with if it finds too little.
 //!
 //! § The request's work is discarded whole, even if a script uses `pcall`. A cache evicts keys for the request, which
 //! runs again when twice its measured use is free (`group/proposal/evaluation/memory.rs`). If nothing can be evicted,
@@ -8,13 +8,14 @@
 use std::sync::Arc;
 
 use kvorum_command::{TransactionError, WireError};
-use kvorum_group::{Refusal, ReplyMemory, needed_bytes};
+use kvorum_group::{Halt, ReplyMemory, needed_bytes};
+use kvorum_protocol::{Reply, ReplyMeter};
 use kvorum_runtime::ledger::{MeteredReservation, Part, Reservation, Share};
 
 use crate::clients::{ADMITTED_BYTES_MIN, Peak};
 use crate::execute::evaluate::proposal::answer_with;
-use crate::execute::evaluate::request::{Answer, Request, Work};
-use crate::execute::evaluate::run::{Interruption, RunningRequest};
+use crate::execute::evaluate::request::{Answer, Piece, Request, Work};
+use crate::execute::evaluate::run::{BRIEF_BYTES_MAX, RunningRequest};
 use crate::session::Session;
 
 /// Reserves the copy of a large transaction that its ops or its forwarded call will be. Its connection has reserved
@@ -40,10 +41,19 @@ pub async fn reserve_copy(
 }
 
 impl RunningRequest<'_, '_> {
-    /// Call this when the request has run to its end; see `Evaluation::end_request`.
-    pub fn end_request(&mut self) -> Result<(), Interruption> {
-        let has_ended = self.place.as_mut().is_none_or(|place| place.evaluation.end_request().is_ok());
-        if has_ended { Ok(()) } else { Err(self.interruption()) }
+    /// Call this when the request has run to its end, with the last part of its reply.
+    pub fn end_request(&mut self, reply: &Reply) -> Result<(), Halt> {
+        if let Some(place) = &mut self.place {
+            place.evaluation.end_request()?;
+        }
+        let reply_bytes = self.pieces.iter().map(Piece::bytes).sum::<usize>() + reply.total_len();
+        // The reply is copied on its way to the client, when the request can no longer be refused. Values that it
+        // shares with the keyspace cost one more copy.
+        let copied_bytes = if reply.total_len() > reply.len() { 2 * reply_bytes } else { reply_bytes };
+        if reply_bytes > BRIEF_BYTES_MAX && !self.caller.shared.clients.budget.pool.replies.add(copied_bytes) {
+            return Err(self.lack_of(reply_bytes + copied_bytes));
+        }
+        if self.caller.client.account.try_admit(reply_bytes) { Ok(()) } else { Err(Halt::BuffersFull) }
     }
 
     pub fn reservation(&mut self) -> &mut MeteredReservation {
@@ -68,32 +78,21 @@ impl RunningRequest<'_, '_> {
         shared.clients.budget.pool.replies.clone()
     }
 
-    /// Why the evaluation has not run the last command.
-    pub fn interruption(&mut self) -> Interruption {
-        let interruption = match self.place.as_mut().and_then(|place| place.evaluation.take_refusal()) {
-            Some(Refusal::TooLarge) => Interruption::Refused(WireError::NoMemoryLeft),
-            Some(Refusal::Shortage) => self.lack_of_memory(),
-            None => return Interruption::Reroute,
-        };
-        self.with_advice(interruption)
-    }
-
-    /// Decides whether a script whose heap has outgrown its reservation runs again or is refused.
-    pub fn lack_of_heap(&mut self) -> Interruption {
+    /// The halt of a script whose heap has outgrown its reservation.
+    pub fn lack_of_heap(&mut self) -> Halt {
         let is_short = self.reservation().is_short();
         let bytes = self.reservation().needed_bytes();
         // Nothing is evicted for a script that has not been offered all of the free memory yet.
         let may_evict = is_short || self.heap_share() == Share::All;
         let waits = may_evict && self.place.as_mut().is_some_and(|place| place.evaluation.awaits_more_than(bytes));
-        let interruption = if waits { Interruption::Reroute } else { self.lack_of_memory() };
-        self.with_advice(interruption)
+        if waits { Halt::AwaitsEvictions } else { Halt::NoMemory }
     }
 
-    /// Like [`Self::lack_of_memory`], but a cache evicts `bytes` for the reply of a request that writes.
-    pub fn lack_of(&mut self, bytes: usize) -> Interruption {
+    /// The halt of a request whose reply lacks `bytes`. A cache evicts for the reply only if the request writes.
+    fn lack_of(&mut self, bytes: usize) -> Halt {
         let writing = self.place.as_mut().filter(|place| place.evaluation.logged_bytes() > 0);
         let waits = writing.is_some_and(|place| place.evaluation.awaits_for_reply(bytes as u64));
-        if waits { Interruption::Reroute } else { self.lack_of_memory() }
+        if waits { Halt::AwaitsEvictions } else { Halt::NoMemoryForReply }
     }
 
     /// Like [`Self::lack_of`], for a write whose reply was refused more memory when it had `reply_bytes` of its
@@ -102,30 +101,17 @@ impl RunningRequest<'_, '_> {
     /// § The whole reply and its copy count at once, so that a cache does not evict step by step for a request that it
     /// refuses in the end. § The request also waits for more than it has just had, or it could be evaluated again
     /// without end.
-    pub fn lack_for_reply(&mut self, reply_bytes: usize, wanted_bytes: usize) -> Interruption {
+    pub fn lack_for_reply(&mut self, reply_bytes: usize, wanted_bytes: usize) -> Halt {
         let free_bytes = self.caller.shared.local.control.replicas.ledger().balance().free_bytes;
         let had_bytes = (reply_bytes as u64).saturating_add_signed(free_bytes.max(0));
         let bytes = self.reservation().needed_bytes().saturating_add(had_bytes.max(2 * wanted_bytes as u64));
         self.lack_of(usize::try_from(bytes).unwrap_or(usize::MAX))
     }
 
-    /// The request waits for memory and runs once more. If it lacks memory again, it is refused.
-    pub fn lack_of_memory(&self) -> Interruption {
-        if self.caller.client.account.defer() {
-            Interruption::Reroute
-        } else {
-            Interruption::Refused(WireError::NoMemoryLeft)
-        }
-    }
-
-    /// If a refused request was freeing memory, replaces its error by one that tells the client how to clean a full
-    /// node.
-    fn with_advice(&mut self, interruption: Interruption) -> Interruption {
-        match interruption {
-            Interruption::Refused(_) if self.reservation().is_freeing => {
-                Interruption::Refused(TransactionError::DeletesTooMuch.into())
-            }
-            other => other,
-        }
+    /// The error for a request that has lacked memory for good. If it was freeing memory, the error tells the client
+    /// how to clean a full node.
+    pub fn refusal_for(&mut self, halt: Halt) -> WireError {
+        let was_freeing = halt != Halt::NoMemoryForReply && self.reservation().is_freeing;
+        if was_freeing { TransactionError::DeletesTooMuch.into() } else { WireError::NoMemoryLeft }
     }
 }

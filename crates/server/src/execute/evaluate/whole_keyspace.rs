@@ -3,6 +3,7 @@
 //! They need a single group. With `--spread`, a request at home may run KEYS and SCAN for home keys.
 
 use kvorum_command::{Flag, NodeCommand, Row, TransactionError, WireError, glob_reaches_prefix};
+use kvorum_group::Halt;
 use kvorum_keyspace::Time;
 use kvorum_protocol::slot::{KeySlot, Spread};
 use kvorum_protocol::{Args, Reply};
@@ -40,8 +41,7 @@ impl RunningRequest<'_, '_> {
         let database = self.database;
         let stamp = evaluation.stamp();
         if !matches!(command, NodeCommand::Flushall | NodeCommand::Flushdb) {
-            let keys = if Spread::is_on() { evaluation.merged_home_keys() } else { evaluation.merged_keys() };
-            let Ok(all) = keys else { return Err(self.interruption()) };
+            let all = if Spread::is_on() { evaluation.merged_home_keys()? } else { evaluation.merged_keys()? };
             reply.set_meter(reply_memory);
             if command == NodeCommand::Keys {
                 keys_at(all, (database, stamp), args, reply);
@@ -55,10 +55,10 @@ impl RunningRequest<'_, '_> {
                 reply.null();
             }
             if !reply.end_meter(0) {
-                return Err(self.lack_of_memory());
+                return Err(Halt::NoMemoryForReply.into());
             }
         } else if is_flush_mode(&args.behind(1)) {
-            evaluation.flush((command == NodeCommand::Flushdb).then_some(database)).map_err(|_| self.interruption())?;
+            evaluation.flush((command == NodeCommand::Flushdb).then_some(database))?;
             reply.ok();
         } else {
             WireError::Syntax.reply(reply);
