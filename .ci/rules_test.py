@@ -123,6 +123,9 @@ class Declarations(unittest.TestCase):
             with self.assertRaisesRegex(ValueError, "line 1"):
                 rotation.parse(line)
 
+    def test_the_rotation_has_at_most_25_pieces(self) -> None:
+        self.assertLessEqual(len(subprocess.check_output([ROOT / ".ci/long", "list"]).split()), 25)
+
     def test_every_subject_names_files_and_every_result_a_piece(self) -> None:
         lines = subprocess.check_output([ROOT / ".ci/piece", "subjects"], text=True).splitlines()
         pathspecs = {word for line in lines for word in line.split()[1:]}

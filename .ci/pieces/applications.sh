@@ -3,7 +3,6 @@
 subject="tests/applications tests/clients tests/deployment bench/harness conf docs/use/recipes.md docs/use/search.md \
   docs/operate/backup.md docs/operate/deployment.md" piece applications check_applications
 subject="tests/applications bench/harness docs/use/caching.md" piece cache-libraries check_cache_libraries
-subject="tests/applications bench/harness docs/use/caching.md" piece whole-site check_whole_site
 
 check_applications() {
   install_applications
@@ -31,15 +30,11 @@ check_applications() {
 
 check_cache_libraries() {
   install_cache_libraries
+  install_spread_libraries
   build_checked
 
   step "the manual's table of cache libraries"
   tests/applications/spread_libraries --kvorum "$target/checked/kvorum" --python "$applications/bin/python"
-}
-
-check_whole_site() {
-  install_spread_libraries
-  build_checked
 
   step "a site's cache, sessions, tasks and locks on three limited nodes"
   "$applications/bin/python" tests/applications/whole_site.py --kvorum "$target/checked/kvorum"

@@ -15,10 +15,8 @@ ARITHMETIC="crates/runtime/src/hash_secret.rs crates/runtime/src/exact_sum.rs cr
   crates/command/src/parse/double.rs crates/command/src/parse/float80.rs crates/command/src/families/geo \
   crates/command/src/families/hyperloglog crates/search/src/vector crates/script/patches"
 
-for version in "${VERSIONS[@]::${#VERSIONS[@]}-1}"; do
-  subject="$FORMATS" piece "upgrades-$version" check_whole_stop "$version"
-done
-subject="$FORMATS" piece "upgrades-${VERSIONS[-1]}" check_rolling_upgrade "${VERSIONS[-1]}"
+subject="$FORMATS" piece upgrade-rolling check_rolling_upgrade "${VERSIONS[-1]}"
+subject="$FORMATS" piece upgrade-whole-stop check_whole_stop
 subject="$ARITHMETIC" piece arm check_arm
 
 # Usage: build_earlier VERSION; builds target/release-VERSION/kvorum, with assertions. The releases share their
@@ -36,14 +34,15 @@ build_earlier() {
   cp "$target/releases/debug/kvorum" "$tree/kvorum"
 }
 
-# Usage: check_whole_stop VERSION
+# The releases before the last one take turns.
 check_whole_stop() {
-  local filters=(earlier_binaries::)
-  build_earlier "$1"
+  local filters=(earlier_binaries::) version
+  version="$(pick "${VERSIONS[@]::${#VERSIONS[@]}-1}")"
+  build_earlier "$version"
   # Standbys came with release 0.5.
-  [[ "$1" != 0.[1-4] ]] || filters+=(--skip a_standby_)
-  step "beside release $1, and after a whole stop of it"
-  KVORUM_EARLIER_RELEASE="$target/release-$1/kvorum" main_tests "${filters[@]}"
+  [[ "$version" != 0.[1-4] ]] || filters+=(--skip a_standby_)
+  step "beside release $version, and after a whole stop of it"
+  KVORUM_EARLIER_RELEASE="$target/release-$version/kvorum" main_tests "${filters[@]}"
 }
 
 # Usage: check_rolling_upgrade VERSION

@@ -1,21 +1,11 @@
 # The pieces that bound what commands cost: instruction counts, and the sweeps for memory and stalls.
 
-# Regular expressions for the families of bench/sweep that each piece runs. The piece `others` runs all other families.
-declare -A WRITE_FAMILIES=([keys]='cold|keys|split' [hashes]='string|hash|set|zset' [lists]='list|stream')
-declare -A READ_FAMILIES=([keys]='cold|keys|split')
-
-piece instructions check_instructions
-subject="bench/load bench/floor" piece load-generator check_load_generator
-for layout in plain spread; do
-  for families in keys hashes lists others; do
-    piece "sweep-writes-$layout-$families" check_sweep writes "$layout" "$families"
-  done
-  for families in keys others; do
-    piece "sweep-stalls-$layout-$families" check_sweep stalls "$layout" "$families"
-  done
-done
+subject="bench/load bench/floor" piece instructions check_instructions
+piece sweep-writes check_sweep bench/sweep/run cases.FAMILIES
+piece sweep-stalls check_sweep bench/sweep/stalls reads.READS
 
 check_instructions() {
+  local crate
   step "instruction counts"
   need valgrind valgrind
   bench/instructions
@@ -23,10 +13,7 @@ check_instructions() {
   step "hand-overs of a commit"
   build_release
   bench/run hand_overs --kvorum "$target/release/kvorum"
-}
 
-check_load_generator() {
-  local crate
   step "load generator and floor"
   # They are workspaces of their own, which `cargo test` does not see.
   cargo clippy --all-targets --quiet --manifest-path bench/floor/Cargo.toml --target-dir "$target/load" -- -D warnings
@@ -50,12 +37,11 @@ check_gate_sweeps() {
   return "$status"
 }
 
-# Usage: check_sweep writes|stalls plain|spread FAMILIES
+# Usage: check_sweep SCRIPT MODULE.TABLE; an eighth of the table's families, in plain mode or with --spread.
 check_sweep() {
-  local script=bench/sweep/run named=("${WRITE_FAMILIES[@]}") own="${WRITE_FAMILIES[$3]:-}" only flags=(--standby)
-  [ "$1" = writes ] || { script=bench/sweep/stalls named=("${READ_FAMILIES[@]}") own="${READ_FAMILIES[$3]:-}"; }
-  if [ "$2" = plain ]; then flags+=(--notifications); else flags+=(--spread); fi
-  if [ -n "$own" ]; then only="^($own) "; else only="^(?!($(IFS='|' && echo "${named[*]}")) )"; fi
+  local script="$1" only flags=(--standby)
+  only="^($(PYTHONPATH=bench:bench/sweep python3 -Bc "import ${2%.*}; print(*$2, sep='\n')" | share 8 | paste -sd '|')) "
+  if ((seed / 8 % 2)); then flags+=(--notifications); else flags+=(--spread); fi
   build_release
   step "$script ${flags[*]} --only '$only'"
   "$script" "${flags[@]}" --only "$only" --kvorum "$target/release/kvorum"

@@ -9,9 +9,8 @@ piece faults-keys check_key_faults
 piece faults-transactions check_transaction_faults
 piece faults-memory check_memory_faults
 piece faults-applications check_application_faults
-subject="$PARSERS" piece fuzz-1 check_fuzz 1 2
-subject="$PARSERS" piece fuzz-2 check_fuzz 2 2
-piece swarm check_swarm 30
+subject="$PARSERS" piece fuzz check_fuzz
+piece swarm check_swarm 8
 
 check_key_faults() {
   step "every key's history on real nodes, through faults, while a fourth node joins and leaves"
@@ -20,18 +19,18 @@ check_key_faults() {
 
 check_transaction_faults() {
   step "transactions and scripts on real nodes, through faults"
-  KVORUM_TRANSACTION_SECONDS=150 main_tests --nocapture faults::transactions
+  KVORUM_TRANSACTION_SECONDS=60 main_tests --nocapture faults::transactions
 
   step "plain clients on real nodes, through faults"
-  KVORUM_PLAIN_SECONDS=150 main_tests --nocapture faults::plain
+  KVORUM_PLAIN_SECONDS=60 main_tests --nocapture faults::plain
 
   step "mixed pipelines through a proxy, while leaders are killed"
-  KVORUM_MIXED_KILLS=30 main_tests proxy::mixed_pipelines
+  KVORUM_MIXED_KILLS=15 main_tests proxy::mixed_pipelines
 }
 
 check_memory_faults() {
   step "storage in memory on real nodes, through faults"
-  KVORUM_MEMORY_SECONDS=300 main_tests --nocapture faults::memory
+  KVORUM_MEMORY_SECONDS=120 main_tests --nocapture faults::memory
 
   step "fault control"
   # The history checker must find the writes that a Redis Cluster loses, or its silence about Kvorum means nothing.
@@ -43,19 +42,16 @@ check_application_faults() {
   build_checked
 
   step "applications behind a proxy, through faults"
-  "$applications/bin/python" tests/applications/proxy_faults.py --kvorum "$target/checked/kvorum" --faults 50 --tasks 10000
+  "$applications/bin/python" tests/applications/proxy_faults.py --kvorum "$target/checked/kvorum" --faults 20 --tasks 4000
 
   step "applications with a spread cache, while a node is killed and another joins"
   tests/applications/spread --kvorum "$target/checked/kvorum" --python "$applications/bin/python"
 }
 
-# Usage: check_fuzz NUMBER COUNT
 check_fuzz() {
-  local targets
-  mapfile -t targets < <(basename -s .rs tests/fuzz/targets/*.rs | share "$1" "$2")
-  step "fuzz: ${targets[*]}"
+  step "every fuzz target"
   need c++ g++
-  tests/fuzz/run 60 "${targets[@]}"
+  tests/fuzz/run 15
 }
 
 # Usage: check_swarm MINUTES

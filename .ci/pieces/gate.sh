@@ -19,7 +19,7 @@ build_gate() {
   wait $!
 }
 
-# The pieces `gate-swarm`, `soak-assertions`, `faults-memory`, `arm` and `upgrades-*` run the tests that are left out.
+# The pieces `gate-swarm`, `soak`, `faults-memory`, `arm` and `upgrade-whole-stop` run the tests that are left out.
 check_long_tier() {
   install_browser
   step "the long tier, in its short form"

@@ -2,18 +2,15 @@
 
 SHIPPED="conf Dockerfile Cargo.lock *Cargo.toml docs/operate/deployment.md"
 
-for number in 1 2 3; do
-  subject="$SHIPPED" piece "kubernetes-$number" check_kubernetes "$number" 3
-done
-subject="$SHIPPED" piece image check_image
+subject="$SHIPPED" piece kubernetes check_kubernetes 6
 subject="$SHIPPED" piece packages check_packages
 subject="$SHIPPED" piece install check_install
 
-# Usage: check_kubernetes NUMBER COUNT
+# Usage: check_kubernetes COUNT; runs one of COUNT shares of the scenarios.
 check_kubernetes() {
   local scenarios
   scenarios="$(PYTHONPATH=tests/kubernetes python3 -Bc 'import main; print(*main.SCENARIOS, sep="\n")' |
-    share "$1" "$2" | paste -sd ,)"
+    share "$1" | paste -sd ,)"
   # A release build, because the test limits the pauses that clients see.
   build_release
   step "the chart and the manifests on a real Kubernetes: $scenarios"
@@ -40,6 +37,7 @@ check_packages() {
   mapfile -t packages <<<"$built"
   "$venv/bin/python" tests/deployment/packages "${packages[@]}" --previous "$target/release-$previous/kvorum" \
     --root "$target/ci-debian"
+  check_image
 }
 
 check_install() {

@@ -6,22 +6,32 @@ SOAK_ROW='^soak-(disk|memory)-([0-9]+)-(cache|store)-([0-9]+)(-half)?(-spread)?(
 
 # The rows of 256 MiB have every pair of values of any two settings, except `spread` with one group, and `threads`.
 # With `threads`, a node has enough workers to move its clients when it becomes a leader.
-for row in \
-  disk-1-cache-256-half \
-  disk-1-store-256-spill-standby-threads \
-  disk-3-cache-256 \
-  disk-3-cache-256-half-spread-spill \
-  disk-3-store-256-spread \
-  memory-1-store-256-spill \
-  memory-3-cache-256-threads \
-  memory-3-cache-256-half-spread-standby \
-  memory-3-store-256-half-spread \
-  disk-3-cache-1024; do
-  piece "soak-$row" check_soak_row "soak-$row"
-done
-piece soak-assertions check_short_soak
-piece soak-django check_spilled_cache
+SOAK_ROWS=(
+  disk-1-cache-256-half
+  disk-1-store-256-spill-standby-threads
+  disk-3-cache-256
+  disk-3-cache-256-half-spread-spill
+  disk-3-store-256-spread
+  memory-1-store-256-spill
+  memory-3-cache-256-threads
+  memory-3-cache-256-half-spread-standby
+  memory-3-store-256-half-spread
+  disk-3-cache-1024
+)
+
+piece soak check_soak
 subject="tests/cgroup2 crates/runtime/src/platform" piece cgroup2 check_cgroup_version_2
+
+# The rows and the two other soaks take turns.
+check_soak() {
+  local turn
+  turn="$(pick "${SOAK_ROWS[@]}" assertions django)"
+  case "$turn" in
+    assertions) check_short_soak ;;
+    django) check_spilled_cache ;;
+    *) check_soak_row "soak-$turn" ;;
+  esac
+}
 
 check_soak_row() {
   local setting test=a_full_cache_is_never_killed

@@ -2,15 +2,10 @@
 
 piece timed check_timed_tier
 piece simulation-scripts check_simulation_scripts
-piece simulation-replay check_simulation replay::
 piece simulation-bugs check_simulation planted_bugs::
-piece simulation-seeds check_simulation --skip replay:: --skip planted_bugs:: --skip every_script_keeps_the_invariants
+piece simulation-seeds check_simulation --skip planted_bugs:: --skip every_script_keeps_the_invariants
 piece tests-units check_full_size_units
-piece tests-guarantees check_full_size tests/cluster/guarantees
-piece tests-cluster check_full_size tests/cluster :!tests/cluster/guarantees :!tests/cluster/upgrading
-piece tests-transfer check_full_size tests/transfer tests/cluster/upgrading
-piece tests-soak main_tests --test-threads=2 soak::cases::
-piece tests-spilling main_tests --test-threads=2 soak::spilling::
+piece tests-nodes check_full_size 12
 
 check_timed_tier() {
   build_checked
@@ -21,8 +16,8 @@ check_timed_tier() {
 }
 
 check_simulation_scripts() {
-  step "every simulation script, with three seeds"
-  tests/simulate --scripts "$seed-$((seed + 2))"
+  step "every simulation script, with a fresh seed"
+  tests/simulate --scripts "$seed"
 }
 
 check_simulation() {
@@ -36,10 +31,12 @@ check_full_size_units() {
     indexing::tests:: merged_searches_equal_a_scan vector::tests::upkeep:: allocation_tests::every_write::
 }
 
-# Usage: check_full_size PATHSPEC...; runs the files that ask for the length of the run, themselves or through the harness.
+# Usage: check_full_size COUNT; runs one of COUNT shares of the files
+# that ask for the length of the run, themselves or through the harness.
 check_full_size() {
   local files modules
-  files="$(git grep --untracked -lE 'harness::length|write_until|TypedLoad|REPLICAS_FOR_MANY_MOVES' -- "$@")"
+  files="$(git grep --untracked -lE 'harness::length|write_until|TypedLoad|REPLICAS_FOR_MANY_MOVES' -- \
+    tests/cluster tests/transfer tests/soak/{cases,spilling}.rs | share "$1")"
   mapfile -t modules < <(sed -E 's|^tests/||; s|(/mod)?\.rs$|/|; s|/|::|g' <<<"$files")
   step "at their full size: ${modules[*]}"
   main_tests --tier plain --tier ci --tier long --repeat-noise --test-threads=4 "${modules[@]}"

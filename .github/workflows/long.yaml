@@ -35,7 +35,7 @@ jobs:
           .ci/long list "${names[@]}" >pieces
           while read -r piece; do
             case "$piece" in
-              kubernetes-* | image | packages | cgroup2) runner="$DEBIAN_RUNNER" ;;
+              kubernetes | packages | cgroup2) runner="$DEBIAN_RUNNER" ;;
               *) runner=ubuntu-24.04 ;;
             esac
             if [ -z "$runner" ]; then echo "::warning::$piece is left out, because DEBIAN_RUNNER is not set"; continue; fi
