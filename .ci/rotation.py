@@ -1,15 +1,19 @@
 """The file .ci/results, and the order in which the rotation takes its pieces."""
 
 import re
+import time
 from collections.abc import Callable
 from dataclasses import astuple, dataclass
+from pathlib import Path
 
 HEADER = """\
 # The last run of each piece, which `.ci/long` and `.ci/gate` write. Commit it, so that the rotation goes on from here.
 # A + after the commit means that the work tree differed from it. `.ci/long --seed SEED PIECE` repeats a run.
+# A line that begins with `repeated` names a test that has run a second time. Delete it once the cause is mended.
 """
 COLUMNS = "{:<46} {:<7} {:<17} {:<10} {:>11} {:>8}"
 TITLES = COLUMNS.format("# piece", "result", "ended (UTC)", "commit", "seed", "minutes")
+REPEATED = "repeated "
 LINE = re.compile(r"(\S+) +(passed|failed) +([\dT:-]+) +(\S+) +(-|\d+) +(\d+(?:\.\d+)?)")
 
 
@@ -31,7 +35,7 @@ class Run:
 def parse(text: str) -> dict[str, Run]:
     runs = {}
     for number, line in enumerate(text.splitlines(), 1):
-        if line.strip() and not line.startswith("#"):
+        if line.strip() and not line.startswith(("#", REPEATED)):
             if not (fields := LINE.fullmatch(line.strip())):
                 raise ValueError(f"line {number} of .ci/results is not a result: {line}")
             piece, result, ended, commit, seed, minutes = fields.groups()
@@ -39,8 +43,20 @@ def parse(text: str) -> dict[str, Run]:
     return runs
 
 
-def render(runs: dict[str, Run]) -> str:
-    return HEADER + "".join(f"{line}\n" for line in [TITLES, *(runs[piece] for piece in sorted(runs))])
+def repeats_in(text: str) -> list[str]:
+    """The lines that record repeated tests."""
+    return [line for line in text.splitlines() if line.startswith(REPEATED)]
+
+
+def render(runs: dict[str, Run], repeats: list[str]) -> str:
+    return HEADER + "".join(f"{line}\n" for line in [TITLES, *(runs[piece] for piece in sorted(runs)), *repeats])
+
+
+def record_repeat(results: Path, test: str) -> bool:
+    """Returns whether the test has been repeated before. § That is a finding, because a hang can come and go."""
+    text = results.read_text()
+    results.write_text(f"{text}{REPEATED}{test} {time.strftime('%Y-%m-%dT%H:%M', time.gmtime())}\n")
+    return any(line.split()[1] == test for line in repeats_in(text))
 
 
 def order(pieces: list[str], runs: dict[str, Run], has_subject_changed: Callable[[Run], bool]) -> list[str]:

@@ -113,6 +113,12 @@ class Rotation(unittest.TestCase):
         self.assertEqual(self.run_long("--seed", "9", "old", CI_PREBUILT="true"), (0, ["old"]))
         self.assertEqual((self.results()["old"].seed, self.results()["old"].commit), ("7", self.commit))
 
+    def test_a_repeated_test_stays_on_record_and_its_second_repetition_is_a_finding(self) -> None:
+        results = self.tree / ".ci/results"
+        self.assertFalse(rotation.record_repeat(results, "a::b"))
+        self.assertEqual(self.run_long("old"), (0, ["old"]))
+        self.assertEqual([rotation.record_repeat(results, test) for test in ["a::bc", "a::b"]], [False, True])
+
 
 class Declarations(unittest.TestCase):
     def test_an_empty_name_stands_for_no_piece(self) -> None:
