@@ -9,7 +9,7 @@ piece faults-keys check_key_faults
 piece faults-transactions check_transaction_faults
 piece faults-memory check_memory_faults
 piece faults-applications check_application_faults
-subject="$PARSERS" piece fuzz check_fuzz
+subject="$PARSERS" piece fuzz check_fuzz 4
 piece swarm check_swarm 8
 
 check_key_faults() {
@@ -48,10 +48,13 @@ check_application_faults() {
   tests/applications/spread --kvorum "$target/checked/kvorum" --python "$applications/bin/python"
 }
 
+# Usage: check_fuzz COUNT; runs one of COUNT shares of the targets.
 check_fuzz() {
-  step "every fuzz target"
+  local targets
+  mapfile -t targets < <(basename -s .rs tests/fuzz/targets/*.rs | share "$1")
+  step "fuzz: ${targets[*]}"
   need c++ g++
-  tests/fuzz/run 15
+  tests/fuzz/run 60 "${targets[@]}"
 }
 
 # Usage: check_swarm MINUTES
