@@ -244,6 +244,7 @@ fn adopt_settings(
 ) -> Result<ClusterFlags, NodeError> {
     mode::take_from_cluster(config, parameters, file, topology);
     check_settings(config, formation, topology)?;
+    opening::log_surprising_settings(config, formation, topology);
     parameters.show_storage(topology.storage());
     parameters.show_spread(topology.spread().prefixes());
     Ok(ClusterFlags::read(loaded, parameters, file, topology)?)

@@ -114,6 +114,8 @@ async fn find_cluster(
         return Ok((log, file, formed.topology, open_port, aftermath));
     }
     drop(open_port);
+    // § A start that is refused for its flags must not raise the level, which would end the way back.
+    check_settings(config, &formation, &formed.topology)?;
     let (file, topology) = earlier::rise(config, loaded, (&log, file, formed.topology), &formation, aftermath).await?;
     Ok((log, file, topology, OpenPort::default(), aftermath))
 }
@@ -161,6 +163,11 @@ pub(super) fn check_settings(
     topology.settings().check_storage(config.storage)?;
     config.check_history(topology.storage())?;
     config.check_cluster(topology.nodes().len(), topology.settings().replicas)?;
+    Ok(())
+}
+
+/// Logs the settings that have another effect in this cluster than their operator may expect.
+pub(super) fn log_surprising_settings(config: &Config, formation: &FormationConfig, topology: &Topology) {
     if topology.nodes().len() / 2 < config.min_replicas_to_write as usize {
         tracing::warn!("writes get NOREPLICAS until more nodes join, because of min-replicas-to-write");
     }
@@ -177,7 +184,6 @@ pub(super) fn check_settings(
             "--groups {groups} is ignored, because `kvorum cluster set-groups` has set the count to {count}"
         );
     }
-    Ok(())
 }
 
 #[cfg(test)]

@@ -6,6 +6,7 @@ use kvorum_runtime::feature::FLOOR_LEVEL;
 use crate::harness::builds::{level_at, wait_for_latest_level};
 use crate::harness::fixtures::{check_answers, check_keys, unpack, unpack_archive};
 use crate::harness::flags::PLAIN;
+use crate::harness::launch::check_refused;
 use crate::harness::membership::operate;
 use crate::harness::queries::{say, setting, wait_for_reply};
 use crate::harness::strangers::call_and_say_removed;
@@ -103,7 +104,7 @@ fn ci_a_node_without_a_majority_serves_nothing_and_names_the_missing_members() {
     let (mut cluster, keys) = unpack("cluster.tar.xz", 3);
     cluster.nodes[0].start();
     let node = &cluster.nodes[0];
-    let missing = "a majority of the nodes must run this release; missing are 127.0.0.1:990";
+    let missing = "too few of the meta group's voters run this release; missing are 127.0.0.1:990";
     let readiness = || node.ask_http("/readyz");
     eventually(LIMIT, readiness, || readiness().contains(missing));
     assert!(readiness().starts_with("HTTP/1.0 503"));
@@ -119,6 +120,15 @@ fn ci_a_node_without_a_majority_serves_nothing_and_names_the_missing_members() {
     cluster.nodes[1..].iter_mut().for_each(Node::start);
     cluster.wait_ready();
     check_keys(&cluster, &keys);
+}
+
+#[test]
+fn a_start_that_is_refused_for_its_flags_does_not_raise_the_level() {
+    let (mut cluster, _) = unpack_archive("release-0.4/single.tar.xz", 1, &["--storage", "memory"]);
+    let node_file = cluster.nodes[0].directory.join("node.kvn");
+    let before = std::fs::read(&node_file).unwrap();
+    check_refused(&mut cluster.nodes[0], "storage");
+    assert!(std::fs::read(&node_file).unwrap() == before, "the node file was changed");
 }
 
 #[test]

@@ -72,8 +72,6 @@ pub enum CallError {
     Stalled { data_bytes_max: u64 },
 }
 
-impl CallError {}
-
 /// The peer's reason for refusing a request. It is sent as one byte.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 #[repr(u8)]

@@ -88,7 +88,7 @@ fn describe_wait(control: &ControlPlane) -> String {
     } else if missing.is_empty() {
         format!("the cluster is rising to feature level {FLOOR_LEVEL}")
     } else {
-        format!("a majority of the nodes must run this release; missing are {}", missing.join(", "))
+        format!("too few of the meta group's voters run this release; missing are {}", missing.join(", "))
     }
 }
 
