@@ -415,25 +415,9 @@ fn unknown_key(key: &str, names: &[String]) -> String {
 
 /// The setting that was most likely meant.
 pub(super) fn nearest<'a>(key: &str, names: &'a [String]) -> Option<&'a String> {
-    let (edits, name) = names.iter().map(|name| (edit_distance(key, name), name)).min()?;
+    let key = key.replace('_', "-");
+    let (edits, name) = names.iter().map(|name| (strsim::levenshtein(&key, &name.replace('_', "-")), name)).min()?;
     (edits <= EDITS_MAX).then_some(name)
-}
-
-/// Levenshtein distance, with `_` and `-` equal.
-fn edit_distance(left: &str, right: &str) -> usize {
-    let letters = |text: &str| text.replace('_', "-").into_bytes();
-    let (left, right) = (letters(left), letters(right));
-    let mut row: Vec<usize> = (0..=right.len()).collect();
-    for (index, from) in left.iter().enumerate() {
-        let mut diagonal = row[0];
-        row[0] = index + 1;
-        for (column, to) in right.iter().enumerate() {
-            let replaced = diagonal + usize::from(from != to);
-            diagonal = row[column + 1];
-            row[column + 1] = replaced.min(diagonal + 1).min(row[column] + 1);
-        }
-    }
-    row[right.len()]
 }
 
 fn environment_flags(environment: &Environment<'_>) -> Result<Vec<String>, ConfigError> {

@@ -129,14 +129,15 @@ fn is_blank(letter: char) -> bool {
 
 /// Appends the quoted text to `word`, and returns what follows the closing quote.
 fn unquote<'a>(quote: u8, mut rest: &'a [u8], word: &mut Vec<u8>) -> Option<&'a [u8]> {
-    let digit = |byte: &u8| char::from(*byte).to_digit(16).and_then(|digit| u8::try_from(digit).ok());
     loop {
         let (byte, after) = match (quote, rest) {
             (_, []) => return None,
             (_, [first, after @ ..]) if *first == quote => return Some(after),
             (b'\'', [b'\\', b'\'', after @ ..]) => (b'\'', after),
-            (b'"', [b'\\', b'x', high, low, after @ ..]) if high.is_ascii_hexdigit() && low.is_ascii_hexdigit() => {
-                (digit(high)? * 16 + digit(low)?, after)
+            (b'"', [b'\\', b'x', high, low, after @ ..])
+                if let Ok([byte]) = const_hex::decode_to_array([*high, *low]) =>
+            {
+                (byte, after)
             }
             (b'"', [b'\\', letter, after @ ..]) => (escaped(*letter), after),
             (_, [byte, after @ ..]) => (*byte, after),

@@ -46,8 +46,8 @@ fn double_quoted<'a>(mut rest: &'a [u8], out: &mut Vec<u8>) -> Option<&'a [u8]> 
     loop {
         match rest {
             [b'"', after @ ..] => return Some(after),
-            [b'\\', b'x', high, low, after @ ..] if high.is_ascii_hexdigit() && low.is_ascii_hexdigit() => {
-                out.push(hex(*high) << 4 | hex(*low));
+            [b'\\', b'x', high, low, after @ ..] if let Ok([byte]) = const_hex::decode_to_array([*high, *low]) => {
+                out.push(byte);
                 rest = after;
             }
             [b'\\', escaped, after @ ..] => {
@@ -84,13 +84,5 @@ fn single_quoted<'a>(mut rest: &'a [u8], out: &mut Vec<u8>) -> Option<&'a [u8]> 
             }
             [] => return None,
         }
-    }
-}
-
-fn hex(digit: u8) -> u8 {
-    match digit {
-        b'0'..=b'9' => digit - b'0',
-        b'a'..=b'f' => digit - b'a' + 10,
-        _ => digit - b'A' + 10,
     }
 }

@@ -140,11 +140,7 @@ impl Flags {
 }
 
 pub(super) fn sha_of(bytes: &[u8]) -> Sha {
-    let digest = sha1_smol::Sha1::from(bytes).digest().bytes();
-    std::array::from_fn(|index| {
-        let nibble = if index % 2 == 0 { digest[index / 2] >> 4 } else { digest[index / 2] & 15 };
-        b"0123456789abcdef"[usize::from(nibble)]
-    })
+    *const_hex::const_encode::<20, false>(&sha1_smol::Sha1::from(bytes).digest().bytes()).as_byte_array()
 }
 
 /// Checks the name of a library or function.

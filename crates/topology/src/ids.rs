@@ -60,13 +60,8 @@ impl NodeId {
 
     /// `None` unless `text` is 40 hex digits.
     pub fn parse(text: &[u8]) -> Option<Self> {
-        let mut bytes = [0; 20];
-        // `from_str_radix` alone would take a sign.
-        (text.len() == 40 && text.iter().all(u8::is_ascii_hexdigit)).then_some(())?;
-        for (byte, pair) in bytes.iter_mut().zip(text.chunks(2)) {
-            *byte = u8::from_str_radix(std::str::from_utf8(pair).ok()?, 16).ok()?;
-        }
-        Some(Self(bytes))
+        // The length rules out the prefix 0x, which the library would take.
+        const_hex::decode_to_array(text).ok().filter(|_| text.len() == 40).map(Self)
     }
 }
 
@@ -77,31 +72,27 @@ impl ClusterId {
     }
 }
 
-fn write_hex(bytes: &[u8], f: &mut fmt::Formatter<'_>) -> fmt::Result {
-    bytes.iter().try_for_each(|byte| write!(f, "{byte:02x}"))
-}
-
 impl fmt::Display for NodeId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write_hex(&self.0, f)
+        f.write_str(&const_hex::encode(self.0))
     }
 }
 
 impl fmt::Debug for NodeId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write_hex(&self.0[..4], f)
+        f.write_str(&const_hex::encode(&self.0[..4]))
     }
 }
 
 impl fmt::Display for ClusterId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write_hex(&self.0, f)
+        f.write_str(&const_hex::encode(self.0))
     }
 }
 
 impl fmt::Debug for ClusterId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write_hex(&self.0[..4], f)
+        f.write_str(&const_hex::encode(&self.0[..4]))
     }
 }
 

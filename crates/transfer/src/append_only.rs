@@ -14,7 +14,6 @@ use std::path::{Path, PathBuf};
 
 use kvorum_command::{OpCode, Outline, op};
 use kvorum_control::files::indexes_field;
-use kvorum_control::files::temporary_file;
 use kvorum_group::replay_failure;
 use kvorum_keyspace::rdb::file::{FileReader, IndexNames, Record, Version, file_head};
 use kvorum_keyspace::{HashSecret, Keyspace, NOTHING_DUE, Position, SlotState};
@@ -109,7 +108,7 @@ pub fn replay_to_dump(name: String, files: &[(String, File)], temp_dir: &Path) -
         }
     }
     let unread_indexes = std::mem::take(&mut replay.unread_indexes);
-    let file = temporary_file(temp_dir).and_then(|file| replay.save(file));
+    let file = tempfile::tempfile_in(temp_dir).and_then(|file| replay.save(file));
     Ok(Dump {
         name,
         file: file.map_err(TransferError::of_file(temp_dir))?,

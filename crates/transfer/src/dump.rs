@@ -6,7 +6,6 @@ use std::os::fd::AsFd;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 
-use kvorum_control::files::temporary_file;
 use kvorum_keyspace::rdb::file::{FileError, FileReader, IndexNames, Record, StoredKey, is_own_file};
 
 use super::append_only::{find_manifest, open_listed, replay_to_dump};
@@ -61,7 +60,8 @@ impl Dump {
     fn of_file(mut file: File, name: String, temp_dir: &Path) -> Result<Self, TransferError> {
         if file.rewind().is_err() {
             // A pipe cannot be read twice.
-            let copied = temporary_file(temp_dir).and_then(|mut copy| io::copy(&mut file, &mut copy).map(|_| copy));
+            let copied =
+                tempfile::tempfile_in(temp_dir).and_then(|mut copy| io::copy(&mut file, &mut copy).map(|_| copy));
             file = copied.map_err(TransferError::of_file(temp_dir))?;
         }
         let start = first_bytes(&file);

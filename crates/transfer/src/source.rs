@@ -8,7 +8,6 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 use kvorum_config::tls::{Connector, IdentityFiles};
 use kvorum_config::{HostPort, Secret, SourceUrl};
-use kvorum_control::files::temporary_file;
 use kvorum_keyspace::rdb::file::IndexNames;
 use kvorum_protocol::slot::KEY_SLOT_COUNT;
 
@@ -115,7 +114,7 @@ impl Source<'_> {
     }
 
     fn empty_dump(&self, address: &HostPort) -> Result<Dump, TransferError> {
-        let file = temporary_file(self.temp_dir).map_err(TransferError::of_file(self.temp_dir))?;
+        let file = tempfile::tempfile_in(self.temp_dir).map_err(TransferError::of_file(self.temp_dir))?;
         Ok(Dump {
             name: address.to_string(),
             file,

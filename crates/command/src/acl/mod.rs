@@ -34,4 +34,4 @@ pub use fuzzing::{check_file, check_rules};
 pub use permissions::Permissions;
 pub use selector::{PrefixAccess, Selector};
 pub use start::GivenUsers;
-pub use user::{DEFAULT_USER, User, check_name, hex, split_words};
+pub use user::{DEFAULT_USER, User, check_name, split_words};

@@ -39,12 +39,6 @@ pub fn check_name(name: &[u8]) -> Result<(), RuleError> {
     }
 }
 
-/// Two lower-case digits for each byte.
-pub fn hex(bytes: &[u8]) -> Vec<u8> {
-    let nibbles = bytes.iter().flat_map(|byte| [byte >> 4, byte & 15]);
-    nibbles.map(|nibble| b"0123456789abcdef"[usize::from(nibble)]).collect()
-}
-
 impl User {
     /// A user that is off and may run nothing.
     pub fn new(channels: PubsubDefault) -> Self {
@@ -167,7 +161,7 @@ impl User {
 
 impl PasswordHash {
     fn of(password: &[u8]) -> Self {
-        Self(hex(&Sha256::digest(password)))
+        Self(const_hex::encode(Sha256::digest(password)).into_bytes())
     }
 
     fn parse(digits: &[u8]) -> Result<Self, Mistake> {

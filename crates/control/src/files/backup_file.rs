@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use kvorum_keyspace::rdb::file::is_own_file;
 use kvorum_raft::sync_directory;
-use kvorum_runtime::random;
+use tempfile::TempPath;
 
 /// The file is synced after this many bytes, because one large sync at the end would stall a log on the same disk.
 const UNSYNCED_BYTES_MAX: usize = 4 << 20;
@@ -16,9 +16,9 @@ const UNSYNCED_BYTES_MAX: usize = 4 << 20;
 /// leaves an earlier file of that name as it was. Dropping the value before `complete` removes the partial file.
 #[derive(Debug)]
 pub struct PartialFile {
+    /// Is dropped first, so that the file is still locked when it is removed.
+    partial: TempPath,
     file: File,
-    /// `None` once the file has been renamed.
-    partial: Option<PathBuf>,
     path: PathBuf,
     unsynced_bytes: usize,
 }
@@ -38,16 +38,15 @@ impl PartialFile {
             }
             fs::remove_file(&partial)?;
         }
-        let file = create_private(&partial)?;
+        let file = File::options().read(true).write(true).create_new(true).mode(0o600).open(&partial)?;
         // Some network file systems have no locks.
         let _ = file.try_lock();
-        Ok(Self { file, partial: Some(partial), path, unsynced_bytes: 0 })
+        Ok(Self { file, partial: TempPath::try_from_path(partial)?, path, unsynced_bytes: 0 })
     }
 
-    pub fn complete(mut self) -> io::Result<()> {
+    pub fn complete(self) -> io::Result<()> {
         self.file.sync_all()?;
-        self.partial.iter().try_for_each(|partial| fs::rename(partial, &self.path))?;
-        self.partial = None;
+        self.partial.persist(&self.path)?;
         self.path.parent().map_or(Ok(()), sync_directory)
     }
 }
@@ -66,28 +65,8 @@ impl Write for PartialFile {
     }
 }
 
-impl Drop for PartialFile {
-    fn drop(&mut self) {
-        if let Some(partial) = &self.partial {
-            // If the removal fails, the next backup to this path removes the file.
-            let _ = fs::remove_file(partial);
-        }
-    }
-}
-
 /// Whether Kvorum wrote this RDB file.
 pub fn is_backup(path: &Path) -> bool {
     let mut start = [0; 32];
     path.is_file() && File::open(path).and_then(|mut file| file.read_exact(&mut start)).is_ok() && is_own_file(&start)
-}
-
-/// A file without a name, which disappears however the process ends.
-pub fn temporary_file(directory: &Path) -> io::Result<File> {
-    let path = directory.join(format!("kvorum-import-{:016x}", random::draw_u64()));
-    let file = create_private(&path)?;
-    fs::remove_file(path).map(|()| file)
-}
-
-fn create_private(path: &Path) -> io::Result<File> {
-    File::options().read(true).write(true).create_new(true).mode(0o600).open(path)
 }

@@ -16,7 +16,7 @@ mod password_record;
 mod settings;
 mod spool;
 
-pub use backup_file::{PartialFile, is_backup, temporary_file};
+pub use backup_file::{PartialFile, is_backup};
 pub use backup_indexes::{INDEXES_FIELD, add_carried_indexes, indexes_field};
 pub use backup_settings::{CarriedError, CarriedSettings, SETTINGS_FIELD, settings_field};
 pub use config_file::{replace_contents, rewrite_settings};

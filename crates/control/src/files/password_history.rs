@@ -13,7 +13,6 @@ use std::fs;
 use std::io;
 use std::path::Path;
 
-use kvorum_command::acl::hex;
 use kvorum_config::Secret;
 use kvorum_raft::{named, replace_file};
 use kvorum_runtime::random;
@@ -99,5 +98,5 @@ impl PasswordHistory {
 
 /// The hash as an ACL user holds it.
 pub fn acl_hash(password: &Secret) -> Vec<u8> {
-    hex(&Sha256::digest(&password.0))
+    const_hex::encode(Sha256::digest(&password.0)).into_bytes()
 }

@@ -13,8 +13,6 @@ use std::path::PathBuf;
 use kvorum_runtime::platform;
 use parking_lot::{Condvar, Mutex};
 
-use crate::files::temporary_file;
-
 pub const BUFFER_BYTES: usize = 256 << 10;
 /// The least size at which a file counts as full.
 const FILE_BYTES_MIN: u64 = 8 << 20;
@@ -64,7 +62,7 @@ impl Spool {
             if platform::free_disk_bytes(&self.directory)? < self.free_bytes_min.saturating_add(4 * file_bytes) {
                 return Err(io::Error::other("the data directory's disk has no space for what the source sends"));
             }
-            files.push_back((figures.written_bytes, temporary_file(&self.directory)?));
+            files.push_back((figures.written_bytes, tempfile::tempfile_in(&self.directory)?));
             *full_at = figures.written_bytes + file_bytes;
         }
         let (start, file) = files.back().expect("the reader leaves the last file");

@@ -150,7 +150,7 @@ fn wanted_slots(session: &Session) -> Option<SlotSet> {
 }
 
 async fn send(mut backup: Backup<'_>, backups: &Backups<'_>, output: &mut Output<'_>) -> io::Result<()> {
-    let mark = random::draw::<20>().map(|byte| format!("{byte:02x}")).concat();
+    let mark = const_hex::encode(random::draw::<20>());
     output.reply.append_raw(format!("$EOF:{mark}\r\n").as_bytes());
     while let Some(piece) = backup.next_piece().await.map_err(io::Error::other)? {
         output.reply.append_raw(&piece);

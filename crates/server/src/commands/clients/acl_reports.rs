@@ -1,6 +1,6 @@
 //! ACL: the subcommands that change no user.
 
-use kvorum_command::acl::{DEFAULT_USER, Selector, User, category_named, hex, user_line};
+use kvorum_command::acl::{DEFAULT_USER, Selector, User, category_named, user_line};
 use kvorum_command::{AclError, Category, WireError, integer_argument, table};
 use kvorum_protocol::{Args, Reply};
 use kvorum_runtime::clock::Timestamp;
@@ -76,7 +76,7 @@ pub fn categories(name: Option<&[u8]>, reply: &mut Reply) -> Result<(), AclError
 pub fn generate_password(bits: Option<&[u8]>, reply: &mut Reply) -> Result<(), WireError> {
     let bits = usize::try_from(bits.map_or(Ok(PASSWORD_BITS_DEFAULT), integer_argument)?);
     let Ok(bits @ 1..=PASSWORD_BITS_MAX) = bits else { return Err(AclError::PasswordBits.into()) };
-    reply.bulk(&hex(&random::draw::<{ PASSWORD_BITS_MAX / 8 }>())[..bits.div_ceil(4)]);
+    reply.bulk(&const_hex::encode(random::draw::<{ PASSWORD_BITS_MAX / 8 }>()).as_bytes()[..bits.div_ceil(4)]);
     Ok(())
 }
 

@@ -8,7 +8,7 @@ use kvorum_command::{
 };
 use kvorum_group::{Evaluation, Group, Halt};
 use kvorum_protocol::slot::{KeySlot, Spread};
-use kvorum_protocol::{Args, REPLY_BYTES_MAX, Reply, ReplyMeter};
+use kvorum_protocol::{Args, REPLY_BYTES_MAX, Reply};
 use kvorum_runtime::clock::Boottime;
 use kvorum_runtime::ledger::MeteredReservation;
 use kvorum_script::{Origin, Stop};
