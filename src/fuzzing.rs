@@ -134,12 +134,15 @@ pub fn ops(input: &[u8]) {
     ENTRY.set(index);
     REPLICAS.with(|[one_by_one, together]| {
         let mut entry = BytesMut::new();
-        let (mut answers, mut again) = (Reply::new(Protocol::Resp2), Reply::new(Protocol::Resp2));
+        let mut answers = Reply::new(Protocol::Resp2);
+        let mut again = Reply::new(Protocol::Resp2);
         for request in 0..requests.len() {
             let position = Position { index, op: request as u32 };
             entry.extend_from_slice(&run(&requests.get(request, input), one_by_one, position, &mut answers));
         }
-        let (mut entry, mut touched, mut op) = (entry.freeze(), BTreeSet::new(), 0);
+        let mut entry = entry.freeze();
+        let mut touched = BTreeSet::new();
+        let mut op = 0;
         while let Some(next) = op::decode(&mut entry).expect("plan wrote it") {
             let applied = op::apply(&next, Position { index, op }, NOW, together, &mut again);
             assert_eq!(applied, Applied::Done(()));

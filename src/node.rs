@@ -191,9 +191,12 @@ async fn serve(
     let flags = adopt_settings(&mut config, &loaded, &parameters, &formation, &file, &topology)?;
 
     let (failed, mut failures) = mpsc::channel(FAILURES_MAX);
-    let (runtimes, wire, disk) = (workers.handles().to_vec(), Arc::new(tls.clone()), Arc::new(RealDisk));
+    let runtimes = workers.handles().to_vec();
+    let wire = Arc::new(tls.clone());
+    let disk = Arc::new(RealDisk);
     let ground = {
-        let (parameters, log) = (parameters.clone(), log.clone());
+        let parameters = parameters.clone();
+        let log = log.clone();
         Ground { file, is_restart, parameters, topology, log, failed, started, runtimes, wire, tls, disk }
     };
     let (coordinator, control, transport, mut background) = start_replication(&config, ground).await?;
@@ -293,7 +296,8 @@ fn start_reporting(
 
 /// Starts the background tasks that need nothing but the running node.
 fn start_upkeep(background: &mut JoinSet<()>, shared: &Arc<Shared>, formation: &FormationConfig, aftermath: Aftermath) {
-    let (control, config) = (&shared.local.control, &shared.config);
+    let control = &shared.local.control;
+    let config = &shared.config;
     background.start(rebalance::drive(control.clone()));
     background.start(rebalance::drive_moves(control.clone(), config.move_rate_max.0, config.park_time_max()));
     background.start(control.members.clone().watch_membership());

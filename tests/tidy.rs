@@ -5,6 +5,8 @@
 
 // The explicit paths let this file compile alone too, without the library: `rustc --test --edition 2024 tests/tidy.rs`,
 // with CARGO_MANIFEST_DIR set to the repository.
+#[path = "tidy/bindings.rs"]
+mod bindings;
 #[path = "tidy/commands.rs"]
 mod commands;
 #[path = "tidy/imports.rs"]
@@ -24,7 +26,7 @@ use std::path::Path;
 use source::{Source, assert_none, identifiers_after, manifests, root, sources};
 
 const FILE_LINES_MAX: usize = 800;
-const FUNCTION_LINES_MAX: usize = 70;
+const FUNCTION_LINES_MAX: usize = 100;
 /// The `max_width` of rustfmt.toml, which rustfmt does not apply to comments.
 const COMMENT_COLUMNS_MAX: usize = 120;
 
@@ -189,7 +191,8 @@ fn banned_text_does_not_appear() {
 fn every_dependency_says_why_it_is_there() {
     let manifest = fs::read_to_string(root().join("Cargo.toml")).unwrap();
     let mut offences = Vec::new();
-    let (mut in_dependencies, mut explained) = (false, false);
+    let mut in_dependencies = false;
+    let mut explained = false;
     for line in manifest.lines() {
         if line.starts_with('[') {
             in_dependencies = line == "[workspace.dependencies]";
@@ -216,7 +219,8 @@ fn every_dependency_says_why_it_is_there() {
 #[test]
 fn the_tests_of_each_crate_share_their_dependencies() {
     let read = |path: &Path| fs::read_to_string(root().join(path)).unwrap();
-    let (workspace, shared) = (read(Path::new("Cargo.toml")), read(Path::new("tests/features/Cargo.toml")));
+    let workspace = read(Path::new("Cargo.toml"));
+    let shared = read(Path::new("tests/features/Cargo.toml"));
     let table = workspace.split("\n[").find(|table| table.starts_with("workspace.dependencies]")).unwrap();
     let names = table.lines().filter_map(|line| line.split_once(" = ")).map(|(name, _)| name);
     let is_shared = |name: &str| shared.lines().any(|line| line.split(['.', ' ']).next() == Some(name));

@@ -30,7 +30,8 @@ pub fn is_heavy(entry: &[u8]) -> bool {
 /// The first request's number of words, its first three words, and the bytes behind it. `None` if it is incomplete.
 #[inline]
 pub fn split_request(mut bytes: &[u8]) -> Option<(usize, FirstWords<'_>, &[u8])> {
-    let (count, mut words) = (take_length(&mut bytes)?, [&[][..]; 3]);
+    let count = take_length(&mut bytes)?;
+    let mut words = [&[][..]; 3];
     for position in 0..count {
         let length = take_length(&mut bytes)?;
         let word = &bytes.split_off(..length + 2)?[..length];

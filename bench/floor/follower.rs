@@ -12,11 +12,13 @@ const LOG: u64 = 1;
 const READ_BYTES: usize = 4 << 20;
 
 pub fn run(mut log: Log, listener: &TcpListener) -> io::Result<()> {
-    let (mut leader, poller) = (Socket::new(listener.accept()?.0)?, Poller::new()?);
+    let mut leader = Socket::new(listener.accept()?.0)?;
+    let poller = Poller::new()?;
     leader.input.reserve(READ_BYTES);
     poller.add(&leader.stream, LEADER)?;
     poller.add(&log.signal, LOG)?;
-    let (mut table, mut events) = (Table::default(), Vec::new());
+    let mut table = Table::default();
+    let mut events = Vec::new();
     loop {
         let acknowledged_count = log.synced_count;
         poller.wait(&mut events, None)?;

@@ -63,8 +63,9 @@ pub fn run(log: Log, listener: &TcpListener, followers: [Socket; 2]) -> io::Resu
     (0..).zip(&followers).try_for_each(|(token, follower)| poller.add(&follower.stream, token))?;
     poller.add(&log.signal, LOG)?;
     poller.add(listener, LISTENER)?;
-    let (mut leader, mut events, mut last_token) =
-        (Leader { log, followers, state: State::default() }, Vec::new(), LISTENER);
+    let mut leader = Leader { log, followers, state: State::default() };
+    let mut events = Vec::new();
+    let mut last_token = LISTENER;
     loop {
         let deadlines = leader.state.awaited.map(|(until, _)| until).into_iter().chain(leader.state.late_until);
         poller.wait(&mut events, deadlines.min())?;
@@ -100,7 +101,8 @@ pub fn run(log: Log, listener: &TcpListener, followers: [Socket; 2]) -> io::Resu
 impl Leader {
     /// Sends and writes whatever is due.
     fn propose(&mut self) -> io::Result<()> {
-        let (Self { log, followers: [near, far], state }, now) = (self, Instant::now());
+        let Self { log, followers: [near, far], state } = self;
+        let now = Instant::now();
         state.awaited.take_if(|(until, count)| now >= *until || state.forming.shares.len() >= *count);
         let is_due = match state.forming.entry.len() {
             0 => false,
@@ -152,7 +154,9 @@ impl State {
     fn read(&mut self, token: u64) -> io::Result<()> {
         let client = self.clients.get_mut(&token).ok_or(io::ErrorKind::NotConnected)?;
         client.fill()?;
-        let (mut unread, mut count, Batch { entry, shares }) = (&client.input[..], 0, &mut self.forming);
+        let mut unread = &client.input[..];
+        let mut count = 0;
+        let Batch { entry, shares } = &mut self.forming;
         while let Some((word_count, [name, ..], rest)) = split_request(unread) {
             if word_count == 3 && name.eq_ignore_ascii_case(b"SET") {
                 entry.resize(entry.len().max(HEADER_BYTES), 0);

@@ -56,12 +56,14 @@ impl Log {
             disk.blocks.push(&vec![0; FILLED_AT_ONCE]);
             disk = disk.write()?;
         }
-        let ((lender, lent), (returner, returned)) = (sync_channel::<Disk>(1), sync_channel(1));
+        let (lender, lent) = sync_channel::<Disk>(1);
+        let (returner, returned) = sync_channel(1);
         let (signal, mut bell) = io::pipe()?;
         std::thread::spawn(move || {
             lent.iter().all(|disk| returner.send(disk.write()).is_ok() && bell.write_all(&[0]).is_ok())
         });
-        let (next, thread) = (Blocks::default(), (lender, returned));
+        let next = Blocks::default();
+        let thread = (lender, returned);
         Ok(Self { disk: Some(disk), next, is_next_heavy: false, appended_count: 0, synced_count: 0, signal, thread })
     }
 

@@ -29,12 +29,13 @@ fn run(words: &[String]) -> Result<(), Box<dyn Error>> {
     }
     let (file, ports) = words.split_first().ok_or(USAGE)?;
     let ports: Vec<u16> = ports.iter().map(|port| port.parse()).collect::<Result<_, _>>().map_err(|_| USAGE)?;
-    let (listen, log) =
-        (|port| TcpListener::bind((Ipv4Addr::LOCALHOST, port)), || Log::create(Path::new(file), LOG_BYTES));
+    let listen = |port| TcpListener::bind((Ipv4Addr::LOCALHOST, port));
+    let log = || Log::create(Path::new(file), LOG_BYTES);
     match ports[..] {
         [own] => Ok(follower::run(log()?, &listen(own)?)?),
         [own, near, late] => {
-            let (log, followers) = (log()?, [socket::connect(near)?, socket::connect(late)?]);
+            let log = log()?;
+            let followers = [socket::connect(near)?, socket::connect(late)?];
             Ok(leader::run(log, &listen(own)?, followers)?)
         }
         _ => Err(USAGE.into()),

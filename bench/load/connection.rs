@@ -97,7 +97,8 @@ impl ReplyScanner {
         while !bytes.is_empty() {
             if self.value_rest > 0 {
                 let taken = self.value_rest.min(bytes.len());
-                (self.value_rest, bytes) = (self.value_rest - taken, &bytes[taken..]);
+                self.value_rest = self.value_rest - taken;
+                bytes = &bytes[taken..];
                 if self.value_rest == 0 {
                     self.end_element(Outcome::Done).map_or(Ok(()), &mut each)?;
                 }
@@ -180,7 +181,8 @@ mod tests {
             Outcome::Missing,
         ];
         for cut in 0..bytes.len() {
-            let (mut scanner, mut found) = (ReplyScanner::default(), Vec::new());
+            let mut scanner = ReplyScanner::default();
+            let mut found = Vec::new();
             for part in [&bytes[..cut], &bytes[cut..]] {
                 scanner
                     .scan(part, |outcome| {

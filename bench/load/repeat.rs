@@ -46,8 +46,11 @@ pub fn run(options: &Options) -> io::Result<String> {
         client.stream.write_all(&request)
     };
 
-    let (start, mut buffer, mut events) = (Instant::now(), vec![0; READ_BYTES], Vec::with_capacity(clients.len()));
-    let (mut request_count, mut delivered_bytes) = (0u64, 0);
+    let start = Instant::now();
+    let mut buffer = vec![0; READ_BYTES];
+    let mut events = Vec::with_capacity(clients.len());
+    let mut request_count = 0u64;
+    let mut delivered_bytes = 0;
     let silence_max = Timespec { tv_sec: SILENCE_MAX.as_secs() as i64, tv_nsec: 0 };
     clients[..options.clients].iter_mut().try_for_each(send)?;
     while start.elapsed() < options.duration {
@@ -68,7 +71,8 @@ pub fn run(options: &Options) -> io::Result<String> {
             }
         }
     }
-    let (seconds, message_count) = (start.elapsed().as_secs_f64(), delivered_bytes / message_bytes);
+    let seconds = start.elapsed().as_secs_f64();
+    let message_count = delivered_bytes / message_bytes;
     Ok(format!(
         r#"{{"seconds":{seconds:.3},"requests":{request_count},"rps":{:.1},"messages":{message_count}}}"#,
         request_count as f64 / seconds

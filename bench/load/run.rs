@@ -144,7 +144,8 @@ impl Run {
     fn open_loop(&mut self) -> io::Result<()> {
         let interval = 1e9 / self.options.rate;
         let count = (self.options.duration.as_secs_f64() * self.options.rate) as u64;
-        let (mut sent, mut outstanding) = (0u64, 0);
+        let mut sent = 0u64;
+        let mut outstanding = 0;
         while sent < count || outstanding > 0 {
             let now = self.elapsed();
             let mut touched = Vec::new();
@@ -196,7 +197,8 @@ impl Run {
             for _ in 0..self.options.pipeline {
                 self.queue(index, since);
             }
-            let (words, connection) = (&self.options.after_pipeline, &mut self.connections[index]);
+            let words = &self.options.after_pipeline;
+            let connection = &mut self.connections[index];
             if !words.is_empty() && !connection.waiting.is_empty() {
                 connection.out.extend_from_slice(&encode(words));
                 connection.waiting.push_back(Waiting { command: Command::Other, since });
@@ -226,8 +228,10 @@ impl Run {
     }
 
     fn queue(&mut self, index: usize, since: u64) {
-        let (draw, kind) = (self.draw(), self.draw());
-        let (options, connection) = (&self.options, &mut self.connections[index]);
+        let draw = self.draw();
+        let kind = self.draw();
+        let options = &self.options;
+        let connection = &mut self.connections[index];
         let node = &mut self.nodes[connection.node];
         let number = if options.is_fill {
             let Some(number) = node.keys.get(node.filled) else { return };
@@ -289,7 +293,8 @@ impl Run {
         let mut buffer = std::mem::take(&mut self.buffer);
         let mut answered = Vec::with_capacity(events.len());
         for event in events {
-            let (index, flags) = (event.data.u64() as usize, event.flags);
+            let index = event.data.u64() as usize;
+            let flags = event.flags;
             if flags.contains(EventFlags::OUT) && self.connections[index].flush()? {
                 let stream = &self.connections[index].stream;
                 epoll::modify(&self.epoll, stream, EventData::new_u64(index as u64), EventFlags::IN)?;
@@ -315,7 +320,8 @@ impl Run {
                 Outcome::Missing => counts.missing += 1,
                 Outcome::Moved => return counts.moved += 1,
                 Outcome::Failed(text) => {
-                    (counts.failed, counts.failure) = (counts.failed + 1, text);
+                    counts.failed = counts.failed + 1;
+                    counts.failure = text;
                     return;
                 }
             }
@@ -353,7 +359,8 @@ impl Run {
 
     /// A node that is new gets as many connections as each had at the start. In a closed loop those that had nothing to ask for begin.
     fn reload(&mut self) -> io::Result<()> {
-        (self.moved_seen, self.reloaded) = (self.counts.moved, Some(Instant::now()));
+        self.moved_seen = self.counts.moved;
+        self.reloaded = Some(Instant::now());
         let known = self.nodes.iter().filter(|node| !node.keys.is_empty()).map(|node| node.address.clone());
         // One of them may have left.
         let loaded = known.collect::<Vec<_>>().iter().fold(None, |loaded, address| match loaded {

@@ -383,11 +383,14 @@ fn apply_pipelines(requests: &[Vec<u8>]) -> Work {
     for request in requests {
         append_op(&mut batch, &words(request).args());
     }
-    let (batch, count) = (batch.freeze(), requests.len() as u32);
-    let (mut reply, mut index) = (Reply::new(Protocol::Resp2), 0);
+    let batch = batch.freeze();
+    let count = requests.len() as u32;
+    let mut reply = Reply::new(Protocol::Resp2);
+    let mut index = 0;
     Work::new(requests.len(), move || {
         index += 1;
-        let (mut ops, mut runs) = (batch.clone(), OpRuns::default());
+        let mut ops = batch.clone();
+        let mut runs = OpRuns::default();
         let entry =
             EntryFacts { stamp: NOW, offset: ClockOffset::NONE, seq: index, level: COLLECTIONS_LEVEL, op_shift: 0 };
         runs.allow_until(count);

@@ -547,7 +547,8 @@ fn run_server(loaded: Result<LoadedConfig, ConfigError>, flags: &[String], run_n
         Ok(Some(status)) => return status,
         Err(error) => return told(Err(format!("cannot start the node in the background: {error}"))),
     }
-    let (is_json, has_logfile) = (loaded.config.log_format == LogFormat::Json, loaded.config.logfile.is_some());
+    let is_json = loaded.config.log_format == LogFormat::Json;
+    let has_logfile = loaded.config.logfile.is_some();
     let Err(error) = run_node(loaded).map_err(|error| chain(error.as_ref())) else { return ExitCode::SUCCESS };
     if is_json || has_logfile {
         tracing::error!(error, "the node has ended");

@@ -328,7 +328,8 @@ fn announce(plans: &[NodePlan], flags: &LocalFlags, given: &Config) {
     let ports = plans.iter().map(|plan| plan.address.port.to_string()).collect::<Vec<_>>().join(" ");
     let dir = flags.dir.display();
     say(&format!("Kvorum: {} nodes on 127.0.0.1, ports {ports}; data and logs in {dir}", plans.len()));
-    let (follow, tls) = (if given.cluster_enabled { "-c " } else { "" }, tls_flags(given));
+    let follow = if given.cluster_enabled { "-c " } else { "" };
+    let tls = tls_flags(given);
     if let Some(NodePlan { address, .. }) = proxies.first().filter(|_| flags.plain) {
         let scheme = if given.tls { "rediss" } else { "redis" };
         say(&format!("  connect   {scheme}://{address} with any client, or redis-cli -p {}{tls}", address.port));

@@ -44,7 +44,8 @@ pub(super) fn node_directory_name(number: u16) -> String {
 pub(super) fn check(directory: &Path, wanted: Wanted) -> Result<Vec<u16>, DirectoryError> {
     let shown = || directory.display().to_string();
     let mut newest: Option<Topology> = None;
-    let (mut ports, mut found) = (Vec::new(), Vec::new());
+    let mut ports = Vec::new();
+    let mut found = Vec::new();
     for number in 1..=NODE_COUNT_MAX {
         let own = directory.join(node_directory_name(number));
         let known = known_cluster(&own).map_err(|source| DirectoryError::Unreadable { directory: shown(), source })?;
@@ -135,7 +136,8 @@ mod tests {
     fn nodes_that_have_joined_or_left_since_are_no_other_cluster() {
         let directory = left_behind(4);
         let mut topology = fixture_topology(4, 1, 3);
-        let (node, settings) = (fixture_node(4), topology.settings().into());
+        let node = fixture_node(4);
+        let settings = topology.settings().into();
         for op in [MetaOp::Drain { node, successor: None, gone: false }, MetaOp::Forget { node }] {
             topology.apply(&op).unwrap();
         }

@@ -46,7 +46,8 @@ struct Journey {
 }
 
 pub fn move_slots(node: &HostPort, access: &Access, slots: &str, to: u32) -> Result<String, String> {
-    let (began, before) = (Instant::now(), look(node, access)?);
+    let began = Instant::now();
+    let before = look(node, access)?;
     let there = owned_by(&before, to);
     let going: BTreeSet<u16> = numbers(slots)?.into_iter().filter(|slot| !there.contains(slot)).collect_tree();
     let bytes = size_of(node, access, &going);
@@ -81,7 +82,8 @@ pub fn move_slots(node: &HostPort, access: &Access, slots: &str, to: u32) -> Res
 }
 
 pub fn cancel(node: &HostPort, access: &Access, slots: &str) -> Result<String, String> {
-    let (wanted, before) = (numbers(slots)?, look(node, access)?);
+    let wanted = numbers(slots)?;
+    let before = look(node, access)?;
     request(node, access, &["CLUSTER", "KVORUM", "MOVE", slots])?;
     let after = look(node, access);
     let after = after.map_err(|error| format!("cancelled, but how many slots stay cannot be told: {error}"))?;
@@ -186,7 +188,8 @@ impl Journey {
     fn end(&self, status: &ClusterStatus) -> Result<String, String> {
         let there = self.slots.intersection(&owned_by(status, self.to)).count();
         let Sent { keys, bytes } = self.sent;
-        let (megabytes, seconds) = (bytes as f64 / 1e6, self.began.elapsed().as_secs_f64());
+        let megabytes = bytes as f64 / 1e6;
+        let seconds = self.began.elapsed().as_secs_f64();
         let told = format!(
             "moved {there} of {} slots to group {}: {}{keys} keys, {megabytes:.1} MB in {seconds:.1} s",
             self.slots.len(),
@@ -221,12 +224,15 @@ mod tests {
         };
         let told = |journey: &mut Journey, status: &ClusterStatus| journey.advance(status).unwrap();
         assert_eq!(told(&mut journey, &status).0, 0);
-        (status.groups[1].moved_bytes, status.groups[1].moved_keys) = (Some(10_000_000), Some(7));
+        status.groups[1].moved_bytes = Some(10_000_000);
+        status.groups[1].moved_keys = Some(7);
         // A leader that counts since long ago is seen for the first time.
         let group = &mut status.groups[0];
-        (group.moved_bytes, group.moved_keys) = (None, None);
+        group.moved_bytes = None;
+        group.moved_keys = None;
         told(&mut journey, &status);
-        (status.groups[0].moved_bytes, status.groups[0].moved_keys) = (Some(90_000_000), Some(90));
+        status.groups[0].moved_bytes = Some(90_000_000);
+        status.groups[0].moved_keys = Some(90);
         status.groups[0].leader = Some("another".to_owned());
         let (position, line) = told(&mut journey, &status);
         assert_eq!(position, BAR_STEPS / 4);
@@ -246,8 +252,10 @@ mod tests {
         before.moves.truncate(1);
         let slot_move = &mut before.moves[0];
         slot_move.state = MoveProgress::Waiting;
-        let (slot, to) = (slot_move.slot, slot_move.to);
-        let (slots, mut after) = (BTreeSet::from([slot, slot + 1]), before.clone());
+        let slot = slot_move.slot;
+        let to = slot_move.to;
+        let slots = BTreeSet::from([slot, slot + 1]);
+        let mut after = before.clone();
         let target = after.groups.iter_mut().find(|group| group.id == to).expect("a group");
         target.slot_ranges.retain(|(first, last)| !(*first..=*last).contains(&slot));
         let told = |after: &ClusterStatus| cancelled(&slots, &before, after);

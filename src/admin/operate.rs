@@ -172,7 +172,8 @@ pub fn rebalance(members: &Members, dry_run: bool) -> Result<String, String> {
 pub fn set_groups(mut members: Members, count: GroupCount) -> Result<String, String> {
     members.order(&["SET-GROUPS", &count.to_string()])?;
     say(&format!("The number of groups is set to {count}. {ONLY_WATCHING}"));
-    let (mut progress, mut epoch) = (Progress::default(), None);
+    let mut progress = Progress::default();
+    let mut epoch = None;
     let status = loop {
         match members.status() {
             Ok(status) => {
@@ -205,13 +206,15 @@ pub fn set_groups(mut members: Members, count: GroupCount) -> Result<String, Str
 
 /// Shows how many steps are left, until there are none. `epoch` is the topology's at the start.
 fn watch_plan(members: &Members, mut epoch: u64) -> Result<String, String> {
-    let (mut progress, mut changed) = (Progress::default(), Instant::now());
+    let mut progress = Progress::default();
+    let mut changed = Instant::now();
     loop {
         std::thread::sleep(LOOK_INTERVAL);
         match plan(members) {
             Ok(plan) if plan.steps.is_empty() && !plan.is_under_way() => {
                 if plan.epoch != epoch {
-                    (epoch, changed) = (plan.epoch, Instant::now());
+                    epoch = plan.epoch;
+                    changed = Instant::now();
                 } else if changed.elapsed() >= SETTLED_AFTER {
                     return Ok(if plan.unweighed { plan_text(&plan) } else { "Done.\n".to_owned() });
                 }
@@ -326,9 +329,11 @@ fn watch_leaving(mut members: Members, before: &ClusterStatus, node: &str) -> Re
     let Some(leaving) = named(before, node) else {
         return Ok("It has left the cluster already.\n".to_owned());
     };
-    let (id, address) = (leaving.id.clone(), leaving.address.clone());
+    let id = leaving.id.clone();
+    let address = leaving.address.clone();
     say(&format!("{address} leaves by itself from here on; this command only watches, and may be stopped."));
-    let (mut progress, mut stays) = (Progress::default(), Stays::default());
+    let mut progress = Progress::default();
+    let mut stays = Stays::default();
     loop {
         match members.status_without(Some(&id)) {
             Ok(status) if status.nodes.iter().all(|node| node.id != id) => {
@@ -356,7 +361,8 @@ fn leaving_text(status: &ClusterStatus, id: &str, address: &str) -> String {
     let leads = data().filter(|group| group.leader.as_deref() == Some(id)).count();
     let held = || data().filter(|group| group.replicas.iter().any(|replica| replica.node == id));
     // The last replica may be of a group that is dissolved, slot by slot.
-    let (replicas, slots) = (held().count(), held().map(|group| u64::from(group.slot_count)).sum::<u64>());
+    let replicas = held().count();
+    let slots = held().map(|group| u64::from(group.slot_count)).sum::<u64>();
     let waits = hindrance(status, id).map(|hindrance| format!("; {hindrance}")).unwrap_or_default();
     format!("{address}: {replicas} replica(s) left with {slots} slot(s), leads {leads} group(s){waits}")
 }

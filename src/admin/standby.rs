@@ -95,7 +95,8 @@ impl<'a> Side<'a> {
         if url.is_some_and(|url| !url.contains("://")) {
             return Err(OrderError::Url.to_string());
         }
-        let (is_new, mut loss) = (before.role != RoleName::Primary, None);
+        let is_new = before.role != RoleName::Primary;
+        let mut loss = None;
         if is_new && flags.force {
             loss = Some(Loss::of(&self.watch(&mut |pair| pair.is_settled)?));
         } else if before.link.is_some() && before.promotion.is_none() {
@@ -113,7 +114,8 @@ impl<'a> Side<'a> {
         let options = [flags.force.then_some("FORCE"), flags.accept_missing.then_some("ACCEPT-MISSING"), url];
         let words: Vec<&str> = ["STANDBY", "PROMOTE"].into_iter().chain(options.into_iter().flatten()).collect();
         self.order(&words)?;
-        let (era, mut seen_at) = (before.era + u64::from(is_new), Instant::now());
+        let era = before.era + u64::from(is_new);
+        let mut seen_at = Instant::now();
         let after = self.watch(&mut |pair| {
             if pair.era >= era || pair.promotion == Some(PromotionStep::Sealing) || flags.force {
                 seen_at = Instant::now();
@@ -200,7 +202,8 @@ impl<'a> Side<'a> {
     }
 
     fn watch(&mut self, has_ended: &mut dyn FnMut(&PairStatus) -> bool) -> Result<PairStatus, String> {
-        let (began, mut state) = (Instant::now(), "not answering".to_owned());
+        let began = Instant::now();
+        let mut state = "not answering".to_owned();
         while began.elapsed() < WATCH_TIME_MAX {
             let pair = self.connect().ok().and_then(|(_, status)| status.pair);
             // The node may be cut off from the others.

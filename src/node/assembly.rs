@@ -155,13 +155,17 @@ pub(super) async fn start_control_plane(config: &Config, ground: Ground) -> Resu
     let (questions, questions_received) = mpsc::channel(INBOX_MAX);
     let (connections, connections_received) = mpsc::channel(INBOX_MAX);
     let (sightings, sightings_received) = mpsc::channel(INBOX_MAX);
-    let (known, storage) = (Arc::new(OnceLock::<Weak<ControlPlane>>::new()), topology.storage());
-    let (slots_known, is_known) = (known.clone(), Arc::new(membership_test(known.clone(), topology.clone())));
+    let known = Arc::new(OnceLock::<Weak<ControlPlane>>::new());
+    let storage = topology.storage();
+    let slots_known = known.clone();
+    let is_known = Arc::new(membership_test(known.clone(), topology.clone()));
     // Groups in memory take no notice of a full disk.
     let disk_state = if storage == Storage::Disk { log.room() } else { Arc::default() };
-    let (identity, timers) = ((file.record.node, file.record.key_state()), timers(config));
+    let identity = (file.record.node, file.record.key_state());
+    let timers = timers(config);
     let peers = transport_config(config, parameters.clone(), disk_state.clone(), identity, &topology, disk.clone());
-    let (level, peers) = (peers.level.clone(), TransportConfig { workers: runtimes.clone(), ..peers });
+    let level = peers.level.clone();
+    let peers = TransportConfig { workers: runtimes.clone(), ..peers };
     let memory = Arc::new(MemoryAccounts::new(parameters.clone(), level.clone()));
     let transport = {
         // Beside the groups of the first worker: with one worker a commit then crosses no thread but the log's.

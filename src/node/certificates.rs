@@ -28,7 +28,8 @@ pub fn start(config: &Config, tasks: &mut JoinSet<()>) -> Result<Tls, NodeError>
 
 /// Refused files are tried again at every poll, because a certificate may become valid a moment after it was issued.
 async fn keep_current(tls: Tls, mut hangup: Signal) {
-    let (mut previous_failure, mut logged_failure) = (None, None);
+    let mut previous_failure = None;
+    let mut logged_failure = None;
     loop {
         let is_asked = tokio::time::timeout(POLL_INTERVAL, hangup.recv()).await.is_ok();
         let tls = tls.clone();

@@ -44,6 +44,7 @@ fn memory_for_files(config: &Config) -> Option<u64> {
 }
 
 fn lowered(config: &Config, setting: fn(&Config) -> ByteSize, memory_bytes: u64) -> ByteSize {
-    let (size, size_max) = (setting(config), ByteSize((memory_bytes / DEFAULT_PART).max(DEFAULT_BYTES_MIN)));
+    let size = setting(config);
+    let size_max = ByteSize((memory_bytes / DEFAULT_PART).max(DEFAULT_BYTES_MIN));
     if size == setting(&Config::default()) { size.min(size_max) } else { size }
 }

@@ -38,7 +38,8 @@ pub struct FirstLoad(Option<PathBuf>);
 
 /// Deletes what an unfinished load has left, before the log is opened. Blocks.
 pub fn discard_unfinished(directory: &Path) -> Result<(), NodeError> {
-    let (marker, log) = (directory.join(MARKER_FILE), directory.join(LOG_DIRECTORY));
+    let marker = directory.join(MARKER_FILE);
+    let log = directory.join(LOG_DIRECTORY);
     // § The marker is checked again under the lock, because another process may have been loading until now.
     let Some(_lock) = marker.exists().then(|| NodeLog::lock(&log)).transpose()?.filter(|_| marker.exists()) else {
         return Ok(());
@@ -66,7 +67,8 @@ impl FirstLoad {
         record: &NodeRecord,
         formation: &mut FormationConfig,
     ) -> Result<Self, NodeError> {
-        let (config, files) = (&loaded.config, RedisFiles::find(loaded));
+        let config = &loaded.config;
+        let files = RedisFiles::find(loaded);
         match record.membership {
             Membership::Member { .. } | Membership::Planned(_) => files.without_backups().warn_of_skipping(),
             Membership::Empty if config.replica_of().is_some() => files.warn_of_skipping(),
@@ -130,7 +132,9 @@ impl FirstLoad {
 }
 
 async fn load(path: PathBuf, shared: &Shared) -> Result<String, NodeError> {
-    let (config, connect, mut watching) = (shared.config.clone(), private_server(shared), JoinSet::new());
+    let config = shared.config.clone();
+    let connect = private_server(shared);
+    let mut watching = JoinSet::new();
     let topology = shared.local.control.replicas.newest_topology();
     if topology.storage() == Storage::Disk {
         // Ends the load with an error before the disk is full.
@@ -152,7 +156,9 @@ fn private_server(shared: &Shared) -> impl FnMut() -> io::Result<UnixStream> + u
     let config = Config { maxmemory_clients: MemoryLimit::Bytes(ByteSize(0)), ..Config::default() };
     let parameters = Arc::new(ConfigTable::new(&config));
     let server = Arc::new(Shared::new(shared.local.control.clone(), config, None, parameters));
-    let (runtime, address, mut serving) = (Handle::current(), SocketAddr::from((Ipv4Addr::LOCALHOST, 0)), Vec::new());
+    let runtime = Handle::current();
+    let address = SocketAddr::from((Ipv4Addr::LOCALHOST, 0));
+    let mut serving = Vec::new();
     move || {
         let peer = GatewayPeer { remote: address, local: address };
         let connection = GatewayConnection::open(server.clone(), peer, &runtime).map_err(io::Error::other)?;

@@ -26,8 +26,10 @@ pub async fn keep_history(local: Arc<LocalNode>) {
 }
 
 async fn maintain(local: &LocalNode) -> io::Result<()> {
-    let (config, control) = (&local.config, &local.control);
-    let (directory, span) = (config.data_dir.clone(), config.history.0);
+    let config = &local.config;
+    let control = &local.control;
+    let directory = config.data_dir.clone();
+    let span = config.history.0;
     if span.is_zero() {
         return blocking(move || History::discard(&directory)).await?;
     }

@@ -39,7 +39,8 @@ pub fn side_links_max(config: &Config) -> usize {
 
 /// Each segment of cold strings stays open.
 fn limit_beside_spilling(config: &Config) -> Result<u64, NodeError> {
-    let (limit, count) = (raise_open_files_limit(OPEN_FILES_MAX), segment_count_max(config.spill_max.0));
+    let limit = raise_open_files_limit(OPEN_FILES_MAX);
+    let count = segment_count_max(config.spill_max.0);
     if count > 0 && limit <= RESERVED + count {
         return Err(
             format!("spill-max needs {count} open files more than the limit of {limit} leaves (ulimit -n)").into()

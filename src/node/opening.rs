@@ -203,7 +203,8 @@ mod tests {
         let record = NodeRecord { node: NodeId::random(), membership: Membership::Empty, key: None };
         power_loss::set_aside(directory.path(), &record).unwrap();
         // As it is after the log was moved, and nothing else.
-        let (now, aside) = (|name| directory.path().join(name), |name| directory.path().join("set-aside").join(name));
+        let now = |name| directory.path().join(name);
+        let aside = |name| directory.path().join("set-aside").join(name);
         std::fs::rename(now("node.kvn"), now("node.kvn.next")).unwrap();
         std::fs::rename(aside("node.kvn"), now("node.kvn")).unwrap();
         assert_eq!(open_data(&config).unwrap().1.record.node, record.node);

@@ -34,7 +34,8 @@ pub(super) async fn serve(
     let (health, health_seen) = watch::channel(Health { ready: false, reason: "starting".to_owned() });
     let (_stop, stopped) = watch::channel(false);
     let mut signal = Box::pin(watch_shutdown(config.exit_with_parent)?);
-    let (mut background, node) = (JoinSet::new(), Arc::new(OnceLock::new()));
+    let mut background = JoinSet::new();
+    let node = Arc::new(OnceLock::new());
     let tls = certificates::start(&config, &mut background)?;
     check_ports(&config)?;
     config.unixsocket.iter().try_for_each(|path| platform::check_listen_unix(path, config.unixsocketperm))?;
@@ -129,7 +130,8 @@ fn connect(
     let inbox = PeerInbox { hints, questions, connections, known: Arc::new(|_| false) };
     let identity = (node, KeyState::Required(key));
     let peers = transport_config(config, parameters.clone(), Arc::default(), identity, &topology, Arc::new(RealDisk));
-    let (level, tls) = (peers.level.clone(), formation.tls.clone());
+    let level = peers.level.clone();
+    let tls = formation.tls.clone();
     let transport = {
         let _on_worker = workers.handles()[0].enter();
         let peers = TransportConfig { listen: Vec::new(), workers: workers.handles().to_vec(), ..peers };

@@ -44,8 +44,11 @@ const SWEEP_TIME_MAX: Duration = Duration::from_millis(20);
 /// The background task that defragments and returns free memory to the kernel. It runs until it is aborted.
 pub async fn keep_small(shared: Arc<Shared>, log: Option<NodeLog>, workers: Vec<Handle>) {
     let mut policy = Policy::new(read(&shared.local), Instant::now());
-    let (mut huge_pages, mut pass) = (HugePages::new(), None::<Pass>);
-    let (replicas, mut slow_tick, mut is_short) = (&shared.local.control.replicas, Instant::now(), false);
+    let mut huge_pages = HugePages::new();
+    let mut pass = None::<Pass>;
+    let replicas = &shared.local.control.replicas;
+    let mut slow_tick = Instant::now();
+    let mut is_short = false;
     let ledger = replicas.ledger();
     loop {
         match &mut pass {
@@ -72,7 +75,8 @@ pub async fn keep_small(shared: Arc<Shared>, log: Option<NodeLog>, workers: Vec<
             }
             None => tokio::time::sleep(if is_short { SHORT_TICK } else { until_tick(TICK) }).await,
         }
-        let (reading, is_slow_tick) = (read(&shared.local), slow_tick.elapsed() >= SLOW_INTERVAL);
+        let reading = read(&shared.local);
+        let is_slow_tick = slow_tick.elapsed() >= SLOW_INTERVAL;
         if is_slow_tick {
             slow_tick = Instant::now();
         }
@@ -83,13 +87,15 @@ pub async fn keep_small(shared: Arc<Shared>, log: Option<NodeLog>, workers: Vec<
         // During a pass, pressure counts only on slow ticks, because a pass empties most pages only towards its end,
         // and loses time while it waits for the workers to return theirs.
         let is_pressed = policy.is_pressed(reading) && (pass.is_none() || is_slow_tick);
-        let (is_awaited, is_starved) = (ledger.take_awaited(), ledger.take_starved());
+        let is_awaited = ledger.take_awaited();
+        let is_starved = ledger.take_starved();
         is_short = policy::is_short(&ledger.balance(), is_awaited);
         if is_requested || is_pressed || is_short || (is_slow_tick && policy.has_settled(reading)) {
             replicas.refresh_memory();
             release_free_memory(&workers).await;
         }
-        let (reading, now) = (read(&shared.local), Instant::now());
+        let reading = read(&shared.local);
+        let now = Instant::now();
         let wanted = policy.wants_pass(reading, now).or(is_requested.then_some(Pace::Gentle));
         let is_needed = is_short && policy.needs_pass(&ledger.measure(), is_awaited, is_starved, now);
         match (&mut pass, if is_needed { Some(Pace::Urgent) } else { wanted }) {

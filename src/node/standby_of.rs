@@ -24,7 +24,8 @@ pub(super) fn fetch_secret(config: &Config, formation: &mut FormationConfig) -> 
     let (Ok(login), Purpose::FoundOrJoin) = (parse_login(&config.standby_of.0), formation.purpose) else {
         return fetching;
     };
-    let (dial, (secret, awaited)) = (dial_by_tcp(config), watch::channel(Err(format!("asking the source at {login}"))));
+    let dial = dial_by_tcp(config);
+    let (secret, awaited) = watch::channel(Err(format!("asking the source at {login}")));
     let groups = formation.intent.settings.groups.filter(|count| *count != GROUPS_AUTO);
     let group_count = groups.map_or(formation.intent.addresses.len(), |count| count as usize);
     formation.inherited = Some(awaited);
@@ -59,8 +60,8 @@ pub(super) fn is_pending(shared: &Shared) -> bool {
 /// An error stops the node, which would otherwise take writes although it is configured as a standby.
 pub(super) async fn start_as_configured(shared: &Shared) -> Result<(), NodeError> {
     let Ok(login) = parse_login(&shared.config.standby_of.0) else { return Ok(()) };
-    let (site, mut told) =
-        (Site::new(shared.local.control.clone(), &shared.config, dial_by_tcp(&shared.config)), String::new());
+    let site = Site::new(shared.local.control.clone(), &shared.config, dial_by_tcp(&shared.config));
+    let mut told = String::new();
     while is_pending(shared) {
         let begin = async {
             if !shared.access().has_password() {

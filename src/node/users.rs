@@ -46,7 +46,8 @@ impl StartingUsers {
     /// § Call this before clients are accepted. Logging the file needs a quorum, so until then the file is in force on
     /// this node alone; otherwise the node would be open in the meantime.
     pub async fn start(self, shared: &Arc<Shared>, background: &mut JoinSet<()>) -> Result<(), NodeError> {
-        let (stored, password) = (shared.local.control.settings.users().await, &shared.config.requirepass);
+        let stored = shared.local.control.settings.users().await;
+        let password = &shared.config.requirepass;
         let earlier = stored.file_of(shared.local.control.replicas.node());
         let record = self.file.as_ref().map(UserFile::record).or_else(|| earlier.map(|_| UserFile::default().record()));
         let record = record.filter(|record| earlier != Some(record));
@@ -81,7 +82,8 @@ impl Change {
         if !self.given.is_restart && stored.version() > 0 {
             return Ok(UserEdits::new());
         }
-        let (config, no_users) = (&self.shared.config, UserFile::default());
+        let config = &self.shared.config;
+        let no_users = UserFile::default();
         let file = self.given.file.as_ref().unwrap_or(&no_users);
         let given = GivenUsers { file, config, node: self.shared.local.control.replicas.node() };
         let mut edits = given.edits(stored)?;
@@ -122,7 +124,8 @@ impl Change {
             return;
         }
         let written = kvorum_raft::blocking(move || {
-            let (_one_at_a_time, password) = (shared.rewriting.lock(), &shared.config.requirepass);
+            let _one_at_a_time = shared.rewriting.lock();
+            let password = &shared.config.requirepass;
             PasswordHistory::update(&shared.config.data_dir, password, |history| history.note_restart(password))
         });
         // A node with a full disk must still start, to serve reads and to free space.

@@ -30,7 +30,8 @@ use super::routes::Routes;
 pub(crate) fn check_requests(input: &[u8]) -> Vec<u16> {
     let health = watch::channel(Health { ready: false, reason: "starting".to_owned() }).1;
     let pages = HttpPages { health, metrics: Box::new(String::new), status: Box::new(|| None) };
-    let (routes, statuses) = (Arc::new(Routes::new(pages, Arc::default(), Vec::new())), RefCell::new(Vec::new()));
+    let routes = Arc::new(Routes::new(pages, Arc::default(), Vec::new()));
+    let statuses = RefCell::new(Vec::new());
     let service = service_fn(|request| async {
         let response = check_request(request, routes.clone()).await;
         statuses.borrow_mut().push(response.status().as_u16());

@@ -74,7 +74,8 @@ pub async fn serve_requests(
     responder: HttpResponder,
     mut stop: watch::Receiver<bool>,
 ) {
-    let (mut connections, mut open) = (JoinSet::new(), Vec::new());
+    let mut connections = JoinSet::new();
+    let mut open = Vec::new();
     loop {
         let stream = tokio::select! {
             () = stopped(&mut stop) => break,
@@ -142,7 +143,8 @@ async fn serve_connection(
     let _ = stream.set_nodelay(true);
     let Ok(stream) = tls.accept(stream).await else { return };
     let service = service_fn(move |request| {
-        let (responder, idle_since) = (responder.clone(), idle_since.clone());
+        let responder = responder.clone();
+        let idle_since = idle_since.clone();
         async move {
             *idle_since.lock() = None;
             let response = responder(request, GatewayPeer { remote, local }).await;

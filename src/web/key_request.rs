@@ -42,7 +42,8 @@ impl<'a> KeyRequest<'a> {
             _ => return Err(ApiError::Method("GET, HEAD, PUT, DELETE")),
         };
         let key = decode_key(head.uri.path().strip_prefix(KEYS_PATH).unwrap_or_default())?;
-        let (mut database, mut options) = (None, Vec::new());
+        let mut database = None;
+        let mut options = Vec::new();
         for parameter in head.uri.query().unwrap_or_default().split_terminator('&') {
             let takes_ttl = action == Action::Put && options.is_empty();
             match parameter.split_once('=') {

@@ -53,7 +53,8 @@ pub fn responder(
     health: watch::Receiver<Health>,
     workers: &Workers,
 ) -> HttpResponder {
-    let (counted, asked) = (node.clone(), node.clone());
+    let counted = node.clone();
+    let asked = node.clone();
     let pages = HttpPages {
         health,
         metrics: Box::new(move || {

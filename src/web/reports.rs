@@ -103,7 +103,8 @@ fn events(topology: &Topology) -> Value {
 
 async fn traffic(shared: Arc<Shared>) -> Value {
     let end_ms = Timestamp::wall_now().as_ms() - SAMPLE_DELAY_MS;
-    let (mut sums, mut nodes) = (BTreeMap::<i64, TrafficSample>::new(), Vec::new());
+    let mut sums = BTreeMap::<i64, TrafficSample>::new();
+    let mut nodes = Vec::new();
     for (id, mut node) in traffic_everywhere(&shared.diagnostics()).await {
         node.samples.retain(|sample| sample.time_ms <= end_ms);
         for sample in &node.samples {

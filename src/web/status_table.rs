@@ -21,7 +21,8 @@ const PLAIN_SLOTS_EXPLAINED: &str = "`kvorum cluster locate KEY` names the slot 
 /// First what is wrong, then the nodes, then the groups.
 pub fn table(status: &ClusterStatus) -> String {
     let status = &sorted_by_address(status.clone());
-    let (names, verdict) = (short_names(status), Verdict::of(status));
+    let names = short_names(status);
+    let verdict = Verdict::of(status);
     let mut text = String::new();
     let mut line = |words: std::fmt::Arguments<'_>| {
         writeln!(text, "{words}").expect("writing into a String cannot fail");
@@ -85,7 +86,8 @@ pub fn table(status: &ClusterStatus) -> String {
 
 /// The cluster's part in a pair, in words that can follow "this cluster is".
 pub(crate) fn pair_text(pair: &PairStatus) -> String {
-    let (era, link) = (pair.era, pair.link.as_ref());
+    let era = pair.era;
+    let link = pair.link.as_ref();
     let role = match link {
         Some(link) => {
             format!("a standby of {} in era {era}: {}, lag {} ms", link.source, link.state.name(), link.lag_ms)
@@ -153,8 +155,8 @@ fn spread_text(spread: &SpreadStatus) -> String {
         Some((keys, used_bytes)) => format!("{keys} key(s), {}", memory_text(NodeMemory { used_bytes, max_bytes: 0 })),
         None => "?".to_owned(),
     };
-    let (home, others) =
-        (size(spread.home_keys.zip(spread.home_bytes)), size(spread.spread_keys.zip(spread.spread_bytes)));
+    let home = size(spread.home_keys.zip(spread.home_bytes));
+    let others = size(spread.spread_keys.zip(spread.spread_bytes));
     format!("at home in group {}: {home}\nspread by {:?}: {others}", spread.home_group, spread.prefixes.join(","))
 }
 
@@ -212,7 +214,8 @@ fn proxy_rows(status: &ClusterStatus) -> Vec<Vec<String>> {
 /// How many groups there are and should be, and what a change of their number waits for.
 pub fn group_count_text(status: &ClusterStatus, count: &GroupCountStatus) -> String {
     let data = || status.groups.iter().filter(|group| group.id != 0);
-    let (groups, target) = (data().count(), count.target);
+    let groups = data().count();
+    let target = count.target;
     let mut text = match count.setting {
         GroupCount::Auto => format!("{groups} group(s), set to auto (one per node)"),
         GroupCount::Fixed(fixed) => format!("{groups} group(s), set to {fixed}"),
@@ -249,7 +252,8 @@ pub fn held(slots: usize, empty: &[u32]) -> Option<String> {
 
 fn memory_text(NodeMemory { used_bytes, max_bytes }: NodeMemory) -> String {
     let megabytes = |bytes: u64| bytes as f64 / f64::from(1 << 20);
-    let (used, max) = (megabytes(used_bytes), megabytes(max_bytes));
+    let used = megabytes(used_bytes);
+    let max = megabytes(max_bytes);
     match max_bytes {
         0 => format!("{used:.1} MB"),
         _ => format!("{used:.1} of {max:.1} MB ({:.0}%)", 100.0 * used / max),
@@ -273,7 +277,8 @@ pub fn hindrance(status: &ClusterStatus, leaving: &str) -> Option<String> {
     let is_held = |group: &&GroupStatus| group.replicas.iter().any(|replica| replica.node == leaving);
     // A group whose slots are on their way out may be dissolved, and needs no other home.
     let is_emptied = |group: &&GroupStatus| status.moves.iter().any(|slot_move| slot_move.from == group.id);
-    let (mut nodes, mut waits) = (BTreeSet::new(), Vec::new());
+    let mut nodes = BTreeSet::new();
+    let mut waits = Vec::new();
     // Its vote in the meta group goes last.
     let has_data = status.groups.iter().any(|group| group.id != 0 && is_held(&group));
     let votes = |group: &GroupStatus| group.replicas.iter().any(|replica| replica.node == leaving && replica.voter);
@@ -555,7 +560,8 @@ a move from group 1 is tried again: group 2 has no leader now
         assert_eq!(hindrance(&status, &id).as_deref(), Some(late), "it is to catch up");
         status.groups[1].replicas.pop();
         assert_eq!(hindrance(&status, &id).as_deref(), Some(late), "nobody else has a place");
-        (status.nodes[0].state, status.nodes[0].leaves) = (NodeState::Leaving, true);
+        status.nodes[0].state = NodeState::Leaving;
+        status.nodes[0].leaves = true;
         assert!(table(&status).contains(&format!("10.0.0.1:7001 leaves; {late}\n")), "{}", table(&status));
         status.nodes[0].state = NodeState::Lost;
         let shown = table(&status);

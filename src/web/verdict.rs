@@ -92,7 +92,8 @@ impl Verdict {
 impl Trouble {
     /// Counts the cases of one kind, and names the first. `None` if there is none.
     fn of(label: &str, cases: &mut dyn Iterator<Item = String>) -> Option<Self> {
-        let (first, more) = (cases.next()?, cases.count());
+        let first = cases.next()?;
+        let more = cases.count();
         let text = if more == 0 { first } else { format!("{first} (and {more} more)") };
         Some(Self { label: format!("{} {label}", more + 1), text, advice: None })
     }
@@ -130,7 +131,8 @@ pub(super) fn may_vote(group: &GroupStatus, replica: &ReplicaStatus) -> bool {
 pub(super) fn stalls(status: &ClusterStatus) -> impl Iterator<Item = String> + '_ {
     let replicas = status.groups.iter().flat_map(|group| group.replicas.iter().map(|replica| (group.id, replica)));
     replicas.filter_map(|(group, replica)| {
-        let (seconds, node) = (replica.stalled_seconds?, status.nodes.iter().find(|node| node.id == replica.node)?);
+        let seconds = replica.stalled_seconds?;
+        let node = status.nodes.iter().find(|node| node.id == replica.node)?;
         let named = format!("the replica of {} on {}", group_name(group), node.address);
         let waits = status.conditions.iter().any(|own| own.node == node.id && own.needed_limit_bytes.is_some());
         if replica.lost_entries {

@@ -141,7 +141,8 @@ fn values_survive_dump_and_restore_between_kvorum_and_the_oracle() {
         let connect = |since, verb| {
             Oracle::first_since(&oracles, since, &format!("{verb} {:?}", sample.writes)).map(Oracle::connect)
         };
-        let (mut maker, mut reader) = (connect(sample.makers, "dumping"), connect(sample.readers, "restoring"));
+        let mut maker = connect(sample.makers, "dumping");
+        let mut reader = connect(sample.readers, "restoring");
         for _ in 0..ROUNDS.get() {
             sample.check(&mut templates, &mut ours, &mut also_ours);
             if let Some(maker) = &mut maker {
@@ -167,7 +168,8 @@ impl Sample {
             (0..count).for_each(|_| drop(call(source, &templates.expand(template, b""))));
         }
         let read = templates.expand(self.read, b"");
-        let (payload, mut expected) = (call(source, &["DUMP", "k"]).text, call(source, &read));
+        let payload = call(source, &["DUMP", "k"]).text;
+        let mut expected = call(source, &read);
         call(target, &[&b"RESTORE"[..], b"k", b"0", &payload, b"REPLACE"]);
         let mut found = call(target, &read);
         [&mut expected, &mut found].into_iter().for_each(self.compare);
@@ -196,6 +198,7 @@ fn as_in_every_release(reply: &mut Reply) {
     if reply.items.first().is_some_and(|first| matches!(&first.text[..], b"length" | b"name")) {
         let prefixes = ["radix-", "lag", "active-time"];
         let is_kept = |pair: &&[Reply]| !prefixes.iter().any(|prefix| pair[0].text.starts_with(prefix.as_bytes()));
-        (reply.items, reply.text) = (reply.items.chunks(2).filter(is_kept).flatten().cloned().collect(), Vec::new());
+        reply.items = reply.items.chunks(2).filter(is_kept).flatten().cloned().collect();
+        reply.text = Vec::new();
     }
 }

@@ -281,7 +281,8 @@ impl Servers {
 impl Generator {
     /// One pipeline in five only reads. No transaction or watch is open at its end.
     fn pipeline(&mut self) -> Vec<Request> {
-        let (units_max, only_reads) = (self.pick(&PIPELINE_UNITS_MAX), self.below(5) == 0);
+        let units_max = self.pick(&PIPELINE_UNITS_MAX);
+        let only_reads = self.below(5) == 0;
         let singles = if only_reads { READS } else { SINGLES };
         let mut requests = Vec::new();
         for _ in 0..=self.below(units_max) {

@@ -60,7 +60,8 @@ fn random_commands_get_the_oracles_replies_in_resp3() {
 #[ignore = "long"]
 fn random_commands_get_the_oracles_replies_with_every_string_cold() {
     let Some(cluster) = start_cold(1, FLAGS) else { return };
-    let (node, mut connection) = (&cluster.nodes[0], cluster.nodes[0].connect());
+    let node = &cluster.nodes[0];
+    let mut connection = cluster.nodes[0].connect();
     compare_in("2", &cluster, &mut |_| wait_until_cold(node, &mut connection));
     assert_eq!(figure(node, "spill_stalls"), 0);
 }
@@ -113,7 +114,8 @@ fn compare_family(
 ) -> u64 {
     let number = |name| std::env::var(name).ok().map(|text| text.parse::<u64>().expect("a number"));
     let seed = number("KVORUM_DIFFERENTIAL_SEED").unwrap_or(SEED);
-    let (started, mut count) = (Instant::now(), 0);
+    let started = Instant::now();
+    let mut count = 0;
     let is_done = |count| match number("KVORUM_DIFFERENTIAL_SECONDS") {
         Some(seconds) => started.elapsed().as_secs() >= seconds,
         None => count >= number("KVORUM_DIFFERENTIAL_COMMANDS").unwrap_or(COMMAND_COUNT.get()),

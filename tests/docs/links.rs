@@ -47,7 +47,8 @@ fn resolves(from: &Path, target: &str) -> bool {
 
 #[test]
 fn no_link_or_named_page_is_missing() {
-    let (top, mut broken) = (root().join("README.md"), Vec::new());
+    let top = root().join("README.md");
+    let mut broken = Vec::new();
     for path in CHECKED.iter().flat_map(files) {
         let text = read(&path);
         let mut targets: Vec<_> = named_pages(&text).into_iter().filter(|target| !resolves(&top, target)).collect();

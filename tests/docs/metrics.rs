@@ -30,7 +30,8 @@ fn declared_names() -> BTreeSet<String> {
 /// The metric's labels and its row of the table. `None` until the scrape has a sample of it.
 fn describe(scrape: &str, name: &str) -> Option<(String, String)> {
     let after = |start: String| scrape.lines().find_map(|line| line.strip_prefix(&start));
-    let (help, kind) = (after(format!("# HELP {name} "))?, after(format!("# TYPE {name} "))?);
+    let help = after(format!("# HELP {name} "))?;
+    let kind = after(format!("# TYPE {name} "))?;
     let series = if kind == "histogram" { format!("{name}_count") } else { name.to_owned() };
     let sample = after(format!("{series}{{")).or_else(|| after(format!("{series} ")))?;
     let labels = sample.split("\",").filter_map(|pair| pair.split_once('=')).map(|(label, _)| format!("`{label}`"));

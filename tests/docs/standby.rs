@@ -13,10 +13,12 @@ fn ci_the_page_runs_as_written() {
     if Command::new("redis-cli").arg("--version").output().is_err() {
         return skip("`redis-cli`");
     }
-    let (directory, ports) = (tempfile::tempdir().unwrap(), free_ports(2));
+    let directory = tempfile::tempdir().unwrap();
+    let ports = free_ports(2);
     let page = read("docs/operate/standby.md").replace("7002", "<west>").replace("7001", &ports[0].to_string());
     let page = page.replace("<west>", &ports[1].to_string());
-    let (home, programs) = (directory.path().display(), Path::new(KVORUM).parent().unwrap().display());
+    let home = directory.path().display();
+    let programs = Path::new(KVORUM).parent().unwrap().display();
     let setup = format!("cd '{home}'; PATH='{programs}':$PATH; unset ${{!KVORUM_@}} REDISCLI_AUTH; exec >&2");
     let mut nodes: Vec<Node> = Vec::new();
     for step in page.split("```").skip(1).step_by(2).flat_map(|block| block.split("\n$ ").skip(1)) {

@@ -95,7 +95,8 @@ fn check_runs(mut runs: Vec<(i64, i64, String)>) -> Result<(), String> {
 /// Each node tells the keys of the groups that it leads, or to a plain client all keys. All of `keys` exist, and
 /// beside them what was written in bulk.
 fn each_key_once(nodes: &[Node], keys: &BTreeSet<Arc<str>>) -> Result<String, String> {
-    let (mut listed, mut counted) = (Vec::new(), 0);
+    let mut listed = Vec::new();
+    let mut counted = 0;
     for node in nodes {
         let (Reply::Array(own), Reply::Integer(count)) = (node.ask(&["KEYS", "*"]), node.ask(&["DBSIZE"])) else {
             return Err(format!("{} does not tell its keys", node.address()));

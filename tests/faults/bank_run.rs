@@ -41,7 +41,8 @@ struct Stop<'a>(&'a AtomicBool);
 
 /// Strikes with the faults of `first`, and then with drawn ones: at least one, and more until `seconds` are over.
 pub fn prove(layout: Layout, first: &[Fault], seconds: u64) {
-    let (mut nodes, seed) = (Nodes::kvorum_as(layout), seed());
+    let mut nodes = Nodes::kvorum_as(layout);
+    let seed = seed();
     println!("replay: KVORUM_FAULT_SEED={seed}");
     let schedule = Schedule::new(possible_kinds(&nodes, layout.groups)).beginning_with(first);
     if layout.groups == Groups::One {
@@ -58,7 +59,9 @@ pub fn prove(layout: Layout, first: &[Fault], seconds: u64) {
 }
 
 fn run(nodes: &mut Nodes, tag: &'static str, mut schedule: Schedule, seed: u64, seconds: u64) {
-    let (stop, bank, violation) = (AtomicBool::new(false), Mutex::new(Bank::new(tag, nodes.clients)), Mutex::new(None));
+    let stop = AtomicBool::new(false);
+    let bank = Mutex::new(Bank::new(tag, nodes.clients));
+    let violation = Mutex::new(None);
     let shared = &Shared { nodes: nodes.addresses(), clients: nodes.clients, stop, bank, violation };
     std::thread::scope(|scope| {
         let _stop = Stop(&shared.stop);
@@ -67,7 +70,8 @@ fn run(nodes: &mut Nodes, tag: &'static str, mut schedule: Schedule, seed: u64, 
             scope.spawn(move || shared.run_client(number, role, random));
         }
         shared.await_successes(nodes, Fault::Nothing);
-        let (until, mut order) = (Instant::now() + Duration::from_secs(seconds), Random::new(seed));
+        let until = Instant::now() + Duration::from_secs(seconds);
+        let mut order = Random::new(seed);
         let mut has_drawn = false;
         while !has_drawn || Instant::now() < until {
             has_drawn = !schedule.is_beginning();
@@ -109,7 +113,8 @@ impl Shared {
     }
 
     fn audit(&self) {
-        let (request, mut found) = (self.bank().audit(), None);
+        let request = self.bank().audit();
+        let mut found = None;
         let read = |node: &SocketAddr| {
             exchange(&mut Connection::open_at(*node).ok()?, &request).into_iter().nth(request.commands.len() - 1)?.ok()
         };

@@ -44,7 +44,9 @@ impl Probes {
     fn start(nodes: &[SocketAddr], key: &Arc<str>) -> Self {
         let stop = Arc::new(AtomicBool::new(false));
         let thread = |node: &SocketAddr| {
-            let (node, key, stop) = (*node, key.clone(), stop.clone());
+            let node = *node;
+            let key = key.clone();
+            let stop = stop.clone();
             std::thread::spawn(move || probe(node, &key, &stop))
         };
         Self { threads: nodes.iter().map(thread).collect(), stop }
@@ -61,7 +63,8 @@ impl Probes {
 }
 
 fn probe(node: SocketAddr, key: &str, stop: &AtomicBool) -> Vec<Instant> {
-    let (mut answers, mut connection) = (Vec::new(), None);
+    let mut answers = Vec::new();
+    let mut connection = None;
     // It expires at once: what the clients compare in the end knows nothing of it.
     let of_its_own = format!("{key}:probe");
     while !stop.load(Ordering::Relaxed) {
@@ -102,8 +105,10 @@ fn timed_failover_table() {
     for ((cause, fault, _), outages) in possible.iter().zip(&mut outages) {
         outages.sort();
         let ms = |time: Duration| time.as_millis().to_string();
-        let (median, worst) = (ms(outages[outages.len() / 2]), ms(outages[outages.len() - 1]));
-        let (request, all) = (ms(report.longest_request(*fault)), outages.iter().map(|outage| ms(*outage)));
+        let median = ms(outages[outages.len() / 2]);
+        let worst = ms(outages[outages.len() - 1]);
+        let request = ms(report.longest_request(*fault));
+        let all = outages.iter().map(|outage| ms(*outage));
         println!("{cause:<10} {median:>7} {worst:>7} {request:>16}  {}", all.collect::<Vec<_>>().join(" "));
     }
     for ((cause, fault, longest), outages) in possible.iter().zip(outages) {

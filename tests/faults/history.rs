@@ -125,7 +125,8 @@ pub struct Call {
 
 impl fmt::Display for Call {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (start, end) = (self.start.as_secs_f64(), self.end.as_secs_f64());
+        let start = self.start.as_secs_f64();
+        let end = self.end.as_secs_f64();
         write!(out, "{start:11.6} .. {end:11.6}  client {:<2} node {}  ", self.client, self.node)?;
         match &self.op {
             Op::Get => write!(out, "GET")?,

@@ -87,7 +87,8 @@ impl Checker {
             tried = walk.follow(calls, &edges, scope);
             match tried {
                 Ok(()) => {
-                    (self.states, self.unknown) = (walk.states, walk.unknown);
+                    self.states = walk.states;
+                    self.unknown = walk.unknown;
                     break;
                 }
                 Err(Failure::Undecided(_)) => break,

@@ -13,7 +13,8 @@ const LEFT_OUT: [Fault; 6] =
 #[test]
 #[ignore = "long"]
 fn keys_in_memory_are_linearizable_while_a_majority_runs() {
-    let (nodes, seed) = (Nodes::kvorum_in_memory(), seed());
+    let nodes = Nodes::kvorum_in_memory();
+    let seed = seed();
     println!("replay: KVORUM_FAULT_SEED={seed}");
     let mut kinds = possible_kinds(&nodes, Groups::Several);
     kinds.retain(|kind| !LEFT_OUT.contains(kind));

@@ -73,7 +73,8 @@ impl Mover {
     pub fn start(nodes: Vec<SocketAddr>, seed: u64, keys: &HotKeys) -> Self {
         let shared = Arc::new(Shared { nodes, stop: AtomicBool::new(false), watched: Mutex::default() });
         shared.watch(|watched| watched.turn_to(keys));
-        let (own, mut random) = (shared.clone(), Random::new(!seed));
+        let own = shared.clone();
+        let mut random = Random::new(!seed);
         let thread = std::thread::spawn(move || {
             while !own.stop.load(Ordering::Relaxed) {
                 std::thread::sleep(LOOK_PAUSE);
@@ -126,7 +127,8 @@ impl Shared {
         if chosen.is_empty() || groups.is_empty() {
             return;
         }
-        let (slots, to) = (chosen.join(","), groups[random.below(groups.len())].to_string());
+        let slots = chosen.join(",");
+        let to = groups[random.below(groups.len())].to_string();
         // What came of it, a later look shows.
         let _ = ask(self.any(random), &["CLUSTER", "KVORUM", "MOVE", &slots, &to]);
         if random.below(CANCELLED_ONE_IN) == 0 {

@@ -74,8 +74,10 @@ impl Net {
     /// A pair of interfaces between the router and a namespace, or this one, and the routes over it.
     fn link(&self, router: &str, address: Ipv4Addr, namespace: Option<&str>) -> bool {
         let [_, _, third, last] = address.octets();
-        let (near, far) = (format!("{PREFIX}r{third}-{last}"), format!("{PREFIX}n{third}-{last}"));
-        let (address, gateway) = (address.to_string(), self.host(254).to_string());
+        let near = format!("{PREFIX}r{third}-{last}");
+        let far = format!("{PREFIX}n{third}-{last}");
+        let address = address.to_string();
+        let gateway = self.host(254).to_string();
         let own = namespace.unwrap_or_default();
         let whole = format!("{}/24", self.host(0));
         let destination = if namespace.is_some() { "default" } else { &whole };

@@ -83,7 +83,8 @@ impl Nodes {
     fn kvorum_in(places: usize, more_flags: &[&str]) -> Self {
         let flags = |address: SocketAddr, list: &[String]| {
             let list = &list[..FOUNDERS].join(",");
-            let (host, port) = (address.ip().to_string(), address.port().to_string());
+            let host = address.ip().to_string();
+            let port = address.port().to_string();
             let flags = ["--bind", &host, "--port", &port, "--protected-mode", "no", "--initial-cluster", list];
             let small = ["--log-bytes-max", "1mb", "--log-segment-bytes", "1mb", "--disk-free-min", "16mb"];
             let noted = ["--latency-monitor-threshold", NOTED_MS];
@@ -117,7 +118,8 @@ impl Nodes {
     /// Three primaries, each with a replica, as its own tool sets them up; every write is synced, as in Kvorum.
     pub fn redis() -> Self {
         let flags = |address: SocketAddr, _: &[String]| {
-            let (host, port) = (address.ip().to_string(), address.port().to_string());
+            let host = address.ip().to_string();
+            let port = address.port().to_string();
             let flags = ["--bind", &host, "--port", &port, "--protected-mode", "no", "--save", ""];
             let cluster = ["--cluster-enabled", "yes", "--cluster-node-timeout", REDIS_NODE_TIMEOUT_MS];
             let synced = ["--appendonly", "yes", "--appendfsync", "always"];

@@ -14,7 +14,8 @@ use super::schedule::{Fault, Schedule};
 #[ignore = "long"]
 fn keys_are_linearizable_for_plain_clients() {
     for (layout, seconds) in runs(Groups::Several) {
-        let (nodes, seed) = (Nodes::kvorum_as(layout), seed());
+        let nodes = Nodes::kvorum_as(layout);
+        let seed = seed();
         println!("replay: KVORUM_FAULT_SEED={seed}");
         let schedule = Schedule::new(possible_kinds(&nodes, layout.groups)).beginning_with(&Fault::FORWARDING);
         Run::new(nodes, seed).prove(schedule, layout.groups, seed, seconds);

@@ -89,7 +89,8 @@ fn ci_a_node_that_listens_everywhere_joins_by_the_address_that_the_member_sees()
         node.start();
         node
     };
-    let (first, second) = (net.node(0).to_string(), net.node(1).to_string());
+    let first = net.node(0).to_string();
+    let second = net.node(1).to_string();
     let join = format!("{first}:{PORT}");
     let member = start(0, "member", &["--bind", &first]);
     wait_ready(&[&member]);
@@ -112,14 +113,16 @@ fn ci_a_node_that_listens_everywhere_joins_by_the_address_that_the_member_sees()
 fn who_waited_for_a_password_to_go_is_kept_out_by_protected_mode() {
     let Some(net) = Net::build(1) else { return };
     let directory = tempfile::tempdir().expect("a directory");
-    let (host, data) = (net.node(0).to_string(), directory.path().display().to_string());
+    let host = net.node(0).to_string();
+    let data = directory.path().display().to_string();
     let flags = ["--bind", &host, "--requirepass", "s", "--data-dir", &data].map(str::to_owned);
     let mut node = Node::new(PORT, directory.path().to_owned(), flags.to_vec());
     node.host = net.node(0);
     node.program = [net.enter(0), node.program.clone()].concat();
     node.start();
     wait_ready(&[&node]);
-    let (mut operator, mut stranger) = (node.connect(), node.connect());
+    let mut operator = node.connect();
+    let mut stranger = node.connect();
     // Or it may be accepted only when the password has gone.
     assert!(stranger.call(&["PING"]).expect("answers").text().starts_with("NOAUTH"));
     assert_eq!(operator.call(&["AUTH", "s"]).expect("answers").text(), "OK");

@@ -221,7 +221,8 @@ impl Report {
     /// Everything that is wrong, one text each; a run that must pass has none.
     pub fn objections(&self) -> Vec<String> {
         let sum = |count: fn(&Row) -> usize| self.rows.values().map(count).sum::<usize>();
-        let (all, unknown) = (sum(|row| row.ok + row.refused + row.unknown), sum(|row| row.unknown));
+        let all = sum(|row| row.ok + row.refused + row.unknown);
+        let unknown = sum(|row| row.unknown);
         let mut objections: Vec<String> =
             self.violations.iter().take(VIOLATIONS_SHOWN).map(|text| format!("{VIOLATION}{text}")).collect();
         objections.extend(self.troubles.iter().cloned());
@@ -233,11 +234,13 @@ impl Report {
             objections.push(format!("{} of {} keys are undecided", self.undecided, self.keys));
         }
         if self.keys_without_change > 0 {
-            let (without, keys) = (self.keys_without_change, self.keys);
+            let without = self.keys_without_change;
+            let keys = self.keys;
             objections.push(format!("{without} of {keys} keys saw no change of leader: too little was tried"));
         }
         if self.slots_unmoved * 100 > self.keys * UNMOVED_PERCENT_MAX {
-            let (unmoved, keys) = (self.slots_unmoved, self.keys);
+            let unmoved = self.slots_unmoved;
+            let keys = self.keys;
             objections.push(format!("{unmoved} slots of {keys} keys were not moved: too little was tried"));
         }
         // A run of this length is to have tried everything often.
@@ -357,7 +360,8 @@ fn a_run_of_all_kinds_counts_only_if_all_that_it_is_for_has_happened() {
     let often = || Row { faults: TIMES_MIN, ..Row::default() };
     let mut report = Report { rows: Fault::ALL.map(|kind| (kind, often())).into(), ..Report::default() };
     assert_eq!(report.objections(), ["0 snapshots installed, 0 nodes came and left: too little was tried"]);
-    (report.snapshots, report.left) = (1, 1);
+    report.snapshots = 1;
+    report.left = 1;
     assert_eq!(report.objections(), Vec::<String>::new());
     report.seconds = LONG_SECONDS;
     assert_eq!(report.objections(), ["every log was synced when the power went: too little was tried"]);

@@ -52,7 +52,8 @@ pub struct Run {
 impl Run {
     pub fn new(nodes: Nodes, seed: u64) -> Self {
         let clients = Clients::start(nodes.all_addresses(), nodes.clients, seed, hot_keys(0));
-        let (random, mut report) = (Random::new(seed), Report::default());
+        let random = Random::new(seed);
+        let mut report = Report::default();
         report.has_plain_clients = nodes.clients == ClientKind::Plain;
         Self {
             nodes,
@@ -76,7 +77,8 @@ impl Run {
         if groups == Groups::Several {
             self.start_moves(seed);
         }
-        let (until, mut order) = (Instant::now() + Duration::from_secs(seconds), Random::new(seed));
+        let until = Instant::now() + Duration::from_secs(seconds);
+        let mut order = Random::new(seed);
         while (schedule.is_beginning() || Instant::now() < until || self.report.lacks_faults(&schedule.kinds))
             && self.report.violations.is_empty()
         {

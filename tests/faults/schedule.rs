@@ -382,7 +382,8 @@ fn flap(nodes: &Nodes, links: &[(usize, usize)], hold: Duration, random: &mut Ra
     let until = Instant::now() + hold;
     while Instant::now() < until {
         let mut a_while = || Duration::from_millis((FLAP_MS.0 + random.below(FLAP_MS.1 - FLAP_MS.0)) as u64);
-        let (down, up) = (a_while(), a_while());
+        let down = a_while();
+        let up = a_while();
         cut(nodes, links, down);
         std::thread::sleep(up);
     }
@@ -417,7 +418,8 @@ fn fail_syncs(nodes: &mut Nodes, victim: usize, hold: Duration) {
 
 fn jump(nodes: &Nodes, one: usize, other: usize, hold: Duration, random: &mut Random) {
     let mut seconds = || (1 + random.below(JUMP_SECONDS_MAX)) as i64;
-    let (ahead, back) = (seconds(), seconds());
+    let ahead = seconds();
+    let back = seconds();
     nodes.shims[one].shift_wall_clock(ahead);
     nodes.shims[other].shift_wall_clock(-back);
     for (node, shifted) in [(one, ahead), (other, -back)] {

@@ -13,7 +13,8 @@ const WAIT: Duration = Duration::from_secs(240);
 const ANSWER_WAIT: Duration = Duration::from_secs(10);
 
 fn flags(address: SocketAddr, list: &[String]) -> Vec<String> {
-    let (host, list) = (address.ip().to_string(), list.join(","));
+    let host = address.ip().to_string();
+    let list = list.join(",");
     let founded =
         ["--bind", &host, "--port", &address.port().to_string(), "--initial-cluster", &list].map(str::to_owned);
     let small = "--protected-mode no --log-bytes-max 1mb --log-segment-bytes 1mb --disk-free-min 16mb";
@@ -42,7 +43,8 @@ fn a_leader_that_is_cut_off_while_its_group_gets_other_voters_neither_writes_nor
     placed.nodes.iter_mut().for_each(Node::start);
     placed.wait_ready();
     let leader = placed.leader_of("k");
-    let (nodes, net) = (&placed.nodes, placed.net.as_ref().expect("just seen"));
+    let nodes = &placed.nodes;
+    let net = placed.net.as_ref().expect("just seen");
     assert!(set(&nodes[leader], "old"));
     let others: Vec<usize> = (0..4).filter(|node| *node != leader).collect();
     let links: Vec<_> = others.iter().flat_map(|other| [(leader, *other), (*other, leader)]).collect();

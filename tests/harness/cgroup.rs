@@ -48,7 +48,8 @@ impl Cgroup {
             skip("a memory cgroup, so a node gets --memory-limit and its resident size is sampled");
         }
         let samples = Arc::new(Samples::default());
-        let (shared, path) = (Arc::downgrade(&samples), memory.as_ref().map(|directory| directory.0.clone()));
+        let shared = Arc::downgrade(&samples);
+        let path = memory.as_ref().map(|directory| directory.0.clone());
         let sampler = std::thread::spawn(move || {
             while let Some(samples) = shared.upgrade() {
                 let bytes = path.as_deref().map_or_else(|| resident_bytes(samples.pid.load(Relaxed)), charge_bytes);
@@ -97,8 +98,10 @@ impl Cgroup {
 
     pub fn summary(&self) -> String {
         let measure = if self.memory.is_some() { "charge" } else { "resident size (no cgroup)" };
-        let (peak_mib, limit_mib) = (self.peak_bytes() >> 20, self.limit_bytes >> 20);
-        let (kill_count, report) = (self.oom_kills(), self.kill_report().unwrap_or_default());
+        let peak_mib = self.peak_bytes() >> 20;
+        let limit_mib = self.limit_bytes >> 20;
+        let kill_count = self.oom_kills();
+        let report = self.kill_report().unwrap_or_default();
         format!("peak {measure} {peak_mib} of {limit_mib} MiB, {kill_count} OOM kills{report}")
     }
 
@@ -236,7 +239,8 @@ fn the_own_cgroup_is_found_in_both_versions() {
 #[test]
 #[ignore = "long"]
 fn a_process_above_its_limit_is_noticed_and_its_cgroup_is_removed() {
-    let (cgroup, directory) = (Cgroup::new(16).with_half_a_core(), tempfile::tempdir().unwrap());
+    let cgroup = Cgroup::new(16).with_half_a_core();
+    let directory = tempfile::tempdir().unwrap();
     let made: Vec<PathBuf> = cgroup.memory.iter().chain(&cgroup.cpu).map(|own| own.0.clone()).collect();
     assert!(!cgroup.was_exceeded());
     let mut node = Node::new(0, directory.path().join("dd"), Vec::new());

@@ -41,7 +41,9 @@ pub fn await_copy(node: &Node, source: &mut Connection) {
 
 /// Returns the number of keys. No key may be about to expire.
 pub fn assert_equal(source: &Oracle, node: &Node) -> usize {
-    let (mut sides, mut count, mut differences) = ([source.connect(), node.connect()], 0, Vec::new());
+    let mut sides = [source.connect(), node.connect()];
+    let mut count = 0;
+    let mut differences = Vec::new();
     for database in 0..16 {
         let mut keys = BTreeSet::new();
         for side in &mut sides {

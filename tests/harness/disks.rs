@@ -19,7 +19,8 @@ impl Disk {
     pub fn mount(place: &Path, size: &str) -> Option<Self> {
         unmount_leftovers();
         std::fs::create_dir_all(place).expect("a directory");
-        let (size, name) = (format!("size={size}"), format!("{NAME}{}", std::process::id()));
+        let size = format!("size={size}");
+        let name = format!("{NAME}{}", std::process::id());
         let mounted = Command::new("mount").args(["-t", "tmpfs", "-o", &size, &name]).arg(place).output();
         if !mounted.is_ok_and(|output| output.status.success()) {
             skip("root and `mount`, for a small disk");

@@ -109,7 +109,8 @@ pub fn check_keys(cluster: &Cluster, keys: &[StoredKey]) {
 
 /// Every recorded request gets the reply that the old release gave, with the elements in the same order.
 pub fn check_answers(cluster: &Cluster, mut answers: &[u8]) {
-    let (mut client, mut key_count) = (cluster.client(), 0);
+    let mut client = cluster.client();
+    let mut key_count = 0;
     while !answers.is_empty() {
         let [request, expected] = [(); 2].map(|()| read_reply(&mut answers).expect("RESP"));
         let words: Vec<_> = request.items().iter().map(Reply::text).collect();

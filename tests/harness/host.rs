@@ -33,7 +33,8 @@ impl Host {
 
     /// Of what all processes together wanted since `before`.
     pub fn stolen_percent(&self, before: &Self) -> u64 {
-        let (used, stolen) = (self.used - before.used, self.stolen - before.stolen);
+        let used = self.used - before.used;
+        let stolen = self.stolen - before.stolen;
         stolen * 100 / (used + stolen).max(1)
     }
 }

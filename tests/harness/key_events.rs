@@ -97,9 +97,12 @@ impl Listener {
 impl WitnessWriters {
     /// Each stem must have a hash tag. A writer pauses between two pipelines.
     pub fn start(addresses: &[SocketAddr], stems: &[String], pause: Duration) -> Self {
-        let (acknowledged_count, is_over) = (Arc::<AtomicUsize>::default(), Arc::<AtomicBool>::default());
+        let acknowledged_count = Arc::<AtomicUsize>::default();
+        let is_over = Arc::<AtomicBool>::default();
         let spawn = |&address: &SocketAddr| {
-            let (stems, acknowledged_count, is_over) = (stems.to_vec(), acknowledged_count.clone(), is_over.clone());
+            let stems = stems.to_vec();
+            let acknowledged_count = acknowledged_count.clone();
+            let is_over = is_over.clone();
             std::thread::spawn(move || {
                 let mut random = Random::new(address.port().into());
                 while !is_over.load(SeqCst) {
@@ -195,7 +198,8 @@ impl WitnessWriters {
         for stem in &self.stems {
             let births = heard.get(&(0, format!("{stem}:births").into_bytes()));
             let has_lost_births = births.is_some_and(|names| names.contains("evicted"));
-            let (start, fleeting) = (format!("{stem}:").into_bytes(), format!("{stem}:fleeting:").into_bytes());
+            let start = format!("{stem}:").into_bytes();
+            let fleeting = format!("{stem}:fleeting:").into_bytes();
             let of_stem = heard.range((0, start.clone())..).take_while(|(key, _)| key.1.starts_with(&start));
             for (key, names) in of_stem {
                 if !key.1.starts_with(&fleeting) {
@@ -222,7 +226,8 @@ pub fn gap_count(address: SocketAddr) -> u64 {
 
 /// The listener's connection is open, and its node has counted no gap.
 pub fn assert_no_gap(listener: &Listener) {
-    let (address, count) = (listener.address, gap_count(listener.address));
+    let address = listener.address;
+    let count = gap_count(listener.address);
     assert_eq!(count, 0, "{VIOLATION}{address} has had gaps in its keyspace events");
     assert!(listener.is_open(), "{VIOLATION}{address} has closed its subscriber");
 }
@@ -234,7 +239,8 @@ fn draw_write(stems: &[String], random: &mut Random) -> Vec<u8> {
         1 => encode(&["RPUSH", &format!("{stem}:story"), "rpush"]),
         2 => encode(&["EVAL", ADD_TWO_EVENTS, "1", &format!("{stem}:story")]),
         _ => {
-            let (births, key) = (format!("{stem}:births"), format!("{stem}:fleeting:{:x}", random.next()));
+            let births = format!("{stem}:births");
+            let key = format!("{stem}:fleeting:{:x}", random.next());
             encode(&["EVAL", SET_FLEETING, "2", &births, &key, random.pick(&LIVES_MS)])
         }
     }
@@ -259,7 +265,8 @@ fn compare_events(left: &Events, right: &Events, order: Order) -> Result<(), Str
                 let next: Vec<_> = names.iter().skip(same_count).take(SHOWN_EVENTS_MAX).collect();
                 format!("{next:?} of {} events", names.len())
             });
-            let (database, key) = (key.0, key.1.escape_ascii());
+            let database = key.0;
+            let key = key.1.escape_ascii();
             return Err(format!(
                 "after {same_count} equal events, {key} of database {database} has {left}, not {right}"
             ));

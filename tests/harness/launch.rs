@@ -34,7 +34,8 @@ pub fn node(directory: &Path, words: &[&str]) -> Node {
 
 /// A node that is started as `kvorum redis.conf`, with its port and `dir` in front of `text`.
 pub fn node_with_file(directory: &Path, text: &str) -> (Node, PathBuf) {
-    let (node, file) = (node(directory, &["DIR/redis.conf"]), directory.join("redis.conf"));
+    let node = node(directory, &["DIR/redis.conf"]);
+    let file = directory.join("redis.conf");
     fs::write(&file, format!("port {}\ndir \"{}\"\n{text}", node.port, directory.display()))
         .expect("the file is written");
     (node, file)

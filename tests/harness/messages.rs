@@ -64,13 +64,15 @@ impl MessageWitnesses {
         let mut witnesses =
             Self { addresses: addresses.to_vec(), record: Arc::default(), is_over: Arc::default(), publishers: vec![] };
         for &address in addresses {
-            let (record, is_over) = (witnesses.record.clone(), witnesses.is_over.clone());
+            let record = witnesses.record.clone();
+            let is_over = witnesses.is_over.clone();
             std::thread::spawn(move || repeat(&is_over, || listen(address, &record)));
         }
         witnesses.wait_for_subscribers();
         for &address in addresses {
             for uses_script in [false, true] {
-                let (record, is_over) = (witnesses.record.clone(), witnesses.is_over.clone());
+                let record = witnesses.record.clone();
+                let is_over = witnesses.is_over.clone();
                 let publisher = Publisher { address, uses_script };
                 let run = move || repeat(&is_over, || publisher.run(pause, &record, &is_over));
                 witnesses.publishers.push(std::thread::spawn(run));

@@ -248,7 +248,9 @@ impl Drop for Node {
         if self.child.is_some() {
             self.kill();
         }
-        let (log, port, has_test_failed) = (self.log(), self.port, std::thread::panicking());
+        let log = self.log();
+        let port = self.port;
+        let has_test_failed = std::thread::panicking();
         let panic = log.find("panicked at").map(|start| log[start..].lines().take(TAIL_LINES).collect::<Vec<_>>());
         let death = self.failure.filter(|_| has_test_failed || self.has_died_unnoticed);
         let ending = death.map(|status| format!("ended with {status}\n{}", self.log_tail()));

@@ -195,7 +195,8 @@ impl Client {
     }
 
     fn raise(&mut self, increment: Increment) -> io::Result<()> {
-        let (role, expected) = (self.role, self.number + 1);
+        let role = self.role;
+        let expected = self.number + 1;
         let reply = match increment {
             Increment::Pipeline => self.call("INCR @ ; GET @")?,
             Increment::Transaction => self.call("MULTI ; INCRBY @ 2 ; DECR @ ; EXEC")?,

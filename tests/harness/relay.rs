@@ -74,7 +74,8 @@ impl Drop for Relay {
 impl Route {
     fn connect(&mut self, caller: TcpStream, delay: Duration) -> io::Result<()> {
         let Some(target) = self.target else { return Ok(()) };
-        let (caller, callee) = (Arc::new(caller), Arc::new(TcpStream::connect(target)?));
+        let caller = Arc::new(caller);
+        let callee = Arc::new(TcpStream::connect(target)?);
         self.sockets.retain(|socket| Arc::strong_count(socket) > 1);
         for (from, to) in [(caller.clone(), callee.clone()), (callee, caller)] {
             to.set_nodelay(true)?;

@@ -33,7 +33,8 @@ pub fn fill(connection: &mut Connection) {
 pub fn fill_collections(connection: &mut Connection, name: &str, count: usize, width: usize) {
     let element = |number: usize| format!("{number:x<width$}");
     let all = |each: &dyn Fn(usize) -> String| (0..count).map(each).collect::<Vec<_>>().join(" ");
-    let (elements, scored) = (all(&element), all(&|number| format!("{} {}", number as f64 / 7.0, element(number))));
+    let elements = all(&element);
+    let scored = all(&|number| format!("{} {}", number as f64 / 7.0, element(number)));
     let entries: String = (1..=count).map(|id| format!("XADD {name}:x {id}-1 f{} {};", id % 2, element(id))).collect();
     let lines = format!(
         "SET {name}:string {};RPUSH {name}:list {elements};SADD {name}:set {elements};ZADD {name}:zset -inf low {scored};\

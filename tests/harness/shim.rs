@@ -56,7 +56,8 @@ static COMPILED: LazyLock<Option<Vec<u8>>> = LazyLock::new(|| {
 impl Shim {
     /// `None`, and the test is skipped, where there is no compiler. `directory` is the test's own, `name` one in it.
     pub fn build(directory: &Path, name: &str) -> Option<Self> {
-        let (library, path) = (directory.join("shim.so"), directory.join(name));
+        let library = directory.join("shim.so");
+        let path = directory.join(name);
         if !library.exists() {
             let Some(compiled) = COMPILED.as_ref() else {
                 skip("a C compiler named `cc`");
@@ -165,11 +166,15 @@ impl Shim {
 
 /// The newest first: each says what the file held before it. Then sectors that are kept get back what was `written`.
 fn take_back(file: &File, notes: &[u8], written: &[u8], is_kept: &mut dyn FnMut() -> bool) {
-    let (mut changes, mut at, mut synced) = (Vec::new(), 0, 0);
+    let mut changes = Vec::new();
+    let mut at = 0;
+    let mut synced = 0;
     while at + NOTE_BYTES <= notes.len() {
         let number =
             |place: usize| i64::from_ne_bytes(notes[at + place..at + place + 8].try_into().expect("eight bytes"));
-        let (offset, size, length) = (number(0), number(8) as u64, number(16) as usize);
+        let offset = number(0);
+        let size = number(8) as u64;
+        let length = number(16) as usize;
         if at + NOTE_BYTES + length > notes.len() {
             // It was killed before it wrote what this is about.
             break;

@@ -22,7 +22,8 @@ pub const FORGETFUL: &[&str] = &["--storage", "memory", "--log-bytes-max", "1mb"
 
 /// Each number stands for one MiB of keys. No write may be refused.
 pub fn write_mib(node: &Node, numbers: Range<u64>) {
-    let (mut connection, value) = (connect(node), "v".repeat(VALUE_BYTES));
+    let mut connection = connect(node);
+    let value = "v".repeat(VALUE_BYTES);
     for number in numbers {
         let set = |index: usize| encode(&["SET", format!("{number}:{index}").as_str(), value.as_str()]);
         let requests: Vec<Vec<u8>> = (0..(1 << 20) / VALUE_BYTES).map(set).collect();
@@ -49,10 +50,12 @@ pub fn catch_up(standby: &Node) -> u64 {
 
 /// Like [`catch_up`], for a node whose status needs another client.
 pub fn catch_up_by(standby: &Node, read_status: &dyn Fn() -> Value) -> u64 {
-    let (began, mut copied_slots) = (Instant::now(), None);
+    let began = Instant::now();
+    let mut copied_slots = None;
     let what = || format!("the standby catches up: {}\n{}", read_status()["pair"], standby.log_tail());
     eventually_with_backoff(LIMIT, what, || {
-        let (waited_ms, status) = (began.elapsed().as_millis(), read_status());
+        let waited_ms = began.elapsed().as_millis();
+        let status = read_status();
         let link = &status["pair"]["link"];
         copied_slots = link["copied_slots"].as_u64();
         let is_fresh = link["lag_ms"].as_u64().is_some_and(|lag_ms| u128::from(lag_ms) < waited_ms);

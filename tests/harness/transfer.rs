@@ -44,7 +44,8 @@ pub fn rdb(records: &[u8]) -> Vec<u8> {
 }
 
 pub fn rdb_headed(head: &str, records: &[u8]) -> Vec<u8> {
-    let (start, mut checksum) = ([head.as_bytes(), records].concat(), Checksum::default());
+    let start = [head.as_bytes(), records].concat();
+    let mut checksum = Checksum::default();
     checksum.add(&start);
     [start, checksum.into_end()].concat()
 }
@@ -59,7 +60,8 @@ pub fn string_record(key: &str, value: &str) -> Vec<u8> {
 
 /// The keys of a file, with the values of those that are strings. No key may be there twice.
 pub fn keys_in(file: &[u8]) -> BTreeMap<String, String> {
-    let (mut reader, mut keys) = (FileReader::new(file).expect("an RDB file"), BTreeMap::new());
+    let mut reader = FileReader::new(file).expect("an RDB file");
+    let mut keys = BTreeMap::new();
     while let Some(record) = reader.next_record().expect("a sound file") {
         let Record::Key(key) = record else { continue };
         let value = match key.decode().expect("a sound value") {
@@ -82,7 +84,8 @@ pub type Digests = BTreeMap<String, u32>;
 
 pub fn digests_in(file: &[u8]) -> Digests {
     note_data_read();
-    let (mut reader, mut digests) = (FileReader::new(file).expect("an RDB file"), Digests::new());
+    let mut reader = FileReader::new(file).expect("an RDB file");
+    let mut digests = Digests::new();
     while let Some(record) = reader.next_record().expect("a sound file") {
         let (name, bytes) = match record {
             Record::Key(key) => {

@@ -40,7 +40,8 @@ pub struct TypedLoad(Vec<JoinHandle<Vec<[String; 2]>>>);
 impl TypedLoad {
     pub fn start(stop: &Arc<AtomicBool>, ports: &[u16]) -> Self {
         let spawn = |writer: usize| {
-            let (stop, ports) = (stop.clone(), [&ports[writer..], &ports[..writer]].concat());
+            let stop = stop.clone();
+            let ports = [&ports[writer..], &ports[..writer]].concat();
             std::thread::spawn(move || write(&stop, &ports, writer))
         };
         Self((0..ports.len()).map(spawn).collect())
@@ -63,7 +64,8 @@ impl TypedLoad {
 }
 
 fn write(stop: &AtomicBool, ports: &[u16], writer: usize) -> Vec<[String; 2]> {
-    let (mut client, mut traces) = (ClusterClient::new(ports), Vec::new());
+    let mut client = ClusterClient::new(ports);
+    let mut traces = Vec::new();
     for round in (1..).take_while(|_| !stop.load(Ordering::Relaxed)) {
         let fill = |text: &str| text.replace('@', &format!("{{c0:{writer}}}")).replace('#', &round.to_string());
         for [write, request, expected] in WRITES {

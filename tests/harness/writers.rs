@@ -32,9 +32,11 @@ pub fn write_until(stop: &Arc<AtomicBool>, ports: &[u16]) -> Vec<std::thread::Jo
 /// The same with a pause after each call.
 pub fn write_at_ease(stop: &Arc<AtomicBool>, ports: &[u16], pause: Duration) -> Vec<std::thread::JoinHandle<Written>> {
     let client = |number: usize| {
-        let (stop, ports) = (stop.clone(), ports.to_vec());
+        let stop = stop.clone();
+        let ports = ports.to_vec();
         std::thread::spawn(move || {
-            let (mut client, mut written) = (ClusterClient::new(&ports), Written::default());
+            let mut client = ClusterClient::new(&ports);
+            let mut written = Written::default();
             let mut last_answer = Instant::now();
             let mut value = 0;
             while !stop.load(Ordering::Relaxed) {

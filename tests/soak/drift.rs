@@ -60,7 +60,8 @@ fn soak(policy: Policy, storage: &str, groups: usize) {
         let end = site.load.written_bytes() + bytes.min(SETS_PER_SIZE_MAX.get().saturating_mul(value_bytes as u64));
         site.load.run(value_bytes);
         for _ in 0..events.len() / (VALUE_BYTES.len() - phase) {
-            let (event, node) = (events.swap_remove(random.below(events.len())), random.below(NODE_COUNT));
+            let event = events.swap_remove(random.below(events.len()));
+            let node = random.below(NODE_COUNT);
             site.begin(&format!("values of {value_bytes} B, {event:?} at node {node}"));
             event.run(&mut site, node, &mut random);
             site.check_not_emptied();

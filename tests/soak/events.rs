@@ -150,7 +150,8 @@ fn pop_a_large_list(site: &mut Site, node: usize) {
 /// At a node and at the proxy: large replies, large values, wide commands, listings of keys, and very many commands.
 fn send_split_transactions(site: &mut Site, node: usize) {
     let keys: Vec<String> = (0..SPLIT_KEY_COUNT).map(|number| format!("cache:{number}")).collect();
-    let (large, few) = ("v".repeat(VALUE_BYTES_MAX), &keys[..site.limit_bytes as usize / 16 / VALUE_BYTES_MAX]);
+    let large = "v".repeat(VALUE_BYTES_MAX);
+    let few = &keys[..site.limit_bytes as usize / 16 / VALUE_BYTES_MAX];
     let request = |line: String| encode(&line.split(' ').collect::<Vec<_>>());
     let large_sets: Vec<_> = few.iter().map(|key| request(format!("SET {key} {large}"))).collect();
     large_sets.chunks(16).for_each(|sets| store(site, sets.to_vec()));
@@ -197,7 +198,8 @@ fn stall_readers(site: &mut Site) {
     let value = "s".repeat(VALUE_BYTES_MAX);
     store(site, vec![encode(&["SET", "unread", &value])]);
     let reads = encode(&["GET", "unread"]).repeat(2 * site.limit_bytes as usize / STALLED_PER_PROCESS / value.len());
-    let (subscribe, mut stalled) = (encode(&["SUBSCRIBE", "unread"]), Vec::new());
+    let subscribe = encode(&["SUBSCRIBE", "unread"]);
+    let mut stalled = Vec::new();
     for node in site.processes() {
         for requests in [&reads; STALLED_PER_PROCESS].into_iter().chain([&subscribe]) {
             let mut connection = node.connect();

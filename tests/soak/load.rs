@@ -206,11 +206,13 @@ impl Writer {
     }
 
     fn set_keys(&mut self, value_bytes: usize) {
-        let (mut requests, mut lasting) = (Vec::new(), Vec::new());
+        let mut requests = Vec::new();
+        let mut lasting = Vec::new();
         for index in 0..(PIPELINE_BYTES / value_bytes).min(PIPELINE_COUNT_MAX) {
             self.last_number += WRITER_COUNT;
             let key = Key { number: self.last_number, value_bytes, must_exist: false };
-            let (name, life_ms) = (key.name(), (1 + self.random.below(2000)).to_string());
+            let name = key.name();
+            let life_ms = (1 + self.random.below(2000)).to_string();
             let mut words = vec![b"SET", name.as_bytes(), key.value(&self.shared.noise)];
             if self.shared.is_mixed.load(Relaxed) && self.random.below(8) == 0 {
                 words.extend([b"PX", life_ms.as_bytes()]);
@@ -219,7 +221,8 @@ impl Writer {
             }
             requests.push(encode(&words));
         }
-        let (edges, sent) = (self.shared.fault_edges.load(Relaxed), Instant::now());
+        let edges = self.shared.fault_edges.load(Relaxed);
+        let sent = Instant::now();
         let replies = self.send(&requests);
         let is_ok = |reply: &Reply| matches!(reply, Reply::Simple(_));
         let count = replies.iter().filter(|reply| is_ok(reply)).count() as u64;
@@ -242,7 +245,8 @@ impl Writer {
         let last = indexes[indexes.len() - 1];
         let new = Key { value_bytes: self.stored[last].value_bytes - 1, ..self.stored[last] };
         requests.push(encode(&[b"SET", new.name().as_bytes(), new.value(&self.shared.noise)]));
-        let (edges, sent) = (self.shared.fault_edges.load(Relaxed), Instant::now());
+        let edges = self.shared.fault_edges.load(Relaxed);
+        let sent = Instant::now();
         let replies = self.send(&requests);
         for (key, reply) in indexes.iter().map(|index| self.stored[*index]).zip(&replies) {
             let is_right = matches!(reply, Reply::Bulk(value) if value == key.value(&self.shared.noise));
@@ -256,7 +260,8 @@ impl Writer {
     }
 
     fn delete_keys(&mut self, bytes: usize) {
-        let (mut keys, mut freed_bytes) = (Vec::new(), 0);
+        let mut keys = Vec::new();
+        let mut freed_bytes = 0;
         while freed_bytes < bytes && !self.stored.is_empty() {
             let key = self.stored.swap_remove(self.random.below(self.stored.len()));
             freed_bytes += key.value_bytes;

@@ -282,7 +282,8 @@ impl Bulk {
 }
 
 fn begin_backup(node: &Node) -> Connection {
-    let (mut connection, mut head) = (connect(node), String::new());
+    let mut connection = connect(node);
+    let mut head = String::new();
     exchange(&mut connection, &[encode(&["REPLCONF", "capa", "eof", "rdb-only", "1"])]);
     let _ = connection.send(&["SYNC"]).and_then(|()| connection.reader().read_line(&mut head));
     if !head.starts_with("$EOF:") {
@@ -296,7 +297,8 @@ fn list_keys(site: &mut Site, finder: &str, pattern: &str) -> Words {
     if finder == "KEYS" {
         return read(site, &["KEYS", pattern]).items().iter().map(Reply::text).collect();
     }
-    let (mut keys, mut cursor) = (Words::new(), "0".to_owned());
+    let mut keys = Words::new();
+    let mut cursor = "0".to_owned();
     loop {
         let step = read(site, &["SCAN", &cursor, "MATCH", pattern, "COUNT", "10000"]);
         keys.extend(step.items()[1].items().iter().map(Reply::text));

@@ -58,7 +58,8 @@ impl Site {
         }
         let started = Instant::now();
         let recorders = addresses.iter().map(|address| Recorder::start(*address, started)).collect();
-        let (load, step) = (Load::new(addresses, policy, seed), "start".to_owned());
+        let load = Load::new(addresses, policy, seed);
+        let step = "start".to_owned();
         Self { load, proxy, cluster, standby: None, limit_bytes: limit_mib << 20, seed, recorders, step, started }
     }
 
@@ -93,8 +94,8 @@ impl Site {
     pub fn begin(&mut self, step: &str) {
         let peaks: Vec<u64> =
             self.processes().flat_map(|node| &node.cgroup).map(|own| own.peak_bytes() >> 20).collect();
-        let (seconds, ended) =
-            (self.started.elapsed().as_secs_f64(), std::mem::replace(&mut self.step, step.to_owned()));
+        let seconds = self.started.elapsed().as_secs_f64();
+        let ended = std::mem::replace(&mut self.step, step.to_owned());
         println!("{seconds:6.1} s  {ended}: {}, peaks so far {peaks:?} MiB", self.load.take_step());
     }
 
@@ -223,7 +224,8 @@ impl Drop for Site {
             println!("{} {number} at port {}: {summary}", node.program[1], node.port);
             if has_failed {
                 print!("{}", recorded[number]);
-                let (memory, info) = (say(node, "INFO memory"), say(node, "INFO"));
+                let memory = say(node, "INFO memory");
+                let info = say(node, "INFO");
                 let groups = info.lines().filter(|line| line.starts_with("group_") || line.starts_with("evicted_"));
                 let fields: Vec<&str> = memory.lines().filter(|line| !line.contains("_human")).chain(groups).collect();
                 let readiness = node.ask_http("/readyz");

@@ -46,9 +46,11 @@ pub struct Client<'a> {
 
 impl<'a> Client<'a> {
     pub fn new(shared: &'a Shared<'a>, number: usize, selections: &[Selection]) -> Self {
-        let (plan, mut random) = (shared.plan, shared.plan.random(&format!("client {number}")));
+        let plan = shared.plan;
+        let mut random = shared.plan.random(&format!("client {number}"));
         let habits: Vec<Habit> = plan.load.habits.iter().copied().filter(|_| random.below(2) == 0).collect();
-        let (protocol, mut database) = (random.pick(&["2", "3"]), random.pick(&[0, 0, 0, 3]));
+        let protocol = random.pick(&["2", "3"]);
+        let mut database = random.pick(&[0, 0, 0, 3]);
         if plan.memory.cache_list == Some(CacheList::ByDatabase) {
             // The first client fills the nodes, so its database is cache.
             database = if number.is_multiple_of(2) { CACHE_DATABASES[0] } else { 0 };
@@ -188,7 +190,8 @@ impl<'a> Client<'a> {
         places.sort_unstable();
         for (earlier, place) in places.into_iter().enumerate() {
             self.number += 1;
-            let (prefix, number) = (generator.random.pick(prefixes), self.number);
+            let prefix = generator.random.pick(prefixes);
+            let number = self.number;
             let key = generator.keys.prefixes[prefix].key("journal");
             let request = vec![b"RPUSH".to_vec(), key.clone(), number.to_string().into_bytes()];
             units.insert(place + earlier, generator.in_any_form(Purpose::Journal { prefix, number }, request, &key));
@@ -200,7 +203,8 @@ impl<'a> Client<'a> {
     }
 
     fn draw_pace(&mut self) -> Pace {
-        let (random, mut pace) = (&mut self.generator.random, Pace::default());
+        let random = &mut self.generator.random;
+        let mut pace = Pace::default();
         if self.habits.contains(&Habit::ReadsSlowly) && random.below(8) == 0 {
             pace.deaf = Duration::from_millis(random.pick(&[0, 50, 400, 2000]));
             pace.slow = Duration::from_millis(random.pick(&[0, 300, 2000]));
@@ -219,7 +223,8 @@ impl<'a> Client<'a> {
             return None;
         }
         let random = &mut self.generator.random;
-        let (habit, prefix) = (random.pick(&self.habits), &self.generator.keys.prefixes[random.pick(prefixes)]);
+        let habit = random.pick(&self.habits);
+        let prefix = &self.generator.keys.prefixes[random.pick(prefixes)];
         let address = if self.shared.plan.cluster.is_plain { random.pick(&self.shared.nodes) } else { address };
         self.number += 1;
         let mut wire = Wire::open(address, self.shared).ok()?;
@@ -237,7 +242,8 @@ impl<'a> Client<'a> {
             self.last.1.iter().flat_map(|unit| &unit.steps).map(|step| &step.request).collect();
         let mark = self.shared.fault_mark();
         let mut replies = self.connections.exchange(address, &requests, pace).into_iter();
-        let (plan, entrance) = (self.shared.plan, self.connections.entrance);
+        let plan = self.shared.plan;
+        let entrance = self.connections.entrance;
         let circumstances = Circumstances { plan, entrance, has_fault: self.shared.has_fault_since(mark) };
         let mut outcomes = Vec::new();
         for unit in &self.last.1 {
@@ -256,7 +262,8 @@ impl<'a> Client<'a> {
 
     fn check_journal(&mut self, prefix: usize) {
         let key = self.generator.keys.prefixes[prefix].key("journal");
-        let (request, mut list) = ([words(&["LRANGE"]), vec![key.clone()], words(&["0", "-1"])].concat(), None);
+        let request = [words(&["LRANGE"]), vec![key.clone()], words(&["0", "-1"])].concat();
+        let mut list = None;
         let is_read = || {
             let address = self.connections.wait_for_route(&self.generator.keys, prefix);
             list = self

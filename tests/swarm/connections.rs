@@ -62,7 +62,8 @@ impl<'a> Connections<'a> {
     }
 
     pub fn wait_for_route(&mut self, keys: &Keys, prefix: usize) -> SocketAddr {
-        let (shared, mut route) = (self.shared, None);
+        let shared = self.shared;
+        let mut route = None;
         let is_found = || {
             route = self.route(keys, prefix);
             route.is_some() || shared.has_failed()

@@ -49,7 +49,8 @@ impl Keys {
         let may_be_untagged = plan.load.has_untagged_keys && !(is_routed && plan.cluster.groups > 1);
         let count = if selections[0].filler.is_some() { 1 } else { random.pick(&[1, 3, 4, 6]) };
         let draw_prefix = |_| {
-            let (id, is_untagged) = (random.next() >> 16, may_be_untagged && random.below(2) == 0);
+            let id = random.next() >> 16;
+            let is_untagged = may_be_untagged && random.below(2) == 0;
             let is_spread = plan.cluster.is_spread && random.below(3) > 0;
             let start = if is_spread { SPREAD_PREFIX } else { "" };
             let mark = match plan.memory.cache_list {

@@ -41,7 +41,8 @@ impl<'a> Mirror<'a> {
     /// Repeats at the oracle what Kvorum has done, and compares the replies. Returns the key sets whose contents have
     /// become uncertain.
     pub fn repeat(&mut self, outcomes: Vec<Outcome<'_>>, keys: &Keys) -> BTreeSet<usize> {
-        let (mut uncertain, mut repeated) = (BTreeSet::new(), Vec::new());
+        let mut uncertain = BTreeSet::new();
+        let mut repeated = Vec::new();
         for outcome in outcomes {
             let Outcome { unit, verdict, .. } = outcome;
             let is_known = |set: &usize| keys.sets[*set].selection.is_compared && !uncertain.contains(set);
@@ -71,7 +72,8 @@ impl<'a> Mirror<'a> {
     /// Returns the key sets that differ for a documented reason.
     fn compare(&mut self, outcomes: Vec<Outcome<'_>>, keys: &Keys) -> BTreeSet<usize> {
         let all_theirs = self.ask(&outcomes.iter().map(|outcome| outcome.unit).collect::<Vec<_>>());
-        let (mut differing, mut has_lost_watch) = (BTreeSet::new(), false);
+        let mut differing = BTreeSet::new();
+        let mut has_lost_watch = false;
         for (Outcome { unit, replies: mut ours, .. }, mut theirs) in outcomes.into_iter().zip(all_theirs) {
             if unit.purpose == Purpose::Commands && differing.is_disjoint(&unit.sets) {
                 let Some(text) = difference(unit, &mut ours, &mut theirs, &self.shared.plan.cluster) else {
@@ -121,7 +123,8 @@ fn difference(unit: &Unit, ours: &mut [Reply], theirs: &mut [Reply], cluster: &C
         }
     }
     let at = (0..ours.len()).find(|at| ours[*at] != theirs[*at])?;
-    let (ours, theirs) = (&ours[at], &theirs[at]);
+    let ours = &ours[at];
+    let theirs = &theirs[at];
     let element = ours.items.iter().zip(&theirs.items).position(|(ours, theirs)| ours != theirs);
     let queued = unit.transaction_start().zip(element).map(|(start, element)| start + 1 + element);
     let request = show_request(&unit.steps[queued.unwrap_or(at).min(at)].request);

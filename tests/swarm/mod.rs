@@ -55,10 +55,12 @@ fn features_that_work_alone_also_work_together() {
     let fresh = || SystemTime::UNIX_EPOCH.elapsed().expect("the clock is set").as_secs().to_string();
     let listed = variable("SEED").unwrap_or_else(|| if minutes.is_some() { fresh() } else { FIXED_SEEDS.to_owned() });
     let listed: Vec<u64> = listed.split(',').map(|seed| seed.parse().expect("a seed is a number")).collect();
-    let (began, time) = (Instant::now(), Duration::from_secs(60 * minutes.unwrap_or(0)));
+    let began = Instant::now();
+    let time = Duration::from_secs(60 * minutes.unwrap_or(0));
     let following = (listed[listed.len() - 1] + 1..).take_while(|_| began.elapsed() < time);
 
-    let (mut count, mut failed) = (0, Vec::new());
+    let mut count = 0;
+    let mut failed = Vec::new();
     for seed in listed.iter().copied().chain(following) {
         count += 1;
         if std::panic::catch_unwind(|| run::run_seed(seed)).is_err() {

@@ -85,8 +85,8 @@ impl Subscribers {
         let order = if moves_slots { Order::Any } else { Order::Kept };
         writers.check(&self.listeners, order);
         self.check_closed(shared);
-        let (event_count, write_count) =
-            (self.listeners.first().map(Listener::event_count), writers.acknowledged_count());
+        let event_count = self.listeners.first().map(Listener::event_count);
+        let write_count = writers.acknowledged_count();
         println!(
             "{} open subscribers have heard {} events each, with {write_count} writes of the witnesses",
             self.listeners.len(),

@@ -105,7 +105,8 @@ impl<'a> Generator<'a> {
         if self.random.below(2) == 0 {
             return self.draw_run(&choices, len, self.bytes_max);
         }
-        let (mut left, mut units) = (prefixes.to_vec(), Vec::new());
+        let mut left = prefixes.to_vec();
+        let mut units = Vec::new();
         let count = prefixes.len().min(len).min(self.random.pick(&[2, 3, 3, 4]));
         for number in 0..count {
             let prefix = left.swap_remove(self.random.below(left.len()));
@@ -175,7 +176,8 @@ impl<'a> Generator<'a> {
             1 if !reads.is_empty() && !writes.is_empty() => (writes, len * 3 / 4),
             _ => (choices.to_vec(), 0),
         };
-        let (choices, reads) = (self.narrow(choices), self.narrow(reads));
+        let choices = self.narrow(choices);
+        let reads = self.narrow(reads);
         let mut units = self.draw_units(&choices, len - read_count, bytes_max);
         let left_bytes = bytes_max.saturating_sub(units.iter().map(|unit| self.expected_bytes(unit)).sum());
         units.extend(self.draw_units(&reads, read_count, left_bytes));
@@ -187,7 +189,8 @@ impl<'a> Generator<'a> {
         if choices.is_empty() || self.random.below(2) == 0 {
             return choices;
         }
-        let (count, is_fixed) = (self.random.pick(&[1, 2, 2, 3, 6]), self.random.below(3) > 0);
+        let count = self.random.pick(&[1, 2, 2, 3, 6]);
+        let is_fixed = self.random.below(3) > 0;
         (0..count)
             .map(|_| Choice { seed: is_fixed.then(|| self.random.next()), ..self.random.pick(&choices) })
             .collect()
@@ -196,8 +199,11 @@ impl<'a> Generator<'a> {
     fn draw_units(&mut self, choices: &[Choice], len: usize, bytes_max: usize) -> Vec<Unit> {
         // The share of units in each form differs from pipeline to pipeline.
         let mut percent = |is_on| if is_on { self.random.pick(&[0, 0, 5, 30, 100]) } else { 0 };
-        let (transactions, scripts) = (percent(self.load.has_transactions), percent(self.load.has_scripts));
-        let (mut units, mut count, mut bytes) = (Vec::new(), 0, 0);
+        let transactions = percent(self.load.has_transactions);
+        let scripts = percent(self.load.has_scripts);
+        let mut units = Vec::new();
+        let mut count = 0;
+        let mut bytes = 0;
         while count < len && bytes < bytes_max {
             let choice = self.random.pick(choices);
             let mut unit = self.unit(choice);
@@ -251,7 +257,8 @@ impl<'a> Generator<'a> {
         }
         let set = &mut self.keys.sets[index];
         if seed.is_none() && set.selection.filler.is_none() && self.random.below(BACKGROUND_ONE_IN) == 0 {
-            (template, compare) = (self.random.pick(BACKGROUND.templates), BACKGROUND.compare);
+            template = self.random.pick(BACKGROUND.templates);
+            compare = BACKGROUND.compare;
         }
         let mut templates =
             Templates { pools: set.selection.pools, random: Random::new(seed.unwrap_or_else(|| self.random.next())) };

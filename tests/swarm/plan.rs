@@ -140,7 +140,8 @@ impl Plan {
     pub fn draw(seed: u64) -> Self {
         let mut draws = Draws { seed, drawn: Vec::new() };
         let binary = variable("BINARY").unwrap_or_else(|| KVORUM.to_owned());
-        let (cluster, memory) = (draws.cluster(), draws.memory());
+        let cluster = draws.cluster();
+        let memory = draws.memory();
         let has_proxy = draws.flag("PROXY", 40);
         let has_notifications = (has_proxy || cluster.is_plain) && draws.flag("NOTIFICATIONS", 40);
         let standby = draws.flag("STANDBY", 35).then(|| StandbyPlan {
@@ -164,7 +165,8 @@ impl Plan {
         let may_be_unequal = cluster.nodes > 1 && memory.limit_mib.is_some() && (can_shrink || !has_outages);
         let further_mib = if may_be_unequal && draws.flag("UNEQUAL", 40) { 64 } else { 0 };
         let has_deaf_subscribers = draws.flag("DEAF_SUBSCRIBERS", 20);
-        let (text, time) = (draws.drawn.join(" "), Duration::from_secs(variable("SECONDS").unwrap_or(24)));
+        let text = draws.drawn.join(" ");
+        let time = Duration::from_secs(variable("SECONDS").unwrap_or(24));
         Self {
             seed,
             text,
@@ -212,7 +214,8 @@ impl MemoryPlan {
 
 impl Draws {
     fn cluster(&mut self) -> ClusterPlan {
-        let (nodes, is_plain) = (self.choice("NODES", &[1, 3, 3]), self.flag("PLAIN", 65));
+        let nodes = self.choice("NODES", &[1, 3, 3]);
+        let is_plain = self.flag("PLAIN", 65);
         let is_on_disk = self.flag("DISK", 60);
         ClusterPlan {
             nodes,

@@ -68,7 +68,8 @@ impl Witnesses {
     /// so a write may be refused, or its key may be evicted before it has crossed.
     pub fn cross(&mut self, plan: &Plan, node: SocketAddr, round: usize) {
         let Some(list) = plan.memory.cache_list else { return };
-        let (cache, protected) = (CACHE_DATABASES[1 + round], PROTECTED_DATABASES[round]);
+        let cache = CACHE_DATABASES[1 + round];
+        let protected = PROTECTED_DATABASES[round];
         let mut note = |has_crossed: bool, destination: Place| {
             assert!(has_crossed || round > 0, "{VIOLATION}no key has arrived as {destination:?}");
             if has_crossed && list.protects(destination.database, destination.key.as_bytes()) {

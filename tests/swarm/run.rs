@@ -27,11 +27,12 @@ const EXPIRY_WAIT: Duration = Duration::from_millis(1500);
 const SHOWN_REQUESTS_MAX: usize = 12;
 
 pub fn run_seed(seed: u64) {
-    let (plan, began) = (Plan::draw(seed), Instant::now());
+    let plan = Plan::draw(seed);
+    let began = Instant::now();
     println!("\nKVORUM_SWARM_SEED={seed} has drawn {}", plan.text);
     let mut site = Site::prepare(&plan);
-    let (nodes, proxy) =
-        (site.cluster.nodes.iter().map(Node::address).collect(), site.proxy.as_ref().map(Node::address));
+    let nodes = site.cluster.nodes.iter().map(Node::address).collect();
+    let proxy = site.proxy.as_ref().map(Node::address);
     let closings = Closings::new(site.cluster.nodes.iter().chain(&site.proxy));
     let shared = Shared::new(&plan, nodes, proxy, site.oracle_address(), closings);
 
@@ -62,7 +63,8 @@ pub fn run_seed(seed: u64) {
 fn run_and_check<'a>(site: &mut Site<'_>, shared: &Shared<'_>, clients: &mut [Client<'a>]) {
     let plan = site.plan;
     site.start();
-    let (mut time, mut random) = (plan.time, plan.random("events"));
+    let mut time = plan.time;
+    let mut random = plan.random("events");
     if site.follows() {
         time /= 2;
         beside(clients, Client::step_at_source, shared, || {

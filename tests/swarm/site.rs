@@ -234,7 +234,8 @@ impl<'a> Site<'a> {
         assert!(replicas_agree, "{VIOLATION}the replicas differ: {digests:?}");
 
         let Some(standby) = &self.standby else { return };
-        let (mut copied_slots, mut keys) = (0, Vec::new());
+        let mut copied_slots = 0;
+        let mut keys = Vec::new();
         // Keys may still expire or be evicted between the two backups.
         let standby_agrees = holds_within(LONG_WAIT, || {
             copied_slots = catch_up(&standby.nodes[0]);

@@ -63,7 +63,9 @@ impl<'a> Wire<'a> {
         stream.set_nodelay(true)?;
         stream.set_read_timeout(Some(READ_WAIT))?;
         let own_address = stream.local_addr()?;
-        let (unsent, pace, began) = (Vec::new(), Pace::default(), Instant::now());
+        let unsent = Vec::new();
+        let pace = Pace::default();
+        let began = Instant::now();
         let socket = Socket { stream, shared, mark, unsent, sent_bytes: 0, pace, began };
         Ok(Self { address, own_address, reader: BufReader::with_capacity(64 << 10, socket) })
     }
@@ -114,7 +116,9 @@ impl<'a> Wire<'a> {
     fn queue(&mut self, requests: &[&Request], pace: Pace) {
         let socket = self.reader.get_mut();
         socket.unsent = requests.iter().map(|request| encode(request)).collect::<Vec<_>>().concat();
-        (socket.sent_bytes, socket.pace, socket.began) = (0, pace, Instant::now());
+        socket.sent_bytes = 0;
+        socket.pace = pace;
+        socket.began = Instant::now();
     }
 }
 
@@ -163,7 +167,8 @@ impl Socket<'_> {
 
 impl Read for Socket<'_> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        let (mut since, mut stopwatch) = (Instant::now(), None);
+        let mut since = Instant::now();
+        let mut stopwatch = None;
         while !(self.shared.has_failed() || (self.pace.leaves_at_fault && self.shared.has_fault_since(self.mark))) {
             let is_sending = self.sent_bytes < self.unsent.len();
             self.stream.set_nonblocking(is_sending)?;
@@ -178,7 +183,8 @@ impl Read for Socket<'_> {
                 }
             }
             if has_sent || is_deaf {
-                (since, stopwatch) = (Instant::now(), None);
+                since = Instant::now();
+                stopwatch = None;
             } else {
                 self.check_wait(since.elapsed(), stopwatch.get_or_insert_with(Stopwatch::start));
             }

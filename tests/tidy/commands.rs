@@ -51,7 +51,8 @@ fn only_the_families_compare_the_names_of_commands() {
     let sources = sources();
     let commands = keyed_commands(&sources);
     assert!(commands.len() > 200, "the declarations were not found");
-    let (mut offences, mut used) = (Vec::new(), BTreeSet::new());
+    let mut offences = Vec::new();
+    let mut used = BTreeSet::new();
     let is_test = |source: &Source| source.path.contains("test") || source.is_in("command/transcripts");
     for source in sources.iter().filter(|source| source.is_library() && !source.is_in("command/families")) {
         let product = source.code().take_while(|(_, line)| !is_test(source) && *line != "mod tests {");

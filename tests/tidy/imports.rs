@@ -41,7 +41,8 @@ pub fn imports(source: &Source) -> Vec<Import> {
                 text.extend(following.take_while(|line| line.trim() != "};"));
             }
             for written in expand(&text) {
-                let (path, is_in_tests) = (resolve(&module, written), open.iter().any(|(_, is_test)| *is_test));
+                let path = resolve(&module, written);
+                let is_in_tests = open.iter().any(|(_, is_test)| *is_test);
                 found.push(Import { line: *number, path, is_in_tests });
             }
         }

@@ -204,7 +204,9 @@ fn facade_offences(source: &Source) -> Vec<String> {
     for import in imports(source) {
         let path: Vec<&str> = import.path.iter().map(String::as_str).collect();
         for depth in 2..path.len().saturating_sub(1) {
-            let (folder, file, item) = (folder_of(&path[..depth]), path[depth], path[depth + 1]);
+            let folder = folder_of(&path[..depth]);
+            let file = path[depth];
+            let item = path[depth + 1];
             let inner = root().join(&folder).join(file);
             if source.path.starts_with(&folder) || !(inner.is_dir() || inner.with_extension("rs").exists()) {
                 continue;
@@ -269,7 +271,8 @@ fn the_control_plane_only_holds_its_parts() {
 #[test]
 fn the_layer_checks_find_each_kind_of_offence() {
     let file = |path: &str, text: &str| Source { path: format!("crates/group/src/{path}"), text: text.to_string() };
-    let (listed, with_rest) = (["low", "middle", "high"], ["low", REST, "high"]);
+    let listed = ["low", "middle", "high"];
+    let with_rest = ["low", REST, "high"];
     for (order, path, text, count) in [
         (listed, "middle/a.rs", "use crate::{low::A, middle::b::B};\nuse super::c::C;", 0),
         (listed, "middle/a.rs", "use crate::{low::A, high::B};", 1),

@@ -22,7 +22,8 @@ fn is_named_after(reason: Option<&str>, name: &str) -> bool {
 }
 
 fn tier_offences(source: &Source) -> Vec<String> {
-    let (mut offences, mut reason) = (Vec::new(), None);
+    let mut offences = Vec::new();
+    let mut reason = None;
     for (number, line) in source.code().map(|(number, line)| (number, line.trim())) {
         if line.starts_with("#[ignore") || (line.starts_with("#[cfg_attr") && line.contains("ignore")) {
             reason = Some(line.trim_start_matches("#[ignore = \"").trim_end_matches("\"]"));

@@ -69,7 +69,8 @@ pub fn check<S>(
     call: impl Fn(&mut S, &[Vec<u8>]) -> Vec<String>,
 ) {
     let mut lines = text.lines().enumerate().peekable();
-    let (mut scope, mut skipped) = (Runner::Redis, 0);
+    let mut scope = Runner::Redis;
+    let mut skipped = 0;
     let mut differences = Vec::new();
     while let Some((number, line)) = lines.next() {
         let number = number + 1;

@@ -48,7 +48,8 @@ fn the_directory_of_a_real_server_is_loaded_at_the_first_start_and_by_an_import(
 fn ci_a_cut_off_end_is_left_out_with_its_whole_transaction() {
     let cluster = Cluster::start(1, &["--groups", "2"]);
     let preamble = rdb(&[&b"\xfa\x0caof-preamble\xc0\x01"[..], &string_record("a", "1")].concat());
-    let (start, end) = (commands("PEXPIREAT a 9;INCR a;RENAME a b;PERSIST b"), commands("MULTI;INCR b;EXEC"));
+    let start = commands("PEXPIREAT a 9;INCR a;RENAME a b;PERSIST b");
+    let end = commands("MULTI;INCR b;EXEC");
     for kept in [0, 1, 10, 15, 36, end.len() - 1, end.len()] {
         fs::write(cluster.directory().join("old"), [&preamble, &start, &end[..kept]].concat()).unwrap();
         let printed = succeed(&cluster, &["import", "old", "--replace"]);
@@ -83,7 +84,8 @@ fn the_writes_of_modules_have_the_effect_that_they_had_at_the_source() {
 #[test]
 #[ignore = "ci"]
 fn ci_damage_elsewhere_imports_nothing() {
-    let (cluster, sound) = (Cluster::start(1, &[]), commands("SET k v"));
+    let cluster = Cluster::start(1, &[]);
+    let sound = commands("SET k v");
     let manifest = |name| format!("file {name} seq 1 type i\nfile a.aof seq 2 type i\n").into_bytes();
     for (name, file, expected) in [
         ("a.aof", [&sound[..], b"\0\0\0", &sound, b"\0"].concat(), "damaged after byte 27. Redis refuses"),
@@ -108,7 +110,8 @@ fn ci_damage_elsewhere_imports_nothing() {
 #[test]
 #[ignore = "ci"]
 fn ci_a_zeroed_tail_is_named_with_the_size_to_which_the_file_has_to_be_cut() {
-    let (cluster, last) = (Cluster::start(1, &[]), commands("MULTI;SET k lost;EXEC"));
+    let cluster = Cluster::start(1, &[]);
+    let last = commands("MULTI;SET k lost;EXEC");
     let path = cluster.directory().join("a.aof");
     for sound in [commands("SET k v"), rdb(&string_record("k", "v"))] {
         for kept in [0, 2, 15, 40, last.len() - 1] {

@@ -17,7 +17,8 @@ use crate::harness::{Cluster, Connection, LONG_WAIT, Node, eventually, skip};
 
 /// Sends SYNC, and reads up to the first byte of the file. Returns the end mark too.
 fn begin_sync(node: &Node) -> (Connection, String) {
-    let (mut connection, mut line) = (node.connect(), String::new());
+    let mut connection = node.connect();
+    let mut line = String::new();
     connection.set_timeout(LONG_WAIT);
     ask(&mut connection, "REPLCONF capa eof rdb-only 1");
     connection.send(&["SYNC"]).and_then(|()| connection.reader().read_line(&mut line)).expect("it answers");
@@ -41,7 +42,8 @@ fn a_backup_has_each_key_once_and_each_group_as_of_one_instant_while_slots_move_
     let keys: Vec<String> = (0..KEY_COUNT).map(|number| format!("key{number}")).collect();
     let places: Vec<(String, String)> = keys.iter().map(|key| place(&cluster, 0, key).unwrap()).collect();
     let moving: Vec<&str> = places[..KEY_COUNT / 2].iter().map(|(slot, _)| slot.as_str()).collect();
-    let (mut client, acknowledged) = (cluster.client(), AtomicUsize::new(0));
+    let mut client = cluster.client();
+    let acknowledged = AtomicUsize::new(0);
     let mut write = || {
         let number = acknowledged.load(SeqCst);
         if client.call(&["SET", &keys[number % KEY_COUNT], &number.to_string()]).is_ok_and(|reply| reply.text() == "OK")
@@ -62,7 +64,8 @@ fn a_backup_has_each_key_once_and_each_group_as_of_one_instant_while_slots_move_
             units.entry(unit).or_default().push(found[key].parse().unwrap());
         }
         for (unit, values) in units {
-            let (min, max) = (*values.iter().min().unwrap(), *values.iter().max().unwrap());
+            let min = *values.iter().min().unwrap();
+            let max = *values.iter().max().unwrap();
             assert!(min >= oldest && max - min < KEY_COUNT, "{VIOLATION}{unit:?} has {values:?} after {oldest}");
         }
     };
@@ -102,9 +105,11 @@ fn a_slow_reader_gets_the_data_of_before_a_flush_and_no_end_mark_after_a_crash()
 #[test]
 #[ignore = "long"]
 fn a_backup_is_private_and_restores_into_a_cluster_of_another_shape() {
-    let (old, new) = (Cluster::start(1, &["--cluster-enabled", "no"]), Cluster::start(1, &["--groups", "3"]));
+    let old = Cluster::start(1, &["--cluster-enabled", "no"]);
+    let new = Cluster::start(1, &["--groups", "3"]);
     fill(&mut old.nodes[0].connect());
-    let (path, partial) = (new.directory().join("b.rdb"), new.directory().join("b.rdb.partial"));
+    let path = new.directory().join("b.rdb");
+    let partial = new.directory().join("b.rdb.partial");
     let other = fs::File::create(&partial).unwrap();
     other.lock().unwrap();
     fail(&old, &["backup", path.to_str().unwrap()], "another backup");
@@ -149,9 +154,11 @@ fn a_transfer_that_breaks_off_leaves_the_earlier_backup() {
 #[test]
 fn save_and_bgsave_write_dbfilename_and_replace_no_foreign_file() {
     let cluster = Cluster::start(1, &["--dbfilename", "first.rdb"]);
-    let (node, connection) = (&cluster.nodes[0], &mut cluster.nodes[0].connect());
+    let node = &cluster.nodes[0];
+    let connection = &mut cluster.nodes[0].connect();
     let directory = std::path::PathBuf::from(ask(connection, "CONFIG GET dir").items()[1].text());
-    let (info, started) = (|| node.ask(&["INFO", "persistence"]).text(), ask(connection, "LASTSAVE").text());
+    let info = || node.ask(&["INFO", "persistence"]).text();
+    let started = ask(connection, "LASTSAVE").text();
     eventually(LONG_WAIT, info, || node.ask(&["TIME"]).items()[0].text() > started);
     assert_eq!(ask(connection, "LASTSAVE").text(), started);
     for (command, reply) in [("SAVE", "OK"), ("BGSAVE SCHEDULE", "Background saving started")] {
@@ -179,7 +186,8 @@ fn save_and_bgsave_write_dbfilename_and_replace_no_foreign_file() {
 #[test]
 fn redis_cli_gets_a_file_and_a_replica_is_refused() {
     let cluster = Cluster::start(1, &[]);
-    let (node, path) = (&cluster.nodes[0], cluster.directory().join("cli.rdb"));
+    let node = &cluster.nodes[0];
+    let path = cluster.directory().join("cli.rdb");
     assert!(node.ask(&["SYNC"]).text().contains("cannot feed a Redis replica"));
     node.ask(&["SET", "key", "value"]);
     node.ask(&["FUNCTION", "LOAD", LIBRARY]);

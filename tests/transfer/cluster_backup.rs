@@ -10,7 +10,8 @@ use crate::harness::{Cluster, LONG_WAIT, Node, eventually, skip};
 /// Three nodes, and their keys in ascending order.
 fn filled() -> (Cluster, Vec<String>) {
     let cluster = Cluster::start(3, &[]);
-    let (mut client, keys) = (cluster.client(), (10..50).map(|number| format!("key{number}")).collect::<Vec<_>>());
+    let mut client = cluster.client();
+    let keys = (10..50).map(|number| format!("key{number}")).collect::<Vec<_>>();
     keys.iter().for_each(|key| assert_eq!(client.call(&["SET", key, "v"]).expect("answers").text(), "OK"));
     (cluster, keys)
 }
@@ -44,7 +45,8 @@ fn a_failover_between_two_files_loses_no_key_and_a_replica_gets_no_file() {
     }
     let mut saved = Vec::new();
     for mut connection in connections {
-        let (mut head, mut file) = (String::new(), Vec::new());
+        let mut head = String::new();
+        let mut file = Vec::new();
         connection.send(&["SYNC"]).unwrap();
         connection.reader().read_line(&mut head).unwrap();
         let mark = head.trim_end().strip_prefix("$EOF:").expect(&head);

@@ -10,7 +10,8 @@ use crate::harness::transfer::{fail, kvorum, start_oracle, succeed};
 #[ignore = "long"]
 fn a_writer_loses_no_acknowledged_write_and_then_gets_readonly() {
     let Some(source) = start_oracle("redis-server-8.8", &[]) else { return };
-    let (cluster, mut writer) = (Cluster::start(3, &["--groups", "1"]), source.connect());
+    let cluster = Cluster::start(3, &["--groups", "1"]);
+    let mut writer = source.connect();
     fill(&mut source.connect());
     let writing = std::thread::spawn(move || {
         let mut replies = (1..).map(|count| (count, say(&mut writer, "INCR count")));
@@ -30,8 +31,11 @@ fn a_writer_loses_no_acknowledged_write_and_then_gets_readonly() {
 #[ignore = "ci"]
 fn ci_a_migration_that_fails_leaves_the_source_taking_writes() {
     let Some(source) = start_oracle("valkey-server", &[]) else { return };
-    let (cluster, redis, sentinel) = (Cluster::start(1, PLAIN), &mut source.connect(), &mut source.connect());
-    let (node, words) = (&cluster.nodes[0], ["migrate", &url(&source), "--yes"]);
+    let cluster = Cluster::start(1, PLAIN);
+    let redis = &mut source.connect();
+    let sentinel = &mut source.connect();
+    let node = &cluster.nodes[0];
+    let words = ["migrate", &url(&source), "--yes"];
     say(redis, "SETRANGE large 9000000 x;SET k 1;SET extra 1");
     node.ask(&["CONFIG", "SET", "maxmemory", "2mb"]);
     fail(&cluster, &words, "maxmemory is 2.00 MiB");
@@ -63,7 +67,8 @@ fn ci_a_migration_that_fails_leaves_the_source_taking_writes() {
 #[test]
 fn a_cut_over_that_was_interrupted_halfway_is_finished_by_the_next_run() {
     let Some(source) = start_oracle("redis-server-7.4", &[]) else { return };
-    let (cluster, redis) = (Cluster::start(1, &[]), &mut source.connect());
+    let cluster = Cluster::start(1, &[]);
+    let redis = &mut source.connect();
     say(redis, "SET k 1");
     follow(&cluster.nodes[0], source.port());
     await_copy(&cluster.nodes[0], redis);
@@ -79,7 +84,8 @@ fn a_cut_over_that_was_interrupted_halfway_is_finished_by_the_next_run() {
 fn reading_large_values_does_not_make_the_source_evict_keys() {
     let flags = ["--maxmemory-policy", "allkeys-lru", "--rdbcompression", "no", "--maxmemory", "36mb"];
     let Some(source) = start_oracle("redis-server-7.4", &flags) else { return };
-    let (cluster, redis) = (Cluster::start(1, &[]), &mut source.connect());
+    let cluster = Cluster::start(1, &[]);
+    let redis = &mut source.connect();
     (0..50).for_each(|key| drop(say(redis, &format!("SETRANGE {key} 500000 x"))));
     assert!(succeed(&cluster, &["migrate", &url(&source)]).contains("Compared 50 keys"));
     say(&mut cluster.nodes[0].connect(), "REPLICAOF NO ONE");
@@ -112,7 +118,8 @@ fn a_migration_outlasts_a_restart_of_the_cluster() {
 #[test]
 fn a_deleted_entry_that_is_pending_on_one_side_is_no_difference() {
     let Some(source) = start_oracle("redis-server-8.8", &[]) else { return };
-    let (cluster, redis) = (Cluster::start(1, &[]), &mut source.connect());
+    let cluster = Cluster::start(1, &[]);
+    let redis = &mut source.connect();
     say(redis, "XADD s 1-1 f v;XGROUP CREATE s g 0;XREADGROUP GROUP g c STREAMS s >;XDEL s 1-1");
     follow(&cluster.nodes[0], source.port());
     await_copy(&cluster.nodes[0], redis);

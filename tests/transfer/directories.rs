@@ -66,7 +66,8 @@ fn a_write_of_a_deposed_leader_is_left_out_before_and_after_its_truncation() {
 #[ignore = "long"]
 fn slots_can_be_chosen_and_those_without_data_are_named() {
     let cluster = Cluster::start(2, &["--replicas", "1"]);
-    let (mut client, keys) = (cluster.client(), (10..60).map(|number| format!("key{number}")));
+    let mut client = cluster.client();
+    let keys = (10..60).map(|number| format!("key{number}"));
     keys.clone().for_each(|key| assert_eq!(client.call(&["SET", &key, "v"]).unwrap().text(), "OK"));
     let directories = directories_of(&cluster);
     let (file, report) = recover(&directories, &["--slots", "300-700"]).unwrap();
@@ -167,7 +168,8 @@ fn a_damaged_directory_gives_a_prefix_of_the_writes_or_an_error() {
     let mut below = seeded();
     for history in ["0", "1h"] {
         let mut cluster = Cluster::start(1, &[PLAIN, SMALL_FILES, &["--history", history]].concat());
-        let (mut connection, node) = (cluster.nodes[0].connect(), &mut cluster.nodes[0]);
+        let mut connection = cluster.nodes[0].connect();
+        let node = &mut cluster.nodes[0];
         for step in 1..=STEP_COUNT {
             let (key, value) = write_of(step);
             ask(&mut connection, &format!("MSET {key} {value} count {step}"));
@@ -181,7 +183,8 @@ fn a_damaged_directory_gives_a_prefix_of_the_writes_or_an_error() {
         for (path, whole) in files {
             let used = whole.iter().rposition(|byte| *byte != 0).map_or(1, |last| last + 1);
             for round in 0..if used < 10_000 { 2 } else { ByLength { short: 7, long: 14 }.get() } {
-                let (mut bytes, at) = (whole.clone(), below(if round < 4 { used.min(100) } else { used }));
+                let mut bytes = whole.clone();
+                let at = below(if round < 4 { used.min(100) } else { used });
                 match round % 3 {
                     0 => bytes.truncate(at),
                     1 => bytes[at] ^= 1 << below(8),

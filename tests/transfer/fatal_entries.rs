@@ -54,7 +54,8 @@ fn dies_unwarned(node: &mut Node, halt: &Path) -> bool {
 #[ignore = "long"]
 fn a_node_that_dies_twice_in_an_entry_prints_the_command_that_saves_all_before_it() {
     let mut cluster = Cluster::prepare(1, &["--appendfsync", "no", "--cluster-enabled", "no", "--groups", "2"]);
-    let (place, node) = (cluster.directory().to_owned(), &mut cluster.nodes[0]);
+    let place = cluster.directory().to_owned();
+    let node = &mut cluster.nodes[0];
     node.directory = place.join("the node's data");
     node.replace_flag("--data-dir", place.join("the node's data").to_str().unwrap());
     node.set_environment("_KVORUM_HALTS", place.to_str().unwrap());
@@ -62,7 +63,8 @@ fn a_node_that_dies_twice_in_an_entry_prints_the_command_that_saves_all_before_i
     node.set_environment("MIMALLOC_ARENA_RESERVE", "32MiB");
     node.start();
     cluster.wait_ready();
-    let (node, mut expected) = (&mut cluster.nodes[0], BTreeMap::new());
+    let node = &mut cluster.nodes[0];
+    let mut expected = BTreeMap::new();
     let connection = &mut node.connect();
     connection.set_timeout(LONG_WAIT);
     for key in (0..50).map(|number| format!("{{a}}{number}")) {

@@ -12,8 +12,10 @@ use crate::harness::{Cluster, Connection, LONG_WAIT, Node, Reply, WAIT, eventual
 /// A node that is not started, with a redis.conf that ends in `lines`, beside `dump`.
 fn prepare(lines: &str, dump: &[u8]) -> Cluster {
     let mut cluster = Cluster::prepare(1, &[]);
-    let (directory, node) = (cluster.directory().to_owned(), &mut cluster.nodes[0]);
-    let (file, text) = (directory.join("redis.conf"), format!("port {}\ndir {directory:?}\n{lines}", node.port));
+    let directory = cluster.directory().to_owned();
+    let node = &mut cluster.nodes[0];
+    let file = directory.join("redis.conf");
+    let text = format!("port {}\ndir {directory:?}\n{lines}", node.port);
     fs::write(&file, text).and_then(|()| fs::write(directory.join("dump.rdb"), dump)).expect("they are written");
     node.flags = vec![file.display().to_string()];
     cluster
@@ -34,11 +36,13 @@ fn start(node: &mut Node) {
 #[ignore = "ci"]
 fn ci_the_dump_of_a_real_redis_is_loaded_once_and_left_alone() {
     let mut cluster = prepare("", &rdb(b""));
-    let (directory, node) = (cluster.directory().to_owned(), &mut cluster.nodes[0]);
+    let directory = cluster.directory().to_owned();
+    let node = &mut cluster.nodes[0];
     let Some(redis) = start_oracle("redis-server-7.4", &["--dir", directory.to_str().unwrap()]) else { return };
     fill(&mut redis.connect());
     ask(&mut redis.connect(), "SAVE");
-    let (expected, dump) = (contents(&[redis.port()]), fs::read(directory.join("dump.rdb")).unwrap());
+    let expected = contents(&[redis.port()]);
+    let dump = fs::read(directory.join("dump.rdb")).unwrap();
     for which in ["the first start", "a restart"] {
         start(node);
         assert_same(&contents(&[node.port]), &expected, which);
@@ -84,7 +88,8 @@ fn ci_maxmemory_applies_once_the_dump_is_loaded() {
 #[ignore = "long"]
 fn an_interrupted_load_leaves_nothing_and_clients_never_see_a_part() {
     let mut cluster = prepare("log-segment-bytes 1mb\nlog-bytes-max 4mb", &rdb(&records(100_000)));
-    let (directory, node) = (cluster.directory().to_owned(), &mut cluster.nodes[0]);
+    let directory = cluster.directory().to_owned();
+    let node = &mut cluster.nodes[0];
     let segment_count = || fs::read_dir(directory.join("kvorum-data/log")).map_or(0, Iterator::count);
     node.start();
     eventually(LONG_WAIT, || node.log(), || segment_count() > 4 || node.log().contains("loaded 100,000"));
@@ -97,7 +102,8 @@ fn an_interrupted_load_leaves_nothing_and_clients_never_see_a_part() {
     fs::write(directory.join("dump.rdb"), rdb(&records(5000))).unwrap();
     node.start();
     eventually(LONG_WAIT, || node.log(), || Connection::open(node.port).is_ok());
-    let (mut client, mut reply) = (node.connect(), String::new());
+    let mut client = node.connect();
+    let mut reply = String::new();
     let has_loaded = || {
         reply = client.call(&["DBSIZE"]).unwrap().text();
         !reply.starts_with("LOADING")
@@ -109,7 +115,8 @@ fn an_interrupted_load_leaves_nothing_and_clients_never_see_a_part() {
 #[test]
 #[ignore = "ci"]
 fn ci_data_that_cannot_be_loaded_stops_every_start_until_it_is_moved_away() {
-    let (sound, aof) = (rdb(&records(3)), b"*1\r\n$8\r\nFLUSH".to_vec());
+    let sound = rdb(&records(3));
+    let aof = b"*1\r\n$8\r\nFLUSH".to_vec();
     for (name, file, advice, count) in [
         ("dump.rdb", sound[..sound.len() - 3].to_vec(), "cut off", 0),
         ("dump.rdb", rdb(&[&records(3), &b"\xfe\x10\0\x01k\x01v"[..]].concat()), "import --skip-unsupported", 0),
@@ -117,7 +124,8 @@ fn ci_data_that_cannot_be_loaded_stops_every_start_until_it_is_moved_away() {
         ("appendonly.aof", aof, "redis-check-aof", 3),
     ] {
         let mut cluster = prepare("appendonly yes\naof-load-truncated no", &sound);
-        let (path, node) = (cluster.directory().join(name), &mut cluster.nodes[0]);
+        let path = cluster.directory().join(name);
+        let node = &mut cluster.nodes[0];
         fs::create_dir_all(path.parent().unwrap()).and_then(|()| fs::write(&path, &file)).unwrap();
         for _ in 0..2 {
             node.start();
@@ -204,7 +212,8 @@ fn clients_can_log_in_during_the_load_and_info_tells_them_when_it_is_over() {
 
 #[test]
 fn the_marker_of_another_nodes_load_erases_nothing() {
-    let (mut failed, mut other) = (prepare("", b"REDIS0011"), prepare("", &rdb(b"")));
+    let mut failed = prepare("", b"REDIS0011");
+    let mut other = prepare("", &rdb(b""));
     let [stale, marker] = [&failed, &other].map(|cluster| cluster.directory().join("kvorum-data/first-load"));
     failed.nodes[0].start();
     assert_eq!(failed.nodes[0].wait(LONG_WAIT), Some(1));
@@ -228,7 +237,8 @@ fn ci_flags_that_do_not_say_whether_the_append_only_file_is_current_stop_the_sta
         [(Some(&dump), "no", "dump"), (Some(&dump), "yes", "log"), (None, "no", "(nil)")]
     {
         let mut cluster = Cluster::prepare(1, &[]);
-        let (directory, node) = (cluster.directory().to_owned(), &mut cluster.nodes[0]);
+        let directory = cluster.directory().to_owned();
+        let node = &mut cluster.nodes[0];
         fs::write(directory.join("appendonly.aof"), commands("SET k log")).unwrap();
         if let Some(dump) = dump {
             fs::write(directory.join("dump.rdb"), dump).unwrap();

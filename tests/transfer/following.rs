@@ -88,7 +88,8 @@ fn follow_scripted(node: &Node) -> TcpListener {
 #[test]
 fn keys_that_are_due_are_hidden_but_kept_until_the_source_or_the_cut_over_ends_them() {
     let cluster = Cluster::start(1, &[]);
-    let (client, listener) = (&mut cluster.nodes[0].connect(), follow_scripted(&cluster.nodes[0]));
+    let client = &mut cluster.nodes[0].connect();
+    let listener = follow_scripted(&cluster.nodes[0]);
     assert!(say(client, "GET old").starts_with("LOADING"));
     let mut link =
         Link::with_snapshot(&listener, &[&b"\xfc\x09\0\0\0\0\0\0\0"[..], &string_record("old", "1")].concat());
@@ -234,7 +235,8 @@ fn what_cannot_be_applied_stops_the_link_unacknowledged_until_replicaof_starts_i
 #[ignore = "long"]
 fn a_full_cluster_evicts_nothing_and_a_part_of_a_snapshot_is_never_served() {
     let cluster = Cluster::start(1, &["--maxmemory", "2mb", "--maxmemory-policy", "allkeys-lru"]);
-    let (node, client) = (&cluster.nodes[0], &mut cluster.nodes[0].connect());
+    let node = &cluster.nodes[0];
+    let client = &mut cluster.nodes[0].connect();
     let records: Vec<u8> = (0..100).flat_map(|key| string_record(&key.to_string(), &"x".repeat(50_000))).collect();
     let _link = Link::with_snapshot(&follow_scripted(node), &records);
     await_info(node, "exceeds maxmemory");
@@ -251,7 +253,8 @@ fn a_full_cluster_evicts_nothing_and_a_part_of_a_snapshot_is_never_served() {
 #[ignore = "ci"]
 fn ci_a_real_redis_is_copied_with_functions_and_messages_while_clients_can_only_read() {
     let Some(source) = start_oracle("redis-server-7.4", &[]) else { return };
-    let (cluster, redis) = (Cluster::start(1, PLAIN), &mut source.connect());
+    let cluster = Cluster::start(1, PLAIN);
+    let redis = &mut source.connect();
     let node = &cluster.nodes[0];
     let [client, blocked, subscriber] = &mut [(); 3].map(|()| node.connect());
     fill(redis);
@@ -277,7 +280,8 @@ fn ci_a_real_redis_is_copied_with_functions_and_messages_while_clients_can_only_
 #[test]
 #[ignore = "ci"]
 fn ci_a_write_that_races_with_replicaof_either_prevents_it_or_is_refused() {
-    let (cluster, source) = (Cluster::start(1, &[]), TcpListener::bind("127.0.0.1:0").unwrap());
+    let cluster = Cluster::start(1, &[]);
+    let source = TcpListener::bind("127.0.0.1:0").unwrap();
     let [admin, writer] = &mut [(); 2].map(|()| cluster.nodes[0].connect());
     for delay in 0..20 {
         admin.send(&["REPLICAOF", "127.0.0.1", &source.local_addr().unwrap().port().to_string()]).unwrap();
@@ -291,7 +295,8 @@ fn ci_a_write_that_races_with_replicaof_either_prevents_it_or_is_refused() {
 #[test]
 #[ignore = "long"]
 fn the_directives_follow_over_tls_once_and_show_the_password_nowhere() {
-    let (site, port) = (Site::generate(), free_ports(1)[0].to_string());
+    let site = Site::generate();
+    let port = free_ports(1)[0].to_string();
     let files = site.flags();
     let files: Vec<&str> =
         files.iter().filter(|flag| flag.contains("-file=")).flat_map(|flag| flag.splitn(2, '=')).collect();
@@ -319,7 +324,8 @@ fn the_directives_follow_over_tls_once_and_show_the_password_nowhere() {
 
 #[test]
 fn what_cannot_follow_or_be_followed_is_told_what_to_do() {
-    let (cluster, several) = (Cluster::start(1, &[]), Cluster::start(1, &["--groups", "2"]));
+    let cluster = Cluster::start(1, &[]);
+    let several = Cluster::start(1, &["--groups", "2"]);
     let node = &cluster.nodes[0];
 
     for (lines, expected) in [

@@ -17,7 +17,10 @@ fn after_every_kind_of_fault_the_cut_over_finds_all_values_and_expiry_times_equa
     let Some(source) = named.or_else(|| start_oracle("valkey-server", &flags)) else { return };
     let count = std::env::var("KVORUM_FOLLOW_ROUNDS").map_or(8, |text| text.parse().unwrap());
     let mut cluster = Cluster::start(3, PLAIN);
-    let (redis, writer, version, mut rounds) = (&mut source.connect(), &mut source.connect(), source.version(), 0..);
+    let redis = &mut source.connect();
+    let writer = &mut source.connect();
+    let version = source.version();
+    let mut rounds = 0..;
     let mut write = || rounds.by_ref().take(count).for_each(|round| send_round(writer, version, round));
     write();
     follow(&cluster.nodes[(cluster.leader_of("k") + 1) % 3], source.port());

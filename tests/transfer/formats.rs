@@ -22,7 +22,8 @@ fn payload(body: &[u8], version: u16) -> Vec<u8> {
 
 #[test]
 fn a_hash_is_imported_from_every_version_and_form() {
-    let (cluster, plain) = (Cluster::start(1, &[]), b"\x04\x01h\x02\x01a\xc0\x01\x01b\x01x");
+    let cluster = Cluster::start(1, &[]);
+    let plain = b"\x04\x01h\x02\x01a\xc0\x01\x01b\x01x";
     let unsummed = |head: &str, records: &[u8]| [head.as_bytes(), records, b"\xff"].concat();
     let files = [
         unsummed("REDIS0002", b"\xfe\0\x09\x01h\x0e\x02\x01a\x01\x021..\x01b\x01\0x\xff"),

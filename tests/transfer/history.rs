@@ -56,7 +56,8 @@ fn retired_files(node: &Node, folder: &str) -> Vec<PathBuf> {
 
 /// Logs enough to make snapshots and segments obsolete, until `is_done`.
 fn churn(cluster: &Cluster, mut is_done: impl FnMut() -> bool) {
-    let (mut client, ballast) = (cluster.client(), "x".repeat(100_000));
+    let mut client = cluster.client();
+    let ballast = "x".repeat(100_000);
     eventually(
         LONG_WAIT,
         || cluster.nodes[0].log(),
@@ -71,7 +72,9 @@ fn churn(cluster: &Cluster, mut is_done: impl FnMut() -> bool) {
 #[ignore = "long"]
 fn earlier_times_come_back_through_snapshots_moves_and_changes_of_leader() {
     let flags = [SMALL_FILES, &["--history", "1h", "--cluster-enabled", "no", "--groups", "2"]].concat();
-    let (mut cluster, mut below, mut moments) = (Cluster::start(3, &flags), seeded(), Vec::new());
+    let mut cluster = Cluster::start(3, &flags);
+    let mut below = seeded();
+    let mut moments = Vec::new();
     for round in 0..6 {
         let connection = &mut cluster.nodes[0].connect();
         let library = format!("#!lua name=l\nredis.register_function('f', function() return {round} end)");
@@ -119,7 +122,8 @@ fn every_flush_and_swap_is_logged_with_a_time_that_brings_the_keys_back() {
         for (number, mistake) in mistakes.iter().enumerate() {
             connection.call(&["FLUSHALL", "refused"]).unwrap();
             ask(connection, &format!("SET key{number} v"));
-            let (expected, _) = (digests_of(&cluster), quiet_time());
+            let expected = digests_of(&cluster);
+            let _ = quiet_time();
             mistake.split(';').for_each(|line| drop(ask(connection, line)));
             eventually(LONG_WAIT, || node.log(), || Vec::<String>::len(&lines()) == number + 1);
             let line = &lines()[number];
@@ -200,7 +204,8 @@ fn a_flush_that_reaches_only_some_groups_is_logged() {
 fn ci_older_files_are_read_only_to_make_up_for_damage() {
     let mut cluster = Cluster::start(1, &[SMALL_FILES, &["--history", "1h"]].concat());
     churn(&cluster, || retired_count(&cluster.nodes[0], "log") > 3);
-    let (expected, node) = (digests_of(&cluster), &mut cluster.nodes[0]);
+    let expected = digests_of(&cluster);
+    let node = &mut cluster.nodes[0];
     node.kill();
     File::create(retired_files(node, "log").iter().min().unwrap()).unwrap();
     let recovered = || recover(&[&node.directory], &["--partial"]).unwrap();

@@ -39,7 +39,8 @@ fn ci_an_import_into_a_cache_says_how_many_keys_were_evicted() {
 fn ci_a_file_with_a_fault_at_its_end_is_refused_before_anything_is_written() {
     let cluster = Cluster::start(1, &[]);
     let with = |last: &[u8]| rdb(&[&[0xF5][..], &rdb_string(LIBRARY), &numbered_records(3100), last].concat());
-    let (sound, mut flipped) = (with(b""), with(b""));
+    let sound = with(b"");
+    let mut flipped = with(b"");
     flipped[sound.len() - 10] ^= 1;
     for (file, expected) in [
         (flipped, "checksum does not match"),
@@ -64,7 +65,8 @@ fn ci_a_file_with_a_fault_at_its_end_is_refused_before_anything_is_written() {
 #[ignore = "ci"]
 fn ci_existing_keys_and_libraries_are_refused_kept_or_replaced_as_asked() {
     let cluster = Cluster::start(1, &["--cluster-enabled", "no"]);
-    let (node, large) = (&mut cluster.nodes[0].connect(), "x".repeat(3 << 20));
+    let node = &mut cluster.nodes[0].connect();
+    let large = "x".repeat(3 << 20);
     let expired = [&[0xFC][..], &0_i64.to_le_bytes(), &string_record("gone", "v")].concat();
     let records = [vec![0xF5], rdb_string(LIBRARY), numbered_records(2), expired, string_record("large", &large)];
     fs::write(cluster.directory().join("dump.rdb"), rdb(&records.concat())).unwrap();

@@ -8,10 +8,12 @@ use crate::harness::{Cluster, Connection, LONG_WAIT, Reply};
 #[ignore = "long"]
 fn small_and_large_values_go_through_a_backup_into_three_nodes_unchanged() {
     let flags = ["--cluster-enabled", "no"];
-    let (source, target) = (Cluster::start(1, &flags), Cluster::start(3, &flags));
+    let source = Cluster::start(1, &flags);
+    let target = Cluster::start(3, &flags);
     let long = format!("\"{}\"", "x".repeat(4000));
     let members: Vec<_> = (0..200).rev().map(|number| format!(r#""\"\\\n{number}":[null,{long}]"#)).collect();
-    let (object, array) = (format!("{{{}}}", members.join(",")), format!("[{}]", [&long[..]; 200].join(",")));
+    let object = format!("{{{}}}", members.join(","));
+    let array = format!("[{}]", [&long[..]; 200].join(","));
     // No path can hold this name.
     let name = "n".repeat(20_000);
     let items: Vec<_> = (0..300).map(|number| number.to_string()).collect();

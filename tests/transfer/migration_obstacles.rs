@@ -61,8 +61,10 @@ fn ci_what_shows_beforehand_stops_the_migration_before_the_source_forks_or_the_c
 #[test]
 fn a_copy_that_fails_is_undone_but_a_whole_copy_is_kept() {
     let Some(source) = start_oracle("redis-server-8.8", &[]) else { return };
-    let (cluster, redis) = (Cluster::start(1, &[]), &mut source.connect());
-    let (node, words) = (&cluster.nodes[0], ["migrate", &url(&source)]);
+    let cluster = Cluster::start(1, &[]);
+    let redis = &mut source.connect();
+    let node = &cluster.nodes[0];
+    let words = ["migrate", &url(&source)];
     say(redis, "SET k v;ARINSERT sparse a");
     assert!(fail(&cluster, &words, "has the type array").contains("is empty again"));
     succeed(&cluster, &["import", &url(&source), "--skip-unsupported"]);
@@ -80,7 +82,8 @@ fn a_copy_that_fails_is_undone_but_a_whole_copy_is_kept() {
 #[test]
 fn a_second_run_keeps_the_source_read_only_through_a_restart_wherever_the_first_was_killed() {
     for last_step in ["PING", "REPLICAOF NO ONE"] {
-        let (cluster, port) = (Cluster::start(1, &[]), free_ports(1)[0]);
+        let cluster = Cluster::start(1, &[]);
+        let port = free_ports(1)[0];
         let file = cluster.directory().join("source.conf");
         fs::write(&file, format!("port {port}\nbind 127.0.0.1\nrepl-diskless-sync-delay 0\n")).unwrap();
         let Some(source) = Configured::start(&file, port, &[]) else { return };
@@ -102,8 +105,10 @@ fn a_second_run_keeps_the_source_read_only_through_a_restart_wherever_the_first_
 fn ci_the_listed_commands_remove_every_difference_in_settings_and_users() {
     for program in ["redis-server", "redis-server-8.8", "valkey-server"] {
         let Some(source) = start_oracle(program, &[]) else { continue };
-        let (cluster, redis) = (Cluster::start(1, PLAIN), &mut source.connect());
-        let (node, words) = (&cluster.nodes[0], ["migrate", &url(&source)]);
+        let cluster = Cluster::start(1, PLAIN);
+        let redis = &mut source.connect();
+        let node = &cluster.nodes[0];
+        let words = ["migrate", &url(&source)];
         let printed = succeed(&cluster, &words);
         assert!(!printed.contains("differs from the source"), "{program}: {printed}");
         say(redis, "CONFIG SET maxmemory 1gb maxmemory-policy allkeys-lru notify-keyspace-events Ex timeout 300");
@@ -137,7 +142,8 @@ fn ci_the_listed_commands_remove_every_difference_in_settings_and_users() {
 #[test]
 fn a_sentinel_given_as_the_source_is_named_with_its_primary() {
     let Some(source) = start_oracle("redis-server", &[]) else { return };
-    let (cluster, port) = (Cluster::start(1, &[]), free_ports(1)[0]);
+    let cluster = Cluster::start(1, &[]);
+    let port = free_ports(1)[0];
     let file = cluster.directory().join("sentinel.conf");
     fs::write(&file, format!("port {port}\nbind 127.0.0.1\nsentinel monitor shop 127.0.0.1 {} 1\n", source.port()))
         .unwrap();
@@ -154,7 +160,8 @@ fn a_sentinel_given_as_the_source_is_named_with_its_primary() {
 /// A real Sentinel takes twenty seconds to send this transaction.
 #[test]
 fn a_sentinel_neither_closes_clients_nor_restarts_an_abandoned_migration() {
-    let (cluster, ports) = (Cluster::start(1, PLAIN), free_ports(2));
+    let cluster = Cluster::start(1, PLAIN);
+    let ports = free_ports(2);
     let [sentinel, client] = &mut [(); 2].map(|()| cluster.nodes[0].connect());
     let reconfigure = format!(
         "CLIENT SETNAME sentinel-0123abcd-cmd;MULTI;SLAVEOF 127.0.0.1 {};CONFIG REWRITE;CLIENT KILL TYPE normal;\
@@ -179,7 +186,8 @@ fn a_sentinel_neither_closes_clients_nor_restarts_an_abandoned_migration() {
 #[ignore = "ci"]
 fn ci_a_source_that_restarts_empty_or_from_an_older_file_replaces_the_keys_only_on_request() {
     for (groups, saving) in [("1", "PING"), ("2", "PING"), ("1", "SAVE")] {
-        let (directory, port) = (tempfile::tempdir().unwrap(), free_ports(1)[0]);
+        let directory = tempfile::tempdir().unwrap();
+        let port = free_ports(1)[0];
         let file = directory.path().join("redis.conf");
         fs::write(&file, format!("bind 127.0.0.1\nport {port}\nsave \"\"\nrepl-diskless-sync no\n")).unwrap();
         let Some(source) = Configured::start(&file, port, &[]) else { return };

@@ -52,7 +52,8 @@ fn dumps_of_every_type_arrive_whole_in_three_nodes_and_their_backup_loads_whole_
 fn ci_a_running_server_is_copied_with_sync_or_else_key_by_key() {
     let Some(source) = start_oracle("redis-server", &[]) else { return };
     let cluster = Cluster::start(1, &["--cluster-enabled", "no"]);
-    let (redis, node) = (&mut source.connect(), &mut cluster.nodes[0].connect());
+    let redis = &mut source.connect();
+    let node = &mut cluster.nodes[0].connect();
     fill(redis);
     let mut expected = contents(&[source.port()]);
     ask(redis, "ACL SETUSER hosted on >secret ~* +@all -sync -psync -replconf");
@@ -97,7 +98,8 @@ fn every_primary_of_a_redis_cluster_is_copied_unless_slots_are_moving() {
     expected.clone().for_each(|(key, value)| assert_eq!(client.call(&["SET", &key, &value]).unwrap().text(), "OK"));
     client.call(&["ARINSERT", "sparse", "x", "12", "1.5", "a longer element"]).unwrap();
 
-    let (url, id) = (format!("redis://127.0.0.1:{}", first.port()), ask(&mut first.connect(), "CLUSTER MYID").text());
+    let url = format!("redis://127.0.0.1:{}", first.port());
+    let id = ask(&mut first.connect(), "CLUSTER MYID").text();
     ask(&mut second.connect(), &format!("CLUSTER SETSLOT 9000 MIGRATING {id}"));
     fail(&cluster, &["import", &url], "moving slots");
     ask(&mut second.connect(), "CLUSTER SETSLOT 9000 STABLE");
@@ -111,7 +113,8 @@ fn every_primary_of_a_redis_cluster_is_copied_unless_slots_are_moving() {
 #[test]
 fn a_running_valkey_is_a_source_unless_it_has_lost_its_primary_and_is_never_a_target() {
     let Some(source) = start_oracle("valkey-server", &["--repl-diskless-sync-delay", "0"]) else { return };
-    let (mut cluster, url) = (Cluster::start(1, &[]), format!("redis://127.0.0.1:{}", source.port()));
+    let mut cluster = Cluster::start(1, &[]);
+    let url = format!("redis://127.0.0.1:{}", source.port());
     fill(&mut source.connect());
     succeed(&cluster, &["import", &url]);
     assert_same(&contents(&cluster.ports()), &contents(&[source.port()]), "SYNC");

@@ -39,8 +39,10 @@ fn stamp(client: &mut Connection, tag: &str) -> i64 {
 /// Moves the tag's slot to the other group. Returns the longest wait for a write, during which the slot was frozen.
 fn move_slot(cluster: &Cluster, client: &mut Connection, tag: &str) -> Range<i64> {
     let owner = || place(cluster, 0, tag).expect("the node answers").1;
-    let (slot, target) = (KeySlot::of_key(tag.as_bytes()).slot(), if owner() == "1" { "2" } else { "1" });
-    let (mut stamps, order) = (vec![stamp(client, tag)], format!("CLUSTER KVORUM MOVE {slot} {target}"));
+    let slot = KeySlot::of_key(tag.as_bytes()).slot();
+    let target = if owner() == "1" { "2" } else { "1" };
+    let mut stamps = vec![stamp(client, tag)];
+    let order = format!("CLUSTER KVORUM MOVE {slot} {target}");
     eventually(LONG_WAIT, || order.clone(), || say(client, &order) == "OK");
     while owner() != target {
         stamps.push(stamp(client, tag));
@@ -67,12 +69,15 @@ fn keys_at(cluster: &Cluster, time_ms: i64) -> (Keys, String) {
 #[ignore = "long"]
 fn a_backup_of_any_time_has_the_keys_of_that_time() {
     let mut cluster = Cluster::start(1, &[SMALL_FILES, PLAIN, FLAGS].concat());
-    let (client, mut below) = (&mut connect(&cluster.nodes[0]), seeded());
-    let (mut keys, mut spans) = (Keys::new(), Vec::new());
+    let client = &mut connect(&cluster.nodes[0]);
+    let mut below = seeded();
+    let mut keys = Keys::new();
+    let mut spans = Vec::new();
     let mut steps = Vec::from(TAGS.map(|tag| Step { tag, keys: Keys::new(), times: 0..1 }));
     for number in 0..if is_long() { 1500 } else { 150 } {
         let tag = TAGS[below(TAGS.len())];
-        let (key, is_flush) = (format!("{tag}{}", below(4)), number % 50 == 49);
+        let key = format!("{tag}{}", below(4));
+        let is_flush = number % 50 == 49;
         let changed = TAGS.into_iter().filter(|other| is_flush || *other == tag);
         let starts: Vec<_> = changed.map(|tag| (tag, stamp(client, tag))).collect();
         if is_flush {
@@ -122,7 +127,8 @@ fn a_slot_that_has_moved_to_a_group_whose_clock_is_ahead_is_in_the_backups_in_be
     cluster.wait_ready();
     let client = &mut connect(&cluster.nodes[0]);
     let stamps = TAGS.map(|tag| (stamp(client, tag), tag));
-    let ((_, tag), (ahead, _)) = (*stamps.iter().min().unwrap(), *stamps.iter().max().unwrap());
+    let (_, tag) = *stamps.iter().min().unwrap();
+    let (ahead, _) = *stamps.iter().max().unwrap();
     assert_eq!(say(client, &format!("SET {tag} kept")), "OK");
     eventually(LONG_WAIT, || "both groups exist by either clock".into(), || stamp(client, tag) > ahead);
     let gap = move_slot(&cluster, client, tag);

@@ -11,11 +11,13 @@ use crate::harness::{Cluster, encode, read_reply};
 #[test]
 #[ignore = "ci"]
 fn ci_definitions_and_aliases_go_through_a_backup_and_an_append_only_file() {
-    let (source, target) = (Cluster::start(1, &[]), Cluster::start(1, &[]));
+    let source = Cluster::start(1, &[]);
+    let target = Cluster::start(1, &[]);
     let setup = "HSET a t x ; FT.CREATE i SCHEMA t TAG ; FT.ALIASADD other i";
     check(&mut source.nodes[0].connect(), &[(setup, "1 ; OK ; OK")]);
     succeed(&source, &["backup", "backup.rdb"]);
-    let (file, client) = (source.directory().join("backup.rdb"), &mut target.nodes[0].connect());
+    let file = source.directory().join("backup.rdb");
+    let client = &mut target.nodes[0].connect();
     let import = |flags: &[&str]| succeed(&target, &[&["import", file.to_str().unwrap()], flags].concat());
 
     assert!(import(&["--dry-run"]).ends_with("Ready to create 1 search index.\n"));
@@ -85,7 +87,8 @@ fn info_reply(settings: &[&str]) -> Vec<u8> {
 
 #[test]
 fn the_indexes_of_a_running_redis_are_rebuilt_from_their_descriptions() {
-    let (cluster, listener) = (Cluster::start(1, &[]), TcpListener::bind("127.0.0.1:0").unwrap());
+    let cluster = Cluster::start(1, &[]);
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let url = format!("redis://{}", listener.local_addr().unwrap());
     // The import asks for the kind of server, its keys and its indexes, each on a connection of its own.
     let source = std::thread::spawn(move || {
@@ -115,7 +118,8 @@ fn the_indexes_of_a_running_redis_are_rebuilt_from_their_descriptions() {
 /// Relays a connection to a real Redis, and answers for the search module that this Redis lacks.
 fn relay_with_an_index(mut client: TcpStream, port: u16) -> std::io::Result<()> {
     let mut server = TcpStream::connect(("127.0.0.1", port))?;
-    let (mut from, mut to) = (server.try_clone()?, client.try_clone()?);
+    let mut from = server.try_clone()?;
+    let mut to = client.try_clone()?;
     std::thread::spawn(move || std::io::copy(&mut from, &mut to));
     let mut buffer = [0; 4096];
     while let count @ 1.. = client.read(&mut buffer)? {
@@ -131,8 +135,10 @@ fn relay_with_an_index(mut client: TcpStream, port: u16) -> std::io::Result<()> 
 #[test]
 fn a_migration_copies_the_indexes_which_then_follow_the_writes() {
     let Some(source) = start_oracle("redis-server-8.8", &[]) else { return };
-    let (cluster, listener) = (Cluster::start(1, &[]), TcpListener::bind("127.0.0.1:0").unwrap());
-    let (url, port) = (format!("redis://{}", listener.local_addr().unwrap()), source.port());
+    let cluster = Cluster::start(1, &[]);
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let url = format!("redis://{}", listener.local_addr().unwrap());
+    let port = source.port();
     std::thread::spawn(move || {
         for client in listener.incoming().flatten() {
             std::thread::spawn(move || relay_with_an_index(client, port));

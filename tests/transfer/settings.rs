@@ -9,8 +9,10 @@ use crate::harness::{Cluster, LONG_WAIT, eventually};
 #[test]
 #[ignore = "ci"]
 fn ci_users_and_settings_are_saved_and_restored_only_on_request_and_redis_loads_the_file() {
-    let (old, new) = (Cluster::start(1, &[]), Cluster::start(1, &["--acl-pubsub-default", "allchannels"]));
-    let (source, target) = (&mut old.nodes[0].connect(), &mut new.nodes[0].connect());
+    let old = Cluster::start(1, &[]);
+    let new = Cluster::start(1, &["--acl-pubsub-default", "allchannels"]);
+    let source = &mut old.nodes[0].connect();
+    let target = &mut new.nodes[0].connect();
     assert_eq!(source.call(&[&b"ACL"[..], b"SETUSER", b"\xff%41", b"~\xfe%20*"]).unwrap().text(), "OK");
     for line in [
         "SET key value",

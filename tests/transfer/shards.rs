@@ -35,8 +35,9 @@ struct Load {
 
 impl Load {
     fn start(ports: &[u16]) -> Self {
-        let (stop, mut client, mut counts) =
-            (Arc::new(AtomicBool::new(false)), ClusterClient::new(ports), vec![0; TAG_COUNT]);
+        let stop = Arc::new(AtomicBool::new(false));
+        let mut client = ClusterClient::new(ports);
+        let mut counts = vec![0; TAG_COUNT];
         let stopped = Arc::downgrade(&stop);
         let writer = std::thread::spawn(move || {
             for number in (0..).take_while(|_| stopped.upgrade().is_some_and(|stop| !stop.load(Relaxed))) {
@@ -56,7 +57,8 @@ impl Load {
     /// The cluster goes on from exactly the acknowledged counts.
     fn check(self, cluster: &Cluster, compare: impl FnOnce()) {
         self.stop.store(true, Relaxed);
-        let (counts, mut client) = (self.writer.join().expect("the writer ends"), cluster.client());
+        let counts = self.writer.join().expect("the writer ends");
+        let mut client = cluster.client();
         compare();
         assert!(counts[0] > 0);
         for (tag, count) in counts.into_iter().enumerate() {
@@ -74,7 +76,8 @@ fn start(flags: &[&str]) -> Cluster {
 }
 
 fn assert_has_shards(source: &RedisCluster, node: &Node) {
-    let (mut count, ours) = (0, &mut node.connect());
+    let mut count = 0;
+    let ours = &mut node.connect();
     for theirs in source.nodes[..3].iter().map(|primary| primary.connect()).collect::<Vec<_>>().iter_mut() {
         for key in ask(theirs, "KEYS *").items().iter().map(Reply::text) {
             assert_eq!(describe(theirs, key.as_bytes()), describe(ours, key.as_bytes()), "{key}");
@@ -96,8 +99,9 @@ fn restart(cluster: &mut Cluster, node: usize) {
 
 fn migrate_through_faults(program: &str, flags: &[&str]) {
     let Some(mut source) = RedisCluster::start(program) else { return };
-    let (mut cluster, load, address) =
-        (start(&[PLAIN, flags].concat()), Load::start(&source.ports()), url(&source.nodes[3]));
+    let mut cluster = start(&[PLAIN, flags].concat());
+    let load = Load::start(&source.ports());
+    let address = url(&source.nodes[3]);
     source.nodes[..3].iter().for_each(|node| drop(node.connect().call(&["FUNCTION", "LOAD", LIBRARY])));
     assert!(succeed(&cluster, &["migrate", &address]).contains("goes on following"));
     assert!(say(&mut cluster.nodes[1].connect(), "SET k v").starts_with("READONLY"));
@@ -148,7 +152,8 @@ fn shards_are_flushed_stopped_or_lost_alone_and_an_interrupted_cut_over_is_finis
     else {
         return;
     };
-    let (mut cluster, address) = (Cluster::start(1, &["--groups", "2"]), url(&source.nodes[1]));
+    let mut cluster = Cluster::start(1, &["--groups", "2"]);
+    let address = url(&source.nodes[1]);
     let mut client = ClusterClient::new(&source.ports());
     (0..20_000).for_each(|key| drop(client.call(&["SET", &key.to_string(), "v"])));
     assert_eq!(say(&mut cluster.nodes[0].connect(), "SET own v"), "OK");
@@ -196,7 +201,8 @@ fn shards_are_flushed_stopped_or_lost_alone_and_an_interrupted_cut_over_is_finis
 #[ignore = "long"]
 fn one_redis_moves_into_three_groups_while_each_node_is_killed() {
     let Some(source) = start_oracle("redis-server-8.8", &["--repl-backlog-size", "64mb"]) else { return };
-    let (mut cluster, redis) = (start(&[PLAIN, &["--groups", "3"]].concat()), &mut source.connect());
+    let mut cluster = start(&[PLAIN, &["--groups", "3"]].concat());
+    let redis = &mut source.connect();
     fill(redis);
     follow(&cluster.nodes[1], source.port());
     await_copy(&cluster.nodes[0], redis);
@@ -218,7 +224,8 @@ fn one_redis_moves_into_three_groups_while_each_node_is_killed() {
 #[ignore = "long"]
 fn a_group_that_is_ahead_gets_no_write_twice() {
     let Some(source) = start_oracle("redis-server-8.8", &[]) else { return };
-    let (mut cluster, redis) = (start(&[PLAIN, &["--groups", "3", "--replicas", "1"]].concat()), &mut source.connect());
+    let mut cluster = start(&[PLAIN, &["--groups", "3", "--replicas", "1"]].concat());
+    let redis = &mut source.connect();
     follow(&cluster.nodes[0], source.port());
     await_copy(&cluster.nodes[0], redis);
     // The empty key has the first key slot, whose leader holds the link.
@@ -242,7 +249,8 @@ fn a_group_that_is_ahead_gets_no_write_twice() {
 fn a_source_or_a_value_that_exceeds_the_memory_makes_the_link_wait() {
     let flags = ["--enable-debug-command", "yes", "--client-output-buffer-limit", "replica 0 0 0"];
     let Some(source) = start_oracle("redis-server-8.8", &flags) else { return };
-    let (mut cluster, redis) = (start_limited(1, 128, &[PLAIN, &["--groups", "3"]].concat()), &mut source.connect());
+    let mut cluster = start_limited(1, 128, &[PLAIN, &["--groups", "3"]].concat());
+    let redis = &mut source.connect();
     for lines in [
         "DEBUG POPULATE 15000 key 10000",
         "DEBUG POPULATE 1 key 150000000",

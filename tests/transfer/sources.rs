@@ -49,7 +49,8 @@ fn every_database_is_copied_from_a_server_whose_info_is_forbidden_or_has_no_keys
 #[test]
 #[ignore = "long"]
 fn a_cluster_whose_info_is_forbidden_is_copied_whole_and_once() {
-    let (cluster, kvorum) = (Cluster::start(1, &[]), Cluster::start(2, &[]));
+    let cluster = Cluster::start(1, &[]);
+    let kvorum = Cluster::start(2, &[]);
     let import = |port: u16| succeed(&cluster, &["import", &format!("redis://u:p@127.0.0.1:{port}"), "--replace"]);
     add_keys(kvorum.nodes[0].port);
     ask(&mut kvorum.nodes[0].connect(), "ACL SETUSER u on >p ~* +@all -info");
@@ -62,7 +63,8 @@ fn a_cluster_whose_info_is_forbidden_is_copied_whole_and_once() {
 #[test]
 fn an_import_during_an_atomic_slot_move_of_valkey_says_to_wait() {
     let Some([from, to]) = start_pair("valkey-server") else { return };
-    let (cluster, url) = (Cluster::start(1, &[]), format!("redis://127.0.0.1:{}", from.port()));
+    let cluster = Cluster::start(1, &[]);
+    let url = format!("redis://127.0.0.1:{}", from.port());
     let id = ask(&mut to.connect(), "CLUSTER MYID").text();
     let moves = |server: &Oracle| ask(&mut server.connect(), "CLUSTER GETSLOTMIGRATIONS").text();
     let wait_for = |server, state| eventually(LONG_WAIT, || moves(server), || moves(server).contains(state));

@@ -76,7 +76,8 @@ fn ci_a_link_from_valkey_splits_msetex_unless_it_has_a_condition() {
 fn check_link(program: &str, condition: &str) {
     let flags = ["--enable-debug-command", "yes", "--repl-diskless-sync-delay", "0"];
     let Some(source) = start_oracle(program, &flags) else { return };
-    let (cluster, redis) = (start(), &mut source.connect());
+    let cluster = start();
+    let redis = &mut source.connect();
     let node = &cluster.nodes[0];
     follow(node, source.port());
     await_copy(node, redis);

@@ -14,7 +14,8 @@ use crate::harness::{Cluster, WAIT, eventually};
 #[test]
 #[ignore = "long"]
 fn backups_move_into_and_out_of_a_spread_cluster_whose_directory_is_recovered_too() {
-    let (ordinary, mut spread) = (Cluster::start(1, PLAIN), start());
+    let ordinary = Cluster::start(1, PLAIN);
+    let mut spread = start();
     let client = &mut connect(&ordinary.nodes[0]);
     fill(client);
     fill_collections(client, "cache", 4, 3);
@@ -22,7 +23,8 @@ fn backups_move_into_and_out_of_a_spread_cluster_whose_directory_is_recovered_to
     for key in ["large", "cache:large", "cache:{3560}"] {
         ask(client, &format!("SET {key} {}", "v".repeat(3 << 20)));
     }
-    let (expected, path) = (contents(&ordinary.ports()), ordinary.directory().join("moved.rdb"));
+    let expected = contents(&ordinary.ports());
+    let path = ordinary.directory().join("moved.rdb");
     let file = path.to_str().unwrap();
     succeed(&ordinary, &["backup", file]);
     check_prefixes_are_listed("import", file);
@@ -44,7 +46,8 @@ fn backups_move_into_and_out_of_a_spread_cluster_whose_directory_is_recovered_to
 #[ignore = "ci"]
 fn ci_one_redis_moves_into_a_spread_cluster_with_writes_across_home_keys() {
     let Some(source) = start_oracle("redis-server-8.8", &[]) else { return };
-    let (cluster, redis) = (start(), &mut source.connect());
+    let cluster = start();
+    let redis = &mut source.connect();
     ["home", "cache"].into_iter().for_each(|name| fill_collections(redis, name, 4, 3));
     check_prefixes_are_listed("migrate", &url(&source));
     succeed(&cluster, &["migrate", &url(&source)]);
@@ -61,7 +64,8 @@ fn a_flush_or_a_new_copy_of_one_shard_keeps_the_other_home_keys_of_a_spread_clus
     // Two keys of each shard. The first shard also has the key slot that all home keys get.
     const READ: &str = "MGET b cache:{3560} c cache:{c} a cache:{a}";
     let Some(source) = RedisCluster::start("redis-server-8.8") else { return };
-    let (mut cluster, address) = (start(), url(&source.nodes[1]));
+    let mut cluster = start();
+    let address = url(&source.nodes[1]);
     READ.split(' ').skip(1).enumerate().for_each(|(at, key)| source.order(at / 2, &format!("SET {key} {at}")));
     succeed(&cluster, &["migrate", &address]);
     wait_for_reply(&cluster.nodes[0], READ, "0 1 2 3 4 5");
@@ -86,7 +90,8 @@ fn a_flush_or_a_new_copy_of_one_shard_keeps_the_other_home_keys_of_a_spread_clus
 #[ignore = "long"]
 fn a_standby_inherits_the_spread_and_keeps_it_when_promoted() {
     let source = start();
-    let (client, address) = (&mut connect(&source.nodes[0]), url_of([source.nodes[0].address()]));
+    let client = &mut connect(&source.nodes[0]);
+    let address = url_of([source.nodes[0].address()]);
     assert_eq!(say(client, "MSET a 1 cache:a 2 cache:e 3"), "OK");
     for (flags, expected) in [
         ([PLAIN, &["--spread", "other:"]].concat(), r#"spread is "other:" here and "cache:" in the source"#),

@@ -47,7 +47,8 @@ fn no_group_gives_up_its_keys_unless_the_copies_of_all_groups_fit() {
 #[ignore = "long"]
 fn a_new_copy_takes_the_memory_of_all_old_keys_and_leaves_them_if_it_cannot_fit() {
     let source = Cluster::start(1, &[FORGETFUL, &["--groups", "2"]].concat());
-    let (node, value) = (&source.nodes[0], "v".repeat(5 << 20));
+    let node = &source.nodes[0];
+    let value = "v".repeat(5 << 20);
     let key_in =
         |group: &str| (0..99).map(|key| key.to_string()).find(|key| place(&source, 0, key).unwrap().1 == group);
     let [first, second] = ["1", "2"].map(|group| key_in(group).unwrap());
@@ -144,7 +145,8 @@ fn a_group_that_is_ahead_leaves_the_memory_that_another_needs_for_its_copy() {
     let source = Cluster::start(1, &flags);
     let tag_in =
         |group: &str| (0..99).map(|tag| format!("{{{tag}}}")).find(|tag| place(&source, 0, tag).unwrap().1 == group);
-    let (client, value) = (&mut connect(&source.nodes[0]), "v".repeat(VALUE_BYTES));
+    let client = &mut connect(&source.nodes[0]);
+    let value = "v".repeat(VALUE_BYTES);
     let mut write = |tag: &str, mib: usize| {
         for part in 0..mib {
             let requests: Vec<_> = (0..64).map(|key| encode(&["SET", &format!("{tag}{part}:{key}"), &value])).collect();
@@ -183,7 +185,8 @@ fn a_copy_that_cannot_fit_is_taken_again_when_the_source_has_shrunk() {
 fn many_writes_to_cold_strings_need_no_copy() {
     let flags = [PLAIN, &["--spill-max", "1gb", "--spill-dir", DIRECTORY]].concat();
     let mut source = start_limited(1, LIMIT_MIB, &flags);
-    let (client, value) = (&mut connect(&source.nodes[0]), "v".repeat(40_000));
+    let client = &mut connect(&source.nodes[0]);
+    let value = "v".repeat(40_000);
     let requests = |command: &str, numbers: std::ops::Range<usize>, value: &str| -> Vec<_> {
         numbers.map(|number| encode(&[command, &format!("k{number}"), value])).collect()
     };
@@ -223,8 +226,10 @@ fn copy_under_writes(source: &Cluster, start: impl FnOnce(&str) -> Cluster) -> C
             self.0.store(true, Relaxed);
         }
     }
-    let (relay, is_stopped) = (Relay::start(&source.nodes[0], ROUND_TRIP), &AtomicBool::new(false));
-    let (mut client, value) = (connect(&source.nodes[0]), "w".repeat(VALUE_BYTES));
+    let relay = Relay::start(&source.nodes[0], ROUND_TRIP);
+    let is_stopped = &AtomicBool::new(false);
+    let mut client = connect(&source.nodes[0]);
+    let value = "w".repeat(VALUE_BYTES);
     let standby = std::thread::scope(|scope| {
         let _stop = Stop(is_stopped);
         scope.spawn(move || {

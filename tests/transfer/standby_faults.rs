@@ -74,7 +74,8 @@ fn a_full_cache_and_its_standby_stay_within_one_limit_and_a_stopped_standby_cost
     assert!(figure(&source.nodes[0], "evicted_keys") > 0);
     let url = url_of([source.nodes[0].address()]);
     let mut standby = start_limited(1, LIMIT_MIB, &[&flags[..], &["--standby-of", url.as_str()]].concat());
-    let (source, standby) = (&mut source.nodes[0], &mut standby.nodes[0]);
+    let source = &mut source.nodes[0];
+    let standby = &mut standby.nodes[0];
     check_caches(source, standby);
 
     // Small steps, so that the evictions arrive by the log.

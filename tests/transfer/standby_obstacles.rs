@@ -33,8 +33,10 @@ fn a_standby_is_not_founded_with_a_wrong_login_or_too_many_groups() {
 #[test]
 #[ignore = "ci"]
 fn ci_a_refused_login_or_another_cluster_at_the_address_only_holds_the_link_up() {
-    let (source, other) = (start_source(&[]), start_source(&[]));
-    let (node, relay) = (&source.nodes[0], Relay::start(&source.nodes[0], Duration::ZERO));
+    let source = start_source(&[]);
+    let other = start_source(&[]);
+    let node = &source.nodes[0];
+    let relay = Relay::start(&source.nodes[0], Duration::ZERO);
     let standby = start_standby(1, &format!("redis://link:sesame@{}", relay.address), &[]);
     for (target, change, expected) in [
         (node, "ACL SETUSER link resetpass >changed", "WRONGPASS"),
@@ -86,8 +88,10 @@ fn ci_a_source_that_has_lost_its_keys_is_copied_only_on_request() {
 #[test]
 #[ignore = "ci"]
 fn ci_an_unrelated_cluster_with_keys_does_not_become_a_standby() {
-    let (source, mut other) = (Cluster::start(1, &[]), start_source(&[]));
-    let (url, expected) = (url_of([source.nodes[0].address()]), "only a cluster that was founded as a standby");
+    let source = Cluster::start(1, &[]);
+    let mut other = start_source(&[]);
+    let url = url_of([source.nodes[0].address()]);
+    let expected = "only a cluster that was founded as a standby";
     fail(&other, &["cluster", "follow", &url, "--discard", "--yes"], expected);
     let node = &mut other.nodes[0];
     node.kill();

@@ -32,7 +32,8 @@ fn counters_are_exact_across_three_planned_promotions_while_leaders_are_killed()
     let (_first_relays, first_url) = reach_from_afar(&first);
     let second = start_standby(3, &first_url, &["--groups", "3"]);
     let (_second_relays, second_url) = reach_from_afar(&second);
-    let (mut sides, mut urls) = ([first, second], [first_url, second_url]);
+    let mut sides = [first, second];
+    let mut urls = [first_url, second_url];
     let counters: Vec<Counter> = (0..COUNTER_COUNT).map(|number| Counter::start(number, &sides)).collect();
     counters.iter().for_each(Counter::wait_for_writes);
     assert_eq!(catch_up(&sides[1].nodes[0]), ONE_COPY);
@@ -83,7 +84,8 @@ fn ci_a_forced_promotion_outlasts_the_flag_and_the_old_source_rejoins_by_discard
     fail(&new, &["cluster", "follow", &url_of([relay.address]), "--discard", "--yes"], "earlier era");
     assert_eq!(say(&new.nodes[0], "INCR {t}new"), "2");
 
-    let (url, read) = (url_of([new.nodes[0].address()]), "MGET {t}kept {t}lost {t}new");
+    let url = url_of([new.nodes[0].address()]);
+    let read = "MGET {t}kept {t}lost {t}new";
     assert!(operate(&old.nodes[0], &["follow", &url, "--yes"]).is_err());
     assert_eq!(say(&old.nodes[0], read), "1 1 (nil)");
     succeed(&old, &["cluster", "follow", &url, "--discard", "--yes"]);
@@ -117,8 +119,10 @@ fn ci_a_seal_releases_blocked_workers_and_a_source_that_was_forced_open_ends_the
 
 impl Counter {
     fn start(number: usize, sides: &[Cluster; 2]) -> Self {
-        let (acknowledged, mut clients) = (Arc::new(AtomicU64::new(0)), sides.each_ref().map(Cluster::client));
-        let (shared, key) = (Arc::downgrade(&acknowledged), format!("counter:{number}"));
+        let acknowledged = Arc::new(AtomicU64::new(0));
+        let mut clients = sides.each_ref().map(Cluster::client);
+        let shared = Arc::downgrade(&acknowledged);
+        let key = format!("counter:{number}");
         let client = std::thread::spawn(move || {
             let mut unknown_count = 0_u64;
             while let Some(acknowledged) = shared.upgrade() {

@@ -39,7 +39,8 @@ fn ci_the_backup_of_a_standby_that_is_cut_off_is_as_old_as_its_data() {
     let standby = start_standby(1, &url_of([source.nodes[0].address()]), &[]);
     assert!(!succeed(&source, &["backup", "source.rdb"]).contains("standby"));
     source.nodes[0].kill();
-    let (node, cut_at) = (&standby.nodes[0], SystemTime::UNIX_EPOCH.elapsed().unwrap().as_secs_f64());
+    let node = &standby.nodes[0];
+    let cut_at = SystemTime::UNIX_EPOCH.elapsed().unwrap().as_secs_f64();
     eventually_with_backoff(LIMIT, || node.log_tail(), || gauge(node, LAG) > 2.0);
 
     let printed = succeed(&standby, &["backup", "standby.rdb"]);

@@ -31,7 +31,8 @@ fn ci_both_sides_name_the_master_of_the_side_that_takes_writes() {
         assert_eq!(is_replica, data_port != master_port);
         assert_eq!(replicas.ends_with(&format!("master-host 127.0.0.1 master-port {master_port}")), is_replica);
     };
-    let (old, new) = (source.nodes[0].port, standby.nodes[0].port);
+    let old = source.nodes[0].port;
+    let new = standby.nodes[0].port;
     check_side(&ports[0], old, old);
     check_side(&ports[1], new, old);
     check_side(&ports[2], proxy.port, old);
@@ -102,7 +103,8 @@ fn all_nodes_of_a_standby_name_the_master_of_the_source_while_the_link_is_up() {
 fn ci_a_standby_names_no_master_if_its_source_is_sealed_or_has_another_name() {
     // With this flag, the source's own port names a master during the seal too.
     let (source, source_ports) = start_with_sentinels(1, &["--sentinel-standby-as-master", "yes"]);
-    let (url, master) = (url_of([source.nodes[0].address()]), Some(source.nodes[0].port));
+    let url = url_of([source.nodes[0].address()]);
+    let master = Some(source.nodes[0].port);
     let (standby, ports) = start_with_sentinels(1, &["--standby-of", &url]);
     let other_port = free_ports(1)[0].to_string();
     let _other = start_proxy(&standby, &["--sentinel-port", &other_port, "--sentinel-name", "other"]);
@@ -148,7 +150,8 @@ fn ci_the_old_source_and_its_proxies_close_their_connections_once() {
 #[ignore = "ci"]
 fn ci_a_promotion_tries_the_way_back_and_warns() {
     const WARNING: &str = "The old source cannot reach this cluster";
-    let (source, nowhere) = (Cluster::start(1, &[]), format!("127.0.0.1:{}", free_ports(1)[0]));
+    let source = Cluster::start(1, &[]);
+    let nowhere = format!("127.0.0.1:{}", free_ports(1)[0]);
     let standby = start_standby(1, &url_of([source.nodes[0].address()]), &["--standby-address", &nowhere]);
     let to_source = url_of([source.nodes[0].address()]);
     assert!(say(&standby.nodes[0], &format!("STANDBY CHECK {to_source}")).contains("cannot reach this cluster"));

@@ -45,7 +45,8 @@ fn await_last_backup(node: &Node) -> u64 {
 #[test]
 #[ignore = "long"]
 fn a_stream_carries_all_data_and_counts_as_stored_only_when_its_caller_says_so() {
-    let (old, new) = (Cluster::start(1, &[]), Cluster::start(1, &[]));
+    let old = Cluster::start(1, &[]);
+    let new = Cluster::start(1, &[]);
     fill(&mut old.nodes[0].connect());
     let backup = piped(&old, "backup").wait_with_output().unwrap();
     assert_ends(&backup, 0, &["to standard output", "leaves out ACL users and settings", "record-backup"]);

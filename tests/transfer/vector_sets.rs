@@ -8,7 +8,8 @@ use crate::harness::{Cluster, Connection, LONG_WAIT, Reply};
 #[ignore = "long"]
 fn small_and_large_sets_go_through_a_backup_into_three_nodes_unchanged() {
     let flags = ["--cluster-enabled", "no"];
-    let (source, target) = (Cluster::start(1, &flags), Cluster::start(3, &flags));
+    let source = Cluster::start(1, &flags);
+    let target = Cluster::start(3, &flags);
     let connection = &mut source.nodes[0].connect();
     for number in 0..40 {
         // The attributes make the set too large for one RESTORE.

@@ -31,7 +31,8 @@ pub(crate) struct Watch<'a> {
 
 impl<'a> Watch<'a> {
     pub fn begin(op: &'a Op, entry: EntryFacts, keyspace: &'a Keyspace, reply: &Reply) -> Option<Self> {
-        let (name, op) = (table::row_of(op.code).filter(|_| meter::is_installed())?.name, Outline::of(op));
+        let name = table::row_of(op.code).filter(|_| meter::is_installed())?.name;
+        let op = Outline::of(op);
         let worst_case = Forecast::new(entry.level, []).add_next(op, keyspace, Precision::Quick);
         Some(Self {
             name,
@@ -47,7 +48,8 @@ impl<'a> Watch<'a> {
 
     /// Panics if the op has allocated more than its bounds.
     pub fn end(self, reply: &Reply) {
-        let (Self { name, op, keyspace, bytes_max, .. }, bytes) = (&self, self.span.peak_bytes());
+        let Self { name, op, keyspace, bytes_max, .. } = &self;
+        let bytes = self.span.peak_bytes();
         let may_have_long_reply =
             |start| reply.is_discarded() || reply.total_len() > REPLY_BYTES_MAX || reply.is_error_since(start);
         if bytes <= *bytes_max || self.reply_start.is_some_and(may_have_long_reply) {

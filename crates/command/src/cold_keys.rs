@@ -79,10 +79,13 @@ mod tests {
 
     /// The worst case of an entry on a leader that has the megabyte at `k` in memory, in whole megabytes.
     fn peak_megabytes(requests: &[&str]) -> u64 {
-        let (keyspace, key_slot, mut ops) = (Keyspace::new(HashSecret([1; 4])), KeySlot::of_key(b"k"), BytesMut::new());
+        let keyspace = Keyspace::new(HashSecret([1; 4]));
+        let key_slot = KeySlot::of_key(b"k");
+        let mut ops = BytesMut::new();
         keyspace.set_state(key_slot.slot(), SlotState::Owned);
         keyspace.set_any_replica_spills(true);
-        let (position, value) = (Position { index: 1, op: 0 }, vec![1; 1 << 20]);
+        let position = Position { index: 1, op: 0 };
+        let value = vec![1; 1 << 20];
         let _ = keyspace.apply(key_slot, position, |bucket| bucket.insert(b"k", Value::Slice(&value), None));
         for request in requests {
             let args = OwnedArgs::from_words(&request.split(' ').collect::<Vec<_>>());

@@ -171,7 +171,8 @@ impl Forecast {
     /// string counts even if it is hot on this node: to append one byte, a follower may have to fetch all of it.
     #[inline(never)]
     fn add_fetches(&mut self, op: Outline<'_>, keyspace: &Keyspace) -> u64 {
-        let ((keys, sum), mut may_fetch) = (&mut self.fetched, false);
+        let (keys, sum) = &mut self.fetched;
+        let mut may_fetch = false;
         for key in read_keys(op) {
             if let bytes @ 1.. = keyspace.maybe_cold_bytes(key) {
                 may_fetch = true;
@@ -259,7 +260,9 @@ fn document_copy_bytes(op: Outline<'_>, keyspace: &Keyspace) -> u64 {
 }
 
 fn of_words(lengths: impl Iterator<Item = usize>, stored: u64, copied: u64) -> WorstCase {
-    let (mut count, mut longest_bytes, mut bytes) = (0, 0, 0);
+    let mut count = 0;
+    let mut longest_bytes = 0;
+    let mut bytes = 0;
     for length in lengths.map(|length| length as u64) {
         let unused_bytes = if length <= PACKED_BYTES_MAX { in_leaves(length) - length } else { length / ROUNDING_PART };
         count += 1;

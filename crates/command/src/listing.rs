@@ -94,7 +94,8 @@ fn popped_bytes(entry: Entry<'_>, count: usize, side: Side, args: &Args<'_>) -> 
 /// The size of `count` average elements, or of what a search finds.
 fn bytes_of(entry: Entry<'_>, count: usize, listing: Listing, args: &Args<'_>) -> Option<usize> {
     let bytes = Some(entry.memory_bytes()).filter(|bytes| *bytes >= VALUE_BYTES_MIN)?;
-    let (collection, value_type) = (entry.collection()?, entry.value_type());
+    let collection = entry.collection()?;
+    let value_type = entry.value_type();
     if value_type == ValueType::SortedSet
         && let Listing::Found(found_bytes) = listing
         && let Some(found) = found_bytes(args, &collection.clone().into())

@@ -261,7 +261,8 @@ fn try_apply(
     if keyspace.has_expiring_fields() && op.code != OpCode::EXPIRE_STEP {
         Outline::of(op).possible_keys().for_each(|key| keyspace.thin_due_fields(key, op.database, due_at, position));
     }
-    let (mut applier, mut joint) = (table::applier(op.code), None);
+    let mut applier = table::applier(op.code);
+    let mut joint = None;
     if Outline::of(op).follows_links() && !Formerly::NoRulesAcrossSlots.holds_at(level) {
         joint = join_linked(op, position, keyspace);
         // The op of a RENAME within one bucket holds its arguments, as the joint op does.
@@ -319,7 +320,8 @@ fn try_apply(
 /// Like [`split_joint`], if compaction rules lead the op to other key slots. It is then applied as a joint op.
 #[inline(never)]
 fn join_linked(op: &Op, position: Position, keyspace: &Keyspace) -> Option<(Vec<KeySlot>, Bytes)> {
-    let (outline, mut key_slots) = (Outline::of(op), Vec::new());
+    let outline = Outline::of(op);
+    let mut key_slots = Vec::new();
     outline.add_linked(keyspace, position, &mut key_slots);
     if key_slots.is_empty() {
         return None;

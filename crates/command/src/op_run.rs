@@ -136,7 +136,8 @@ impl<'a> OpRun<'a> {
         keyspace: &Keyspace,
         replies: &mut [i64],
     ) -> Applied<Result<(), WireError>> {
-        let (key_slot, database) = (self.first.header.key_slot, self.first.header.database);
+        let key_slot = self.first.header.key_slot;
+        let database = self.first.header.database;
         // § A bucket from a snapshot may hold the first few ops already. Each op then decides alone if it is skipped.
         if keyspace.read(key_slot, Bucket::position) >= position {
             return Applied::Skipped;

@@ -36,7 +36,8 @@ fn each_row_splits_its_requests_and_divides_its_ops_as_it_says() {
         let examples: Vec<_> = SPLIT.iter().filter(|(whole, _)| whole.split(' ').next() == Some(row.name)).collect();
         assert_eq!(row.split.is_some(), !examples.is_empty(), "{}", row.name);
         for (whole, expected) in examples {
-            let (split, request) = (row.split.unwrap(), request(whole));
+            let split = row.split.unwrap();
+            let request = request(whole);
             let args = request.args();
             assert!(split.allows(&args) && split.has_whole_keys(&args), "{whole}");
             let places = split.key_places_by(&args, |key_slot| key_slots.contains(&key_slot)).remove(&true).unwrap();

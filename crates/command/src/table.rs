@@ -163,7 +163,8 @@ fn declared_rows() -> Vec<Row> {
         let line = docs.remove(name).unwrap_or_else(|| panic!("{name} is declared twice or has no line in docs.txt"));
         declaration.into_row(&line, subcommands)
     };
-    let (mut commands, mut subcommands) = (Vec::new(), SortedMap::<&str, Vec<Row>>::new());
+    let mut commands = Vec::new();
+    let mut subcommands = SortedMap::<&str, Vec<Row>>::new();
     for declaration in FAMILIES.iter().flat_map(|family| family.blocks).flat_map(|block| block()) {
         match declaration.name.split_once('|') {
             Some((container, _)) => subcommands.entry(container).or_default().push(into_row(declaration, Vec::new())),

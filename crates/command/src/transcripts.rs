@@ -122,7 +122,8 @@ fn every_change_in_the_transcripts_has_a_modification_event() {
         let write = write.filter(|row| key_slot_of(row, &args.args()).is_ok());
         let keys: Vec<&[u8]> = write.iter().flat_map(|row| keys_of(row, &args.args())).collect();
         let before: Vec<_> = keys.iter().map(|key| contents(executor, key)).collect();
-        let (lines, mut changes) = (call(executor, words), Vec::new());
+        let lines = call(executor, words);
+        let mut changes = Vec::new();
         executor.keyspace.take_changes(&mut changes);
         for (key, before) in keys.iter().zip(before) {
             let names_key = |change: &Change| matches!(change, Change::Key { event, key: named, .. } if event.is_modification() && named == key);
@@ -495,7 +496,8 @@ fn bits_of_a_large_value_are_counted_after_the_lock_is_released() {
     for (request, is_job) in [("BITCOUNT k", true), ("BITPOS k 1", true), ("BITCOUNT k -9 -1", false)] {
         let args = OwnedArgs::from_words(&split_words(request));
         let Run::Read(read) = table::resolve(&args.args()).unwrap().run else { panic!("{request} reads") };
-        let (time, reply) = (Time::new(executor.now, executor.now), &mut Reply::new(Protocol::Resp2));
+        let time = Time::new(executor.now, executor.now);
+        let reply = &mut Reply::new(Protocol::Resp2);
         let outcome = executor.keyspace.read(KeySlot::of_key(b"k"), |bucket| read(&args.args(), bucket, time, reply));
         assert_eq!((matches!(outcome, ReadOutcome::Compute(_)), reply.is_empty()), (is_job, is_job), "{request}");
     }
@@ -516,7 +518,8 @@ fn help_names_every_subcommand() {
 #[test]
 fn a_large_compare_and_set_does_not_keep_the_old_value_in_memory() {
     let mut executor = Executor::new();
-    let (old, new) = ("o".repeat(100_000), "n".repeat(100_000));
+    let old = "o".repeat(100_000);
+    let new = "n".repeat(100_000);
     run_line(&mut executor, &format!("SET k {old}"));
     let request = OwnedArgs::from_words(&["SET", "k", &new, "IFEQ", &old]);
     let (code, plan) = table::lookup(b"set").unwrap().run.plan().unwrap();

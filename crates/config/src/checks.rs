@@ -17,7 +17,8 @@ const PREFIX_BYTES_MAX: usize = 256;
 impl Config {
     /// Refuses settings that a cluster of so many nodes, with so many copies of each key, can never satisfy.
     pub fn check_cluster(&self, node_count: usize, replicas: u32) -> Result<(), String> {
-        let (wanted, awaited) = (self.min_replicas_to_write, replicas / 2);
+        let wanted = self.min_replicas_to_write;
+        let awaited = replicas / 2;
         if self.is_socket_only() && node_count > 1 && !self.is_proxy {
             Err("port: a node with peers needs a TCP port, by which they find it".to_owned())
         } else if wanted > awaited {

@@ -3,7 +3,8 @@
 /// Redis's glob without classes of characters beyond `[..]`: `*`, `?`, `[a-z]`, `[^..]`, `\x`. Backtracks to the last
 /// `*` only, so its time is bounded by the product of the lengths.
 pub(super) fn glob_matches(pattern: &[u8], text: &[u8]) -> bool {
-    let (mut at, mut position) = (0, 0);
+    let mut at = 0;
+    let mut position = 0;
     let mut star: Option<(usize, usize)> = None;
     while position < text.len() {
         if pattern.get(at) == Some(&b'*') {

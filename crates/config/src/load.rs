@@ -146,7 +146,8 @@ pub fn load_unchecked(
     let persistence = Persistence::take(&mut from_file, &mut typed);
     let has_redis_file = from_file.has_redis_file || typed.has_redis_file;
 
-    let (mut layered, flags) = (std::mem::take(&mut from_file.flags), &typed.flags);
+    let mut layered = std::mem::take(&mut from_file.flags);
+    let flags = &typed.flags;
     let directory_in_file = layered.iter().rev().find_map(|flag| flag.strip_prefix("--data-dir=").map(PathBuf::from));
     let from_environment = environment_flags(environment)?;
     let overriding = given_in(&matches_of(&from_environment, flags)?);
@@ -197,7 +198,8 @@ pub fn load_unchecked(
 /// The systemd unit and the image set the directory, so whoever edits the file may not know that it is overridden.
 fn overridden_directory(in_file: Option<PathBuf>, config: &Config) -> Option<String> {
     let ignored = in_file.filter(|directory| *directory != config.data_dir)?;
-    let (ignored, used) = (ignored.display(), config.data_dir.display());
+    let ignored = ignored.display();
+    let used = config.data_dir.display();
     Some(format!("the config file's data-dir {ignored} is ignored, because a flag or a variable names {used}"))
 }
 

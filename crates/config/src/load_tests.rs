@@ -209,7 +209,8 @@ fn the_values_in_the_documented_file_are_the_defaults() {
 
 #[test]
 fn several_of_bind_add_up_and_replace_those_of_weaker_sources() {
-    let (file, environment) = ("bind = '127.0.0.2'", [("KVORUM_BIND", "127.0.0.3")]);
+    let file = "bind = '127.0.0.2'";
+    let environment = [("KVORUM_BIND", "127.0.0.3")];
     let bound = |flags| format!("{:?}", load_from(file, &environment, flags).unwrap().config.bind);
     assert_eq!(bound(&[]), "[127.0.0.3]");
     assert_eq!(bound(&["--bind", "127.0.0.4", "--bind=::1"]), "[127.0.0.4, ::1]");
@@ -217,7 +218,8 @@ fn several_of_bind_add_up_and_replace_those_of_weaker_sources() {
 
 #[test]
 fn the_prefixes_of_one_source_add_up_and_replace_those_of_weaker_sources() {
-    let (file, environment) = ("cluster-enabled = false\nspread = ['a', 'b']", [("KVORUM_SPREAD", "c,d")]);
+    let file = "cluster-enabled = false\nspread = ['a', 'b']";
+    let environment = [("KVORUM_SPREAD", "c,d")];
     let flags = ["--spread", "e", "--spread=f,g"];
     assert_eq!(load_from(file, &[], &[]).unwrap().config.spread, ["a", "b"]);
     assert_eq!(load_from(file, &environment, &[]).unwrap().config.spread, ["c", "d"]);
@@ -245,7 +247,8 @@ fn prefixes_that_cannot_work_are_refused() {
 
 #[test]
 fn the_entries_of_evict_only_add_up_and_replace_those_of_weaker_sources() {
-    let (file, environment) = ("evict-only = ['a', 'db=1']", [("KVORUM_EVICT_ONLY", "c,keep=cd")]);
+    let file = "evict-only = ['a', 'db=1']";
+    let environment = [("KVORUM_EVICT_ONLY", "c,keep=cd")];
     let list = |loaded: Result<LoadedConfig, _>| loaded.ok().unwrap().config.evict_only_list().unwrap().to_string();
     assert_eq!(list(load_from(file, &[], &[])), "a,db=1");
     assert_eq!(list(load_from(file, &environment, &[])), "c,keep=cd");
@@ -256,8 +259,10 @@ fn the_entries_of_evict_only_add_up_and_replace_those_of_weaker_sources() {
 
 #[test]
 fn an_evicting_policy_beside_a_list_is_refused_unless_a_rewrite_may_have_added_one_of_them() {
-    let (policy, list) = (["--maxmemory-policy", "volatile-lru"], ["--evict-only", "a"]);
-    let (policy_line, list_line) = ("maxmemory-policy = 'allkeys-lru'", "evict-only = 'a'");
+    let policy = ["--maxmemory-policy", "volatile-lru"];
+    let list = ["--evict-only", "a"];
+    let policy_line = "maxmemory-policy = 'allkeys-lru'";
+    let list_line = "evict-only = 'a'";
     assert!(message("", &[], &[policy, list].concat()).contains("must be noeviction"));
     assert!(message(&format!("{policy_line}\n{list_line}"), &[], &[]).contains("must be noeviction"));
     for (file, flags) in [(list_line, policy), (policy_line, list)] {

@@ -85,7 +85,8 @@ pub(super) fn lines(mut rest: &str) -> impl Iterator<Item = Line<'_>> {
 /// before any other character; single quotes allow only `\'`. The error never shows the line, which may hold a
 /// password.
 pub(super) fn words(line: &str) -> Result<Vec<String>, &'static str> {
-    let (mut words, mut rest) = (Vec::new(), line.trim_start_matches(is_blank));
+    let mut words = Vec::new();
+    let mut rest = line.trim_start_matches(is_blank);
     while !rest.is_empty() {
         let bare_len = rest.find(|letter| is_blank(letter) || matches!(letter, '"' | '\'')).unwrap_or(rest.len());
         let (bare, after) = rest.split_at(bare_len);

@@ -220,7 +220,8 @@ impl ConfigTable {
     /// the rest as they were given.
     pub fn split<'a>(&self, changes: &[Setting<'a>]) -> Result<(ClusterValues, Vec<Setting<'a>>), String> {
         let next = self.validated(&self.values.lock(), changes)?;
-        let (mut shared, mut own) = (ClusterValues::new(), Vec::new());
+        let mut shared = ClusterValues::new();
+        let mut own = Vec::new();
         for change in changes {
             match find(change.0)? {
                 row if row.is_cluster_wide => drop(shared.insert(row.name.to_owned(), next[row.name].clone())),
@@ -247,7 +248,8 @@ impl ConfigTable {
     pub fn adopt(&self, shared: &ClusterValues) -> Vec<String> {
         static DEFAULTS: LazyLock<Config> = LazyLock::new(Config::default);
         let mut values = self.values.lock();
-        let (mut next, mut errors) = (values.clone(), Vec::new());
+        let mut next = values.clone();
+        let mut errors = Vec::new();
         for row in cluster_wide() {
             let text = shared.get(row.name).cloned().unwrap_or_else(|| row.initial_text(&DEFAULTS));
             match row.kind.normalized(&text, &values[row.name]) {
@@ -319,7 +321,8 @@ impl ConfigTable {
             }
         }
         let tunables = Tunables::from_values(&next, self.memory_bytes);
-        let (asked_for, most) = (tunables.maxclients, self.clients_max as usize);
+        let asked_for = tunables.maxclients;
+        let most = self.clients_max as usize;
         if asked_for > most && asked_for != self.tunables.load().maxclients {
             return Err(format!(
                 "ERR CONFIG SET failed (possibly related to argument 'maxclients') - The operating system is not able to handle the \

@@ -54,7 +54,8 @@ fn seconds_in(mut text: &str) -> Option<u64> {
         let (whole, fraction) = number.trim().split_once('.').unwrap_or((number.trim(), ""));
         let scaled = format!("{whole}{fraction}").parse::<u64>().ok()?.checked_mul(size)?;
         let scale = 10_u64.checked_pow(u32::try_from(fraction.len()).ok()?).filter(|scale| scaled % scale == 0)?;
-        (seconds, text) = (Some((scaled / scale).checked_add(seconds.unwrap_or(0))?), rest);
+        seconds = Some((scaled / scale).checked_add(seconds.unwrap_or(0))?);
+        text = rest;
     }
     seconds
 }

@@ -29,7 +29,8 @@ fn shown(loaded: &LoadedConfig, name: &str) -> String {
 
 #[test]
 fn every_name_has_one_rule_and_every_counterpart_exists() {
-    let (mut seen, settings) = (BTreeSet::new(), setting_names());
+    let mut seen = BTreeSet::new();
+    let settings = setting_names();
     for name in directive_names() {
         assert!(seen.insert(name), "{name} is listed twice");
         let setting = match rule_of(name).unwrap() {

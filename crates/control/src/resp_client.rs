@@ -24,7 +24,9 @@ impl RespClient {
 
     /// Returns the reply's string, or the text of its error.
     pub async fn request(&mut self, words: &[&[u8]]) -> io::Result<Result<Vec<u8>, String>> {
-        let (stream, mut command, mut line) = (&mut self.stream, Vec::new(), Vec::new());
+        let stream = &mut self.stream;
+        let mut command = Vec::new();
+        let mut line = Vec::new();
         encode_command(words, &mut command);
         let first_line = async {
             stream.write_all(&command).await?;
@@ -43,7 +45,8 @@ impl RespClient {
             (b'$', Ok(length)) if length <= self.reply_bytes_max => length,
             (_, _) => return Err(io::Error::other("the answer is not that of a Kvorum node")),
         };
-        let (mut reply, mut filled) = (vec![0; length + 2], 0);
+        let mut reply = vec![0; length + 2];
+        let mut filled = 0;
         while filled < reply.len() {
             let count = in_time(self.silence_max, stream.read(&mut reply[filled..])).await?;
             filled += Some(count).filter(|count| *count > 0).ok_or_else(closed)?;

@@ -24,7 +24,8 @@ pub fn snapshot(input: &[u8], directory: &Path) {
     let path = directory.join("snapshot");
     std::fs::write(&path, input).expect("writes");
     LOADED.with(|[loaded, _]| load(&path, loaded));
-    let (mut header, (mut pieces, entries)) = (empty_head(), blocks(input));
+    let mut header = empty_head();
+    let (mut pieces, entries) = blocks(input);
     // The header must not be empty: an empty block is skipped, and the next block would be read as the header.
     if let Some([0xff, first @ ..]) = pieces.first().copied().filter(|first| first.len() > 1) {
         header = first.to_vec();
@@ -48,7 +49,8 @@ pub fn snapshot(input: &[u8], directory: &Path) {
 fn copy(path: &Path, loaded: &Keyspace, again: &Keyspace, header: Vec<u8>) {
     let mut copied = vec![header];
     for key_slot in KeySlot::all() {
-        let (mut export, mut piece) = (loaded.export(key_slot), Vec::new());
+        let mut export = loaded.export(key_slot);
+        let mut piece = Vec::new();
         while export.encode_into(&mut piece) {
             copied.push(std::mem::take(&mut piece));
         }

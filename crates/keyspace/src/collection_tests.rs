@@ -48,7 +48,9 @@ impl Replica {
 
     /// Takes in what has changed at `source` since `sent`; returns the bytes that took.
     fn catch_up(&mut self, source: &Self, sent: &mut Option<BucketExport>) -> usize {
-        let (mut delta, mut page, mut bytes) = (Delta::new(sent.take(), source.keyspace.export(key_slot())), vec![], 0);
+        let mut delta = Delta::new(sent.take(), source.keyspace.export(key_slot()));
+        let mut page = vec![];
+        let mut bytes = 0;
         loop {
             let encoded = delta.encode_into(&mut page, 200_000);
             assert!(page.len() <= 200_000);
@@ -74,7 +76,8 @@ impl Replica {
 }
 
 fn random_change(source: &mut Replica, dice: &mut Dice) {
-    let (database, key) = ([0, 0, 3, 15][dice.below(4)], format!("{{t}}{}", dice.below(4)).into_bytes());
+    let database = [0, 0, 3, 15][dice.below(4)];
+    let key = format!("{{t}}{}", dice.below(4)).into_bytes();
     match dice.below(40) {
         0 => source.write(|bucket| bucket.database_mut(database).insert(&key, Value::Slice(b"string"), None)),
         1 | 2 => source.write(|bucket| _ = bucket.database_mut(database).remove(&key, Timestamp(0))),
@@ -97,8 +100,10 @@ fn random_change(source: &mut Replica, dice: &mut Dice) {
 #[ignore = "ci"]
 fn ci_snapshots_and_moves_reproduce_collections_in_every_database() {
     for seed in 0..3 {
-        let (mut source, mut target) = (Replica::owning(&[key_slot()]), Replica::owning(&[key_slot()]));
-        let (mut dice, mut sent) = (Dice::new(seed), None);
+        let mut source = Replica::owning(&[key_slot()]);
+        let mut target = Replica::owning(&[key_slot()]);
+        let mut dice = Dice::new(seed);
+        let mut sent = None;
         for _ in 0..12 {
             (0..dice.below(60)).for_each(|_| random_change(&mut source, &mut dice));
             target.catch_up(&source, &mut sent);
@@ -117,7 +122,9 @@ fn ci_snapshots_and_moves_reproduce_collections_in_every_database() {
 
 #[test]
 fn a_later_pass_over_a_large_collection_costs_what_changed() {
-    let (mut source, mut target, mut sent) = (Replica::owning(&[key_slot()]), Replica::owning(&[key_slot()]), None);
+    let mut source = Replica::owning(&[key_slot()]);
+    let mut target = Replica::owning(&[key_slot()]);
+    let mut sent = None;
     source.edit_list(0, b"{t}", |list| *list.part_mut(0) = (0..50_000u64).map(|at| (2 * at).to_be_bytes()).collect());
     assert!(target.catch_up(&source, &mut sent) > 400_000);
     for number in (1..100_000u64).step_by(1000) {
@@ -132,13 +139,16 @@ fn a_later_pass_over_a_large_collection_costs_what_changed() {
 
 #[test]
 fn a_small_collection_is_changed_in_place_and_its_copies_stay_as_they_were() {
-    let (mut replica, mut dice) = (Replica::owning(&[key_slot()]), Dice::new(1));
+    let mut replica = Replica::owning(&[key_slot()]);
+    let mut dice = Dice::new(1);
     let keys = [b"{t}a".to_vec(), b"{t}b".to_vec(), [&b"{t}"[..], &[b'c'; 3000]].concat()];
     let mut models: [(Vec<Vec<u8>>, Option<Timestamp>); 3] = Default::default();
     let mut in_place_count = 0;
     for step in 0..5000 {
-        let (at, other) = (dice.below(3), dice.below(3));
-        let (key, rank) = (&keys[at], dice.below(models[at].0.len() + 1));
+        let at = dice.below(3);
+        let other = dice.below(3);
+        let key = &keys[at];
+        let rank = dice.below(models[at].0.len() + 1);
         let element = vec![step as u8; [0, 7, 40, 200][dice.below(4)]];
         match dice.below(40) {
             0 if !models[at].0.is_empty() => {
@@ -213,7 +223,8 @@ fn a_snapshot_has_all_buckets_of_an_op_from_before_it_or_all_from_after_it() {
         })
     };
     for captured in [0, key_slots[0].index() + 1, key_slots[1].index() + 1] {
-        let (source, restored) = (Replica::owning(&key_slots), Replica::owning(&key_slots));
+        let source = Replica::owning(&key_slots);
+        let restored = Replica::owning(&key_slots);
         let insert = |bucket: &mut Bucket| bucket.insert(keys[0], Value::Slice(b"v"), None);
         assert_eq!(source.keyspace.apply(key_slots[0], Position { index: 1, op: 0 }, insert), Applied::Done(()));
         let mut capture = source.keyspace.begin_snapshot();

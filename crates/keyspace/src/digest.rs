@@ -99,7 +99,8 @@ mod tests {
 
     #[test]
     fn a_bucket_that_is_read_in_steps_has_the_sum_of_its_keys_digests() {
-        let (keys, value): (Vec<_>, _) = ((0..5).map(|number| format!("{{t}}{number}")).collect(), vec![7; 200_000]);
+        let keys: Vec<_> = (0..5).map(|number| format!("{{t}}{number}")).collect();
+        let value = vec![7; 200_000];
         let records: Vec<_> = keys.iter().map(|key| (key.as_str(), &value[..], None)).collect();
         let sum = records.iter().map(|record| digest(1, &[*record])).fold(0, u64::wrapping_add);
         assert_eq!(digest(2, &records), sum);

@@ -110,9 +110,11 @@ impl Keyspace {
         if outer.state != SlotState::Owned {
             return ControlFlow::Continue(());
         }
-        let (mut searched, mut key_bytes) = (0, 0);
+        let mut searched = 0;
+        let mut key_bytes = 0;
         for bucket in outer.databases().filter(|bucket| bucket.database >= from.database) {
-            let (database, hash) = (bucket.database, if bucket.database == from.database { from.hash } else { 0 });
+            let database = bucket.database;
+            let hash = if bucket.database == from.database { from.hash } else { 0 };
             for reference in bucket.tables.iter().skip(bucket.table_of(hash)) {
                 if reference.next_expiry.load(Relaxed) > clock.0 {
                     continue;

@@ -100,7 +100,8 @@ impl IndexMarks {
 
     /// § The caller holds the bucket's lock.
     pub fn mark_dirty(&self, record: &Record, key_slot: KeySlot) {
-        let (mut marked, key) = (self.marked.lock(), record.key());
+        let mut marked = self.marked.lock();
+        let key = record.key();
         if !marked.covers(key) {
             return;
         }

@@ -47,8 +47,8 @@ mod tests {
 
     #[test]
     fn a_busy_bucket_is_read_neither_alone_nor_with_others() {
-        let (keyspace, mut key_slots) =
-            (Keyspace::new(HashSecret([1; 4])), [b"a", b"b"].map(|key| KeySlot::of_key(key)));
+        let keyspace = Keyspace::new(HashSecret([1; 4]));
+        let mut key_slots = [b"a", b"b"].map(|key| KeySlot::of_key(key));
         key_slots.sort();
         key_slots.iter().for_each(|key_slot| keyspace.set_state(key_slot.slot(), SlotState::Owned));
         let readable = || {

@@ -183,7 +183,8 @@ mod tests {
 
     fn changes_of(keyspace: &Keyspace, change: impl FnOnce(&mut Bucket)) -> Vec<Change> {
         keyspace.change(KeySlot::of_key(b"k"), |bucket| change(bucket.database_mut(3)));
-        let (had_changes, mut changes) = (keyspace.has_changes(), Vec::new());
+        let had_changes = keyspace.has_changes();
+        let mut changes = Vec::new();
         keyspace.take_changes(&mut changes);
         assert_eq!((had_changes, keyspace.has_changes()), (!changes.is_empty(), false));
         changes
@@ -198,7 +199,8 @@ mod tests {
         let keyspace = Keyspace::new(HashSecret([1; 4]));
         let set = || changes_of(&keyspace, |bucket| bucket.notify(Event::Set, b"k"));
         assert_eq!(set(), []);
-        let (first, second) = (keyspace.listen(), keyspace.listen());
+        let first = keyspace.listen();
+        let second = keyspace.listen();
         drop(first);
         assert_eq!(set(), [on_key(Event::Set)]);
         drop(second);

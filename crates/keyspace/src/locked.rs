@@ -195,7 +195,8 @@ mod tests {
 
     #[test]
     fn neither_a_read_nor_defragmentation_waits_for_a_wide_entry() {
-        let (keyspace, key_slots) = (Keyspace::new(HashSecret([1; 4])), [0, 1].map(|at| KeySlot::new(at).unwrap()));
+        let keyspace = Keyspace::new(HashSecret([1; 4]));
+        let key_slots = [0, 1].map(|at| KeySlot::new(at).unwrap());
         key_slots.iter().for_each(|key_slot| keyspace.set_state(key_slot.slot(), SlotState::Owned));
         keyspace.set_in_wide_entry(true);
         let applied = keyspace.apply_together(&key_slots[..1], Position { index: 1, op: 0 }, |_| {

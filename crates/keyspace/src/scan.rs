@@ -110,7 +110,8 @@ impl Keyspace {
         let is_ahead = |key_slot: KeySlot, hash| to.0 == 0 || ScanCursor::at(key_slot.index(), hash).0 < to.0;
         let key_slots = KeySlot::all().skip(start).take_while(|key_slot| is_ahead(*key_slot, 0));
         for key_slot in key_slots.filter(|key_slot| self.keys_in_slot(*key_slot) > 0) {
-            let (mut hash, mut left) = (if key_slot.index() == start { start_hash } else { 0 }, usize::MAX);
+            let mut hash = if key_slot.index() == start { start_hash } else { 0 };
+            let mut left = usize::MAX;
             let mut visit_ahead = |key: &[u8], entry: Entry<'_>| {
                 if is_ahead(key_slot, entry.record().hash) {
                     visit(key, entry);
@@ -145,7 +146,8 @@ impl Keyspace {
         let table = bucket.table_of(hash);
         let range = bucket.range(table);
         let records = bucket.tables[table].table.records();
-        let (mut last, mut key_bytes) = (None, 0);
+        let mut last = None;
+        let mut key_bytes = 0;
         for record in &records[bucket.tables[table].table.lower_bound(range, hash)..] {
             if *left == 0 {
                 let tagged = record.hash.checked_sub(record.hash.wrapping_sub(self.cursor_tag()) & TAG_MASK);
@@ -201,7 +203,8 @@ impl Keyspace {
             keys if is_alone || keys == 0 => keys,
             _ => self.read_owned(key_slot, database, Bucket::len).unwrap_or(0),
         };
-        let (counts, mut dice) = (KeySlot::all().map(keys_in).collect::<Vec<_>>(), Dice::new(seed));
+        let counts = KeySlot::all().map(keys_in).collect::<Vec<_>>();
+        let mut dice = Dice::new(seed);
         let total = Some(counts.iter().sum()).filter(|total| *total > 0)?;
         (0..RANDOM_TRIES_MAX).find_map(|_| {
             let mut index = dice.below(total);

@@ -48,7 +48,8 @@ pub struct NotOwned;
 impl Scratch {
     /// An empty copy for keys of `source`.
     pub fn new(source: &Keyspace) -> Self {
-        let (hasher, member_hasher) = (source.context.hasher.clone(), source.context.member_hasher);
+        let hasher = source.context.hasher.clone();
+        let member_hasher = source.context.member_hasher;
         let mut context = Context { hasher, member_hasher, ..Context::new(HashSecret([0; 4])) };
         context.index_marks.schemas = source.context.index_marks.schemas.clone();
         let keyspace = Keyspace::of_context(context, SlotState::Owned);
@@ -111,7 +112,8 @@ impl Scratch {
 
     /// Makes the key available. It is loaded in all databases, since MOVE and COPY name a second one.
     pub fn load(&mut self, source: &Keyspace, key: &[u8]) -> Result<(), NotOwned> {
-        let (key_slot, hash) = (KeySlot::of_key(key), source.context.hash(key));
+        let key_slot = KeySlot::of_key(key);
+        let hash = source.context.hash(key);
         if self.is_whole(key_slot) {
             return Ok(());
         }
@@ -160,7 +162,8 @@ impl Scratch {
 
     /// The most that loading all keys copies, or those of `only`: each sub-table of the source that has a loaded key.
     pub fn sharing_bytes_max(&self, source: &Keyspace, only: Option<KeySlot>, is_flushed: &dyn Fn(u8) -> bool) -> u64 {
-        let (mut bytes, mut last_tables) = (0, [None; DATABASE_COUNT]);
+        let mut bytes = 0;
+        let mut last_tables = [None; DATABASE_COUNT];
         let loaded = only.map_or(self.loaded.range(..), |only| self.loaded.range((only, 0)..=(only, u32::MAX)));
         for (&(key_slot, hash), _) in loaded {
             source.read(key_slot, |outer| {
@@ -251,7 +254,8 @@ impl Scratch {
             return Ok(());
         }
         let range = (key_slot, 0)..=(key_slot, u32::MAX);
-        let (hashes, mut flushed_bytes) = (self.loaded.range(range.clone()).map(|((_, hash), _)| *hash), 0);
+        let hashes = self.loaded.range(range.clone()).map(|((_, hash), _)| *hash);
+        let mut flushed_bytes = 0;
         self.loaded_bytes += copy_bucket(source, &self.keyspace, key_slot, &mut |from, to| {
             let loaded = hashes.clone().flat_map(|hash| from.records_with(hash));
             self.loaded_counts[usize::from(from.database)] += (from.len() - loaded.clone().count()) as u64;
@@ -307,7 +311,8 @@ impl Bucket {
             table: table.clone(),
             cache: Default::default(),
         };
-        (self.tables, self.size) = (source.tables.iter().map(share).collect(), source.size);
+        self.tables = source.tables.iter().map(share).collect();
+        self.size = source.size;
         kept.for_each(|hash| self.remove_all_with(hash));
         records.into_iter().for_each(|record| Restored::Whole(record).make(self));
     }
@@ -353,7 +358,8 @@ mod tests {
     #[test]
     fn loading_everything_keeps_what_was_changed_before_and_the_source_is_untouched() {
         let source = source();
-        let (before, mut scratch) = (contents(&source), Scratch::new(&source));
+        let before = contents(&source);
+        let mut scratch = Scratch::new(&source);
         for (key, value) in [(&b"{t}a"[..], None), (b"{t}b", Some(&b"new"[..])), (b"{t}d", Some(b"new"))] {
             scratch.load(&source, key).unwrap();
             write(scratch.keyspace(), key, 0, value);
@@ -372,7 +378,8 @@ mod tests {
 
     #[test]
     fn merged_keys_equal_those_of_a_whole_copy_in_steps_of_any_size() {
-        let (source, time) = (source(), Time::new(Timestamp(0), Timestamp(0)));
+        let source = source();
+        let time = Time::new(Timestamp(0), Timestamp(0));
         let name = |number: u32| format!("{{{}}}{number}", number % 3).into_bytes();
         (0..6000).for_each(|number| write(&source, &name(number), 0, Some(b"old")));
         let mut scratch = Scratch::new(&source);
@@ -382,7 +389,9 @@ mod tests {
         }
         scratch.load_key_slot(&source, KeySlot::of_key(b"1")).unwrap();
         let listed = |scratch: &Scratch, count| {
-            let (keys, mut found, mut cursor) = (scratch.merged_with(&source), Vec::new(), Default::default());
+            let keys = scratch.merged_with(&source);
+            let mut found = Vec::new();
+            let mut cursor = Default::default();
             loop {
                 cursor = keys.scan(0, cursor, count, &mut |key, _| found.push(key.to_vec()));
                 if cursor.0 == 0 {
@@ -400,7 +409,8 @@ mod tests {
 
     #[test]
     fn a_random_key_is_found_among_many_deleted_ones() {
-        let (source, time) = (source(), Time::new(Timestamp(0), Timestamp(0)));
+        let source = source();
+        let time = Time::new(Timestamp(0), Timestamp(0));
         (0..1000).for_each(|number: u32| write(&source, &number.to_le_bytes(), 2, Some(b"old")));
         let mut scratch = Scratch::new(&source);
         for number in 0..1000_u32 {

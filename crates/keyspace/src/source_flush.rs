@@ -80,7 +80,8 @@ mod tests {
     fn the_flush_of_one_stream_keeps_the_home_keys_of_the_others() {
         Spread::isolate_thread();
         Spread::new(&["cache:".to_owned()]).put_into_force().unwrap();
-        let (keyspace, at) = (Keyspace::new(HashSecret([1, 2, 3, 4])), |index| Position { index, op: 0 });
+        let keyspace = Keyspace::new(HashSecret([1, 2, 3, 4]));
+        let at = |index| Position { index, op: 0 };
         Slot::all().for_each(|slot| keyspace.set_state(slot, SlotState::Owned));
         let mut all: Vec<String> = (0..5000).map(|number| format!("home:{number}")).collect();
         // The last key hashes to the home key slot, and lies beside it.

@@ -199,7 +199,8 @@ impl Keyspace {
                 self.change(key_slot, |bucket| bucket.set_state(state));
             }
         }
-        let (word, bit) = (&self.owned[slot.index() / 64], 1 << (slot.index() % 64));
+        let word = &self.owned[slot.index() / 64];
+        let bit = 1 << (slot.index() % 64);
         match state {
             SlotState::Owned => word.fetch_or(bit, Release),
             SlotState::Absent => word.fetch_and(!bit, Release),

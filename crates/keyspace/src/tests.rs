@@ -162,7 +162,9 @@ fn step(random: &mut Random, bucket: &mut Bucket, model: &mut Model, stamp: i64,
 #[test]
 fn random_ops_match_a_map() {
     for (seed, keys) in [(11, 50), (12, 4000), (13, 20_000)] {
-        let (keyspace, mut model, mut random) = (owned_keyspace(), Model::new(), Random(seed));
+        let keyspace = owned_keyspace();
+        let mut model = Model::new();
+        let mut random = Random(seed);
         for index in 1..20_000 {
             let stamp = index as i64 / 4;
             done(keyspace.apply(tag_slot(), at(index), |bucket| step(&mut random, bucket, &mut model, stamp, keys)));
@@ -264,10 +266,13 @@ fn due_keys_are_collected_once_around_within_the_budget() {
 
 #[test]
 fn a_scan_passes_every_key_that_stays_while_others_come_and_go() {
-    let (keyspace, mut random) = (owned_keyspace(), Random(5));
+    let keyspace = owned_keyspace();
+    let mut random = Random(5);
     let stay: BTreeSet<Vec<u8>> = (0..5000).map(tagged).collect();
     stay.iter().zip(1..).for_each(|(key, index)| put(&keyspace, index, key, b"v", None));
-    let (mut seen, mut cursor, mut index) = (BTreeSet::new(), ScanCursor::default(), 6000);
+    let mut seen = BTreeSet::new();
+    let mut cursor = ScanCursor::default();
+    let mut index = 6000;
     loop {
         cursor = keyspace.scan(cursor, |_| true, 10, &mut |key, _| {
             let fresh = seen.insert(key.to_vec());
@@ -301,13 +306,18 @@ fn a_nonsense_cursor_ends_the_scan() {
 
 #[test]
 fn an_export_keeps_the_state_it_was_taken_at_while_writes_go_on() {
-    let (keyspace, mut model, mut random) = (owned_keyspace(), Model::new(), Random(77));
+    let keyspace = owned_keyspace();
+    let mut model = Model::new();
+    let mut random = Random(77);
     for index in 1..30_000 {
         done(keyspace.apply(tag_slot(), at(index), |bucket| step(&mut random, bucket, &mut model, 0, 6000)));
     }
-    let (mut export, expected) = (keyspace.export(tag_slot()), model.clone());
+    let mut export = keyspace.export(tag_slot());
+    let expected = model.clone();
     let imported = Keyspace::new(HashSecret([9, 9, 9, 9]));
-    let (mut piece, mut index, mut count) = (Vec::new(), 30_000, 0);
+    let mut piece = Vec::new();
+    let mut index = 30_000;
+    let mut count = 0;
     while export.encode_into(&mut piece) {
         assert!(piece.len() <= 256 * 1024, "{}", piece.len());
         imported.import(&piece).unwrap();
@@ -461,9 +471,13 @@ fn one_hold_of_a_lock_touches_little_of_a_huge_bucket() {
         let key = if number.is_multiple_of(10) { long(number) } else { tagged(number) };
         put(&keyspace, number + 1, &key, b"v", Some(5));
     }
-    let (mut hash, mut left, mut holds, mut seen) = (0, usize::MAX, 0, 0);
+    let mut hash = 0;
+    let mut left = usize::MAX;
+    let mut holds = 0;
+    let mut seen = 0;
     loop {
-        let (mut keys, mut bytes) = (0, 0);
+        let mut keys = 0;
+        let mut bytes = 0;
         let next = keyspace.scan_table(
             KeyAddress { key_slot: tag_slot(), database: 0, hash },
             &mut left,
@@ -474,16 +488,19 @@ fn one_hold_of_a_lock_touches_little_of_a_huge_bucket() {
             },
         );
         assert!(keys <= 1000 && bytes <= KEY_BYTES_PER_LOCK + 5020, "{keys} keys of {bytes} bytes");
-        (holds, seen) = (holds + 1, seen + keys);
+        holds = holds + 1;
+        seen = seen + keys;
         let ControlFlow::Break(next) = next else { break };
         hash = next;
     }
     assert_eq!((seen, left), (30_000, usize::MAX - 30_000));
     assert!(holds > 30, "{holds}");
     let addresses = || keyspace.export(tag_slot()).tables().iter().map(Arc::as_ptr).collect::<BTreeSet<_>>();
-    let (mut random, mut model) = (Random(3), Model::new());
+    let mut random = Random(3);
+    let mut model = Model::new();
     for index in 40_000..41_000 {
-        let (before, export) = (addresses(), keyspace.export(tag_slot()));
+        let before = addresses();
+        let export = keyspace.export(tag_slot());
         done(keyspace.apply(tag_slot(), at(index), |bucket| step(&mut random, bucket, &mut model, 0, 1)));
         assert!(addresses().difference(&before).count() <= 2, "a write copies what it touches of an exported bucket");
         drop(export);
@@ -505,7 +522,8 @@ fn due_keys_of_many_bytes_are_collected_over_several_calls() {
     let keyspace = owned_keyspace();
     let key = |number: u64| [&tagged(number)[..], &[b'k'; 3000]].concat();
     (0..200).for_each(|number| put(&keyspace, number + 1, &key(number), b"v", Some(5)));
-    let (mut index, mut calls) = (1000, 0);
+    let mut index = 1000;
+    let mut calls = 0;
     while keyspace.counters().keys > 0 {
         let mut due = Vec::new();
         keyspace.collect_due(Timestamp(5), 10_000, &mut KeySlot::new(0).unwrap(), &mut due);

@@ -53,7 +53,8 @@ mod tests {
 
     #[test]
     fn a_capture_that_is_asked_to_release_a_value_yields_it_first_and_only_once() {
-        let (keyspace, key_slot) = (Keyspace::new(HashSecret([1; 4])), KeySlot::of_key(b"k"));
+        let keyspace = Keyspace::new(HashSecret([1; 4]));
+        let key_slot = KeySlot::of_key(b"k");
         keyspace.set_state(key_slot.slot(), SlotState::Owned);
         let _ = keyspace.apply(key_slot, Position { index: 1, op: 0 }, |bucket| {
             bucket.update_collection(b"k", Timestamp(0), ValueType::List, &mut |mut list| {

@@ -164,7 +164,8 @@ impl Replies {
             if cursor.of_value < value.len() {
                 return false;
             }
-            (cursor.large, cursor.of_value) = (cursor.large + 1, 0);
+            cursor.large = cursor.large + 1;
+            cursor.of_value = 0;
         }
     }
 
@@ -213,7 +214,9 @@ impl Reply {
     /// False if the meter has refused. What was written past `start` is then taken back.
     #[must_use]
     pub fn end_meter(&mut self, start: usize) -> bool {
-        (self.limit, self.scratch_bytes, self.lost_bytes) = (Limit::None, 0, 0);
+        self.limit = Limit::None;
+        self.scratch_bytes = 0;
+        self.lost_bytes = 0;
         let is_refused = std::mem::take(&mut self.discarded);
         if is_refused {
             self.take_back(start);

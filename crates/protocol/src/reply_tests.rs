@@ -336,7 +336,8 @@ impl Value {
 
 #[test]
 fn large_shared_bulks_are_filled_in_where_they_belong() {
-    let (large, small) = (Bytes::from(vec![b'x'; UNCOPIED_BYTES_MIN]), Bytes::from(vec![b'y'; UNCOPIED_BYTES_MIN - 1]));
+    let large = Bytes::from(vec![b'x'; UNCOPIED_BYTES_MIN]);
+    let small = Bytes::from(vec![b'y'; UNCOPIED_BYTES_MIN - 1]);
     let write = |reply: &mut Reply| {
         reply.integer(1);
         let first = reply.len();
@@ -360,7 +361,8 @@ fn large_shared_bulks_are_filled_in_where_they_belong() {
     [0..first, first..second, second..end].into_iter().for_each(|range| parts.append_to(&mut out, range));
     assert_eq!(out, expected);
     for bytes_max in [1, 7, UNCOPIED_BYTES_MIN] {
-        let (mut some, mut cursor) = (BytesMut::new(), parts.cursor(0));
+        let mut some = BytesMut::new();
+        let mut cursor = parts.cursor(0);
         while !parts.append_some(&mut some, &mut cursor, end, bytes_max) {
             assert_eq!(some.len() % bytes_max, 0);
         }

@@ -90,9 +90,11 @@ impl Requests {
                 return Err(ProtocolError::RequestTooBig);
             }
             let end = self.ends[index].0 as usize;
-            let (first, place) = (end - args.len(), self.inline.binary_search(&(index as u32)));
+            let first = end - args.len();
+            let place = self.inline.binary_search(&(index as u32));
             for (position, range) in self.ranges[first..end].iter_mut().enumerate() {
-                let (start, word) = (self.unquoted.len() as u32, range.start as usize..range.end as usize);
+                let start = self.unquoted.len() as u32;
+                let word = range.start as usize..range.end as usize;
                 match (position, place) {
                     (0, _) => self.unquoted.extend_from_slice(&name),
                     (_, Ok(_)) => self.unquoted.extend_from_within(word),
@@ -244,7 +246,8 @@ impl RequestReader {
     /// The word that `decode` is waiting for, if any. `bytes` are the unconsumed bytes.
     pub fn awaited_word<'a>(&'a self, bytes: &'a [u8]) -> Option<AwaitedWord<'a>> {
         let Begun { remaining, length, .. } = self.begun?;
-        let (length, before) = (length?, Args::new(bytes, &self.partial));
+        let length = length?;
+        let before = Args::new(bytes, &self.partial);
         Some(AwaitedWord {
             before,
             length,

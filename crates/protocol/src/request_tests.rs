@@ -11,7 +11,8 @@ fn words(requests: &Requests, bytes: &[u8]) -> Vec<Vec<Vec<u8>>> {
 /// Feeds `bytes` cut at `cuts`, as the connection does; all requests and the first error.
 fn feed(bytes: &[u8], cuts: &[usize]) -> (Vec<Vec<Vec<u8>>>, Option<ProtocolError>) {
     let mut reader = RequestReader::new(ReadLimits::default());
-    let (mut buffer, mut all) = (Vec::new(), Vec::new());
+    let mut buffer = Vec::new();
+    let mut all = Vec::new();
     let mut from = 0;
     for to in cuts.iter().copied().chain([bytes.len()]) {
         buffer.extend_from_slice(&bytes[from..to.max(from)]);
@@ -135,7 +136,8 @@ fn a_request_beyond_the_reach_of_an_offset_is_refused() {
 fn an_awaited_word_tells_the_sum_of_lengths_wherever_the_stream_is_cut() {
     let stream = b"*2\r\n$4\r\nECHO\r\n$2\r\nhi\r\n*5\r\n$4\r\nMSET\r\n$1\r\na\r\n$2\r\nbc\r\n$900\r\n";
     for packet_bytes in 1..=stream.len() {
-        let (mut reader, mut buffer) = (RequestReader::new(ReadLimits::default()), Vec::new());
+        let mut reader = RequestReader::new(ReadLimits::default());
+        let mut buffer = Vec::new();
         for packet in stream.chunks(packet_bytes) {
             buffer.extend(packet);
             let consumed = reader.decode(&buffer, &mut Requests::default()).unwrap();
@@ -150,11 +152,13 @@ fn an_awaited_word_tells_the_sum_of_lengths_wherever_the_stream_is_cut() {
 #[test]
 fn a_discarded_request_is_not_buffered_and_the_next_one_is_decoded() {
     let word = |word: &str| word.as_bytes().to_vec();
-    let (head, ping) = (b"*4\r\n$3\r\nDEL\r\n$60\r\n", encode(&[word("PING")]));
+    let head = b"*4\r\n$3\r\nDEL\r\n$60\r\n";
+    let ping = encode(&[word("PING")]);
     // The discarded words look like requests.
     let stream = [encode(&[word("DEL"), b"PING\r\n".repeat(10), Vec::new(), ping.clone()]), ping].concat();
     for packet_bytes in 1..=stream.len() {
-        let (mut reader, mut buffer) = (RequestReader::new(ReadLimits::default()), head.to_vec());
+        let mut reader = RequestReader::new(ReadLimits::default());
+        let mut buffer = head.to_vec();
         assert_eq!(reader.decode(&buffer, &mut Requests::default()), Ok(0));
         reader.discard_request();
         let mut all = Vec::new();

@@ -4,7 +4,8 @@ use super::parse_integer;
 
 /// The length of the RESP2 or RESP3 value at the start of `bytes`. `None` if it is incomplete.
 pub fn value_length(bytes: &[u8]) -> Option<usize> {
-    let (mut length, mut missing) = (0_usize, 1_usize);
+    let mut length = 0_usize;
+    let mut missing = 1_usize;
     while missing > 0 {
         let rest = bytes.get(length..)?;
         let line = &rest[..=rest.iter().position(|byte| *byte == b'\n')?];

@@ -240,7 +240,8 @@ mod tests {
         assert!(matches!(decode(&Batch(Bytes::from(bytes.clone()))), Err(BatchError::Level(99))));
         bytes[0] = 1;
         assert!(matches!(decode(&Batch(Bytes::from(bytes.clone()))), Err(BatchError::Kind(0))));
-        (bytes[2], bytes[FLAGS_AT]) = (1, MARKED);
+        bytes[2] = 1;
+        bytes[FLAGS_AT] = MARKED;
         bytes.put_u32_le(1);
         assert!(matches!(decode(&Batch(Bytes::from(bytes.clone()))), Err(BatchError::Short(_))));
         bytes[FLAGS_AT] = CALIBRATED;

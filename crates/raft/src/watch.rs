@@ -196,7 +196,8 @@ mod tests {
     #[tokio::test]
     async fn no_change_is_missed_between_threads() {
         const ROUNDS: u32 = 5000;
-        let ((ping, mut pinged), (pong, mut ponged)) = (Watch::channel(0), Watch::channel(0));
+        let (ping, mut pinged) = Watch::channel(0);
+        let (pong, mut ponged) = Watch::channel(0);
         let echo = std::thread::spawn(move || {
             tokio::runtime::Builder::new_current_thread().build().unwrap().block_on(async {
                 while pinged.changed().await.is_ok() {

@@ -113,7 +113,8 @@ impl AtomicCalibration {
     }
 
     pub fn load(&self) -> Calibration {
-        let (doubt_ms, setback_ms) = (self.doubt_ms.load(Ordering::Acquire), self.setback_ms.load(Ordering::Acquire));
+        let doubt_ms = self.doubt_ms.load(Ordering::Acquire);
+        let setback_ms = self.setback_ms.load(Ordering::Acquire);
         Calibration { offset: self.offset(), doubt_ms, setback_ms }
     }
 
@@ -370,7 +371,8 @@ mod tests {
     #[test]
     fn the_clock_of_each_platform_counts_at_least_the_time_that_passed() {
         for clock in [COUNTS_SLEEP, MACOS_CLOCK] {
-            let (before, pause) = (Boottime::read(clock), Duration::from_millis(2));
+            let before = Boottime::read(clock);
+            let pause = Duration::from_millis(2);
             std::thread::sleep(pause);
             assert!(Boottime::read(clock).saturating_since(before) >= pause);
         }

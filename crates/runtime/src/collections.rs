@@ -258,7 +258,9 @@ mod tests {
 
     #[test]
     fn a_sorted_map_behaves_like_a_b_tree() {
-        let (mut map, mut tree, mut random) = (SortedMap::new(), BTreeMap::new(), SmallRng::seed_from_u64(1));
+        let mut map = SortedMap::new();
+        let mut tree = BTreeMap::new();
+        let mut random = SmallRng::seed_from_u64(1);
         for step in 0..10_000_u64 {
             let key = random.next_u64() % 40;
             match random.next_u64() % 16 {

@@ -49,7 +49,8 @@ impl EvictOnly {
 
     /// Whether the key is cache, and all entries that match it.
     pub fn classify(&self, database: u8, key: &[u8]) -> (bool, EntrySet) {
-        let (mut deciding, mut matching): (Option<&Entry>, _) = (None, 0);
+        let mut deciding: Option<&Entry> = None;
+        let mut matching = 0;
         for (position, entry) in self.entries.iter().enumerate().filter(|(_, entry)| entry.matches(database, key)) {
             matching |= 1 << position;
             deciding = deciding.into_iter().chain([entry]).min_by_key(|entry| Reverse(entry.prefix().len()));
@@ -177,7 +178,8 @@ fn unescaped(word: &str) -> Result<Vec<u8>, String> {
     if word.contains(|letter: char| letter.is_whitespace() || letter.is_control()) {
         return Err(format!("{word:?} has a blank; put commas between entries, and write %20 for a blank in a prefix"));
     }
-    let (mut prefix, mut bytes) = (Vec::new(), word.bytes());
+    let mut prefix = Vec::new();
+    let mut bytes = word.bytes();
     while let Some(byte) = bytes.next() {
         let mut digit = || char::from(bytes.next()?).to_digit(16).map(|digit| digit as u8);
         let byte = if byte == b'%' { digit().zip(digit()).map(|(high, low)| high << 4 | low) } else { Some(byte) };

@@ -99,7 +99,8 @@ impl Parts {
 
     /// The nearest double.
     fn rounded(&self) -> f64 {
-        let (mut sum, mut rest) = (0.0, &self.0[..]);
+        let mut sum = 0.0;
+        let mut rest = &self.0[..];
         while let Some((part, lower)) = rest.split_last() {
             let error;
             ((sum, error), rest) = (sum_and_error(sum, *part), lower);
@@ -141,7 +142,8 @@ mod tests {
             // Few bits make ties common.
             let mut term = || i128::from(draw() % 7).wrapping_sub(3) << (draw() % 110);
             let terms: Vec<i128> = (0..9).map(|_| term()).collect();
-            let (expected, terms) = (terms.iter().sum::<i128>() as f64, terms.iter().map(|term| *term as f64));
+            let expected = terms.iter().sum::<i128>() as f64;
+            let terms = terms.iter().map(|term| *term as f64);
             let terms: Vec<f64> = terms.collect();
             let (first, second) = terms.split_at(draw() as usize % terms.len());
             let mut merged = sum_of(second);

@@ -172,7 +172,8 @@ mod tests {
 
     #[test]
     fn nested_work_is_set_aside_once() {
-        let (span, allocate) = (Span::begin(), |bytes| black_box(vec![1_u8; bytes]));
+        let span = Span::begin();
+        let allocate = |bytes| black_box(vec![1_u8; bytes]);
         let kept = (allocate(1000), set_aside(|| (allocate(200), set_aside(|| allocate(30)))));
         assert_eq!((span.net_bytes(), span.bounded_bytes()), (1230, 1000));
         set_aside(|| drop(kept.1));

@@ -67,7 +67,8 @@ fn call(
     }
     exchange.reply.fill_in();
     let outcome = {
-        let (builder, reply) = (&mut Builder::new(stack, bridge), exchange.reply.buffer());
+        let builder = &mut Builder::new(stack, bridge);
+        let reply = exchange.reply.buffer();
         match reply.strip_prefix(b"-") {
             Some(error) => failed(builder, with_code(error)),
             None => to_lua::push(builder, reply).and_then(|()| builder.flush()),

@@ -160,7 +160,8 @@ impl Interpreter {
         host: &mut dyn Host,
         body: impl FnOnce(&mut Self) -> Loaded<T>,
     ) -> Result<T, ScriptError> {
-        let (context, lua) = (Arc::clone(&self.context), self.lua.clone());
+        let context = Arc::clone(&self.context);
+        let lua = self.lua.clone();
         context.bridge.serve(&lua, limits, host, || body(self))?
     }
 

@@ -68,7 +68,10 @@ fn register_function(lua: &Lua, context: &Context, args: MultiValue) -> mlua::Re
 }
 
 fn named_arguments(lua: &Lua, table: &Table) -> mlua::Result<Declaration> {
-    let (mut name, mut callback, mut description, mut flags) = (None, None, None, Flags::declared());
+    let mut name = None;
+    let mut callback = None;
+    let mut description = None;
+    let mut flags = Flags::declared();
     table.for_each(|key: Value, value: Value| {
         let key = lua.coerce_string(key)?;
         let key =

@@ -387,7 +387,8 @@ impl<'s> Table<'s> {
 
     /// The next key and its value, in the order of Lua's `next`. After `None` the traversal starts again.
     pub(crate) fn next_entry(&self) -> mlua::Result<Option<(Value<'s>, Value<'s>)>> {
-        let (state, key_slot) = (self.stack.state, self.slot + 1);
+        let state = self.stack.state;
+        let key_slot = self.slot + 1;
         self.stack.reserve(READ_SLOTS)?;
         // SAFETY: the stack has free slots. `lua_next` raises no error, as its key is nil or came from this unchanged
         // table.

@@ -58,7 +58,8 @@ fn repeat(lua: &Lua, context: &Context, (text, count): (LuaString, f64)) -> mlua
 
 fn find(lua: &Lua, context: &Context, args: (Value, Value, Value, bool)) -> mlua::Result<MultiValue> {
     let (text, pattern, start, is_plain) = args;
-    let (text, pattern) = (string_argument(lua, text, "find", 1)?, string_argument(lua, pattern, "find", 2)?);
+    let text = string_argument(lua, text, "find", 1)?;
+    let pattern = string_argument(lua, pattern, "find", 2)?;
     let start = start_argument(lua, start, "find", text.len())?;
     if is_plain || !until_zero(&pattern).iter().any(|byte| b"^$*+?.([%-".contains(byte)) {
         return match find_plain(&context.bridge, &text[start..], &pattern)? {
@@ -88,7 +89,8 @@ fn find_plain(bridge: &Bridge, text: &[u8], needle: &[u8]) -> mlua::Result<Optio
 
 fn match_first(lua: &Lua, context: &Context, args: (Value, Value, Value)) -> mlua::Result<MultiValue> {
     let (text, pattern, start) = args;
-    let (text, pattern) = (string_argument(lua, text, "match", 1)?, string_argument(lua, pattern, "match", 2)?);
+    let text = string_argument(lua, text, "match", 1)?;
+    let pattern = string_argument(lua, pattern, "match", 2)?;
     let mut matcher = Matcher::new(&context.bridge, &text, &pattern).with_anchor();
     match matcher.search(start_argument(lua, start, "match", text.len())?)? {
         Some(whole) => captures(lua, &matcher, &whole, matcher.capture_count().max(1)),
@@ -99,7 +101,8 @@ fn match_first(lua: &Lua, context: &Context, args: (Value, Value, Value)) -> mlu
 /// Returns the first and last position of the next match and its captures, or nothing.
 fn search(lua: &Lua, context: &Context, args: (LuaString, LuaString, usize, bool, bool)) -> mlua::Result<MultiValue> {
     let (text, pattern, start, may_anchor, wants_one_capture) = args;
-    let (text, pattern) = (text.as_bytes(), pattern.as_bytes());
+    let text = text.as_bytes();
+    let pattern = pattern.as_bytes();
     let matcher = Matcher::new(&context.bridge, &text, &pattern);
     let mut matcher = if may_anchor { matcher.with_anchor() } else { matcher };
     let Some(whole) = matcher.search(start.saturating_sub(1))? else { return Ok(MultiValue::new()) };
@@ -118,7 +121,8 @@ fn captures(lua: &Lua, matcher: &Matcher<'_>, whole: &Range<usize>, count: usize
 /// `string.gsub` with a string as the replacement.
 fn substitute(lua: &Lua, context: &Context, args: (Value, Value, Value, Value)) -> mlua::Result<(LuaString, i64)> {
     let (text, pattern, template, count_max) = args;
-    let (text, pattern) = (string_argument(lua, text, "gsub", 1)?, string_argument(lua, pattern, "gsub", 2)?);
+    let text = string_argument(lua, text, "gsub", 1)?;
+    let pattern = string_argument(lua, pattern, "gsub", 2)?;
     let count_max = if count_max.is_nil() { i64::MAX } else { integer_argument(lua, count_max, "gsub", 4)? };
     let template = lua.coerce_string(template)?.map(|template| template.as_bytes());
     let template = template.ok_or_else(|| bad_argument("gsub", 3, "string/function/table expected"))?;
@@ -131,7 +135,9 @@ fn substitute(lua: &Lua, context: &Context, args: (Value, Value, Value, Value)) 
         result.extend_from_slice(bytes);
         bridge.spend(1 + bytes.len() / BYTES_PER_WORK)
     };
-    let (mut count, mut start, mut copied) = (0, 0, 0);
+    let mut count = 0;
+    let mut start = 0;
+    let mut copied = 0;
     while count < count_max
         && let Some(whole) = matcher.search(start)?
     {

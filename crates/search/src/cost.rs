@@ -55,7 +55,9 @@ impl Definition {
     /// Counts distinct terms by linear counting: a term that sets a new bit also stands for those that have collided.
     fn terms_bytes(&self, field: &Field, strings: &[&[u8]]) -> usize {
         let bit_count = text_bytes(strings).next_power_of_two().clamp(64, SKETCH_BITS_MAX);
-        let (mut seen, mut clear_count, mut bytes) = (vec![0_u64; bit_count / 64], bit_count, 0);
+        let mut seen = vec![0_u64; bit_count / 64];
+        let mut clear_count = bit_count;
+        let mut bytes = 0;
         let hasher = ahash::RandomState::with_seeds(1, 2, 3, 4);
         for_each_term(self, field, strings, |term| {
             let bit = hasher.hash_one(&term[..]) as usize % bit_count;

@@ -84,7 +84,8 @@ impl<C> Documents<C> {
     }
 
     pub(super) fn find(&self, key: &[u8]) -> Option<u32> {
-        let (key_slot, hash) = (KeySlot::of_key(key), self.hash(key));
+        let key_slot = KeySlot::of_key(key);
+        let hash = self.hash(key);
         let entries = self.directory.range((key_slot, hash, 0)..=(key_slot, hash, u32::MAX));
         entries.map(|&(_, _, id)| id).find(|&id| *self.get(id).key == *key)
     }

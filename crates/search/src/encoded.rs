@@ -37,7 +37,8 @@ impl PartWriter {
     }
 
     pub fn push(&mut self, row: &Row, memory: &dyn Allowance) -> Result<(), Shortage> {
-        let (start, row_bytes) = (self.bytes.len(), postcard::serialized_size(row).expect("plain data"));
+        let start = self.bytes.len();
+        let row_bytes = postcard::serialized_size(row).expect("plain data");
         let end = start + row_bytes;
         self.written_count += 1;
         if end > self.bytes.capacity() {
@@ -70,7 +71,8 @@ impl<'a> EncodedPart<'a> {
         let (total, best_score, row_count): (_, _, usize) = take(bytes)?;
         let mut rows = Vec::with_capacity(row_count.min(bytes.len() / size_of::<f64>()));
         for _ in 0..row_count {
-            let ((key, score), fields) = (take(bytes)?, EncodedFields(bytes));
+            let (key, score) = take(bytes)?;
+            let fields = EncodedFields(bytes);
             for _ in 0..take::<usize>(bytes)? {
                 take::<Field<'_>>(bytes)?;
             }

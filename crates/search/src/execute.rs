@@ -76,7 +76,8 @@ impl<C: Content> Index<C> {
         budget: &Budget<'_>,
         note: &mut dyn FnMut(&[u8]),
     ) -> Result<Vec<u8>, SearchError> {
-        let (query, meter) = (&request.query, &Meter::new(budget));
+        let query = &request.query;
+        let meter = &Meter::new(budget);
         self.check_filled(query.field_count())?;
         let plan = Plan::new(&query.filter, self, meter)?;
         let mut evaluation = Evaluation { index: self, query, meter, hits: vec![None; query.vector_clauses().count()] };
@@ -105,7 +106,8 @@ impl<C: Content> Index<C> {
         let scores = if needs_scores { evaluation.scores(request.scorer, &plan, &ids)? } else { None };
         let best_score =
             scores.as_deref().map_or(self.definition.score, |scores| scores.iter().copied().fold(0.0, f64::max));
-        let (best, mut bytes) = (evaluation.best(request.order, &ids, scores.as_deref(), row_count)?, 0);
+        let best = evaluation.best(request.order, &ids, scores.as_deref(), row_count)?;
+        let mut bytes = 0;
         let mut part = PartWriter::new((total, best_score, row_count), available_bytes);
         for (position, candidate) in best.into_iter().enumerate() {
             note(candidate.key);
@@ -127,13 +129,15 @@ impl<C: Content> Index<C> {
         budget: &Budget<'_>,
         visit: &mut dyn FnMut(Match<'_>) -> Result<(), SearchError>,
     ) -> Result<u64, SearchError> {
-        let (query, meter) = (&request.query, &Meter::new(budget));
+        let query = &request.query;
+        let meter = &Meter::new(budget);
         self.check_filled(query.field_count())?;
         let plan = Plan::new(&query.filter, self, meter)?;
         let mut evaluation = Evaluation { index: self, query, meter, hits: vec![None; query.vector_clauses().count()] };
         let ids = self.documents.mask(evaluation.matches(&plan, self.documents.ids())?, slots);
         let scores = if request.has_scores { evaluation.scores(request.scorer, &plan, &ids)? } else { None };
-        let (mut columns, mut ahead) = (Vec::new(), ids.iter().skip(WARMED_AHEAD));
+        let mut columns = Vec::new();
+        let mut ahead = ids.iter().skip(WARMED_AHEAD);
         for (position, id) in ids.iter().enumerate() {
             if let Some(later) = ahead.next() {
                 self.documents.get(later).content.warm();
@@ -162,7 +166,8 @@ impl<C: Content> Index<C> {
         self.check_filled(position + 1)?;
         let wanted = self.documents.mask(self.documents.ids().clone(), slots);
         let is_all_wanted = wanted.len() == self.documents.len() as u64;
-        let (mut tags, mut bytes) = (Vec::new(), 0);
+        let mut tags = Vec::new();
+        let mut bytes = 0;
         for (tag, posting) in self.fields[position].terms.starting_with(b"") {
             if is_all_wanted || !posting.ids.within(&wanted).is_empty() {
                 bytes += size_of::<Bytes>() + tag.len();
@@ -181,7 +186,8 @@ impl<C: Content> Index<C> {
 
 impl<'a, C: Content> Evaluation<'a, C> {
     fn nearest(&mut self, knn: &Knn, among: &RoaringBitmap) -> Result<RoaringBitmap, SearchError> {
-        let (clause, is_over) = (&knn.clause, self.meter.budget.is_over);
+        let clause = &knn.clause;
+        let is_over = self.meter.budget.is_over;
         let vectors = self.index.vectors(clause);
         let kept_count = knn.k.max(clause.ef_runtime.unwrap_or(0)).min(vectors.len());
         self.meter.budget.memory.reserve(kept_count * NEIGHBOUR_BYTES)?;
@@ -218,7 +224,8 @@ impl<'a, C: Content> Evaluation<'a, C> {
         self.meter.budget.memory.spend(capacity.min(count + count / 4) * size_of::<Candidate<'_>>())?;
         let mut best: Vec<Candidate<'a>> = Vec::with_capacity(capacity);
         // Once pruned, `best[count - 1]` is the worst candidate that can still be a row.
-        let (mut is_pruned, mut bytes) = (false, 0);
+        let mut is_pruned = false;
+        let mut bytes = 0;
         for (position, id) in ids.iter().enumerate() {
             let candidate = Candidate {
                 id,
@@ -277,7 +284,8 @@ impl<'a, C: Content> Evaluation<'a, C> {
         memory: &dyn Allowance,
         part_bytes: &mut usize,
     ) -> Result<Row, SearchError> {
-        let (Candidate { id, key, score, sort_value, distance }, mut columns) = (candidate, Vec::new());
+        let Candidate { id, key, score, sort_value, distance } = candidate;
+        let mut columns = Vec::new();
         let mut row = Row { key: Bytes::copy_from_slice(key), score, fields: Vec::new(), sort_value, distance };
         self.count(row.bytes(), memory, part_bytes)?;
         row.fields = self.load(request, id, &mut columns, memory, part_bytes)?;

@@ -97,7 +97,8 @@ impl Field {
             "GEOSHAPE" => return Err(SearchError::Unsupported("GEOSHAPE".to_owned())),
             _ => return Err(SearchError::InvalidFieldType(echo(name))),
         };
-        let (identifier, name) = (Bytes::copy_from_slice(identifier), Bytes::copy_from_slice(name));
+        let identifier = Bytes::copy_from_slice(identifier);
+        let name = Bytes::copy_from_slice(name);
         let mut field = Self { identifier, name, kind, flags: 0 };
         while field.read_option(words)? {}
         Ok(field)

@@ -77,7 +77,8 @@ impl Circle {
     }
 
     pub(super) fn contains(&self, point: u64) -> bool {
-        let (centre, place) = (self.centre, Place::of_point(point));
+        let centre = self.centre;
+        let place = Place::of_point(point);
         distance_metres([centre.longitude, centre.latitude], [place.longitude, place.latitude]) <= self.radius_metres
     }
 

@@ -103,7 +103,8 @@ impl<C: Content> Index<C> {
             Err(reason) => return self.keep_out(&key, reason, memory),
         };
         assert_eq!(fields.len(), self.fields.len(), "the document was prepared for another index");
-        let (mut text, reading_bytes) = (TextSize::default(), u32::try_from(reading_bytes).unwrap_or(u32::MAX));
+        let mut text = TextSize::default();
+        let reading_bytes = u32::try_from(reading_bytes).unwrap_or(u32::MAX);
         let field_count = u16::try_from(fields.len()).expect("a schema has few fields");
         let (id, old) = match self.documents.find(&key) {
             Some(id) => {
@@ -118,7 +119,8 @@ impl<C: Content> Index<C> {
             }
         };
         // § The loop goes on after a failure, so that no posting of the old version remains.
-        let (definition, mut outcome) = (&*self.definition, Ok(()));
+        let definition = &*self.definition;
+        let mut outcome = Ok(());
         for (position, ((field, index), new)) in (0..).zip(definition.fields.iter().zip(&mut self.fields).zip(fields)) {
             let old_content = old.as_ref().filter(|(_, count)| position < *count).map(|(content, _)| content);
             if let (FieldKind::Text { .. }, Entries::Terms(terms)) = (&field.kind, &new.entries) {

@@ -113,7 +113,8 @@ impl<C: Content> Prepared<C> {
 
     pub fn within(definition: &Definition, key: Bytes, content: C, memory: &dyn Allowance) -> Result<Self, Shortage> {
         memory.spend(size_of::<Self>() + definition.fields.len() * size_of::<PreparedField>())?;
-        let (mut fields, mut reading_bytes) = (Vec::with_capacity(definition.fields.len()), 0);
+        let mut fields = Vec::with_capacity(definition.fields.len());
+        let mut reading_bytes = 0;
         for field in &definition.fields {
             let prepared = if let FieldKind::Vector(_) = field.kind {
                 PreparedField::of_vectors(definition, field, &content, memory)?
@@ -165,7 +166,9 @@ impl PreparedField {
         content: &impl Content,
         memory: &dyn Allowance,
     ) -> Result<Result<Self, Misfit>, Shortage> {
-        let (mut vectors, mut is_present, mut misfit) = (Vec::new(), false, None);
+        let mut vectors = Vec::new();
+        let mut is_present = false;
+        let mut misfit = None;
         content.visit_matches(&field.identifier, memory, &mut |value| {
             is_present = true;
             pay_for_splitting(field, &value, memory)?;
@@ -215,7 +218,8 @@ impl Entries {
     }
 
     fn counted(definition: &Definition, field: &Field, strings: &[&[u8]]) -> Self {
-        let (mut counts, frequency_max) = (BTreeMap::new(), field.frequency_max());
+        let mut counts = BTreeMap::new();
+        let frequency_max = field.frequency_max();
         for_each_term(definition, field, strings, |term| {
             let count: &mut u32 = counts.entry(term).or_default();
             *count = count.saturating_add(1).min(frequency_max);
@@ -242,7 +246,8 @@ pub(super) fn visit_terms<'a>(
     strings: &[&'a [u8]],
     visit: &mut dyn FnMut(Cow<'a, [u8]>) -> Result<(), Shortage>,
 ) -> Result<(), Shortage> {
-    let (keeps_empty, all) = (field.has(Flag::IndexEmpty), strings.iter().copied());
+    let keeps_empty = field.has(Flag::IndexEmpty);
+    let all = strings.iter().copied();
     if let FieldKind::Tag { separator } = field.kind {
         let tags = all.flat_map(|string| tags(string, separator)).filter(|tag| keeps_empty || !tag.is_empty());
         return tags.map(|tag| field.normalize_tag(tag)).try_for_each(visit);

@@ -112,7 +112,8 @@ impl Definition {
     /// Writes the reply of FT.INFO. `percent_indexed` is a fraction from 0 to 1, as in Redis, and `None` for a
     /// suspended index. Redis's fields come first, in its order, and those that Kvorum does not measure are 0.
     pub fn reply_info(&self, stats: &IndexStats, percent_indexed: Option<f64>, reply: &mut Reply) {
-        let (is_suspended, percent_indexed) = (percent_indexed.is_none(), percent_indexed.unwrap_or(0.0));
+        let is_suspended = percent_indexed.is_none();
+        let percent_indexed = percent_indexed.unwrap_or(0.0);
         let megabytes = |bytes: u64| Value::Real(bytes as f64 / f64::from(1 << 20));
         let mean = |sum: u64, count: u64| Value::Real(if count == 0 { 0.0 } else { sum as f64 / count as f64 });
         let inverted_bytes = stats.bytes.saturating_sub(stats.vector_bytes);

@@ -175,7 +175,8 @@ impl Request {
             "SCORER" => self.scorer = Scorer::parse(arguments.value("SCORER")?)?,
             "TIMEOUT" => self.timeout_ms = Some(arguments.number("TIMEOUT")?),
             "LIMIT" => {
-                let (offset, count): (usize, usize) = (arguments.number("LIMIT")?, arguments.number("LIMIT")?);
+                let offset: usize = arguments.number("LIMIT")?;
+                let count: usize = arguments.number("LIMIT")?;
                 check_limit(offset.saturating_add(count), ROWS_MAX, "results in LIMIT, including the offset")?;
                 self.page = if count == 0 { 0..0 } else { offset..offset + count };
             }

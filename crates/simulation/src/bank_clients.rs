@@ -70,7 +70,8 @@ impl BankClient {
             self.connection.take_if(|_| answers.is_empty());
         } else if answers.is_empty() || error.is_some() {
             let named = error.and_then(|error| node_of(error.strip_prefix("MOVED ")?.split([' ', ':']).nth(1)?));
-            (self.node, self.connection) = (named.unwrap_or((self.node + 1) % world.machines.len()), None);
+            self.node = named.unwrap_or((self.node + 1) % world.machines.len());
+            self.connection = None;
         }
         Ok(Some(answers))
     }
@@ -88,7 +89,8 @@ impl BankClient {
 
     /// Reads all keys of the bank, and checks them against all that its clients were told.
     pub fn audit(bank: &mut Bank, world: &mut World) -> Result<(), String> {
-        let (mut client, until_ms) = (Self::at(0), world.now_ms + ASK_MS_MAX);
+        let mut client = Self::at(0);
+        let until_ms = world.now_ms + ASK_MS_MAX;
         while world.now_ms < until_ms {
             world.step(false)?;
             if client.connect(world) {
@@ -120,7 +122,8 @@ impl BankClient {
 }
 
 pub fn answers_of(bytes: &[u8], count: usize) -> Result<Vec<Answer>, String> {
-    let (mut answers, mut rest) = (Vec::new(), bytes);
+    let mut answers = Vec::new();
+    let mut rest = bytes;
     while let Ok(Some((frame, taken))) = decode_frame(rest) {
         rest = &rest[taken..];
         let mut words = Vec::new();

@@ -63,8 +63,10 @@ enum Absence {
 }
 
 pub fn run(world: &mut World, tag: &'static str) -> Result<(), String> {
-    let (mut bank, probed) = (Bank::new(tag, world.scenario.clients), Rc::new(RefCell::new(Probed::default())));
-    let (read, shared) = (OwnedArgs::from_words(&bank.read_command().split(' ').collect::<Vec<_>>()), probed.clone());
+    let mut bank = Bank::new(tag, world.scenario.clients);
+    let probed = Rc::new(RefCell::new(Probed::default()));
+    let read = OwnedArgs::from_words(&bank.read_command().split(' ').collect::<Vec<_>>());
+    let shared = probed.clone();
     set_probe(Some(Box::new(move |keyspace: &Keyspace, time: Time| shared.borrow_mut().read(&read, keyspace, time))));
     set_interleaving(true);
     let loaded = load(world, &mut bank);
@@ -98,7 +100,9 @@ fn load(world: &mut World, bank: &mut Bank) -> Result<(), String> {
         }
         Ok::<(), String>(())
     };
-    let (until_ms, mut next_fault_ms, mut last_fault_ms) = (world.now_ms + FAULTS_MS.get(), world.now_ms + 1000, 0);
+    let until_ms = world.now_ms + FAULTS_MS.get();
+    let mut next_fault_ms = world.now_ms + 1000;
+    let mut last_fault_ms = 0;
     while world.now_ms < until_ms {
         if world.now_ms == next_fault_ms {
             faults::begin(world);
@@ -158,7 +162,8 @@ fn returning_watch(world: &mut World) -> Result<(), String> {
 }
 
 pub fn transfer_some(world: &mut World, bank: &mut Bank, node: usize) -> Result<(), String> {
-    let (mut client, mut count) = (BankClient::at(node), 0);
+    let mut client = BankClient::at(node);
+    let mut count = 0;
     until(world, "transfers succeed", |world| {
         let is_transfer = client.is_watching();
         client.begin(Role::Watcher, bank, world);
@@ -220,7 +225,8 @@ pub fn slot() -> Slot {
 impl Probed {
     /// Reads the accounts as a connection does under the lease.
     fn read(&mut self, args: &OwnedArgs, keyspace: &Keyspace, time: Time) {
-        let (args, mut reply) = (args.args(), Reply::new(Protocol::Resp2));
+        let args = args.args();
+        let mut reply = Reply::new(Protocol::Resp2);
         let row = table::resolve(&args).expect("MGET is a command");
         let target = Target { row, key_slot: KeySlot::of_key(&args[1]), is_joint: key_slot_of(row, &args).is_err() };
         let Some(outcome) = target.read(&args, keyspace, 0, time, &mut reply) else {

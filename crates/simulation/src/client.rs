@@ -205,7 +205,8 @@ impl Client {
         }
         let answer = Answer::default();
         let call = Call { key, token, read: None, start_ms: now_ms, end_ms: 0, outcome: Outcome::Unknown };
-        let (slot, connection) = (answer.clone(), self.connection.get_or_insert_default().clone());
+        let slot = answer.clone();
+        let connection = self.connection.get_or_insert_default().clone();
         machine.spawn(async move {
             let mut connection = connection.lock().await;
             let connection = connection.get_or_insert_with(|| SimulatedConnection::open(shared));
@@ -256,7 +257,8 @@ impl Client {
         let reply = replies.map(|replies| take(&mut &replies[..]));
         match (owned, reply) {
             (OwnedCall::Set(value), Some(Ok(_))) => {
-                (self.owned.value, self.owned.has_expired) = (Some(value.clone()), false);
+                self.owned.value = Some(value.clone());
+                self.owned.has_expired = false;
             }
             (OwnedCall::Get, Some(Ok(read))) => {
                 let Mortal { text, is_brief } = self.owned.value.clone().expect("it was written before it is read");

@@ -29,7 +29,9 @@ fn cold_reads(world: &mut World) -> Result<(), String> {
     world.idle(500)?;
     let replies = Arc::new(Mutex::new(String::new()));
     for (machine, key) in world.machines.iter().flat_map(|machine| keys.iter().map(move |key| (machine, key))) {
-        let (shared, replies, mut pipeline) = (machine.shared().ok_or("a node is down")?, replies.clone(), Vec::new());
+        let shared = machine.shared().ok_or("a node is down")?;
+        let replies = replies.clone();
+        let mut pipeline = Vec::new();
         put(&mut pipeline, &[b"GET", key.as_bytes()]);
         put(&mut pipeline, &[b"SET", key.as_bytes(), b"newer"]);
         machine.spawn(async move {

@@ -61,7 +61,9 @@ pub fn run(world: &mut World, tags: &'static [&'static str]) -> Result<(), Strin
 
 /// Returns when the faults and moves are over, and all calls have ended except those that block without a timeout.
 fn load(world: &mut World, clients: &mut QueueClients, tags: &[&str]) -> Result<(), String> {
-    let (start_ms, mut next_fault_ms, mut healed_ms) = (world.now_ms, world.now_ms + 1000, 0);
+    let start_ms = world.now_ms;
+    let mut next_fault_ms = world.now_ms + 1000;
+    let mut healed_ms = 0;
     while world.now_ms < start_ms + LOAD_MS {
         if world.now_ms == next_fault_ms && world.now_ms < start_ms + FAULTS_MS {
             faults::begin(world);
@@ -84,7 +86,8 @@ fn load(world: &mut World, clients: &mut QueueClients, tags: &[&str]) -> Result<
             && world.moves() == 0
     };
     if !clients.step_until(world, SETTLE_MS_MAX, is_settled)? {
-        let (calls, moves) = (clients.calls_under_way().collect::<Vec<_>>(), world.moves());
+        let calls = clients.calls_under_way().collect::<Vec<_>>();
+        let moves = world.moves();
         let readiness: Vec<_> = world.machines.iter().map(|machine| machine.readiness()).collect();
         return Err(format!("the cluster does not settle: {moves} moves, readiness {readiness:?}, calls {calls:?}"));
     }

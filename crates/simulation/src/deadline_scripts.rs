@@ -135,7 +135,8 @@ impl<'a, 'b> Scene<'a, 'b> {
             self.pair.begin_order(1, 0, Order::Discard);
         }
         let world = &mut *self.pair.worlds[0];
-        let (lead_ms, ms) = (world.chance.below(500), SHORTAGE_MS_MIN + world.chance.below(SHORTAGE_MORE_MS_MAX));
+        let lead_ms = world.chance.below(500);
+        let ms = SHORTAGE_MS_MIN + world.chance.below(SHORTAGE_MORE_MS_MAX);
         self.revoking_ms_mean = pick(&REVOKING_MS_MEANS, &mut world.chance);
         if depth != Depth::FreeMemory {
             self.clients.outage_until_ms = world.now_ms + lead_ms + ms;
@@ -185,7 +186,8 @@ impl<'a, 'b> Scene<'a, 'b> {
     }
 
     fn send_pipelines(&mut self) {
-        let (world, board_count) = (&mut *self.pair.worlds[0], self.clients.boards.len() as u64);
+        let world = &mut *self.pair.worlds[0];
+        let board_count = self.clients.boards.len() as u64;
         for client in 0..CLIENT_COUNT {
             if !self.clients.is_idle(client) || world.chance.below(CLIENT_PAUSE_MS_MEAN) > 0 {
                 continue;
@@ -195,7 +197,8 @@ impl<'a, 'b> Scene<'a, 'b> {
                 TRIMMER => &[Kind::Trim],
                 _ => &ANY_KINDS,
             };
-            let (mut pipeline, mut board) = (Vec::new(), 0);
+            let mut pipeline = Vec::new();
+            let mut board = 0;
             for position in 0..=world.chance.below(PIPELINE_CALLS_MAX) {
                 if position == 0 || world.chance.below(4) == 0 {
                     board = world.chance.below(board_count) as usize;

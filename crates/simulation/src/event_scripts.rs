@@ -55,7 +55,8 @@ fn failovers(world: &mut World) -> Result<(), String> {
 fn drawn(world: &mut World) -> Result<(), String> {
     let mut audience = Audience::default();
     audience.gather(world)?;
-    let (until_ms, mut next_fault_ms) = (world.now_ms + FAULTS_MS.get(), world.now_ms + WRITING_MS);
+    let until_ms = world.now_ms + FAULTS_MS.get();
+    let mut next_fault_ms = world.now_ms + WRITING_MS;
     while world.now_ms < until_ms {
         if world.now_ms == next_fault_ms {
             faults::begin(world);

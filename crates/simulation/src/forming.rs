@@ -56,7 +56,9 @@ impl Forming {
             Membership::Planned(plan) => (file.record.node, Way::Empty, Some(plan.clone())),
             Membership::Member { topology, .. } => (NodeId::random(), Way::Lost(topology.cluster_id(), held), None),
         };
-        let (info, intent, purpose) = (config.info, config.intent, config.purpose);
+        let info = config.info;
+        let intent = config.intent;
+        let purpose = config.purpose;
         Self {
             way,
             node: FormingNode { node, info, intent, purpose, plan },
@@ -127,7 +129,9 @@ impl Forming {
     }
 
     fn ask(&self, leader: &Machine) -> Answer {
-        let (node, info, settings) = (self.node.node, self.node.info.clone(), self.node.intent.settings);
+        let node = self.node.node;
+        let info = self.node.info.clone();
+        let settings = self.node.intent.settings;
         let op = MetaOp::Join { node, info, settings }.encode();
         let answer = Answer::default();
         let slot = answer.clone();

@@ -102,11 +102,14 @@ fn in_real_time(key: &str, mut steps: Vec<(&Call, usize, usize)>) -> Result<(), 
         steps.iter().map(|(call, _, after)| (call.end_ms, *after, *call)).collect();
     ended.sort_by_key(|(end, ..)| *end);
     steps.sort_by_key(|(call, ..)| call.start_ms);
-    let (mut seen, mut newest, mut next) = (0, None, 0);
+    let mut seen = 0;
+    let mut newest = None;
+    let mut next = 0;
     for (call, before, _) in steps {
         while next < ended.len() && ended[next].0 < call.start_ms {
             if ended[next].1 > seen {
-                (seen, newest) = (ended[next].1, Some(ended[next].2));
+                seen = ended[next].1;
+                newest = Some(ended[next].2);
             }
             next += 1;
         }
@@ -122,7 +125,8 @@ mod tests {
     use super::*;
 
     fn call(token: Option<&str>, read: Option<&str>, start_ms: u64, end_ms: u64, outcome: Outcome) -> Call {
-        let (token, read) = (token.map(str::to_owned), read.map(str::to_owned));
+        let token = token.map(str::to_owned);
+        let read = read.map(str::to_owned);
         Call { key: "k".to_owned(), token, read, start_ms, end_ms, outcome }
     }
 

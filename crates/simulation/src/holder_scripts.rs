@@ -47,7 +47,8 @@ fn holders(world: &mut World) -> Result<(), String> {
 
 /// Three jobs hold the board: a local read, a forwarded read, and a read that a later write has passed.
 fn revoke_reads(scene: &mut Scene<'_>) -> Result<(), String> {
-    let (leader, follower) = (scene.leader, (scene.leader + 1) % 3);
+    let leader = scene.leader;
+    let follower = (scene.leader + 1) % 3;
     let computing = occupy_computing(&scene.world.machines[leader]);
     scene.send(leader, &[Kind::Increment, Kind::LongRead, Kind::Increment]);
     scene.pass(SETTLING_MS)?;
@@ -76,7 +77,8 @@ fn revoke_reads(scene: &mut Scene<'_>) -> Result<(), String> {
 /// Memory runs short between a write's logging and its apply, which then waits for a capture until after the write's
 /// deadline. The write must not be refused.
 fn outlast_deadline_in_log(scene: &mut Scene<'_>) -> Result<(), String> {
-    let (leader, group) = (scene.leader, scene.board.replica_at(scene.leader, scene.world));
+    let leader = scene.leader;
+    let group = scene.board.replica_at(scene.leader, scene.world);
     let capture = group.keyspace().begin_capture_of_keys(SlotSet::ALL);
     let logged = group.log.last_log_id();
     scene.send(leader, &[Kind::Increment]);
@@ -105,7 +107,8 @@ fn keep_clone_at_follower(scene: &mut Scene<'_>) -> Result<(), String> {
 /// A clone that nothing can revoke holds the board at `node`.
 fn keep_clone(scene: &mut Scene<'_>, node: usize) -> Result<(), String> {
     let other = (scene.leader + 2) % 3;
-    let (waiting, free) = (scene.board.replica_at(node, scene.world), scene.board.replica_at(other, scene.world));
+    let waiting = scene.board.replica_at(node, scene.world);
+    let free = scene.board.replica_at(other, scene.world);
     let clone = scene.clone_board(node).ok_or("the board is missing")?;
     let _memory = take_memory(&scene.world.machines[node], Depth::MostOfReserve);
     scene.pass(SETTLING_MS)?;

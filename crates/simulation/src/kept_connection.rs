@@ -33,7 +33,8 @@ impl KeptConnection {
 
     /// Sends one pipeline. The connection must have answered the one before.
     pub fn send(&self, commands: &[Vec<String>]) -> Replies {
-        let (mut bytes, (sender, replies)) = (Vec::new(), oneshot::channel());
+        let mut bytes = Vec::new();
+        let (sender, replies) = oneshot::channel();
         for words in commands {
             encode_command(&words.iter().map(String::as_bytes).collect::<Vec<_>>(), &mut bytes);
         }

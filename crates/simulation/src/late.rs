@@ -42,7 +42,9 @@ impl World {
         }
         let nth = self.chance.below(count) as usize;
         let (id, (moved, outcome)) = self.old_moves.0.iter().nth(nth).expect("below their count");
-        let (id, moved, outcome) = (*id, moved.clone(), *outcome);
+        let id = *id;
+        let moved = moved.clone();
+        let outcome = *outcome;
         match self.draw_step(id, &moved, outcome) {
             Step::Logged(group, step) => self.log_again(group, &moved, step),
             Step::Proposed(op) => self.propose_again(op),
@@ -85,7 +87,8 @@ impl World {
     fn log_again(&mut self, group: GroupId, moved: &Move, step: MoveOp) {
         let Some(leader) = self.leader(group) else { return };
         let Some(shared) = self.machines[leader].shared() else { return };
-        let (slot, group) = (moved.slot, shared.local.control.replicas.group(group));
+        let slot = moved.slot;
+        let group = shared.local.control.replicas.group(group);
         self.machines[leader].spawn(async move {
             for _ in 0..2 {
                 if let Some(group) = &group {

@@ -106,8 +106,10 @@ impl Kind {
 
 impl Call {
     pub fn commands(&self) -> Vec<Vec<String>> {
-        let (key, token) = (self.key.as_str(), self.token.as_deref().unwrap_or(STOPPED_TOKEN));
-        let (append, get) = (vec!["APPEND", key, token], vec!["GET", key]);
+        let key = self.key.as_str();
+        let token = self.token.as_deref().unwrap_or(STOPPED_TOKEN);
+        let append = vec!["APPEND", key, token];
+        let get = vec!["GET", key];
         let eval = |script| vec!["EVAL", script, "1", key, token];
         let commands = match self.kind {
             Kind::Append | Kind::PlannedAppend => vec![append],

@@ -110,7 +110,8 @@ impl Client {
             Err(TryRecvError::Empty | TryRecvError::Closed) => Vec::new(),
         };
         let Sent { calls, start_ms, .. } = self.sent.take().expect("it was there");
-        let (mut rest, mut refusal) = (&answers[..], None);
+        let mut rest = &answers[..];
+        let mut refusal = None;
         for call in calls {
             let own = rest.split_off(..call.commands().len()).unwrap_or_default();
             let mut errors = own.iter().filter_map(|answer| answer.as_ref().err());
@@ -137,6 +138,8 @@ impl Client {
     }
 
     fn disconnect(&mut self) {
-        (self.connection, self.watched, self.seen) = (None, None, Seen::default());
+        self.connection = None;
+        self.watched = None;
+        self.seen = Seen::default();
     }
 }

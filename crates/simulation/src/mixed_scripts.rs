@@ -58,7 +58,8 @@ const SLOW_NETWORK_MS: u64 = 12;
 fn drawn(world: &mut World, begin_fault: fn(&mut World)) -> Result<(), String> {
     let mut mixed = MixedClients::default();
     let clients: Vec<_> = (0..CLIENT_COUNT).map(|client| mixed.add(client % world.scenario.nodes)).collect();
-    let (until_ms, mut next_fault_ms) = (world.now_ms + FAULTS_MS.get(), world.now_ms + 1000);
+    let until_ms = world.now_ms + FAULTS_MS.get();
+    let mut next_fault_ms = world.now_ms + 1000;
     let wanted: Vec<_> = [WRITES, READS].concat().into_iter().map(Event::Answered).collect();
     while world.now_ms < until_ms || require(&mixed, &wanted).is_err() {
         if world.now_ms == next_fault_ms && world.now_ms < until_ms {
@@ -150,7 +151,8 @@ fn deposed_reads(world: &mut World) -> Result<(), String> {
 fn uncommitted_reads(world: &mut World) -> Result<(), String> {
     let mut mixed = MixedClients::default();
     for round in 0..ROUNDS.get() {
-        let (key, kind) = (&format!("uncommitted{round}"), WRITES[round as usize / 2 % WRITES.len()]);
+        let key = &format!("uncommitted{round}");
+        let kind = WRITES[round as usize / 2 % WRITES.len()];
         let old = write(&mut mixed, key, &[], world)?;
         let [earlier, writer] = [(); 2].map(|()| mixed.add(old));
         if round.is_multiple_of(2) {
@@ -184,7 +186,8 @@ fn racing_watches(world: &mut World) -> Result<(), String> {
     let mut mixed = MixedClients::default();
     world.network.set_delay_max(SLOW_NETWORK_MS);
     for round in 0..RACES.get() {
-        let (key, leader) = (&format!("raced{}", round / 16), await_leader(&mut mixed, &[], world)?);
+        let key = &format!("raced{}", round / 16);
+        let leader = await_leader(&mut mixed, &[], world)?;
         let [writer, watcher] = [(); 2].map(|()| mixed.add(leader));
         let write = if round.is_multiple_of(2) { Kind::ScriptAppend } else { pick(&WRITES, &mut world.chance) };
         let exec = pick(&[Kind::MultiAppend, Kind::PlannedAppend, Kind::MultiGet], &mut world.chance);
@@ -205,7 +208,8 @@ fn stopped_scripts(world: &mut World) -> Result<(), String> {
     let mut mixed = MixedClients::default();
     world.network.set_delay_max(SLOW_NETWORK_MS);
     for round in 0..RACES.get() / 2 {
-        let (key, leader) = (format!("stopped{}", round / 8), await_leader(&mut mixed, &[], world)?);
+        let key = format!("stopped{}", round / 8);
+        let leader = await_leader(&mut mixed, &[], world)?;
         for is_stopped in [false, true, false, false] {
             let mut kinds: Vec<_> = (0..3).map(|_| pick(&[WRITES, READS].concat(), &mut world.chance)).collect();
             if is_stopped {

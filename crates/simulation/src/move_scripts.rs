@@ -194,7 +194,8 @@ fn move_cut(world: &mut World) -> Result<(), String> {
 }
 
 fn meta_outage(world: &mut World) -> Result<(), String> {
-    let (from, to) = (FIRST, GroupId(2));
+    let from = FIRST;
+    let to = GroupId(2);
     world.pass(1000)?;
     let ends: Vec<usize> = [from, to].into_iter().filter_map(|group| world.leader(group)).collect();
     let slots = Slot::all().filter(|slot| world.owner(*slot) == Some(from)).take(OUTAGE_SLOTS).collect();

@@ -159,7 +159,8 @@ impl Network {
         let mut state = self.0.lock();
         let due_ms = state.now_ms + 1;
         for pipe in state.pipes.values_mut().filter(|pipe| (pipe.from, pipe.to) == (from, to)) {
-            (pipe.under_way, pipe.broken) = (VecDeque::from([(due_ms, Vec::new())]), true);
+            pipe.under_way = VecDeque::from([(due_ms, Vec::new())]);
+            pipe.broken = true;
         }
     }
 
@@ -249,7 +250,8 @@ impl State {
         let due = self.now_ms + delay;
         if let Some(pipe) = self.pipes.get_mut(&id) {
             let copies = pipe.frames.write(&bytes);
-            let (from, to) = (pipe.from, pipe.to);
+            let from = pipe.from;
+            let to = pipe.to;
             pipe.push(due, bytes);
             copies.into_iter().for_each(|(copied, frame)| self.draw_late(from, to, copied, &frame));
         }
@@ -345,7 +347,8 @@ impl Drop for SimulatedStream {
 
 impl Wire for SimulatedWire {
     fn connect(&self, host: String, _port: u16) -> BoxFuture<'static, io::Result<Stream>> {
-        let (network, from) = (self.network.clone(), self.node);
+        let network = self.network.clone();
+        let from = self.node;
         Box::pin(async move {
             let to = node_of(&host).ok_or(io::ErrorKind::NotFound)?;
             loop {

@@ -228,7 +228,9 @@ impl Machine {
 
     /// What a machine that is formed goes on with; see `Forming`.
     pub fn join_anew(&mut self) {
-        (self.log, self.disk_fails, self.has_run) = (SimulatedLog::default(), false, false);
+        self.log = SimulatedLog::default();
+        self.disk_fails = false;
+        self.has_run = false;
     }
 
     fn run(&mut self, file: NodeFile, log: NodeLog, writer: SimulatedWriter, doubt: Option<Arc<Doubt>>) {
@@ -238,7 +240,8 @@ impl Machine {
         #[cfg(tokio_unstable)]
         builder.rng_seed(tokio::runtime::RngSeed::from_bytes(&random::draw_u64().to_le_bytes()));
         let runtime = builder.build().expect("a runtime");
-        let (shared, failure) = (Arc::new(Mutex::new(None)), Arc::new(Mutex::new(None)));
+        let shared = Arc::new(Mutex::new(None));
+        let failure = Arc::new(Mutex::new(None));
         let wire = Arc::new(SimulatedWire { network: self.network.clone(), node: self.index });
         self.network.start(self.index);
         let is_restart = std::mem::replace(&mut self.has_run, true);
@@ -256,7 +259,8 @@ impl Machine {
             disk,
             runtime: runtime.handle().clone(),
         };
-        let (life, reason) = (live(self.config(), place, shared.clone()), failure.clone());
+        let life = live(self.config(), place, shared.clone());
+        let reason = failure.clone();
         task::spawn_on(runtime.handle(), async move { *reason.lock() = Some(life.await) });
         self.is_disk_stalled = Arc::default();
         task::spawn_on(runtime.handle(), write_log(writer, self.is_disk_stalled.clone(), Chance(random::draw_u64())));
@@ -276,14 +280,17 @@ impl Machine {
     }
 
     fn end(&mut self) {
-        (self.process, self.forming, self.disk_fails) = (None, None, false);
+        self.process = None;
+        self.forming = None;
+        self.disk_fails = false;
     }
 
     /// All that it had is gone, as from a machine that was replaced.
     pub fn wipe(&mut self) {
         self.kill();
         self.directory = tempfile::tempdir().expect("a directory");
-        (self.log, self.has_run) = (SimulatedLog::default(), false);
+        self.log = SimulatedLog::default();
+        self.has_run = false;
     }
 
     /// One of its next disk operations fails.

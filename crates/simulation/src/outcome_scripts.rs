@@ -74,7 +74,8 @@ fn failovers(world: &mut World) -> Result<(), String> {
             world.transfer(origin);
             continue;
         };
-        let (first, term) = (FAULTS[round % FAULTS.len()], world.elected(leader, group));
+        let first = FAULTS[round % FAULTS.len()];
+        let term = world.elected(leader, group);
         first.hit(leader, origin, world);
         if first == Fault::LinkReset || world.chance.below(2) == 0 {
             run_load(world, &mut load, CALM_MS, |_| false)?;
@@ -82,7 +83,8 @@ fn failovers(world: &mut World) -> Result<(), String> {
         }
         let successor = |world: &World| (0..world.machines.len()).find(|node| world.elected(*node, group) > term);
         run_load(world, &mut load, CALM_MS, |world| successor(world).is_some())?;
-        let (ms, second) = (world.chance.below(30), FAULTS[world.chance.below(FAULTS.len() as u64) as usize]);
+        let ms = world.chance.below(30);
+        let second = FAULTS[world.chance.below(FAULTS.len() as u64) as usize];
         run_load(world, &mut load, ms, |_| false)?;
         // In memory, two crashes would lose the data.
         let is_fatal = world.scenario.storage == Storage::Memory && (first == Fault::Kill || second == Fault::Kill);

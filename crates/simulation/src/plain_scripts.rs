@@ -90,7 +90,8 @@ fn broken_watch(world: &mut World) -> Result<(), String> {
 }
 
 fn watch_across(world: &mut World, bank: &mut Bank, cause: Break) -> Result<(), String> {
-    let (group, mut watcher) = (world.owner(slot()).expect("a node is up"), BankClient::at(ORIGIN));
+    let group = world.owner(slot()).expect("a node is up");
+    let mut watcher = BankClient::at(ORIGIN);
     hand_over(world, group, if cause == Break::HandOverFromOrigin { ORIGIN } else { LEADER })?;
     until(world, "a client watches", |world| {
         watcher.begin(Role::Watcher, bank, world);

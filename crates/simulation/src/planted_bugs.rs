@@ -181,7 +181,8 @@ const QUICK_BUG: &str = "ReadOvertakesWrite";
 fn ci_every_planted_bug_is_found() {
     let named = std::env::var("KVORUM_SIMULATION_BUG").ok().or_else(|| (!is_long()).then(|| QUICK_BUG.to_owned()));
     let chosen = BUGS.iter().filter(|row| named.as_ref().is_none_or(|named| *named == format!("{:?}", row.bug)));
-    let (missed, clean) = (Mutex::new(Vec::new()), Mutex::new(BTreeSet::new()));
+    let missed = Mutex::new(Vec::new());
+    let clean = Mutex::new(BTreeSet::new());
     in_parallel(chosen, |row @ Row { bug, scenario, first, .. }| {
         let mut seeds = (*first..=SEEDS_MAX).chain(1..*first);
         match seeds.find(|seed| is_found(row, *seed)) {
@@ -194,7 +195,8 @@ fn ci_every_planted_bug_is_found() {
             None => missed.lock().push(bug),
         }
     });
-    let (missed, clean) = (missed.into_inner(), clean.into_inner());
+    let missed = missed.into_inner();
+    let clean = clean.into_inner();
     print();
     assert!(missed.is_empty(), "not found within {SEEDS_MAX} seeds: {missed:?}");
     assert!(!clean.is_empty(), "no bug is named {named:?}");

@@ -185,7 +185,8 @@ impl Call {
 
     /// A stream takes one element at a time.
     pub fn push(place: Place, elements: Vec<String>) -> Self {
-        let (key, words) = (place.key(), elements.join(" "));
+        let key = place.key();
+        let words = elements.join(" ");
         let command = match place.queue.kind {
             Kind::List | Kind::ReliableList => format!("RPUSH {key} {words}"),
             Kind::Set => format!("SADD {key} {words}"),
@@ -215,7 +216,9 @@ pub fn pick<T: Copy>(choices: &[T], chance: &mut Chance) -> T {
 fn consume(place: Place, chance: &mut Chance) -> Call {
     // A reliable list is consumed from its first key only; the second holds what is reserved.
     let place = if place.queue.kind == Kind::ReliableList { Place { side: 0, ..place } } else { place };
-    let (key, other, timeout) = (place.key(), place.other().key(), pick(&TIMEOUTS, chance));
+    let key = place.key();
+    let other = place.other().key();
+    let timeout = pick(&TIMEOUTS, chance);
     let pop = Effect::Pop(place.queue);
     let (command, effect) = match (place.queue.kind, chance.below(2)) {
         (Kind::List, 0) => (format!("BLPOP {key} {other} {timeout}"), pop),
@@ -236,7 +239,8 @@ fn consume(place: Place, chance: &mut Chance) -> Call {
 
 /// No such command adds or removes an element, whatever its outcome.
 fn shift(place: Place, chance: &mut Chance) -> Call {
-    let (key, other) = (place.key(), place.other().key());
+    let key = place.key();
+    let other = place.other().key();
     let command = match (place.queue.kind, chance.below(100)) {
         (Kind::Stream, _) => format!("XPENDING {key} group"),
         (_, 0) if place.queue.tag.is_empty() => "SWAPDB 0 1".to_owned(),
@@ -248,7 +252,8 @@ fn shift(place: Place, chance: &mut Chance) -> Call {
 }
 
 fn edit(tag: &'static str, chance: &mut Chance) -> Call {
-    let (database, value) = (pick(&EDITED_DATABASES, chance), chance.draw());
+    let database = pick(&EDITED_DATABASES, chance);
+    let value = chance.draw();
     let (command, effect) = match chance.below(8) {
         0 => (format!("MSET {tag}a {value} {tag}b {value} {tag}c {value}"), Effect::Nothing),
         1 => (format!("MGET {tag}a {tag}b {tag}c"), Effect::ReadEqual),

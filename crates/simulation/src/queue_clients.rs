@@ -148,7 +148,8 @@ impl Sent {
     /// group, and a plain client any node.
     fn new(call: Call, world: &mut World) -> Self {
         let owner = world.owner(KeySlot::of_key(call.tag.as_bytes()).slot());
-        let (client, leader) = (world.scenario.clients, owner.and_then(|group| world.leader(group)));
+        let client = world.scenario.clients;
+        let leader = owner.and_then(|group| world.leader(group));
         let leader = leader.filter(|_| client == ClientKind::Cluster && world.chance.below(8) > 0);
         let open: Vec<usize> = (0..world.machines.len()).filter(|node| world.is_open(*node)).collect();
         let node = leader.or_else(|| (!open.is_empty()).then(|| pick(&open, &mut world.chance)));
@@ -157,7 +158,8 @@ impl Sent {
             sender.send(BytesMut::from("-CLUSTERDOWN no node is up\r\n")).expect("the receiver is here");
             return Self { call, client, reply };
         };
-        let (select, command) = (encode(&format!("SELECT {}", call.database)), encode(&call.command));
+        let select = encode(&format!("SELECT {}", call.database));
+        let command = encode(&call.command);
         world.machines[node].spawn(async move {
             let mut connection = SimulatedConnection::open(shared);
             let replies = match connection.pipeline(&select).await {

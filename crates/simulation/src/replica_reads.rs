@@ -36,7 +36,9 @@ struct Read {
 
 fn run(world: &mut World) -> Result<(), String> {
     let mut readers: Vec<Option<Read>> = (0..world.machines.len() * READERS_PER_NODE).map(|_| None).collect();
-    let (mut fault_ms, end_ms, mut at_followers) = (world.now_ms + CALM_MS, world.now_ms + RUN_MS.get(), 0);
+    let mut fault_ms = world.now_ms + CALM_MS;
+    let end_ms = world.now_ms + RUN_MS.get();
+    let mut at_followers = 0;
     while world.now_ms < end_ms {
         if fault_ms <= world.now_ms {
             fault_ms = world.now_ms + 300 + world.chance.below(FAULT_GAP_MS_MAX);
@@ -72,8 +74,10 @@ fn delay_applies(world: &mut World, ms_max: u64) {
 
 impl Read {
     fn begin(world: &mut World, node: usize) -> Option<Self> {
-        let (shared, key) = (world.machines[node].shared()?, world.clients.recent_key(&mut world.chance));
-        let (answer, mut bytes) = (Answer::default(), Vec::new());
+        let shared = world.machines[node].shared()?;
+        let key = world.clients.recent_key(&mut world.chance);
+        let answer = Answer::default();
+        let mut bytes = Vec::new();
         put(&mut bytes, &[b"READONLY"]);
         put(&mut bytes, &[b"GET", key.as_bytes()]);
         let slot = answer.clone();
@@ -92,7 +96,8 @@ impl Read {
         let bound_ms = world.scenario.replica_staleness_ms;
         let start_ms = self.start_ms.saturating_sub(bound_ms + bound_ms.div_ceil(50));
         if value.is_some() {
-            let (key, end_ms) = (self.key.clone(), world.now_ms);
+            let key = self.key.clone();
+            let end_ms = world.now_ms;
             world.clients.history.record(Call {
                 key,
                 token: None,

@@ -109,7 +109,8 @@ pub fn await_leader(world: &mut World) -> Result<usize, String> {
 
 /// Somebody else is elected while `old` is away.
 fn await_heir(world: &mut World, old: usize) -> Result<(), String> {
-    let (term, rest) = (world.term(old, FIRST), others(world, &[old]));
+    let term = world.term(old, FIRST);
+    let rest = others(world, &[old]);
     let has_heir = |world: &World| rest.iter().any(|node| world.elected(*node, FIRST) > term);
     match world.pass_until(LEADER_WAIT_MS_MAX, has_heir)? {
         true => Ok(()),
@@ -442,7 +443,8 @@ fn lost_sender(world: &mut World) -> Result<(), String> {
         world.isolate(away);
         // By then the others have let go of what it needs.
         world.pass(4000)?;
-        let (made, sent) = (world.snapshots(), world.installs());
+        let made = world.snapshots();
+        let sent = world.installs();
         world.pass_until(5000, |world| world.snapshots() > made)?;
         world.network.mend();
         world.pass_until(5000, |world| world.installs() > sent)?;
@@ -465,14 +467,16 @@ fn every_second(world: &mut World) -> Result<(), String> {
         world.pass(1000)?;
         world.rest()?;
         // Few, since a segment that is full is synced as well.
-        let (mut written, until) = (vec![(0, 0)], world.now_ms + 2500 + world.chance.below(2000));
+        let mut written = vec![(0, 0)];
+        let until = world.now_ms + 2500 + world.chance.below(2000);
         while world.now_ms < until {
             let mark = world.now_ms;
             world.ask(&[b"SET", b"mark", mark.to_string().as_bytes()])?;
             written.push((world.now_ms, mark));
             world.idle(20)?;
         }
-        let (ended_ms, power) = (world.now_ms, round % 2 == 0);
+        let ended_ms = world.now_ms;
+        let power = round % 2 == 0;
         for node in 0..world.machines.len() {
             if power {
                 world.lose_power(node);

@@ -141,7 +141,8 @@ impl Searcher {
         let live = self.known.iter().filter(|(key, known)| **known != Known::Gone && !key.ends_with("counter"));
         let live: Vec<_> = live.map(|(key, _)| key).collect();
         let old = live.get(world.chance.below(live.len() as u64 + 1) as usize).map(|key| (*key).clone());
-        let (tag, ms) = (world.chance.below(TAG_COUNT), 1 + world.chance.below(100));
+        let tag = world.chance.below(TAG_COUNT);
+        let ms = 1 + world.chance.below(100);
         let (question, request) = match (world.chance.below(12), old) {
             (0..2, _) => (Question::Value(format!("doc{{{tag}}}counter")), format!("HINCRBY doc{{{tag}}}counter v 1")),
             (2..4, Some(key)) => (Question::Value(key.clone()), format!("HGET {key} v")),
@@ -150,7 +151,8 @@ impl Searcher {
             (6, Some(key)) => (Question::Other, format!("HPEXPIRE {key} {ms} NX FIELDS 1 v")),
             (_, _) => {
                 self.created_count += 1;
-                let (key, padding) = (format!("doc{{{tag}}}{}", self.created_count), "p".repeat(PADDING_BYTES));
+                let key = format!("doc{{{tag}}}{}", self.created_count);
+                let padding = "p".repeat(PADDING_BYTES);
                 // One request, so that every such key can be evicted.
                 let script = "redis.call('HSET',KEYS[1],'v',1,'p',ARGV[1])return(redis.call('EXPIRE',KEYS[1],600))";
                 (Question::Create(key.clone()), format!("EVAL {script} 1 {key} {padding}"))
@@ -206,7 +208,8 @@ impl Searcher {
 
     /// Searches once more, and then reads every key that is known.
     fn compare_with_all_keys(&mut self, world: &mut World) -> Result<(), String> {
-        let (count_before, until) = (self.search_count, world.now_ms + SETTLE_MS_MAX);
+        let count_before = self.search_count;
+        let until = world.now_ms + SETTLE_MS_MAX;
         while self.search_count == count_before {
             if world.now_ms > until {
                 return Err(format!("no search is answered any more; the last refusal was {:?}", self.last_refusal));

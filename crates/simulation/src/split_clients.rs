@@ -117,11 +117,13 @@ impl Client {
             self.connection = KeptConnection::open(&world.machines[index % world.machines.len()]);
         }
         let Some(connection) = &self.connection else { return };
-        let (mut commands, mut read) = (vec![vec!["MULTI".to_owned()]], vec!["MGET".to_owned()]);
+        let mut commands = vec![vec!["MULTI".to_owned()]];
+        let mut read = vec!["MGET".to_owned()];
         // A leader proposes a part that only pushes without an evaluation, so both ways are taken.
         let (name, suffix) = if world.chance.below(2) == 0 { ("RPUSH", LIST_SUFFIX) } else { ("APPEND", "") };
         let appends = std::array::from_fn(|place| {
-            let (key, token) = (draw_key(world) + suffix, format!("{}.{index}.{place};", world.now_ms));
+            let key = draw_key(world) + suffix;
+            let token = format!("{}.{index}.{place};", world.now_ms);
             commands.push(vec![name.to_owned(), key.clone(), token.clone()]);
             read.push(key.clone());
             Call { key, token: Some(token), read: None, start_ms: world.now_ms, end_ms: 0, outcome: Outcome::Unknown }

@@ -52,7 +52,8 @@ struct Versions {
 }
 
 fn lose_at_each_step(pair: &mut Pair<'_>, copy: Kind) -> Result<(), String> {
-    let (mut versions, mut named_count) = (Versions::new(), 0);
+    let mut versions = Versions::new();
+    let mut named_count = 0;
     let mut step = pair.worlds[0].chance.below(STRIDE.get());
     while let Some(is_named) = round(pair, &mut versions, copy, step, true)? {
         named_count += u64::from(is_named);
@@ -172,7 +173,8 @@ impl Versions {
     fn write_until(&mut self, pair: &mut Pair<'_>, step: u64, copied_slots: u64) -> Result<bool, String> {
         let goal = progress(pair).0 + step;
         loop {
-            let (key, version) = (&self.keys[self.write_count % KEY_COUNT], self.write_count / KEY_COUNT);
+            let key = &self.keys[self.write_count % KEY_COUNT];
+            let version = self.write_count / KEY_COUNT;
             let version = format!("{version:0>VERSION_DIGITS$}");
             let answer = pair.worlds[pair.source].send(0, &[b"SETRANGE", key.as_bytes(), b"0", version.as_bytes()]);
             let has_ended = |pair: &Pair<'_>| progress(pair).0 >= goal || progress(pair).1 == copied_slots;
@@ -188,7 +190,8 @@ impl Versions {
     /// Reads the promoted cluster. No key may be older than `oldest`.
     fn check(&self, pair: &mut Pair<'_>, emptied: SlotSet, oldest: usize) -> Result<(), String> {
         for first in 0..USED_SLOT_COUNT {
-            let (slot, mut versions) = (slot_at(first), Vec::new());
+            let slot = slot_at(first);
+            let mut versions = Vec::new();
             for key in self.keys.iter().skip(first).step_by(USED_SLOT_COUNT) {
                 let value = pair.read(pair.source, "GET", key)?;
                 if value.starts_with('-') || (!value.is_empty() && value.len() != VERSION_DIGITS + VALUE_BYTES) {
@@ -196,7 +199,8 @@ impl Versions {
                 }
                 versions.push(value.get(..VERSION_DIGITS).and_then(|digits| digits.parse::<usize>().ok()));
             }
-            let (newest, last) = (versions[0], versions[KEYS_PER_SLOT - 1]);
+            let newest = versions[0];
+            let last = versions[KEYS_PER_SLOT - 1];
             let is_instant =
                 versions.iter().rev().is_sorted() && last >= Some(oldest) && newest <= last.map(|last| last + 1);
             if if emptied.contains(slot) { versions.iter().any(Option::is_some) } else { !is_instant } {

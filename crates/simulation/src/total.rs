@@ -37,7 +37,8 @@ pub fn in_parallel<T>(items: impl Iterator<Item = T> + Send, run: impl Fn(T) + S
 
 /// Sums up the runs of this process that have passed so far.
 pub fn print() {
-    let (reports, mut faults) = (REPORTS.lock(), BTreeMap::<String, u64>::new());
+    let reports = REPORTS.lock();
+    let mut faults = BTreeMap::<String, u64>::new();
     let sum = |count: fn(&Report) -> u64| reports.iter().map(count).sum::<u64>();
     let sent_crc32 = reports.iter().fold(0, |all, run| all ^ run.sent_crc32);
     println!("\nsimulation, so far: {} seeds, {} ms, trace {sent_crc32:08x}", reports.len(), sum(|run| run.steps));
@@ -45,9 +46,11 @@ pub fn print() {
         *faults.entry(fault.clone()).or_default() += count;
     }
     faults.iter().for_each(|(fault, count)| println!("  {count:9} {fault}"));
-    let (done, refused) = (sum(|run| run.done as u64), sum(|run| run.refused as u64));
+    let done = sum(|run| run.done as u64);
+    let refused = sum(|run| run.refused as u64);
     println!("  operations checked: {done} done, {refused} refused, {} unknown", sum(|run| run.unknown as u64));
     println!("  entries applied: {}, leaderships: {}", sum(|run| run.applied), sum(|run| run.leaderships as u64));
-    let (snapshots, installs) = (sum(|run| run.snapshots), sum(|run| run.installs));
+    let snapshots = sum(|run| run.snapshots);
+    let installs = sum(|run| run.installs);
     println!("  snapshots: {snapshots}, installed: {installs}, replicas compared: {}", sum(|run| run.compared));
 }

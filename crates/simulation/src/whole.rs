@@ -60,7 +60,8 @@ fn key_of(round: u64) -> String {
 
 /// Again until it is done; a refusal says that nothing happened, a closed connection nothing.
 fn flush(world: &mut World, round: u64) -> Result<(), String> {
-    let (key, ms) = (key_of(round), world.chance.below(MOVE_MS));
+    let key = key_of(round);
+    let ms = world.chance.below(MOVE_MS);
     world.idle(ms)?;
     loop {
         let reply = world.call(0, &[b"FLUSHALL"], WAIT_MS_MAX)?;

@@ -40,8 +40,8 @@ pub(super) fn op(topology: &Topology, kind: u8, number: u8, at: u8) -> MetaOp {
     let why = String::new();
     match kind {
         3 => {
-            let (remove, add) =
-                ((!number.is_multiple_of(3)).then_some(replica), (!at.is_multiple_of(3)).then(|| node(number)));
+            let remove = (!number.is_multiple_of(3)).then_some(replica);
+            let add = (!at.is_multiple_of(3)).then(|| node(number));
             MetaOp::Place { epoch, group, remove, add, why }
         }
         4 => MetaOp::Prefer { epoch, group, replica, why },

@@ -161,7 +161,8 @@ impl Topology {
             if !rest.is_empty() {
                 self.source_settings = Arc::new(postcard::from_bytes(rest)?);
             }
-            (self.key_rollout, self.losses) = (key_rollout, losses);
+            self.key_rollout = key_rollout;
+            self.losses = losses;
             (self.config, self.libraries, self.group_policy) = (config, Arc::new(libraries), group_policy);
             self.users = Arc::new(users);
         }

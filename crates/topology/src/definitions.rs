@@ -27,7 +27,9 @@ impl Topology {
     }
 
     pub fn definitions(&self) -> Definitions {
-        let (libraries, indexes, users) = ((*self.libraries).clone(), (*self.indexes).clone(), (*self.users).clone());
+        let libraries = (*self.libraries).clone();
+        let indexes = (*self.indexes).clone();
+        let users = (*self.users).clone();
         Definitions { version: self.definitions_version(), libraries, indexes, users }
     }
 
@@ -58,7 +60,8 @@ impl Topology {
             return MetaOutcome::Unchanged;
         }
         let pairing = Arc::make_mut(&mut self.pairing);
-        (pairing.version, pairing.definitions_version) = (pairing.version + 1, source.version);
+        pairing.version = pairing.version + 1;
+        pairing.definitions_version = source.version;
         Arc::make_mut(&mut self.libraries).copy(&source.libraries);
         Arc::make_mut(&mut self.indexes).copy(&source.indexes);
         if std::mem::replace(&mut pairing.users_version, source.users.version()) < source.users.version() {

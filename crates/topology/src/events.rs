@@ -77,7 +77,8 @@ impl Topology {
             }
             MetaOp::Keep { group, replica, instead, why, .. } => {
                 let home = |replica| before.group(*group).and_then(|info| info.home_of(replica));
-                let (stays, other) = (self.name_of(home(*replica)?), self.name_of(home(*instead)?));
+                let stays = self.name_of(home(*replica)?);
+                let other = self.name_of(home(*instead)?);
                 (format!("a replica of group {group} stays on {stays}, and none comes to {other}"), why.as_str())
             }
             MetaOp::Departed { group, replica } => {
@@ -177,7 +178,8 @@ impl Topology {
     }
 
     fn readdressed(&self, before: &Self, node: NodeId, info: &NodeInfo) -> String {
-        let (was, now) = (before.name_of(node), info.address());
+        let was = before.name_of(node);
+        let now = info.address();
         match before.node_at(&now).filter(|holder| *holder != node) {
             Some(holder) => format!("{was} is now at {now}, where node {holder} was, of which no address is known"),
             None if was == now.to_string() => {
@@ -244,7 +246,8 @@ impl Topology {
     /// The event for an absence note. `None` for intermediate notes, which only tell a new meta leader how long the
     /// node has been absent.
     fn absence_text(&self, before: &Self, node: NodeId, counted_ms: u64, given_up: bool) -> Option<String> {
-        let (name, known) = (self.name_of(node), before.absence_of(node));
+        let name = self.name_of(node);
+        let known = before.absence_of(node);
         match (known, given_up) {
             (_, true) => Some(format!(
                 "{name} has been away for {} s: its replicas are rebuilt elsewhere, if there is an elsewhere",
@@ -286,7 +289,8 @@ mod tests {
     fn older_events_are_archived_within_a_bound_and_reasons_are_short_lines() {
         let why = bounded(&"a\nü".repeat(200));
         assert!(why.len() <= REASON_BYTES_MAX && !why.contains('\n'));
-        let (mut topology, mut archive) = (crate::fixture_topology(3, 3, 3), VecDeque::new());
+        let mut topology = crate::fixture_topology(3, 3, 3);
+        let mut archive = VecDeque::new();
         let count = (RECENT_COUNT_MAX + ARCHIVED_COUNT_MAX + 44) as u64;
         for epoch in (0..count).map(Epoch) {
             topology.events.push_back(Event { at: Timestamp(0), epoch, what: String::new(), why: String::new() });

@@ -212,7 +212,9 @@ impl FormingNode {
                 if 2 * agreeing > self.intent.addresses.len() {
                     return Some(Action::Wait(WaitReason::OtherIntent((*address).clone())));
                 }
-                let (address, theirs, ours) = ((*address).clone(), intent.clone(), self.intent.clone());
+                let address = (*address).clone();
+                let theirs = intent.clone();
+                let ours = self.intent.clone();
                 Some(Action::RefuseListMismatch { address, theirs, ours })
             }
             Probe::Empty { .. } | Probe::Planned { .. } | Probe::Member { .. } | Probe::Unreachable => None,

@@ -12,7 +12,9 @@ use super::{
 const NODES: usize = 3;
 
 fn forming(number: u8, nodes: usize, held: Option<FoundingPlan>) -> FormingNode {
-    let (node, info, intent) = (node(number), info(number), intent(nodes, 1, 3));
+    let node = node(number);
+    let info = info(number);
+    let intent = intent(nodes, 1, 3);
     FormingNode { node, info, intent, purpose: Purpose::FoundOrJoin, plan: held.map(Box::new) }
 }
 
@@ -141,7 +143,8 @@ fn another_list_or_other_settings_are_refused_with_both_shown() {
 
 #[test]
 fn of_two_lists_of_nodes_only_what_differs_is_told() {
-    let (ours, mut theirs) = (intent(3, 1, 3), intent(3, 1, 3));
+    let ours = intent(3, 1, 3);
+    let mut theirs = intent(3, 1, 3);
     let at = address(2);
     assert_eq!(ours.difference(&theirs, &at), "");
     theirs.addresses.remove(&address(3));
@@ -256,7 +259,8 @@ impl Model {
     }
 
     fn deed(&mut self, position: usize, state: &State) -> Deed {
-        let (count, standing) = (state.incarnations[position], state.standings[position]);
+        let count = state.incarnations[position];
+        let standing = state.standings[position];
         let key = (position, count, standing, state.gathered[position]);
         if let Some(deed) = self.deeds.get(&key) {
             return deed.clone();
@@ -400,7 +404,8 @@ fn explore(wipes: u8) -> (Vec<State>, Vec<Vec<u32>>, Model) {
         wipes_left: wipes,
     };
     let mut index_of = HashMap::from([(start.clone(), 0_u32)]);
-    let (mut states, mut predecessors) = (vec![start], vec![Vec::new()]);
+    let mut states = vec![start];
+    let mut predecessors = vec![Vec::new()];
     let mut queue = VecDeque::from([0_u32]);
     while let Some(index) = queue.pop_front() {
         let state = states[index as usize].clone();

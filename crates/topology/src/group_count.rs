@@ -286,7 +286,8 @@ mod tests {
         let earlier = Topology { level: level - 1, ..founded(3, 0) };
         let mut upgraded = earlier.clone();
         upgraded.apply(&MetaOp::RaiseLevel { level }).unwrap();
-        let (named, single) = (Topology { level, ..founded(3, 3) }, Topology { level, ..founded(1, 0) });
+        let named = Topology { level, ..founded(3, 3) };
+        let single = Topology { level, ..founded(1, 0) };
         for topology in [by_default, earlier, upgraded, named, single] {
             assert_eq!(Topology::decode(&topology.encode()).unwrap().check_one_address(), Ok(()));
         }

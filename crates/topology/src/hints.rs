@@ -222,7 +222,8 @@ mod tests {
 
     #[test]
     fn peers_that_exchange_hints_end_with_the_same_ones() {
-        let (mut a, mut b) = (Hints::default(), Hints::default());
+        let mut a = Hints::default();
+        let mut b = Hints::default();
         a.learn(GROUP, hint(4, 1));
         a.learn(GroupId(2), hint(7, 2));
         b.learn(GROUP, hint(3, 2));
@@ -266,7 +267,8 @@ mod tests {
     #[test]
     fn hints_of_dissolved_groups_are_forgotten_and_those_of_groups_to_come_are_kept() {
         let mut topology = crate::fixture_topology(3, 0, 3);
-        let (epoch, homes) = (topology.epoch(), topology.nodes().keys().copied().collect());
+        let epoch = topology.epoch();
+        let homes = topology.nodes().keys().copied().collect();
         topology.apply(&crate::MetaOp::MakeGroup { epoch, homes, why: String::new() }).unwrap();
         let op = crate::MetaOp::Dissolve { epoch: topology.epoch(), group: GroupId(4), why: String::new() };
         topology.apply(&op).unwrap();

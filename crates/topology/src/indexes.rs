@@ -250,7 +250,8 @@ impl Topology {
 
     /// What a change did, for its event. `None` if every definition stayed as it was.
     pub(super) fn indexes_changed(&self, before: &Self) -> Option<String> {
-        let (now, before) = (&self.indexes.by_name, &before.indexes.by_name);
+        let now = &self.indexes.by_name;
+        let before = &before.indexes.by_name;
         let changed = now.iter().filter(|(name, index)| before.get(*name) != Some(index));
         let changed = changed.map(|(name, _)| (name, if before.contains_key(name) { "altered" } else { "created" }));
         let dropped = before.keys().filter(|name| !now.contains_key(*name)).map(|name| (name, "dropped"));

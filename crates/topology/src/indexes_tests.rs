@@ -21,7 +21,8 @@ fn op(request: u64, edit: IndexEdit) -> MetaOp {
 
 #[test]
 fn names_are_unique_and_ids_are_never_reused() {
-    let (mut topology, alias) = (at_level(FLOOR_LEVEL), || Bytes::from("x"));
+    let mut topology = at_level(FLOOR_LEVEL);
+    let alias = || Bytes::from("x");
     let large = Create { words: vec!["c".into(), vec![0; INDEXES_BYTES_MAX].into()] };
     // The last column has the ids that the names a, b and x lead to.
     let steps = [

@@ -239,7 +239,8 @@ impl Topology {
 
     /// What a change did, for its event. `None` if every library stayed as it was.
     pub(super) fn libraries_changed(&self, before: &Self) -> Option<String> {
-        let (now, before) = (&self.libraries.by_name, &before.libraries.by_name);
+        let now = &self.libraries.by_name;
+        let before = &before.libraries.by_name;
         let loaded = now.iter().filter(|(name, library)| before.get(*name) != Some(library));
         let loaded = loaded.map(|(name, _)| format!("library {name} is loaded"));
         let deleted = before.keys().filter(|name| !now.contains_key(*name));
@@ -305,7 +306,8 @@ mod tests {
     #[test]
     fn a_change_succeeds_once_through_each_node_while_its_effect_is_in_place() {
         let mut topology = at_level(LATEST_LEVEL);
-        let (add, delete) = (Add(vec![library("a", "f")]), Delete("a".into()));
+        let add = Add(vec![library("a", "f")]);
+        let delete = Delete("a".into());
         let mut results = |edit: &LibraryEdit, nodes: &[_]| -> Vec<bool> {
             nodes.iter().map(|node| send(&mut topology, fixture_node(*node), edit.clone()).is_ok()).collect()
         };

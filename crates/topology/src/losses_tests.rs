@@ -19,7 +19,8 @@ fn reset(topology: &mut Topology, group: GroupId) -> GroupId {
 /// A move of one slot from the first group to the second.
 fn moving() -> (Topology, MoveId, Slot) {
     let mut topology = memory_topology(3, 3, 3);
-    let (first, slot) = (topology.next_move(), topology.slots_of(FIRST).next().unwrap());
+    let first = topology.next_move();
+    let slot = topology.slots_of(FIRST).next().unwrap();
     let op = MetaOp::StartMoves { first, to: SECOND, slots: [slot].into(), why: String::new(), by_hand: true };
     topology.apply(&op).unwrap();
     (topology, first, slot)
@@ -41,7 +42,8 @@ fn a_restarted_node_gets_new_replica_ids_and_a_late_duplicate_leaves_them() {
 #[test]
 fn a_cluster_on_disk_loses_no_replica_and_no_group() {
     let mut topology = topology(3, 3, 3);
-    let (epoch, below) = (topology.epoch(), topology.next_replica_id());
+    let epoch = topology.epoch();
+    let below = topology.next_replica_id();
     for op in [MetaOp::LoseReplicas { node: node(1), below }, MetaOp::FenceGroup { epoch, group: FIRST }] {
         assert_eq!(topology.apply(&op), Err(MetaError::DiskStorage));
     }
@@ -98,7 +100,8 @@ fn a_reset_aborts_an_undecided_move_and_keeps_a_committed_one() {
 #[test]
 fn a_move_between_two_lost_groups_is_forgotten() {
     let (mut topology, id, slot) = moving();
-    let (source, _) = (reset(&mut topology, FIRST), reset(&mut topology, SECOND));
+    let source = reset(&mut topology, FIRST);
+    let _ = reset(&mut topology, SECOND);
     assert_eq!((topology.slot_move(id), topology.group_of(slot)), (None, source));
 }
 

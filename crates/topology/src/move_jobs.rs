@@ -37,7 +37,8 @@ impl fmt::Display for JobStep {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Begin { count, from, to } => {
-                let ([first, second], from) = (BEGIN_WORDS, Vec::from_iter(from.iter().map(GroupId::to_string)));
+                let [first, second] = BEGIN_WORDS;
+                let from = Vec::from_iter(from.iter().map(GroupId::to_string));
                 write!(f, "{count}{first}{}{second}{to}", from.join(", "))
             }
             Self::GiveUp { count, from, to } => {
@@ -88,7 +89,8 @@ pub(super) fn note(events: &mut VecDeque<Event>, event: Event) {
         Some(JobStep::End { .. }) | None => None,
     };
     let Some((at, step)) = merged else { return events.push_back(event) };
-    (events[at].what, events[at].epoch) = (step.to_string(), event.epoch);
+    events[at].what = step.to_string();
+    events[at].epoch = event.epoch;
     // The job goes on, so it has not ended after all.
     if let JobStep::Begin { to, .. } = step
         && let Some(end) = (at..events.len()).rfind(|end| ended_at(&events[*end]) == Some(to))
@@ -182,7 +184,8 @@ mod tests {
 
     #[test]
     fn steps_are_written_and_read_in_the_words_of_the_releases() {
-        let (from, to) = (GroupId(3), GroupId(12));
+        let from = GroupId(3);
+        let to = GroupId(12);
         for (step, what) in [
             (
                 JobStep::Begin { count: 7, from: [from, GroupId(4)].into(), to },
@@ -247,7 +250,8 @@ mod tests {
     fn slots_of_two_groups_that_are_dissolved_are_not_told_as_one_job() {
         let mut events = VecDeque::new();
         for from in [2, 2, 4] {
-            let (what, why) = (begun(1, from, 1), format!("group {from} is to be dissolved"));
+            let what = begun(1, from, 1);
+            let why = format!("group {from} is to be dissolved");
             note(&mut events, Event { at: Timestamp(0), epoch: Epoch(0), what, why });
         }
         assert_eq!(events.len(), 2, "{events:?}");

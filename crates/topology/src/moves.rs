@@ -157,9 +157,11 @@ impl Topology {
     fn start_move(&mut self, slot: Slot, to: GroupId, by_hand: bool, before: Option<&Move>) {
         let id = self.next_move;
         self.next_move = MoveId(id.0 + 1);
-        let (from, state) = (self.group_of(slot), MoveState::Started);
+        let from = self.group_of(slot);
+        let state = MoveState::Started;
         let (tries, origin) = before.map_or((0, id), |before| (before.tries + 1, before.origin));
-        let (source_done, target_done) = (false, false);
+        let source_done = false;
+        let target_done = false;
         self.moves.insert(id, Move { slot, from, to, state, source_done, target_done, tries, origin, by_hand });
     }
 

@@ -60,7 +60,8 @@ fn a_slot_changes_its_owner_at_commit_and_the_move_stays_until_both_have_cleaned
 fn a_move_waits_for_disk_space_where_a_slot_is_to_go_and_where_nothing_can_be_logged() {
     use DiskSpace::{Ended, Enough, Low, Tight};
     let mut topology = topology(3, 3, 3);
-    let (id, slots) = (topology.next_move(), slots_of(&topology, A, 1));
+    let id = topology.next_move();
+    let slots = slots_of(&topology, A, 1);
     start(&mut topology, B, &slots).unwrap();
     let held_up_by = |topology: &Topology, [of_a, of_b]: [DiskSpace; 2]| {
         let moved = topology.slot_move(id).expect("it is known");
@@ -192,7 +193,8 @@ fn a_move_that_never_comes_to_its_end_is_given_up_after_so_many_tries_and_said_t
 #[test]
 fn a_move_is_confirmed_while_it_is_started_and_that_changes_nothing() {
     let mut topology = topology(3, 3, 3);
-    let (id, slots) = (topology.next_move(), slots_of(&topology, A, 1));
+    let id = topology.next_move();
+    let slots = slots_of(&topology, A, 1);
     let confirm = MetaOp::ConfirmMove { id };
     assert_eq!(topology.apply(&confirm), Err(MetaError::UnknownMove(id)));
     start(&mut topology, B, &slots).unwrap();
@@ -216,7 +218,8 @@ fn a_move_changes_nothing_but_slots_and_a_change_of_replicas_or_settings_does() 
     assert!(!moved.differs_in_slots_alone(&moved));
     moved.apply(&MetaOp::PauseRebalance).unwrap();
     assert!(!moved.differs_in_slots_alone(&started));
-    let (group, replica) = (A, *started.group(A).unwrap().replicas.keys().next().unwrap());
+    let group = A;
+    let replica = *started.group(A).unwrap().replicas.keys().next().unwrap();
     let mut smaller = started.clone();
     let place = MetaOp::Place { epoch: started.epoch(), group, remove: Some(replica), add: None, why: String::new() };
     smaller.apply(&place).unwrap();

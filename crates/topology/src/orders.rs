@@ -56,8 +56,10 @@ mod tests {
 
     #[test]
     fn an_order_that_is_logged_again_does_not_undo_a_later_one() {
-        let (topology, node) = (fixture_topology(4, 2, 3), fixture_node(4));
-        let (first, slots) = (topology.next_move(), [Slot::new(0).unwrap()].into());
+        let topology = fixture_topology(4, 2, 3);
+        let node = fixture_node(4);
+        let first = topology.next_move();
+        let slots = [Slot::new(0).unwrap()].into();
         let by_hand = MetaOp::StartMoves { first, to: GroupId(2), slots, why: String::new(), by_hand: true };
         let drain = Order::Drain { node, successor: None, gone: false };
         for (order, later) in [
@@ -67,11 +69,13 @@ mod tests {
             (drain, MetaOp::Stay { node }),
             (Order::Stay { node }, drain.bare_op()),
         ] {
-            let (mut state, op) = (Some(topology.clone()), MetaOp::Order { request: 7, order });
+            let mut state = Some(topology.clone());
+            let op = MetaOp::Order { request: 7, order };
             assert_eq!(apply_meta(&mut state, &op, Timestamp(1)), Ok(MetaOutcome::Changed));
             let mut bare = Some(topology.clone());
             apply_meta(&mut bare, &order.bare_op(), Timestamp(1)).unwrap();
-            let (mut state, bare) = (state.unwrap(), bare.unwrap());
+            let mut state = state.unwrap();
+            let bare = bare.unwrap();
             assert_eq!((state.epoch.0, &state.events), (topology.epoch.0 + 1, &bare.events), "{order:?}");
             state.apply(&later).unwrap();
             let before = state.clone();

@@ -126,7 +126,8 @@ impl Pairing {
     }
 
     pub fn promote(&mut self, era: u64) {
-        (self.era, self.remote_task) = (era, None);
+        self.era = era;
+        self.remote_task = None;
         self.take_role(Role::Primary);
     }
 
@@ -137,7 +138,8 @@ impl Pairing {
             Role::Standby(_) => false,
         };
         if is_free && !self.has_seen(promotion) {
-            (self.last_promotion, self.is_as_sealed) = (Some(promotion), true);
+            self.last_promotion = Some(promotion);
+            self.is_as_sealed = true;
             self.take_role(Role::Sealed(promotion));
         }
     }
@@ -159,8 +161,11 @@ impl Pairing {
     }
 
     fn follow(&mut self, source: &Counterpart) {
-        (self.era, self.has_standby, self.remote_task) = (source.lineage.era, false, None);
-        (self.definitions_version, self.users_version) = (0, 0);
+        self.era = source.lineage.era;
+        self.has_standby = false;
+        self.remote_task = None;
+        self.definitions_version = 0;
+        self.users_version = 0;
         if self.source().is_none() {
             self.copied_users = (self.version == 0).then(Vec::new);
         }
@@ -172,7 +177,8 @@ impl Pairing {
     }
 
     fn take_role(&mut self, role: Role) {
-        (self.role, self.generation) = (role, self.generation + 1);
+        self.role = role;
+        self.generation = self.generation + 1;
     }
 }
 
@@ -222,7 +228,9 @@ impl Topology {
     pub(super) fn count_reset(&mut self) {
         if self.pairing.version > 0 {
             let Pairing { version, reset_count, is_as_sealed, .. } = Arc::make_mut(&mut self.pairing);
-            (*version, *reset_count, *is_as_sealed) = (*version + 1, *reset_count + 1, false);
+            *version = *version + 1;
+            *reset_count = *reset_count + 1;
+            *is_as_sealed = false;
         } else if self.level >= Feature::ProvenHistory.level() {
             // § A source in memory may have gone back to a directory that is older than its standby.
             Arc::make_mut(&mut self.pairing).reset_count += 1;

@@ -85,7 +85,8 @@ impl Intent {
     /// here, 4 at 10.0.0.2:6379".
     pub fn difference(&self, theirs: &Self, address: &Address) -> String {
         let number = |value: Option<u32>, unset: &str| value.map_or(unset.to_owned(), |value| value.to_string());
-        let (ours, other) = (&self.settings, &theirs.settings);
+        let ours = &self.settings;
+        let other = &theirs.settings;
         let spread = |wanted: &WantedSettings| match wanted.has_spread() {
             true => format!("has prefixes with checksum {:08x}", wanted.hash_check as u32),
             false => "unset".to_owned(),
@@ -167,7 +168,8 @@ impl FoundingPlan {
             return;
         }
         let settings = &mut self.topology.settings;
-        (settings.hash_check, settings.groups) = (Settings::hash_check_with(settings.storage(), spread), groups);
+        settings.hash_check = Settings::hash_check_with(settings.storage(), spread);
+        settings.groups = groups;
         self.topology.spread = spread.clone();
         self.lay_out_again(&Zones::default());
     }
@@ -208,7 +210,8 @@ impl FoundingPlan {
 
     pub fn warnings(&self) -> Vec<PlanWarning> {
         let Settings { groups: _, replicas, hash_check: _ } = self.topology.settings;
-        let (nodes, groups) = (self.topology.nodes.len() as u32, self.topology.groups.len() as u32);
+        let nodes = self.topology.nodes.len() as u32;
+        let groups = self.topology.groups.len() as u32;
         // A single node gets no warning, because running alone is deliberate. Its groups gain replicas when other nodes
         // join.
         let few_nodes =

@@ -17,7 +17,8 @@ fn ci_every_layout_is_valid_contiguous_and_balanced() {
                 let topology = plan.topology();
                 assert_eq!(topology.validate(), Ok(()));
                 assert!(topology.slots().is_sorted(), "groups own contiguous ranges");
-                let (mut leads, mut holds) = (BTreeMap::new(), BTreeMap::new());
+                let mut leads = BTreeMap::new();
+                let mut holds = BTreeMap::new();
                 for (group, info) in topology.groups() {
                     let slot_count = topology.slots_of(*group).count();
                     assert!(slot_count.abs_diff(SLOT_COUNT / groups as usize) <= 1);
@@ -50,7 +51,8 @@ fn the_first_five_nodes_are_meta_voters_and_the_others_learners() {
 #[test]
 fn settings_left_open_are_one_group_per_node_and_three_replicas() {
     let mut open = intent(4, 1, 1);
-    (open.settings.groups, open.settings.replicas) = (None, None);
+    open.settings.groups = None;
+    open.settings.replicas = None;
     let settings = open.settings().unwrap();
     assert_eq!((settings.groups, settings.replicas), (None, 3));
 }

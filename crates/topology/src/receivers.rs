@@ -103,7 +103,8 @@ mod tests {
         assert_eq!(receivers(&topology, 1, 3, &hints), Some(vec![GroupId(3)]));
         assert_eq!(receivers(&topology, 2, 3, &hints), Some(vec![GroupId(2)]), "the node serves them already");
         // Slots that are already moving to group 2, which the node leads, keep that destination.
-        let (first, slots) = (topology.next_move(), first_slots(&topology, 1, 2));
+        let first = topology.next_move();
+        let slots = first_slots(&topology, 1, 2);
         topology
             .apply(&MetaOp::StartMoves { first, to: GroupId(2), slots, why: String::new(), by_hand: true })
             .unwrap();

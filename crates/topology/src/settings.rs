@@ -139,7 +139,8 @@ impl fmt::Display for SettingsMismatch {
             }
         }
         if node.hash_check != cluster.hash_check {
-            let (node, cluster) = (node.hash_check, cluster.hash_check);
+            let node = node.hash_check;
+            let cluster = cluster.hash_check;
             write!(f, "{separator}hash check {node:016x} here, {cluster:016x} in the cluster")?;
         }
         Ok(())

@@ -396,7 +396,8 @@ impl Topology {
         self.next_group = GroupId(group.0 + 1);
         let preferred = self.next_replica_id;
         let founding: BTreeMap<ReplicaId, NodeId> = homes.map(|node| (self.draw_replica_id(), node)).collect_tree();
-        let (replicas, departing) = (founding.clone(), BTreeMap::new());
+        let replicas = founding.clone();
+        let departing = BTreeMap::new();
         self.groups.insert(group, GroupInfo { initializer: preferred, founding, replicas, departing, preferred });
         group
     }

@@ -85,7 +85,8 @@ impl<'a> ClusterView<'a> {
         let owners: SortedMap<GroupId, NodeId> =
             topology.groups().keys().map(|group| (*group, owner(topology, hints, &absent.lost, *group))).collect();
         let mut ranges: Vec<SlotRange> = Vec::new();
-        let (mut slots_waiting, mut slots_down) = (0, 0);
+        let mut slots_waiting = 0;
+        let mut slots_down = 0;
         // Iterate over slots, which are 16 times fewer than key slots. This must be fast, because all clients ask at
         // once after a leader change.
         for slot in Slot::by_key_slots() {
@@ -102,7 +103,8 @@ impl<'a> ClusterView<'a> {
                 Some(_) | None => ranges.push(SlotRange { start, end, node }),
             }
         }
-        let (key_slots_waiting, key_slots_down) = (slots_waiting * KEY_SLOTS_PER_SLOT, slots_down * KEY_SLOTS_PER_SLOT);
+        let key_slots_waiting = slots_waiting * KEY_SLOTS_PER_SLOT;
+        let key_slots_down = slots_down * KEY_SLOTS_PER_SLOT;
         let mut config_epochs: SortedMap<NodeId, u64> = topology.nodes().keys().map(|node| (*node, 0)).collect();
         for (group, node) in &owners {
             let term = hints.leader(*group).filter(|leader| leader.node == *node).map_or(0, |leader| leader.term);

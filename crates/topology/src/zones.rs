@@ -101,7 +101,8 @@ mod tests {
 
     #[test]
     fn names_that_were_logged_untrimmed_are_kept_and_count_as_one_zone() {
-        let (mut topology, nodes) = (fixture_topology(3, 1, 3), [1, 2, 3].map(fixture_node));
+        let mut topology = fixture_topology(3, 1, 3);
+        let nodes = [1, 2, 3].map(fixture_node);
         for (node, zone) in [(0, " "), (1, "b"), (2, "b"), (2, "b ")] {
             let op = MetaOp::SetZone { node: nodes[node], zone: zone.to_owned() };
             assert_eq!(topology.apply(&op), Ok(MetaOutcome::Changed));

@@ -54,7 +54,8 @@ pub fn find_manifest(path: &Path) -> Option<PathBuf> {
 
 /// The files in the order of their replay. They are all opened now, since a rewrite by Redis deletes them.
 pub fn open_listed(manifest: &Path) -> Result<Vec<(String, File)>, TransferError> {
-    let (mut text, damaged) = (String::new(), || TransferError::Manifest(manifest.to_owned()));
+    let mut text = String::new();
+    let damaged = || TransferError::Manifest(manifest.to_owned());
     let read = File::open(manifest).and_then(|file| file.take(MANIFEST_BYTES_MAX).read_to_string(&mut text));
     let bytes = read.map_err(TransferError::of_file(manifest))? as u64;
     let mut files = Vec::new();
@@ -121,7 +122,8 @@ pub fn replay_to_dump(name: String, files: &[(String, File)], temp_dir: &Path) -
 /// Whether only zero bytes follow `offset`, or the start of one command or transaction and then zero bytes. A file
 /// system leaves them when it has stored a file's new size, but not its new contents.
 fn has_zeroed_tail(mut file: &File, offset: u64) -> io::Result<bool> {
-    let (mut end, mut block) = (file.metadata()?.len(), [0; 4096]);
+    let mut end = file.metadata()?.len();
+    let mut block = [0; 4096];
     while end > offset {
         let start = end.saturating_sub(block.len() as u64).max(offset);
         let block = &mut block[..(end - start) as usize];
@@ -143,7 +145,8 @@ impl Replay {
         let mut source = BufReader::new(bar.wrap_read(file));
         let has_snapshot = matches!(source.fill_buf()?.first(), Some(b'R' | b'V'));
         let snapshot_bytes = if has_snapshot { self.read_snapshot(FileReader::new(&mut source)?)? } else { 0 };
-        let (mut reader, mut writes) = (CommandReader::new(source), Writes::new(LATEST_LEVEL));
+        let mut reader = CommandReader::new(source);
+        let mut writes = Writes::new(LATEST_LEVEL);
         writes.dialect = self.dialect;
         // Errors then name a place in the file.
         reader.offset = snapshot_bytes;
@@ -173,11 +176,13 @@ impl Replay {
     }
 
     fn apply(&mut self, writes: &mut Writes) -> Result<(), ReplayError> {
-        let (Writes { ops, library_steps, index_steps, .. }, keyspace) = (writes.take(), &self.keyspace);
+        let Writes { ops, library_steps, index_steps, .. } = writes.take();
+        let keyspace = &self.keyspace;
         let mut ops = ops.freeze();
         while let Some(op) = op::decode(&mut ops).expect("a plan wrote it") {
             self.op_count += 1;
-            let (position, mut reply) = (Position { index: self.op_count, op: 0 }, Reply::new(Protocol::Resp2));
+            let position = Position { index: self.op_count, op: 0 };
+            let mut reply = Reply::new(Protocol::Resp2);
             match op.code {
                 OpCode::FLUSH => KeySlot::all().for_each(|slot| keyspace.flush_database(slot, op.database, position)),
                 OpCode::FLUSH_ALL => KeySlot::all().for_each(|slot| keyspace.flush(slot, position)),

@@ -134,7 +134,8 @@ fn age_ms(at: Timestamp) -> i64 {
 }
 
 fn standby_report(complete_at: Timestamp) -> String {
-    let (seconds, time) = (age_ms(complete_at) / 1000, utc(complete_at));
+    let seconds = age_ms(complete_at) / 1000;
+    let time = utc(complete_at);
     format!("This cluster is a standby, and the data is {seconds} s old: it has the source's writes up to {time}.\n")
 }
 
@@ -188,6 +189,8 @@ fn report(flags: &BackupFlags, summary: &FileSummary, name: &Path) -> String {
     } else {
         "It leaves out ACL users and settings; --with-settings includes them."
     };
-    let (keys, size, name) = (keys(summary.key_count), HumanBytes(summary.bytes), name.display());
+    let keys = keys(summary.key_count);
+    let size = HumanBytes(summary.bytes);
+    let name = name.display();
     format!("Saved {keys} ({size}) to {name}.\nThe file also loads in {readers} or later{modules}.\n{settings}\n")
 }

@@ -58,8 +58,8 @@ pub fn check(
     existing: Existing,
     target: &mut Target,
 ) -> Result<Findings, TransferError> {
-    let (mut findings, mut probes) =
-        (Findings { now: target.time()?, indexes, ..Findings::default() }, Batch::default());
+    let mut findings = Findings { now: target.time()?, indexes, ..Findings::default() };
+    let mut probes = Batch::default();
     let needs_probes = existing == Existing::Refuse && !target.was_empty;
     for dump in dumps {
         findings.is_cut_off |= dump.is_cut_off;

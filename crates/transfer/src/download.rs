@@ -65,7 +65,9 @@ pub fn receive_file(connection: Connection, file: impl Write, path: &Path) -> Re
 
 fn read_to_end(source: impl Read, name: &str) -> Result<FileSummary, FileError> {
     let mut reader = FileReader::new(source)?.without_values();
-    let (mut bar, mut key_count, mut report_at) = (progress::bar(None), 0, 0);
+    let mut bar = progress::bar(None);
+    let mut key_count = 0;
+    let mut report_at = 0;
     let mut needs_modules = false;
     while let Some(record) = reader.next_record()? {
         needs_modules |= matches!(&record, Record::Key(key) if key.is_of_module());
@@ -73,7 +75,8 @@ fn read_to_end(source: impl Read, name: &str) -> Result<FileSummary, FileError> 
             Record::Key(_) | Record::ForeignKey { .. } => key_count += 1,
             Record::Field { name, value } if name == KEY_COUNT_FIELD => {
                 bar.finish_and_clear();
-                (bar, report_at) = (progress::bar(parse_integer(&value).map(i64::unsigned_abs)), 0);
+                bar = progress::bar(parse_integer(&value).map(i64::unsigned_abs));
+                report_at = 0;
             }
             Record::Field { .. } | Record::Library(_) | Record::ModuleState(_) | Record::SearchIndexes(_) => (),
         }

@@ -127,7 +127,8 @@ fn prepare(flags: &ImportFlags, access: &Access) -> Result<(Target, Vec<Dump>, F
 }
 
 fn open_sources(flags: &ImportFlags) -> Result<(Vec<Dump>, FoundIndexes), TransferError> {
-    let (mut dumps, temp_dir) = (Vec::new(), flags.temp_dir.clone().unwrap_or_else(std::env::temp_dir));
+    let mut dumps = Vec::new();
+    let temp_dir = flags.temp_dir.clone().unwrap_or_else(std::env::temp_dir);
     let mut indexes = FoundIndexes::default();
     for source in &flags.sources {
         if source.contains("://") {
@@ -146,7 +147,8 @@ fn take_settings(findings: &mut Findings) -> Result<CarriedSettings, TransferErr
 
 fn report_settings(opening: &str, settings: &CarriedSettings) -> String {
     let counted = |count: usize, noun: &str| format!("{count} {noun}{}", if count == 1 { "" } else { "s" });
-    let (users, values) = (counted(settings.users.len(), "ACL user"), counted(settings.values.len(), "setting"));
+    let users = counted(settings.users.len(), "ACL user");
+    let values = counted(settings.values.len(), "setting");
     format!("{opening} {users} and {values}.\n")
 }
 

@@ -28,7 +28,8 @@ pub fn import_in_process(
         Ok(socket) => Ok(Connection::over(Box::new(socket), address)),
         Err(source) => Err(ClientError::Io { address: address.clone(), source }),
     };
-    let (dump, mut target) = (Dump::open(path, &config.data_dir)?, Target::new(&config.announce(), Box::new(dial)));
+    let dump = Dump::open(path, &config.data_dir)?;
+    let mut target = Target::new(&config.announce(), Box::new(dial));
     target.spread = topology.spread().clone();
     target.rule_reach = RuleReach::of_cluster(topology.groups().len());
     if dump.is_cut_off && config.parameter("aof-load-truncated").is_some_and(|value| value.eq_ignore_ascii_case("no")) {
@@ -38,7 +39,8 @@ pub fn import_in_process(
     if let Some(kinds) = findings.unsupported() {
         return Err(TransferError::UnsupportedAtStart { name: dump.name, kinds });
     }
-    let (library_count, mut tally) = (load_libraries(&findings, Existing::Replace, &mut target)?, Tally::default());
+    let library_count = load_libraries(&findings, Existing::Replace, &mut target)?;
+    let mut tally = Tally::default();
     load_keys(&dump, &findings, Existing::Replace, &mut target, &mut tally)?;
     let indexes = findings.indexes.create(Existing::Replace, &mut target)?;
     Ok((report("loaded", &tally, library_count, &findings) + &indexes).trim_end().replace('\n', " "))

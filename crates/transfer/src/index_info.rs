@@ -51,7 +51,8 @@ fn rebuild(name: &[u8], info: &Frame) -> Option<Vec<Bytes>> {
             words.extend(with_count("PREFIX".into(), all_words(value)?));
             continue;
         }
-        let ((_, option, default), value) = (SETTINGS.into_iter().find(|(known, ..)| name == known)?, word(value)?);
+        let (_, option, default) = SETTINGS.into_iter().find(|(known, ..)| name == known)?;
+        let value = word(value)?;
         if value != default {
             words.extend([option.into(), value]);
         }
@@ -72,7 +73,10 @@ fn rebuild(name: &[u8], info: &Frame) -> Option<Vec<Bytes>> {
 fn field(attribute: &[Bytes]) -> Option<Vec<Bytes>> {
     let ([first, identifier, second, name, third, kind], rest) = attribute.split_first_chunk()?;
     (first == "identifier" && second == "attribute" && third == "type").then_some(())?;
-    let (mut rest, mut algorithm, mut vector, mut options) = (rest.iter().cloned(), None, Vec::new(), Vec::new());
+    let mut rest = rest.iter().cloned();
+    let mut algorithm = None;
+    let mut vector = Vec::new();
+    let mut options = Vec::new();
     while let Some(word) = rest.next() {
         if FLAGS.iter().any(|flag| word == flag) {
             options.push(word);

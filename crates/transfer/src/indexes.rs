@@ -89,7 +89,8 @@ impl FoundIndexes {
     /// Creates the indexes and their aliases, and returns the report. Safe to repeat.
     pub fn create(&self, existing: Existing, target: &mut Target) -> Result<String, TransferError> {
         let mut call = |words: &[&[u8]]| target.call(0, words).map(|outcome| outcome.reply);
-        let (mut created_count, mut text) = (0, self.report_left_out());
+        let mut created_count = 0;
+        let mut text = self.report_left_out();
         let is_taken = |message: &str| message == SearchError::IndexExists.to_string();
         for index in self.definitions.iter() {
             let name = &index.words[0][..];

@@ -100,7 +100,8 @@ fn key_beside(key: &[u8], spread: &Spread) -> Vec<u8> {
         None if spread.reaches(NAME.as_bytes()) => b"*",
         None => b"",
     };
-    let (key_slot, unique) = (spread.key_slot_of(key), random::draw_u64());
+    let key_slot = spread.key_slot_of(key);
+    let unique = random::draw_u64();
     let mut keys = (0..u32::MAX).map(|tag| [start, format!("{NAME}{{{tag}}}:{unique:016x}").as_bytes()].concat());
     keys.find(|other| spread.key_slot_of(other) == key_slot).expect("every key slot has a number that hashes to it")
 }

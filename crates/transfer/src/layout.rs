@@ -62,7 +62,8 @@ impl Layout {
     }
 
     pub fn read_up_to(connection: &mut Connection, node_count_max: usize) -> Result<Self, ClientError> {
-        let (lines, mut layout) = (connection.request(&["CLUSTER", "NODES"])?, Self::default());
+        let lines = connection.request(&["CLUSTER", "NODES"])?;
+        let mut layout = Self::default();
         let slots = connection.call(&[b"CLUSTER", b"SLOTS"])?;
         for line in lines.lines().take(node_count_max) {
             let (node, flags) =
@@ -193,7 +194,8 @@ fn parse_node<'a>(line: &'a str, slots: &Frame, asked_host: &str) -> Option<(Sou
     key_slots.sort_unstable();
     key_slots.is_sorted_by(|one, next| one < next).then_some(())?;
     let is_name = |name: &str| name.len() <= NAME_BYTES_MAX && name.bytes().all(|byte| byte.is_ascii_graphic());
-    let (address, key_slots) = (HostPort { host: host.to_owned(), port }, key_slots.into_iter().collect());
+    let address = HostPort { host: host.to_owned(), port };
+    let key_slots = key_slots.into_iter().collect();
     (is_name(id) && is_name(host)).then(|| (SourceNode { id: (*id).to_owned(), address, key_slots }, *flags))
 }
 

@@ -113,7 +113,8 @@ fn read_portions(
 
 /// A SET takes the cluster about a third less time than a RESTORE.
 fn push_key(key: &StoredKey, string: Option<&[u8]>, existing: Existing, batch: &mut Batch) {
-    let (at, replaces) = (IntegerText::new(key.expire_at.map_or(0, |at| at.as_ms())), existing == Existing::Replace);
+    let at = IntegerText::new(key.expire_at.map_or(0, |at| at.as_ms()));
+    let replaces = existing == Existing::Replace;
     let mut push =
         |words: &[&[u8]], has_last: bool| batch.push(key.database, &words[..words.len() - usize::from(!has_last)]);
     match (string, key.expire_at) {

@@ -59,8 +59,10 @@ pub fn send_document<E>(key: &[u8], root: Node<'_>, run: &mut Run<'_, E>) -> Res
 
 /// Adds a container's children to the empty container at `path`.
 fn fill<E>(key: &[u8], path: &str, container: Node<'_>, run: &mut Run<'_, E>) -> Result<(), E> {
-    let (is_array, count) = (container.kind() == Kind::Array, container.child_count());
-    let (mut words, mut bytes) = (Vec::new(), 0);
+    let is_array = container.kind() == Kind::Array;
+    let count = container.child_count();
+    let mut words = Vec::new();
+    let mut bytes = 0;
     for (index, child) in container.children().enumerate() {
         let child_path = if is_array {
             words.extend(words.is_empty().then(|| path.into()));
@@ -72,7 +74,8 @@ fn fill<E>(key: &[u8], path: &str, container: Node<'_>, run: &mut Run<'_, E>) ->
             child_path
         };
         let shell = shell(&child_path, child.node);
-        let (is_cut, text) = (shell.is_some(), shell.unwrap_or_else(|| child.node.to_text()));
+        let is_cut = shell.is_some();
+        let text = shell.unwrap_or_else(|| child.node.to_text());
         bytes += child_path.len() + text.len();
         words.push(text);
         if is_cut || index + 1 == count || bytes >= PIECE_BYTES_MAX || words.len() >= PIECE_WORDS_MAX {

@@ -49,7 +49,8 @@ pub(super) fn list_prefixes(dumps: &[Dump]) -> Result<String, TransferError> {
         })?;
     }
     let rows = census.largest().into_iter().map(|(prefix, figures)| census.row(&shown_key(prefix), figures));
-    let (all, rows) = (census.row("all keys", &census.all), rows.collect::<String>());
+    let all = census.row("all keys", &census.all);
+    let rows = rows.collect::<String>();
     Ok(format!("{:>13}  {:>11}  {:>6}  EXPIRING  PREFIX\n{all}{rows}{LEGEND}", "KEYS", "BYTES", "SHARE"))
 }
 
@@ -96,8 +97,10 @@ impl Census {
 
     fn row(&self, name: &str, figures: &Figures) -> String {
         let percent = |part: u64, whole: u64| 100.0 * part as f64 / whole.max(1) as f64;
-        let (keys, bytes) = (HumanCount(figures.keys).to_string(), HumanBytes(figures.bytes).to_string());
-        let (share, expiring) = (percent(figures.bytes, self.all.bytes), percent(figures.expiring_keys, figures.keys));
+        let keys = HumanCount(figures.keys).to_string();
+        let bytes = HumanBytes(figures.bytes).to_string();
+        let share = percent(figures.bytes, self.all.bytes);
+        let expiring = percent(figures.expiring_keys, figures.keys);
         format!("{keys:>13}  {bytes:>11}  {share:>5.1}%  {expiring:>7.1}%  {name}\n")
     }
 }

@@ -60,7 +60,9 @@ fn send_elements<E>(
     due_at: Timestamp,
     send: &mut Sink<'_, E>,
 ) -> Result<Result<(), E>, FileError> {
-    let (mut words, mut count, mut has_expiries) = (Words::default(), 0, false);
+    let mut words = Words::default();
+    let mut count = 0;
+    let mut has_expiries = false;
     let sent = key.walk(|element| {
         match element {
             Element::Member(member) => words.push(&[member]),
@@ -117,12 +119,14 @@ fn send_decoded<E>(value: AnyValue, name: &[u8], send: &mut Sink<'_, E>) -> Resu
 
 /// Restores the consumer groups in an empty stream first, since no other command sets all that they hold.
 fn send_stream<E>(collection: Collection, send: &mut Sink<'_, E>) -> Result<(), E> {
-    let (stream, mut groups) = (Stream::from(collection.clone()), Stream::from(collection));
+    let stream = Stream::from(collection.clone());
+    let mut groups = Stream::from(collection);
     groups.remove_first(stream.len());
     groups.set_figures(Figures { last_id: StreamId::ZERO, max_deleted_id: StreamId::ZERO, entries_added: 0 });
     send(Piece::Write(b"RESTORE", &[b"0", &payload_of(AnyValue::Collection(groups.into()))]))?;
     for entry in stream.entries(0..stream.len()) {
-        let (id, fields) = (entry.id.to_string(), entry.fields().flat_map(<[_; 2]>::from));
+        let id = entry.id.to_string();
+        let fields = entry.fields().flat_map(<[_; 2]>::from);
         send(Piece::Write(b"XADD", &[b"NOMKSTREAM", id.as_bytes()].into_iter().chain(fields).collect::<Vec<_>>()))?;
     }
     send(Piece::Measure(b"XLEN", stream.len()))?;

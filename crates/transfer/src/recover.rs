@@ -87,7 +87,8 @@ pub fn recover(
         .chain(settings)
         .chain(indexes_field(topology.indexes()))
         .collect();
-    let (head, name) = (file_head(summary.version, &fields, &libraries), destination.name());
+    let head = file_head(summary.version, &fields, &libraries);
+    let name = destination.name();
     let images = copies.into_iter().map(|copy| copy.image).collect();
     let (destination, bytes) = write_images(&head, images, destination).map_err(TransferError::of_file(&name))?;
     destination.complete()?;
@@ -108,7 +109,9 @@ fn survey(GroupCopy { group, directory, reached, flushed_at, image }: &GroupCopy
         summary.version = summary.version.max(version_needed(&key));
         summary.needs_modules |= key.value_type().is_of_module();
     }
-    let (keys, slots, reached) = (keys(summary.key_count - before), image.slots(), reached.to_rfc3339());
+    let keys = keys(summary.key_count - before);
+    let slots = image.slots();
+    let reached = reached.to_rfc3339();
     let mut text = format!("Group {group}: {keys} in slots {slots}, from {}, up to {reached}.\n", directory.display());
     if let Some(Timestamp(at)) = flushed_at {
         text +=

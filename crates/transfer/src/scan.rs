@@ -25,7 +25,8 @@ const ASSUMED_VALUE_BYTES: u64 = PIPELINE_BYTES_MAX / 8;
 
 /// Fills `dump`, whose file lies in `directory`.
 pub fn scan_to_file(mut connection: Connection, dump: &Dump, directory: &Path) -> Result<(), TransferError> {
-    let (mut file, mut checksum) = (BufWriter::new(&dump.file), Checksum::default());
+    let mut file = BufWriter::new(&dump.file);
+    let mut checksum = Checksum::default();
     let mut write = |bytes: &[u8]| {
         checksum.add(bytes);
         file.write_all(bytes).map_err(TransferError::of_file(directory))
@@ -33,7 +34,8 @@ pub fn scan_to_file(mut connection: Connection, dump: &Dump, directory: &Path) -
     let libraries = libraries(&mut connection)?;
     write(&file_head(Version::REDIS_7_2, &[], &libraries.iter().map(Vec::as_slice).collect::<Vec<_>>()))?;
     let databases = dump.only_database.map_or_else(|| databases(&mut connection), |only| Ok(vec![only]))?;
-    let (bar, mut has_series) = (progress::bar(None), false);
+    let bar = progress::bar(None);
+    let mut has_series = false;
     for database in databases {
         connection.select(database)?;
         let mut cursor = b"0".to_vec();
@@ -96,7 +98,8 @@ pub(crate) fn measure<'n>(
 
 /// Groups the keys whose values may be requested together.
 pub(crate) fn pipelines(measured: Vec<(&[u8], u64)>) -> Vec<Vec<&[u8]>> {
-    let (mut pipelines, mut total_bytes) = (Vec::<Vec<_>>::new(), 0_u64);
+    let mut pipelines = Vec::<Vec<_>>::new();
+    let mut total_bytes = 0_u64;
     for (name, bytes) in measured {
         total_bytes = total_bytes.saturating_add(bytes);
         if let Some(last) = pipelines.last_mut().filter(|_| total_bytes <= PIPELINE_BYTES_MAX) {
@@ -116,7 +119,8 @@ fn copy_keys(
     names: &[&[u8]],
     write: &mut impl FnMut(&[u8]) -> Result<(), TransferError>,
 ) -> Result<bool, TransferError> {
-    let (mut commands, mut has_series) = (Vec::new(), false);
+    let mut commands = Vec::new();
+    let mut has_series = false;
     for name in names {
         encode_command(&[b"DUMP", name], &mut commands);
         // Redis 6 has no PEXPIRETIME.

@@ -44,7 +44,8 @@ impl Series<'_> {
     }
 
     fn files_shaped(&self, shape: &str) -> Result<Vec<PathBuf>, TransferError> {
-        let (mut paths, failed) = (Vec::new(), TransferError::of_file(self.directory));
+        let mut paths = Vec::new();
+        let failed = TransferError::of_file(self.directory);
         for entry in self.directory.read_dir().map_err(&failed)? {
             let entry = entry.map_err(&failed)?;
             if shape_of(&entry.file_name().to_string_lossy()) == shape {

@@ -147,7 +147,8 @@ impl Source<'_> {
 
     /// § The primaries are copied one after the other, so a key that moved between them could be missed.
     fn copy_cluster(&self) -> Result<Vec<Dump>, TransferError> {
-        let (layout, mut dumps) = (self.stable_layout()?, Vec::new());
+        let layout = self.stable_layout()?;
+        let mut dumps = Vec::new();
         for primary in layout.primaries() {
             match self.copy(&primary.address)? {
                 // The source is a Kvorum cluster that forbids INFO.

@@ -80,7 +80,8 @@ fn watched_primary(line: &str) -> Option<String> {
 }
 
 fn probe_databases(connection: &mut Connection) -> Result<Vec<u64>, ClientError> {
-    let (mut found, mut forbidden) = (vec![0], Vec::new());
+    let mut found = vec![0];
+    let mut forbidden = Vec::new();
     // Some proxies accept every number and stay in their only database.
     if connection.select(i32::MAX.unsigned_abs().into()).is_ok() {
         return Ok(found);
@@ -99,7 +100,8 @@ fn probe_databases(connection: &mut Connection) -> Result<Vec<u64>, ClientError>
         }
     }
     if !forbidden.is_empty() {
-        let (address, numbers) = (&connection.address, forbidden.join(", "));
+        let address = &connection.address;
+        let numbers = forbidden.join(", ");
         progress::say(&format!("{address} refuses SELECT, so these databases are not copied: {numbers}."));
     }
     Ok(found)

@@ -106,7 +106,8 @@ impl Batch {
     }
 
     fn push_to_lane(&mut self, database: u64, words: &[&[u8]], lane: Option<usize>) {
-        let (key, bytes) = (words.get(1).copied().unwrap_or_default().to_vec(), encoded(words));
+        let key = words.get(1).copied().unwrap_or_default().to_vec();
+        let bytes = encoded(words);
         let slot_index = KeySlot::by_hash(&key).slot().index();
         let lane = lane.unwrap_or(slot_index % LANE_COUNT);
         self.bytes += bytes.len();
@@ -135,7 +136,8 @@ impl Target {
         connection.require_kvorum()?;
         // A user who may not ask for the members can still import.
         let status = connection.try_call(&[b"CLUSTER", b"KVORUM", b"STATUS"])?;
-        let (has_named_user, access) = (access.user.is_some(), access.clone());
+        let has_named_user = access.user.is_some();
+        let access = access.clone();
         let mut target = Self::new(address, Box::new(move |node| Connection::open(node, &access, REPLY_WAIT_MAX)));
         target.has_named_user = has_named_user;
         target.nodes[0].lanes[0] = Some(connection);
@@ -183,7 +185,8 @@ impl Target {
         let mut round = Round { again: std::mem::take(batch).commands, ..Round::default() };
         let mut answered_at = Instant::now();
         while let Some(database) = round.again.first().map(|command| command.database) {
-            let (answered_count, mut by_node) = (round.outcomes.len(), BTreeMap::<usize, Vec<Command>>::new());
+            let answered_count = round.outcomes.len();
+            let mut by_node = BTreeMap::<usize, Vec<Command>>::new();
             for command in round.again.extract_if(.., |command| command.database == database) {
                 by_node.entry(self.routes[command.slot_index]).or_default().push(command);
             }

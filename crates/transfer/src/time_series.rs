@@ -46,7 +46,8 @@ pub struct LostRule {
 
 pub fn lost_rules(key: &StoredKey, reach: RuleReach, spread: &Spread) -> Vec<LostRule> {
     let Some(series) = key.series_head() else { return Vec::new() };
-    let (own, is_too_large) = (&key.name[..], key.expanded_bytes > WHOLE_BYTES_MAX);
+    let own = &key.name[..];
+    let is_too_large = key.expanded_bytes > WHOLE_BYTES_MAX;
     let incoming = series.source().map(|source| (source, own));
     let rules = series.rules().map(|(destination, _)| (own, destination)).chain(incoming);
     let describe = |(source, destination): (&[u8], &[u8])| {

@@ -37,7 +37,8 @@ impl Until {
             let group = group.parse().ok().map(GroupId).filter(|group| *group != GroupId::META);
             return Ok(Self::Entry(group.ok_or(FORMS)?, index.parse().map_err(|_| FORMS)?));
         }
-        let (time, now) = (unix_time(text).or_else(|| calendar_time(text)).ok_or(FORMS)?, Timestamp::wall_now());
+        let time = unix_time(text).or_else(|| calendar_time(text)).ok_or(FORMS)?;
+        let now = Timestamp::wall_now();
         if time > now {
             return Err(format!("that is in the future; it is {} now", now.to_rfc3339()));
         }
@@ -139,7 +140,8 @@ mod tests {
 
     #[test]
     fn the_earliest_limit_counts() {
-        let (time, entry) = (|ms| Until::Time(Timestamp(ms)), |group, index| Until::Entry(GroupId(group), index));
+        let time = |ms| Until::Time(Timestamp(ms));
+        let entry = |group, index| Until::Entry(GroupId(group), index);
         let end = Until::earliest(&[time(5), entry(1, 8), time(6), entry(2, 3), entry(1, 9)]);
         assert_eq!((end.time, end.entries), (Some(Timestamp(5)), [(GroupId(1), 8), (GroupId(2), 3)].into()));
     }

@@ -73,7 +73,8 @@ impl Pass {
 
     /// Defragments for about one `STINT`. Returns false when the pass is over.
     pub async fn advance(&mut self, local: &LocalNode, pace: Pace) -> bool {
-        let (ends, progress) = (Instant::now() + STINT, &mut self.progress);
+        let ends = Instant::now() + STINT;
+        let progress = &mut self.progress;
         let charge_bytes = local.control.replicas.ledger().measure().charge_bytes;
         let Some(available_bytes) = progress.charge_bytes_max.checked_sub(charge_bytes) else { return false };
         if progress.growth_bytes < 0 {
@@ -81,7 +82,8 @@ impl Pass {
             progress.growth_bytes = i64::MAX / 2;
             // The pass takes half of the available memory, and leaves the other half to concurrent writes.
             if progress.relocation.divide(charge_bytes, available_bytes / 2) {
-                (self.groups, progress.cursor) = (group_ids(local), DefragmentCursor::default());
+                self.groups = group_ids(local);
+                progress.cursor = DefragmentCursor::default();
             }
         }
         while let Some(id) = self.groups.last() {
@@ -95,7 +97,8 @@ impl Pass {
             self.groups = group_ids(local);
             return true;
         }
-        let (moved_bytes, seconds) = (self.progress.relocation.moved_bytes(), self.began.elapsed().as_secs_f64());
+        let moved_bytes = self.progress.relocation.moved_bytes();
+        let seconds = self.began.elapsed().as_secs_f64();
         tracing::debug!(moved_bytes, seconds, pace = ?self.pace_if_pressed, "defragmented");
         false
     }
@@ -103,7 +106,8 @@ impl Pass {
     /// Defragments one group on its worker until `ends`. Returns false when the group is done, or no longer exists.
     async fn advance_in(&mut self, local: &LocalNode, id: GroupId, pace: Pace, ends: Instant) -> bool {
         let Some(group) = local.control.replicas.group(id) else { return false };
-        let (mut progress, runtime) = (std::mem::take(&mut self.progress), group.runtime.clone());
+        let mut progress = std::mem::take(&mut self.progress);
+        let runtime = group.runtime.clone();
         let ledger = local.control.replicas.ledger().clone();
         let stint = async move {
             while progress.work(&group, &ledger, pace) {
@@ -134,8 +138,10 @@ impl Default for Progress {
 impl Progress {
     /// Moves records until it is time to rest. False when the group is done.
     fn work(&mut self, group: &Group, ledger: &Ledger, pace: Pace) -> bool {
-        let (rests, keyspace) = (Instant::now() + work_time(pace, self.paused.elapsed()), group.keyspace());
-        let (mut goes_on, mut measured_at) = (true, self.relocation.moved_bytes());
+        let rests = Instant::now() + work_time(pace, self.paused.elapsed());
+        let keyspace = group.keyspace();
+        let mut goes_on = true;
+        let mut measured_at = self.relocation.moved_bytes();
         let charge_bytes = ledger.measure().charge_bytes;
         while goes_on && Instant::now() < rests && !keyspace.index_backlog().holds_up_defragmentation() {
             goes_on = keyspace.defragment(&mut self.cursor, &mut self.relocation);

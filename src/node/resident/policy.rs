@@ -164,11 +164,13 @@ impl Policy {
 
     /// Changes during a pass count towards the next one.
     pub fn begin_pass(&mut self, reading: Reading) {
-        (self.data_bytes_max, self.keys_max) = (reading.data_bytes, reading.keys);
+        self.data_bytes_max = reading.data_bytes;
+        self.keys_max = reading.keys;
     }
 
     pub fn note_pass(&mut self, after: Reading, now: Instant) {
-        (self.excess_bytes_min, self.passed) = (after.excess_bytes(), now);
+        self.excess_bytes_min = after.excess_bytes();
+        self.passed = now;
     }
 
     pub fn note_cut_short(&mut self, after: Reading) {
@@ -195,7 +197,8 @@ mod tests {
 
     #[test]
     fn passes_that_are_cut_short_in_turn_do_not_reach_the_limit() {
-        let (mut policy, full) = (Policy::new(reading(10, 0, 0), Instant::now()), reading(0, 900, 1));
+        let mut policy = Policy::new(reading(10, 0, 0), Instant::now());
+        let full = reading(0, 900, 1);
         let mut balance = Balance { limit_bytes: 1024 << 20, reserve_bytes: 32 << 20, ..Balance::default() };
         balance.charge_bytes = 970 << 20;
         for bytes_max in [1008, 1016, 1016, 1016] {
@@ -218,7 +221,8 @@ mod tests {
 
     #[test]
     fn a_pass_is_made_only_where_it_may_gain_something() {
-        let (start, full) = (Instant::now(), reading(240, 200, 2_000_000));
+        let start = Instant::now();
+        let full = reading(240, 200, 2_000_000);
         for (what, later, seconds, pace) in [
             ("nothing changed", full, 3600, None),
             ("buffers grew just now", reading(300, 200, 2_000_000), 5, None),

@@ -456,7 +456,8 @@ fn many_reads_of_large_values_need_no_more_memory_than_one_reply_and_lcs_rides_b
 fn a_long_pattern_and_a_long_key_hold_up_nobody() {
     let cluster = Cluster::start(1, &[]);
     let mut connection = cluster.nodes[0].connect();
-    let (key, half) = ("a".repeat(1_000_000), "a".repeat(500_000));
+    let key = "a".repeat(1_000_000);
+    let half = "a".repeat(500_000);
     assert_eq!(connection.call(&["SET", &key, "v"]).expect("answers").text(), "OK");
     let pattern = format!("*{half}b");
     for words in [&["KEYS", &pattern][..], &["SCAN", "0", "MATCH", &pattern, "COUNT", "1000"]] {

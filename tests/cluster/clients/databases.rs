@@ -125,7 +125,8 @@ fn with_one_group_a_command_may_have_keys_of_several_slots() {
 #[ignore = "long"]
 fn a_reader_sees_all_of_a_write_to_several_slots_or_none() {
     let cluster = Cluster::start(1, &["--threads", "2"]);
-    let (keys, is_done) = ((0..50).map(|number| format!("key{number}")).collect::<Vec<_>>(), AtomicBool::new(false));
+    let keys = (0..50).map(|number| format!("key{number}")).collect::<Vec<_>>();
+    let is_done = AtomicBool::new(false);
     std::thread::scope(|scope| {
         scope.spawn(|| {
             let mut writer = cluster.nodes[0].connect();

@@ -178,7 +178,8 @@ fn ci_a_write_whose_leader_loses_its_quorum_has_an_unknown_outcome() {
 #[test]
 fn a_user_reaches_only_its_databases() {
     let cluster = Cluster::start(1, FLAGS);
-    let (node, app) = (&cluster.nodes[0], basic("app:sesame"));
+    let node = &cluster.nodes[0];
+    let app = basic("app:sesame");
     assert_eq!(node.ask(&["ACL", "SETUSER", "app", "on", ">sesame", "~*", "+@all", "db=1"]).text(), "OK");
     check(node, &[("PUT k?db=1", &[&app], 204), ("GET k", &[&app], 403), ("PUT k?db=2", &[&app], 403)]);
 }

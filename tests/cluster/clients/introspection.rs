@@ -53,7 +53,8 @@ fn ci_client_kill_maxage_closes_old_clients_on_every_node() {
 fn watches_are_counted_until_they_end() {
     let cluster = Cluster::start(1, &[]);
     let node = &cluster.nodes[0];
-    let (first, second) = (&mut node.connect(), &mut node.connect());
+    let first = &mut node.connect();
+    let second = &mut node.connect();
     check(first, "WATCH a", &["OK"]);
     for (end, replies) in [
         ("UNWATCH", &["OK"][..]),
@@ -98,7 +99,8 @@ fn a_pause_of_writes_lets_scripts_pass_that_declare_no_writes() {
         redis.register_function{function_name='f', callback=function() return 2 end, flags={'no-writes'}}";
     let cluster = Cluster::start(1, &[]);
     let node = &cluster.nodes[0];
-    let (client, sha) = (&mut node.connect(), node.ask(&["SCRIPT", "LOAD", SCRIPT]).text());
+    let client = &mut node.connect();
+    let sha = node.ask(&["SCRIPT", "LOAD", SCRIPT]).text();
     assert_eq!(node.ask(&["FUNCTION", "LOAD", LIBRARY]).text(), "l");
     check(client, "CLIENT PAUSE 600000 WRITE", &["OK"]);
     check(client, &format!("EVAL {SCRIPT} 0 ; EVALSHA {sha} 0 ; FCALL f 0"), &["1", "1", "2"]);

@@ -102,7 +102,8 @@ fn assert_moved(connection: &mut Connection, line: &str) {
 #[ignore = "long"]
 fn a_follower_answers_each_acknowledged_write_after_readonly() {
     let trio = Trio::start(&[]);
-    let (follower, mut writer) = (trio.follower(1), trio.leader().connect());
+    let follower = trio.follower(1);
+    let mut writer = trio.leader().connect();
     let mut readers = [1, 2].map(|number| reader(trio.follower(number)));
     for number in 1..=100 {
         check(&mut writer, "INCR n", &[&number.to_string()]);
@@ -138,11 +139,13 @@ fn a_follower_answers_each_acknowledged_write_after_readonly() {
 #[ignore = "ci"]
 fn ci_a_pipeline_shares_one_round_trip_and_long_reads_keep_their_place() {
     let trio = Trio::start(&[]);
-    let (follower, large) = (trio.follower(1), "x".repeat(400_000));
+    let follower = trio.follower(1);
+    let large = "x".repeat(400_000);
     let members: Vec<String> = (0..5000).map(|number| format!("{number:0100}")).collect();
     say(trio.leader(), &format!("RPUSH list {}", members.join(" ")));
     say(trio.leader(), &format!("SET large {large}"));
-    let (client, rounds) = (&mut reader(follower), || metric(follower, "kvorum_replica_read_rounds_total"));
+    let client = &mut reader(follower);
+    let rounds = || metric(follower, "kvorum_replica_read_rounds_total");
     let before = rounds();
     check(client, &["GET k"; 100].join(" ; "), &["first"; 100]);
     assert!(rounds() - before <= 2);
@@ -154,7 +157,8 @@ fn ci_a_pipeline_shares_one_round_trip_and_long_reads_keep_their_place() {
 #[ignore = "ci"]
 fn ci_no_follower_shows_a_write_that_its_leader_has_not_applied() {
     let trio = Trio::start(&[]);
-    let (held, mut writer) = (HeldApply::of(trio.leader()), trio.leader().connect());
+    let held = HeldApply::of(trio.leader());
+    let mut writer = trio.leader().connect();
     send(&mut writer, "SET k second");
     held.wait_until_reached();
     let mut readers = [1, 2].map(|number| reader(trio.follower(number)));
@@ -173,7 +177,8 @@ fn ci_no_follower_shows_a_write_that_its_leader_has_not_applied() {
 fn a_follower_that_lags_sends_reads_to_the_leader_until_it_has_caught_up() {
     for flags in [&[][..], PLAIN] {
         let trio = Trio::start(flags);
-        let (follower, client) = (trio.follower(1), &mut reader(trio.follower(1)));
+        let follower = trio.follower(1);
+        let client = &mut reader(trio.follower(1));
         let held = HeldApply::of(follower);
         say(trio.leader(), "SET k second");
         match flags {
@@ -222,9 +227,11 @@ fn ci_with_a_staleness_bound_a_follower_answers_without_its_leader_until_the_bou
 fn a_plain_connection_reads_its_own_writes_at_a_follower() {
     for flags in [PLAIN, &[PLAIN, &ONE_MINUTE_STALE].concat()] {
         let trio = Trio::start(flags);
-        let (follower, client) = (trio.follower(1), &mut reader(trio.follower(1)));
+        let follower = trio.follower(1);
+        let client = &mut reader(trio.follower(1));
         for number in 1..=50 {
-            let (before, now) = ((2 * number - 1).to_string(), (2 * number).to_string());
+            let before = (2 * number - 1).to_string();
+            let now = (2 * number).to_string();
             check(client, "INCR n", &[&before]);
             check(client, "GET n ; INCR n ; GET n", &[&before, &now, &now]);
         }
@@ -240,7 +247,8 @@ fn a_plain_connection_reads_its_own_writes_at_a_follower() {
 #[ignore = "long"]
 fn reads_at_a_replica_see_all_of_a_transaction_or_none_of_it() {
     let trio = Trio::start(PLAIN);
-    let (mut writer, client) = (trio.leader().connect(), &mut reader(trio.follower(1)));
+    let mut writer = trio.leader().connect();
+    let client = &mut reader(trio.follower(1));
     let between = ["INCR other"; 200].join(" ; ");
     std::thread::scope(|scope| {
         let writing = scope.spawn(|| {
@@ -267,7 +275,8 @@ fn reads_at_replicas_follow_a_slot_to_its_new_group() {
     let cluster = Cluster::start(3, &[&["--groups", "3", "--park-ms-max", "30000"], PLAIN].concat());
     let mut readers: Vec<Connection> = cluster.nodes.iter().map(reader).collect();
     let (slot, group) = place(&cluster, 0, "n").expect("the node answers");
-    let (target, mut writer) = (if group == "1" { "2" } else { "1" }, cluster.nodes[0].connect());
+    let target = if group == "1" { "2" } else { "1" };
+    let mut writer = cluster.nodes[0].connect();
     let mut write_and_read = || {
         let written = ask(&mut writer, "INCR n");
         for reader in &mut readers {
@@ -313,8 +322,8 @@ fn ci_cluster_slots_lists_followers_to_readonly_connections_only() {
 #[ignore = "ci"]
 fn ci_keys_that_are_read_at_a_follower_only_are_not_evicted_as_unused() {
     let trio = Trio::start(&["--maxmemory", "100mb", "--maxmemory-policy", "allkeys-lfu"]);
-    let (client, frequency) =
-        (&mut reader(trio.follower(1)), || say(trio.leader(), "OBJECT FREQ k").parse::<u32>().unwrap());
+    let client = &mut reader(trio.follower(1));
+    let frequency = || say(trio.leader(), "OBJECT FREQ k").parse::<u32>().unwrap();
     let before = frequency();
     let has_heard = || {
         check(client, &["GET k"; 100].join(" ; "), &["first"; 100]);
@@ -327,7 +336,8 @@ fn ci_keys_that_are_read_at_a_follower_only_are_not_evicted_as_unused() {
 #[ignore = "ci"]
 fn ci_listed_replicas_answer_every_read_without_readonly_unless_it_follows_a_redirected_write() {
     let trio = Trio::start(&["--cluster-list-replicas", "yes"]);
-    let (follower, mut writer) = (trio.follower(1), trio.leader().connect());
+    let follower = trio.follower(1);
+    let mut writer = trio.leader().connect();
     let mut client = follower.connect();
     assert_eq!(client.call(&["CLUSTER", "SLOTS"]).unwrap().items()[0].items().len(), 2 + 3);
     check(&mut client, "CLIENT SETINFO LIB-NAME node-redis", &["OK"]);

@@ -93,7 +93,8 @@ fn a_node_that_waits_for_its_cluster_has_the_same_limits_before_auth() {
 fn ci_a_key_or_command_that_is_too_large_is_refused_when_announced_and_not_buffered() {
     let cluster = Cluster::start(1, &[]);
     let node = &cluster.nodes[0];
-    let (mut connection, before) = (node.connect(), peak_memory_mib(node));
+    let mut connection = node.connect();
+    let before = peak_memory_mib(node);
     let heads: [&[&[u8]]; 3] = [&[b"GET"], &[b"OBJECT", b"ENCODING"], &[b"DEL", b"a", b"b"]];
     for head in heads {
         connection.send_raw(&[encode(&["PING"]), announce(head.len() + 1, head, 100 * MIB)].concat()).expect("sends");

@@ -53,7 +53,8 @@ fn an_arm_node_answers_the_transcripts() {
 #[ignore = "long"]
 fn a_node_answers_the_transcripts_with_every_string_cold() {
     let Some(cluster) = start_cold(1, &["--storage", "memory"]) else { return };
-    let (node, connection) = (&cluster.nodes[0], RefCell::new(cluster.nodes[0].connect()));
+    let node = &cluster.nodes[0];
+    let connection = RefCell::new(cluster.nodes[0].connect());
     run_all(Runner::Kvorum, node.port, &|| wait_until_cold(node, &mut connection.borrow_mut()));
     assert!(figure(node, "spill_reads") > 100);
 }

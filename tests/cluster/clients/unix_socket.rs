@@ -39,13 +39,15 @@ fn check(stream: &mut UnixStream, words: &[&str], expected: &str) {
 fn a_client_of_the_socket_is_served_listed_and_killed_like_any_other() {
     let (cluster, path) = start(&["--unixsocketperm", "640"]);
     assert_eq!(fs::metadata(&path).unwrap().permissions().mode() & 0o777, 0o640);
-    let (node, mut client) = (&cluster.nodes[0], connect(&path));
+    let node = &cluster.nodes[0];
+    let mut client = connect(&path);
     // Larger than the socket's buffers.
     let value = "v".repeat(3 << 20);
     check(&mut client, &["SET", "key", &value], "+OK\r\n");
     check(&mut client, &["GET", "key"], &format!("${}\r\n{value}\r\n", value.len()));
 
-    let (address, list) = (format!("{}:0", path.display()), node.ask(&["CLIENT", "LIST"]).text());
+    let address = format!("{}:0", path.display());
+    let list = node.ask(&["CLIENT", "LIST"]).text();
     let line = list.lines().find(|line| line.contains(" flags=U ")).expect("listed");
     assert!(line.contains(&format!(" addr={address} laddr={address} ")), "{line}");
     assert_eq!(node.ask(&["CLIENT", "KILL", "ADDR", &address]).text(), "1");
@@ -131,7 +133,8 @@ fn every_node_of_a_local_cluster_gets_a_socket_of_its_own() {
     let directory = tempfile::tempdir().unwrap();
     let at = |name: &str| directory.path().join(name);
     let port = std::iter::repeat_with(|| free_ports(2)).find(|ports| ports[1] == ports[0] + 1).unwrap()[0];
-    let (place, socket) = (at("local").display().to_string(), at("a.sock").display().to_string());
+    let place = at("local").display().to_string();
+    let socket = at("a.sock").display().to_string();
     let flags = ["--nodes", "2", "--port", &port.to_string(), "--dir", &place, "--", "--unixsocket", &socket];
     let mut local = Node::new(port, at("local"), flags.map(str::to_owned).to_vec());
     local.program[1] = "local".to_owned();

@@ -10,7 +10,8 @@ fn ask(node: &Node, line: &str) -> Reply {
 
 /// Scans to the end. Each step goes to the next of the first two nodes, after `disturb` has run.
 fn scan(cluster: &mut Cluster, options: &str, disturb: impl Fn(&mut Cluster, usize)) -> BTreeSet<String> {
-    let (mut cursor, mut keys) = ("0".to_owned(), BTreeSet::new());
+    let mut cursor = "0".to_owned();
+    let mut keys = BTreeSet::new();
     for step in 0.. {
         disturb(cluster, step);
         let mut reply = Reply::Null;

@@ -44,7 +44,8 @@ fn clients_per_worker(node: &Node, client_list: &str) -> Vec<Vec<u32>> {
 fn connections_leave_the_worker_of_a_group_when_their_node_begins_to_lead_it() {
     let cluster = Cluster::start(3, &FLAGS);
     let node = &cluster.nodes[(cluster.leader_of("key") + 1) % 3];
-    let (mut clients, mut list) = (Vec::new(), String::new());
+    let mut clients = Vec::new();
+    let mut list = String::new();
     eventually(
         WAIT,
         || "a follower uses all its workers".to_owned(),
@@ -97,7 +98,8 @@ fn a_connection_with_tls_moves_too() {
     let cluster = site.start(3, &FLAGS);
     let leads = |node: &&Node| site.connect(node).call(&["INFO", "everything"]).contains("group_1:role=leader");
     let node = cluster.nodes.iter().find(|node| !leads(node)).expect("a follower");
-    let (mut clients, mut list) = (Vec::new(), String::new());
+    let mut clients = Vec::new();
+    let mut list = String::new();
     eventually(
         WAIT,
         || "a follower uses all its workers".to_owned(),

@@ -109,10 +109,12 @@ async fn map_port(outer: u16, inner: SocketAddr) -> io::Result<()> {
 #[ignore = "ci"]
 fn ci_nodes_with_equal_inner_ports_form_a_cluster_behind_a_port_mapping() {
     let mappings = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
-    let (mut cluster, inner) = (Cluster::prepare(3, &[]), free_ports(1)[0]);
+    let mut cluster = Cluster::prepare(3, &[]);
+    let inner = free_ports(1)[0];
     let mut client = cluster.client();
     for (node, last) in cluster.nodes.iter_mut().zip(2..) {
-        let (host, outer) = (Ipv4Addr::new(127, 0, 0, last), node.port);
+        let host = Ipv4Addr::new(127, 0, 0, last);
+        let outer = node.port;
         mappings.spawn(map_port(outer, (host, inner).into()));
         mappings.spawn(map_port(outer + 10_000, (host, inner + 10_000).into()));
         node.replace_flag("--port", &inner.to_string());
@@ -128,7 +130,8 @@ fn ci_nodes_with_equal_inner_ports_form_a_cluster_behind_a_port_mapping() {
         assert_eq!(client.call(&["SET", key, "value"]).unwrap().text(), "OK");
     }
     for node in &cluster.nodes {
-        let (port, peer_port) = (node.port, node.port + 10_000);
+        let port = node.port;
+        let peer_port = node.port + 10_000;
         assert!(nodes_told_at(node.host, node).contains(&format!(" 127.0.0.1:{port}@{peer_port} myself")));
         let setting = node.ask(&["CONFIG", "GET", "cluster-announce-bus-port"]);
         assert_eq!(setting.items()[1].text(), peer_port.to_string());

@@ -36,7 +36,8 @@ fn config_set_on_any_node_is_in_force_on_all_when_it_returns() {
     assert_eq!(set(&cluster.nodes[1], &["lua-time-limit", "60000"]), "OK");
     check_everywhere(&cluster, "lua-time-limit", "60000");
     for round in 1..=9 {
-        let (bytes, samples) = ((round << 20).to_string(), round.to_string());
+        let bytes = (round << 20).to_string();
+        let samples = round.to_string();
         let words = ["MaxMemory", &format!("{round}mb"), "timeout", "77", "maxmemory-samples", &samples];
         assert_eq!(set(&cluster.nodes[round % 3], &words), "OK");
         check_everywhere(&cluster, "maxmemory", &bytes);
@@ -158,7 +159,8 @@ fn ci_a_rewritten_file_keeps_the_percentage_and_does_not_undo_a_later_change() {
         assert_eq!(set(node, &["maxmemory", percent]), "OK");
         setting(node, "maxmemory").parse::<u64>().unwrap()
     };
-    let (all, half) = (bytes_of("100%"), bytes_of("50%"));
+    let all = bytes_of("100%");
+    let half = bytes_of("50%");
     assert!(all > 64 << 20 && half == all / 2, "{all} {half}");
     assert_eq!(node.ask(&["CONFIG", "REWRITE"]).text(), "OK");
     assert_eq!(fs::read_to_string(&file).unwrap(), "maxmemory = \"50%\"\n");

@@ -57,7 +57,8 @@ fn a_cluster_in_memory_refuses_flags_variables_and_commands_that_ask_for_persist
 #[ignore = "ci"]
 fn ci_bgrewriteaof_takes_a_snapshot_that_covers_the_writes_before_it() {
     let mut cluster = Cluster::start(1, &["--groups", "2", "--cluster-enabled", "no"]);
-    let (node, value) = (&mut cluster.nodes[0], "v".repeat(100_000));
+    let node = &mut cluster.nodes[0];
+    let value = "v".repeat(100_000);
     for round in 1..=2 {
         let field = |name: &str| -> u64 {
             let info = node.ask(&["INFO", "persistence"]).text();

@@ -13,7 +13,8 @@ fn a_cluster_on_the_portable_fallbacks_keeps_its_data_through_a_crash() {
     cluster.nodes.iter_mut().for_each(Node::start);
     cluster.wait_ready();
     // Larger than the send buffer, and together more than one segment.
-    let (keys, value) = (["a", "b", "c", "d"], "x".repeat(600_000));
+    let keys = ["a", "b", "c", "d"];
+    let value = "x".repeat(600_000);
     let mut client = cluster.client();
     for key in keys {
         assert_eq!(client.call(&["SET", key, &value]).unwrap().text(), "OK");

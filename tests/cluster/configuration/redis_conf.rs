@@ -164,7 +164,8 @@ fn a_daemon_that_waits_for_other_nodes_lets_its_command_return() {
 fn a_supervised_node_stays_in_the_foreground_and_reports_its_start() {
     let directory = tempfile::tempdir().unwrap();
     let (mut node, _) = node_with_file(directory.path(), "daemonize yes\nsupervised auto\npidfile a.pid");
-    let (path, pid_file) = (directory.path().join("notify"), PidFile(directory.path().join("a.pid")));
+    let path = directory.path().join("notify");
+    let pid_file = PidFile(directory.path().join("a.pid"));
     let supervisor = UnixDatagram::bind(&path).unwrap();
     supervisor.set_read_timeout(Some(WAIT)).unwrap();
     node.set_environment("NOTIFY_SOCKET", &path.display().to_string());

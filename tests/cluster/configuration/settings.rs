@@ -17,7 +17,8 @@ fn a_setting_that_is_not_utf8_is_refused_by_name_from_every_source() {
         assert_eq!(ended, Some(code), "{command:?}: {errors}");
         assert!(errors.contains(name) && errors.contains("UTF-8") && !errors.contains("n123"), "{command:?}: {errors}");
     };
-    let (new, latin1) = (|| kvorum(directory.path()), OsStr::from_bytes(b"gr\xfcn123"));
+    let new = || kvorum(directory.path());
+    let latin1 = OsStr::from_bytes(b"gr\xfcn123");
     for variable in ["KVORUM_REQUIREPASS", "KVORUM_DATA_DIR", "KVORUM_CONFIG", "KVORUM_PROTECTED_MODE"] {
         check(new().env(variable, latin1), 2, variable);
     }
@@ -89,7 +90,8 @@ fn injected_and_empty_variables_count_as_unset_in_every_subcommand() {
         assert_eq!(code, Some(0), "{words:?}: {errors}");
     }
 
-    let (port, place) = (free_ports(1)[0], cluster.directory().join("local"));
+    let port = free_ports(1)[0];
+    let place = cluster.directory().join("local");
     let flags = ["--nodes", "1", "--port", &port.to_string(), "--dir", &place.display().to_string()];
     let mut local = Node::new(port, place.clone(), flags.map(str::to_owned).to_vec());
     local.program[1] = "local".to_owned();

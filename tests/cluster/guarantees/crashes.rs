@@ -282,7 +282,8 @@ fn a_move_is_cancelled_also_at_a_node_that_has_not_heard_of_it_yet() {
     // Which of its connections it reads first is chance.
     for _ in 0..5 {
         let meta = trial.leader(META);
-        let (leader, late) = (&trial.cluster.nodes[meta], &trial.cluster.nodes[(meta + 1) % 3]);
+        let leader = &trial.cluster.nodes[meta];
+        let late = &trial.cluster.nodes[(meta + 1) % 3];
         let mut operator = late.connect();
         late.signal("STOP");
         late.wait_stopped();
@@ -305,8 +306,10 @@ fn a_migration_is_cancelled_also_at_a_target_that_has_not_heard_of_it_yet() {
     trial.halt("begin");
     let Journey { key, slot, from, to } = trial.journey();
     for _ in 0..5 {
-        let (meta, target) = (trial.leader(META), trial.leader(&to));
-        let (source, late) = (&trial.cluster.nodes[(target + 1) % 3], &trial.cluster.nodes[target]);
+        let meta = trial.leader(META);
+        let target = trial.leader(&to);
+        let source = &trial.cluster.nodes[(target + 1) % 3];
+        let late = &trial.cluster.nodes[target];
         let mut operator = late.connect();
         late.signal("STOP");
         late.wait_stopped();
@@ -361,7 +364,8 @@ fn a_node_that_is_away_as_it_joins_is_not_passed_over_for_a_later_one() {
     trial.cluster.nodes[4].kill();
     trial.release("meta-learner");
     let is_up = |node: usize| {
-        let (status, address) = (trial.status(0), trial.cluster.nodes[node].address().to_string());
+        let status = trial.status(0);
+        let address = trial.cluster.nodes[node].address().to_string();
         let known = status["nodes"].as_array()?.iter().find(|known| known["address"] == address.as_str())?;
         (known["state"] == "up").then_some(())
     };

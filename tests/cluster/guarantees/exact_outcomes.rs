@@ -24,7 +24,8 @@ fn start() -> (Cluster, Connection) {
 
 /// Sends `requests`, and pauses the leader before it applies them. It stays paused while `meanwhile` runs.
 fn lose_reply(cluster: &Cluster, client: &mut Connection, requests: &str, meanwhile: impl FnOnce(&mut Connection)) {
-    let (leader, halt) = (&cluster.nodes[LEADER], cluster.directory().join("apply-1"));
+    let leader = &cluster.nodes[LEADER];
+    let halt = cluster.directory().join("apply-1");
     take_leadership(leader);
     check(client, "DEL nothing", &["0"]);
     fs::write(&halt, "").expect("writes");

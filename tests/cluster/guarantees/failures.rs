@@ -148,8 +148,11 @@ fn ci_parked_requests_are_bounded_in_bytes_once_a_hand_over_would_be_over() {
     let left = &cluster.nodes[(leader + 2) % 3];
     let info = || left.ask(&["CLUSTER", "INFO"]).text();
     eventually(Duration::from_secs(30), info, || info().contains("cluster_slots_ok:0"));
-    let (mut first, mut second, value) = (left.connect(), left.connect(), "v".repeat(100_000));
-    let (parked, began) = (|| left.ask(&["INFO", "everything"]).text(), Instant::now());
+    let mut first = left.connect();
+    let mut second = left.connect();
+    let value = "v".repeat(100_000);
+    let parked = || left.ask(&["INFO", "everything"]).text();
+    let began = Instant::now();
     first.send(&["SET", "k", &value]).expect("sends");
     eventually(Duration::from_secs(30), parked, || parked().contains("parked_requests:1"));
     for _ in 0..2 {

@@ -213,7 +213,8 @@ fn a_leader_that_went_on_brings_a_follower_that_has_lost_writes_up_to_date() {
     cluster.wait_ready();
     let leader = cluster.leader_of("count");
     let mut connection = cluster.nodes[leader].connect();
-    let (started, mut counted) = (Instant::now(), 0);
+    let started = Instant::now();
+    let mut counted = 0;
     while started.elapsed() < Duration::from_millis(1500) {
         counted += 1;
         assert_eq!(connection.call(&["INCR", "count"]).expect("answers"), Reply::Integer(counted));
@@ -243,7 +244,8 @@ fn count_until_power_is_lost(appendfsync: &str, counts_for: Duration) -> Option<
     node.start();
     cluster.wait_ready();
     let mut connection = cluster.nodes[0].connect();
-    let (started, mut acknowledged) = (Instant::now(), Vec::new());
+    let started = Instant::now();
+    let mut acknowledged = Vec::new();
     while started.elapsed() < counts_for {
         assert_eq!(
             connection.call(&["INCR", "count"]).expect("answers"),

@@ -28,7 +28,8 @@ impl Told {
     /// One token after the other until told to stop. Every reply counts, MOVED too.
     fn append_until(key: String, ports: &[u16], stop: &AtomicBool) -> Self {
         let mut told = Self { key, ..Self::default() };
-        let (mut port, mut connection) = (ports[0], None);
+        let mut port = ports[0];
+        let mut connection = None;
         for token in 0.. {
             if stop.load(Ordering::Relaxed) {
                 break;
@@ -77,7 +78,8 @@ impl Told {
 
 fn append_until(stop: &Arc<AtomicBool>, ports: &[u16]) -> Vec<JoinHandle<Told>> {
     let client = |number: usize| {
-        let (stop, ports) = (stop.clone(), ports.to_vec());
+        let stop = stop.clone();
+        let ports = ports.to_vec();
         std::thread::spawn(move || Told::append_until(format!("c{number}"), &ports, &stop))
     };
     (0..CLIENTS).map(client).collect()
@@ -156,7 +158,9 @@ fn after_every_failover_all_data_is_there() {
 
 /// Asks for `k` from the moment the port opens; everything that was answered before `stop`.
 fn read_from_start(node: &Node, stop: &Arc<AtomicBool>, reads: &Arc<AtomicUsize>) -> JoinHandle<Vec<Reply>> {
-    let (port, stop, reads) = (node.port, stop.clone(), reads.clone());
+    let port = node.port;
+    let stop = stop.clone();
+    let reads = reads.clone();
     std::thread::spawn(move || {
         let mut replies = Vec::new();
         while !stop.load(Ordering::Relaxed) {
@@ -183,7 +187,8 @@ fn nodes_that_restart_together_serve_no_empty_or_stale_read() {
         let newest = format!("round {round}");
         assert_eq!(cluster.client().call(&["SET", "k", &newest]).expect("answers"), Reply::Simple("OK".to_owned()));
         cluster.nodes.iter_mut().for_each(Node::kill);
-        let (stop, reads) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicUsize::new(0)));
+        let stop = Arc::new(AtomicBool::new(false));
+        let reads = Arc::new(AtomicUsize::new(0));
         let readers: Vec<_> = cluster.nodes.iter().map(|node| read_from_start(node, &stop, &reads)).collect();
         cluster.nodes.iter_mut().for_each(Node::start);
         cluster.wait_ready();
@@ -224,7 +229,8 @@ fn ci_a_node_alone_that_restarts_serves_no_state_of_its_snapshot() {
     );
     let newest = set_more(60);
     cluster.nodes[0].kill();
-    let (stop, reads) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicUsize::new(0)));
+    let stop = Arc::new(AtomicBool::new(false));
+    let reads = Arc::new(AtomicUsize::new(0));
     let reader = read_from_start(&cluster.nodes[0], &stop, &reads);
     cluster.nodes[0].start();
     cluster.wait_ready();
@@ -278,7 +284,8 @@ fn keys_are_renamed_and_copied_once_while_leaders_change() {
     let cluster = Cluster::start(3, DEFAULT_TIMERS);
     let stop = Arc::new(AtomicBool::new(false));
     let client = |name: usize| {
-        let (stop, client) = (stop.clone(), cluster.client());
+        let stop = stop.clone();
+        let client = cluster.client();
         std::thread::spawn(move || rename_until(name, client, &stop))
     };
     let clients: Vec<_> = (0..CLIENTS).map(client).collect();
@@ -293,7 +300,8 @@ fn rename_until(name: usize, mut client: ClusterClient, stop: &AtomicBool) -> us
     while !stop.load(Ordering::Relaxed) {
         rounds += 1;
         let key = |letter: char| format!("{{{name}}}{letter}{rounds}");
-        let ([a, b, c, d], value) = (['a', 'b', 'c', 'd'].map(key), rounds.to_string());
+        let [a, b, c, d] = ['a', 'b', 'c', 'd'].map(key);
+        let value = rounds.to_string();
         let mut expect = |words: &[&str], reply: Reply| {
             let is_down = |reply: &Reply| matches!(reply, Reply::Error(text) if text.starts_with("CLUSTERDOWN"));
             let mut answers = std::iter::repeat_with(|| client.call(words).expect("answers"));
@@ -355,9 +363,12 @@ fn a_node_killed_while_it_writes_snapshots_comes_back_with_everything() {
     let flags = ["--groups", "1", "--log-bytes-max", "1mb", "--log-segment-bytes", "1mb"];
     let mut cluster = Cluster::start(1, &flags);
     let stop = Arc::new(AtomicBool::new(false));
-    let (port, stopped) = (cluster.ports()[0], stop.clone());
+    let port = cluster.ports()[0];
+    let stopped = stop.clone();
     let writer = std::thread::spawn(move || {
-        let (mut client, mut acknowledged, padding) = (ClusterClient::new(&[port]), Vec::new(), "x".repeat(20_000));
+        let mut client = ClusterClient::new(&[port]);
+        let mut acknowledged = Vec::new();
+        let padding = "x".repeat(20_000);
         for number in 0_u64.. {
             if stopped.load(Ordering::Relaxed) {
                 break;

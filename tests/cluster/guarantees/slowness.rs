@@ -148,7 +148,8 @@ fn check_reads_go_on(read_mode: &str, slow: &[usize]) {
     assert_eq!(say(&cluster.nodes[0], "SET k v;WAIT 2 0"), "2");
     let first = cluster.leader_of("k");
     slow.iter().for_each(|offset| shims[(first + offset) % 3].slow_syncs(LONG_WORK));
-    let (write, began) = (send(&cluster.nodes[first], "INCR n"), Instant::now());
+    let write = send(&cluster.nodes[first], "INCR n");
+    let began = Instant::now();
     while began.elapsed() < LONG_WORK / 2 {
         for node in &cluster.nodes {
             assert_eq!([say(node, "GET k"), say(node, "READONLY;GET k")], ["v", "v"], "{}", node.log());
@@ -176,7 +177,8 @@ fn reads_without_a_lease_go_on_while_all_disks_sync_slowly() {
 #[ignore = "long"]
 fn a_search_that_must_log_an_expiry_behind_long_work_is_answered() {
     let Some(cluster) = start_with_failpoints(1, &PLAIN) else { return };
-    let (node, search) = (&cluster.nodes[0], "FT.SEARCH i * NOCONTENT");
+    let node = &cluster.nodes[0];
+    let search = "FT.SEARCH i * NOCONTENT";
     assert_eq!(say(node, &format!("FT.CREATE i SCHEMA t TAG;HSET a t x;HSET b t x;{search}")), "2 a b");
     assert_eq!(say(node, "PEXPIRE a 1000"), "1");
     let work = LongWork::at(node);

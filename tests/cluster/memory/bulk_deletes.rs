@@ -60,7 +60,8 @@ fn store_until(
 
 /// Fills a cache with small values, of which every hundredth has the prefix `page:`.
 fn fill_cache(cluster: &Cluster) {
-    let (leader, value) = (&cluster.nodes[0], "v".repeat(200));
+    let leader = &cluster.nodes[0];
+    let value = "v".repeat(200);
     let pair = |number: usize| format!("{}:{number} {value}", if number.is_multiple_of(100) { "page" } else { "user" });
     store_until(&mut connect(leader), "MSET", pair, || info(leader, "evicted_keys") > 0);
 }
@@ -125,7 +126,8 @@ fn a_script_deletes_keys_by_a_pattern_from_a_large_cache_during_its_defragmentat
 fn check_drain(node_count: usize) {
     const JOB_COUNT: usize = 200_000;
     let mut cluster = start(node_count, LIMIT_MIB, "noeviction");
-    let (leader, payload) = (&cluster.nodes[0], "p".repeat(400));
+    let leader = &cluster.nodes[0];
+    let payload = "p".repeat(400);
     let client = &mut connect(leader);
     for first in (0..JOB_COUNT).step_by(1000) {
         let ids: Vec<String> = (first..first + 1000).map(|id| id.to_string()).collect();
@@ -157,7 +159,8 @@ fn a_script_drains_a_long_queue_from_three_full_stores() {
 fn check_trims(node_count: usize) {
     let mut cluster = start(node_count, LIMIT_MIB, "noeviction");
     let length = fill_sorted_set(&cluster);
-    let (client, step) = (&mut connect(&cluster.nodes[node_count - 1]), length / 20);
+    let client = &mut connect(&cluster.nodes[node_count - 1]);
+    let step = length / 20;
     let range = |number: usize| format!("z {} ({}", number * step, (number + 1) * step);
 
     let script = "return redis.call('ZREMRANGEBYSCORE', KEYS[1], 0, ARGV[1])";
@@ -196,7 +199,8 @@ fn a_sorted_set_that_fills_three_stores_is_trimmed_in_every_form_that_fits() {
 fn a_transaction_trims_a_full_store_while_it_is_observed() {
     let mut cluster = start(1, LIMIT_MIB / 2, "noeviction");
     let step = fill_sorted_set(&cluster) / 10;
-    let (client, monitor) = (&mut tracker(&cluster.nodes[0], "BCAST NOLOOP"), &mut connect(&cluster.nodes[0]));
+    let client = &mut tracker(&cluster.nodes[0], "BCAST NOLOOP");
+    let monitor = &mut connect(&cluster.nodes[0]);
     assert_eq!(say(monitor, "CONFIG SET notify-keyspace-events Em ; MONITOR"), "OK ; OK");
     // An invalidation would come among the replies.
     let transaction = format!("MULTI ; ZREMRANGEBYSCORE z 0 ({step} ; DEL other ; EXEC ; PING ; PING");
@@ -238,7 +242,8 @@ fn trimming_the_source_of_a_copy_exceeds_no_bound() {
 
 /// Begins a backup, and returns its connection and the mark with which a whole file ends.
 fn begin_backup(cluster: &Cluster) -> (Connection, String) {
-    let (mut reader, mut head) = (connect(&cluster.nodes[0]), String::new());
+    let mut reader = connect(&cluster.nodes[0]);
+    let mut head = String::new();
     assert_eq!(say(&mut reader, "REPLCONF capa eof rdb-only 1"), "OK");
     reader.send(&["SYNC"]).expect("sends");
     while head.trim().is_empty() {
@@ -254,7 +259,8 @@ fn check_trim_during_backup(node_count: usize) {
     let trim = |number: usize| ["ZREMRANGEBYSCORE", "z", "0", &format!("({}", number * step)].map(str::to_owned);
 
     // A backup that is not read holds the set until it is abandoned.
-    let ((mut reader, mark), mut file) = (begin_backup(&cluster), Vec::new());
+    let (mut reader, mark) = begin_backup(&cluster);
+    let mut file = Vec::new();
     assert_eq!(client.call(&trim(1)).expect("a reply").text(), step.to_string());
     // The connection may end with a reset.
     let _ = reader.reader().read_to_end(&mut file);
@@ -286,15 +292,16 @@ fn a_sorted_set_that_fills_three_stores_is_trimmed_during_a_backup() {
 
 fn check_large_transaction(node_count: usize) {
     let mut cluster = start(node_count, LIMIT_MIB, "allkeys-lru");
-    let (leader, value) = (&cluster.nodes[0], "v".repeat(4096));
+    let leader = &cluster.nodes[0];
+    let value = "v".repeat(4096);
     let client = &mut connect(leader);
     // Each round leaves different fragmentation for the next.
     for round in 0..4 {
         let filled_at = info(leader, "evicted_keys");
         let pair = |number: usize| format!("old:{round}:{number} {value}");
         store_until(client, "MSET", pair, || info(leader, "evicted_keys") > filled_at);
-        let (key_count, evicted_before) =
-            (say(client, "DBSIZE").parse::<usize>().expect("a number"), info(leader, "evicted_keys"));
+        let key_count = say(client, "DBSIZE").parse::<usize>().expect("a number");
+        let evicted_before = info(leader, "evicted_keys");
         let sets = (0..5000).map(|number| encode(&["SET", &format!("new:{round}:{number}"), &value]));
         let requests: Vec<_> = [encode(&["MULTI"])].into_iter().chain(sets).chain([encode(&["EXEC"])]).collect();
         assert_eq!(exchange(client, &requests).last().expect("a reply").items().len(), 5000);
@@ -311,7 +318,9 @@ fn a_cache_evicts_for_the_reply_of_a_large_pop_in_a_transaction_unless_it_refuse
     const ELEMENT_COUNT: usize = 160_000;
     const POPPED_COUNT: usize = 50_000;
     let mut cluster = start(1, 2 * LIMIT_MIB, "allkeys-lru");
-    let (leader, value, element) = (&cluster.nodes[0], "v".repeat(4096), "e".repeat(1000));
+    let leader = &cluster.nodes[0];
+    let value = "v".repeat(4096);
+    let element = "e".repeat(1000);
     let client = &mut connect(leader);
     store_until(client, "MSET", |number| format!("old:{number} {value}"), || info(leader, "evicted_keys") > 0);
     let push = format!("RPUSH list {}", vec![element; 1000].join(" "));
@@ -349,7 +358,8 @@ fn a_large_transaction_evicts_little_more_than_its_size_on_three_nodes() {
 #[ignore = "long"]
 fn a_script_that_flushes_or_lists_after_scattered_deletions_stays_within_the_limit() {
     let mut cluster = start(1, LIMIT_MIB / 2, "noeviction");
-    let (client, value) = (&mut connect(&cluster.nodes[0]), "v".repeat(200));
+    let client = &mut connect(&cluster.nodes[0]);
+    let value = "v".repeat(200);
     store_until(client, "MSET", |number| format!("k{number} {value}"), || false);
     let before: usize = say(client, "DBSIZE").parse().unwrap();
     let delete = "for number = ARGV[1], 200000, 10 do redis.call('DEL', 'k' .. number) end";

@@ -61,7 +61,8 @@ fn wait_for_metric(node: &Node, line: &str) {
 fn clients_that_do_not_read_a_forwarded_value_hold_no_copies_and_get_it_later() {
     let (cluster, leader, origin) = start(&[]);
     let nodes = [&cluster.nodes[leader], &cluster.nodes[origin]];
-    let (value, before) = (store(nodes[0], "k", 8), nodes.map(peak_memory_mib));
+    let value = store(nodes[0], "k", 8);
+    let before = nodes.map(peak_memory_mib);
     let mut clients: Vec<_> = (0..50).map(|_| send(nodes[1], "GET k\r\n")).collect();
     clients.iter_mut().for_each(await_first_bytes);
     assert_eq!(say(&mut nodes[1].connect(), "SET k new ; GET k"), "OK ; new");
@@ -162,7 +163,8 @@ fn clients_that_read_get_replies_larger_than_the_limit_and_their_writes_happen_o
 #[ignore = "ci"]
 fn ci_every_kind_of_buffer_counts_and_no_evict_protects_a_client() {
     let cluster = Cluster::start(1, &["--maxmemory", "100mb"]);
-    let (node, admin) = (&cluster.nodes[0], &mut cluster.nodes[0].connect());
+    let node = &cluster.nodes[0];
+    let admin = &mut cluster.nodes[0].connect();
     let value = store(node, "k", 12);
     let mut protected = send(node, "CLIENT NO-EVICT ON\r\nMULTI\r\nGET k\r\nEXEC\r\n");
     let mut subscriber = send(node, "SUBSCRIBE c\r\n");
@@ -189,7 +191,8 @@ fn a_leader_evicts_the_clients_of_other_nodes_unless_they_have_set_no_evict() {
     let (cluster, leader, origin) = start(&["--maxmemory-clients", "4mb"]);
     let origin = &cluster.nodes[origin];
     let values = ["a", "b"].map(|key| store(origin, key, 12));
-    let (mut protected, mut other) = (send(origin, "CLIENT NO-EVICT ON\r\nGET a\r\n"), send(origin, "GET b\r\n"));
+    let mut protected = send(origin, "CLIENT NO-EVICT ON\r\nGET a\r\n");
+    let mut other = send(origin, "GET b\r\n");
     wait_for_metric(&cluster.nodes[leader], "kvorum_evicted_clients_total 1");
     assert!(other.receive().is_err());
     assert!(receive(&mut protected) == "OK" && receive(&mut protected) == values[0]);

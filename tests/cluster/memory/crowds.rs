@@ -13,7 +13,8 @@ use crate::harness::{encode, eventually, may_open_files};
 #[ignore = "long"]
 fn a_full_leader_bears_the_calls_of_many_proxies_and_their_responses() {
     let mut cluster = start(128, "volatile-lru");
-    let (proxies, node) = ([(); 5].map(|()| start_proxy(&cluster, &[])), &mut cluster.nodes[0]);
+    let proxies = [(); 5].map(|()| start_proxy(&cluster, &[]));
+    let node = &mut cluster.nodes[0];
     let value = &"v".repeat(400_000);
     fill(node);
     let mut clients: Vec<_> = proxies.iter().cycle().take(250).map(connect).collect();
@@ -69,7 +70,8 @@ fn a_full_node_leaves_little_in_the_socket_of_a_client_that_does_not_read() {
 fn a_reply_of_integers_is_refused_if_it_does_not_fit() {
     let mut cluster = start(128, "noeviction");
     let node = &mut cluster.nodes[0];
-    let (client, push) = (&mut connect(node), [&["RPUSH", "list"][..], &vec!["1"; 50_000]].concat());
+    let client = &mut connect(node);
+    let push = [&["RPUSH", "list"][..], &vec!["1"; 50_000]].concat();
     (1..=100).for_each(|round| assert_eq!(call(client, &push), (round * 50_000).to_string()));
     fill(node);
     assert!(call(client, &["LPOS", "list", "1", "COUNT", "0"]) == NO_MEMORY);
@@ -83,7 +85,8 @@ fn a_long_slow_log_fits_a_full_node() {
     let mut cluster = start(128, "noeviction");
     let node = &mut cluster.nodes[0];
     fill(node);
-    let (client, key) = (&mut connect(node), "k".repeat(128));
+    let client = &mut connect(node);
+    let key = "k".repeat(128);
     assert_eq!(call(client, &["CONFIG", "SET", "slowlog-max-len", "100000", "slowlog-log-slower-than", "0"]), "OK");
     let words = [&["PUBSUB", "NUMSUB"][..], &[&key[..]; 30]].concat();
     (0..1000).for_each(|_| drop(call(client, &words)));

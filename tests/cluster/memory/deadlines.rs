@@ -20,7 +20,8 @@ fn is_refusal(reply: &Reply) -> bool {
 fn the_expire_of_every_key_of_a_full_store_is_answered() {
     let mut cluster = start(64, "noeviction");
     let node = &mut cluster.nodes[0];
-    let (client, mut key_count) = (&mut connect(node), 0);
+    let client = &mut connect(node);
+    let mut key_count = 0;
     let requests = |command: &str, first: usize, last_word: &str| -> Vec<Vec<u8>> {
         (first..first + 1000).map(|number| encode(&[command, &format!("k{number}"), last_word])).collect()
     };
@@ -69,7 +70,8 @@ fn a_large_pop_in_a_transaction_succeeds_or_is_refused_by_its_deadline_on_three_
 fn timed_pops_that_nearly_fit_are_answered_by_their_deadline_on_three_full_nodes() {
     let mut cluster = start_limited(3, 256, &["--cluster-enabled", "no", "--threads", "2"]);
     let leader = &cluster.nodes[cluster.leader_of("set")];
-    let (filler, value) = (&mut connect(leader), "v".repeat(1000));
+    let filler = &mut connect(leader);
+    let value = "v".repeat(1000);
     for first in (0..).step_by(1000).take_while(|_| info(leader, "used_memory") < 30 << 20) {
         let pairs = (first..first + 1000).flat_map(|number: u32| [number.to_string(), format!("{number:08}")]);
         let words: Vec<String> = ["ZADD", "set"].map(str::to_owned).into_iter().chain(pairs).collect();

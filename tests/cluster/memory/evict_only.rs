@@ -18,7 +18,9 @@ const IS_FULL: &str = "\nkvorum_memory_full 1";
 /// Writes values of `bytes` to the keys that begin with `prefix`, until a write is refused or `count` are stored.
 /// Returns how many are stored.
 fn store(node: &Node, prefix: &str, count: usize, bytes: usize, options: &[&str]) -> usize {
-    let (client, value, batch) = (&mut connect(node), "v".repeat(bytes), (200_000 / bytes).clamp(1, 500));
+    let client = &mut connect(node);
+    let value = "v".repeat(bytes);
+    let batch = (200_000 / bytes).clamp(1, 500);
     for first in (0..count).step_by(batch) {
         let set = |number| encode(&[&["SET", &format!("{prefix}{number}"), &value], options].concat());
         let replies = exchange(client, &(first..count.min(first + batch)).map(set).collect::<Vec<_>>());
@@ -198,7 +200,8 @@ fn no_key_is_evicted_once_the_config_set_that_protects_it_has_returned() {
             }
         });
         let round = |round: usize| {
-            let (node, prefix) = (&cluster.nodes[round % 3], format!("b:{round}:"));
+            let node = &cluster.nodes[round % 3];
+            let prefix = format!("b:{round}:");
             queries::say(node, "CONFIG SET evict-only a:,b: evict-only-policy allkeys-random");
             try_write(&cluster, &prefix, 0..CAPACITY / 2, &[]);
             let reply = queries::say(node, "CONFIG SET evict-only a:");
@@ -282,7 +285,8 @@ fn a_full_spill_disk_evicts_only_cache_keys() {
 #[ignore = "long"]
 fn an_index_of_protected_keys_is_protected_and_stays_whole_while_the_cache_turns_over() {
     let cluster = Cluster::start(1, &["--cluster-enabled", "no", "--maxmemory", "8mb", "--evict-only", "c:"]);
-    let (node, client) = (&cluster.nodes[0], &mut connect(&cluster.nodes[0]));
+    let node = &cluster.nodes[0];
+    let client = &mut connect(&cluster.nodes[0]);
     check(client, &[("FT.CREATE docs PREFIX 1 doc: SCHEMA t TEXT", "OK")]);
     let words = |number: usize| (0..20).map(|word| format!("w{number}x{word} ")).collect::<String>();
     let documents: Vec<_> =

@@ -36,7 +36,8 @@ fn eviction_settings(node: &Node) -> [String; 3] {
 #[test]
 fn info_metrics_and_status_divide_the_keys_also_at_a_proxy() {
     let cluster = start(1, "noeviction", &["--cluster-enabled", "no", "--evict-only", "c:,db=1"]);
-    let (node, proxy) = (&cluster.nodes[0], &start_proxy(&cluster, &[]));
+    let node = &cluster.nodes[0];
+    let proxy = &start_proxy(&cluster, &[]);
     write(&cluster, "c:", 0..200, &[]);
     write(&cluster, "kept", 0..100, &[]);
     for asked in [node, proxy] {
@@ -113,7 +114,8 @@ fn ci_a_standby_shows_its_differing_list_and_uses_it_only_after_its_promotion() 
 fn ci_nothing_is_evicted_while_following_a_redis_whose_policy_migrate_does_not_advise() {
     let Some(source) = start_oracle("redis-server-7.4", &["--maxmemory-policy", "allkeys-lru"]) else { return };
     let cluster = start(1, "noeviction", &["--cluster-enabled", "no", "--evict-only", "c:"]);
-    let (node, redis) = (&cluster.nodes[0], &mut source.connect());
+    let node = &cluster.nodes[0];
+    let redis = &mut source.connect();
     let printed = succeed(&cluster, &["migrate", &format!("redis://127.0.0.1:{}", source.port())]);
     assert!(!printed.contains("maxmemory-policy"), "{printed}");
     for number in 0..100 {

@@ -124,7 +124,8 @@ fn warm_up(cluster: &Cluster, options: &[&str]) {
 /// Replaces about a third of the cache. The hot keys are the oldest, so only their reads can keep them.
 fn assert_hot_keys_stay(cluster: &Cluster, options: &[&str], context: &str) {
     write(cluster, "new", 0..CAPACITY / 2, options);
-    let (hot, cold) = (present(cluster, "hot", HOT), present(cluster, "cold", 0..HOT.end));
+    let hot = present(cluster, "hot", HOT);
+    let cold = present(cluster, "cold", 0..HOT.end);
     assert!(hot >= 95 && cold <= 85, "{context}: {hot} hot and {cold} cold keys of 100 are left");
 }
 
@@ -203,7 +204,8 @@ fn noeviction_answers_oom_while_reads_and_deletes_go_on() {
 fn a_value_larger_than_the_limit_is_refused_and_one_that_fits_takes_memory_from_all_groups() {
     let cluster = start(3, "allkeys-lru", &[]);
     write(&cluster, "key", 0..CAPACITY * 3 / 4, &[]);
-    let (too_large, offset) = ("v".repeat(LIMIT as usize + 1), LIMIT.to_string());
+    let too_large = "v".repeat(LIMIT as usize + 1);
+    let offset = LIMIT.to_string();
     for refused in [
         &["SET", "large", &too_large][..],
         &["SETRANGE", "large", &offset, "v"],
@@ -275,7 +277,8 @@ fn a_hash_tag_may_use_the_whole_limit_and_gives_it_up_to_another_group() {
     assert_eq!(present(&cluster, &other, 0..CAPACITY / 10), CAPACITY / 10, "the small group loses no key");
     write(&cluster, &other, 0..4 * CAPACITY, &[]);
     assert_full(&cluster.nodes, LIMIT);
-    let (idle, written) = (present(&cluster, "{a}", 0..2 * CAPACITY), present(&cluster, &other, 0..4 * CAPACITY));
+    let idle = present(&cluster, "{a}", 0..2 * CAPACITY);
+    let written = present(&cluster, &other, 0..4 * CAPACITY);
     assert!(written > 3 * idle, "the idle group has {idle} keys, and the written one {written}");
 }
 
@@ -324,7 +327,8 @@ fn ci_a_restarted_node_does_not_evict_its_hottest_keys_first() {
 #[test]
 #[ignore = "long"]
 fn a_restarted_node_stays_near_the_limit_while_it_catches_up() {
-    let (limit, value) = (12 << 20, "v".repeat(8000));
+    let limit = 12 << 20;
+    let value = "v".repeat(8000);
     let mut cluster = start(3, "allkeys-lru", &[]);
     configure(&cluster, "maxmemory", &limit.to_string());
     let tag_of = |node| (0..100).map(|number| format!("{{{number}}}")).find(|tag| cluster.leader_of(tag) == node);
@@ -385,7 +389,8 @@ fn an_indexed_cache_takes_ten_times_its_size_and_stays_full() {
         let vector = |number: usize| format!("{number:07}>").repeat(DIMENSIONS / 2);
         let writes = (0..count).map(|number| vec!["HSET".into(), format!("k{number}"), "v".into(), vector(number)]);
         assert!(run(&cluster, writes).iter().all(|reply| *reply == Reply::Integer(1)), "{algorithm}");
-        let (node, used) = (&cluster.nodes[0], || used_bytes(&cluster.nodes[0]));
+        let node = &cluster.nodes[0];
+        let used = || used_bytes(&cluster.nodes[0]);
         let is_settled = || {
             let found = node.ask(&["FT.SEARCH", "i", "*", "LIMIT", "0", "0"]).text();
             found == node.ask(&["DBSIZE"]).text() && (LIMIT * 8 / 10..=LIMIT).contains(&used())

@@ -12,7 +12,8 @@ const VALUE_BYTES: usize = 10_000;
 const VALUES_PER_MB: usize = 100;
 
 fn fill_cache(node: &Node) {
-    let (client, value) = (&mut connect(node), "v".repeat(2000));
+    let client = &mut connect(node);
+    let value = "v".repeat(2000);
     for first in (0..).step_by(500).take_while(|_| info(node, "evicted_keys") == 0) {
         let requests: Vec<_> = (first..first + 500).map(|key| encode(&["SET", &format!("k{key}"), &value])).collect();
         assert!(exchange(client, &requests).iter().all(|reply| reply.text() == "OK"));
@@ -141,10 +142,12 @@ fn replies_that_are_refused_half_built_do_not_lower_the_capacity() {
     let mut cluster = start(256, "allkeys-lru");
     let node = &mut cluster.nodes[0];
     fill_cache(node);
-    let (client, element) = (&mut connect(node), "e".repeat(1000));
+    let client = &mut connect(node);
+    let element = "e".repeat(1000);
     let push = encode(&[&["RPUSH", "list"][..], &[&element[..]; 1000]].concat());
     (0..110).for_each(|_| drop(exchange(client, std::slice::from_ref(&push))));
-    let (before, is_done) = (info(node, "evicted_keys"), AtomicBool::new(false));
+    let before = info(node, "evicted_keys");
+    let is_done = AtomicBool::new(false);
     let pop = [encode(&["MULTI"]), encode(&["LPOP", "list", "110000"]), encode(&["EXEC"])];
     let replies = std::thread::scope(|scope| {
         scope.spawn(|| {

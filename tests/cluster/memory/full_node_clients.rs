@@ -34,14 +34,16 @@ pub(super) fn info(node: &Node, name: &str) -> usize {
 
 /// Stores a list whose elements have 1000 bytes.
 fn store_list(node: &Node, megabytes: usize) {
-    let (client, element) = (&mut connect(node), "e".repeat(1000));
+    let client = &mut connect(node);
+    let element = "e".repeat(1000);
     let words = [&["RPUSH", "list"][..], &[&element[..]; 1000]].concat();
     (1..=megabytes).for_each(|round| assert_eq!(call(client, &words), format!("{round}000")));
 }
 
 /// Fills the node to its capacity with keys that expire.
 pub(super) fn fill(node: &Node) {
-    let (client, value) = (&mut connect(node), "v".repeat(100_000));
+    let client = &mut connect(node);
+    let value = "v".repeat(100_000);
     let count = info(node, "memory_capacity").saturating_sub(info(node, "used_memory")) / value.len();
     let mut store = |number| call(client, &["SET", &format!("fill{number}"), &value, "EX", "9000"]);
     assert!((0..count).take_while(|number| store(*number) == "OK").count() > count / 2);
@@ -59,7 +61,8 @@ pub(super) fn start_proxy(cluster: &Cluster) -> Node {
 #[ignore = "long"]
 fn a_full_node_sends_the_replies_that_fit_and_refuses_the_others_without_a_change() {
     let mut cluster = start(256, "noeviction");
-    let (mut proxy, node) = (start_proxy(&cluster), &mut cluster.nodes[0]);
+    let mut proxy = start_proxy(&cluster);
+    let node = &mut cluster.nodes[0];
     store_list(node, 80);
     assert_eq!(call(&mut connect(node), &["SET", "k", &"v".repeat(900)]), "OK");
     fill(node);
@@ -89,7 +92,8 @@ fn a_full_node_sends_the_replies_that_fit_and_refuses_the_others_without_a_chang
 #[ignore = "long"]
 fn a_store_at_its_capacity_refuses_what_redis_refuses_at_maxmemory() {
     let cluster = start(128, "noeviction");
-    let (client, value) = (&mut connect(&cluster.nodes[0]), "v".repeat(100_000));
+    let client = &mut connect(&cluster.nodes[0]);
+    let value = "v".repeat(100_000);
     let mut replies = (0..2000).map(|number| call(client, &["SET", &format!("k{number}"), &value]));
     assert_eq!(replies.find(|reply| reply != "OK").unwrap(), "OOM command not allowed when used memory > 'maxmemory'.");
     for first_line in ["#!lua flags=allow-oom", "redis.call('DEL', 'k0')"] {
@@ -129,7 +133,8 @@ fn a_full_store_refuses_connections_without_free_memory_and_a_cache_evicts_for_t
 #[ignore = "long"]
 fn one_sample_for_each_of_many_series_needs_little_memory() {
     let cluster = start(128, "noeviction");
-    let (client, count) = (&mut connect(&cluster.nodes[0]), 20_000);
+    let client = &mut connect(&cluster.nodes[0]);
+    let count = 20_000;
     let creations: Vec<_> = (0..count).flat_map(|number| encode(&["TS.CREATE", &format!("s{number}")])).collect();
     client.send_raw(&creations).unwrap();
     (0..count).for_each(|_| assert_eq!(receive(client), "OK"));
@@ -170,7 +175,8 @@ fn a_committed_write_whose_reply_does_not_fit_closes_its_connection() {
 #[ignore = "long"]
 fn a_full_cache_takes_the_writes_of_hundreds_of_clients_and_evicts_for_a_large_one() {
     let mut cluster = start(256, "allkeys-lru");
-    let (mut proxy, node) = (start_proxy(&cluster), &mut cluster.nodes[0]);
+    let mut proxy = start_proxy(&cluster);
+    let node = &mut cluster.nodes[0];
     fill(node);
     let value = &"w".repeat(100_000);
     let mut clients: Vec<_> = (0..400).map(|number| connect(if number % 2 == 0 { &*node } else { &proxy })).collect();
@@ -190,9 +196,11 @@ fn a_full_cache_takes_the_writes_of_hundreds_of_clients_and_evicts_for_a_large_o
 #[ignore = "long"]
 fn a_full_leader_frees_memory_for_a_large_forwarded_request_or_refuses_it_unsent() {
     let mut cluster = start(128, "allkeys-lru");
-    let (proxy, node) = (start_proxy(&cluster), &mut cluster.nodes[0]);
+    let proxy = start_proxy(&cluster);
+    let node = &mut cluster.nodes[0];
     fill(node);
-    let (client, value) = (&mut connect(&proxy), "x".repeat(45_000_000));
+    let client = &mut connect(&proxy);
+    let value = "x".repeat(45_000_000);
     assert_eq!(call(client, &["SET", "never", &value]), NO_MEMORY);
     assert_eq!(call(client, &["EVAL", "return redis.call('SET', KEYS[1], ARGV[1])", "1", "never", &value]), NO_MEMORY);
     assert_eq!(call(client, &["SET", "large", &value[..12_000_000]]), "OK");
@@ -207,8 +215,10 @@ fn a_full_cache_closes_stalled_clients_and_goes_on_writing() {
     let node = &mut cluster.nodes[0];
     store_list(node, 8);
     fill(node);
-    let (client, value) = (&mut connect(node), "w".repeat(500_000));
-    let (set, mut stalled) = (encode(&["SET", "other", &value]), Vec::new());
+    let client = &mut connect(node);
+    let value = "w".repeat(500_000);
+    let set = encode(&["SET", "other", &value]);
+    let mut stalled = Vec::new();
     for request in [&b"SUBSCRIBE channel\r\n"[..], &set[..50_000], b"LRANGE list 0 -1\r\n"].repeat(6) {
         let mut client = connect(node);
         client.send_raw(request).unwrap();
@@ -231,7 +241,8 @@ fn one_client_cannot_pass_the_limit_by_a_transaction_a_pipeline_or_tracking() {
     let mut cluster = start(128, "noeviction");
     let node = &mut cluster.nodes[0];
     fill(node);
-    let (client, word) = (&mut connect(node), "w".repeat(10_000));
+    let client = &mut connect(node);
+    let word = "w".repeat(10_000);
     let echoes = encode(&["ECHO", &word]).repeat(5000);
     client.send_raw(&[b"MULTI\r\n", &echoes[..], b"EXEC\r\n"].concat()).unwrap();
     (0..=5000).for_each(|_| drop(receive(client)));
@@ -275,7 +286,8 @@ fn ci_a_store_with_a_full_follower_takes_writes_as_soon_as_it_has_an_eviction_po
     }
     cluster.wait_ready();
     eventually(WAIT, || cluster.nodes[0].log(), || cluster.leader_of("k") == 0);
-    let (client, value) = (&mut connect(&cluster.nodes[0]), "v".repeat(100_000));
+    let client = &mut connect(&cluster.nodes[0]);
+    let value = "v".repeat(100_000);
     let replies = (0..2000).map(|number| call(client, &["SET", &format!("old{number}"), &value]));
     assert_eq!(replies.filter(|reply| reply.starts_with("OOM")).take(20).count(), 20);
     assert_eq!(say(client, "CONFIG SET maxmemory-policy allkeys-lru"), "OK");

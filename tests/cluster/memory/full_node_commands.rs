@@ -47,7 +47,8 @@ fn a_geo_search_that_drops_places_on_its_way_keeps_the_same_ones_among_equals() 
     store(client, "GEOADD places", 5000, |number| format!("0.{} 1 {number}", number % 700));
     for order in ["ASC", "DESC"] {
         let search = format!("GEOSEARCH places FROMLONLAT 0.5 1 BYRADIUS 900 km {order}");
-        let (all, best) = (say(client, &search), say(client, &format!("{search} COUNT 100")));
+        let all = say(client, &search);
+        let best = say(client, &format!("{search} COUNT 100"));
         assert!(all.split(' ').take(100).eq(best.split(' ')), "{best}");
     }
 }
@@ -101,7 +102,8 @@ fn a_full_cache_evicts_for_many_values_in_the_first_request_of_a_connection() {
 fn transactions_of_many_large_reads_are_answered_or_refused_within_the_limit() {
     let mut cluster = start(128, "noeviction");
     let node = &mut cluster.nodes[0];
-    let (client, value) = (&mut connect(node), "v".repeat(40_000));
+    let client = &mut connect(node);
+    let value = "v".repeat(40_000);
     (0..25).for_each(|_| drop(call(client, &["XADD", "stream", "*", "field", &value])));
     for count in (10..60).step_by(2) {
         let reads = std::iter::repeat_n(encode(&["XRANGE", "stream", "-", "+"]), count);

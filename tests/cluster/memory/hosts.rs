@@ -95,7 +95,8 @@ fn kernel_bytes(cgroup: &Path) -> usize {
 /// Stores ten keys for each megabyte of the range. Every write must succeed.
 #[track_caller]
 fn write_megabytes(node: &Node, megabytes: Range<usize>) {
-    let (mut client, value) = (connect(node), "v".repeat(100_000));
+    let mut client = connect(node);
+    let value = "v".repeat(100_000);
     for number in megabytes.start * 10..megabytes.end * 10 {
         let reply = client.call(&["SET", &format!("key{number}"), &value]).map(|reply| reply.text());
         let state = || format!("{}\n{}", node.ask(&["INFO", "memory"]).text(), node.log_tail());
@@ -120,8 +121,8 @@ fn a_cache_leaves_memory_for_a_steady_neighbour() {
 #[ignore = "long"]
 fn a_neighbour_displaces_keys_only_if_it_stays() {
     let Some(cgroup) = real_cgroup(256) else { return };
-    let (mut cluster, directory) =
-        (prepare_cache(1, "--storage memory"), cgroup.memory_directory().unwrap().to_owned());
+    let mut cluster = prepare_cache(1, "--storage memory");
+    let directory = cgroup.memory_directory().unwrap().to_owned();
     let node = start_in(&mut cluster, cgroup);
     write_megabytes(node, 0..125);
     let held_bytes = info(node, "used_memory");
@@ -156,7 +157,8 @@ fn the_kernels_cache_of_names_takes_no_capacity_and_gives_way_to_the_data() {
     write_megabytes(node, 60..150);
     assert!(info(node, "memory_capacity") > 170 * MIB, "{}", node.ask(&["INFO", "memory"]).text());
 
-    let (mut client, value) = (connect(node), "v".repeat(100_000));
+    let mut client = connect(node);
+    let value = "v".repeat(100_000);
     let mut replies = (0..1000).map(|number| call(&mut client, &["SET", &format!("last{number}"), &value]));
     assert!(replies.find(|reply| reply != "OK").is_some_and(|reply| reply.starts_with("OOM")));
     assert!(info(node, "used_memory") > 170 * MIB && kernel_bytes(&directory) < 90 * MIB);
@@ -174,7 +176,8 @@ fn version_1_counts_the_replies_that_wait_in_unix_sockets() {
         return;
     }
     let mut cluster = prepare_cache(1, "--storage memory");
-    let (socket, meminfo) = (cluster.directory().join("a.sock"), cluster.directory().join("meminfo"));
+    let socket = cluster.directory().join("a.sock");
+    let meminfo = cluster.directory().join("meminfo");
     cluster.nodes[0].flags.extend(["--unixsocket".to_owned(), socket.display().to_string()]);
     // On a machine with large caches, all of the cgroup's kernel memory might be reclaimable.
     fs::write(&meminfo, "MemTotal: 67108864 kB\nSReclaimable: 8388608 kB\n").unwrap();
@@ -236,7 +239,8 @@ fn version_1_shows_the_limit_of_a_parent_that_the_container_cannot_see() {
         // Version 2 hides the limit, so this machine has nothing to test.
         return;
     }
-    let (mut cluster, own) = (prepare_cache(1, "--storage memory"), parent.join("container"));
+    let mut cluster = prepare_cache(1, "--storage memory");
+    let own = parent.join("container");
     let node = &mut cluster.nodes[0];
     if !mount_for(node, &own, "/sys/fs/cgroup/memory") {
         return;

@@ -121,7 +121,8 @@ fn a_write_whose_index_entries_cannot_fit_is_refused() {
     for ulimit_count in cases([Some(1), Some(3), None]) {
         let mut cluster =
             ulimit_count.map_or_else(|| in_cgroup(&[]), |count| under_ulimit(count, &["--maxmemory", "100mb"]));
-        let (client, many) = (&mut connect(&cluster.nodes[0]), terms(0..1_200_000));
+        let client = &mut connect(&cluster.nodes[0]);
+        let many = terms(0..1_200_000);
         check(client, &[("FT.CREATE i PREFIX 1 d: SCHEMA t TEXT NOSTEM g TAG", "OK"), (COUNT, "0")]);
         check(client, &[("FT.CREATE j ON JSON SCHEMA $.t AS t TEXT NOSTEM", "OK"), ("FT.SEARCH j *", "0")]);
         for (request, expected) in [
@@ -143,7 +144,8 @@ fn a_write_whose_index_entries_cannot_fit_is_refused() {
 #[ignore = "long"]
 fn a_value_that_is_moved_or_appended_counts_with_its_index_entries() {
     let mut cluster = in_cgroup(&[]);
-    let (client, many) = (&mut connect(&cluster.nodes[0]), terms(0..700_000));
+    let client = &mut connect(&cluster.nodes[0]);
+    let many = terms(0..700_000);
     check(client, &[("FT.CREATE i PREFIX 1 d: SCHEMA t TAG", "OK"), (COUNT, "0")]);
     check(client, &[("FT.CREATE j ON JSON SCHEMA $.a[*] AS a TEXT NOSTEM $.s AS s TEXT NOSTEM", "OK")]);
     check(client, &[("JSON.SET j $ {\"a\":[],\"s\":\"\"} ; FT.SEARCH j *", "OK ; 1")]);

@@ -18,8 +18,8 @@ fn start(flags: &[&str], key_count: usize, value_bytes: usize) -> Cluster {
 }
 
 fn store(client: &mut Connection, numbers: impl Iterator<Item = usize>, value_bytes: usize) {
-    let (keys, value): (Vec<_>, _) =
-        (numbers.map(|number| format!("{{t}}{number}")).collect(), "v".repeat(value_bytes));
+    let keys: Vec<_> = numbers.map(|number| format!("{{t}}{number}")).collect();
+    let value = "v".repeat(value_bytes);
     let words: Vec<_> = ["MSET"].into_iter().chain(keys.iter().flat_map(|key| [&key[..], &value])).collect();
     assert_eq!(call(client, &words), "OK");
 }
@@ -69,7 +69,8 @@ fn a_slot_that_is_written_all_over_leaves_a_full_node() {
     let mut cluster = start_limited(2, 128, &[&flags[..], &["--park-ms-max", "30000"]].concat());
     let source = cluster.leader_of("{t}");
     cluster.nodes.swap(0, source);
-    let (client, value) = (&mut connect(&cluster.nodes[0]), "v".repeat(100_000));
+    let client = &mut connect(&cluster.nodes[0]);
+    let value = "v".repeat(100_000);
     (0..KEY_COUNT).step_by(200).for_each(|first| store(client, first..first + 200, 200));
     let group_of = |key: &str| place(&cluster, 0, key).expect("the key has a slot").1;
     let tag = (0..).map(|number| format!("{{{number}}}")).find(|tag| group_of(tag) == group_of("{t}")).unwrap();

@@ -11,7 +11,8 @@ use crate::harness::{LONG_WAIT, eventually};
 fn neither_the_other_values_of_an_mset_nor_the_log_keep_a_removed_value() {
     let mut cluster =
         start_limited(1, 128, &[PLAIN, &["--storage", "memory", "--maxmemory-policy", "allkeys-lru"]].concat());
-    let (node, value) = (&mut cluster.nodes[0], "v".repeat(100_000));
+    let node = &mut cluster.nodes[0];
+    let value = "v".repeat(100_000);
     for round in 0..500 {
         let keys: Vec<_> = (0..5).map(|key| format!("{round}:{key}")).collect();
         let words: Vec<_> = ["MSET"].into_iter().chain(keys.iter().flat_map(|key| [key.as_str(), &value])).collect();

@@ -27,7 +27,8 @@ fn start(count: usize, flags: &[&str]) -> Cluster {
 
 /// Asks until the command is answered without an error.
 fn ask(cluster: &Cluster, words: &[&str]) -> Reply {
-    let (mut client, mut reply) = (cluster.client(), Reply::Null);
+    let mut client = cluster.client();
+    let mut reply = Reply::Null;
     let what = || format!("{} {} is answered", words[0], words[1]);
     eventually(WAIT, what, || {
         reply = client.call(words).unwrap_or_else(|error| Reply::Error(error.to_string()));
@@ -280,10 +281,13 @@ fn grow_to_three_voters(cluster: &mut Cluster) {
 #[ignore = "long"]
 fn a_lone_node_hands_each_write_once_to_those_that_join_under_load() {
     let mut cluster = start(1, &["--groups", "1", "--log-bytes-max", "1mb"]);
-    let (mut writer, is_done) = (cluster.client(), AtomicBool::new(false));
+    let mut writer = cluster.client();
+    let is_done = AtomicBool::new(false);
     let count = std::thread::scope(|scope| {
         let counting = scope.spawn(|| {
-            let (mut count, filler, began) = (0, "x".repeat(10_000), Instant::now());
+            let mut count = 0;
+            let filler = "x".repeat(10_000);
+            let began = Instant::now();
             // The filler makes the lone node trim its log many times.
             while !is_done.load(Ordering::Relaxed) && began.elapsed() < 4 * WAIT {
                 count += 1;
@@ -320,7 +324,8 @@ fn write_alone_and_replay(entry_count_max: u64) {
     let mut cluster = start(1, &["--groups", "1"]);
     let mut left: BTreeSet<String> = (0..2 * ROUND_COUNT).map(|member| member.to_string()).collect();
     ask(&cluster, &[vec!["SADD", "set"], left.iter().map(String::as_str).collect()].concat());
-    let (mut client, mut ids) = (cluster.client(), Vec::new());
+    let mut client = cluster.client();
+    let mut ids = Vec::new();
     for round in 0..ROUND_COUNT {
         // What these two choose depends on the op's place in its entry, and on the entry's stamp.
         assert!(left.remove(&client.call(&["SPOP", "set"]).expect("answers").text()));
@@ -363,7 +368,8 @@ fn the_preferred_leader_takes_its_group_back_only_after_a_refill() {
     let [preferred, leader, follower] = &cluster.nodes[..] else { panic!("three nodes") };
     let leads = |node: &Node| node.ask(&["INFO", "everything"]).text().contains("role=leader");
     eventually(LONG_WAIT, || preferred.log(), || leads(preferred));
-    let (halt, set) = (failpoints_of(follower).join("refill"), format!("SET k {}", "v".repeat(500_000)));
+    let halt = failpoints_of(follower).join("refill");
+    let set = format!("SET k {}", "v".repeat(500_000));
     std::fs::write(&halt, "").unwrap();
     // The socket of a paused follower could hold all the entries.
     let lost_count = || leader.log().matches("peer disconnected").count();

@@ -24,7 +24,8 @@ fn subscribe(client: &mut Connection, round: usize) -> bool {
 #[ignore = "long"]
 fn a_full_store_refuses_to_await_or_watch_more_keys_than_fit() {
     let mut cluster = start(128, "noeviction");
-    let (proxy, node) = (start_proxy(&cluster, &[]), &mut cluster.nodes[0]);
+    let proxy = start_proxy(&cluster, &[]);
+    let node = &mut cluster.nodes[0];
     fill(node);
     for client in &mut [connect(node), connect(&proxy)] {
         assert_eq!(say(client, &format!("BLPOP{} 0.01", names(30_000, "", 1))), NO_MEMORY);
@@ -70,15 +71,18 @@ fn a_full_cache_evicts_for_a_wide_wait() {
 #[ignore = "long"]
 fn a_wait_that_finds_no_memory_ends_at_its_timeout_with_what_is_there() {
     let mut cluster = start(128, "volatile-lru");
-    let (proxy, node) = (start_proxy(&cluster, &[]), &mut cluster.nodes[0]);
-    let (writer, value) = (&mut connect(node), "v".repeat(100_000));
+    let proxy = start_proxy(&cluster, &[]);
+    let node = &mut cluster.nodes[0];
+    let writer = &mut connect(node);
+    let value = "v".repeat(100_000);
     assert_eq!(say(writer, "RPUSH job7 first second"), "2");
     assert!((0..2000).any(|number| call(writer, &["SET", &format!("fill{number}"), &value]) != "OK"));
     let Some(cgroup) = node.cgroup.as_ref().and_then(|cgroup| cgroup.memory_directory()) else {
         return skip("a memory cgroup");
     };
     let _neighbour = Neighbour::start(cgroup, (info(node, "memory_free") >> 20) - 8);
-    let (streams, ids) = (names(6000, "", 1), " $".repeat(6000));
+    let streams = names(6000, "", 1);
+    let ids = " $".repeat(6000);
     for (client, job) in [(&mut connect(node), "job7 first"), (&mut connect(&proxy), "job7 second")] {
         assert_eq!(say(client, &format!("BLPOP{} 0.1", names(6000, "", 1))), "(nil)");
         assert_eq!(say(client, &format!("XREAD COUNT 1 BLOCK 100 STREAMS{streams}{ids}")), "(nil)");
@@ -91,7 +95,8 @@ fn a_wait_that_finds_no_memory_ends_at_its_timeout_with_what_is_there() {
 #[ignore = "long"]
 fn a_blocking_move_ends_at_its_timeout_while_all_writes_wait_for_memory() {
     let mut cluster = start(256, "allkeys-lru");
-    let (proxy, node) = (start_proxy(&cluster, &[]), &mut cluster.nodes[0]);
+    let proxy = start_proxy(&cluster, &[]);
+    let node = &mut cluster.nodes[0];
     let Some(cgroup) = node.cgroup.as_ref().and_then(|cgroup| cgroup.memory_directory()) else {
         return skip("a memory cgroup");
     };
@@ -131,7 +136,8 @@ fn a_client_that_leaves_while_its_wait_needs_memory_makes_no_attempt() {
 #[ignore = "long"]
 fn a_full_store_reaches_and_counts_more_subscribers_of_a_proxy_than_it_can_hold() {
     let mut cluster = start(128, "noeviction");
-    let (proxy, node) = (start_proxy(&cluster, &[]), &mut cluster.nodes[0]);
+    let proxy = start_proxy(&cluster, &[]);
+    let node = &mut cluster.nodes[0];
     fill(node);
     let [subscriber, publisher] = &mut [connect(&proxy), connect(node)];
     assert!((0..55).all(|round| subscribe(subscriber, round)));

@@ -62,7 +62,8 @@ fn an_empty_node_with_three_groups_is_small() {
 #[ignore = "long"]
 fn a_node_splits_its_huge_pages_as_it_fills() {
     let cluster = Cluster::start(1, &["--storage", "memory", "--memory-limit", "256mb"]);
-    let (node, mut connection) = (&cluster.nodes[0], cluster.nodes[0].connect());
+    let node = &cluster.nodes[0];
+    let mut connection = cluster.nodes[0].connect();
     let huge_bytes = || proc_bytes(node, "smaps_rollup", "AnonHugePages:");
     fill(&mut connection, 0..60_000, 1000);
     if !holds_within(Duration::from_secs(10), || huge_bytes() >= 24 * MB) {
@@ -79,7 +80,8 @@ fn a_node_splits_its_huge_pages_as_it_fills() {
 fn an_idle_node_keeps_neither_flushed_keys_nor_its_log_in_memory() {
     let cluster = Cluster::start(1, &["--threads", "2"]);
     let node = &cluster.nodes[0];
-    let (empty, mut connection) = (resident_bytes(node), node.connect());
+    let empty = resident_bytes(node);
+    let mut connection = node.connect();
     fill(&mut connection, 0..10_000, 4000);
     assert!(resident_bytes(node) > empty + 32 * MB);
     assert_eq!(connection.call(&["FLUSHALL"]).expect("a reply").text(), "OK");
@@ -91,7 +93,8 @@ fn an_idle_node_keeps_neither_flushed_keys_nor_its_log_in_memory() {
 fn memory_freed_by_scattered_deletes_goes_back_to_the_system() {
     let cluster = Cluster::start(1, &["--threads", "2"]);
     let node = &cluster.nodes[0];
-    let (empty, mut connection) = (resident_bytes(node), node.connect());
+    let empty = resident_bytes(node);
+    let mut connection = node.connect();
     // Of each size, enough keys stay to hold on to every page of the allocator.
     let kinds = [(0..20_000, 1000), (20_000..23_000, 10_000), (23_000..23_600, 40_000)];
     kinds.iter().for_each(|(numbers, bytes)| fill(&mut connection, numbers.clone(), *bytes));
@@ -116,7 +119,8 @@ fn memory_freed_by_scattered_deletes_goes_back_to_the_system() {
 fn the_gaps_between_large_values_go_back_to_the_system() {
     let cluster = Cluster::start(1, &["--threads", "2", "--storage", "memory"]);
     let node = &cluster.nodes[0];
-    let (empty, mut connection) = (resident_bytes(node), node.connect());
+    let empty = resident_bytes(node);
+    let mut connection = node.connect();
     (0..200).for_each(|number| fill(&mut connection, number..number + 1, 600_000));
     let deleted = (0..200_usize).filter(|number| !number.is_multiple_of(3));
     pipeline(&mut connection, deleted.map(|number| vec!["DEL".to_owned(), format!("key:{number}")]));
@@ -275,8 +279,10 @@ fn writes_that_list_a_large_value_are_answered_a_few_at_a_time() {
 #[ignore = "long"]
 fn writes_that_repeat_a_large_element_are_answered_a_few_at_a_time() {
     let cluster = Cluster::start(1, &["--threads", "2", "--client-output-limit", "8mb"]);
-    let (node, element) = (&cluster.nodes[0], value(0, 2 << 20));
-    let (before, mut connection) = (status_bytes(node, "VmHWM:"), node.connect());
+    let node = &cluster.nodes[0];
+    let element = value(0, 2 << 20);
+    let before = status_bytes(node, "VmHWM:");
+    let mut connection = node.connect();
     let fill = ["RPUSH l #", "HSET h f #", "XADD s 1 f #", "XGROUP CREATE s g 0", "XREADGROUP GROUP g c STREAMS s >"];
     pipeline(&mut connection, fill.iter().map(|line| words(&line.replace('#', &element))));
     for line in ["SORT l BY nosort LIMIT 0 9", "RPOPLPUSH l l", "HGETEX h FIELDS 1 f", "XAUTOCLAIM s g c 0 0 COUNT 9"] {
@@ -290,7 +296,8 @@ fn writes_that_repeat_a_large_element_are_answered_a_few_at_a_time() {
 #[ignore = "long"]
 fn large_entries_behind_many_small_ones_do_not_pile_up_during_a_restart() {
     let mut cluster = Cluster::start(1, &["--threads", "2", "--appendfsync", "no", "--log-segment-bytes", "16mb"]);
-    let (empty, mut connection) = (status_bytes(&cluster.nodes[0], "VmHWM:"), cluster.nodes[0].connect());
+    let empty = status_bytes(&cluster.nodes[0], "VmHWM:");
+    let mut connection = cluster.nodes[0].connect();
     (0..1000).for_each(|_| fill(&mut connection, 0..1, 8));
     (0..200).for_each(|_| fill(&mut connection, 0..1, 1 << 20));
     cluster.nodes[0].kill();
@@ -304,7 +311,8 @@ fn large_entries_behind_many_small_ones_do_not_pile_up_during_a_restart() {
 #[ignore = "long"]
 fn a_start_looks_for_memberships_without_loading_the_entries_between() {
     let mut cluster = Cluster::start(1, &["--threads", "2", "--appendfsync", "no"]);
-    let (empty, mut connection) = (status_bytes(&cluster.nodes[0], "VmHWM:"), cluster.nodes[0].connect());
+    let empty = status_bytes(&cluster.nodes[0], "VmHWM:");
+    let mut connection = cluster.nodes[0].connect();
     (0..64).for_each(|_| fill(&mut connection, 0..1, 3 << 20));
     cluster.nodes[0].kill();
     cluster.nodes[0].start();

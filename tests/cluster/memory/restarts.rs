@@ -12,7 +12,8 @@ use crate::harness::{Cluster, LONG_WAIT, Node, Reply, encode, eventually};
 
 /// Sends `command` for each key, with a value of `bytes` unless that is 0.
 fn write(node: &Node, command: &str, tag: &str, numbers: impl Iterator<Item = usize>, bytes: usize) {
-    let (mut connection, value) = (connect(node), "v".repeat(bytes));
+    let mut connection = connect(node);
+    let value = "v".repeat(bytes);
     let request = |number: &usize| encode(&[command, &format!("{{{tag}}}{number}"), &value][..2 + bytes.min(1)]);
     for numbers in numbers.collect::<Vec<_>>().chunks(100) {
         connection.send_raw(&numbers.iter().flat_map(request).collect::<Vec<_>>()).expect("sends");

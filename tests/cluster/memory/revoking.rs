@@ -19,7 +19,8 @@ const RANGE_COUNT: usize = 10_000;
 
 /// Adds members of 100 bytes to `key` until the node has `bytes_max` of data or is full. Returns how many there are.
 pub(super) fn fill_sorted_set(node: &Node, key: &str, bytes_max: usize) -> usize {
-    let (client, mut count) = (&mut connect(node), 0);
+    let client = &mut connect(node);
+    let mut count = 0;
     while info(node, "used_memory") < bytes_max {
         let pairs = (count..count + 1000).flat_map(|number| [number.to_string(), format!("{number:0100}")]);
         let words: Vec<String> = ["ZADD".to_owned(), key.to_owned()].into_iter().chain(pairs).collect();
@@ -35,7 +36,8 @@ pub(super) fn fill_sorted_set(node: &Node, key: &str, bytes_max: usize) -> usize
 /// Pairs of a large read and a write. Each write makes the expiry later, so it succeeds only once.
 fn send_export(client: &mut Connection) {
     let pair = |number| {
-        let (first, seconds) = (number * RANGE_COUNT / 2, 10_000 + 1000 * number);
+        let first = number * RANGE_COUNT / 2;
+        let seconds = 10_000 + 1000 * number;
         let option = if number == 0 { "NX" } else { "GT" };
         format!(
             "ZRANGE set {first} {};PEXPIREAT set {} {option}",
@@ -69,7 +71,8 @@ fn check_export(client: &mut Connection) {
 #[ignore = "long"]
 fn an_export_of_large_reads_and_writes_is_answered_whole_directly_and_through_a_proxy() {
     let mut cluster = start(128, "noeviction");
-    let (mut proxy, node) = (start_proxy(&cluster), &mut cluster.nodes[0]);
+    let mut proxy = start_proxy(&cluster);
+    let node = &mut cluster.nodes[0];
     fill_sorted_set(node, "set", usize::MAX);
     for mut client in [connect(node), connect(&proxy)] {
         say(node, "PERSIST set");
@@ -85,7 +88,8 @@ fn an_export_that_arrives_during_a_trim_is_answered_whole() {
     let mut cluster = start(128, "noeviction");
     let node = &mut cluster.nodes[0];
     let count = fill_sorted_set(node, "set", usize::MAX);
-    let (trimmer, exporter) = (&mut connect(node), &mut connect(node));
+    let trimmer = &mut connect(node);
+    let exporter = &mut connect(node);
     trimmer.send_raw(&commands(&format!("ZREMRANGEBYRANK set {} -1", count - count / 4))).expect("sends");
     // Nothing shows that the trim has begun, and it takes several times as long as this.
     std::thread::sleep(Duration::from_millis(30));
@@ -120,7 +124,9 @@ fn a_read_that_waits_for_memory_is_revoked_for_a_trim_and_answered_after_it() {
     let count = fill_sorted_set(node, "set", usize::MAX);
     // The reply of 12 MB would fit in the working memory, but only half of it does beside the neighbour.
     let neighbour = Neighbour::start(cgroup, (info(node, "memory_free") >> 20) - 9);
-    let (reader, first, left_count) = (&mut connect(node), count - 110_000, count - count / 3);
+    let reader = &mut connect(node);
+    let first = count - 110_000;
+    let left_count = count - count / 3;
     reader.send_raw(&commands(&format!("ZRANGE set {first} -1;ZCARD set"))).expect("sends");
     eventually(LONG_WAIT, || node.ask(&["INFO", "memory"]).text(), || info(node, "memory_free") < 6 << 20);
     check_trim(node, count);
@@ -140,7 +146,8 @@ fn reads_that_later_writes_have_passed_are_answered_or_refused_and_each_write_ha
     fill_sorted_set(node, "set", usize::MAX);
     // The reads cannot be foreseen to be large, because their key does not exist when they are planned.
     let pairs = vec!["RENAME set other;ZRANGE other 0 19999;RENAME other set"; PAIR_COUNT].join(";");
-    let (client, watch) = (&mut connect(node), Stopwatch::start());
+    let client = &mut connect(node);
+    let watch = Stopwatch::start();
     client.send_raw(&commands(&pairs)).expect("sends");
     for _ in 0..PAIR_COUNT {
         assert_eq!(receive(client), "OK");
@@ -167,7 +174,8 @@ fn clients_that_never_read_the_reads_that_their_writes_have_passed_hold_up_no_ot
         client
     };
     let _deaf: Vec<Connection> = (0..6).map(send).collect();
-    let (reader, watch) = (&mut connect(node), Stopwatch::start());
+    let reader = &mut connect(node);
+    let watch = Stopwatch::start();
     reader.set_timeout(PATIENCE);
     let is_closed = || info(node, "evicted_clients") > 0;
     eventually(PATIENCE, || node.ask(&["CLIENT", "LIST"]).text(), is_closed);

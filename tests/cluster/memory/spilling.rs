@@ -88,7 +88,8 @@ const ROUND_COUNT: usize = 2;
 
 /// One client of a crowd. Most of them read hot and cold strings, and some do so between two writes of a pipeline.
 fn read_many(node: &Node, client: usize, done_count: &AtomicUsize) {
-    let (mut connection, own_key) = (connect(node), format!("{}:{client}", node.port));
+    let mut connection = connect(node);
+    let own_key = format!("{}:{client}", node.port);
     for round in 0..ROUND_COUNT {
         let (first, stride) = if client % 10 == 9 { (CROWD_KEY_COUNT - 50, 1) } else { (client + 13 * round, 40) };
         let keys: Vec<_> = (0..50).map(|index| (first + index * stride) % CROWD_KEY_COUNT).collect();
@@ -97,8 +98,9 @@ fn read_many(node: &Node, client: usize, done_count: &AtomicUsize) {
         let around = write.as_deref().unwrap_or_default();
         connection.send_raw(&[around, &encode(&words), around].concat()).expect("sends");
         let mut receive = || connection.receive().unwrap_or_else(|error| panic!("{error}\n{}", node.log_tail()));
-        let (before, values, after) =
-            (write.is_some().then(&mut receive), receive(), write.is_some().then(&mut receive));
+        let before = write.is_some().then(&mut receive);
+        let values = receive();
+        let after = write.is_some().then(&mut receive);
         assert_eq!(values.items().len(), keys.len(), "{:.200}", values.text());
         assert!(values.items().iter().zip(keys).all(|(value, key)| *value == Reply::Bulk(value_of(key).into())));
         let count =
@@ -110,9 +112,11 @@ fn read_many(node: &Node, client: usize, done_count: &AtomicUsize) {
 
 /// Each client reads 5 MB at a time, so together they ask for twice the limit. A small write takes no turn among them.
 fn check_crowd(nodes: &[&Node]) {
-    let (done_count, began) = (&AtomicUsize::new(0), Instant::now());
+    let done_count = &AtomicUsize::new(0);
+    let began = Instant::now();
     let mut writers: Vec<_> = nodes.iter().copied().map(connect).collect();
-    let (mut overtaking_count, mut longest) = (0, Duration::ZERO);
+    let mut overtaking_count = 0;
+    let mut longest = Duration::ZERO;
     std::thread::scope(|scope| {
         let clients = (0..CLIENT_COUNT).zip(nodes.iter().cycle());
         let readers: Vec<_> =
@@ -122,7 +126,8 @@ fn check_crowd(nodes: &[&Node]) {
             let seen_count = done_count.load(Relaxed);
             holds_within(Duration::from_secs(1), || done_count.load(Relaxed) > seen_count + 2);
             for writer in &mut writers {
-                let (before, sent) = (done_count.load(Relaxed), Instant::now());
+                let before = done_count.load(Relaxed);
+                let sent = Instant::now();
                 assert_eq!(say(writer, "SET small 1"), "OK");
                 overtaking_count = overtaking_count.max(done_count.load(Relaxed) - before);
                 longest = longest.max(sent.elapsed());
@@ -237,7 +242,8 @@ fn a_slot_moves_although_it_is_larger_than_the_memory() {
     let mut cluster = prepare("2gb", &["--storage", "memory", "--groups", "2", "--maxmemory-policy", "allkeys-lru"]);
     let node = start(&mut cluster);
     (0..1500).for_each(|key| assert_eq!(call(node, &["SET", &format!("{{a}}{key}"), &value_of(key)]), "OK"));
-    let ((slot, group), node) = (place(&cluster, 0, "{a}").unwrap(), &cluster.nodes[0]);
+    let (slot, group) = place(&cluster, 0, "{a}").unwrap();
+    let node = &cluster.nodes[0];
     let other = if group == "1" { "2" } else { "1" };
     operate(node, &["move-slots", "--slots", &slot, "--to", other]).unwrap();
     eventually(WAIT, || node.log(), || place(&cluster, 0, "{a}").is_some_and(|(_, now)| now == other));
@@ -261,7 +267,8 @@ fn a_restart_and_an_offline_backup_need_less_memory_than_their_data() {
         return skip("a memory cgroup, to limit an offline backup");
     }
     node.stop();
-    let (directory, name) = (node.directory.display().to_string(), file.display().to_string());
+    let directory = node.directory.display().to_string();
+    let name = file.display().to_string();
     node.program = [KVORUM, "backup", &name].map(str::to_owned).into();
     node.flags = ["--spill-dir", DIRECTORY, "--data-dir", &directory].map(str::to_owned).into();
     node.start();
@@ -309,7 +316,8 @@ fn a_full_spill_disk_costs_the_other_nodes_no_keys_and_no_capacity() {
     }
     assert_eq!(store(start(&mut cluster), 0..1300), None);
     let full = cluster.leader_of("absent");
-    let (node, other) = (&cluster.nodes[full], &cluster.nodes[(full + 1) % 3]);
+    let node = &cluster.nodes[full];
+    let other = &cluster.nodes[(full + 1) % 3];
     shims[full].set_direct_fault(DirectFault::Full);
     eventually(WAIT, || node.log(), || store(other, 1300..1400).is_none() && cluster.leader_of("absent") != full);
     assert_eq!(store(other, 1400..2400), None);
@@ -369,7 +377,8 @@ fn a_directory_that_cannot_spill_is_refused_at_the_start() {
 #[ignore = "long"]
 fn blind_commands_read_nothing_and_others_find_their_strings_in_any_database() {
     let Some(cluster) = start_cold(1, &[PLAIN, &["--storage", "memory"]].concat()) else { return };
-    let (node, mut connection) = (&cluster.nodes[0], connect(&cluster.nodes[0]));
+    let node = &cluster.nodes[0];
+    let mut connection = connect(&cluster.nodes[0]);
     let mut check = |requests, replies| {
         wait_until_cold(node, &mut connection);
         assert_eq!(say(&mut connection, requests), replies);
@@ -389,7 +398,8 @@ fn blind_commands_read_nothing_and_others_find_their_strings_in_any_database() {
 #[ignore = "long"]
 fn the_job_of_a_read_of_many_cold_strings_is_no_excess() {
     let Some(cluster) = start_cold(1, PLAIN) else { return };
-    let (node, keys) = (&cluster.nodes[0], (0..20_000).map(|number| format!("k{number}")).collect::<Vec<_>>());
+    let node = &cluster.nodes[0];
+    let keys = (0..20_000).map(|number| format!("k{number}")).collect::<Vec<_>>();
     let mut client = connect(node);
     assert_eq!(say(&mut client, &format!("MSET {} v", keys.join(" v "))), "OK");
     wait_until_cold(node, &mut client);

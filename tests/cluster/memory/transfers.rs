@@ -41,7 +41,8 @@ impl Writer {
     }
 
     fn write(&self, value: &str) {
-        let (_done, mut connection) = (Done(&self.is_done), Connection::open(self.port).expect("it connects"));
+        let _done = Done(&self.is_done);
+        let mut connection = Connection::open(self.port).expect("it connects");
         connection.set_timeout(LONG_WAIT);
         while !self.is_done.load(Relaxed) {
             let set = |key| encode(&["SET", &format!("k{key}"), value]);
@@ -149,7 +150,8 @@ fn small_writes_succeed_while_a_follower_refills() {
 #[ignore = "long"]
 fn a_stalled_refill_is_abandoned_and_the_next_leader_completes_it() {
     let (mut cluster, writer) = full_cache(3, &[]);
-    let (follower, halt) = (&cluster.nodes[2], failpoints_of(&cluster.nodes[2]).join("refill"));
+    let follower = &cluster.nodes[2];
+    let halt = failpoints_of(&cluster.nodes[2]).join("refill");
     std::fs::write(&halt, "").unwrap();
     writer.during(VALUE_BYTES, || {
         follower.signal("STOP");
@@ -196,7 +198,8 @@ fn check_refill_outlasts_its_leader(earlier_count: usize) {
     }
     cluster.wait_ready();
     let [leader, heir, follower] = &mut cluster.nodes[..] else { panic!("three nodes") };
-    let (halt, set) = (failpoints_of(follower).join("refill"), format!("SET k {}", "v".repeat(500_000)));
+    let halt = failpoints_of(follower).join("refill");
+    let set = format!("SET k {}", "v".repeat(500_000));
     let write = |count| (0..count).for_each(|_| drop(requests::say(&mut requests::connect(leader), &set)));
     membership::take_leadership(leader);
     write(earlier_count);
@@ -241,9 +244,11 @@ fn a_backup_evicts_no_more_than_the_writes_beside_it() {
     let node = &cluster.nodes[0];
     // A cache that has just filled has yet to lower its capacity by its overhead.
     writer.during(VALUE_BYTES, || writer.await_writes(OVERFLOW_COUNT));
-    let (evicted, written) = (info(node, "evicted_keys"), writer.count());
+    let evicted = info(node, "evicted_keys");
+    let written = writer.count();
     writer.during(VALUE_BYTES, || succeed(&cluster, &["backup", "backup.rdb"]));
-    let (more_evicted, more_written) = (info(node, "evicted_keys") - evicted, writer.count() - written);
+    let more_evicted = info(node, "evicted_keys") - evicted;
+    let more_written = writer.count() - written;
     let keys = keys_in(&std::fs::read(cluster.directory().join("backup.rdb")).unwrap());
     // Evictions come in batches, and the capacity follows the node's overhead.
     let slack = (written - evicted) / 20;
@@ -256,7 +261,9 @@ fn a_backup_evicts_no_more_than_the_writes_beside_it() {
 #[ignore = "long"]
 fn a_backup_that_is_not_read_is_abandoned() {
     let (mut cluster, writer) = full_cache(1, &[]);
-    let (mut reader, mut head, mut file) = (cluster.nodes[0].connect(), String::new(), Vec::new());
+    let mut reader = cluster.nodes[0].connect();
+    let mut head = String::new();
+    let mut file = Vec::new();
     assert_eq!(reader.call(&["REPLCONF", "capa", "eof", "rdb-only", "1"]).unwrap().text(), "OK");
     reader.send(&["SYNC"]).unwrap();
     std::io::BufRead::read_line(reader.reader(), &mut head).unwrap();

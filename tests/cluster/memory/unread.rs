@@ -28,7 +28,8 @@ fn timed_clients_that_read_nothing_hold_up_nobody_else() {
             connection
         })
         .collect();
-    let (began, mut longest) = (Instant::now(), Duration::ZERO);
+    let began = Instant::now();
+    let mut longest = Duration::ZERO;
     while began.elapsed() < Duration::from_secs(8) {
         let asked = Instant::now();
         let reply = writer.call(&["INCR", "{big}count"]).expect("answers");

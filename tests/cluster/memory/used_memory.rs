@@ -22,7 +22,8 @@ fn metric(node: &Node, name: &str) -> f64 {
 #[ignore = "long"]
 fn used_memory_follows_the_data_on_every_replica_and_its_peak_stays() {
     let cluster = Cluster::start(3, &["--maxmemory", "100mb"]);
-    let (mut client, value) = (cluster.client(), "x".repeat(100_000));
+    let mut client = cluster.client();
+    let value = "x".repeat(100_000);
     for number in 0..100 {
         assert_eq!(client.call(&["SET", &format!("key:{number}"), &value]).unwrap().text(), "OK");
     }
@@ -47,7 +48,8 @@ fn used_memory_follows_the_data_on_every_replica_and_its_peak_stays() {
 #[test]
 fn a_node_without_maxmemory_shows_its_limit_and_where_its_memory_is() {
     let cluster = Cluster::start(1, &["--memory-limit", "256mb"]);
-    let (node, limit) = (&cluster.nodes[0], f64::from(256 << 20));
+    let node = &cluster.nodes[0];
+    let limit = f64::from(256 << 20);
     assert_eq!(info(node, "memory_limit"), limit);
     for name in ["charge", "capacity", "free"] {
         assert!((1.0..limit).contains(&info(node, &format!("memory_{name}"))), "{name}");
@@ -68,10 +70,12 @@ fn a_node_without_maxmemory_shows_its_limit_and_where_its_memory_is() {
 fn ci_a_store_that_refuses_writes_looks_full_in_info_also_through_a_proxy() {
     let flags = ["--memory-limit", "64mb", "--storage", "memory", "--cluster-enabled", "no"];
     let cluster = Cluster::start(1, &flags);
-    let (node, proxy) = (&cluster.nodes[0], &start_proxy(&cluster, &[]));
+    let node = &cluster.nodes[0];
+    let proxy = &start_proxy(&cluster, &[]);
     let fullness = |asked| info(asked, "used_memory") / info(asked, "maxmemory");
     assert!(fullness(node) < 0.1 && fullness(proxy) < 0.1);
-    let (mut client, value) = (node.connect(), "x".repeat(100_000));
+    let mut client = node.connect();
+    let value = "x".repeat(100_000);
     let mut replies = (0..1000).map(|number| client.call(&["SET", &format!("key:{number}"), &value]).unwrap().text());
     assert!(replies.find(|reply| reply != "OK").unwrap().starts_with("OOM"));
     for asked in [node, proxy] {

@@ -158,7 +158,8 @@ fn options_and_errors_are_those_of_redis() {
 #[ignore = "long"]
 fn a_user_is_shown_only_the_keys_that_it_may_read() {
     let cluster = Cluster::start(3, &["--appendfsync", "no"]);
-    let (mut client, node) = (cluster.client(), &cluster.nodes[0]);
+    let mut client = cluster.client();
+    let node = &cluster.nodes[0];
     let long = format!("app:{}", "k".repeat(2000));
     start_everywhere(node, "METRICS 1 NET COUNT 3");
     let others = (0..140).map(|number| (format!("other:{number}").into_bytes(), 9000));

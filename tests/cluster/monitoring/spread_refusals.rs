@@ -28,7 +28,8 @@ fn refused_keys(node: &Node, credentials: &str) -> Response {
 #[test]
 fn each_refusal_for_spread_is_counted_once_and_nothing_else_is() {
     let cluster = Cluster::start(1, SPREAD);
-    let (node, client) = (&cluster.nodes[0], &mut connect(&cluster.nodes[0]));
+    let node = &cluster.nodes[0];
+    let client = &mut connect(&cluster.nodes[0]);
     say(client, "MSET a 1 cache:a 1 ; MULTI ; MSET cache:a 1 cache:b 1 ; EXEC ; GET ; EVAL return{err='CROSSSLOT'} 0");
     assert_eq!(refusal_count(node), 0);
     let refused = [
@@ -54,7 +55,8 @@ fn each_refusal_for_spread_is_counted_once_and_nothing_else_is() {
 #[ignore = "ci"]
 fn ci_the_page_shows_a_proxys_last_refusal_only_to_a_user_that_may_read_all_keys() {
     let cluster = Cluster::start(1, SPREAD);
-    let (node, proxy) = (&cluster.nodes[0], start_proxy(&cluster, &[]));
+    let node = &cluster.nodes[0];
+    let proxy = start_proxy(&cluster, &[]);
     for rules in ["admin ~* +@all", "app ~cache:* +@all", "one ~* db=1 +@all", "blind ~* +get"] {
         check(&mut connect(node), &[(&format!("ACL SETUSER {rules} on >sesame"), "OK")]);
     }

@@ -62,7 +62,8 @@ fn the_page_in_chromium_shows_keys_after_a_login_and_a_killed_node_as_down() {
 #[ignore = "ci"]
 fn ci_the_reports_cover_all_nodes_and_hold_no_keys_or_secrets() {
     let cluster = Cluster::start(3, &[]);
-    let (mut client, key) = (cluster.client(), "secret-key");
+    let mut client = cluster.client();
+    let key = "secret-key";
     assert_eq!(client.call(&["SET", key, "secret-value"]).unwrap().text(), "OK");
     let node = &cluster.nodes[(cluster.leader_of(key) + 1) % 3];
     assert_eq!(node.ask(&["ACL", "SETUSER", "secret-user", ">secret-word", "~secret-*"]).text(), "OK");

@@ -22,7 +22,8 @@ fn error_counts(node: &Node) -> Vec<String> {
 #[test]
 fn the_error_codes_of_scripts_make_distinct_series_up_to_a_limit() {
     let cluster = Cluster::start(1, &[]);
-    let (node, mut client) = (&cluster.nodes[0], cluster.nodes[0].connect());
+    let node = &cluster.nodes[0];
+    let mut client = cluster.nodes[0].connect();
     say(node, "CONFIG RESETSTAT");
     for code in ["no-stock", "no.stock", "no:stock", "no\"stock", "no\\stock", "no\x1cstock", ""] {
         client.call(&["EVAL", FAIL, "0", code]).unwrap();

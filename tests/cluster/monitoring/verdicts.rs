@@ -94,7 +94,8 @@ fn ci_a_lone_node_or_a_proxy_whose_join_names_another_cluster_is_unready() {
 #[ignore = "long"]
 fn a_store_at_maxmemory_is_critical_and_a_full_cache_is_well() {
     let cluster = Cluster::start(3, &[PLAIN, &["--maxmemory", "2mb"]].concat());
-    let (node, value) = (&cluster.nodes[0], "v".repeat(50_000));
+    let node = &cluster.nodes[0];
+    let value = "v".repeat(50_000);
     assert!((0..200).any(|key| say(node, &format!("SET {key} {value}")).starts_with("OOM")));
     for (setting, severity, text, sample) in [
         ("maxmemory-policy noeviction", Some("critical"), "3 node(s) with FULL MEMORY", "memory_full 1"),
@@ -112,8 +113,10 @@ fn a_store_at_maxmemory_is_critical_and_a_full_cache_is_well() {
 #[ignore = "ci"]
 fn ci_a_store_at_its_capacity_is_critical_without_maxmemory() {
     let cluster = Cluster::start(1, &[PLAIN, &["--memory-limit", "128mb", "--threads", "2"]].concat());
-    let (node, value) = (&cluster.nodes[0], "v".repeat(250_000));
-    let (mut client, mut keys) = (connect(node), 0..10_000);
+    let node = &cluster.nodes[0];
+    let value = "v".repeat(250_000);
+    let mut client = connect(node);
+    let mut keys = 0..10_000;
     let table = || operate(node, &["status"]).unwrap_or_else(|error| error);
     // The capacity may rise after a refusal, so the writes go on.
     eventually(LIMIT, table, || {

@@ -56,7 +56,8 @@ fn ci_the_keys_indexes_and_libraries_in_events_are_withheld() {
 #[test]
 fn a_scripts_error_names_no_key_in_the_metrics_of_a_node_with_a_password() {
     let cluster = Cluster::start(1, &[]);
-    let (node, client) = (&cluster.nodes[0], &mut cluster.nodes[0].connect());
+    let node = &cluster.nodes[0];
+    let client = &mut cluster.nodes[0].connect();
     assert_eq!(say(client, "CONFIG SET requirepass sesame;EVAL return{err=KEYS[1]} 1 secret-key"), "OK;secret-key");
     assert!(say(client, "INFO errorstats").contains("secret-key"));
     assert!(node.ask_http("/metrics").contains(r#"kvorum_error_replies_total{error="OTHER"} 1"#));

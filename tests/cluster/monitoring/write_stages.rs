@@ -103,7 +103,8 @@ fn slow_disks_show_as_peers_or_as_sync_and_forwarded_writes_count_at_the_leader(
     }
     cluster.wait_ready();
     let first = cluster.leader_of("k");
-    let (leader, follower) = (&cluster.nodes[first], &cluster.nodes[(first + 1) % 3]);
+    let leader = &cluster.nodes[first];
+    let follower = &cluster.nodes[(first + 1) % 3];
     assert_eq!(samples_of("SET k v", follower, leader), 1);
     assert_eq!(histograms(follower, &["write"]), []);
     let delay = Duration::from_millis(150);

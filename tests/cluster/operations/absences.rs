@@ -236,7 +236,8 @@ fn a_learner_that_is_away_holds_up_no_vote_that_goes_to_another() {
             cluster.nodes[index].kill();
         }
     }
-    let (old, new) = (address(&cluster.nodes[0]), address(&cluster.nodes[4]));
+    let old = address(&cluster.nodes[0]);
+    let new = address(&cluster.nodes[4]);
     let ask = || cluster.nodes[2].ask(&["CLUSTER", "KVORUM", "REPLACE", &old, &new]).text();
     eventually(LIMIT, || status(&cluster), || ask() == "OK");
     assert_eq!(cluster.nodes[0].wait(Duration::from_secs(60)), Some(0), "{}", status(&cluster));

@@ -52,7 +52,8 @@ fn distant_nodes_serve_and_fail_over_with_longer_election_timeouts_alone() {
 #[ignore = "long"]
 fn peers_that_are_too_far_for_the_timeouts_are_named_in_the_log_and_the_status() {
     let (_relays, cluster) = start_apart(&["--election-timeout-min-ms", "200", "--election-timeout-max-ms", "400"]);
-    let (node, advice) = (&cluster.nodes[0], "raise election-timeout-min-ms to 10 times the round trip");
+    let node = &cluster.nodes[0];
+    let advice = "raise election-timeout-min-ms to 10 times the round trip";
     let is_warning = |line: &str| line.contains("WARN") && line.contains(TOO_FAR) && line.contains(advice);
     eventually(LONG_WAIT, || node.log(), || node.log().lines().any(is_warning));
     let shown = || operate(node, &["status"]).unwrap_or_else(|error| error);

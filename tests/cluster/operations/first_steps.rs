@@ -163,7 +163,8 @@ fn the_readmes_run_command_serves_a_plain_clients_first_write() {
 fn the_banner_of_a_sharded_cluster_names_the_plain_one_and_the_status_page() {
     let directory = tempfile::tempdir().unwrap();
     let mut local = start_local(directory.path(), "local --nodes 1", 1);
-    let (banner, port) = (local.log(), local.port);
+    let banner = local.log();
+    let port = local.port;
     for text in [&format!("redis-cli -c -p {port}"), &format!("http://127.0.0.1:{}", port + 1000), "local --plain"] {
         assert!(banner.contains(text), "{text}: {banner}");
     }
@@ -186,7 +187,8 @@ fn ci_the_status_explains_slots_and_locate_finds_a_key() {
         let status = || operate(node, &["status"]).unwrap();
         eventually(LONG_WAIT, status, || status().contains(explanation));
         let (slot, group) = place(&cluster, 0, key).unwrap();
-        let (home, leader) = (if key_slot == "0" { " (at home)" } else { "" }, address(node));
+        let home = if key_slot == "0" { " (at home)" } else { "" };
+        let leader = address(node);
         let expected = format!("key slot  {key_slot}{home}\nslot      {slot}\ngroup     {group}\nleader    {leader}\n");
         assert_eq!(operate(node, &["locate", key]), Ok(expected));
     }

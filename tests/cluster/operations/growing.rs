@@ -64,7 +64,8 @@ fn three_nodes_grow_to_five_shrink_to_three_and_one_is_replaced_under_load() {
 
     let index = cluster.add(&["--join", &join]);
     cluster.nodes[index].start();
-    let (old, new) = (address(&cluster.nodes[2]), address(&cluster.nodes[index]));
+    let old = address(&cluster.nodes[2]);
+    let new = address(&cluster.nodes[index]);
     // It is a member before it is connected to the others.
     let is_named = || operate(&cluster.nodes[1], &["status"]).is_ok_and(|text| text.contains(&new));
     eventually(LIMIT, || "it joins".to_owned(), is_named);
@@ -114,7 +115,8 @@ fn a_node_whose_settings_do_not_fit_is_refused_at_once_and_not_registered() {
         });
         assert_eq!(cluster.nodes[joiner].wait(LIMIT), Some(1));
         assert!(cluster.nodes[joiner].log().contains(reason), "{}", cluster.nodes[joiner].log());
-        let (member, alone) = (&cluster.nodes[0], &cluster.nodes[alone]);
+        let member = &cluster.nodes[0];
+        let alone = &cluster.nodes[alone];
         eventually(LIMIT, || alone.log(), || alone.is_ready());
         let refusal = operate(member, &["add-node", &address(alone)]).unwrap_err();
         assert!(refusal.contains(reason), "{refusal}");
@@ -323,7 +325,8 @@ fn a_node_is_drained_also_when_the_one_that_was_to_take_its_place_dies() {
     let mut cluster = Cluster::start(5, &flags);
     let set = || cluster.client().call(&["SET", "k", "v"]).is_ok_and(|reply| reply.text() == "OK");
     eventually(LIMIT, || "k is written".to_owned(), set);
-    let (leader, voters) = (cluster.leader_of("k"), homes(&cluster.nodes[0], 1, true));
+    let leader = cluster.leader_of("k");
+    let voters = homes(&cluster.nodes[0], 1, true);
     let is_home = |index: &usize| voters.contains(&address(&cluster.nodes[*index]));
     let (with, free): (Vec<usize>, Vec<usize>) = (0..5).partition(is_home);
     let [one, other] = free[..] else { panic!("three of five have it: {voters:?}") };
@@ -357,7 +360,8 @@ fn a_replacement_whose_new_node_dies_costs_no_copy_and_no_vote() {
     let index = cluster.add(&[&["--join", &join], &flags[..]].concat());
     cluster.nodes[index].start();
     cluster.wait_ready();
-    let (old, new) = (address(&cluster.nodes[2]), address(&cluster.nodes[index]));
+    let old = address(&cluster.nodes[2]);
+    let new = address(&cluster.nodes[index]);
     let status = |cluster: &Cluster| operate(&cluster.nodes[0], &["status"]).unwrap_or_else(|error| error);
     assert_eq!([order(&cluster, &["RESUME"]), order(&cluster, &["REPLACE", &old, &new])], ["OK"; 2]);
     eventually(LIMIT, || status(&cluster), || homes(&cluster.nodes[0], 0, true).contains(&new));
@@ -423,8 +427,10 @@ fn rebalance_shows_what_it_would_do_and_why_and_then_does_it() {
     let groups = slot_counts(member).expect("nothing moves").len();
     // Half of the first group's slots go to the last group by hand, so they stay there.
     let status: serde_json::Value = serde_json::from_str(&told(&["status", "--json"])).expect("it is JSON");
-    let (first, last) = (&status["groups"][1]["slot_ranges"][0], &status["groups"][groups]["id"]);
-    let (from, to) = (first[0].as_u64().expect("a slot"), first[1].as_u64().expect("a slot"));
+    let first = &status["groups"][1]["slot_ranges"][0];
+    let last = &status["groups"][groups]["id"];
+    let from = first[0].as_u64().expect("a slot");
+    let to = first[1].as_u64().expect("a slot");
     let half = format!("{from}-{}", from.midpoint(to));
     told(&["move-slots", "--slots", &half, "--to", &last.to_string()]);
     let uneven = slot_counts(member).expect("the command waits until all have moved");
@@ -517,7 +523,8 @@ fn nobody_takes_the_place_of_a_lost_node_that_has_what_no_other_has() {
     let status = || operate(&cluster.nodes[0], &["status"]).unwrap_or_default();
     let is_lost = || status().lines().any(|line| line.starts_with(&lost) && line.contains(" LOST "));
     eventually_with_backoff(LIMIT, status, is_lost);
-    let (port, directory) = (cluster.nodes[2].port, cluster.directory().join("another"));
+    let port = cluster.nodes[2].port;
+    let directory = cluster.directory().join("another");
     let member = address(&cluster.nodes[0]);
     let words = ["--port", &port.to_string(), "--data-dir", &directory.display().to_string(), "--join", &member];
     let mut stranger =
@@ -558,7 +565,9 @@ fn a_leader_that_comes_back_to_a_group_with_other_voters_neither_writes_nor_read
     let others: Vec<u16> = cluster.ports().into_iter().filter(|port| *port != leader.port).collect();
     set("new", &others);
     leader.signal("CONT");
-    let (back, mut answers, mut taken) = (Instant::now(), 0, false);
+    let back = Instant::now();
+    let mut answers = 0;
+    let mut taken = false;
     while back.elapsed() < Duration::from_secs(2) {
         let Ok(mut connection) = Connection::open(leader.port) else { continue };
         let read = connection.call(&["GET", "k"]);
@@ -582,17 +591,21 @@ fn a_leader_that_comes_back_to_a_group_with_other_voters_neither_writes_nor_read
 fn a_fourth_node_relieves_a_full_store_without_rests_however_busy_it_is() {
     let flags = [SPREAD, &["--maxmemory", "8mb"]].concat();
     let mut cluster = Cluster::start(3, &flags);
-    let (writer, value, mut numbers) = (&mut connect(&cluster.nodes[0]), "v".repeat(1000), 0..);
+    let writer = &mut connect(&cluster.nodes[0]);
+    let value = "v".repeat(1000);
+    let mut numbers = 0..;
     let mut count_stored = || {
         let sets: Vec<_> = numbers.by_ref().take(50).map(|number| format!("SET cache:{number} {value}")).collect();
         say(writer, &sets.join(" ; ")).split(" ; ").filter(|reply| *reply == "OK").count()
     };
     while count_stored() > 0 {}
-    let (reader, is_done) = (&mut connect(&cluster.nodes[cluster.leader_of("k")]), AtomicBool::new(false));
+    let reader = &mut connect(&cluster.nodes[cluster.leader_of("k")]);
+    let is_done = AtomicBool::new(false);
     let index = cluster.add(&[&flags[..], &["--join", &address(&cluster.nodes[0])]].concat());
     let is_relieved = std::thread::scope(|scope| {
         scope.spawn(|| {
-            let (gets, mut replies) = (b"GET k\r\n".repeat(4000), vec![0; 4000 * "$-1\r\n".len()]);
+            let gets = b"GET k\r\n".repeat(4000);
+            let mut replies = vec![0; 4000 * "$-1\r\n".len()];
             while !is_done.load(Ordering::Relaxed) {
                 reader.send_raw(&gets).and_then(|()| reader.reader().read_exact(&mut replies)).expect("it answers");
                 std::thread::sleep(Duration::from_millis(50));

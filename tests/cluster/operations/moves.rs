@@ -119,7 +119,8 @@ fn an_operators_move_overtakes_the_schedulers_and_no_other_operators() {
     let keys: Vec<&str> = keys.iter().map(String::as_str).collect();
     start_move(&cluster, &slots_of(&cluster, &keys), "2");
     wait_moved(&cluster, &keys, "2");
-    let (mut client, large) = (cluster.client(), "x".repeat(250_000));
+    let mut client = cluster.client();
+    let large = "x".repeat(250_000);
     for key in &keys {
         assert_eq!(client.call(&["SET", key, &large]).unwrap().text(), "OK");
     }
@@ -209,7 +210,8 @@ fn a_key_that_is_read_while_its_slot_is_sent_arrives_with_that_time() {
 #[ignore = "long"]
 fn a_slot_that_is_written_faster_than_moves_may_send_arrives() {
     let cluster = Cluster::start(3, &["--move-rate-max", "1mb"]);
-    let (mut client, value) = (cluster.client(), "x".repeat(100_000));
+    let mut client = cluster.client();
+    let value = "x".repeat(100_000);
     let mut write_all = || {
         for number in 0..60 {
             client.call(&["SET", &format!("{{hot}}{number}"), &value]).expect("answers");

@@ -20,7 +20,8 @@ fn ci_a_node_whose_binary_was_replaced_restarts_with_the_program_that_it_runs() 
     fs::write(&unpacked, "another release").unwrap();
     fs::rename(&unpacked, &installed).unwrap();
 
-    let (member, added) = (&cluster.nodes[0], &cluster.nodes[added]);
+    let member = &cluster.nodes[0];
+    let added = &cluster.nodes[added];
     operate(member, &["add-node", &address(added)]).unwrap();
     wait_ready(added);
     assert_eq!(status(added)["cluster_id"], status(member)["cluster_id"]);

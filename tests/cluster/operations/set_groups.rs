@@ -30,7 +30,8 @@ fn meta_leader(cluster: &Cluster) -> Option<usize> {
 #[ignore = "long"]
 fn three_groups_become_one_and_three_again_under_load() {
     let cluster = Cluster::start(3, &REPLICAS_FOR_MANY_MOVES.get());
-    let (node, mut client) = (&cluster.nodes[1], cluster.client());
+    let node = &cluster.nodes[1];
+    let mut client = cluster.client();
     let stop = Arc::new(AtomicBool::new(false));
     let writers = write_at_ease(&stop, &cluster.ports(), Duration::from_millis(ByLength { short: 50, long: 10 }.get()));
     assert!(client.call(&ACROSS_SLOTS).unwrap().text().starts_with("CROSSSLOT"));

@@ -34,7 +34,8 @@ fn start_named() -> Cluster {
 fn a_rolling_restart_paced_by_readiness_shows_a_proxys_client_no_error_although_no_name_is_updated() {
     let mut cluster = start_named();
     let proxy = start_proxy(&cluster, &[]);
-    let (mut client, stop) = (proxy.connect(), Arc::new(AtomicBool::new(false)));
+    let mut client = proxy.connect();
+    let stop = Arc::new(AtomicBool::new(false));
     let stopped = stop.clone();
     let counting = std::thread::spawn(move || {
         for count in 1u64.. {

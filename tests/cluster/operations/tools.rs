@@ -30,7 +30,8 @@ impl<'a> Slots<'a> {
             assert_eq!(set.text(), "OK");
         }
         let key_slot: u16 = cluster.nodes[0].ask(&["CLUSTER", "KEYSLOT", "{t}"]).text().parse().expect("a number");
-        let (target, other) = ((source + 1) % 3, (source + 2) % 3);
+        let target = (source + 1) % 3;
+        let other = (source + 2) % 3;
         Self { cluster, source, target, other, key_slot: key_slot.to_string(), sibling: (key_slot ^ 1).to_string() }
     }
 
@@ -59,8 +60,11 @@ impl<'a> Slots<'a> {
 fn a_slot_is_moved_by_what_redis_cli_sends_and_its_siblings_are_found_moved() {
     let cluster = Cluster::start(3, &[]);
     let slots = Slots::new(&cluster, 3);
-    let (source, target, other) = (slots.source, slots.target, slots.other);
-    let (key_slot, sibling) = (slots.key_slot.as_str(), slots.sibling.as_str());
+    let source = slots.source;
+    let target = slots.target;
+    let other = slots.other;
+    let key_slot = slots.key_slot.as_str();
+    let sibling = slots.sibling.as_str();
 
     assert_eq!(slots.set(target, key_slot, "IMPORTING", source), "OK");
     assert_eq!(slots.keys(source, key_slot), (KEYS.to_string(), 10), "what is not announced here is told");
@@ -102,7 +106,9 @@ fn a_slot_is_moved_by_what_redis_cli_sends_and_its_siblings_are_found_moved() {
 fn a_tool_goes_on_with_its_plan_when_a_leadership_has_gone_back_meanwhile() {
     let cluster = Cluster::start(3, &[]);
     let slots = Slots::new(&cluster, 3);
-    let (for_now, target, key_slot) = (slots.other, slots.target, slots.key_slot.as_str());
+    let for_now = slots.other;
+    let target = slots.target;
+    let key_slot = slots.key_slot.as_str();
     assert_eq!(slots.node(for_now).ask(&["CLUSTER", "FAILOVER"]).text(), "OK");
     for leader in [for_now, slots.source] {
         eventually(LONG_WAIT, || format!("node {leader} leads"), || cluster.leader_of("{t}") == leader);
@@ -119,7 +125,9 @@ fn a_tool_goes_on_with_its_plan_when_a_leadership_has_gone_back_meanwhile() {
 fn an_intent_says_nothing_of_a_slot_that_has_left_and_come_back() {
     let cluster = Cluster::start(3, &[]);
     let slots = Slots::new(&cluster, 3);
-    let (source, target, key_slot) = (slots.source, slots.target, slots.key_slot.as_str());
+    let source = slots.source;
+    let target = slots.target;
+    let key_slot = slots.key_slot.as_str();
     assert_eq!(slots.set(source, key_slot, "MIGRATING", target), "OK");
     // The tool ends before it tells the source.
     assert_eq!(slots.set(target, key_slot, "NODE", target), "OK");
@@ -135,7 +143,9 @@ fn an_intent_says_nothing_of_a_slot_that_has_left_and_come_back() {
 fn what_cannot_be_done_with_slots_is_refused_as_redis_does_or_says_what_to_do_instead() {
     let cluster = Cluster::start(3, &[]);
     let slots = Slots::new(&cluster, 3);
-    let (source, target, key_slot) = (slots.source, slots.target, slots.key_slot.as_str());
+    let source = slots.source;
+    let target = slots.target;
+    let key_slot = slots.key_slot.as_str();
     let nobody = "f".repeat(40);
     let stay =
         "ERR each slot has an owner at all times: CLUSTER SETSLOT <slot> NODE <node-id> gives it to another node";
@@ -260,8 +270,11 @@ fn block_of(key_slot: &str) -> (String, String) {
 fn the_commands_of_valkey_9_and_redis_8_4_start_the_same_moves_and_tell_what_became_of_them() {
     let cluster = Cluster::start(3, &[]);
     let slots = Slots::new(&cluster, 3);
-    let (source, target, key_slot) = (slots.node(slots.source), slots.node(slots.target), slots.key_slot.as_str());
-    let (source_id, target_id) = (slots.id(slots.source), slots.id(slots.target));
+    let source = slots.node(slots.source);
+    let target = slots.node(slots.target);
+    let key_slot = slots.key_slot.as_str();
+    let source_id = slots.id(slots.source);
+    let target_id = slots.id(slots.target);
     let list = &["GETSLOTMIGRATIONS"][..];
     assert!(jobs(source, list).is_empty());
     // Its block comes along, and is found there.
@@ -311,7 +324,8 @@ fn the_commands_of_valkey_9_and_redis_8_4_start_the_same_moves_and_tell_what_bec
 fn migrations_under_way_are_shown_and_cancelled() {
     let cluster = Cluster::start(3, &["--move-rate-max", "1mb"]);
     let slots = Slots::new(&cluster, 3);
-    let (source, target_id) = (slots.node(slots.source), slots.id(slots.target));
+    let source = slots.node(slots.source);
+    let target_id = slots.id(slots.target);
     // Its move would take 12 s.
     let large = "x".repeat(12_000_000);
     let set = || source.ask(&["SET", "{t}large", &large]).text();
@@ -353,7 +367,8 @@ fn migrations_that_make_no_sense_are_refused() {
     let of = |node: usize, key: &str| (slots.cluster.leader_of(key) == node).then(|| key.to_owned());
     let foreign = (0..100).find_map(|number| of(slots.target, &format!("k{number}"))).expect("it leads some");
     let foreign = source.ask(&["CLUSTER", "KEYSLOT", &foreign]).text();
-    let (slot, sibling) = (slots.key_slot.as_str(), slots.sibling.as_str());
+    let slot = slots.key_slot.as_str();
+    let sibling = slots.sibling.as_str();
     let (first, last) = block_of(slot);
     let cases: &[(&[&str], &str)] = &[
         (&["a", "0"], "ERR No slot ranges specified"),

@@ -59,7 +59,8 @@ fn six_nodes_in_three_zones_serve_every_slot_while_any_one_zone_is_down() {
         node.start();
     }
     for zone in 0..3 {
-        let (down, survivor) = (2 * zone..2 * zone + 2, (2 * zone + 2) % 6);
+        let down = 2 * zone..2 * zone + 2;
+        let survivor = (2 * zone + 2) % 6;
         cluster.nodes.iter().for_each(wait_ready);
         wait_until_spread(&cluster.nodes[survivor]);
         cluster.nodes[down.clone()].iter_mut().for_each(Node::kill);
@@ -81,8 +82,8 @@ fn a_running_cluster_spreads_once_its_nodes_name_their_zones() {
     let name = |index: usize, zone| say(&cluster.nodes[index], &format!("CONFIG SET availability-zone {zone}"));
     assert_eq!([name(0, "a"), name(1, "a"), name(2, "b")], ["OK"; 3]);
     let asked = &cluster.nodes[2];
-    let (risk, advice) =
-        ("the loss of zone a would stop group(s) meta, 1", format!("-zone from {},", address(&cluster.nodes[3])));
+    let risk = "the loss of zone a would stop group(s) meta, 1";
+    let advice = format!("-zone from {},", address(&cluster.nodes[3]));
     wait_for_status(asked, |table| table.contains(risk) && table.contains(&advice));
     eventually(LIMIT, || asked.ask_http("/api/v1/cluster"), || asked.ask_http("/api/v1/cluster").contains(risk));
 

@@ -25,9 +25,11 @@ fn wait_for_line(node: &Node, line: &str) {
 fn a_pipeline_over_three_leaders_is_answered_in_order_at_every_node() {
     let cluster = Cluster::start(3, &["--cluster-enabled", "no", "--groups", "3", "--park-ms-max", "30000"]);
     for (round, node) in cluster.nodes.iter().enumerate() {
-        let (mut requests, mut expected) = (vec!["SELECT 3".to_owned()], vec!["OK".to_owned()]);
+        let mut requests = vec!["SELECT 3".to_owned()];
+        let mut expected = vec!["OK".to_owned()];
         for step in 0..1500 {
-            let (key, count) = (step % 50, round * 30 + step / 50 + 1);
+            let key = step % 50;
+            let count = round * 30 + step / 50 + 1;
             requests.extend([format!("INCR k{key}"), format!("GET k{key}")]);
             expected.extend([count.to_string(), count.to_string()]);
             if step % 400 == 0 {
@@ -91,7 +93,9 @@ fn ci_a_long_forwarded_reply_is_dropped_with_a_step_that_is_left_for_the_next_ba
     };
     let [a, b, c] = [0, 1, 2].map(tag_led_by);
     let client = &mut connect(&cluster.nodes[0]);
-    let (small, large, elements) = ("s".repeat(10_000), "l".repeat(600_000), vec!["e".repeat(1000); 1200].join(" "));
+    let small = "s".repeat(10_000);
+    let large = "l".repeat(600_000);
+    let elements = vec!["e".repeat(1000); 1200].join(" ");
     assert_eq!(say(client, &format!("SET {b} {small} ; SET {c} {large} ; RPUSH {a} {elements}")), "OK ; OK ; 1200");
 
     let pipeline = format!("GET {b} ; INCR {b}n ; INCR {a}n ; LRANGE {a} 0 -1 ; LRANGE {a} 0 -1 ; GET {c}");
@@ -105,7 +109,8 @@ fn ci_a_long_forwarded_reply_is_dropped_with_a_step_that_is_left_for_the_next_ba
 #[ignore = "long"]
 fn json_mset_with_more_parts_than_one_round_takes_reaches_all_leaders_in_the_order_of_its_pipeline() {
     let cluster = Cluster::start(3, &[PLAIN, &["--groups", "3"]].concat());
-    let (client, large) = (&mut connect(&cluster.nodes[0]), format!("\"{}\"", "l".repeat(1 << 20)));
+    let client = &mut connect(&cluster.nodes[0]);
+    let large = format!("\"{}\"", "l".repeat(1 << 20));
     let triples: String = (0..1200).map(|number| format!(" k{number} $ {number}")).collect();
     let requests = format!("JSON.SET k7 $ 0 ; JSON.MSET large $ {large}{triples} ; JSON.NUMINCRBY k7 . 1 ; DBSIZE");
     assert_eq!(say(client, &requests), "OK ; OK ; 8 ; 1201");
@@ -257,7 +262,8 @@ fn the_messages_of_one_connections_scripts_stay_in_order_across_leaders() {
 #[ignore = "long"]
 fn a_pipeline_of_pops_beyond_the_output_limit_loses_no_element() {
     let cluster = Cluster::start(3, &["--cluster-enabled", "no", "--client-output-limit", "1mb"]);
-    let (client, element) = (&mut cluster.nodes[(cluster.leader_of("k") + 1) % 3].connect(), "e".repeat(100_000));
+    let client = &mut cluster.nodes[(cluster.leader_of("k") + 1) % 3].connect();
+    let element = "e".repeat(100_000);
     (1..=30).for_each(|count| assert_eq!(say(client, &format!("RPUSH k {element}")), count.to_string()));
     assert!(say(client, &["LPOP k"; 30].join(" ; ")) == [&element[..]; 30].join(" ; "));
 }
@@ -287,7 +293,8 @@ fn ci_messages_of_commands_and_scripts_keep_their_order_in_transactions_and_pipe
         ["PUBLISH c #", "EVAL redis.call('publish','c',#) 0", "EVAL redis.call('publish','c',#) 1 k"];
     let cluster = Cluster::start(2, &[PLAIN, &["--replicas", "1"]].concat());
     for node in &cluster.nodes {
-        let (client, listener) = (&mut connect(node), &mut subscriber(node, "subscribe", "c"));
+        let client = &mut connect(node);
+        let listener = &mut subscriber(node, "subscribe", "c");
         for choice in 0..27 {
             let [a, b, c] = [1, 3, 9].map(|place| WAYS[choice / place % 3].replace('#', &place.to_string()));
             for lines in [format!("MULTI ; {a} ; {b} ; {c} ; EXEC"), format!("{a} ; MULTI ; {b} ; EXEC ; {c}")] {

@@ -39,7 +39,8 @@ fn fill(connection: &mut Connection) -> Vec<String> {
 
 /// A whole scan, sorted. `ask` makes each call, so it may choose the node or disturb the cluster.
 fn scan(options: &str, mut ask: impl FnMut(&str) -> Reply) -> Vec<String> {
-    let (mut cursor, mut keys) = (0u64, Vec::new());
+    let mut cursor = 0u64;
+    let mut keys = Vec::new();
     loop {
         let reply = ask(&format!("SCAN {cursor} {options}"));
         cursor = reply.items()[0].text().parse().expect("a number");
@@ -68,11 +69,13 @@ fn key_of_each_group(cluster: &Cluster, groups: usize) -> Vec<String> {
 fn under_churn(cluster: &Cluster, groups: usize, keys: &[&str], mut round: impl FnMut(usize)) {
     let slots: BTreeSet<String> = keys.iter().map(|key| place(cluster, 0, key).expect("answers").0).collect();
     let slots = slots.into_iter().collect::<Vec<_>>().join(",");
-    let (steps, has_failed) = (AtomicUsize::new(0), AtomicBool::new(false));
+    let steps = AtomicUsize::new(0);
+    let has_failed = AtomicBool::new(false);
     std::thread::scope(|scope| {
         let churn = scope.spawn(|| {
             for step in (0..CHURN_STEPS).take_while(|_| !has_failed.load(Ordering::Relaxed)) {
-                let (node, group) = (&cluster.nodes[step % cluster.nodes.len()], (step % groups + 1).to_string());
+                let node = &cluster.nodes[step % cluster.nodes.len()];
+                let group = (step % groups + 1).to_string();
                 let is_there = |key: &&str| place(cluster, 0, key).is_some_and(|(_, owner)| owner == group);
                 let starts =
                     || keys.iter().all(is_there) || say(node, &format!("CLUSTER KVORUM MOVE {slots} {group}")) == "OK";
@@ -177,7 +180,8 @@ fn no_key_is_missed_or_counted_twice_while_slots_and_leaders_move() {
 fn check_flushes_under_churn(nodes: usize) {
     let cluster = start(nodes, 3, &[]);
     under_churn(&cluster, 3, &["counter", "key:1", "key:2"], |round| {
-        let (client, counter) = (&mut cluster.nodes[round % nodes].connect(), &mut cluster.nodes[0].connect());
+        let client = &mut cluster.nodes[round % nodes].connect();
+        let counter = &mut cluster.nodes[0].connect();
         check(client, "SET key:1 v ; SET key:2 v ; SET counter 1000000", &["OK", "OK", "OK"]);
         let mut counts = vec![1_000_000];
         let mut count = || counts.push(call(counter, "INCR counter").text().parse().expect("a number"));
@@ -222,7 +226,9 @@ fn ci_a_scan_goes_on_through_a_failover_and_info_answers_without_a_quorum() {
     let mut cluster = start(3, 1, &[]);
     let keys = fill(&mut cluster.nodes[0].connect());
     let leader = leader(&cluster);
-    let (mut calls, other, last) = (0, (leader + 1) % 3, (leader + 2) % 3);
+    let mut calls = 0;
+    let other = (leader + 1) % 3;
+    let last = (leader + 2) % 3;
     let found = scan("COUNT 20", |line| {
         calls += 1;
         if calls == 5 {
@@ -263,7 +269,8 @@ fn leader(cluster: &Cluster) -> usize {
 fn ci_wait_counts_the_replicas_of_a_forwarded_write() {
     let cluster = start(3, 1, &["--appendfsync", "no"]);
     let leader = leader(&cluster);
-    let (client, absent) = (&mut cluster.nodes[(leader + 1) % 3].connect(), &cluster.nodes[(leader + 2) % 3]);
+    let client = &mut cluster.nodes[(leader + 1) % 3].connect();
+    let absent = &cluster.nodes[(leader + 2) % 3];
     check(client, "WAIT 2 0 ; SET k 1 ; WAIT 2 0 ; WAITAOF 1 2 0", &["2", "OK", "2", "1 2"]);
     absent.signal("STOP");
     absent.wait_stopped();
@@ -345,7 +352,8 @@ fn ci_json_mget_is_split_like_mget() {
 fn other_requests_across_slots_are_refused_with_advice_that_cluster_mode_does_not_give() {
     const CROSS_SLOT: &str = "CROSSSLOT Keys in request don't hash to the same slot";
     const ADVICE: &str = "; to allow this, use one group: kvorum cluster set-groups 1";
-    let (plain, advised) = (start(1, 2, &[]), &format!("{CROSS_SLOT}{ADVICE}"));
+    let plain = start(1, 2, &[]);
+    let advised = &format!("{CROSS_SLOT}{ADVICE}");
     let client = &mut plain.nodes[0].connect();
     for line in ["RENAME a b", "MSETNX a 1 b 2", "BLPOP a b 1", "WATCH a b", "EVAL return(1) 2 a b"] {
         check(client, line, &[advised]);
@@ -364,7 +372,8 @@ fn a_write_that_is_refused_in_part_says_so() {
     const OOM: &str = "OOM command not allowed when used memory > 'maxmemory'.";
     let cluster = start(1, 2, &["--maxmemory", "2mb"]);
     let [a, b] = &key_of_each_group(&cluster, 2)[..] else { panic!("two groups") };
-    let (client, large) = (&mut cluster.nodes[0].connect(), "x".repeat(3 << 20));
+    let client = &mut cluster.nodes[0].connect();
+    let large = "x".repeat(3 << 20);
     assert_eq!(call(client, &format!("MSET {a} {large} {b} {large}")).text(), OOM);
     check(client, "DBSIZE", &["0"]);
     let partly = format!("ERR 'mset' was applied to only some of its keys; the others were refused: {OOM}");
@@ -394,7 +403,8 @@ fn ci_a_part_whose_outcome_is_unknown_closes_the_connection() {
 fn ci_each_part_of_a_split_read_is_tracked() {
     let cluster = start(3, 3, &[]);
     let keys = key_of_each_group(&cluster, 3);
-    let (client, all) = (&mut cluster.nodes[0].connect(), keys.join(" "));
+    let client = &mut cluster.nodes[0].connect();
+    let all = keys.join(" ");
     send(client, "HELLO 3");
     next(client);
     check(client, "CLIENT TRACKING ON", &["OK"]);

@@ -44,7 +44,8 @@ fn a_confirmed_subscription_is_counted_and_reached_from_every_node() {
     for (round, (subscribe, publish, word)) in
         [("subscribe", "PUBLISH", "message"), ("ssubscribe", "SPUBLISH", "smessage")].repeat(30).into_iter().enumerate()
     {
-        let (publisher, unsubscribe) = (&mut publishers[round % 3], subscribe.replace("sub", "unsub"));
+        let publisher = &mut publishers[round % 3];
+        let unsubscribe = subscribe.replace("sub", "unsub");
         check(listener, &format!("{subscribe} c{round}"), &[&format!("{subscribe} c{round} 1")]);
         check(publisher, &format!("{publish} c{round} hello"), &["1"]);
         assert_eq!(next(listener), format!("{word} c{round} hello"));
@@ -160,7 +161,8 @@ fn notifications_reach_every_node_once_and_in_order_through_a_hand_over() {
 #[ignore = "long"]
 fn a_forwarded_read_is_invalidated_before_a_write_at_its_node_is_answered() {
     let (cluster, [leader, origin, other]) = start(LONG_LEASE);
-    let (client, writer) = (&mut tracker(&cluster.nodes[origin], ""), &mut cluster.nodes[origin].connect());
+    let client = &mut tracker(&cluster.nodes[origin], "");
+    let writer = &mut cluster.nodes[origin].connect();
     for _ in 0..100 {
         check(client, "EXISTS k a", &["0"]);
         check(writer, "SET k 1 ; DEL k", &["OK", "1"]);
@@ -283,8 +285,10 @@ fn ci_a_change_that_is_made_while_the_link_is_down_drops_the_cache() {
 fn a_change_that_a_full_queue_loses_drops_the_cache() {
     // So long that the feed never counts as late.
     let (cluster, [leader, origin, _]) = start(&["--election-timeout-max-ms", "20000"]);
-    let (origin, writer) = (&cluster.nodes[origin], &mut cluster.nodes[leader].connect());
-    let (client, halt) = (&mut tracker(origin, "BCAST"), failpoints_of(origin).join("messages"));
+    let origin = &cluster.nodes[origin];
+    let writer = &mut cluster.nodes[leader].connect();
+    let client = &mut tracker(origin, "BCAST");
+    let halt = failpoints_of(origin).join("messages");
     std::fs::write(&halt, "").unwrap();
     eventually(WAIT, || "delivery is held".to_owned(), || halt.with_extension("reached").exists());
     let dropped = || {
@@ -294,7 +298,8 @@ fn a_change_that_a_full_queue_loses_drops_the_cache() {
     };
     let before = dropped();
     // The queue takes 128 MiB. These messages leave space in it for the small records, but not for the key.
-    let (message, key) = ("m".repeat(1 << 20), "k".repeat(2 << 20));
+    let message = "m".repeat(1 << 20);
+    let key = "k".repeat(2 << 20);
     for _ in 0..127 {
         assert_eq!(writer.call(&["PUBLISH", "c", &message]).unwrap().text(), "0");
     }

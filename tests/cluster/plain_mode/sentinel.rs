@@ -64,14 +64,16 @@ fn check(connection: &mut Connection, table: &[(&str, &str)]) {
 
 /// All that the port sends until it closes the connection.
 fn exchange(node: &Node, requests: &str) -> String {
-    let (mut connection, mut replies) = (connect(node), String::new());
+    let mut connection = connect(node);
+    let mut replies = String::new();
     connection.send_raw(requests.as_bytes()).expect("sends");
     connection.reader().read_to_string(&mut replies).expect("an orderly close");
     replies
 }
 
 fn wait_until_all_name_the_leader(cluster: &Cluster, nodes: &[usize]) -> usize {
-    let (mut leader, named) = (0, || nodes.iter().map(|index| ask(&cluster.nodes[*index], ADDRESS)));
+    let mut leader = 0;
+    let named = || nodes.iter().map(|index| ask(&cluster.nodes[*index], ADDRESS));
     let agree = || {
         leader = cluster.leader_of("k");
         named().all(|address| address == address_of(&cluster.nodes[leader]))
@@ -83,8 +85,10 @@ fn wait_until_all_name_the_leader(cluster: &Cluster, nodes: &[usize]) -> usize {
 #[test]
 fn the_port_tells_addresses_and_nothing_else() {
     let cluster = start(1, &["--sentinel-name=shop", "--announce-host=localhost"]);
-    let (node, mut client) = (&cluster.nodes[0], connect(&cluster.nodes[0]));
-    let (port, id) = (node.port, call(&mut client, "SENTINEL MYID"));
+    let node = &cluster.nodes[0];
+    let mut client = connect(&cluster.nodes[0]);
+    let port = node.port;
+    let id = call(&mut client, "SENTINEL MYID");
     let record = format!("name shop ip localhost port {port} runid {id} flags master ");
     let table = [
         ("PING", "PONG"),
@@ -149,7 +153,8 @@ fn the_port_has_a_password_of_its_own() {
 
 #[test]
 fn the_port_obeys_the_tls_settings() {
-    let (site, mut cluster) = (Site::generate(), prepare(1, &["--tls-auth-clients=yes"]));
+    let site = Site::generate();
+    let mut cluster = prepare(1, &["--tls-auth-clients=yes"]);
     let node = &mut cluster.nodes[0];
     site.launch(node);
     wait_for(node, "PING", "only TLS");
@@ -163,7 +168,8 @@ fn the_port_obeys_the_tls_settings() {
 #[ignore = "ci"]
 fn ci_connections_requests_and_subscriptions_are_limited() {
     let cluster = start(1, &["--maxclients=2"]);
-    let (node, mut client) = (&cluster.nodes[0], connect(&cluster.nodes[0]));
+    let node = &cluster.nodes[0];
+    let mut client = connect(&cluster.nodes[0]);
     for request in ["*1\r\n$30000\r\n".to_owned() + &"x".repeat(30_000), "x".repeat(30_000)] {
         assert!(exchange(node, &request).contains("may have 20480 bytes"));
     }
@@ -211,7 +217,8 @@ fn every_survivor_publishes_the_switch_and_names_the_new_leader() {
     let mut listeners: Vec<_> = cluster.nodes.iter().map(connect).collect();
     listeners.iter_mut().for_each(|listener| check(listener, &[("PSUBSCRIBE +s[wl]*", "psubscribe")]));
     let leader = wait_until_all_name_the_leader(&cluster, &[0, 1, 2]);
-    let (survivors, old) = ([(leader + 1) % 3, (leader + 2) % 3], address_of(&cluster.nodes[leader]));
+    let survivors = [(leader + 1) % 3, (leader + 2) % 3];
+    let old = address_of(&cluster.nodes[leader]);
     cluster.nodes[leader].kill();
     for index in survivors {
         let mut next = || listeners[index].receive().unwrap().text();
@@ -240,7 +247,8 @@ fn a_node_that_is_cut_off_closes_its_connections_only_if_it_has_the_port() {
         cluster.wait_ready();
         cluster.nodes[..2].iter().for_each(|node| wait_for(node, "SENTINEL CKQUORUM mymaster", "OK 2 "));
         assert_ne!(ask(&cluster.nodes[0], ADDRESS), address_of(&cluster.nodes[2]));
-        let (mut data, sentinel) = (node.connect(), (index < 2).then(|| connect(node)));
+        let mut data = node.connect();
+        let sentinel = (index < 2).then(|| connect(node));
         peers.iter().for_each(|peer| peer.signal("STOP"));
         if let Some(sentinel) = sentinel {
             eventually(WAIT, || node.log(), || sentinel.is_closed() && data.is_closed());

@@ -173,7 +173,8 @@ fn spread_has_the_same_rules_at_the_home_leader_another_node_and_a_proxy() {
     wait_linked(&cluster);
     wait_for_reply(&cluster.nodes[0], "CLUSTER KVORUM PAUSE", "OK");
     assert_eq!(KEYS.map(|key| place(&cluster, 0, key).unwrap().1), ["3", "3", "2", "3", "1"]);
-    let (proxy, home) = (start_proxy(&cluster, &[]), cluster.leader_of("a"));
+    let proxy = start_proxy(&cluster, &[]);
+    let home = cluster.leader_of("a");
     for node in [&cluster.nodes[home], &cluster.nodes[(home + 1) % 3], &proxy] {
         check_rules(node);
     }
@@ -195,7 +196,8 @@ fn a_script_at_home_scans_and_deletes_its_own_keys_in_steps_and_reads_no_spread_
     }
     let script = "local step = redis.call('SCAN', ARGV[1], 'MATCH', 'job:*', 'COUNT', 20)
         for _, key in ipairs(step[2]) do redis.call('DEL', key) end return {step[1], #step[2]}";
-    let (mut cursor, mut counts) = ("0".to_owned(), Vec::new());
+    let mut cursor = "0".to_owned();
+    let mut counts = Vec::new();
     while counts.is_empty() || cursor != "0" {
         let reply = client.call(&["EVAL", script, "1", "job:list", &cursor]).unwrap();
         cursor = reply.items()[0].text();
@@ -209,7 +211,8 @@ fn a_script_at_home_scans_and_deletes_its_own_keys_in_steps_and_reads_no_spread_
 #[ignore = "long"]
 fn a_full_node_refuses_a_part_of_a_spread_transaction_or_evicts_both_kinds_of_key() {
     let cluster = Cluster::start(1, &[SPREAD, &["--groups", "3", "--maxmemory", "2mb"]].concat());
-    let (client, large) = (&mut connect(&cluster.nodes[0]), "x".repeat(3 << 20));
+    let client = &mut connect(&cluster.nodes[0]);
+    let large = "x".repeat(3 << 20);
     let refused = run(client, &format!("MULTI ; MSET cache:a {large} cache:c {large} ; EXEC ; DBSIZE"));
     assert!(refused.starts_with("OK ; EXECABORT") && refused.ends_with("'maxmemory'. ; 0"), "{refused}");
 
@@ -248,15 +251,19 @@ fn ci_a_spread_transaction_with_a_part_of_unknown_outcome_closes_the_connection(
 #[ignore = "long"]
 fn clients_that_hold_parts_of_large_spread_replies_do_not_wait_for_each_other_for_ever() {
     let cluster = Cluster::start(3, &[SPREAD, &["--maxmemory-clients", "2mb"]].concat());
-    let (keys, value) = (&KEYS[2..], "v".repeat(3 << 20));
+    let keys = &KEYS[2..];
+    let value = "v".repeat(3 << 20);
     keys.iter().for_each(|key| wait_for_reply(&cluster.nodes[0], &format!("SET {key} {value}"), "OK"));
-    let (read, expected) = (format!("MGET {}", keys.join(" ")), [&value[..]; 3].join(" "));
+    let read = format!("MGET {}", keys.join(" "));
+    let expected = [&value[..]; 3].join(" ");
     for requests in
         [format!("MULTI ; {read} ; EXEC"), format!("MULTI ; DEL cache:1 cache:2 cache:3 ; {read} ; EXEC"), read]
     {
         std::thread::scope(|scope| {
             for node in cluster.nodes.iter().cycle().take(9) {
-                let (mut client, requests, expected) = (connect(node), &requests, &expected);
+                let mut client = connect(node);
+                let requests = &requests;
+                let expected = &expected;
                 client.set_timeout(LONG_WAIT);
                 scope.spawn(move || assert!(run(&mut client, requests).ends_with(expected), "{requests}"));
             }
@@ -285,7 +292,8 @@ fn check_rules(node: &Node) {
         assert!(replies.contains("; the setting spread rules this out"), "{requests}: {replies}");
     }
     assert_eq!(sorted(call(client, "KEYS *").items().iter().map(Reply::text)), KEYS);
-    let (mut cursor, mut keys) = ("0".to_owned(), Vec::new());
+    let mut cursor = "0".to_owned();
+    let mut keys = Vec::new();
     let is_scanned = || {
         let reply = call(client, &format!("SCAN {cursor} COUNT 1000"));
         keys.extend(reply.items()[1].items().iter().map(Reply::text));
@@ -306,7 +314,8 @@ fn check_rules(node: &Node) {
 /// Notifications and invalidations, also for the reads and writes of split transactions.
 fn check_pushes(node: &Node) {
     assert_eq!(say(node, "FLUSHALL"), "OK");
-    let (listener, reader) = (&mut subscriber(node, "subscribe", "__keyevent@0__:set"), &mut tracker(node, ""));
+    let listener = &mut subscriber(node, "subscribe", "__keyevent@0__:set");
+    let reader = &mut tracker(node, "");
     run(reader, "MGET a b ; MULTI ; GET cache:a ; MGET cache:c cache:e ; EXEC");
     run(&mut connect(node), "MSET a 1 b 1 ; MULTI ; SET cache:e 1 ; MSET cache:a 1 cache:c 1 ; EXEC");
     for (connection, start) in [(listener, "message __keyevent@0__:set "), (reader, ">invalidate ")] {

@@ -15,7 +15,8 @@ const FILL: &str = "MSET a 1 b 2 cache:a 3 cache:e 4 cache:{3560} 5";
 
 #[test]
 fn a_wrong_spread_is_refused_at_the_start_with_the_reason() {
-    let (long, many) = ("x".repeat(257), (0..65).map(|number| format!("{number}:")).collect::<Vec<_>>().join(","));
+    let long = "x".repeat(257);
+    let many = (0..65).map(|number| format!("{number}:")).collect::<Vec<_>>().join(",");
     let mut cluster = Cluster::prepare(1, SPREAD);
     for (prefixes, expected) in [
         ("", "an empty prefix"),
@@ -79,7 +80,8 @@ fn a_joining_node_takes_the_spread_brings_a_group_and_outlasts_the_founder() {
 fn spread_keeps_the_home_keys_together_through_a_move_fewer_groups_and_a_restart() {
     // Many groups, so that few slots have to move. Without the home keys, the newest group would be dissolved.
     let mut cluster = Cluster::start(1, &[SPREAD, &["--groups", "16"]].concat());
-    let (node, client) = (&cluster.nodes[0], &mut connect(&cluster.nodes[0]));
+    let node = &cluster.nodes[0];
+    let client = &mut connect(&cluster.nodes[0]);
     check(client, &format!("{FILL} ; SAVE ; CLUSTER KVORUM MOVE 767 16"), &["OK"; 3]);
     let mut count = 0;
     let has_moved = || {

@@ -29,7 +29,8 @@ fn starts_and_kills_of_a_proxy_leave_no_member_behind_and_cause_no_election() {
     // A busy machine must not cause an election either.
     let cluster = Cluster::start(3, &["--cluster-enabled", "no", "--election-timeout-max-ms", "3000"]);
     cluster.nodes.iter().for_each(wait_ready);
-    let (before, mut proxy) = (layout(&cluster.nodes[0]), prepare_proxy(&cluster, &[]));
+    let before = layout(&cluster.nodes[0]);
+    let mut proxy = prepare_proxy(&cluster, &[]);
     for round in 1..=rounds {
         proxy.start();
         check(&mut proxy.connect(), "INCR starts", &[&round.to_string()]);
@@ -73,7 +74,8 @@ fn proxies_make_no_majority_for_a_server_that_is_alone() {
 fn a_proxy_that_was_forgotten_while_paused_returns_with_its_clients_but_not_its_subscribers() {
     let cluster = Cluster::start(3, PLAIN);
     let [paused, other] = start_pair(&cluster);
-    let (mut client, closed) = (paused.connect(), subscriber(&paused, "subscribe", "c"));
+    let mut client = paused.connect();
+    let closed = subscriber(&paused, "subscribe", "c");
     let id = client.call(&["CLIENT", "ID"]).unwrap().text();
     paused.signal("STOP");
     cluster.nodes.iter().for_each(|server| wait_for_proxy_count(server, 1));
@@ -130,7 +132,8 @@ fn ci_a_proxy_waits_for_its_cluster_and_joins_one_that_replaces_it() {
 #[ignore = "ci"]
 fn ci_a_proxy_follows_the_data_to_a_server_that_it_was_not_told_of() {
     let mut cluster = Cluster::start(1, &["--replicas", "1", "--groups", "1"]);
-    let (proxy, first) = (start_proxy(&cluster, &[]), cluster.nodes[0].address().to_string());
+    let proxy = start_proxy(&cluster, &[]);
+    let first = cluster.nodes[0].address().to_string();
     let client = &mut proxy.connect();
     check(client, "INCR k", &["1"]);
     let new = cluster.add(&["--join", &first]);

@@ -70,9 +70,11 @@ fn check_through_kills(groups: &str) {
     assert_eq!(proxy.ask(&["FUNCTION", "LOAD", LIBRARY]).text(), "mixed");
     wait_for_reply(&proxy, &format!("SET {SHARED_COUNTER} 0"), "OK");
     let mut clients: Vec<_> = (0..CLIENT_COUNT).map(|name| Client::connect(name, &proxy)).collect();
-    let (stop, pipeline_counts) = (AtomicBool::new(false), [(); CLIENT_COUNT].map(|()| AtomicU64::new(0)));
+    let stop = AtomicBool::new(false);
+    let pipeline_counts = [(); CLIENT_COUNT].map(|()| AtomicU64::new(0));
     std::thread::scope(|scope| {
-        let (_stop, stop) = (Stop(&stop), &stop);
+        let _stop = Stop(&stop);
+        let stop = &stop;
         let spawn = |(client, count)| scope.spawn(move || Client::run(client, count, stop));
         let threads: Vec<_> = clients.iter_mut().zip(&pipeline_counts).map(spawn).collect();
         let wait_served = || {
@@ -109,9 +111,12 @@ fn check_through_kills(groups: &str) {
 
 impl Client {
     fn connect(name: usize, proxy: &Node) -> Self {
-        let (connection, subscriber) = (proxy.connect(), subscriber(proxy, "subscribe", &format!("news{name}")));
+        let connection = proxy.connect();
+        let subscriber = subscriber(proxy, "subscribe", &format!("news{name}"));
         [&connection, &subscriber].into_iter().for_each(|connection| connection.set_timeout(WAIT_MAX));
-        let (random, counters, shared_replies) = (Random::new(name as u64), [0; OWN_COUNTER_COUNT], Vec::new());
+        let random = Random::new(name as u64);
+        let counters = [0; OWN_COUNTER_COUNT];
+        let shared_replies = Vec::new();
         let client =
             Self { name, connection, subscriber, random, counters, shared_seen: 0, shared_replies, message_count: 0 };
         (0..OWN_COUNTER_COUNT)
@@ -125,7 +130,9 @@ impl Client {
 
     fn run(&mut self, pipeline_count: &AtomicU64, stop: &AtomicBool) {
         while !stop.load(Ordering::Relaxed) {
-            let (mut bytes, mut expected, first_message) = (Vec::new(), Vec::new(), self.message_count + 1);
+            let mut bytes = Vec::new();
+            let mut expected = Vec::new();
+            let first_message = self.message_count + 1;
             (0..=self.random.below(PIPELINE_CALLS_MAX)).for_each(|_| self.add_call(&mut bytes, &mut expected));
             self.connection.send_raw(&bytes).expect("the proxy reads");
             expected.iter().for_each(|expected| self.check_reply(expected, &bytes));
@@ -138,7 +145,8 @@ impl Client {
     }
 
     fn add_call(&mut self, bytes: &mut Vec<u8>, expected: &mut Vec<Expected>) {
-        let (form, counter) = (self.random.below(9), self.random.below(OWN_COUNTER_COUNT + 1));
+        let form = self.random.below(9);
+        let counter = self.random.below(OWN_COUNTER_COUNT + 1);
         let key = &if counter < OWN_COUNTER_COUNT { self.key(counter) } else { SHARED_COUNTER.to_owned() };
         let text = |text: &str| Expected::Text(text.to_owned());
         let (words, increments): (&[&str], bool) = match form {
@@ -171,7 +179,8 @@ impl Client {
 
     fn check_reply(&mut self, expected: &Expected, pipeline: &[u8]) {
         let reply = self.connection.receive().expect("the proxy answers and keeps the connection").text();
-        let (seen, number) = (self.shared_seen, reply.parse::<u64>().ok());
+        let seen = self.shared_seen;
+        let number = reply.parse::<u64>().ok();
         let is_right = match expected {
             Expected::Text(text) => reply == *text,
             Expected::SharedIncrement => number > Some(seen),

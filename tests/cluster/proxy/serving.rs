@@ -17,7 +17,8 @@ fn a_proxy_serves_all_kinds_of_request_in_front_of_either_mode() {
     for flags in [PLAIN, &["--groups", "auto"], &["--groups", "auto", "--storage", "memory"]] {
         let cluster = Cluster::start(3, flags);
         let proxy = start_proxy(&cluster, &[]);
-        let (client, waiter) = (&mut proxy.connect(), &mut proxy.connect());
+        let client = &mut proxy.connect();
+        let waiter = &mut proxy.connect();
         check(client, "MSET a 1 b 2 c 3 ; MGET a b c ; DBSIZE ; KEYS b", &["OK", "1 2 3", "3", "b"]);
         check(client, "WATCH a ; MULTI ; INCR a ; EXEC", &["OK", "OK", "QUEUED", "2"]);
         let sha = say(&proxy, "SCRIPT LOAD return(redis.call('incr',KEYS[1]))");
@@ -83,7 +84,8 @@ fn messages_notifications_and_invalidations_cross_between_proxies() {
 fn no_message_between_proxies_is_lost_or_doubled_when_a_server_fails() {
     let mut cluster = Cluster::start(3, PLAIN);
     let [one, other] = start_pair(&cluster);
-    let (mut listener, mut publisher) = (subscriber(&one, "subscribe", "c"), other.connect());
+    let mut listener = subscriber(&one, "subscribe", "c");
+    let mut publisher = other.connect();
     let mut exchange = || {
         (0..200).for_each(|number| check(&mut publisher, &format!("PUBLISH c {number}"), &["1"]));
         (0..200).for_each(|number| assert_eq!(next(&mut listener), format!("message c {number}")));

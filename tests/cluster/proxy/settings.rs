@@ -58,7 +58,8 @@ fn a_proxy_stops_when_its_servers_gain_a_password() {
 #[test]
 fn a_proxy_joins_although_one_address_refuses_it() {
     let cluster = Cluster::start(1, &[]);
-    let (first, mut second) = (start_proxy(&cluster, &[]), prepare_proxy(&cluster, &[]));
+    let first = start_proxy(&cluster, &[]);
+    let mut second = prepare_proxy(&cluster, &[]);
     second.replace_flag("--join", &format!("{},{}", first.address(), cluster.nodes[0].address()));
     second.start();
     wait_for_reply(&second, "SET k 1", "OK");
@@ -90,7 +91,8 @@ fn a_proxy_ignores_a_servers_environment_and_writes_no_file() {
 #[ignore = "ci"]
 fn ci_a_cluster_with_tls_is_served_over_tls_or_on_a_unix_socket_alone() {
     let site = Site::generate();
-    let (cluster, socket) = (site.start(1, &[]), site.path("proxy.sock"));
+    let cluster = site.start(1, &[]);
+    let socket = site.path("proxy.sock");
     let mut proxy = prepare_proxy(&cluster, &[]);
     site.launch(&mut proxy);
     site.wait_for(&proxy, &["SET", "k", "secret"], "OK");

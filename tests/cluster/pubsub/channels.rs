@@ -31,10 +31,8 @@ fn publish_to_shard(cluster: &Cluster, channel: &str, message: &str) {
 #[test]
 fn a_resp2_subscriber_runs_only_a_few_commands_until_it_unsubscribes_or_resets() {
     let cluster = Cluster::start(1, &[]);
-    let (node, refusal) = (
-        &cluster.nodes[0],
-        "ERR Can't execute 'get': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET are allowed in this context",
-    );
+    let node = &cluster.nodes[0];
+    let refusal = "ERR Can't execute 'get': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET are allowed in this context";
     let client = &mut node.connect();
     check(
         client,
@@ -66,7 +64,8 @@ fn a_resp2_subscriber_runs_only_a_few_commands_until_it_unsubscribes_or_resets()
 fn subscribers_outlive_the_idle_timeout_and_end_with_their_connection() {
     let cluster = Cluster::start(1, &["--timeout", "1"]);
     let node = &cluster.nodes[0];
-    let (mut kept, gone) = (subscriber(node, "subscribe", "a"), subscriber(node, "psubscribe", "*"));
+    let mut kept = subscriber(node, "subscribe", "a");
+    let gone = subscriber(node, "psubscribe", "*");
     let idle = node.connect();
     eventually(WAIT, || "the idle client is closed".to_owned(), || idle.is_closed());
     wait_for_info(node, "pubsub_clients:2");
@@ -105,7 +104,8 @@ fn ci_a_stream_of_messages_never_lands_inside_a_reply_or_outside_a_subscription(
     assert_eq!(node.ask(&["SET", "k", &value]).text(), "OK");
     std::thread::scope(|scope| {
         let reader = scope.spawn(|| {
-            let (mut resp2, mut resp3) = (node.connect(), connect_resp3(node));
+            let mut resp2 = node.connect();
+            let mut resp3 = connect_resp3(node);
             check(&mut resp3, "SUBSCRIBE a", &[">subscribe a 1"]);
             let skip_messages = |client: &mut Connection| loop {
                 let reply = next(client);
@@ -133,7 +133,8 @@ fn ci_a_stream_of_messages_never_lands_inside_a_reply_or_outside_a_subscription(
 #[test]
 fn a_subscriber_that_does_not_read_is_closed_by_the_hard_or_the_soft_limit() {
     let cluster = Cluster::start(1, &[]);
-    let (node, message) = (&cluster.nodes[0], "m".repeat(100_000));
+    let node = &cluster.nodes[0];
+    let message = "m".repeat(100_000);
     for (limit, closed) in [("pubsub 1mb 0 0", 1), ("pubsub 0 1mb 0", 2)] {
         assert_eq!(node.ask(&["CONFIG", "SET", "client-output-buffer-limit", limit]).text(), "OK");
         wait_for_info(node, "pubsub_clients:0");
@@ -155,7 +156,8 @@ fn a_subscriber_that_does_not_read_is_closed_by_the_hard_or_the_soft_limit() {
 fn ci_a_request_beyond_a_limit_is_refused_and_changes_nothing() {
     let cluster = Cluster::start(1, &[]);
     let node = &cluster.nodes[0];
-    let (client, long) = (&mut node.connect(), "a".repeat(64 << 10));
+    let client = &mut node.connect();
+    let long = "a".repeat(64 << 10);
     let too_long = "ERR channel name or pattern exceeds 65536 bytes";
     check(client, &format!("SUBSCRIBE b {long}a ; PUBLISH {long}a m ; PING"), &[too_long, too_long, "PONG"]);
     for (command, count, error) in [
@@ -206,7 +208,8 @@ fn ci_a_message_behind_a_write_waits_for_its_commit() {
     let cluster = start_linked(PLAIN);
     let leader = cluster.leader_of("k");
     let node = &cluster.nodes[leader];
-    let (mut listener, mut writer) = (subscriber(node, "subscribe", "a"), node.connect());
+    let mut listener = subscriber(node, "subscribe", "a");
+    let mut writer = node.connect();
     let followers = || cluster.nodes.iter().filter(|other| other.port != node.port);
     followers().for_each(|follower| follower.signal("STOP"));
     followers().for_each(Node::wait_stopped);
@@ -265,7 +268,8 @@ fn ci_a_shard_subscription_ends_when_its_slot_leaves_the_node() {
     let elsewhere = (0..).map(|number| format!("key{number}")).find(|key| cluster.leader_of(key) != owner).unwrap();
     let mut listener = subscriber(&cluster.nodes[owner], "ssubscribe", "news");
     check(&mut listener, "SUBSCRIBE news", &["subscribe news 1"]);
-    let ((slot, _), (_, group)) = (place(&cluster, 0, "news").unwrap(), place(&cluster, 0, &elsewhere).unwrap());
+    let (slot, _) = place(&cluster, 0, "news").unwrap();
+    let (_, group) = place(&cluster, 0, &elsewhere).unwrap();
     start_move(&cluster, &slot, &group);
     listener.set_timeout(WAIT);
     assert_eq!(next(&mut listener), "sunsubscribe news 0");

@@ -56,12 +56,14 @@ fn stems() -> Vec<String> {
 /// leads every group in two rounds of three.
 fn check_twenty_faults(group_count: usize, faults: &[Fault]) {
     let (mut cluster, proxy) = start_plain(3, &["--groups", &group_count.to_string()]);
-    let (addresses, stems) = ([proxy.address(), cluster.nodes[0].address()], stems());
+    let addresses = [proxy.address(), cluster.nodes[0].address()];
+    let stems = stems();
     let listeners = addresses.map(Listener::start);
     let mut writers = WitnessWriters::start(&addresses, &stems, WRITER_PAUSE);
     for (number, fault) in faults.iter().cycle().take(FAULT_COUNT).enumerate() {
         let round = number / faults.len();
-        let (victim, other) = (1 + round % 2, 2 - round % 2);
+        let victim = 1 + round % 2;
+        let other = 2 - round % 2;
         let leader = if round % 3 == 2 { other } else { victim };
         println!("fault {number}: {fault:?}, with node {victim} as the victim and node {leader} as the leader");
         take_leadership(&cluster.nodes[leader]);
@@ -110,7 +112,8 @@ fn twenty_faults_of_three_groups_lose_and_repeat_no_event() {
 #[ignore = "ci"]
 fn ci_a_proxy_hears_the_writes_that_the_successor_of_a_killed_leader_commits() {
     let (mut cluster, proxy) = start_plain(3, &["--groups", "1"]);
-    let (listeners, stems) = ([Listener::start(proxy.address())], stems());
+    let listeners = [Listener::start(proxy.address())];
+    let stems = stems();
     let mut writers = WitnessWriters::start(&[proxy.address()], &stems, Duration::ZERO);
     writers.wait_for_writes(WRITE_COUNT);
     let leader = cluster.leader_of(&stems[0]);
@@ -189,7 +192,8 @@ fn a_new_subscription_at_a_proxy_that_lags_costs_the_other_subscribers_no_event(
     let listeners = [Listener::start(proxy.address())];
     let mut writers = WitnessWriters::start(&[cluster.nodes[0].address()], &stems(), WRITER_PAUSE);
     for round in 0..4 {
-        let (mut newcomer, channel) = (proxy.connect(), format!("__keyspace@0__:new{round}"));
+        let mut newcomer = proxy.connect();
+        let channel = format!("__keyspace@0__:new{round}");
         check(&mut newcomer, "PING", &["PONG"]);
         proxy.signal("STOP");
         newcomer.send(&["SUBSCRIBE", &channel]).unwrap();
@@ -260,7 +264,8 @@ fn ci_in_cluster_mode_a_proxy_hears_the_write_right_behind_new_letters() {
 #[ignore = "long"]
 fn raising_and_lowering_the_number_of_groups_leaves_no_gap() {
     let (cluster, proxy) = start_plain(3, &[["--groups", "1"], REPLICAS_FOR_MANY_MOVES.get()].concat());
-    let (server, addresses) = (&cluster.nodes[0], [proxy.address(), cluster.nodes[0].address()]);
+    let server = &cluster.nodes[0];
+    let addresses = [proxy.address(), cluster.nodes[0].address()];
     let listeners = addresses.map(Listener::start);
     let mut writers = WitnessWriters::start(&addresses, &stems(), 3 * WRITER_PAUSE);
     for count in [2, 1] {

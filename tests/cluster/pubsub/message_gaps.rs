@@ -38,7 +38,8 @@ fn stand_still(node: &Node, other: &Node, meanwhile: impl FnOnce()) {
 #[ignore = "ci"]
 fn ci_a_proxy_that_has_stood_still_closes_its_subscribers_and_drops_its_clients_caches() {
     let cluster = Cluster::start(1, &[PLAIN, &["--notify-keyspace-events", "E$"]].concat());
-    let (server, proxy) = (&cluster.nodes[0], start_proxy(&cluster, &[]));
+    let server = &cluster.nodes[0];
+    let proxy = start_proxy(&cluster, &[]);
     let subscriptions =
         [("subscribe", "news"), ("psubscribe", "ne*"), ("ssubscribe", "news"), ("subscribe", "__keyevent@0__:set")];
     let closed = subscriptions.map(|(command, name)| subscriber(&proxy, command, name));
@@ -116,8 +117,10 @@ fn a_message_that_a_full_queue_drops_closes_the_subscribers_without_any_later_me
     }
     cluster.wait_ready();
     wait_linked(&cluster);
-    let (receiver, publisher) = (&cluster.nodes[0], &mut cluster.nodes[1].connect());
-    let (listener, halt) = (subscriber(receiver, "subscribe", "news"), failpoints_of(receiver).join("messages"));
+    let receiver = &cluster.nodes[0];
+    let publisher = &mut cluster.nodes[1].connect();
+    let listener = subscriber(receiver, "subscribe", "news");
+    let halt = failpoints_of(receiver).join("messages");
     std::fs::write(&halt, "").unwrap();
     eventually(WAIT, || "delivery is held".to_owned(), || halt.with_extension("reached").exists());
     // The queue takes 128 MiB, so only the last message is dropped.
@@ -137,7 +140,8 @@ fn a_message_that_a_full_queue_drops_closes_the_subscribers_without_any_later_me
 #[ignore = "ci"]
 fn ci_a_message_that_another_nodes_patterns_take_too_long_to_match_is_a_gap_there() {
     let cluster = Cluster::start(1, PLAIN);
-    let (server, proxy) = (&cluster.nodes[0], start_proxy(&cluster, &[]));
+    let server = &cluster.nodes[0];
+    let proxy = start_proxy(&cluster, &[]);
     let channel = "a".repeat(64 << 10);
     let _costly = subscriber(&proxy, "psubscribe", &format!("*{}b", &channel[..1000]));
     let listener = subscriber(&proxy, "subscribe", &channel);

@@ -26,7 +26,8 @@ fn next_line(monitor: &mut Connection) -> String {
 fn a_monitor_sees_commands_in_order_without_secrets_refusals_or_administration() {
     let cluster = Cluster::start(1, &[]);
     let node = &cluster.nodes[0];
-    let (mut monitor, mut client) = (monitor(node), node.connect());
+    let mut monitor = monitor(node);
+    let mut client = node.connect();
     send(&mut client, "SET k a\"\n ; GET k ; GET ; NOSUCH ; CONFIG GET requirepass ; SELECT 3 ; AUTH user secret");
     send(&mut client, "HELLO 2 AUTH user secret ; PUBLISH a m ; BLPOP q 0");
     for expected in [
@@ -49,7 +50,8 @@ fn a_monitor_sees_commands_in_order_without_secrets_refusals_or_administration()
 #[test]
 fn a_monitor_sees_the_end_of_an_aborted_transaction() {
     let cluster = Cluster::start(1, &[]);
-    let (mut monitor, mut client) = (monitor(&cluster.nodes[0]), cluster.nodes[0].connect());
+    let mut monitor = monitor(&cluster.nodes[0]);
+    let mut client = cluster.nodes[0].connect();
     send(&mut client, "MULTI ; SET k v ; NOSUCH ; EXEC");
     assert_eq!([next_line(&mut monitor), next_line(&mut monitor)], [r#"0 "MULTI""#, r#"0 "EXEC""#]);
 }
@@ -57,9 +59,11 @@ fn a_monitor_sees_the_end_of_an_aborted_transaction() {
 #[test]
 fn a_monitor_that_does_not_read_is_closed() {
     let cluster = Cluster::start(1, &[]);
-    let (node, text) = (&cluster.nodes[0], "m".repeat(100_000));
+    let node = &cluster.nodes[0];
+    let text = "m".repeat(100_000);
     assert_eq!(node.ask(&["CONFIG", "SET", "client-output-buffer-limit", "pubsub 1mb 0 0"]).text(), "OK");
-    let (mut monitor, mut client) = (monitor(node), node.connect());
+    let mut monitor = monitor(node);
+    let mut client = node.connect();
     let is_closed = (0..500).any(|_| {
         assert_eq!(client.call(&["ECHO", &text]).unwrap().text(), text);
         !client.call(&["CLIENT", "LIST"]).unwrap().text().contains(" flags=O ")

@@ -28,7 +28,8 @@ fn events(subscriber: &mut Connection) -> Vec<String> {
 fn the_letters_choose_the_channels_and_the_classes() {
     let cluster = Cluster::start(1, &["--notify-keyspace-events", "KA"]);
     let node = &cluster.nodes[0];
-    let (listener, client) = (&mut subscriber(node, "__key*"), &mut node.connect());
+    let listener = &mut subscriber(node, "__key*");
+    let client = &mut node.connect();
     assert_eq!(say(node, "CONFIG GET notify-keyspace-events"), "notify-keyspace-events AK");
     for (letters, expected) in [
         ("AK", &["__keyspace@0__:k set", "__keyspace@0__:k del"][..]),
@@ -64,7 +65,8 @@ fn each_letter_of_redis_8_8_is_accepted_or_refused_as_missing_and_listed() {
 #[test]
 fn events_name_their_databases_and_cover_keys_of_several_slots() {
     let cluster = Cluster::start(1, &["--notify-keyspace-events", "EA"]);
-    let (listener, client) = (&mut subscriber(&cluster.nodes[0], "__key*"), &mut cluster.nodes[0].connect());
+    let listener = &mut subscriber(&cluster.nodes[0], "__key*");
+    let client = &mut cluster.nodes[0].connect();
     let lines = "MSET a 1 b 2 ; RENAME a c ; COPY c d DB 2 ; MOVE b 3 ; DEL a c ; FLUSHALL";
     check(client, lines, &["OK", "OK", "1", "1", "1", "OK"]);
     let expected = [
@@ -83,7 +85,8 @@ fn events_name_their_databases_and_cover_keys_of_several_slots() {
 #[test]
 fn a_transaction_publishes_its_events_once_and_a_stopped_script_none() {
     let cluster = Cluster::start(1, &["--notify-keyspace-events", "EA", "--script-time-limit-ms", "50"]);
-    let (listener, client) = (&mut subscriber(&cluster.nodes[0], "__key*"), &mut cluster.nodes[0].connect());
+    let listener = &mut subscriber(&cluster.nodes[0], "__key*");
+    let client = &mut cluster.nodes[0].connect();
     check(client, "MULTI ; RPUSH k a ; LPOP k ; EXEC", &["OK", "QUEUED", "QUEUED", "1 a"]);
     client.call(&["EVAL", "redis.call('set', KEYS[1], 1) while true do end", "1", "k"]).unwrap();
     assert_eq!(events(listener), ["rpush", "lpop", "del"].map(|event| format!("__keyevent@0__:{event} k")));
@@ -94,7 +97,8 @@ fn a_transaction_publishes_its_events_once_and_a_stopped_script_none() {
 fn ci_expiry_and_eviction_are_published_without_a_command() {
     let cluster = Cluster::start(3, &["--groups", "1", "--notify-keyspace-events", "Exehg"]);
     let leader = &cluster.nodes[cluster.leader_of("k")];
-    let (listener, client) = (&mut subscriber(leader, "__keyevent@0__:*"), &mut leader.connect());
+    let listener = &mut subscriber(leader, "__keyevent@0__:*");
+    let client = &mut leader.connect();
     let mut expect = |lines: &str, replies: &[&str], events: &[&str]| {
         check(client, lines, replies);
         events.iter().for_each(|expected| assert_eq!(event(listener), format!("__keyevent@0__:{expected}")));

@@ -62,7 +62,8 @@ fn ci_a_new_snapshot_of_a_followed_redis_is_a_gap_for_events_and_messages_but_a_
     let start = || Oracle::start_known("redis-server-7.4", &["--repl-diskless-sync-delay", "0"]);
     let Some(source) = start() else { return };
     let cluster = Cluster::start(1, &[PLAIN, EVENTS].concat());
-    let (node, redis) = (&cluster.nodes[0], &mut source.connect());
+    let node = &cluster.nodes[0];
+    let redis = &mut source.connect();
     follow(node, source.port());
     await_copy(node, redis);
     let mut listeners = [CHANNEL, "news"].map(|channel| subscriber(node, "subscribe", channel));

@@ -27,7 +27,8 @@ fn reader_of_k(cluster: &Cluster) -> (Connection, usize) {
 #[test]
 fn a_read_key_is_invalidated_once_and_only_by_a_change() {
     let cluster = Cluster::start(1, &[]);
-    let (node, client) = (&cluster.nodes[0], &mut tracker(&cluster.nodes[0], ""));
+    let node = &cluster.nodes[0];
+    let client = &mut tracker(&cluster.nodes[0], "");
     say(node, "SADD s a");
     say(node, "XGROUP CREATE x g 0 MKSTREAM");
     say(node, "XADD x 1 f v");
@@ -108,7 +109,8 @@ fn client_caching_applies_to_one_command_of_a_pipeline() {
 #[test]
 fn broadcasts_go_by_prefix_and_can_be_redirected_to_a_resp2_subscriber() {
     let cluster = Cluster::start(1, &[]);
-    let (node, target) = (&cluster.nodes[0], &mut cluster.nodes[0].connect());
+    let node = &cluster.nodes[0];
+    let target = &mut cluster.nodes[0].connect();
     let id = target.call(&["CLIENT", "ID"]).unwrap().text();
     check(target, "SUBSCRIBE __redis__:invalidate", &["subscribe __redis__:invalidate 1"]);
     let client = &mut tracker(node, &format!("BCAST PREFIX a: PREFIX bb: NOLOOP REDIRECT {id}"));
@@ -129,7 +131,8 @@ fn broadcasts_go_by_prefix_and_can_be_redirected_to_a_resp2_subscriber() {
 #[test]
 fn a_blocking_read_is_invalidated_behind_its_reply() {
     let cluster = Cluster::start(1, &[]);
-    let (node, client) = (&cluster.nodes[0], &mut tracker(&cluster.nodes[0], ""));
+    let node = &cluster.nodes[0];
+    let client = &mut tracker(&cluster.nodes[0], "");
     send(client, "XREAD BLOCK 0 STREAMS x 0");
     wait_for_info(node, "blocked_clients:1");
     say(node, "XADD x 1 f v");
@@ -146,7 +149,8 @@ fn a_blocking_read_is_invalidated_behind_its_reply() {
 #[test]
 fn expiry_eviction_and_a_full_table_invalidate() {
     let cluster = Cluster::start(1, &["--tracking-table-max-keys", "2"]);
-    let (node, client) = (&cluster.nodes[0], &mut tracker(&cluster.nodes[0], "NOLOOP"));
+    let node = &cluster.nodes[0];
+    let client = &mut tracker(&cluster.nodes[0], "NOLOOP");
     check(client, "SET k v PX 1000 ; GET k", &["OK", "v", ">invalidate k"]);
     check(client, "HSET h f v g w ; HPEXPIRE h 1000 FIELDS 1 f ; HLEN h", &["2", "1", "2", ">invalidate h"]);
     check(client, "MGET a b c", &["(nil) (nil) (nil)", ">invalidate a"]);
@@ -174,7 +178,8 @@ fn ci_a_node_that_gives_a_slot_away_invalidates_everything() {
     let cluster = Cluster::start(3, &["--replicas", "1"]);
     let (mut client, owner) = reader_of_k(&cluster);
     let elsewhere = (0..).map(|number| format!("key{number}")).find(|key| cluster.leader_of(key) != owner).unwrap();
-    let ((slot, _), (_, group)) = (place(&cluster, 0, "k").unwrap(), place(&cluster, 0, &elsewhere).unwrap());
+    let (slot, _) = place(&cluster, 0, "k").unwrap();
+    let (_, group) = place(&cluster, 0, &elsewhere).unwrap();
     start_move(&cluster, &slot, &group);
     eventually(WAIT, || "the slot moves".to_owned(), || cluster.leader_of("k") != owner);
     assert_eq!(pushes(&mut client).first().map(String::as_str), Some(EVERYTHING));

@@ -58,7 +58,8 @@ impl Writer {
     /// A large value under one of 20 keys; false if it was refused.
     fn write(&mut self) -> bool {
         self.written += 1;
-        let (key, value) = (format!("key:{}", self.written % 20), format!("{}-{}", self.written, "x".repeat(60_000)));
+        let key = format!("key:{}", self.written % 20);
+        let value = format!("{}-{}", self.written, "x".repeat(60_000));
         match self.client.call(&["SET", &key, &value]) {
             Ok(Reply::Simple(_)) => {
                 self.acknowledged.insert(key, value);
@@ -263,7 +264,8 @@ fn a_disk_that_the_log_alone_has_filled_is_cleared_of_it() {
 fn a_log_does_not_grow_with_the_data_where_the_disk_has_no_space_for_that() {
     let flags = ["--groups", "1", "--log-segment-bytes", "1mb", "--log-bytes-max", "2mb", "--disk-free-min", "4mb"];
     let Some((cluster, _disks)) = start_with(1, "174m", &flags) else { return };
-    let (node, value) = (&cluster.nodes[0], "x".repeat(500_000));
+    let node = &cluster.nodes[0];
+    let value = "x".repeat(500_000);
     let write = |count| {
         for key in 0..count {
             assert_eq!(node.ask(&["SET", &format!("key:{key}"), &value]).text(), "OK", "{}", node.log());
@@ -284,9 +286,12 @@ fn a_rush_of_large_values_onto_full_disks_ends_with_the_shortage() {
     let Some((cluster, disks)) = start_with(3, "96m", &[FLAGS, &["--disk-free-min", "32mb"]].concat()) else { return };
     let stop = Arc::new(AtomicBool::new(false));
     let write = |number: usize| {
-        let (mut client, stop) = (cluster.client(), stop.clone());
+        let mut client = cluster.client();
+        let stop = stop.clone();
         std::thread::spawn(move || {
-            let (key, value, mut done) = (format!("key:{}", number % 12), "x".repeat(700_000), 0);
+            let key = format!("key:{}", number % 12);
+            let value = "x".repeat(700_000);
+            let mut done = 0;
             while !stop.load(Ordering::Relaxed) {
                 done += usize::from(matches!(client.call(&["SET", &key, &value]), Ok(Reply::Simple(_))));
             }
@@ -294,7 +299,8 @@ fn a_rush_of_large_values_onto_full_disks_ends_with_the_shortage() {
         })
     };
     let clients: Vec<_> = (0..24).map(write).collect();
-    let (mut client, mut keys) = (cluster.client(), (0..12).map(|number| format!("key:{number}")).collect::<Vec<_>>());
+    let mut client = cluster.client();
+    let mut keys = (0..12).map(|number| format!("key:{number}")).collect::<Vec<_>>();
     let are_written = || {
         keys.retain(|key| !matches!(client.call(&["EXISTS", key]), Ok(Reply::Integer(1))));
         keys.is_empty()
@@ -401,7 +407,8 @@ fn nodes_that_are_restarted_while_every_disk_is_full_serve_reads() {
 fn a_replica_that_does_not_fit_its_new_disk_stays_where_it_was_until_it_does() {
     let flags = [FLAGS, &["--disk-free-min", "1mb", "--groups", "1"]].concat();
     let mut cluster = Cluster::start(3, &flags);
-    let (member, leaving) = (cluster.nodes[0].address().to_string(), cluster.nodes[2].address().to_string());
+    let member = cluster.nodes[0].address().to_string();
+    let leaving = cluster.nodes[2].address().to_string();
     let added = cluster.add(&[&flags[..], &["--join", &member]].concat());
     let Some(disk) = Disk::mount(&cluster.nodes[added].directory, "120m") else { return };
     disk.fill_with(95 << 20);

@@ -11,7 +11,8 @@ const SMALL_LOG: [&str; 4] = ["--log-bytes-max", "1mb", "--log-segment-bytes", "
 
 /// Sets `count` keys that share the hash tag, and begins again after `KEY_COUNT` of them.
 fn write(node: &Node, tag: &str, count: u64) {
-    let (mut connection, value) = (node.connect(), "v".repeat(VALUE_BYTES as usize));
+    let mut connection = node.connect();
+    let value = "v".repeat(VALUE_BYTES as usize);
     for number in 0..count {
         let reply = connection.call(&["SET", &format!("{{{tag}}}{}", number % KEY_COUNT), &value]);
         assert_eq!(reply.expect("answers").text(), "OK");
@@ -65,8 +66,10 @@ fn a_busy_small_group_does_not_make_a_quiet_large_group_rewrite_its_data() {
     // Keep the slots where they are. The two tags belong to different halves of the slots.
     assert_eq!(node.ask(&["CLUSTER", "KVORUM", "PAUSE"]).text(), "OK");
     write(node, "a", KEY_COUNT);
-    let (first, value) = (take_snapshot(node), "v".repeat(VALUE_BYTES as usize));
-    let (mut connection, mut logged_bytes) = (node.connect(), 0);
+    let first = take_snapshot(node);
+    let value = "v".repeat(VALUE_BYTES as usize);
+    let mut connection = node.connect();
+    let mut logged_bytes = 0;
     // The large group's entries pin the oldest segment, until it is made to take a snapshot.
     write(node, "a", 1);
     eventually(

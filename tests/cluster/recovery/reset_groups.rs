@@ -60,7 +60,8 @@ fn a_lost_group_starts_again_empty_and_its_removed_majority_serves_nothing() {
     let [lost, leaving, arriving, kept] = [0, 1, 400, 1000].map(key_in);
     [&lost, &leaving, &arriving, &kept].iter().for_each(|key| expect(&cluster, &["SET", key, "old"], "OK"));
     cluster.nodes[..2].iter_mut().for_each(Node::kill);
-    let (asked, dead) = (&cluster.nodes[4], [0, 1].map(|index| address(&cluster.nodes[index])));
+    let asked = &cluster.nodes[4];
+    let dead = [0, 1].map(|index| address(&cluster.nodes[index]));
 
     let told = preview(asked);
     let line = |up: &Node| format!("Slots: 0-340. Up: {}. Missing: {}.\nNothing", address(up), dead.join(", "));
@@ -102,12 +103,14 @@ fn a_lost_group_starts_again_empty_and_its_removed_majority_serves_nothing() {
 #[test]
 #[ignore = "long"]
 fn a_majority_that_still_runs_is_not_reset_and_an_old_one_stops_at_its_first_contact() {
-    let (mut cluster, key) = (start_five(), key_in(0));
+    let mut cluster = start_five();
+    let key = key_in(0);
     expect(&cluster, &["SET", &key, "old"], "OK");
     // A paused node loses its links and keeps its port.
     cluster.nodes[0].signal("STOP");
     cluster.nodes[1].kill();
-    let (asked, paused) = (&cluster.nodes[4], address(&cluster.nodes[0]));
+    let asked = &cluster.nodes[4];
+    let paused = address(&cluster.nodes[0]);
     let refusal = || operate(asked, &RESET).unwrap_err();
     eventually_with_backoff(LIMIT, refusal, || refusal().contains(&format!("can be reached from here: {paused}.")));
     cluster.nodes[0].kill();
@@ -130,7 +133,8 @@ fn a_majority_that_still_runs_is_not_reset_and_an_old_one_stops_at_its_first_con
 #[test]
 #[ignore = "long"]
 fn the_only_replica_of_a_reset_group_returns_without_its_old_keys() {
-    let (mut cluster, key) = (start(3, &["--replicas", "1"]), key_in(0));
+    let mut cluster = start(3, &["--replicas", "1"]);
+    let key = key_in(0);
     expect(&cluster, &["SET", &key, "old"], "OK");
     // The survivors restart too, and so have never heard of a leader of the lost group.
     cluster.nodes.iter_mut().for_each(Node::kill);

@@ -36,7 +36,8 @@ fn applied(node: &Node) -> Option<u64> {
 }
 
 fn write_large(node: &Node, count: usize, bytes: usize) {
-    let (mut connection, value) = (node.connect(), "v".repeat(bytes));
+    let mut connection = node.connect();
+    let value = "v".repeat(bytes);
     for index in 0..count {
         let reply = connection.call(&["SET", &format!("k{}", index % 10), &format!("{index}{value}")]);
         assert_eq!(reply.expect("answers"), Reply::Simple("OK".to_owned()));
@@ -145,7 +146,8 @@ fn a_node_that_was_away_catches_up_while_others_are_written_to() {
     );
     let stop = AtomicBool::new(false);
     std::thread::scope(|scope| {
-        let (writing, node) = (&stop, &cluster.nodes[leader]);
+        let writing = &stop;
+        let node = &cluster.nodes[leader];
         let writer = scope.spawn(move || {
             while !writing.load(Ordering::Relaxed) {
                 write_large(node, 10, 200_000);
@@ -268,7 +270,8 @@ fn ci_a_torn_end_of_the_log_is_dropped_and_told_and_damage_before_it_is_refused(
 fn a_follower_that_stands_still_does_not_make_the_leader_keep_the_log() {
     let cluster = Cluster::start(3, SMALL_LOG);
     let leader = cluster.leader_of("k0");
-    let (node, paused) = (&cluster.nodes[leader], &cluster.nodes[(leader + 1) % 3]);
+    let node = &cluster.nodes[leader];
+    let paused = &cluster.nodes[(leader + 1) % 3];
     paused.signal("STOP");
     paused.wait_stopped();
     write_large(node, 100, 200_000);
@@ -326,7 +329,8 @@ fn a_node_that_lacks_what_was_written_while_it_was_away_is_not_ready() {
     let leader = cluster.leader_of("{t}");
     let away = (leader + 1) % 3;
     cluster.nodes[away].kill();
-    let (mut connection, value) = (cluster.nodes[leader].connect(), "v".repeat(MISSED_BYTES));
+    let mut connection = cluster.nodes[leader].connect();
+    let value = "v".repeat(MISSED_BYTES);
     for index in 0..MISSED_ENTRIES {
         let reply = connection.call(&["SET", &format!("{{t}}{}", index % 10), &value]);
         assert_eq!(reply.expect("answers").text(), "OK");

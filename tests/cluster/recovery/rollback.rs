@@ -66,7 +66,8 @@ fn older_copy(node: &Node) -> PathBuf {
 /// Three nodes whose keys are all "new". The last node is down, and its directory is from when they were "old".
 fn restore_last_node(flags: &[&str]) -> (Cluster, String) {
     let mut cluster = Cluster::start(3, flags);
-    let (ports, before) = (cluster.ports(), id(&cluster.nodes[2]));
+    let ports = cluster.ports();
+    let before = id(&cluster.nodes[2]);
     for_all_keys(&ports, "SET", &["old"], "OK");
     let node = &mut cluster.nodes[2];
     node.kill();
@@ -194,7 +195,8 @@ fn status_names_the_replicas_on_a_hung_disk() {
         })
         .collect();
     let is_named = |asked: &Node| {
-        let (table, hung) = (table(asked), cluster.nodes[2].address());
+        let table = table(asked);
+        let hung = cluster.nodes[2].address();
         table.contains("STALLED") && table.contains(&format!("on {hung} has made no progress"))
     };
     eventually(LONG_WAIT, || table(&cluster.nodes[0]), || cluster.nodes.iter().all(is_named));

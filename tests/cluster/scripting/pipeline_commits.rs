@@ -75,7 +75,8 @@ fn sharing_a_commit() -> Vec<String> {
 #[ignore = "timed"]
 fn timed_any_mix_takes_a_commit_or_two_at_the_leader_and_forwarded() {
     let cluster = Cluster::start(3, PLAIN);
-    let (leader, proxy) = (cluster.leader_of("k"), start_proxy(&cluster, &[]));
+    let leader = cluster.leader_of("k");
+    let proxy = start_proxy(&cluster, &[]);
     assert_eq!(proxy.ask(&["FUNCTION", "LOAD", LIBRARY]).text(), "counting");
     let with_one_group = ["MGET k# n#", "DEL a# b#", "EVAL return(1) 0", "MULTI ; INCR n# ; PUBLISH news # ; EXEC"];
     for node in [&cluster.nodes[leader], &cluster.nodes[(leader + 1) % 3], &proxy] {
@@ -236,7 +237,8 @@ fn messages_of_a_mixed_pipeline_leave_in_order_and_after_the_writes_ahead_of_the
     for groups in ["1", "3"] {
         let cluster = Cluster::start(3, &["--cluster-enabled", "no", "--groups", groups]);
         let node = &cluster.nodes[(cluster.leader_of("k") + 1) % 3];
-        let (listener, reader) = (&mut subscriber(node, "subscribe", "news"), &mut node.connect());
+        let listener = &mut subscriber(node, "subscribe", "news");
+        let reader = &mut node.connect();
         let announcing = "EVAL redis.call('set',KEYS[1],'v');return(redis.call('publish','news',KEYS[1])) 1";
         let requests = format!(
             "SET a# v ; PUBLISH news a# ; {announcing} b# ; {announcing} c# ; \
@@ -258,7 +260,8 @@ fn messages_of_a_mixed_pipeline_leave_in_order_and_after_the_writes_ahead_of_the
 fn a_message_is_not_overtaken_by_the_notification_of_a_later_write() {
     let cluster = Cluster::start(1, &["--notify-keyspace-events", "E$"]);
     let node = &cluster.nodes[0];
-    let (listener, client) = (&mut subscriber(node, "subscribe", "__keyevent@0__:set"), &mut node.connect());
+    let listener = &mut subscriber(node, "subscribe", "__keyevent@0__:set");
+    let client = &mut node.connect();
     for start in ["SET a v", "EVAL return(redis.call('set',KEYS[1],'v')) 1 a"] {
         say(client, &format!("{start} ; PUBLISH __keyevent@0__:set b ; SET c v"));
         assert_eq!(
@@ -272,7 +275,8 @@ fn a_message_is_not_overtaken_by_the_notification_of_a_later_write() {
 #[ignore = "long"]
 fn a_monitor_sees_each_command_of_a_mixed_pipeline_once_and_in_order() {
     let cluster = Cluster::start(1, &[]);
-    let (monitor, client) = (&mut cluster.nodes[0].connect(), &mut cluster.nodes[0].connect());
+    let monitor = &mut cluster.nodes[0].connect();
+    let client = &mut cluster.nodes[0].connect();
     assert_eq!(say(monitor, "MONITOR"), "OK");
     assert_eq!(say(client, &format!("SET n 1 ; {INCREMENT} n ; GET n ; ECHO end")), "OK ; 2 ; 2 ; end");
     let name_of = |line: String| line.split('"').nth(1).unwrap().to_lowercase();
@@ -284,7 +288,8 @@ fn a_monitor_sees_each_command_of_a_mixed_pipeline_once_and_in_order() {
 fn a_blocked_client_is_served_between_a_plain_command_and_a_script() {
     let cluster = Cluster::start(1, &[]);
     let node = &cluster.nodes[0];
-    let (waiter, client) = (&mut node.connect(), &mut node.connect());
+    let waiter = &mut node.connect();
+    let client = &mut node.connect();
     for requests in [
         "RPUSH q a ; EVAL return(redis.call('lpop','q')) 0",
         "RPUSH q a ; EVAL return(redis.call('lpop',KEYS[1])) 1 q",
@@ -303,7 +308,8 @@ fn a_blocked_client_is_served_between_a_plain_command_and_a_script() {
 fn timed_scripts_that_leave_an_awaited_key_alone_share_their_commit_with_its_pushes() {
     let cluster = Cluster::start(1, &[]);
     let node = &cluster.nodes[0];
-    let (waiter, client) = (&mut node.connect(), &mut node.connect());
+    let waiter = &mut node.connect();
+    let client = &mut node.connect();
     let pipeline = repeated(&format!("RPUSH q a ; {INCREMENT} n"), PAIR_COUNT);
     let push_all = || {
         say(client, "DEL q");

@@ -14,7 +14,8 @@ fn eval(connection: &mut Connection, script: &str, keys: &[&str]) -> String {
 
 /// Starts [`ENDLESS`] on `k`, and returns when it has written.
 fn start_endless(node: &Node) -> Connection {
-    let (mut runner, mut monitor) = (node.connect(), node.connect());
+    let mut runner = node.connect();
+    let mut monitor = node.connect();
     assert_eq!(say(&mut monitor, "MONITOR"), "OK");
     runner.send(&["EVAL", ENDLESS, "1", "k"]).expect("sends");
     while !monitor.receive().expect("the script runs").text().contains(r#"lua] "set""#) {}
@@ -87,7 +88,8 @@ fn ci_a_script_keeps_its_writes_after_an_error_and_none_after_a_limit() {
 fn ci_reads_go_on_and_writes_wait_until_an_endless_script_is_killed() {
     let cluster = Cluster::start(1, &["--script-time-limit-ms", "600000"]);
     let node = &cluster.nodes[0];
-    let (reader, writer) = (&mut node.connect(), &mut node.connect());
+    let reader = &mut node.connect();
+    let writer = &mut node.connect();
     assert_eq!(say(writer, "SET k old"), "OK");
     let mut runner = start_endless(node);
     writer.send(&["APPEND", "k", "er"]).unwrap();
@@ -115,7 +117,8 @@ fn ci_a_hand_over_stops_a_script_and_redirects_its_client() {
 fn ci_with_several_groups_a_script_keeps_to_the_slot_of_its_first_key() {
     let cluster = Cluster::start(3, &[]);
     let leader = cluster.leader_of("k");
-    let (client, stranger) = (&mut cluster.nodes[leader].connect(), &mut cluster.nodes[(leader + 1) % 3].connect());
+    let client = &mut cluster.nodes[leader].connect();
+    let stranger = &mut cluster.nodes[(leader + 1) % 3].connect();
     assert_eq!(eval(stranger, "return redis.call('ping')", &[]), "PONG");
     for keys in [&["k"][..], &[]] {
         assert!(eval(stranger, "return redis.call('incr', 'k')", keys).starts_with("MOVED "));
@@ -147,7 +150,8 @@ fn ci_scripts_stay_within_the_memory_limit() {
 fn messages_leave_in_the_order_of_their_writes_and_not_from_a_stopped_script() {
     const ROUNDS: usize = 30;
     let cluster = Cluster::start(1, &["--threads", "4", "--script-memory-limit", "4mb"]);
-    let (node, subscriber) = (&cluster.nodes[0], &mut cluster.nodes[0].connect());
+    let node = &cluster.nodes[0];
+    let subscriber = &mut cluster.nodes[0].connect();
     assert_eq!(say(subscriber, "SUBSCRIBE news"), "subscribe news 1");
     let stopped = "redis.call('publish', 'news', 'never') return string.rep('x', 1e8)";
     assert!(eval(&mut node.connect(), stopped, &["n"]).contains("script-memory-limit"));
@@ -241,7 +245,8 @@ fn the_time_limit_counts_processor_time_and_a_longer_lua_time_limit_raises_it() 
     const LIMIT: Duration = Duration::from_secs(2);
     let cluster = Cluster::start(1, &["--script-time-limit-ms", "1"]);
     let node = &cluster.nodes[0];
-    let (client, monitor) = (&mut connect(node), &mut connect(node));
+    let client = &mut connect(node);
+    let monitor = &mut connect(node);
     let count = "for n = 1, 1e7 do end return 'done'";
     assert!(eval(client, count, &[]).contains("script-time-limit"));
     assert_eq!(say(client, "CONFIG SET lua-time-limit 60000"), "OK");

@@ -68,7 +68,8 @@ fn a_refused_request_discards_the_transaction() {
 #[test]
 fn exec_answers_null_if_and_only_if_a_watched_key_has_changed() {
     let cluster = Cluster::start(1, &[]);
-    let (client, other) = (&mut cluster.nodes[0].connect(), &mut cluster.nodes[0].connect());
+    let client = &mut cluster.nodes[0].connect();
+    let other = &mut cluster.nodes[0].connect();
     for (before, meanwhile, holds) in [
         ("SET k 1", "SET k 1", false),
         ("SET k 1", "DEL k ; SET k 1", false),
@@ -100,7 +101,8 @@ fn exec_answers_null_if_and_only_if_a_watched_key_has_changed() {
 fn ci_readers_never_see_half_of_a_transaction_and_watched_increments_are_not_lost() {
     const ROUNDS: usize = 30;
     let cluster = Cluster::start(1, &["--appendfsync", "no"]);
-    let (node, is_done) = (&cluster.nodes[0], AtomicBool::new(false));
+    let node = &cluster.nodes[0];
+    let is_done = AtomicBool::new(false);
     say(&mut node.connect(), "MSET a 0 b 0");
     let count_keys = format!("CLUSTER COUNTKEYSINSLOT {}", node.ask(&["CLUSTER", "KEYSLOT", "a"]).text());
     let filler = vec!["INCR filler"; 100].join(" ; ");
@@ -136,7 +138,8 @@ fn ci_readers_never_see_half_of_a_transaction_and_watched_increments_are_not_los
 #[test]
 fn a_blocked_client_gets_only_what_the_whole_transaction_leaves() {
     let cluster = Cluster::start(1, &[]);
-    let (client, waiter) = (&mut cluster.nodes[0].connect(), &mut cluster.nodes[0].connect());
+    let client = &mut cluster.nodes[0].connect();
+    let waiter = &mut cluster.nodes[0].connect();
     assert_eq!(say(client, "DEL q"), "0");
     waiter.send(&["BLPOP", "q", "0"]).unwrap();
     eventually(
@@ -154,7 +157,8 @@ fn a_blocked_client_gets_only_what_the_whole_transaction_leaves() {
 fn ci_with_several_groups_a_transaction_keeps_to_one_slot_at_its_leader() {
     let cluster = Cluster::start(3, &[]);
     let leader = cluster.leader_of("k");
-    let (client, stranger) = (&mut cluster.nodes[leader].connect(), &mut cluster.nodes[(leader + 1) % 3].connect());
+    let client = &mut cluster.nodes[leader].connect();
+    let stranger = &mut cluster.nodes[(leader + 1) % 3].connect();
     assert_eq!(exec(client, "INCR k ; INCR {k}j"), "1 1");
     let replies = say(stranger, "MULTI ; INCR k ; EXEC");
     assert!(replies.starts_with("OK ; MOVED ") && replies.contains(" ; EXECABORT"), "{replies}");
@@ -188,7 +192,8 @@ fn a_watch_ends_when_its_slot_has_been_in_another_group() {
 fn ci_a_watch_ends_when_another_node_has_led() {
     let cluster = Cluster::start(3, &["--groups", "1"]);
     let home = cluster.leader_of("k");
-    let (mut early, mut late) = (cluster.nodes[home].connect(), cluster.nodes[home].connect());
+    let mut early = cluster.nodes[home].connect();
+    let mut late = cluster.nodes[home].connect();
     for client in [&mut early, &mut late] {
         assert_eq!(say(client, "WATCH k ; MULTI ; INCR k"), "OK ; OK ; QUEUED");
     }
@@ -226,7 +231,8 @@ fn a_transaction_of_plain_writes_answers_like_any_other() {
 #[ignore = "long"]
 fn readers_never_see_half_of_a_transaction_of_plain_writes() {
     let cluster = Cluster::start(1, &["--appendfsync", "no", "--threads", "2"]);
-    let (node, is_done) = (&cluster.nodes[0], AtomicBool::new(false));
+    let node = &cluster.nodes[0];
+    let is_done = AtomicBool::new(false);
     let commands = format!("INCR a ; {} ; INCR b", vec!["INCR filler"; 100].join(" ; "));
     std::thread::scope(|scope| {
         for _ in 0..2 {

@@ -125,7 +125,8 @@ fn a_bad_rule_changes_nothing() {
 #[test]
 fn requirepass_guards_the_default_user_until_acl_gives_it_passwords() {
     let cluster = Cluster::start(1, &[]);
-    let (node, admin) = (&cluster.nodes[0], &mut cluster.nodes[0].connect());
+    let node = &cluster.nodes[0];
+    let admin = &mut cluster.nodes[0].connect();
     check(admin, &[("CONFIG SET requirepass old ; ACL SETUSER default nopass -keys", "OK ; OK")]);
     check(&mut node.connect(), &[("PING", "NOAUTH"), ("AUTH x", "WRONGPASS"), ("AUTH old ; KEYS *", "OK ; NOPERM")]);
     check(admin, &[("ACL SETUSER default >one >two", "OK")]);

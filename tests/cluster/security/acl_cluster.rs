@@ -84,7 +84,9 @@ fn ci_taking_access_away_reaches_open_connections_on_all_nodes() {
     let admin = &mut cluster.nodes[0].connect();
     check(admin, &[("ACL SETUSER app on >sesame +@all ~* &*", "OK")]);
     let connect_all = || cluster.nodes.iter().map(|node| log_in(node, "app")).collect::<Vec<_>>();
-    let (mut blocked, mut losing, mut keeping) = (connect_all(), connect_all(), connect_all());
+    let mut blocked = connect_all();
+    let mut losing = connect_all();
+    let mut keeping = connect_all();
     blocked.iter_mut().for_each(|client| client.send(&["BLPOP", "jobs", "0"]).unwrap());
     losing.iter_mut().for_each(|client| check(client, &[("SUBSCRIBE lost", "subscribe")]));
     keeping.iter_mut().for_each(|client| check(client, &[("SUBSCRIBE kept", "subscribe")]));
@@ -146,7 +148,8 @@ fn ci_a_restart_neither_opens_the_default_user_nor_loads_what_another_node_has_s
     cluster.nodes.iter().for_each(wait_ready);
     let changes = "ACL SETUSER old ; ACL SAVE ; ACL DELUSER old ; ACL SETUSER new";
     check(&mut log_in(&cluster.nodes[0], "ops"), &[(changes, "OK ; OK ; 1 ; OK")]);
-    let (saved, node) = (fs::read_to_string(&path).unwrap(), &mut cluster.nodes[1]);
+    let saved = fs::read_to_string(&path).unwrap();
+    let node = &mut cluster.nodes[1];
     for (text, users) in [(&saved[..], "default new ops"), (ops, "default ops")] {
         fs::write(&path, text).unwrap();
         restart(node);

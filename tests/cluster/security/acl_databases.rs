@@ -67,7 +67,9 @@ fn database_rules_hold_at_every_node_and_at_a_proxy() {
     for node in cluster.nodes.iter().chain([&proxy]) {
         check(&mut node.connect(), TRANSCRIPT);
 
-        let (admin, queuing, blocked) = (&mut node.connect(), &mut log_in(node, "app"), &mut log_in(node, "app"));
+        let admin = &mut node.connect();
+        let queuing = &mut log_in(node, "app");
+        let blocked = &mut log_in(node, "app");
         check(queuing, &[("SELECT 1 ; MULTI ; SELECT 2 ; SET k w", "OK ; OK ; QUEUED ; QUEUED")]);
         check(blocked, &[("SELECT 2", "OK")]);
         blocked.send(&["BLPOP", "jobs", "0"]).unwrap();
@@ -82,7 +84,8 @@ fn database_rules_hold_at_every_node_and_at_a_proxy() {
 #[test]
 fn no_command_reaches_a_forbidden_database() {
     let cluster = Cluster::start(1, PLAIN);
-    let (node, admin) = (&cluster.nodes[0], &mut cluster.nodes[0].connect());
+    let node = &cluster.nodes[0];
+    let admin = &mut cluster.nodes[0].connect();
     check(admin, &[CREATE_USER, ("FT.CREATE i SCHEMA t TEXT ; TS.CREATE s LABELS a b", "OK ; OK")]);
     let client = &mut log_in(node, "app");
     for row in table::rows_and_subcommands().filter(|row| !matches!(row.run, Run::Container) && row.name != "swapdb") {

@@ -20,11 +20,13 @@ type Recordings = Arc<Mutex<Vec<(u16, Vec<u8>)>>>;
 
 /// Passes connections at port `from` on to port `to`.
 fn relay(from: u16, to: u16, recordings: &Recordings) {
-    let (listener, recordings) = (TcpListener::bind(("127.0.0.1", from)).expect("a free port"), recordings.clone());
+    let listener = TcpListener::bind(("127.0.0.1", from)).expect("a free port");
+    let recordings = recordings.clone();
     std::thread::spawn(move || {
         for near in listener.incoming().flatten() {
             let Ok(far) = TcpStream::connect(("127.0.0.1", to)) else { continue };
-            let (near, far) = (Arc::new(near), Arc::new(far));
+            let near = Arc::new(near);
+            let far = Arc::new(far);
             for (source, sink, port) in [(near.clone(), far.clone(), to), (far, near, 0)] {
                 let recordings = recordings.clone();
                 std::thread::spawn(move || copy(&source, &sink, port, &recordings));
@@ -51,7 +53,9 @@ fn copy(mut source: &TcpStream, mut sink: &TcpStream, port: u16, recordings: &Re
 /// Two nodes found a cluster and a third joins it, all through relays.
 fn recorded_cluster() -> (Cluster, Recordings) {
     let flags = ["--requirepass", PASSWORD, "--cluster-enabled", "no"];
-    let (mut cluster, relays, recordings) = (Cluster::prepare(2, &flags), free_ports(3), Recordings::default());
+    let mut cluster = Cluster::prepare(2, &flags);
+    let relays = free_ports(3);
+    let recordings = Recordings::default();
     let list = format!("127.0.0.1:{},127.0.0.1:{}", relays[0], relays[1]);
     cluster.nodes.iter_mut().for_each(|node| node.replace_flag("--initial-cluster", &list));
     cluster.add(&[&flags[..], &["--join", &list]].concat());
@@ -120,7 +124,8 @@ fn ci_neither_a_password_nor_the_cluster_key_crosses_the_wire() {
 fn ci_a_caller_that_repeats_a_recording_learns_nothing_and_changes_nothing() {
     let (cluster, recordings) = recorded_cluster();
     let recordings = recordings.lock().clone();
-    let (mut greetings, mut calls) = (0, 0);
+    let mut greetings = 0;
+    let mut calls = 0;
     for (port, bytes) in recordings.iter().filter(|(port, _)| *port != 0) {
         if bytes.starts_with(b"KVAUTH") && bytes.len() > 72 {
             assert_eq!(answer_to(*port, &bytes[..72]).len(), 32, "only a nonce");
@@ -225,9 +230,11 @@ fn an_upgraded_cluster_gets_a_key_and_demands_it() {
 fn ci_a_redis_at_a_peers_address_is_named_and_sent_no_password() {
     for (program, password) in [("redis-server-7.4", ""), ("redis-server-8.8", "theirs"), ("valkey-server", "theirs")] {
         let Some(redis) = Oracle::start_known(program, &["--requirepass", password]) else { continue };
-        let (port, recordings) = (free_ports(1)[0], Recordings::default());
+        let port = free_ports(1)[0];
+        let recordings = Recordings::default();
         relay(port, redis.port(), &recordings);
-        let (address, named) = (format!("127.0.0.1:{port}"), "that is a Redis or Valkey server");
+        let address = format!("127.0.0.1:{port}");
+        let named = "that is a Redis or Valkey server";
         let mut cluster = Cluster::prepare(1, &["--requirepass", PASSWORD]);
         cluster.add(&["--requirepass", PASSWORD, "--join", &address]);
         cluster.add(&["--requirepass", PASSWORD, "--initial-cluster"]);

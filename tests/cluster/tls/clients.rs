@@ -9,7 +9,8 @@ use crate::harness::{Cluster, LONG_WAIT, encode};
 #[ignore = "ci"]
 fn ci_a_caller_whose_certificate_is_refused_learns_and_changes_nothing() {
     let site = Site::generate();
-    let (foreign, ours) = (Authority::generate(), &site.authority);
+    let foreign = Authority::generate();
+    let ours = &site.authority;
     let callers = [Some(ours.issue()), None, Some(foreign.issue()), Some(foreign.own()), Some(ours.issue_expired())];
     for (policy, admitted_count) in [("yes", 1), ("optional", 2), ("no", 5)] {
         let cluster = site.start(1, &["--tls-auth-clients", policy]);
@@ -36,7 +37,8 @@ fn ci_a_caller_whose_certificate_is_refused_learns_and_changes_nothing() {
 fn ci_large_values_and_pipelines_arrive_whole_at_a_client_that_reads_late() {
     let site = Site::generate();
     let cluster = site.start(1, &[]);
-    let (mut client, value) = (site.connect(&cluster.nodes[0]), large_value(8));
+    let mut client = site.connect(&cluster.nodes[0]);
+    let value = large_value(8);
     assert_eq!(client.call(&["SET", "large", &value]), "OK");
     let round = [encode(&["GET", "large"]), encode(&["INCR", "count"]).repeat(2000)].concat();
     client.send_raw(&round.repeat(3)).unwrap();

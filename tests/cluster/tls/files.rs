@@ -14,10 +14,12 @@ fn ci_a_client_that_knows_only_the_root_gets_the_chain_however_the_files_are_arr
     let site = Site::generate();
     let upper = site.authority.delegate(2200);
     let lower = upper.delegate(2100);
-    let (own, stranger) = (lower.issue(), Authority::generate());
+    let own = lower.issue();
+    let stranger = Authority::generate();
     let chain = [own.der(), lower.own().der(), upper.own().der()];
     let [root, upper, lower] = [&site.authority, &upper, &lower].map(|authority| authority.own().certificate);
-    let (leaf, key) = (&own.certificate, &own.key);
+    let leaf = &own.certificate;
+    let key = &own.key;
     fs::create_dir(site.path("all")).unwrap();
     fs::write(site.path("all/unhashed.crt"), stranger.own().certificate).unwrap();
     fs::write(site.path("dump.rdb"), b"REDIS0004\0\x03key\x03old\xff").unwrap();
@@ -49,7 +51,8 @@ fn ci_a_client_that_knows_only_the_root_gets_the_chain_however_the_files_are_arr
 fn info_and_metrics_show_when_the_certificates_in_use_expire() {
     let site = Site::generate();
     let cluster = site.start(1, &[]);
-    let (node, issuer) = (&cluster.nodes[0], site.authority.delegate(2100));
+    let node = &cluster.nodes[0];
+    let issuer = site.authority.delegate(2100);
     let mut renewed = issuer.issue_with(|parameters| parameters.not_after = rcgen::date_time_ymd(2049, 1, 1));
     renewed.certificate += &issuer.own().certificate;
     site.install("tls", &renewed);
@@ -58,7 +61,8 @@ fn info_and_metrics_show_when_the_certificates_in_use_expire() {
     for (name, at) in [("server", 2_493_072_000), ("client", 2_493_072_000), ("ca", 4_102_444_800_u64)] {
         let line = format!("kvorum_tls_expiry_timestamp_seconds{{certificate=\"{name}\"}} {at}\n");
         eventually(LONG_WAIT, metrics, || metrics().contains(&line));
-        let (before, info) = (now(), site.connect(node).call(&["INFO"]));
+        let before = now();
+        let info = site.connect(node).call(&["INFO"]);
         let left = info.lines().find_map(|line| line.strip_prefix(&format!("tls_{name}_cert_expires_in_seconds:")));
         assert!((before..=now()).contains(&(at - left.unwrap().parse::<u64>().unwrap())), "{info}");
     }

@@ -34,8 +34,10 @@ async fn at_a_hinted_address_the_certificate_must_be_valid_for_the_registered_na
     let mut config = Config::default();
     [config.tls_cert_file, config.tls_key_file, config.tls_ca_cert_file] =
         ["tls.crt", "tls.key", "ca.crt"].map(|name| Some(site.path(name).into()));
-    (config.tls, config.tls_verify_host) = (true, true);
-    let (tls, node) = (Tls::new(&config).unwrap(), &cluster.nodes[0]);
+    config.tls = true;
+    config.tls_verify_host = true;
+    let tls = Tls::new(&config).unwrap();
+    let node = &cluster.nodes[0];
     for (name, refusal) in [("localhost", None), ("other.invalid", Some(ErrorKind::InvalidData))] {
         let connected = tls.connect_at(name.to_owned(), Some(node.host.into()), node.port + 10_000).await;
         assert_eq!(connected.err().map(|error| error.kind()), refusal, "{name}");
@@ -48,7 +50,8 @@ fn nodes_found_join_and_meet_over_tls() {
     let site = Site::generate();
     let flags = ["--cluster-enabled", "no", "--tls-auth-clients", "no"];
     let mut cluster = site.start(2, &flags);
-    let (first, value) = (cluster.nodes[0].address(), large_value(4));
+    let first = cluster.nodes[0].address();
+    let value = large_value(4);
     site.wait_for(&cluster.nodes[0], &["SET", "large", &value], "OK");
 
     let joiner = cluster.add(&[&flags[..], &["--join", &first.to_string()]].concat());
@@ -80,7 +83,8 @@ fn busy_workers_replicate_and_forward_over_tls_links_of_their_own() {
 
 #[test]
 fn a_node_with_a_foreign_certificate_cannot_join() {
-    let (site, foreign) = (Site::generate(), Site::generate());
+    let site = Site::generate();
+    let foreign = Site::generate();
     foreign.trust(&[&foreign.authority, &site.authority]);
     let mut cluster = site.start(1, &["--log-level", "debug"]);
     let stranger = cluster.add(&["--join", &cluster.nodes[0].address().to_string()]);

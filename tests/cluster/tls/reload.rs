@@ -66,10 +66,12 @@ fn a_bad_certificate_is_refused_with_the_reason_and_the_old_one_stays() {
 
 #[test]
 fn after_the_authority_is_replaced_its_certificates_are_refused() {
-    let (old, new) = (Site::generate(), Site::generate());
+    let old = Site::generate();
+    let new = Site::generate();
     let cluster = old.start(1, &["--tls-auth-clients", "yes"]);
     let node = &cluster.nodes[0];
-    let (renewed, outdated) = (new.authority.issue(), old.authority.issue());
+    let renewed = new.authority.issue();
+    let outdated = old.authority.issue();
     let admits_outdated = || new.open(node.port, Some(&outdated)).unwrap().try_call(&["PING"]).is_ok();
     old.trust(&[&old.authority, &new.authority]);
     old.install("tls", &renewed);

@@ -15,7 +15,8 @@ fn run(site: &Site, words: &str) -> (Option<i32>, String) {
 fn a_redis_conf_with_tls_means_what_it_means_to_redis() {
     let site = Site::generate();
     let mut cluster = Cluster::prepare(1, &[]);
-    let (node, file) = (&mut cluster.nodes[0], site.path("redis.conf"));
+    let node = &mut cluster.nodes[0];
+    let file = site.path("redis.conf");
     let rest =
         "tls-cert-file tls.crt\ntls-key-file tls.key\ntls-ca-cert-file ca.crt\ntls-cluster yes\ntls-protocols TLSv1.2";
     std::fs::write(&file, format!("port 0\ntls-port {}\ndir {}\n{rest}", node.port, site.path(""))).unwrap();
@@ -23,7 +24,8 @@ fn a_redis_conf_with_tls_means_what_it_means_to_redis() {
     node.start();
     site.wait_ready(node);
     let mut client = site.connect(node);
-    let (port, key) = (node.port.to_string(), site.path("tls.key"));
+    let port = node.port.to_string();
+    let key = site.path("tls.key");
     for (name, value) in [("port", "0"), ("tls-port", &port), ("tls-key-file", &key), ("tls-auth-clients", "yes")] {
         assert_eq!(client.call(&["CONFIG", "GET", name]), format!("{name} {value}"));
     }
@@ -59,7 +61,8 @@ fn settings_that_cannot_work_stop_the_start_with_the_reason() {
 
 #[test]
 fn operator_commands_verify_the_node_and_present_a_certificate() {
-    let (site, foreign) = (Site::generate(), Site::generate());
+    let site = Site::generate();
+    let foreign = Site::generate();
     let named = SanType::IpAddress([127, 0, 0, 2].into());
     site.install("tls", &site.authority.issue_with(|parameters| parameters.subject_alt_names.push(named)));
     let cluster = site.start(1, &["--tls-auth-clients", "yes", "--bind", "127.0.0.1,127.0.0.2,127.0.0.3"]);

@@ -29,7 +29,8 @@ fn logged_writes_are_the_same_on_every_replica_and_after_a_replay() {
     ] {
         assert_eq!(say(&cluster, line), expected, "{line}");
     }
-    let (digest, expiry) = (wait_for_equal_replicas(&cluster), say(&cluster, "PEXPIRETIME {k}d"));
+    let digest = wait_for_equal_replicas(&cluster);
+    let expiry = say(&cluster, "PEXPIRETIME {k}d");
 
     cluster.nodes.iter_mut().for_each(Node::kill);
     cluster.nodes.iter_mut().for_each(Node::start);

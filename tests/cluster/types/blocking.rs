@@ -135,7 +135,8 @@ fn consumers_with_short_timeouts_get_every_element_once() {
     const JOBS: usize = 300;
     let cluster = Cluster::start(3, &[]);
     let consume = || {
-        let (mut client, mut taken) = (cluster.client(), Vec::new());
+        let mut client = cluster.client();
+        let mut taken = Vec::new();
         loop {
             match client.call(&["BLPOP", "q", "0.002"]).unwrap() {
                 Reply::Null => (),
@@ -145,7 +146,8 @@ fn consumers_with_short_timeouts_get_every_element_once() {
         }
     };
     let taken: Vec<String> = std::thread::scope(|scope| {
-        let (consumers, mut producer) = ([(); 4].map(|()| scope.spawn(consume)), cluster.client());
+        let consumers = [(); 4].map(|()| scope.spawn(consume));
+        let mut producer = cluster.client();
         for job in (0..JOBS).map(|job| job.to_string()).chain(["stop"; 4].map(String::from)) {
             assert!(matches!(producer.call(&["RPUSH", "q", &job]).unwrap(), Reply::Integer(_)));
         }
@@ -205,7 +207,8 @@ fn a_stream_serves_each_consumer_group_in_order_and_each_reader_from_its_id() {
     let mut lines = ["XREADGROUP GROUP g c COUNT 1 BLOCK 0 STREAMS s >"; 11];
     lines[6..9].fill("XREADGROUP GROUP h c BLOCK 0 STREAMS s >");
     lines[9..].copy_from_slice(&["XREAD BLOCK 0 STREAMS s 5", "XREAD BLOCK 0 STREAMS s $"]);
-    let (mut waiters, mut blocked) = (block_all(node, lines), lines.len());
+    let mut waiters = block_all(node, lines);
+    let mut blocked = lines.len();
     for (line, served) in [
         ("XADD s 1 f v", &[(0, "s 1-0"), (6, "s 1-0"), (10, "s 1-0")][..]),
         ("XADD s 6 f v", &[(1, "s 6-0"), (7, "s 6-0"), (9, "s 6-0")]),

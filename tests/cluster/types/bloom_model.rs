@@ -70,7 +70,8 @@ fn copy(connection: &mut Connection, way: usize) {
 #[test]
 #[ignore = "long"]
 fn a_filter_forgets_no_item_and_keeps_its_rate_through_growth_and_copies() {
-    let (cluster, dice) = (Cluster::start(1, &["--appendfsync", "no"]), &mut Dice::new(SEED));
+    let cluster = Cluster::start(1, &["--appendfsync", "no"]);
+    let dice = &mut Dice::new(SEED);
     let connection = &mut cluster.nodes[0].connect();
     // The first two grow by several layers, and the pages of the last have gaps.
     for sizing in ["100", "400 EXPANSION 1", "3000 NONSCALING", "300000"] {

@@ -121,7 +121,8 @@ fn ci_each_type_survives_a_slot_move_a_restart_and_a_backup_that_is_imported() {
     cluster.wait_ready();
     check_all(&cluster);
 
-    let (target, path) = (Cluster::start(1, PLAIN), cluster.directory().join("backup.rdb"));
+    let target = Cluster::start(1, PLAIN);
+    let path = cluster.directory().join("backup.rdb");
     succeed(&cluster, &["backup", path.to_str().unwrap()]);
     succeed(&target, &["import", path.to_str().unwrap()]);
     check_all(&target);

@@ -19,7 +19,8 @@ fn ci_a_hybrid_query_ranks_alike_in_one_group_and_in_three() {
         let client = &mut connect(&cluster.nodes[0]);
         check(client, &[(&format!("FT.CREATE i SCHEMA t TEXT n NUMERIC v VECTOR SVS-VAMANA 6 {VECTOR}"), "OK")]);
         for number in 0..60_u8 {
-            let (text, vector) = ("dog,".repeat(usize::from(number % 7)), char::from(b'a' + number % 23));
+            let text = "dog,".repeat(usize::from(number % 7));
+            let vector = char::from(b'a' + number % 23);
             check(client, &[(&format!("HSET d:{number} t {text}cat n {number} v {vector}"), "3")]);
         }
     }

@@ -14,7 +14,8 @@ fn a_repeated_request_adds_nothing_after_a_failover_or_a_restore() {
     say(&cluster, "XGROUP CREATE s g 0 MKSTREAM");
     assert_eq!(say(&cluster, "XCFGSET s IDMP-DURATION 86400"), "OK");
     let add = |cluster: &Cluster| ["XADD s IDMP p r * f v", "XADD s IDMPAUTO p * f v"].map(|line| say(cluster, line));
-    let (ids, leader) = (add(&cluster), cluster.leader_of("{s}"));
+    let ids = add(&cluster);
+    let leader = cluster.leader_of("{s}");
     cluster.nodes[leader].kill();
     assert_eq!(add(&cluster), ids);
     assert_eq!(say(&cluster, "EVAL return(redis.call('RESTORE','s',0,redis.call('DUMP','s'),'REPLACE')) 1 s"), "OK");

@@ -43,7 +43,8 @@ fn an_ordinary_regular_expression_can_search_megabytes_of_strings() {
 #[ignore = "ci"]
 fn ci_a_command_with_many_keys_pays_for_its_pattern_once() {
     let cluster = Cluster::start(1, &["--cluster-enabled", "no"]);
-    let (path, keys) = (r#"$[?(@.m=~"(?i)^[a-z]+@[a-z.]+$")].n"#, (0..3000).map(|key| format!("u{key}")));
+    let path = r#"$[?(@.m=~"(?i)^[a-z]+@[a-z.]+$")].n"#;
+    let keys = (0..3000).map(|key| format!("u{key}"));
     let set_all = |path: &str, value: &str| {
         let triples = keys.clone().flat_map(|key| [key, path.to_owned(), value.to_owned()]);
         cluster.nodes[0].connect().call(&["JSON.MSET".to_owned()].into_iter().chain(triples).collect::<Vec<_>>())

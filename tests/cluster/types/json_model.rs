@@ -46,7 +46,8 @@ fn merge(target: &mut Value, patch: &Value) {
 
 /// Changes `target`, and returns the command that does the same.
 fn random_change(target: &mut Value, path: &str, dice: &mut Dice) -> String {
-    let (value, name) = (random_value(dice, 3), random_name(dice));
+    let value = random_value(dice, 3);
+    let name = random_name(dice);
     match (dice.below(6), target) {
         (0..3, Value::Array(array)) => {
             let index = dice.below(array.len() + 1);
@@ -79,8 +80,10 @@ fn random_change(target: &mut Value, path: &str, dice: &mut Dice) -> String {
 #[test]
 #[ignore = "long"]
 fn a_document_follows_its_model_through_random_changes_and_a_restart() {
-    let (mut cluster, dice) = (Cluster::start(1, &["--appendfsync", "no"]), &mut Dice::new(SEED));
-    let (mut connection, mut model) = (cluster.nodes[0].connect(), Value::Null);
+    let mut cluster = Cluster::start(1, &["--appendfsync", "no"]);
+    let dice = &mut Dice::new(SEED);
+    let mut connection = cluster.nodes[0].connect();
+    let mut model = Value::Null;
     let parse = |reply: Reply| serde_json::from_str::<Value>(&reply.text()).unwrap();
     for step in 0..500 {
         let mut path = "$.top".to_owned();

@@ -44,7 +44,8 @@ impl Tree {
     }
 
     fn random(dice: &mut Dice, depth: usize, padding: usize) -> Self {
-        let (first, count) = (dice.below(WORDS.len()), 1 + dice.below(4));
+        let first = dice.below(WORDS.len());
+        let count = 1 + dice.below(4);
         let value = match if depth == 0 { dice.below(5) } else { 2 + dice.below(4 + 3 * depth) } {
             0 => json!(WORDS[first].0),
             1 => json!("x".repeat(padding)),
@@ -84,7 +85,8 @@ impl Tree {
     /// Where the names and indexes of a location in `original` lead in this tree.
     fn find(&self, original: &Self, location: &[usize]) -> Option<Location> {
         (0..location.len()).try_fold(Location::new(), |found, depth| {
-            let (parent, index) = (self.at(&found), location[depth]);
+            let parent = self.at(&found);
+            let index = location[depth];
             let index = match &original.at(&location[..depth]).children[index].0[..] {
                 "" => Some(index).filter(|index| *index < parent.element_count()),
                 name => parent.position(name),
@@ -95,7 +97,8 @@ impl Tree {
 }
 
 fn random_filter(dice: &mut Dice, depth: usize) -> (String, Filter) {
-    let ((word, quoted), number) = (WORDS[dice.below(WORDS.len())], dice.below(4) as u64);
+    let (word, quoted) = WORDS[dice.below(WORDS.len())];
+    let number = dice.below(4) as u64;
     let member = move |tree: &Tree| tree.position(word).map(|index| tree.children[index].1.value.clone());
     match dice.below(if depth == 0 { 6 } else { 9 }) {
         0 => (format!("@[{quoted}]"), Box::new(move |tree| member(tree).is_some())),
@@ -120,7 +123,8 @@ fn random_filter(dice: &mut Dice, depth: usize) -> (String, Filter) {
 
 fn random_selector(dice: &mut Dice) -> (String, Selector) {
     let (word, quoted) = WORDS[dice.below(WORDS.len())];
-    let ([start, end], stride) = ([(); 2].map(|()| dice.below(8) as i64 - 4), 1 + dice.below(2));
+    let [start, end] = [(); 2].map(|()| dice.below(8) as i64 - 4);
+    let stride = 1 + dice.below(2);
     let rank = |index: i64, count: usize| (if index < 0 { (index + count as i64).max(0) } else { index }) as usize;
     let between = move |count| rank(start, count)..rank(end, count).min(count);
     let element = move |count| Some(rank(start, count)).filter(|index| *index < count);
@@ -143,8 +147,8 @@ fn random_selector(dice: &mut Dice) -> (String, Selector) {
 
 /// A path and its matches in order. It leaves the root's own children alone, so the key stays.
 fn random_path(dice: &mut Dice, root: &Tree) -> (String, Vec<Location>) {
-    let (mut path, mut found) =
-        ("$[*]".to_owned(), (0..root.children.len()).map(|index| vec![index]).collect::<Vec<_>>());
+    let mut path = "$[*]".to_owned();
+    let mut found = (0..root.children.len()).map(|index| vec![index]).collect::<Vec<_>>();
     for _ in 0..=dice.below(3) {
         let is_recursive = dice.below(3) == 0;
         let (texts, selectors): (Vec<_>, Vec<_>) = (0..=dice.below(2)).map(|_| random_selector(dice)).unzip();
@@ -175,8 +179,8 @@ fn random_write(dice: &mut Dice, root: &mut Tree, (path, found): (&str, Vec<Loca
     ];
     let command = commands[dice.below(commands.len() - usize::from(found.is_empty()))];
     let (name, arguments) = command.split_at(command.find(' ').unwrap_or(command.len()));
-    let (mut line, original) =
-        (format!("JSON.{name} k {path}{}", arguments.replace("NEW", &new.to_string())), root.clone());
+    let mut line = format!("JSON.{name} k {path}{}", arguments.replace("NEW", &new.to_string()));
+    let original = root.clone();
     for location in found.iter().collect::<BTreeSet<_>>().into_iter().rev() {
         let target = root.at_mut(location);
         match (name, &mut target.value) {
@@ -215,8 +219,11 @@ fn ask(connection: &mut Connection, line: &str) -> String {
 #[test]
 #[ignore = "long"]
 fn random_paths_find_and_change_the_same_values_as_in_a_model() {
-    let (cluster, dice) = (Cluster::start(1, &["--appendfsync", "no"]), &mut Dice::new(SEED));
-    let (connection, mut match_count, mut spread_count) = (&mut cluster.nodes[0].connect(), 0, 0);
+    let cluster = Cluster::start(1, &["--appendfsync", "no"]);
+    let dice = &mut Dice::new(SEED);
+    let connection = &mut cluster.nodes[0].connect();
+    let mut match_count = 0;
+    let mut spread_count = 0;
     for padding in [1, 600].repeat(20) {
         let children = (0..3).map(|_| (String::new(), Tree::random(dice, 3, padding))).collect();
         let mut root = Tree { value: json!([]), children };
@@ -224,7 +231,8 @@ fn random_paths_find_and_change_the_same_values_as_in_a_model() {
         ask(connection, &format!("JSON.SET k $ {root}"));
         spread_count += usize::from(root.to_string().len() > 3072);
         for _ in 0..12 {
-            let ((path, found), new) = (random_path(dice, &root), Tree::random(dice, 1, padding));
+            let (path, found) = random_path(dice, &root);
+            let new = Tree::random(dice, 1, padding);
             let texts: Vec<_> = found.iter().map(|location| root.at(location).to_string()).collect();
             assert_eq!(ask(connection, &format!("JSON.GET k {path}")), format!("[{}]", texts.join(",")), "{path}");
             match_count += found.len();

@@ -37,7 +37,8 @@ fn a_slow_query_holds_up_only_the_writes_and_searches_of_its_own_index() {
     assert_eq!(say(client, "FT.SEARCH big * LIMIT 0 0"), "3000");
 
     // Each row joins its group a million times, so the query runs into its time limit of 30 s.
-    let (list, before) = (format!("split('{}')", "a,".repeat(1000)), figure(client, "used_cpu_user"));
+    let list = format!("split('{}')", "a,".repeat(1000));
+    let before = figure(client, "used_cpu_user");
     let endless = format!("FT.AGGREGATE big * TIMEOUT 0 APPLY {list} AS x APPLY @x AS y GROUPBY 2 @x @y");
     slow.send_raw(&commands(&endless)).unwrap();
     eventually(LONG_WAIT, String::new, || {
@@ -82,10 +83,12 @@ fn ci_writers_that_have_waited_for_a_slow_query_go_on_and_are_indexed() {
 
 /// Sums of tenths depend on their order unless they are exact.
 fn check_reductions(cluster: &Cluster) {
-    let (mut writer, client) = (cluster.client(), &mut connect(&cluster.nodes[cluster.nodes.len() - 1]));
+    let mut writer = cluster.client();
+    let client = &mut connect(&cluster.nodes[cluster.nodes.len() - 1]);
     check(client, &[("FT.CREATE i PREFIX 1 d: SCHEMA n NUMERIC t TAG", "OK")]);
     for number in 0..60 {
-        let (value, tag) = (["0.1", "1e15", "-1e15"][number % 3], number % 2);
+        let value = ["0.1", "1e15", "-1e15"][number % 3];
+        let tag = number % 2;
         for line in
             [format!("HSET d:{number} n {value} t {tag}"), format!("TS.ADD s:{number} 5 {value} LABELS t {tag}")]
         {
@@ -125,7 +128,8 @@ fn many_samples_in_one_command_make_no_snapshot_due() {
 #[ignore = "long"]
 fn late_samples_leave_the_same_buckets_in_one_command_and_in_a_pipeline() {
     let cluster = Cluster::start(1, PLAIN);
-    let (client, mut dice) = (&mut connect(&cluster.nodes[0]), Dice::new(84));
+    let client = &mut connect(&cluster.nodes[0]);
+    let mut dice = Dice::new(84);
     let rules = [("twa", 10_000), ("avg", 70), ("countnan", 500)];
     for key in ["{a}", "{b}"] {
         check(client, &[(&format!("TS.CREATE {key} DUPLICATE_POLICY BLOCK RETENTION 50000"), "OK")]);
@@ -137,7 +141,8 @@ fn late_samples_leave_the_same_buckets_in_one_command_and_in_a_pipeline() {
     }
     for round in 0..4 {
         // Runs of neighbouring samples, among them duplicates, new ones, old ones and writes to a destination.
-        let (mut time, mut samples) = (0, Vec::new());
+        let mut time = 0;
+        let mut samples = Vec::new();
         for _ in 0..600 {
             time = if dice.below(25) == 0 { dice.below(46_000 + 4000 * round) } else { time + dice.below(9) };
             let suffix = if dice.below(50) == 0 { "avg" } else { "" };
@@ -179,7 +184,8 @@ fn a_sort_with_many_lookups_takes_an_entry_and_answers_like_the_write() {
     let leader = &mut connect(&cluster.nodes[cluster.leader_of("absent")]);
     run_script(leader, "for n = 1, 20000 do redis.call('RPUSH', 'k', n) end");
     check(leader, &[("MSET w7 -2 w9 -1 v7 seven", "OK")]);
-    let (before, sort) = (applied(leader), "k BY w* LIMIT 0 3 GET # GET v*");
+    let before = applied(leader);
+    let sort = "k BY w* LIMIT 0 3 GET # GET v*";
     let sorted = say(leader, &format!("SORT_RO {sort}"));
     eventually(LONG_WAIT, || "the read has left the worker".to_owned(), || applied(leader) != before);
     assert_eq!(sorted, "7 seven 9 (nil) 1 (nil)");
@@ -199,7 +205,8 @@ fn many_names(count: usize) -> String {
 #[test]
 #[ignore = "long"]
 fn a_read_of_many_keys_takes_an_entry_and_keeps_its_place_in_the_pipeline() {
-    let (keys, large) = (many_names(40_000), "v".repeat(20_000));
+    let keys = many_names(40_000);
+    let large = "v".repeat(20_000);
     for groups in ["1", "2"] {
         let cluster = Cluster::start(3, &[PLAIN, &["--groups", groups]].concat());
         for node in &cluster.nodes {
@@ -218,7 +225,8 @@ fn a_read_of_many_keys_takes_an_entry_and_keeps_its_place_in_the_pipeline() {
 #[test]
 #[ignore = "long"]
 fn many_watches_and_subscriptions_hold_and_end_like_a_few() {
-    let (cluster, names) = (Cluster::start(3, PLAIN), many_names(20_000));
+    let cluster = Cluster::start(3, PLAIN);
+    let names = many_names(20_000);
     for node in &cluster.nodes {
         let [mut client, mut other] = [(); 2].map(|()| connect(node));
         for (ending, result) in [("PING", "(nil)"), ("UNWATCH", "OK")] {
@@ -240,7 +248,8 @@ fn many_watches_and_subscriptions_hold_and_end_like_a_few() {
 #[test]
 #[ignore = "ci"]
 fn ci_waiters_with_many_keys_are_served_in_order_and_leave_nothing() {
-    let (cluster, names) = (Cluster::start(1, PLAIN), many_names(20_000));
+    let cluster = Cluster::start(1, PLAIN);
+    let names = many_names(20_000);
     let [mut first, mut second, mut other] = [(); 3].map(|()| connect(&cluster.nodes[0]));
     std::thread::scope(|scope| {
         for (client, count, expected) in [(&mut first, 1.0, "k9999 a"), (&mut second, 2.0, "k9999 b")] {

@@ -20,7 +20,8 @@ fn fill_expiring(connection: &mut Connection, key: &str) {
 #[ignore = "long"]
 fn many_due_fields_are_removed_in_steps_that_no_command_can_see() {
     let mut cluster = Cluster::start(3, &["--cluster-enabled", "no", "--notify-keyspace-events", "Eh"]);
-    let (mut connection, mut events) = (cluster.nodes[0].connect(), cluster.nodes[0].connect());
+    let mut connection = cluster.nodes[0].connect();
+    let mut events = cluster.nodes[0].connect();
     call(&mut events, "SUBSCRIBE __keyevent@0__:hexpired");
     fill_expiring(&mut connection, "idle");
     for _step in 0..FIELD_COUNT.div_ceil(1024) {

@@ -33,10 +33,12 @@ fn rules_are_replayed_exactly_over_snapshots_that_were_taken_among_their_writes(
         &mut connect(&cluster.nodes[0]),
         &for_all("TS.CREATE a# ; TS.CREATE b# ; TS.CREATERULE a# b# AGGREGATION sum 1"),
     );
-    let (mut time, ballast) = (0, for_all(&format!("SET # {}", "x".repeat(1000))));
+    let mut time = 0;
+    let ballast = for_all(&format!("SET # {}", "x".repeat(1000)));
     for _ in 0..3 {
         let snapshot_count = || cluster.nodes[0].log().matches("wrote a snapshot").count();
-        let (client, count_before) = (&mut connect(&cluster.nodes[0]), snapshot_count());
+        let client = &mut connect(&cluster.nodes[0]);
+        let count_before = snapshot_count();
         while snapshot_count() == count_before || time < 2 {
             time += 1;
             assert!(time < 100_000, "no snapshot is written");
@@ -58,7 +60,8 @@ fn ci_such_rules_keep_the_cluster_at_one_group_and_are_named() {
     assert_eq!(say(client, RULE), "OK ; OK ; OK");
     let joiner = cluster.add(&["--join", &address(&cluster.nodes[0])]);
     cluster.nodes[joiner].start();
-    let (first, named) = (&cluster.nodes[0], r#"need one group: "a" to "b""#);
+    let first = &cluster.nodes[0];
+    let named = r#"need one group: "a" to "b""#;
     let events = || operate(first, &["events"]).unwrap_or_default();
     eventually(LONG_WAIT, events, || events().contains(named));
     for (node, count) in cluster.nodes.iter().zip(["auto", "3"]) {

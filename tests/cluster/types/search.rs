@@ -19,7 +19,8 @@ const MIXED: &str = "ERR a transaction with a search may hold nothing but search
 fn fill(cluster: &Cluster, count: usize) {
     let mut client = cluster.client();
     for number in 0..count {
-        let (key, tag) = (format!("d:{number}"), ["even", "odd"][number % 2]);
+        let key = format!("d:{number}");
+        let tag = ["even", "odd"][number % 2];
         assert_eq!(client.call(&["HSET", &key, "n", &number.to_string(), "t", tag]).expect("answers").text(), "2");
     }
 }
@@ -215,7 +216,8 @@ fn large_values_and_large_results_arrive_whole() {
     let client = &mut connect(&cluster.nodes[0]);
     check(client, &[(CREATE, "OK")]);
     // Each group has more rows than fit in the memory that a query gets at first.
-    let (count, value) = (120, "v".repeat(40_000));
+    let count = 120;
+    let value = "v".repeat(40_000);
     for number in 0..count {
         client.call(&["HSET", &format!("d:{number}"), "t", "x", "v", &value]).unwrap();
     }
@@ -244,7 +246,8 @@ fn normalized_scores_are_relative_to_the_best_match_of_all_groups() {
         let reply = say(client, &format!("FT.SEARCH i x SCORER {scorer} WITHSCORES NOCONTENT"));
         reply.split(' ').skip(2).step_by(2).map(|score| score.parse().unwrap()).collect()
     };
-    let (plain, normalized) = (scores("BM25STD"), scores("BM25STD.NORM"));
+    let plain = scores("BM25STD");
+    let normalized = scores("BM25STD.NORM");
     assert_eq!((plain.len(), normalized), (9, plain.iter().map(|score| score / plain[0]).collect()));
 }
 
@@ -326,9 +329,11 @@ fn cursors_give_each_row_once_and_expire() {
         let words = ["FT.AGGREGATE", "i", "*", "LOAD", "1", "@n", "WITHCURSOR", "COUNT", "10", "MAXIDLE", idle_ms];
         client.call(&words).unwrap()
     };
-    let (mut page, mut rows) = (open(&mut client, "60000"), BTreeSet::new());
+    let mut page = open(&mut client, "60000");
+    let mut rows = BTreeSet::new();
     for count in [10, 10, 5] {
-        let (found, id) = (&page.items()[0].items()[1..], page.items()[1].text());
+        let found = &page.items()[0].items()[1..];
+        let id = page.items()[1].text();
         assert!(found.len() == count && found.iter().all(|row| rows.insert(row.text())), "{page:?}");
         assert_eq!(id == "0", count == 5);
         page = client.call(&["FT.CURSOR", "READ", "i", &id]).unwrap();
@@ -381,7 +386,8 @@ fn a_drop_that_loses_its_index_halfway_says_that_keys_may_be_deleted() {
     let (cluster, mut client) = one_node(0);
     let requests: Vec<_> = (0..KEY_COUNT).map(|number| encode(&["HSET", &format!("d:{number}"), "n", "1"])).collect();
     requests.chunks(1000).for_each(|chunk| drop(exchange(&mut client, chunk)));
-    let (other, waited) = (&mut connect(&cluster.nodes[0]), Stopwatch::start());
+    let other = &mut connect(&cluster.nodes[0]);
+    let waited = Stopwatch::start();
     client.send_raw(b"FT.DROPINDEX i DD\r\n").unwrap();
     while say(other, "DBSIZE") == KEY_COUNT.to_string() {
         assert!(!waited.is_over(LIMIT), "no key is deleted");

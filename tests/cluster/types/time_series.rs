@@ -48,12 +48,14 @@ fn aggregate(samples: &Rows, aggregator: &str, duration: i64, alignment: i64) ->
 /// A random query on the key `k`, and its result.
 fn draw_query(model: &BTreeMap<i64, i64>, end: usize, dice: &mut Dice) -> (String, Rows) {
     let from = dice.below(end) as i64;
-    let (to, least) = (from + dice.below(end) as i64, (dice.below(2) * dice.below(60)) as i64);
+    let to = from + dice.below(end) as i64;
+    let least = (dice.below(2) * dice.below(60)) as i64;
     let mut options = format!("k {from} {to} FILTER_BY_VALUE {least} inf");
     let mut rows: Rows = model.range(from..=to).map(|(time, value)| (*time, *value)).collect();
     rows.retain(|(_, value)| *value >= least);
     if let Some(aggregator) = ["sum", "max", "first", "last"].get(dice.below(5)) {
-        let (duration, alignment) = (1 + dice.below(30) as i64, dice.below(50) as i64);
+        let duration = 1 + dice.below(30) as i64;
+        let alignment = dice.below(50) as i64;
         options += &format!(" ALIGN {alignment} AGGREGATION {aggregator} {duration}");
         rows = aggregate(&rows, aggregator, duration, alignment);
         if matches!(*aggregator, "sum" | "last") && dice.below(2) == 0 {
@@ -65,7 +67,8 @@ fn draw_query(model: &BTreeMap<i64, i64>, end: usize, dice: &mut Dice) -> (Strin
             rows.sort_unstable();
         }
     }
-    let (is_reversed, count) = (dice.below(2) == 0, [1, 7, 100_000][dice.below(3)]);
+    let is_reversed = dice.below(2) == 0;
+    let count = [1, 7, 100_000][dice.below(3)];
     if is_reversed {
         rows.reverse();
     }
@@ -77,15 +80,18 @@ fn draw_query(model: &BTreeMap<i64, i64>, end: usize, dice: &mut Dice) -> (Strin
 #[ignore = "long"]
 fn a_series_and_its_destination_follow_a_model_in_transactions_and_scripts_too() {
     let cluster = Cluster::start(1, PLAIN);
-    let (client, dice) = (&mut cluster.nodes[0].connect(), &mut Dice::new(SEED));
-    let (mut model, mut destination) = (BTreeMap::<i64, i64>::new(), "{k}0".to_owned());
+    let client = &mut cluster.nodes[0].connect();
+    let dice = &mut Dice::new(SEED);
+    let mut model = BTreeMap::<i64, i64>::new();
+    let mut destination = "{k}0".to_owned();
     let rule = "TS.CREATERULE k {k}0 AGGREGATION sum 25 7";
     check_contains(client, &[("TS.CREATE k DUPLICATE_POLICY sum", "OK"), ("TS.CREATE {k}0", "OK"), (rule, "OK")]);
     for step in 1..150 {
         let end = 40 * step;
         let write = match dice.below(8) {
             0 => {
-                let (from, length) = (dice.below(end) as i64, dice.below(200) as i64);
+                let from = dice.below(end) as i64;
+                let length = dice.below(200) as i64;
                 model.retain(|time, _| !(from..=from + length).contains(time));
                 format!("TS.DEL k {from} {}", from + length)
             }
@@ -95,7 +101,8 @@ fn a_series_and_its_destination_follow_a_model_in_transactions_and_scripts_too()
             }
             _ => (0..20).fold("TS.MADD".to_owned(), |line, _| {
                 let age = if dice.below(5) == 0 { dice.below(end) } else { dice.below(40) };
-                let (time, value) = ((end - age) as i64, dice.below(100) as i64);
+                let time = (end - age) as i64;
+                let value = dice.below(100) as i64;
                 *model.entry(time).or_default() += value;
                 format!("{line} k {time} {value}")
             }),

@@ -31,7 +31,8 @@ fn expect(connection: &mut Connection, cases: &[(&str, &str)]) {
 #[ignore = "long"]
 fn every_node_and_proxy_answers_for_the_whole_cluster_in_cluster_mode_too() {
     let cluster = three_groups(&[]);
-    let (proxy, odd) = (start_proxy(&cluster, &[]), (11..30).step_by(2).map(|number| format!("s:{number}")));
+    let proxy = start_proxy(&cluster, &[]);
+    let odd = (11..30).step_by(2).map(|number| format!("s:{number}"));
     let odd = odd.collect::<Vec<_>>().join(" ");
     for node in cluster.nodes.iter().chain([&proxy]) {
         let sums = "TS.MRANGE - + FILTER set=all GROUPBY parity REDUCE sum";
@@ -43,7 +44,8 @@ fn every_node_and_proxy_answers_for_the_whole_cluster_in_cluster_mode_too() {
 #[test]
 #[ignore = "long"]
 fn a_query_sees_each_acknowledged_write_once_through_a_move_a_failover_and_a_restart() {
-    let (mut cluster, mut number) = (three_groups(PLAIN), 100);
+    let mut cluster = three_groups(PLAIN);
+    let mut number = 100;
     let mut write_and_find = |node: &Node| {
         number += 1;
         let write = format!("TS.ALTER s:10 LABELS set all round {number} ; TS.ADD s:10 {number} 7");
@@ -101,7 +103,8 @@ fn the_options_shape_the_reply_in_both_protocols() {
             "%1 $6 unit=C *4 %1 $4 unit $1 C %1 $8 reducers *1 $3 max %1 $7 sources *1 $4 {t}a *1 *2 :1 ,1",
         ),
     ] {
-        let (mut resp3, mut replies) = (connect(&cluster.nodes[0]), String::new());
+        let mut resp3 = connect(&cluster.nodes[0]);
+        let mut replies = String::new();
         resp3.send_raw(format!("HELLO 3\r\nPING\r\n{request}\r\nQUIT\r\n").as_bytes()).unwrap();
         resp3.reader().read_to_string(&mut replies).unwrap();
         assert!(replies.replace("\r\n", " ").ends_with(&format!("+PONG {expected} +OK ")), "{request}: {replies}");
@@ -148,7 +151,8 @@ fn queries_follow_every_way_in_which_a_key_changes_and_respect_key_patterns() {
 #[test]
 fn a_result_that_outgrows_its_first_allowance_is_complete() {
     let cluster = Cluster::start(1, PLAIN);
-    let (client, long) = (&mut connect(&cluster.nodes[0]), "x".repeat(400_000));
+    let client = &mut connect(&cluster.nodes[0]);
+    let long = "x".repeat(400_000);
     (0..5).for_each(|key| check(client, &[(&format!("TS.CREATE {key} LABELS k v long {long}"), "OK")]));
     let reply = client.call(&["TS.MGET", "WITHLABELS", "FILTER", "k=v"]).unwrap();
     assert_eq!(reply.items().iter().filter(|series| series.text().contains(&long)).count(), 5);

@@ -17,7 +17,8 @@ fn a_search_starts_a_graph_that_hides_no_write_counts_as_memory_and_goes_with_it
     let empty_bytes = used_bytes();
     connection.call(&["EVAL", FILL, "1", "k"]).unwrap();
     let mut ask = |line: &str| connection.call(&line.split(' ').collect::<Vec<_>>()).expect("answers").text();
-    let (data_bytes, opposite) = (used_bytes(), "VSIM k VALUES 2 -1 -1 COUNT 1 EF 5");
+    let data_bytes = used_bytes();
+    let opposite = "VSIM k VALUES 2 -1 -1 COUNT 1 EF 5";
     assert_eq!(ask(opposite), "1");
     eventually(LONG_WAIT, || "a graph is built".to_owned(), || used_bytes() > data_bytes + 300_000);
     for name in ["7", "new"] {

@@ -137,7 +137,8 @@ fn a_migration_from_a_redis_cluster_that_release_0_5_began_resumes_and_is_cut_ov
 /// its offset on. Each group resumes at an offset of its own.
 fn serve_as_shard(mut link: TcpStream, layout: &[u8], mut backlog: &[u8]) -> io::Result<()> {
     link.set_nonblocking(false)?;
-    let (mut reader, first) = (BufReader::new(link.try_clone()?), read_reply(&mut backlog)?.text());
+    let mut reader = BufReader::new(link.try_clone()?);
+    let first = read_reply(&mut backlog)?.text();
     let (psync, first_offset) = first.rsplit_once(' ').expect("a PSYNC");
     let stream_from = |request: &str| {
         let offset: usize = request.strip_prefix(psync)?.trim_start().parse().ok()?;

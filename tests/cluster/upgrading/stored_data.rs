@@ -170,7 +170,8 @@ fn a_cluster_that_followed_a_redis_under_release_0_3_resumes_where_it_was() {
 fn resume(mut link: TcpStream, psync: &[u8]) -> std::io::Result<u64> {
     link.set_nonblocking(false)?;
     link.set_read_timeout(Some(LONG_WAIT))?;
-    let (mut reader, mut requests) = (BufReader::new(link.try_clone()?), Vec::new());
+    let mut reader = BufReader::new(link.try_clone()?);
+    let mut requests = Vec::new();
     loop {
         let request = read_reply(&mut reader)?.text();
         if request.starts_with("PSYNC") {

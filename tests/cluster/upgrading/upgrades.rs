@@ -132,7 +132,8 @@ fn nodes_of_release_0_7_are_upgraded_under_load_and_can_go_back_until_the_last_o
     check_rounds(&cluster, &rounds);
     let sum = |count: fn(&Written) -> u64| written.iter().map(count).sum::<u64>();
     let writes = sum(|written| written.keys.values().map(|(last, _)| *last).max().unwrap_or(0));
-    let (errors, unknown) = (sum(|written| written.errors.len() as u64), sum(|written| written.unknown as u64));
+    let errors = sum(|written| written.errors.len() as u64);
+    let unknown = sum(|written| written.unknown as u64);
     println!("{writes} writes, {errors} answered with an error, {unknown} with an unknown outcome, none lost");
     assert!(writes > 100 && !cluster.nodes.iter().any(|node| node.log().contains("requirepass differs")));
 }
@@ -182,7 +183,8 @@ fn check_mixed_pipeline(port: u16, key: &str) {
         (&["EVAL_RO", "return redis.call('get', KEYS[1])", "1", key], "4"),
     ];
     let request: Vec<u8> = pipeline.iter().flat_map(|(words, _)| encode(words)).collect();
-    let (mut connection, mut replies) = (Connection::open(port).expect("the node listens"), Vec::new());
+    let mut connection = Connection::open(port).expect("the node listens");
+    let mut replies = Vec::new();
     // A leadership that is still moving after the restart may fail a request.
     let is_served = || {
         connection.send_raw(&request).expect("the node reads");
@@ -201,7 +203,8 @@ fn the_first_write_of_level_2_after_a_start_is_never_refused() {
         // The first start founds or upgrades the cluster; the second is a restart.
         for bit in ["0", "1"] {
             cluster.nodes.iter_mut().for_each(Node::start);
-            let (mut client, mut answer) = (cluster.client(), String::new());
+            let mut client = cluster.client();
+            let mut answer = String::new();
             let is_served = || {
                 answer = client.call(&["SETBIT", "bits", bit, "1"]).map_or(String::new(), |reply| reply.text());
                 !answer.is_empty() && !answer.starts_with("LOADING") && !answer.starts_with("CLUSTERDOWN")
@@ -315,7 +318,8 @@ fn a_file_of_a_newer_format_is_reported_as_such_and_kept() {
     let mut segment = [&b"KVORUMWL"[..], &2u32.to_le_bytes(), &[0; 8]].concat();
     segment.extend(crc32fast::hash(&segment).to_le_bytes());
     let next = Build::Next.level();
-    let (magic, version) = (format!("KVSNAP{next:02}"), format!("format version {next}"));
+    let magic = format!("KVSNAP{next:02}");
+    let version = format!("format version {next}");
     for (name, start, reason) in [
         ("node.kvn", &b"KVNODE02"[..], "format version 2"),
         ("/wal-", &segment, "format version 2"),

@@ -32,7 +32,8 @@ fuzz_target!(|input: &[u8]| {
 fn feed(packets: &[&[u8]]) -> (Vec<Request>, Option<ProtocolError>) {
     let mut reader = RequestReader::new(ReadLimits { requests_max: usize::MAX, ..ReadLimits::default() });
     let mut requests = Requests::default();
-    let (mut buffer, mut all) = (Vec::new(), Vec::new());
+    let mut buffer = Vec::new();
+    let mut all = Vec::new();
     for packet in packets {
         buffer.extend_from_slice(packet);
         requests.clear();

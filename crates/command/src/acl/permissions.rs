@@ -84,7 +84,8 @@ impl Permissions {
         prefixes: &[Bytes],
         access: PrefixAccess,
     ) -> Result<(), AclError> {
-        let (mut steps, mut denied) = (GLOB_STEPS_MAX, (DenialReason::Command, row.name.as_bytes()));
+        let mut steps = GLOB_STEPS_MAX;
+        let mut denied = (DenialReason::Command, row.name.as_bytes());
         for selector in self.selectors_for(DatabaseSet::INDEXED).filter(|selector| selector.commands.allows(row, args))
         {
             match prefixes.iter().find(|prefix| !selector.covers_prefix(prefix, access, &mut steps)) {
@@ -136,7 +137,9 @@ impl Permissions {
         }
         // § SORT's patterns read keys that the request does not name, so they need read access to every key.
         let lookup = row.check_reach.and_then(|_| sort_lookup_option(args));
-        let (mut steps, mut furthest, mut denied_lookup) = (GLOB_STEPS_MAX, None, None);
+        let mut steps = GLOB_STEPS_MAX;
+        let mut furthest = None;
+        let mut denied_lookup = None;
         for selector in &self.selectors {
             match selector.check(row, args, database, &mut steps) {
                 Ok(()) if lookup.is_none() || selector.reads_all_keys() => return Ok(()),

@@ -38,14 +38,16 @@ impl GivenUsers<'_> {
 
     /// What the file changes. Nothing, if the node has loaded or saved the same file last.
     pub fn edits(&self, stored: &StoredUsers) -> Result<UserEdits, FileError> {
-        let (record, earlier) = (self.file.record(), stored.file_of(self.node));
+        let record = self.file.record();
+        let earlier = stored.file_of(self.node);
         if earlier == Some(&record) {
             return Ok(UserEdits::new());
         }
         let named = earlier.into_iter().flat_map(|earlier| &earlier.names);
         let mut edits: UserEdits =
             named.filter(|name| !self.file.users.contains_key(*name)).map(|name| (name.clone(), None)).collect_tree();
-        let (is_empty, nothing) = (self.file.users.is_empty(), UserFile::default().record());
+        let is_empty = self.file.users.is_empty();
+        let nothing = UserFile::default().record();
         // § Loading a copy of the latest file again would undo the commands that have changed users since.
         if is_empty || stored.latest_file() != Some(&record) {
             let had_acl_file = earlier.is_some_and(|earlier| earlier.names.is_empty() && *earlier != nothing);

@@ -79,7 +79,8 @@ impl User {
 
     /// The user with this password alone, or with `nopass` if it is empty. Redis's `requirepass` does the same.
     pub fn with_only_password(mut self, password: &[u8]) -> Self {
-        (self.is_nopass, self.passwords) = (true, Vec::new());
+        self.is_nopass = true;
+        self.passwords = Vec::new();
         if !password.is_empty() {
             self.add_password(password);
         }
@@ -189,7 +190,8 @@ fn check_size(words: &[impl AsRef<[u8]>]) -> Result<(), RuleError> {
 
 /// Makes one rule of the words from an opening parenthesis to the closing one.
 fn join_selectors(words: &[impl AsRef<[u8]>]) -> Result<Vec<Vec<u8>>, RuleError> {
-    let (mut words, mut rules) = (words.iter().map(AsRef::as_ref), Vec::new());
+    let mut words = words.iter().map(AsRef::as_ref);
+    let mut rules = Vec::new();
     while let Some(first) = words.next() {
         let mut rule = first.to_vec();
         while rule.starts_with(b"(") && !rule.ends_with(b")") {

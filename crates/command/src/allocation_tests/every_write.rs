@@ -46,7 +46,8 @@ impl Replica {
             None => word.clone().into_bytes(),
         };
         let request = OwnedArgs::from_words(&words.iter().map(bytes_of).collect::<Vec<_>>());
-        let (args, mut batch) = (request.args(), BytesMut::new());
+        let args = request.args();
+        let mut batch = BytesMut::new();
         let row = table::resolve(&args).expect("the template names a command");
         let key_slot = key_slot_of(row, &args).ok().flatten();
         let target = Target { row, key_slot: key_slot.unwrap_or(KeySlot::of_key(b"t")), is_joint: key_slot.is_none() };
@@ -85,7 +86,8 @@ fn compressed_payload() -> Vec<u8> {
 
 /// Adds to `faults` what is wrong with the bounds of the template's requests. Says whether they all succeeded.
 fn check(template: &str, values: &[Op], faults: &mut Vec<String>) -> bool {
-    let (mut replica, mut has_succeeded) = (Replica::new(), true);
+    let mut replica = Replica::new();
+    let mut has_succeeded = true;
     assert!(values.iter().all(|op| replica.apply(op)), "a value was not stored");
     let requests = expand(template);
     // A payload is dumped when its request has its turn, so such a request is bounded only then.
@@ -93,14 +95,17 @@ fn check(template: &str, values: &[Op], faults: &mut Vec<String>) -> bool {
         requests.iter().take_while(|words| words[0] != "RESTORE").map(|words| replica.plan(words)).collect();
     let mut forecast = Forecast::new(LATEST_LEVEL, []);
     let foreseen: Vec<WorstCase> = ops.iter().map(|op| forecast.add(Outline::of(op), &replica.keyspace)).collect();
-    let (mut ahead, whole) = (WorstCase::default(), PeakSpan::begin());
+    let mut ahead = WorstCase::default();
+    let whole = PeakSpan::begin();
     for (index, words) in requests.iter().enumerate() {
         let op = ops.get(index).cloned().unwrap_or_else(|| replica.plan(words));
         let [quick, exact] = [Precision::Quick, Precision::Exact { bytes_max: 1 << 30 }]
             .map(|precision| Forecast::new(LATEST_LEVEL, []).add_next(Outline::of(&op), &replica.keyspace, precision));
-        let (kept_ahead, measurement) = (whole.net_bytes(), PeakSpan::begin());
+        let kept_ahead = whole.net_bytes();
+        let measurement = PeakSpan::begin();
         has_succeeded &= replica.apply(&op);
-        let (peak_bytes, kept_bytes) = (measurement.peak_bytes(), measurement.net_bytes());
+        let peak_bytes = measurement.peak_bytes();
+        let kept_bytes = measurement.net_bytes();
         for (name, bound) in [("quick", quick), ("exact", exact)] {
             if peak_bytes > bound.bytes() || kept_bytes > bound.kept_bytes + bound.shared_bytes + SLACK_BYTES {
                 faults.push(format!("{template}: peak {peak_bytes} and kept {kept_bytes} exceed the {name} {bound:?}"));
@@ -123,7 +128,8 @@ fn check(template: &str, values: &[Op], faults: &mut Vec<String>) -> bool {
 fn check_shared(template: &str, values: &[Op], faults: &mut Vec<String>) {
     let mut replica = Replica::new();
     assert!(values.iter().all(|op| replica.apply(op)), "a value was not stored");
-    let (mut scratch, _capture) = (Scratch::new(&replica.keyspace), replica.keyspace.begin_snapshot_of_now());
+    let mut scratch = Scratch::new(&replica.keyspace);
+    let _capture = replica.keyspace.begin_snapshot_of_now();
     for words in expand(template) {
         let op = replica.plan(&words);
         let outline = Outline::of(&op);
@@ -135,7 +141,8 @@ fn check_shared(template: &str, values: &[Op], faults: &mut Vec<String>) {
             let precision = Precision::Exact { bytes_max: 1 << 30 };
             let worst_case = Forecast::new(LATEST_LEVEL, []).add_next(outline, keyspace, precision);
             let copied_bytes = Copies::of([outline], keyspace, NOW, precision).bytes();
-            let (table_bytes, span) = (keyspace.copied_table_bytes(), PeakSpan::begin());
+            let table_bytes = keyspace.copied_table_bytes();
+            let span = PeakSpan::begin();
             let _ = op::apply(&op, replica.position, NOW, keyspace, &mut Reply::discard());
             // The holders of sub-tables and of saved records pay for those.
             let saved_bytes = outline.possible_keys().count() as u64 * SAVED_KEY_BYTES;
@@ -158,11 +165,13 @@ fn a_search_around_a_member_that_is_being_added_is_bounded_by_that_members_neigh
     // Not the kept bytes, which depend on the longest element that any test of this process has stored.
     let working_bytes = |place: &str| {
         let template = format!("GEOADD @g {place} new ; GEOSEARCHSTORE @new @g FROMMEMBER new BYRADIUS 200 km");
-        let (mut forecast, requests) = (Forecast::new(LATEST_LEVEL, []), expand(&template));
+        let mut forecast = Forecast::new(LATEST_LEVEL, []);
+        let requests = expand(&template);
         let ops: Vec<Op> = requests.iter().map(|words| replica.plan(words)).collect();
         ops.iter().map(|op| forecast.add(Outline::of(op), &replica.keyspace).working_bytes).sum::<u64>()
     };
-    let (remote_bytes, crowded_bytes) = (working_bytes("-70 -30"), working_bytes("13 38"));
+    let remote_bytes = working_bytes("-70 -30");
+    let crowded_bytes = working_bytes("13 38");
     assert!(remote_bytes + 30_000 * 64 < crowded_bytes, "{remote_bytes} and {crowded_bytes}");
 }
 
@@ -170,7 +179,8 @@ fn check_all(name: &str) {
     let seed = std::env::var("KVORUM_ALLOCATION_SEED").map_or(1, |seed| seed.parse().expect("the seed is a number"));
     let templates =
         |table: &[(&str, &'static [&'static str])]| table.iter().find(|(of, _)| *of == name).expect("known").1;
-    let (mut dice, empty) = (Dice::new(seed), Replica::new());
+    let mut dice = Dice::new(seed);
+    let empty = Replica::new();
     let values: Vec<Op> =
         templates(VALUES).iter().flat_map(|one| expand(one)).map(|words| empty.plan(&words)).collect();
     let mut faults = Vec::new();

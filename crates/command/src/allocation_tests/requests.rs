@@ -321,7 +321,8 @@ pub fn choices(template: &str, dice: &mut Dice) -> Vec<String> {
         });
         chosen.collect::<Vec<_>>().join(" ")
     };
-    let (names, tried) = (words[0].len(), count.min(CHOICES_MIN.max(words[0].len())));
+    let names = words[0].len();
+    let tried = count.min(CHOICES_MIN.max(words[0].len()));
     let number = |index| if tried == count { index } else { index % names + names * dice.below(count / names) };
     (0..tried).map(number).map(pick).collect()
 }
@@ -337,7 +338,8 @@ pub fn expand(template: &str) -> Vec<Vec<String>> {
 fn write_out(mut template: &str, number: usize, text: &mut String) {
     while let Some(letter) = template.chars().next() {
         let digits = template[1..].bytes().take_while(u8::is_ascii_digit).count();
-        let (count, rest) = (template[1..=digits].parse().unwrap_or(0), &template[1 + digits..]);
+        let count = template[1..=digits].parse().unwrap_or(0);
+        let rest = &template[1 + digits..];
         template = match letter {
             '~' if digits > 0 => {
                 text.push_str(&"x".repeat(count));
@@ -367,7 +369,8 @@ fn write_out(mut template: &str, number: usize, text: &mut String) {
 
 /// Splits at separators outside the parentheses of repetitions.
 fn split(text: &str, separator: char) -> Vec<&str> {
-    let (mut depth, mut previous) = (0, ' ');
+    let mut depth = 0;
+    let mut previous = ' ';
     let is_separator = |letter: char| {
         let splits = letter == separator && depth == 0;
         depth += i32::from(letter == '(' && previous.is_ascii_digit()) - i32::from(letter == ')' && depth > 0);

@@ -81,7 +81,8 @@ impl fmt::Display for Denial {
             DenialReason::Key | DenialReason::Channel => write!(f, "No permissions to access a {}", self.reason.text()),
             DenialReason::Database => f.write_str("No permissions to access database"),
             DenialReason::Auth | DenialReason::Command => {
-                let (user, command) = (WireError::echo(&self.user), WireError::echo(&self.object));
+                let user = WireError::echo(&self.user);
+                let command = WireError::echo(&self.object);
                 write!(f, "User {user} has no permissions to run the '{command}' command")
             }
         }

@@ -54,11 +54,15 @@ fn apply(keyspace: &Keyspace, index: u64, mut ops: Bytes, run_end: u32, new_repl
         level: LATEST_LEVEL,
         op_shift: 0,
     };
-    let (mut runs, mut replies, mut changes, mut in_runs) = (OpRuns::default(), Vec::new(), Vec::new(), 0);
+    let mut runs = OpRuns::default();
+    let mut replies = Vec::new();
+    let mut changes = Vec::new();
+    let mut in_runs = 0;
     let _listening = keyspace.listen();
     runs.allow_until(run_end);
     while let Some(op) = op::decode(&mut ops).expect("the batch is sound") {
-        let (position, mut reply) = (Position { index, op: replies.len() as u32 }, new_reply());
+        let position = Position { index, op: replies.len() as u32 };
+        let mut reply = new_reply();
         if runs.apply(&op, &ops, position, entry, keyspace, &mut reply) {
             in_runs += 1;
         } else {
@@ -77,11 +81,14 @@ fn resp2() -> Reply {
 
 /// Up to 40 requests of one command, nearly all for the same key.
 fn draw_pipeline(dice: &mut Dice, now: u64, name_count: usize, value_bytes_max: usize) -> Vec<(u8, String)> {
-    let (kind, is_wrong_type) = (dice.below(40), dice.below(20) == 0);
+    let kind = dice.below(40);
+    let is_wrong_type = dice.below(20) == 0;
     let draw = |_| {
-        let (name, value) = (dice.below(name_count), "v".repeat(dice.below(value_bytes_max + 1)));
+        let name = dice.below(name_count);
+        let value = "v".repeat(dice.below(value_bytes_max + 1));
         let name = if value_bytes_max == 0 { name.to_string() } else { format!("{}{name}", "n".repeat(name % 12)) };
-        let (key, other) = (["list", "hash", "set"][dice.below(3)], ["", "2"][usize::from(dice.below(30) == 0)]);
+        let key = ["list", "hash", "set"][dice.below(3)];
+        let other = ["", "2"][usize::from(dice.below(30) == 0)];
         let key_of = |usual: &str| format!("{{t}}{}{other}", if is_wrong_type { key } else { usual });
         let more = if dice.below(30) == 0 { [" a", " a b"][dice.below(2)] } else { "" };
         let request = match kind {
@@ -105,11 +112,14 @@ fn draw_pipeline(dice: &mut Dice, now: u64, name_count: usize, value_bytes_max: 
 fn runs_leave_the_same_data_positions_replies_and_events_as_single_ops() {
     let cases = [(20, 10), (1500, 0), (100_000, 64), (300, 66), (3000, 2500)];
     for (seed, (name_count, value_bytes_max)) in (0..).zip(cases) {
-        let ([single, leader, follower], mut dice, mut in_runs) = ([empty(), empty(), empty()], Dice::new(seed), 0);
+        let [single, leader, follower] = [empty(), empty(), empty()];
+        let mut dice = Dice::new(seed);
+        let mut in_runs = 0;
         for index in 1..=60 {
             let pipelines = (0..3).flat_map(|_| draw_pipeline(&mut dice, index, name_count, value_bytes_max));
             let requests: Vec<_> = pipelines.collect();
-            let (ops, count) = (batch_of(&requests), requests.len());
+            let ops = batch_of(&requests);
+            let count = requests.len();
             // A snapshot makes the runs copy what they change.
             let _snapshot = (index % 3 == 0).then(|| leader.export(key_slot()));
             let (expected, _) = apply(&single, index, ops.clone(), 0, resp2);

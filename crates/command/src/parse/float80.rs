@@ -264,7 +264,8 @@ fn round_shifted(negative: bool, value: Big, exponent: i64, sticky: bool) -> Flo
         carry(value.shift_right_to_nearest_even(drop as usize + 1).into_u65(), target)
     };
     if significand == 0 {
-        (significand, exponent) = (0, EXPONENT_MIN);
+        significand = 0;
+        exponent = EXPONENT_MIN;
     }
     if exponent > EXPONENT_MAX {
         return Float80::Infinite { negative };
@@ -376,7 +377,8 @@ impl Big {
         if bits == 0 {
             return self.clone();
         }
-        let (limbs, rest) = (bits / 32, bits % 32);
+        let limbs = bits / 32;
+        let rest = bits % 32;
         let mut result = Self(self.0.get(limbs..).unwrap_or(&[]).to_vec());
         for _ in 0..rest {
             result.halve();

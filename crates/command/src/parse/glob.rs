@@ -38,7 +38,8 @@ pub fn reaches_prefix(mut pattern: &[u8], prefix: &[u8]) -> bool {
 }
 
 fn matches_by(pattern: &[u8], string: &[u8], steps: &mut usize, fold: impl Fn(u8) -> u8) -> Result<bool, WireError> {
-    let (mut at, mut from) = (0, 0);
+    let mut at = 0;
+    let mut from = 0;
     // Where to go on after a mismatch: the pattern behind the last `*`, and the string one byte further than last time.
     let mut retry: Option<(usize, usize)> = None;
     loop {

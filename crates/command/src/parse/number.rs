@@ -12,7 +12,8 @@ pub fn integer_argument(text: &[u8]) -> Result<i64, WireError> {
 
 /// An argument that must be the number of a database.
 pub fn database_argument(text: &[u8]) -> Result<u8, WireError> {
-    let (min, max) = (i32::MIN.into(), i32::MAX.into());
+    let min = i32::MIN.into();
+    let max = i32::MAX.into();
     let number = i32::try_from(integer_argument(text)?).map_err(|_| WireError::OutOfRange { min, max })?;
     u8::try_from(number).ok().filter(|number| usize::from(*number) < DATABASE_COUNT).ok_or(WireError::DbOutOfRange)
 }

@@ -164,8 +164,10 @@ impl OpHeader {
     /// The header, or the number that is no key slot; and the body's length.
     #[inline]
     pub fn decode(&[code_0, code_1, slot_0, slot_1, length @ ..]: &[u8; HEADER_BYTES]) -> (Result<Self, u16>, usize) {
-        let (first, second) = (u16::from_le_bytes([code_0, code_1]), u16::from_le_bytes([slot_0, slot_1]));
-        let (code, database) = (OpCode(first % (1 << DATABASE_SHIFT)), (first >> DATABASE_SHIFT) as u8);
+        let first = u16::from_le_bytes([code_0, code_1]);
+        let second = u16::from_le_bytes([slot_0, slot_1]);
+        let code = OpCode(first % (1 << DATABASE_SHIFT));
+        let database = (first >> DATABASE_SHIFT) as u8;
         let header = KeySlot::new(second & !JOINT).map(|key_slot| Self {
             code,
             key_slot,
@@ -406,7 +408,8 @@ pub fn plan_arguments(args: &Args<'_>, _now: Moment, op: &mut OpWriter<'_>) -> R
 
 /// Where the words lie in a body that [`plan_arguments`] wrote.
 pub fn argument_ranges(body: &Bytes) -> Result<SmallVec<ArgRange, 8>, DamagedBody> {
-    let (mut reader, mut ranges) = (OpReader::new(body), SmallVec::new());
+    let mut reader = OpReader::new(body);
+    let mut ranges = SmallVec::new();
     while !reader.is_empty() {
         let length = reader.bytes()?.len();
         let end = u32::try_from(body.len() - reader.rest.len()).map_err(|_| DamagedBody)?;

@@ -271,7 +271,8 @@ pub(crate) use {clause, commands};
 
 impl Declaration {
     pub fn new(name: &'static str, arity: i16, flags: &'static [Flag]) -> Self {
-        let (categories, key_specs) = (Vec::new(), Vec::new());
+        let categories = Vec::new();
+        let key_specs = Vec::new();
         Self {
             name,
             arity,

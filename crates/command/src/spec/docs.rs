@@ -152,7 +152,8 @@ impl Group {
 impl DocsLine {
     /// The lines of a `docs.txt`. Panics on a malformed file, which is compiled in, so any test finds the mistake.
     pub fn parse_all(file: &'static str) -> Vec<Self> {
-        let (mut lines, mut section) = (Vec::new(), None);
+        let mut lines = Vec::new();
+        let mut section = None;
         for line in file.lines().filter(|line| !line.is_empty() && !line.starts_with('#')) {
             if let Some(header) = line.strip_prefix('[').and_then(|line| line.strip_suffix(']')) {
                 let (name, since) = header.split_once(' ').expect("a section names a group and a release");

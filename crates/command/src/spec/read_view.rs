@@ -294,7 +294,8 @@ impl<'a> Db<'a> {
 
     #[cold]
     fn run_again_later(&self, function: ViewFn, args: &Argv<'_>) -> Job {
-        let (bucket, words) = (Entry::detach(&self.found), args.to_owned_words());
+        let bucket = Entry::detach(&self.found);
+        let words = args.to_owned_words();
         let mut time = self.time;
         time.marking.untouched = true;
         // The second run removes the due elements from its clones.

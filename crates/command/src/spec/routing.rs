@@ -15,7 +15,8 @@ pub fn key_positions(row: &Row, word_count: usize) -> impl Iterator<Item = usize
 
 /// All keys of a request that [`key_slot_of`] has accepted.
 pub fn keys_of<'a>(row: &Row, args: &Args<'a>) -> impl Iterator<Item = &'a [u8]> + use<'a> {
-    let (specs, args) = (row.key_specs, *args);
+    let specs = row.key_specs;
+    let args = *args;
     specs.iter().filter_map(move |spec| spec.positions(&args)).flatten().filter_map(move |position| args.get(position))
 }
 

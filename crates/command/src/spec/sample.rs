@@ -126,7 +126,8 @@ mod tests {
 
     #[test]
     fn every_permutation_is_about_equally_likely() {
-        let (mut dice, mut counts) = (Dice::new(1), BTreeMap::new());
+        let mut dice = Dice::new(1);
+        let mut counts = BTreeMap::new();
         for _ in 0..4800 {
             let mut shuffle = Shuffle { len: 4, moved: BTreeMap::new() };
             let ranks = [(); 4].map(|()| shuffle.draw(&mut dice));

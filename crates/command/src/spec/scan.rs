@@ -69,7 +69,9 @@ impl<'a> Scan<'a> {
         write: impl Fn(E, &mut Db<'_>, &mut Reply) -> Result<(), WireError>,
     ) -> Result<(), WireError> {
         reply_cursor(next_cursor, reply);
-        let (start, mut count, mut steps) = (reply.len(), 0, GLOB_STEPS_MAX);
+        let start = reply.len();
+        let mut count = 0;
+        let mut steps = GLOB_STEPS_MAX;
         for element in page {
             let member = member_of(&element);
             let steps_max = self.pattern.map_or(0, |pattern| pattern.len().saturating_mul(member.len() + 1));

@@ -168,7 +168,9 @@ impl Sizing<'_> {
 
     /// The scores that the ops ahead may give to this member of the key. `None` if they may give it any score.
     pub fn pending_scores(&self, key: &[u8], member: &[u8]) -> Option<SmallVec<f64, { PENDING_SCORE_COUNT_MAX + 1 }>> {
-        let (pending, lane, checksum) = (self.pending(key), lane_of(KeySlot::of_key(key)), crc32fast::hash(member));
+        let pending = self.pending(key);
+        let lane = lane_of(KeySlot::of_key(key));
+        let checksum = crc32fast::hash(member);
         let all = || self.all_effects().filter_map(|effects| effects.scored.as_deref());
         if pending.is_replaced || pending.added.bytes > all().map(|scored| scored.lanes[lane]).sum() {
             return None;
@@ -222,7 +224,8 @@ impl Sizing<'_> {
             0
         };
         // Elements that are only moved are no longer than `of_any`.
-        let (pending, noted) = (self.pending(key).added.bytes, self.noted(key));
+        let pending = self.pending(key).added.bytes;
+        let noted = self.noted(key);
         let moved_bytes = if noted.is_replaced { noted.added.bytes } else { noted.added.bytes.min(of_any) };
         stored_bytes.max(moved_bytes).max(pending.saturating_sub(noted.added.bytes))
     }
@@ -254,7 +257,8 @@ impl Sizing<'_> {
     /// The worst case of writing `written_bytes` into the key's string, which then has at least `end` bytes. The edits
     /// begin or end at `offsets`, which ascend.
     pub fn edit_string(&mut self, key: &[u8], end: u64, offsets: &[usize], written_bytes: u64) -> WorstCase {
-        let (noted, piece_bytes) = (self.noted(key), PIECE_BYTES as u64);
+        let noted = self.noted(key);
+        let piece_bytes = PIECE_BYTES as u64;
         let read = |entry: Entry<'_>| match (entry.is_string() && entry.place().is_none()).then(|| entry.value()) {
             Some(Value::Shared(string)) => (string.len() as u64, Some(string)),
             Some(Value::Slice(bytes)) => (bytes.len() as u64, None),

@@ -272,7 +272,8 @@ impl<'a, 'lock> DbMut<'a, 'lock> {
         bytes: impl Fn(&T) -> usize,
         change: impl FnOnce(&mut T) -> Result<R, WireError>,
     ) -> Result<R, WireError> {
-        let (mut change, mut result) = (Some(change), None);
+        let mut change = Some(change);
+        let mut result = None;
         self.update_once(key, &bytes, &mut |value| result = change.take().map(|change| change(value)))?;
         result.expect("the change has run")
     }
@@ -284,7 +285,8 @@ impl<'a, 'lock> DbMut<'a, 'lock> {
         bytes: &dyn Fn(&T) -> usize,
         change: &mut dyn FnMut(&mut T),
     ) -> Result<(), WireError> {
-        let (mut long, mut is_missing) = (None, false);
+        let mut long = None;
+        let mut is_missing = false;
         let keyspace = self.buckets.keyspace();
         let counted_bytes = if std::mem::replace(&mut self.is_op_counted, true) { self.op_bytes } else { 0 };
         let bucket = self.buckets.of(key, self.database);
@@ -306,7 +308,8 @@ impl<'a, 'lock> DbMut<'a, 'lock> {
             let collection: Collection = value.into();
             debug_assert!(collection.level() <= self.level, "the entry's feature level has no such shape");
             let is_empty = collection.is_empty();
-            (is_missing, self.has_emptied) = (was_empty && is_empty, !was_empty && is_empty);
+            is_missing = was_empty && is_empty;
+            self.has_emptied = !was_empty && is_empty;
             collection
         });
         updated.map_err(|_| WireError::WrongType)?;
@@ -467,7 +470,8 @@ mod tests {
 
     #[test]
     fn a_reader_beside_long_work_sees_neither_the_ops_effect_nor_its_position() {
-        let (keyspace, key_slot) = (Keyspace::new(HashSecret([1; 4])), KeySlot::of_key(b"k"));
+        let keyspace = Keyspace::new(HashSecret([1; 4]));
+        let key_slot = KeySlot::of_key(b"k");
         keyspace.set_state(key_slot.slot(), SlotState::Owned);
         let look = || keyspace.read(key_slot, |bucket| (bucket.len(), bucket.position()));
         let position = Position { index: 1, op: 0 };

@@ -28,8 +28,11 @@ impl Certificate {
         if AnyRef::decode(&mut fields)?.tag() != Tag::Integer {
             fields.tlv_bytes()?;
         }
-        let (_algorithm, issuer, mut validity) = (fields.tlv_bytes()?, fields.tlv_bytes()?, enter(&mut fields)?);
-        let (_not_before, not_after) = (validity.tlv_bytes()?, validity.tlv_bytes()?);
+        let _algorithm = fields.tlv_bytes()?;
+        let issuer = fields.tlv_bytes()?;
+        let mut validity = enter(&mut fields)?;
+        let _not_before = validity.tlv_bytes()?;
+        let not_after = validity.tlv_bytes()?;
         let not_after = (UtcTime::from_der(not_after).map(|time| time.to_unix_duration()))
             .or_else(|_| GeneralizedTime::from_der(not_after).map(|time| time.to_unix_duration()))?;
         Ok(Self {
@@ -44,7 +47,8 @@ impl Certificate {
     /// This certificate, and then all of `given` with each issuer behind what it has signed. As OpenSSL does, it takes
     /// the intermediates that are not given from `authorities`.
     pub fn into_chain(self, mut given: Vec<Self>, authorities: &[Self]) -> Vec<Self> {
-        let (mut chain, mut index) = (vec![self], 0);
+        let mut chain = vec![self];
+        let mut index = 0;
         while let Some(issuer) = chain.get(index).map(|signed| signed.issuer.clone()) {
             chain.extend(given.extract_if(.., |other| other.subject == issuer));
             if chain.iter().all(|other| other.subject != issuer) {

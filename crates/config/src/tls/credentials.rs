@@ -41,7 +41,8 @@ impl Credentials {
         let (server_files, client_files) = files.ok_or(TlsError::NoIdentity)?;
         let authority_paths: Vec<_> = config.tls_authorities().collect();
         let authorities = read_authorities(&authority_paths)?;
-        let (server, client) = (load_current(&server_files, &authorities)?, load_current(&client_files, &authorities)?);
+        let server = load_current(&server_files, &authorities)?;
+        let client = load_current(&client_files, &authorities)?;
         let known = [&authorities[..], &server.chain, &client.chain].concat();
         let issuers = [&server, &client].into_iter().filter_map(|own| own.chain[0].issuers_not_after(&known)).min();
         let expiries =
@@ -58,7 +59,8 @@ impl Credentials {
                 (trust, if is_demanded { TlsAuthClients::Yes } else { TlsAuthClients::No })
             }
         };
-        let (server, client) = (server.certified, client.certified);
+        let server = server.certified;
+        let client = client.certified;
         let checked = (trust.check_server(&server, host).map_err(|reason| (server_files.certificate, reason)))
             .and_then(|()| trust.check_client(&client).map_err(|reason| (client_files.certificate, reason)));
         let objection = match checked {
@@ -95,7 +97,8 @@ pub(super) fn fingerprint(config: &Config) -> [u8; 32] {
 /// Checks the expiry here, because rustls does not get to the dates of a certificate that it cannot parse.
 fn load_current(files: &IdentityFiles, authorities: &[Certificate]) -> Result<Identity, TlsError> {
     let identity = files.load(authorities)?;
-    let (time, not_after) = (UnixTime::now(), identity.chain[0].not_after);
+    let time = UnixTime::now();
+    let not_after = identity.chain[0].not_after;
     if not_after < time {
         let reason = CertificateError::ExpiredContext { time, not_after }.into();
         return Err(TlsError::Unusable { path: files.certificate.clone(), reason });

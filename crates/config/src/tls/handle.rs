@@ -53,7 +53,8 @@ impl Tls {
             Some(ref objection) => tracing::warn!("this node can serve only on its own, because {objection}"),
             None => (),
         }
-        let (credentials, handshakes) = (ArcSwap::from_pointee(credentials), Semaphore::new(HANDSHAKE_COUNT_MAX));
+        let credentials = ArcSwap::from_pointee(credentials);
+        let handshakes = Semaphore::new(HANDSHAKE_COUNT_MAX);
         let advised_at = Mutex::default();
         Ok(Self(Some(Arc::new(Enabled { config: config.clone(), credentials, loaded, handshakes, advised_at }))))
     }

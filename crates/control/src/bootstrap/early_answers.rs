@@ -66,7 +66,8 @@ impl EarlyAnswers {
     }
 
     pub async fn answer(&self, args: &Args<'_>, visitor: &mut Visitor, reply: &mut Reply) {
-        let (origin, password) = (visitor.origin, self.config.password.as_ref());
+        let origin = visitor.origin;
+        let password = self.config.password.as_ref();
         let words: Vec<Vec<u8>> = args.iter().take(5).map(<[u8]>::to_ascii_uppercase).collect();
         visitor.has_lost_state |=
             words.first().is_some_and(|name| matches!(&name[..], b"SELECT" | b"MULTI" | b"WATCH"));

@@ -55,7 +55,8 @@ pub struct EarlyClient {
 
 impl EarlyPort {
     pub fn open(answers: &Arc<EarlyAnswers>, addresses: &[SocketAddr]) -> io::Result<Self> {
-        let (running, mut tasks) = (watch::Sender::new(()), JoinSet::new());
+        let running = watch::Sender::new(());
+        let mut tasks = JoinSet::new();
         for address in addresses {
             let listener = kvorum_runtime::platform::listen(*address, TCP_BACKLOG)
                 .and_then(TcpListener::from_std)
@@ -107,7 +108,8 @@ async fn accept(
             }
         }
     }
-    let (mut clients, deadline) = (Vec::new(), Instant::now() + FINISH_TIME_MAX);
+    let mut clients = Vec::new();
+    let deadline = Instant::now() + FINISH_TIME_MAX;
     while let Ok(Some(ended)) = timeout_at(deadline, connections.join_next()).await {
         clients.extend(ended.ok().flatten());
     }
@@ -121,11 +123,15 @@ async fn serve(socket: TcpStream, answers: Arc<EarlyAnswers>, mut stop: watch::R
         _ = stop.changed() => return Some(EarlyClient { stream: Stream::Plain(socket), has_logged_in: false }),
         _ = socket.readable() => (),
     }
-    let (remote, local, tls) = (socket.peer_addr().ok()?.ip(), socket.local_addr().ok()?.ip(), &answers.config.tls);
+    let remote = socket.peer_addr().ok()?.ip();
+    let local = socket.local_addr().ok()?.ip();
+    let tls = &answers.config.tls;
     let mut stream = tls.accept(socket).await.ok()?;
     let lacks_certificate = tls.is_on() && !stream.has_verified_certificate();
     let mut visitor = Visitor::new(Origin { remote, local, lacks_certificate });
-    let (mut reader, mut requests, mut buffer) = (RequestReader::new(LIMITS), Requests::default(), Vec::new());
+    let mut reader = RequestReader::new(LIMITS);
+    let mut requests = Requests::default();
+    let mut buffer = Vec::new();
     loop {
         if requests.is_empty() {
             tokio::select! {

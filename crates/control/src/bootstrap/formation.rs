@@ -169,7 +169,8 @@ async fn drive(
             }
             Action::RefuseTwoClusters(one, other) => return Err(FormationError::TwoClusters(one, other)),
             Action::RefuseNotListed => {
-                let (own, listed) = (node.info.address(), node.intent.addresses);
+                let own = node.info.address();
+                let listed = node.intent.addresses;
                 return Err(FormationError::NotListed { own, listed });
             }
             Action::RefuseIntent(error) => return Err(error.into()),
@@ -386,7 +387,8 @@ pub(crate) async fn join(
         *settings =
             check_terms(&terms, *settings, config.storage, config.election_timeout).map_err(JoinFailure::Refused)?;
     }
-    let (body, held) = (op.encode(), postcard::to_vec(held).expect("numbers encode"));
+    let body = op.encode();
+    let held = postcard::to_vec(held).expect("numbers encode");
     let words: [&[u8]; 4] = [b"JOIN", &body, &held, Newcomer::RETURNING];
     let said = if newcomer == Newcomer::Returning { words.len() } else { words.len() - 1 };
     let Answer { body, key } = ask(&words[..said]).await?;

@@ -250,7 +250,8 @@ pub fn finish_set_aside(directory: &Path) -> io::Result<()> {
 /// § A folder that is a mount point or a link stays in place, because the operator has put it on another disk. Its
 /// contents move into a folder within it, which needs no space, and `set-aside/` gets a link to that folder.
 fn move_aside(directory: &Path, name: &str) -> io::Result<()> {
-    let (from, to) = (directory.join(name), directory.join(SET_ASIDE).join(name));
+    let from = directory.join(name);
+    let to = directory.join(SET_ASIDE).join(name);
     if !(from.is_dir() && (from.is_symlink() || to.is_symlink())) {
         match fs::rename(&from, &to) {
             Err(error) if matches!(error.kind(), io::ErrorKind::ResourceBusy | io::ErrorKind::CrossesDevices) => (),
@@ -306,8 +307,10 @@ mod tests {
 
     #[test]
     fn a_log_on_another_disk_stays_there() {
-        let ((directory, _), disk) = (begun(), tempfile::tempdir().unwrap());
-        let (directory, disk) = (directory.path(), disk.path());
+        let (directory, _) = begun();
+        let disk = tempfile::tempdir().unwrap();
+        let directory = directory.path();
+        let disk = disk.path();
         fs::remove_dir_all(directory.join(LOG_DIRECTORY)).unwrap();
         symlink(disk, directory.join(LOG_DIRECTORY)).unwrap();
         fs::create_dir(disk.join("lost+found")).unwrap();

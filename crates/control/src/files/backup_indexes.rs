@@ -36,7 +36,8 @@ pub fn add_carried_indexes(text: &[u8], indexes: &mut StoredIndexes) -> Option<(
     }
     for line in text.split(|byte| *byte == b'\n').filter(|line| !line.is_empty()) {
         let mut words = line.split(|byte| *byte == b' ').map(|word| percent_decode(word).collect::<Bytes>());
-        let (kind, words) = (words.next()?, words.collect::<Vec<_>>());
+        let kind = words.next()?;
+        let words = words.collect::<Vec<_>>();
         let edit = match (&kind[..], &words[..]) {
             (b"index", [_, ..]) => IndexEdit::Create { words },
             (b"alias", [alias, name]) => IndexEdit::AddAlias { alias: alias.clone(), id: indexes.find(name)?.id },
@@ -54,7 +55,8 @@ mod tests {
 
     #[test]
     fn any_words_are_read_back_and_damage_is_refused() {
-        let (mut indexes, mut read) = (StoredIndexes::default(), StoredIndexes::default());
+        let mut indexes = StoredIndexes::default();
+        let mut read = StoredIndexes::default();
         assert_eq!(indexes_field(&indexes), None);
         let words = [&b"a b"[..], b"", b"%41\n\xff", b""].map(Bytes::from_static).to_vec();
         indexes.try_edit(&IndexEdit::Create { words }).unwrap();

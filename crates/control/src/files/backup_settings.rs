@@ -54,7 +54,8 @@ impl CarriedSettings {
         if text.len() > FIELD_BYTES_MAX {
             return Err(CarriedError::TooLarge);
         }
-        let (mut carried, table) = (Self::default(), ConfigTable::new(&Config::default()));
+        let mut carried = Self::default();
+        let table = ConfigTable::new(&Config::default());
         for (index, line) in text.split(|byte| *byte == b'\n').filter(|line| !line.is_empty()).enumerate() {
             carried.add(line, &table).ok_or(CarriedError::Entry(index + 1))?;
         }
@@ -63,7 +64,8 @@ impl CarriedSettings {
 
     fn add(&mut self, line: &[u8], table: &ConfigTable) -> Option<()> {
         let mut words = line.split(|byte| *byte == b' ').map(|word| percent_decode(word).collect::<Vec<u8>>());
-        let (kind, name) = (words.next()?, words.next()?);
+        let kind = words.next()?;
+        let name = words.next()?;
         match &kind[..] {
             b"user" => {
                 check_name(&name).ok()?;

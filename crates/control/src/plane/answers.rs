@@ -24,7 +24,9 @@ const PROXY_QUESTIONS_AT_ONCE: usize = 1024;
 /// Answers peers' questions until the channel closes. They are answered concurrently, since most wait for a commit.
 pub async fn answer_questions(control: Arc<ControlPlane>, mut questions: mpsc::Receiver<Question>) {
     // Moves have their own limit, so that their many steps cannot crowd out the questions that decide their outcome.
-    let (mut steps, mut reads, mut others) = (JoinSet::new(), JoinSet::new(), JoinSet::new());
+    let mut steps = JoinSet::new();
+    let mut reads = JoinSet::new();
+    let mut others = JoinSet::new();
     // Proxies' questions also have their own limit, because the number of proxies grows with the applications.
     let mut for_proxies = JoinSet::new();
     while let Some(question) = questions.recv().await {

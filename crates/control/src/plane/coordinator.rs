@@ -129,7 +129,8 @@ impl Coordinator {
         let Start { file, announced, topology, seed, transport, parameters, runtimes, .. } = start;
         let Start { sightings, hints, connections, .. } = start;
         topology.spread().put_into_force()?;
-        let (node, topology) = (file.record.node, Arc::new(topology));
+        let node = file.record.node;
+        let topology = Arc::new(topology);
         let replica = topology.meta_replica_on(node).ok_or_else(no_longer_member)?;
         check_replicas_fit(seed.memory.ledger.limit_bytes(), topology.replicas_on(node).count())?;
         set_peers(&transport, &topology);
@@ -137,8 +138,9 @@ impl Coordinator {
         let plan = file.plan().cloned();
         let founding = plan.iter().find(|plan| plan.founder() == node).map(|_| founding_of_meta(&topology, replica));
         let meta = MetaReplica::start(&seed, &runtimes[0], replica, topology.clone(), founding).await?;
-        let (meta_state, level, election_timeout) =
-            (meta.group.state.clone(), seed.level.clone(), seed.timers.election_max);
+        let meta_state = meta.group.state.clone();
+        let level = seed.level.clone();
+        let election_timeout = seed.timers.election_max;
         let topologies = Topologies::new(file, topology.clone());
         let basis = Basis { node, meta_state, topology, parameters, level, election_timeout };
         let server = ServerBasis { seed: &seed, meta: meta.group.clone(), is_restart: start.is_restart };
@@ -254,7 +256,8 @@ impl Coordinator {
         if let Some(plan) = &self.plan
             && self.control.meta.leads()
         {
-            let (control, op) = (self.control.clone(), MetaOp::Found(Box::new(plan.clone())));
+            let control = self.control.clone();
+            let op = MetaOp::Found(Box::new(plan.clone()));
             self.proposals.start(async move {
                 if let Err(error) = control.meta.propose(&op).await {
                     tracing::info!(%error, "the founding plan is not in the meta log yet");
@@ -382,7 +385,8 @@ impl Coordinator {
         for (group, replica, info) in new {
             let founding = Founding { initializer: info.initializer, members: info.founding.clone() };
             let runtime = self.start.runtimes[worker_of(group, self.start.runtimes.len())].clone();
-            let (mut seed, started) = (self.start.seed.clone(), self.started.0.clone());
+            let mut seed = self.start.seed.clone();
+            let started = self.started.0.clone();
             // § A leader's lease may rest on answers given until the replica stopped, so the vote delay counts from
             // then.
             seed.started = self.stopped.remove(&group).unwrap_or(seed.started);

@@ -7,7 +7,8 @@ use kvorum_topology::{Fullness, GroupId, LinkState, MoveState, Role};
 use crate::plane::parts::ControlPlane;
 
 pub fn sample_metrics(control: &ControlPlane, metrics: &NodeMetrics) {
-    let (topology, reachable) = (control.replicas.topology(), control.peers.reachable());
+    let topology = control.replicas.topology();
+    let reachable = control.peers.reachable();
     metrics.ready.set(u8::from(control.readiness.cluster_readiness().is_ok()));
     let condition = control.reports.own_condition();
     metrics.cluster_split.set(u8::from(condition.split_from.is_some()));

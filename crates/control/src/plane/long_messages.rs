@@ -101,7 +101,8 @@ mod tests {
     #[test]
     fn the_parts_of_a_message_join_to_the_same_message() {
         for length in [1, PART_BYTES, PART_BYTES + 1, 2 * PART_BYTES, 2 * PART_BYTES + 1] {
-            let (message, received) = ((0..=250).cycle().take(length).collect::<Vec<u8>>(), LongMessages::new());
+            let message = (0..=250).cycle().take(length).collect::<Vec<u8>>();
+            let received = LongMessages::new();
             for (offset, part) in parts_of(&message) {
                 assert!(part.len() <= PART_BYTES);
                 assert_eq!(received.add(7, offset, part, Instant::now()), Ok(()));
@@ -113,7 +114,9 @@ mod tests {
 
     #[test]
     fn parts_make_a_message_in_order_and_only_once() {
-        let (parts, [one, other], now) = (LongMessages::new(), [1, 2], Instant::now());
+        let parts = LongMessages::new();
+        let [one, other] = [1, 2];
+        let now = Instant::now();
         assert_eq!(parts.add(one, 0, b"abc", now), Ok(()));
         assert_eq!(parts.add(other, 0, b"x", now), Ok(()));
         for wrong in [4, usize::MAX] {
@@ -128,7 +131,9 @@ mod tests {
 
     #[test]
     fn a_message_that_begins_anew_and_old_ones_free_their_memory() {
-        let (parts, [one, other], now) = (LongMessages::new(), [1, 2], Instant::now());
+        let parts = LongMessages::new();
+        let [one, other] = [1, 2];
+        let now = Instant::now();
         let half = vec![0; BYTES_MAX / 2];
         for offset in [0, 0, half.len()] {
             assert_eq!(parts.add(one, offset, &half, now), Ok(()));
@@ -140,7 +145,8 @@ mod tests {
 
     #[test]
     fn the_number_of_incomplete_messages_is_limited() {
-        let (parts, now) = (LongMessages::new(), Instant::now());
+        let parts = LongMessages::new();
+        let now = Instant::now();
         let taken = (0..BYTES_MAX).take_while(|id| parts.add(*id, 0, b"x", now).is_ok()).count();
         assert_eq!(taken, BYTES_MAX.div_ceil(PART_BYTES));
     }

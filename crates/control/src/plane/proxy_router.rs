@@ -76,7 +76,8 @@ impl ProxyRouter {
 
     /// Returns only if the proxy has to start anew, with the reason. `listed` are the addresses of `--join`.
     pub async fn run(self, listed: BTreeSet<Address>) -> String {
-        let (control, epochs) = (self.replication(), self.epochs.subscribe());
+        let control = self.replication();
+        let epochs = self.epochs.subscribe();
         tokio::select! {
             biased;
             reason = self.follow_servers() => reason,
@@ -109,7 +110,8 @@ impl ProxyRouter {
     }
 
     fn take_topology(&mut self) -> Result<(), Failure> {
-        let (control, topology) = (&self.control, self.control.replicas.newest_topology());
+        let control = &self.control;
+        let topology = self.control.replicas.newest_topology();
         check_level(topology.level()).map_err(Failure)?;
         control.replicas.raise_level(topology.level());
         set_peers(control.peers.transport(), &topology);
@@ -168,8 +170,10 @@ impl ProxyRouter {
 
     /// Makes the current knowledge visible to requests. They wait while their leader has no link to this proxy.
     fn publish(&self) {
-        let (control, mut usable) = (&self.control, self.hints.clone());
-        let (topology, linked) = (control.replicas.topology(), control.peers.reachable());
+        let control = &self.control;
+        let mut usable = self.hints.clone();
+        let topology = control.replicas.topology();
+        let linked = control.peers.reachable();
         for group in all_groups(&topology) {
             if let Some(leader) = usable.leader(group).filter(|leader| !linked.contains(&leader.node)) {
                 usable.learn_election(group, Ballot { term: leader.term, replica: ReplicaId(u64::MAX) });

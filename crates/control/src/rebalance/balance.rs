@@ -151,7 +151,9 @@ impl Balance {
     /// `rates` are the previous leader's request rates. Without them, slots that it moved because of their requests
     /// would be moved back.
     pub fn taken_over(batches: &Batches, rates: Option<Vec<f64>>) -> Self {
-        let (topology, evening, new) = (&batches.seen, batches.go_on(), Self::new());
+        let topology = &batches.seen;
+        let evening = batches.go_on();
+        let new = Self::new();
         let tolerance = if evening { EVEN } else { UNEVEN };
         let placed_by_hand = Some(topology.placed_by_hand().clone());
         Self { evening, tolerance, placed_by_hand, rates: rates.unwrap_or(new.rates), ..new }
@@ -161,7 +163,9 @@ impl Balance {
     pub fn is_quiet(&mut self, topology: &Topology) -> bool {
         let nodes: BTreeSet<NodeId> = topology.staying().collect_tree();
         if nodes != self.nodes {
-            (self.nodes, self.nodes_since, self.skewed) = (nodes, Instant::now(), true);
+            self.nodes = nodes;
+            self.nodes_since = Instant::now();
+            self.skewed = true;
             self.rests.note_other_members();
         }
         self.nodes_since.elapsed() >= QUIET_AFTER
@@ -196,7 +200,8 @@ impl Balance {
             if now - known.told >= known.rest {
                 (known.since, known.rest) = (now, (known.rest * 2).min(SPACE_REST_MAX));
             }
-            (known.told, known.asked) = (now, asked);
+            known.told = now;
+            known.asked = asked;
         }
         // An operator's request to rebalance clears past shortages, because the operator may have freed space.
         self.short.retain(|_, known| known.asked == asked && now - known.told < SPACE_REST_MAX * 2);
@@ -220,7 +225,8 @@ impl Balance {
         let Some((to, slots, began)) = self.last.take() else { return };
         self.rests.note_arrival(began.elapsed());
         if slots.iter().any(|slot| topology.group_of(*slot) != to) && !topology.leaving_groups().contains(&to) {
-            (self.failed_at, self.failures) = (Some(Instant::now()), self.failures + 1);
+            self.failed_at = Some(Instant::now());
+            self.failures = self.failures + 1;
         } else {
             self.failures = 0;
         }
@@ -232,7 +238,9 @@ impl Balance {
         self.wait_for_operator(topology);
         let asked = self.asked.replace(topology.evening_asked());
         if asked.is_some_and(|asked| asked != topology.evening_asked()) {
-            (self.evening, self.failed_at, self.failures) = (true, None, 0);
+            self.evening = true;
+            self.failed_at = None;
+            self.failures = 0;
         }
         // The back-off starts short, because a single leader change can fail a batch. It stays short while a group is
         // being emptied, because a draining node waits for the remaining slots.
@@ -255,7 +263,9 @@ impl Balance {
     fn wait_for_operator(&mut self, topology: &Topology) {
         if self.placed_by_hand.as_ref() != Some(topology.placed_by_hand()) {
             self.placed_by_hand = Some(topology.placed_by_hand().clone());
-            (self.even_at, self.evening, self.tolerance) = (Instant::now(), false, UNEVEN);
+            self.even_at = Instant::now();
+            self.evening = false;
+            self.tolerance = UNEVEN;
         }
     }
 
@@ -321,13 +331,18 @@ impl Balance {
 
     /// Records that the slots are balanced.
     pub fn note_even(&mut self) {
-        (self.even_at, self.evening, self.failures, self.tolerance) = (Instant::now(), false, 0, UNEVEN);
+        self.even_at = Instant::now();
+        self.evening = false;
+        self.failures = 0;
+        self.tolerance = UNEVEN;
     }
 
     /// Records that a batch of slots has started to move.
     pub fn note_moves(&mut self, to: GroupId, slots: BTreeSet<Slot>) {
-        (self.evening, self.last) = (true, Some((to, slots, Instant::now())));
-        (self.skewed, self.tolerance) = (true, EVEN);
+        self.evening = true;
+        self.last = Some((to, slots, Instant::now()));
+        self.skewed = true;
+        self.tolerance = EVEN;
     }
 
     /// Whether a batch of slots is moving, or has ended and `note_moves_over` has not been called yet.
@@ -422,7 +437,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn slots_that_did_not_arrive_are_not_sent_again_at_once() {
-        let (mut balance, topology) = (Balance::new(), fixture_topology(3, 3, 3));
+        let mut balance = Balance::new();
+        let topology = fixture_topology(3, 3, 3);
         let slot = topology.slots_of(GroupId(1)).next().expect("it has some");
         let send = |balance: &mut Balance, to: u32| {
             balance.note_moves(GroupId(to), [slot].into());
@@ -448,15 +464,18 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn what_waits_for_disk_space_is_given_up_after_a_while_unless_an_operator_wants_it() {
-        let (mut balance, mut topology) = (Balance::new(), fixture_topology(3, 3, 3));
+        let mut balance = Balance::new();
+        let mut topology = fixture_topology(3, 3, 3);
         let ids = [(1, 2, false), (2, 3, false), (3, 1, false), (1, 2, true)].map(|(from, to, by_hand)| {
-            let (first, to) = (topology.next_move(), GroupId(to));
+            let first = topology.next_move();
+            let to = GroupId(to);
             let slots = topology.slots_of(GroupId(from)).skip(usize::from(by_hand)).take(1).collect();
             let op = MetaOp::StartMoves { first, to, slots, why: String::new(), by_hand };
             topology.apply(&op).expect("applies");
             first
         });
-        let (low, ended) = ([(GroupId(2), DiskSpace::Low)], [(GroupId(2), DiskSpace::Ended)]);
+        let low = [(GroupId(2), DiskSpace::Low)];
+        let ended = [(GroupId(2), DiskSpace::Ended)];
         let until_low = [(0, &low[..], 0), (29, &low, 0), (1, &low, 1)];
         // The second move is aborted only after its source's log has been full for `SPACE_WAIT_MAX`. In the last two
         // cases, space returns only briefly and does not restart the wait.
@@ -473,7 +492,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_group_that_has_disk_space_again_gets_no_slots_for_longer_each_time_and_nothing_hurries() {
-        let (mut balance, mut topology) = (Balance::new(), fixture_topology(3, 3, 3));
+        let mut balance = Balance::new();
+        let mut topology = fixture_topology(3, 3, 3);
         assert!(balance.is_due(&topology));
         let short = |space| BTreeMap::from([(GroupId(2), space)]);
         let moment = Duration::from_millis(1);
@@ -485,7 +505,8 @@ mod tests {
                 tokio::time::advance(passes).await;
                 balance.give_up(&topology, &BTreeMap::new());
                 assert_eq!(balance.short(), if is_over { BTreeMap::new() } else { short(DiskSpace::Tight) });
-                (balance.evening, balance.looked) = (true, Some(Instant::now()));
+                balance.evening = true;
+                balance.looked = Some(Instant::now());
                 assert_eq!(balance.is_due(&topology), is_over, "{rest:?}");
             }
         }
@@ -500,9 +521,11 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn slots_on_their_way_to_a_group_that_is_to_go_stay_and_an_empty_one_hurries_no_others() {
-        let (mut balance, mut topology) = (Balance::new(), fixture_topology(4, 0, 3));
+        let mut balance = Balance::new();
+        let mut topology = fixture_topology(4, 0, 3);
         let start = |topology: &mut Topology, from, to, count| {
-            let (first, slots) = (topology.next_move(), topology.slots_of(GroupId(from)).take(count).collect());
+            let first = topology.next_move();
+            let slots = topology.slots_of(GroupId(from)).take(count).collect();
             let op = MetaOp::StartMoves { first, to: GroupId(to), slots, why: String::new(), by_hand: to == 1 };
             topology.apply(&op).expect("applies");
             first
@@ -526,7 +549,8 @@ mod tests {
         for (by_hand, goes_on) in [(Some(false), true), (Some(true), false), (None, false)] {
             let mut topology = fixture_topology(3, 3, 3);
             if let Some(by_hand) = by_hand {
-                let (first, slots) = (topology.next_move(), slots.clone());
+                let first = topology.next_move();
+                let slots = slots.clone();
                 let op = MetaOp::StartMoves { first, to: GroupId(2), slots, why: String::new(), by_hand };
                 topology.apply(&op).expect("applies");
             }
@@ -549,7 +573,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn no_slots_move_in_the_rest_after_a_batch_or_a_change_of_members() {
-        let (mut balance, topology) = (Balance::new(), fixture_topology(3, 3, 3));
+        let mut balance = Balance::new();
+        let topology = fixture_topology(3, 3, 3);
         balance.rests.note_rate(100_000.0, 1.0);
         balance.note_moves(GroupId(1), topology.slots_of(GroupId(1)).take(1).collect());
         tokio::time::advance(Duration::from_secs(1)).await;
@@ -564,12 +589,14 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn an_operator_who_moves_slots_is_left_alone_and_one_who_asks_for_evenness_does_not_wait() {
-        let (mut balance, mut topology) = (Balance::new(), fixture_topology(3, 3, 3));
+        let mut balance = Balance::new();
+        let mut topology = fixture_topology(3, 3, 3);
         let slots: BTreeSet<Slot> = topology.slots_of(GroupId(1)).collect();
         tokio::time::advance(PATIENCE).await;
         balance.is_due(&topology);
         for part in [1, slots.len()] {
-            let (first, slots) = (topology.next_move(), slots.iter().copied().take(part).collect());
+            let first = topology.next_move();
+            let slots = slots.iter().copied().take(part).collect();
             let op = MetaOp::StartMoves { first, to: GroupId(2), slots, why: String::new(), by_hand: true };
             topology.apply(&op).expect("applies");
             let ids: Vec<_> = topology.moves().map(|(id, _)| id).collect();

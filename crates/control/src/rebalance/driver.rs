@@ -103,7 +103,9 @@ impl Wish {
 /// Runs the driver until the task is aborted.
 pub async fn drive(control: Arc<ControlPlane>) {
     let mut led: SortedMap<GroupId, Led> = SortedMap::new();
-    let (mut busy, mut returned, mut meta) = (false, None, LedMeta::default());
+    let mut busy = false;
+    let mut returned = None;
+    let mut meta = LedMeta::default();
     let mut contested = SortedMap::new();
     loop {
         tokio::time::sleep(if busy { BUSY_INTERVAL } else { until_tick(INTERVAL) }).await;
@@ -111,7 +113,8 @@ pub async fn drive(control: Arc<ControlPlane>) {
         if control.meta.leads() {
             busy = !step_meta(&control, &mut meta).await;
         } else {
-            (busy, meta) = (false, LedMeta::default());
+            busy = false;
+            meta = LedMeta::default();
         }
         let groups = control.replicas.led_groups();
         led.retain(|id, _| groups.iter().any(|group| group.id() == *id));
@@ -167,7 +170,8 @@ fn refills(topology: &Topology, group: &Group) -> bool {
 /// § A candidate may announce its election and then fail before any voter hears of it. The old leader carries on, but
 /// other nodes send it no clients until they hear of a leader with a later term. A hand-over produces such a leader.
 async fn end_elections(control: &ControlPlane, contested: &mut SortedMap<GroupId, Instant>) {
-    let (hints, groups) = (control.routes.hints(), control.replicas.led_groups());
+    let hints = control.routes.hints();
+    let groups = control.replicas.led_groups();
     let led = groups.iter().map(|group| group.id()).chain(control.meta.leads().then_some(GroupId::META));
     let since = |group| (group, contested.get(&group).copied().unwrap_or_else(Instant::now));
     *contested = led.filter(|group| !hints.is_current(*group)).map(since).collect();
@@ -185,14 +189,16 @@ async fn end_elections(control: &ControlPlane, contested: &mut SortedMap<GroupId
 fn turn_of(topology: &Topology, own: NodeId, now: Timestamp) -> Option<i64> {
     let position = topology.nodes().keys().position(|node| *node == own)?;
     let turns = topology.nodes().len().min(TURNS_MAX);
-    let (turn, passed_ms) = (now.as_ms().div_euclid(TURN_MS), now.as_ms().rem_euclid(TURN_MS));
+    let turn = now.as_ms().div_euclid(TURN_MS);
+    let passed_ms = now.as_ms().rem_euclid(TURN_MS);
     let is_own = turn.rem_euclid(turns as i64) == (position % turns) as i64;
     (is_own && passed_ms < TURN_BEGIN_MS).then_some(turn)
 }
 
 /// Takes one step towards the meta group's desired membership. Returns true if the group has that membership already.
 async fn step_meta(control: &ControlPlane, led: &mut LedMeta) -> bool {
-    let (topology, status) = (control.replicas.topology(), control.meta.membership());
+    let topology = control.replicas.topology();
+    let status = control.meta.membership();
     let reachable = led.unheard.answering(&status, &control.peers.reachable(), Instant::now());
     let desired = desired_of_meta(&topology, &status, &reachable);
     let Some(own) = topology.meta_replica_on(control.replicas.node()) else { return true };
@@ -253,7 +259,8 @@ async fn step_group(control: &ControlPlane, group: &Arc<Group>, led: &mut Led) -
     let topology = control.replicas.topology();
     let Some(info) = topology.group(group.id()) else { return false };
     let desired = Desired { voters: info.replicas.clone(), learners: BTreeMap::new() };
-    let (status, reachable) = (group.membership(), control.peers.reachable());
+    let status = group.membership();
+    let reachable = control.peers.reachable();
     let step = step_for(group.replica(), Some(info.preferred), &desired, &status, &reachable, &control.peers.cuts());
     let step = led.wish.check(step, &status, &reachable);
     // A draining node hands over only once the scheduler has preferred another replica, and that replica is a voter or

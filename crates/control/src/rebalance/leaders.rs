@@ -55,7 +55,9 @@ impl Leaders {
         // node before it has had time to hand over.
         let preferred: Vec<_> = topology.groups().keys().map(|group| topology.preferred_node(*group)).collect();
         if seen != self.seen || preferred != self.preferred {
-            (self.seen, self.preferred, self.changed) = (seen, preferred, Some(now));
+            self.seen = seen;
+            self.preferred = preferred;
+            self.changed = Some(now);
         }
         self.told.retain(|group, _| topology.group(*group).is_some());
         if self.changed.is_none_or(|changed| now - changed < QUIET) {
@@ -102,12 +104,15 @@ mod tests {
 
     impl Story {
         fn new() -> Self {
-            let (state, hints, leaders) = (Some(fixture_topology(3, 6, 3)), Hints::default(), Leaders::default());
+            let state = Some(fixture_topology(3, 6, 3));
+            let hints = Hints::default();
+            let leaders = Leaders::default();
             Self { state, hints, silent: BTreeSet::new(), leaders, now: Instant::now(), term: 1 }
         }
 
         fn lead(&mut self, group: u32, number: u8) {
-            let (group, node) = (GroupId(group), fixture_node(number));
+            let group = GroupId(group);
+            let node = fixture_node(number);
             let info = self.state.as_ref().unwrap().group(group).unwrap();
             let (replica, _) = info.replicas.iter().find(|(_, home)| **home == node).unwrap();
             self.term += 1;
@@ -137,7 +142,8 @@ mod tests {
         let mut story = Story::new();
         story.lead(1, 1);
         story.pass(20);
-        let (topology, group) = (story.state.as_ref().unwrap(), GroupId(1));
+        let topology = story.state.as_ref().unwrap();
+        let group = GroupId(1);
         let (_, replica) = topology.replicas_on(fixture_node(2)).find(|(of, _)| *of == group).unwrap();
         let op = MetaOp::Prefer { epoch: topology.epoch(), group, replica, why: String::new() };
         apply_meta(&mut story.state, &op, Timestamp(0)).expect("applies");
@@ -150,7 +156,8 @@ mod tests {
     fn a_leader_whose_replica_moves_is_told_of_only_after_an_outage() {
         let mut story = Story::new();
         story.lead(1, 1);
-        let (topology, group) = (story.state.as_ref().unwrap(), GroupId(1));
+        let topology = story.state.as_ref().unwrap();
+        let group = GroupId(1);
         let remove = topology.group(group).map(|info| info.preferred);
         let op = MetaOp::Place { epoch: topology.epoch(), group, remove, add: None, why: String::new() };
         apply_meta(&mut story.state, &op, Timestamp(0)).expect("applies");

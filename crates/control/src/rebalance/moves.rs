@@ -68,7 +68,9 @@ pub async fn drive_moves(control: Arc<ControlPlane>, bytes_per_second: u64, park
         for group in control.replicas.led_groups() {
             let id = group.id();
             while let Some((work, slot_move)) = next_work(&mut turns, &topology, &group) {
-                let (control, attempts, freezing) = (control.clone(), attempts.clone(), freezing.clone());
+                let control = control.clone();
+                let attempts = attempts.clone();
+                let freezing = freezing.clone();
                 let driver = Driver { control, group: group.clone(), bytes_per_second, frozen_max, attempts, freezing };
                 tasks.start(async move { (id, work, driver.carry_out(work, &slot_move).await) });
             }

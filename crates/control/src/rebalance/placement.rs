@@ -122,7 +122,8 @@ pub fn whole_plan(now: &Situation<'_>, slots: &SlotWeights) -> Vec<PlannedStep> 
     let mut state = Some(now.topology.clone());
     let _ = apply_meta(&mut state, &MetaOp::EvenSlots, Timestamp(0));
     settle(&mut state);
-    let (mut steps, mut tolerance) = (Vec::new(), UNEVEN);
+    let mut steps = Vec::new();
+    let mut tolerance = UNEVEN;
     let unable = Unable { short: now.short.clone(), ..Unable::default() };
     while let Some(topology) = state.clone().filter(|_| steps.len() < PLAN_STEPS_MAX) {
         let at_rest = Situation {
@@ -433,7 +434,9 @@ impl Situation<'_> {
         if !self.quiet || self.topology.missing_groups() == 0 {
             return None;
         }
-        let (leads, load, count) = (self.leads(), self.load(), self.topology.group_count());
+        let leads = self.leads();
+        let load = self.load();
+        let count = self.topology.group_count();
         let leader = self
             .fit_nodes()
             .min_by_key(|node| (leads.get(node).copied(), load.get(node).copied().unwrap_or_default(), *node))
@@ -548,7 +551,8 @@ impl Situation<'_> {
         });
         // Prefer a replica that is not the preferred leader, then the lightest group.
         let (_, _, group, replica) = movable.min()?;
-        let (from, to) = (self.name(fullest), self.name(emptiest));
+        let from = self.name(fullest);
+        let to = self.name(emptiest);
         let why = format!("{from} has {most} replicas and {to} has {least}");
         Some(self.place(group, Some(replica), Some(emptiest), why))
     }
@@ -561,7 +565,8 @@ impl Situation<'_> {
         let most = leads.values().copied().max()?;
         leads.iter().filter(|(_, count)| **count == most).find_map(|(start, _)| {
             let (giver, group, replica, taker) = self.last_of_chain(&leads, *start)?;
-            let (from, to) = (self.name(giver), self.name(taker));
+            let from = self.name(giver);
+            let to = self.name(taker);
             let why = format!("{from} is to lead {} groups and {to} {}", leads[&giver], leads[&taker]);
             Some(self.prefer(group, replica, why))
         })
@@ -572,7 +577,8 @@ impl Situation<'_> {
         leads: &BTreeMap<NodeId, usize>,
         start: NodeId,
     ) -> Option<(NodeId, GroupId, ReplicaId, NodeId)> {
-        let (mut reached, mut frontier) = (BTreeSet::from([start]), vec![start]);
+        let mut reached = BTreeSet::from([start]);
+        let mut frontier = vec![start];
         while !frontier.is_empty() {
             let mut next = Vec::new();
             for giver in frontier {

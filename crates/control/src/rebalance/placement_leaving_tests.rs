@@ -6,7 +6,8 @@ use super::*;
 #[test]
 fn a_node_that_was_emptied_by_hand_takes_its_group_along_and_what_it_gave_away_stays() {
     let mut topology = fixture_topology(4, 0, 3);
-    let (first, to) = (topology.next_move(), GroupId(4));
+    let first = topology.next_move();
+    let to = GroupId(4);
     let slots: BTreeSet<_> = topology.slots_of(GroupId(1)).collect();
     assert_eq!(topology.preferred_node(GroupId(1)), Some(node(1)));
     let op = MetaOp::StartMoves { first, to, slots: slots.clone(), why: String::new(), by_hand: true };
@@ -29,7 +30,8 @@ fn slots_that_are_on_their_way_to_a_group_count_when_one_is_to_be_dissolved() {
     let slots: BTreeSet<_> = topology.slots_of(GroupId(1)).collect();
     for to in [2, 1].map(GroupId) {
         finish(&mut topology);
-        let (first, slots) = (topology.next_move(), slots.clone());
+        let first = topology.next_move();
+        let slots = slots.clone();
         apply(&mut topology, MetaOp::StartMoves { first, to, slots, why: String::new(), by_hand: true });
     }
     drain(&mut topology, 3, None);

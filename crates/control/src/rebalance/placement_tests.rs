@@ -186,8 +186,11 @@ fn replica_on(topology: &Topology, number: u8) -> ReplicaId {
 }
 
 fn begin_move(topology: &mut Topology, from: u8, to: u8) {
-    let (remove, add) = (Some(replica_on(topology, from)), Some(node(to)));
-    let (epoch, group, why) = (topology.epoch(), GroupId(1), String::new());
+    let remove = Some(replica_on(topology, from));
+    let add = Some(node(to));
+    let epoch = topology.epoch();
+    let group = GroupId(1);
+    let why = String::new();
     apply(topology, MetaOp::Place { epoch, group, remove, add, why });
 }
 
@@ -198,7 +201,8 @@ fn a_replica_whose_new_home_is_lost_or_leaves_stays_if_there_is_no_other() {
         join(&mut topology, 4);
         let voters: BTreeSet<ReplicaId> = topology.group(GroupId(1)).unwrap().replicas.keys().copied().collect();
         begin_move(&mut topology, 3, 4);
-        let (stays, instead) = (replica_on(&topology, 3), replica_on(&topology, 4));
+        let stays = replica_on(&topology, 3);
+        let instead = replica_on(&topology, 4);
         assert_eq!(next_placement(&on_its_way(&topology, voters.clone())), None, "it is on its way");
         if lost {
             give_up(&mut topology, 4)
@@ -241,7 +245,8 @@ fn a_group_that_waits_for_a_lost_node_holds_nobody_up() {
     let waiting = GroupId(lacks(&topology, 1).expect("three of four have it"));
     let remove =
         topology.group(waiting).unwrap().replicas.iter().find(|(_, home)| **home == node(4)).map(|(id, _)| *id);
-    let (epoch, why) = (topology.epoch(), String::new());
+    let epoch = topology.epoch();
+    let why = String::new();
     apply(&mut topology, MetaOp::Place { epoch, group: waiting, remove, add: Some(node(1)), why });
     give_up(&mut topology, 4);
     give_up(&mut topology, 1);
@@ -271,7 +276,8 @@ fn waiting_group(topology: &mut Topology) -> (GroupId, BTreeMap<GroupId, BTreeSe
         .map(|(group, info)| (*group, info.clone()))
         .expect("three of four have a group");
     let remove = info.replicas.iter().find(|(_, home)| **home == node(4)).map(|(id, _)| *id);
-    let (epoch, why) = (topology.epoch(), String::new());
+    let epoch = topology.epoch();
+    let why = String::new();
     apply(topology, MetaOp::Place { epoch, group: waiting, remove, add: Some(node(1)), why });
     (waiting, [(waiting, info.replicas.into_keys().collect())].into())
 }
@@ -420,7 +426,8 @@ proptest! {
             }
         }
         carry_out(&mut topology);
-        let (staying, there) = (topology.staying().count(), counts(&topology, |_| 0).len());
+        let staying = topology.staying().count();
+        let there = counts(&topology, |_| 0).len();
         let wished = if groups == 0 { topology.groups().len() } else { groups as usize };
         prop_assert_eq!(topology.groups().len(), wished);
         // No group is created with fewer replicas than it should have.
@@ -454,7 +461,8 @@ proptest! {
 #[ignore = "long"]
 fn a_plan_that_is_shown_lets_go_of_what_an_operator_has_placed_as_carrying_it_out_does() {
     let mut topology = fixture_topology(2, 2, 2);
-    let (first, to) = (topology.next_move(), GroupId(2));
+    let first = topology.next_move();
+    let to = GroupId(2);
     let slots = topology.slots_of(GroupId(1)).collect();
     apply(&mut topology, MetaOp::StartMoves { first, to, slots, why: String::new(), by_hand: true });
     finish(&mut topology);

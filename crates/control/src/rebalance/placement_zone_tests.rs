@@ -19,7 +19,8 @@ fn named(mut topology: Topology, layout: &str) -> Topology {
 }
 
 fn founded(layout: &str, groups: u32, replicas: u32) -> Topology {
-    let (mut plan, mut zones) = (fixture_plan(layout.len(), groups, replicas), Zones::default());
+    let mut plan = fixture_plan(layout.len(), groups, replicas);
+    let mut zones = Zones::default();
     (1..).zip(layout.chars()).for_each(|(number, zone)| zones.set(node(number), &zone.to_string()));
     plan.spread_over(&zones);
     named(plan.topology().clone(), layout)

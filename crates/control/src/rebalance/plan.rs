@@ -199,7 +199,9 @@ mod tests {
         let status = MembershipStatus { heard, ..status(&[1, 2], &[1, 2, 3, 4], &[]) };
         let voters = [1, 2, 3].map(|id| (ReplicaId(id), true)).into();
         assert!(!have_answered(&voters, &status, Duration::from_secs(12)));
-        let (mut unheard, all, now) = (Unheard::default(), nodes(&[1, 2, 3, 4]), Instant::now());
+        let mut unheard = Unheard::default();
+        let all = nodes(&[1, 2, 3, 4]);
+        let now = Instant::now();
         assert_eq!(unheard.answering(&status, &all, now), nodes(&[1, 2, 4]), "the last has only just been asked");
         assert_eq!(unheard.answering(&status, &all, now + ANSWER_WAIT_MAX), nodes(&[1, 2]));
     }

@@ -174,7 +174,8 @@ mod tests {
     #[test]
     fn a_silent_sole_replica_is_awaited_until_its_node_is_written_off() {
         let mut topology = after_restarts(1, &[]);
-        let (silent, connected) = (survey(&topology, &[]), [fixture_node(2), fixture_node(3)].into());
+        let silent = survey(&topology, &[]);
+        let connected = [fixture_node(2), fixture_node(3)].into();
         assert!(!silent.has_lost_quorum() && !silent.denies_every_quorum());
         topology.apply(&MetaOp::WriteOff { node: fixture_node(1) }).unwrap();
         let written_off = survey(&topology, &[]);
@@ -184,7 +185,8 @@ mod tests {
 
     #[test]
     fn a_connected_node_begins_the_new_group() {
-        let (topology, connected) = (after_restarts(3, &[]), [fixture_node(2), fixture_node(3)].into());
+        let topology = after_restarts(3, &[]);
+        let connected = [fixture_node(2), fixture_node(3)].into();
         let homes = new_homes(&topology, topology.group(GroupId(1)).unwrap(), &connected);
         assert_eq!(homes, [2, 3, 1].map(fixture_node));
     }

@@ -97,7 +97,9 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_reset_waits_for_enough_confirmations_and_then_for_the_lease() {
-        let (topology, group, lease_wait) = (fixture_memory_topology(3, 1, 3), GroupId(1), Duration::from_secs(1));
+        let topology = fixture_memory_topology(3, 1, 3);
+        let group = GroupId(1);
+        let lease_wait = Duration::from_secs(1);
         let info = topology.group(group).unwrap();
         let mut watch = Watch::default();
         for (stopped, may_reset) in [(1, false), (1, false), (2, false), (2, true)] {

@@ -34,9 +34,14 @@ const STANDBY_WAIT: Duration = Duration::from_secs(10);
 /// are rebuilt elsewhere.
 pub async fn schedule(control: Arc<ControlPlane>, node_down_after: Duration) {
     let mut watch = Watch::new(node_down_after);
-    let (mut looked, mut copied) = (Instant::now(), Instant::now());
-    let (mut balance, mut leaders, mut led, mut busy) = (Balance::new(), Leaders::default(), false, false);
-    let (mut moved, mut next_move) = (looked, control.replicas.newest_topology().next_move());
+    let mut looked = Instant::now();
+    let mut copied = Instant::now();
+    let mut balance = Balance::new();
+    let mut leaders = Leaders::default();
+    let mut led = false;
+    let mut busy = false;
+    let mut moved = looked;
+    let mut next_move = control.replicas.newest_topology().next_move();
     let mut batches = Batches::new(control.replicas.newest_topology());
     loop {
         tokio::time::sleep(if busy { BUSY_INTERVAL } else { until_tick(INTERVAL) }).await;
@@ -57,8 +62,8 @@ pub async fn schedule(control: Arc<ControlPlane>, node_down_after: Duration) {
         let leads = control.meta.leads() && control.routes.is_formed();
         if leads && !led {
             // This node has just become meta leader. State left over from an earlier leadership is stale.
-            (balance, leaders) =
-                (Balance::taken_over(&batches, control.reports.slot_rates().await), Leaders::default());
+            balance = Balance::taken_over(&batches, control.reports.slot_rates().await);
+            leaders = Leaders::default();
         }
         if copied.elapsed() >= LOOK_INTERVAL {
             control.reports.copy_slot_rates().await;
@@ -96,7 +101,8 @@ async fn step(control: &ControlPlane, balance: &mut Balance, leaders: &mut Leade
     let mut now = situation(control, &topology, &led);
     now.quiet = balance.is_quiet(&topology);
     balance.rests.note_placing(now.is_busy());
-    let (silent, crowded) = (silent_groups(&topology, &led), balance.rests.is_load_heavy());
+    let silent = silent_groups(&topology, &led);
+    let crowded = balance.rests.is_load_heavy();
     let unable = Unable { silent, short: balance.short(), absent: now.absent.clone(), crowded };
     if !waits_for_moves(&topology, &unable) {
         balance.note_moves_over(&topology);
@@ -162,7 +168,8 @@ pub fn situation<'a>(
 ) -> Situation<'a> {
     let connected = control.peers.reachable();
     let nodes = || topology.nodes().keys().copied();
-    let (own, space) = (control.replicas.node(), control.replicas.space());
+    let own = control.replicas.node();
+    let space = control.replicas.space();
     let is_full = |node: NodeId| if node == own { space.is_crammed() } else { space.is_crammed_at(node) };
     let is_tight = |node: NodeId| if node == own { space.takes_nothing() } else { space.takes_nothing_at(node) };
     let answered = topology.groups().iter().filter_map(|(group, info)| Some((group, info, led.get(group)?)));

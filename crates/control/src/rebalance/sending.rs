@@ -130,7 +130,9 @@ impl<'a> Sending<'a> {
         if let Some(rules) = self.group.rules_across_slots().await {
             return Err(SendingError::RulesAcrossSlots(rules));
         }
-        let (id, attempt, stamp) = (self.id, self.attempt, self.group.time().clock);
+        let id = self.id;
+        let attempt = self.attempt;
+        let stamp = self.group.time().clock;
         let keyspace = self.group.keyspace();
         let size =
             [keyspace.slot_size(self.slot).1, keyspace.movable_bytes_of(self.slot)].map(u64::to_le_bytes).concat();
@@ -228,7 +230,9 @@ impl<'a> Sending<'a> {
     /// page is left unsent in `page`.
     async fn pass(&mut self, used_since: Option<Timestamp>) -> Result<usize, SendingError> {
         let slot_bytes = (self.group.keyspace().slot_size(self.slot).1 as usize).max(PAGE_BYTES_MAX);
-        let (mut bytes, mut expected_bytes, mut part_count) = (0, slot_bytes, 0_usize);
+        let mut bytes = 0;
+        let mut expected_bytes = slot_bytes;
+        let mut part_count = 0_usize;
         self.unsent.begin_pass(used_since);
         while let Some(mut part) = self.unsent.next_part() {
             bytes += self.send_part(&mut part).await?;
@@ -238,7 +242,8 @@ impl<'a> Sending<'a> {
             self.group.note_moved(scanned_count, 0);
             // § A pass also sends much of what is written while it runs, and could otherwise never catch up.
             if bytes > expected_bytes {
-                (self.haste, expected_bytes) = (self.haste.saturating_mul(2), bytes + slot_bytes);
+                self.haste = self.haste.saturating_mul(2);
+                expected_bytes = bytes + slot_bytes;
             }
             part_count += 1;
             if part_count.is_multiple_of(PARTS_AT_ONCE) {
@@ -280,7 +285,8 @@ impl<'a> Sending<'a> {
         failpoints::before("stage", self.group.id().0).await;
         let step = MoveOp::Stage { id: self.id, attempt: self.attempt, number: self.pages };
         (self.pages, self.checksum) = (self.pages + 1, checksum_of(self.checksum, &page));
-        let (ledger, call) = (self.burdened_ledger(), self.call(&step, &page));
+        let ledger = self.burdened_ledger();
+        let call = self.call(&step, &page);
         let answer = match ledger {
             Some(ledger) => ledger.unless_stalled(Patience::Step, call).await.ok_or(SendingError::NoMemory)??,
             None => call.await?,
@@ -312,7 +318,9 @@ impl<'a> Sending<'a> {
             Pace::Limited => (STEP_WAIT_MAX, LEADERLESS_MAX),
             Pace::Frozen { call_max } => (call_max, Duration::MAX),
         };
-        let (began, mut pause, mut told) = (Instant::now(), CALL_PAUSE, false);
+        let began = Instant::now();
+        let mut pause = CALL_PAUSE;
+        let mut told = false;
         loop {
             let timed = MoveStep { op: *step, offset: self.group.time().offset };
             match self.control.moves.call_move(self.to, self.slot, timed, page, wait_max).await {

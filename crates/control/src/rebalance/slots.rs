@@ -52,7 +52,8 @@ pub struct SlotWeights {
 impl SlotWeights {
     /// `bytes` and `rates` hold the size and the requests per second of each of the 1024 slots.
     pub fn new(bytes: &[u64], rates: &[f64]) -> Self {
-        let (all_bytes, all_rates) = (bytes.iter().sum::<u64>(), rates.iter().sum::<f64>());
+        let all_bytes = bytes.iter().sum::<u64>();
+        let all_rates = rates.iter().sum::<f64>();
         let mut parts: Vec<Vec<f64>> = vec![vec![1.0 / SLOT_COUNT as f64; SLOT_COUNT]];
         if all_bytes >= BYTES_MIN {
             parts.push(bytes.iter().map(|own| *own as f64 / all_bytes as f64).collect());
@@ -242,7 +243,8 @@ impl<'a> Plan<'a> {
     }
 
     fn share_out(&mut self) {
-        let (mut rest, mut count) = (self.shared, self.loads.len() as f64);
+        let mut rest = self.shared;
+        let mut count = self.loads.len() as f64;
         let of_closed = self.loads.iter().filter(|(group, _)| self.closed.contains(*group));
         let mut kept: Vec<f64> = of_closed.map(|(_, load)| *load).collect();
         // A closed group takes no slots, so it stays below its share if it is there now. Leave such groups out,
@@ -250,7 +252,8 @@ impl<'a> Plan<'a> {
         kept.sort_by(f64::total_cmp);
         for load in kept {
             if load * count < rest {
-                (rest, count) = (rest - load, count - 1.0);
+                rest = rest - load;
+                count = count - 1.0;
             }
         }
         self.share = rest / count;

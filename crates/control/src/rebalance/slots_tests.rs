@@ -78,20 +78,23 @@ fn ranges(topology: &Topology) -> usize {
 #[test]
 #[ignore = "ci"]
 fn ci_ranges_stay_few_while_nodes_come_and_go_under_load() {
-    let (mut topology, crowded) = (fixture_topology(3, 0, 3), Unable { crowded: true, ..Unable::default() });
+    let mut topology = fixture_topology(3, 0, 3);
+    let crowded = Unable { crowded: true, ..Unable::default() };
     let weights = SlotWeights::equal();
     for numbers in [[4, 5], [6, 7], [8, 9]] {
         for number in numbers {
             let settings = topology.settings().into();
             apply(&mut topology, &MetaOp::Join { node: node(number), info: fixture_info(number), settings });
-            let (epoch, homes) = (topology.epoch(), vec![node(number)]);
+            let epoch = topology.epoch();
+            let homes = vec![node(number)];
             apply(&mut topology, &MetaOp::MakeGroup { epoch, homes, why: String::new() });
         }
         carry_out_around(&crowded, &mut topology, &weights);
         for number in [numbers[1], numbers[0] - 2] {
             apply(&mut topology, &MetaOp::Drain { node: node(number), successor: None, gone: false });
             carry_out_around(&crowded, &mut topology, &weights);
-            let (epoch, group) = (topology.epoch(), topology.leaving_groups().pop_first().unwrap());
+            let epoch = topology.epoch();
+            let group = topology.leaving_groups().pop_first().unwrap();
             apply(&mut topology, &MetaOp::Dissolve { epoch, group, why: String::new() });
         }
     }
@@ -115,7 +118,8 @@ fn beside_a_slot_that_is_more_than_a_share_the_others_are_evened_out() {
 #[test]
 fn a_few_busy_or_large_slots_are_spread_and_the_idle_ones_stay() {
     let heavy: Vec<Slot> = Slot::all().take(6).collect();
-    let (mut bytes, mut rates) = (vec![0; SLOT_COUNT], vec![0.0; SLOT_COUNT]);
+    let mut bytes = vec![0; SLOT_COUNT];
+    let mut rates = vec![0.0; SLOT_COUNT];
     bytes[..6].fill(5 << 20);
     rates[..6].fill(1000.0);
     let spread = |topology: &Topology| {
@@ -137,7 +141,8 @@ fn a_few_busy_or_large_slots_are_spread_and_the_idle_ones_stay() {
 
 /// What an operator does with `move-slots`.
 fn move_by_hand(topology: &mut Topology, slots: &BTreeSet<Slot>, to: GroupId) {
-    let (first, slots) = (topology.next_move(), slots.clone());
+    let first = topology.next_move();
+    let slots = slots.clone();
     apply(topology, &MetaOp::StartMoves { first, to, slots, why: String::new(), by_hand: true });
     finish_moves(topology);
 }
@@ -219,8 +224,10 @@ fn a_slot_that_outweighs_its_group_does_not_wander() {
 
 #[test]
 fn little_data_and_few_requests_weigh_nothing() {
-    let (mut bytes, mut rates) = (vec![0; SLOT_COUNT], vec![0.0; SLOT_COUNT]);
-    (bytes[3], rates[4]) = (1_000_000, 100.0);
+    let mut bytes = vec![0; SLOT_COUNT];
+    let mut rates = vec![0.0; SLOT_COUNT];
+    bytes[3] = 1_000_000;
+    rates[4] = 100.0;
     assert_eq!(SlotWeights::new(&bytes, &rates), SlotWeights::equal());
 }
 
@@ -325,12 +332,14 @@ fn a_group_that_is_short_of_disk_space_gets_no_slots_and_the_others_are_evened_o
 #[test]
 #[ignore = "ci"]
 fn ci_an_operators_move_that_waits_for_disk_space_holds_up_no_other_and_what_he_empties_is_not_filled() {
-    let (mut topology, weights) = (fixture_topology(3, 3, 3), SlotWeights::equal());
+    let mut topology = fixture_topology(3, 3, 3);
+    let weights = SlotWeights::equal();
     let all: BTreeSet<Slot> = topology.slots_of(GroupId(1)).collect();
     let most = all.iter().copied().take(300).collect();
     move_by_hand(&mut topology, &most, GroupId(2));
     let rest: BTreeSet<Slot> = all.difference(&most).copied().collect();
-    let (first, slots) = (topology.next_move(), rest.clone());
+    let first = topology.next_move();
+    let slots = rest.clone();
     apply(&mut topology, &MetaOp::StartMoves { first, to: GroupId(2), slots, why: String::new(), by_hand: true });
     let new = add_group(&mut topology);
     assert_eq!(carry_out(&mut topology, &weights), 0, "there is space, and it is under way");
@@ -360,18 +369,21 @@ fn a_group_that_goes_is_emptied_into_groups_with_disk_space_also_when_it_is_low_
             Some(MetaOp::StartMoves { to, .. }) => Some(to),
             _ => None,
         };
-    let (low, ended) = (DiskSpace::Low, DiskSpace::Ended);
+    let low = DiskSpace::Low;
+    let ended = DiskSpace::Ended;
     assert_eq!(target(&[(4, low), (1, low), (2, ended)]), Some(GroupId(3)));
     assert_eq!([target(&[(4, ended)]), target(&[(1, low), (2, low), (3, low)])], [None, None]);
     // The scheduler's own blocked move must be aborted before it starts another.
-    let (first, slots) = (topology.next_move(), topology.slots_of(GroupId(4)).take(1).collect());
+    let first = topology.next_move();
+    let slots = topology.slots_of(GroupId(4)).take(1).collect();
     apply(&mut topology, &MetaOp::StartMoves { first, to: GroupId(1), slots, why: String::new(), by_hand: false });
     assert!(waits_for_moves(&topology, &short(&[(1, low)])));
 }
 
 #[test]
 fn no_slot_moves_to_where_it_would_have_fewer_copies() {
-    let (mut topology, weights) = (fixture_topology(4, 0, 3), SlotWeights::equal());
+    let mut topology = fixture_topology(4, 0, 3);
+    let weights = SlotWeights::equal();
     let homes: Vec<NodeId> = topology.group(GroupId(4)).unwrap().homes().collect();
     let other = topology.staying().find(|node| !homes.contains(node)).unwrap();
     let without = |node: NodeId| Unable { absent: [node].into(), ..Unable::default() };
@@ -400,7 +412,8 @@ fn batches_are_smaller_where_clients_leave_little_capacity() {
 
 #[test]
 fn the_other_slots_are_evened_out_around_a_heavy_home_slot() {
-    let (home, mut bytes) = (KeySlot::HOME.slot(), vec![1 << 20; SLOT_COUNT]);
+    let home = KeySlot::HOME.slot();
+    let mut bytes = vec![1 << 20; SLOT_COUNT];
     bytes[home.index()] = 200 << 20;
     bytes[home.index() + 1..][..4].fill(100 << 20);
     let weights = SlotWeights::new(&bytes, &[]);

@@ -134,7 +134,8 @@ impl Turns {
         let over = view.topology.moves().filter(|(_, slot_move)| slot_move.state != MoveState::Started);
         let ends = over.flat_map(|(id, slot_move)| [MoveEnd::Source, MoveEnd::Target].map(|end| (id, slot_move, end)));
         let own = ends.filter(|(_, slot_move, end)| slot_move.group(*end) == view.group && !slot_move.is_done(*end));
-        let (mut to_settle, mut to_finish) = (None, None);
+        let mut to_settle = None;
+        let mut to_finish = None;
         for (id, slot_move, end) in own {
             if (view.ended)(slot_move.slot) >= id {
                 to_finish =

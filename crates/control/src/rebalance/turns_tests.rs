@@ -24,12 +24,15 @@ impl Stage {
     fn new(count: usize) -> Self {
         let mut topology = fixture_topology(3, 3, 3);
         let slots: BTreeSet<Slot> = topology.slots_of(A).take(count).collect();
-        let (first, why) = (topology.next_move(), String::new());
+        let first = topology.next_move();
+        let why = String::new();
         topology
             .apply(&MetaOp::StartMoves { first, to: B, slots: slots.clone(), why, by_hand: false })
             .expect("started");
         let held = slots.iter().map(|slot| (*slot, Held::Owned)).collect();
-        let (space, turns, now) = (DiskSpace::Enough, Turns::default(), Instant::now());
+        let space = DiskSpace::Enough;
+        let turns = Turns::default();
+        let now = Instant::now();
         Self { topology, held, ended: BTreeMap::new(), is_founded: true, space, turns, now }
     }
 
@@ -185,7 +188,8 @@ fn a_group_that_is_low_on_disk_space_is_emptied_and_one_that_can_log_nothing_fre
 fn slots_that_a_group_refuses_for_want_of_disk_space_leave_the_others_their_turn() {
     let mut stage = Stage::new(20);
     let ids = stage.ids();
-    let (first, slots) = (stage.topology.next_move(), stage.topology.slots_of(A).skip(20).take(1).collect());
+    let first = stage.topology.next_move();
+    let slots = stage.topology.slots_of(A).skip(20).take(1).collect();
     let op = MetaOp::StartMoves { first, to: GroupId(3), slots, why: String::new(), by_hand: false };
     stage.topology.apply(&op).expect("started");
     stage.held.insert(stage.slot(first), Held::Owned);

@@ -126,7 +126,8 @@ mod tests {
 
     #[test]
     fn votes_stay_with_nodes_that_are_there() {
-        let (three, five) = (&[1, 2, 3][..], &[1, 2, 3, 4, 5][..]);
+        let three = &[1, 2, 3][..];
+        let five = &[1, 2, 3, 4, 5][..];
         for (nodes, leaving, away, voting, expected, why) in [
             (5, &[1][..], &[][..], five, &[2, 3, 4][..], "as the topology wishes"),
             (5, &[1], &[2], five, &[3, 4, 5], "one that is there instead"),

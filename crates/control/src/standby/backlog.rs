@@ -149,7 +149,8 @@ impl Backlog {
         queue.lanes.retain(|group, _| *group >= state.next_group || state.tracks.iter().any(|(own, _)| own == group));
         queue.next_group = queue.next_group.max(state.next_group);
         for (group, track) in &state.tracks {
-            let (index, anchor) = (track.place.index, state.anchor(*group));
+            let index = track.place.index;
+            let anchor = state.anchor(*group);
             match queue.lanes.get_mut(group).filter(|lane| (lane.base..=lane.end.index).contains(&index)) {
                 Some(lane) => lane.planned = index,
                 None => {
@@ -247,7 +248,8 @@ impl Backlog {
     /// too. While the link lacks memory or disk space (`is_held`), the spool is also limited to `standby-log-bytes`,
     /// like the source's own log. Once the source has purged the next entries, a new copy can end the wait.
     async fn spool_unplanned(&self) -> Option<()> {
-        let (directory, free_bytes_min) = (self.site.directory.clone(), self.site.free_bytes_min);
+        let directory = self.site.directory.clone();
+        let free_bytes_min = self.site.free_bytes_min;
         let (spool, extracts, bytes_max) = {
             let queue = self.queue.lock();
             queue.lanes.values().all(|lane| lane.extracts.len() < EXTRACT_COUNT_MAX).then_some(())?;
@@ -255,7 +257,8 @@ impl Backlog {
             (spool, queue.unplanned_in_memory(), if queue.is_held { self.site.log_bytes } else { u64::MAX })
         };
         let write = move || {
-            let (figures, mut written) = (spool.figures(), Vec::new());
+            let figures = spool.figures();
+            let mut written = Vec::new();
             let free_bytes = platform::free_disk_bytes(&directory).ok()?.saturating_sub(free_bytes_min);
             (figures.written_bytes - figures.read_bytes < bytes_max.min(free_bytes)).then_some(())?;
             for (group, last_index, bytes) in extracts {
@@ -274,7 +277,8 @@ impl Backlog {
                 extract.content = Content::Spooled { position, len: bytes.len() };
             }
         }
-        (queue.spool, queue.turn) = (Some(spool), queue.turn + 1);
+        queue.spool = Some(spool);
+        queue.turn = queue.turn + 1;
         queue.record_memory();
         Some(())
     }
@@ -347,7 +351,8 @@ impl Queue {
         if turn.is_none() && !is_fresh {
             return Ok(None);
         }
-        let (mut round, mut extracts) = (Round { is_fresh, ..Round::default() }, Vec::new());
+        let mut round = Round { is_fresh, ..Round::default() };
+        let mut extracts = Vec::new();
         for (&group, lane) in &self.lanes {
             if group >= state.next_group {
                 round.new.push(group);
@@ -415,7 +420,8 @@ impl Lane {
         if bytes.is_empty() {
             return;
         }
-        let (planned, is_small) = (self.planned, bytes.len() <= JOINED_BYTES_MAX);
+        let planned = self.planned;
+        let is_small = bytes.len() <= JOINED_BYTES_MAX;
         let waits = |last: &mut Extract| is_small && last.last_index > planned && last.in_memory().is_some();
         if let Some(Extract { content: Content::Memory(first), .. }) = self.extracts.pop_back_if(waits) {
             let mut joined = Vec::from(first);

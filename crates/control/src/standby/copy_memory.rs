@@ -22,7 +22,8 @@ pub(super) struct SourceSizes(Vec<u64>);
 
 impl SourceSizes {
     pub async fn ask(source: &mut Source) -> Result<Self, LinkError> {
-        let (hello, mut sizes) = (source.call(Call::Hello).await?, vec![0; SLOT_COUNT]);
+        let hello = source.call(Call::Hello).await?;
+        let mut sizes = vec![0; SLOT_COUNT];
         let calls = hello.groups.iter().map(|group| (*group, GroupCall::Sizes)).collect();
         for piece in source.call(Call::Groups { calls, slots: SlotSet::ALL, bytes_max: 0 }).await?.pieces {
             let Label::Sizes(served) = piece?.label else { return Err(LinkError::Damaged) };
@@ -43,7 +44,8 @@ impl SourceSizes {
         let held_bytes = slots.iter().map(|slot| writer.group.slot_bytes(slot)).sum();
         let new_bytes = self.bytes_of(slots).max(copy_bytes);
         let own_bytes @ 1.. = new_bytes.saturating_sub(held_bytes) else { return Ok(()) };
-        let (topology, own) = (writer.site.topology(), writer.group.id());
+        let topology = writer.site.topology();
+        let own = writer.group.id();
         let held = writer.site.control.settings.held_bytes(&topology).await;
         let growth_of = |group: GroupId| {
             let held_bytes = held.iter().find(|(other, _)| *other == group).map_or(0, |(_, bytes)| *bytes);

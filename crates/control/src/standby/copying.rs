@@ -46,7 +46,8 @@ pub(super) async fn copy_wanted(
     writer: &mut Writer,
 ) -> Result<(), LinkError> {
     assert!(!planner.has_news(), "a copy begins before the planned batches are logged");
-    let (mut wanted, state) = (planner.state.wanted_slots(), &planner.state);
+    let mut wanted = planner.state.wanted_slots();
+    let state = &planner.state;
     let holders = state.tracks.iter().filter(|(_, track)| wanted.iter().any(|slot| track.table.owns(slot)));
     let holders: Vec<_> = holders.map(|(group, _)| *group).collect();
     // § Old keys are deleted all at once. Otherwise the copy from one of the source's groups could wait for ever for
@@ -61,14 +62,15 @@ pub(super) async fn copy_wanted(
     let note_plan = |writer: &Writer, bytes| writer.site.note(writer.group.id(), &|note| note.planned_bytes = bytes);
     note_plan(writer, sizes.bytes_of(planner.own));
     for groups in holders.chunks(if has_old_keys { usize::MAX } else { 1 }) {
-        let (mut copies, before) = (Vec::new(), wanted);
+        let mut copies = Vec::new();
+        let before = wanted;
         for group in groups {
             let copy = receive(*group, wanted, source, backlog, writer).await?;
             wanted = wanted.without(&copy.slots);
             copies.push(copy);
         }
-        let (slots, bytes) =
-            (before.without(&wanted), copies.iter().map(|copy| copy.head.bytes).fold(0, u64::saturating_add));
+        let slots = before.without(&wanted);
+        let bytes = copies.iter().map(|copy| copy.head.bytes).fold(0, u64::saturating_add);
         if has_whole_keys {
             sizes.check_capacity(writer, slots, bytes).await?;
         }
@@ -103,7 +105,8 @@ async fn receive(
     writer: &Writer,
 ) -> Result<Spooled, LinkError> {
     let site = &writer.site;
-    let (calls, bytes_max) = (vec![(group, GroupCall::Copy)], site.control.supply.budget_bytes());
+    let calls = vec![(group, GroupCall::Copy)];
+    let bytes_max = site.control.supply.budget_bytes();
     let trailer = RequestTrailer { anchors: backlog.anchors(), lag_ms: None };
     let first = source.call_with(Call::Groups { calls, slots: wanted, bytes_max }, trailer).await?.pieces.pop();
     let Some(Piece { label: Label::Copy(head), mut bytes, mut rest, anchor }) = first.transpose()? else {
@@ -140,7 +143,8 @@ async fn load(
 ) -> Result<(), LinkError> {
     let observer = writer.clone();
     while !spool.figures().is_drained() {
-        let (spool, state) = (spool.clone(), writer.group.state().clone());
+        let spool = spool.clone();
+        let state = writer.group.state().clone();
         let batch = blocking(move || next_batch(&spool, slots, &state)).await.flatten().map_err(LinkError::Spool)?;
         tokio::select! {
             biased;
@@ -166,11 +170,14 @@ async fn await_smaller(planned_bytes: u64, source: &mut Source, writer: &Writer)
 /// Reads the next batch of pages from the spool. Blocks. § The pages are checked here, because a damaged page in the
 /// log would stop every replica.
 fn next_batch(mut spool: &Spool, slots: SlotSet, state: &GroupState) -> io::Result<Batch> {
-    let (mut batch, mut page, mut head) = (Batch::default(), Vec::new(), [0; 6]);
+    let mut batch = Batch::default();
+    let mut page = Vec::new();
+    let mut head = [0; 6];
     while batch.ops.bytes.len() < BATCH_BYTES_MIN && !spool.figures().is_drained() {
         spool.read_exact(&mut head)?;
         let [low, high, length @ ..] = head;
-        let (slot, length) = (Slot::new(u16::from_le_bytes([low, high])), u32::from_le_bytes(length) as usize);
+        let slot = Slot::new(u16::from_le_bytes([low, high]));
+        let length = u32::from_le_bytes(length) as usize;
         let slot =
             slot.filter(|slot| slots.contains(*slot) && length <= PAGE_BYTES_MAX).ok_or(io::ErrorKind::InvalidData)?;
         page.resize(length, 0);

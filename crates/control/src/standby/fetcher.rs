@@ -35,7 +35,8 @@ pub(super) struct Fetcher<'a> {
 
 impl Fetcher<'_> {
     pub async fn run(mut self) -> Infallible {
-        let (mut retry_pause, mut next_probe) = (RETRY_PAUSE_MIN, Instant::now());
+        let mut retry_pause = RETRY_PAUSE_MIN;
+        let mut next_probe = Instant::now();
         loop {
             let bytes_max = self.backlog.poll_bytes_max();
             let is_full = !self.backlog.spool_if_full(bytes_max).await;
@@ -66,13 +67,15 @@ impl Fetcher<'_> {
     /// Polls the source once. Also returns the time from the start of this poll to the start of the next.
     async fn poll(&mut self, cursors: &[(GroupId, LogPlace)], bytes_max: usize) -> Result<(Poll, Duration), LinkError> {
         let calls = cursors.iter().map(|(group, place)| (*group, GroupCall::Entries(*place))).collect();
-        let (trailer, asked_at) =
-            (RequestTrailer { anchors: self.backlog.anchors(), lag_ms: None }, Timestamp::wall_now());
+        let trailer = RequestTrailer { anchors: self.backlog.anchors(), lag_ms: None };
+        let asked_at = Timestamp::wall_now();
         let answer = self.source.call_with(Call::Groups { calls, slots: self.slots, bytes_max }, trailer).await?;
-        let (groups, next_group) = (answer.groups, answer.next_group);
+        let groups = answer.groups;
+        let next_group = answer.next_group;
         let mut poll = Poll { asked_at, groups, next_group, is_full: false, pieces: Vec::new() };
         let mut reservation = Reservation::new(self.site.control.replicas.ledger(), Part::Transfers);
-        let (mut has_large, mut is_hurried) = (false, false);
+        let mut has_large = false;
+        let mut is_hurried = false;
         for (&(group, after), piece) in cursors.iter().zip(answer.pieces) {
             let (commit_index, is_cut, total_bytes, mut bytes, mut rest, anchor) = match piece {
                 Ok(Piece { label: Label::Entries { commit_index, is_cut, total_bytes }, bytes, rest, anchor }) => {

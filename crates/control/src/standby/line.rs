@@ -53,7 +53,8 @@ pub fn parse_login(url: &str) -> Result<Login, OrderError> {
 impl Line for TcpLine {
     fn call(&mut self, request: Vec<u8>) -> BoxFuture<'_, Result<Vec<u8>, LinkError>> {
         Box::pin(async move {
-            let (reply, address) = (self.exchange(&request).await, self.address.to_string());
+            let reply = self.exchange(&request).await;
+            let address = self.address.to_string();
             Err(match reply {
                 Ok(Ok(answer)) => return Ok(answer),
                 Err(error) => LinkError::Unreachable { address, reason: error.to_string() },
@@ -89,7 +90,8 @@ impl TcpLine {
     /// Opens the connection. TLS uses this node's certificate authorities and client certificate, whose files are read
     /// again for each connection.
     async fn connect(&self) -> io::Result<Stream> {
-        let (config, Address { host, port }) = (self.config.clone(), &self.address);
+        let config = self.config.clone();
+        let Address { host, port } = &self.address;
         let read_files = move || {
             Connector::new(
                 config.tls_authorities().next(),

@@ -117,7 +117,8 @@ impl<'a> Link<'a> {
     }
 
     async fn follow(&mut self, planner: &mut Planner, writer: &mut Writer) -> Result<Infallible, LinkError> {
-        let (mut logged_at, mut waits) = (Instant::now(), Vec::new());
+        let mut logged_at = Instant::now();
+        let mut waits = Vec::new();
         let mut had_news = false;
         while self.group.leads() && self.source.is_current() && planner.state.mode.is_standby() {
             Box::pin(self.prepare(planner, writer)).await?;
@@ -208,7 +209,8 @@ impl<'a> Link<'a> {
         let calls = groups.iter().map(|group| (*group, call)).collect();
         let mut pieces =
             self.source.call(Call::Groups { calls, slots: planner.own, bytes_max: 0 }).await?.pieces.into_iter();
-        let (mut tracks, mut anchors) = (Vec::new(), Vec::new());
+        let mut tracks = Vec::new();
+        let mut anchors = Vec::new();
         for group in groups {
             let Some(Piece { label: Label::Track(track), anchor, .. }) = pieces.next().transpose()? else {
                 return Err(LinkError::Damaged);

@@ -141,7 +141,8 @@ impl Site {
     }
 
     async fn meet(&self, topology: &Topology, login: Login) -> Result<Counterpart, OrderError> {
-        let (answer, own) = (introduce(&self.dial, &login, None).await?, topology.lineage());
+        let answer = introduce(&self.dial, &login, None).await?;
+        let own = topology.lineage();
         if answer.lineage.cluster == own.cluster {
             Err(OrderError::Itself)
         } else if answer.hashing != Some(topology.key_hashing()) {

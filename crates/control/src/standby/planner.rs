@@ -175,7 +175,8 @@ impl Planner {
     }
 
     fn add_entry(&mut self, group: GroupId, entry: ExtractedEntry<'_>) -> Result<(), LinkError> {
-        let (before, stamp) = (self.state.track(group).place, entry.facts.stamp);
+        let before = self.state.track(group).place;
+        let stamp = entry.facts.stamp;
         if entry.facts.level > self.level {
             return Err(LinkError::Level(entry.facts.level));
         } else if entry.place.index <= before.index {
@@ -194,7 +195,8 @@ impl Planner {
         }
         self.change(PairChange::Advance { group, place: before, stamp });
         self.open.ops.has_transaction |= entry.is_isolated && entry.op_bytes() > 0;
-        let (mut start, mut passed) = (self.open.ops.bytes.len(), None);
+        let mut start = self.open.ops.bytes.len();
+        let mut passed = None;
         for (number, op, encoded) in entry.ops() {
             if is_divisible && op.is_known() && !self.sizer.add(op) && !self.open.ops.bytes.is_empty() {
                 passed.into_iter().for_each(|position| self.change(PairChange::Pass { group, position }));
@@ -203,8 +205,11 @@ impl Planner {
                 start = 0;
             }
             passed = Some((entry.place.index, number));
-            let (track, code, position) = (self.state.track(group), op.header.code, (entry.place.index, number));
-            let (facts, slot) = (EntryFacts { stamp: track.stamp, ..entry.facts }, op.header.key_slot.slot());
+            let track = self.state.track(group);
+            let code = op.header.code;
+            let position = (entry.place.index, number);
+            let facts = EntryFacts { stamp: track.stamp, ..entry.facts };
+            let slot = op.header.key_slot.slot();
             let counts = match code {
                 _ if code.is_group_wide() => self.add_group_wide(group, op, position).map(|()| false),
                 _ if !op.is_known() => None,
@@ -234,7 +239,8 @@ impl Planner {
     fn takes_joint(&mut self, group: GroupId, op: Outline<'_>, position: (u64, u32), facts: EntryFacts) -> bool {
         let mut key_slots: Vec<_> =
             if op.concerns_all_keys() { KeySlot::all().collect() } else { op.named_key_slots().collect() };
-        let (table, count) = (&self.state.track(group).table, key_slots.len());
+        let table = &self.state.track(group).table;
+        let count = key_slots.len();
         let has_run = key_slots.iter().all(|key_slot| table.owns(key_slot.slot()));
         key_slots.retain(|key_slot| has_run && self.state.takes(key_slot.slot(), group, position));
         if key_slots.is_empty() || key_slots.len() == count {

@@ -133,7 +133,8 @@ impl RemoteTasks<'_> {
     /// Asks the source to seal itself (refuse writes), and then commits the promotion. § It commits only when every
     /// group has applied the source's seals, and the definitions are final.
     async fn seal(&mut self, topology: &Topology, promotion: Promotion, back: &Login) -> Result<Duration, LinkError> {
-        let (settings, pairing) = (&self.site.control.settings, topology.pairing());
+        let settings = &self.site.control.settings;
+        let pairing = topology.pairing();
         let Some(sealed) = self.sealed.as_ref().filter(|answer| answer.seal == Some(promotion)) else {
             self.give_up_if_late(pairing).await?;
             let answer = self.sealed.insert(self.source.call(Call::Seal(promotion)).await?);
@@ -155,7 +156,8 @@ impl RemoteTasks<'_> {
         } else if !settings.has_reached(topology, promotion).await {
             return self.give_up_if_late(pairing).await.map(|()| SEALS_POLL);
         }
-        let (at, task) = (self.source.counterpart.clone(), Task::GiveWay(Counterpart { login: back.clone(), lineage }));
+        let at = self.source.counterpart.clone();
+        let task = Task::GiveWay(Counterpart { login: back.clone(), lineage });
         let remote_task = RemoteTask { at, promotion, task };
         let commit = |next: &mut Pairing| {
             next.promote(lineage.era);

@@ -95,7 +95,8 @@ impl Site {
 
     /// Sleeps for `duration`, or until the cluster's `Pairing` changes.
     pub(super) async fn pause(&self, duration: Duration) {
-        let (mut topologies, version) = (self.control.replicas.newest_topologies(), self.topology().pairing().version);
+        let mut topologies = self.control.replicas.newest_topologies();
+        let version = self.topology().pairing().version;
         let changes =
             async { while topologies.changed().await.is_ok() && self.topology().pairing().version == version {} };
         let _ = tokio::time::timeout(duration, changes).await;

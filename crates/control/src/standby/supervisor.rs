@@ -22,8 +22,10 @@ impl Site {
     /// Runs until aborted. It wakes only for new topologies as long as the cluster has never changed its role.
     pub async fn supervise(self) {
         let replicas = &self.control.replicas;
-        let (mut topologies, mut routes) = (replicas.newest_topologies(), self.control.routes.changes());
-        let (mut work, mut busy) = (FuturesUnordered::<BoxFuture<'_, GroupId>>::new(), Vec::new());
+        let mut topologies = replicas.newest_topologies();
+        let mut routes = self.control.routes.changes();
+        let mut work = FuturesUnordered::<BoxFuture<'_, GroupId>>::new();
+        let mut busy = Vec::new();
         loop {
             let topology = self.topology();
             let pairing = topology.pairing();
@@ -80,7 +82,8 @@ fn is_turn_due(topology: &Topology, group: &Group) -> bool {
 
 /// The changes by which the group takes the cluster's role.
 fn turn(topology: &Topology, group: &Group) -> Vec<PairChange> {
-    let (pairing, before) = (topology.pairing(), group.pair());
+    let pairing = topology.pairing();
+    let before = group.pair();
     let mode = match pairing.role {
         Role::Primary => Mode::Writable,
         Role::Sealed(promotion) => Mode::Sealed(promotion),

@@ -53,7 +53,8 @@ impl Site {
         let topology = self.topology();
         let counterpart = topology.pairing().source().ok_or(OrderError::NoStandby)?;
         let mut source = Source::new(self, counterpart, topology.pairing().generation, GroupId::META);
-        let (back, level) = (back.ok_or(OrderError::NoWayBack)?, source.call(Call::Hello).await?.level());
+        let back = back.ok_or(OrderError::NoWayBack)?;
+        let level = source.call(Call::Hello).await?.level();
         if level < topology.level() {
             return Err(OrderError::WayBack(format!("it is at feature level {level}, and must be upgraded first")));
         }

@@ -84,7 +84,8 @@ impl Writer {
         let control = &self.site.control;
         let time_of = |pair: &PairState| pair.tracks.iter().map(|(_, track)| track.stamp.0).max().unwrap_or(i64::MIN);
         let is_behind = |other: &Group| {
-            let (pair, own_time) = (other.pair(), time_of(&self.group.pair()));
+            let pair = other.pair();
+            let own_time = time_of(&self.group.pair());
             let is_late = own_time.saturating_sub(time_of(&pair)) > BEHIND_MS_MIN && pair.wanted_slots().is_empty();
             other.id() != self.group.id() && (other.lacks_snapshot() || is_late)
         };
@@ -136,9 +137,11 @@ impl Writer {
     /// Waits until there is memory and disk space for `ops`. § A standby neither evicts keys nor refuses the source's
     /// writes, so those writes wait in the link's backlog and the source's log.
     async fn await_memory(&self, mut ops: BytesMut) -> Result<BytesMut, LinkError> {
-        let (replicas, group, mut pause) = (&self.site.control.replicas, &self.group, MEMORY_PAUSE_MIN);
-        let (began, is_copy) =
-            (Instant::now(), Outline::all(&ops).next().is_some_and(|op| op.header.code == OpCode::MOVE));
+        let replicas = &self.site.control.replicas;
+        let group = &self.group;
+        let mut pause = MEMORY_PAUSE_MIN;
+        let began = Instant::now();
+        let is_copy = Outline::all(&ops).next().is_some_and(|op| op.header.code == OpCode::MOVE);
         let grows = is_copy || Outline::all(&ops).any(|op| kvorum_command::grows(op.header.code));
         let mut want = None;
         loop {

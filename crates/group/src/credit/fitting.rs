@@ -51,7 +51,8 @@ impl Fitting {
     /// Adds the ops if they all fit without a loan.
     #[inline]
     pub fn try_add(&mut self, ops: &[u8], keyspace: &Keyspace) -> bool {
-        let (mut worst_case, mut unannounced_bytes) = (self.worst_case, self.unannounced_bytes);
+        let mut worst_case = self.worst_case;
+        let mut unannounced_bytes = self.unannounced_bytes;
         let mut uncopied = self.uncopied;
         for op in Outline::all(ops) {
             let mut own = self.forecast.add(op, keyspace);
@@ -61,7 +62,8 @@ impl Fitting {
         }
         let fits = self.headroom.is_within_credit(worst_case);
         if fits {
-            (self.worst_case, self.unannounced_bytes) = (worst_case, unannounced_bytes);
+            self.worst_case = worst_case;
+            self.unannounced_bytes = unannounced_bytes;
             self.uncopied = uncopied;
         }
         fits
@@ -149,7 +151,8 @@ impl Fitting {
         entry: EntryFacts,
         ledger: &Arc<Ledger>,
     ) -> Option<bool> {
-        let (mut reservation, mut scratch) = (MeteredReservation::new(ledger, Part::Writes), Scratch::new(keyspace));
+        let mut reservation = MeteredReservation::new(ledger, Part::Writes);
+        let mut scratch = Scratch::new(keyspace);
         scratch.begin_entry(entry.seq);
         scratch.link_like(keyspace);
         for (outline, number) in Outline::all(ops).zip(0..) {
@@ -184,7 +187,8 @@ impl Fitting {
         if fits {
             self.uncopied = uncopied;
             self.pinned_bytes += pinned_bytes(op);
-            (self.worst_case, self.last) = (self.worst_case.then(own), own);
+            self.worst_case = self.worst_case.then(own);
+            self.last = own;
             self.unannounced_bytes = self.unannounced_bytes.saturating_add(unannounced_by(op, own));
         }
         fits

@@ -143,7 +143,8 @@ impl Headroom {
     /// would exceed the limit. Expiries, renames and small removals are exempt for as long as memory is free: they add
     /// only a few bytes for each key, and fragmentation can lower the capacity far below the size of the data.
     pub fn admits(self, op: Outline<'_>, ahead: WorstCase, own: WorstCase) -> bool {
-        let (grows, worst_case) = (grows(op.header.code), ahead.then(own));
+        let grows = grows(op.header.code);
+        let worst_case = ahead.then(own);
         let is_slight = !grows && own.kept_bytes <= SLIGHT_BYTES_MAX && !adds_pending_entries(op.header.code);
         let overshoot_bytes = match lasting_bytes(own) {
             0 => i64::MAX,
@@ -196,7 +197,8 @@ impl Headroom {
 
     /// The headroom that is left once `worst_case` is taken.
     pub fn behind(self, worst_case: WorstCase) -> Self {
-        let (bytes, lasting) = (needed_bytes(worst_case) - WorstCase::default().bytes(), lasting_bytes(worst_case));
+        let bytes = needed_bytes(worst_case) - WorstCase::default().bytes();
+        let lasting = lasting_bytes(worst_case);
         Self {
             local_bytes: self.local_bytes.saturating_sub_unsigned(bytes),
             remote_bytes: self.remote_bytes.saturating_sub_unsigned(bytes),

@@ -71,7 +71,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn memory_is_lent_to_one_leader_until_its_write_is_applied_here_or_the_leader_is_gone() {
-        let (ledger, mut loans) = (Arc::new(Ledger::new(1 << 30, None)), Loans::default());
+        let ledger = Arc::new(Ledger::new(1 << 30, None));
+        let mut loans = Loans::default();
         let [first, second] = [1, 2].map(|number| (NodeId([number; 20]), GroupId(number.into())));
         let large = Application { number: 1, bytes: 600 << 20, ..Application::default() };
         assert!(loans.hear(first, large, &ledger) && loans.hear(first, large, &ledger));

@@ -87,9 +87,12 @@ pub(crate) struct Loan {
 impl Credit {
     /// The group's headroom, and whether an offer should be renewed. `data_bytes` is the size of this node's data.
     pub(crate) fn headroom(&self, group: GroupId, own: Spare, data_bytes: u64) -> (Headroom, bool) {
-        let (mut books, mut headroom, mut is_due) = (self.0.lock(), Headroom::local(own), false);
+        let mut books = self.0.lock();
+        let mut headroom = Headroom::local(own);
+        let mut is_due = false;
         books.tally.data_bytes = data_bytes;
-        let (holders, now) = (books.holders.get(&group), Instant::now());
+        let holders = books.holders.get(&group);
+        let now = Instant::now();
         let mut is_complete = holders.is_some();
         for peer in holders.into_iter().flatten().map(|holder| books.peers.get(holder)) {
             let Some((peer, (mut spare, _))) = peer.and_then(|peer| Some((peer, peer.offer_for(group, now)?))) else {
@@ -120,7 +123,8 @@ impl Credit {
         let number = books.tally.number;
         debug_assert!(books.peers.values().all(|peer| peer.tally.number < number), "an old answer counts for a loan");
         let application = books.applications.entry(group).or_default();
-        (application.number, application.bytes) = (number, bytes);
+        application.number = number;
+        application.bytes = bytes;
         Loan { credit: self.clone(), group, number, asked: Instant::now(), _local: local }
     }
 
@@ -136,7 +140,8 @@ impl Credit {
         let mut books = self.0.lock();
         books.peers.retain(|peer, _| holders.values().any(|holders| holders.contains(peer)));
         books.applications.retain(|group, _| holders.contains_key(group));
-        (books.holders, books.tally.data_bytes) = (holders, data_bytes);
+        books.holders = holders;
+        books.tally.data_bytes = data_bytes;
         books.tally
     }
 
@@ -185,7 +190,8 @@ impl Peer {
 impl Loan {
     /// Whether no follower has refused the loan. `None` until each follower has answered or is silent.
     pub fn is_granted(&self) -> Option<bool> {
-        let (books, now) = (self.credit.0.lock(), Instant::now());
+        let books = self.credit.0.lock();
+        let now = Instant::now();
         let Some(holders) = books.holders.get(&self.group) else {
             return (now >= self.asked + SILENCE).then_some(true);
         };
@@ -208,7 +214,8 @@ impl Drop for Loan {
         let mut books = self.credit.0.lock();
         books.tally.number += 1;
         if let Some(application) = books.applications.get_mut(&self.group).filter(|own| own.number == self.number) {
-            (application.number, application.bytes) = (0, 0);
+            application.number = 0;
+            application.bytes = 0;
         }
     }
 }
@@ -226,7 +233,8 @@ mod tests {
 
     /// A cache with a limit of 1 GiB.
     fn spare(free_mb: u64) -> Spare {
-        let (ledger, data_bytes) = (Ledger::new(1024 * MB, None), (992 - free_mb) * MB);
+        let ledger = Ledger::new(1024 * MB, None);
+        let data_bytes = (992 - free_mb) * MB;
         ledger.note_size(data_bytes, 0);
         Spare::new(&ledger.balance(), data_bytes, 1)
     }

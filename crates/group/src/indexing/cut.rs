@@ -215,7 +215,8 @@ impl Cutter {
         }
         let marks = keyspace.take_marks();
         let sharers = self.indexes.values().filter(|tracked| !tracked.stale.is_empty()).count().max(1);
-        let (looks, documents) = (BACKFILL_LOOKS_MAX.div_ceil(sharers), BACKFILL_DOCUMENTS_MAX.div_ceil(sharers));
+        let looks = BACKFILL_LOOKS_MAX.div_ceil(sharers);
+        let documents = BACKFILL_DOCUMENTS_MAX.div_ceil(sharers);
         let mut cut = Cut { data_bytes: keyspace.bytes(), has_more: false, is_starved: false, parts: Vec::new() };
         for (id, tracked) in &mut self.indexes {
             if let Some(part) = tracked.postponed.take() {
@@ -249,8 +250,10 @@ impl Cutter {
                 stale_bucket_count: tracked.stale_count(keyspace, &owned),
                 progress: tracked.passed_count.map(|passed| (passed, keyspace.key_counts(0).keys)),
             };
-            let (definition, ledger) = (tracked.definition.clone(), tracked.ledger.clone());
-            let (former, attempt) = (tracked.former.take(), Attempt::First);
+            let definition = tracked.definition.clone();
+            let ledger = tracked.ledger.clone();
+            let former = tracked.former.take();
+            let attempt = Attempt::First;
             cut.parts.push(IndexCut {
                 id: *id,
                 former,
@@ -275,8 +278,8 @@ impl Cutter {
             let is_extended = |(old, tracked): &(&IndexId, &Tracked)| {
                 !definitions.contains_key(*old) && definition.extends(&tracked.definition)
             };
-            let (extended, all) =
-                (former.iter().find(is_extended).map(|(old, _)| *old), || owned.iter().flat_map(Slot::key_slots));
+            let extended = former.iter().find(is_extended).map(|(old, _)| *old);
+            let all = || owned.iter().flat_map(Slot::key_slots);
             let tracked = if let Some(tracked) = former.remove(id) {
                 tracked
             } else if let Some(old) = extended {
@@ -318,10 +321,13 @@ impl Tracked {
         let whole = owned.iter().filter(is_whole).copied().collect_tree();
         self.begun.values_mut().for_each(|hash| *hash = 0);
         let filled_count = if self.whole.is_empty() { self.definition.fields.len() } else { self.filled_count };
-        let (former, new) = (Some(old), Self::new(definition, self.ledger.extended(definition), owned));
+        let former = Some(old);
+        let new = Self::new(definition, self.ledger.extended(definition), owned);
         // § The buckets' states already count on a postponed part, so it enters the extended index.
         let postponed = self.postponed.map(|part| {
-            let (definition, ledger, stale_bucket_count) = (definition.clone(), new.ledger.clone(), new.stale.len());
+            let definition = definition.clone();
+            let ledger = new.ledger.clone();
+            let stale_bucket_count = new.stale.len();
             let extent = Extent { filled_count: Some(filled_count), stale_bucket_count, progress: None, ..part.extent };
             IndexCut { id, former, definition, ledger, extent, ..part }
         });
@@ -358,7 +364,8 @@ impl Tracked {
     /// Returns the dirty keys that are no documents now, and the records of the others. Keys in a stale bucket are left
     /// to its backfill, § unless that has begun and may have passed them, or the bucket is whole.
     fn read_dirty(&self, keyspace: &Keyspace, marks: &TakenMarks) -> (Vec<Bytes>, Vec<KeptRecord>) {
-        let (mut removed, mut records) = (Vec::new(), Vec::new());
+        let mut removed = Vec::new();
+        let mut records = Vec::new();
         for (key, key_slot) in marks.dirty.iter().filter(|(key, _)| self.definition.covers(key)) {
             if !self.stale.contains(key_slot) || self.whole.contains(key_slot) || self.begun.contains_key(key_slot) {
                 match keyspace.keep(*key_slot, key, self.ledger.reader.value_type()) {
@@ -390,7 +397,8 @@ impl Tracked {
 
     /// Adds records of stale buckets. False if it has stopped at a document for which no bytes were left.
     fn backfill(&mut self, keyspace: &Keyspace, mut left: Quota, records: &mut Vec<KeptRecord>) -> bool {
-        let (mut has_capacity, mut last_hash) = (true, None);
+        let mut has_capacity = true;
+        let mut last_hash = None;
         while let Some(&key_slot) = self.begun.keys().next().or(self.stale.first()) {
             let from = self.begun.remove(&key_slot).unwrap_or(0);
             let stopped = keyspace.walk_records(key_slot, from, |record| {

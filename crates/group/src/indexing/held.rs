@@ -102,9 +102,12 @@ impl Held {
             self.unfit.retain(|key, _| part.cleared.binary_search(&KeySlot::of_key(key)).is_err());
         }
         part.removed.iter().try_for_each(|key| self.remove(key, memory))?;
-        let (mut ahead, mut extent) = (ahead.into_iter(), part.extent);
+        let mut ahead = ahead.into_iter();
+        let mut extent = part.extent;
         for record in &part.records {
-            let (key, document, spent_bytes) = (record.shared_key(), ahead.next(), memory.spent_bytes());
+            let key = record.shared_key();
+            let document = ahead.next();
+            let spent_bytes = memory.spent_bytes();
             if shortfall.obstacle.is_none() {
                 let document = document.map_or_else(|| prepare(part, record, memory), Ok);
                 let Err(Shortage(bytes)) = document.and_then(|document| self.put(&key, document, memory)) else {

@@ -112,7 +112,8 @@ impl Indexes {
         };
         let prepared: Vec<_> = cut.parts.iter().map(prepare_ahead).collect();
         let (listed, dropped) = self.list(&cut.parts);
-        let (mut entered, mut changes) = (Entered { has_news: !dropped.is_empty(), ..Entered::default() }, Vec::new());
+        let mut entered = Entered { has_news: !dropped.is_empty(), ..Entered::default() };
+        let mut changes = Vec::new();
         // § The locks are taken in the order of the ids, as searches take them.
         for ((part, documents), (guarded, before)) in cut.parts.into_iter().zip(prepared).zip(&listed) {
             let needs_lock = part.has_work() || before.is_none_or(|old| old.filled_count != part.extent.filled_count);
@@ -155,7 +156,8 @@ impl Indexes {
         for guarded in &all {
             for _ in 0..UPKEEP_STEPS_MAX {
                 let Some(mut upkeep) = guarded.held.read().index.plan_upkeep() else { break };
-                let (is_paid, mut held) = (upkeep.pay(memory), guarded.held.write());
+                let is_paid = upkeep.pay(memory);
+                let mut held = guarded.held.write();
                 // An index that has been dropped meanwhile may be in any state.
                 let find = |listed: &&mut Listed| Arc::ptr_eq(&listed.guarded, guarded);
                 if self.0.lock().values_mut().find(find).is_none() {
@@ -194,7 +196,9 @@ impl Indexes {
         let wanted = |(id, listed): (&IndexId, &Listed)| ids.contains(id).then(|| (*id, listed.guarded.clone()));
         let guarded: Vec<_> = self.0.lock().iter().filter_map(wanted).collect();
         let queried: Vec<_> = guarded.iter().map(|(_, guarded)| guarded.query()).collect();
-        let (all, mut slots, mut indexes) = (self.0.lock(), need.slots, Vec::with_capacity(ids.len()));
+        let all = self.0.lock();
+        let mut slots = need.slots;
+        let mut indexes = Vec::with_capacity(ids.len());
         if lack_in(&all, ids, need).is_some() {
             return Err(work);
         }

@@ -41,7 +41,8 @@ impl Allowance for MemoryBudget {
         if bytes <= self.left_bytes.get() {
             return Ok(());
         }
-        let (mut reservation, spent_bytes) = (self.reservation.borrow_mut(), self.spent_bytes.get());
+        let mut reservation = self.reservation.borrow_mut();
+        let spent_bytes = self.spent_bytes.get();
         reservation.record(spent_bytes as u64);
         let is_granted = reservation.try_resize((spent_bytes + bytes + BATCH_BYTES) as u64);
         self.left_bytes.set(if is_granted { bytes + BATCH_BYTES } else { 0 });

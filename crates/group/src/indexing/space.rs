@@ -174,9 +174,11 @@ mod tests {
     /// The verdict after `seconds` without progress, at a capacity of 200 MB.
     fn verdict(evictable: Evictable, [used, free, transfers, needed, seconds]: [u64; 5]) -> Verdict {
         let mut balance = Balance { capacity_bytes: 200 * MB, working_bytes: 40 * MB, ..Balance::default() };
-        (balance.free_bytes, balance.part_bytes[Part::Transfers as usize]) = (signed(free * MB), transfers * MB);
+        balance.free_bytes = signed(free * MB);
+        balance.part_bytes[Part::Transfers as usize] = transfers * MB;
         let space = Space { balance, used_bytes: used * MB, limit_bytes: 0, evictable };
-        let (mut wait, now) = (Wait::default(), Instant::now());
+        let mut wait = Wait::default();
+        let now = Instant::now();
         wait.judge(&space, needed * MB, now);
         wait.judge(&space, needed * MB, now + Duration::from_secs(seconds))
     }

@@ -121,7 +121,9 @@ impl Suspensions {
 
     /// Returns the index, and the obstacle that the replica must hold.
     pub fn restore(&self, stored: &StoredSuspension, now: Instant) -> (IndexId, Option<Arc<Obstacle>>) {
-        let (mut all, id, obstacle) = (self.0.lock(), IndexId(stored.id), stored.obstacle.clone().map(Arc::new));
+        let mut all = self.0.lock();
+        let id = IndexId(stored.id);
+        let obstacle = stored.obstacle.clone().map(Arc::new);
         let one = all.entry(id).or_insert(Suspension {
             phase: Phase::Resting,
             since: now,

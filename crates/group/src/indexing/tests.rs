@@ -68,13 +68,13 @@ fn apply(keyspace: &Keyspace, index: u64, stamp: Timestamp, requests: &[(u8, Str
         });
         planned.expect("the request is valid");
     }
-    let (mut ops, mut runs, mut position) = (batch.freeze(), OpRuns::default(), Position { index, op: 0 });
+    let mut ops = batch.freeze();
+    let mut runs = OpRuns::default();
+    let mut position = Position { index, op: 0 };
     runs.allow_until(u32::MAX);
     while let Some(op) = op::decode(&mut ops).expect("the batch is sound") {
-        let (entry, mut reply) = (
-            EntryFacts { stamp, offset: ClockOffset::NONE, seq: index, level: LATEST_LEVEL, op_shift: 0 },
-            Reply::discard(),
-        );
+        let entry = EntryFacts { stamp, offset: ClockOffset::NONE, seq: index, level: LATEST_LEVEL, op_shift: 0 };
+        let mut reply = Reply::discard();
         if !runs.apply(&op, &ops, position, entry, keyspace, &mut reply) {
             let _ = op::apply(&op, position, stamp, keyspace, &mut reply);
         }
@@ -128,7 +128,8 @@ impl Replica {
 
     fn cut_with(&mut self, allowance: BackfillLimit, memory: &MemoryBudget) -> bool {
         let cut = self.cutter.take(&self.keyspace, &self.definitions, self.stamp, allowance);
-        let (has_more, was_postponed) = (cut.has_more, cut.parts.iter().any(|part| part.attempt != Attempt::First));
+        let has_more = cut.has_more;
+        let was_postponed = cut.parts.iter().any(|part| part.attempt != Attempt::First);
         if self.indexes.is_changed_by(&cut) {
             let entered = self.indexes.enter(cut, memory, memory.spent_bytes() + 500);
             self.cutter.note_entered(entered);
@@ -138,14 +139,16 @@ impl Replica {
 
     /// Runs `work` while a query has the index. Does nothing if a search would have to wait.
     fn during_query(&mut self, id: IndexId, work: impl FnOnce(&mut Self)) {
-        let (indexes, need) = (self.indexes.clone(), self.need());
+        let indexes = self.indexes.clone();
+        let need = self.need();
         let _ = indexes.read(&[id], &need, |_: &[&Index<KeyContent>], _: &SlotSet| work(self));
     }
 
     /// Replaces the index of all keys by one with a further field, as FT.ALTER does.
     fn alter(&mut self) -> Option<IndexId> {
         let old = *self.definitions.keys().next_back().filter(|id| **id > DOCUMENTS)?;
-        let (id, former) = (IndexId(old.0 + 1), self.definitions.remove(&old)?);
+        let id = IndexId(old.0 + 1);
+        let former = self.definitions.remove(&old)?;
         let added = format!("SCHEMA ADD t AS t{} TAG", id.0);
         self.definitions.insert(id, Arc::new(former.with_fields(&words(&added)).expect("the field is valid")));
         Some(id)
@@ -206,7 +209,8 @@ impl Replica {
 
     /// Compares the index with the keys, unless a search would have to wait. Returns how many documents were compared.
     fn compare(&self, id: IndexId, context: &str) -> Option<usize> {
-        let ((slots, found), mut scanned) = (self.search(id, "*")?, self.scan(id));
+        let (slots, found) = self.search(id, "*")?;
+        let mut scanned = self.scan(id);
         assert_eq!(slots, Slot::all().filter(|slot| self.keyspace.owns(*slot)).collect(), "{context}");
         assert_eq!(found, scanned, "{context}");
         assert_eq!(self.indexes.status(id)?.stats.documents, found.len() as u64, "{context}");
@@ -243,12 +247,14 @@ impl Replica {
             return self.keyspace.set_state(slot, SlotState::Absent);
         }
         if dice.below(2) == 0 {
-            let (mut delta, mut is_done) = (Delta::new(None, self.keyspace.export(key_slot)), false);
+            let mut delta = Delta::new(None, self.keyspace.export(key_slot));
+            let mut is_done = false;
             let position = self.next_position();
             self.keyspace.clear_slot(slot, position);
             while !is_done {
                 self.cut(AMPLE);
-                let (mut page, position) = (Vec::new(), self.next_position());
+                let mut page = Vec::new();
+                let position = self.next_position();
                 is_done = delta.encode_into(&mut page, 4096) == Encoded::All;
                 self.keyspace.stage(slot, position, &page).expect("the page is sound");
             }
@@ -274,7 +280,8 @@ impl Replica {
     }
 
     fn change_at_random(&mut self, dice: &mut Dice, snapshot: &mut Vec<Vec<u8>>) {
-        let (key_slot, position) = (key_slots()[dice.below(3)], self.next_position());
+        let key_slot = key_slots()[dice.below(3)];
+        let position = self.next_position();
         let absent = key_slots().into_iter().find(|key_slot| !self.keyspace.owns(key_slot.slot()));
         match dice.below(200) {
             0 => self.keyspace.flush(key_slot, position),
@@ -284,7 +291,8 @@ impl Replica {
             6..26 => absent.into_iter().for_each(|key_slot| self.move_slot(key_slot, dice)),
             26 => self.load(&std::mem::replace(snapshot, self.snapshot())),
             27 => {
-                let (mut cursor, mut relocation) = (DefragmentCursor::default(), Relocation::default());
+                let mut cursor = DefragmentCursor::default();
+                let mut relocation = Relocation::default();
                 while self.keyspace.defragment(&mut cursor, &mut relocation) {}
             }
             28..31 => {
@@ -305,9 +313,13 @@ impl Replica {
 
 fn draw_requests(dice: &mut Dice) -> Vec<(u8, String)> {
     let mut draw_key = || format!("{}:{}{}", ["h", "h", "j", "x"][dice.below(4)], TAGS[dice.below(3)], dice.below(4));
-    let (key, other, database) = (draw_key(), draw_key(), u8::from(dice.below(10) == 0));
+    let key = draw_key();
+    let other = draw_key();
+    let database = u8::from(dice.below(10) == 0);
     let draw = |_| {
-        let (tag, ms, field) = (["red", "blue"][dice.below(2)], 1 + dice.below(30), ["t", "n"][dice.below(2)]);
+        let tag = ["red", "blue"][dice.below(2)];
+        let ms = 1 + dice.below(30);
+        let field = ["t", "n"][dice.below(2)];
         let padding = "p".repeat([1, 1, 300, 5000][dice.below(4)]);
         let request = match dice.below(24) {
             0..6 => format!("HSET {key} t {tag}"),
@@ -336,11 +348,15 @@ fn draw_requests(dice: &mut Dice) -> Vec<(u8, String)> {
 fn after_any_changes_an_index_that_admits_a_search_equals_a_scan() {
     let seed_count = if std::env::var_os("KVORUM_TEST_LONG").is_some() { 100 } else { 3 };
     for seed in 0..seed_count {
-        let (mut replica, mut dice, mut snapshot, mut compared) = (Replica::new(), Dice::new(seed), Vec::new(), 0);
+        let mut replica = Replica::new();
+        let mut dice = Dice::new(seed);
+        let mut snapshot = Vec::new();
+        let mut compared = 0;
         SCHEMAS.iter().for_each(|(id, _)| replica.toggle(*id));
         for step in 0..1500 {
             replica.change_at_random(&mut dice, &mut snapshot);
-            let (context, kind) = (format!("seed {seed}, step {step}"), dice.below(8));
+            let context = format!("seed {seed}, step {step}");
+            let kind = dice.below(8);
             match kind {
                 0 => replica.catch_up(AMPLE),
                 1..4 => drop(
@@ -464,7 +480,8 @@ fn a_key_that_is_due_by_the_clock_alone_needs_a_stamp() {
     replica.write(["HSET h:{a} t red", "PEXPIRE h:{a} 10"]);
     assert_eq!(replica.lack(HASHES), Some(Lack::Cut));
     replica.catch_up(AMPLE);
-    let (at, marks) = (Timestamp(1010), replica.keyspace.mark_count());
+    let at = Timestamp(1010);
+    let marks = replica.keyspace.mark_count();
     let lack_at = |replica: &Replica, clock| replica.indexes.lack(&[HASHES], &Need { clock, ..replica.need() });
     assert_eq!([Timestamp(1009), at].map(|clock| lack_at(&replica, clock)), [None, Some(Lack::Stamp(at))]);
     replica.stamp = at;

@@ -102,8 +102,10 @@ pub struct MemoryAccounts {
 
 impl MemoryAccounts {
     pub fn new(parameters: Arc<ConfigTable>, level: Arc<AtomicU16>) -> Self {
-        let (calm_limit_bytes, peer_limit_bytes) = (AtomicU64::new(0), AtomicU64::new(u64::MAX));
-        let (books, report_due) = (Mutex::default(), Notify::new());
+        let calm_limit_bytes = AtomicU64::new(0);
+        let peer_limit_bytes = AtomicU64::new(u64::MAX);
+        let books = Mutex::default();
+        let report_due = Notify::new();
         let is_limit_suspended = AtomicBool::new(false);
         let catch_up = Arc::new(CatchUp::new(parameters.clone()));
         let set_bytes = parameters.memory_limit_bytes();
@@ -154,7 +156,8 @@ impl MemoryAccounts {
         // stalled replica leaves no memory free, and an offer would stop the writes of the node's other groups for
         // good.
         let applications = if self.catch_up.is_stalled() || self.stands_aside() { &[] } else { applications };
-        let (mut books, mut groups) = (self.books.lock(), Vec::new());
+        let mut books = self.books.lock();
+        let mut groups = Vec::new();
         for (group, application) in applications {
             if books.accounts.get(group).is_some_and(|(account, _)| account.keeps_up_with(application.applied_index)) {
                 groups.push((*group, books.loans.hear((leader, *group), *application, &self.ledger)));
@@ -171,9 +174,13 @@ impl MemoryAccounts {
         // writes instead of evicting, so that a transient fault of one disk does not empty the cache on every node.
         let is_interrupted = self.sweep.get().is_some_and(|sweep| sweep.is_interrupted());
         let policy = self.policy().filter(|_| !is_interrupted);
-        let (mut data_bytes, mut unseen_bytes, mut evictable_bytes, mut reserved_bytes) = (0, 0, 0, 0);
+        let mut data_bytes = 0;
+        let mut unseen_bytes = 0;
+        let mut evictable_bytes = 0;
+        let mut reserved_bytes = 0;
         for (account, _) in books.accounts.values() {
-            let (state, bytes) = (&account.state, account.bytes());
+            let state = &account.state;
+            let bytes = account.bytes();
             data_bytes += bytes;
             unseen_bytes += state.keyspace.shared_bytes_max();
             reserved_bytes += state.index_footprint.reserved_bytes();
@@ -235,7 +242,8 @@ impl MemoryAccounts {
     /// Whether more can be evicted or spilled for a waiting write. Nothing can without an eviction policy, or once the
     /// evictable data is down to `1 / KEPT_PART` of the capacity in memory.
     pub fn relief(&self) -> Relief {
-        let (policy, books) = (self.policy(), self.books.lock());
+        let policy = self.policy();
+        let books = self.books.lock();
         let evictable = books.accounts.values().map(|(account, _)| account.evictable_bytes(account.bytes(), policy));
         let balance = self.ledger.balance();
         // The sweep serves them too.
@@ -333,7 +341,8 @@ impl MemoryAccounts {
 
     pub fn open_account(&self, state: Arc<GroupState>, leads: watch::Receiver<bool>) -> Arc<Account> {
         let is_replaying = AtomicBool::new(!state.has_replayed());
-        let (group, turnover) = (state.id, state.keyspace.turnover());
+        let group = state.id;
+        let turnover = state.keyspace.turnover();
         let account = Arc::new(Account {
             state,
             leads,
@@ -455,7 +464,8 @@ impl MemoryAccounts {
     pub fn hear(&self, peer: NodeId, report: Report, maxmemory_bytes: u64) {
         let mut books = self.books.lock();
         if report.tick > books.tick {
-            (books.tick, books.turnover) = (report.tick, Turnover::default());
+            books.tick = report.tick;
+            books.turnover = Turnover::default();
         }
         books.peers.insert(peer, (Instant::now(), report.node, maxmemory_bytes));
         drop(books);

@@ -148,7 +148,8 @@ pub fn demand(nodes: &[NodeUse], group: GroupId, growth_bytes: i64) -> Demand {
             demand.wanted_bytes = used - node.used_bytes();
             demand.evictable_bytes = own.evictable_bytes;
         }
-        let (weight, headroom) = (node.relative_weight(own), node.headroom_bytes());
+        let weight = node.relative_weight(own);
+        let headroom = node.headroom_bytes();
         if weight >= LIGHT_WEIGHT {
             let share = excess.saturating_add((headroom as f64 * weight) as i64).max(0).unsigned_abs();
             demand.share_bytes = demand.share_bytes.max(share);

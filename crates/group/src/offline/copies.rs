@@ -67,7 +67,9 @@ pub(super) fn choose<'a>(
     end: &RecoveryEnd,
 ) -> Choice<'a> {
     let until = end.time;
-    let (mut ranked, mut obstacle, mut later_stamps) = (Vec::new(), None, Vec::new());
+    let mut ranked = Vec::new();
+    let mut obstacle = None;
+    let mut later_stamps = Vec::new();
     for source in directories.iter().flat_map(|directory| directory.sources_of(group)) {
         let has_entry = source.snapshot.is_some_and(|snapshot| end.leaves_out(group, snapshot.index));
         match source.snapshot.map(|snapshot| Head::read(&mut snapshot.reader()?)).transpose() {

@@ -61,7 +61,8 @@ impl Directory {
         NodeFile::check_version(path)?;
         // Read the durable LSN before opening the segments, because a running node keeps raising it.
         let durable_lsn = read_durable_lsn(&RealDisk, &path.join(LOG_DIRECTORY)).unwrap_or(0);
-        let (snapshots, segments) = (open_snapshots(path, since)?, open_segments(path, since)?);
+        let snapshots = open_snapshots(path, since)?;
+        let segments = open_segments(path, since)?;
         if snapshots.is_empty() && segments.is_empty() {
             return Err(named(path, &io::Error::other("it has no log and no snapshot; name a node's data directory")));
         }
@@ -69,7 +70,8 @@ impl Directory {
             Membership::Member { topology, .. } => Some(*topology),
             Membership::Empty | Membership::Planned(_) => None,
         });
-        let (path, (logs, meta_entries, late_adoptions, damage)) = (path.to_owned(), Default::default());
+        let path = path.to_owned();
+        let (logs, meta_entries, late_adoptions, damage) = Default::default();
         let mut directory =
             Self { path, topology, segments: Vec::new(), snapshots, logs, meta_entries, late_adoptions, damage };
         if segments.is_empty() {

@@ -44,7 +44,8 @@ pub fn has_history_before(directory: &Path, since: Timestamp) -> bool {
 
 /// Opens the directory's snapshots, except those that were retired before `since`.
 pub fn open_snapshots(directory: &Path, since: Timestamp) -> io::Result<Vec<StoredSnapshot>> {
-    let (groups, mut opened) = (directory.join(GROUPS_DIRECTORY), SortedMap::new());
+    let groups = directory.join(GROUPS_DIRECTORY);
+    let mut opened = SortedMap::new();
     let index_of = |name: &str| name.strip_prefix("snapshot-")?.strip_suffix(".kvs")?.parse::<u64>().ok();
     for folder in list(&groups)? {
         if let Some(key) = replica_of(&folder) {
@@ -61,7 +62,8 @@ pub fn open_snapshots(directory: &Path, since: Timestamp) -> io::Result<Vec<Stor
 
 /// Opens the directory's segments, oldest first, except those that were retired before `since`.
 pub fn open_segments(directory: &Path, since: Timestamp) -> io::Result<Vec<StoredSegment>> {
-    let (log, mut opened) = (directory.join(LOG_DIRECTORY), SortedMap::new());
+    let log = directory.join(LOG_DIRECTORY);
+    let mut opened = SortedMap::new();
     open_all(&log, &mut opened, first_lsn)?;
     open_all(&log.join(HISTORY_DIRECTORY), &mut opened, |path| first_lsn(Path::new(retired_name(path, since)?)))?;
     opened.into_iter().map(|(lsn, (path, file))| StoredSegment::new(file, path, lsn)).collect()

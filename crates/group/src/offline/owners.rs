@@ -67,7 +67,9 @@ mod tests {
 
     #[test]
     fn a_moving_slot_comes_from_its_owner_wherever_the_copies_end() {
-        let (slot, id, stamp) = (Slot::new(7).expect("a slot"), MoveId(1), Timestamp(0));
+        let slot = Slot::new(7).expect("a slot");
+        let id = MoveId(1);
+        let stamp = Timestamp(0);
         let attempt = Attempt { term: 1, replica: 1, number: 1 };
         let claimant = |group, steps: &str| {
             let mut slots = SlotTable::default();

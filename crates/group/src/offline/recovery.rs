@@ -233,14 +233,17 @@ fn take_images(
         slots: replay.state.read_slots(SlotTable::clone),
         is_exact: replay.passes_time(),
     };
-    let (claimants, mut supplied) = (replays().map(claimant).collect::<Vec<_>>(), SortedMap::<_, SlotSet>::new());
+    let claimants = replays().map(claimant).collect::<Vec<_>>();
+    let mut supplied = SortedMap::<_, SlotSet>::new();
     for slot in wanted.iter() {
         supplied.entry(supplier_of(slot, &claimants, topology)).or_default().insert(slot);
     }
     let copy = |Replay { source, state, flushed_at, .. }: &Replay<'_>, slots: SlotSet| {
-        let (reached, offset) = (state.moment().wall(), state.calibration.offset());
+        let reached = state.moment().wall();
+        let offset = state.calibration.offset();
         let at = Moment { clock: offset.to_group(until.unwrap_or(reached)), offset };
-        let (directory, image) = (source.directory.path.clone(), state.keyspace.image(slots, at));
+        let directory = source.directory.path.clone();
+        let image = state.keyspace.image(slots, at);
         GroupCopy { group: state.id, directory, reached, flushed_at: *flushed_at, image }
     };
     let mut copies: Vec<_> =

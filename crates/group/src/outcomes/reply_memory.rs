@@ -31,7 +31,8 @@ impl ReplyMemory {
 
 impl ReplyMeter for ReplyMemory {
     fn add(&self, bytes: usize) -> bool {
-        let (mut step, bytes) = (Reservation::new(self.ledger(), Part::Clients), bytes as u64);
+        let mut step = Reservation::new(self.ledger(), Part::Clients);
+        let bytes = bytes as u64;
         if bytes >= self.ledger().working_bytes() / LARGE_STEP_PART {
             self.ledger().note_passing_use();
         }
@@ -41,7 +42,8 @@ impl ReplyMeter for ReplyMemory {
 
     /// A buffer that doubles leaves its old copies resident for a moment, and so needs up to three times its length.
     fn capacity_for(&self, bytes: usize) -> usize {
-        let (balance, bytes) = (self.ledger().balance(), bytes as u64);
+        let balance = self.ledger().balance();
+        let bytes = bytes as u64;
         let available_bytes = balance.critical_free_bytes().max(0).unsigned_abs();
         let wanted = if bytes > available_bytes / COPIED_PART { available_bytes } else { 2 * bytes };
         wanted.max(bytes) as usize
@@ -62,8 +64,10 @@ mod tests {
     fn only_a_committed_reply_may_use_the_reserve_and_a_refused_reply_is_taken_back() {
         let ledger = Arc::new(Ledger::new(256 << 20, None));
         ledger.note_size(234 << 20, 0);
-        let (refusable, committed) = (ReplyMemory::Refusable(ledger.clone()), ReplyMemory::Committed(ledger));
-        let (refusable, committed) = (Arc::new(refusable), Arc::new(committed));
+        let refusable = ReplyMemory::Refusable(ledger.clone());
+        let committed = ReplyMemory::Committed(ledger);
+        let refusable = Arc::new(refusable);
+        let committed = Arc::new(committed);
         for (memory, mib, fits) in
             [(&refusable, 1, true), (&refusable, 4, false), (&committed, 4, true), (&committed, 13, false)]
         {

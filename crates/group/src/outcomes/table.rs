@@ -85,7 +85,9 @@ impl CallOutcome {
     /// Keeps as many of the first replies as fit in `bytes_max`. A complete outcome has `count` replies.
     fn new(note: Option<Bytes>, replies: &Replies, ends: &[u32], count: usize, bytes_max: usize) -> Self {
         let Some(note) = note else { return Self::default() };
-        let (mut start, mut bytes, mut kept_ends) = (0, 0, Vec::with_capacity(count));
+        let mut start = 0;
+        let mut bytes = 0;
+        let mut kept_ends = Vec::with_capacity(count);
         for end in ends.iter().take(count).map(|end| *end as usize) {
             bytes += replies.total_len_of(&(start..end));
             if bytes > bytes_max {
@@ -138,7 +140,8 @@ impl OutcomeTable {
 
     /// Records a call's outcome. Call this while entry `index` is applied.
     pub fn record(&self, call: CallId, index: u64, stamp: Timestamp, outcome: CallOutcome) {
-        let (mut state, cell) = (self.state.lock(), (call.origin, call.cell));
+        let mut state = self.state.lock();
+        let cell = (call.origin, call.cell);
         // A call that its origin has given up on may come after the cell's next call.
         if index <= state.snapshot_index || state.cells.get(&cell).is_some_and(|kept| kept.number > call.number) {
             return;
@@ -170,7 +173,8 @@ impl OutcomeTable {
     /// reflects. Replies that are built while entries up to `index` are replayed could be wrong.
     pub fn note_snapshot(&self, index: u64) {
         let mut state = self.state.lock();
-        (state.horizon, state.snapshot_index) = (state.horizon.max(index), index);
+        state.horizon = state.horizon.max(index);
+        state.snapshot_index = index;
     }
 
     /// Looks the call up in the entries applied so far. The caller decides whether `NotDone` is final.
@@ -221,7 +225,8 @@ mod tests {
     #[test]
     fn a_full_node_keeps_only_the_small_replies_of_a_call() {
         let ledger = Arc::new(Ledger::new(256 << 20, None));
-        let (table, replies) = (OutcomeTable::new(ledger.clone()), BytesMut::zeroed(1 << 20).into());
+        let table = OutcomeTable::new(ledger.clone());
+        let replies = BytesMut::zeroed(1 << 20).into();
         let kept_ends = || table.outcome_of(Some(Bytes::new()), &replies, &[5, 1 << 20], 2).ends;
         assert_eq!(kept_ends(), [5, 1 << 20]);
         let mut taken = Reservation::new(&ledger, Part::Clients);
@@ -258,7 +263,8 @@ mod tests {
 
     #[test]
     fn an_outcome_that_was_forgotten_is_unknown() {
-        let (aged, crowded) = (OutcomeTable::default(), OutcomeTable::default());
+        let aged = OutcomeTable::default();
+        let crowded = OutcomeTable::default();
         record(&aged, 1, 1, 1, 5);
         aged.expire(Timestamp(AGE_MS_MAX + 2));
         assert_eq!([find(&aged, 1, 1, 0), find(&aged, 1, 2, 1)], [Finding::Unknown, Finding::NotDone]);

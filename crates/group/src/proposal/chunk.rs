@@ -237,7 +237,8 @@ impl Chunk {
     /// may try the evaluation on its own thread, where the requests must stay within a brief evaluation's budget.
     pub fn describe_requests(&mut self, named: Arc<dyn Reach>, is_brief: bool) {
         if let Some(Requests::Evaluate { may_be_brief, reach, .. }) = self.requests.as_deref_mut() {
-            (*may_be_brief, *reach) = (is_brief, Some(named));
+            *may_be_brief = is_brief;
+            *reach = Some(named);
         }
     }
 
@@ -256,7 +257,8 @@ impl Chunk {
     /// Like [`Self::planned_by`], for transactions of any size. `plan` runs at once and adds at most `bytes` of ops.
     /// The chunk then borrows memory or waits for it like a plain write. `None` if `plan` returns false.
     pub fn planned_whole(mut self, bytes: usize, plan: impl FnOnce(&mut Self) -> bool) -> Option<Self> {
-        (self.is_whole, self.header_bytes) = (true, batch::HEADER_BYTES);
+        self.is_whole = true;
+        self.header_bytes = batch::HEADER_BYTES;
         self.ops.reserve(self.header_bytes + bytes + WHOLE_TRAILER_BYTES);
         self.ops.resize(self.header_bytes, 0);
         plan(&mut self).then_some(())?;
@@ -372,7 +374,8 @@ impl Chunk {
         key_slot: KeySlot,
         plan: impl FnOnce(&mut OpWriter<'_>) -> Result<(), WireError>,
     ) -> Result<(), WireError> {
-        let (current, database) = (self.level, self.database);
+        let current = self.level;
+        let database = self.database;
         op::encode(&mut self.ops, code, key_slot, |writer| {
             writer.set_database(database);
             plan(writer)?;
@@ -480,7 +483,8 @@ mod tests {
 
     #[test]
     fn a_chunk_that_writes_too_is_not_one_of_reads_alone() {
-        let (mut chunk, key_slot) = (Chunk::new(Protocol::Resp2), KeySlot::of_key(b"key"));
+        let mut chunk = Chunk::new(Protocol::Resp2);
+        let key_slot = KeySlot::of_key(b"key");
         chunk.push_silent(OpCode::EXPIRE_DUE, key_slot, |_| ());
         assert!(!chunk.only_reads(), "found by the background");
         let get = table::lookup(b"get").expect("a row");
@@ -493,12 +497,14 @@ mod tests {
     #[test]
     fn memory_of_a_large_op_is_asked_for_once_and_becomes_the_entrys() {
         let value = vec![7; ENTRY_BYTES_MIN];
-        let (mut chunk, mut small) = (Chunk::new(Protocol::Resp2), Chunk::new(Protocol::Resp2));
+        let mut chunk = Chunk::new(Protocol::Resp2);
+        let mut small = Chunk::new(Protocol::Resp2);
         push(&mut chunk, &value);
         push(&mut small, &value[..100]);
         assert!(small.bytes() <= small.ops.capacity() && small.ops.capacity() < 150, "{}", small.ops.capacity());
         assert_eq!(chunk.bytes(), op::HEADER_BYTES + 4 + 3 + 4 + value.len() + 8 + 1);
-        let (begin, bytes) = (chunk.ops.as_ptr(), chunk.op_bytes().to_vec());
+        let begin = chunk.ops.as_ptr();
+        let bytes = chunk.op_bytes().to_vec();
         let ops = chunk.take_ops_with_header(TRAILER_BYTES).expect("there is room");
         assert_eq!((ops.as_ptr(), &ops[batch::HEADER_BYTES..]), (begin, &bytes[..]));
         assert!(

@@ -76,7 +76,8 @@ impl Cycle {
     fn end_if(&self, number: u64, is_over: impl FnOnce(&mut State) -> bool) {
         let mut state = self.state.lock();
         if state.number == number && is_over(&mut state) {
-            (state.number, state.in_flight) = (number + 1, 0);
+            state.number = number + 1;
+            state.in_flight = 0;
             drop(state);
             self.ended.notify_waiters();
         }
@@ -115,7 +116,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn an_entry_waits_for_the_last_one_in_flight() {
         let cycle = Arc::new(Cycle::default());
-        let (first, second) = (cycle.enter(GroupId(1)), cycle.enter(GroupId(2)));
+        let first = cycle.enter(GroupId(1));
+        let second = cycle.enter(GroupId(2));
         let commit = async {
             drop(first);
             tokio::time::sleep(WAIT_MAX / 2).await;

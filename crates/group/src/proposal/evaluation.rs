@@ -378,7 +378,8 @@ impl<'a> Evaluation<'a> {
 
     /// Applies an op to the scratch copy. True if the op is a blocking command that has found nothing.
     fn apply(&mut self, op: &Op, number: u32, reply: &mut Reply) -> bool {
-        let (keyspace, mut wait) = (self.view.scratch.keyspace(), None);
+        let keyspace = self.view.scratch.keyspace();
+        let mut wait = None;
         let _ = op::apply_or_wait(op, self.position(number), self.entry, keyspace, reply, &mut wait);
         // § No reservation covers a list of changes that doubles, so the list holds only one op's changes. If the
         // request is discarded after a write, the entry takes no further request that could see them.

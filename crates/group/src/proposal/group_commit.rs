@@ -134,7 +134,8 @@ mod tests {
             ("clients that take longer than any wait", 40_000, 50, 3500, false),
         ];
         for (name, commit_us, chunks, back_us, is_awaited) in cases {
-            let (window, mut cohorts) = (Arc::new(Window::default()), Cohorts::default());
+            let window = Arc::new(Window::default());
+            let mut cohorts = Cohorts::default();
             for seq in 0..=100 {
                 let _place = window.enter(InFlight { seq, ..InFlight::default() });
                 tokio::time::advance(Duration::from_micros(commit_us)).await;
@@ -177,7 +178,8 @@ mod tests {
 
     #[test]
     fn clients_that_do_not_come_back_are_waited_for_ever_less_often() {
-        let (mut cohorts, mut waits) = (Cohorts::default(), Vec::new());
+        let mut cohorts = Cohorts::default();
+        let mut waits = Vec::new();
         for seq in 2..=200 {
             // The clients come back, but only while the next entry is in flight.
             back(&mut cohorts, seq - 2, 8);

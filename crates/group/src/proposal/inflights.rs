@@ -72,7 +72,8 @@ impl Load {
 
 impl Window {
     pub fn enter(self: &Arc<Self>, entry: InFlight) -> Place {
-        let (mut state, seq) = (self.state.lock(), entry.seq);
+        let mut state = self.state.lock();
+        let seq = entry.seq;
         state.bytes += entry.bytes;
         state.entries.push_back((entry, Instant::now()));
         Place { window: Arc::clone(self), seq }
@@ -130,7 +131,8 @@ impl Window {
 
 impl Drop for Place {
     fn drop(&mut self) {
-        let (mut state, now) = (self.window.state.lock(), Instant::now());
+        let mut state = self.window.state.lock();
+        let now = Instant::now();
         let at = state.entries.iter().position(|(entry, _)| entry.seq == self.seq);
         let (entry, entered) = at.and_then(|at| state.entries.remove(at)).expect("a place has its entry");
         state.bytes -= entry.bytes;
@@ -150,7 +152,8 @@ mod tests {
         let window = Arc::new(Window::default());
         assert_eq!(window.empty_since(), None);
         let enter = |seq, bytes| window.enter(InFlight { seq, bytes, ..InFlight::default() });
-        let (first, second) = (enter(1, 7), enter(2, 5));
+        let first = enter(1, 7);
+        let second = enter(2, 5);
         drop(first);
         window.freed().await;
         assert_eq!((window.in_flight(), window.oldest_seq(), window.empty_since()), ((1, 5), Some(2), None));

@@ -18,7 +18,8 @@ impl Chunk {
     pub(crate) fn make_marker(&mut self, first_op: u32) -> Option<Marker> {
         let mark = self.mark.as_mut()?;
         let end = self.items.iter().rposition(|item| matches!(item, Item::Op)).map_or(0, |last| last + 1);
-        let (mut op_count, mut reads) = (0, Vec::new());
+        let mut op_count = 0;
+        let mut reads = Vec::new();
         for item in &self.items[..end] {
             match item {
                 Item::Op => op_count += 1,

@@ -73,7 +73,8 @@ struct State {
 impl MemoryWait {
     /// Adds the time from `since` until now.
     pub fn note_waited(&self, since: Instant) {
-        let (mut state, now) = (self.state(), Instant::now());
+        let mut state = self.state();
+        let now = Instant::now();
         let from = state.counted_until.replace(now).map_or(since, |until| until.max(since));
         state.waited += now.saturating_duration_since(from);
     }
@@ -196,7 +197,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn the_waits_of_a_request_add_up_but_neither_overlaps_nor_the_time_between_them() {
-        let (wait, began) = (MemoryWait::default(), Instant::now());
+        let wait = MemoryWait::default();
+        let began = Instant::now();
         wait_for(&wait, 3 * SECOND).await;
         wait.note_waited(began);
         tokio::time::advance(60 * SECOND).await;
@@ -246,7 +248,8 @@ mod tests {
 
     #[test]
     fn a_lack_is_awaited_once_in_its_own_group_and_ends_with_its_request() {
-        let (wait, lack) = (MemoryWait::default(), Lack { bytes: 7, ..Lack::default() });
+        let wait = MemoryWait::default();
+        let lack = Lack { bytes: 7, ..Lack::default() };
         wait.note_lack(GroupId(1), lack, Instant::now());
         assert_eq!([2, 1, 1].map(|group| wait.take_new_lack(GroupId(group))), [None, Some(lack), None]);
         assert_eq!((wait.lack_in(GroupId(1)), wait.lack_count()), (Some(lack), 1));

@@ -85,7 +85,8 @@ impl Overlay {
         debug_assert!(seq > self.last_seq, "entries are evaluated out of order");
         self.last_seq = seq;
         if self.scratch.as_ref().is_none_or(|scratch| scratch.is_empty()) {
-            (self.window, self.first_seq) = (None, seq + 1);
+            self.window = None;
+            self.first_seq = seq + 1;
         } else {
             self.window = Some(window.clone());
         }
@@ -121,7 +122,8 @@ impl Overlay {
     pub fn release(&mut self, source: &Keyspace) {
         if let (Some(_), Some(scratch)) = (&self.window, &mut self.scratch) {
             scratch.clear(source);
-            (self.window, self.first_seq) = (None, self.last_seq + 1);
+            self.window = None;
+            self.first_seq = self.last_seq + 1;
         }
     }
 

@@ -61,7 +61,8 @@ pub struct Seat<'a> {
 impl KeyQueues {
     pub fn join(&mut self, seat: Seat<'_>) {
         let index = self.index_of(seat).unwrap_or_else(|| {
-            let (database, value_type) = (seat.database, seat.wait.value_type);
+            let database = seat.database;
+            let value_type = seat.wait.value_type;
             self.0.push(ValueQueues { database, value_type, queues: BTreeMap::new(), feeds: 0 });
             self.0.len() - 1
         });

@@ -116,7 +116,8 @@ struct Round<'a> {
 impl Waiters {
     /// Adds a waiter whose first attempt the caller submits. The receiver gets the timeout if that finds nothing.
     pub fn add(&self, request: BlockingRequest, ticket: Option<CallTicket>) -> (WaiterId, oneshot::Receiver<u64>) {
-        let (id, (sender, receiver)) = (WaiterId(self.next_id.fetch_add(1, Ordering::Relaxed)), oneshot::channel());
+        let id = WaiterId(self.next_id.fetch_add(1, Ordering::Relaxed));
+        let (sender, receiver) = oneshot::channel();
         let waiter = Waiter {
             request,
             ticket,
@@ -194,7 +195,8 @@ impl Waiters {
             if let Some(args) = args {
                 waiter.request.args = args;
             }
-            (waiter.wait, waiter.timeout_reply) = (Some(wait.clone()), timeout_reply);
+            waiter.wait = Some(wait.clone());
+            waiter.timeout_reply = timeout_reply;
             in_steps(&mut registry, |registry| registry.join_next_queue(id));
             to_mark = wait.claim_idle_ms.map(|_| wait.clone());
             let _ = registered.send(wait.timeout_ms);
@@ -219,7 +221,8 @@ impl Waiters {
     /// Marks the awaited keys that an applied op may have changed. Call this for every op but an attempt that found
     /// nothing.
     pub fn note_applied(&self, op: Outline<'_>) {
-        let (mut registry, mut has_marked) = (self.registry.lock(), false);
+        let mut registry = self.registry.lock();
+        let mut has_marked = false;
         let mut mark = |registry: &mut Registry, key: Bytes| {
             if op.may_feed() {
                 registry.queues_of(&key).into_iter().for_each(KeyQueues::note_fed);
@@ -346,7 +349,8 @@ impl Registry {
     /// `None` if the waiter stands in all of its queues, or is leaving.
     fn join_next_queue(&mut self, id: WaiterId) -> Option<()> {
         let waiter = self.waiters.get_mut(&id).filter(|waiter| !waiter.is_leaving)?;
-        let (wait, key_index) = (waiter.wait.as_deref()?, waiter.seat_count);
+        let wait = waiter.wait.as_deref()?;
+        let key_index = waiter.seat_count;
         let key = wait.keys.get(key_index)?;
         let queues = self.queues.entry(KeySlot::of_key(key)).or_default().entry(key.clone()).or_default();
         queues.join(Seat { id, database: waiter.request.database, wait, key_index });
@@ -361,7 +365,8 @@ impl Registry {
     fn leave_last_queue(&mut self, id: WaiterId) -> Option<()> {
         let waiter = self.waiters.get_mut(&id)?;
         waiter.seat_count = waiter.seat_count.checked_sub(1)?;
-        let (wait, key_index) = (waiter.wait.as_deref()?, waiter.seat_count);
+        let wait = waiter.wait.as_deref()?;
+        let key_index = waiter.seat_count;
         let key = &wait.keys[key_index];
         let key_slot = KeySlot::of_key(key);
         // A command may name a key twice.
@@ -439,7 +444,8 @@ impl Registry {
             })
         });
         // BLMOVE feeds its destination, for which others may wait.
-        let (wait, mut fed) = (waiter.wait.clone(), BTreeMap::new());
+        let wait = waiter.wait.clone();
+        let mut fed = BTreeMap::new();
         self.expect(&chunk, &mut fed);
         for (key, feeds) in fed.into_iter().filter(|(key, _)| wait.as_ref().is_none_or(|wait| !wait.keys.contains(key)))
         {
@@ -494,7 +500,8 @@ fn leave_if_idle(registry: &mut MutexGuard<'_, Registry>, id: WaiterId) {
 /// Apply and the waiter's connection may both be in here. Each returns only when the waiter stands in no queue.
 fn leave_queues(registry: &mut MutexGuard<'_, Registry>, id: WaiterId) {
     let Some(waiter) = registry.waiters.get_mut(&id) else { return };
-    (waiter.is_leaving, waiter.idle) = (true, None);
+    waiter.is_leaving = true;
+    waiter.idle = None;
     in_steps(registry, |registry| registry.leave_last_queue(id));
 }
 

@@ -96,7 +96,8 @@ impl Appender {
             debug_assert!(chunk.fence.is_none(), "a chunk is proposed without a check of its fence");
             debug_assert!(!chunk.is_whole || kind == BatchKind::Isolated, "a transaction is not isolated");
         }
-        let (leader, origin) = (leadership.leader, self.state.origin);
+        let leader = leadership.leader;
+        let origin = self.state.origin;
         let count = submissions.iter().map(|submission| submission.chunk.op_count).sum();
         self.state.metrics.ops.increment(u64::from(count));
         let durable = submissions.iter().any(|submission| submission.chunk.durable);
@@ -207,7 +208,8 @@ fn completion(state: Arc<GroupState>, leader: LeaderId, seq: u64) -> Completion<
 
 /// Encodes the chunks' ops as one entry, and takes the ops out of the chunks.
 fn encode(header: &BatchHeader, submissions: &mut [Submission]) -> Batch {
-    let (mut markers, mut first_op) = (Vec::new(), 0);
+    let mut markers = Vec::new();
+    let mut first_op = 0;
     for Submission { chunk, .. } in submissions.iter_mut() {
         if let Some(marker) = chunk.make_marker(first_op) {
             marker.append_to(&mut markers);
@@ -231,7 +233,8 @@ mod tests {
 
     #[test]
     fn a_refused_entry_is_missed_until_the_window_is_empty() {
-        let (window, mut expected) = (Arc::new(Window::default()), ExpectedCount::default());
+        let window = Arc::new(Window::default());
+        let mut expected = ExpectedCount::default();
         let mut propose = |seq, batch_count| {
             expected.note_proposal(&window, batch_count);
             (window.enter(InFlight { seq, ..InFlight::default() }), expected.0)

@@ -58,7 +58,8 @@ impl Backlog {
     #[inline]
     pub fn release(&mut self, collector: &mut Collector) {
         if !self.held.is_empty() {
-            let (overdue, mut bytes) = (self.overdue(), 0);
+            let overdue = self.overdue();
+            let mut bytes = 0;
             let is_released = |held: &mut (Submission, _)| {
                 let is_released = bytes < CHUNK_BYTES_MAX && is_free(held, &overdue);
                 bytes += if is_released { held.0.chunk.bytes() } else { 0 };

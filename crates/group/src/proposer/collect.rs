@@ -246,15 +246,18 @@ mod tests {
 
     fn collector(limit_bytes: u64) -> (Collector, Arc<Window>) {
         let leadership = Arc::new(Leadership::new(LeaderId { term: 1, node_id: 1 }));
-        let (window, intake) = (leadership.window.clone(), watch::channel(Intake::Open(leadership)).1);
+        let window = leadership.window.clone();
+        let intake = watch::channel(Intake::Open(leadership)).1;
         (Collector::new(mpsc::channel(1).1, intake, Arc::default(), Arc::new(Ledger::new(limit_bytes, None))), window)
     }
 
     #[tokio::test]
     async fn large_entries_fill_a_window_of_bytes_that_follows_the_memory() {
         for (limit_mib, entry_kib, count) in [(4096, 200, 10), (64, 200, 4), (4096, 20, 4), (4096, 3000, 2)] {
-            let ((mut collector, window), bytes) = (collector(limit_mib << 20), entry_kib << 10);
-            (collector.forming.ops, collector.forming.bytes) = (BATCH_OPS_MAX, bytes);
+            let (mut collector, window) = collector(limit_mib << 20);
+            let bytes = entry_kib << 10;
+            collector.forming.ops = BATCH_OPS_MAX;
+            collector.forming.bytes = bytes;
             let allowed = (0..100).take_while(|_| matches!(collector.judge(), Verdict::Now(_)));
             let places: Vec<_> =
                 allowed.map(|seq| window.enter(InFlight { seq, bytes, ..InFlight::default() })).collect();

@@ -183,7 +183,8 @@ impl Evaluator {
 
     /// § The notices are reported before another entry is applied, so a tracking client hears of every later change.
     fn answer_unlogged(&self, leader: LeaderId, entry: EntryFacts, unlogged: Vec<(Submission, Vec<TrackingNotice>)>) {
-        let (state, time) = (&self.state, Time::new(entry.stamp, entry.stamp).with_offset(entry.offset));
+        let state = &self.state;
+        let time = Time::new(entry.stamp, entry.stamp).with_offset(entry.offset);
         let leadership = (leader.term, leader.node_id);
         for (submission, notices) in unlogged {
             for notice in notices {
@@ -203,7 +204,8 @@ impl Evaluator {
         evictions: Option<Chunk>,
         mut requests: Vec<Submission>,
     ) -> Option<(EntryFacts, Evaluated)> {
-        let (state, is_brief) = (self.state.clone(), self.may_be_brief(&requests));
+        let state = self.state.clone();
+        let is_brief = self.may_be_brief(&requests);
         // The apply turn may be taken: another thread holds it while it applies a long entry.
         let turn = state.apply_turn.try_acquire().ok().filter(|_| is_brief && evictions.is_none());
         let blocked =
@@ -218,7 +220,8 @@ impl Evaluator {
         let entry = round.next_entry();
         let ops = evictions.unwrap_or_else(|| Chunk::at_level(Protocol::Resp2, entry.level));
         let planned: Vec<_> = requests.extract_if(.., |submission| !submission.chunk.is_evaluated()).collect();
-        let (allowance, fitting) = (admission.allowance(), admission.begin_fitting(round));
+        let allowance = admission.allowance();
+        let fitting = admission.begin_fitting(round);
         let job = Job { entry, ops, requests, allowance, fitting, blocked: blocked.unwrap_or_default() };
         let evaluated = if job.requests.is_empty() {
             let (done, unlogged, left) = Default::default();
@@ -265,14 +268,17 @@ impl Evaluator {
     ) -> Option<Evaluated> {
         assert_eq!(round.in_flight_count(), 0, "an entry in flight would change the data during the evaluation");
         assert!(job.blocked.is_empty(), "a long evaluation has blocked key slots");
-        let (state, scratch, abandon) =
-            (self.state.clone(), self.state.overlay.lock().scratch.take(), Abandon::default());
-        let (is_abandoned, began) = (abandon.0.clone(), Instant::now());
+        let state = self.state.clone();
+        let scratch = self.state.overlay.lock().scratch.take();
+        let abandon = Abandon::default();
+        let is_abandoned = abandon.0.clone();
+        let began = Instant::now();
         let mut work = std::pin::pin!(blocking(move || {
             let mut scratch = scratch.unwrap_or_else(|| Box::new(Scratch::new(&state.keyspace)));
             let evaluated = job.run(&state, &mut scratch, Some(&is_abandoned));
             // The pages of the scratch copy would otherwise have the loan refused, in every try.
-            let (bytes, ledger) = (needed_bytes(evaluated.fitting.worst_case), &state.apply_memory.ledger);
+            let bytes = needed_bytes(evaluated.fitting.worst_case);
+            let ledger = &state.apply_memory.ledger;
             if bytes > SMALL_WRITE_BYTES_MAX && signed(bytes) > ledger.measure().free_bytes {
                 platform::release_free_memory();
                 ledger.measure();
@@ -292,7 +298,8 @@ impl Evaluator {
         let (scratch, evaluated) = result.ok()?;
         self.state.overlay.lock().scratch = Some(scratch);
         // § The evaluation's reservation for the entry's copy of the ops has ended with the evaluation.
-        let (worst_case, copied_bytes) = (evaluated.fitting.worst_case, evaluated.ops.op_bytes().len() as u64);
+        let worst_case = evaluated.fitting.worst_case;
+        let copied_bytes = evaluated.ops.op_bytes().len() as u64;
         match if is_wanted { admission.borrow(round, worst_case, copied_bytes).await } else { None } {
             Some((true, loan)) => return Some(Evaluated { loan, ..evaluated }),
             Some((false, _)) => {
@@ -344,10 +351,14 @@ fn may_follow_evaluated(chunk: &Chunk) -> bool {
 impl Job {
     /// Without `is_abandoned` the evaluation is a brief one, which nothing can interrupt.
     fn run(self, state: &GroupState, scratch: &mut Scratch, is_abandoned: Option<&AtomicBool>) -> Evaluated {
-        let (GroupState { keyspace: source, watches, .. }, never) = (state, AtomicBool::new(false));
-        let (is_brief, is_abandoned) = (is_abandoned.is_none(), is_abandoned.unwrap_or(&never));
-        let (applied, blocked) = (state.stamp(), &self.blocked[..]);
-        let (allowance, mut fitting) = (self.allowance, self.fitting);
+        let GroupState { keyspace: source, watches, .. } = state;
+        let never = AtomicBool::new(false);
+        let is_brief = is_abandoned.is_none();
+        let is_abandoned = is_abandoned.unwrap_or(&never);
+        let applied = state.stamp();
+        let blocked = &self.blocked[..];
+        let allowance = self.allowance;
+        let mut fitting = self.fitting;
         let mut reservation = MeteredReservation::new(&state.apply_memory.ledger, Part::Scripts);
         reservation.may_block = !is_brief;
         let wait_of = |submission: &Submission| if is_brief { None } else { submission.chunk.memory_wait.clone() };
@@ -367,7 +378,9 @@ impl Job {
             is_brief,
         };
         let mut evaluation = Evaluation::new(lent, self.entry, self.ops);
-        let (mut done, mut unlogged, mut left) = (Vec::with_capacity(self.requests.len() + 1), Vec::new(), Vec::new());
+        let mut done = Vec::with_capacity(self.requests.len() + 1);
+        let mut unlogged = Vec::new();
+        let mut left = Vec::new();
         for mut submission in self.requests.into_iter().filter(|submission| !submission.is_abandoned()) {
             if done.len() + unlogged.len() > 0 && evaluation.is_full() {
                 left.push(submission);

@@ -44,7 +44,8 @@ impl FollowGate {
                 fence,
                 FollowFence::Link { has_transaction: true, .. } | FollowFence::Stream { has_transaction: true }
             );
-            let (kind, entry) = (if is_isolated { BatchKind::Isolated } else { BatchKind::Ops }, round.next_entry());
+            let kind = if is_isolated { BatchKind::Isolated } else { BatchKind::Ops };
+            let entry = round.next_entry();
             self.awaits_fenced = true;
             round
                 .propose_as(Proposal { kind, entry, submissions: vec![submission], load: None, evaluated_bytes: 0 })

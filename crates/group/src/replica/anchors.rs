@@ -56,7 +56,8 @@ impl Group {
 
     /// `None` if the log ends before this index, or the entry has no nonce.
     async fn anchor_at(&self, index: u64) -> Result<Option<Anchor>, SupplyError> {
-        let (log, mut reservation) = (&self.log, Reservation::new(&self.memory.ledger, Part::Transfers));
+        let log = &self.log;
+        let mut reservation = Reservation::new(&self.memory.ledger, Part::Transfers);
         if log.last_log_id().is_none_or(|last| last.index < index) {
             return Ok(None);
         } else if log.entry_bytes(index) > READ_BYTES_MAX && !reservation.try_resize(2 * log.entry_bytes(index)) {

@@ -52,7 +52,8 @@ impl BatchSizer {
 impl BatchWant {
     /// Asks the group's nodes to free memory for `ops`, a batch that cannot be divided any further.
     pub fn new(group: &Arc<Group>, ops: &[u8]) -> Self {
-        let (memory, mut sizer) = (&group.memory, BatchSizer::new(group));
+        let memory = &group.memory;
+        let mut sizer = BatchSizer::new(group);
         sizer.forecast.count_all_words();
         for op in Outline::all(ops) {
             sizer.add(op);

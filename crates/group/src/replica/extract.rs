@@ -86,7 +86,8 @@ impl Group {
     /// Where this leader's log stands, for a standby that is about to copy its slots.
     pub async fn present_track(&self) -> Result<Track, SupplyError> {
         self.read_index().await.map_err(|_| SupplyError::Unavailable)?;
-        let (_turn, state) = (self.state.apply_turn.acquire().await, &self.state);
+        let _turn = self.state.apply_turn.acquire().await;
+        let state = &self.state;
         if state.keyspace.is_expiry_suspended() {
             return Err(SupplyError::Following);
         }
@@ -106,7 +107,8 @@ impl Group {
 
     /// The entries behind `after`. They end with the entry that reaches `bytes_max`.
     pub async fn extract(&self, after: LogPlace, slots: SlotSet, bytes_max: usize) -> Result<Extract, SupplyError> {
-        let (log, progress) = (&self.log, &self.state.progress);
+        let log = &self.log;
+        let progress = &self.state.progress;
         let is_confirmed = self.leads() && self.confirms_leadership().await;
         let commit_index =
             progress.begun().max(self.state.applied_id()).filter(|_| is_confirmed).map(|last| last.index);
@@ -119,9 +121,11 @@ impl Group {
             return Err(SupplyError::Unavailable);
         }
         self.standby_cursors.note_poll(&slots, after.index, Instant::now());
-        let (mut next, end, began) = (after.index + 1, last.min(logged) + 1, Instant::now());
-        let (mut encoder, mut reservation) =
-            (Encoder::default(), Reservation::new(&self.memory.ledger, Part::Transfers));
+        let mut next = after.index + 1;
+        let end = last.min(logged) + 1;
+        let began = Instant::now();
+        let mut encoder = Encoder::default();
+        let mut reservation = Reservation::new(&self.memory.ledger, Part::Transfers);
         while next < end && encoder.bytes() < bytes_max && began.elapsed() < READ_TIME_MAX {
             let entry_bytes = log.entry_bytes(next);
             let is_large = entry_bytes > READ_BYTES_MAX;
@@ -205,7 +209,8 @@ impl Encoder {
         }
         self.open.put_u8(header.is_some_and(|header| header.kind == BatchKind::Isolated).into());
         self.open.put_u32_le(count as u32);
-        let (mut rest, mut unshared_bytes) = (&ops[..], ops.len());
+        let mut rest = &ops[..];
+        let mut unshared_bytes = ops.len();
         for (op, number) in Outline::all(&ops).zip(0..) {
             let encoded = rest.split_off(..HEADER_BYTES + op.body.len())?;
             if !is_wanted(&op) {
@@ -232,11 +237,13 @@ impl<'a> ExtractedEntry<'a> {
     /// Takes the first entry off an extract. `None` if it is damaged.
     pub fn take(bytes: &mut &'a [u8]) -> Option<Self> {
         let place = LogPlace { index: bytes.try_get_u64_le().ok()?, term: Some(bytes.try_get_u64_le().ok()?) };
-        let (stamp, seq) = (Timestamp(bytes.try_get_i64_le().ok()?), bytes.try_get_u64_le().ok()?);
+        let stamp = Timestamp(bytes.try_get_i64_le().ok()?);
+        let seq = bytes.try_get_u64_le().ok()?;
         let level = bytes.try_get_u16_le().ok()?;
         let offset_ms = if level >= Feature::ClockOffsets.level() { bytes.try_get_i64_le().ok()? } else { 0 };
         let facts = EntryFacts { stamp, offset: ClockOffset(offset_ms), seq, level, op_shift: 0 };
-        let (is_isolated, count) = (bytes.try_get_u8().ok()? != 0, bytes.try_get_u32_le().ok()?);
+        let is_isolated = bytes.try_get_u8().ok()? != 0;
+        let count = bytes.try_get_u32_le().ok()?;
         let ops = *bytes;
         (0..count).try_for_each(|_| take_op(bytes).map(drop))?;
         Some(Self { place, facts, is_isolated, ops: &ops[..ops.len() - bytes.len()] })
@@ -261,6 +268,7 @@ fn copied_bytes(entry: &Entry) -> u64 {
 }
 
 fn take_op<'a>(bytes: &mut &'a [u8]) -> Option<(u32, Outline<'a>, &'a [u8])> {
-    let (number, op) = (bytes.try_get_u32_le().ok()?, Outline::all(bytes).next()?);
+    let number = bytes.try_get_u32_le().ok()?;
+    let op = Outline::all(bytes).next()?;
     Some((number, op, bytes.split_off(..HEADER_BYTES + op.body.len())?))
 }

@@ -77,14 +77,17 @@ impl Group {
             level: self.state.level.load(Relaxed),
             op_shift: 0,
         };
-        let (forecast, headroom) = (Forecast::new(entry.level, []), self.memory.headroom(self.id()));
+        let forecast = Forecast::new(entry.level, []);
+        let headroom = self.memory.headroom(self.id());
         Fitting::new(forecast, headroom).fits_whole(ops, self.keyspace(), entry, &self.memory.ledger)
     }
 
     /// Like [`Self::has_memory_for`], for a standby's batch. A batch that fits is deducted from the credit. `None` if
     /// the process is ending.
     pub async fn admits_from_source(&self, ops: &mut BytesMut) -> Option<bool> {
-        let (memory, state, bytes) = (&self.memory, self.state.clone(), PAGE_COPIES * ops.len() as u64);
+        let memory = &self.memory;
+        let state = self.state.clone();
+        let bytes = PAGE_COPIES * ops.len() as u64;
         // The batch is in memory already, which is one of its entry's two copies.
         let built = WorstCase { logged_bytes: ops.len() as u64 / 2, ..WorstCase::default() };
         let headroom = self.standby_headroom().for_built_entry(built);

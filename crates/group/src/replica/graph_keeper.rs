@@ -27,8 +27,11 @@ pub(super) async fn keep_vector_graphs(group: Arc<Group>) {
         while graphs.is_empty() {
             wanted.notified().await;
         }
-        let (state, shared, applied) = (group.state.clone(), graphs.clone(), group.state.progress.next_applied());
-        let (space, memory) = (group.index_space(), MemoryBudget::new(&group.memory.ledger));
+        let state = group.state.clone();
+        let shared = graphs.clone();
+        let applied = group.state.progress.next_applied();
+        let space = group.index_space();
+        let memory = MemoryBudget::new(&group.memory.ledger);
         let step = move || {
             if space.is_overfull() {
                 shared.clear();

@@ -170,7 +170,8 @@ impl Group {
     /// add, or `None` if it is allowed when memory is full. `bytes` is not called while no limit is near.
     /// Meaningful only on a leader.
     pub fn lacks_memory(&self, bytes: impl FnOnce() -> Option<u64>) -> bool {
-        let (memory, limit_bytes) = (&self.memory, self.memory.limit_bytes());
+        let memory = &self.memory;
+        let limit_bytes = self.memory.limit_bytes();
         let is_nearly_full = self.account.is_nearly_full.load(Ordering::Relaxed);
         let is_refused = |bytes| {
             (limit_bytes > 0 && memory.refuses(self.id(), bytes, limit_bytes))
@@ -367,7 +368,8 @@ impl Group {
 
     /// Sets this replica's gauges. `is_led` says that the group has a leader that hears from a quorum.
     pub fn sample_metrics(&self, term: u64, is_led: bool) {
-        let (metrics, counters) = (&self.state.metrics, self.state.keyspace.counters());
+        let metrics = &self.state.metrics;
+        let counters = self.state.keyspace.counters();
         metrics.is_leader.set(f64::from(u8::from(self.leads() && is_led)));
         metrics.term.set(term as f64);
         metrics.applied_index.set(self.applied_index() as f64);

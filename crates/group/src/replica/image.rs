@@ -32,7 +32,8 @@ impl BackupImage {
     pub fn pass(&mut self, visit: &mut dyn FnMut(ImageKey<'_>) -> Option<()>) -> Option<()> {
         let mut capture = self.state.keyspace.resume_capture(self.passes.pop()?);
         // Only the last pass looks at strings.
-        let (is_last, mut ahead) = (self.passes.is_empty(), ReadAhead::default());
+        let is_last = self.passes.is_empty();
+        let mut ahead = ReadAhead::default();
         while let Some(export) = if is_last { ahead.next_of(&mut capture) } else { capture.next() } {
             self.reservation.advance(export.key_count(), capture.kept_bytes());
             if self.slots.contains(export.key_slot().slot()) {
@@ -91,7 +92,8 @@ impl Group {
         take: impl FnOnce(&Arc<GroupState>, SlotSet) -> T + Send + 'static,
     ) -> Option<T> {
         self.read_index().await.ok()?;
-        let (_turn, state) = (self.state.apply_turn.acquire().await.ok()?, self.state.clone());
+        let _turn = self.state.apply_turn.acquire().await.ok()?;
+        let state = self.state.clone();
         if self.lacks_snapshot() {
             return None;
         }

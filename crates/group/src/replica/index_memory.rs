@@ -82,14 +82,15 @@ impl IndexMemory {
             group.indexing.suspended.lock().insert(id, Phase::Resting);
             tracing::warn!(group = group.id().0, "a search index stays suspended until there is memory for it");
         }
-        let (wanted, (defined, kept, wait)) =
-            (Reservation::new(&group.memory.ledger, Part::Search), Default::default());
+        let wanted = Reservation::new(&group.memory.ledger, Part::Search);
+        let (defined, kept, wait) = Default::default();
         Self { group, defined, kept, obstacles, wait, wanted, data_bytes: 0, file, stored }
     }
 
     /// Stores the suspensions if they have changed. The file is not synced, since losing it only costs one attempt.
     pub async fn store(&mut self) {
-        let (ids, all) = (self.group.indexing.suspended.lock().clone(), &self.group.memory.suspensions);
+        let ids = self.group.indexing.suspended.lock().clone();
+        let all = &self.group.memory.suspensions;
         let stored: Vec<_> = ids.keys().filter_map(|id| all.to_stored(*id, self.obstacles.get(id))).collect();
         let Some((disk, path)) = self.file.as_ref().filter(|_| stored != self.stored).cloned() else { return };
         let bytes = postcard::to_vec(&stored).expect("numbers and keys encode");
@@ -110,7 +111,8 @@ impl IndexMemory {
 
     /// Returns the indexes of the next cut, and the limit on their backfills.
     pub fn plan(&mut self, cutter: &Cutter, space: &Space) -> (Arc<Definitions>, BackfillLimit) {
-        let (keyspace, suspended) = (self.group.keyspace(), self.group.indexing.suspended.lock().clone());
+        let keyspace = self.group.keyspace();
+        let suspended = self.group.indexing.suspended.lock().clone();
         if std::mem::replace(&mut self.data_bytes, keyspace.bytes()) > self.data_bytes && !suspended.is_empty() {
             self.group.memory.suspensions.note_shrinking();
         }
@@ -183,8 +185,11 @@ impl IndexMemory {
 
     /// Brings the replica in line with the node's suspensions, and with the definitions.
     fn follow_suspensions(&mut self, before: SortedMap<IndexId, Phase>, space: &Space) {
-        let (indexing, suspensions, group) = (&self.group.indexing, &self.group.memory.suspensions, self.group.id().0);
-        let (defined, mut suspended) = (indexing.definitions.lock().1.clone(), SortedMap::new());
+        let indexing = &self.group.indexing;
+        let suspensions = &self.group.memory.suspensions;
+        let group = self.group.id().0;
+        let defined = indexing.definitions.lock().1.clone();
+        let mut suspended = SortedMap::new();
         for (id, phase) in suspensions.phases(space, Instant::now(), || self.group.memory.catch_up.is_starting()) {
             let Some(definition) = defined.get(&id) else {
                 if self.defined.contains_key(&id) {
@@ -192,7 +197,8 @@ impl IndexMemory {
                 }
                 continue;
             };
-            let (index, status) = (definition.name.escape_ascii(), indexing.indexes.status(id));
+            let index = definition.name.escape_ascii();
+            let status = indexing.indexes.status(id);
             if phase == Phase::Resting && before.get(&id) != Some(&phase) {
                 let freed_bytes = status.map_or(0, |status| status.bytes);
                 suspensions.note_freed(id, freed_bytes);
@@ -212,7 +218,8 @@ impl IndexMemory {
             let served = defined.iter().filter(|(id, _)| !suspended.contains_key(id));
             let schemas: Schemas = served.map(|(_, definition)| definition.clone()).collect();
             self.group.keyspace().set_schemas(if schemas.is_empty() { None } else { Some(Arc::new(schemas)) });
-            (self.defined, *indexing.suspended.lock()) = (defined, suspended);
+            self.defined = defined;
+            *indexing.suspended.lock() = suspended;
         }
     }
 }

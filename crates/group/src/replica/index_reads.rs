@@ -79,13 +79,15 @@ impl Group {
             Some(need) => need,
             None => self.read_past_lease().await.map(|()| need_now()).map_err(|_| IndexFailure::NotDone)?,
         };
-        let (ids, deadline) = (Arc::<[IndexId]>::from(ids), Instant::now() + wait_max);
+        let ids = Arc::<[IndexId]>::from(ids);
+        let deadline = Instant::now() + wait_max;
         loop {
             self.await_cut(&ids, &need, deadline).await?;
             // § The index's own permit comes first, so that the queries of one index cannot take all of the replica's.
             let Some(own) = self.indexing.indexes.searches(ids[0]) else { continue };
             let permit = (own.acquire_owned().await, self.indexing.searches.clone().acquire_owned().await);
-            let (indexing, ids) = (self.indexing.clone(), ids.clone());
+            let indexing = self.indexing.clone();
+            let ids = ids.clone();
             let read = move || {
                 let _permit = permit;
                 indexing.indexes.read(&ids, &need, work)
@@ -145,7 +147,8 @@ impl Group {
 
     /// One element for each index that was set, also before its first cut.
     pub fn index_figures(&self) -> Vec<IndexFigures> {
-        let (definitions, keyspace) = (self.indexing.definitions.lock().1.clone(), self.keyspace());
+        let definitions = self.indexing.definitions.lock().1.clone();
+        let keyspace = self.keyspace();
         let owned_bucket_count = || Slot::all().filter(|slot| keyspace.owns(*slot)).count() * KEY_SLOTS_PER_SLOT;
         let figures_of = |id: &IndexId| {
             let status = self.indexing.indexes.status(*id);

@@ -40,7 +40,8 @@ pub(super) async fn keep_indexes(group: Arc<Group>, memory: IndexMemory) {
 async fn keep_graphs(group: &Group) {
     loop {
         group.indexing.upkeep_due.notified().await;
-        let (shared, memory) = (group.indexing.clone(), MemoryBudget::empty(&group.memory.ledger));
+        let shared = group.indexing.clone();
+        let memory = MemoryBudget::empty(&group.memory.ledger);
         let Ok(Upkept { has_worked, lacks_memory }) = blocking(move || shared.indexes.keep_up(&memory)).await else {
             return;
         };
@@ -55,7 +56,8 @@ async fn keep_graphs(group: &Group) {
 
 impl Indexer {
     async fn run(mut self) -> Option<()> {
-        let (state, indexing) = (self.group.state.clone(), self.group.indexing.clone());
+        let state = self.group.state.clone();
+        let indexing = self.group.indexing.clone();
         loop {
             while self.cutter.is_idle() && self.memory.is_idle() && indexing.definitions.lock().1.is_empty() {
                 indexing.cut_wanted.notified().await;
@@ -67,12 +69,15 @@ impl Indexer {
             indexing.set_overdue(self.cutter.overdue(state.keyspace.index_backlog().bytes_max));
             indexing.cut_taken.notify_one();
             self.memory.store().await;
-            let (has_more, data_bytes, is_change) =
-                (cut.has_more, cut.data_bytes, indexing.indexes.is_changed_by(&cut));
-            let (is_starved, mut shortfalls) = (cut.is_starved, Vec::new());
+            let has_more = cut.has_more;
+            let data_bytes = cut.data_bytes;
+            let is_change = indexing.indexes.is_changed_by(&cut);
+            let is_starved = cut.is_starved;
+            let mut shortfalls = Vec::new();
             if is_change {
                 failpoints::before("index", self.group.id().0).await;
-                let (shared, memory) = (indexing.clone(), MemoryBudget::new(&self.group.memory.ledger));
+                let shared = indexing.clone();
+                let memory = MemoryBudget::new(&self.group.memory.ledger);
                 let ahead_bytes = usize::try_from(space.balance.free_bytes).unwrap_or(0) / AHEAD_PART;
                 let entered = blocking(move || shared.indexes.enter(cut, &memory, ahead_bytes)).await.ok()?;
                 if entered.has_news {
@@ -137,7 +142,8 @@ impl Indexer {
     /// otherwise, and the index of a full node could never be built again. No memory is set aside for an index on
     /// trial.
     fn sizes(&self, data_bytes: u64, space: &Space) -> Sizes {
-        let (indexes, suspended) = (&self.group.indexing.indexes, self.group.indexing.suspended.lock().clone());
+        let indexes = &self.group.indexing.indexes;
+        let suspended = self.group.indexing.suspended.lock().clone();
         let backlog_bytes_max = backlog_bytes_max(space.limit_bytes);
         let cache = self.cache_part();
         let sizes = Sizes { index_bytes: indexes.bytes(), reserved_bytes: 0, data_bytes, backlog_bytes_max, cache };

@@ -97,7 +97,8 @@ async fn stand(raft: &GroupRaft, log: &GroupLog) {
 ///
 /// The retries outlast the election timeout for which a restarted follower neither stands nor votes.
 pub async fn stand_first(group: Arc<Group>, timers: Timers) {
-    let (raft, found_term) = (group.raft(), group.state().found_term);
+    let raft = group.raft();
+    let found_term = group.state().found_term;
     let until = Instant::now() + timers.election_max + timers.election_min;
     while Instant::now() < until && sighted(raft, found_term) == (found_term, None) {
         stand(raft, &group.log).await;

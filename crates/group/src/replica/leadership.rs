@@ -68,7 +68,8 @@ impl LeadershipTask {
         let mut changes = RoleChanges::new(&self.raft);
         let mut tick = tokio::time::interval(TICK);
         tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-        let (mut logged, mut given_up) = (None, None);
+        let mut logged = None;
+        let mut given_up = None;
         loop {
             let look = self.evaluate().await;
             if self.state.apply_memory.needed_limit_bytes().is_some() {
@@ -169,7 +170,8 @@ impl LeadershipTask {
     fn look(&self, own: Option<LeaderId>) -> Look {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
-        let (replica, membership) = (self.state.replica, &metrics.membership_config);
+        let replica = self.state.replica;
+        let membership = &metrics.membership_config;
         Look {
             has_quorum: own
                 .is_some_and(|own| self.acks.hears_quorum(own, replica, membership, self.election_timeout_max)),
@@ -227,7 +229,8 @@ impl LeadershipTask {
     }
 
     fn start_clock(&self) -> Option<ClockAlarm> {
-        let (last, now) = (self.state.last_stamp(), Boottime::now());
+        let last = self.state.last_stamp();
+        let now = Boottime::now();
         let calibration =
             if self.state.is_founded() { self.state.calibration.load() } else { self.walls.usual_calibration.load() };
         self.state.proposed_calibration.store(calibration);

@@ -47,7 +47,8 @@ struct Standstill(Option<(Option<u64>, Instant)>);
 
 impl Liveness {
     pub fn note(&self, look: Look) {
-        let (mut state, now) = (self.0.lock(), Instant::now());
+        let mut state = self.0.lock();
+        let now = Instant::now();
         // § A quorum still answers heartbeats when its disks hang or are full. Writes must not wait for ever then.
         let commit_wait_max = if look.is_short_of_space { Duration::ZERO } else { DISK_WAIT_MAX };
         let commits = state.committed.update(look.committed, look.committed < look.logged, now) <= commit_wait_max;
@@ -111,7 +112,8 @@ mod tests {
     /// Returns the seconds until a request is given up (`None` if over 100), and whether parked requests still wait
     /// then.
     async fn outcome(look_at: impl Fn(u64) -> Look) -> (Option<u64>, bool) {
-        let (liveness, began) = (Liveness::default(), Instant::now());
+        let liveness = Liveness::default();
+        let began = Instant::now();
         let looks = async {
             for tenth in 0..1000 {
                 liveness.note(look_at(tenth / 10));

@@ -219,7 +219,8 @@ impl Upkeep {
             return false;
         }
         let key_bytes: usize = due.iter().map(|due| due.key.len()).sum();
-        let (mut more, mut field_count) = (due.len() >= DUE_KEYS_MAX || key_bytes >= DUE_KEY_BYTES_MAX, 0);
+        let mut more = due.len() >= DUE_KEYS_MAX || key_bytes >= DUE_KEY_BYTES_MAX;
+        let mut field_count = 0;
         let mut chunk = self.group.new_chunk(Protocol::Resp2);
         for DueKey { key_slot, database, key } in due {
             chunk.database = database;
@@ -249,7 +250,8 @@ impl Upkeep {
     }
 
     fn update_bounds(&self) -> LogBounds {
-        let (threshold, data_bytes) = (&self.group.state().snapshot_threshold, self.group.keyspace().counters().bytes);
+        let threshold = &self.group.state().snapshot_threshold;
+        let data_bytes = self.group.keyspace().counters().bytes;
         threshold.update(data_bytes, LogSize { bytes: self.log.bytes(), entry_count: self.log.entry_count() });
         let memory = &self.group.memory;
         let entries_that_fit = if memory.used_bytes() > memory.ledger.limit_bytes() / 2 {
@@ -267,7 +269,8 @@ impl Upkeep {
         let Some(applied) = log_id else { return };
         let before = membership.voter_ids().filter(|voter| *voter < self.group.replica().0).count();
         let log_bytes_wanted = bounds.snapshot_at(before as u64);
-        let (index, computed_bytes) = (self.log.snapshot_index(), self.group.keyspace().computed_bytes());
+        let index = self.log.snapshot_index();
+        let computed_bytes = self.group.keyspace().computed_bytes();
         if index != covered.index {
             let data_bytes_max = covered.next_bytes_max.unwrap_or_default();
             *covered = Covered { index, computed_bytes, data_bytes_max, next_bytes_max: None };
@@ -328,7 +331,8 @@ impl Upkeep {
 /// Tells the node's memory accounts of applied entries, so that the leaders here see at once when another group has
 /// grown. Runs until it is aborted with its group.
 pub async fn keep_account(group: Arc<Group>) {
-    let (memory, state) = (&group.memory, group.state());
+    let memory = &group.memory;
+    let state = group.state();
     if group.account.is_replaying.load(Ordering::Relaxed) {
         while !state.has_replayed() || !(group.leads() || group.has_caught_up()) {
             tokio::time::sleep(REPLAY_POLL).await;

@@ -48,7 +48,8 @@ pub struct MetaContent {
 
 impl MetaContent {
     pub fn read(mut reader: SnapshotReader) -> io::Result<Self> {
-        let (mut block, mut rest) = (Vec::new(), Vec::new());
+        let mut block = Vec::new();
+        let mut rest = Vec::new();
         if !reader.next(&mut block)? || reader.next(&mut rest)? {
             return Err(reader.damaged("a meta snapshot has exactly one block"));
         }
@@ -206,7 +207,9 @@ pub async fn propose(
 ) -> Result<MetaOutcome, ProposeError> {
     let seq = state.seq.fetch_add(1, Ordering::Relaxed);
     let body = postcard::to_vec(op).expect("a meta op encodes");
-    let (kind, stamp, origin) = (BatchKind::Meta, Timestamp::wall_now(), state.origin);
+    let kind = BatchKind::Meta;
+    let stamp = Timestamp::wall_now();
+    let origin = state.origin;
     let level = state.level.load(Ordering::Relaxed);
     if op.level() > level {
         return Err(MetaError::Level { needed: op.level() }.into());
@@ -303,7 +306,9 @@ impl RaftSnapshotBuilder<TypeConfig> for MetaSnapshotBuilder {
         let bytes: Arc<[u8]> = self.content.encode().into();
         let level = self.content.topology.as_ref().map_or(FIRST_LEVEL, Topology::level);
         let written = || {
-            let (files, path, bytes) = (self.files.clone(), path.clone(), bytes.clone());
+            let files = self.files.clone();
+            let path = path.clone();
+            let bytes = bytes.clone();
             blocking(move || write(files.disk(), &path, &bytes, level))
         };
         while let Err(error) = written().await.flatten() {

@@ -110,7 +110,8 @@ impl Group {
     pub fn can_take_in(&self, bytes: u64, movable_bytes: u64) -> bool {
         let memory = &self.memory;
         let bytes = bytes.saturating_sub(movable_bytes.min(memory.spill_space_bytes().unwrap_or(0)));
-        let (growth_bytes, moving_bytes) = (memory.headroom(self.id()).growth_bytes, signed(memory.moving_bytes()));
+        let growth_bytes = memory.headroom(self.id()).growth_bytes;
+        let moving_bytes = signed(memory.moving_bytes());
         let excess_bytes = memory.demand(self.id(), signed(bytes)).excess_bytes;
         let evicts = bytes > 0 && memory.policy().is_some() && excess_bytes > -signed(memory.limit_bytes() / FULL_PART);
         let displaced_bytes_max = signed(memory.ledger.balance().capacity_bytes) / DISPLACED_PART - moving_bytes;

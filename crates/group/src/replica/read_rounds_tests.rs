@@ -12,7 +12,8 @@ const HOUR: Duration = Duration::from_secs(3600);
 
 /// Runs `test` beside the rounds. Each permit lets the leader answer a round, with that round's number as its clock.
 async fn with_rounds(test: impl AsyncFnOnce(&ReadRounds, &Semaphore)) {
-    let ((rounds, ended), answers) = (ReadRounds::new(), Semaphore::new(0));
+    let (rounds, ended) = ReadRounds::new();
+    let answers = Semaphore::new(0);
     let catch_up = || async {
         answers.acquire().await.unwrap().forget();
         Some(Timestamp(rounds.begun.load(Ordering::SeqCst).cast_signed()))

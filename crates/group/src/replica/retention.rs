@@ -41,7 +41,8 @@ pub fn plan_log<'a>(groups: impl Iterator<Item = &'a Group>, space: &Space, log_
     };
 
     let standby_bytes = plan.log_space_bytes() / STANDBY_PART / replicas.len().max(1) as u64;
-    let (mut thresholds, mut for_standby) = (0u64, 0u64);
+    let mut thresholds = 0u64;
+    let mut for_standby = 0u64;
     for (group, data_bytes) in replicas {
         let threshold = &group.state().snapshot_threshold;
         let has_standby = group.state().duties.wanted_log_bytes() > 0;
@@ -137,7 +138,8 @@ mod tests {
             fs::create_dir_all(replica_directory(directory.path(), group, replica)).expect("creates");
         }
         fs::create_dir(directory.path().join("groups/lost+found")).expect("creates");
-        let (kept, starting) = ([key(0, 1), key(3, 7)].into(), [GroupId(2)].into());
+        let kept = [key(0, 1), key(3, 7)].into();
+        let starting = [GroupId(2)].into();
         let mut gone = forget_others(&log, directory.path(), &kept, &starting);
         gone.sort();
         assert_eq!(

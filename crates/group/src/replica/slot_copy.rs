@@ -53,7 +53,8 @@ impl Group {
     pub async fn take_slot_image(&self, wanted: SlotSet) -> Option<(CopyHead, SlotImage)> {
         let ledger = self.memory.ledger.clone();
         let take = move |state: &Arc<GroupState>, served: SlotSet| {
-            let (keyspace, slots) = (&state.keyspace, served.without(&served.without(&wanted)));
+            let keyspace = &state.keyspace;
+            let slots = served.without(&served.without(&wanted));
             // § Not the applied index, because an entry on the direct path may still grow.
             let positions =
                 slots.iter().flat_map(Slot::key_slots).map(|key_slot| keyspace.read(key_slot, Bucket::position));
@@ -131,7 +132,8 @@ mod tests {
 
     #[test]
     fn the_pages_of_a_large_collection_need_no_second_buffer() {
-        let (keyspace, key_slot) = (Keyspace::new(HashSecret([1; 4])), KeySlot::of_key(b"k"));
+        let keyspace = Keyspace::new(HashSecret([1; 4]));
+        let key_slot = KeySlot::of_key(b"k");
         keyspace.set_state(key_slot.slot(), SlotState::Owned);
         let _ = keyspace.apply(key_slot, Position { index: 1, op: 0 }, |bucket| {
             bucket.update_collection(b"k", Timestamp(0), ValueType::List, &mut |collection| {
@@ -140,8 +142,11 @@ mod tests {
                 list.into()
             })
         });
-        let (mut delta, mut page) = (Delta::new(None, keyspace.export(key_slot)), Vec::with_capacity(PAGE_BYTES_MAX));
-        let (span, mut bytes, mut is_done) = (PeakSpan::begin(), 0, false);
+        let mut delta = Delta::new(None, keyspace.export(key_slot));
+        let mut page = Vec::with_capacity(PAGE_BYTES_MAX);
+        let span = PeakSpan::begin();
+        let mut bytes = 0;
+        let mut is_done = false;
         while !is_done {
             is_done = delta.encode_into(&mut page, PAGE_BYTES_MAX) == Encoded::All;
             bytes += page.len();

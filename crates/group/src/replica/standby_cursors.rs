@@ -60,7 +60,8 @@ mod tests {
 
     #[test]
     fn a_purge_waits_for_a_polling_standby_but_not_for_a_slow_or_silent_one() {
-        let (cursors, start) = (StandbyCursors::default(), Instant::now());
+        let cursors = StandbyCursors::default();
+        let start = Instant::now();
         let at = |ms| start + Duration::from_millis(ms);
         let purge = |first, index, ms| cursors.spare(first, index, at(ms), |waited| waited.as_millis() >= 750);
         assert_eq!(purge(1, 5, 0), 5);

@@ -145,8 +145,11 @@ impl ReplicaSeed {
         }
         let mut files = None;
         loop {
-            let (loading, opening, directory) = (state.clone(), log.clone(), directory.clone());
-            let (disk, turns) = (self.disk.clone(), self.snapshot_turns.clone());
+            let loading = state.clone();
+            let opening = log.clone();
+            let directory = directory.clone();
+            let disk = self.disk.clone();
+            let turns = self.snapshot_turns.clone();
             let open = async move { SnapshotStore::open(disk, directory, turns, &loading, &opening).await };
             let mut open = pin!(blocking_on_new_thread(open));
             let (opened, offer) = tokio::select! {
@@ -172,7 +175,8 @@ impl ReplicaSeed {
         files: &mut Option<SnapshotFiles>,
     ) -> Option<OfferedSnapshot> {
         state.progress.load_stalled(u64::MAX).await;
-        let (directory, (port, mut offers)) = (self.directory(state.id, state.replica), stand_in());
+        let directory = self.directory(state.id, state.replica);
+        let (port, mut offers) = stand_in();
         if files.is_none() {
             *files = Some(SnapshotFiles::open(self.disk.clone(), directory).ok()?);
         }
@@ -250,9 +254,11 @@ impl Replica {
         if seed.storage == Storage::Memory {
             place.live = Some(Arc::new(MemoryReplica { state: state.clone(), log: log.clone() }));
         }
-        let (acks, (floor, floor_seen)) = (Arc::new(Acks::new(&seed.raft_config)), watch::channel(0));
+        let acks = Arc::new(Acks::new(&seed.raft_config));
+        let (floor, floor_seen) = watch::channel(0);
         let network = seed.transport.network(group, acks.clone(), floor_seen).behind(state.progress.clone());
-        let (config, store) = (seed.raft_config_for(&log), log.for_raft());
+        let config = seed.raft_config_for(&log);
+        let store = log.for_raft();
         let start = async move { openraft::Raft::new(replica.0, config, network, store, machine).await };
         let raft = task::spawn_on(runtime, start).await.map_err(io::Error::other)?.map_err(io::Error::other)?;
         {
@@ -381,7 +387,8 @@ fn proposer_of(
 }
 
 fn start_maintenance(seed: &ReplicaSeed, group: &Arc<Group>, floor: watch::Sender<u64>, tasks: &mut JoinSet<()>) {
-    let (runtime, log_bytes_max) = (&group.runtime, seed.log_bytes_max);
+    let runtime = &group.runtime;
+    let log_bytes_max = seed.log_bytes_max;
     if seed.storage == Storage::Memory {
         let trimmer = Trimmer { group: group.clone(), node_log: seed.log.clone(), log_bytes_max, floor: floor.clone() };
         tasks.start_on(trimmer.run(), runtime);
@@ -514,7 +521,8 @@ impl MetaReplica {
         // Nothing is read under a lease of the meta group, and its log stays small.
         let acks = Arc::new(Acks::new(&seed.raft_config));
         let network = seed.transport.network(group, acks.clone(), watch::channel(0).1);
-        let (config, store) = (seed.raft_config_for(&log), log.for_raft());
+        let config = seed.raft_config_for(&log);
+        let store = log.for_raft();
         let start = async move { openraft::Raft::new(replica.0, config, network, store, machine).await };
         let raft = task::spawn_on(runtime, start).await.map_err(io::Error::other)?.map_err(io::Error::other)?;
         {

@@ -52,9 +52,11 @@ type Standstills = SortedMap<ReplicaId, (u64, Instant)>;
 impl Trimmer {
     /// Runs until it is aborted with its group.
     pub async fn run(self) {
-        let (log, raft) = (&self.group.log, self.group.raft());
+        let log = &self.group.log;
+        let raft = self.group.raft();
         let ledger = &self.group.memory.ledger;
-        let (mut reservation, mut standstills) = (Reservation::new(ledger, Part::Log), Standstills::new());
+        let mut reservation = Reservation::new(ledger, Part::Log);
+        let mut standstills = Standstills::new();
         let mut oversized = None::<(u64, Instant)>;
         loop {
             let _ = tokio::time::timeout(until_tick(TICK), log.grown()).await;
@@ -107,7 +109,8 @@ impl Trimmer {
             return index;
         }
         let status = membership::status_with_answers(self.group.raft(), acks);
-        let (before, mut spared) = (std::mem::take(standstills), index);
+        let before = std::mem::take(standstills);
+        let mut spared = index;
         for replica in status.members.keys() {
             let answers = status.heard.get(replica).is_some_and(|age| *age < SILENCE_MAX);
             let matched = status.matched.get(replica).copied().filter(|at| answers && Some(*at) >= log.purged_index());

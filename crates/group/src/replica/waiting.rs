@@ -54,7 +54,8 @@ impl Group {
         let mut chunk =
             Chunk::of_attempt(id, &request, self.state.level.load(Ordering::Relaxed), self.time().moment())?;
         chunk.mark(ticket, Bytes::new);
-        let (since, mut gone) = (Instant::now(), std::pin::pin!(gone.fuse()));
+        let since = Instant::now();
+        let mut gone = std::pin::pin!(gone.fuse());
         // § The caller may have no memory for the queues, which the attempt could join before the next look at `gone`.
         if gone.as_mut().now_or_never().is_some() {
             self.state.waiters.withdraw(id);

@@ -28,7 +28,9 @@ pub struct Watch {
 impl Group {
     /// Starts watching `keys`. § Call this like a read: under the lease, or after a ReadIndex.
     pub fn watch(&self, keys: &[Bytes], database: u8) -> Watch {
-        let (leadership, departures, time) = (self.leadership(), self.departures(), self.time());
+        let leadership = self.leadership();
+        let departures = self.departures();
+        let time = self.time();
         let watcher = Arc::new(Watcher { database, is_broken: AtomicBool::new(false) });
         // § Listen and register before reading a key, so that no change in between is missed.
         let listening = self.keyspace().listen();

@@ -115,7 +115,8 @@ pub(super) fn apply_part(state: &GroupState, place: EntryPlace, batch: &Batch) -
 
 /// Applies an entry, and returns the work that it took, measured in ops.
 pub fn apply_entry(state: &GroupState, entry: &Entry) -> io::Result<usize> {
-    let (leader, mut ops) = (entry.log_id.leader_id, 1);
+    let leader = entry.log_id.leader_id;
+    let mut ops = 1;
     state.progress.begin(entry.log_id);
     match &entry.payload {
         EntryPayload::Blank => state.pending.discard_older(leader),
@@ -186,13 +187,15 @@ fn apply_batch(state: &GroupState, log_id: LogId, batch: &Batch, place: Option<E
     };
     let (seq, first_op) = place.map_or((header.seq, 0), |place| (place.seq, place.first_op));
     let mut isolation = (header.kind == BatchKind::Isolated).then(|| {
-        let (mut key_slots, first) = (op::key_slots_of(&body), Position { index: log_id.index, op: first_op });
+        let mut key_slots = op::key_slots_of(&body);
+        let first = Position { index: log_id.index, op: first_op };
         Outline::all(&body).for_each(|op| op.add_linked(&state.keyspace, first, &mut key_slots));
         state.keyspace.isolate(key_slots)
     });
     let facts = EntryFacts { stamp, offset: header.calibration.offset, seq, level: header.level, op_shift: 0 };
     let mut entry_run = EntryRun::new(state, log_id.index, facts, body);
-    (entry_run.next_op, entry_run.warm_at) = (first_op, first_op);
+    entry_run.next_op = first_op;
+    entry_run.warm_at = first_op;
     entry_run.is_own = own.is_some();
     let reported = ReportedEntry { log_id, level: header.level, is_own: header.origin == state.origin };
     entry_run.report = state.reporter.begin_entry(&state.keyspace, reported);
@@ -332,7 +335,8 @@ impl<'a> EntryRun<'a> {
         }
         self.report.send();
         self.memory.reply_bytes += (reply.memory_bytes() + size_of_val(&ends[..])) as u64;
-        let (waiters, wait) = (&self.state.waiters, self.wait.take());
+        let waiters = &self.state.waiters;
+        let wait = self.wait.take();
         match (waiter, wait) {
             (Some(id), Some(wait)) => {
                 // The connection has reserved the memory of its registration.
@@ -341,7 +345,8 @@ impl<'a> EntryRun<'a> {
             (Some(id), None) if self.ignores(awaited.as_deref(), &reply) => waiters.keep_waiting(id, outcome, None),
             (_, _) => {
                 waiter.into_iter().for_each(|id| waiters.note_served(id));
-                let (is_lost, replies) = (reply.is_discarded(), reply.into_replies());
+                let is_lost = reply.is_discarded();
+                let replies = reply.into_replies();
                 if let Some(mark) = mark {
                     let known_count = if is_lost { 0 } else { jobs.first().map_or(ends.len(), |job| job.item) };
                     self.keep_outcome(*mark, &replies, &ends[..known_count]);
@@ -493,10 +498,8 @@ impl<'a> EntryRun<'a> {
             WireError::ReplyTooLarge.reply(reply);
             return None;
         }
-        let (keyspace, time) = (
-            &self.state.keyspace,
-            Time { marking, offset: self.facts.offset, ..Time::new(self.facts.stamp, self.facts.stamp) },
-        );
+        let keyspace = &self.state.keyspace;
+        let time = Time { marking, offset: self.facts.offset, ..Time::new(self.facts.stamp, self.facts.stamp) };
         // If there is no outcome, the slot has left the group, and the empty reply re-routes the read.
         let outcome = Keyspace::read_between_ops(|| {
             if target.row.has(Flag::Blocking) {
@@ -545,7 +548,8 @@ impl<'a> EntryRun<'a> {
 
     /// Runs a read that can take much memory. A lack of that is the read's error, and does not close the connection.
     fn refusably<T>(&self, reply: &mut Reply, read: impl FnOnce(&mut Reply) -> T) -> Option<T> {
-        let (start, usual) = (reply.len(), reply.meter().filter(|_| !reply.is_discarded())?);
+        let start = reply.len();
+        let usual = reply.meter().filter(|_| !reply.is_discarded())?;
         reply.set_meter(self.state.outcomes.refusable_memory());
         let result = read(reply);
         let has_capacity = reply.end_meter(start);
@@ -571,10 +575,13 @@ mod tests {
     fn what_follows_an_adoption_in_one_entry_has_the_time_that_came_with_it() {
         let state = GroupState::new(GroupId(1), ReplicaId(1), 7, Keyspace::new(HashSecret([1; 4])), None);
         let slot = KeySlot::of_key(b"key").slot();
-        let (id, attempt) = (MoveId(1), Attempt { term: 1, replica: 1, number: 1 });
-        let (mut chunk, stamp) = (Chunk::new(Protocol::Resp2), state.advance_stamp(1, Timestamp(1000)));
+        let id = MoveId(1);
+        let attempt = Attempt { term: 1, replica: 1, number: 1 };
+        let mut chunk = Chunk::new(Protocol::Resp2);
+        let stamp = state.advance_stamp(1, Timestamp(1000));
         chunk.push_move(slot, &MoveOp::Begin { id, attempt, stamp }, b"");
-        let (checksum, later) = (checksum_of(0, b""), Timestamp(1700));
+        let checksum = checksum_of(0, b"");
+        let later = Timestamp(1700);
         chunk.push_move(slot, &MoveOp::Adopt { id, attempt, number: 0, checksum, stamp: later }, b"");
         let mut run = EntryRun::new(
             &state,

@@ -223,7 +223,8 @@ impl GroupState {
         let (EntryPayload::Normal(batch), false) = (&entry.payload, self.is_admitted(entry.log_id)) else {
             return Ok(Claim(None));
         };
-        let (is_long, spills) = (is_long_to_size(batch, extra_ops), self.apply_memory.sweep.get().is_some());
+        let is_long = is_long_to_size(batch, extra_ops);
+        let spills = self.apply_memory.sweep.get().is_some();
         let cold_bytes = if spills { Box::pin(self.size_fetch(batch, is_long, thread)).await? } else { 0 };
         if self
             .apply_memory
@@ -231,7 +232,9 @@ impl GroupState {
         {
             return Ok(Claim(None));
         }
-        let (state, shared, index) = (self.clone(), batch.clone(), entry.log_id.index);
+        let state = self.clone();
+        let shared = batch.clone();
+        let index = entry.log_id.index;
         let bound = move || bounded_bytes(&state.keyspace, index, &shared);
         let bytes_max = if is_long { Box::pin(thread.run(bound)).await? } else { bound() };
         if let Some(claim) = self.apply_memory.claim(
@@ -240,7 +243,8 @@ impl GroupState {
         ) {
             return Ok(claim);
         }
-        let (state, batch) = (self.clone(), batch.clone());
+        let state = self.clone();
+        let batch = batch.clone();
         let size = move || {
             let measured =
                 measured_bytes(&state.keyspace, index, &batch, &|bytes| state.apply_memory.reclaim_for(bytes));
@@ -257,7 +261,8 @@ impl GroupState {
         if !self.has_replayed() || self.apply_memory.log.as_ref().is_some_and(GroupLog::is_on_disk) {
             self.apply_memory.await_sweep(thread).await?;
         }
-        let (state, shared) = (self.clone(), batch.clone());
+        let state = self.clone();
+        let shared = batch.clone();
         let size = move || needed_stubs(&state.keyspace, &shared).iter().map(Picked::memory_bytes).sum::<u64>();
         if is_long { thread.run(size).await } else { Ok(size()) }
     }
@@ -313,7 +318,8 @@ impl GroupState {
     /// Waits until the memory that `size` returns can be claimed. § The wait for an `entry` also ends when a snapshot
     /// replaces the entry, because that snapshot is installed only after this apply has returned.
     async fn await_memory(&self, size: Size, entry: Option<LogId>, thread: Thread) -> io::Result<Claim<'_>> {
-        let (apply_memory, reserve_bytes) = (&self.apply_memory, self.apply_memory.ledger.balance().reserve_bytes);
+        let apply_memory = &self.apply_memory;
+        let reserve_bytes = self.apply_memory.ledger.balance().reserve_bytes;
         let measure = || {
             let size = size.clone();
             thread.run(move || size())
@@ -324,7 +330,8 @@ impl GroupState {
         }
         self.give_back(thread).await?;
         // A load leaves some free memory to the replicas that apply their logs, since they may be about to shrink.
-        let (began, spare_bytes) = (Instant::now(), if thread == Thread::Loader { reserve_bytes / 4 } else { 0 });
+        let began = Instant::now();
+        let spare_bytes = if thread == Thread::Loader { reserve_bytes / 4 } else { 0 };
         let mut next_measurement = Duration::ZERO;
         let claim = loop {
             if entry.is_some_and(|entry| self.refilled.takes(entry)) {
@@ -378,7 +385,8 @@ impl GroupState {
     /// defragmenter does not see a replica that is loading, and a replay causes fragmentation faster than a concurrent
     /// pass can remove it.
     async fn give_back(&self, thread: Thread) -> io::Result<()> {
-        let (apply_memory, keyspace) = (&self.apply_memory, &self.keyspace);
+        let apply_memory = &self.apply_memory;
+        let keyspace = &self.keyspace;
         apply_memory.log.iter().for_each(GroupLog::drop_payloads);
         while keyspace.reclaim(1) {
             thread.give_way().await;

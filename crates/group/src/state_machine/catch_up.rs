@@ -166,8 +166,9 @@ impl CatchUp {
             .iter()
             .zip(replay_bytes_max)
             .for_each(|(kept, bytes)| kept.store(bytes, Relaxed));
-        let (states, balance, sizes) =
-            (self.states(), own.apply_memory.ledger.balance(), own.keyspace.whole_and_fixed_bytes());
+        let states = self.states();
+        let balance = own.apply_memory.ledger.balance();
+        let sizes = own.keyspace.whole_and_fixed_bytes();
         let slack_bytes = balance.working_bytes / 2;
         [balance.capacity_bytes_max(), balance.hot_capacity_bytes()].into_iter().enumerate().any(|(part, bytes_max)| {
             let sum: u64 =
@@ -218,7 +219,9 @@ impl CatchUp {
     /// The size of all replicas, and the time since the last progress of a replica that is catching up and older than
     /// `own`. That time is `Duration::MAX` if there is no such replica.
     fn look_behind(&self, own: &GroupState) -> (u64, Duration) {
-        let (now, mut used_bytes, mut stall_min) = (Instant::now(), 0, Duration::MAX);
+        let now = Instant::now();
+        let mut used_bytes = 0;
+        let mut stall_min = Duration::MAX;
         for watched in self.replicas.lock().iter_mut() {
             let Some(state) = watched.state.upgrade() else { continue };
             used_bytes += bytes_of(&state);

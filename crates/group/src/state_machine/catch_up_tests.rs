@@ -101,7 +101,8 @@ async fn a_wait_lasts_while_the_other_replica_advances_and_ends_with_a_candidacy
 #[tokio::test(start_paused = true)]
 async fn a_replica_that_stands_still_is_awaited_once() {
     for (mebibytes, stall_max) in [(2, STALL_MAX), (8, OVERFULL_STALL_MAX)] {
-        let ([_stalled, mut own], began) = (replicas("6mb"), Instant::now());
+        let [_stalled, mut own] = replicas("6mb");
+        let began = Instant::now();
         own.apply(20, mebibytes);
         own.gate.pass(&own.state, || true).await;
         assert!((stall_max..stall_max + 2 * POLL).contains(&began.elapsed()));

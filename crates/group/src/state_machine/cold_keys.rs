@@ -27,7 +27,8 @@ impl GroupState {
                 self.keyspace.make_hot(stubs, values);
             }
             None => {
-                let (state, batch) = (self.clone(), batch.clone());
+                let state = self.clone();
+                let batch = batch.clone();
                 blocking(move || state.keyspace.fetch_and_make_hot(needed_stubs(&state.keyspace, &batch))).await?;
             }
         }
@@ -50,7 +51,8 @@ pub(super) fn needed_stubs(keyspace: &Keyspace, batch: &Batch) -> Vec<Picked> {
     }
     // No write's worst case includes a marker's reads, so at most `FETCHED_BYTES_AT_ONCE` are fetched for them. Further
     // reads are left to the leader, as long reads are.
-    let (mut markers, bytes_max) = (batch::markers_of(batch).unwrap_or_default(), needed.bytes + FETCHED_BYTES_AT_ONCE);
+    let mut markers = batch::markers_of(batch).unwrap_or_default();
+    let bytes_max = needed.bytes + FETCHED_BYTES_AT_ONCE;
     while let Ok(marker) = Marker::take(&mut markers) {
         for word in marker.reads.iter().flat_map(|read| read.words.iter().skip(1)) {
             if needed.bytes < bytes_max {

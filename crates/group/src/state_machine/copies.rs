@@ -148,7 +148,8 @@ impl GroupState {
     ) -> io::Result<CopyClaim<'_>> {
         let EntryPayload::Normal(batch) = &entry.payload else { return Ok(CopyClaim::default()) };
         let find = |precision| {
-            let (state, batch) = (self.clone(), batch.clone());
+            let state = self.clone();
+            let batch = batch.clone();
             move || state.copies_of(&batch, precision)
         };
         let quick = find(Precision::Quick);
@@ -174,18 +175,25 @@ impl GroupState {
         key_slots.dedup();
         let _isolation = self.keyspace.isolate(key_slots);
         self.overlay.lock().release(&self.keyspace);
-        let (began, ledger) = (Instant::now(), &self.apply_memory.ledger);
-        let (mut has_asked, mut revoked, mut has_closed) = (false, None::<Vec<Revocation>>, false);
-        let (mut demand, mut _wait) = (None, None);
+        let began = Instant::now();
+        let ledger = &self.apply_memory.ledger;
+        let mut has_asked = false;
+        let mut revoked = None::<Vec<Revocation>>;
+        let mut has_closed = false;
+        let mut demand = None;
+        let mut _wait = None;
         loop {
             let have_reads_ended = revoked.as_ref().is_some_and(|jobs| jobs.iter().all(Revocation::has_ended));
-            let (state, shared, must_ask) = (self.clone(), copies.clone(), !std::mem::replace(&mut has_asked, true));
+            let state = self.clone();
+            let shared = copies.clone();
+            let must_ask = !std::mem::replace(&mut has_asked, true);
             let shared_bytes = move || {
                 shared.addresses().filter(|_| must_ask).for_each(|address| state.keyspace.ask_to_release(address));
                 state.keyspace.reclaim(usize::MAX);
                 shared.shared_bytes(&state.keyspace)
             };
-            let (bytes, has_captures) = (blocking(shared_bytes).await?, self.keyspace.has_old_versions());
+            let bytes = blocking(shared_bytes).await?;
+            let has_captures = self.keyspace.has_old_versions();
             if let Some(claim) = self.claim_for_copies(bytes) {
                 return Ok(CopyClaim { _claim: claim, ..CopyClaim::default() });
             }

@@ -95,7 +95,9 @@ impl FollowState {
         self.version += 1;
         match op {
             FollowOp::Start(source) => {
-                (self.generation, self.source, self.failure) = (self.version, Some(source), None);
+                self.generation = self.version;
+                self.source = Some(source);
+                self.failure = None;
                 self.doubted_version = is_doubted.then_some(self.version);
             }
             FollowOp::Load => self.point = None,
@@ -103,7 +105,8 @@ impl FollowState {
             FollowOp::Advance(point) => self.point = Some(point),
             FollowOp::Stop(reason) => self.failure = Some(reason),
             FollowOp::End => {
-                let (cursors, pair) = (std::mem::take(&mut self.cursors), self.pair.clone());
+                let cursors = std::mem::take(&mut self.cursors);
+                let pair = self.pair.clone();
                 *self = Self { version: self.version, generation: self.version, cursors, pair, ..Self::default() };
             }
             FollowOp::Stream(step) => {

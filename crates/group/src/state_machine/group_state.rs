@@ -477,7 +477,8 @@ mod tests {
 
     #[test]
     fn entries_that_were_missed_before_a_restart_do_not_set_the_clock_back() {
-        let (lagging, wall) = (state(Some(9)), Timestamp(100 * HOUR_MS));
+        let lagging = state(Some(9));
+        let wall = Timestamp(100 * HOUR_MS);
         set_wall(wall);
         lagging.advance_stamp(10, Timestamp(wall.0 - HOUR_MS));
         assert_eq!(clock_at_election(&lagging, wall), wall);

@@ -108,7 +108,8 @@ impl RaftStateMachine<TypeConfig> for GroupMachine {
     where
         S: Stream<Item = io::Result<EntryResponder<TypeConfig>>> + Unpin + openraft::OptionalSend,
     {
-        let (mut entries, mut applied) = (Committed::new(self.log.clone(), stubs), 0);
+        let mut entries = Committed::new(self.log.clone(), stubs);
+        let mut applied = 0;
         let state = &self.state;
         let apply_memory = |log_id, bytes| state.await_memory_to_read(log_id, bytes);
         while let Some((entry, responder)) = entries.next_within_memory(apply_memory).await? {

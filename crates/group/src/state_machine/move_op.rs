@@ -53,7 +53,9 @@ fn decode_step(bytes: &[u8]) -> Result<(MoveOp, i64), CodecError> {
 /// applied, so the same ops take effect. Buckets that already hold the effect skip it.
 pub fn apply(state: &GroupState, op: &Op, position: Position) -> Result<(), DamagedBody> {
     let mut body = OpReader::new(&op.body);
-    let (slot, step, page) = (op.key_slot.slot(), body.bytes()?, body.bytes()?);
+    let slot = op.key_slot.slot();
+    let step = body.bytes()?;
+    let page = body.bytes()?;
     // A page of a standby's copy.
     if step.is_empty() {
         return state.keyspace.stage(slot, position, page).map_err(|_| DamagedBody);

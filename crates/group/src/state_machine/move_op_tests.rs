@@ -96,7 +96,8 @@ fn history() -> Vec<Logged> {
     log.push(settle(2, Outcome::Committed));
     put(&mut log);
     for (id, number, outcome) in [(3, 1, None), (3, 2, Some(Outcome::Aborted)), (4, 3, Some(Outcome::Committed))] {
-        let (id, attempt) = (MoveId(id), attempt(number));
+        let id = MoveId(id);
+        let attempt = attempt(number);
         log.push(step(MoveOp::Begin { id, attempt, stamp: Timestamp(0) }));
         let pages = [page(number, 5), page(number + 1, 9)];
         let checksum = pages.iter().fold(0, |sum, page| checksum_of(sum, page));
@@ -142,10 +143,12 @@ fn a_replica_that_begins_from_any_snapshot_comes_to_the_same_state() {
         let newer = at + chance.below((log.len() - at + 1) as u64) as usize;
         let source = founded();
         (1..).zip(&log[..at]).for_each(|(index, logged)| apply_logged(&source, index, logged));
-        let (head, stamp) = (source.read_slots(SlotTable::clone), source.stamp());
+        let head = source.read_slots(SlotTable::clone);
+        let stamp = source.stamp();
         (at as u64 + 1..).zip(&log[at..newer]).for_each(|(index, logged)| apply_logged(&source, index, logged));
         let replica = state();
-        let (mut export, mut piece) = (source.keyspace.export(key_slot()), Vec::new());
+        let mut export = source.keyspace.export(key_slot());
+        let mut piece = Vec::new();
         while export.encode_into(&mut piece) {
             replica.keyspace.import(&Bytes::from(std::mem::take(&mut piece))).expect("sound");
         }
@@ -202,7 +205,8 @@ fn ci_a_whole_group_read_that_a_freeze_falls_into_is_noticed() {
 #[test]
 fn a_page_that_comes_wakes_nobody() {
     let state = state();
-    let (id, attempt) = (MoveId(1), Attempt { term: 1, replica: 1, number: 1 });
+    let id = MoveId(1);
+    let attempt = Attempt { term: 1, replica: 1, number: 1 };
     apply_logged(&state, 1, &Logged::Move(MoveOp::Begin { id, attempt, stamp: Timestamp(0) }, Vec::new()));
     let before = state.slot_version();
     let pages: Vec<Vec<u8>> = (0..3).map(|number| page(number, 4)).collect();
@@ -218,7 +222,9 @@ fn a_page_that_comes_wakes_nobody() {
 
 #[test]
 fn steps_that_decide_who_owns_a_slot_are_synced_in_every_mode() {
-    let (id, attempt, stamp) = (MoveId(1), Attempt { term: 1, replica: 1, number: 1 }, Timestamp(0));
+    let id = MoveId(1);
+    let attempt = Attempt { term: 1, replica: 1, number: 1 };
+    let stamp = Timestamp(0);
     for (step, durable) in [
         (MoveOp::Freeze { id }, true),
         (MoveOp::Begin { id, attempt, stamp }, false),
@@ -234,7 +240,9 @@ fn steps_that_decide_who_owns_a_slot_are_synced_in_every_mode() {
 
 #[test]
 fn slots_that_are_sent_beside_each_other_share_the_rate_and_one_alone_has_all_of_it() {
-    let (moved, now, second) = (Moved::default(), Instant::now(), Duration::from_secs(1));
+    let moved = Moved::default();
+    let now = Instant::now();
+    let second = Duration::from_secs(1);
     for sent in 0..4 {
         assert_eq!(moved.turn(now, second), now + sent * second);
     }

@@ -31,7 +31,8 @@ pub(super) fn guessed_bytes(bytes: usize, extra_ops: usize) -> u64 {
 /// too high. 0 if the entry stores nothing.
 pub(super) fn bounded_bytes(keyspace: &Keyspace, index: u64, batch: &Batch) -> u64 {
     let Ok((header, ops)) = batch::decode(batch) else { return 0 };
-    let (mut forecast, mut worst_case) = (Forecast::of_committed_entry(header.level), WorstCase::default());
+    let mut forecast = Forecast::of_committed_entry(header.level);
+    let mut worst_case = WorstCase::default();
     for (op, number) in Outline::all(&ops).zip(0..) {
         if !is_restored(keyspace, op, Position { index, op: number }) {
             worst_case = worst_case.then(moved(op)).then(copied(op, ops.len())).then(forecast.add(op, keyspace));
@@ -69,7 +70,9 @@ pub(super) fn measured_bytes(
     }
     let mut scratch = (available(SCRATCH_BYTES) >= SCRATCH_BYTES).then(|| Scratch::new(keyspace))?;
     scratch.link_like(keyspace);
-    let (mut moved_bytes, mut kept_bytes, mut peak_bytes) = (0, 0_u64, 0);
+    let mut moved_bytes = 0;
+    let mut kept_bytes = 0_u64;
+    let mut peak_bytes = 0;
     let mut all_pinned_bytes = 0;
     for number in 0..header.count {
         let (op, position) = (op::decode(&mut ops).ok()??, Position { index, op: number });
@@ -133,7 +136,8 @@ mod tests {
     #[test]
     #[ignore = "ci"]
     fn ci_each_op_of_an_entry_is_sized_behind_the_ops_ahead_of_it() {
-        let (keyspace, key_slot) = (Keyspace::new(HashSecret([1; 4])), KeySlot::of_key(b"k"));
+        let keyspace = Keyspace::new(HashSecret([1; 4]));
+        let key_slot = KeySlot::of_key(b"k");
         keyspace.set_state(key_slot.slot(), SlotState::Owned);
         let _ = keyspace.apply(key_slot, Position { index: 5, op: 0 }, |bucket| {
             bucket.insert(b"k", Value::Slice(&vec![1; 8 << 20]), None);
@@ -146,7 +150,9 @@ mod tests {
                 let target = Target { row: table::resolve(&args.args()).unwrap(), key_slot, is_joint: false };
                 chunk.push_write(target, &args.args(), Moment::at_wall(Timestamp(1))).unwrap();
             }
-            let (stamp, origin, count) = (Timestamp(1), Origin { replica: 1, nonce: 1 }, lines.len() as u32);
+            let stamp = Timestamp(1);
+            let origin = Origin { replica: 1, nonce: 1 };
+            let count = lines.len() as u32;
             let header = BatchHeader {
                 level,
                 kind: BatchKind::Ops,

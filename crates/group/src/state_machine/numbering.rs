@@ -62,7 +62,8 @@ impl Numbering {
     /// Begins an entry, or a further part of a direct entry. If it is numbered, returns where its range begins, and the
     /// place of its first event.
     pub fn begin(&mut self, entry: LogId, is_wanted: bool) -> Option<(EventPlace, EventPlace)> {
-        let (last, end) = (self.last.replace(entry), self.end.take());
+        let last = self.last.replace(entry);
+        let end = self.end.take();
         let is_restored = self.restored_index >= Some(entry.index) && !planted::is(Bug::RangeSpansSnapshot);
         if !is_wanted || is_restored {
             return None;

@@ -183,7 +183,8 @@ impl Reporter {
     /// The replica has stopped, and holds no slots.
     fn report_last_range(&self) {
         if let Some(observer) = self.observer().filter(|observer| observer.wants_ranges()) {
-            let (group, end) = (self.group, self.next_place());
+            let group = self.group;
+            let end = self.next_place();
             let range = EventRange { group, from: end, first: end, to: end, is_own: false, is_last: true };
             observer.observe_range(range, &[]);
         }

@@ -132,7 +132,8 @@ impl MemoryReplica {
         failpoints::before("refill", state.id.0).await;
         let (mut arriving, level) = Arriving::open(chunks).await?;
         let head = Head::decode(&arriving.next().await?.unwrap_or_default()).map_err(io::Error::other)?;
-        let (mut loaded_bytes, mut key_bytes) = (0, 0);
+        let mut loaded_bytes = 0;
+        let mut key_bytes = 0;
         while let Some(block) = arriving.next().await? {
             loaded_bytes += block.len();
             if loaded_bytes >= LOADED_BYTES_AT_ONCE {

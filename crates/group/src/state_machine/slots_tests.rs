@@ -27,7 +27,8 @@ fn settle(number: u64, outcome: Outcome) -> MoveOp {
 /// All ops of the moves 1 to 3 that could come late.
 fn late_ops() -> Vec<MoveOp> {
     let of = |number| {
-        let (id, attempt) = (id(number), attempt(1, 1));
+        let id = id(number);
+        let attempt = attempt(1, 1);
         [
             MoveOp::Freeze { id },
             MoveOp::Begin { id, attempt, stamp: Timestamp(0) },
@@ -55,7 +56,8 @@ fn assert_deaf(table: &SlotTable, what: &str) {
 }
 
 fn receive(table: &mut SlotTable, number: u64) {
-    let (id, attempt) = (id(number), attempt(1, 1));
+    let id = id(number);
+    let attempt = attempt(1, 1);
     assert_eq!(table.apply(slot(), &MoveOp::Begin { id, attempt, stamp: Timestamp(0) }, b""), Effect::Clear);
     assert_eq!(table.apply(slot(), &MoveOp::Stage { id, attempt, number: 0 }, b"page"), Effect::Take);
     let checksum = checksum_of(checksum_of(0, b"page"), b"last");
@@ -66,7 +68,8 @@ fn receive(table: &mut SlotTable, number: u64) {
 
 #[test]
 fn a_slot_that_went_and_came_back_is_deaf_to_all_that_is_late() {
-    let (mut source, mut target) = (owner(), SlotTable::default());
+    let mut source = owner();
+    let mut target = SlotTable::default();
     assert_eq!(source.apply(slot(), &MoveOp::Freeze { id: id(1) }, b""), Effect::Stop);
     receive(&mut target, 1);
     assert_eq!(target.apply(slot(), &settle(1, Outcome::Committed), b""), Effect::Serve);
@@ -85,7 +88,8 @@ fn a_slot_that_went_and_came_back_is_deaf_to_all_that_is_late() {
 
 #[test]
 fn an_aborted_move_leaves_each_group_as_it_was_and_cannot_freeze_it_late() {
-    let (mut source, mut target) = (owner(), SlotTable::default());
+    let mut source = owner();
+    let mut target = SlotTable::default();
     source.apply(slot(), &MoveOp::Freeze { id: id(3) }, b"");
     assert_eq!(source.apply(slot(), &settle(3, Outcome::Aborted), b""), Effect::Serve);
     receive(&mut target, 3);
@@ -93,7 +97,8 @@ fn an_aborted_move_leaves_each_group_as_it_was_and_cannot_freeze_it_late() {
     assert_deaf(&source, "unfrozen");
     assert_deaf(&target, "discarded");
     // A move that was aborted before any of its steps was logged.
-    let (mut source, mut target) = (owner(), SlotTable::default());
+    let mut source = owner();
+    let mut target = SlotTable::default();
     for table in [&mut source, &mut target] {
         assert_eq!(table.apply(slot(), &settle(3, Outcome::Aborted), b""), Effect::Nothing);
     }
@@ -138,7 +143,8 @@ fn pages_count_in_order_once_and_for_the_newest_attempt_only() {
 #[test]
 fn staged_data_that_is_not_what_the_source_sent_is_not_adopted() {
     let mut table = SlotTable::default();
-    let (id, attempt) = (id(1), attempt(1, 1));
+    let id = id(1);
+    let attempt = attempt(1, 1);
     table.apply(slot(), &MoveOp::Begin { id, attempt, stamp: Timestamp(0) }, b"");
     table.apply(slot(), &MoveOp::Stage { id, attempt, number: 0 }, b"page");
     let sound = checksum_of(checksum_of(0, b"page"), b"last");

@@ -213,7 +213,8 @@ impl SnapshotStore {
     }
 
     pub fn builder(&self, state: Arc<GroupState>, log: GroupLog) -> GroupSnapshotBuilder {
-        let (files, turns) = (self.files.clone(), self.turns.clone());
+        let files = self.files.clone();
+        let turns = self.turns.clone();
         GroupSnapshotBuilder { head: Head::capture(&state), state, log, files, turns }
     }
 
@@ -235,7 +236,8 @@ impl SnapshotStore {
         log.flush().await?;
         match self.files.publish(meta.clone(), &received.path).await {
             Ok(snapshot) => {
-                let (bytes, files) = (snapshot.snapshot.len, self.files.clone());
+                let bytes = snapshot.snapshot.len;
+                let files = self.files.clone();
                 state.begin_load(LoadedFile { bytes, last_index: meta.last_log_id.map_or(0, |last| last.index) });
                 replace_state(state, move || SnapshotReader::open(files.disk(), &snapshot.snapshot.path)).await?;
                 state.snapshot_threshold.note_snapshot(bytes);
@@ -352,9 +354,13 @@ async fn load_buckets<F: Future>(
     state: &GroupState,
     pause: fn() -> F,
 ) -> io::Result<Head> {
-    let (head, mut block, mut block_count, mut step_end) = (Head::read(reader)?, Vec::new(), 0_u64, STEP_BYTES);
+    let head = Head::read(reader)?;
+    let mut block = Vec::new();
+    let mut block_count = 0_u64;
+    let mut step_end = STEP_BYTES;
     // The ledger would take these keys for overhead until they count as data.
-    let (mut bytes, mut reservation) = (0, Reservation::new(&state.apply_memory.ledger, Part::Transfers));
+    let mut bytes = 0;
+    let mut reservation = Reservation::new(&state.apply_memory.ledger, Part::Transfers);
     state.note_load(Load { stamp: head.stamp, bytes, unloaded_bytes: reader.unread_bytes() });
     while reader.next(&mut block)? {
         if bytes >= step_end {
@@ -378,7 +384,8 @@ async fn load_buckets<F: Future>(
 
 /// The next block of the entries that came with a snapshot. `last` is the index of the entry before them.
 fn next_entries(reader: &mut SnapshotReader, last: &mut Option<u64>) -> io::Result<Option<Vec<Entry>>> {
-    let (mut block, mut entries) = (Vec::new(), Vec::new());
+    let mut block = Vec::new();
+    let mut entries = Vec::new();
     if !reader.next(&mut block)? {
         return Ok(None);
     }
@@ -395,7 +402,8 @@ fn next_entries(reader: &mut SnapshotReader, last: &mut Option<u64>) -> io::Resu
 /// Imports a snapshot's buckets, and reads its entries without applying them.
 #[cfg(fuzzing)]
 pub(crate) fn load(disk: &dyn Disk, path: &Path, keyspace: &kvorum_keyspace::Keyspace) -> io::Result<()> {
-    let (mut reader, mut block) = (SnapshotReader::open(disk, path)?, Vec::new());
+    let mut reader = SnapshotReader::open(disk, path)?;
+    let mut block = Vec::new();
     let mut last = Head::read(&mut reader)?.last_log_id.map(|last| last.index);
     while reader.next(&mut block)? {
         keyspace.import(&block).map_err(|error| reader.damaged(&error.to_string()))?;
@@ -408,7 +416,9 @@ pub(crate) fn load(disk: &dyn Disk, path: &Path, keyspace: &kvorum_keyspace::Key
 
 #[cfg(fuzzing)]
 pub(crate) fn empty_head() -> Vec<u8> {
-    let (last_log_id, membership, slots) = (None, StoredMembership::default(), SlotTable::default());
+    let last_log_id = None;
+    let membership = StoredMembership::default();
+    let slots = SlotTable::default();
     let head = Head {
         last_log_id,
         membership,
@@ -437,12 +447,17 @@ impl GroupSnapshotBuilder {
     /// full the log is. Otherwise snapshots that would fit one after the other could run side by side and fail for
     /// ever.
     async fn write(&self, path: &Path, found_no_space: bool) -> io::Result<()> {
-        let (head, state, files) = (self.head.clone(), self.state.clone(), self.files.clone());
-        let (target, meta) = (path.to_owned(), self.head.meta());
+        let head = self.head.clone();
+        let state = self.state.clone();
+        let files = self.files.clone();
+        let target = path.to_owned();
+        let meta = self.head.meta();
         let wanted = move || files.newer_than(&meta).is_none();
         let log_bytes = || if found_no_space { 0 } else { self.log.bytes() };
         let turn = self.turns.take(log_bytes, &wanted).await;
-        let (files, log, turns) = (self.files.clone(), self.log.clone(), self.turns.clone());
+        let files = self.files.clone();
+        let log = self.log.clone();
+        let turns = self.turns.clone();
         let may_rest = move || !turns.is_full(log.bytes_since_snapshot());
         blocking_interleaved(async move {
             // Blocking work continues even if its caller is dropped, so the work itself holds the turn.
@@ -525,9 +540,11 @@ async fn write(
 ) -> io::Result<()> {
     let mut writer = SnapshotWriter::create(disk, path)?;
     writer.block(&head.encode()?)?;
-    let (mut piece, mut began) = (Vec::new(), Instant::now());
+    let mut piece = Vec::new();
+    let mut began = Instant::now();
     let mut saved = Reservation::new(&state.apply_memory.ledger, Part::Transfers);
-    let (mut capture, mut ahead) = (begin_capture(state).await, ReadAhead::default());
+    let mut capture = begin_capture(state).await;
+    let mut ahead = ReadAhead::default();
     while let Some(export) = ahead.next_of(&mut capture) {
         let mut export = export.with_string_parts();
         if !wanted() {

@@ -48,7 +48,8 @@ impl Replica {
         let (node_log, _) = NodeLog::open(&directory.path().join("log"), options(Fsync::No)).expect("opens");
         let log = node_log.group(GroupId(1), ReplicaId(1));
         let state = Arc::new(empty_state());
-        let (place, turns) = (directory.path().join("groups"), SnapshotTurns::new(u64::MAX));
+        let place = directory.path().join("groups");
+        let turns = SnapshotTurns::new(u64::MAX);
         let store = run_unpaused(SnapshotStore::open(disk, place, turns, &state, &log)).expect("opens");
         Slot::all().for_each(|slot| state.keyspace.set_state(slot, SlotState::Owned));
         state.update_slots(|slots| slots.found(Slot::all()));
@@ -80,7 +81,8 @@ impl Replica {
 async fn flush_group(machine: &mut GroupMachine, index: u64) {
     let mut chunk = Chunk::new(Protocol::Resp2);
     chunk.push_flush();
-    let (kind, origin) = (BatchKind::Ops, Origin { replica: 9, nonce: 9 });
+    let kind = BatchKind::Ops;
+    let origin = Origin { replica: 9, nonce: 9 };
     let header = BatchHeader {
         level: 1,
         kind,
@@ -118,7 +120,8 @@ async fn send(from: &mut GroupMachine, to: &mut GroupMachine, last: u64) {
     let GroupSnapshot { meta, snapshot } = transfer(&RealDisk, from, &directory).await;
     to.install_snapshot(&meta, snapshot).await.expect("installs");
     to.log.purge(log_id(last)).await.expect("purges");
-    let (restarted, turns) = (Arc::new(empty_state()), SnapshotTurns::new(u64::MAX));
+    let restarted = Arc::new(empty_state());
+    let turns = SnapshotTurns::new(u64::MAX);
     run_unpaused(SnapshotStore::open(Arc::new(RealDisk), directory, turns, &restarted, &to.log)).expect("opens again");
     for state in [&restarted, &to.state] {
         assert_eq!((state.applied_id(), state.keyspace.counters().keys), (Some(log_id(last)), 0));
@@ -184,7 +187,8 @@ async fn a_crash_while_installing_leaves_no_entries_that_the_snapshot_replaces()
     assert!(writer.step());
     let source = Replica::on(machine.disk(), "k", 50);
     let snapshot = source.snapshot().await;
-    let (state, turns) = (Arc::new(empty_state()), SnapshotTurns::new(u64::MAX));
+    let state = Arc::new(empty_state());
+    let turns = SnapshotTurns::new(u64::MAX);
     let store = run_unpaused(SnapshotStore::open(machine.disk(), PathBuf::from("/groups"), turns, &state, &log))
         .expect("opens");
 
@@ -253,7 +257,8 @@ async fn timed_a_snapshot_takes_no_rests_while_the_log_is_full() {
     let mut building = std::pin::pin!(replica.snapshot());
     assert!(futures_util::poll!(&mut building).is_pending());
     // Hold the build up for a second near its end, as a slow disk would.
-    let (began, key_slot) = (Instant::now(), KeySlot::new(16_000).expect("there are more"));
+    let began = Instant::now();
+    let key_slot = KeySlot::new(16_000).expect("there are more");
     let applied = replica.state.keyspace.apply(key_slot, Position { index: 51, op: 0 }, |_| {
         std::thread::sleep(Duration::from_secs(1));
     });
@@ -266,7 +271,8 @@ async fn timed_a_snapshot_takes_no_rests_while_the_log_is_full() {
 /// § The kernel reports a failed sync only once, so a later successful sync proves nothing about the earlier data.
 #[tokio::test(start_paused = true)]
 async fn a_build_fails_with_the_sync_of_its_directory_also_for_want_of_space() {
-    let (whole, failing) = (MemoryDisk::default(), MemoryDisk::default());
+    let whole = MemoryDisk::default();
+    let failing = MemoryDisk::default();
     Replica::on(Arc::new(whole.clone()), "k", 50).snapshot().await;
     let replica = Replica::on(Arc::new(failing.clone()), "k", 50);
     // The last operation of the first build: there is no older snapshot to remove.
@@ -321,8 +327,10 @@ fn restart(replica: &Replica, disk: &MemoryDisk, seed: u64) -> (Option<LogId>, u
 }
 
 fn start(replica: &Replica, disk: &MemoryDisk) -> io::Result<(Option<LogId>, u64)> {
-    let (disk, state) = (Arc::new(disk.clone()), Arc::new(empty_state()));
-    let (directory, turns) = (replica.store.directory().to_owned(), SnapshotTurns::new(u64::MAX));
+    let disk = Arc::new(disk.clone());
+    let state = Arc::new(empty_state());
+    let directory = replica.store.directory().to_owned();
+    let turns = SnapshotTurns::new(u64::MAX);
     let opened = run_unpaused(SnapshotStore::open(disk, directory, turns, &state, &replica.log))?;
     Ok((opened.current().expect("one is there").meta.last_log_id, state.keyspace.counters().keys))
 }

@@ -43,7 +43,8 @@ pub(super) struct LoadedFile {
 impl GroupState {
     /// Tells the transport the sizes by which a leader decides whether a snapshot would help a stalled follower.
     pub(crate) fn publish_sizes(&self) {
-        let (apply_memory, [whole_bytes, fixed_bytes]) = (&self.apply_memory, self.keyspace.whole_and_fixed_bytes());
+        let apply_memory = &self.apply_memory;
+        let [whole_bytes, fixed_bytes] = self.keyspace.whole_and_fixed_bytes();
         let sweep = apply_memory.sweep.get();
         self.progress.set_data_bytes(if sweep.is_some() { fixed_bytes } else { whole_bytes });
         let is_stalled = apply_memory.is_stalled.load(Relaxed) || self.limit_to_receive(STALL_MIN).is_some();

@@ -112,7 +112,8 @@ impl StandbyOps {
 /// The facts for the ops behind a REPLAY op, of which the first has the number `next_op` in this log.
 pub(super) fn replayed_facts(op: &Op, next_op: u32) -> Result<EntryFacts, DamagedBody> {
     let mut body = OpReader::new(&op.body);
-    let (stamp, seq) = (Timestamp(body.i64()?), body.i64()?.cast_unsigned());
+    let stamp = Timestamp(body.i64()?);
+    let seq = body.i64()?.cast_unsigned();
     let level = body.u32()?.try_into().map_err(|_| DamagedBody)?;
     let op_shift = body.u32()?.wrapping_sub(next_op);
     let offset = if body.is_empty() { ClockOffset::NONE } else { ClockOffset(body.i64()?) };
@@ -120,12 +121,14 @@ pub(super) fn replayed_facts(op: &Op, next_op: u32) -> Result<EntryFacts, Damage
 }
 
 pub(super) fn apply(state: &GroupState, changes: &[PairChange], position: Position) {
-    let (keyspace, before) = (&state.keyspace, state.following.lock().pair.clone());
+    let keyspace = &state.keyspace;
+    let before = state.following.lock().pair.clone();
     let mut pair = (*before).clone();
     for change in changes {
         pair.apply(change);
         if let PairChange::Turn { generation, mode } = *change {
-            let (place, table) = (LogPlace { index: position.index, term: None }, state.read_slots(Clone::clone));
+            let place = LogPlace { index: position.index, term: None };
+            let table = state.read_slots(Clone::clone);
             pair.turn(generation, mode, Track { place, stamp: state.stamp(), table, seal: None });
         } else if let PairChange::Loaded { head, .. } = change {
             state.advance_stamp(position.index, head.stamp);
@@ -135,7 +138,8 @@ pub(super) fn apply(state: &GroupState, changes: &[PairChange], position: Positi
     if let Some(stamp) = pair.tracks.iter().map(|(_, track)| track.stamp).max() {
         state.advance_stamp(position.index, stamp);
     }
-    let (missed, missing) = (before.missing_slots(), pair.missing_slots());
+    let missed = before.missing_slots();
+    let missing = pair.missing_slots();
     // § Clients must not mistake a part of a copy for all of it after a forced promotion.
     let unfinished = (before.mode.is_standby() && !pair.mode.is_standby()).then_some(missed);
     unfinished.into_iter().for_each(|slots| pair.trailer.emptied_slots = slots);

@@ -60,8 +60,8 @@ impl Sweep {
     pub fn start(directory: Directory, settings: SweepSettings, ledger: Arc<Ledger>) -> io::Result<Arc<Self>> {
         let is_simulated = directory.is_simulated();
         let spills_all = is_simulated || (cfg!(debug_assertions) && std::env::var_os("_KVORUM_SPILL_ALL").is_some());
-        let (disk, (replicas, available_bytes, is_stuck, is_interrupted, is_overfull, stands_aside)) =
-            (SpillDisk::start(directory)?, Default::default());
+        let disk = SpillDisk::start(directory)?;
+        let (replicas, available_bytes, is_stuck, is_interrupted, is_overfull, stands_aside) = Default::default();
         let sweep = Arc::new(Self {
             disk,
             settings,

@@ -107,7 +107,8 @@ impl Run {
     /// Takes the segment's next bytes, which begin at `offset`.
     pub fn take_in(&mut self, offset: usize, bytes: &[u8]) {
         for (_, place, value) in &mut self.strings {
-            let (start, end) = (place.bytes().start + value.len(), place.bytes().end.min(offset + bytes.len()));
+            let start = place.bytes().start + value.len();
+            let end = place.bytes().end.min(offset + bytes.len());
             if start < end {
                 value.extend_from_slice(&bytes[start - offset..end - offset]);
             }

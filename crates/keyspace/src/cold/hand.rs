@@ -43,7 +43,8 @@ struct Search<'a> {
 impl Keyspace {
     /// The next strings that could spill, each with its coldness. Together they have about `bytes` or less.
     pub fn sample_spillable(&self, bytes: usize, now: Timestamp) -> Vec<(u64, Picked)> {
-        let (cold, ages) = (&self.context.cold, self.context.marks.ages(now));
+        let cold = &self.context.cold;
+        let ages = self.context.marks.ages(now);
         let is_wanted = |record: &Record| record.can_spill(cold.bytes_min.load(Relaxed)) && !cold.is_growing(record);
         let mut search = Search::new(bytes, |size| size.spillable_bytes > 0, &is_wanted);
         self.turn(&mut cold.hands.lock().spilling, &mut search);
@@ -88,7 +89,8 @@ impl<'a> Search<'a> {
     fn visit_table(&mut self, outer: &Bucket, hand: Hand) -> Option<Hand> {
         let bucket =
             outer.databases().find(|one| one.database >= hand.database && (self.may_be_in)(one.cold_size()))?;
-        let (database, hash) = (bucket.database, if bucket.database == hand.database { hand.hash } else { 0 });
+        let database = bucket.database;
+        let hash = if bucket.database == hand.database { hand.hash } else { 0 };
         let index = bucket.table_of(hash);
         let table = &bucket.tables[index].table;
         if Arc::strong_count(table) == 1 {

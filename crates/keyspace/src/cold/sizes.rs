@@ -188,7 +188,8 @@ impl Keyspace {
         }
         // The string counts include moving slots, unlike `all`. Subtracting them must not give 0 while another key may
         // be left.
-        let (strings, moving_bytes) = (self.cold_size(), self.moving_bytes());
+        let strings = self.cold_size();
+        let moving_bytes = self.moving_bytes();
         let others = |count: u64, spared| count.saturating_sub(spared).max(count.min(moving_bytes).min(1));
         Counters {
             keys: others(all.keys, strings.string_count),

@@ -120,7 +120,8 @@ impl Keyspace {
     pub fn try_swap(&self, Swap { old, new }: Swap) {
         let cell = self.cells.get_or_make(old.key_slot);
         let Some(mut outer) = cell.bucket.try_write_for(LOCK_POLL) else { return };
-        let (bucket, hash) = (outer.database_mut(old.database), old.record.hash);
+        let bucket = outer.database_mut(old.database);
+        let hash = old.record.hash;
         let is_shared = bucket.tables.get(bucket.table_of(hash)).is_some_and(|one| Arc::strong_count(&one.table) > 1);
         if !is_shared && !self.context.cold.is_growing(&old.record) {
             bucket.swap(&old.record, new);
@@ -154,10 +155,12 @@ impl Entry<'_> {
     /// Notes a client's read of a cold string, and returns whether the string should return to memory.
     pub fn note_cold_read(&self) -> bool {
         let cold = &self.bucket().context.cold;
-        let (total, mut returns) = (cold.total(), cold.returns.lock());
+        let total = cold.total();
+        let mut returns = cold.returns.lock();
         returns.period_bytes += self.value_len() as u64;
         if returns.period_bytes > (total.spillable_bytes / PERIOD_HOT_PART).max(total.bytes / PERIOD_COLD_PART) {
-            (returns.period, returns.period_bytes) = (returns.period.wrapping_add(1), 0);
+            returns.period = returns.period.wrapping_add(1);
+            returns.period_bytes = 0;
         }
         cold.spills() && self.record().is_read_again(returns.period)
     }

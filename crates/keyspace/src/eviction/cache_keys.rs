@@ -71,7 +71,8 @@ struct CacheSize {
 impl Keyspace {
     /// Sets the list by which keys are counted. After a change, [`Self::recount`] has work to do.
     pub fn set_evict_only(&self, list: &Arc<EvictOnly>) {
-        let (cache, list) = (&self.context.cache, Some(list).filter(|list| !list.is_empty()));
+        let cache = &self.context.cache;
+        let list = Some(list).filter(|list| !list.is_empty());
         if cache.list.read().as_ref() == list {
             return;
         }
@@ -96,7 +97,8 @@ impl Keyspace {
     pub fn recount(&self) {
         let cache = &self.context.cache;
         let Some(mut recount) = *cache.recount.lock() else { return };
-        let (list, mut cost) = (cache.list.read().clone(), 0);
+        let list = cache.list.read().clone();
+        let mut cost = 0;
         while cost < STEP_COST && recount.remaining_slots > 0 {
             cost += match recount.stale_count.checked_sub(1) {
                 Some(index) => {

@@ -41,7 +41,8 @@ fn add_member(bucket: &mut Bucket, key: &[u8], member: &[u8]) {
 
 /// Compares the marks and the counters with what the names, types and expiries say.
 fn check_counts(keyspace: &Keyspace, list: &EvictOnly) {
-    let (mut cache, mut all) = (Size::default(), Size::default());
+    let mut cache = Size::default();
+    let mut all = Size::default();
     let mut check_database = |bucket: &Bucket, is_owned: bool| {
         for reference in &bucket.tables {
             for (index, record) in reference.table.records().iter().enumerate() {
@@ -80,15 +81,18 @@ fn check_counts(keyspace: &Keyspace, list: &EvictOnly) {
 #[test]
 fn the_counts_are_exact_after_writes_swaps_and_new_lists_in_the_middle_of_a_recount() {
     let lists = ["{a}c,{b}c", "db=1,keep={a}p", "none", "{a},keep={a}c1,db=0"].map(list);
-    let (mut cache, mut dice) = (Cache::new(), Dice::new(1));
+    let mut cache = Cache::new();
+    let mut dice = Dice::new(1);
     for round in 0..8 {
         let list = &lists[round % lists.len()];
         cache.keyspace.set_evict_only(&lists[dice.below(lists.len())]);
         for step in 0..12_000 {
             // Two tags hold all keys, so that sub-tables are split in the first rounds and merged in the last ones.
             let key = format!("{}{}", ["{a}c", "{a}p", "{b}c"][dice.below(3)], dice.below(1500)).into_bytes();
-            let (database, value) = (dice.below(2) as u8, vec![0; dice.below(90)]);
-            let (action, expire_at) = (dice.below(10_000), LATER.filter(|_| dice.below(2) == 0));
+            let database = dice.below(2) as u8;
+            let value = vec![0; dice.below(90)];
+            let action = dice.below(10_000);
+            let expire_at = LATER.filter(|_| dice.below(2) == 0);
             cache.apply(&key, |outer| match action {
                 0 => outer.database_mut(database).clear_database(),
                 1..=2 => outer.swap_databases([0, 1]),
@@ -111,7 +115,8 @@ fn the_counts_are_exact_after_writes_swaps_and_new_lists_in_the_middle_of_a_reco
 
 #[test]
 fn the_keys_of_a_slot_count_only_while_it_is_owned() {
-    let (mut cache, list) = (Cache::new(), list("c"));
+    let mut cache = Cache::new();
+    let list = list("c");
     count_all(&cache.keyspace, &list);
     cache.fill(2, "c", 3000, LATER);
     for state in [SlotState::Absent, SlotState::Owned] {
@@ -123,7 +128,9 @@ fn the_keys_of_a_slot_count_only_while_it_is_owned() {
 
 #[test]
 fn a_cache_of_a_few_keys_among_many_is_evicted_whole_and_nothing_else_is() {
-    let (mut cache, list, mut picker) = (Cache::new(), list("c:,{t}c:,keep=c:1,db=3"), Picker::default());
+    let mut cache = Cache::new();
+    let list = list("c:,{t}c:,keep=c:1,db=3");
+    let mut picker = Picker::default();
     for (database, prefix, count) in
         [(0, "p:", 20_000), (0, "{t}p:", 5000), (0, "c:", 200), (0, "{t}c:", 50), (3, "", 9)]
     {
@@ -145,7 +152,8 @@ fn a_cache_of_a_few_keys_among_many_is_evicted_whole_and_nothing_else_is() {
 
 #[test]
 fn no_key_is_picked_by_the_marks_or_the_pool_of_an_earlier_list() {
-    let (mut cache, mut picker) = (Cache::new(), Picker::default());
+    let mut cache = Cache::new();
+    let mut picker = Picker::default();
     let policy = Policy { ranking: Ranking::Lru, ..cache_only() };
     cache.fill(0, "old:", 500, None);
     count_all(&cache.keyspace, &list("old:"));

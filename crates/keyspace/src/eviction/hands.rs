@@ -60,7 +60,8 @@ pub struct Sampling<'a> {
 impl Hands {
     /// Adds `count` candidates, or fewer if the budget ends or a whole lap has no more. A key may be added twice.
     pub fn sample(&mut self, sampling: &mut Sampling<'_>, count: usize) {
-        let (goal, mut has_lapped) = (sampling.found.len() + count, false);
+        let goal = sampling.found.len() + count;
+        let mut has_lapped = false;
         while sampling.found.len() < goal && sampling.budget > 0 {
             if self.hands.is_empty() {
                 if std::mem::replace(&mut has_lapped, true) {
@@ -87,7 +88,9 @@ impl Hands {
         self.laps = self.laps.wrapping_add(1);
         let total = if policy.is_cache_only { keyspace.cache_counters() } else { keyspace.counters() }.keys as usize;
         let mut starts = vec![0];
-        let (mut passed, mut cell_count, mut from) = (0, 0, 0);
+        let mut passed = 0;
+        let mut cell_count = 0;
+        let mut from = 0;
         while let Some((index, cell)) = next_cell(keyspace, from, policy) {
             let keys = seen_count(cell, policy);
             while starts.len() < HANDS && total * starts.len() / HANDS < passed + keys {
@@ -137,7 +140,8 @@ impl Hand {
                     return Some(begin);
                 }
                 sampling.budget = sampling.budget.saturating_sub(1);
-                let (policy, next_expiry) = (sampling.judge.policy, reference.next_expiry.load(Relaxed));
+                let policy = sampling.judge.policy;
+                let next_expiry = reference.next_expiry.load(Relaxed);
                 if (policy.is_volatile && next_expiry == i64::MAX)
                     || (policy.is_cache_only && reference.cache.is_empty())
                 {
@@ -163,10 +167,14 @@ impl Hand {
         sampling: &mut Sampling<'_>,
         goal: usize,
     ) -> Option<u64> {
-        let (policy, next_expiry) = (sampling.judge.policy, reference.next_expiry.load(Relaxed));
+        let policy = sampling.judge.policy;
+        let next_expiry = reference.next_expiry.load(Relaxed);
         let seen_from = |index| if policy.is_cache_only { reference.cache.next(index) } else { Some(index) };
-        let (base, records) = (begin & !u64::from(u32::MAX), reference.table.records());
-        let (mut previous, mut has_evictable, mut next) = (begin, false, seen_from(first));
+        let base = begin & !u64::from(u32::MAX);
+        let records = reference.table.records();
+        let mut previous = begin;
+        let mut has_evictable = false;
+        let mut next = seen_from(first);
         while let Some((index, record)) = next.and_then(|index| Some((index, records.get(index)?))) {
             next = seen_from(index + 1);
             let address = base | u64::from(record.hash);

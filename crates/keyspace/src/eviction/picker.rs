@@ -74,7 +74,9 @@ impl Picker {
         }
         let counters = policy.sampled_counters(keyspace);
         let mean_bytes = (counters.bytes / counters.keys.max(1)).max(1);
-        let (mut victims, mut missing, mut key_bytes) = (Vec::new(), bytes, 0);
+        let mut victims = Vec::new();
+        let mut missing = bytes;
+        let mut key_bytes = 0;
         let mut budget = if policy.evictable_keys(&counters) > 0 { BUDGET } else { 0 };
         while missing > 0 && budget > 0 && victims.len() < VICTIMS_MAX && key_bytes < KEY_BYTES_MAX {
             let count = missing.div_ceil(mean_bytes).min(BATCH_VICTIMS_MAX) as usize;

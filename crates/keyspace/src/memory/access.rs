@@ -164,7 +164,8 @@ impl Marks {
     /// second count as one use: a random draw for each write would take 7 % of a SET's time.
     #[inline]
     pub fn note_write(&self, mark: &AccessMark, stamp: Timestamp) {
-        let (old, seconds) = (mark.bits(), seconds(stamp));
+        let old = mark.bits();
+        let seconds = seconds(stamp);
         match self.fresh.load(Relaxed) {
             TIMED if old >> 8 == seconds & SECONDS_MASK => (),
             TIMED if stamp == NOTHING_DUE => mark.set(timed_use(old, self.seconds.load(Relaxed))),
@@ -229,7 +230,8 @@ impl Marks {
     }
 
     pub(crate) fn set(&self, settings: MarkSettings) {
-        let (mut moments, seconds) = (self.moments.lock(), self.seconds.load(Relaxed));
+        let mut moments = self.moments.lock();
+        let seconds = self.seconds.load(Relaxed);
         let MarkSettings { is_weighted, collects_hints, tick } = settings;
         let is_period_over = seconds.saturating_sub(self.hint_period.load(Relaxed)) >= HINT_PERIOD_SECONDS;
         if is_period_over || tick / HINT_PERIOD_TICKS != moments.tick / HINT_PERIOD_TICKS {
@@ -249,7 +251,8 @@ impl Marks {
     }
 
     pub(crate) fn ages(&self, clock: Timestamp) -> Ages {
-        let (Moments { tick, switched, forgotten }, seconds) = (*self.moments.lock(), seconds(clock));
+        let Moments { tick, switched, forgotten } = *self.moments.lock();
+        let seconds = seconds(clock);
         let since = |moment: Moment| {
             (seconds.saturating_sub(moment.seconds), tick.saturating_sub(moment.tick).min(TICK_MASK.into()) as u32)
         };

@@ -98,15 +98,16 @@ impl Bucket {
                 // most of the pass's time.
                 relocation.is_at_document =
                     marks.is_some_and(|marks| record.can_be_shared() && marks.covers(record.key()));
-                let (moved_bytes, is_done) =
-                    (relocation.moved_bytes(), record.relocate(relocation, &mut cursor.element));
+                let moved_bytes = relocation.moved_bytes();
+                let is_done = record.relocate(relocation, &mut cursor.element);
                 if let Some(marks) = marks.filter(|_| relocation.moved_bytes() > moved_bytes) {
                     marks.mark_dirty(record, self.key_slot);
                 }
                 if !is_done {
                     return false;
                 }
-                (cursor.done, cursor.element) = (cursor.done + 1, ElementCursor::default());
+                cursor.done = cursor.done + 1;
+                cursor.element = ElementCursor::default();
                 if relocation.is_step_over() {
                     return false;
                 }

@@ -12,7 +12,8 @@ use crate::storage::Patch;
 use crate::terms::{Applied, Position, SlotState, Value};
 
 fn keyspace_with(fill: impl FnOnce(&mut Bucket)) -> Keyspace {
-    let (keyspace, key_slot) = (Keyspace::new(HashSecret([1, 2, 3, 4])), KeySlot::of_key(b"t"));
+    let keyspace = Keyspace::new(HashSecret([1, 2, 3, 4]));
+    let key_slot = KeySlot::of_key(b"t");
     keyspace.set_state(key_slot.slot(), SlotState::Owned);
     assert_eq!(keyspace.apply(key_slot, Position { index: 1, op: 0 }, fill), Applied::Done(()));
     keyspace
@@ -20,7 +21,9 @@ fn keyspace_with(fill: impl FnOnce(&mut Bucket)) -> Keyspace {
 
 /// The bytes that were moved, and the most in one step.
 fn pass(keyspace: &Keyspace) -> (u64, u64) {
-    let (mut cursor, mut relocation, mut step_bytes_max) = (DefragmentCursor::default(), Relocation::default(), 0);
+    let mut cursor = DefragmentCursor::default();
+    let mut relocation = Relocation::default();
+    let mut step_bytes_max = 0;
     relocation.moves_everything = true;
     loop {
         let before = relocation.moved_bytes();
@@ -35,7 +38,8 @@ fn pass(keyspace: &Keyspace) -> (u64, u64) {
 fn strings(count: usize, bytes: usize) -> impl FnOnce(&mut Bucket) {
     move |bucket| {
         for number in 0..count {
-            let (key, value) = (format!("{{t}}{number}"), vec![number as u8; bytes]);
+            let key = format!("{{t}}{number}");
+            let value = vec![number as u8; bytes];
             bucket.database_mut(number as u8 % 3).insert(key.as_bytes(), Value::Slice(&value), Some(Timestamp(9)));
         }
     }
@@ -69,16 +73,19 @@ fn a_pass_moves_every_kind_of_value_in_bounded_steps_and_changes_nothing_else() 
 
 #[test]
 fn a_pass_moves_what_a_bucket_allocates_besides_its_records() {
-    let (keyspace, key_slot) = (keyspace_with(|_| ()), KeySlot::of_key(b"t"));
+    let keyspace = keyspace_with(|_| ());
+    let key_slot = KeySlot::of_key(b"t");
     keyspace.allow_spilling(512);
     assert_eq!(keyspace.apply(key_slot, Position { index: 2, op: 0 }, strings(6000, 600)), Applied::Done(()));
     let addresses = || {
         keyspace.read(key_slot, |bucket| {
-            let (sizes, others) = (bucket.cold.as_deref().unwrap(), bucket.others.as_deref().unwrap());
+            let sizes = bucket.cold.as_deref().unwrap();
+            let others = bucket.others.as_deref().unwrap();
             [span_of(&bucket.tables[..]), span_of(sizes), span_of(others), span_of(&others[..])]
         })
     };
-    let (before, state) = (addresses(), (keyspace.digest(), keyspace.cold_size()));
+    let before = addresses();
+    let state = (keyspace.digest(), keyspace.cold_size());
     pass(&keyspace);
     assert!(addresses().iter().zip(before).all(|(after, before)| *after != before), "{before:?}");
     assert_eq!((keyspace.digest(), keyspace.cold_size()), state);
@@ -86,7 +93,8 @@ fn a_pass_moves_what_a_bucket_allocates_besides_its_records() {
 
 #[test]
 fn what_an_export_shares_stays_where_it_is() {
-    let (keyspace, key_slot) = (keyspace_with(strings(30, 10_000)), KeySlot::of_key(b"t"));
+    let keyspace = keyspace_with(strings(30, 10_000));
+    let key_slot = KeySlot::of_key(b"t");
     let older = keyspace.export(key_slot);
     let own_bytes = size_of::<Vec<Bucket>>() + 2 * size_of::<Bucket>();
     assert_eq!(pass(&keyspace).0, own_bytes as u64, "only the list of the two other databases moves");

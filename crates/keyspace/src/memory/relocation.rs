@@ -245,7 +245,8 @@ mod tests {
         assert!(!relocation.divide(800 << 20, 100 << 20) && !relocation.next_share());
         for (block_bytes, page_bytes) in PAGE_BYTES {
             assert!(relocation.divide(800 << 20, 20 << 20));
-            let (mut moved, mut walk_count) = (Vec::new(), 0);
+            let mut moved = Vec::new();
+            let mut walk_count = 0;
             while walk_count == 0 || relocation.next_share() {
                 moved.extend((0..512).filter(|page| relocation.should_move(page * page_bytes + 64, block_bytes)));
                 walk_count += 1;

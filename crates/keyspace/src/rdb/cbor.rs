@@ -26,7 +26,8 @@ struct Head {
 }
 
 pub fn to_json(cbor: &[u8]) -> Result<Vec<u8>, DumpError> {
-    let (mut input, mut json) = (Input::new(cbor, 0), Vec::new());
+    let mut input = Input::new(cbor, 0);
+    let mut json = Vec::new();
     convert(&mut input, 0, &mut json)?;
     require(input.is_empty()).map(|()| json)
 }

@@ -12,7 +12,8 @@ const EXPANDED_BYTES_MAX: u64 = 16 << 20;
 /// bytes. Says whether the bytes were a value.
 pub fn check_round_trip(bytes: &[u8]) -> bool {
     let rewrite = |bytes: &[u8], expanded_bytes_max| {
-        let (mut input, hasher) = (Input::new(bytes, expanded_bytes_max), MemberHasher::new(HashSecret([1; 4])));
+        let mut input = Input::new(bytes, expanded_bytes_max);
+        let hasher = MemberHasher::new(HashSecret([1; 4]));
         let value = read_value(input.byte().ok()?, Version::VALKEY_9, &mut input, hasher).ok()?;
         Some(write_value(value, usize::MAX).expect("there is no limit").0)
     };

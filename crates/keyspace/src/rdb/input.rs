@@ -83,7 +83,8 @@ impl<'a> Input<'a> {
         match self.byte()? {
             form @ 0xC0..=0xC2 => Ok(IntegerText::new(self.signed(1 << (form - 0xC0))?).as_bytes().to_vec().into()),
             0xC3 => {
-                let (compressed_len, len) = (self.length()?, usize::try_from(self.length()?).unwrap_or(usize::MAX));
+                let compressed_len = self.length()?;
+                let len = usize::try_from(self.length()?).unwrap_or(usize::MAX);
                 let compressed = self.bytes(compressed_len)?;
                 self.charge(len)?;
                 lzf::decompress(compressed, len).map(Cow::Owned).ok_or(DumpError::Format)

@@ -10,7 +10,8 @@
 pub fn decompress(mut input: &[u8], len: usize) -> Option<Vec<u8>> {
     let mut output = Vec::new();
     while let Some(&control) = input.split_off_first() {
-        let (mut count, low_bits) = (usize::from(control >> 5), usize::from(control & 0x1F));
+        let mut count = usize::from(control >> 5);
+        let low_bits = usize::from(control & 0x1F);
         if count == 0 {
             output.extend_from_slice(input.split_off(..=low_bits)?);
         } else {
@@ -18,7 +19,8 @@ pub fn decompress(mut input: &[u8], len: usize) -> Option<Vec<u8>> {
                 count += usize::from(*input.split_off_first()?);
             }
             let distance = (low_bits << 8 | usize::from(*input.split_off_first()?)) + 1;
-            let (start, end) = (output.len().checked_sub(distance)?, output.len() + count + 2);
+            let start = output.len().checked_sub(distance)?;
+            let end = output.len() + count + 2;
             // A copy that overlaps its source repeats it.
             while output.len() < end {
                 output.extend_from_within(start..output.len().min(start + end - output.len()));

@@ -87,7 +87,8 @@ impl<'a> Items<'a> {
             Packing::Ziplist => 4,
             Packing::Intset => {
                 let mut input = Input::new(bytes, 0);
-                let (width, count) = (u32::from_le_bytes(input.array()?), u32::from_le_bytes(input.array()?));
+                let width = u32::from_le_bytes(input.array()?);
+                let count = u32::from_le_bytes(input.array()?);
                 require(matches!(width, 2 | 4 | 8))?;
                 return Ok(Self { input, packing, width: width as u8, left: Some(count) });
             }

@@ -28,7 +28,8 @@ type Unowned = BTreeMap<StreamId, (Timestamp, i64)>;
 
 pub fn read_stream(kind: u8, input: &mut Input<'_>, stream: &mut Stream) -> Result<(), DumpError> {
     repeat(input, |input| read_node(input, stream))?;
-    let (len, last_id) = (input.length()?, read_id(input)?);
+    let len = input.length()?;
+    let last_id = read_id(input)?;
     let mut figures = Figures { last_id, max_deleted_id: StreamId::ZERO, entries_added: len.cast_signed() };
     if kind >= kinds::STREAM_COUNTERS {
         let _first_id = read_id(input)?;
@@ -53,7 +54,9 @@ fn read_node(input: &mut Input<'_>, stream: &mut Stream) -> Result<(), DumpError
     let announced = (items.integer()?, items.integer()?);
     let names = (0..items.integer()?).map(|_| charged(items.item()?, input)).collect::<Result<Vec<_>, _>>()?;
     require(items.integer()? == 0)?;
-    let (mut live, mut deleted, mut words) = (0, 0, Vec::new());
+    let mut live = 0;
+    let mut deleted = 0;
+    let mut words = Vec::new();
     while items.has_more()? {
         let flags = items.integer()?;
         let ms = base.ms.wrapping_add_signed(items.integer()?);
@@ -87,7 +90,8 @@ fn charged<'a>(item: Item<'a>, input: &mut Input<'_>) -> Result<Item<'a>, DumpEr
 }
 
 fn read_group(kind: u8, input: &mut Input<'_>, stream: &mut Stream) -> Result<(), DumpError> {
-    let (name, last_id) = (input.string()?, read_id(input)?);
+    let name = input.string()?;
+    let last_id = read_id(input)?;
     input.charge(name.len())?;
     let entries_read = if kind >= kinds::STREAM_COUNTERS {
         Some(input.length()?.cast_signed()).filter(|read| *read != -1)
@@ -98,11 +102,13 @@ fn read_group(kind: u8, input: &mut Input<'_>, stream: &mut Stream) -> Result<()
     let mut unowned = Unowned::new();
     repeat(input, |input| {
         input.charge(size_of::<Pending>())?;
-        let (id, delivery) = (raw_id(input.array()?), (read_time(input)?, input.length()?.cast_signed()));
+        let id = raw_id(input.array()?);
+        let delivery = (read_time(input)?, input.length()?.cast_signed());
         require(unowned.insert(id, delivery).is_none())
     })?;
     repeat(input, |input| {
-        let (name, seen_at) = (input.string()?, read_time(input)?);
+        let name = input.string()?;
+        let seen_at = read_time(input)?;
         let active_at = if kind >= kinds::STREAM_ACTIVE_TIMES { read_time(input)? } else { seen_at };
         input.charge(name.len())?;
         require(stream.consumer(&group, &name).is_none())?;
@@ -150,7 +156,8 @@ fn read_producers(input: &mut Input<'_>, stream: &mut Stream) -> Result<(), Dump
     repeat(input, |input| {
         let producer = input.string()?;
         repeat(input, |input| {
-            let (request, id) = (input.string()?, read_id(input)?);
+            let request = input.string()?;
+            let id = read_id(input)?;
             // A receipt is stored three times.
             input.charge(3 * (producer.len() + request.len() + size_of::<StreamId>()))?;
             stream.add_receipt(Receipt { producer: &producer, request: &request, id }, &settings);

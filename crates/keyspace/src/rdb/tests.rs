@@ -98,7 +98,8 @@ fn bytes(hex: &str) -> Vec<u8> {
 }
 
 fn rewrite(hex: &str, expanded_bytes_max: u64) -> Result<Vec<u8>, DumpError> {
-    let (bytes, hasher) = (bytes(hex), MemberHasher::new(HashSecret([1; 4])));
+    let bytes = bytes(hex);
+    let hasher = MemberHasher::new(HashSecret([1; 4]));
     let mut input = Input::new(&bytes, expanded_bytes_max);
     let value = read_value(input.byte()?, Version::VALKEY_9, &mut input, hasher)?;
     assert!(input.is_empty(), "{hex}");
@@ -139,7 +140,8 @@ fn recorded_values_are_read_and_no_shorter_part_of_them_is() {
 fn what_no_command_could_have_made_is_refused() {
     let stream = |rest: &str| format!("13 01 {NODE} {rest}");
     let group = |rest: &str| stream(&format!("01 0100 0100 0000 01 01 0167 0100 01 {rest}"));
-    let (pending, owner) = (format!("01 {RAW_ID} {TIME} 01"), format!("{TIME} 01 {RAW_ID}"));
+    let pending = format!("01 {RAW_ID} {TIME} 01");
+    let owner = format!("{TIME} 01 {RAW_ID}");
     assert!(rewrite(&group(&format!("{pending} 01 0163 {owner}")), 1000).is_ok());
     for (why, hex) in [
         ("an empty list", "01 00"),
@@ -174,12 +176,14 @@ fn a_top_k_or_t_digest_whose_parts_contradict_each_other_is_refused() {
         numbers.iter().map(|number| format!("04{:016x}", number.to_bits().swap_bytes())).collect()
     };
     let top_k = |dimensions: &str, decay: f64, item: &str| {
-        let (cell, entry) = ("00".repeat(8), "00".repeat(24));
+        let cell = "00".repeat(8);
+        let entry = "00".repeat(24);
         format!("07 814e8a4af9360f1000 {dimensions} {} 0508{cell} 0518{entry} 05{item} 00", doubles(&[decay]))
     };
     // Of compression 1, from 1 to 9, with two centroids.
     let t_digest = |capacity: &str, total: f64, centroids: [f64; 4]| {
-        let (head, rest) = (doubles(&[1.0, 1.0, 9.0]), doubles(&[total, 0.0]) + &doubles(&centroids));
+        let head = doubles(&[1.0, 1.0, 9.0]);
+        let rest = doubles(&[total, 0.0]) + &doubles(&centroids);
         format!("07 814c3212f9360f1000 {head} 02{capacity} 0202 0200 0201 {rest} 00")
     };
     assert!(rewrite(&top_k("0201 0201 0201", 0.9, "026100"), 1000).is_ok());
@@ -216,7 +220,9 @@ fn expansion_and_output_stop_at_their_limits() {
 #[test]
 fn mutated_values_are_read_or_refused() {
     let samples: Vec<_> = RECORDED.iter().map(|row| row.1).chain(OLD.iter().map(|row| row.0)).map(bytes).collect();
-    let (mut dice, mut accepted, rounds) = (Dice::new(1), 0, 30_000);
+    let mut dice = Dice::new(1);
+    let mut accepted = 0;
+    let rounds = 30_000;
     for _ in 0..rounds {
         let mut bytes = samples[dice.below(samples.len())].clone();
         for _ in 0..=dice.below(3) {

@@ -122,7 +122,8 @@ fn write_stream(stream: &Stream, key: Option<&[u8]>, output: &mut Output) -> Opt
     };
     output.begin_value(kind, key)?;
     output.need(version);
-    let (nodes, extent) = (cut_into_nodes(stream), stream.extent());
+    let nodes = cut_into_nodes(stream);
+    let extent = stream.extent();
     output.count(nodes.len());
     for ranks in nodes {
         write_node(&stream.entries(ranks).collect::<Vec<_>>(), output)?;
@@ -163,7 +164,8 @@ fn write_producers(stream: &Stream, output: &mut Output) -> Option<()> {
 }
 
 fn cut_into_nodes(stream: &Stream) -> Vec<Range<usize>> {
-    let (mut nodes, mut node_bytes) = (Vec::<Range<usize>>::new(), 0);
+    let mut nodes = Vec::<Range<usize>>::new();
+    let mut node_bytes = 0;
     for (rank, entry) in stream.entries(0..stream.len()).enumerate() {
         node_bytes += entry.bytes();
         match nodes.last_mut() {
@@ -179,7 +181,8 @@ fn cut_into_nodes(stream: &Stream) -> Vec<Range<usize>> {
 
 /// The node takes its id and its names from its first entry.
 fn write_node(entries: &[StreamEntry<'_>], output: &mut Output) -> Option<()> {
-    let (first, mut listpack) = (entries.first()?, Listpack::default());
+    let first = entries.first()?;
+    let mut listpack = Listpack::default();
     output.check_capacity(first.bytes())?;
     let names = first.fields().map(|(name, _)| name);
     [entries.len(), 0, names.clone().count()].into_iter().for_each(|count| listpack.integer(count as i64));

@@ -86,7 +86,8 @@ impl MergedKeys<'_> {
 
     /// Like [`Keyspace::random_key_of`].
     pub fn random(self, database: u8, seed: u64, time: Time) -> Option<Bytes> {
-        let (Self { source, scratch, .. }, mut dice) = (self, Dice::new(seed));
+        let Self { source, scratch, .. } = self;
+        let mut dice = Dice::new(seed);
         let count = Some(self.count(database) as usize).filter(|count| *count > 0)?;
         let drawn = if dice.below(count) < scratch.keyspace.key_counts(database).keys as usize {
             scratch.keyspace.random_key_of(database, dice.roll(), time)

@@ -106,7 +106,8 @@ impl SpillDisk {
     }
 
     fn serve(&self, thread: usize) {
-        let (mut buffer, mut queue) = (AlignedBuffer::new(READ_BYTES_MAX), self.queue.lock());
+        let mut buffer = AlignedBuffer::new(READ_BYTES_MAX);
+        let mut queue = self.queue.lock();
         loop {
             let count_max = if queue.awaited.is_empty() { BACKGROUND_COUNT_MAX } else { 1 };
             let is_background = !queue.background.is_empty() && queue.background_count < count_max;
@@ -128,7 +129,9 @@ impl SpillDisk {
             Work::Read(segment, run, began) => (segment, run, began),
             Work::Close(file) => return drop(file),
         };
-        let (span, sector_bytes, step) = (run.span(), self.directory.sector_bytes, buffer.len());
+        let span = run.span();
+        let sector_bytes = self.directory.sector_bytes;
+        let step = buffer.len();
         let end = span.end.next_multiple_of(sector_bytes);
         for offset in (span.start - span.start % sector_bytes..end).step_by(step) {
             let bytes = &mut buffer[..step.min(end - offset)];

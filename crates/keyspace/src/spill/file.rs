@@ -63,7 +63,8 @@ impl Directory {
         if directory.is_simulated() {
             return Ok(directory);
         }
-        let (mut buffer, path) = (AlignedBuffer::new(BLOCK_BYTES), path.to_owned());
+        let mut buffer = AlignedBuffer::new(BLOCK_BYTES);
+        let path = path.to_owned();
         let created = fs::create_dir_all(&path);
         if kvorum_runtime::platform::is_in_memory(&path) {
             return Err(SpillError::InMemory(path));
@@ -154,7 +155,8 @@ impl AlignedBuffer {
     }
 
     pub fn get(&mut self) -> &mut [u8] {
-        let (address, bytes) = (self.0.as_ptr().addr(), self.0.len() - BLOCK_BYTES);
+        let address = self.0.as_ptr().addr();
+        let bytes = self.0.len() - BLOCK_BYTES;
         &mut self.0[address.next_multiple_of(BLOCK_BYTES) - address..][..bytes]
     }
 }

@@ -34,7 +34,8 @@ fn key_slot() -> KeySlot {
 
 impl Site {
     fn new() -> Self {
-        let (keyspace, disk) = (Keyspace::new(HashSecret([1; 4])), SpillDisk::start(Directory::simulated()));
+        let keyspace = Keyspace::new(HashSecret([1; 4]));
+        let disk = SpillDisk::start(Directory::simulated());
         keyspace.allow_spilling(SPILLED_BYTES_MIN);
         keyspace.set_state(key_slot().slot(), SlotState::Owned);
         let disk = disk.expect("it starts no thread");
@@ -95,7 +96,8 @@ impl Site {
 
     fn change_at_random(&mut self, seed: u64) {
         let mut dice = Dice::new(seed);
-        let (key, database) = (format!("{{t}}{}", dice.roll() % 12).into_bytes(), (dice.roll() % 2) as u8);
+        let key = format!("{{t}}{}", dice.roll() % 12).into_bytes();
+        let database = (dice.roll() % 2) as u8;
         let lengths = [9, 511, 512, 4070, 4090, 9000, PIECE_BYTES, 300_000, SPILLED_BYTES_MAX, SPILLED_BYTES_MAX + 1];
         let length = lengths[dice.roll() as usize % lengths.len()];
         let value = dice.roll().to_le_bytes()[..7].repeat(length / 7 + 1);
@@ -113,7 +115,8 @@ impl Site {
 /// The rule holds for a packed and for a big string, and breaks with the bug.
 fn check_rule(bug: Bug, holds: fn(&mut Site, Vec<u8>) -> bool) {
     for (length, planted) in [(600, None), (9000, None), (600, Some(bug)), (9000, Some(bug))] {
-        let (mut site, value) = (Site::new(), vec![b'a'; length]);
+        let mut site = Site::new();
+        let value = vec![b'a'; length];
         site.set(KEY, &value);
         plant(planted);
         let has_held = holds(&mut site, value);
@@ -172,7 +175,8 @@ fn a_damaged_string_is_never_returned() {
 #[test]
 #[ignore = "ci"]
 fn ci_spilling_and_fetching_change_no_size_and_no_digest() {
-    let (mut cold, mut hot) = (Site::new(), Site::new());
+    let mut cold = Site::new();
+    let mut hot = Site::new();
     for seed in 0..200 {
         [&mut cold, &mut hot].into_iter().for_each(|site| site.change_at_random(seed));
         let bytes = cold.keyspace.bytes();
@@ -189,18 +193,24 @@ fn ci_spilling_and_fetching_change_no_size_and_no_digest() {
 #[test]
 #[ignore = "ci"]
 fn ci_snapshots_and_moves_copy_cold_strings_and_leave_them_cold() {
-    let (mut source, mut target, mut sent) = (Site::new(), Site::new(), None);
+    let mut source = Site::new();
+    let mut target = Site::new();
+    let mut sent = None;
     for round in 0..12 {
         (0..12).for_each(|step| source.change_at_random(round * 12 + step));
         (0..round % 4).for_each(|_| source.spill(|_| ()));
-        let (size, loaded, mut bytes) = (source.keyspace.cold_size(), Site::new(), Vec::new());
-        let (mut exports, mut ahead) = ([source.keyspace.export(key_slot())].into_iter(), ReadAhead::default());
+        let size = source.keyspace.cold_size();
+        let loaded = Site::new();
+        let mut bytes = Vec::new();
+        let mut exports = [source.keyspace.export(key_slot())].into_iter();
+        let mut ahead = ReadAhead::default();
         while let Some(mut export) = ahead.next_of(&mut exports) {
             while export.encode_into(&mut bytes) {
                 loaded.keyspace.import(&std::mem::take(&mut bytes)).unwrap();
             }
         }
-        let (mut delta, mut encoded) = (Delta::new(sent, source.keyspace.export(key_slot())), Encoded::Paused);
+        let mut delta = Delta::new(sent, source.keyspace.export(key_slot()));
+        let mut encoded = Encoded::Paused;
         while encoded != Encoded::All {
             encoded = delta.encode_into(&mut bytes, 200_000);
             if encoded == Encoded::Cold {
@@ -222,14 +232,19 @@ fn ci_snapshots_and_moves_copy_cold_strings_and_leave_them_cold() {
 /// Returns whether the keys came in the order of the spill files.
 fn captures_in_order(before: impl FnOnce(&mut SegmentWriter)) -> bool {
     const KEY_COUNT: usize = 3000;
-    let (mut source, loaded, key) = (Site::new(), Site::new(), |number: usize| format!("{{t}}{number}").into_bytes());
+    let mut source = Site::new();
+    let loaded = Site::new();
+    let key = |number: usize| format!("{{t}}{number}").into_bytes();
     source.writer.segment_bytes = 6 << 20;
     (0..KEY_COUNT).for_each(|number| source.set(&key(number), format!("{number:01000}").as_bytes()));
     source.spill_all();
     // The rest of their segment is dead space.
     (0..4).for_each(|_| drop(source.writer.append(&[Value::Slice(&vec![1; SPILLED_BYTES_MAX])])));
     before(&mut source.writer);
-    let (digest, mut numbers, mut hashes, mut piece) = (source.keyspace.digest(), 0..KEY_COUNT, Vec::new(), Vec::new());
+    let digest = source.keyspace.digest();
+    let mut numbers = 0..KEY_COUNT;
+    let mut hashes = Vec::new();
+    let mut piece = Vec::new();
     for mut export in source.keyspace.begin_snapshot_of_now() {
         hashes.extend(export.records().map(|(_, record)| record.hash));
         while export.encode_into(&mut piece) {
@@ -258,7 +273,9 @@ fn a_snapshot_reads_replaced_cold_strings_with_their_neighbours_unless_compactio
 
 #[test]
 fn random_overwrites_of_a_full_disk_stay_within_its_space() {
-    let (mut site, mut dice, value) = (Site::new(), Dice::new(1), [7; 16 << 10]);
+    let mut site = Site::new();
+    let mut dice = Dice::new(1);
+    let value = [7; 16 << 10];
     let key_count = site.writer.available_bytes() / value.len() as u64;
     for _ in 0..100 {
         (0..32).for_each(|_| site.set(format!("{{t}}{}", dice.roll() % key_count).as_bytes(), &value));

@@ -61,7 +61,8 @@ fn segment_bytes(bytes_max: u64) -> u64 {
 
 impl SegmentWriter {
     pub fn new(disk: Arc<SpillDisk>, bytes_max: u64) -> Self {
-        let (segment_bytes, buffer) = (segment_bytes(bytes_max), AlignedBuffer::new(BATCH_BYTES_MAX));
+        let segment_bytes = segment_bytes(bytes_max);
+        let buffer = AlignedBuffer::new(BATCH_BYTES_MAX);
         Self {
             disk,
             bytes_max,
@@ -109,9 +110,11 @@ impl SegmentWriter {
             Some(open) => open.clone(),
             None => self.open.insert(FileSegment::create(&self.disk)?).clone(),
         };
-        let (buffer, offset) = (self.buffer.get(), segment.bytes.load(Relaxed) as usize);
+        let buffer = self.buffer.get();
+        let offset = segment.bytes.load(Relaxed) as usize;
         assert!(offset.is_multiple_of(BLOCK_BYTES), "a write to a spill file starts inside a block");
-        let (mut places, mut end) = (Vec::with_capacity(values.len()), 0);
+        let mut places = Vec::with_capacity(values.len());
+        let mut end = 0;
         for value in values {
             let Some(copy) = buffer.get_mut(end..end + value.len()) else { break };
             value.read_at(0, copy);
@@ -120,8 +123,8 @@ impl SegmentWriter {
             end += copy.len();
         }
         let bytes = &buffer[..end.next_multiple_of(BLOCK_BYTES)];
-        let (written, figures) =
-            (self.disk.watched(WRITER, || segment.file().write(bytes, offset)), &self.disk.figures);
+        let written = self.disk.watched(WRITER, || segment.file().write(bytes, offset));
+        let figures = &self.disk.figures;
         if written.is_ok() {
             for count in [&segment.bytes, &figures.file_bytes, &figures.written_bytes] {
                 count.fetch_add(bytes.len() as u64, Relaxed);
@@ -142,14 +145,16 @@ impl SegmentWriter {
         segments.sort_unstable_by_key(|(live_bytes, _)| *live_bytes);
         // § Files at their limit are about half live. Some segment must qualify then, or spilling would stop for good.
         let live_eighths_max = if self.is_tight() { 6 } else { 4 };
-        let (mut spare_bytes, mut gain_bytes) = (self.spare_bytes() / 2, 0);
+        let mut spare_bytes = self.spare_bytes() / 2;
+        let mut gain_bytes = 0;
         for (live_bytes, segment) in segments {
             let bytes = segment.bytes.load(Relaxed);
             let eighths = if gain_bytes == 0 { live_eighths_max } else { 4 };
             let is_chosen = live_bytes < bytes / 8 * eighths && live_bytes <= spare_bytes;
             segment.usage.is_emptying.store(is_chosen, Relaxed);
             if is_chosen {
-                (spare_bytes, gain_bytes) = (spare_bytes - live_bytes, gain_bytes + bytes - live_bytes);
+                spare_bytes = spare_bytes - live_bytes;
+                gain_bytes = gain_bytes + bytes - live_bytes;
             }
         }
         // Close to the limit a smaller gain is enough: half of the space that is left.

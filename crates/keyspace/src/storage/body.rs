@@ -179,7 +179,8 @@ impl Body {
             }
         });
         flat.unwrap_or_else(|| {
-            let (key, content) = (Bytes::copy_from_slice(key), Content::Collection(Box::new(collection)));
+            let key = Bytes::copy_from_slice(key);
+            let content = Content::Collection(Box::new(collection));
             Self::Large([Large::Big(Box::new(Big { key, content, traits }))].into())
         })
     }
@@ -195,7 +196,8 @@ impl Body {
     /// `None` if it would be too large.
     pub(super) fn flat(key: &[u8], value: &Value<'_>, traits: Traits) -> Option<Self> {
         let value = value.as_slice().filter(|value| fits_packed(key, value.len()))?;
-        let (length, flags) = (key.len() + traits.expiry_bytes() + value.len(), traits.flags());
+        let length = key.len() + traits.expiry_bytes() + value.len();
+        let flags = traits.flags();
         let is_inline = length <= INLINE_BYTES_MAX;
         let mut bytes = Vec::with_capacity(length + if is_inline { 0 } else { PACKED_HEADER_BYTES });
         if !is_inline {
@@ -249,7 +251,8 @@ impl Stub {
     /// § A stub counts as the body that it stands for, so `maxmemory` bounds the same data on every replica.
     #[inline(never)]
     pub(super) fn hot_bytes(&self, flags: u8) -> usize {
-        let (key, value_bytes) = (self.view(flags).key(), self.place.bytes().len());
+        let key = self.view(flags).key();
+        let value_bytes = self.place.bytes().len();
         match usize::from(self.head.len()) + value_bytes {
             bytes @ ..=INLINE_BYTES_MAX => allocated(bytes),
             bytes if fits_packed(key, value_bytes) => {

@@ -533,7 +533,8 @@ impl Bucket {
             self.tables.push(TableRef::new(0, Arc::default()));
         }
         self.size.add(&record);
-        let (hash, is_time_series) = (record.hash, record.is_time_series());
+        let hash = record.hash;
+        let is_time_series = record.is_time_series();
         Arc::make_mut(&mut self.tables[index.table].table).insert(index.record, record);
         let is_protected = self.count_inserted(index);
         self.note_expiries_of(index);

@@ -44,7 +44,8 @@ impl Bucket {
         index: RecordIndex,
         change: &mut dyn FnMut(Collection) -> Collection,
     ) {
-        let (hasher, mut is_left) = (self.member_hasher(), true);
+        let hasher = self.member_hasher();
+        let mut is_left = true;
         self.change_in_place(index, |record| {
             is_left = record.update_collection(hasher, change);
             None

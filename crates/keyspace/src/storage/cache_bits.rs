@@ -22,7 +22,8 @@ impl CacheBits {
     /// The first cache key at `record` or behind it.
     #[inline]
     pub fn next(&self, record: usize) -> Option<usize> {
-        let (mut index, words) = (record / WORD_BITS, self.words());
+        let mut index = record / WORD_BITS;
+        let words = self.words();
         let mut word = words.get(index)? & !below(record);
         while word == 0 {
             index += 1;
@@ -47,7 +48,8 @@ impl CacheBits {
     /// Makes a place for a new record, whose bit is not set.
     pub fn insert(&mut self, record: usize) {
         let Some(words) = &mut self.0 else { return };
-        let (mut staying, mut carry) = (below(record), 0);
+        let mut staying = below(record);
+        let mut carry = 0;
         for word in words.iter_mut().skip(record / WORD_BITS) {
             let moving = *word & !staying;
             *word = *word & staying | moving << 1 | carry;
@@ -72,7 +74,8 @@ impl CacheBits {
 
     /// Keeps the bits of the first `len` records, and returns those of the others.
     pub fn split_off(&mut self, len: usize) -> Self {
-        let (whole, mut upper) = (std::mem::take(self), Self::default());
+        let whole = std::mem::take(self);
+        let mut upper = Self::default();
         for record in whole.records() {
             match record.checked_sub(len) {
                 Some(record) => upper.set(record),
@@ -124,7 +127,9 @@ mod tests {
 
     #[test]
     fn the_bits_follow_a_list_of_flags_through_every_change() {
-        let (mut bits, mut model, mut dice) = (CacheBits::default(), Vec::new(), Dice::new(7));
+        let mut bits = CacheBits::default();
+        let mut model = Vec::new();
+        let mut dice = Dice::new(7);
         for step in 0..6000 {
             let record = dice.below(model.len() + 1);
             let grows = dice.below(10) < if step < 3000 { 6 } else { 3 };

@@ -221,7 +221,8 @@ impl Record {
         let (Body::Inline { bytes, key_bytes, flags }, Some(value)) = (&mut self.body, value.as_slice()) else {
             return false;
         };
-        let (rest, expiry_bytes) = (&mut bytes.as_slice_mut()[usize::from(*key_bytes)..], traits.expiry_bytes());
+        let rest = &mut bytes.as_slice_mut()[usize::from(*key_bytes)..];
+        let expiry_bytes = traits.expiry_bytes();
         if (*flags ^ traits.flags()) & !FLAG_EDITED != 0 || rest.len() != value.len() + expiry_bytes {
             return false;
         }
@@ -253,20 +254,23 @@ impl Record {
             let is_left = !collection.is_empty();
             // A collection that has shrunk goes back into the record, but not at the size at which it would leave.
             if collection.sole_leaf().is_some_and(|leaf| leaf.packed().len() <= PACKED_BYTES_MAX / 2) {
-                let (shrunk, expire_at) = (collection.take(), traits.expire_at);
+                let shrunk = collection.take();
+                let expire_at = traits.expire_at;
                 self.body = Body::of_collection(self.key(), shrunk, expire_at);
             }
             return is_left;
         }
         let traits = self.traits();
         assert_ne!(traits.shape, Shape::STRING, "the caller has checked the type");
-        let (key, leaf) = (SmallVec::<u8, 128>::from(self.key()), self.body.leaf(WRITE_SPARE_BYTES));
+        let key = SmallVec::<u8, 128>::from(self.key());
+        let leaf = self.body.leaf(WRITE_SPARE_BYTES);
         if matches!(self.body, Body::Large(_)) {
             // The leaf is the packed body, and can be changed in place only if the record lets go of it.
             self.body = Body::Inline { bytes: FixedArray::new(), key_bytes: 0, flags: 0 };
         }
         let changed = change(Collection::of_leaf(traits.shape, hasher, leaf));
-        let (is_left, traits) = (!changed.is_empty(), Traits { shape: changed.shape(), ..traits });
+        let is_left = !changed.is_empty();
+        let traits = Traits { shape: changed.shape(), ..traits };
         if !changed.sole_leaf().is_some_and(|leaf| self.overwrite(&Value::Slice(leaf.packed()), traits)) {
             self.body = Body::of_collection(&key, changed, traits.expire_at);
         }
@@ -310,7 +314,8 @@ impl Record {
             traits.edited = true;
             return Discarded(Parts::Pieces(string.write(patch)));
         }
-        let (key, old) = (self.key(), self.value());
+        let key = self.key();
+        let old = self.value();
         let old = old.as_slice().expect("only a big record has pieces");
         let traits = Traits { expire_at: self.expire_at(), edited: true, shape: Shape::STRING };
         let length = old.len().max(patch.end());

@@ -284,9 +284,12 @@ impl<'a> Patch<'a> {
     fn write_to(self, pieces: &mut Vec<Piece>) -> Vec<Piece> {
         let mut replaced = Vec::new();
         fill_gap(pieces, self.offset, &mut replaced);
-        let (mut at, mut rest, mut whole) = (self.offset, self.bytes, self.whole.into_iter());
+        let mut at = self.offset;
+        let mut rest = self.bytes;
+        let mut whole = self.whole.into_iter();
         while !rest.is_empty() {
-            let (index, start) = (at / PIECE_BYTES, at % PIECE_BYTES);
+            let index = at / PIECE_BYTES;
+            let start = at % PIECE_BYTES;
             let (part, tail) = rest.split_at(rest.len().min(PIECE_BYTES - start));
             if part.len() == PIECE_BYTES {
                 let piece = whole.next().expect("a whole part has its piece");
@@ -300,7 +303,8 @@ impl<'a> Patch<'a> {
                 }
                 overwrite(pieces[index].edit(start + part.len(), &mut replaced), start, part);
             }
-            (at, rest) = (at + part.len(), tail);
+            at = at + part.len();
+            rest = tail;
         }
         replaced
     }

@@ -134,7 +134,8 @@ proptest! {
     #[test]
     #[ignore = "ci"]
     fn ci_edits_match_a_vector_and_leave_copies_alone(steps in steps()) {
-        let (mut value, mut model) = (SharedValue::from(Bytes::new()), Vec::new());
+        let mut value = SharedValue::from(Bytes::new());
+        let mut model = Vec::new();
         let mut copies = Vec::new();
         for (step, seed) in steps.into_iter().zip(1u8..) {
             match step {

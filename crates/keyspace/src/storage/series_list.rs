@@ -32,7 +32,8 @@ pub struct Signature([u64; 2]);
 
 impl Signature {
     pub fn of_label(name: &[u8], value: &[u8]) -> Self {
-        let (hash, mut words) = (murmur_hash_64a(value, murmur_hash_64a(name, 0)), [0; 2]);
+        let hash = murmur_hash_64a(value, murmur_hash_64a(name, 0));
+        let mut words = [0; 2];
         for bit in (0..BITS_PER_LABEL).map(|index| (hash >> (7 * index)) % 128) {
             words[bit as usize / 64] |= 1 << (bit % 64);
         }

@@ -79,7 +79,8 @@ impl Record {
 
     /// This stub with its string.
     pub(crate) fn warmed(&self, value: Bytes) -> Self {
-        let (traits, spare_bytes) = (self.traits(), self.spare_bytes());
+        let traits = self.traits();
+        let spare_bytes = self.spare_bytes();
         let body = Body::flat(self.key(), &Value::Slice(&value), traits).unwrap_or_else(|| {
             let content = Content::String(SharedValue::with_spare(value, spare_bytes as usize));
             Body::Large([Large::Big(Box::new(Big { key: self.shared_key(), content, traits }))].into())

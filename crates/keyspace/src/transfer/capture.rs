@@ -339,7 +339,9 @@ impl Progress {
 
     /// The oldest saved records, as far as they have one origin and fit a step.
     fn take_saved(&mut self) -> Option<(Origin, Vec<Record>)> {
-        let (origin, mut records, mut bytes) = (self.saved.front()?.0, Vec::new(), 0);
+        let origin = self.saved.front()?.0;
+        let mut records = Vec::new();
+        let mut bytes = 0;
         while let Some((_, record)) = self.saved.pop_front_if(|(other, _)| *other == origin && bytes < STEP_BYTES) {
             bytes += record.memory_bytes();
             records.push(record);
@@ -367,7 +369,8 @@ impl Scan {
         };
         let records = table.as_deref().map_or(&[][..], SubTable::records);
         let start = records.partition_point(|record| record.hash < self.cursor);
-        let (mut end, mut bytes) = (start, 0);
+        let mut end = start;
+        let mut bytes = 0;
         while end < records.len() && (bytes < STEP_BYTES || records[end].hash == records[end - 1].hash) {
             bytes += records[end].memory_bytes();
             end += 1;

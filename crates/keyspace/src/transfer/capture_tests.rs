@@ -58,7 +58,10 @@ fn a_snapshot_shows_each_bucket_exactly_as_of_its_position() {
     let keys = TAGS.map(|tag| keys(&keyspace(), tag));
     let key_slots = TAGS.map(|tag| KeySlot::of_key(tag.as_bytes()));
     for seed in 0..12 {
-        let (source, restored, mut dice, mut index) = (keyspace(), keyspace(), Dice::new(seed), 0);
+        let source = keyspace();
+        let restored = keyspace();
+        let mut dice = Dice::new(seed);
+        let mut index = 0;
         for (tag, keys) in TAGS.iter().zip(&keys) {
             write(&source, tag, &mut index, |bucket| {
                 for (number, key) in keys.iter().enumerate().take([5, 3000, 3000][dice.below(3)]) {
@@ -69,7 +72,8 @@ fn a_snapshot_shows_each_bucket_exactly_as_of_its_position() {
         }
         // What each bucket held when the snapshot began it.
         let mut expected = BTreeMap::new();
-        let (mut piece, mut records) = (Vec::new(), 0);
+        let mut piece = Vec::new();
+        let mut records = 0;
         for mut export in source.begin_snapshot() {
             records += export.key_count();
             while export.encode_into(&mut piece) {
@@ -91,7 +95,8 @@ fn a_snapshot_shows_each_bucket_exactly_as_of_its_position() {
             }
         }
         for key_slot in key_slots {
-            let (found, expected) = (restored.export(key_slot), &expected[&key_slot]);
+            let found = restored.export(key_slot);
+            let expected = &expected[&key_slot];
             assert_eq!(found.position(), expected.position(), "seed {seed}");
             assert!(content(&found) == content(expected), "seed {seed}, {key_slot:?}");
         }
@@ -105,7 +110,8 @@ fn a_snapshot_shows_each_bucket_exactly_as_of_its_position() {
 
 #[test]
 fn replaced_values_are_written_out_before_the_rest_of_a_large_bucket() {
-    let (source, mut index) = (keyspace(), 0);
+    let source = keyspace();
+    let mut index = 0;
     let mut set = |number: usize| {
         let key = format!("{{b}}{number}");
         write(&source, "b", &mut index, |bucket| bucket.insert(key.as_bytes(), Value::Slice(&[7; 100_000]), None));

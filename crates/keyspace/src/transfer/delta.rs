@@ -86,7 +86,9 @@ enum Change {
 impl Delta {
     /// `older` of `None`: everything.
     pub fn new(older: Option<BucketExport>, newer: BucketExport) -> Self {
-        let (older_at, newer_at, found) = (Cursor::default(), Cursor::default(), VecDeque::new());
+        let older_at = Cursor::default();
+        let newer_at = Cursor::default();
+        let found = VecDeque::new();
         Self {
             older,
             newer,
@@ -145,7 +147,10 @@ impl Delta {
 
     /// After [`Encoded::Cold`]: the next cold strings, which [`Self::supply`] must be given.
     pub fn next_places(&mut self) -> Vec<Place> {
-        let (mut places, mut bytes, mut seen, mut looks) = (Vec::new(), 0, 0, 0);
+        let mut places = Vec::new();
+        let mut bytes = 0;
+        let mut seen = 0;
+        let mut looks = 0;
         loop {
             for place in self.found.range(seen..).filter_map(|change| self.place_of(*change)) {
                 bytes += place.bytes().len();
@@ -218,8 +223,9 @@ impl Delta {
             }
             (None, None) if usize::from(self.database) + 1 == DATABASE_COUNT => None,
             (None, None) => {
-                (self.database, self.older_at, self.newer_at) =
-                    (self.database + 1, Cursor::default(), Cursor::default());
+                self.database = self.database + 1;
+                self.older_at = Cursor::default();
+                self.newer_at = Cursor::default();
                 Some(0)
             }
             (_, _) => {
@@ -314,7 +320,8 @@ impl Delta {
     }
 
     fn encode_collection(&mut self, newer: Cursor, older: Option<Cursor>, page: &mut Vec<u8>) -> bool {
-        let (begun, hasher) = (self.splices.take(), self.newer.member_hasher());
+        let begun = self.splices.take();
+        let hasher = self.newer.member_hasher();
         let record = self.newer_record(newer);
         let older = older.and_then(|older| self.older_record(older).collection(hasher));
         let part = if begun.is_some() || older.is_some() { FLAG_PART } else { 0 };

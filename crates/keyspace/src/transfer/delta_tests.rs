@@ -31,7 +31,8 @@ impl Pair {
     fn new() -> Self {
         let key_slot = KeySlot::of_key(b"{t}");
         let slot = key_slot.slot();
-        let (source, target) = (Keyspace::new(HashSecret([1; 4])), Keyspace::new(HashSecret([2; 4])));
+        let source = Keyspace::new(HashSecret([1; 4]));
+        let target = Keyspace::new(HashSecret([2; 4]));
         source.set_state(slot, SlotState::Owned);
         Self { source, target, slot, key_slot, index: 0, sent: None, used_since: None, page_bytes_most: PAGE_BYTES }
     }
@@ -83,7 +84,9 @@ fn ci_passes_over_a_bucket_that_changes_end_with_the_same_data() {
     let mut chance = Chance(7);
     for round in 0..30 {
         for _ in 0..200 {
-            let (key, kind, length) = (key(chance.below(3000)), chance.below(6), chance.below(300) as usize);
+            let key = key(chance.below(3000));
+            let kind = chance.below(6);
+            let length = chance.below(300) as usize;
             pair.write(|bucket| match kind {
                 0..=2 => bucket.insert(&key, Value::Slice(&vec![round; length]), None),
                 3 => bucket.insert(&key, Value::Slice(b"v"), Some(Timestamp(5_000))),
@@ -102,10 +105,13 @@ fn ci_passes_over_a_bucket_that_changes_end_with_the_same_data() {
 #[test]
 #[ignore = "long"]
 fn a_few_writes_to_each_sub_table_arrive_also_as_those_are_split_merged_and_exported_by_others() {
-    let (mut pair, mut chance, mut snapshot) = (Pair::new(), Chance(11), None);
+    let mut pair = Pair::new();
+    let mut chance = Chance(11);
+    let mut snapshot = None;
     for round in 0..900_u64 {
         // It fills, then nearly all is removed, in the order of the keys' numbers.
-        let (first, removes) = (round % 450 * 10, round >= 450);
+        let first = round % 450 * 10;
+        let removes = round >= 450;
         for number in (first..first + 10).chain((0..chance.below(40)).map(|_| first + chance.below(4500 - first))) {
             let key = key(number);
             if removes {
@@ -232,7 +238,8 @@ fn keys_that_are_read_after_they_were_sent_have_their_marks_sent_and_not_their_v
         pair.write(|bucket| bucket.insert(&key(number), Value::Slice(&vec![7; length]), Some(Timestamp(900_000))));
     }
     pair.pass();
-    let (now, key_slot) = (Timestamp(100_000), pair.key_slot);
+    let now = Timestamp(100_000);
+    let key_slot = pair.key_slot;
     let read = |keyspace: &Keyspace, number: u64| {
         keyspace.read(key_slot, |bucket| {
             let Lookup::Hit(entry) = bucket.peek(&key(number), Time::new(now, now)) else { panic!("it is there") };

@@ -154,7 +154,8 @@ impl BucketExport {
                 None => (self.table, self.record) = (self.table + 1, 0),
             }
         }
-        (self.database, self.table) = (self.database + 1, 0);
+        self.database = self.database + 1;
+        self.table = 0;
         true
     }
 }
@@ -220,7 +221,8 @@ impl<'a> Piece<'a> {
 
     /// Appends a record up to its value. Returns where the value's length belongs, and where the value begins.
     fn begin_record(&mut self, record: &Record, flags: u8, offset: &[u8]) -> (usize, usize) {
-        let (traits, key) = (record.traits(), record.key());
+        let traits = record.traits();
+        let key = record.key();
         traits.store_flags(flags, self.out);
         self.out.extend_from_slice(&length_field(key.len()));
         let length_at = self.out.len();

@@ -58,7 +58,8 @@ impl Image {
     /// Visits the keys until `visit` returns `None`, and releases each bucket after its last key.
     pub fn drain(self, mut visit: impl FnMut(ImageKey<'_>) -> Option<()>) -> Option<()> {
         let at = self.moment();
-        let (mut buckets, mut ahead) = (self.buckets.into_iter(), ReadAhead::default());
+        let mut buckets = self.buckets.into_iter();
+        let mut ahead = ReadAhead::default();
         std::iter::from_fn(|| ahead.next_of(&mut buckets))
             .try_for_each(|bucket| bucket.live_keys(at).try_for_each(&mut visit))
     }

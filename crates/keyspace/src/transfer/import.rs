@@ -57,7 +57,8 @@ impl Keyspace {
         if flags & FLAG_REMOVED != 0 {
             return Err(ImportError::Flags(flags));
         }
-        let (key_bytes, value_bytes) = (bytes.u32()? as usize, bytes.u32()? as usize);
+        let key_bytes = bytes.u32()? as usize;
+        let value_bytes = bytes.u32()? as usize;
         let mark = AccessMark::from_bits(bytes.u32()?);
         let mut fields = Fields { flags, shape, mark, key_bytes, value_bytes, offset: 0 };
         if flags & FLAG_PART != 0 && shape == Shape::STRING {

@@ -35,7 +35,8 @@ impl ReadAhead {
     }
 
     fn read_batch(&mut self, source: &mut dyn Iterator<Item = BucketExport>) {
-        let (mut bytes, mut key_count) = (0, 0);
+        let mut bytes = 0;
+        let mut key_count = 0;
         while let Some(export) = self.parts.pop_front().or_else(|| source.next()) {
             let own_bytes: usize = export.records().map(|(_, record)| cold_bytes(record)).sum();
             if own_bytes > 2 * FETCHED_BYTES_AT_ONCE {
@@ -68,15 +69,20 @@ fn cold_bytes(record: &Record) -> usize {
 
 /// Each part is at most a batch and one more string.
 fn parts_of(export: &BucketExport) -> VecDeque<BucketExport> {
-    let (key_slot, position, state) = (export.key_slot(), export.position(), export.state());
-    let (mut parts, mut rest) = (VecDeque::new(), export.records().peekable());
+    let key_slot = export.key_slot();
+    let position = export.position();
+    let state = export.state();
+    let mut parts = VecDeque::new();
+    let mut rest = export.records().peekable();
     while let Some((database, _)) = rest.peek().copied() {
-        let (mut records, mut bytes) = (Vec::new(), 0);
+        let mut records = Vec::new();
+        let mut bytes = 0;
         while let Some((_, record)) = rest.next_if(|(own, _)| *own == database && bytes < FETCHED_BYTES_AT_ONCE) {
             bytes += cold_bytes(record);
             records.push(record.clone());
         }
-        let (origin, table) = (Origin { key_slot, database, position, state }, SubTable::of_records(records));
+        let origin = Origin { key_slot, database, position, state };
+        let table = SubTable::of_records(records);
         parts.push_back(BucketExport::of_part(origin, export.member_hasher(), Some(Arc::new(table))));
     }
     parts

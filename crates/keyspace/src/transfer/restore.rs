@@ -35,7 +35,8 @@ impl<'a> Restored<'a> {
     pub fn read(fields: Fields, bytes: &mut Cursor<'a>, context: &Context) -> Result<Self, ImportError> {
         let Fields { flags, shape, mark, key_bytes, value_bytes, offset } = fields;
         let expire_at = if flags & FLAG_EXPIRES == 0 { None } else { Some(Timestamp(bytes.u64()?.cast_signed())) };
-        let (key, value) = (bytes.take(key_bytes)?, bytes.take(value_bytes)?);
+        let key = bytes.take(key_bytes)?;
+        let value = bytes.take(value_bytes)?;
         let traits = Traits { shape, ..Traits::of_flags(flags, expire_at) };
         Ok(match (traits.shape, flags & FLAG_PART) {
             (Shape::STRING, 0) => {

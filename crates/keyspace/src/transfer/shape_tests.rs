@@ -67,7 +67,9 @@ fn pieces(source: &Keyspace) -> Vec<Vec<u8>> {
 
 /// What has changed since `sent`, which is brought up to date.
 fn pages(source: &Keyspace, sent: &mut Option<BucketExport>) -> Vec<Vec<u8>> {
-    let (mut delta, mut pages, mut page) = (Delta::new(sent.take(), source.export(key_slot())), Vec::new(), Vec::new());
+    let mut delta = Delta::new(sent.take(), source.export(key_slot()));
+    let mut pages = Vec::new();
+    let mut page = Vec::new();
     loop {
         let encoded = delta.encode_into(&mut page, PAGE_BYTES);
         if encoded != Encoded::Paused {
@@ -87,7 +89,9 @@ fn check_copies(
     sent: &mut Option<BucketExport>,
     expected: (ValueType, usize),
 ) -> usize {
-    let (loaded, pieces, slot) = (empty(), pieces(source), key_slot().slot());
+    let loaded = empty();
+    let pieces = pieces(source);
+    let slot = key_slot().slot();
     pieces.iter().for_each(|piece| loaded.import(piece).expect("a sound piece"));
     moved.set_state(slot, SlotState::Absent);
     pages(source, sent).iter().for_each(|page| moved.stage(slot, next_position(moved), page).expect("a sound page"));
@@ -106,7 +110,9 @@ fn check_copies(
 #[test]
 #[ignore = "long"]
 fn small_and_large_values_keep_their_shape_and_are_never_flattened() {
-    let (source, moved, mut sent) = (owning(), empty(), None);
+    let source = owning();
+    let moved = empty();
+    let mut sent = None;
     for value_type in FURTHER_TYPES {
         // The move sees each type replace the one before it.
         write(&source, |bucket| _ = bucket.remove(KEY, Timestamp(0)));
@@ -135,7 +141,8 @@ fn equal_elements_of_different_further_shapes_have_different_digests() {
 fn a_damaged_or_missing_escape_byte_is_refused() {
     let source = owning();
     resize(&source, ValueType::Cuckoo, 1);
-    let (piece, page) = (pieces(&source).remove(0), pages(&source, &mut None).remove(0));
+    let piece = pieces(&source).remove(0);
+    let page = pages(&source, &mut None).remove(0);
     let numbers = FURTHER_TYPES.map(|value_type| Shape::first_of(value_type).further_number().unwrap());
     let target = empty();
     let import = |bytes: &[u8]| target.import(bytes).err();

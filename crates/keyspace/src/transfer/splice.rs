@@ -61,7 +61,8 @@ impl Splices {
         while budget > 0
             && let Some((part, run)) = self.runs.front_mut()
         {
-            let (older, newer) = (self.older.part(*part), self.newer.part(*part));
+            let older = self.older.part(*part);
+            let newer = self.newer.part(*part);
             let mut step = Step { part: *part as u8, run, cut_at: &mut self.cut_at, budget: &mut budget };
             if *step.cut_at > 0 {
                 step.extend(newer, out);
@@ -98,7 +99,9 @@ impl Step<'_> {
     }
 
     fn splice(&mut self, older: &Tree, newer: &Tree, out: &mut Vec<u8>) {
-        let (start, rank, removed_from) = (out.len(), self.run.newer.start, self.run.older.start);
+        let start = out.len();
+        let rank = self.run.newer.start;
+        let removed_from = self.run.older.start;
         let mut old = older.range(self.run.older.clone()).peekable();
         let mut new = newer.range(self.run.newer.clone()).peekable();
         let mut count = 0u32;
@@ -162,11 +165,13 @@ impl Step<'_> {
 
 impl<'a> Splice<'a> {
     pub fn decode_all(bytes: &'a [u8]) -> Result<Vec<Self>, ImportError> {
-        let (mut cursor, mut splices) = (Cursor(bytes), Vec::new());
+        let mut cursor = Cursor(bytes);
+        let mut splices = Vec::new();
         let number = |cursor: &mut Cursor<'_>| Ok(usize::try_from(cursor.u64()?).unwrap_or(usize::MAX));
         while !cursor.0.is_empty() {
             let [first] = cursor.array()?;
-            let (part, rank) = (usize::from(first & !EXTENSION), number(&mut cursor)?);
+            let part = usize::from(first & !EXTENSION);
+            let rank = number(&mut cursor)?;
             if part >= PARTS_MAX {
                 return Err(ImportError::Flags(first));
             }

@@ -86,9 +86,13 @@ impl Keyspace {
     }
 
     fn change_from<'a>(&self, bytes: &mut Cursor<'a>) -> Result<(u8, Restored<'a>), ImportError> {
-        let ((flags, shape), key_field, mark) = (bytes.flags()?, bytes.u32()?, AccessMark::from_bits(bytes.u32()?));
-        let (database, key_bytes) = ((key_field >> DATABASE_SHIFT) as u8, (key_field % (1 << DATABASE_SHIFT)) as usize);
-        let (offset, value_bytes) = (bytes.u32()? as usize, bytes.u32()? as usize);
+        let (flags, shape) = bytes.flags()?;
+        let key_field = bytes.u32()?;
+        let mark = AccessMark::from_bits(bytes.u32()?);
+        let database = (key_field >> DATABASE_SHIFT) as u8;
+        let key_bytes = (key_field % (1 << DATABASE_SHIFT)) as usize;
+        let offset = bytes.u32()? as usize;
+        let value_bytes = bytes.u32()? as usize;
         // § A patch past the end is padded, so a damaged offset could allocate any amount.
         if offset > VALUE_BYTES_MAX {
             return Err(ImportError::Truncated);

@@ -171,10 +171,13 @@ impl<'a> Unsent<'a> {
     }
 
     fn take_notes(&mut self, first @ (database, _): Address) -> Option<Delta> {
-        let (mut older, mut newer, mut last) = (Vec::new(), Vec::new(), None);
+        let mut older = Vec::new();
+        let mut newer = Vec::new();
+        let mut last = None;
         self.keyspace.read(database.0, |bucket| {
             self.backlog(|Backlog { notes, kept_bytes, .. }| {
-                let (mut taken, mut bytes) = (notes.extract_if(first..=(database, u32::MAX), |_, _| true), 0);
+                let mut taken = notes.extract_if(first..=(database, u32::MAX), |_, _| true);
+                let mut bytes = 0;
                 while bytes < PART_BYTES
                     && let Some((address, (note, note_bytes))) = taken.next()
                 {
@@ -282,7 +285,8 @@ impl Bucket {
                 *kept_bytes -= bytes;
                 noted.extend(note);
             }
-            let (cursor, noted_bytes) = (scans.insert(database, 0), bytes_of(&noted));
+            let cursor = scans.insert(database, 0);
+            let noted_bytes = bytes_of(&noted);
             let table_bytes = self.size.bytes as usize / self.tables.len().max(1);
             let sent = self.tables.iter().filter(|one| cursor.is_none_or(|cursor| one.first < cursor));
             let noted = (!noted.is_empty()).then(|| (Arc::new(SubTable::of_records(noted)), noted_bytes));
@@ -317,7 +321,8 @@ fn step<'b>(bucket: &'b Bucket, first: Address, cursors: &mut Cursors) -> Option
     let index = bucket.table_of(cursor);
     let table = &bucket.tables.get(index)?.table;
     let rest = &table.records()[table.records().partition_point(|record| record.hash < cursor)..];
-    let (mut count, mut bytes) = (0, 0);
+    let mut count = 0;
+    let mut bytes = 0;
     while count < rest.len() && (bytes < PART_BYTES || rest[count].hash == rest[count - 1].hash) {
         bytes += rest[count].memory_bytes();
         count += 1;

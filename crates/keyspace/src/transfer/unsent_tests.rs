@@ -65,8 +65,11 @@ impl End {
     }
 
     fn change_at_random(&self, dice: &mut Dice) {
-        let (database, kind, roll) = ([0, 0, 3, 15][dice.below(4)], dice.below(400), dice.below(250));
-        let (small, large) = (key(dice.below(120)), key(dice.below(3)));
+        let database = [0, 0, 3, 15][dice.below(4)];
+        let kind = dice.below(400);
+        let roll = dice.below(250);
+        let small = key(dice.below(120));
+        let large = key(dice.below(3));
         self.write(|bucket| {
             if kind == 0 {
                 return bucket.swap_databases([database, 3]);
@@ -95,11 +98,14 @@ impl End {
 #[ignore = "ci"]
 fn ci_the_target_ends_equal_whatever_is_written_between_the_parts() {
     for seed in 0..6 {
-        let (source, target, mut dice) = (End::new(1), End::new(2), Dice::new(seed));
+        let source = End::new(1);
+        let target = End::new(2);
+        let mut dice = Dice::new(seed);
         (0..600).for_each(|_| source.change_at_random(&mut dice));
         let mut unsent = Unsent::new(&source.keyspace, key_slot().slot());
         for round in 0..6 {
-            let (since, mut changes) = ((round % 2 == 1).then_some(Timestamp(0)), 0..300);
+            let since = (round % 2 == 1).then_some(Timestamp(0));
+            let mut changes = 0..300;
             let mut change = |count| changes.by_ref().take(count).for_each(|_| source.change_at_random(&mut dice));
             target.receive(&mut unsent, since, |_| change(30));
             change(30);
@@ -112,9 +118,11 @@ fn ci_the_target_ends_equal_whatever_is_written_between_the_parts() {
 
 #[test]
 fn writes_all_over_a_slot_cost_its_move_only_their_names() {
-    let (source, target) = (End::new(1), End::new(2));
+    let source = End::new(1);
+    let target = End::new(2);
     source.set(0..20_000, &[7; 200]);
-    let (mut unsent, mut round) = (Unsent::new(&source.keyspace, key_slot().slot()), 0);
+    let mut unsent = Unsent::new(&source.keyspace, key_slot().slot());
+    let mut round = 0;
     target.receive(&mut unsent, None, |unsent| {
         assert!(unsent.kept_bytes() < source.keyspace.bytes() / 2);
         round += 1;
@@ -133,7 +141,8 @@ fn writes_all_over_a_slot_cost_its_move_only_their_names() {
 
 #[test]
 fn a_long_string_is_sent_again_only_where_it_was_edited_and_a_read_key_only_by_its_mark() {
-    let (source, target) = (End::new(1), End::new(2));
+    let source = End::new(1);
+    let target = End::new(2);
     source.set(0..2, &vec![7; 10 * PIECE_BYTES]);
     let mut unsent = Unsent::new(&source.keyspace, key_slot().slot());
     assert!(target.receive(&mut unsent, None, |_| ()) > 20 * PIECE_BYTES);

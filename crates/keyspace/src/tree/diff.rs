@@ -18,14 +18,19 @@ pub struct ChangedRun {
 impl Tree {
     /// The runs in ascending order.
     pub fn changes_since(&self, older: &Self) -> Vec<ChangedRun> {
-        let (mut old_nodes, mut new_nodes) = (vec![older], vec![self]);
+        let mut old_nodes = vec![older];
+        let mut new_nodes = vec![self];
         for height in (1..=older.height().max(self.height())).rev() {
-            let (old_ranks, new_ranks) = (ranks_by_address(&old_nodes), ranks_by_address(&new_nodes));
+            let old_ranks = ranks_by_address(&old_nodes);
+            let new_ranks = ranks_by_address(&new_nodes);
             old_nodes = open_unshared(old_nodes, height, &new_ranks);
             new_nodes = open_unshared(new_nodes, height, &old_ranks);
         }
         let old_ranks = ranks_by_address(&old_nodes);
-        let (mut runs, mut old_from, mut new_from, mut rank) = (Vec::new(), 0, 0, 0);
+        let mut runs = Vec::new();
+        let mut old_from = 0;
+        let mut new_from = 0;
+        let mut rank = 0;
         for node in new_nodes {
             if let Some(old_rank) = old_ranks.get(&node.address()).filter(|old_rank| **old_rank >= old_from) {
                 runs.push(ChangedRun { older: old_from..*old_rank, newer: new_from..rank });

@@ -85,7 +85,8 @@ impl Leaf {
 
     pub fn get_mut(&mut self, index: usize) -> &mut [u8] {
         let elements = self.elements();
-        let (range, used) = (elements.start_of(index)..elements.start_of(index + 1), elements.bytes());
+        let range = elements.start_of(index)..elements.start_of(index + 1);
+        let used = elements.bytes();
         &mut self.body_for(used)[range]
     }
 
@@ -119,9 +120,14 @@ impl Leaf {
     #[inline(always)]
     pub fn insert_all(&mut self, index: usize, elements: &[impl Deref<Target = [u8]>]) {
         let old = self.elements();
-        let (count, at, used, mut end) = (old.len(), old.start_of(index), old.bytes(), old.offset_of(index));
-        let (fields, bytes) = (FIELD_BYTES * elements.len(), elements.iter().map(|new| new.len()).sum::<usize>());
-        let (end_field, first) = (FIELD_BYTES * (1 + index), FIELD_BYTES * (1 + count) + fields);
+        let count = old.len();
+        let at = old.start_of(index);
+        let used = old.bytes();
+        let mut end = old.offset_of(index);
+        let fields = FIELD_BYTES * elements.len();
+        let bytes = elements.iter().map(|new| new.len()).sum::<usize>();
+        let end_field = FIELD_BYTES * (1 + index);
+        let first = FIELD_BYTES * (1 + count) + fields;
         let body = self.body_for(used + fields + bytes);
         body.copy_within(at..used, at + fields + bytes);
         body.copy_within(end_field..at, end_field + fields);
@@ -136,15 +142,19 @@ impl Leaf {
 
     pub fn remove(&mut self, range: Range<usize>) {
         let old = self.elements();
-        let (count, used) = (old.len(), old.bytes());
-        let (from, to, fields) = (old.start_of(range.start), old.start_of(range.end), FIELD_BYTES * range.len());
+        let count = old.len();
+        let used = old.bytes();
+        let from = old.start_of(range.start);
+        let to = old.start_of(range.end);
+        let fields = FIELD_BYTES * range.len();
         let body = self.body_for(used);
         body.copy_within(FIELD_BYTES * (1 + range.end)..from, FIELD_BYTES * (1 + range.start));
         body.copy_within(to..used, from - fields);
         set_field(body, 0, count - range.len());
         shift_ends(body, range.start..count - range.len(), ((to - from) as u16).wrapping_neg());
         // Give back the spare space of a leaf that has shrunk by a third.
-        let (head, packed) = (self.head(), self.packed());
+        let head = self.head();
+        let packed = self.packed();
         if 3 * (head.len() + packed.len()) < 2 * self.0.len() && self.0.len() > 128 {
             *self = Self::with_capacity(head, packed, packed.len());
         }
@@ -153,8 +163,12 @@ impl Leaf {
     /// Replaces an element with one of any length. False if the leaf has no space for the new element.
     pub fn replace(&mut self, index: usize, element: &[u8]) -> bool {
         let old = self.elements();
-        let (count, from, to, used) = (old.len(), old.start_of(index), old.start_of(index + 1), old.bytes());
-        let (end, needed) = (from + element.len(), used - (to - from) + element.len());
+        let count = old.len();
+        let from = old.start_of(index);
+        let to = old.start_of(index + 1);
+        let used = old.bytes();
+        let end = from + element.len();
+        let needed = used - (to - from) + element.len();
         // A leaf that shrinks much goes through `remove`, which gives its spare space back.
         if element.len() > PACKED_ELEMENT_BYTES_MAX
             || needed > LEAF_BYTES_MAX
@@ -173,7 +187,8 @@ impl Leaf {
 
     /// Moves the elements of the upper half of the bytes into a new leaf.
     pub fn split(&mut self) -> Self {
-        let (elements, mut upper) = (self.elements(), Self::from_packed(self.packed(), 0));
+        let elements = self.elements();
+        let mut upper = Self::from_packed(self.packed(), 0);
         let weight = |index: usize| elements.offset_of(index) + FIELD_BYTES * index;
         let count = elements.len();
         let cut = (1..count).find(|index| 2 * weight(*index) >= weight(count)).unwrap_or(count - 1);
@@ -183,8 +198,12 @@ impl Leaf {
     }
 
     pub fn append(&mut self, upper: &Self) {
-        let (old, added) = (self.elements(), upper.len());
-        let (count, first, used, offset) = (old.len(), old.start_of(0), old.bytes(), old.offset_of(old.len()));
+        let old = self.elements();
+        let added = upper.len();
+        let count = old.len();
+        let first = old.start_of(0);
+        let used = old.bytes();
+        let offset = old.offset_of(old.len());
         let (ends, elements) = upper.packed()[FIELD_BYTES..].split_at(FIELD_BYTES * added);
         let body = self.body_for(used + ends.len() + elements.len());
         body.copy_within(first..used, first + ends.len());
@@ -247,7 +266,8 @@ impl<'a> Packed<'a> {
     /// The index of the first element for which `is_before` is false. A good `guess` makes that quicker.
     #[inline]
     pub fn partition_point(self, guess: Option<usize>, is_before: impl Fn(&[u8]) -> bool) -> usize {
-        let (mut low, mut high) = (0, self.len());
+        let mut low = 0;
+        let mut high = self.len();
         if let Some(mut at) = guess {
             // A large table is not in the cache, and each step of a search would wait for memory.
             for near in at.saturating_sub(GUESS_MARGIN)..high.min(at + GUESS_MARGIN + 1) {
@@ -256,7 +276,8 @@ impl<'a> Packed<'a> {
             let mut step = 1;
             while (low..high).contains(&at) {
                 if is_before(self.get(at)) {
-                    (low, at) = (at + 1, at + step);
+                    low = at + 1;
+                    at = at + step;
                 } else {
                     (high, at) = (at, at.wrapping_sub(step));
                 }

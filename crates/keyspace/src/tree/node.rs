@@ -114,10 +114,12 @@ impl Tree {
 
     /// The leaf or single element that holds `rank`, and the rank at which it starts.
     pub(super) fn leaf_at(&self, rank: usize) -> (&Self, usize) {
-        let (mut tree, mut within) = (self, rank);
+        let mut tree = self;
+        let mut within = rank;
         while let Node::Inner(children) = &tree.node {
             let (index, start) = child_at(children, tree.len, within);
-            (tree, within) = (&children[index], within - start);
+            tree = &children[index];
+            within = within - start;
         }
         (tree, rank - within)
     }
@@ -203,7 +205,8 @@ impl Tree {
 /// The index of the child that holds `rank`, or of the last child for `len`, and the rank at which that child starts.
 pub(super) fn child_at(children: &[Tree], len: usize, rank: usize) -> (usize, usize) {
     if rank < len / 2 {
-        let (mut index, mut start) = (0, 0);
+        let mut index = 0;
+        let mut start = 0;
         while start + children[index].len <= rank {
             (index, start) = (index + 1, start + children[index].len);
         }

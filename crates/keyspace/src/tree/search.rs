@@ -94,17 +94,20 @@ impl Tree {
     /// `rank` may be the length.
     #[inline]
     pub(crate) fn path_to(&self, rank: usize) -> Path {
-        let (mut tree, mut path) = (self, Path { index: rank, ..Path::default() });
+        let mut tree = self;
+        let mut path = Path { index: rank, ..Path::default() };
         while let Node::Inner(children) = &tree.node {
             let (child, start) = child_at(children, tree.len, path.index);
             path.turn(child);
-            (tree, path.index) = (&children[child], path.index - start);
+            tree = &children[child];
+            path.index = path.index - start;
         }
         path
     }
 
     pub(super) fn rank_of(&self, path: &Path) -> usize {
-        let (mut tree, mut rank) = (self, path.index);
+        let mut tree = self;
+        let mut rank = path.index;
         for turn in path.turns() {
             let Node::Inner(children) = &tree.node else { unreachable!("the path is of this tree") };
             rank += children[..usize::from(*turn)].iter().map(|child| child.len).sum::<usize>();
@@ -147,7 +150,9 @@ impl Tree {
     /// The last leaf or single element that `starts_before`, the path to it, and how the next one starts.
     #[inline]
     fn descend_to_lowest(&self, starts_before: impl Fn(&Self) -> bool) -> (&Self, Path, Option<u64>) {
-        let (mut tree, mut path, mut next_first) = (self, Path::default(), None);
+        let mut tree = self;
+        let mut path = Path::default();
+        let mut next_first = None;
         while let Node::Inner(children) = &tree.node {
             let child = children[1..].partition_point(&starts_before);
             path.turn(child);

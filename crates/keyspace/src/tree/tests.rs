@@ -27,7 +27,8 @@ fn check_structure(tree: &Tree) {
 }
 
 fn edit(tree: &mut Tree, model: &mut Vec<Vec<u8>>, dice: &mut Dice) {
-    let (rank, new) = (dice.below(model.len() + 1), element(dice));
+    let rank = dice.below(model.len() + 1);
+    let new = element(dice);
     match dice.below(200) {
         0..8 => {
             let rank = [0, rank, model.len()][dice.below(3)];
@@ -65,9 +66,12 @@ fn edit(tree: &mut Tree, model: &mut Vec<Vec<u8>>, dice: &mut Dice) {
 #[ignore = "long"]
 fn a_tree_behaves_as_a_vector_and_its_clones_stay_as_they_were() {
     for seed in 0..6 {
-        let (mut dice, mut tree, mut model) = (Dice::new(seed), Tree::EMPTY, Vec::new());
+        let mut dice = Dice::new(seed);
+        let mut tree = Tree::EMPTY;
+        let mut model = Vec::new();
         for _ in 0..40 {
-            let (older, older_model) = (tree.clone(), model.clone());
+            let older = tree.clone();
+            let older_model = model.clone();
             (0..dice.below(300)).for_each(|_| edit(&mut tree, &mut model, &mut dice));
             check_structure(&tree);
             assert!(tree.iter().eq(&model) && tree.iter().rev().eq(model.iter().rev()), "seed {seed}");
@@ -83,7 +87,9 @@ fn a_tree_behaves_as_a_vector_and_its_clones_stay_as_they_were() {
 
 #[test]
 fn a_sorted_tree_is_searched_as_a_sorted_vector_is() {
-    let (mut dice, mut tree, mut model) = (Dice::new(1), Tree::EMPTY, Vec::<Vec<u8>>::new());
+    let mut dice = Dice::new(1);
+    let mut tree = Tree::EMPTY;
+    let mut model = Vec::<Vec<u8>>::new();
     for _ in 0..3000 {
         let key = element(&mut dice);
         let rank = model.partition_point(|element| *element < key);
@@ -120,7 +126,8 @@ fn several_insertions_at_either_end_leave_the_leaves_full() {
 
 #[test]
 fn scattered_removals_give_their_memory_back() {
-    let (mut dice, mut tree) = (Dice::new(1), (0..30_000u64).map(u64::to_be_bytes).collect::<Tree>());
+    let mut dice = Dice::new(1);
+    let mut tree = (0..30_000u64).map(u64::to_be_bytes).collect::<Tree>();
     while tree.len() > 1000 {
         let rank = dice.below(tree.len());
         tree.remove(rank..rank + 1);

@@ -57,7 +57,8 @@ impl Tree {
                 Node::Leaf(leaf) => leaf.fitting_count(all).max(1),
                 Node::Empty | Node::Single(_) | Node::Inner(_) => 1,
             };
-            let (path, part) = (self.path_to(rank), if rank == 0 { elements.len() - count } else { 0 });
+            let path = self.path_to(rank);
+            let part = if rank == 0 { elements.len() - count } else { 0 };
             match &elements[part..part + count] {
                 [only] => self.insert_at(&path, only),
                 several => {
@@ -173,9 +174,11 @@ impl Tree {
             return is_done;
         };
         let child = &mut unshared(children)[usize::from(*turn)];
-        let (len, memory_bytes) = (self.len - child.len, self.memory_bytes - child.memory_bytes);
+        let len = self.len - child.len;
+        let memory_bytes = self.memory_bytes - child.memory_bytes;
         let is_done = child.edit(rest, change);
-        (self.len, self.memory_bytes) = (len + child.len, memory_bytes + child.memory_bytes);
+        self.len = len + child.len;
+        self.memory_bytes = memory_bytes + child.memory_bytes;
         if *turn == 0 {
             self.first = child.first;
         }
@@ -209,7 +212,8 @@ impl Tree {
         let siblings = children[index].insert_below(rank - start, element, site);
         if siblings.is_empty() {
             self.memory_bytes = self.memory_bytes - bytes_before + children[index].memory_bytes;
-            (self.first, self.len) = (children[0].first, self.len + 1);
+            self.first = children[0].first;
+            self.len = self.len + 1;
             return siblings;
         }
         let last = index + siblings.len();
@@ -297,7 +301,8 @@ impl Tree {
                 lower.append(&upper);
             }
             (Node::Inner(lower), Node::Inner(mut upper)) => {
-                let (children, seam) = (unshared(lower), std::mem::take(unshared(&mut upper)));
+                let children = unshared(lower);
+                let seam = std::mem::take(unshared(&mut upper));
                 let at = children.len();
                 children.extend(seam);
                 merge_neighbours(children, at..at);

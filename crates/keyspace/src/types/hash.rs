@@ -310,7 +310,8 @@ pub(crate) fn due_count(hash: &Collection, stamp: Timestamp) -> usize {
 
 /// Removes the fields of this hash that are due at `stamp`.
 pub(crate) fn remove_due(hash: &mut Collection, stamp: Timestamp) {
-    let (count, len) = (due_count(hash, stamp), hash.part(FIELDS).len());
+    let count = due_count(hash, stamp);
+    let len = hash.part(FIELDS).len();
     let is_large = hash.encoding() == Encoding::Hashtable;
     if count == 0 {
         return;

@@ -23,10 +23,13 @@ fn check(hash: &Hash, model: &Model) {
 fn random_changes_agree_with_a_model() {
     for (seed, name_count, value_bytes_max) in [(1, 20, 64), (2, 20, 3000), (3, 3000, 10)] {
         println!("seed {seed}");
-        let (mut hash, mut model, mut dice) = (empty(), Model::new(), Dice::new(seed));
+        let mut hash = empty();
+        let mut model = Model::new();
+        let mut dice = Dice::new(seed);
         for now in 0..3000 {
             let name = "n".repeat(dice.below(2)) + &dice.below(name_count).to_string();
-            let (name, value) = (name.as_bytes(), vec![now as u8; dice.below(value_bytes_max + 1)]);
+            let name = name.as_bytes();
+            let value = vec![now as u8; dice.below(value_bytes_max + 1)];
             let expire_at = (dice.below(2) == 0).then(|| Timestamp(now + dice.below(500) as i64));
             match dice.below(8) {
                 0 => assert_eq!(hash.remove(name), model.remove(name).is_some()),
@@ -64,7 +67,8 @@ fn several_fields_make_a_hash_large_at_the_same_limits_as_single_ones() {
     ] {
         let mut single = empty();
         (0..old_count).for_each(|number| _ = single.insert(Field::new(&number.to_be_bytes(), b"")));
-        let (mut together, pairs) = (single.clone(), [[&b"a"[..], b"1"], last]);
+        let mut together = single.clone();
+        let pairs = [[&b"a"[..], b"1"], last];
         let are_new = pairs.map(|[name, value]| single.insert(Field::new(name, value)));
         assert_eq!(together.insert_all(&pairs)[..], are_new);
         assert!(together.iter().eq(single.iter()) && together.is_large() == is_large, "{old_count} {last:?}");
@@ -73,9 +77,11 @@ fn several_fields_make_a_hash_large_at_the_same_limits_as_single_ones() {
 
 #[test]
 fn many_fields_expire_at_once() {
-    let (mut hash, mut model) = (empty(), Model::new());
+    let mut hash = empty();
+    let mut model = Model::new();
     for number in 0..2000i64 {
-        let (name, expire_at) = (number.to_be_bytes(), Some(Timestamp(number % 2)));
+        let name = number.to_be_bytes();
+        let expire_at = Some(Timestamp(number % 2));
         hash.insert(Field { name: &name, value: b"", expire_at });
         model.insert(name.to_vec(), (Vec::new(), expire_at));
     }
@@ -89,7 +95,8 @@ fn many_fields_expire_at_once() {
 
 #[test]
 fn fields_with_the_same_hash_expire_independently() {
-    let (hasher, mut seen) = (empty().0.hasher(), HashMap::new());
+    let hasher = empty().0.hasher();
+    let mut seen = HashMap::new();
     let collision = |name: [u8; 4]| Some([seen.insert(members::hash_of(hasher, &name), name)?, name]);
     let names = (0..u32::MAX).map(u32::to_be_bytes).find_map(collision).unwrap();
     for times in [[1, 2], [2, 1], [1, 1]] {
@@ -108,7 +115,8 @@ fn fields_with_the_same_hash_expire_independently() {
 fn a_scan_returns_each_lasting_field_once_while_others_come_and_go() {
     let mut hash = empty();
     (0..1000u32).for_each(|number| _ = hash.insert(Field::new(&number.to_be_bytes(), b"lasting")));
-    let (mut cursor, mut lasting) = (0, Vec::new());
+    let mut cursor = 0;
+    let mut lasting = Vec::new();
     for step in 1000u32.. {
         let (next_cursor, page) = hash.scan(cursor, 7);
         lasting.extend(page.filter(|field| field.value == b"lasting").map(|field| field.name.to_vec()));

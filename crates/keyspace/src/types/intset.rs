@@ -44,7 +44,8 @@ impl<'a> Intset<'a> {
 
     /// The integer's rank, or else the rank at which it belongs.
     pub fn find(self, integer: i64) -> Result<usize, usize> {
-        let (mut low, mut high) = (0, self.len());
+        let mut low = 0;
+        let mut high = self.len();
         while low < high {
             let middle = low.midpoint(high);
             if self.get(middle) < integer { low = middle + 1 } else { high = middle }
@@ -81,7 +82,9 @@ impl<'a> Intset<'a> {
 
 impl Digits {
     pub fn new(integer: i64) -> Self {
-        let (mut bytes, mut start, mut rest) = ([b'-'; TEXT_BYTES_MAX], TEXT_BYTES_MAX, integer.unsigned_abs());
+        let mut bytes = [b'-'; TEXT_BYTES_MAX];
+        let mut start = TEXT_BYTES_MAX;
+        let mut rest = integer.unsigned_abs();
         while rest > 0 || start == TEXT_BYTES_MAX {
             start -= 1;
             bytes[start] = b'0' + (rest % 10) as u8;

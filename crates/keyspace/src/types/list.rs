@@ -85,7 +85,8 @@ impl List {
 
     /// Those of `ranks` that hold `element`, ascending.
     pub fn find(&self, element: &[u8], ranks: Range<usize>) -> impl DoubleEndedIterator<Item = usize> {
-        let (wanted, start) = (Stored::of(element), ranks.start);
+        let wanted = Stored::of(element);
+        let start = ranks.start;
         let numbered = self.tree().range(ranks).enumerate();
         numbered.filter(move |(_, stored)| **stored == *wanted).map(move |(offset, _)| start + offset)
     }
@@ -121,12 +122,15 @@ impl List {
 
     /// Removes at most `limit` elements that equal `element`, those nearest to `end`. Returns their number.
     pub fn remove_equal(&mut self, element: &[u8], end: End, limit: usize) -> usize {
-        let (wanted, tree) = (Stored::of(element), self.0.part_mut(0));
+        let wanted = Stored::of(element);
+        let tree = self.0.part_mut(0);
         let is_wanted = |stored: &[u8]| *stored == *wanted;
         // `passed` elements at `end` are known to stay. Each round removes one run of neighbours.
-        let (mut passed, mut removed) = (0, 0);
+        let mut passed = 0;
+        let mut removed = 0;
         while removed < limit {
-            let (len, most) = (tree.len(), limit - removed);
+            let len = tree.len();
+            let most = limit - removed;
             let run = match end {
                 End::Left => first_run(tree.range(passed..len).map(is_wanted), most),
                 End::Right => first_run(tree.range(0..len - passed).rev().map(is_wanted), most),
@@ -326,7 +330,9 @@ mod tests {
     #[test]
     #[ignore = "ci"]
     fn ci_a_list_behaves_as_a_vector() {
-        let (mut list, mut model, mut dice) = (empty(), Vec::<Vec<u8>>::new(), Dice::new(1));
+        let mut list = empty();
+        let mut model = Vec::<Vec<u8>>::new();
+        let mut dice = Dice::new(1);
         let mut below = |bound: usize| dice.below(bound);
         for step in 0..6000 {
             let element = match below(8) {
@@ -335,7 +341,8 @@ mod tests {
                 2 => vec![b'x'; below(4) * 500],
                 _ => (below(3) * 50).to_string().into_bytes(),
             };
-            let (rank, end) = (below(model.len() + 1), [End::Left, End::Right][below(2)]);
+            let rank = below(model.len() + 1);
+            let end = [End::Left, End::Right][below(2)];
             let mut equal: Vec<usize> = (0..model.len()).filter(|rank| model[*rank] == element).collect();
             match below(20) {
                 0 => {

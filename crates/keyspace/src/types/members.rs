@@ -110,7 +110,8 @@ mod tests {
 
     #[test]
     fn members_of_any_length_keep_their_values() {
-        let (mut table, hasher) = (Tree::EMPTY, MemberHasher::new(HashSecret([1, 2, 3, 4])));
+        let mut table = Tree::EMPTY;
+        let hasher = MemberHasher::new(HashSecret([1, 2, 3, 4]));
         let members = [0, 1, 127, 128, 16_383, 16_384].map(|length| vec![0x80; length]);
         for member in members.iter().chain(&members) {
             Place::find(&table, hasher, member).0.put(&mut table, &[b"of ", member]);

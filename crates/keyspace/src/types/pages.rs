@@ -58,7 +58,8 @@ impl SparseArray {
     /// is called once.
     #[inline]
     pub(super) fn edit(self, tree: &mut Tree, offset: usize, change: impl Fn(&mut [u8])) {
-        let (number, start) = (self.page_number(offset), NUMBER_BYTES + offset % PAGE_BYTES);
+        let number = self.page_number(offset);
+        let start = NUMBER_BYTES + offset % PAGE_BYTES;
         match tree.locate_number(number) {
             (path, Some(_)) => tree.overwrite_at(&path, |page| change(&mut page[start..])),
             (path, None) => {

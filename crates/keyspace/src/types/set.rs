@@ -85,7 +85,8 @@ impl Set {
 
     /// The members of those `ranks` that exist.
     pub fn range(&self, ranks: Range<usize>) -> impl ExactSizeIterator<Item = Member<'_>> {
-        let (layout, mut elements) = (self.layout(), self.tree().range(ranks.clone()));
+        let layout = self.layout();
+        let mut elements = self.tree().range(ranks.clone());
         (ranks.start..ranks.end.min(self.len())).map(move |rank| {
             Member(match layout {
                 Layout::Integers(integers) => Text::Printed(Digits::new(integers.get(rank))),

@@ -30,9 +30,12 @@ fn random_changes_agree_with_a_model() {
     ];
     for (seed, (draw, encoding)) in (0..).zip(cases) {
         println!("seed {seed}");
-        let (mut set, mut model, mut dice) = (set_of([0; 0]), BTreeSet::new(), Dice::new(seed));
+        let mut set = set_of([0; 0]);
+        let mut model = BTreeSet::new();
+        let mut dice = Dice::new(seed);
         for _ in 0..2000 {
-            let (member, rank) = (draw(&mut dice).into_bytes(), dice.below(set.len()));
+            let member = draw(&mut dice).into_bytes();
+            let rank = dice.below(set.len());
             assert_eq!(set.contains(&member), model.contains(&member));
             match dice.below(8) {
                 0 => assert_eq!(set.remove(&member), model.remove(&member)),

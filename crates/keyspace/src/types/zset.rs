@@ -106,11 +106,13 @@ impl SortedSet {
     /// § With differing scores the members are in no order, and a search along the tree's nodes would end at different
     /// ranks on different replicas. Such a set is bisected by rank instead.
     pub fn partition_point(&self, is_before: impl Fn(&[u8]) -> bool) -> usize {
-        let (tree, is_before) = (self.by_score(), |element: &[u8]| is_before(split(element).0));
+        let tree = self.by_score();
+        let is_before = |element: &[u8]| is_before(split(element).0);
         if tree.first().map(|first| split(first).1) == tree.last().map(|last| split(last).1) {
             return tree.partition_point(is_before);
         }
-        let (mut low, mut high) = (0, tree.len());
+        let mut low = 0;
+        let mut high = tree.len();
         while low < high {
             let middle = low.midpoint(high);
             if tree.get(middle).is_some_and(is_before) { low = middle + 1 } else { high = middle }

@@ -138,7 +138,8 @@ impl Slots {
         let mut slots = BTreeSet::new();
         for range in text.split(',') {
             let (first, last) = range.split_once('-').unwrap_or((range, range));
-            let (first, last): (u16, u16) = (first.trim().parse().ok()?, last.trim().parse().ok()?);
+            let first: u16 = first.trim().parse().ok()?;
+            let last: u16 = last.trim().parse().ok()?;
             if first > last || usize::from(last) >= SLOT_COUNT {
                 return None;
             }

@@ -259,7 +259,8 @@ impl Acks {
     /// For each follower that has acknowledged `leader`, the age of the last request that it accepted. § Promises do
     /// not count, so a node whose disk hangs is not made a leader or a voter.
     pub(crate) fn ages(&self, leader: LeaderId) -> BTreeMap<ReplicaId, Duration> {
-        let (state, now) = (self.0.lock(), Boottime::now());
+        let state = self.0.lock();
+        let now = Boottime::now();
         let acked = state.followers.iter().filter(|(_, acked)| acked.leader == leader);
         acked.map(|(replica, acked)| (*replica, now.saturating_since(acked.sent))).collect_tree()
     }
@@ -313,7 +314,8 @@ mod tests {
     #[test]
     fn entries_behind_a_snapshot_are_held_while_it_is_on_its_way_and_a_moment_longer() {
         let acks = Arc::new(Acks::default());
-        let (one, other) = (acks.hold(ReplicaId(2), 50), acks.hold(ReplicaId(3), 70));
+        let one = acks.hold(ReplicaId(2), 50);
+        let other = acks.hold(ReplicaId(3), 70);
         assert_eq!(acks.held(), Some(50));
         drop(one);
         assert_eq!(acks.held(), Some(50), "its first entries are yet to be sent");
@@ -345,7 +347,8 @@ mod tests {
 
     #[test]
     fn a_read_is_confirmed_by_what_a_quorum_has_answered_since_it_began() {
-        let (three, acks) = (membership(&[&[1, 2, 3]]), acks(&[(2, 40), (3, 10)]));
+        let three = membership(&[&[1, 2, 3]]);
+        let acks = acks(&[(2, 40), (3, 10)]);
         let confirm = |leader, since| acks.confirm(leader, OWN, &three, Boottime(since));
         assert!(confirm(leader(3), 40) && !confirm(leader(3), 41) && !confirm(leader(4), 40));
         assert!(Acks::default().confirm(leader(3), OWN, &membership(&[&[OWN.0]]), Boottime(41)), "it is alone");
@@ -371,7 +374,9 @@ mod tests {
 
     #[test]
     fn a_promise_prolongs_the_lease_of_an_acknowledged_leader_and_says_nothing_of_the_disk() {
-        let (three, acks, now) = (membership(&[&[1, 2, 3]]), acks(&[(2, 40)]), Boottime::now());
+        let three = membership(&[&[1, 2, 3]]);
+        let acks = acks(&[(2, 40)]);
+        let now = Boottime::now();
         assert!(
             !acks.record_promise(ReplicaId(3), leader(3), now) && !acks.record_promise(ReplicaId(2), leader(4), now)
         );
@@ -395,7 +400,8 @@ mod tests {
         let three = membership(&[&[1, 2, 3]]);
         assert_eq!([2, 3].map(|follower| acked_without(&[2, 3], follower, &three)), [None, Some(0)]);
         assert_eq!([2, 3].map(|follower| acked_without(&[3, 2], follower, &three)), [Some(0), None]);
-        let (five, turns) = (membership(&[&[1, 2, 3, 4, 5]]), [3, 4, 5, 2]);
+        let five = membership(&[&[1, 2, 3, 4, 5]]);
+        let turns = [3, 4, 5, 2];
         assert_eq!([2, 3, 4, 5].map(|follower| acked_without(&turns, follower, &five)), [Some(0), None, None, Some(0)]);
         assert_eq!(acked_without(&[2], 2, &membership(&[&[1, 2]])), None, "the leader needs it");
         assert_eq!(acked_without(&[], 9, &membership(&[&[1]])), None, "a sole voter has no front");

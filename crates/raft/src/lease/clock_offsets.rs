@@ -106,7 +106,9 @@ mod tests {
 
     #[test]
     fn a_clock_that_is_turned_here_takes_the_others_not_along() {
-        let (walls, wall, now) = (Walls::default(), Timestamp::wall_now(), Boottime::now());
+        let walls = Walls::default();
+        let wall = Timestamp::wall_now();
+        let now = Boottime::now();
         [1, 2].into_iter().for_each(|peer| walls.learn(NodeId([peer; 20]), wall));
         for turned_ms in [-3_600_000, 3_600_000] {
             let agreed = walls.agree(Timestamp(wall.0 + turned_ms), now).earlier;

@@ -120,7 +120,9 @@ impl ApplyMarks {
     /// Reads the last process's marks. Call this with the log locked. `None` if the file cannot be opened.
     pub(super) fn open(directory: &Path, recovered: &Recovered) -> Option<Self> {
         let path = directory.join(FILE);
-        let (bytes, mut suspects, mut died_in_replay) = (fs::read(&path).unwrap_or_default(), Vec::new(), false);
+        let bytes = fs::read(&path).unwrap_or_default();
+        let mut suspects = Vec::new();
+        let mut died_in_replay = false;
         for cell in bytes.chunks(CELL_BYTES).filter_map(Cell::decode) {
             match cell {
                 Cell::Replaying => died_in_replay |= !recovered.stopped_cleanly,
@@ -161,7 +163,8 @@ impl ApplyMarks {
         if watch.replay != Replay::Over {
             self.write(cell, Some(&Cell::Replaying));
         }
-        let (from_index, is_tracing) = (AtomicU64::new(watch.first_marked_index()), AtomicBool::new(false));
+        let from_index = AtomicU64::new(watch.first_marked_index());
+        let is_tracing = AtomicBool::new(false);
         ReplicaMarks { node: self.clone(), key, cell, from_index, is_tracing, watch: Mutex::new(watch) }
     }
 
@@ -185,7 +188,8 @@ impl ReplicaMarks {
     }
 
     pub fn begin(&self, index: u64, stamp: Timestamp) -> Marked<'_> {
-        let (node, mut watch) = (&*self.node, self.watch.lock());
+        let node = &*self.node;
+        let mut watch = self.watch.lock();
         let Some(&cell) = watch.suspects.get(&index) else {
             let suspect = Suspect { key: self.key, index, stamp, death_count: 1, command: String::new() };
             node.write(self.cell, Some(&Cell::Applying(suspect)));
@@ -217,7 +221,8 @@ impl ReplicaMarks {
 impl Marked<'_> {
     /// Erases the mark of an entry that has been applied. `committed_index` is the latest that a leader has reported.
     pub fn end(self, committed_index: u64) {
-        let (Self { marks, index, .. }, mut watch) = (&self, self.marks.watch.lock());
+        let Self { marks, index, .. } = &self;
+        let mut watch = self.marks.watch.lock();
         // An installed snapshot may have taken the replica past earlier suspects.
         while let Some(passed) = watch.suspects.first_entry().filter(|first| first.key() <= index) {
             marks.node.write(passed.remove(), None);
@@ -272,7 +277,8 @@ mod tests {
         let mut marked_count = 0;
         for life in lives.split(' ') {
             let (last, end) = life.split_at(life.len() - 1);
-            let (last, marks) = (last.parse().expect("an index"), open(&recovered).of_replica(KEY, Some(LAST_INDEX)));
+            let last = last.parse().expect("an index");
+            let marks = open(&recovered).of_replica(KEY, Some(LAST_INDEX));
             marked_count = 0;
             for index in (1..=last).filter(|index| marks.wants(*index, 100) && (*index < last || end != "?")) {
                 let marked = marks.begin(index, Timestamp(7));

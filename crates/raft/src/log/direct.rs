@@ -184,7 +184,8 @@ mod tests {
     }
 
     fn write_at_random(file: &DirectFile) {
-        let (mut chance, mut expected) = (Chance(7), Vec::new());
+        let mut chance = Chance(7);
+        let mut expected = Vec::new();
         for number in 0..300u64 {
             let most = [50, 5000, 9000, 3 << 20][usize::try_from(chance.below(100) / 33).expect("small")];
             let bytes = vec![

@@ -29,7 +29,8 @@ pub fn log(input: &[u8], directory: &Path) {
 /// Builds a segment with the input's blocks as batch bodies, followed by the rest of the input.
 fn segment(input: &[u8]) -> Vec<u8> {
     let salt = Salt(1);
-    let (mut segment, mut previous_crc) = (segment_header(salt).to_vec(), 0);
+    let mut segment = segment_header(salt).to_vec();
+    let mut previous_crc = 0;
     let (bodies, rest) = blocks(input);
     for (lsn, body) in (1..).zip(bodies) {
         let mut batch = vec![0; BATCH_HEADER_BYTES];

@@ -75,7 +75,8 @@ pub fn parse_retired(path: &Path) -> Option<(Timestamp, &str)> {
 }
 
 fn retired_path(path: &Path, Timestamp(now): Timestamp) -> Option<PathBuf> {
-    let (folder, name) = (path.parent()?, path.file_name()?.display());
+    let folder = path.parent()?;
+    let name = path.file_name()?.display();
     match path.extension()?.to_str()? {
         "log" => Some(folder.join(HISTORY_DIRECTORY).join(format!("{now}-{name}"))),
         "kvs" => {
@@ -134,7 +135,8 @@ impl History {
     }
 
     fn delete_old(&mut self, now: Timestamp, free_bytes_min: u64) -> io::Result<()> {
-        let (mut lacking_bytes, mut files) = (0, Vec::new());
+        let mut lacking_bytes = 0;
+        let mut files = Vec::new();
         let mut can_wait = true;
         for folder in &self.folders {
             let disk = rustix::fs::statvfs(folder).map_err(|error| named(folder, &error.into()))?;
@@ -194,7 +196,8 @@ mod tests {
             let (directory, path) = (directory.path(), directory.path().join(&name));
             let open = || History::open(directory, Duration::from_secs(3600), Timestamp::wall_now()).unwrap();
             fs::write(open().since_path(), "1000").unwrap();
-            let (mut running, before) = (open(), Timestamp::wall_now());
+            let mut running = open();
+            let before = Timestamp::wall_now();
             create_directory(path.parent().unwrap()).unwrap();
             fs::write(&path, "data").unwrap();
             retire(&path).unwrap();

@@ -356,7 +356,8 @@ impl DiskFile for MemoryFile {
         let fault = state.count().and_then(|()| state.take(self.id, offset as usize + bytes.len()));
         let bytes = if fault.is_err() { &bytes[..bytes.len() / 2] } else { bytes };
         let file = state.files.get_mut(&self.id).expect("open files exist");
-        let (from, to) = (offset as usize, offset as usize + bytes.len());
+        let from = offset as usize;
+        let to = offset as usize + bytes.len();
         file.written.resize(file.written.len().max(to), 0);
         file.written[from..to].copy_from_slice(bytes);
         let is_padded = self.is_reused && fault.is_ok();

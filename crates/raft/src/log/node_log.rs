@@ -220,7 +220,8 @@ impl NodeLog {
         let synced = options.fsync == Fsync::Always;
         let start = StartMark { synced, loss_suspected: power_loss_suspected, is_reused: false, boot_id };
         let segments = Segments::new(disk.clone(), directory, options, start, end)?;
-        let (old_contents, disk_state) = (segments.old_contents(), segments.disk_state());
+        let old_contents = segments.old_contents();
+        let disk_state = segments.disk_state();
         let queue = Arc::new(Queue::new());
         let (failed, failure) = watch::channel(None);
         let writer = Writer::new(segments, options.fsync, queue.clone(), tails.clone(), failed, marks)?;

@@ -190,7 +190,8 @@ impl Replay {
                     return Err(undecodable);
                 }
             }
-            (self.replayed.end.lsn, self.replayed.end.crc) = (batch.header.lsn, batch.crc);
+            self.replayed.end.lsn = batch.header.lsn;
+            self.replayed.end.crc = batch.crc;
             sound.bytes += BATCH_HEADER_BYTES + batch.body.len();
             ends.push_back((batch.header.lsn, sound.bytes));
             while let Some((_, end)) = ends.pop_front_if(|(lsn, _)| *lsn <= batch.header.durable_lsn) {

@@ -187,7 +187,8 @@ mod tests {
     fn who_reads_a_removed_file_can_read_all_of_it() {
         let directory = tempfile::tempdir().expect("a directory");
         let path = file_of(directory.path(), 5 << 20);
-        let (mut reader, other) = (open(&path), open(&path));
+        let mut reader = open(&path);
+        let other = open(&path);
         let watch = File::open(&path).expect("opens");
         remove(&path).expect("removes");
         // The open file does not delay the removal of a second one.
@@ -208,7 +209,8 @@ mod tests {
     fn a_file_that_has_another_name_and_what_a_link_points_to_stay_whole() {
         let directory = tempfile::tempdir().expect("a directory");
         let path = file_of(directory.path(), 3 << 20);
-        let (backup, link) = (directory.path().join("backup"), directory.path().join("link"));
+        let backup = directory.path().join("backup");
+        let link = directory.path().join("link");
         fs::hard_link(&path, &backup).expect("links");
         std::os::unix::fs::symlink(&backup, &link).expect("links");
         remove(&path).expect("removes");

@@ -55,11 +55,14 @@ pub fn salvage<B>(
     mut visit: impl FnMut(Salvaged<'_>) -> ControlFlow<B>,
 ) -> ControlFlow<B> {
     let Some(first) = segments.first() else { return ControlFlow::Continue(()) };
-    let (mut next_lsn, mut path, mut offset) = (first.first_lsn, &first.file.path, 0);
+    let mut next_lsn = first.first_lsn;
+    let mut path = &first.file.path;
+    let mut offset = 0;
     let mut partials = Partials::default();
     for (number, segment) in segments.iter().enumerate() {
         if segment.first_lsn == next_lsn {
-            (path, offset) = (&segment.file.path, 0);
+            path = &segment.file.path;
+            offset = 0;
         }
         segment.read_batches(|SealedBatch { header, mut body, .. }, end| {
             if header.lsn < next_lsn {
@@ -71,7 +74,9 @@ pub fn salvage<B>(
                 let Ok((key, record)) = take_record(&mut body) else { return visit(Salvaged::Gap { path, offset }) };
                 partials.join(key, record, number).into_iter().try_for_each(&mut visit)?;
             }
-            (next_lsn, path, offset) = (header.lsn.saturating_add(1), &segment.file.path, end);
+            next_lsn = header.lsn.saturating_add(1);
+            path = &segment.file.path;
+            offset = end;
             ControlFlow::Continue(())
         })?;
     }
@@ -91,7 +96,8 @@ pub fn may_lack_acknowledged(directory: &Path, segments: &[StoredSegment]) -> bo
 
 impl StoredSegment {
     pub fn new(file: File, path: PathBuf, first_lsn: u64) -> io::Result<Self> {
-        let (bytes, file) = (file.length()? as usize, SegmentFile { file: Arc::new(file), path });
+        let bytes = file.length()? as usize;
+        let file = SegmentFile { file: Arc::new(file), path };
         let mut window = Window::tolerant(&file, bytes.min(SEGMENT_HEADER_BYTES));
         let header = window.read(0, SEGMENT_HEADER_BYTES).unwrap_or_default();
         if let SegmentHeader::Version(version) = read_segment_header(header) {
@@ -122,7 +128,8 @@ impl StoredSegment {
 
     /// Visits each intact batch, with the offset of its end.
     fn read_batches<B>(&self, mut visit: impl FnMut(SealedBatch<'_>, u64) -> ControlFlow<B>) -> ControlFlow<B> {
-        let (mut window, mut at) = (Window::tolerant(&self.file, self.bytes), SEGMENT_HEADER_BYTES);
+        let mut window = Window::tolerant(&self.file, self.bytes);
+        let mut at = SEGMENT_HEADER_BYTES;
         loop {
             while let Some(batch) = unseal(window.batch(at).unwrap_or_default(), self.salt) {
                 at += BATCH_HEADER_BYTES + batch.body.len();

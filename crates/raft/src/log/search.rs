@@ -23,7 +23,8 @@ pub fn find_batch(
     salt: Option<Salt>,
     is_wanted: impl Fn(BatchHeader) -> bool,
 ) -> Result<Option<usize>, LogError> {
-    let (mut beginnings, file_bytes) = (Beginnings::new(window, from), window.file_bytes());
+    let mut beginnings = Beginnings::new(window, from);
+    let file_bytes = window.file_bytes();
     for start in (from..file_bytes).step_by(READ_BYTES) {
         let bytes = window.read(start, READ_BYTES + BATCH_HEADER_BYTES - 1)?;
         for offset in batch_offsets(bytes) {
@@ -54,7 +55,8 @@ impl<'a> Beginnings<'a> {
     }
 
     fn checksum(&mut self, end: usize) -> Result<u32, LogError> {
-        let (step, rest_bytes) = ((end - self.from) / STEP_BYTES, (end - self.from) % STEP_BYTES);
+        let step = (end - self.from) / STEP_BYTES;
+        let rest_bytes = (end - self.from) % STEP_BYTES;
         for known in self.checksums.len() - 1..step {
             let next = self.extend(known, STEP_BYTES)?;
             self.checksums.push(next);

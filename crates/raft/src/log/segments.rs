@@ -284,7 +284,8 @@ impl Segments {
         if let Err(error) = written.and_then(|()| self.long_write.end()) {
             return Err(self.note_unwritten(error));
         }
-        (self.lsn, self.crc) = (self.lsn + 1, crc);
+        self.lsn = self.lsn + 1;
+        self.crc = crc;
         let prepare = match self.options.fsync {
             Fsync::Always => end > current.prepared && batch.len() <= SMALL_BATCH_BYTES,
             Fsync::EverySec | Fsync::No => false,
@@ -435,7 +436,8 @@ impl Segments {
             }
             begun => begun?,
         };
-        (self.lsn, self.crc) = (self.lsn + 1, crc);
+        self.lsn = self.lsn + 1;
+        self.crc = crc;
         if let Some(full) = self.current.replace(segment) {
             // Free the old segment's reserve only now: until the new segment existed, there was no other. Some file
             // systems need space to truncate a file. The unused bytes then stay, and recovery ignores them.

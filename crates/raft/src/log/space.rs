@@ -178,7 +178,8 @@ impl Space {
     /// majority. A voter whose state is unknown does not count as short: without a reachable quorum nothing commits
     /// anyway, and clients wait for one.
     pub fn of_group(&self, own: ReplicaId, membership: &StoredMembership) -> DiskSpace {
-        let (peers, own_space) = (self.peers.lock(), self.own());
+        let peers = self.peers.lock();
+        let own_space = self.own();
         if own_space == DiskSpace::Ended {
             return DiskSpace::Ended;
         }
@@ -194,7 +195,9 @@ impl Space {
         let of_set = |voters: &BTreeSet<u64>| {
             let known: Vec<DiskSpace> = voters.iter().filter_map(space_at).collect();
             let count = |space| known.iter().filter(|known| **known == space).count();
-            let (ended, low, half) = (count(DiskSpace::Ended), count(DiskSpace::Low), voters.len() / 2);
+            let ended = count(DiskSpace::Ended);
+            let low = count(DiskSpace::Low);
+            let half = voters.len() / 2;
             if ended > 0 && known.len() - ended <= half {
                 DiskSpace::Ended
             } else if voters.len() - low - ended <= half {
@@ -241,7 +244,8 @@ pub async fn watch_space(space: Arc<Space>, directory: PathBuf, least: u64) {
     let gauge = NodeMetrics::disk_full();
     let mut was_short = false;
     loop {
-        let (looked, measured) = (directory.clone(), space.clone());
+        let looked = directory.clone();
+        let measured = space.clone();
         let measure = move || {
             measured.folders_free.store(free_in_folders(&looked), Ordering::Relaxed);
             RealDisk.free_bytes(&looked)
@@ -287,7 +291,8 @@ mod tests {
     #[test]
     fn writes_are_refused_when_a_majority_is_short_or_those_that_can_write_are_none() {
         let space = Space::new(Arc::default());
-        let (three, joint) = (membership(&[&[1, 2, 3]]), membership(&[&[1, 2, 3], &[1, 4, 5]]));
+        let three = membership(&[&[1, 2, 3]]);
+        let joint = membership(&[&[1, 2, 3], &[1, 4, 5]]);
         let of_three = || space.of_group(OWN, &three);
         assert_eq!(of_three(), Enough, "nobody has said that it is short");
         space.learn(node(2), Low);

@@ -356,7 +356,8 @@ mod tests {
 
     #[test]
     fn a_defragmentation_copies_only_unshared_payloads_of_large_pages() {
-        let (mut tail, shared) = (Tail::default(), Bytes::from(vec![3; 100_000]));
+        let mut tail = Tail::default();
+        let shared = Bytes::from(vec![3; 100_000]);
         let payloads = [vec![0; 1000].into(), vec![1; 100_000].into(), vec![2; 1 << 20].into(), shared.clone()];
         for (index, bytes) in (0..).zip(payloads) {
             tail.push(Entry { log_id: log_id(index), payload: EntryPayload::Normal(Batch(bytes)) }).expect("follows");

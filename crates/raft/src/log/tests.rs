@@ -137,7 +137,8 @@ async fn segments_go_only_when_every_group_is_purged_past_them() {
     let directory = tempfile::tempdir().expect("a directory");
     let options = LogOptions { segment_bytes: 4096, ..OPTIONS };
     let node_log = NodeLog::open(directory.path(), options).expect("opens").0;
-    let (mut log, mut other) = (node_log.group(KEY.0, KEY.1), node_log.group(GroupId(2), ReplicaId(2)));
+    let mut log = node_log.group(KEY.0, KEY.1);
+    let mut other = node_log.group(GroupId(2), ReplicaId(2));
     append(&mut other, vec![entry(0, b"kept")]).await;
     for index in 0..40 {
         append(&mut log, vec![entry(index, &[7; 1000])]).await;
@@ -187,7 +188,8 @@ async fn truncated_entries_hold_no_segments() {
     let directory = tempfile::tempdir().expect("a directory");
     let options = LogOptions { segment_bytes: 4096, ..OPTIONS };
     let node_log = NodeLog::open(directory.path(), options).expect("opens").0;
-    let (mut quiet, mut busy) = (node_log.group(KEY.0, KEY.1), node_log.group(GroupId(2), ReplicaId(2)));
+    let mut quiet = node_log.group(KEY.0, KEY.1);
+    let mut busy = node_log.group(GroupId(2), ReplicaId(2));
     for index in 0..40 {
         append(&mut quiet, vec![entry(index, &[7; 1000])]).await;
     }
@@ -214,7 +216,8 @@ async fn entries_that_were_written_again_hold_no_old_segments() {
     let directory = tempfile::tempdir().expect("a directory");
     let options = LogOptions { segment_bytes: 4096, ..OPTIONS };
     let node_log = NodeLog::open(directory.path(), options).expect("opens").0;
-    let (mut stuck, mut busy) = (node_log.group(KEY.0, KEY.1), node_log.group(GroupId(2), ReplicaId(2)));
+    let mut stuck = node_log.group(KEY.0, KEY.1);
+    let mut busy = node_log.group(GroupId(2), ReplicaId(2));
     let entries: Vec<Entry> =
         (0..10).map(|index| entry(index, &vec![index as u8; 100 * (index as usize % 3)])).collect();
     append(&mut stuck, entries).await;
@@ -242,7 +245,8 @@ async fn entries_that_were_written_again_hold_no_old_segments() {
 async fn only_those_who_hold_segments_beyond_the_limit_pin_the_log() {
     let directory = tempfile::tempdir().expect("a directory");
     let node_log = NodeLog::open(directory.path(), LogOptions { segment_bytes: 4096, ..OPTIONS }).expect("opens").0;
-    let (mut busy, mut quiet) = (node_log.group(KEY.0, KEY.1), node_log.group(GroupId(2), ReplicaId(2)));
+    let mut busy = node_log.group(KEY.0, KEY.1);
+    let mut quiet = node_log.group(GroupId(2), ReplicaId(2));
     append(&mut quiet, (0..3).map(|index| entry(index, b"kept")).collect()).await;
     for index in 0..40 {
         append(&mut busy, vec![entry(index, &[7; 1000])]).await;

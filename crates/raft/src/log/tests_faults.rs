@@ -183,7 +183,8 @@ impl Replica {
     }
 
     async fn step(&mut self, node_log: &NodeLog, fsync: Fsync, chance: &mut Chance) -> io::Result<()> {
-        let (last, purged) = (self.now().last(), self.now().purged);
+        let last = self.now().last();
+        let purged = self.now().purged;
         let next = last.map_or(chance.below(3), |last| last.index + 1);
         let first = purged.map_or(0, |purged| purged.index + 1);
         match chance.below(21) {
@@ -296,7 +297,8 @@ fn live_thrice(fsync: Fsync, fail_at: u64, fault: Fault, ends: [End; 3], seed: u
     let mut chance = Chance(seed);
     let mut disk = MemoryDisk::default();
     let mut before: Vec<Replica> = Vec::new();
-    let (mut first_life_met_the_fault, mut sync_failed) = (false, false);
+    let mut first_life_met_the_fault = false;
+    let mut sync_failed = false;
     for (life, end) in ends.into_iter().enumerate() {
         let operation = if life == 0 { fail_at } else { 1 + chance.below(120) };
         if life < 2 {
@@ -326,7 +328,8 @@ fn live_thrice(fsync: Fsync, fail_at: u64, fault: Fault, ends: [End; 3], seed: u
     assert_eq!(recovered.dropped_tail, None, "{context}");
     // § In modes that acknowledge before syncing, all later starts must know of a failed sync. A dead disk cannot store
     // the marker. A failed start may have left a marker too.
-    let (suspected, is_marked) = (recovered.power_loss_suspected, fsync != Fsync::Always && fault != Fault::Dead);
+    let suspected = recovered.power_loss_suspected;
+    let is_marked = fsync != Fsync::Always && fault != Fault::Dead;
     assert!(if is_marked { suspected || !sync_failed } else { !suspected }, "{context}: suspected: {suspected}");
     for replica in &mut before {
         replica.is_durable();
@@ -399,7 +402,8 @@ async fn a_stop_mark_that_was_not_synced_is_not_taken_for_what_is_on_the_disk() 
         replica.listen_to_all().await;
         node_log.close();
     };
-    let (disk, failing) = (MemoryDisk::default(), MemoryDisk::default());
+    let disk = MemoryDisk::default();
+    let failing = MemoryDisk::default();
     live(&disk).await;
     failing.fail_at(disk.operations(), Fault::Error(io::ErrorKind::Other));
     live(&failing).await;
@@ -454,7 +458,8 @@ fn a_disk_that_loses_power_may_find_a_removed_file_again() {
 async fn a_vote_does_not_wait_for_another_groups_huge_entry() {
     let disk = MemoryDisk::default();
     let (node_log, _) = open(&disk, Fsync::Always).expect("opens");
-    let (mut huge, mut voter) = (node_log.group(KEYS[0].0, KEYS[0].1), node_log.group(KEYS[1].0, KEYS[1].1));
+    let mut huge = node_log.group(KEYS[0].0, KEYS[0].1);
+    let mut voter = node_log.group(KEYS[1].0, KEYS[1].1);
     // The entry needs 32 batches; the disk dies long before the last.
     disk.fail_at(disk.operations() + 60, Fault::Dead);
     let (callback, told) = TypeConfig::oneshot();

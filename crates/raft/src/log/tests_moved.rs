@@ -51,7 +51,8 @@ fn in_memory(log: &GroupLog) -> Vec<u64> {
 /// The entries in `range` as a state machine gets them.
 async fn applied(log: &mut GroupLog, range: std::ops::Range<u64>) -> std::io::Result<Vec<Entry>> {
     let stubs: Vec<_> = log.entries_stream(range).await.map(|stub| Ok((stub?, None))).collect().await;
-    let (mut committed, mut entries) = (Committed::new(log.clone(), futures_util::stream::iter(stubs)), Vec::new());
+    let mut committed = Committed::new(log.clone(), futures_util::stream::iter(stubs));
+    let mut entries = Vec::new();
     while let Some((entry, _)) = committed.next().await? {
         entries.push(entry);
     }
@@ -192,7 +193,8 @@ async fn an_apply_of_the_whole_log_holds_only_one_read_in_memory() {
     let stubs: Vec<Entry> = group.entries_stream(0..7).await.map(|stub| stub.expect("reads")).collect().await;
     assert!(stubs.len() == 7 && stubs.iter().all(|stub| super::format::payload(stub).is_empty()));
     let stubs = futures_util::stream::iter(stubs).map(|stub| Ok((stub, None)));
-    let (mut committed, mut read_ends) = (Committed::new(group.clone(), stubs), Vec::new());
+    let mut committed = Committed::new(group.clone(), stubs);
+    let mut read_ends = Vec::new();
     while let Some((found, _)) = committed.next().await.expect("reads") {
         assert_eq!(found, entry(1, read_ends.len() as u64, length));
         read_ends.push(group.tail.lock().applied_end);

@@ -67,7 +67,8 @@ impl WriteTrace {
 
     /// The stages, which add up to the time from `received` to `replied`. `None` if the chunk was not applied.
     pub fn stages(&self, received: Boottime, replied: Boottime) -> Option<StageTimes> {
-        let (proposed, applied) = (*self.proposed.get()?, *self.applied.get()?);
+        let proposed = *self.proposed.get()?;
+        let applied = *self.applied.get()?;
         let before_apply = |time: &OnceLock<Boottime>| time.get().copied().filter(|time| *time <= applied);
         let stored = before_apply(&self.stored);
         let committed = before_apply(&self.committed)?;
@@ -165,7 +166,8 @@ mod tests {
         let entries = TracedEntries::default();
         let traces: Vec<_> = (0..=UNDER_WAY_MAX as u64).map(|seq| propose(&entries, seq)).collect();
         assert!(traces[UNDER_WAY_MAX].proposed.get().is_none(), "it is over the limit");
-        let (origin, stamp) = (Origin { replica: 1, nonce: 0 }, Timestamp(0));
+        let origin = Origin { replica: 1, nonce: 0 };
+        let stamp = Timestamp(0);
         let header = BatchHeader {
             level: 1,
             kind: BatchKind::Ops,

@@ -203,7 +203,9 @@ impl Writer {
         }
         self.batch.clear();
         self.batch.resize(BATCH_HEADER_BYTES, 0);
-        (self.records, self.entry_bytes, self.must_sync) = (0, 0, false);
+        self.records = 0;
+        self.entry_bytes = 0;
+        self.must_sync = false;
     }
 
     fn fill_batch(&mut self) -> Result<(), LogError> {
@@ -261,7 +263,8 @@ impl Writer {
             let mut tail = tail.lock();
             let others_bytes = used_bytes.saturating_sub(tail.memory_bytes());
             for Placed { key, log_id, share, end, length, crc32 } in run {
-                let (length, crc32) = (*length, *crc32);
+                let length = *length;
+                let crc32 = *crc32;
                 let offset = begin + *end as u64 - u64::from(length);
                 let piece = || Piece { segment: segment.clone(), offset, length, crc32 };
                 let place = match share {
@@ -342,7 +345,8 @@ impl Writer {
 
     /// Appends the next part of a large entry, or its remainder if that fits in one part.
     fn put_part(&mut self, key: LogKey, entry: Entry, offset: usize) {
-        let (log_id, rest) = (entry.log_id, &payload(&entry)[offset..]);
+        let log_id = entry.log_id;
+        let rest = &payload(&entry)[offset..];
         self.segments.holds(key, log_id.index);
         // Create the mark if it is missing, because segments are kept only for replicas that have one.
         self.marks.entry(key).or_default();

@@ -29,7 +29,8 @@ impl Arriving {
     /// `None` at the end of a part.
     pub async fn next(&mut self) -> io::Result<Option<Bytes>> {
         let mut head = self.take(MARK_BYTES).await?;
-        let (length, check) = (head.get_u32_le(), head.get_u32_le());
+        let length = head.get_u32_le();
+        let check = head.get_u32_le();
         if length == 0 && check == std::mem::take(&mut self.block_count) {
             return Ok(None);
         }
@@ -81,7 +82,8 @@ mod tests {
         let (sender, chunks) = mpsc::channel(100);
         bytes.chunks(chunk_bytes).for_each(|chunk| sender.try_send(Bytes::copy_from_slice(chunk)).unwrap());
         drop(sender);
-        let ((mut arriving, _), mut blocks) = (Arriving::open(chunks).await?, Vec::new());
+        let (mut arriving, _) = Arriving::open(chunks).await?;
+        let mut blocks = Vec::new();
         while let Some(block) = arriving.next().await? {
             blocks.push(block);
         }
@@ -90,7 +92,8 @@ mod tests {
 
     #[tokio::test]
     async fn blocks_are_found_wherever_chunks_end_and_any_cut_or_damage_is_an_error() {
-        let (mut bytes, blocks) = (BytesMut::new(), ["one", "the second block"]);
+        let mut bytes = BytesMut::new();
+        let blocks = ["one", "the second block"];
         put_magic(&mut bytes, 4);
         blocks.iter().for_each(|block| put_block(&mut bytes, |out| out.extend_from_slice(block.as_bytes())));
         put_end(&mut bytes, 2);

@@ -121,7 +121,9 @@ impl SnapshotFiles {
     pub async fn publish(&self, meta: SnapshotMeta, temporary: &Path) -> Result<GroupSnapshot, PublishError> {
         let is_renamed = Arc::new(AtomicBool::new(false));
         loop {
-            let (files, meta, temporary) = (self.clone(), meta.clone(), temporary.to_owned());
+            let files = self.clone();
+            let meta = meta.clone();
+            let temporary = temporary.to_owned();
             let is_renamed = is_renamed.clone();
             // Use a blocking thread, because this thread also serves other groups.
             match blocking(move || files.try_publish(&meta, &temporary, &is_renamed))
@@ -191,7 +193,8 @@ pub async fn wait_for_more(files: &SnapshotFiles, path: &Path, wanted: impl Fn()
         tokio::time::sleep(RETRY_INTERVAL).await;
         // § A leftover file would make the next attempt fail permanently. A full disk may refuse the removal too.
         removed = removed || remove();
-        let (files, looked) = (files.clone(), directory.clone());
+        let files = files.clone();
+        let looked = directory.clone();
         let free = blocking(move || files.disk().free_bytes(&looked)).await.flatten();
         if removed && free.is_ok_and(|free| free >= needed) {
             break;

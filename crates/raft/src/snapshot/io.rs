@@ -185,7 +185,8 @@ impl SnapshotReader {
 
     /// Reads the next block into `block`. Returns false at the end mark.
     pub fn next(&mut self, block: &mut Vec<u8>) -> io::Result<bool> {
-        let (length, crc) = (u32::from_le_bytes(self.read_array()?), u32::from_le_bytes(self.read_array()?));
+        let length = u32::from_le_bytes(self.read_array()?);
+        let crc = u32::from_le_bytes(self.read_array()?);
         if length == 0 {
             return if crc == self.blocks { Ok(false) } else { Err(self.damaged("its end mark counts other blocks")) };
         }
@@ -266,7 +267,8 @@ mod tests {
 
     fn read(path: &Path) -> io::Result<Vec<Vec<u8>>> {
         let mut reader = SnapshotReader::open(&RealDisk, path)?;
-        let (mut blocks, mut block) = (Vec::new(), Vec::new());
+        let mut blocks = Vec::new();
+        let mut block = Vec::new();
         while reader.next(&mut block)? {
             blocks.push(block.clone());
         }

@@ -89,7 +89,9 @@ mod tests {
         let ask = || Box::pin(turns.take(|| 50, || true));
         let first = ask().await;
         assert!(first.is_some());
-        let (mut second, mut third, mut fourth) = (ask(), ask(), ask());
+        let mut second = ask();
+        let mut third = ask();
+        let mut fourth = ask();
         assert!(poll!(&mut second).is_pending() && poll!(&mut third).is_pending() && poll!(&mut fourth).is_pending());
         // A waiter that gives up is skipped.
         drop(second);

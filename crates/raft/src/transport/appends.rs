@@ -61,7 +61,8 @@ impl AppendStream {
         let (input, mut receiver) = mpsc::channel(APPENDS_WAITING_MAX);
         let waiting = Arc::new(Mutex::new(Waiting::default()));
         let runtime = registered.runtime.clone();
-        let (ids, replica) = (Arc::clone(&waiting), Arc::clone(&registered));
+        let ids = Arc::clone(&waiting);
+        let replica = Arc::clone(&registered);
         let pump = async move {
             let requests = futures_util::stream::poll_fn(move |context| receiver.poll_recv(context)).boxed();
             let answers = if kind != Kind::Heartbeat {
@@ -95,7 +96,8 @@ impl AppendStream {
             let mut heard = self.registered.place.heard_commit.lock();
             *heard = append.leader_commit.max(*heard);
         }
-        let (unsent_commit, vote) = (append.leader_commit, append.vote);
+        let unsent_commit = append.leader_commit;
+        let vote = append.vote;
         append.leader_commit = waiting.commit_here(&append);
         let has_entries = !append.entries.is_empty();
         match self.input.try_send(append) {
@@ -151,7 +153,8 @@ mod tests {
     fn a_commit_counts_as_far_as_its_entries_are_here() {
         let id = |index| LogId { leader_id: LeaderId { term: 4, node_id: 1 }, index };
         let entry = |index| Entry { log_id: id(index), payload: EntryPayload::Normal(Batch::default()) };
-        let (current, former) = (Vote::new_committed(4, 1), Vote::new_committed(3, 1));
+        let current = Vote::new_committed(4, 1);
+        let former = Vote::new_committed(3, 1);
         for (accepted, previous, entries, committed, here) in [
             (current, Some(7), vec![], 9, Some(7)),
             (current, Some(7), vec![], 5, Some(5)),
@@ -163,7 +166,8 @@ mod tests {
         ] {
             let waiting = Waiting { accepted: Some(accepted), ..Waiting::default() };
             let entries = entries.into_iter().map(entry).collect();
-            let (prev_log_id, leader_commit) = (previous.map(id), Some(id(committed)));
+            let prev_log_id = previous.map(id);
+            let leader_commit = Some(id(committed));
             let append = AppendRequest { vote: current, prev_log_id, entries, leader_commit };
             assert_eq!(waiting.commit_here(&append), here.map(id), "{append:?}");
         }

@@ -28,7 +28,8 @@ impl Backlog {
 
     /// Resolves when the appends that wait now have left. Later appends are not waited for.
     pub fn cleared(&self) -> impl Future<Output = ()> + Send + use<> {
-        let (entered_count, mut left) = (self.entered_count.load(Ordering::Relaxed), self.left_count.subscribe());
+        let entered_count = self.entered_count.load(Ordering::Relaxed);
+        let mut left = self.left_count.subscribe();
         async move {
             // An error means that the backlog is gone, and so are all its appends.
             let _ = left.wait_for(|left_count| *left_count >= entered_count).await;

@@ -210,7 +210,8 @@ impl Link {
     /// everything that the peer sent on those channels has arrived, and the peer has received everything sent to it
     /// before this call.
     pub fn retire_channels(&self) -> oneshot::Receiver<()> {
-        let ((sender, receiver), mut state) = (oneshot::channel(), self.channels.state.lock());
+        let (sender, receiver) = oneshot::channel();
+        let mut state = self.channels.state.lock();
         state.retiring =
             self.send_on_channel(ChannelFrame::signal(ChannelId::default(), Piece::Retire)).then_some(sender);
         receiver
@@ -218,7 +219,8 @@ impl Link {
 
     /// Handles a received frame. Returns the new channel if the frame opens one.
     pub(super) fn receive_on_channel(self: &Arc<Self>, frame: ChannelFrame) -> Result<Option<Channel>, LinkError> {
-        let (id, mut state) = (frame.channel, self.channels.state.lock());
+        let id = frame.channel;
+        let mut state = self.channels.state.lock();
         let refuse = || self.send_on_channel(ChannelFrame::signal(id, Piece::Close));
         match frame.piece {
             Piece::Open if id.is_opened_here || state.inboxes.contains_key(&id) => {

@@ -236,7 +236,8 @@ impl SnapshotBegin {
 
     pub fn decode(body: Bytes) -> Result<Self, LinkError> {
         let mut input = Input(body);
-        let (transfer, len) = (input.u64()?, input.u64()?);
+        let transfer = input.u64()?;
+        let len = input.u64()?;
         let (vote, meta) = decode_rare(&input.0)?;
         Ok(Self { transfer, len, vote, meta })
     }
@@ -383,7 +384,8 @@ mod tests {
     use crate::types::SnapshotMeta;
 
     fn bytes_of(body: Body) -> Bytes {
-        let (mut lanes, mut out) = (Lanes::default(), Outgoing::default());
+        let mut lanes = Lanes::default();
+        let mut out = Outgoing::default();
         let header = super::super::frame::Header::of_node(super::super::frame::Kind::Append, 0);
         let len = body.len();
         lanes.push(header, body).unwrap();
@@ -492,7 +494,8 @@ mod tests {
     fn openrafts_types_have_the_bytes_that_release_0_1_reads() {
         use openraft::raft::{SnapshotResponse, TransferLeaderRequest, VoteResponse};
         let leader_id = LeaderId { term: 4, node_id: 5 };
-        let (vote, last) = (Vote { leader_id, committed: true }, Some(LogId { leader_id, index: 6 }));
+        let vote = Vote { leader_id, committed: true };
+        let last = Some(LogId { leader_id, index: 6 });
         let request = VoteRequest::<TypeConfig> { vote, last_log_id: last, leadership_transfer_from: Some(vote) };
         assert_eq!(encode_rare(&VoteCall::from(request))[..], [4, 5, 1, 1, 4, 5, 6, 1]);
         assert_eq!(encode_rare(&VoteCall::from(VoteRequest::new(vote, last)))[..], [4, 5, 1, 1, 4, 5, 6, 0]);

@@ -74,7 +74,8 @@ async fn dial_while_unlinked(shared: &Shared, peer: &Peer) -> Connection {
 
 /// Dials the place that `source` names until that succeeds.
 async fn keep_dialling(shared: &Shared, peer: &Peer, source: Source) -> Connection {
-    let (mut pause, mut last_error) = (REDIAL_PAUSE_MIN, String::new());
+    let mut pause = REDIAL_PAUSE_MIN;
+    let mut last_error = String::new();
     loop {
         let target = peer.whereabouts.borrow().target(source);
         let Some(target) = target else {

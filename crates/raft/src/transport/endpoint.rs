@@ -508,7 +508,8 @@ impl Shared {
     /// Builds this node's hello. § The password is hashed under the cluster's secret, so the hello does not reveal it.
     pub(super) fn hello(&self) -> Hello {
         let password = self.parameters.tunables().requirepass.clone().unwrap_or_default();
-        let (password, [a, b, c, d]) = (password.0.as_bytes(), self.hash_secret.0);
+        let password = password.0.as_bytes();
+        let [a, b, c, d] = self.hash_secret.0;
         Hello {
             oldest: protocol_of(self.level.load(Ordering::Relaxed)),
             password_digest: SipHasher13::new_with_keys(a ^ c, b ^ d).hash(password),

@@ -405,7 +405,9 @@ mod tests {
     use super::*;
 
     async fn read_all(bytes: &[u8]) -> Result<Vec<Frame>, LinkError> {
-        let (mut reader, mut stream, mut frames) = (FrameReader::default(), bytes, Vec::new());
+        let mut reader = FrameReader::default();
+        let mut stream = bytes;
+        let mut frames = Vec::new();
         loop {
             while let Some(frame) = reader.next_message()? {
                 frames.push(frame);
@@ -488,7 +490,8 @@ mod tests {
         }
         for packet in [7, 1000, READ_BYTES, FRAGMENT_BYTES_MAX + 50, wire.len()] {
             let mut script = Packets { bytes: &wire, packet };
-            let (mut reader, mut frames) = (FrameReader::default(), Vec::new());
+            let mut reader = FrameReader::default();
+            let mut frames = Vec::new();
             while reader.fill(&mut script).await.unwrap() > 0 {
                 while let Some(frame) = reader.next_message().unwrap() {
                     frames.push(frame);
@@ -503,7 +506,9 @@ mod tests {
 
     #[tokio::test]
     async fn fragments_of_two_groups_interleave_with_control_frames() {
-        let (one, two, vote) = (header(Kind::Append, 1), header(Kind::Append, 2), header(Kind::Vote, 1));
+        let one = header(Kind::Append, 1);
+        let two = header(Kind::Append, 2);
+        let vote = header(Kind::Vote, 1);
         let mut wire = BytesMut::new();
         for (header, piece) in [(one, "ab"), (two, "xy"), (one, "cd")] {
             header.encode_fragment(2, 6, &mut wire);

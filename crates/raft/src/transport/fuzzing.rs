@@ -25,7 +25,8 @@ pub fn messages(input: &[u8]) {
 }
 
 fn read(packets: &[&[u8]]) -> Vec<Frame> {
-    let (mut reader, mut frames) = (FrameReader::default(), Vec::new());
+    let mut reader = FrameReader::default();
+    let mut frames = Vec::new();
     for packet in packets {
         let mut rest = *packet;
         while !rest.is_empty() {

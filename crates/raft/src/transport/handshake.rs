@@ -116,15 +116,18 @@ impl Hello {
             return Err(LinkError::Damaged("not a Kvorum peer"));
         }
         let mut rest = &bytes[MAGIC.len()..];
-        let (mut version, mut oldest) = ([0; 2], [0; 2]);
+        let mut version = [0; 2];
+        let mut oldest = [0; 2];
         take(&mut rest, &mut version);
         take(&mut rest, &mut oldest);
         let crc = crc32fast::hash(&bytes[..CHECKED_BYTES]).to_le_bytes();
         if crc != bytes[CHECKED_BYTES..] {
             return Err(LinkError::Damaged("checksum of the hello"));
         }
-        let (mut cluster, mut node) = ([0; 16], [0; 20]);
-        let (mut settings, mut timeout) = ([0; 4], [0; 4]);
+        let mut cluster = [0; 16];
+        let mut node = [0; 20];
+        let mut settings = [0; 4];
+        let mut timeout = [0; 4];
         take(&mut rest, &mut cluster);
         take(&mut rest, &mut node);
         take(&mut rest, &mut [0; 8]);
@@ -393,7 +396,8 @@ mod tests {
     #[tokio::test]
     async fn both_sides_learn_whether_their_passwords_differ() {
         for (password_digest, differs) in [(10, false), (11, true)] {
-            let (dialler, acceptor) = (Hello { password_digest, ..hello(1) }, hello(2));
+            let dialler = Hello { password_digest, ..hello(1) };
+            let acceptor = hello(2);
             let (mut a, mut b) = tokio::io::duplex(4096);
             let (answered, dialled) = tokio::join!(
                 dial(&mut a, &dialler, acceptor.node),

@@ -91,7 +91,8 @@ async fn answer(replica: &Registered, request: AppendRequest, oldest: &mut Optio
             *oldest = None;
         }
     }
-    let (vote, arrived) = (request.vote, TypeConfig::now());
+    let vote = request.vote;
+    let arrived = TypeConfig::now();
     let mut answer = ordinary_answers(replica, stream::iter([request]).boxed());
     let has_promised = async {
         tokio::time::sleep(ANSWER_WAIT).await;

@@ -273,7 +273,8 @@ mod tests {
 
     #[test]
     fn a_backlog_of_messages_neither_delays_nor_crowds_out_raft() {
-        let (mut lanes, record) = (Lanes::default(), Bytes::from(vec![0; 1 << 20]));
+        let mut lanes = Lanes::default();
+        let record = Bytes::from(vec![0; 1 << 20]);
         while lanes.messages.push([record.clone()], &std::sync::Arc::default()) {}
         for kind in [Kind::Append, Kind::Heartbeat] {
             lanes.push(header(kind, 1), Body::default()).unwrap();

@@ -329,15 +329,18 @@ mod tests {
 
     #[test]
     fn a_full_inbox_drops_whole_records_and_counts_them() {
-        let (inbox, record) = (MessageInbox::default(), Record::new(&[&vec![0; QUEUE_BYTES_MAX / 4]]).0);
+        let inbox = MessageInbox::default();
+        let record = Record::new(&[&vec![0; QUEUE_BYTES_MAX / 4]]).0;
         assert_eq!([(); 5].map(|()| inbox.offer(Records(record.clone()), &Arc::default())), [0, 0, 0, 1, 1]);
     }
 
     #[test]
     fn a_queue_leaves_a_full_node_free_memory_for_writes_and_returns_its_memory() {
-        let (ledger, mut queue) = (Arc::new(Ledger::new(256 << 20, None)), MessageQueue::default());
+        let ledger = Arc::new(Ledger::new(256 << 20, None));
+        let mut queue = MessageQueue::default();
         ledger.note_size(ledger.balance().capacity_bytes, 0);
-        let (before, record) = (ledger.balance().free_bytes, Record::new(&[&vec![0; 1 << 20]]).0);
+        let before = ledger.balance().free_bytes;
+        let record = Record::new(&[&vec![0; 1 << 20]]).0;
         while queue.push([record.clone()], &ledger) {}
         assert!(ledger.balance().is_low() && ledger.balance().free_bytes > 16 << 20);
         while queue.pop(usize::MAX).is_some() {}

@@ -186,7 +186,8 @@ impl PeerNetwork {
             () = is_below(self.floor.clone(), begins) => Err(CallError::Behind),
             place = Arc::clone(&self.window).acquire_many_owned(size_kib) => Ok(place),
         };
-        let (leader, sent) = (request.vote.leader_id, Boottime::now());
+        let leader = request.vote.leader_id;
+        let sent = Boottime::now();
         // § Read before the request is queued: a later acknowledgement proves nothing about the answer to this request.
         let durable = self.acks.last_durable(self.target).and_then(|(to, index)| (to == leader).then_some(index));
         let last = request.entries.last().map(|entry| entry.log_id);
@@ -252,7 +253,8 @@ impl PeerNetwork {
             return;
         };
         let applied = self.progress.as_ref().and_then(|progress| progress.applied());
-        let (network, hold) = (self.clone(), self.hold_entries_behind(applied.map_or(0, |applied| applied.index)));
+        let network = self.clone();
+        let hold = self.hold_entries_behind(applied.map_or(0, |applied| applied.index));
         self.shared.tasks.spawn_on(&leader.runtime, async move {
             if let Err(error) = send_snapshot::send_live(&network, vote, hold).await {
                 tracing::debug!(group = %network.group, %error, "a demanded snapshot was not sent");
@@ -348,7 +350,8 @@ impl RaftNetworkV2<TypeConfig> for PeerNetwork {
         let answers = if self.append_kind == Kind::Heartbeat {
             // The stream has one request. `timeout` looks for its answer first, so a busy leader loses none that has
             // come.
-            let (mut answers, wait_max) = (Box::pin(self.send_all(input)), self.answer_wait_max());
+            let mut answers = Box::pin(self.send_all(input));
+            let wait_max = self.answer_wait_max();
             let answer = async move { tokio::time::timeout(wait_max, answers.next()).await.ok().flatten() };
             stream::once(answer).filter_map(std::future::ready).boxed()
         } else if self.group == GroupId::META {

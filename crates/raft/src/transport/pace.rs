@@ -223,7 +223,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn entries_are_not_held_back_from_a_follower_whose_reads_wait_for_them() {
-        let (acks, progress) = (acks(), Arc::new(Progress::default()));
+        let acks = acks();
+        let progress = Arc::new(Progress::default());
         acks.record(FRONT, LEADER, Boottime(1), Some(2));
         let held = Some((LEADER, 1..=2));
         let mut pace = Pace { acks, progress: Some(progress.clone()), target: REAR, last: 2, told: 1, held };
@@ -240,8 +241,10 @@ mod tests {
     /// How many milliseconds it took to get each of eight requests, while the leader appends an entry each millisecond
     /// and the front acknowledges it a millisecond later, up to entry `front`.
     async fn waits(target: ReplicaId, front: u64, bytes: usize) -> [u128; 8] {
-        let (acks, appended) = (acks(), Arc::new(AtomicU64::new(1)));
-        let (acknowledged, newest) = (acks.clone(), appended.clone());
+        let acks = acks();
+        let appended = Arc::new(AtomicU64::new(1));
+        let acknowledged = acks.clone();
+        let newest = appended.clone();
         let input = stream::unfold(0, move |last| {
             let newest = newest.clone();
             async move {
@@ -292,10 +295,8 @@ mod tests {
     async fn a_front_that_is_always_slow_is_given_longer_but_not_long() {
         let acks = acks();
         acks.record(FRONT, LEADER, Boottime(1), Some(1));
-        let (mut pace, began) = (
-            Pace { acks, progress: None, target: REAR, last: 2, told: 0, held: Some((LEADER, 1..=2)) },
-            Instant::now(),
-        );
+        let mut pace = Pace { acks, progress: None, target: REAR, last: 2, told: 0, held: Some((LEADER, 1..=2)) };
+        let began = Instant::now();
         pace.hold().await;
         assert_eq!(began.elapsed(), ENTRIES_HOLD_STEP_MAX);
     }

@@ -220,7 +220,8 @@ pub async fn accept_loop(shared: Arc<Shared>, listener: Arc<dyn Listener>) {
 async fn serve(shared: &Arc<Shared>, mut stream: Stream, from: SocketAddr, place: OwnedSemaphorePermit) {
     let mine = shared.hello();
     let key = *shared.key.lock();
-    let (mut is_refusal_usual, mut permit) = (false, None);
+    let mut is_refusal_usual = false;
+    let mut permit = None;
     let greeting = handshake::accept(
         &mut stream,
         &mine,

@@ -61,7 +61,8 @@ impl Incoming {
         replica: &dyn LiveReplica,
         mut replaced: impl Future<Output = ()> + Unpin,
     ) -> Option<SnapshotResponse<TypeConfig>> {
-        let (vote, last) = (self.begin.vote, self.begin.meta.last_log_id?);
+        let vote = self.begin.vote;
+        let last = self.begin.meta.last_log_id?;
         let mut reservation = Reservation::new(&self.ledger, Part::Transfers);
         let first = tokio::select! {
             biased;
@@ -91,7 +92,8 @@ impl Incoming {
     /// Whether the log has the snapshot's last entry. `None` if the core refuses the sender's vote.
     async fn has_last_entry(&self) -> Option<bool> {
         self.registered.backlog.cleared().await;
-        let (vote, prev_log_id) = (self.begin.vote, self.begin.meta.last_log_id);
+        let vote = self.begin.vote;
+        let prev_log_id = self.begin.meta.last_log_id;
         let probe = AppendRequest { vote, prev_log_id, entries: Vec::new(), leader_commit: None };
         match self.registered.port.stream_append(stream::iter([probe]).boxed()).next().await?.ok()? {
             Ok(_) => Some(true),

@@ -58,7 +58,8 @@ impl Transfer {
         let name = format!("incoming-{}-{}-{id:016x}.tmp", registered.group, registered.replica);
         let path = registered.place.directory.join(name);
         let path = RemoveOnDrop(registered.place.disk.clone(), path);
-        let (live, crc32) = (registered.place.live.clone(), crc32fast::Hasher::new());
+        let live = registered.place.live.clone();
+        let crc32 = crc32fast::Hasher::new();
         let ledger = shared.ledger().clone();
         let turn = live.is_none().then(|| take_turn(shared)).flatten();
         shared.tasks.spawn_on(&runtime, async move {
@@ -159,7 +160,9 @@ impl Incoming {
             }
             Some(Step::Chunk(request, _) | Step::End(request, _)) => self.fail(request, None, Refusal::SnapshotDamaged),
             None => {
-                let (group, received, len) = (self.registered.group, self.received, self.begin.len);
+                let group = self.registered.group;
+                let received = self.received;
+                let len = self.begin.len;
                 tracing::info!(%group, received, len, "a snapshot's transfer was broken off");
             }
         }
@@ -178,13 +181,15 @@ impl Incoming {
     /// `None` if the transfer was refused.
     async fn create_file(&mut self, request: u64) -> Option<Arc<dyn DiskFile>> {
         // Refuse a snapshot that cannot fit. Otherwise every retry would fill the disk before it failed.
-        let (disk, directory) = (self.path.0.clone(), self.registered.place.directory.clone());
+        let disk = self.path.0.clone();
+        let directory = self.registered.place.directory.clone();
         self.free = blocking(move || disk.free_bytes(&directory)).await.flatten().ok();
         if self.free.is_some_and(|free| free < self.begin.len) {
             self.fail(request, None, Refusal::NoSpace);
             return None;
         }
-        let (disk, path) = (self.path.0.clone(), self.path.1.clone());
+        let disk = self.path.0.clone();
+        let path = self.path.1.clone();
         let created = blocking(move || disk.create(&path)).await.flatten();
         created.inspect_err(|error| self.fail(request, Some(error), Refusal::Storage)).ok()
     }
@@ -204,7 +209,8 @@ impl Incoming {
                 Arrival::Chunk(request, bytes) => (request, bytes),
                 Arrival::End(request) => return self.finish(request, file, turn).await,
             };
-            let (file, offset) = (file.clone(), self.received - bytes.len() as u64);
+            let file = file.clone();
+            let offset = self.received - bytes.len() as u64;
             if let Err(error) = blocking(move || write_in_steps(&*file, &bytes, offset)).await.flatten() {
                 return self.fail(request, Some(&error), Refusal::Storage);
             }
@@ -217,7 +223,8 @@ impl Incoming {
     /// not detect damage on the sender's disk, so without verification such a file would stop every node that received
     /// it.
     async fn finish(self, request: u64, file: Arc<dyn DiskFile>, turn: Arc<()>) {
-        let (disk, path) = (self.path.0.clone(), self.path.1.clone());
+        let disk = self.path.0.clone();
+        let path = self.path.1.clone();
         let verified = blocking(move || file.sync().and_then(|()| verify(&*disk, &path))).await.flatten();
         // The install may wait for the memory that another group's snapshot frees.
         drop(turn);
@@ -257,14 +264,16 @@ impl Incoming {
     fn fail(&self, request: u64, error: Option<&std::io::Error>, refusal: Refusal) {
         let path = &self.path.1;
         let refusal = if error.is_some_and(is_full) { Refusal::NoSpace } else { refusal };
-        let (group, len) = (self.registered.group, self.begin.len);
+        let group = self.registered.group;
+        let len = self.begin.len;
         // If the disk filled up although the announced size fitted, require a quarter more than was free.
         let needed = self.free.filter(|free| *free >= len).map_or(len, |free| free.saturating_add(free / 4));
         let is_crowded = error.is_some_and(is_crowded);
         if refusal != Refusal::NoSpace {
             tracing::warn!(%group, path = %path.display(), ?error, %refusal, "a snapshot could not be received");
         } else if !is_crowded && self.registered.place.space.refuse_snapshot(group, needed, Instant::now()) {
-            let (free, advice) = (self.free, advice(&self.registered.place.set_aside));
+            let free = self.free;
+            let advice = advice(&self.registered.place.set_aside);
             tracing::warn!(
                 %group, path = %path.display(), len, free,
                 "a snapshot does not fit the disk: the group has no replica here until there is space for it, or another node takes it{advice}"

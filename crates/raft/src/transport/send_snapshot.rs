@@ -78,7 +78,8 @@ async fn send_all(
     let behind_bytes = behind.as_ref().map_or(0, EntriesBehind::bytes);
     let covered = behind.as_ref().map_or(last, EntriesBehind::after);
     // If the file is gone, a newer snapshot has replaced it. openraft then retries with the current one.
-    let (disk, opening) = (network.disk().clone(), path.clone());
+    let disk = network.disk().clone();
+    let opening = path.clone();
     let opened = blocking(move || disk.open(&opening)).await.flatten();
     let file = opened.map_err(|error| NetworkError::new(&error))?;
     let (mut transfer, _) = Transfer::begin(network, len + behind_bytes, vote, snapshot.meta).await?;
@@ -126,7 +127,8 @@ pub(super) async fn send_live(
         tracing::warn!(%group, "a snapshot's transfer has stalled, and is abandoned because writes need its memory");
         unreachable(CallError::TimedOut)
     };
-    let ((meta, begun), (tell_needed, needed)) = (oneshot::channel(), oneshot::channel());
+    let (meta, begun) = oneshot::channel();
+    let (tell_needed, needed) = oneshot::channel();
     let (pieces, mut written) = mpsc::channel(1);
     let writing =
         replica.write(LiveOutput { meta, needed, pieces }).map_err(|error| SendError::from(Unreachable::new(&error)));
@@ -180,7 +182,8 @@ impl<'a> Transfer<'a> {
             network.note_smaller_demanded();
         }
         let answer = answer.map_err(unreachable)?;
-        let (crc32, _window) = (crc32fast::Hasher::new(), window_reservation(network.ledger()));
+        let crc32 = crc32fast::Hasher::new();
+        let _window = window_reservation(network.ledger());
         Ok((Self { network, id, offset: 0, crc32, unacknowledged: FuturesOrdered::new(), _window }, answer))
     }
 
@@ -246,7 +249,9 @@ impl Source {
 async fn replace_damaged(network: &PeerNetwork, vote: &Vote, path: &Path) {
     let mut is_told = false;
     loop {
-        let (disk, looked, began) = (network.disk().clone(), path.to_owned(), Instant::now());
+        let disk = network.disk().clone();
+        let looked = path.to_owned();
+        let began = Instant::now();
         let verified = blocking(move || verify(&*disk, &looked)).await.flatten();
         // A missing file has been replaced. An unreadable sector counts as damage.
         if !verified.is_err_and(|error| error.kind() != io::ErrorKind::NotFound && !is_crowded(&error)) {

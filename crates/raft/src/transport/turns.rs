@@ -32,7 +32,8 @@ mod tests {
     const FRAME_COUNT: usize = (MIB_COUNT << 20) / FRAGMENT_BYTES_MAX;
 
     async fn count_turns(work: impl Future<Output = ()>) -> usize {
-        let (mut work, mut count) = (pin!(work), 0);
+        let mut work = pin!(work);
+        let mut count = 0;
         poll_fn(|context| {
             count += 1;
             work.as_mut().poll(context)
@@ -48,7 +49,8 @@ mod tests {
             Header::of_node(Kind::Append, 0).encode_whole(FRAGMENT_BYTES_MAX, &mut wire);
             wire.put_bytes(7, FRAGMENT_BYTES_MAX);
         }
-        let (mut reader, mut stream) = (FrameReader::default(), &wire[..]);
+        let mut reader = FrameReader::default();
+        let mut stream = &wire[..];
         let read = async {
             while reader.fill(&mut stream).await.unwrap() > 0 {
                 while reader.next_message().unwrap().is_some() {}
@@ -60,7 +62,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_writer_yields_although_its_stream_is_always_ready() {
         let stats = Arc::new(PeerStats::new(NodeId::default()));
-        let (link, mut wire) = (Link::new(stats, PROTOCOL_VERSION, 1), Vec::new());
+        let link = Link::new(stats, PROTOCOL_VERSION, 1);
+        let mut wire = Vec::new();
         link.send(Header::of_node(Kind::Append, 0), Bytes::from(vec![7; MIB_COUNT << 20]).into());
         let write = async {
             // The loop never ends, and the paused clock moves only when it is idle.

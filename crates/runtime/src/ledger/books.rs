@@ -96,7 +96,8 @@ impl Books {
         let grown_bytes = data_bytes.saturating_sub(self.data_bytes);
         self.unmeasured_bytes = self.unmeasured_bytes.saturating_add(grown_bytes);
         self.grown_bytes = self.grown_bytes.saturating_add(grown_bytes);
-        (self.data_bytes, self.shared_bytes) = (data_bytes, shared_bytes);
+        self.data_bytes = data_bytes;
+        self.shared_bytes = shared_bytes;
         let bytes_max = self.data_bytes_max.max(data_bytes);
         let is_flush = bytes_max - data_bytes > (bytes_max / FLUSHED_PART).max(self.working_bytes());
         self.data_bytes_max = if is_flush { data_bytes } else { bytes_max };
@@ -125,7 +126,8 @@ impl Books {
 
     /// Has the next measurement find out anew how much of the data is untouched pages.
     pub fn forget_untouched(&mut self) {
-        (self.untouched_bytes, self.grown_bytes) = (0, u64::MAX);
+        self.untouched_bytes = 0;
+        self.grown_bytes = u64::MAX;
     }
 
     /// Counts the present overhead as lasting, except for the fragmentation that freeing `freed_bytes` of data during
@@ -153,8 +155,8 @@ impl Books {
         let Balance { overhead_bytes, free_bytes, working_bytes, .. } = self.balance();
         self.stuck_since = (free_bytes < signed(working_bytes / STUCK_PART)).then(|| self.stuck_since.unwrap_or(now));
         self.lasting.note_overhead(overhead_bytes, self.limit_bytes, elapsed);
-        let (taken_bytes, available_bytes) =
-            (self.taken.bytes(), self.available_bytes(self.lasting.bytes(self.limit_bytes)));
+        let taken_bytes = self.taken.bytes();
+        let available_bytes = self.available_bytes(self.lasting.bytes(self.limit_bytes));
         let held_bytes =
             self.data_bytes.saturating_sub(self.untouched_bytes + self.spilled.bytes) + self.next_snapshot_bytes();
         self.others.note(Sharing { taken_bytes, held_bytes, available_bytes, working_bytes }, elapsed)
@@ -166,7 +168,8 @@ impl Books {
 
     /// The memory that the data and the other processes may use together, given this overhead.
     fn available_bytes(&self, overhead_bytes: u64) -> u64 {
-        let (reserve_bytes, working_bytes) = (reserve_bytes(self.limit_bytes), self.working_bytes());
+        let reserve_bytes = reserve_bytes(self.limit_bytes);
+        let working_bytes = self.working_bytes();
         let kept_bytes = reserve_bytes + working_bytes + kept_free_bytes(self.connection_count, working_bytes);
         self.limit_bytes.saturating_sub(kept_bytes + self.replicas.planned_bytes() + overhead_bytes)
     }
@@ -200,8 +203,10 @@ impl Books {
 
     pub fn balance(&self) -> Balance {
         let Self { limit_bytes, data_bytes, part_bytes, wanted_bytes, spilled, .. } = *self;
-        let (reserve_bytes, working_bytes) = (reserve_bytes(limit_bytes), self.working_bytes());
-        let (reserved_bytes, lasting_bytes) = (part_bytes.iter().sum::<u64>(), self.lasting.bytes(limit_bytes));
+        let reserve_bytes = reserve_bytes(limit_bytes);
+        let working_bytes = self.working_bytes();
+        let reserved_bytes = part_bytes.iter().sum::<u64>();
+        let lasting_bytes = self.lasting.bytes(limit_bytes);
         let own_bytes = match self.charge_bytes {
             Some(bytes) => bytes.saturating_add(self.unmeasured_bytes),
             None => (data_bytes + reserved_bytes - self.promised_bytes).saturating_sub(spilled.bytes),
@@ -262,7 +267,8 @@ mod tests {
 
     #[test]
     fn the_balance_follows_from_the_data_the_charge_the_reservations_and_the_others() {
-        let (alone, none) = (Taken::default(), Held::default());
+        let alone = Taken::default();
+        let none = Held::default();
         let in_cgroup = Taken { in_cgroup_bytes: 200 * MB, on_machine_bytes: 0 };
         let on_machine = Taken { in_cgroup_bytes: 0, on_machine_bytes: 200 * MB };
         // In MiB: the data and the own charge; then the expected free memory, critical free memory, capacity and
@@ -281,7 +287,8 @@ mod tests {
             let mut books = measured(data, own, taken, Instant::now());
             books.book(Part::Writes, none, reserved);
             let balance = books.balance();
-            let (capacity, overhead) = (signed(balance.capacity_bytes), signed(balance.overhead_bytes));
+            let capacity = signed(balance.capacity_bytes);
+            let overhead = signed(balance.overhead_bytes);
             let figures = [balance.free_bytes, balance.critical_free_bytes(), capacity, overhead];
             assert_eq!(figures, expected.map(|mib: i64| mib << 20), "{case}");
             books.book(Part::Writes, reserved, none);
@@ -300,7 +307,8 @@ mod tests {
             let mut books = Books::new(1024 * MB);
             books.note_size(888 * MB, 300 * MB);
             books.book(Part::Clients, Held::default(), held(used, 0));
-            let (limit_bytes, own_bytes) = (Some(1024 * MB), Some(own * MB));
+            let limit_bytes = Some(1024 * MB);
+            let own_bytes = Some(own * MB);
             let reading = GaugeReading { limit_bytes, own_bytes, taken: Taken::default() };
             books.measure(Some(reading), Instant::now());
             let balance = books.balance();

@@ -65,8 +65,8 @@ impl Ledger {
     /// memory. Reservations are temporary, so they count against a connection only when the node has used half of its
     /// reserve.
     fn has_memory_for_connection(&self) -> bool {
-        let (busy_bytes, part_bytes) =
-            (self.connection_count.load(Relaxed) * CONNECTION_BYTES, self.working_bytes() / WORKING_PART);
+        let busy_bytes = self.connection_count.load(Relaxed) * CONNECTION_BYTES;
+        let part_bytes = self.working_bytes() / WORKING_PART;
         if busy_bytes <= part_bytes / 2 {
             return true;
         }

@@ -103,7 +103,8 @@ impl MeteredReservation {
 
     /// Ends [`Self::keep_ahead`], and gives back the memory that is reserved but not allocated.
     pub fn end_ahead(&mut self) {
-        (self.ahead, self.due_bytes) = (None, 0);
+        self.ahead = None;
+        self.due_bytes = 0;
         self.reservation.record(self.used_bytes() - self.later_bytes);
     }
 
@@ -130,7 +131,8 @@ impl MeteredReservation {
 
     #[cold]
     fn ask(&mut self, bytes: u64) {
-        let (used_bytes, least_bytes) = (self.used_bytes(), bytes.saturating_add(STEP_BYTES));
+        let used_bytes = self.used_bytes();
+        let least_bytes = bytes.saturating_add(STEP_BYTES);
         self.reservation.record(used_bytes - self.later_bytes);
         let mut free_bytes = self.free_bytes();
         if free_bytes < least_bytes && self.may_block {
@@ -143,7 +145,8 @@ impl MeteredReservation {
         let resize = if self.is_freeing { Reservation::try_resize_for_freeing } else { Reservation::try_resize };
         let granted = totals.into_iter().find(|bytes| resize(&mut self.reservation, *bytes));
         self.refused_bytes = granted.is_none().then(|| used_bytes.saturating_add(least_bytes));
-        (self.covered_bytes, self.due_bytes) = (granted.unwrap_or(0).max(ASSURED_BYTES), used_bytes + STEP_BYTES);
+        self.covered_bytes = granted.unwrap_or(0).max(ASSURED_BYTES);
+        self.due_bytes = used_bytes + STEP_BYTES;
     }
 
     fn free_bytes(&self) -> u64 {

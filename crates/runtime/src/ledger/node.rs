@@ -138,7 +138,8 @@ impl Ledger {
     /// Notes that a defragmentation pass has ended and that the free pages have been returned. `freed_bytes` of data
     /// were freed while the pass ran.
     pub fn note_pass(&self, freed_bytes: u64) {
-        let (mut state, now) = (self.state.lock(), Instant::now());
+        let mut state = self.state.lock();
+        let now = Instant::now();
         if state.books.can_judge_pass(now) {
             state.books.forget_untouched();
             state.measure();
@@ -193,7 +194,8 @@ impl Ledger {
     }
 
     pub(super) fn try_book(&self, part: Part, before: Held, after: Held, available: fn(&Balance) -> i64) -> bool {
-        let (mut state, bytes) = (self.measured_within(POLL_INTERVAL), after.bytes.saturating_sub(before.bytes));
+        let mut state = self.measured_within(POLL_INTERVAL);
+        let bytes = after.bytes.saturating_sub(before.bytes);
         let fits = |books: &Books| bytes == 0 || signed(bytes) <= available(&books.balance());
         if !fits(&state.books) && state.books.has_unmeasured_bytes() {
             state.measure();
@@ -311,7 +313,8 @@ mod tests {
     async fn fragmentation_that_stops_the_writers_lowers_the_capacity_unless_a_transfer_holds_much() {
         let ledger = nearly_full();
         read(&ledger, Some(992 * MB), Taken::default());
-        let (before, mut transfer) = (ledger.measure().capacity_bytes, Reservation::new(&ledger, Part::Transfers));
+        let before = ledger.measure().capacity_bytes;
+        let mut transfer = Reservation::new(&ledger, Part::Transfers);
         let mut after_pass = |bytes| {
             transfer.record(bytes);
             ledger.note_pass(0);
@@ -325,7 +328,8 @@ mod tests {
 
     #[test]
     fn others_delay_writes_but_are_no_overhead_and_only_those_in_the_cgroup_stop_a_load() {
-        let (in_cgroup_bytes, on_machine_bytes) = (200 * MB, 200 * MB);
+        let in_cgroup_bytes = 200 * MB;
+        let on_machine_bytes = 200 * MB;
         for (taken, stops_load) in [
             (Taken { in_cgroup_bytes, on_machine_bytes: 0 }, true),
             (Taken { in_cgroup_bytes: 0, on_machine_bytes }, false),
@@ -343,7 +347,8 @@ mod tests {
     #[test]
     fn reservations_take_nothing_from_the_capacity_and_promises_nothing_from_apply() {
         let ledger = nearly_full();
-        let (before, mut image) = (ledger.balance(), Reservation::new(&ledger, Part::Transfers));
+        let before = ledger.balance();
+        let mut image = Reservation::new(&ledger, Part::Transfers);
         assert!(image.try_resize(100 * MB));
         assert_eq!(ledger.balance().critical_free_bytes(), before.critical_free_bytes());
         image.settle();

@@ -95,7 +95,8 @@ impl Ledger {
     /// Awaits one step of a transfer. `None` if the transfer is to be abandoned.
     pub async fn unless_stalled<T>(&self, patience: Patience, step: impl Future<Output = T>) -> Option<T> {
         // Time is counted in polls, so that a pause of this process does not count against the transfer's receiver.
-        let (mut step, mut stalled) = (pin!(step), Duration::ZERO);
+        let mut step = pin!(step);
+        let mut stalled = Duration::ZERO;
         while !self.abandons(stalled, patience) {
             if let Ok(result) = tokio::time::timeout(STALL_POLL, &mut step).await {
                 return Some(result);

@@ -137,7 +137,8 @@ mod tests {
         let histogram = LatencyHistogram::new();
         (1..=10_000).for_each(|micros| histogram.record(Duration::from_micros(micros)));
         for percent in [1.0, 50.0, 99.0, 99.9, 100.0] {
-            let (exact, shown) = (percent * 100.0, histogram.counts().percentile_us(percent) as f64);
+            let exact = percent * 100.0;
+            let shown = histogram.counts().percentile_us(percent) as f64;
             assert!(shown >= exact && shown <= exact * 1.25, "p{percent}: {shown} for {exact}");
         }
     }

@@ -118,7 +118,8 @@ mod tests {
 
     #[test]
     fn the_slowest_samples_show_the_stage_that_made_them_slow() {
-        let (stages, micros) = (WriteStages::default(), |times: [u64; 5]| times.map(Duration::from_micros));
+        let stages = WriteStages::default();
+        let micros = |times: [u64; 5]| times.map(Duration::from_micros);
         (0..98).for_each(|_| stages.record(micros([100, 1000, 100, 10, 10])));
         stages.record(micros([100, 1000, 9100, 10, 10]));
         stages.record(micros([100, 1000, 21_100, 10, 10]));

@@ -68,7 +68,8 @@ struct Beside {
 impl MemoryGauge {
     /// The limit is the lower of `set_bytes` and the system's limit. A `set_bytes` of 0 is ignored.
     pub fn new(set_bytes: u64) -> Self {
-        let (bounds, now) = (Bounds::new(set_bytes, Pool::find(), &proc_text), Instant::now());
+        let bounds = Bounds::new(set_bytes, Pool::find(), &proc_text);
+        let now = Instant::now();
         let statm = File::open("/proc/self/statm").ok().filter(|_| is_native());
         Self { set_bytes, statm, bounds, beside: Beside::default(), bounds_read: now, beside_due: now }
     }
@@ -90,7 +91,8 @@ impl MemoryGauge {
         }
         if now >= self.beside_due {
             let beside = self.bounds.beside(&|| self.resident_bytes(), &proc_text);
-            (self.beside, self.beside_due) = (beside.unwrap_or(self.beside), now + BESIDE_INTERVAL);
+            self.beside = beside.unwrap_or(self.beside);
+            self.beside_due = now + BESIDE_INTERVAL;
         }
         let limit_bytes = self.bounds.limit_bytes;
         let own_bytes = self.measure(|statm| {
@@ -136,7 +138,8 @@ impl Bounds {
 
     /// `None` if a figure cannot be read now.
     fn beside(&self, resident: &dyn Fn() -> Option<u64>, read: ReadFile<'_>) -> Option<Beside> {
-        let (limit_bytes, before_bytes) = (self.limit_bytes?, resident()?);
+        let limit_bytes = self.limit_bytes?;
+        let before_bytes = resident()?;
         // The process's size may change while its pool is read, and the difference must not be mistaken for the memory
         // of other processes.
         let resident = || Some(resident()?.max(before_bytes));
@@ -148,7 +151,8 @@ impl Bounds {
                 beside.taken.on_machine_bytes = limit_bytes.saturating_sub(machine.free_bytes(read)? + resident()?);
             }
             Some(Pool::Cgroup(cgroup)) => {
-                let (charge, anonymous_bytes) = (cgroup.charge(read)?, resident()? + swapped_bytes);
+                let charge = cgroup.charge(read)?;
+                let anonymous_bytes = resident()? + swapped_bytes;
                 // A lower limit of another kind is this process's share of the cgroup. The rest is for the others.
                 let rest_bytes = cgroup.limit_bytes - limit_bytes;
                 // The kernel does not say which process owns socket and kernel memory, so each process is assigned a

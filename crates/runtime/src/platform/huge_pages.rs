@@ -91,7 +91,9 @@ impl HugePages {
             }
             self.swept_bytes = resident_bytes;
         }
-        let (began, maps, first) = (Instant::now(), proc_text("/proc/self/maps"), self.next);
+        let began = Instant::now();
+        let maps = proc_text("/proc/self/maps");
+        let first = self.next;
         for start in ranges(&maps).filter(|start| *start >= first) {
             if began.elapsed() > time_max && start > first {
                 self.next = start;

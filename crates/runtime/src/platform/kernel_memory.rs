@@ -38,7 +38,8 @@ pub(super) struct KernelMemory {
 impl KernelMemory {
     /// `None` if a figure cannot be read now.
     pub fn unreclaimable_bytes(self, read: ReadFile<'_>) -> Option<u64> {
-        let (meminfo, status) = (read("/proc/meminfo"), read("/proc/self/status"));
+        let meminfo = read("/proc/meminfo");
+        let status = read("/proc/self/status");
         if meminfo.is_empty() || status.is_empty() {
             return None;
         }

@@ -75,7 +75,8 @@ pub fn anonymous_resident_bytes() -> u64 {
 
 pub(super) fn anonymous_bytes_in(statm: &str) -> u64 {
     let mut pages = statm.split_whitespace().skip(1).map(|word| word.parse::<u64>().unwrap_or(0));
-    let (resident, of_files) = (pages.next().unwrap_or(0), pages.next().unwrap_or(0));
+    let resident = pages.next().unwrap_or(0);
+    let of_files = pages.next().unwrap_or(0);
     resident.saturating_sub(of_files) * rustix::param::page_size() as u64
 }
 

@@ -74,7 +74,8 @@ fn poll_at(place: Place, task: &mut Task, context: &mut Context<'_>) -> Poll<Opt
 async fn run_aside(mut task: Task) -> Option<Task> {
     let woken = Arc::new(Woken::default());
     loop {
-        let (turn, waker) = (TURN.with(Arc::clone).acquire_owned().await.ok()?, Waker::from(woken.clone()));
+        let turn = TURN.with(Arc::clone).acquire_owned().await.ok()?;
+        let waker = Waker::from(woken.clone());
         let poll = move || {
             let polled = poll_at(Place::Aside, &mut task, &mut Context::from_waker(&waker));
             drop(turn);
@@ -98,7 +99,8 @@ mod tests {
 
     #[test]
     fn a_task_keeps_its_timers_when_it_moves_and_may_end_aside() {
-        let (workers, (sender, seen)) = (Workers::start(1).unwrap(), std::sync::mpsc::sync_channel(8));
+        let workers = Workers::start(1).unwrap();
+        let (sender, seen) = std::sync::mpsc::sync_channel(8);
         let task = async move {
             for place in [Place::Aside, Place::Worker, Place::Aside] {
                 // The timer has the waker of the former place.

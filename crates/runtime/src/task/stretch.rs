@@ -101,7 +101,8 @@ fn begin(command: &'static str) -> Boottime {
 
 /// Returns the task's command.
 fn end(began: Boottime) -> &'static str {
-    let (now, command) = (Boottime::now(), COMMAND.get());
+    let now = Boottime::now();
+    let command = COMMAND.get();
     let elapsed = now.saturating_since(began);
     if elapsed >= RESOLUTION {
         let time = elapsed.min(ProcessorTime::read().saturating_since(READING.get().1));
@@ -151,7 +152,8 @@ mod tests {
 
     #[test]
     fn a_long_stretch_is_logged_once_a_second_and_shown_for_over_a_minute() {
-        let (mut records, at_ms) = (Records::NONE, |ms: u64| Boottime(ms * 1_000_000));
+        let mut records = Records::NONE;
+        let at_ms = |ms: u64| Boottime(ms * 1_000_000);
         for (now_ms, ms, is_logged) in
             [(59_000, 99, false), (59_100, 300, true), (59_900, 200, false), (60_100, 100, true)]
         {
@@ -164,7 +166,8 @@ mod tests {
 
     #[test]
     fn work_counts_for_the_command_that_its_task_named_before_it_waited() {
-        let (workers, time) = (Workers::start(1).unwrap(), Duration::from_millis(500));
+        let workers = Workers::start(1).unwrap();
+        let time = Duration::from_millis(500);
         let (sender, ended) = std::sync::mpsc::sync_channel(1);
         let named = spawn_on(&workers.handles()[0], async move {
             name_command("slow");

@@ -27,7 +27,8 @@ pub fn structs(input: &[u8]) {
 
 fn check(library: &str, input: &[u8]) {
     let script = SCRIPTS.load(include_bytes!("fuzzing.lua"), Origin::Eval).expect("the properties compile");
-    let (limits, mut reply) = (Limits { memory_bytes: 256 << 20 }, Reply::new(Protocol::Resp2));
+    let limits = Limits { memory_bytes: 256 << 20 };
+    let mut reply = Reply::new(Protocol::Resp2);
     let args = [library.as_bytes(), input];
     let outcome = SCRIPTS.run(&Program::Script(script), &[], &args, limits, &mut PollOnly(&mut || Ok(())), &mut reply);
     assert_eq!((outcome, &*String::from_utf8_lossy(reply.buffer())), (Ok(()), ":1\r\n"), "{}", input.escape_ascii());

@@ -100,7 +100,8 @@ fn pack(call: &mut Call<'_>) -> Result<(), LibraryError> {
 
 /// `struct.unpack(format, input [, start])`: the values, and then the position of the first byte that was not read.
 fn unpack(call: &mut Call<'_>) -> Result<(), LibraryError> {
-    let (text, input) = (call.string(1)?, call.string(2)?);
+    let text = call.string(1)?;
+    let input = call.string(2)?;
     let mut offset = match call.optional_integer(3)?.unwrap_or(1) {
         0 => return Err(call.bad_argument(3, ArgumentFault::ZeroOffset)),
         start @ 1.. => usize::try_from(start - 1).unwrap_or(usize::MAX),

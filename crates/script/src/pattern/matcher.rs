@@ -51,7 +51,8 @@ pub fn until_zero(pattern: &[u8]) -> &[u8] {
 impl<'a> Matcher<'a> {
     /// A matcher for which a leading `^` is an ordinary character, as in `gmatch`.
     pub fn new(bridge: &'a Bridge, text: &'a [u8], pattern: &'a [u8]) -> Self {
-        let (work, pattern) = (pattern.len() / BYTES_PER_WORK, until_zero(pattern));
+        let work = pattern.len() / BYTES_PER_WORK;
+        let pattern = until_zero(pattern);
         Self { bridge, text, pattern, is_anchored: false, trail: Trail::default(), choices: Vec::new(), work }
     }
 

@@ -85,7 +85,8 @@ fn a_stopped_function_leaves_nothing_in_its_library() {
 #[test]
 fn the_arguments_of_a_stopped_script_are_freed() {
     let scripts = Scripts::default();
-    let (program, large) = (script(&scripts, "redis.call('stop')"), vec![b'x'; 8 << 20]);
+    let program = script(&scripts, "redis.call('stop')");
+    let large = vec![b'x'; 8 << 20];
     let outcome = scripts.run(&program, &[], &[&large], LIMITS, &mut Fake::default(), &mut Reply::new(Protocol::Resp2));
     assert_eq!(outcome, Err(Stop::Abandoned));
     assert!((1..1 << 20).contains(&scripts.figures().lua_bytes), "{:?}", scripts.figures());

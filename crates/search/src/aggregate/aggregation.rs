@@ -74,8 +74,11 @@ impl Aggregation {
         budget: &Budget<'_>,
         note: &mut dyn FnMut(&[u8]),
     ) -> Result<Fold, SearchError> {
-        let (segment, reader) = (self.segments().next().unwrap_or_default(), self.documents.reader(&self.request));
-        let (mut fold, mut record, mut meter) = (Fold::default(), Record::default(), Meter::new(budget));
+        let segment = self.segments().next().unwrap_or_default();
+        let reader = self.documents.reader(&self.request);
+        let mut fold = Fold::default();
+        let mut record = Record::default();
+        let mut meter = Meter::new(budget);
         let uses_ranks = !matches!(segment.last(), Some(Stage::Group(grouping)) if !grouping.uses_ranks());
         let match_count = index.scan(&self.request, slots, budget, &mut |found| {
             note(found.key);
@@ -98,7 +101,8 @@ impl Aggregation {
     /// The result from the parts of groups that cover disjoint slots.
     pub fn merge(&self, parts: Vec<Fold>, budget: &Budget<'_>) -> Result<Table, SearchError> {
         let segment = (self.segments().next().unwrap_or_default(), self.documents.width());
-        let (mut fold, mut meter) = (Fold::default(), Meter::new(budget));
+        let mut fold = Fold::default();
+        let mut meter = Meter::new(budget);
         parts.into_iter().try_for_each(|part| fold.merge(segment, part, &mut meter))?;
         self.finish(fold, meter)
     }
@@ -114,8 +118,11 @@ impl Aggregation {
         rows: impl Iterator<Item = Row>,
         budget: &Budget<'_>,
     ) -> Result<Table, SearchError> {
-        let (segment, reader) = (self.segments().next().unwrap_or_default(), self.documents.reader(&self.request));
-        let (mut fold, mut record, mut meter) = (Fold::default(), Record::default(), Meter::new(budget));
+        let segment = self.segments().next().unwrap_or_default();
+        let reader = self.documents.reader(&self.request);
+        let mut fold = Fold::default();
+        let mut record = Record::default();
+        let mut meter = Meter::new(budget);
         fold.match_count = match_count;
         for (position, row) in rows.enumerate() {
             reader.read_row(row, &mut record, &mut meter)?;
@@ -127,7 +134,8 @@ impl Aggregation {
 
     /// Ends the first segment, and runs the others.
     fn finish(&self, mut fold: Fold, mut meter: Meter<'_>) -> Result<Table, SearchError> {
-        let (mut segments, mut total) = (self.segments(), fold.match_count);
+        let mut segments = self.segments();
+        let mut total = fold.match_count;
         let mut segment = segments.next().unwrap_or_default();
         loop {
             total = total.saturating_sub(fold.dropped_count);
@@ -138,7 +146,8 @@ impl Aggregation {
             let Some(next) = segments.next() else {
                 return Table::new(self.properties.clone(), records, total as usize);
             };
-            (segment, fold) = (next, Fold::default());
+            segment = next;
+            fold = Fold::default();
             meter.end_segment();
             for (position, mut record) in records.into_iter().enumerate() {
                 fold.add(segment, (Rank::of_position(position), &mut record), &mut meter)?;

@@ -157,7 +157,8 @@ fn malformed_expressions_are_refused() {
 
 #[test]
 fn depth_length_memory_and_time_are_bounded() {
-    let (depth, too_deep) = (EXPRESSION_DEPTH.max, "Limit exceeded: at most 64 levels in an expression");
+    let depth = EXPRESSION_DEPTH.max;
+    let too_deep = "Limit exceeded: at most 64 levels in an expression";
     let doubled = (0..9).fold("@long".to_owned(), |inner, _| format!("format('%s%s', {inner}, {inner})"));
     check(&[
         (&format!("{}1{}", "abs(".repeat(depth), ")".repeat(depth)), "1"),

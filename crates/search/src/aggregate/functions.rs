@@ -137,7 +137,8 @@ fn startswith(arguments: &Arguments<'_>, _: &mut Meter<'_>) -> Result<Value, Sea
 
 /// Counts the occurrences, including those that overlap.
 fn contains(arguments: &Arguments<'_>, meter: &mut Meter<'_>) -> Result<Value, SearchError> {
-    let (text, wanted) = (arguments.text(0)?, arguments.text(1)?);
+    let text = arguments.text(0)?;
+    let wanted = arguments.text(1)?;
     let Some(first) = wanted.first() else { return Ok(Value::Number(text.len() as f64 + 1.0)) };
     let mut count = 0.0;
     for window in text.windows(wanted.len()).filter(|window| window[0] == *first) {
@@ -153,7 +154,8 @@ fn substr(arguments: &Arguments<'_>, meter: &mut Meter<'_>) -> Result<Value, Sea
         let distance = usize::try_from(count.unsigned_abs()).unwrap_or(usize::MAX);
         if count < 0 { length.saturating_sub(distance) } else { distance.min(length) }
     };
-    let (text, offset) = (arguments.text(0)?, arguments.integer(1)?);
+    let text = arguments.text(0)?;
+    let offset = arguments.integer(1)?;
     // In Redis, an offset before the start selects nothing.
     let rest = if offset.unsigned_abs() > text.len() as u64 { &[] } else { &text[within(offset, text.len())..] };
     copied(&rest[..within(arguments.integer(2)?, rest.len())], meter)
@@ -168,7 +170,8 @@ fn copied(text: &[u8], meter: &mut Meter<'_>) -> Result<Value, SearchError> {
 fn format(arguments: &Arguments<'_>, meter: &mut Meter<'_>) -> Result<Value, SearchError> {
     let pattern = arguments.text(0)?;
     meter.allocate(pattern.len())?;
-    let (mut text, mut index) = (Vec::new(), 0);
+    let mut text = Vec::new();
+    let mut index = 0;
     let mut bytes = pattern.iter();
     while let Some(&byte) = bytes.next() {
         if byte != b'%' {
@@ -196,7 +199,8 @@ fn split(arguments: &Arguments<'_>, meter: &mut Meter<'_>) -> Result<Value, Sear
         bytes.iter().for_each(|byte| set[usize::from(*byte)] = true);
         set
     };
-    let (separators, trimmed) = (set_of(arguments.text_or(1, ",")?), set_of(arguments.text_or(2, " ")?));
+    let separators = set_of(arguments.text_or(1, ",")?);
+    let trimmed = set_of(arguments.text_or(2, " ")?);
     let is_kept = |byte: &u8| !trimmed[usize::from(*byte)];
     let mut items = Vec::new();
     for part in arguments.text(0)?.split(|byte| separators[usize::from(*byte)]) {

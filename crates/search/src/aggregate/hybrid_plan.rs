@@ -165,7 +165,8 @@ impl<'a, 'w> VectorSide<'a, 'w> {
     }
 
     fn neighbours(&self, mut clause: VectorClause) -> Result<Knn, SearchError> {
-        let (mut k, mut radius) = (None, None);
+        let mut k = None;
+        let mut radius = None;
         let (method, attributes) = self.method.unwrap_or_default();
         for &[name, value] in attributes {
             match (method, keyword(name).as_str()) {
@@ -226,7 +227,8 @@ impl Combination {
     fn read(arguments: &mut Arguments<'_, '_>) -> Result<Self, SearchError> {
         let method = ["RRF", "LINEAR"].into_iter().find(|method| arguments.accept(method));
         let method = method.ok_or(bad("COMBINE", "Expected RRF or LINEAR"))?;
-        let (mut combination, mut weights) = (Self::DEFAULT, [None; 2]);
+        let mut combination = Self::DEFAULT;
+        let mut weights = [None; 2];
         for &[name, value] in pairs(method, arguments.counted(method)?)? {
             match (method, keyword(name).as_str()) {
                 (_, "WINDOW") => combination.window = count("WINDOW", value)?,

@@ -79,9 +79,11 @@ impl<'a, 'w> Planner<'a, 'w> {
             "GROUPBY" => self.read_grouping()?,
             "SORTBY" => self.read_sort()?,
             "LIMIT" => {
-                let (offset, count) = (self.arguments.number("LIMIT")?, self.arguments.number("LIMIT")?);
+                let offset = self.arguments.number("LIMIT")?;
+                let count = self.arguments.number("LIMIT")?;
                 let arrangement = self.arrangement();
-                (arrangement.offset, arrangement.count) = (offset, Some(count));
+                arrangement.offset = offset;
+                arrangement.count = Some(count);
             }
             "APPLY" => {
                 let text = self.arguments.value("APPLY")?;
@@ -149,7 +151,8 @@ impl<'a, 'w> Planner<'a, 'w> {
             add(without_at(property))?;
         }
         while self.arguments.accept("REDUCE") {
-            let (name, words) = (self.arguments.value("REDUCE")?, self.arguments.counted("REDUCE")?);
+            let name = self.arguments.value("REDUCE")?;
+            let words = self.arguments.counted("REDUCE")?;
             grouping.reducers.push(Reducer::parse(name, words, |property| self.resolve(without_at(property)))?);
             if self.arguments.accept("AS") {
                 add(self.arguments.value("AS")?)?;
@@ -159,7 +162,8 @@ impl<'a, 'w> Planner<'a, 'w> {
             }
         }
         self.stages.push(Stage::Group(grouping));
-        (self.groups, self.arrangement) = (Some(columns), None);
+        self.groups = Some(columns);
+        self.arrangement = None;
         Ok(())
     }
 

@@ -265,7 +265,8 @@ impl Sums {
 
     /// § The two terms of `count * squares - sum * sum` can be nearly equal, so they are subtracted exactly.
     fn deviation(&self) -> f64 {
-        let (count, mut spread) = (self.count as f64, ExactSum::default());
+        let count = self.count as f64;
+        let mut spread = ExactSum::default();
         self.squares.terms().for_each(|term| spread.add_product(count, term));
         for one in self.sum.terms() {
             self.sum.terms().for_each(|other| spread.add_product(-one, other));

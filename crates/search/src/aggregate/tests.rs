@@ -54,9 +54,11 @@ fn parse(schema: &str, command: &str) -> Result<Aggregation, SearchError> {
 }
 
 fn run(command: &str, group_count: usize) -> Result<Table, SearchError> {
-    let (definition, aggregation) = (definition(SCHEMA), parse(SCHEMA, command)?);
+    let definition = definition(SCHEMA);
+    let aggregation = parse(SCHEMA, command)?;
     let slots: SlotSet = Slot::all().collect();
-    let (mut parts, mut folds) = (Vec::new(), Vec::new());
+    let mut parts = Vec::new();
+    let mut folds = Vec::new();
     for group in (0..group_count).rev() {
         let mut index = Index::new(definition.clone());
         for (key, fields) in HASHES.into_iter().rev().skip(group).step_by(group_count) {
@@ -252,7 +254,8 @@ fn a_result_counts_shared_values_each_time() {
 #[test]
 #[ignore = "ci"]
 fn ci_a_group_keeps_only_what_the_result_needs() {
-    let (definition, slots) = (definition(SCHEMA), Slot::all().collect());
+    let definition = definition(SCHEMA);
+    let slots = Slot::all().collect();
     let mut index = Index::new(definition.clone());
     (0..20_000).for_each(|n| index.put(Prepared::new(&definition, format!("{n:05}").into(), Hash(HASHES[n % 4].1))));
     let within = |available_bytes, command| {

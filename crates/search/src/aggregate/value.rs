@@ -217,7 +217,8 @@ fn parse_short_decimal(text: &[u8]) -> Option<f64> {
     if text.len() > SHORT_BYTES_MAX || !text.first()?.is_ascii_digit() {
         return None;
     }
-    let (mut digits, mut divisor) = (0_i64, 0_i64);
+    let mut digits = 0_i64;
+    let mut divisor = 0_i64;
     for byte in text {
         match byte {
             b'0'..=b'9' => (digits, divisor) = (10 * digits + i64::from(byte - b'0'), 10 * divisor),

@@ -165,6 +165,7 @@ pub(crate) fn numeric_extent(bounds: [&[u8]; 2]) -> Result<Extent, SearchError> 
         let invalid = SearchError::InvalidQuery("the bound of a range is not a number");
         point.map(|point| (point, u64::from(number.len() < bound.len()))).ok_or(invalid)
     });
-    let ((low, low_step), (high, high_step)) = (low?, high?);
+    let (low, low_step) = low?;
+    let (high, high_step) = high?;
     Ok(Extent::Numbers(low + low_step..=high - high_step))
 }

@@ -40,7 +40,8 @@ impl Query {
                 && options.in_fields.as_ref().is_none_or(|names| names.contains(&&field.name[..]))
         };
         let scope = (0..definition.fields.len()).filter(is_searched).collect();
-        let (scanner, ranges) = (Scanner::new(text, options.dialect), Vec::new());
+        let scanner = Scanner::new(text, options.dialect);
+        let ranges = Vec::new();
         let mut parser = Parser {
             definition,
             options,

@@ -40,7 +40,8 @@ impl<'a> Parser<'a> {
             return self.fuzzy().map(Some);
         }
         let has_leading = self.scanner.accept_adjacent("*");
-        let (mut start, is_parameter) = (self.scanner, self.scanner.rest().starts_with(b"$"));
+        let mut start = self.scanner;
+        let is_parameter = self.scanner.rest().starts_with(b"$");
         if has_leading && !is_parameter && !start.starts_quotation() && { start }.word().is_err() {
             return Ok(Some(Node::All));
         }

@@ -129,7 +129,8 @@ fn a_document_with_several_vectors_is_found_once_at_its_nearest() {
         assert!(index.stats().last_failure.unwrap().reason.contains(reason), "{reason}");
         assert_eq!(found(&index, "*"), "x z");
     }
-    let (field, ten) = (&index.definition.fields[0], FieldValue::Json(vec![vector(1); 10]));
+    let field = &index.definition.fields[0];
+    let ten = FieldValue::Json(vec![vector(1); 10]);
     let bytes = index.definition.entry_bytes(field, &ten, UNLIMITED.memory).unwrap();
     assert!(bytes >= 10 * 72 && bytes <= index.definition.entry_bytes_max(field, 10 * "[1],".len()));
 }

@@ -41,7 +41,8 @@ fn rows_of(index: &Index<Fields>, text: &str, group_count: usize) -> String {
 
 #[test]
 fn the_reply_has_the_shape_of_redis_in_both_protocols() {
-    let (index, text) = (index_of(SCHEMA, &DOCUMENTS), "2 TEXT VSIM @v $v LIMIT 0 1");
+    let index = index_of(SCHEMA, &DOCUMENTS);
+    let text = "2 TEXT VSIM @v $v LIMIT 0 1";
     let row = "__key a __score 0.032018442623";
     let expected = |map: &str, row_map: &str, time: &str| {
         format!("{map} +total_results :5 +results *1 {row_map} {row} +warnings *0 +execution_time {time}")

@@ -78,7 +78,8 @@ fn only_a_query_with_many_matches_takes_enough_steps_to_time_out() {
 
 #[test]
 fn removals_return_the_memory() {
-    let (empty_bytes, mut index) = (numbered(0).bytes(), numbered(2000));
+    let empty_bytes = numbered(0).bytes();
+    let mut index = numbered(2000);
     let full_bytes = index.bytes();
     put(&mut index, "7", Fields::hash("t=one one w7;g=all,g7;n=7;other=1"));
     assert_eq!(index.bytes(), full_bytes);
@@ -160,7 +161,8 @@ fn the_estimate_of_a_text_is_near_what_it_adds() {
     let text: String = (0..20_000).map(|number| format!("w{number}dogs ")).collect();
     let mut index = index_of(SCHEMA, &[]);
     put(&mut index, "a", Fields::hash(&format!("t={text}")));
-    let (definition, bytes) = (&index.definition, index.bytes() as usize);
+    let definition = &index.definition;
+    let bytes = index.bytes() as usize;
     assert!(definition.entry_bytes_max(&definition.fields[0], text.len()) > bytes);
     let estimate = definition.entry_bytes(&definition.fields[0], &FieldValue::Bytes(text.into()), UNLIMITED.memory);
     assert!(estimate.unwrap().abs_diff(bytes) < bytes / 20, "{estimate:?} for {bytes}");
@@ -181,7 +183,8 @@ impl Allowance for Blocks {
 
 #[test]
 fn a_list_of_all_matches_needs_memory_however_short_the_page_is() {
-    let (index, budget) = (numbered(2000), Budget { memory: &Blocks(4000), ..UNLIMITED });
+    let index = numbered(2000);
+    let budget = Budget { memory: &Blocks(4000), ..UNLIMITED };
     for (query, is_refused) in [("one", true), ("@n:[0 inf]", true), ("one w7", false), ("@g:{all}", false)] {
         let found = index.search(&request(&index, query, "LIMIT 0 1").unwrap(), &SlotSet::ALL, &budget);
         assert_eq!(matches!(found, Err(SearchError::NoMemory)), is_refused, "{query}");

@@ -65,8 +65,11 @@ fn random_longitude(chance: &mut Chance) -> i64 {
 }
 
 fn random_condition(chance: &mut Chance, depth: u64) -> Condition {
-    let ((word, stem), (other, _)) = (WORDS[chance.below(6) as usize], WORDS[chance.below(6) as usize]);
-    let (size, low, centre) = (chance.below(5), chance.below(20) as i64 - 10, random_longitude(chance));
+    let (word, stem) = WORDS[chance.below(6) as usize];
+    let (other, _) = WORDS[chance.below(6) as usize];
+    let size = chance.below(5);
+    let low = chance.below(20) as i64 - 10;
+    let centre = random_longitude(chance);
     let condition = |text: String, holds: Box<dyn Fn(&Document) -> bool>| (format!("({text})"), holds);
     match if depth == 0 { chance.below(9) } else { 7 + chance.below(7) } {
         0 => condition(word.into(), Box::new(move |it| it.words.iter().any(|found| found.1 == stem))),
@@ -99,8 +102,8 @@ fn random_condition(chance: &mut Chance, depth: u64) -> Condition {
             Box::new(move |it| it.number.is_some_and(|n| n > low && n <= low + 9)),
         ),
         operator => {
-            let ((left_text, left), (right_text, right)) =
-                (random_condition(chance, depth - 1), random_condition(chance, depth - 1));
+            let (left_text, left) = random_condition(chance, depth - 1);
+            let (right_text, right) = random_condition(chance, depth - 1);
             match operator {
                 9 => condition(format!("-{left_text}"), Box::new(move |it| !left(it))),
                 10 => condition(format!("{left_text} ~{right_text}"), left),
@@ -157,7 +160,8 @@ fn compare(chance: &mut Chance, model: &BTreeMap<String, Document>, groups: &[In
         expected.sort_by_key(|(_, document)| document.distance());
         expected.truncate(k);
     }
-    let (offset, count) = (chance.below(8) as usize, chance.below(40) as usize);
+    let offset = chance.below(8) as usize;
+    let count = chance.below(40) as usize;
     let mut options = format!("PARAMS 2 v {} DIALECT 2 LIMIT {offset} {count}", char::from(QUERY_VECTOR));
     if chance.below(2) == 0 {
         options += " SORTBY n DESC WITHSCORES";
@@ -183,7 +187,8 @@ fn compare(chance: &mut Chance, model: &BTreeMap<String, Document>, groups: &[In
 fn ci_merged_searches_equal_a_scan_of_the_documents() {
     let seed_count = if std::env::var_os("KVORUM_TEST_LONG").is_some() { 100 } else { 3 };
     for seed in 0..seed_count {
-        let (mut chance, mut model) = (Chance(seed), BTreeMap::new());
+        let mut chance = Chance(seed);
+        let mut model = BTreeMap::new();
         let mut groups: Vec<_> = (0..GROUP_COUNT).map(|_| index_of(SCHEMA, &[])).collect();
         for _ in 0..12 {
             (0..100).for_each(|_| change(&mut chance, &mut model, &mut groups));

@@ -53,7 +53,8 @@ fn a_search_has_the_shape_of_redis_in_both_protocols() {
         ),
     ] {
         let options = format!("{options} PARAMS 2 v a DIALECT 2");
-        let (request, part) = (request(&index, query, &options).unwrap(), search(&index, query, &options).unwrap());
+        let request = request(&index, query, &options).unwrap();
+        let part = search(&index, query, &options).unwrap();
         let encoded = postcard::to_vec(&part).unwrap();
         assert!((0..encoded.len()).all(|end| EncodedPart::read(&encoded[..end]).is_none()));
         let part = EncodedPart::read(&encoded).unwrap();

@@ -21,7 +21,8 @@ impl VectorIndex {
     /// `None` if the caller has to scan, because the walk has found too few or would cost as much.
     pub fn candidates(&self, query: &Vector, demand: Demand, accept: impl Fn(u32) -> bool) -> Option<Vec<u32>> {
         let graph = self.hnsw.as_ref()?.graph();
-        let (unreached, beam) = (graph.unreached(), Beam::of_width(demand.width));
+        let unreached = graph.unreached();
+        let beam = Beam::of_width(demand.width);
         let visits_max = (self.len() / VECTORS_PER_VISIT_MIN).checked_sub(unreached.len() as usize)?;
         let mut must_stop = |distance_count| distance_count > visits_max;
         let (mut walk, top) = Walk::start(&self.slab, graph, query.point(), &mut must_stop)?;

@@ -61,9 +61,11 @@ fn sum_blocks<S: Simd, const IS_PRODUCT: bool>(simd: S, element: Element, a: &[B
         ($lanes:ident, $split:ident) => {{
             let mut total = $lanes::splat(simd, Default::default());
             for (a, b) in a.iter().zip(b) {
-                let (a, b) = ($split(u8x64::load_array_ref(simd, a)), $split(u8x64::load_array_ref(simd, b)));
+                let a = $split(u8x64::load_array_ref(simd, a));
+                let b = $split(u8x64::load_array_ref(simd, b));
                 for part in 0..a.len() {
-                    let (x, y) = (a[part], b[part]);
+                    let x = a[part];
+                    let y = b[part];
                     total += if IS_PRODUCT { x * y } else { (x - y) * (x - y) };
                 }
             }
@@ -80,7 +82,8 @@ fn sum_blocks<S: Simd, const IS_PRODUCT: bool>(simd: S, element: Element, a: &[B
         Element::Bits => {
             let mut count = 0;
             for (a, b) in a.as_flattened().as_chunks().0.iter().zip(b.as_flattened().as_chunks().0) {
-                let (x, y) = (u64::from_le_bytes(*a), u64::from_le_bytes(*b));
+                let x = u64::from_le_bytes(*a);
+                let y = u64::from_le_bytes(*b);
                 count += if IS_PRODUCT { x & y } else { x ^ y }.count_ones();
             }
             f64::from(count)

@@ -65,7 +65,8 @@ pub(super) fn choose(slab: &Slab, candidates: &[Hit], chosen: &mut Vec<Hit>, cou
 
 impl Linker<'_> {
     fn link_in(&mut self, layer: usize, candidates: &[Hit]) {
-        let (graph, node) = (self.graph, self.node);
+        let graph = self.graph;
+        let node = self.node;
         let mut chosen = Vec::new();
         choose(self.slab, candidates, &mut chosen, graph.degree_max(layer));
         // A node that is linked again keeps the edges that it has.
@@ -88,7 +89,8 @@ impl Linker<'_> {
 
     /// Offers `neighbour` an edge to the node. Returns true if it has that edge afterwards.
     fn link_back(&mut self, neighbour: Node, layer: usize) -> bool {
-        let (old, degree_max) = (self.graph.edges(neighbour, layer), self.graph.degree_max(layer));
+        let old = self.graph.edges(neighbour, layer);
+        let degree_max = self.graph.degree_max(layer);
         if old.contains(&self.node) {
             return true;
         }

@@ -85,7 +85,8 @@ impl Query<'_> {
     /// `None` if the walk found fewer than `k`, has cost as much as a scan would, or ran out of time. The scan that
     /// follows reports the timeout.
     fn walk_hits(&self, graph: &Graph, beam: Beam) -> Option<Vec<Hit>> {
-        let (interval, mut next_check) = (self.deadline_interval(), 0);
+        let interval = self.deadline_interval();
+        let mut next_check = 0;
         let mut must_stop = |distance_count: usize| {
             let is_due = distance_count >= next_check;
             if is_due {
@@ -125,7 +126,9 @@ impl Query<'_> {
     }
 
     fn measure<'p>(&self, points: impl Iterator<Item = (u32, Point<'p>)>, best: &mut Best) -> Result<(), VectorError> {
-        let (space, mut points, mut until_check) = (self.slab.space(), points.peekable(), 0);
+        let space = self.slab.space();
+        let mut points = points.peekable();
+        let mut until_check = 0;
         while let Some((id, point)) = points.next() {
             if until_check == 0 {
                 if (self.is_over)() {

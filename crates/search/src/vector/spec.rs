@@ -43,7 +43,9 @@ impl VectorSpec {
         let (pairs, []) = attributes.as_chunks::<2>() else {
             return Err(VectorError::OddAttributeCount(attributes.len()));
         };
-        let (mut element, mut dimensions, mut metric) = (None, None, None);
+        let mut element = None;
+        let mut dimensions = None;
+        let mut metric = None;
         for &[attribute, value] in pairs {
             let attribute = &attribute[..attribute.len().min(SHOWN_BYTES_MAX)];
             let keyword = attribute.to_ascii_uppercase();

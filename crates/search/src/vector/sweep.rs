@@ -18,7 +18,9 @@ const DETOUR_NODES_MAX: usize = 64;
 
 /// Mends the nodes from `first` on. Returns their new edge lists, and the first node that is left for the next step.
 pub(super) fn plan(slab: &Slab, graph: &Graph, condemned: &RoaringBitmap, first: Node) -> (Vec<EdgeList>, Node) {
-    let (mut lists, mut ranked_count, mut node) = (Vec::new(), 0, first);
+    let mut lists = Vec::new();
+    let mut ranked_count = 0;
+    let mut node = first;
     while node < slab.node_bound() && node - first < STEP_NODES_MAX && ranked_count < STEP_RANKED_MAX {
         // § A node that died after the sweep began is mended too: it outlasts the sweep, and walks pass through it.
         if let Some(level) = graph.level(node).filter(|_| !condemned.contains(node)) {
@@ -39,7 +41,8 @@ pub(super) fn plan(slab: &Slab, graph: &Graph, condemned: &RoaringBitmap, first:
 /// The few long edges between clusters need care, since near candidates alone would fill the list. An edge is lost with
 /// either of its ends, so each end is handed on.
 fn mend(slab: &Slab, graph: &Graph, node: Node, layer: usize, ranked_count: &mut usize) -> Vec<Node> {
-    let (old, degree_max) = (graph.edges(node, layer), graph.degree_max(layer));
+    let old = graph.edges(node, layer);
+    let degree_max = graph.degree_max(layer);
     let is_dead = |hit: &Hit| graph.dead().contains(hit.node);
     let is_new = |candidate: &Node| *candidate != node && !old.contains(candidate);
     let ranked = rank(slab, node, old.iter().copied());
@@ -73,7 +76,8 @@ fn mend(slab: &Slab, graph: &Graph, node: Node, layer: usize, ranked_count: &mut
 /// The live neighbours of the nodes in `dead`. If those are few, as when a whole cluster was deleted, the search goes
 /// on through further dead nodes.
 fn live_nodes_behind(graph: &Graph, layer: usize, mut dead: Vec<Node>) -> Vec<Node> {
-    let (lost_count, mut live) = (dead.len(), Vec::new());
+    let lost_count = dead.len();
+    let mut live = Vec::new();
     let mut position = 0;
     while position < dead.len() && (position < lost_count || live.len() < graph.m()) {
         for &target in graph.edges(dead[position], layer) {

@@ -157,7 +157,8 @@ impl<'a> Walk<'a> {
     }
 
     fn visit(&mut self, node: Node) {
-        let (word, bit) = (&mut self.visited[node as usize / 64], 1 << (node % 64));
+        let word = &mut self.visited[node as usize / 64];
+        let bit = 1 << (node % 64);
         if *word & bit == 0 {
             *word |= bit;
             self.trail.push(node);
@@ -195,7 +196,8 @@ impl Front<'_> {
         self.nearest.push(hit);
         *self.node_counts.entry(self.slab.id(hit.node)).or_default() += 1;
         while let Some(&farthest) = self.nearest.peek() {
-            let (id, id_count) = (self.slab.id(farthest.node), self.node_counts.len());
+            let id = self.slab.id(farthest.node);
+            let id_count = self.node_counts.len();
             let count = self.node_counts.get_mut(&id).expect("every hit is counted");
             if *count > 1 {
                 *count -= 1;

@@ -43,7 +43,8 @@ struct Ring {
 
 impl AclLog {
     pub fn push(&self, denial: &Denial, count: u64, context: DenialContext, client: Vec<u8>, entry_count_max: usize) {
-        let (mut ring, now) = (self.0.lock(), Timestamp::wall_now());
+        let mut ring = self.0.lock();
+        let now = Timestamp::wall_now();
         let equal = ring.entries.iter().take(MERGE_COUNT_MAX).position(|entry| {
             entry.denial == *denial && entry.context == context && now.as_ms() - entry.updated.as_ms() <= MERGE_MS_MAX
         });

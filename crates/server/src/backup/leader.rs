@@ -82,7 +82,8 @@ struct Outlet {
 
 /// Answers the steps that another node sends. The caller then closes the channel, which also reports a failure.
 pub async fn serve_part(channel: &mut Channel, local: &LocalNode) {
-    let (mut held, ledger) = (HeldImage::default(), local.control.replicas.ledger());
+    let mut held = HeldImage::default();
+    let ledger = local.control.replicas.ledger();
     while let Some((_, step)) =
         ledger.unless_stalled(Patience::Phase, channel.receive()).await.flatten().and_then(unseal)
     {
@@ -108,7 +109,8 @@ impl HeldImage {
                 let mut image = self.image.take()?;
                 let surveyed = blocking(move || {
                     image.slots = image.slots.without(&unwanted);
-                    let (mut key_count, mut rdb_version) = (0, 0);
+                    let mut key_count = 0;
+                    let mut rdb_version = 0;
                     image.pass(&mut |key| {
                         key_count += 1;
                         rdb_version = version_needed(&key).0.max(rdb_version);
@@ -153,10 +155,12 @@ impl Drop for HeldImage {
 
 impl Encoder {
     fn start(mut image: BackupImage, ledger: Arc<Ledger>) -> Self {
-        let ((sender, pieces), (fetched, woken)) = (mpsc::channel(READY_PIECES_MAX), sync_channel(1));
+        let (sender, pieces) = mpsc::channel(READY_PIECES_MAX);
+        let (fetched, woken) = sync_channel(1);
         let thread = task::spawn_blocking(move || {
             let outlet = Rc::new(Outlet { pieces: sender, fetched: woken, ledger, piece_count: Cell::new(0) });
-            let (mut writer, takes_turns) = (outlet.clone().writer(), image.slots != SlotSet::ALL);
+            let mut writer = outlet.clone().writer();
+            let takes_turns = image.slots != SlotSet::ALL;
             image.pass(&mut |key| {
                 if takes_turns && outlet.piece_count.get() >= TURN_PIECE_COUNT {
                     // § A new writer selects its database again.
@@ -210,7 +214,8 @@ mod tests {
         let ledger = Arc::new(Ledger::new(256 << 20, None));
         let mut taken = Reservation::new(&ledger, Part::Log);
         taken.record(ledger.balance().free_bytes.unsigned_abs() - free_bytes);
-        let ((pieces, mut ready), (wake, fetched)) = (mpsc::channel(1), sync_channel(1));
+        let (pieces, mut ready) = mpsc::channel(1);
+        let (wake, fetched) = sync_channel(1);
         let outlet = Outlet { pieces, fetched, ledger, piece_count: Cell::new(0) };
         let sending = std::thread::spawn(move || outlet.send(vec![1]).and_then(|()| outlet.send(vec![2])));
         if others_advance || free_bytes > 0 {

@@ -69,7 +69,8 @@ pub async fn run_saves(backups: &Backups<'_>) {
 
 async fn write_file(path: &Path, local: &LocalNode) -> Result<(), BackupError> {
     let failed = |error: io::Error| BackupError::File { path: path.display().to_string(), reason: error.to_string() };
-    let (target, data_dir) = (path.to_owned(), local.config.data_dir.clone());
+    let target = path.to_owned();
+    let data_dir = local.config.data_dir.clone();
     let mut file = blocking(move || create(target, &data_dir)).await.flatten().map_err(failed)?;
     let mut backup = Backup::begin(SlotSet::ALL, None, local).await?;
     let error = loop {

@@ -55,7 +55,8 @@ impl Default for Saves {
 impl Saves {
     /// Starts a save, unless one is running. The save goes on if the receiver is dropped.
     pub fn request(&self) -> Result<oneshot::Receiver<Outcome>, BackupError> {
-        let ((sender, receiver), mut state) = (oneshot::channel(), self.state.lock());
+        let (sender, receiver) = oneshot::channel();
+        let mut state = self.state.lock();
         if state.running.is_some() {
             return Err(BackupError::InProgress);
         }

@@ -37,7 +37,10 @@ pub async fn replconf(args: &Args<'_>, local: &LocalNode, session: &mut Session,
     if args.len().is_multiple_of(2) {
         return WireError::Syntax.reply(reply);
     }
-    let (mut options, mut is_stored, mut wants_lag, mut age_ms) = (session.sync_options, false, false, 0);
+    let mut options = session.sync_options;
+    let mut is_stored = false;
+    let mut wants_lag = false;
+    let mut age_ms = 0;
     for at in (1..args.len()).step_by(2) {
         let is = |offset: usize, word: &str| args[at + offset].eq_ignore_ascii_case(word.as_bytes());
         if is(0, "capa") {

@@ -51,7 +51,8 @@ impl<'a> Backup<'a> {
         settings: Option<(&'static [u8], String)>,
         local: &'a LocalNode,
     ) -> Result<Self, BackupError> {
-        let (mut parts, mut missing) = (take_parts(slots, local).await?, slots);
+        let mut parts = take_parts(slots, local).await?;
+        let mut missing = slots;
         let surveys = try_join_all(parts.iter_mut().map(|part| {
             let unwanted = part.slots.without(&missing);
             missing = missing.without(&part.slots);
@@ -103,7 +104,8 @@ impl<'a> Backup<'a> {
 }
 
 async fn take_parts(mut missing: SlotSet, local: &LocalNode) -> Result<Vec<Part>, BackupError> {
-    let (mut parts, mut retry) = (Vec::new(), Retry::new(local));
+    let mut parts = Vec::new();
+    let mut retry = Retry::new(local);
     retry.deadline = Deadline::after(BEGIN_WAIT_MAX);
     let began = Instant::now();
     loop {

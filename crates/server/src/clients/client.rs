@@ -402,7 +402,8 @@ impl Client {
         let resp = if self.switches.resp3.load(Ordering::Relaxed) { 3 } else { 2 };
         let database = self.switches.database.load(Ordering::Relaxed);
         let redirect = self.switches.shown_redirect();
-        let (multi, total) = (self.memory.transaction_bytes.load(Ordering::Relaxed), self.total_bytes());
+        let multi = self.memory.transaction_bytes.load(Ordering::Relaxed);
+        let total = self.total_bytes();
         write!(
             rest,
             " age={age} idle={idle} flags={flags} db={database} sub={sub} psub={psub} ssub={ssub} multi={queued} \

@@ -65,7 +65,8 @@ mod tests {
 
     #[test]
     fn an_id_names_its_node() {
-        let (topology, own) = (fixture_topology(3, 3, 3), fixture_node(1));
+        let topology = fixture_topology(3, 3, 3);
+        let own = fixture_node(1);
         for node in topology.nodes().keys() {
             let mut ids = ClientIds::unique(topology.client_tag(*node).unwrap(), Timestamp(1_800_000_000_000));
             assert_eq!(node_of(ids.draw(|_| false), own, &topology), Some(*node));

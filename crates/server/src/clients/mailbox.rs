@@ -91,7 +91,8 @@ impl<F: Fn(&mut Reply)> Push<F> {
     /// `write` appends the whole push, in the protocol of the reply that it is given.
     pub fn new(parameters: &ConfigTable, write: F) -> Self {
         let tunables = parameters.tunables();
-        let (listener_limit, other_bytes_max) = (tunables.pubsub_output_limit, tunables.client_output_limit);
+        let listener_limit = tunables.pubsub_output_limit;
+        let other_bytes_max = tunables.client_output_limit;
         Self { write, encoded: [None, None], listener_limit, other_bytes_max, large: None }
     }
 
@@ -277,7 +278,8 @@ impl Mailbox {
 
     fn discard(&self, queue: &mut Queue) {
         self.node_bytes.fetch_sub(std::mem::take(&mut queue.parts_bytes), Ordering::Relaxed);
-        (queue.parts, queue.tail) = (VecDeque::new(), Vec::new());
+        queue.parts = VecDeque::new();
+        queue.tail = Vec::new();
         self.bytes.store(0, Ordering::Relaxed);
     }
 }
@@ -325,7 +327,8 @@ mod tests {
         let posted: Vec<Posted> =
             pushes.iter().map(|push| post(&mailbox, push, NO_LIMIT, Audience::Listener)).collect();
         assert!(posted[0] == Posted::First && posted[1..].iter().all(|posted| *posted == Posted::Queued));
-        let (all, mut reply) = (pushes.concat(), Reply::new(Protocol::Resp2));
+        let all = pushes.concat();
+        let mut reply = Reply::new(Protocol::Resp2);
         assert_eq!(mailbox.bytes(), all.len());
         while !mailbox.is_empty() {
             mailbox.take(&mut reply, 1);
@@ -338,7 +341,8 @@ mod tests {
     #[test]
     fn the_hard_limit_closes_the_mailbox_and_frees_its_memory() {
         let node_bytes = Arc::new(AtomicUsize::new(0));
-        let (mailbox, limit) = (Mailbox::new(node_bytes.clone()), BufferLimit { hard_bytes: 5000, ..NO_LIMIT });
+        let mailbox = Mailbox::new(node_bytes.clone());
+        let limit = BufferLimit { hard_bytes: 5000, ..NO_LIMIT };
         let posted = [(); 4].map(|()| post(&mailbox, &[0; 2000], limit, Audience::Listener));
         assert_eq!(posted, [Posted::First, Posted::Queued, Posted::Overflowed, Posted::Ignored]);
         assert_eq!((mailbox.bytes(), node_bytes.load(Ordering::Relaxed), mailbox.has_overflowed()), (0, 0, true));

@@ -60,7 +60,8 @@ fn get(args: &Args<'_>, parameters: &ConfigTable, topology: &Topology, reply: &m
             found.entry(name).or_insert((shown, value));
         }
     }
-    let (replicas, groups) = (topology.settings().replicas, topology.groups_in_use().count());
+    let replicas = topology.settings().replicas;
+    let groups = topology.groups_in_use().count();
     for (name, value) in [("replicas", replicas.to_string()), ("groups", groups.to_string())] {
         found.entry(name).and_modify(|(_, known)| *known = value);
     }
@@ -179,7 +180,8 @@ fn reset_statistics(shared: &Shared) {
 async fn update_password_record(shared: Arc<Shared>) {
     let updated = kvorum_raft::blocking(move || {
         let _one_at_a_time = shared.rewriting.lock();
-        let (config, password) = (&shared.config, shared.parameters.tunables().requirepass.clone());
+        let config = &shared.config;
+        let password = shared.parameters.tunables().requirepass.clone();
         let Some(password) = password else { return forget_password(&config.data_dir) };
         record_password(&config.data_dir)?;
         PasswordHistory::update(&config.data_dir, &config.requirepass, |history| history.note_set(&password))
@@ -195,7 +197,9 @@ async fn rewrite(shared: Arc<Shared>) -> Result<(), Failure> {
     let path = shared.config_file.clone().ok_or(WireError::NoConfigFile)?;
     // The record of this start's flags is written first.
     shared.local.control.settings.wait_for_flags().await.map_err(rewrite_error)?;
-    let (config, topology, writer) = (&shared.config, shared.local.control.replicas.newest_topology(), shared.clone());
+    let config = &shared.config;
+    let topology = shared.local.control.replicas.newest_topology();
+    let writer = shared.clone();
     let has_users = topology.users().version() > 0;
     if config.syntax == Syntax::Redis && config.aclfile.is_none() && has_users {
         let write = move |users: UserFile| {
@@ -211,7 +215,8 @@ async fn rewrite(shared: Arc<Shared>) -> Result<(), Failure> {
 
 /// One rewrite at a time, since all use one temporary file. Blocks.
 fn write_file(shared: &Shared, path: &Path, users: Option<&[u8]>) -> std::io::Result<()> {
-    let (_one_at_a_time, config) = (shared.rewriting.lock(), &shared.config);
+    let _one_at_a_time = shared.rewriting.lock();
+    let config = &shared.config;
     let password = shared.parameters.tunables().requirepass.clone().unwrap_or_default();
     let written = rewrite_settings(&shared.parameters, path, users)?;
     FlagRecord::note_rewrite(&config.data_dir, written)?;

@@ -51,7 +51,8 @@ pub fn parse_replica_of(args: &Args<'_>, local: &LocalNode) -> Result<FollowChan
             }
             [name, secret, rest @ ..] if is(keyword, "auth") => (user, password, options) = (name, secret, rest),
             [value, rest @ ..] if is(keyword, "tls") && (is(value, "yes") || is(value, "no")) => {
-                (tls, options) = (value, rest);
+                tls = value;
+                options = rest;
             }
             _ => return Err(WireError::Syntax),
         }

@@ -144,7 +144,8 @@ async fn count_keys(groups: Vec<Arc<Group>>, database: u8) -> Result<u64, ReadAl
 }
 
 pub async fn random_key(context: &mut CommandContext<'_>) {
-    let (database, seed) = (context.session.database, random::draw_u64());
+    let database = context.session.database;
+    let seed = random::draw_u64();
     let draw = |groups| draw_from(groups, database, seed);
     let drawn = if context.shared.config.cluster_enabled {
         match read_all(&context.shared.local, draw).await {

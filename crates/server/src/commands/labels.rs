@@ -21,7 +21,9 @@ pub(super) async fn run(which: LabelCommand, args: &Args<'_>, context: &mut Comm
 }
 
 async fn answer(which: LabelCommand, args: &Args<'_>, context: &mut CommandContext<'_>) -> Result<Reply, WireError> {
-    let (shared, session, row) = (context.shared, &mut *context.session, kvorum_command::table::resolve(args)?);
+    let shared = context.shared;
+    let session = &mut *context.session;
+    let row = kvorum_command::table::resolve(args)?;
     // A malformed query is refused before any leader is asked. Offloaded work is dropped only when the node stops.
     let request = OwnedArgs::copy(args);
     let parse = move || LabelQuery::parse(which, Argv::of_request(request.args())).map(|query| (query, request));
@@ -43,7 +45,8 @@ async fn answer(which: LabelCommand, args: &Args<'_>, context: &mut CommandConte
     };
     // § The user may have lost a permission while the question waited or was repeated.
     session.check_again(row, args, &shared.access())?;
-    let (permissions, database) = (session.permissions.clone(), session.database);
+    let permissions = session.permissions.clone();
+    let database = session.database;
     let write = move |reply: &mut Reply| {
         let permitted = readable(parts, which, &permissions, database, (row, &request.args()));
         if let Err(error) = permitted.and_then(|(found, reduced)| query.reply(found, reduced, reply)) {
@@ -63,7 +66,8 @@ fn readable(
     database: u8,
     command: (&Row, &Args<'_>),
 ) -> Result<(Vec<FoundSeries>, Vec<FoundGroups>), WireError> {
-    let (mut found, mut reduced) = (Vec::new(), Vec::new());
+    let mut found = Vec::new();
+    let mut reduced = Vec::new();
     for part in parts {
         match part.value {
             Labelled::Found(series) if found.is_empty() => found = series,
@@ -72,7 +76,8 @@ fn readable(
             Labelled::NeedsMemory(_) => unreachable!("the question was repeated"),
         }
     }
-    let (count, is_readable) = (found.len(), |key: &[u8]| permissions.allows_reading(command, database, key));
+    let count = found.len();
+    let is_readable = |key: &[u8]| permissions.allows_reading(command, database, key);
     found.retain(|series| is_readable(&series.key));
     let has_all = found.len() == count && reduced.iter().flat_map(FoundGroups::keys).all(|key| is_readable(key));
     if has_all || which == LabelCommand::QueryIndex { Ok((found, reduced)) } else { Err(LabelError::Unreadable.into()) }

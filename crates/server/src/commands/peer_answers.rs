@@ -20,8 +20,12 @@ const SURVEYS_AT_ONCE: usize = 64;
 /// Runs until aborted. A question that is dropped tells its asker that there will be no answer.
 pub async fn answer_peers(shared: Arc<Shared>) {
     let mut questions = shared.local.control.peers.server_questions();
-    let (diagnostics, mut loads, mut surveys) = (shared.diagnostics(), JoinSet::new(), JoinSet::new());
-    let (flushes, scripts, pubsub) = (&shared.script_flushes, &shared.scripts, &shared.pubsub);
+    let diagnostics = shared.diagnostics();
+    let mut loads = JoinSet::new();
+    let mut surveys = JoinSet::new();
+    let flushes = &shared.script_flushes;
+    let scripts = &shared.scripts;
+    let pubsub = &shared.pubsub;
     while let Some(asked) = questions.recv().await {
         let Ok(question) = postcard::from_bytes(&asked.body) else { continue };
         let answer = match question {
@@ -57,7 +61,8 @@ pub async fn answer_peers(shared: Arc<Shared>) {
                 flushes.catch_up(flushed, scripts);
                 while loads.try_join_next().is_some() {}
                 if loads.len() < LOADS_AT_ONCE {
-                    let (flush_count, shared) = (scripts.flush_count(), shared.clone());
+                    let flush_count = scripts.flush_count();
+                    let shared = shared.clone();
                     loads.start(async move {
                         script_sharing::copy(start, holder, flush_count, &shared).await;
                         asked.reply.send(&encode(&shared.script_flushes.latest()));
@@ -68,7 +73,8 @@ pub async fn answer_peers(shared: Arc<Shared>) {
             Question::Keys(survey) => {
                 while surveys.try_join_next().is_some() {}
                 if surveys.len() < SURVEYS_AT_ONCE {
-                    let (shared, send) = (shared.clone(), move |answer: Vec<u8>| asked.reply.send(&answer));
+                    let shared = shared.clone();
+                    let send = move |answer: Vec<u8>| asked.reply.send(&answer);
                     surveys.start(async move { survey.answer(&shared.diagnostics()).await.map(send) });
                 }
                 continue;

@@ -128,8 +128,10 @@ pub fn scan_pattern<'a>(args: &Args<'a>) -> Result<Option<&'a [u8]>, WireError> 
 /// SCAN inside a transaction or script, on the one group's keys as of the stamp.
 pub fn scan_at(all: MergedKeys<'_>, (database, stamp): (u8, Timestamp), args: &Args<'_>, reply: &mut Reply) {
     let scanned = parse(args).and_then(|ScanOptions { cursor, count, filter }| {
-        let (tag, filter) = (all.cursor_tag(), KeyFilter { database, ..filter });
-        let (mut found, mut position) = (Vec::new(), position_of(cursor, tag));
+        let tag = all.cursor_tag();
+        let filter = KeyFilter { database, ..filter };
+        let mut found = Vec::new();
+        let mut position = position_of(cursor, tag);
         for left in (1..=count).rev().step_by(SLICE_KEYS) {
             let Slice { keys, next } =
                 slice_of(stamp, filter, |visit| all.scan(database, ScanCursor(position), left.min(SLICE_KEYS), visit));
@@ -151,8 +153,10 @@ pub fn scan_at(all: MergedKeys<'_>, (database, stamp): (u8, Timestamp), args: &A
 
 /// KEYS inside a transaction or script.
 pub fn keys_at(all: MergedKeys<'_>, (database, stamp): (u8, Timestamp), args: &Args<'_>, reply: &mut Reply) {
-    let (filter, start) = (KeyFilter { database, ..KeyFilter::default() }, reply.len());
-    let (mut count, mut position) = (0, 0);
+    let filter = KeyFilter { database, ..KeyFilter::default() };
+    let start = reply.len();
+    let mut count = 0;
+    let mut position = 0;
     loop {
         let Slice { keys, next } =
             slice_of(stamp, filter, |visit| all.scan(database, ScanCursor(position), SLICE_KEYS, visit));
@@ -192,7 +196,8 @@ async fn collect(options: &ScanOptions<'_>, marks: &ScanMarks, groups: Vec<Arc<G
         return Ok(Slice { keys: Vec::new(), next: 0 });
     }
     // All groups of a cluster hash alike.
-    let (led, tag) = (led_now(&groups), groups.first().map_or(0, |group| group.keyspace().cursor_tag()));
+    let led = led_now(&groups);
+    let tag = groups.first().map_or(0, |group| group.keyspace().cursor_tag());
     let mark = match options.cursor >> MARK_SHIFT {
         0 => marks.begin(tag, &led),
         mark if marks.is_covered(mark, tag, &led) => mark,
@@ -246,7 +251,8 @@ pub fn append_keys(keys: Vec<Bytes>, reply: &mut Reply, bytes_max: usize) -> Res
 /// A client's cursor for a position of the keyspace. Place 0 is the start of the key slot, and place n its nth tagged
 /// hash.
 fn cursor_of(mark: u64, position: u64, tag: u32) -> u64 {
-    let (key_slot, hash) = (position >> 32, position as u32);
+    let key_slot = position >> 32;
+    let hash = position as u32;
     let place = if hash == 0 { 0 } else { u64::from(hash >> TAG_BITS) + 1 };
     let cursor = mark << MARK_SHIFT | key_slot << PLACE_BITS | place;
     assert_eq!(position_of(cursor, tag), position, "the keyspace stops at tagged hashes only");
@@ -255,7 +261,8 @@ fn cursor_of(mark: u64, position: u64, tag: u32) -> u64 {
 
 /// The inverse of `cursor_of`. A place beyond the last, which no node gives out, counts as the last.
 fn position_of(cursor: u64, tag: u32) -> u64 {
-    let (key_slot, place) = ((cursor % (1 << MARK_SHIFT)) >> PLACE_BITS, cursor % (1 << PLACE_BITS));
+    let key_slot = (cursor % (1 << MARK_SHIFT)) >> PLACE_BITS;
+    let place = cursor % (1 << PLACE_BITS);
     let tagged = |index: u64| index.min(u64::from(u32::MAX >> TAG_BITS)) << TAG_BITS | u64::from(tag);
     key_slot << 32 | place.checked_sub(1).map_or(0, tagged)
 }

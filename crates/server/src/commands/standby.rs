@@ -14,7 +14,8 @@ use crate::commands::context::CommandContext;
 use crate::local_node::LocalNode;
 
 pub async fn standby(args: &Args<'_>, context: &mut CommandContext<'_>) {
-    let (shared, reply) = (context.shared, &mut *context.reply);
+    let shared = context.shared;
+    let reply = &mut *context.reply;
     if args.len() == 3 && args[1].eq_ignore_ascii_case(b"call") {
         let try_way_back = |login, lineage| try_way_back(dial_by_tcp(&shared.config), login, lineage).boxed();
         let master = own_master(&shared.local, context.session.client.laddr.ip().to_canonical());

@@ -71,7 +71,8 @@ async fn add_names_of(
     names: &mut BTreeSet<Arc<[u8]>>,
     messaging: &Messaging<'_>,
 ) -> Result<(), WireError> {
-    let (mut after, mut bytes) = (None, 0);
+    let mut after = None;
+    let mut bytes = 0;
     loop {
         let question = Question::Names { kind: kind as u8, pattern: pattern.map(Bytes::copy_from_slice), after };
         let page: Vec<Bytes> = ask(messaging.local, node, &question).await.unwrap_or_default();

@@ -202,7 +202,8 @@ mod tests {
 
     #[test]
     fn arguments_are_refused_as_redis_refuses_them() {
-        let (wanted, timeout) = (Copies { local: 0, replicas: 2 }, Duration::from_millis(100));
+        let wanted = Copies { local: 0, replicas: 2 };
+        let timeout = Duration::from_millis(100);
         assert_eq!(parsed("WAIT 2 100"), Ok(Request { wanted, durability: Durability::Acknowledged, timeout }));
         assert_eq!(parsed("WAITAOF 0 2 100"), Ok(Request { wanted, durability: Durability::Synced, timeout }));
         assert_eq!(parsed("WAITAOF 2 0 100"), Err(WireError::OutOfRange { min: 0, max: 1 }));

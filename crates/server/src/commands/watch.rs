@@ -49,8 +49,10 @@ async fn watch_at(
     session: &mut Session,
 ) -> Result<bool, WireError> {
     let Some(exchange) = Exchange::begin(node, Purpose::Read, forwarder, session).await else { return Ok(false) };
-    let (sender, words) = (exchange.sender().clone(), OwnedArgs::from_words(keys));
-    let (words, subject) = (CallWriter::of([words.args()].into_iter()), Subject::KeySlot(KeySlot::of_key(&keys[0])));
+    let sender = exchange.sender().clone();
+    let words = OwnedArgs::from_words(keys);
+    let words = CallWriter::of([words.args()].into_iter());
+    let subject = Subject::KeySlot(KeySlot::of_key(&keys[0]));
     let Some(exchange) = exchange.offer(Call::Watch, words, subject, forwarder, session).await else {
         return Ok(false);
     };
@@ -74,7 +76,8 @@ async fn register(args: &Args<'_>, executor: &Executor<'_>, session: &mut Sessio
     if keys.is_empty() {
         return Ok(());
     }
-    let (mut retry, detour) = (Retry::new(executor.local), Detour::of_client(&session.client, executor.local));
+    let mut retry = Retry::new(executor.local);
+    let detour = Detour::of_client(&session.client, executor.local);
     loop {
         let is_watched = match retry.next_leader(key_slot, detour, args.span(), &executor.forwarder).await? {
             Leader::Local(group) => watch_here(&group, &keys, session).await,

@@ -10,7 +10,8 @@ use crate::local_node::LocalNode;
 /// Runs until aborted, on servers and on proxies.
 pub async fn close_clients_on_demotion(local: &LocalNode, clients: &Clients) {
     let replicas = &local.control.replicas;
-    let (mut topologies, mut before) = (replicas.newest_topologies(), replicas.newest_topology());
+    let mut topologies = replicas.newest_topologies();
+    let mut before = replicas.newest_topology();
     while topologies.changed().await.is_ok() {
         let topology = replicas.newest_topology();
         // A cluster that is founded as a standby has never been a source.

@@ -83,7 +83,8 @@ impl Listener {
             questioners: Arc::new(Semaphore::new(QUESTIONERS_MAX)),
             refusals: Arc::new(Semaphore::new(handshake::REFUSAL_COUNT_MAX)),
         });
-        let (mut loops, mut tasks) = (JoinSet::new(), JoinSet::new());
+        let mut loops = JoinSet::new();
+        let mut tasks = JoinSet::new();
         for arrival in self.early_clients.into_iter().filter_map(|client| Arrival::of_early(client, &self.shared)) {
             connections.welcome(arrival, &self.shared, &stop, &mut tasks);
         }
@@ -96,7 +97,8 @@ impl Listener {
             loops.start(accept(listener, self.shared.clone(), connections.clone(), stop.clone()));
         }
         let mut sweep = tokio::time::interval(SWEEP_INTERVAL);
-        let (mut eviction, mut next_review) = (Eviction::default(), Duration::ZERO);
+        let mut eviction = Eviction::default();
+        let mut next_review = Duration::ZERO;
         loop {
             tokio::select! {
                 () = stopped(&mut stop) => break,
@@ -253,7 +255,8 @@ impl AcceptedBy {
         match (admission, stream) {
             (Admission::Client(client), stream) => {
                 let password_needed = shared.access().has_password() && !has_logged_in;
-                let (registered, placement) = (Registered { client, shared: shared.clone() }, self.placement.clone());
+                let registered = Registered { client, shared: shared.clone() };
+                let placement = self.placement.clone();
                 tasks.start_on(lifetime::serve(stream, registered, password_needed, Some(placement)), runtime);
             }
             (Admission::PerhapsNode(place), Accepted::Tcp(stream)) => {
@@ -312,7 +315,8 @@ enum Admission {
 }
 
 fn admit_client(stream: &Accepted, addr: SocketAddr, shared: &Shared) -> Admission {
-    let (config, tunables) = (&shared.config, shared.parameters.tunables());
+    let config = &shared.config;
+    let tunables = shared.parameters.tunables();
     let (laddr, socket_path) = match stream {
         Accepted::Tcp(_) | Accepted::Encrypted(_) => {
             let socket = SockRef::from(stream);

@@ -75,7 +75,8 @@ pub(super) fn peak_of(word: Option<AwaitedWord<'_>>, transaction: Option<&Transa
     // One long value says nothing about the arguments to come.
     let longest = lengths().max().unwrap_or(0);
     let longest_bytes = bytes_of(request_worst_case(row, std::iter::once(longest)));
-    let (seen_count, left_count) = (word.before.len() as u64, (word.word_count - word.before.len() - 1) as u64);
+    let seen_count = word.before.len() as u64;
+    let left_count = (word.word_count - word.before.len() - 1) as u64;
     let likely_bytes = least_bytes + bytes_of(own).saturating_sub(longest_bytes) / seen_count * left_count;
     let likely_bytes = if matches!(row.run, Run::Node(NodeCommand::Eval(_))) {
         likely_bytes.max(script_peak_bytes(own.logged_bytes))

@@ -31,7 +31,8 @@ pub fn target_of(row: &'static Row, args: &Args<'_>, local: &LocalNode) -> Resul
 
 #[cold]
 fn two_keys_apart(row: &Row, args: &Args<'_>) -> KeyMix {
-    let (mut mix, mut keys) = (KeyMix::default(), kvorum_command::keys_of(row, args));
+    let mut mix = KeyMix::default();
+    let mut keys = kvorum_command::keys_of(row, args);
     while let Some(key) = keys.next().filter(|_| !mix.is_apart()) {
         mix.add(key);
     }

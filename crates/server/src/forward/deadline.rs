@@ -74,7 +74,8 @@ impl Deadline {
         local: &LocalNode,
     ) -> bool {
         loop {
-            let (until, began) = (self.until(local), Instant::now());
+            let until = self.until(local);
+            let began = Instant::now();
             let changed = tokio::time::timeout_at(until.min(began + LOOK_INTERVAL), changes.changed()).await;
             if is_at_long_work(group, local) {
                 self.exclude(began);

@@ -44,7 +44,8 @@ struct State {
 
 impl Departures {
     pub fn begin(self: &Arc<Self>, group: GroupId, leader: NodeId) -> Departure {
-        let ((held, ended), mut state) = (watch::channel(()), self.state.lock());
+        let (held, ended) = watch::channel(());
+        let mut state = self.state.lock();
         let key = (group, leader, state.next_number);
         state.next_number += 1;
         state.under_way.insert(key, (Instant::now() + HOLD_MAX, ended));
@@ -95,8 +96,11 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_write_waits_for_the_earlier_departures_from_its_group_and_leader_but_not_for_ever() {
-        let (departures, group, leader) = (Arc::new(Departures::default()), GroupId(1), fixture_node(1));
-        let (first, second) = (departures.begin(group, leader), departures.begin(group, leader));
+        let departures = Arc::new(Departures::default());
+        let group = GroupId(1);
+        let leader = fixture_node(1);
+        let first = departures.begin(group, leader);
+        let second = departures.begin(group, leader);
         assert!(poll!(pin!(departures.wait(GroupId(2), leader))).is_ready());
         assert!(poll!(pin!(departures.wait(group, fixture_node(2)))).is_ready());
         let mut write = pin!(departures.wait(group, leader));

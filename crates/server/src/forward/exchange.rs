@@ -239,7 +239,9 @@ impl Exchange {
     /// it at all. A write waits while that node is responsive, since it may still be applying the write and bounds its
     /// own wait. The error holds the outcome if the successor has told it meanwhile.
     async fn await_former_leader(&mut self, forwarder: &Forwarder<'_>) -> Result<(), Option<Finding>> {
-        let (node, ticket, client) = (self.line.node, self.ticket(), self.line.client.clone());
+        let node = self.line.node;
+        let ticket = self.ticket();
+        let client = self.line.client.clone();
         let is_write = matches!(self.purpose, Purpose::Write(_));
         let silence = async { while is_write && forwarder.local.control.peers.is_responsive(node).await {} };
         tokio::select! {

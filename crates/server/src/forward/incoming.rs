@@ -97,7 +97,8 @@ impl Incoming {
         let piece = channel.receive().await?;
         self.missing_bytes = self.missing_bytes.checked_sub(piece.len())?;
         self.arrived.push_back(piece);
-        (self.is_pulling, self.is_parked) = (false, false);
+        self.is_pulling = false;
+        self.is_parked = false;
         Some(())
     }
 }

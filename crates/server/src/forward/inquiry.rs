@@ -57,7 +57,8 @@ pub fn is_exact(found: &Finding) -> bool {
 }
 
 async fn ask_leaders(ticket: CallTicket, forwarder: &Forwarder<'_>, client: &Arc<Client>) -> Finding {
-    let (mut retry, group) = (Retry::new(forwarder.local), ticket.group);
+    let mut retry = Retry::new(forwarder.local);
+    let group = ticket.group;
     retry.deadline = Deadline::after(OUTCOME_WAIT_MAX.max(forwarder.local.config.park_time_max()));
     loop {
         retry.begin_attempt();
@@ -80,7 +81,8 @@ async fn ask_leaders(ticket: CallTicket, forwarder: &Forwarder<'_>, client: &Arc
 /// The first exact finding.
 async fn ask_replicas(ticket: CallTicket, forwarder: &Forwarder<'_>, client: &Arc<Client>) -> Option<Finding> {
     let topology = forwarder.local.control.replicas.topology();
-    let (info, mut asking) = (topology.group(ticket.group)?, FuturesUnordered::new());
+    let info = topology.group(ticket.group)?;
+    let mut asking = FuturesUnordered::new();
     for &node in info.replicas.values().chain(info.departing.values()) {
         asking.push(async move {
             loop {

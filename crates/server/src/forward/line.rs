@@ -98,7 +98,8 @@ impl Line {
             None
         };
         incoming.fill(data, bytes, &mut self.channel).await?;
-        let ((_, data), (announced, (_, mark), floor)) = (*self.gathering.take()?, self.arrived.take()?);
+        let (_, data) = *self.gathering.take()?;
+        let (announced, (_, mark), floor) = self.arrived.take()?;
         self.arrived = Some((data.freeze(), (unseal(announced)?.1, mark), floor));
         Some(())
     }

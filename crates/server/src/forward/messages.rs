@@ -252,7 +252,8 @@ mod tests {
     fn commands_arrive_as_they_were_sent_and_a_cut_message_is_refused() {
         let sent = [OwnedArgs::from_words(&["SET", "k", ""]), OwnedArgs::from_words(&["GET", "\r\n"])];
         let message = seal(CallWriter::of(sent.iter().map(OwnedArgs::args)).into_data(), &Call::Group(GroupId(7)));
-        let ((data, call), mut commands) = (unseal::<Call>(message).unwrap(), Requests::default());
+        let (data, call) = unseal::<Call>(message).unwrap();
+        let mut commands = Requests::default();
         read_commands(&data, &mut commands).unwrap();
         assert_eq!((call, commands.len()), (Call::Group(GroupId(7)), 2));
         assert!(sent.iter().enumerate().all(|(at, sent)| sent.args().iter().eq(commands.get(at, &data).iter())));

@@ -38,7 +38,8 @@ impl Outgoing {
     /// Answers the origin's pulls until nothing is left. `None` ends the session.
     pub async fn serve(mut self, channel: &mut Channel, session: &mut Session) -> Option<()> {
         let client = session.client.clone();
-        let (_pinned, mut activity) = (client.account.hold(self.buffers.iter()), Activity::Paused);
+        let _pinned = client.account.hold(self.buffers.iter());
+        let mut activity = Activity::Paused;
         while self.bytes > 0 {
             let waiting = client.account.enter(activity);
             let message = tokio::select! {

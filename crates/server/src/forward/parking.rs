@@ -94,7 +94,8 @@ mod tests {
 
     #[test]
     fn parking_is_bounded_in_bytes_and_freed_by_leaving() {
-        let (parking, metrics) = (Parking::new(1000), NodeMetrics::new());
+        let parking = Parking::new(1000);
+        let metrics = NodeMetrics::new();
         let fits = |bytes| parking.enter(bytes, &metrics).shed_at(PATIENCE).is_none();
         assert!(fits(1_000_000), "nothing else waits");
         let small = parking.enter(1, &metrics);
@@ -106,7 +107,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn what_is_beyond_the_bound_waits_until_nothing_has_got_on_for_half_the_time() {
-        let (parking, metrics) = (Parking::new(1000), NodeMetrics::new());
+        let parking = Parking::new(1000);
+        let metrics = NodeMetrics::new();
         let left = || parking.enter(1, &metrics).shed_at(PATIENCE).map(|shed| shed - Instant::now());
         tokio::time::advance(PATIENCE).await;
         let first = parking.enter(1000, &metrics);

@@ -82,7 +82,9 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_ticket_needs_a_recent_floor_of_its_leader_and_a_free_cell() {
-        let (tickets, group, leader) = (Arc::<Tickets>::default(), GroupId(1), NodeId([1; 20]));
+        let tickets = Arc::<Tickets>::default();
+        let group = GroupId(1);
+        let leader = NodeId([1; 20]);
         assert!(tickets.issue(group, leader).is_none());
         tickets.learn_floor(group, leader, Floor { ballot: Ballot::default(), index: 7 });
         assert!(tickets.issue(group, NodeId([2; 20])).is_none());

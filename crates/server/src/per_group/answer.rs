@@ -101,7 +101,8 @@ fn outcome_of(result: Result<impl Serialize, impl Into<Failure>>) -> Attempt<Byt
 
 /// Uses the group's totals, unless it owns other slots than the wanted ones too.
 fn count_keys(group: &Group, wanted: &SlotSet) -> Covered<DatabaseCounts> {
-    let (keyspace, slots) = (group.keyspace(), owned_among(wanted, group));
+    let keyspace = group.keyspace();
+    let slots = owned_among(wanted, group);
     let value = if slots == owned_among(&SlotSet::ALL, group) {
         std::array::from_fn(|database| keyspace.key_counts(database as u8))
     } else {

@@ -31,7 +31,8 @@ pub async fn ask_once<T: DeserializeOwned>(
     question: Question<'_>,
     wait: Duration,
 ) -> Option<T> {
-    let (words, deadline) = (question.words(&[]), Deadline::default());
+    let words = question.words(&[]);
+    let deadline = Deadline::default();
     match tokio::time::timeout(wait, ask_leader(executor, session, group, &words.args(), Purpose::Status, deadline))
         .await
     {
@@ -89,7 +90,8 @@ impl Lane {
     /// A session with the client's settings, which takes over the lane's channel.
     fn borrow_from(self, session: &mut Session) -> Session {
         let mut borrowed = Session::new(session.client.clone(), false);
-        (borrowed.protocol, borrowed.database) = (session.protocol, session.database);
+        borrowed.protocol = session.protocol;
+        borrowed.database = session.database;
         (borrowed.tracking, borrowed.written) = (session.tracking, session.written.clone());
         borrowed.users_version = session.users_version;
         borrowed.channels.extend(session.channels.extract_if(.., |(node, _)| self == Self::Node(*node)));

@@ -20,8 +20,9 @@ const DIGEST_WAIT_MAX: Duration = Duration::from_secs(600);
 /// The caller adds those of the local replicas, so that comparing two nodes still compares their own copies. Each of
 /// those is given time to apply what its leader has; one that has no leader counts as it is.
 pub async fn digest_elsewhere(executor: &Executor<'_>, session: &mut Session) -> Result<u64, WireError> {
-    let (topology, wait, mut sum) =
-        (executor.local.control.replicas.topology(), executor.local.config.park_time_max(), 0u64);
+    let topology = executor.local.control.replicas.topology();
+    let wait = executor.local.config.park_time_max();
+    let mut sum = 0u64;
     for id in topology.groups_in_use() {
         let question = Question::Progress(None, Durability::Acknowledged);
         let progress: Option<Progress> = ask_once(executor, session, id, question, wait).await;

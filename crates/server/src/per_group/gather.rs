@@ -87,7 +87,8 @@ async fn gather<T: DeserializeOwned + Send + 'static>(
         retry.begin_attempt();
         let questions =
             by_group(&left, executor.local).into_iter().map(|(group, slots)| (group, words(slots))).collect();
-        let (mut refusal, before) = (None, left);
+        let mut refusal = None;
+        let before = left;
         for (group, outcome) in ask_each(executor, session, questions, is_write, retry.deadline).await {
             // Decoding copies an answer. Queries have their own memory allowance, and the other answers are small.
             if let (Attempt::Done(reply), false, Some(_)) = (&outcome, is_write, row.split) {
@@ -131,7 +132,8 @@ async fn decode<T: DeserializeOwned + Send + 'static>(reply: BytesMut) -> Result
 }
 
 fn by_group(slots: &SlotSet, local: &LocalNode) -> SortedMap<GroupId, SlotSet> {
-    let (topology, mut groups) = (local.control.replicas.topology(), SortedMap::<GroupId, SlotSet>::new());
+    let topology = local.control.replicas.topology();
+    let mut groups = SortedMap::<GroupId, SlotSet>::new();
     let mut slots = slots.iter().peekable();
     // Groups own runs of slots, and every search divides all slots, so the map is asked once for each run.
     while let Some(group) = slots.peek().map(|slot| topology.group_of(*slot)) {

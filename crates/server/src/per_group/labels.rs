@@ -75,9 +75,12 @@ pub(super) async fn find_series(
     let time = Time { marking: session.marking(limits.local), ..read_leading(group, Group::time).await? };
     let permit = limits.computing.clone().acquire_owned().await.map_err(|_| Failure::NotDone)?;
     task::name_command(row.name);
-    let (words, replica, database) = (OwnedArgs::copy(args), group.clone(), session.database);
+    let words = OwnedArgs::copy(args);
+    let replica = group.clone();
+    let database = session.database;
     let find = move || {
-        let (_permit, began) = (permit, Boottime::now());
+        let _permit = permit;
+        let began = Boottime::now();
         let is_over = || Boottime::now().saturating_since(began) > QUERY_TIME_MAX;
         let is_loading = || replica.is_following() && replica.lacks_snapshot();
         let query = LabelQuery::parse(which, Argv::of_request(words.args()))?;

@@ -19,7 +19,8 @@ const WAIT_MAX: Duration = Duration::from_millis(500);
 
 /// The number of keys that clients wait for at other nodes, and of those among them whose deletion ends a wait.
 pub async fn awaited_keys_elsewhere(executor: &Executor<'_>, session: &mut Session) -> (usize, usize) {
-    let (topology, mut sums) = (executor.local.control.replicas.topology(), (0, 0));
+    let topology = executor.local.control.replicas.topology();
+    let mut sums = (0, 0);
     for group in
         topology.groups_in_use().filter(|group| executor.local.control.routes.leader_of_group(*group).is_some())
     {
@@ -43,8 +44,8 @@ pub async fn is_full_elsewhere(
         return false;
     }
     let Ok(target) = target_of(row, args, executor.local) else { return false };
-    let (group, bytes) =
-        (control.replicas.topology().group_of(target.key_slot.slot()), || kvorum_command::needed_bytes(row, args));
+    let group = control.replicas.topology().group_of(target.key_slot.slot());
+    let bytes = || kvorum_command::needed_bytes(row, args);
     let seems_full =
         control.replicas.group(group).is_some_and(|replica| !replica.leads() && replica.lacks_memory(bytes));
     seems_full && ask_once(executor, session, group, Question::LacksMemory(bytes()), WAIT_MAX).await.unwrap_or(false)

@@ -87,7 +87,8 @@ mod tests {
 
     #[test]
     fn a_scan_ends_with_an_error_when_a_slot_has_left_a_group_of_it() {
-        let (marks, restarted) = (ScanMarks::default(), ScanMarks::default());
+        let marks = ScanMarks::default();
+        let restarted = ScanMarks::default();
         let after = |departures| [LedGroup { id: 1, departures }];
         let begun = marks.begin(7, &after(3));
         for departures in 3..5000 {
@@ -102,9 +103,11 @@ mod tests {
     #[test]
     fn sets_with_equal_checksums_are_told_apart() {
         let marks = ScanMarks::default();
-        let (one, other) = (led(&[1]), [LedGroup { id: 1, departures: MARK_MAX }]);
+        let one = led(&[1]);
+        let other = [LedGroup { id: 1, departures: MARK_MAX }];
         assert_eq!(checksum(7, &one), checksum(7, &other));
-        let (first, second) = (marks.begin(7, &one), marks.begin(7, &other));
+        let first = marks.begin(7, &one);
+        let second = marks.begin(7, &other);
         assert!(marks.is_covered(first, 7, &one) && !marks.is_covered(first, 7, &other));
         assert!(marks.is_covered(second, 7, &other) && !marks.is_covered(second, 7, &one));
     }

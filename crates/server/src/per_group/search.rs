@@ -162,13 +162,17 @@ pub(super) async fn search_group(
     let report_wait =
         || if group.keyspace().counters().keys <= FEW_KEYS_MAX { FEW_KEYS_WAIT_MAX } else { REPORT_WAIT_MAX };
     let wait_max = report_id.and_then(|id| backfill_of(group, id)).map_or(BACKFILL_WAIT_MAX, |_| report_wait());
-    let (queries, mut deadline, mut pause) = (Arc::new(queries), None, POLL_INTERVAL);
+    let queries = Arc::new(queries);
+    let mut deadline = None;
+    let mut pause = POLL_INTERVAL;
     // FT.INFO and DD are about the whole index.
     let is_whole = queries.iter().any(|(query, _)| matches!(query.kind, QueryKind::Report | QueryKind::Keys(_)));
     let mut fields = if is_whole { Fields::All } else { Fields::Filled };
     let read = loop {
-        let (ids, group_id) = (queries.iter().map(|(query, _)| IndexId(query.id)).collect(), group.id());
-        let (queries, memory) = (queries.clone(), MemoryBudget::new(&executor.searches.ledger));
+        let ids = queries.iter().map(|(query, _)| IndexId(query.id)).collect();
+        let group_id = group.id();
+        let queries = queries.clone();
+        let memory = MemoryBudget::new(&executor.searches.ledger);
         let reading = group.read_indexes_of(ids, (wanted, fields), wait_max, move |indexes, slots| {
             let began = Boottime::now();
             let run = Run { group: group_id, slots, began, memory, available_bytes, bytes: 0, keys: Vec::new() };
@@ -265,7 +269,9 @@ impl Run<'_> {
         if self.bytes > ANSWER_BYTES_MAX {
             return Err(too_large);
         }
-        let (began, slots, available_bytes) = (self.began, self.slots, self.available_bytes.saturating_sub(self.bytes));
+        let began = self.began;
+        let slots = self.slots;
+        let available_bytes = self.available_bytes.saturating_sub(self.bytes);
         let memory = &self.memory;
         let is_late =
             |request: &Request| Boottime::now().saturating_since(began) > query_time_max(request.timeout_ms());
@@ -289,7 +295,8 @@ impl Run<'_> {
             }
             QueryKind::Fold(words) => {
                 let aggregation = Aggregation::parse(definition, &borrowed(words))?;
-                let (is_over, spent_bytes) = (|| is_late(aggregation.request()), memory.spent_bytes());
+                let is_over = || is_late(aggregation.request());
+                let spent_bytes = memory.spent_bytes();
                 let fold = aggregation.fold(
                     (index, slots),
                     available_bytes,
@@ -315,7 +322,8 @@ impl Run<'_> {
             QueryKind::Report => {
                 let part = search(&Request::for_keys(definition, 0), &mut |_| ())?;
                 let documents = EncodedPart::read(&part).expect("it was just encoded").total;
-                let (group, stats) = (self.group, index.stats());
+                let group = self.group;
+                let stats = index.stats();
                 IndexReport { group, documents, stats, stale_bucket_count: 0, is_suspended: false }.encode()
             }
         };

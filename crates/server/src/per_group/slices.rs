@@ -66,7 +66,9 @@ pub(super) async fn read_slots(
     count: usize,
     filter: KeyFilter<'_>,
 ) -> Result<Covered<Slice>, ReadAllError> {
-    let (mut slice, mut left, mut bytes) = (Slice { keys: Vec::new(), next: position }, count, 0);
+    let mut slice = Slice { keys: Vec::new(), next: position };
+    let mut left = count;
+    let mut bytes = 0;
     loop {
         let step = left.min(SLICE_KEYS);
         let read = |group: &Group| {
@@ -81,7 +83,8 @@ pub(super) async fn read_slots(
         let keys = matching(keys, filter.pattern).await?;
         bytes += keys.iter().map(Bytes::len).sum::<usize>();
         slice.keys.extend(keys);
-        (slice.next, left) = (next, left - step);
+        slice.next = next;
+        left = left - step;
         if next == 0 || left == 0 || bytes >= SLICE_BYTES_MAX {
             return Ok(Covered { slots, value: slice });
         }
@@ -92,7 +95,8 @@ pub(super) async fn read_slots(
 /// § Matching is kept apart from reading, because a long key can take long: no lock is held, and it is never repeated.
 async fn matching(keys: Vec<Bytes>, pattern: Option<&[u8]>) -> Result<Vec<Bytes>, WireError> {
     let Some(pattern) = pattern else { return Ok(keys) };
-    let (mut matched, mut steps_since) = (Vec::new(), 0);
+    let mut matched = Vec::new();
+    let mut steps_since = 0;
     for key in keys {
         let mut steps = GLOB_STEPS_MAX;
         if glob_matches(pattern, &key, &mut steps)? {

@@ -50,11 +50,13 @@ impl Messaging<'_> {
 
     /// Publishes the notifications to this node's subscribers. Returns the channel and the message of each.
     fn publish_notifications(&self, observations: &[Observation]) -> Vec<(Bytes, Bytes)> {
-        let (events, mut notifications) = (self.local.parameters.keyspace_events(), Vec::new());
+        let events = self.local.parameters.keyspace_events();
+        let mut notifications = Vec::new();
         if !events.is_on() {
             return notifications;
         }
-        let (filter, mut buffer) = (EventFilter::new(events), Vec::new());
+        let filter = EventFilter::new(events);
+        let mut buffer = Vec::new();
         for observation in observations {
             let Observation::Changed { change: Change::Key { event, database, key }, .. } = observation else {
                 continue;

@@ -32,7 +32,8 @@ async fn confirm_letter_changes(messaging: &Messaging<'_>) {
 }
 
 async fn keep_feeds(messaging: &Messaging<'_>) {
-    let (mut feeds, mut burst) = (Feeds::new(messaging), Burst::default());
+    let mut feeds = Feeds::new(messaging);
+    let mut burst = Burst::default();
     let mut numbers = ReceivedNumbers::default();
     let count_resets = || messaging.local.control.replicas.topology().lineage().reset_count;
     let mut reset_count = count_resets();

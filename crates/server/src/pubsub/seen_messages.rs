@@ -47,7 +47,8 @@ mod tests {
 
     #[test]
     fn the_latest_ids_are_remembered_and_the_oldest_are_not() {
-        let (seen, count) = (SeenMessages::default(), REMEMBERED_COUNT as u32);
+        let seen = SeenMessages::default();
+        let count = REMEMBERED_COUNT as u32;
         let admit = |place| seen.admit(Some(MessageId::new(CallId { origin: 1, cell: 1, number: 1 }, place)));
         assert!((0..=2 * count).all(admit));
         assert_eq!([2 * count, count, 0].map(admit), [false, false, true]);

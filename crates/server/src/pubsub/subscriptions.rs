@@ -133,7 +133,8 @@ impl Subscriptions {
         names: &[&[u8]],
         mut confirm: Confirm<'_>,
     ) -> Result<(), PubsubError> {
-        let (mut registry, mut demand) = (self.registry.write(), Demand::default());
+        let mut registry = self.registry.write();
+        let mut demand = Demand::default();
         for (number, names) in names.chunks(NAMES_AT_ONCE).enumerate() {
             if number > 0 {
                 RwLockWriteGuard::bump(&mut registry);
@@ -190,7 +191,8 @@ impl Subscriptions {
 
     /// Closes the clients that may receive keyspace notifications, and returns their number. They get no further one.
     pub(crate) fn close_event_subscribers(&self) -> usize {
-        let (registry, mut clients) = (self.registry.read(), BTreeMap::new());
+        let registry = self.registry.read();
+        let mut clients = BTreeMap::new();
         for kind in SubscriptionKind::ALL {
             let names = registry.by_name[kind as usize].iter().filter(|(name, _)| may_match_events(kind, name));
             clients.extend(names.flat_map(|(_, subscribers)| subscribers).map(|client| (client.id, client.clone())));
@@ -226,7 +228,8 @@ impl Subscriptions {
 
     /// Ends all subscriptions to the shard channels of a slot, and tells their clients.
     pub fn unsubscribe_slot(&self, slot: Slot) {
-        let (mut registry, kind) = (self.registry.write(), SubscriptionKind::Shard);
+        let mut registry = self.registry.write();
+        let kind = SubscriptionKind::Shard;
         for name in registry.by_slot.get(&slot).cloned().unwrap_or_default() {
             for client in &registry.by_name[kind as usize][&name].clone() {
                 registry.remove(client, kind, &name);
@@ -289,8 +292,11 @@ impl Subscriptions {
         after: Option<&[u8]>,
         bytes_max: usize,
     ) -> Result<Vec<Bytes>, WireError> {
-        let (registry, start) = (self.registry.read(), after.map_or(Bound::Unbounded, Bound::Excluded));
-        let (mut steps, mut names, mut bytes) = (GLOB_STEPS_MAX, Vec::new(), 0);
+        let registry = self.registry.read();
+        let start = after.map_or(Bound::Unbounded, Bound::Excluded);
+        let mut steps = GLOB_STEPS_MAX;
+        let mut names = Vec::new();
+        let mut bytes = 0;
         for (name, _) in registry.by_name[kind as usize].range::<[u8], _>((start, Bound::Unbounded)) {
             if bytes >= bytes_max {
                 break;
@@ -305,7 +311,8 @@ impl Subscriptions {
 
     /// The names with subscribers that are known here, each once; with a `pattern`, those that match it.
     pub fn names(&self, kind: SubscriptionKind, pattern: Option<&[u8]>) -> Result<BTreeSet<Name>, WireError> {
-        let (mut steps, mut names) = (GLOB_STEPS_MAX, BTreeSet::new());
+        let mut steps = GLOB_STEPS_MAX;
+        let mut names = BTreeSet::new();
         let mut add = |name: &Name| -> Result<(), WireError> {
             if pattern.map_or(Ok(true), |pattern| glob_matches(pattern, name, &mut steps))? {
                 names.insert(name.clone());
@@ -340,7 +347,8 @@ impl Subscriptions {
         cursor: &CountCursor,
         mut take: impl FnMut(SubscriptionKind, &[u8], usize) -> bool,
     ) -> Option<CountCursor> {
-        let (registry, mut after) = (self.registry.read(), cursor.after.as_deref());
+        let registry = self.registry.read();
+        let mut after = cursor.after.as_deref();
         for kind in SubscriptionKind::ALL.into_iter().skip(cursor.kind) {
             let start = after.take().map_or(Bound::Unbounded, Bound::Excluded);
             for (name, subscribers) in registry.by_name[kind as usize].range::<[u8], _>((start, Bound::Unbounded)) {
@@ -355,7 +363,8 @@ impl Subscriptions {
     pub fn figures(&self) -> SubscriptionFigures {
         let registry = self.registry.read();
         let [channels, patterns, shard_channels] = registry.by_name.each_ref().map(BTreeMap::len);
-        let (clients, bytes) = (registry.by_client.len(), registry.bytes);
+        let clients = registry.by_client.len();
+        let bytes = registry.bytes;
         SubscriptionFigures { clients, channels, patterns, shard_channels, bytes }
     }
 
@@ -385,7 +394,8 @@ impl Registry {
         kind: ChannelKind,
         channel: &[u8],
     ) -> Result<impl Iterator<Item = (Option<&[u8]>, &Subscribers)>, PubsubError> {
-        let (mut steps, mut matching) = (MATCH_STEPS_MAX, Vec::new());
+        let mut steps = MATCH_STEPS_MAX;
+        let mut matching = Vec::new();
         if kind == ChannelKind::Plain {
             for (pattern, subscribers) in &self.by_name[SubscriptionKind::Pattern as usize] {
                 if glob_matches(pattern, channel, &mut steps).map_err(|_| PubsubError::PatternsTooSlow)? {
@@ -424,7 +434,8 @@ impl Registry {
             return Err(PubsubError::NameTooLong(NAME_BYTES_MAX));
         }
         let own = self.by_client.get(&client.id).map(|own| &own[kind as usize]);
-        let (known, is_pattern) = (&self.by_name[kind as usize], kind == SubscriptionKind::Pattern);
+        let known = &self.by_name[kind as usize];
+        let is_pattern = kind == SubscriptionKind::Pattern;
         for name in names.iter().filter(|name| own.is_none_or(|own| !own.contains(**name))) {
             demand.subscription_count += 1;
             demand.pattern_count += usize::from(is_pattern && !known.contains_key(*name));

@@ -90,7 +90,8 @@ mod tests {
 
     #[test]
     fn long_keys_fill_the_table_before_their_number_does() {
-        let (mut table, long) = (TrackedKeys::default(), Bytes::from(vec![0; TABLE_BYTES_MAX]));
+        let mut table = TrackedKeys::default();
+        let long = Bytes::from(vec![0; TABLE_BYTES_MAX]);
         table.add(long.clone(), 1);
         assert!(table.next_victim(0, u64::MAX).is_some());
         table.remove(&long);

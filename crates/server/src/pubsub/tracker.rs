@@ -167,7 +167,8 @@ impl Tracker {
 
     pub fn figures(&self) -> TrackingFigures {
         let state = self.state.lock();
-        let (keys, items) = (state.keys.key_count(), state.keys.item_count());
+        let keys = state.keys.key_count();
+        let items = state.keys.item_count();
         TrackingFigures {
             clients: state.clients.len(),
             keys,
@@ -216,7 +217,8 @@ impl Tracker {
     }
 
     pub fn observe(&self, observations: Vec<Observation>) {
-        let (mut state, mut broadcasts) = (self.state.lock(), Broadcasts::new());
+        let mut state = self.state.lock();
+        let mut broadcasts = Broadcasts::new();
         for observation in observations {
             match observation {
                 Observation::Read { client, keys } if state.clients.contains_key(&client) => {

@@ -21,7 +21,9 @@ const STEP_WAIT_MAX: Duration = Duration::from_secs(1);
 /// § At the end every call that a reachable origin has sent gets its response before the links close. Otherwise a
 /// planned restart would leave writes with an unknown outcome.
 pub async fn serve_peers(shared: Arc<Shared>, runtimes: Vec<Handle>, stop: impl Future<Output = ()>) {
-    let (control, mut sessions, mut turns) = (&shared.local.control, JoinSet::new(), runtimes.iter().cycle());
+    let control = &shared.local.control;
+    let mut sessions = JoinSet::new();
+    let mut turns = runtimes.iter().cycle();
     let mut start = |channel: Channel, sessions: &mut JoinSet<()>| {
         let runtime = channel.worker().and_then(|worker| runtimes.get(worker)).or_else(|| turns.next());
         sessions.start_on(session::serve(channel, shared.clone()), runtime.expect("there is a worker"));

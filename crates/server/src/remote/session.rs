@@ -73,7 +73,8 @@ pub async fn serve(channel: Channel, shared: Arc<Shared>) {
 async fn serve_admitted(mut channel: Channel, shared: Arc<Shared>) {
     let Some((_, Opening { id, address })) = channel.receive().await.and_then(unseal) else { return };
     shared.stats.node.remote_sessions.increment(1.0);
-    let (session, reply) = (Session::new(shared.clients.stand_in(id, address), false), Reply::default());
+    let session = Session::new(shared.clients.stand_in(id, address), false);
+    let reply = Reply::default();
     shared.clients.add_stand_in(&session.client);
     let counted = Counted(&shared, session.client.clone());
     let origin = node_of_client(id, &shared.local);
@@ -142,8 +143,9 @@ impl RemoteSession<'_> {
     /// `None` ends the session: the call is damaged, or was a backup.
     async fn answer(&mut self, head: CallHead, terms: Terms, commands: &Requests, data: Bytes) -> Option<()> {
         let protocol = if head.is_resp3 { Protocol::Resp3 } else { Protocol::Resp2 };
-        (self.session.protocol, self.session.database, self.session.tracking) =
-            (protocol, head.database, head.tracking);
+        self.session.protocol = protocol;
+        self.session.database = head.database;
+        self.session.tracking = head.tracking;
         self.session.client.switches.no_touch.store(head.no_touch, Ordering::Relaxed);
         self.reply.set_protocol(protocol);
         self.session.ticket = terms.ticket;
@@ -154,8 +156,8 @@ impl RemoteSession<'_> {
             self.reservation.settle();
         }
         // Plain writes go on. If their replies are large, those wait to be pulled.
-        let (budget, is_plain_write) =
-            (&self.shared.clients.budget, terms.ticket.is_some() && !head.call.is_evaluated());
+        let budget = &self.shared.clients.budget;
+        let is_plain_write = terms.ticket.is_some() && !head.call.is_evaluated();
         if budget.is_backed_up(&self.channel) && !data.is_empty() && !is_plain_write {
             Box::pin(budget.wait_to_respond(&self.channel)).await;
         }
@@ -206,7 +208,8 @@ impl RemoteSession<'_> {
         let peak = Peak::known(peak_at_leader(bytes.min(CHANNEL_BYTES_MAX)));
         let bytes = bytes.min(CHANNEL_BYTES_MAX) / 2 * ARRIVING_CALL_HALVES;
         let need = Need { announced_bytes: bytes, expected_bytes: bytes, queued_bytes: 0, purpose };
-        let (control, mut data) = (&self.shared.local.control, BytesMut::new());
+        let control = &self.shared.local.control;
+        let mut data = BytesMut::new();
         if self.reservation.ask(need, &|| peak, &|| false).await {
             let origin_count = control.peers.responsive_peers().len().max(1) as u64;
             data.put_u64_le(control.replicas.ledger().working_bytes() / UNANNOUNCED_PART / origin_count);
@@ -242,7 +245,8 @@ impl RemoteSession<'_> {
     }
 
     async fn batch(&mut self, requests: &Requests, bytes: &[u8]) {
-        let (budget, channel) = (&self.shared.clients.budget, &self.channel);
+        let budget = &self.shared.clients.budget;
+        let channel = &self.channel;
         let whole_bytes_max = || if budget.is_backed_up(channel) { BACKED_UP_BYTES_MAX } else { WHOLE_BYTES_MAX };
         let mut context =
             BatchContext { shared: self.shared, session: &mut self.session, reply: &mut self.reply, requests, bytes };
@@ -260,7 +264,8 @@ impl RemoteSession<'_> {
     }
 
     async fn evaluate(&mut self, outlines: Bytes, publishing_count: usize, data: Bytes) -> Option<Responded> {
-        let (shared, session) = (self.shared, &mut self.session);
+        let shared = self.shared;
+        let session = &mut self.session;
         // § The origin sends a request again that was not done, so the session keeps its watches until `Call::Unwatch`.
         let watched = session.watched.as_ref().map(|watched| Box::new(watched.share()));
         let requests = offload_if_long(data.len(), move || decode_requests(&outlines, &data, watched)).await??;
@@ -336,7 +341,8 @@ impl RemoteSession<'_> {
     }
 
     async fn block(&mut self, args: &Args<'_>) -> Responded {
-        let (shared, Session { database, protocol, .. }) = (self.shared, &self.session);
+        let shared = self.shared;
+        let Session { database, protocol, .. } = &self.session;
         let target = table::resolve(args).ok().filter(|row| row.has(Flag::Blocking));
         let target = match target.map(|row| target_of(row, args, &shared.local)) {
             Some(Ok(target)) => target,
@@ -375,7 +381,8 @@ impl RemoteSession<'_> {
 
     /// Waits until the command has found something, the origin withdraws it or has gone, or this node stops leading.
     async fn wait(&mut self, mut waiter: Waiter<'_>, group: &Group) -> Attempt<Waited> {
-        let (shared, mut changes) = (self.shared, self.shared.local.control.routes.changes());
+        let shared = self.shared;
+        let mut changes = self.shared.local.control.routes.changes();
         let forwarder = shared.forwarder();
         let mut raised = Instant::now();
         let ending = loop {

@@ -177,7 +177,8 @@ impl Migrations {
         for job in jobs.iter_mut().filter(|job| ids.contains(&job.id)) {
             job.look(topology, now);
             if matches!(job.state, MigrationState::Active | MigrationState::Failed) {
-                (job.state, job.updated) = (MigrationState::Cancelled, now);
+                job.state = MigrationState::Cancelled;
+                job.updated = now;
             }
         }
     }
@@ -211,7 +212,8 @@ mod tests {
     }
 
     fn start(topology: &mut Topology) -> [MoveId; 2] {
-        let (first, slots) = (topology.next_move(), job(topology, "").slots[&GroupId(2)].clone());
+        let first = topology.next_move();
+        let slots = job(topology, "").slots[&GroupId(2)].clone();
         topology
             .apply(&MetaOp::StartMoves { first, to: GroupId(2), slots, why: String::new(), by_hand: true })
             .unwrap();
@@ -258,7 +260,8 @@ mod tests {
 
     #[test]
     fn a_job_that_is_cancelled_at_its_other_end_is_over_at_once() {
-        let (mut topology, jobs) = (fixture_topology(3, 3, 3), Migrations::default());
+        let mut topology = fixture_topology(3, 3, 3);
+        let jobs = Migrations::default();
         let moves = start(&mut topology);
         jobs.note(Migration { moves: moves.into(), ..job(&topology, "a") }, &topology, NOW);
         topology.apply(&MetaOp::AbortMove { id: moves[0], again: false }).unwrap();

@@ -97,7 +97,8 @@ fn migrated(over: SortedMap<Slot, GroupId>, before: &Topology, now: &Topology, h
     let entries: Vec<(String, String, String)> = moved
         .into_iter()
         .filter_map(|((from, to), slots)| {
-            let (old, new) = (address(before, from), address(now, to)?);
+            let old = address(before, from);
+            let new = address(now, to)?;
             Some((old.unwrap_or_else(|| new.clone()), new, ranges(slots.into_iter())?))
         })
         .collect();
@@ -164,7 +165,9 @@ mod tests {
         }
 
         fn start(&mut self) -> MoveId {
-            let (first, slots, why) = (self.topology.next_move(), [self.slot].into(), String::new());
+            let first = self.topology.next_move();
+            let slots = [self.slot].into();
+            let why = String::new();
             let op = MetaOp::StartMoves { first, to: GroupId(2), slots, why, by_hand: true };
             self.topology.apply(&op).unwrap();
             first

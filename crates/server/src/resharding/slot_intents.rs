@@ -48,7 +48,8 @@ mod tests {
 
     #[test]
     fn an_intent_ends_with_the_slots_stay_with_time_and_when_it_is_taken_back() {
-        let (intents, now) = (SlotIntents::default(), Instant::now());
+        let intents = SlotIntents::default();
+        let now = Instant::now();
         let [one, other] = [5, 6].map(|index| KeySlot::new(index).unwrap());
         let stay = Stay { group: GroupId(1), since: MoveId(3) };
         intents.note(one, stay, now);

@@ -62,7 +62,8 @@ mod tests {
 
     #[test]
     fn only_a_flush_that_was_missed_since_the_start_empties_the_cache() {
-        let (flushes, scripts) = (ScriptFlushes::new(Timestamp(100)), Scripts::default());
+        let flushes = ScriptFlushes::new(Timestamp(100));
+        let scripts = Scripts::default();
         for (stamp, left) in [(50, 1), (200, 0), (200, 1), (150, 1)] {
             scripts.load(b"return 1", Origin::ScriptLoad).unwrap();
             flushes.catch_up(FlushStamp(stamp), &scripts);

@@ -64,7 +64,8 @@ impl RunningScripts {
 
     /// Asks all scripts of this kind that have run for a while to stop. False if there is none.
     pub fn kill(&self, kind: ScriptKind) -> bool {
-        let (now, all) = (Boottime::now(), self.0.lock());
+        let now = Boottime::now();
+        let all = self.0.lock();
         let is_meant = |run: &&Arc<Run>| {
             run.call.is_some() == (kind == ScriptKind::Function) && now.saturating_since(run.began) >= KILLABLE_AFTER
         };

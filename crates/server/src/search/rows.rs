@@ -78,7 +78,8 @@ impl SearchRows {
         drop((allowance.permit, allowance.reservation));
         let wanted_bytes = needed_bytes.max(allowance.group_bytes).saturating_mul(2);
         let permit = self.turns.clone().acquire_many_owned(self.share(wanted_bytes, group_count)).await;
-        let (permit, deadline) = (permit.expect("it is never closed"), Instant::now() + MEMORY_WAIT_MAX);
+        let permit = permit.expect("it is never closed");
+        let deadline = Instant::now() + MEMORY_WAIT_MAX;
         let mut reservation = Reservation::new(&self.ledger, Part::Search);
         loop {
             // This node may also lead the groups, and then needs more than twice the memory that is reserved here.

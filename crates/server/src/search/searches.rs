@@ -113,7 +113,8 @@ impl Searches {
         let free_bytes = usize::try_from(self.ledger.balance().free_bytes).unwrap_or(0) + self.account.bytes();
         let bytes_max =
             CURSORS_BYTES_MAX.min(self.account.budget().bytes_max() / BUDGET_PART).min(free_bytes / FREE_PART);
-        let (bytes, mut cursors) = (cursor.table.bytes() as usize, self.cursors.lock());
+        let bytes = cursor.table.bytes() as usize;
+        let mut cursors = self.cursors.lock();
         if cursors.len() >= CURSOR_COUNT_MAX {
             return Err(IndexError::TooManyCursors(CURSOR_COUNT_MAX));
         } else if self.account.bytes() + bytes > bytes_max {
@@ -140,7 +141,8 @@ impl Searches {
 
     /// Keeps a cursor again after a read.
     pub fn put_back_cursor(&self, id: u64, cursor: Cursor) {
-        let (bytes, mut cursors) = (cursor.table.bytes() as usize, self.cursors.lock());
+        let bytes = cursor.table.bytes() as usize;
+        let mut cursors = self.cursors.lock();
         self.account.add(Buffer::Replies, bytes);
         cursors.insert(id, Idle::new(cursor, &self.ledger));
     }
@@ -184,7 +186,8 @@ impl Searches {
 
 impl Idle {
     fn new(cursor: Cursor, ledger: &Arc<Ledger>) -> Self {
-        let (bytes, mut reservation) = (cursor.table.bytes(), Reservation::new(ledger, Part::Search));
+        let bytes = cursor.table.bytes();
+        let mut reservation = Reservation::new(ledger, Part::Search);
         reservation.record(bytes);
         Self { cursor, bytes: bytes as usize, since: Instant::now(), _reservation: reservation }
     }

@@ -55,9 +55,11 @@ async fn converse(
     // Behind a port mapping, an announced loopback address is right and the socket's address is not.
     let adapt = |view: View| if local.config.announce_host.is_some() { view } else { view.reached_at(reached) };
     let Some(view) = views.borrow_and_update().clone() else { return Ok(()) };
-    let (mut session, mut reply) = (Session::new(id, local, adapt(view)), Reply::default());
+    let mut session = Session::new(id, local, adapt(view));
+    let mut reply = Reply::default();
     let limits = ReadLimits { request_bytes_max: REQUEST_BYTES_MAX, requests_max: 1, ..ReadLimits::default() };
-    let (mut reader, mut buffer) = (RequestReader::new(limits), BytesMut::new());
+    let mut reader = RequestReader::new(limits);
+    let mut buffer = BytesMut::new();
     // The limit above is as strict as the data port's limit before AUTH.
     reader.set_authenticated(true);
     loop {

@@ -29,7 +29,8 @@ struct Answer {
 
 impl Directory {
     pub async fn refresh(&mut self, local: &LocalNode) {
-        let (topology, responsive) = (local.control.replicas.topology(), local.control.peers.responsive_peers());
+        let topology = local.control.replicas.topology();
+        let responsive = local.control.peers.responsive_peers();
         self.0.retain(|node, _| topology.node(*node).is_some());
         let mut peers = local.control.peers.states();
         for peer in &peers {

@@ -47,7 +47,8 @@ impl SentinelListener {
             return;
         }
         let (sender, views) = watch::channel(None);
-        let (mut connections, mut others) = (JoinSet::new(), JoinSet::new());
+        let mut connections = JoinSet::new();
+        let mut others = JoinSet::new();
         let refusals = Arc::new(Semaphore::new(REFUSAL_COUNT_MAX));
         others.start(self.shared.local.control.settings.clone().follow_source_master());
         if self.shared.config.is_proxy {

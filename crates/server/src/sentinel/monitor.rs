@@ -57,9 +57,12 @@ pub async fn keep_proxy_view(local: Arc<LocalNode>, views: watch::Sender<Option<
 
 /// Runs on a server until aborted. The view is `None` until the node has reached its cluster, and while it is cut off.
 pub async fn keep_view(local: &LocalNode, clients: &Clients, views: watch::Sender<Option<View>>) {
-    let (control, timeout) = (&local.control, local.config.election_timeout_max());
-    let (mut changes, mut directory) = (control.routes.changes(), Directory::default());
-    let (mut cut_off_since, mut may_have_clients) = (None, false);
+    let control = &local.control;
+    let timeout = local.config.election_timeout_max();
+    let mut changes = control.routes.changes();
+    let mut directory = Directory::default();
+    let mut cut_off_since = None;
+    let mut may_have_clients = false;
     loop {
         let reached = control.peers.responsive_peers().into_iter().chain([control.replicas.node()]).collect_tree();
         directory.refresh(local).await;
@@ -92,7 +95,8 @@ fn publish(local: &LocalNode, views: &watch::Sender<Option<View>>, view: Option<
 }
 
 fn groups(control: &ControlPlane) -> Vec<GroupNodes> {
-    let (topology, hints) = (control.replicas.topology(), control.routes.hints());
+    let topology = control.replicas.topology();
+    let hints = control.routes.hints();
     let nodes_of = |group| {
         let leader = hints.leader(group).filter(|_| control.routes.is_led(group)).map(|leader| leader.node);
         Some(GroupNodes { leader, replicas: topology.group(group)?.replicas.values().copied().collect_tree() })
@@ -103,7 +107,8 @@ fn groups(control: &ControlPlane) -> Vec<GroupNodes> {
 /// The master is the first group's latest leader if that node is up, and otherwise the live node with the least id.
 fn current_view(local: &LocalNode, directory: &Directory, reached: &BTreeSet<NodeId>) -> Option<View> {
     let control = &local.control;
-    let (topology, hints) = (control.replicas.topology(), control.routes.hints());
+    let topology = control.replicas.topology();
+    let hints = control.routes.hints();
     let sentinel = |(node, port)| {
         let address = Address { host: topology.node(node)?.host.clone(), port };
         Some(Instance { node, address, is_up: reached.contains(&node) && directory.is_current(node) })

@@ -128,7 +128,8 @@ fn replica_record(replica: &Instance, master: Option<&SentinelMaster>, reply: &m
 
 /// § `more` must begin with `flags`, because predis reads the first five fields by position.
 fn record(name: &str, instance: &Instance, more: &[(&str, &str)], reply: &mut Reply) {
-    let (port, id) = (instance.address.port.to_string(), instance.node.to_string());
+    let port = instance.address.port.to_string();
+    let id = instance.node.to_string();
     let first = [("name", name), ("ip", &instance.address.host), ("port", &port), ("runid", &id)];
     reply.map(first.len() + more.len());
     for (field, value) in first.iter().chain(more) {

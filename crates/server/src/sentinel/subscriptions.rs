@@ -54,7 +54,9 @@ impl Subscriptions {
     }
 
     pub fn deliver(&self, event: &Event, reply: &mut Reply) {
-        let (channel, text, mut steps) = (event.channel.as_bytes(), event.text.as_bytes(), GLOB_STEPS_MAX);
+        let channel = event.channel.as_bytes();
+        let text = event.text.as_bytes();
+        let mut steps = GLOB_STEPS_MAX;
         for (kind, name) in &self.0 {
             let words: &[&[u8]] = match kind {
                 Kind::Channel if name == channel => &[b"message", channel, text],

@@ -69,7 +69,8 @@ impl View {
         let words = |address: &Address| format!("{} {}", address.host, address.port);
         let [was_named, named] = [before, self].map(|view| view.named(name).map(|master| master.address));
         let old_address = was_named.as_ref().unwrap_or(&before.master.address);
-        let (old, new) = (words(old_address), words(named.as_ref().unwrap_or(&self.master.address)));
+        let old = words(old_address);
+        let new = words(named.as_ref().unwrap_or(&self.master.address));
         let mut events = Vec::new();
         // § Some clients listen to all Sentinels and obey any of them, so a standby must not announce its own leaders.
         if named.is_some() && named != was_named {
@@ -99,7 +100,8 @@ mod tests {
 
     /// The cluster's leader is on port `own`, and the source's master on port `source`.
     fn view(role: RoleName, own: u16, source: Option<u16>) -> View {
-        let (node, address) = (NodeId([1; 20]), |port| Address { host: "h".to_owned(), port });
+        let node = NodeId([1; 20]);
+        let address = |port| Address { host: "h".to_owned(), port };
         let master = Instance { node, address: address(own), is_up: true };
         let source_master =
             source.map(|port| SentinelMaster { name: "m".to_owned(), node, address: address(port), epoch: 1 });

@@ -16,7 +16,8 @@ impl Session {
 
     #[cold]
     fn log_command(&self, row: &Row) {
-        let (client, name) = (&self.client, row.name.to_ascii_uppercase());
+        let client = &self.client;
+        let name = row.name.to_ascii_uppercase();
         tracing::warn!(user = &*String::from_utf8_lossy(&client.user()), client = %client.addr, "a client ran {name}");
     }
 }

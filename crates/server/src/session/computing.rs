@@ -69,7 +69,8 @@ impl Admitted {
         limits: &ReplyLimits<'_>,
         session: &Session,
     ) -> Option<Reply> {
-        let (client, mut reply) = (session.client.clone(), Reply::new(session.protocol));
+        let client = session.client.clone();
+        let mut reply = Reply::new(session.protocol);
         let (permit, reservation) = match self {
             Self::Counted(reservation) => (limits.computing.clone().acquire_owned().await.ok()?, reservation),
             Self::Permitted(permit) => (permit, None),
@@ -100,7 +101,8 @@ impl Admitted {
         account: &Account,
     ) -> Result<Self, Shortage> {
         let has_pass = reserved.is_some_and(|reservation| reservation.has_pass);
-        let (mut acquiring, mut permit) = (pin!(limits.computing.clone().acquire_owned()), None);
+        let mut acquiring = pin!(limits.computing.clone().acquire_owned());
+        let mut permit = None;
         while has_pass || account.has_capacity() {
             if let Some(permit) = permit {
                 return Ok(Self::Permitted(permit));

@@ -18,7 +18,10 @@ pub(super) async fn fetch_ahead(
     reserved: Option<ReadReservation>,
     account: &Account,
 ) -> Result<Admitted, Shortage> {
-    let (mut chosen, mut places, mut bytes, mut fetched_bytes) = (Vec::new(), Vec::new(), 0, 0);
+    let mut chosen = Vec::new();
+    let mut places = Vec::new();
+    let mut bytes = 0;
+    let mut fetched_bytes = 0;
     for job in jobs.iter().map(AsRef::as_ref) {
         let Some(read) = job.cold_read().filter(|read| read.places().len() > 0) else { continue };
         if chosen.is_empty() || bytes + read.reply_bytes() <= FETCHED_BYTES_AT_ONCE {

@@ -189,7 +189,8 @@ impl<'a> Output<'a> {
                 return Ok(());
             }
             self.keep_reply();
-            (self.sent_bytes, self.waiting_bytes) = (sent, self.waiting_bytes - sent);
+            self.sent_bytes = sent;
+            self.waiting_bytes = self.waiting_bytes - sent;
         } else {
             self.keep_reply();
             while let Some(part) = self.waiting.front().map(Part::bytes) {
@@ -211,7 +212,8 @@ impl<'a> Output<'a> {
         self.recount();
         // § Small replies never wait, so very many clients that read nothing could pass the limit before the next
         // review in `clients/budget/eviction.rs`.
-        let (budget, is_small) = (self.account().budget(), self.waiting_bytes <= SMALL_BYTES);
+        let budget = self.account().budget();
+        let is_small = self.waiting_bytes <= SMALL_BYTES;
         if has_grown && is_small && budget.is_exceeded() && budget.pool.is_endangered_by(self.waiting_bytes) {
             tracing::info!(client = %self.client.addr, "closing a client whose unread replies do not fit in memory");
             return Err(io::ErrorKind::OutOfMemory.into());
@@ -457,9 +459,11 @@ mod tests {
         const VALUE_BYTES: usize = 4 << 20;
         const READS: usize = 60;
         let (mut server, mut client) = connect().await;
-        let (node_bytes, owner) = (AtomicUsize::new(0), pipelining_client());
+        let node_bytes = AtomicUsize::new(0);
+        let owner = pipelining_client();
         let mut output = Output::new(server.split().1, &node_bytes, &owner);
-        let (mut replies, mut places) = (Reply::new(Protocol::Resp2), Vec::new());
+        let mut replies = Reply::new(Protocol::Resp2);
+        let mut places = Vec::new();
         let value = bytes::Bytes::from(vec![b'v'; VALUE_BYTES]);
         for _ in 0..READS {
             let start = replies.len() as u32;
@@ -478,7 +482,9 @@ mod tests {
             while node_bytes.load(Ordering::Relaxed) <= SMALL_BYTES {
                 tokio::task::yield_now().await;
             }
-            let (mut left, mut most, mut bytes) = (READS * reply_bytes, 0, vec![0; 1 << 20]);
+            let mut left = READS * reply_bytes;
+            let mut most = 0;
+            let mut bytes = vec![0; 1 << 20];
             while left > 0 {
                 most = most.max(node_bytes.load(Ordering::Relaxed));
                 left -= client.read(&mut bytes).await.unwrap();
@@ -495,7 +501,8 @@ mod tests {
     async fn a_large_reply_that_was_taken_back_leaves_no_large_buffer() {
         let (mut server, _client) = connect().await;
         server.writable().await.unwrap();
-        let (node_bytes, owner) = (AtomicUsize::new(0), pipelining_client());
+        let node_bytes = AtomicUsize::new(0);
+        let owner = pipelining_client();
         let mut output = Output::new(server.split().1, &node_bytes, &owner);
         let block = vec![b'v'; 8 << 20];
         let refuse = |output: &mut Output<'_>| {
@@ -516,7 +523,8 @@ mod tests {
     #[tokio::test]
     async fn replies_the_socket_does_not_take_wait_and_leave_in_order() {
         let (mut server, mut client) = connect().await;
-        let (node_bytes, owner) = (AtomicUsize::new(0), pipelining_client());
+        let node_bytes = AtomicUsize::new(0);
+        let owner = pipelining_client();
         let mut output = Output::new(server.split().1, &node_bytes, &owner);
         let block: Vec<u8> = (0..=255).cycle().take(1 << 20).collect();
         for _ in 0..64 {

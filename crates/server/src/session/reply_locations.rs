@@ -110,7 +110,8 @@ impl Rest<'_> {
         };
         let mut cursor = self.cursor.unwrap_or_else(|| replies.cursor(range.start));
         if replies.append_some(out, &mut cursor, range.end, bytes_max) {
-            (self.places, self.cursor) = (rest, None);
+            self.places = rest;
+            self.cursor = None;
         } else {
             self.cursor = Some(cursor);
         }
@@ -273,7 +274,8 @@ mod tests {
             reply.bulk_pieces(value.len(), [value.clone()]);
             (start, reply.len())
         };
-        let (mut reply, mut ridden) = (Reply::new(Protocol::Resp2), Reply::new(Protocol::Resp2));
+        let mut reply = Reply::new(Protocol::Resp2);
+        let mut ridden = Reply::new(Protocol::Resp2);
         let (start, end) = write(&mut reply);
         reply.integer(8);
         let (_, ridden_end) = write(&mut ridden);

@@ -314,7 +314,8 @@ impl Session {
         // § What has arrived while RESET ran would follow its reply, and be taken for the next reply.
         self.client.mailbox.clear();
         self.select(0);
-        (self.sync_options, self.shown_slots) = (SyncOptions::default(), None);
+        self.sync_options = SyncOptions::default();
+        self.shown_slots = None;
         let switches = &self.client.switches;
         for switch in [&switches.no_evict, &switches.no_touch, &switches.readonly] {
             switch.store(false, Ordering::Relaxed);

@@ -103,7 +103,8 @@ impl NoticeSource {
         args: &Args<'_>,
         database: u8,
     ) -> impl Iterator<Item = TrackingNotice> + use<> {
-        let (client, is_read) = (self.client, matches!(row.run, Run::Read(_)));
+        let client = self.client;
+        let is_read = matches!(row.run, Run::Read(_));
         let notices = [
             (is_read && self.tracking.is_some_and(SessionTracking::tracks_reads))
                 .then(|| TrackingNotice::Read { client, keys: keys_of(row, args) }),

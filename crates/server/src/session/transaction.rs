@@ -113,7 +113,8 @@ impl Transaction {
     /// § To be called for every request that is refused while the transaction is open, so that the others do not run
     /// without it.
     pub fn abort(&mut self) {
-        (self.is_aborted, self.commands) = (true, QueuedList::default());
+        self.is_aborted = true;
+        self.commands = QueuedList::default();
     }
 
     pub fn abort_for_memory(&mut self) {
@@ -151,7 +152,8 @@ impl Drop for Transaction {
 
 impl Watched {
     pub(crate) fn registration(&self, keys: &Args<'_>) -> Registration {
-        let (count, held_count) = (keys.len(), self.keys.len());
+        let count = keys.len();
+        let held_count = self.keys.len();
         let table_bytes = if held_count + count > self.keys.capacity() { held_count * OVERHEAD_BYTES } else { 0 };
         Registration {
             count,
@@ -166,7 +168,8 @@ impl Watched {
     /// Those of the keys that are not watched yet. An error if they are too many.
     pub fn new_keys<'a>(&self, keys: impl Iterator<Item = &'a [u8]>, database: u8) -> Result<Vec<Bytes>, WireError> {
         let count_max = keys.size_hint().0.min(WATCHED_BYTES_MAX / OVERHEAD_BYTES);
-        let (mut new, mut bytes) = (Vec::with_capacity(count_max), self.bytes);
+        let mut new = Vec::with_capacity(count_max);
+        let mut bytes = self.bytes;
         for key in keys.map(|key| (database, Bytes::copy_from_slice(key))).filter(|key| !self.keys.contains(key)) {
             bytes += OVERHEAD_BYTES + key.1.len();
             if bytes > WATCHED_BYTES_MAX {

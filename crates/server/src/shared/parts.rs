@@ -121,7 +121,8 @@ impl Shared {
     ) -> Self {
         let tag = control.replicas.topology().client_tag(control.replicas.node()).filter(|_| !config.cluster_enabled);
         let ids = tag.map(|tag| ClientIds::unique(tag, Timestamp::wall_now())).unwrap_or_default();
-        let (relay, remote_listeners) = (Arc::<Relay>::default(), Arc::new(RemoteListeners::new(control.clone())));
+        let relay = Arc::<Relay>::default();
+        let remote_listeners = Arc::new(RemoteListeners::new(control.clone()));
         let plain_relay = (!config.cluster_enabled).then(|| relay.clone());
         let ledger = control.replicas.ledger().clone();
         let slowlog = SlowLog::new(ledger.limit_bytes());
@@ -222,7 +223,8 @@ impl Shared {
     /// Sets the gauges that are sampled from the node's state rather than updated by events.
     pub fn sample_metrics(&self) {
         self.stats.sample();
-        let (node, control) = (&self.stats.node, &self.local.control);
+        let node = &self.stats.node;
+        let control = &self.local.control;
         let process = UsageFigures::read();
         node.cpu_seconds.set(process.cpu_user_seconds + process.cpu_system_seconds);
         node.worker_stretch_seconds.set(kvorum_runtime::task::recent_stretch_time().as_secs_f64());
@@ -230,7 +232,8 @@ impl Shared {
         node.uptime_seconds.set(Boottime::now().saturating_since(self.started.0).as_secs_f64());
         node.topology_epoch.set(control.replicas.topology().epoch().0 as f64);
         sample_metrics(control, node);
-        let (groups, hints) = (control.replicas.groups(), control.routes.hints());
+        let groups = control.replicas.groups();
+        let hints = control.routes.hints();
         let memory = control.replicas.memory();
         self.used_bytes_max.fetch_max(memory.used_bytes, Ordering::Relaxed);
         node.memory_keyspace_bytes.set(memory.used_bytes as f64);

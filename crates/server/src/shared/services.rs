@@ -51,7 +51,9 @@ impl Shared {
     }
 
     pub fn executor(&self) -> Executor<'_> {
-        let (forwarder, access, limits) = (self.forwarder(), self.access(), self.reply_limits());
+        let forwarder = self.forwarder();
+        let access = self.access();
+        let limits = self.reply_limits();
         Executor { local: &self.local, forwarder, access, limits, searches: &self.searches }
     }
 

@@ -170,7 +170,8 @@ mod tests {
     #[test]
     fn weights_are_within_the_error_bound_of_an_exact_count() {
         for seed in 0..4 {
-            let (mut dice, mut summary) = (Dice::new(seed), HeavyKeys::new(Metric::Net));
+            let mut dice = Dice::new(seed);
+            let mut summary = HeavyKeys::new(Metric::Net);
             let mut exact = HashMap::<KeyName, u64>::new();
             for step in 0..30_000 {
                 // Most keys are rare, and other keys become hot every 10,000 steps.

@@ -75,7 +75,8 @@ impl Durations {
     }
 
     pub fn since(&self, before: &Self) -> Self {
-        let (mut added, count_before) = (Self::default(), |bound| before.0.get(&bound).copied().unwrap_or(0));
+        let mut added = Self::default();
+        let count_before = |bound| before.0.get(&bound).copied().unwrap_or(0);
         added.add(self.buckets().map(|(bound, count)| (bound, count.saturating_sub(count_before(bound)))));
         added
     }

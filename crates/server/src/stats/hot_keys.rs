@@ -110,7 +110,8 @@ struct Stripe {
 impl Plan {
     /// A session that begins now, with the defaults of HOTKEYS START.
     pub fn new(metrics: Vec<Metric>) -> Self {
-        let (started_ms, nonce) = (Timestamp::wall_now().as_ms(), random::draw_u64());
+        let started_ms = Timestamp::wall_now().as_ms();
+        let nonce = random::draw_u64();
         Self { started_ms, nonce, metrics, key_count: 10, duration: None, sample_ratio: 1, key_slots: Vec::new() }
     }
 
@@ -130,7 +131,8 @@ impl Sums {
 
 impl Times {
     fn now() -> Self {
-        let (usage, ms) = (UsageFigures::read(), |seconds: f64| (seconds * 1000.0).round() as u64);
+        let usage = UsageFigures::read();
+        let ms = |seconds: f64| (seconds * 1000.0).round() as u64;
         let elapsed_ms = Boottime::now().0 / 1_000_000;
         Self { elapsed_ms, user_ms: ms(usage.cpu_user_seconds), system_ms: ms(usage.cpu_system_seconds) }
     }
@@ -218,13 +220,15 @@ impl HotKeys {
         let (mut report, stripes) = {
             let sessions = self.sessions.read();
             let session = sessions[owner as usize].as_ref()?;
-            let (began, ended) = (session.began, session.ended.unwrap_or(now));
+            let began = session.began;
+            let ended = session.ended.unwrap_or(now);
             let times = Times {
                 elapsed_ms: ended.elapsed_ms.min(session.due.0 / 1_000_000).saturating_sub(began.elapsed_ms),
                 user_ms: ended.user_ms.saturating_sub(began.user_ms),
                 system_ms: ended.system_ms.saturating_sub(began.system_ms),
             };
-            let (plan, is_active) = (session.plan.clone(), session.is_active(Boottime::now()));
+            let plan = session.plan.clone();
+            let is_active = session.is_active(Boottime::now());
             let stripes: Vec<Stripe> = session.stripes.iter().map(|stripe| stripe.lock().clone()).collect();
             (Report { plan, is_active, times, sums: Sums::default(), keys: Vec::new() }, stripes)
         };
@@ -252,7 +256,8 @@ impl Tracking {
             let summaries = plan.metrics.iter().copied().map(HeavyKeys::new).collect();
             Mutex::new(Stripe { dice: Dice::new(random::draw_u64()), sums: Sums::default(), summaries })
         };
-        let (stripes, began) = ((0..STRIPE_COUNT).map(stripe).collect(), Times::now());
+        let stripes = (0..STRIPE_COUNT).map(stripe).collect();
+        let began = Times::now();
         let due = Boottime(began.elapsed_ms * 1_000_000).saturating_add(plan.duration.unwrap_or(Duration::MAX));
         Self { plan, began, due, ended: None, stripes }
     }

@@ -106,7 +106,8 @@ impl SlowLog {
 
     pub fn reset(&self) {
         let mut ring = self.0.lock();
-        (ring.entries, ring.bytes) = (VecDeque::new(), 0);
+        ring.entries = VecDeque::new();
+        ring.bytes = 0;
     }
 }
 

@@ -15,7 +15,8 @@ impl LocalNode {
 }
 
 fn figures_of(sweep: &Sweep) -> SpillFigures {
-    let (size, disk) = (sweep.weigh(), &sweep.disk.figures);
+    let size = sweep.weigh();
+    let disk = &sweep.disk.figures;
     SpillFigures {
         max_bytes: sweep.settings.bytes_max,
         cold_keys: size.keys,

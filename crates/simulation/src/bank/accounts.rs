@@ -71,7 +71,8 @@ impl Accounts {
 
     /// Replays the journal. The last read must have been made together with it.
     pub fn check(&self, journal: &[String]) -> Result<(), String> {
-        let (mut balances, mut versions) = (vec![0; ACCOUNTS], BTreeMap::new());
+        let mut balances = vec![0; ACCOUNTS];
+        let mut versions = BTreeMap::new();
         for (version, word) in (1..).zip(journal) {
             let number = number_of(word)? as usize;
             let (transfer, outcome) = self.transfers.get(number).ok_or(format!("transfer {word} was never sent"))?;

@@ -102,7 +102,8 @@ impl Bank {
         self.accounts.check(journal)?;
         self.counter.check(number_of(count)?)?;
         POOLS.into_iter().try_for_each(|pool| {
-            let (left, kept) = (pools[2 * pool as usize], pools[2 * pool as usize + 1]);
+            let left = pools[2 * pool as usize];
+            let kept = pools[2 * pool as usize + 1];
             self.pools[pool as usize].check(pool, left, kept).map_err(|error| format!("{pool:?}: {error}"))
         })
     }

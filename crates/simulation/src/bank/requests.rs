@@ -141,7 +141,8 @@ impl Bank {
 
     /// Writes balances that are right only if the accounts still hold `balances`.
     pub(super) fn watched_transfer(&mut self, transfer: Transfer, balances: &[i64]) -> Request {
-        let (Transfer { from, to, amount }, mut request) = (transfer, self.request());
+        let Transfer { from, to, amount } = transfer;
+        let mut request = self.request();
         let set =
             |(account, change): (usize, i64)| format!("SET {} {}", self.account(account), balances[account] + change);
         let writes = [(from, -amount), (to, amount)].map(set);
@@ -154,17 +155,20 @@ impl Bank {
     }
 
     fn add_any(&mut self, request: &mut Request, below: Below<'_>) {
-        let (tag, form) = (self.tag, [Form::Plain, Form::Multi, Form::Script][below(3)]);
+        let tag = self.tag;
+        let form = [Form::Plain, Form::Multi, Form::Script][below(3)];
         match below(16) {
             0 => {
                 let transfer @ Transfer { from, to, amount } = draw_transfer(below);
-                let (from, to) = (self.account(from), self.account(to));
+                let from = self.account(from);
+                let to = self.account(to);
                 let writes = [format!("DECRBY {from} {amount}"), format!("INCRBY {to} {amount}")];
                 self.add_journaled(request, transfer, writes, Success::Transfer(Form::Multi));
             }
             1 | 2 => {
                 let transfer @ Transfer { from, to, amount } = draw_transfer(below);
-                let (number, mut keys) = (self.accounts.begin(transfer), self.view_keys());
+                let number = self.accounts.begin(transfer);
+                let mut keys = self.view_keys();
                 keys.push(format!("{tag}journal"));
                 let arguments = format!("{number} {} {} {amount}", self.account(from), self.account(to));
                 request.push_script(TRANSFER_SCRIPT, &keys, &arguments);
@@ -188,7 +192,8 @@ impl Bank {
     }
 
     fn add_journaled(&mut self, request: &mut Request, transfer: Transfer, writes: [String; 2], success: Success) {
-        let (tag, number) = (self.tag, self.accounts.begin(transfer));
+        let tag = self.tag;
+        let number = self.accounts.begin(transfer);
         let rest = [format!("RPUSH {tag}journal {number}"), format!("INCR {tag}version"), self.read_command()];
         request.push_transaction(writes.into_iter().chain(rest));
         request.end_call(Effect::Transfer(number, success));
@@ -213,14 +218,15 @@ impl Bank {
     }
 
     fn add_element(&mut self, request: &mut Request, pool: Pool, form: Form) {
-        let (name, element) =
-            (if pool == Pool::Tickets { "SADD" } else { "RPUSH" }, self.pools[pool as usize].begin_adding());
+        let name = if pool == Pool::Tickets { "SADD" } else { "RPUSH" };
+        let element = self.pools[pool as usize].begin_adding();
         request.push_as(form, format!("{name} {}{pool:?} {element}", self.tag));
         request.end_call(Effect::Add(pool, element));
     }
 
     fn add_blocking_pop(&mut self, request: &mut Request, form: Form, below: Below<'_>) {
-        let (tag, seconds) = (self.tag, BLOCK_SECONDS[below(BLOCK_SECONDS.len())]);
+        let tag = self.tag;
+        let seconds = BLOCK_SECONDS[below(BLOCK_SECONDS.len())];
         let (pool, command) = match below(2) {
             0 => (Pool::Jobs, format!("BLPOP {tag}Jobs {seconds}")),
             _ => (Pool::ReliableJobs, format!("BLMOVE {tag}ReliableJobs {tag}TakenReliableJobs LEFT RIGHT {seconds}")),

@@ -24,8 +24,10 @@ pub struct Subscriber {
 impl Subscriber {
     /// `None` if the node is down.
     pub fn open(machine: &Machine) -> Option<Self> {
-        let (shared, received) = (machine.shared()?, Arc::new(Mutex::new(Vec::new())));
-        let (sink, mut request) = (received.clone(), Vec::new());
+        let shared = machine.shared()?;
+        let received = Arc::new(Mutex::new(Vec::new()));
+        let sink = received.clone();
+        let mut request = Vec::new();
         put(&mut request, &[b"PSUBSCRIBE", format!("{CHANNEL_PREFIX}*").as_bytes()]);
         machine.spawn(async move {
             let mut connection = SimulatedConnection::open(shared);

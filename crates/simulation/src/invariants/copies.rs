@@ -23,7 +23,8 @@ pub fn look(seen: &Seen, replicas: usize, newest: &Topology) -> Result<(), Strin
             |voter: &ReplicaId| newest.node(membership.members[voter]).is_some() && newest.storage() == Storage::Disk;
         let is_given_up = |voter: &&ReplicaId| info.home_of(**voter).is_none() && is_member(voter);
         if let Some(voter) = voters.iter().find(is_given_up) {
-            let (id, node) = (group.id(), seen.node);
+            let id = group.id();
+            let node = seen.node;
             return Err(format!(
                 "replica {voter:?} votes in group {id} of node {node}, and the topology has given it up"
             ));

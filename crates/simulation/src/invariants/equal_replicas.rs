@@ -24,7 +24,8 @@ impl EqualReplicas {
     /// different entries at those indexes.
     pub fn note_loaded(&mut self, node: usize, group: &Group) -> Result<(), String> {
         let position = |key_slot| group.keyspace().export(key_slot).position().index;
-        let (id, applied) = (group.id(), group.applied_index());
+        let id = group.id();
+        let applied = group.applied_index();
         if let Some(ahead) = KeySlot::all().map(position).find(|index| *index > applied) {
             return Err(format!("group {id}: node {node} is at entry {applied}, with a bucket ahead of it at {ahead}"));
         }
@@ -74,7 +75,8 @@ fn compare_group(id: GroupId, members: &[(usize, &Group)]) -> Result<(), String>
         let owned = group.slots();
         (group.keyspace().digest(), owned, group.time().stamp, group.keyspace().counters().keys)
     };
-    let (first, expected) = (members[0].0, state(members[0].1));
+    let first = members[0].0;
+    let expected = state(members[0].1);
     for (node, group) in members {
         let found = state(group);
         if found != expected {

@@ -6,7 +6,8 @@ use crate::invariants::Seen;
 /// When all is at rest.
 pub fn fronts_are_formed(seen: &Seen) -> Result<(), String> {
     for group in seen.groups.iter().filter(|group| group.leads()) {
-        let (membership, front) = (group.membership(), group.front());
+        let membership = group.membership();
+        let front = group.front();
         if !membership.joint && front.len() != membership.voters.len() / 2 {
             return Err(format!(
                 "group {} has the front {front:?} of {:?} on node {}",

@@ -73,7 +73,8 @@ impl HeardEvents {
             let known = self.groups.entry(group).or_default();
             known.end_index = known.end_index.max(first.index + 1);
             let entry = known.entries.entry(first.index).or_default();
-            let (start, is_end) = (first.number as usize, to.index > first.index);
+            let start = first.number as usize;
+            let is_end = to.index > first.index;
             let known_events = entry.events.get(start..).unwrap_or_default();
             let common_count = known_events.len().min(events.len());
             if start > entry.events.len()
@@ -114,7 +115,8 @@ impl HeardEvents {
         let mut explanations = BTreeSet::new();
         for cursors in &hearing.explanations {
             for (group, known) in &self.groups {
-                let (cursor, promised) = (cursors.get(group).copied().unwrap_or_default(), hearing.promised(*group));
+                let cursor = cursors.get(group).copied().unwrap_or_default();
+                let promised = hearing.promised(*group);
                 let next = match known.next(cursor.max(promised)) {
                     Next::Event(place, next) => (*next == event).then_some(place),
                     Next::Unreported(_) | Next::Nothing => None,

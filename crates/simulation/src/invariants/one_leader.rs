@@ -23,7 +23,8 @@ impl OneLeader {
         }
         self.seen.extend(group.elected().map(|leadership| (id, leadership)));
         for entry in applied {
-            let (leader, index) = (entry.log_id.leader_id, entry.log_id.index);
+            let leader = entry.log_id.leader_id;
+            let index = entry.log_id.index;
             let leadership = (leader.term, leader.node_id);
             let span = self.spans.entry((id, leadership)).or_insert((index, index));
             *span = (span.0.min(index), span.1.max(index));

@@ -37,7 +37,8 @@ pub fn owned_as_named(seen: &Seen) -> Result<(), String> {
     let topology = seen.control.replicas.newest_topology();
     for group in &seen.groups {
         for slot in Slot::all() {
-            let (held, owned) = (group.held(slot), group.keyspace().owns(slot));
+            let held = group.held(slot);
+            let owned = group.keyspace().owns(slot);
             let named = topology.group_of(slot) == group.id();
             let expected = named.then_some(Held::Owned);
             if held != expected || owned != named {

@@ -80,7 +80,8 @@ impl Line for SimulatedLine {
     /// § Polls for the answer, because a killed node would wake its callers in an order that no seed decides.
     fn call(&mut self, request: Vec<u8>) -> BoxFuture<'_, Result<Vec<u8>, LinkError>> {
         Box::pin(async move {
-            let (address, (reply, mut awaited)) = (self.address.to_string(), oneshot::channel());
+            let address = self.address.to_string();
+            let (reply, mut awaited) = oneshot::channel();
             let node = node_of(&self.address.host).expect("logins name simulated hosts");
             self.gateway.waiting.lock().push(Sent { node, request, reply });
             for _ in 0..SILENCE_MS_MAX {

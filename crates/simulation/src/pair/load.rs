@@ -75,7 +75,8 @@ impl Load {
 }
 
 fn draw_pipeline(number: usize, world: &mut World) -> Vec<Vec<String>> {
-    let (now_ms, next) = (world.now_ms, (number + 1) % KEY_COUNT);
+    let now_ms = world.now_ms;
+    let next = (number + 1) % KEY_COUNT;
     let kind_count = if world.scenario.groups == Some(1) { 5 } else { 3 };
     let drawn = match world.chance.below(kind_count) {
         0 => format!("APPEND text{number} {}", now_ms % 10),

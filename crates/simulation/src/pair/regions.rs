@@ -63,7 +63,8 @@ impl Pair<'_> {
         self.until("the founding", |pair| pair.is_ready(1))?;
         self.order(1, Order::Follow)?;
         script(self)?;
-        (self.is_writing, self.is_paired) = (false, false);
+        self.is_writing = false;
+        self.is_paired = false;
         self.order(1 - self.source, Order::Force)?;
         self.until("the forced promotion", |pair| pair.is_writable(1 - pair.source))
     }
@@ -121,7 +122,8 @@ impl Pair<'_> {
     /// Cuts the standby off and stops the writers, ahead of a forced promotion.
     pub fn lose_source(&mut self) {
         self.cut_lines(|_| true);
-        (self.is_writing, self.is_paired) = (false, false);
+        self.is_writing = false;
+        self.is_paired = false;
     }
 
     /// The nodes whose record of the pair `holds`.
@@ -144,12 +146,14 @@ impl Pair<'_> {
     }
 
     pub fn begin_order(&self, side: usize, node: usize, order: Order) -> Outcome {
-        let (machine, outcome) = (&self.worlds[side].machines[node], Outcome::default());
+        let machine = &self.worlds[side].machines[node];
+        let outcome = Outcome::default();
         let Some(shared) = machine.shared() else { return outcome };
         let site = Site::new(shared.local.control.clone(), &shared.config, machine.gateway.clone().dial());
         // Both clusters have the same addresses, and a gateway leads only to the other cluster.
         let addresses = machine.cluster_addresses().into_iter().collect();
-        let (login, slot) = (Login { addresses, user: None, password: None, has_tls: false }, outcome.clone());
+        let login = Login { addresses, user: None, password: None, has_tls: false };
+        let slot = outcome.clone();
         machine.spawn(async move {
             let done = match order {
                 Order::Follow => site.begin_once(login).await,
@@ -194,20 +198,24 @@ impl Pair<'_> {
             if let Some(link) = link.filter(|link| link.is_whole && link.state == LinkState::Connected)
                 && self.digest(0) == self.digest(1)
             {
-                (self.is_writing, self.is_paired) = (true, true);
+                self.is_writing = true;
+                self.is_paired = true;
                 return Ok(link.copied_slots);
             }
         }
         let mut differing = Vec::new();
         for key in Load::keys() {
             let read = if key.starts_with("set") { "DUMP" } else { "GET" };
-            let (first, second) = (self.read(0, read, &key)?, self.read(1, read, &key)?);
+            let first = self.read(0, read, &key)?;
+            let second = self.read(1, read, &key)?;
             if first != second {
-                let (first, second) = (format!("{first:?}"), format!("{second:?}"));
+                let first = format!("{first:?}");
+                let second = format!("{second:?}");
                 differing.push(format!("{key}: {first:.40} and {second:.40}"));
             }
         }
-        let (count, shown) = (differing.len(), differing[..differing.len().min(12)].join("; "));
+        let count = differing.len();
+        let shown = differing[..differing.len().min(12)].join("; ");
         let verdict = if count > 0 { "the standby differs" } else { "the link is down, or only the digests differ" };
         Err(format!("{verdict}: {count} keys: {shown}"))
     }
@@ -220,7 +228,8 @@ impl Pair<'_> {
         }
         self.is_writing = false;
         for number in 0..KEY_COUNT {
-            let (acknowledged, unknown) = (self.load.acknowledged[number], self.load.unknown[number]);
+            let acknowledged = self.load.acknowledged[number];
+            let unknown = self.load.unknown[number];
             let value = self.read(1 - self.source, "GET", &format!("counter{number}"))?;
             if !(acknowledged..=acknowledged + unknown).contains(&value.parse::<u64>().unwrap_or(0)) {
                 return Err(format!("counter{number} is {value:?}: {acknowledged} acknowledged, {unknown} unknown"));
@@ -247,8 +256,10 @@ impl Pair<'_> {
         let mut lines = vec![format!("at {} ms, with side {} as the source:", self.worlds[0].now_ms, self.source)];
         for (side, world) in self.worlds.iter().enumerate() {
             for Seen { node, control, .. } in world.seen() {
-                let (topology, link) = (control.replicas.newest_topology(), control.settings.standby_status_here());
-                let (readiness, notes) = (world.machines[node].readiness(), control.settings.link_notes.lock().clone());
+                let topology = control.replicas.newest_topology();
+                let link = control.settings.standby_status_here();
+                let readiness = world.machines[node].readiness();
+                let notes = control.settings.link_notes.lock().clone();
                 let troubles: Vec<_> = notes.values().filter_map(|note| note.trouble.clone()).collect();
                 lines.push(format!(
                     "side {side} node {node}: {readiness:?} {link:?} {troubles:?} {:?}",

@@ -55,7 +55,8 @@ impl Backup {
     pub fn begin(board: usize, stall: Duration, clients: &Clients, world: &World) -> Option<Self> {
         let leader = world.leader(clients.boards[board].group)?;
         let ledger = world.machines[leader].shared()?.local.control.replicas.ledger().clone();
-        let (group, progress) = (clients.boards[board].replica_at(leader, world), Arc::<Mutex<Progress>>::default());
+        let group = clients.boards[board].replica_at(leader, world);
+        let progress = Arc::<Mutex<Progress>>::default();
         let backup = Self { board, before: clients.tallies[board].clone(), after: None, progress: progress.clone() };
         world.machines[leader].spawn(async move {
             let image = group.take_backup_image(SlotSet::ALL).await;
@@ -89,7 +90,8 @@ impl Backup {
             checked.map_err(|error| format!("a backup of {key}: counter {counter}: {error}"))?;
         }
         if key_count != file.surveyed_key_count || scores.len() != LONG_MEMBER_COUNT {
-            let (surveyed, member_count) = (file.surveyed_key_count, scores.len());
+            let surveyed = file.surveyed_key_count;
+            let member_count = scores.len();
             return Err(format!("a backup is not whole: {key_count} of {surveyed} keys, {member_count} long members"));
         }
         Ok(Some(Ending::Whole))
@@ -113,7 +115,8 @@ async fn write_file(mut image: BackupImage, stall: Duration, ledger: &Ledger) ->
     });
     image.pass(&mut |key| writer.write(&key))?;
     writer.finish()?;
-    let (mut bytes, mut checksum) = (written.take(), Checksum::default());
+    let mut bytes = written.take();
+    let mut checksum = Checksum::default();
     checksum.add(&bytes);
     bytes.extend(checksum.into_end());
     Some(File { surveyed_key_count, bytes })
@@ -121,7 +124,9 @@ async fn write_file(mut image: BackupImage, stall: Duration, ledger: &Ledger) ->
 
 /// The number of keys in the file, and the scores of the board's members.
 fn read_file(bytes: &[u8], board_key: &str) -> Result<(u64, BTreeMap<Vec<u8>, u64>), FileError> {
-    let (mut reader, mut key_count, mut scores) = (FileReader::new(bytes)?, 0, BTreeMap::new());
+    let mut reader = FileReader::new(bytes)?;
+    let mut key_count = 0;
+    let mut scores = BTreeMap::new();
     while let Some(record) = reader.next_record()? {
         let Record::Key(key) = record else { continue };
         key_count += 1;

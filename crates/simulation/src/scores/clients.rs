@@ -91,8 +91,10 @@ impl Clients {
     /// The client must be idle, and its node must be up.
     pub fn send(&mut self, index: usize, pipeline: &[Call], world: &World) {
         let read_counters: Vec<usize> = self.clients.iter().map(|client| client.counter).collect();
-        let (client, node) = (&mut self.clients[index], index % world.machines.len());
-        let (mut commands, mut calls) = (Vec::new(), Vec::new());
+        let client = &mut self.clients[index];
+        let node = index % world.machines.len();
+        let mut commands = Vec::new();
+        let mut calls = Vec::new();
         for call in pipeline {
             let Board { key, group } = &self.boards[call.board];
             commands.extend(call.kind.commands(key, client.counter, &read_counters));
@@ -136,7 +138,8 @@ impl Clients {
     }
 
     fn check(&mut self, index: usize, sent: &Sent, answers: &[Answer], waited_ms: u64) -> Result<(), String> {
-        let (own, mut has_written) = (self.clients[index].counter, false);
+        let own = self.clients[index].counter;
+        let mut has_written = false;
         for (position, (call @ Call { kind, board }, last, is_forwarded)) in sent.calls.iter().copied().enumerate() {
             let failure = |error: String| format!("call {position} of {:?}: {error}", sent.calls);
             if kind.increments() {
@@ -160,7 +163,8 @@ impl Clients {
     }
 
     fn check_scores(&mut self, index: usize, call: Call, sent: &Sent, words: &[String]) -> Result<(), String> {
-        let (Client { counter: own, seen, .. }, tally) = (&mut self.clients[index], &self.tallies[call.board]);
+        let Client { counter: own, seen, .. } = &mut self.clients[index];
+        let tally = &self.tallies[call.board];
         let counters = match call.kind {
             Kind::Increment | Kind::Transaction | Kind::Script => std::slice::from_ref(&*own),
             Kind::ShortRead | Kind::LongRead => &sent.read_counters,

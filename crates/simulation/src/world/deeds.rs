@@ -257,7 +257,8 @@ impl World {
     pub fn send(&mut self, node: usize, words: &[&[u8]]) -> Answer {
         let answer = Arc::new(Mutex::new(None));
         if let Some(shared) = self.machines[node].shared() {
-            let (slot, mut bytes) = (answer.clone(), Vec::new());
+            let slot = answer.clone();
+            let mut bytes = Vec::new();
             put(&mut bytes, words);
             self.machines[node].spawn(async move {
                 let replies = SimulatedConnection::open(shared).pipeline(&bytes).await;

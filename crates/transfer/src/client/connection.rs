@@ -54,8 +54,8 @@ impl Connection {
         access: &Access,
         wait_max: Duration,
     ) -> Result<(Self, TcpStream), ClientError> {
-        let (io, opening_max) =
-            (|source| ClientError::Io { address: address.clone(), source }, wait_max.min(CONNECT_WAIT_MAX));
+        let io = |source| ClientError::Io { address: address.clone(), source };
+        let opening_max = wait_max.min(CONNECT_WAIT_MAX);
         let mut socket = Err(ClientError::Unresolved(address.clone()));
         for resolved in (address.host.as_str(), address.port).to_socket_addrs().map_err(io)? {
             socket = socket.or_else(|_| TcpStream::connect_timeout(&resolved, opening_max).map_err(io));
@@ -159,10 +159,12 @@ impl Connection {
 
     /// An error reply is [`ClientError::Refused`], after which the connection can still be used.
     pub(crate) fn receive(&mut self) -> Result<Frame, ClientError> {
-        let (mut bytes, mut lines_left) = (Vec::new(), 1_u64);
+        let mut bytes = Vec::new();
+        let mut lines_left = 1_u64;
         // Collects exactly one reply, so that it is decoded once.
         while lines_left > 0 {
-            let (line, is_first) = (self.read_line()?, bytes.is_empty());
+            let line = self.read_line()?;
+            let is_first = bytes.is_empty();
             // An import gets millions of these.
             match line.split_first().filter(|_| is_first) {
                 Some((b'+', text)) => return Ok(Frame::Simple(text.to_vec())),

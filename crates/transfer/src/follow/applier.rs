@@ -63,7 +63,8 @@ impl<'a> Applier<'a> {
         let mut writes = Writes::new(self.link.shared.local.control.replicas.topology().level());
         writes.bytes_max = writes.bytes_max.min(self.link.batch_bytes_max());
         if let (Sink::Groups(dispatcher), Start::Snapshot(point) | Start::Stream(point)) = (&mut self.sink, &start) {
-            (writes.share, dispatcher.offset) = (Some(dispatcher.share.clone()), point.offset);
+            writes.share = Some(dispatcher.share.clone());
+            dispatcher.offset = point.offset;
         }
         self.check_messages(&start);
         let start = match start {
@@ -74,10 +75,12 @@ impl<'a> Applier<'a> {
             }
             Start::Stream(point) => point,
         };
-        (writes.database, writes.dialect) = (start.database, dialect);
+        writes.database = start.database;
+        writes.dialect = dialect;
         self.propose(&mut writes, Some(start.clone())).and_then(|()| self.settle())?;
         self.link.report(|status| status.state = LinkState::Connected);
-        let (mut reader, mut offset) = (CommandReader::new(source), start.offset);
+        let mut reader = CommandReader::new(source);
+        let mut offset = start.offset;
         loop {
             let goes_on = self.collect(&mut reader, &mut writes, &mut offset);
             let point = ResumePoint { offset, database: writes.database, ..start.clone() };
@@ -115,7 +118,8 @@ impl<'a> Applier<'a> {
         writes: &mut Writes,
         offset: &mut u64,
     ) -> Result<bool, ReplayError> {
-        let (start, mut now) = (*offset - reader.offset, None);
+        let start = *offset - reader.offset;
+        let mut now = None;
         let offset_max = if let Sink::Groups(dispatcher) = &self.sink { dispatcher.offset_max() } else { u64::MAX };
         while reader.advance()? {
             writes.add_unit(reader.unit(), *now.get_or_insert_with(|| self.link.group.time().clock))?;
@@ -140,7 +144,8 @@ impl<'a> Applier<'a> {
         writes.add_words(&[b"FLUSHALL"])?;
         self.settle()?;
         self.submit(writes.take(), BatchPlace::Load);
-        let (mut libraries, mut database) = (Sources::new(), 0);
+        let mut libraries = Sources::new();
+        let mut database = 0;
         read_snapshot(source, Values::Kept, |record| {
             match record {
                 Record::Key(key) => {
@@ -186,8 +191,8 @@ impl<'a> Applier<'a> {
     }
 
     fn submit(&mut self, Writes { ops, has_transaction, messages, .. }: Writes, place: BatchPlace) {
-        let (link, point) =
-            (self.link.clone(), if let BatchPlace::Advance(point) = &place { Some(point.clone()) } else { None });
+        let link = self.link.clone();
+        let point = if let BatchPlace::Advance(point) = &place { Some(point.clone()) } else { None };
         let logged = match &mut self.sink {
             Sink::Groups(dispatcher) => dispatcher.deliver(link, ops, has_transaction, place).boxed(),
             Sink::Group { version } => {
@@ -199,7 +204,8 @@ impl<'a> Applier<'a> {
                 })
             }
         };
-        let (result, spooled_bytes) = (self.link.start(logged), self.spool.figures().read_bytes);
+        let result = self.link.start(logged);
+        let spooled_bytes = self.spool.figures().read_bytes;
         self.in_flight = Some(InFlight { result, spooled_bytes, point, messages });
     }
 
@@ -258,7 +264,8 @@ impl<'a> Applier<'a> {
         let mut pause = Duration::ZERO;
         loop {
             self.link.pause(std::mem::replace(&mut pause, RETRY_PAUSE))?;
-            let (shared, sources) = (shared.clone(), sources.values().cloned().collect());
+            let shared = shared.clone();
+            let sources = sources.values().cloned().collect();
             let changed = group
                 .runtime
                 .block_on(task::spawn_on(&group.runtime, async move { reset_libraries(sources, &shared).await }));

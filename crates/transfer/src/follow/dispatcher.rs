@@ -53,7 +53,8 @@ impl Dispatcher {
         let mut points = Vec::new();
         for (group, recipient) in recipients.iter_mut() {
             let begin = StreamCall::new(*group, Some(StreamStep::Begin { generation: link.generation }));
-            let (own, begin) = (link.clone(), StreamCall { stream: stream.id, ..begin });
+            let own = link.clone();
+            let begin = StreamCall { stream: stream.id, ..begin };
             let answer = link.start(async move { call(&own, &begin, &[]).await });
             let answer = answer.blocking_recv().map_err(|_| LinkError::Uncommitted)??;
             if answer.generation != link.generation {
@@ -100,13 +101,17 @@ impl Dispatcher {
         has_transaction: bool,
         place: BatchPlace,
     ) -> impl Future<Output = Result<(), LinkError>> + use<> {
-        let (mut batches, tag, stream) = (SortedMap::new(), random::draw_u64(), self.stream);
+        let mut batches = SortedMap::new();
+        let tag = random::draw_u64();
+        let stream = self.stream;
         let end = if let BatchPlace::Advance(point) = &place { point.offset } else { 0 };
         let is_aligned = end <= self.offset_max();
         for (group, recipient) in self.recipients.iter_mut() {
             recipient.found.take_if(|found| found.offset <= self.offset || matches!(place, BatchPlace::Copy(_)));
             if recipient.found.is_none() {
-                let (generation, extends, place) = (link.generation, recipient.tag.replace(tag), place.clone());
+                let generation = link.generation;
+                let extends = recipient.tag.replace(tag);
+                let place = place.clone();
                 let step = Some(StreamStep::Batch { generation, stream, extends, tag, place });
                 batches.insert(*group, (StreamCall { group: *group, stream, step, has_transaction }, Vec::new()));
             }

@@ -74,7 +74,8 @@ fn connect(link: &Link) -> Result<(Connection, TcpStream, SourceShape), LinkErro
     let shape = match &link.job {
         Job::Stream(stream, topology) if topology.followed().is_cluster => {
             // § Another server's snapshot must not replace this shard's keys.
-            let (layout, known) = (Layout::read(&mut connection).map_err(advise)?, &topology.followed().nodes);
+            let layout = Layout::read(&mut connection).map_err(advise)?;
+            let known = &topology.followed().nodes;
             let is_known = layout.nodes.iter().any(|node| known.iter().any(|(id, _)| *id == node.id));
             if !is_known || layout.own_key_slots != stream.key_slots {
                 return Err(LinkError::OtherShard);
@@ -116,8 +117,8 @@ fn ask_for_stream(
     let line = String::from_utf8_lossy(&line);
     if let Some(message) = line.strip_prefix('-') {
         // Other error codes, such as LOADING, are temporary.
-        let (refusal, is_forbidden) =
-            (connection.refused(message), matches!(message.split(' ').next(), Some("ERR" | "NOPERM")));
+        let refusal = connection.refused(message);
+        let is_forbidden = matches!(message.split(' ').next(), Some("ERR" | "NOPERM"));
         return Err(if is_forbidden { LinkError::Psync(refusal) } else { advise(refusal) });
     }
     let start = parse_start(&line, point).ok_or_else(|| connection.malformed())?;
@@ -171,7 +172,8 @@ fn parse_start(line: &str, point: Option<&ResumePoint>) -> Option<Start> {
 /// The credentials and TLS settings for the source. As in Redis, TLS uses the node's own certificate authorities and
 /// client certificate. § The cluster's password is never sent.
 pub fn access(Link { shared, source, .. }: &Link) -> Result<Access, LinkError> {
-    let (config, given) = (&shared.config, |text: &str| (!text.is_empty()).then(|| text.to_owned()));
+    let config = &shared.config;
+    let given = |text: &str| (!text.is_empty()).then(|| text.to_owned());
     let connector = || {
         Connector::new(
             config.tls_authorities().next(),

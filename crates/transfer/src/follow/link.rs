@@ -152,7 +152,8 @@ impl Link {
     /// Changes the meta group's `Followed` record. Blocks. § Fails unless `known` still belongs to this link's
     /// REPLICAOF.
     pub fn change_followed(&self, known: &Followed, change: &dyn Fn(&mut Followed)) -> Result<(), LinkError> {
-        let (settings, next) = (self.shared.local.control.settings.clone(), known.with(change));
+        let settings = self.shared.local.control.settings.clone();
+        let next = known.with(change);
         let recording = async move { settings.record_followed(&next).await.is_ok() };
         let is_changed = self.is_wanted()
             && known.generation == self.generation

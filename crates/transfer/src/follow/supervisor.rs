@@ -38,8 +38,9 @@ struct Held(Arc<Link>);
 
 /// Starts and ends this node's links as leaderships and sources change. Runs until aborted.
 pub async fn keep_link(shared: Arc<Shared>) {
-    let (mut changes, mut threads, mut held) =
-        (shared.local.control.routes.changes(), JoinSet::new(), Vec::<Held>::new());
+    let mut changes = shared.local.control.routes.changes();
+    let mut threads = JoinSet::new();
+    let mut held = Vec::<Held>::new();
     let mut tick = tokio::time::interval(HIDING_INTERVAL);
     tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {
@@ -102,7 +103,8 @@ fn run(link: &Arc<Link>) {
     link.report(|status| *status = LinkStatus::default());
     let mut pause = Duration::ZERO;
     while link.pause(pause).is_ok() {
-        let (began, mut pause_max) = (Instant::now(), PAUSE_MAX);
+        let began = Instant::now();
+        let mut pause_max = PAUSE_MAX;
         let Err(error) = connect_and_follow(link, &mut pause_max) else { continue };
         let reason = error.reason();
         if error.is_lasting() && log_stop(link, &error) {
@@ -174,10 +176,11 @@ fn log_stop(link: &Link, error: &LinkError) -> bool {
         {}
         return true;
     }
-    let (group, op) = (link.group.clone(), FollowOp::Stop(error.reason()));
+    let group = link.group.clone();
+    let op = FollowOp::Stop(error.reason());
     let fence = FollowFence::Link { version: group.read_following(|state| state.version), has_transaction: false };
-    let (runtime, logged) =
-        (&link.group.runtime, async move { group.submit_following(BytesMut::new(), op, fence).await });
+    let runtime = &link.group.runtime;
+    let logged = async move { group.submit_following(BytesMut::new(), op, fence).await };
     link.is_wanted() && runtime.block_on(task::spawn_on(runtime, logged)).unwrap_or(false)
 }
 

@@ -32,7 +32,8 @@ pub fn survey(link: &Link) -> Result<(), LinkError> {
     let mut surveyor = Surveyor { link, cluster: SourceCluster::new(given.clone(), access(link)?), quiet: None };
     for round in 0.. {
         let topology = link.shared.local.control.replicas.newest_topology();
-        let (known, cluster) = (topology.followed(), &mut surveyor.cluster);
+        let known = topology.followed();
+        let cluster = &mut surveyor.cluster;
         cluster.ids = known.nodes.iter().map(|(id, _)| id.clone()).collect();
         cluster.addresses = known.nodes.iter().map(|(_, address)| dialled(address)).chain([given.clone()]).collect();
         // Ask a different node first in each round: any single node may be partitioned, and keep naming a former

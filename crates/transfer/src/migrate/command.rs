@@ -69,7 +69,8 @@ fn connect(flags: &MigrateFlags, access: &Access) -> Result<(Sides, Access), Mig
     if url.database.is_some() {
         return Err(MigrateError::OneDatabase);
     }
-    let (login, cluster) = (flags.login.access(&url)?, Target::connect(&flags.node, access)?);
+    let login = flags.login.access(&url)?;
+    let cluster = Target::connect(&flags.node, access)?;
     let source = Connection::open(&url.address, &login, REPLY_WAIT_MAX)?;
     if Connection::needs_login(&url.address, &login)? && !Connection::needs_login(&flags.node, access)? {
         return Err(LinkError::Unguarded.into());
@@ -78,7 +79,8 @@ fn connect(flags: &MigrateFlags, access: &Access) -> Result<(Sides, Access), Mig
 }
 
 fn run(flags: &MigrateFlags, sides: &mut Sides, login: &Access, attempt: &mut Attempt) -> Result<String, MigrateError> {
-    let (info, address) = (sides.info()?, sides.source.address.clone());
+    let info = sides.info()?;
+    let address = sides.source.address.clone();
     if is_retired(&info) {
         return finish(sides, &info);
     }
@@ -158,7 +160,8 @@ fn check_cluster(sides: &mut Sides, infos: &[Info], addresses: &[&HostPort]) -> 
     let limits = status.nodes.iter().filter_map(|node| Some(node.memory?.max_bytes)).filter(|bytes| *bytes > 0);
     let total: u64 = infos.iter().map(|info| info.number("used_memory_dataset")).sum::<Result<_, _>>()?;
     // The meta group is listed too.
-    let (groups, nodes) = (status.groups.len().max(2) as u64 - 1, status.nodes.len().max(1) as u64);
+    let groups = status.groups.len().max(2) as u64 - 1;
+    let nodes = status.nodes.len().max(1) as u64;
     let needed = total / groups * (groups * u64::from(status.replicas)).div_ceil(nodes).clamp(1, groups);
     match (status.following, limits.min()) {
         (Some(other), _) if !has_shard && !is_source(&format!("{}:{}", other.host, other.port)) => {
@@ -171,7 +174,8 @@ fn check_cluster(sides: &mut Sides, infos: &[Info], addresses: &[&HostPort]) -> 
 
 fn start_following(sides: &mut Sides, login: &Access) -> Result<(), MigrateError> {
     let HostPort { host, port } = sides.source.address.clone();
-    let (user, password) = (login.user.clone().unwrap_or_default(), login.password.clone().unwrap_or_default());
+    let user = login.user.clone().unwrap_or_default();
+    let password = login.password.clone().unwrap_or_default();
     let tls = if login.tls.is_on() { "yes" } else { "no" };
     let words = [&host, &port.to_string(), "AUTH", &user, &password.0, "TLS", tls, "CLUSTER"];
     match sides.ask_cluster("REPLICAOF", &words[..words.len() - usize::from(sides.shards.is_none())]) {

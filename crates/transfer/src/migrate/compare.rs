@@ -50,7 +50,8 @@ pub fn compare(sides: &mut Sides) -> Result<Compared, MigrateError> {
     if sides.shards.is_none() {
         return compare_server(sides);
     }
-    let (mut done, mut failed) = (Vec::<(u64, Compared)>::new(), None);
+    let mut done = Vec::<(u64, Compared)>::new();
+    let mut failed = None;
     loop {
         let Reached { marks, streams, .. } = sides.reach_shards(&ProgressBar::hidden(), None)?;
         let histories: Vec<_> = streams.iter().map(|stream| (stream.id, stream.replication_id.clone())).collect();

@@ -49,7 +49,8 @@ pub fn cut_over(sides: &mut Sides, counts: Counts) -> Result<String, MigrateErro
     let switched = await_last_write(sides, counts, began + PAUSE).and_then(|following| switch(sides, &following));
     // If this fails, the pause runs out.
     let _ = sides.source.request(&["CLIENT", "UNPAUSE"]);
-    let (held_ms, after_restart) = (began.elapsed().as_millis(), switched?);
+    let held_ms = began.elapsed().as_millis();
+    let after_restart = switched?;
     Ok(format!("Cut over. Writers were held for {held_ms} ms.\n{DONE}{after_restart}"))
 }
 
@@ -82,7 +83,8 @@ pub fn finish(sides: &mut Sides, info: &Info) -> Result<String, MigrateError> {
 
 fn await_last_write(sides: &mut Sides, counts: Counts, deadline: Instant) -> Result<FollowStatus, MigrateError> {
     while Instant::now() < deadline {
-        let (following, info) = (sides.following()?, sides.info()?);
+        let following = sides.following()?;
+        let info = sides.info()?;
         if following.link.state == LinkState::Connected && has_all_writes(&info, &following)? {
             // Several groups' counts are not read at the same instant as the offset.
             let theirs = info.key_count();

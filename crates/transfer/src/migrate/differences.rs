@@ -58,7 +58,8 @@ struct Differences {
 
 /// Empty if nothing differs.
 pub fn list_differences(sides: &mut Sides) -> Result<String, MigrateError> {
-    let (mut differences, info) = (Differences::default(), sides.info()?);
+    let mut differences = Differences::default();
+    let info = sides.info()?;
     differences.compare_settings(sides, &info)?;
     let theirs = sides.source.try_call(&[b"ACL", b"LIST"])?;
     match theirs.zip(try_cluster(sides, "ACL LIST", &[])?) {
@@ -116,7 +117,8 @@ impl Differences {
         // § The operator's own user comes last, since its new rules may forbid the other commands.
         theirs.sort_by_key(|(name, _)| name.as_slice() == own_user);
         for (name, user) in theirs {
-            let (shown, known) = (quoted(name), ours.get(name).and_then(|known| known.as_ref().ok()));
+            let shown = quoted(name);
+            let known = ours.get(name).and_then(|known| known.as_ref().ok());
             let user = match user {
                 Ok(user) => user,
                 Err(error) => {

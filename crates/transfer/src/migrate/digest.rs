@@ -25,7 +25,8 @@ pub fn digest(payload: &[u8], due_at: Timestamp) -> Option<u64> {
     let file = [file_head(Version::REDIS_7_2, &[], &[]), dumped_key(0, b"", None, payload)?].concat();
     let Record::Key(key) = FileReader::new(&file[..]).ok()?.next_record().ok()?? else { return None };
     let Some(value_type) = key.flat_type() else { return key.decode().ok().map(of_decoded) };
-    let (mut sum, mut rank) = (0_u64, 0_u64);
+    let mut sum = 0_u64;
+    let mut rank = 0_u64;
     let walked = key.walk(|element| {
         rank += u64::from(value_type == ValueType::List);
         sum = sum.wrapping_add(match element {
@@ -120,7 +121,8 @@ fn of_t_digest(digest: &TDigest) -> u64 {
 /// Leaves out the samples that retention hides, which each side removes at its own pace, and the settings that only
 /// choose an encoding. All NaNs are equal.
 fn of_series(series: &TimeSeries) -> u64 {
-    let (settings, labels) = (series.settings(), series.labels().collect::<Vec<_>>());
+    let settings = series.settings();
+    let labels = series.labels().collect::<Vec<_>>();
     let ignored = (settings.ignored_ms, settings.ignored_difference.to_bits());
     let head = hash((settings.retention_ms, settings.duplicate_policy as u64, ignored, labels));
     series.samples(series.retained_from_ms()..=TIME_MS_MAX, Direction::Forward).fold(head, |sum, sample| {
@@ -146,7 +148,8 @@ fn of_stream(stream: &Stream) -> u64 {
 
 /// Takes only the signs of the components, because Redis rounds the last bit otherwise on some processors.
 fn of_vector_set(set: &VectorSet) -> u64 {
-    let (settings, vectors) = (set.settings(), set.vectors());
+    let settings = set.settings();
+    let vectors = set.vectors();
     let elements = set.labels().zip(vectors.range(0..set.len())).map(|(label, (_, vector))| {
         let signs: Vec<bool> = settings.values(vector).into_iter().map(|value| value > 0.0).collect();
         hash((label.name, label.attributes, signs))

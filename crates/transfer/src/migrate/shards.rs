@@ -74,7 +74,8 @@ impl Sides {
 
     /// Waits through a failover, and through a resharding however long that takes.
     pub fn await_marks(&mut self, deadline: Option<Instant>) -> Result<Marks, MigrateError> {
-        let (mut well_at, mut is_told) = (Instant::now(), false);
+        let mut well_at = Instant::now();
+        let mut is_told = false;
         loop {
             match Marks::read(self.shards()) {
                 Ok(marks) => return Ok(marks),
@@ -98,8 +99,10 @@ impl Sides {
 
     /// Waits until the cluster has all that the source had at the call.
     pub fn reach_shards(&mut self, bar: &ProgressBar, deadline: Option<Instant>) -> Result<Reached, MigrateError> {
-        let (began, mut marks) = (Instant::now(), self.await_marks(deadline)?);
-        let (mut well_at, mut marked_at) = (Instant::now(), Instant::now());
+        let began = Instant::now();
+        let mut marks = self.await_marks(deadline)?;
+        let mut well_at = Instant::now();
+        let mut marked_at = Instant::now();
         while deadline.is_none_or(|deadline| Instant::now() < deadline) {
             let status = self.status()?;
             let (following, streams) = match running(status.following) {
@@ -110,7 +113,8 @@ impl Sides {
                 }
                 following => (following?, status.streams),
             };
-            let (is_connected, are_same) = (following.link.state == LinkState::Connected, marks.are_of(&streams));
+            let is_connected = following.link.state == LinkState::Connected;
+            let are_same = marks.are_of(&streams);
             let has_all =
                 |(stream, info): (&StreamStatus, &Info)| info.offset().is_ok_and(|offset| stream.offset >= offset);
             if is_connected && are_same && streams.iter().zip(&marks.infos).all(has_all) {

@@ -55,7 +55,8 @@ pub fn cut_over(sides: &mut Sides, counts: Counts) -> Result<String, MigrateErro
     let began = Instant::now();
     let switched = hold_writers(sides, &layout, counts).and_then(|()| switch(sides, layout.clone()).map_err(halfway));
     let_writers_go(sides, &layout);
-    let (held_ms, after_restart) = (began.elapsed().as_millis(), switched?);
+    let held_ms = began.elapsed().as_millis();
+    let after_restart = switched?;
     Ok(format!("Cut over. Writers were held for {held_ms} ms.\n{DONE}{after_restart}"))
 }
 
@@ -73,7 +74,8 @@ pub fn finish(sides: &mut Sides, layout: &Layout, key_count: u64) -> Result<Stri
 }
 
 fn hold_writers(sides: &mut Sides, layout: &Layout, counts: Counts) -> Result<(), MigrateError> {
-    let (deadline, pause_ms) = (Instant::now() + PAUSE, PAUSE.as_millis().to_string());
+    let deadline = Instant::now() + PAUSE;
+    let pause_ms = PAUSE.as_millis().to_string();
     for primary in layout.primaries() {
         sides.shards().at(&primary.address, &|source| source.request(&["CLIENT", "PAUSE", &pause_ms, "WRITE"]))?;
     }
@@ -81,7 +83,8 @@ fn hold_writers(sides: &mut Sides, layout: &Layout, counts: Counts) -> Result<()
     // The groups' counts are not read at the same instant as the links' offsets, so a first difference proves nothing.
     for _ in 0..2 {
         let reached = sides.reach_shards(&ProgressBar::hidden(), Some(deadline))?;
-        let (theirs, ours) = (reached.marks.key_count(), reached.key_count);
+        let theirs = reached.marks.key_count();
+        let ours = reached.key_count;
         if !reached.marks.layout.has_shards_of(layout) {
             return Err(MigrateError::Behind);
         }

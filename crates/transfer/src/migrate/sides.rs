@@ -57,7 +57,9 @@ impl Sides {
         if self.shards.is_some() {
             return self.reach_shards(bar, None).map(drop);
         }
-        let (began, mut well_at, mut info) = (Instant::now(), Instant::now(), self.info()?);
+        let began = Instant::now();
+        let mut well_at = Instant::now();
+        let mut info = self.info()?;
         loop {
             let following = match self.following() {
                 // A node that has just started may not know better until there is a leader.

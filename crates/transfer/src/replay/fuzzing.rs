@@ -18,7 +18,8 @@ pub fn check_any_stream(input: &[u8]) {
     let offset = before.iter().map(|(bytes, _)| *bytes as usize).sum();
     assert_eq!(units(&input[offset..], 7), after);
     assert_eq!(units(&input[..offset.saturating_sub(1)], 7), before[..before.len().saturating_sub(1)]);
-    let (mut reader, mut writes) = (CommandReader::new(input), Writes::new(LATEST_LEVEL));
+    let mut reader = CommandReader::new(input);
+    let mut writes = Writes::new(LATEST_LEVEL);
     writes.dialect = JsonDialect::Valkey;
     while let Ok(true) = reader.advance() {
         let result = writes.add_unit(reader.unit(), Timestamp(1));
@@ -30,7 +31,8 @@ pub fn check_any_stream(input: &[u8]) {
 
 /// The size and the words of each unit.
 fn units(input: &[u8], buffer_bytes: usize) -> Vec<(u64, Vec<Vec<u8>>)> {
-    let (mut reader, mut units) = (CommandReader::new(BufReader::with_capacity(buffer_bytes, input)), Vec::new());
+    let mut reader = CommandReader::new(BufReader::with_capacity(buffer_bytes, input));
+    let mut units = Vec::new();
     while let (start, Ok(true)) = (reader.offset, reader.advance()) {
         units.push((reader.offset - start, reader.unit().flat_map(|args| args.iter().map(Vec::from)).collect()));
     }

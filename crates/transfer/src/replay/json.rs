@@ -43,7 +43,8 @@ impl JsonDialect {
     /// The commands that do in Kvorum what this command did at the source; `None` if it needs no change.
     pub(super) fn translate(self, args: &Args<'_>) -> Option<Vec<OwnedArgs>> {
         let name = args[0].split_at_checked(5).filter(|(family, _)| family.eq_ignore_ascii_case(b"json."))?.1;
-        let (name, words) = (name.to_ascii_lowercase(), args.iter().collect::<Vec<_>>());
+        let name = name.to_ascii_lowercase();
+        let words = args.iter().collect::<Vec<_>>();
         match (self, &name[..], &words[..]) {
             (Self::Valkey, _, _) => from_valkey(&name, &words),
             (Self::RedisStack, b"del" | b"forget", [name, key, path, ..]) => {

@@ -17,7 +17,8 @@ pub(super) fn without_leftovers(row: &'static Row, args: &Args<'_>) -> Option<Ow
 
 /// Redis makes an approximate trim exact but leaves its LIMIT in, which no client may send and which no longer counts.
 fn without_trim_limit(args: &Args<'_>) -> Option<OwnedArgs> {
-    let (mut words, mut at) = (args.iter().collect::<Vec<_>>(), 2);
+    let mut words = args.iter().collect::<Vec<_>>();
+    let mut at = 2;
     while at + 1 < words.len() {
         match &words[at].to_ascii_lowercase()[..] {
             b"limit" => drop(words.drain(at..at + 2)),

@@ -75,7 +75,8 @@ impl<R: BufRead> CommandReader<R> {
 
     fn read_word(&mut self, length: usize) -> Result<(), ReplayError> {
         self.charge(length + 2)?;
-        let (start, end) = (self.words.len(), self.words.len() + length);
+        let start = self.words.len();
+        let end = self.words.len() + length;
         while self.words.len() < end + 2 {
             let buffered = self.source.fill_buf()?;
             let count = buffered.len().min(end + 2 - self.words.len());

@@ -72,8 +72,11 @@ impl Writes {
         mut commands: impl ExactSizeIterator<Item = Args<'a>>,
         now: Timestamp,
     ) -> Result<(), ReplayError> {
-        let (bytes, steps, messages) = (self.ops.len(), self.library_steps.len(), self.messages.len());
-        let (database, index_steps) = (self.database, self.index_steps.len());
+        let bytes = self.ops.len();
+        let steps = self.library_steps.len();
+        let messages = self.messages.len();
+        let database = self.database;
+        let index_steps = self.index_steps.len();
         self.has_transaction |= commands.len() > 1;
         commands.try_for_each(|args| self.add_translated(&args, now)).inspect_err(|_| {
             self.ops.truncate(bytes);
@@ -221,7 +224,8 @@ impl Writes {
         let encoded = op::encode(&mut self.ops, code, key_slot, |op| {
             op.set_database(self.database as u8);
             plan(op)?;
-            let (needed, current) = (op.level(code), self.level);
+            let needed = op.level(code);
+            let current = self.level;
             if needed <= current { Ok(()) } else { Err(WireError::FeatureLevel { needed, current }) }
         });
         encoded.map_err(|error| ReplayError::failed(row.name, error))?;

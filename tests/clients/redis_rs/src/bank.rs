@@ -57,7 +57,8 @@ impl Bank {
         let library =
             format!("#!lua name=rs\nredis.register_function('rs_transfer', function(KEYS, ARGV) {TRANSFER} end)");
         cmd("FUNCTION").arg("LOAD").arg(library).exec_async(&mut connection).await.expect("FUNCTION LOAD");
-        let (shared, mut tasks) = (Arc::new(Shared::default()), Vec::new());
+        let shared = Arc::new(Shared::default());
+        let mut tasks = Vec::new();
         for job in JOBS {
             tasks.push(tokio::spawn(repeat(job, connect(builder()).await, shared.clone())));
         }

@@ -87,12 +87,14 @@ impl Client {
 fn run_sync(client: &ClusterClient, mut own: Client) {
     let mut connection = client.get_connection().expect("connects");
     while !own.shared.stopped() {
-        let (key, value) = (own.key(), own.value());
+        let key = own.key();
+        let value = own.value();
         let start = Instant::now();
         let result = connection.set(&key, value);
         own.written(start, key, value, result);
         std::thread::sleep(PAUSE);
-        let (key, start) = (own.key(), Instant::now());
+        let key = own.key();
+        let start = Instant::now();
         let result = connection.get(&key);
         own.read(start, &key, result);
         std::thread::sleep(PAUSE);
@@ -102,12 +104,14 @@ fn run_sync(client: &ClusterClient, mut own: Client) {
 async fn run_async(client: ClusterClient, mut own: Client) {
     let mut connection = client.get_async_connection().await.expect("connects");
     while !own.shared.stopped() {
-        let (key, value) = (own.key(), own.value());
+        let key = own.key();
+        let value = own.value();
         let start = Instant::now();
         let result = connection.set(&key, value).await;
         own.written(start, key, value, result);
         tokio::time::sleep(PAUSE).await;
-        let (key, start) = (own.key(), Instant::now());
+        let key = own.key();
+        let start = Instant::now();
         let result = connection.get(&key).await;
         own.read(start, &key, result);
         tokio::time::sleep(PAUSE).await;
@@ -118,10 +122,12 @@ pub fn run(client: &ClusterClient) {
     let shared = Arc::new(Shared::default());
     let mut threads = Vec::new();
     for number in 0..CLIENTS_PER_KIND {
-        let (client, own) = (client.clone(), Client::new("rs:sync", number, shared.clone()));
+        let client = client.clone();
+        let own = Client::new("rs:sync", number, shared.clone());
         threads.push(std::thread::spawn(move || run_sync(&client, own)));
     }
-    let (tasks_client, tasks_shared) = (client.clone(), shared.clone());
+    let tasks_client = client.clone();
+    let tasks_shared = shared.clone();
     threads.push(std::thread::spawn(move || {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
         runtime.block_on(async {

@@ -54,7 +54,8 @@ fn sync(client: &ClusterClient) {
                 model.insert(key, value);
             }
             4 => {
-                let (first, second) = (format!("{{rs{number}}}a"), format!("{{rs{number}}}b"));
+                let first = format!("{{rs{number}}}a");
+                let second = format!("{{rs{number}}}b");
                 let _: () = connection.mset(&[(&first, "1"), (&second, "2")]).expect("MSET");
                 let values: Vec<String> = connection.mget(&[&first, &second]).expect("MGET");
                 assert_eq!(values, ["1", "2"]);
@@ -131,12 +132,15 @@ async fn asynchronous(client: &ClusterClient) {
     let mut connection = client.get_async_connection().await.expect("connects");
     let mut random = Random(13);
     for number in 0..OPERATIONS / 4 {
-        let (key, value) = (key("rs:async:", &mut random), random.bytes(if number % 100 == 0 { 1 << 20 } else { 64 }));
+        let key = key("rs:async:", &mut random);
+        let value = random.bytes(if number % 100 == 0 { 1 << 20 } else { 64 });
         let _: () = connection.set(&key, &value).await.expect("SET");
         assert_eq!(connection.get::<_, Vec<u8>>(&key).await.expect("GET"), value);
         // Many at once on one multiplexed connection.
-        let (mut left, mut right) = (connection.clone(), connection.clone());
-        let (left_key, right_key) = (format!("rs:left:{number}"), format!("rs:right:{number}"));
+        let mut left = connection.clone();
+        let mut right = connection.clone();
+        let left_key = format!("rs:left:{number}");
+        let right_key = format!("rs:right:{number}");
         let (left, right) =
             tokio::join!(left.incr::<_, _, i64>(&left_key, 1), right.append::<_, _, i64>(&right_key, "xy"));
         assert_eq!((left.expect("INCR"), right.expect("APPEND")), (1, 2));
@@ -154,7 +158,8 @@ async fn asynchronous(client: &ClusterClient) {
                 assert_eq!(values, (0..10).collect::<Vec<_>>());
             }
             1 => {
-                let (first, second) = (format!("{{rs:async:{number}}}a"), format!("{{rs:async:{number}}}b"));
+                let first = format!("{{rs:async:{number}}}a");
+                let second = format!("{{rs:async:{number}}}b");
                 let _: () = connection.mset(&[(&first, "1"), (&second, "2")]).await.expect("MSET");
                 let values: Vec<String> = connection.mget(&[&first, &second]).await.expect("MGET");
                 assert_eq!(values, ["1", "2"]);

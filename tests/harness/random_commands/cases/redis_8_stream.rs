@@ -101,6 +101,7 @@ pub fn without_unused_fields(reply: &mut Reply) {
                 .iter()
                 .any(|(name, value)| pair[0].text.starts_with(name.as_bytes()) && pair[1].text == value.as_bytes())
         };
-        (reply.items, reply.text) = (reply.items.chunks(2).filter(is_used).flatten().cloned().collect(), Vec::new());
+        reply.items = reply.items.chunks(2).filter(is_used).flatten().cloned().collect();
+        reply.text = Vec::new();
     }
 }

@@ -29,7 +29,8 @@ enum Change {
 }
 
 fn bitfield(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {
-    let (key, steps) = (args.word()?, parse_steps(args)?);
+    let key = args.word()?;
+    let steps = parse_steps(args)?;
     let Some(end) = written_end(&steps) else {
         reply_fields(&steps, db.read_string(key, reply)?, reply);
         return Ok(());
@@ -69,7 +70,8 @@ fn bitfield(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Re
 }
 
 fn bitfield_ro(mut args: Argv<'_>, db: &mut Db<'_>, reply: &mut Reply) -> Result<(), WireError> {
-    let (key, steps) = (args.word()?, parse_steps(args)?);
+    let key = args.word()?;
+    let steps = parse_steps(args)?;
     if written_end(&steps).is_some() {
         return Err(WireError::BitfieldReadOnly);
     }
@@ -87,7 +89,8 @@ fn bitfield_access(args: &Args<'_>) -> Access {
 }
 
 fn parse_steps(mut args: Argv<'_>) -> Result<Vec<Step>, WireError> {
-    let (mut steps, mut overflow) = (Vec::new(), Overflow::Wrap);
+    let mut steps = Vec::new();
+    let mut overflow = Overflow::Wrap;
     while let Some(keyword) = args.keyword() {
         let change: Option<fn(i64) -> Change> = match (keyword.as_bytes(), args.len()) {
             (b"get", 2..) => None,
@@ -127,7 +130,8 @@ fn reply_fields(steps: &[Step], string: Option<Value<'_>>, reply: &mut Reply) {
 }
 
 fn bitfield_worst_case(mut args: Argv<'_>, sizing: &mut Sizing<'_>) -> Option<WorstCase> {
-    let (key, steps) = (args.next()?, parse_steps(args).ok()?);
+    let key = args.next()?;
+    let steps = parse_steps(args).ok()?;
     let mut offsets: Vec<usize> = written_offsets(&steps).collect();
     offsets.sort_unstable();
     let end = offsets.last().map_or(0, |last| *last as u64 + 1);

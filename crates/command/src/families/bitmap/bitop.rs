@@ -45,9 +45,12 @@ fn bitop(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Resul
         b"one" => db.refuse_formerly(Formerly::NoRedis8Options).map(|()| Operation::One)?,
         _ => return Err(WireError::Syntax),
     };
-    let (destination, sources) = (args.word()?, args);
+    let destination = args.word()?;
+    let sources = args;
     operation.check_source_count(sources.len())?;
-    let (mut shortest, mut longest, mut total) = (usize::MAX, 0, 0);
+    let mut shortest = usize::MAX;
+    let mut longest = 0;
+    let mut total = 0;
     for key in sources.clone() {
         let length = db.read_string(key, reply)?.map_or(0, |string| string.len());
         (shortest, longest, total) = (shortest.min(length), longest.max(length), total + length as u64);
@@ -123,7 +126,8 @@ impl Operation {
 }
 
 fn bitop_worst_case(mut args: Argv<'_>, sizing: &mut Sizing<'_>) -> Option<WorstCase> {
-    let (operation, destination) = (args.next()?, args.next()?);
+    let operation = args.next()?;
+    let destination = args.next()?;
     let bytes = args.map(|key| sizing.size(key).bytes).max()?;
     sizing.replace(destination, Size { bytes, len: 0 });
     Some(WorstCase::keeping(bytes).and_working(if operation.eq_ignore_ascii_case(b"one") { bytes } else { 0 }))

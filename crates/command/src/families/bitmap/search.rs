@@ -36,7 +36,8 @@ fn bitcount(mut args: Argv<'_>, db: &mut Db<'_>, reply: &mut Reply) -> Result<()
         reply.integer(0);
         return Ok(());
     };
-    let (bits, string) = (bounds.bits(string.len()), string.into_shared());
+    let bits = bounds.bits(string.len());
+    let string = string.into_shared();
     db.compute(bytes_of(&bits).len(), reply, move |reply| reply.integer(count_ones(&string, &bits) as i64));
     Ok(())
 }
@@ -47,14 +48,16 @@ fn bitpos(mut args: Argv<'_>, db: &mut Db<'_>, reply: &mut Reply) -> Result<(), 
     if args.len() > 3 {
         return Err(WireError::Syntax);
     }
-    let (start, end) = (args.next().map_or(Ok(0), integer_argument)?, args.next());
+    let start = args.next().map_or(Ok(0), integer_argument)?;
+    let end = args.next();
     let unit_bits = unit_bits(args.keyword())?;
     let bounds = Bounds { start, end: end.map_or(Ok(-1), integer_argument)?, unit_bits };
     let Some(string) = db.string(key)? else {
         reply.integer(if wanted == 1 { -1 } else { 0 });
         return Ok(());
     };
-    let (bits, string) = (bounds.bits(string.len()), string.into_shared());
+    let bits = bounds.bits(string.len());
+    let string = string.into_shared();
     // Without an end, the zeros behind the string belong to the range.
     let behind = (wanted == 0 && end.is_none() && !bits.is_empty()).then_some(bits.end);
     let unwanted_byte = if wanted == 1 { 0x00 } else { 0xFF };
@@ -77,7 +80,8 @@ impl Bounds {
     fn bits(self, string_bytes: usize) -> Range<u64> {
         let length = string_bytes as i64 * 8 / self.unit_bits;
         let absolute = |bound: i64| if bound < 0 { (length + bound).max(0) } else { bound };
-        let (start, end) = (absolute(self.start), absolute(self.end).min(length - 1));
+        let start = absolute(self.start);
+        let end = absolute(self.end).min(length - 1);
         if start > end { 0..0 } else { (start * self.unit_bits) as u64..((end + 1) * self.unit_bits) as u64 }
     }
 }
@@ -94,7 +98,8 @@ fn mask(bits: &Range<u64>, index: usize) -> u8 {
 }
 
 fn count_ones(string: &SharedValue, bits: &Range<u64>) -> u64 {
-    let (mut count, mut at) = (0, bytes_of(bits).start);
+    let mut count = 0;
+    let mut at = bytes_of(bits).start;
     for slice in string.slices(bytes_of(bits)) {
         let masked = |index: usize| (slice[index] & mask(bits, at + index)).count_ones();
         // Only a slice's first and last byte can lie partly outside the range.

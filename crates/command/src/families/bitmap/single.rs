@@ -15,10 +15,12 @@ commands! { [Bitmap]
 }
 
 fn setbit(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {
-    let (key, bit) = (args.word()?, Field::parse_bit(args.word()?)?);
+    let key = args.word()?;
+    let bit = Field::parse_bit(args.word()?)?;
     let Ok(new @ (0 | 1)) = args.integer() else { return Err(WireError::BitValue) };
     let string = db.string(key)?;
-    let (old, grows) = (bit.get(string.as_ref()), string.is_none_or(|string| string.len() < bit.end_byte()));
+    let old = bit.get(string.as_ref());
+    let grows = string.is_none_or(|string| string.len() < bit.end_byte());
     bit.set(key, new, db)?;
     db.notify_if(grows || old != new, Event::Setbit, key);
     reply.integer(old);
@@ -26,7 +28,8 @@ fn setbit(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Resu
 }
 
 fn getbit(mut args: Argv<'_>, db: &mut Db<'_>, reply: &mut Reply) -> Result<(), WireError> {
-    let (key, bit) = (args.word()?, Field::parse_bit(args.word()?)?);
+    let key = args.word()?;
+    let bit = Field::parse_bit(args.word()?)?;
     reply.integer(bit.get(db.string(key)?.as_ref()));
     Ok(())
 }
@@ -36,6 +39,7 @@ fn setbit_padding(mut args: Argv<'_>) -> Option<usize> {
 }
 
 fn setbit_worst_case(mut args: Argv<'_>, sizing: &mut Sizing<'_>) -> Option<WorstCase> {
-    let (key, bit) = (args.next()?, u32::try_from(args.integer().ok()?).ok()?);
+    let key = args.next()?;
+    let bit = u32::try_from(args.integer().ok()?).ok()?;
     Some(sizing.edit_string(key, u64::from(bit / 8) + 1, &[bit as usize / 8], 1))
 }

@@ -50,7 +50,8 @@ fn full_bytes(Dimensions { capacity, error_rate, expansion }: Dimensions) -> usi
 }
 
 fn bf_reserve(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {
-    let (key, dimensions) = (args.word()?, Dimensions::parse_reserve(args)?);
+    let key = args.word()?;
+    let dimensions = Dimensions::parse_reserve(args)?;
     if db.get::<BloomFilter>(key)?.is_some() {
         return Err(BloomError::Exists.into());
     }
@@ -61,7 +62,8 @@ fn bf_reserve(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> 
 }
 
 fn bf_add(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {
-    let (key, item) = (args.word()?, args.word()?);
+    let key = args.word()?;
+    let item = args.word()?;
     let is_new = db.update(key, |filter| DEFAULTS.create(filter).and_then(|()| filter.add(item).map_err(refused)))?;
     db.notify_if(is_new, Event::Silent, key);
     reply.boolean(is_new);
@@ -73,7 +75,8 @@ fn bf_madd(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Res
 }
 
 fn bf_insert(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {
-    let (key, dimensions) = (args.word()?, Dimensions::parse_insert(&mut args)?);
+    let key = args.word()?;
+    let dimensions = Dimensions::parse_insert(&mut args)?;
     if dimensions.is_none() && db.get::<BloomFilter>(key)?.is_none() {
         return Err(BloomError::NotFound.into());
     }
@@ -88,7 +91,8 @@ fn add_all(
     db: &mut DbMut<'_, '_>,
     reply: &mut Reply,
 ) -> Result<(), WireError> {
-    let (work_bytes, mut answers) = (lookup_bytes(db.get(key)?.as_ref(), items.len())?, Vec::new());
+    let work_bytes = lookup_bytes(db.get(key)?.as_ref(), items.len())?;
+    let mut answers = Vec::new();
     let add = |filter: &mut BloomFilter| {
         dimensions.create(filter)?;
         Ok(items.try_for_each(|item| filter.add(item).map(|is_new| answers.push(is_new))).err())
@@ -113,7 +117,8 @@ fn add_worst_case(mut args: Argv<'_>, sizing: &mut Sizing<'_>) -> Option<WorstCa
 }
 
 fn insert_worst_case(mut args: Argv<'_>, sizing: &mut Sizing<'_>) -> Option<WorstCase> {
-    let (key, dimensions) = (args.next()?, Dimensions::parse_insert(&mut args).ok()?);
+    let key = args.next()?;
+    let dimensions = Dimensions::parse_insert(&mut args).ok()?;
     let worst_case = items_worst_case(key, args.len() as u64, dimensions.unwrap_or(DEFAULTS), sizing);
     if sizing.collection::<BloomFilter>(key).is_none() {
         sizing.replace(key, Size::default());
@@ -124,12 +129,13 @@ fn insert_worst_case(mut args: Argv<'_>, sizing: &mut Sizing<'_>) -> Option<Wors
 /// Each bit of each item may be the first in its page. The stored filter may have expired or been deleted by then, and
 /// the items then go into a new one with these dimensions.
 fn items_worst_case(key: &[u8], item_count: u64, dimensions: Dimensions, sizing: &mut Sizing<'_>) -> WorstCase {
-    let (noted, growth) = (sizing.noted(key), Growth::new(dimensions.expansion));
+    let noted = sizing.noted(key);
+    let growth = Growth::new(dimensions.expansion);
     let page_count = if noted.is_replaced {
         item_count * u64::from(HASH_COUNT_MAX)
     } else {
-        let (first, all_count) =
-            (growth.first_layer(dimensions.capacity.into(), dimensions.error_rate), noted.added.len + item_count);
+        let first = growth.first_layer(dimensions.capacity.into(), dimensions.error_rate);
+        let all_count = noted.added.len + item_count;
         let in_stored = sizing.collection::<BloomFilter>(key).map_or(0, |filter| filter.new_pages_max(all_count));
         // The ops ahead in this entry have counted the pages of their own items.
         let all_pages = in_stored.max(BloomFilter::pages_max(first, growth, 0, all_count));
@@ -143,7 +149,8 @@ impl Dimensions {
     fn parse_reserve(mut args: Argv<'_>) -> Result<Self, WireError> {
         let error_rate = error_rate_of(args.word()?)?;
         let capacity = bounded("capacity", args.word()?, CAPACITIES)?;
-        let (mut expansion, mut scales) = (None, true);
+        let mut expansion = None;
+        let mut scales = true;
         while let Some(keyword) = args.keyword() {
             match keyword.as_bytes() {
                 b"nonscaling" => scales = false,
@@ -164,7 +171,9 @@ impl Dimensions {
     /// Leaves the items in `args`. `None` for NOCREATE.
     fn parse_insert(args: &mut Argv<'_>) -> Result<Option<Self>, WireError> {
         const ARITY: WireError = WireError::WrongArity("bf.insert");
-        let (mut dimensions, mut creates, mut scales) = (DEFAULTS, true, true);
+        let mut dimensions = DEFAULTS;
+        let mut creates = true;
+        let mut scales = true;
         loop {
             let keyword = args.keyword().filter(|_| !Argv::is_empty(args)).ok_or(ARITY)?;
             let integer = |name, word, range| bounded(name, word, range).or(Err(BloomError::InsertOption(name)));
@@ -201,7 +210,8 @@ fn error_rate_of(word: &[u8]) -> Result<f64, BloomError> {
 
 fn bounded(name: &'static str, word: &[u8], range: RangeInclusive<u32>) -> Result<u32, BloomError> {
     let number = u32::try_from(parse_integer(word).ok_or(BloomError::NotANumber(name))?).ok();
-    let (min, max) = (*range.start(), *range.end());
+    let min = *range.start();
+    let max = *range.end();
     number.filter(|number| range.contains(number)).ok_or(BloomError::Range { name, min, max })
 }
 

@@ -47,7 +47,9 @@ fn loadchunk_padding(mut args: Argv<'_>) -> Option<usize> {
 }
 
 fn bf_loadchunk(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {
-    let (key, cursor, chunk) = (args.word()?, parse_integer(args.word()?).ok_or(BloomError::Cursor)?, args.word()?);
+    let key = args.word()?;
+    let cursor = parse_integer(args.word()?).ok_or(BloomError::Cursor)?;
+    let chunk = args.word()?;
     db.update(key, |filter: &mut BloomFilter| {
         match (filter.exists(), cursor) {
             (false, 1) => *filter = filter.clone().with_header(chunk).ok_or(BloomError::BadChunk)?,
@@ -66,7 +68,8 @@ fn bf_loadchunk(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -
 }
 
 pub(in crate::families) fn loadchunk_worst_case(mut args: Argv<'_>, sizing: &mut Sizing<'_>) -> Option<WorstCase> {
-    let (key, chunk) = (args.next()?, args.nth(1)?);
+    let key = args.next()?;
+    let chunk = args.nth(1)?;
     let bytes = (chunk.len() / PAGE_BYTES + 2) as u64 * STORED_PAGE_BYTES;
     sizing.replace(key, Size { bytes, len: 0 });
     Some(WorstCase::keeping(bytes))

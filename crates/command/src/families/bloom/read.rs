@@ -85,7 +85,8 @@ fn bf_debug(mut args: Argv<'_>, db: &mut Db<'_>, reply: &mut Reply) -> Result<()
     reply.array(1 + filter.layer_count());
     reply.bulk(format!("size:{}", filter.item_count()).as_bytes());
     for (_, layer @ Layer { bit_count, hash_count, capacity, item_count, .. }) in filter.layers() {
-        let (bytes, ratio) = (layer.bitmap_bytes(), rate_text(layer.error_rate));
+        let bytes = layer.bitmap_bytes();
+        let ratio = rate_text(layer.error_rate);
         let sizes = format!("bytes:{bytes} bits:{bit_count} hashes:{hash_count} hashwidth:64");
         reply.bulk(format!("{sizes} capacity:{capacity} size:{item_count} ratio:{ratio}").as_bytes());
     }

@@ -26,7 +26,8 @@ fn cms_incrby(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> 
     if !args.len().is_multiple_of(2) {
         return Err(WireError::WrongArity("cms.incrby"));
     }
-    let (items, row_bytes) = (args.clone().step_by(2), row_work_bytes(args.clone().step_by(2)));
+    let items = args.clone().step_by(2);
+    let row_bytes = row_work_bytes(args.clone().step_by(2));
     let increments: Result<SmallVec<u64, 8>, _> = args.skip(1).step_by(2).map(parse_increment).collect();
     let has_changes = increments.iter().flatten().any(|increment| *increment > 0);
     let bytes = |sketch: &CountMinSketch| if sketch.exists() { work_bytes(sketch, row_bytes).unwrap_or(0) } else { 0 };
@@ -73,7 +74,8 @@ fn work_bytes(sketch: &CountMinSketch, row_bytes: usize) -> Result<usize, CountM
 
 /// Each counter of each item may be the first in its page.
 fn incrby_worst_case(mut args: Argv<'_>, sizing: &mut Sizing<'_>) -> Option<WorstCase> {
-    let (key, item_count) = (args.next()?, args.len() / 2);
+    let key = args.next()?;
+    let item_count = args.len() / 2;
     let (depth, missing_count) = if sizing.noted(key).is_replaced {
         (DEPTH_MAX, SKETCH_BYTES_MAX.div_ceil(PAGE_BYTES))
     } else {

@@ -40,7 +40,8 @@ fn create(parse: ParseFn, mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mu
     if db.entry(key).is_some() {
         return Err(CountMinError::Exists.into());
     }
-    let (dimensions, mut sketch) = (parse(args)?, db.empty::<CountMinSketch>());
+    let dimensions = parse(args)?;
+    let mut sketch = db.empty::<CountMinSketch>();
     sketch.create(dimensions, 0, &[]);
     db.store(key, sketch, Event::Silent);
     reply.ok();
@@ -49,7 +50,8 @@ fn create(parse: ParseFn, mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mu
 
 fn cms_info(mut args: Argv<'_>, db: &mut Db<'_>, reply: &mut Reply) -> Result<(), WireError> {
     let sketch: CountMinSketch = db.get(args.word()?)?.ok_or(CountMinError::NotFound)?;
-    let (width, depth) = (sketch.dimensions().width(), sketch.dimensions().depth());
+    let width = sketch.dimensions().width();
+    let depth = sketch.dimensions().depth();
     reply.map(3);
     for (title, figure) in [("width", width.into()), ("depth", depth.into()), ("count", sketch.total().cast_signed())] {
         reply.simple(title);
@@ -72,7 +74,8 @@ fn parse_sizes(mut args: Argv<'_>) -> Result<Dimensions, WireError> {
 fn parse_rates(mut args: Argv<'_>) -> Result<Dimensions, WireError> {
     let rate =
         |word, name| parse_double(word).filter(|rate| *rate > 0.0 && *rate < 1.0).ok_or(CountMinError::Invalid(name));
-    let (error, probability) = (rate(args.word()?, "overestimation value")?, rate(args.word()?, "prob value")?);
+    let error = rate(args.word()?, "overestimation value")?;
+    let probability = rate(args.word()?, "prob value")?;
     let depth = libm::log10f(probability as f32) / libm::log10f(0.5);
     dimensions_of([(2.0 / error).ceil() as u64, depth.ceil() as u64])
 }

@@ -18,7 +18,8 @@ commands! { [CountMin]
 /// Takes the destination and the number of sources from `args`. The sources remain, and behind them WEIGHTS with one
 /// word for each, or nothing.
 fn merged_keys<'a>(args: &mut Argv<'a>) -> Result<(&'a [u8], usize), WireError> {
-    let (destination, count) = (args.word()?, parse_integer(args.word()?).ok_or(CountMinError::Invalid("numkeys"))?);
+    let destination = args.word()?;
+    let count = parse_integer(args.word()?).ok_or(CountMinError::Invalid("numkeys"))?;
     let count = usize::try_from(count).ok().filter(|count| *count > 0).ok_or(CountMinError::NoSources)?;
     match args.clone().position(|word| word.eq_ignore_ascii_case(b"weights")) {
         None if args.len() != count => Err(CountMinError::SourceCount.into()),
@@ -35,7 +36,8 @@ fn cms_merge(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> R
     if work_bytes > WORK_BYTES_MAX {
         return Err(CountMinError::TooMany("sources").into());
     }
-    let (mut weights, mut sources) = (args.clone().skip(count + 1), Vec::with_capacity(count));
+    let mut weights = args.clone().skip(count + 1);
+    let mut sources = Vec::with_capacity(count);
     for key in args.take(count) {
         let weight = weights.next().map_or(Some(1), parse_integer).ok_or(CountMinError::Invalid("weight value"))?;
         let source: CountMinSketch = db.get(key)?.ok_or(CountMinError::NotFound)?;

@@ -46,7 +46,8 @@ fn insert_padding(mut args: Argv<'_>) -> Option<usize> {
 }
 
 fn cf_reserve(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {
-    let (key, dimensions) = (args.word()?, parse_reserve(args)?);
+    let key = args.word()?;
+    let dimensions = parse_reserve(args)?;
     db.update(key, |filter: &mut CuckooFilter| match filter.exists() {
         true => Err(CuckooError::Exists.into()),
         false => Ok(filter.create(Header::new(dimensions)).ok_or(CuckooError::CannotCreate)?),
@@ -73,7 +74,9 @@ fn cf_insertnx(args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Res
 }
 
 fn add_one(known: Known, mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {
-    let (key, item, layer_count_max) = (args.word()?, args.word()?, open_layer_count_max(db));
+    let key = args.word()?;
+    let item = args.word()?;
+    let layer_count_max = open_layer_count_max(db);
     let is_added = db.update(key, |filter| {
         open(filter, Some(DEFAULTS), layer_count_max)?;
         match known.add(filter, item, &mut 0) {
@@ -90,8 +93,10 @@ fn add_one(known: Known, mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut
 
 /// If the items take too much work, the reply ends with an error in place of the first one that was left out.
 fn add_all(known: Known, mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {
-    let (key, dimensions) = (args.word()?, parse_insert(known.command(), &mut args)?);
-    let (item_count, layer_count_max) = (args.len(), open_layer_count_max(db));
+    let key = args.word()?;
+    let dimensions = parse_insert(known.command(), &mut args)?;
+    let item_count = args.len();
+    let layer_count_max = open_layer_count_max(db);
     let share = if db.is_from_redis() { PROBE_COUNT_MAX } else { INSERT_PROBE_COUNT + item_count * ITEM_PROBE_COUNT };
     let probe_count_max = share.min(PROBE_COUNT_MAX);
     let work_bytes = |filter: &CuckooFilter| {
@@ -107,7 +112,8 @@ fn add_all(known: Known, mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut
         Ok(args.map_while(add).collect())
     })?;
     db.notify_if(answers.contains(&Some(Insertion::Inserted)), Event::Silent, key);
-    let (is_cut, is_from_redis) = (answers.len() < item_count, db.is_from_redis());
+    let is_cut = answers.len() < item_count;
+    let is_from_redis = db.is_from_redis();
     let has_booleans = known == Known::AddedAgain && reply.protocol() == Protocol::Resp3;
     reply.array(answers.len() + usize::from(is_cut));
     for answer in answers {
@@ -179,7 +185,8 @@ impl Known {
     /// Each item may be the first in its page, since repeated items can open any number of layers. Usually far fewer
     /// are, so the exact bound adds the items to a clone.
     fn worst_case(self, mut args: Argv<'_>, sizing: &mut Sizing<'_>) -> Option<WorstCase> {
-        let (key, dimensions) = (args.next()?, parse_insert(self.command(), &mut args).ok()?);
+        let key = args.next()?;
+        let dimensions = parse_insert(self.command(), &mut args).ok()?;
         let len = args.len() as u64;
         let page_count = match sizing.precision {
             Precision::Quick => None,
@@ -206,7 +213,8 @@ impl Known {
         items: Argv<'_>,
         bytes_max: u64,
     ) -> Option<u64> {
-        let (old_count, mut probe_count) = (filter.stored_page_count(), 0);
+        let old_count = filter.stored_page_count();
+        let mut probe_count = 0;
         if open(&mut filter, dimensions, usize::MAX).is_err() {
             return Some(0);
         }

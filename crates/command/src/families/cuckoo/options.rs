@@ -25,7 +25,8 @@ pub(super) fn parse_reserve(mut args: Argv<'_>) -> Result<Dimensions, WireError>
     let capacity = parse_integer(args.word()?).ok_or(CuckooError::Capacity)?;
     let mut words = [None; NAMES.len()];
     while let Some(keyword) = args.next().map(Keyword::new) {
-        let (index, word) = (NAMES.iter().position(|name| *name == keyword.as_bytes()), args.word()?);
+        let index = NAMES.iter().position(|name| *name == keyword.as_bytes());
+        let word = args.word()?;
         // As in Redis, the first of two values counts.
         words[index.ok_or(WireError::Syntax)?].get_or_insert(word);
     }
@@ -42,7 +43,8 @@ pub(super) fn parse_reserve(mut args: Argv<'_>) -> Result<Dimensions, WireError>
 
 /// Leaves the items in `args`. `None` for NOCREATE.
 pub(super) fn parse_insert(command: &'static str, args: &mut Argv<'_>) -> Result<Option<Dimensions>, WireError> {
-    let (mut dimensions, mut creates) = (DEFAULTS, true);
+    let mut dimensions = DEFAULTS;
+    let mut creates = true;
     loop {
         match args.keyword().ok_or(WireError::WrongArity(command))?.as_bytes() {
             b"capacity" => {
@@ -68,6 +70,7 @@ fn bucket_count(capacity: i64, bucket_size: u16) -> Option<u64> {
 fn bounded(name: &'static str, word: Option<&[u8]>, range: RangeInclusive<u16>) -> Result<Option<u16>, CuckooError> {
     let Some(word) = word else { return Ok(None) };
     let number = u16::try_from(parse_integer(word).ok_or(CuckooError::NotANumber(name))?).ok();
-    let (min, max) = (*range.start(), *range.end());
+    let min = *range.start();
+    let max = *range.end();
     number.filter(|number| range.contains(number)).map(Some).ok_or(CuckooError::Range { name, min, max })
 }

@@ -34,7 +34,8 @@ fn cf_mexists(args: Argv<'_>, db: &mut Db<'_>, reply: &mut Reply) -> Result<(), 
 }
 
 fn cf_count(mut args: Argv<'_>, db: &mut Db<'_>, reply: &mut Reply) -> Result<(), WireError> {
-    let (filter, item) = (begin_lookup(&mut args, db)?, args.word()?);
+    let filter = begin_lookup(&mut args, db)?;
+    let item = args.word()?;
     reply.integer(filter.map_or(0, |filter| filter.count(Fingerprint::of(item)) as i64));
     Ok(())
 }

@@ -17,7 +17,8 @@ commands! { [Cuckoo]
 
 /// As in Redis, a key of another type counts as missing.
 fn cf_del(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {
-    let (key, fingerprint) = (args.word()?, Fingerprint::of(args.word()?));
+    let key = args.word()?;
+    let fingerprint = Fingerprint::of(args.word()?);
     let work_bytes = |filter: &CuckooFilter| {
         let compacts = filter.exists() && filter.header().is_compaction_due(1) && filter.contains(fingerprint);
         if compacts { compaction_bytes(filter) } else { 0 }

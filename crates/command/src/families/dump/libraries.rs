@@ -28,7 +28,8 @@ pub fn open_libraries(payload: &[u8], bytes_max: usize, count_max: usize) -> Res
     if payload.len() > bytes_max {
         return Err(FunctionError::TooLarge(bytes_max).into());
     }
-    let (mut input, mut sources) = (Input::new(check_trailer(payload)?.0, bytes_max as u64), Vec::new());
+    let mut input = Input::new(check_trailer(payload)?.0, bytes_max as u64);
+    let mut sources = Vec::new();
     while !input.is_empty() {
         match input.byte()? {
             LIBRARY if sources.len() == count_max => return Err(FunctionError::TooMany(count_max).into()),

@@ -90,7 +90,9 @@ fn dump(mut args: Argv<'_>, db: &mut Db<'_>, reply: &mut Reply) -> Result<(), Wi
 }
 
 fn restore(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {
-    let (key, ttl, payload) = (args.word()?, args.word()?, args.word()?);
+    let key = args.word()?;
+    let ttl = args.word()?;
+    let payload = args.word()?;
     let Moment { clock: now, offset } = db.moment();
     let options = Options::parse(args)?;
     if !options.replaces && db.entry(key).is_some() {
@@ -109,7 +111,8 @@ fn restore(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Res
         db.require_level(level)?;
     }
     let has_level_2_streams = db.formerly(Formerly::PlainStreams);
-    let (hasher, due_at) = (Collection::from(db.empty::<List>()).hasher(), db.due_at());
+    let hasher = Collection::from(db.empty::<List>()).hasher();
+    let due_at = db.due_at();
     let mut value = db.compute(restore_work_bytes(payload), || {
         open(payload, Reading { hasher, due_at, offset, has_level_2_streams })
     })?;
@@ -153,12 +156,14 @@ fn restore_work_bytes(payload: &[u8]) -> usize {
 }
 
 fn restore_worst_case(mut args: Argv<'_>, sizing: &mut Sizing<'_>) -> Option<WorstCase> {
-    let (key, payload) = (args.next()?, args.nth(1)?);
+    let key = args.next()?;
+    let payload = args.nth(1)?;
     let Footprint { stored_bytes, working_bytes } = match sizing.precision {
         Precision::Quick if payload.len() > WALKED_BYTES_MAX => Footprint { stored_bytes: UNBOUNDED, working_bytes: 0 },
         Precision::Quick => Footprint::of_outline(payload),
         Precision::Exact { bytes_max } => {
-            let (version, hasher) = (check_trailer(payload).ok()?.1, MemberHasher::new(HashSecret([0; 4])));
+            let version = check_trailer(payload).ok()?.1;
+            let hasher = MemberHasher::new(HashSecret([0; 4]));
             let measured = Footprint::measure(payload, version.nearest_known(), bytes_max, hasher);
             measured.unwrap_or_else(|| Footprint::of_outline(payload))
         }
@@ -192,7 +197,8 @@ impl Options {
 fn dumped_bytes(entry: Entry<'_>) -> (usize, usize) {
     if let Some(set) = entry.collection().filter(|set| set.value_type() == ValueType::VectorSet).map(VectorSet::from) {
         // Its payload also holds a graph, which has to be made, and the matrix of its projection.
-        let (bytes, matrix_bytes) = (entry.memory_bytes(), set.settings().weight_count() * size_of::<f32>());
+        let bytes = entry.memory_bytes();
+        let matrix_bytes = set.settings().weight_count() * size_of::<f32>();
         let graph_bytes = set.len() * set.settings().m.min(set.len()) * LINK_BYTES;
         return (bytes + graph_bytes + matrix_bytes, bytes * set.len().min(LINKING_WORK_PER_BYTE) + matrix_bytes);
     }

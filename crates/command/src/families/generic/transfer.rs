@@ -46,7 +46,8 @@ struct CopyOptions {
 }
 
 fn rename(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {
-    let (source, destination) = (args.word()?, args.word()?);
+    let source = args.word()?;
+    let destination = args.word()?;
     let moved = db.entry(source).map(Moved::of).ok_or(WireError::NoSuchKey)?;
     if source != destination {
         moved.rename(source, destination, db)?;
@@ -56,7 +57,8 @@ fn rename(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Resu
 }
 
 fn renamenx(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {
-    let (source, destination) = (args.word()?, args.word()?);
+    let source = args.word()?;
+    let destination = args.word()?;
     let moved = db.entry(source).map(Moved::of).ok_or(WireError::NoSuchKey)?;
     let is_free = db.entry(destination).is_none();
     if is_free {
@@ -67,7 +69,8 @@ fn renamenx(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Re
 }
 
 fn copy(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {
-    let (source, destination) = (args.word()?, args.word()?);
+    let source = args.word()?;
+    let destination = args.word()?;
     let options = CopyOptions::parse(args, db.database())?;
     if source == destination && options.database == db.database() {
         return Err(WireError::SameObject);
@@ -84,7 +87,9 @@ fn copy(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result
 }
 
 fn move_key(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {
-    let (key, from, to) = (args.word()?, db.database(), database_argument(args.word()?)?);
+    let key = args.word()?;
+    let from = db.database();
+    let to = database_argument(args.word()?)?;
     if from == to {
         return Err(WireError::SameObject);
     }
@@ -108,13 +113,15 @@ fn needs_all_slots(_args: &mut Argv<'_>) -> Result<(), WireError> {
 }
 
 fn swapdb(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {
-    let (first, second) = (args.word()?, args.word()?);
+    let first = args.word()?;
+    let second = args.word()?;
     for (word, ordinal) in [(first, "first"), (second, "second")] {
         parse_integer(word)
             .and_then(|number| i32::try_from(number).ok())
             .ok_or(WireError::InvalidSwappedDb(ordinal))?;
     }
-    let (first, second) = (database_argument(first)?, database_argument(second)?);
+    let first = database_argument(first)?;
+    let second = database_argument(second)?;
     if first != second || db.formerly(Formerly::SwapEmpties) {
         db.swap_databases([first, second]);
     }
@@ -127,7 +134,8 @@ fn plan_rename(args: &Args<'_>, now: Moment, op: &mut OpWriter<'_>) -> Result<()
 }
 
 fn apply_rename(op: &mut OpReader<'_>, apply: &mut Apply<'_>, reply: &mut Reply) -> Result<(), DamagedBody> {
-    let (source, destination) = (op.bytes()?, op.bytes()?);
+    let source = op.bytes()?;
+    let destination = op.bytes()?;
     let Some(moved) = apply.bucket.live(source, apply.stamp).map(Moved::of) else {
         return refuse(WireError::NoSuchKey, reply);
     };
@@ -139,7 +147,8 @@ fn apply_rename(op: &mut OpReader<'_>, apply: &mut Apply<'_>, reply: &mut Reply)
 }
 
 fn apply_renamenx(op: &mut OpReader<'_>, apply: &mut Apply<'_>, reply: &mut Reply) -> Result<(), DamagedBody> {
-    let (source, destination) = (op.bytes()?, op.bytes()?);
+    let source = op.bytes()?;
+    let destination = op.bytes()?;
     let Some(moved) = apply.bucket.live(source, apply.stamp).map(Moved::of) else {
         return refuse(WireError::NoSuchKey, reply);
     };
@@ -168,7 +177,9 @@ fn plan_copy(args: &Args<'_>, now: Moment, op: &mut OpWriter<'_>) -> Result<(), 
 }
 
 fn apply_copy(op: &mut OpReader<'_>, apply: &mut Apply<'_>, reply: &mut Reply) -> Result<(), DamagedBody> {
-    let (source, destination, replaces) = (op.bytes()?, op.bytes()?, op.u8()? != 0);
+    let source = op.bytes()?;
+    let destination = op.bytes()?;
+    let replaces = op.u8()? != 0;
     let copied = apply.read(source, reply).map(Moved::copy_of);
     let copied = copied.filter(|_| replaces || apply.bucket.live(destination, apply.stamp).is_none());
     reply.integer(i64::from(copied.is_some()));
@@ -239,14 +250,16 @@ impl Moved {
 
 /// A large value moves without being copied.
 fn rename_worst_case(mut args: Argv<'_>, sizing: &mut Sizing<'_>) -> Option<WorstCase> {
-    let (source, destination) = (args.next()?, args.next()?);
+    let source = args.next()?;
+    let destination = args.next()?;
     sizing.replace(destination, sizing.size(source));
     sizing.replace(source, Size::default());
     Some(WorstCase::default())
 }
 
 fn copy_worst_case(mut args: Argv<'_>, sizing: &mut Sizing<'_>) -> Option<WorstCase> {
-    let (size, destination) = (sizing.size(args.next()?), args.next()?);
+    let size = sizing.size(args.next()?);
+    let destination = args.next()?;
     sizing.replace(destination, size);
     Some(WorstCase { shared_bytes: size.bytes, counted_bytes: size.bytes, ..WorstCase::default() })
 }

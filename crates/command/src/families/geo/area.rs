@@ -64,7 +64,8 @@ impl Area {
             [row, column].iter().any(|index| [0, (1 << finest) - 1].contains(&(index >> (LEVEL_MAX - finest))));
         // At level 1 a cell and its neighbours are the whole map.
         let level = (2..=finest).rev().skip(is_on_border.into()).find(covers).unwrap_or(1);
-        let (north_steps, east_steps) = (reach(&rows, row, level), reach(&columns, column, level));
+        let north_steps = reach(&rows, row, level);
+        let east_steps = reach(&columns, column, level);
         let mut scores = SmallVec::new();
         for (north, east) in STEPS {
             if level > 1 && !(north_steps.contains(&north) && east_steps.contains(&east)) {

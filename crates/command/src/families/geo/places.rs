@@ -26,7 +26,8 @@ fn geoadd_scores(args: Argv<'_>) -> Option<Scores<'_>> {
 }
 
 fn parse_geoadd(mut args: Argv<'_>) -> Result<(&[u8], AddOptions, Scores<'_>), WireError> {
-    let (key, mut options) = (args.word()?, AddOptions::default());
+    let key = args.word()?;
+    let mut options = AddOptions::default();
     while let Some(word) = args.clone().next() {
         match Keyword::new(word).as_bytes() {
             b"nx" => options.only_new = true,
@@ -62,7 +63,9 @@ fn geohash(args: Argv<'_>, db: &mut Db<'_>, reply: &mut Reply) -> Result<(), Wir
 }
 
 fn geodist(mut args: Argv<'_>, db: &mut Db<'_>, reply: &mut Reply) -> Result<(), WireError> {
-    let (key, from, to) = (args.word()?, args.word()?, args.word()?);
+    let key = args.word()?;
+    let from = args.word()?;
+    let to = args.word()?;
     if args.len() > 1 {
         return Err(WireError::Syntax);
     }

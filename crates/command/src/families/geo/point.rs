@@ -26,7 +26,8 @@ pub struct Unit {
 impl Point {
     /// Takes a longitude and a latitude.
     pub fn parse(args: &mut Argv<'_>) -> Result<Self, WireError> {
-        let (longitude, latitude) = (double_argument(args.word()?)?, double_argument(args.word()?)?);
+        let longitude = double_argument(args.word()?)?;
+        let latitude = double_argument(args.word()?)?;
         if !LONGITUDE.contains(longitude) || !LATITUDE.contains(latitude) {
             return Err(GeoError::InvalidPoint(format!("{longitude:.6},{latitude:.6}")).into());
         }
@@ -54,7 +55,8 @@ impl Point {
 
     /// The great-circle distance, by the haversine formula.
     pub fn meters_to(self, other: Self) -> f64 {
-        let (from, to) = (self.latitude.to_radians(), other.latitude.to_radians());
+        let from = self.latitude.to_radians();
+        let to = other.latitude.to_radians();
         let across = sin((other.longitude.to_radians() - self.longitude.to_radians()) / 2.0);
         if across == 0.0 {
             return EARTH_RADIUS_METERS * (to - from).abs();

@@ -35,7 +35,8 @@ impl Polygon {
     /// The mean of the vertices on the sphere. Distances are measured from there.
     pub fn center(&self) -> Point {
         let [x, y, z] = self.0.iter().fold([0.0; 3], |[x, y, z], vertex| {
-            let (longitude, latitude) = (vertex.longitude.to_radians(), vertex.latitude.to_radians());
+            let longitude = vertex.longitude.to_radians();
+            let latitude = vertex.latitude.to_radians();
             [x + cos(latitude) * cos(longitude), y + cos(latitude) * sin(longitude), z + sin(latitude)]
         });
         Point { longitude: atan2(y, x).to_degrees(), latitude: atan2(z, hypot(x, y)).to_degrees() }

@@ -128,7 +128,8 @@ impl<'a> Query<'a> {
                 self.count = Some(count.ok_or(GeoError::CountNotPositive)?);
             }
             (word @ (b"store" | b"storedist"), _) if matches!(form, Form::Radius(_)) => {
-                (self.destination, self.stores_distance) = (Some(args.word()?), word == b"storedist");
+                self.destination = Some(args.word()?);
+                self.stores_distance = word == b"storedist";
             }
             (b"storedist", _) if form == Form::SearchStore => self.stores_distance = true,
             (b"frommember", _) if takes_center(Center::Member) => {
@@ -192,7 +193,8 @@ impl<'a> Query<'a> {
 /// `options`, counted from the first of them. § The two must agree, or the command would write to a key that it has not
 /// locked. A valid request has no other option whose value could be spelt STORE.
 pub fn destination_index<'a>(options: impl Iterator<Item = &'a [u8]>) -> Option<usize> {
-    let (mut words, mut destination) = (options.enumerate(), None);
+    let mut words = options.enumerate();
+    let mut destination = None;
     while let Some((_, word)) = words.next() {
         if matches!(Keyword::new(word).as_bytes(), b"store" | b"storedist") {
             destination = words.next().map(|(index, _)| index).or(destination);

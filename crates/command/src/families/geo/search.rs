@@ -159,7 +159,8 @@ fn georadiusbymember_worst_case(args: Argv<'_>, sizing: &mut Sizing<'_>) -> Opti
 fn write_worst_case(mut args: Argv<'_>, form: Form, sizing: &mut Sizing<'_>) -> Option<WorstCase> {
     let first_key = if form == Form::SearchStore { args.next() } else { None };
     let source = args.next()?;
-    let (zset, pending) = (sizing.collection::<SortedSet>(source), sizing.pending(source));
+    let zset = sizing.collection::<SortedSet>(source);
+    let pending = sizing.pending(source);
     let query = Query::parse(args.clone(), form, None).ok()?;
     let candidates = match (&zset, query.member) {
         (Some(zset), None) if !pending.is_replaced => Search::new(&query, zset).ok()?.candidates,
@@ -174,8 +175,8 @@ fn write_worst_case(mut args: Argv<'_>, form: Form, sizing: &mut Sizing<'_>) -> 
         }
         (_, _) => std::iter::once(0..zset.as_ref().map_or(0, SortedSet::len)).collect(),
     };
-    let (count_max, candidate_count) =
-        (query.count.unwrap_or(usize::MAX), candidates.iter().map(Range::len).sum::<usize>());
+    let count_max = query.count.unwrap_or(usize::MAX);
+    let candidate_count = candidates.iter().map(Range::len).sum::<usize>();
     let stored =
         first_key.or(query.destination).map(|key| selection_worst_case((key, source), &candidates, count_max, sizing));
     let place_bytes = (PLACE_COPIES * size_of::<Place<'_>>()) as u64;
@@ -228,7 +229,8 @@ impl<'a> Search<'a> {
     }
 
     fn places(&self, reply: &mut Reply) -> Result<Vec<Place<'a>>, WireError> {
-        let (area, count) = (self.query.area(), self.query.count.unwrap_or(usize::MAX));
+        let area = self.query.area();
+        let count = self.query.count.unwrap_or(usize::MAX);
         let candidates = self.candidates.iter().flat_map(|ranks| self.zset.range(ranks.clone()));
         let inside = candidates.filter_map(|(member, score)| {
             Some(Place { member, score, meters: area.as_ref()?.meters_to(Point::of_score(score))? })

@@ -76,7 +76,8 @@ pub fn update_fields(
     db: &mut DbMut<'_, '_>,
     change: impl FnOnce(&mut Hash, Argv<'_>) -> Result<Option<Event>, WireError>,
 ) -> Result<(), WireError> {
-    let (key, count) = (args.word()?, args.len());
+    let key = args.word()?;
+    let count = args.len();
     if let Some(event) = db.update_long(key, |hash: &Hash| hash.work_bytes(count), |hash| change(hash, args))? {
         db.notify(event, key);
     }
@@ -106,7 +107,8 @@ fn expire(
     unit: ExpireUnit,
     command: &'static str,
 ) -> Result<(), WireError> {
-    let (now, due_at) = (db.moment(), db.due_at());
+    let now = db.moment();
+    let due_at = db.due_at();
     let may_reorder = db.require_level(Feature::OptionOrders.level());
     update_fields(args, db, |hash, mut args| {
         let at = expire_time(args.integer()?, unit, now, command)?;

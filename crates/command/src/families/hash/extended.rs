@@ -46,7 +46,8 @@ fn hgetdel(args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<
 }
 
 fn hgetex(args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {
-    let (now, due_at) = (db.moment(), db.due_at());
+    let now = db.moment();
+    let due_at = db.due_at();
     update_fields(args, db, |hash, args| {
         let Options { words, expiry, .. } = Options::parse(args, Command::Get, now)?;
         let event = reply_values(hash, words, reply, |hash, name| {
@@ -96,7 +97,9 @@ fn reply_values(
 }
 
 fn hsetex(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {
-    let (key, now, due_at) = (args.word()?, db.moment(), db.due_at());
+    let key = args.word()?;
+    let now = db.moment();
+    let due_at = db.due_at();
     let Options { words, expiry, must_exist, key_must_exist } = Options::parse(args, Command::Set, now)?;
     if key_must_exist.is_some() {
         db.refuse_formerly(Formerly::NoRedis8Options)?;
@@ -145,7 +148,10 @@ impl<'a> Options<'a> {
             Command::Get => ("hgetex", 1, "PERSIST", Expiry::Never),
             Command::Set => ("hsetex", 2, "KEEPTTL", Expiry::Keep),
         };
-        let (mut words, mut expiry, mut must_exist, mut key_must_exist) = (None, None, None, None);
+        let mut words = None;
+        let mut expiry = None;
+        let mut must_exist = None;
+        let mut key_must_exist = None;
         while let Some(word) = args.next() {
             let keyword = Keyword::new(word);
             let unit = ExpireUnit::of_option(keyword.as_bytes());

@@ -87,7 +87,8 @@ fn reply_all<const N: usize>(
 }
 
 fn hrandfield(mut args: Argv<'_>, db: &mut Db<'_>, reply: &mut Reply) -> Result<(), WireError> {
-    let (key, sample) = (args.word()?, Sample::parse(args, Some("withvalues"))?);
+    let key = args.word()?;
+    let sample = Sample::parse(args, Some("withvalues"))?;
     let hash = db.get::<Hash>(key)?;
     sample.reply(hash.as_ref().map_or(0, Hash::len), db, reply, |rank, db, reply| {
         let field = hash.as_ref().and_then(|hash| hash.at(rank)).expect("the rank is below the length");

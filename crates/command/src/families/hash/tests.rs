@@ -33,7 +33,8 @@ fn apply(keyspace: &Keyspace, batch: BytesMut, stamp: i64) {
 }
 
 fn write(keyspace: &Keyspace, request: &str, stamp: i64) {
-    let (request, mut batch) = (words(request), BytesMut::new());
+    let request = words(request);
+    let mut batch = BytesMut::new();
     let (code, plan) = table::resolve(&request.args()).unwrap().run.plan().unwrap();
     op::encode(&mut batch, code, KeySlot::of_key(KEY), |op| {
         plan(&request.args(), Moment::at_wall(Timestamp(stamp)), op)
@@ -44,7 +45,8 @@ fn write(keyspace: &Keyspace, request: &str, stamp: i64) {
 
 /// The reply, or what happens instead of one.
 fn read(keyspace: &Keyspace, request: &str, stamp: i64, clock: i64) -> String {
-    let (request, mut reply) = (words(request), Reply::new(Protocol::Resp2));
+    let request = words(request);
+    let mut reply = Reply::new(Protocol::Resp2);
     let Run::Read(read) = table::resolve(&request.args()).unwrap().run else { panic!("{request:?} reads") };
     let time = Time::new(Timestamp(stamp), Timestamp(clock));
     match keyspace.read(KeySlot::of_key(KEY), |bucket| read(&request.args(), bucket, time, &mut reply)) {

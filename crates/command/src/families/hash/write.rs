@@ -62,7 +62,8 @@ fn set_fields(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, command: &'static str)
 }
 
 fn hsetnx(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {
-    let (key, field) = (args.word()?, Field::new(args.word()?, args.word()?));
+    let key = args.word()?;
+    let field = Field::new(args.word()?, args.word()?);
     let is_set = db.update(key, |hash: &mut Hash| Ok(hash.get(field.name).is_none() && hash.insert(field)))?;
     db.notify_if(is_set, Event::Hset, key);
     reply.integer(is_set.into());
@@ -78,7 +79,9 @@ fn hdel(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result
 }
 
 fn hincrby(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {
-    let (key, name, increment) = (args.word()?, args.word()?, args.integer()?);
+    let key = args.word()?;
+    let name = args.word()?;
+    let increment = args.integer()?;
     db.update(key, |hash: &mut Hash| {
         let old = hash.get(name).unwrap_or(Field::new(name, b"0"));
         let number = parse_integer(old.value).ok_or(HashError::NotAnInteger)?;
@@ -92,7 +95,8 @@ fn hincrby(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Res
 }
 
 fn hincrbyfloat(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {
-    let (key, name) = (args.word()?, args.word()?);
+    let key = args.word()?;
+    let name = args.word()?;
     let increment = Float80::parse(args.word()?).ok_or(WireError::NotAFloat)?;
     if !matches!(increment, Float80::Finite { .. }) {
         return Err(HashError::IncrementNotFinite.into());

@@ -18,7 +18,8 @@ commands! { [HyperLogLog]
 const QUOTED_BYTES_MAX: usize = 128;
 
 fn pfdebug(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {
-    let (word, key) = (args.word()?, args.word()?);
+    let word = args.word()?;
+    let key = args.word()?;
     let string = db.string(key)?.ok_or(HyperLogLogError::NoKey)?;
     let sketch = Sketch::of(&string)?;
     match (Keyword::new(word).as_bytes(), sketch.layout) {
@@ -34,7 +35,8 @@ fn pfdebug(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Res
             reply.bulk(sparse::runs(sketch.body).map(describe).collect::<Vec<_>>().join(" ").as_bytes());
         }
         (form @ (b"getreg" | b"todense"), layout) => {
-            let (header, registers) = (sketch.header, sketch.registers()?);
+            let header = sketch.header;
+            let registers = sketch.registers()?;
             if layout == Layout::Sparse {
                 db.set_string(key, Value::Slice(&sketch::encode(header, Layout::Dense, &registers)), Expiry::Keep);
                 db.notify(Event::Silent, key);

@@ -26,7 +26,8 @@ impl Histogram {
     }
 
     pub fn estimate(&self) -> i64 {
-        let (registers, count) = (REGISTER_COUNT as f64, |value: usize| f64::from(self.0[value]));
+        let registers = REGISTER_COUNT as f64;
+        let count = |value: usize| f64::from(self.0[value]);
         let saturated = registers * tau(1.0 - count(VALUE_MAX) / registers);
         let raised = (1..VALUE_MAX).rev().fold(saturated, |sum, value| (sum + count(value)) / 2.0);
         let sum = raised + registers * sigma(count(0) / registers);

@@ -62,25 +62,34 @@ pub fn encode(registers: &Registers, out: &mut Vec<u8>) {
 /// Raises one register of the body that starts at `sketch[start]`, and says whether the register has changed. The value
 /// must not be above [`VALUE_MAX`].
 pub fn raise(sketch: &mut Vec<u8>, start: usize, seen: Observation) -> Result<bool, HyperLogLogError> {
-    let (mut rest, mut offset, mut skipped, mut before) = (runs(&sketch[start..]), start, seen.index, None);
+    let mut rest = runs(&sketch[start..]);
+    let mut offset = start;
+    let mut skipped = seen.index;
+    let mut before = None;
     let (old, old_bytes) = loop {
         let (run, bytes) = rest.next().filter(|(run, _)| run.len <= REGISTER_COUNT).ok_or(HyperLogLogError::Damaged)?;
         if skipped < run.len {
             break (run, bytes);
         }
-        (offset, skipped, before) = (offset + bytes, skipped - run.len, Some((run, bytes)));
+        offset = offset + bytes;
+        skipped = skipped - run.len;
+        before = Some((run, bytes));
     };
     if old.value >= seen.value {
         return Ok(false);
     }
     // The run is cut in three, and a neighbour with the new value is joined with the middle part.
-    let (mut replaced, mut raised) = (offset..offset + old_bytes, Run { value: seen.value, len: 1 });
-    let (lower, upper) = (Run { len: skipped, ..old }, Run { len: old.len - skipped - 1, ..old });
+    let mut replaced = offset..offset + old_bytes;
+    let mut raised = Run { value: seen.value, len: 1 };
+    let lower = Run { len: skipped, ..old };
+    let upper = Run { len: old.len - skipped - 1, ..old };
     if let Some((run, bytes)) = before.filter(|(run, _)| lower.len == 0 && run.value == seen.value) {
-        (replaced.start, raised.len) = (replaced.start - bytes, raised.len + run.len);
+        replaced.start = replaced.start - bytes;
+        raised.len = raised.len + run.len;
     }
     if let Some((run, bytes)) = rest.next().filter(|(run, _)| upper.len == 0 && run.value == seen.value) {
-        (replaced.end, raised.len) = (replaced.end + bytes, raised.len + run.len);
+        replaced.end = replaced.end + bytes;
+        raised.len = raised.len + run.len;
     }
     drop(rest);
     let mut codes = SmallVec::<u8, 8>::new();

@@ -19,8 +19,10 @@ fn estimate_of(registers: &Registers) -> i64 {
 
 #[test]
 fn edits_of_both_encodings_raise_the_same_registers_as_a_plain_array() {
-    let (mut dice, mut model) = (Dice::new(1), Registers::new());
-    let (mut sparse, mut dense) = (stale_string(Layout::Sparse), stale_string(Layout::Dense));
+    let mut dice = Dice::new(1);
+    let mut model = Registers::new();
+    let mut sparse = stale_string(Layout::Sparse);
+    let mut dense = stale_string(Layout::Dense);
     for _ in 0..1500 {
         // Crowded around the first and the last register, with few values, so that runs are cut and joined.
         let index = (REGISTER_COUNT - 150 + dice.below(300)) % REGISTER_COUNT;
@@ -77,11 +79,13 @@ fn a_sparse_body_that_does_not_cover_all_registers_exactly_is_damaged() {
         string.truncate(HEADER_BYTES + dice.below(3));
         string.extend((0..dice.below(12)).map(|_| dice.roll() as u8));
         let covered = |string: &[u8]| sparse::runs(&string[HEADER_BYTES..]).map(|(run, _)| run.len).sum::<usize>();
-        let (before, seen) = (covered(&string), Observation { index: dice.below(REGISTER_COUNT), value: 9 });
+        let before = covered(&string);
+        let seen = Observation { index: dice.below(REGISTER_COUNT), value: 9 };
         let is_edited = sparse::raise(&mut string, HEADER_BYTES, seen).is_ok();
         assert!(covered(&string) == before && (!is_edited || seen.index < before));
         let string = Value::Slice(&string);
-        let (sketch, is_valid) = (Sketch::of(&string).unwrap(), before == REGISTER_COUNT);
+        let sketch = Sketch::of(&string).unwrap();
+        let is_valid = before == REGISTER_COUNT;
         assert_eq!((sketch.estimate().is_ok(), sketch.registers().is_ok()), (is_valid, is_valid));
     }
 }

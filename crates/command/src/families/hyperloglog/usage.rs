@@ -30,7 +30,8 @@ const EDITS_MAX: usize = 32;
 const ELEMENT_WORK_BYTES: usize = 32;
 
 fn pfadd(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {
-    let (key, elements) = (args.word()?, args);
+    let key = args.word()?;
+    let elements = args;
     let bytes = elements.clone().map(|element| element.len() + ELEMENT_WORK_BYTES).sum();
     let is_changed = if elements.len() <= EDITS_MAX {
         let seen: SmallVec<_, 4> = db.compute(bytes, || elements.map(Observation::of).collect());
@@ -54,7 +55,8 @@ fn add_each(key: &[u8], seen: &[Observation], db: &mut DbMut<'_, '_>) -> Result<
         return add_to_dense(key, seen, flags, db);
     }
     if seen.iter().all(|seen| seen.value <= sparse::VALUE_MAX) {
-        let (mut edited, mut is_changed) = ([&sketch.header, sketch.body].concat(), string.is_none());
+        let mut edited = [&sketch.header, sketch.body].concat();
+        let mut is_changed = string.is_none();
         for seen in seen {
             is_changed |= sparse::raise(&mut edited, HEADER_BYTES, *seen)?;
         }
@@ -92,7 +94,9 @@ fn add_all(
 ) -> Result<bool, WireError> {
     let string = db.string(key)?;
     let sketch = Sketch::or_empty(string.as_ref())?;
-    let (header, layout, mut registers) = (sketch.header, sketch.layout, sketch.registers()?);
+    let header = sketch.header;
+    let layout = sketch.layout;
+    let mut registers = sketch.registers()?;
     let is_changed = db.compute(bytes, || seen.filter(|seen| registers.raise(*seen)).count() > 0);
     if is_changed {
         store_changed(key, sketch::encode(header, layout, &registers), db)?;
@@ -106,7 +110,8 @@ fn pfcount(mut args: Argv<'_>, db: &mut Db<'_>, reply: &mut Reply) -> Result<(),
         return Ok(());
     }
     // A key is taken once, so that repeating it cannot multiply the memory for copies.
-    let (mut taken, mut strings) = (HashSet::new(), Vec::new());
+    let mut taken = HashSet::new();
+    let mut strings = Vec::new();
     let fetched: Result<(), WireError> = args.filter(|key| taken.insert(*key)).try_for_each(|key| {
         strings.extend(db.string(key)?.map(Value::into_shared));
         Ok(())
@@ -129,7 +134,8 @@ fn pfcount(mut args: Argv<'_>, db: &mut Db<'_>, reply: &mut Reply) -> Result<(),
 fn pfmerge(args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {
     let destination = args.clone().word()?;
     let header = Sketch::or_empty(db.string(destination)?.as_ref())?.header;
-    let (mut union, mut layout) = (Registers::new(), Layout::Sparse);
+    let mut union = Registers::new();
+    let mut layout = Layout::Sparse;
     for key in args {
         let Some(string) = db.read_string(key, reply)?.map(Value::into_shared).map(Value::Shared) else { continue };
         let sketch = Sketch::of(&string)?;

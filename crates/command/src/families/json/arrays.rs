@@ -57,7 +57,9 @@ fn json_arrpop(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) ->
 }
 
 fn json_arrtrim(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {
-    let (key, path, bounds) = (args.word()?, Path::of_write(args.word()?, db)?, [args.integer()?, args.integer()?]);
+    let key = args.word()?;
+    let path = Path::of_write(args.word()?, db)?;
+    let bounds = [args.integer()?, args.integer()?];
     let results = change_each(db, (key, &path), Event::JsonArrtrim, |array, plan| {
         let Some(len) = len_of(array) else { return Ok(None) };
         // Unlike in LTRIM, a stop before the start of the array keeps the first element.
@@ -77,7 +79,8 @@ fn insert(
     db: &mut DbMut<'_, '_>,
     reply: &mut Reply,
 ) -> Result<(), WireError> {
-    let (count, mut elements) = (values.len(), Text { bytes: Vec::new(), depth: 0 });
+    let count = values.len();
+    let mut elements = Text { bytes: Vec::new(), depth: 0 };
     for json in values {
         let value = parse_value(db, json)?;
         elements.depth = elements.depth.max(value.depth);

@@ -106,7 +106,8 @@ impl Automaton {
 
     #[inline]
     fn place_in_table(&self, Transition { from, looks }: Transition) -> Option<usize> {
-        let (classes, (state, byte)) = (self.nfa.byte_classes(), from.filter(|_| looks == 0)?);
+        let classes = self.nfa.byte_classes();
+        let (state, byte) = from.filter(|_| looks == 0)?;
         Some(state as usize * classes.alphabet_len() + usize::from(classes.get(byte)))
     }
 
@@ -141,7 +142,8 @@ impl Automaton {
             }
             None => vec![self.nfa.start_unanchored()],
         };
-        let (mut waiting, looks) = (Vec::new(), LookSet { bits: transition.looks });
+        let mut waiting = Vec::new();
+        let looks = LookSet { bits: transition.looks };
         self.round += 1;
         while let Some(id) = open.pop() {
             work.spend(VISIT_WORK_BYTES)?;
@@ -172,7 +174,8 @@ impl Dfa {
         if let Some(number) = self.numbers.get(&set[..]) {
             return *number;
         }
-        let (number, set) = (self.sets.len() as u32, Rc::<[StateID]>::from(set));
+        let number = self.sets.len() as u32;
+        let set = Rc::<[StateID]>::from(set);
         self.bytes += 2 * ENTRY_BYTES + size_of::<u32>() * (set.len() + class_count);
         self.table.resize(self.table.len() + class_count, UNKNOWN);
         self.sets.push(set.clone());

@@ -13,21 +13,24 @@ use super::work::Work;
 /// The path finds the same values in that text as in a spread document, which stays sound when they are changed.
 pub fn check_json(input: &[u8]) -> Option<()> {
     let (path, json) = input.split_at(input.iter().position(|byte| *byte == b'\n').unwrap_or(input.len()));
-    let (path, value) = (Path::parse(path).ok()?, Text::parse(json).ok()?);
+    let path = Path::parse(path).ok()?;
+    let value = Text::parse(json).ok()?;
     let meaning = |json| serde_json::from_slice::<serde_json::Value>(json).expect("it was parsed before");
     assert_eq!(meaning(&value.bytes), meaning(json));
 
     let text = Text::parse(&[b"{\"a\":", json, b",\"padding\":\"", &[b'x'; 4096], b"\"}"].concat()).ok()?;
-    let (mut document, work) = (empty_document(), &mut Work::new(1 << 20));
+    let mut document = empty_document();
+    let work = &mut Work::new(1 << 20);
     document.set_root(&text.bytes);
-    let (found, expected) =
-        (select(&path.steps, document.root(), work).ok()?, select(&path.steps, text.node(), work).ok()?);
+    let found = select(&path.steps, document.root(), work).ok()?;
+    let expected = select(&path.steps, text.node(), work).ok()?;
     assert_eq!(found.len(), expected.len());
     for (found, expected) in found.iter().zip(&expected) {
         assert_eq!((&found.location, found.node.to_text()), (&expected.location, expected.node.to_text()));
     }
 
-    let (mut plan, mut shrunk) = (Plan::new(&document, work), document.clone());
+    let mut plan = Plan::new(&document, work);
+    let mut shrunk = document.clone();
     found.iter().filter(|found| !found.location.is_empty()).try_for_each(|found| plan.remove(found)).ok()?;
     plan.changes.make(&mut shrunk);
     for changed in merged(&document, &path, &value, work).unwrap_or(None).into_iter().chain([shrunk]) {

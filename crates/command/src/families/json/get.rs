@@ -20,7 +20,9 @@ commands! { [Json]
 }
 
 fn json_get(mut args: Argv<'_>, db: &mut Db<'_>, reply: &mut Reply) -> Result<(), WireError> {
-    let (key, mut spacing, mut format) = (args.word()?, Spacing::default(), Format::String);
+    let key = args.word()?;
+    let mut spacing = Spacing::default();
+    let mut format = Format::String;
     let mut words = SmallVec::<&[u8], 2>::new();
     while let Some(word) = args.next() {
         match Keyword::new(word).as_bytes() {
@@ -58,7 +60,8 @@ fn json_get(mut args: Argv<'_>, db: &mut Db<'_>, reply: &mut Reply) -> Result<()
 }
 
 fn json_mget(args: Argv<'_>, db: &mut Db<'_>, reply: &mut Reply) -> Result<(), WireError> {
-    let (key_count, path) = (args.len() - 1, Path::parse(args.clone().last().unwrap_or_default())?);
+    let key_count = args.len() - 1;
+    let path = Path::parse(args.clone().last().unwrap_or_default())?;
     let documents: Vec<_> = args.take(key_count).map(|key| document(db, key).unwrap_or(None)).collect();
     read(db, reply, |work, reply| {
         reply.array(key_count);
@@ -98,7 +101,8 @@ fn matched_text(path: &Path, root: Node<'_>, work: &mut Work) -> Result<Option<V
 /// An object with a member for each distinct path. The paths count as legacy paths only if all of them are.
 fn text_by_path(words: &[&[u8]], root: Node<'_>, work: &mut Work) -> Result<Vec<u8>, JsonError> {
     let is_legacy = words.iter().try_fold(true, |all, word| Path::parse(word).map(|path| all && path.is_legacy))?;
-    let (mut seen, mut text) = (BTreeSet::new(), Vec::new());
+    let mut seen = BTreeSet::new();
+    let mut text = Vec::new();
     for word in words.iter().filter(|word| seen.insert(**word)) {
         text.push(if text.is_empty() { b'{' } else { b',' });
         text.extend(quote(&String::from_utf8_lossy(word)));

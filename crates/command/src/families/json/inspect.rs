@@ -70,7 +70,8 @@ fn json_arrlen(args: Argv<'_>, db: &mut Db<'_>, reply: &mut Reply) -> Result<(),
 }
 
 fn json_objlen(args: Argv<'_>, db: &mut Db<'_>, reply: &mut Reply) -> Result<(), WireError> {
-    let (kind, no_key) = (Some((Kind::Object, Expected("object"))), Err(NoPathOr("not an object")));
+    let kind = Some((Kind::Object, Expected("object")));
+    let no_key = Err(NoPathOr("not an object"));
     Question { kind, no_key, legacy_no_match: NULL, ..USUAL }.ask(args, db, reply, reply_len)
 }
 
@@ -90,12 +91,14 @@ fn json_arrindex(args: Argv<'_>, db: &mut Db<'_>, reply: &mut Reply) -> Result<(
     }
     let word = |index| args.clone().nth(index);
     let json = word(2).ok_or(WireError::Syntax)?;
-    let (start, stop) = (word(3).map_or(Ok(0), integer_argument)?, word(4).map_or(Ok(0), integer_argument)?);
+    let start = word(3).map_or(Ok(0), integer_argument)?;
+    let stop = word(4).map_or(Ok(0), integer_argument)?;
     let kind = Some((Kind::Array, Expected("array")));
     let question = Question { kind, no_key: Err(NoPath), legacy_no_key: Err(NoPath), ..USUAL };
     question.ask(args, db, reply, |array, work, reply| {
         work.spend(json.len() * WORK_PER_BODY_BYTE)?;
-        let (wanted, len) = (Text::parse(json)?, array.child_count());
+        let wanted = Text::parse(json)?;
+        let len = array.child_count();
         let start = rank_of(start, len).unwrap_or(0).min(len.saturating_sub(1));
         let end = if stop == 0 { len } else { rank_of(stop, len).unwrap_or(0) };
         for (index, element) in (start..end).zip(array.children().skip(start)) {
@@ -128,7 +131,8 @@ impl Question {
         reply: &mut Reply,
         answer: impl Fn(Node<'_>, &mut Work, &mut Reply) -> Result<(), JsonError>,
     ) -> Result<(), WireError> {
-        let (key, path) = (args.word()?, Path::parse(args.next().unwrap_or(LEGACY_ROOT))?);
+        let key = args.word()?;
+        let path = Path::parse(args.next().unwrap_or(LEGACY_ROOT))?;
         let Some(document) = document(db, key)? else {
             let fallback = if path.is_legacy { self.legacy_no_key } else { self.no_key };
             return Ok(fallback.map(|write| write(reply))?);

@@ -23,7 +23,9 @@ commands! { [Json]
 }
 
 fn json_merge(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {
-    let (key, path, patch) = (args.word()?, Path::of_write(args.word()?, db)?, parse_value(db, args.word()?)?);
+    let key = args.word()?;
+    let path = Path::of_write(args.word()?, db)?;
+    let patch = parse_value(db, args.word()?)?;
     let Some(document) = stored(db, key)? else {
         return Ok(store_root(db, (key, &path), &patch, Event::JsonMerge).map(|()| reply.ok())?);
     };
@@ -40,7 +42,8 @@ fn json_merge(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> 
 
 /// `None` if the path leads nowhere. One match may lie within another, so they are patched in turn, innermost first.
 pub fn merged(document: &Document, path: &Path, patch: &Text, work: &mut Work) -> Result<Option<Document>, JsonError> {
-    let (found, mut draft) = (select(&path.steps, document.root(), work)?, document.clone());
+    let found = select(&path.steps, document.root(), work)?;
+    let mut draft = document.clone();
     if found.is_empty() {
         let mut plan = Plan::new(document, work);
         let is_added = plan_new_member(path, patch, document.root(), &mut plan)?;

@@ -59,7 +59,8 @@ impl Path {
             return Err(JsonError::PathLimit(PATH_BYTES_MAX, "bytes"));
         }
         let rest = str::from_utf8(word).map_err(|_| TextError::Encoding)?;
-        let (mut parser, mut steps) = (Parser { rest, path_bytes: word.len(), nesting: 0, dialect }, Vec::new());
+        let mut parser = Parser { rest, path_bytes: word.len(), nesting: 0, dialect };
+        let mut steps = Vec::new();
         let is_legacy = !matches!(word, [b'$'] | [b'$', b'.' | b'[', ..]);
         if !is_legacy || word == b"." {
             parser.rest = &rest[1..];
@@ -91,7 +92,8 @@ impl<'a> Parser<'a> {
             let selectors = self.list(",", Self::selector)?;
             return if self.take("]") { Ok(selectors) } else { Err(self.expected("',', ']'")) };
         }
-        let (is_in_filter, dialect) = (self.nesting > 0, self.dialect);
+        let is_in_filter = self.nesting > 0;
+        let dialect = self.dialect;
         let name = self.take_while(|letter| match letter {
             ..=' ' | '.' | '[' | ']' | '(' | ')' | '*' | ',' | '"' | '\'' => false,
             '<' | '>' | '=' | '!' | '&' | '|' => !is_in_filter,
@@ -116,7 +118,8 @@ impl<'a> Parser<'a> {
         if !self.take(":") {
             return start.map(Selector::Index).ok_or_else(|| self.expected("a quoted name, an index, ':', '*', '?'"));
         }
-        let (start, end) = (start.unwrap_or(0), self.integer()?.unwrap_or(i64::MAX));
+        let start = start.unwrap_or(0);
+        let end = self.integer()?.unwrap_or(i64::MAX);
         let stride = if self.take(":") { self.integer()?.unwrap_or(1) } else { 1 };
         match usize::try_from(stride) {
             Ok(stride @ 1..) => Ok(Selector::Slice { start, end, stride }),

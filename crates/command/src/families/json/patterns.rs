@@ -127,7 +127,8 @@ mod tests {
 
     #[test]
     fn random_patterns_match_the_same_ascii_strings_as_in_another_engine() {
-        let (dice, mut patterns) = (&mut Dice::new(1), Patterns::default());
+        let dice = &mut Dice::new(1);
+        let mut patterns = Patterns::default();
         for _ in 0..300 {
             let pattern = random_pattern(dice, 3);
             let other = regex_lite::Regex::new(&pattern).unwrap();
@@ -173,7 +174,8 @@ mod tests {
     fn ordinary_patterns_cost_little_more_than_a_look_up_for_each_byte() {
         let text = "the needy need a noodle, ".repeat(8000);
         assert_eq!(search(".{0,40}needle", &text, 2 * text.len() + (4 << 20)), Ok(false));
-        let (mut patterns, work) = (Patterns::default(), &mut Work::new(16 << 20));
+        let mut patterns = Patterns::default();
+        let work = &mut Work::new(16 << 20);
         for number in 0..12_000 {
             let address = format!("zoë.{number}@example.org");
             assert_eq!(patterns.is_match(r"^[\w.+-]{1,64}@[\w-]+\.[a-z]{2,}$", &address, work), Ok(true));
@@ -184,9 +186,11 @@ mod tests {
     #[test]
     #[ignore = "ci"]
     fn ci_a_dfa_that_outgrows_its_limit_is_built_again_until_the_work_runs_out() {
-        let (pattern, text) = ("a[ab]{24}c", random_text(&mut Dice::new(2), &["a", "b"], 50_000));
+        let pattern = "a[ab]{24}c";
+        let text = random_text(&mut Dice::new(2), &["a", "b"], 50_000);
         for (first, expected) in [("a", true), ("b", false)] {
-            let (mut patterns, string) = (Patterns::default(), format!("{text}{first}{}c", &text[..24]));
+            let mut patterns = Patterns::default();
+            let string = format!("{text}{first}{}c", &text[..24]);
             assert_eq!(patterns.is_match(pattern, &string, &mut Work::new(ALL)), Ok(expected));
             assert!(patterns.bytes < DFA_BYTES_MAX + (64 << 10));
         }

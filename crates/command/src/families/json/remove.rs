@@ -20,7 +20,8 @@ commands! { [Json]
 }
 
 fn json_del(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {
-    let (key, path) = (args.word()?, Path::of_write(args.next().unwrap_or(LEGACY_ROOT), db)?);
+    let key = args.word()?;
+    let path = Path::of_write(args.next().unwrap_or(LEGACY_ROOT), db)?;
     let keeps_key = args.next().is_some_and(|word| word.eq_ignore_ascii_case(b"keepkey"));
     if stored(db, key)?.is_none() {
         reply.integer(0);
@@ -45,7 +46,8 @@ fn json_del(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Re
 }
 
 fn json_clear(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {
-    let (key, path) = (args.word()?, Path::of_write(args.next().unwrap_or(LEGACY_ROOT), db)?);
+    let key = args.word()?;
+    let path = Path::of_write(args.next().unwrap_or(LEGACY_ROOT), db)?;
     let scalars = args.next();
     if scalars.is_some_and(|word| !word.eq_ignore_ascii_case(b"scalars")) || !args.is_empty() {
         return Err(WireError::WrongArity("json.clear"));

@@ -90,7 +90,8 @@ impl Spacing<'_> {
 
     /// Hands `sink` each piece of the result, and how often it is repeated.
     fn write(&self, text: &[u8], mut sink: impl FnMut(&[u8], usize) -> Result<(), JsonError>) -> Result<(), JsonError> {
-        let (mut rest, mut depth) = (text, 0);
+        let mut rest = text;
+        let mut depth = 0;
         while !rest.is_empty() {
             let token;
             (token, rest) = rest.split_at(match rest {

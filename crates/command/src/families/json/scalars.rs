@@ -44,7 +44,8 @@ fn json_numpowby(args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> R
 }
 
 fn json_toggle(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {
-    let (key, path) = (args.word()?, Path::of_write(args.word()?, db)?);
+    let key = args.word()?;
+    let path = Path::of_write(args.word()?, db)?;
     let results = change_each(db, (key, &path), Event::JsonToggle, |target, plan| {
         if target.node.kind() != Kind::Boolean {
             return Ok(None);
@@ -76,7 +77,8 @@ fn json_strappend(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply)
 
 impl Arithmetic {
     fn run(&self, mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {
-        let (key, path) = (args.word()?, Path::of_write(args.word()?, db)?);
+        let key = args.word()?;
+        let path = Path::of_write(args.word()?, db)?;
         let operand = parse_value(db, args.word()?)?.node().number().ok_or(JsonError::Operand)?;
         let results = change_each(db, (key, &path), self.event, |target, plan| {
             let Some(number) = target.node.number() else { return Ok(None) };

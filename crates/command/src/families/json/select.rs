@@ -53,7 +53,9 @@ pub fn select<'a>(steps: &[Step], root: Node<'a>, work: &mut Work) -> Result<Mat
 
 impl<'a, 's> Found<'a, 's> {
     pub fn new(steps: &'s [Step], root: Node<'a>, work: &mut Work) -> Result<Self, JsonError> {
-        let (mut count, mut listed, spent_bytes) = (0, SmallVec::new(), work.spent_bytes());
+        let mut count = 0;
+        let mut listed = SmallVec::new();
+        let spent_bytes = work.spent_bytes();
         let mut list = |node, _: &mut Work| {
             count += 1;
             if count <= LISTED_COUNT_MAX {
@@ -209,7 +211,8 @@ impl<'a, 'w> Search<'a, 'w> {
             Filter::Not(filter) => self.passes(filter, current).map(|passes| !passes),
             Filter::Exists(operand) => self.values(operand, current).map(|values| !values.is_empty()),
             Filter::Compare(left, operator, right) => {
-                let (left, right) = (self.values(left, current)?, self.values(right, current)?);
+                let left = self.values(left, current)?;
+                let right = self.values(right, current)?;
                 for (left, right) in left.iter().flat_map(|left| right.iter().map(move |right| (*left, *right))) {
                     if self.compare(left, *operator, right)? {
                         return Ok(true);

@@ -37,8 +37,11 @@ struct Versions<'a> {
 }
 
 fn json_set(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {
-    let (key, path, json) = (args.word()?, Path::of_write(args.word()?, db)?, args.word()?);
-    let (options, value) = (Options::parse(args)?, parse_value(db, json)?);
+    let key = args.word()?;
+    let path = Path::of_write(args.word()?, db)?;
+    let json = args.word()?;
+    let options = Options::parse(args)?;
+    let value = parse_value(db, json)?;
     if let Some(float_max) = options.float_max {
         prepare(db, |work| check_floats(value.node(), float_max, work))?;
     }
@@ -66,16 +69,21 @@ fn json_mset(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> R
     if !args.len().is_multiple_of(3) {
         return Err(WireError::WrongArity("json.mset"));
     }
-    let (mut documents, mut writes, empty) = (BTreeMap::new(), Vec::new(), db.empty::<Document>());
+    let mut documents = BTreeMap::new();
+    let mut writes = Vec::new();
+    let empty = db.empty::<Document>();
     while let Some(key) = args.next() {
         documents.extend(stored(db, key)?.map(|document| (key, document)));
         writes.push((key, args.word()?, parse_value(db, args.word()?)?));
     }
     let dialect = Dialect::of(db);
     let ((mut drafts, changed_keys), work_bytes) = prepare(db, move |work| {
-        let (mut drafts, mut changed_keys, mut seen_keys) = (documents.clone(), Vec::new(), BTreeSet::new());
+        let mut drafts = documents.clone();
+        let mut changed_keys = Vec::new();
+        let mut seen_keys = BTreeSet::new();
         for (key, word, value) in &writes {
-            let (path, is_first) = (Path::parse_in(dialect, word)?, seen_keys.insert(*key));
+            let path = Path::parse_in(dialect, word)?;
+            let is_first = seen_keys.insert(*key);
             work.spend(VISIT_BYTES * word.len())?;
             if path.steps.is_empty() {
                 work.spend(value.bytes.len())?;
@@ -187,7 +195,8 @@ impl<'a> Versions<'a> {
     /// Resolves the path in the original, and plans the changes to the draft. As in Redis, a match that the draft has
     /// lost is skipped, and so is a new member that the draft has gained. Says whether anything is set.
     fn plan_set(self, path: &Path, value: &Text, plan: &mut Plan<'_>) -> Result<bool, JsonError> {
-        let (found, mut is_set) = (select(&path.steps, self.original, plan.work)?, false);
+        let found = select(&path.steps, self.original, plan.work)?;
+        let mut is_set = false;
         if found.is_empty()
             && let Some((parent, label)) = place_of_new_member(path, self.original, plan.work)?
             && let Some(parent) = self.find_in_draft(&parent, plan.work)?
@@ -207,7 +216,8 @@ impl<'a> Versions<'a> {
     /// Follows the names and indexes of a match in the original. As in Redis, an index and a name of the same digits
     /// stand for each other.
     fn find_in_draft(self, target: &Match<'_>, work: &mut Work) -> Result<Option<Match<'a>>, JsonError> {
-        let (mut original, mut found) = (self.original, Match { location: Location::new(), node: self.draft });
+        let mut original = self.original;
+        let mut found = Match { location: Location::new(), node: self.draft };
         for index in target.location.iter().map(|index| *index as usize) {
             let child = original.children().nth(index).expect("the match is in the original");
             work.spend(child.label.len()).and_then(|()| work.visit(original)).and_then(|()| work.visit(found.node))?;

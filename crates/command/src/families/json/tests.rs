@@ -13,18 +13,19 @@ use crate::table;
 
 /// Applies `line` to a document under the key `k`. Returns the error, or else the document.
 fn outcome(level: u16, document: &str, line: &str) -> String {
-    let (keyspace, key_slot, stamp) = (Keyspace::new(HashSecret([1; 4])), KeySlot::of_key(b"k"), Timestamp(1));
+    let keyspace = Keyspace::new(HashSecret([1; 4]));
+    let key_slot = KeySlot::of_key(b"k");
+    let stamp = Timestamp(1);
     keyspace.set_state(key_slot.slot(), SlotState::Owned);
     for (index, line) in (1..).zip([&format!("JSON.SET k $ {document}"), line]) {
-        let (request, mut batch) = (OwnedArgs::from_words(&line.split(' ').collect::<Vec<_>>()), BytesMut::new());
+        let request = OwnedArgs::from_words(&line.split(' ').collect::<Vec<_>>());
+        let mut batch = BytesMut::new();
         let (code, plan) = table::resolve(&request.args()).expect("a command").run.plan().expect("a write");
         op::encode(&mut batch, code, key_slot, |op| plan(&request.args(), Moment::at_wall(stamp), op))
             .expect("any words are logged");
         let op = op::decode(&mut batch.freeze()).expect("a plan wrote it").expect("there is one op");
-        let (entry, mut reply) = (
-            EntryFacts { stamp, offset: ClockOffset::NONE, seq: index, level, op_shift: 0 },
-            Reply::new(Protocol::Resp2),
-        );
+        let entry = EntryFacts { stamp, offset: ClockOffset::NONE, seq: index, level, op_shift: 0 };
+        let mut reply = Reply::new(Protocol::Resp2);
         let applied = op::apply_or_wait(&op, Position { index, op: 0 }, entry, &keyspace, &mut reply, &mut None);
         assert_eq!(applied, Applied::Done(()));
         if reply.buffer().starts_with(b"-") {
@@ -85,7 +86,8 @@ fn every_write_reads_its_path_by_its_level() {
 #[test]
 fn patterns_know_unicode_and_fail_aloud_from_level_4_on() {
     let names = r#"[["Иван","a.b"]]"#;
-    let (first, second) = (r#"[["Иван"]]"#, r#"[["a.b"]]"#);
+    let first = r#"[["Иван"]]"#;
+    let second = r#"[["a.b"]]"#;
     check(&[
         [names, "JSON.DEL k $[0][?!(@=~'(?i)иван')]", "[[]]", first],
         [names, r"JSON.DEL k $[0][?@=~'^\p{L}+$']", names, second],

@@ -81,7 +81,9 @@ struct Found {
 }
 
 pub(super) fn of_set(mut args: Argv<'_>, sizing: &mut Sizing<'_>) -> Option<WorstCase> {
-    let (key, path, value) = (args.next()?, args.next()?, footprint(args.next()?, sizing));
+    let key = args.next()?;
+    let path = args.next()?;
+    let value = footprint(args.next()?, sizing);
     Some(of_edit((key, path), Edit::Replace, value, sizing))
 }
 
@@ -92,9 +94,12 @@ pub(super) fn of_mset(mut args: Argv<'_>, sizing: &mut Sizing<'_>) -> Option<Wor
     if args.len() > QUICK_WORDS_MAX && !sizing.is_exact() {
         return Some(WorstCase::keeping(UNBOUNDED));
     }
-    let (mut worst_case, mut held_bytes, mut drafts) = (WorstCase::default(), 0, BTreeMap::<&[u8], Cost>::new());
+    let mut worst_case = WorstCase::default();
+    let mut held_bytes = 0;
+    let mut drafts = BTreeMap::<&[u8], Cost>::new();
     while let Some(key) = args.next() {
-        let (path, value) = (args.next()?, footprint(args.next()?, sizing));
+        let path = args.next()?;
+        let value = footprint(args.next()?, sizing);
         let cost = cost_of((key, path), Edit::Replace, value, sizing);
         worst_case = worst_case.then(cost.worst_case);
         held_bytes += DOUBLING_FACTOR * value.text_bytes + TRIPLE_BYTES;
@@ -110,13 +115,16 @@ pub(super) fn of_mset(mut args: Argv<'_>, sizing: &mut Sizing<'_>) -> Option<Wor
 }
 
 pub(super) fn of_merge(mut args: Argv<'_>, sizing: &mut Sizing<'_>) -> Option<WorstCase> {
-    let (key, path, patch) = (args.next()?, args.next()?, footprint(args.next()?, sizing));
+    let key = args.next()?;
+    let path = args.next()?;
+    let patch = footprint(args.next()?, sizing);
     Some(of_edit((key, path), Edit::Merge, patch, sizing))
 }
 
 /// The index of JSON.ARRINSERT passes for one more value.
 pub(super) fn of_insertion(mut args: Argv<'_>, sizing: &mut Sizing<'_>) -> Option<WorstCase> {
-    let (key, path) = (args.next()?, args.next()?);
+    let key = args.next()?;
+    let path = args.next()?;
     let values = args.map(|json| footprint(json, sizing)).fold(Footprint::default(), |all, one| Footprint {
         text_bytes: all.text_bytes + one.text_bytes + 1,
         stored_bytes: all.stored_bytes + one.stored_bytes + SCALAR.stored_bytes,
@@ -129,12 +137,14 @@ pub(super) fn of_insertion(mut args: Argv<'_>, sizing: &mut Sizing<'_>) -> Optio
 
 /// JSON.CLEAR replaces scalars, but never by longer ones.
 pub(super) fn of_removal(mut args: Argv<'_>, sizing: &mut Sizing<'_>) -> Option<WorstCase> {
-    let (key, path) = (args.next()?, args.next().unwrap_or(LEGACY_ROOT));
+    let key = args.next()?;
+    let path = args.next().unwrap_or(LEGACY_ROOT);
     Some(of_edit((key, path), Edit::Remove, Footprint::default(), sizing))
 }
 
 pub(super) fn of_scalar(mut args: Argv<'_>, sizing: &mut Sizing<'_>) -> Option<WorstCase> {
-    let (key, path) = (args.next()?, args.next()?);
+    let key = args.next()?;
+    let path = args.next()?;
     let parsing_bytes = args.next().map_or(0, |json| footprint(json, sizing).parsing_bytes);
     Some(of_edit((key, path), Edit::Replace, Footprint { parsing_bytes, ..SCALAR }, sizing))
 }
@@ -217,7 +227,8 @@ impl Found {
     /// Judges by the characters of the path. `document.len` counts all values in the document.
     fn guess(path: &[u8], document: Size, edit: Edit, value: Footprint) -> Self {
         let path = &path[..path.len().min(super::PATH_BYTES_MAX)];
-        let (mut count, mut repeats) = (1, 1);
+        let mut count = 1;
+        let mut repeats = 1;
         if may_search(path) {
             // A value is matched again for each further selector in a step, and from each of its ancestors in a second
             // descent.
@@ -282,11 +293,13 @@ fn respread_bytes_of(matches: &[Match<'_>], root: Node<'_>, added_bytes: u64) ->
     // By location: the length of each outermost container that is stored as text, before and after.
     let mut lengths = BTreeMap::new();
     for found in matches {
-        let (mut holder, mut depth) = (root, 0);
+        let mut holder = root;
+        let mut depth = 0;
         while holder.is_spread() && depth < found.location.len() {
             let is_last = depth + 1 == found.location.len();
             let child = || holder.children().nth(found.location[depth] as usize).map(|child| child.node);
-            (holder, depth) = (if is_last { found.node } else { child().unwrap_or(found.node) }, depth + 1);
+            holder = if is_last { found.node } else { child().unwrap_or(found.node) };
+            depth = depth + 1;
         }
         if holder.is_container() && !holder.is_spread() {
             let before = holder.scanned_bytes() as u64;

@@ -112,7 +112,8 @@ fn linsert(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Res
         b"after" => 1,
         _ => return Err(WireError::Syntax),
     };
-    let (pivot, element) = (args.word()?, args.word()?);
+    let pivot = args.word()?;
+    let element = args.word()?;
     let is_inserted = db.update_long(
         key,
         |list| search_bytes(list, pivot, End::Left, 1),
@@ -130,7 +131,9 @@ fn linsert(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Res
 }
 
 fn lrem(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {
-    let (key, (end, count), element) = (args.word()?, parse_signed_count(&mut args)?, args.word()?);
+    let key = args.word()?;
+    let (end, count) = parse_signed_count(&mut args)?;
+    let element = args.word()?;
     let limit = if count == 0 { usize::MAX } else { count };
     let bytes = |list: &List| search_bytes(list, element, end, limit);
     let removed = db.update_long(key, bytes, |list| Ok(list.remove_equal(element, end, limit)))?;
@@ -142,10 +145,12 @@ fn lrem(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result
 /// Cutting takes O(log n), and only freeing takes longer. A large cut is made in a clone, and the replaced list is then
 /// freed in steps, so LTRIM is never a long write.
 fn ltrim(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {
-    let (key, ranks) = (args.word()?, Ranks::parse(&mut args)?);
+    let key = args.word()?;
+    let ranks = Ranks::parse(&mut args)?;
     let cut_bytes = |list: &List| list.work_bytes(list.len() - ranks.within(list.len()).len());
     let exists = db.update_long(key, cut_bytes, |list| {
-        let (kept, exists) = (ranks.within(list.len()), !list.is_empty());
+        let kept = ranks.within(list.len());
+        let exists = !list.is_empty();
         list.remove(kept.end..list.len());
         list.remove(0..kept.start);
         Ok(exists)

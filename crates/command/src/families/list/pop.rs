@@ -42,7 +42,8 @@ fn pop_one_key(end: End, mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut
     if args.len() > 2 {
         return Err(WireError::WrongArity(if end == End::Left { "lpop" } else { "rpop" }));
     }
-    let (key, count) = (args.word()?, args.next().map(pop_count).transpose()?);
+    let key = args.word()?;
+    let count = args.next().map(pop_count).transpose()?;
     match (Pop { end, count, names_key: false }.take([key], db, reply)?, count) {
         (true, _) => (),
         (false, Some(_)) => reply.null_array(),
@@ -69,7 +70,8 @@ fn brpop(args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<()
 
 fn blocking_pop(end: End, mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {
     let key_count = args.len().saturating_sub(1);
-    let (keys, timeout) = (args.clone().take(key_count), args.nth(key_count).ok_or(WireError::Syntax)?);
+    let keys = args.clone().take(key_count);
+    let timeout = args.nth(key_count).ok_or(WireError::Syntax)?;
     Pop { end, count: None, names_key: true }.take_or_wait(keys, timeout, db, reply)
 }
 

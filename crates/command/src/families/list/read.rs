@@ -44,7 +44,8 @@ fn lindex(mut args: Argv<'_>, db: &mut Db<'_>, reply: &mut Reply) -> Result<(), 
 }
 
 fn lrange(mut args: Argv<'_>, db: &mut Db<'_>, reply: &mut Reply) -> Result<(), WireError> {
-    let (key, ranks) = (args.word()?, Ranks::parse(&mut args)?);
+    let key = args.word()?;
+    let ranks = Ranks::parse(&mut args)?;
     let Some(list) = db.get::<List>(key)? else {
         reply.array(0);
         return Ok(());
@@ -66,7 +67,9 @@ fn reply_element(element: &[u8], db: &mut Db<'_>, reply: &mut Reply) -> Result<(
 }
 
 fn lpos(mut args: Argv<'_>, db: &mut Db<'_>, reply: &mut Reply) -> Result<(), WireError> {
-    let (key, element, search) = (args.word()?, args.word()?, Search::parse(args)?);
+    let key = args.word()?;
+    let element = args.word()?;
+    let search = Search::parse(args)?;
     let Some(list) = db.get::<List>(key)? else {
         search.answer(std::iter::empty, reply);
         return Ok(());

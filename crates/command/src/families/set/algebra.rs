@@ -103,7 +103,8 @@ fn take_key_count(args: &mut Argv<'_>) -> Result<usize, WireError> {
 
 fn sintercard(mut args: Argv<'_>, db: &mut Db<'_>, reply: &mut Reply) -> Result<(), WireError> {
     let key_count = take_key_count(&mut args)?;
-    let (keys, mut limit) = (args.clone().take(key_count), 0);
+    let keys = args.clone().take(key_count);
+    let mut limit = 0;
     args.nth(key_count - 1);
     while let Some(option) = args.keyword() {
         if option.as_bytes() != b"limit" {
@@ -129,7 +130,9 @@ impl Operands {
     ) -> Result<Option<Self>, WireError> {
         let mut keys = keys.peekable();
         let first_key = keys.peek().copied();
-        let (mut sets, mut seen, mut is_empty) = (Vec::new(), BTreeSet::new(), false);
+        let mut sets = Vec::new();
+        let mut seen = BTreeSet::new();
+        let mut is_empty = false;
         for key in keys {
             let is_minuend = operation == Operation::Difference && Some(key) == first_key;
             if !seen.insert(key) {
@@ -214,7 +217,8 @@ fn sdiffstore_worst_case(args: Argv<'_>, sizing: &mut Sizing<'_>) -> Option<Wors
 }
 
 fn store_worst_case(operation: Operation, mut args: Argv<'_>, sizing: &mut Sizing<'_>) -> Option<WorstCase> {
-    let (destination, first) = (args.next()?, args.clone().next()?);
+    let destination = args.next()?;
+    let first = args.clone().next()?;
     // A difference may begin as a clone of its first source, so its result does not bound it.
     let measured = match operation {
         Operation::Intersection => measure_operation(SetOperation::Intersection, args.clone(), sizing),

@@ -46,7 +46,8 @@ fn smembers(mut args: Argv<'_>, db: &mut Db<'_>, reply: &mut Reply) -> Result<()
 }
 
 fn srandmember(mut args: Argv<'_>, db: &mut Db<'_>, reply: &mut Reply) -> Result<(), WireError> {
-    let (key, sample) = (args.word()?, Sample::parse(args, None)?);
+    let key = args.word()?;
+    let sample = Sample::parse(args, None)?;
     let set = db.get::<Set>(key)?;
     sample.reply(set.as_ref().map_or(0, Set::len), db, reply, |rank, db, reply| {
         reply_element(&set.as_ref().and_then(|set| set.at(rank)).expect("the rank is below the length"), db, reply)

@@ -17,7 +17,8 @@ commands! { [Set]
 }
 
 fn sadd(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {
-    let (key, first) = (args.word()?, args.clone().word()?);
+    let key = args.word()?;
+    let first = args.clone().word()?;
     let added = db.update(key, |set: &mut Set| {
         set.reserve(first, args.len());
         Ok(args.map(|member| i64::from(set.insert(member))).sum())
@@ -45,7 +46,9 @@ fn srem(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result
 }
 
 fn smove(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {
-    let (source, destination, member) = (args.word()?, args.word()?, args.word()?);
+    let source = args.word()?;
+    let destination = args.word()?;
+    let member = args.word()?;
     let Some(set) = db.get::<Set>(source)? else {
         reply.integer(0);
         return Ok(());
@@ -63,7 +66,8 @@ fn smove(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Resul
 }
 
 fn spop(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {
-    let (key, mut dice) = (args.word()?, db.dice());
+    let key = args.word()?;
+    let mut dice = db.dice();
     if args.len() > 1 {
         return Err(WireError::Syntax);
     }

@@ -58,7 +58,8 @@ impl Unsorted {
     /// The memory that [`Self::sort`] takes, if the elements that LIMIT keeps are of the average size.
     pub fn scratch_bytes(&self) -> usize {
         let Some(order) = self.order else { return 0 };
-        let (len, kept) = (self.elements.len(), order.kept(self.elements.len()).len());
+        let len = self.elements.len();
+        let kept = order.kept(self.elements.len()).len();
         let item_bytes = if order.is_alpha { size_of::<[&[u8]; 2]>() } else { size_of::<(f64, &[u8])>() };
         len * item_bytes + Texts::peak_bytes(kept, kept * self.elements.byte_count().div_ceil(len.max(1)))
     }

@@ -41,7 +41,8 @@ impl<'a> Pattern<'a> {
         let Some(star) = word.iter().position(|byte| *byte == b'*') else {
             return if word == b"#" { Self::Element } else { Self::Constant };
         };
-        let (prefix, rest) = (&word[..star], &word[star + 1..]);
+        let prefix = &word[..star];
+        let rest = &word[star + 1..];
         // An arrow at the very end is a part of the key.
         match rest.windows(3).position(|window| window.starts_with(b"->")) {
             Some(arrow) => Self::Key { prefix, suffix: &rest[..arrow], field: Some(&rest[arrow + 2..]) },
@@ -100,7 +101,8 @@ impl<V: View> Lookup<'_, V> {
         }
         let Some(entry) = self.view.string(&self.key) else { return self.push(None) };
         self.cold.extend(entry.place().map(|place| (self.values.len(), place.clone())));
-        let (bytes, hot) = (entry.value_len(), entry.place().is_none().then(|| entry.value().into_shared()));
+        let bytes = entry.value_len();
+        let hot = entry.place().is_none().then(|| entry.value().into_shared());
         count(&mut self.bytes, VALUE_OVERHEAD_BYTES + bytes)?;
         self.view.admit(|| self.values.growth_bytes(bytes))?;
         self.view.compute(bytes, || match hot {

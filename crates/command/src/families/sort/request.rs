@@ -49,7 +49,10 @@ enum SortOption<'a> {
 
 impl<'a> Request<'a> {
     pub fn parse(mut args: Argv<'a>, store: Store) -> Result<Self, WireError> {
-        let (key, mut sorting, mut gets, mut destination) = (args.word()?, Sorting::ByElements, Vec::new(), None);
+        let key = args.word()?;
+        let mut sorting = Sorting::ByElements;
+        let mut gets = Vec::new();
+        let mut destination = None;
         let mut order = Order { is_alpha: false, is_descending: false, offset: 0, count: usize::MAX };
         while let Some(option) = next_option(&mut args) {
             match option {
@@ -77,7 +80,8 @@ impl<'a> Request<'a> {
 
 /// The index of the last STORE key among the words of a request.
 pub fn destination_index(words: &Args<'_>) -> Option<usize> {
-    let (mut args, mut index) = (Argv::of_request(*words), None);
+    let mut args = Argv::of_request(*words);
+    let mut index = None;
     args.next();
     while let Some(option) = next_option(&mut args) {
         if let SortOption::Store(_) = option {

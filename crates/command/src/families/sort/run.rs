@@ -51,9 +51,11 @@ fn sort(args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(),
     };
     // A set has no order that is worth storing.
     if request.sorting == Sorting::Skipped && matches!(source, Source::Set(_)) {
-        (request.sorting, request.order.is_alpha) = (Sorting::ByElements, true);
+        request.sorting = Sorting::ByElements;
+        request.order.is_alpha = true;
     }
-    let (result, mut list) = (finish(source.weigh(&request, db)?, &request, db)?, db.empty::<List>());
+    let result = finish(source.weigh(&request, db)?, &request, db)?;
+    let mut list = db.empty::<List>();
     // The result is freed within `compute` too.
     db.compute(result.work_bytes(), || { result }.iter().for_each(|text| list.push(End::Right, text)));
     reply.integer(list.len() as i64);
@@ -70,7 +72,8 @@ fn sort_ro(args: Argv<'_>, db: &mut Db<'_>, reply: &mut Reply) -> Result<(), Wir
         db.work(source.copy_bytes(source.ranks(&request)).saturating_mul(1 + request.gets.len()))?;
         usize::MAX
     };
-    let (ranks, mut view) = (source.ranks(&request), BoundedRead { db, reply, bytes_left });
+    let ranks = source.ranks(&request);
+    let mut view = BoundedRead { db, reply, bytes_left };
     let weighed_count = if matches!(request.sorting, Sorting::By(_)) { ranks.len() } else { 0 };
     view.check_work(source.copy_bytes(ranks).saturating_add(weighed_count * LOOKUP_WORK_BYTES))?;
     let unsorted = source.weigh_best(&request, &mut view)?;
@@ -136,7 +139,8 @@ impl Source {
 
     /// Like [`Self::weigh`], but asks for its memory, and drops the elements beyond LIMIT as it goes.
     fn weigh_best(self, request: &Request<'_>, view: &mut BoundedRead<'_, '_>) -> Result<Unsorted, WireError> {
-        let (ranks, mut best) = (self.ranks(request), Texts::default());
+        let ranks = self.ranks(request);
+        let mut best = Texts::default();
         let admit = |ranks: Range<usize>, beside: &Texts, view: &mut BoundedRead<'_, '_>| {
             let mut bytes = beside.byte_count();
             self.visit(ranks.clone(), End::Left, |element| bytes += element.len());

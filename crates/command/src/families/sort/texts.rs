@@ -63,7 +63,9 @@ impl Texts {
     /// Blocks. Reads cold strings into the blanks with these indexes.
     pub(super) fn fill_in(&mut self, mut cold: Vec<(usize, Place)>) {
         while !cold.is_empty() {
-            let (mut ends, mut places, mut bytes) = (Vec::new(), Vec::new(), 0);
+            let mut ends = Vec::new();
+            let mut places = Vec::new();
+            let mut bytes = 0;
             while let Some((index, place)) = cold.pop_if(|_| bytes < FETCHED_BYTES_AT_ONCE) {
                 bytes += place.bytes().len();
                 ends.push(self.ends[index]);
@@ -82,7 +84,8 @@ impl Texts {
 
     /// The memory that appending a text of `bytes` allocates.
     pub fn growth_bytes(&self, bytes: usize) -> usize {
-        let (needed, capacity) = (self.bytes.len() + bytes, self.bytes.capacity());
+        let needed = self.bytes.len() + bytes;
+        let capacity = self.bytes.capacity();
         let of_ends = if self.len() == self.ends.capacity() { 2 * self.len() * END_BYTES } else { 0 };
         of_ends + if needed > capacity { needed.max(2 * capacity) } else { 0 }
     }

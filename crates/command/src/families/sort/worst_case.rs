@@ -64,7 +64,8 @@ impl Steps {
         let longest_bytes = sizing.element_bytes_max(request.key);
         let elements = Step { size: Size { bytes: 2 * bytes, len }, longest_bytes };
         let looked_up = |patterns: &[Pattern<'_>]| {
-            let (count, bytes_max) = (patterns.len() as u64, LOOKED_UP_BYTES_MAX as u64);
+            let count = patterns.len() as u64;
+            let bytes_max = LOOKED_UP_BYTES_MAX as u64;
             let len = len.saturating_mul(count).min(bytes_max);
             if patterns.iter().any(Pattern::forms_keys) {
                 Step { size: Size { bytes: bytes_max, len }, longest_bytes: bytes_max }
@@ -81,7 +82,9 @@ impl Steps {
 
     fn measure(request: &Request<'_>, sizing: &Sizing<'_>) -> Option<Self> {
         let source = Source::of(sizing.stored(request.key, |entry| entry.collection()).flatten()).ok()?;
-        let (mut steps, mut key, mut name_bytes) = (Self::default(), Vec::new(), 0);
+        let mut steps = Self::default();
+        let mut key = Vec::new();
+        let mut name_bytes = 0;
         source.visit(source.ranks(request), End::Left, |element| {
             steps.elements.add(element.len());
             let by = if let Sorting::By(pattern) = &request.sorting { std::slice::from_ref(pattern) } else { &[] };

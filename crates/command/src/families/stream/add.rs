@@ -40,7 +40,9 @@ enum Outcome {
 }
 
 fn xadd(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {
-    let (key, now, is_from_redis) = (args.word()?, db.now(), db.is_from_redis());
+    let key = args.word()?;
+    let now = db.now();
+    let is_from_redis = db.is_from_redis();
     let Options { trim, may_create, producer, new_id } = Options::parse(&mut args, db)?;
     let request = producer.map(|producer| (producer.name, producer.request_name(args.clone(), db)));
     let add = |stream: &mut Stream| {
@@ -128,8 +130,10 @@ fn choose_id(new_id: NewId, last_id: StreamId, now: Timestamp) -> Result<StreamI
 }
 
 fn xsetid(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {
-    let (key, last_id) = (args.word()?, parse_id(args.word()?)?);
-    let (mut entries_added, mut max_deleted_id) = (None, StreamId::ZERO);
+    let key = args.word()?;
+    let last_id = parse_id(args.word()?)?;
+    let mut entries_added = None;
+    let mut max_deleted_id = StreamId::ZERO;
     while let Some(keyword) = args.keyword() {
         match keyword.as_bytes() {
             b"entriesadded" => match args.integer()? {

@@ -50,8 +50,12 @@ enum Outcome {
 }
 
 fn xclaim(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {
-    let (key, group_name, name, now) = (args.word()?, args.word()?, args.word()?, db.now());
-    let (word_count, mut changes) = (args.len(), GroupChanges::default());
+    let key = args.word()?;
+    let group_name = args.word()?;
+    let name = args.word()?;
+    let now = db.now();
+    let word_count = args.len();
+    let mut changes = GroupChanges::default();
     let add_deliveries = delivery_adder(db);
     let claim = |stream: &mut Stream| {
         let mut group = stream.group(group_name).ok_or_else(|| no_key_or_group(key, group_name))?;
@@ -80,9 +84,12 @@ fn xclaim(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Resu
 }
 
 fn xautoclaim(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {
-    let (key, group_name, name) = (args.word()?, args.word()?, args.word()?);
+    let key = args.word()?;
+    let group_name = args.word()?;
+    let name = args.word()?;
     let mut terms = Terms::new(integer(&mut args, "min-idle-time", "XAUTOCLAIM")?, db.now(), delivery_adder(db));
-    let (start, mut count) = (parse_start(args.word()?)?, COUNT_DEFAULT);
+    let start = parse_start(args.word()?)?;
+    let mut count = COUNT_DEFAULT;
     while let Some(keyword) = args.keyword() {
         match keyword.as_bytes() {
             b"justid" => terms.is_ids_only = true,
@@ -104,7 +111,9 @@ fn xautoclaim(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> 
         changes.has_new_consumer = stream.consumer(&group, name).is_none();
         let mut consumer = stream.meet_consumer(&group, name, terms.now);
         let pending_from = |stream: &Stream, id| stream.pending_from(&group, id).next().map(|pending| pending.id);
-        let (mut claimed, mut deleted, mut cursor) = (Vec::new(), Vec::new(), pending_from(stream, start));
+        let mut claimed = Vec::new();
+        let mut deleted = Vec::new();
+        let mut cursor = pending_from(stream, start);
         for _ in 0..examined_max {
             let Some(id) = cursor.filter(|_| claimed.len() + deleted.len() < count) else { break };
             match terms.claim(stream, &group, &mut consumer, id) {

@@ -93,7 +93,8 @@ fn delete(
         return Ok(());
     };
     let ids = words.map(parse_id).collect::<Result<Vec<_>, _>>()?;
-    let (mut has_acknowledged, mut has_deleted) = (false, false);
+    let mut has_acknowledged = false;
+    let mut has_deleted = false;
     let change = |stream: &mut Stream| {
         let cleared_groups = match references {
             References::Delete => stream.groups().map(|(_, group)| group).collect(),
@@ -124,7 +125,8 @@ fn delete(
 }
 
 fn parse_options(mut args: Argv<'_>) -> Result<(References, Take<Argv<'_>>), WireError> {
-    let (mut references, mut words) = (None, None);
+    let mut references = None;
+    let mut words = None;
     while let Some(keyword) = args.keyword() {
         if keyword.as_bytes() == b"ids" {
             words = Some(take_id_words(&mut args, StreamError::IdCountNotPositive, StreamError::TooFewIds)?);
@@ -137,7 +139,8 @@ fn parse_options(mut args: Argv<'_>) -> Result<(References, Take<Argv<'_>>), Wir
 
 /// Says whether the entry existed.
 fn delete_entry(stream: &mut Stream, id: StreamId) -> bool {
-    let (existed, figures) = (stream.remove(id), stream.figures());
+    let existed = stream.remove(id);
+    let figures = stream.figures();
     if existed && id > figures.max_deleted_id {
         stream.set_figures(Figures { max_deleted_id: id, ..figures });
     }

@@ -29,9 +29,13 @@ const CREATE_OPTION_WORDS_MAX: usize = 3;
 const SETID_OPTION_WORDS_MAX: usize = 2;
 
 fn create(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {
-    let (key, name, id, option_words) = (args.word()?, args.word()?, args.word()?, args.len());
+    let key = args.word()?;
+    let name = args.word()?;
+    let id = args.word()?;
+    let option_words = args.len();
     let malformed = || WireError::subcommand_or_arity("XGROUP", b"CREATE");
-    let (mut may_create, mut entries_read) = (false, None);
+    let mut may_create = false;
+    let mut entries_read = None;
     while let Some(keyword) = args.keyword() {
         match keyword.as_bytes() {
             b"mkstream" => may_create = true,
@@ -58,7 +62,10 @@ fn create(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Resu
 }
 
 fn setid(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {
-    let (key, name, id, option_words) = (args.word()?, args.word()?, args.word()?, args.len());
+    let key = args.word()?;
+    let name = args.word()?;
+    let id = args.word()?;
+    let option_words = args.len();
     let malformed = || WireError::subcommand_or_arity("XGROUP", b"SETID");
     let mut entries_read = None;
     while let Some(keyword) = args.keyword() {
@@ -69,7 +76,8 @@ fn setid(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Resul
     }
     let entries_read = bounded(entries_read, db);
     db.update(key, |stream: &mut Stream| {
-        let (mut group, figures) = (existing_group(stream, key, name)?, stream.figures());
+        let mut group = existing_group(stream, key, name)?;
+        let figures = stream.figures();
         if option_words > SETID_OPTION_WORDS_MAX {
             return Err(malformed());
         }
@@ -84,7 +92,8 @@ fn setid(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Resul
 }
 
 fn destroy(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {
-    let (key, name) = (args.word()?, args.word()?);
+    let key = args.word()?;
+    let name = args.word()?;
     let destroy = |stream: &mut Stream| {
         if stream.exists() { Ok(stream.destroy_group(name)) } else { Err(StreamError::GroupWithoutKey.into()) }
     };
@@ -95,7 +104,10 @@ fn destroy(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Res
 }
 
 fn createconsumer(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {
-    let (key, group, name, now) = (args.word()?, args.word()?, args.word()?, db.now());
+    let key = args.word()?;
+    let group = args.word()?;
+    let name = args.word()?;
+    let now = db.now();
     let is_new = db.update(key, |stream: &mut Stream| {
         let group = existing_group(stream, key, group)?;
         let is_new = stream.consumer(&group, name).is_none();
@@ -111,7 +123,9 @@ fn createconsumer(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply)
 }
 
 fn delconsumer(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {
-    let (key, group, name) = (args.word()?, args.word()?, args.word()?);
+    let key = args.word()?;
+    let group = args.word()?;
+    let name = args.word()?;
     let delete = |stream: &mut Stream| {
         let group = existing_group(stream, key, group)?;
         Ok(stream.consumer(&group, name).map(|_| stream.delete_consumer(&group, name)))

@@ -53,7 +53,8 @@ impl<'a> Producer<'a> {
 
 /// If the request has a receipt, counts a duplicate and returns the receipt's id.
 pub fn note_repeat(stream: &mut Stream, producer: &[u8], request: &[u8], now: Timestamp) -> Option<StreamId> {
-    let (id, old) = (remembered_id(stream, producer, request, now)?, stream.idempotence()?);
+    let id = remembered_id(stream, producer, request, now)?;
+    let old = stream.idempotence()?;
     stream.set_idempotence(Idempotence { duplicate_count: old.duplicate_count.wrapping_add(1), ..old });
     Some(id)
 }
@@ -72,7 +73,8 @@ fn xcfgset(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Res
     if args.is_empty() {
         return Err(StreamError::NoSetting.into());
     }
-    let (mut seconds, mut size) = (None, None);
+    let mut seconds = None;
+    let mut size = None;
     while let Some(keyword) = args.keyword() {
         let (setting, name, max, unit) = match (keyword.as_bytes(), args.len()) {
             (b"idmp-duration", 1..) => (&mut seconds, "IDMP-DURATION", Idempotence::SECONDS_MAX, "seconds"),
@@ -102,7 +104,10 @@ fn xcfgset(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Res
 }
 
 fn xidmprecord(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {
-    let (key, producer, request, id) = (args.word()?, args.word()?, args.word()?, parse_id(args.word()?)?);
+    let key = args.word()?;
+    let producer = args.word()?;
+    let request = args.word()?;
+    let id = parse_id(args.word()?)?;
     check_name(producer, StreamError::EmptyName("producer"))?;
     check_name(request, StreamError::EmptyName("idempotent"))?;
     let now = db.now();

@@ -28,7 +28,8 @@ const FULL_COUNT_DEFAULT: usize = 10;
 
 fn stream(mut args: Argv<'_>, db: &mut Db<'_>, reply: &mut Reply) -> Result<(), WireError> {
     let stream = db.get::<Stream>(args.word()?)?.ok_or(WireError::NoSuchKey)?;
-    let (full_count, extent) = (parse_full(args)?, stream.extent());
+    let full_count = parse_full(args)?;
+    let extent = stream.extent();
     reply.map(if full_count.is_some() { 9 } else { 10 } + stream.idempotence().map_or(0, |_| 6));
     named("length", reply).integer(stream.len() as i64);
     // Kvorum has no radix tree. Clients expect the two fields, so they show about what Redis would.
@@ -82,7 +83,8 @@ fn groups(mut args: Argv<'_>, db: &mut Db<'_>, reply: &mut Reply) -> Result<(), 
 }
 
 fn consumers(mut args: Argv<'_>, db: &mut Db<'_>, reply: &mut Reply) -> Result<(), WireError> {
-    let (key, now) = (args.word()?, db.time().moment().wall());
+    let key = args.word()?;
+    let now = db.time().moment().wall();
     let stream = db.get::<Stream>(key)?.ok_or(WireError::NoSuchKey)?;
     let consumers = stream.consumers(&existing_group(&stream, key, args.word()?)?);
     let ms_since = |then: Timestamp| now.as_ms().saturating_sub(then.as_ms()).max(0);
@@ -118,7 +120,9 @@ fn reply_idempotence(
     db: &mut Db<'_>,
     reply: &mut Reply,
 ) -> Result<(), WireError> {
-    let (oldest_id, mut producer_count, mut receipt_count) = (settings.oldest_id(db.time().moment().wall()), 0, 0);
+    let oldest_id = settings.oldest_id(db.time().moment().wall());
+    let mut producer_count = 0;
+    let mut receipt_count = 0;
     for producer in stream.producers() {
         db.work(LOOKUP_WORK_BYTES + producer.len())?;
         let count = stream.receipts_from(producer, oldest_id).len() as u64;

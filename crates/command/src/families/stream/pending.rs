@@ -30,7 +30,8 @@ struct Selection<'a> {
 }
 
 fn xack(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {
-    let (key, group) = (args.word()?, args.word()?);
+    let key = args.word()?;
+    let group = args.word()?;
     let count = db.update(key, |stream: &mut Stream| {
         let Some(group) = stream.group(group) else { return Ok(0) };
         args.clone().try_for_each(|word| parse_id(word).map(drop))?;
@@ -42,12 +43,14 @@ fn xack(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result
 }
 
 fn xpending(mut args: Argv<'_>, db: &mut Db<'_>, reply: &mut Reply) -> Result<(), WireError> {
-    let (key, name) = (args.word()?, args.word()?);
+    let key = args.word()?;
+    let name = args.word()?;
     let selection = (!args.is_empty()).then(|| Selection::parse(args)).transpose()?;
     let stream = db.get::<Stream>(key)?.ok_or_else(|| no_key_or_group(key, name))?;
     let group = stream.group(name).ok_or_else(|| no_key_or_group(key, name))?;
     let Some(selection) = selection else { return summarize(&stream, &group, db, reply) };
-    let (start, of) = (selection.start, (&stream, &group));
+    let start = selection.start;
+    let of = (&stream, &group);
     match selection.consumer.map(|name| stream.consumer(&group, name)) {
         None => selection.reply(stream.pending_from(&group, start), of, db, reply),
         Some(Some(consumer)) => selection.reply(stream.owned_from(&group, consumer.number, start), of, db, reply),
@@ -80,7 +83,8 @@ fn summarize(stream: &Stream, group: &ConsumerGroup, db: &mut Db<'_>, reply: &mu
     }
     db.work(stream.consumers(group).len() * ITEM_WORK_BYTES)?;
     let counts = stream.consumers(group).map(|(name, one)| (name, stream.owned_ids(one.number, StreamId::ZERO).len()));
-    let (start, mut owner_count) = (reply.len(), 0);
+    let start = reply.len();
+    let mut owner_count = 0;
     for (name, count) in counts.filter(|(_, count)| *count > 0) {
         announce_item(name.len(), db, reply)?;
         reply.array(2);
@@ -103,7 +107,9 @@ impl<'a> Selection<'a> {
             args.next();
             idle_ms_min = args.integer()?;
         }
-        let (start, end, count) = (args.word()?, args.word()?, usize::try_from(args.integer()?).unwrap_or(0));
+        let start = args.word()?;
+        let end = args.word()?;
+        let count = usize::try_from(args.integer()?).unwrap_or(0);
         Ok(Self { idle_ms_min, start: parse_start(start)?, end: parse_end(end)?, count, consumer: args.next() })
     }
 
@@ -114,7 +120,8 @@ impl<'a> Selection<'a> {
         db: &mut Db<'_>,
         reply: &mut Reply,
     ) -> Result<(), WireError> {
-        let (start, mut count) = (reply.len(), 0);
+        let start = reply.len();
+        let mut count = 0;
         for pending in candidates {
             if pending.id > self.end || count == self.count {
                 break;

@@ -39,9 +39,12 @@ fn xrevrange(args: Argv<'_>, db: &mut Db<'_>, reply: &mut Reply) -> Result<(), W
 }
 
 fn range(mut args: Argv<'_>, direction: Direction, db: &mut Db<'_>, reply: &mut Reply) -> Result<(), WireError> {
-    let (key, first, second) = (args.word()?, args.word()?, args.word()?);
+    let key = args.word()?;
+    let first = args.word()?;
+    let second = args.word()?;
     let (start, end) = if direction == Direction::Forward { (first, second) } else { (second, first) };
-    let (ids, mut count) = (parse_start(start)?..=parse_end(end)?, usize::MAX);
+    let ids = parse_start(start)?..=parse_end(end)?;
+    let mut count = usize::MAX;
     while let Some(keyword) = args.keyword() {
         if keyword.as_bytes() != b"count" {
             return Err(WireError::Syntax);

@@ -43,7 +43,10 @@ pub struct ReadRequest<'a> {
 
 impl<'a> ReadRequest<'a> {
     pub fn parse(mut args: Argv<'a>, reader: Reader, now: Timestamp) -> Result<Self, WireError> {
-        let (mut count, mut timeout_ms, mut group, mut needs_ack) = (usize::MAX, None, None, true);
+        let mut count = usize::MAX;
+        let mut timeout_ms = None;
+        let mut group = None;
+        let mut needs_ack = true;
         let mut claim_idle_ms = None;
         let only_in_group = |option| match reader {
             Reader::Plain => Err(StreamError::OnlyInReadGroup(option)),
@@ -126,7 +129,9 @@ fn check_keys(args: &mut Argv<'_>) -> Result<(), WireError> {
 
 fn xread(args: Argv<'_>, db: &mut Db<'_>, reply: &mut Reply) -> Result<(), WireError> {
     let request = ReadRequest::parse(args, Reader::Plain, db.time().moment().wall())?;
-    let (mut found, mut newest_ids, mut after_ids) = (Vec::new(), Vec::new(), Vec::new());
+    let mut found = Vec::new();
+    let mut newest_ids = Vec::new();
+    let mut after_ids = Vec::new();
     for (index, (key, word)) in request.sources().enumerate() {
         let stream = db.get::<Stream>(key)?;
         let after = match (word, stream.as_ref().and_then(Stream::top_id)) {

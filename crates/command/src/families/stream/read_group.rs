@@ -78,7 +78,9 @@ fn first_key(args: &Args<'_>) -> Option<usize> {
 fn xreadgroup(args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {
     let reading = Reading::parse(args, db)?;
     // A key may be named twice, and its second read then follows the first.
-    let (mut streams, mut sources, mut work_bytes) = (BTreeMap::new(), Vec::new(), 0_usize);
+    let mut streams = BTreeMap::new();
+    let mut sources = Vec::new();
+    let mut work_bytes = 0_usize;
     for (key, word) in reading.request.sources() {
         let found = db.get::<Stream>(key)?.and_then(|stream| Some((stream.group(reading.group)?, stream)));
         let (group, stream) = found.ok_or_else(|| StreamError::NoGroupToRead {
@@ -201,7 +203,8 @@ impl<'a> Reading<'a> {
         consumer: &mut Consumer,
         count_max: usize,
     ) -> Range<usize> {
-        let (new, extent) = (stream.ranks_after(group.last_id), stream.extent());
+        let new = stream.ranks_after(group.last_id);
+        let extent = stream.extent();
         let ranks = new.start..new.start + new.len().min(count_max);
         for rank in ranks.clone() {
             let id = stream.id_at(rank).expect("the rank is within the stream");
@@ -226,7 +229,8 @@ impl<'a> Reading<'a> {
         consumer: &mut Consumer,
         time: Timestamp,
     ) -> Vec<Pending> {
-        let (mut claimed, mut deleted) = (Vec::new(), Vec::new());
+        let mut claimed = Vec::new();
+        let mut deleted = Vec::new();
         for pending in stream.idle_since(group, time) {
             match stream.entry(pending.id) {
                 _ if claimed.len() == self.request.count => break,

@@ -36,7 +36,8 @@ struct Release {
 }
 
 fn xnack(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {
-    let (key, name) = (args.word()?, args.word()?);
+    let key = args.word()?;
+    let name = args.word()?;
     let group =
         db.get::<Stream>(key)?.and_then(|stream| stream.group(name)).ok_or_else(|| no_key_or_group(key, name))?;
     let release = Release::parse(args)?;
@@ -62,7 +63,8 @@ impl Release {
             b"fatal" => Deliveries::Set(i64::MAX),
             _ => return Err(StreamError::NackMode.into()),
         };
-        let (mut words, mut is_forced) = (None, false);
+        let mut words = None;
+        let mut is_forced = false;
         while let Some(word) = args.next() {
             match (Keyword::new(word).as_bytes(), args.len()) {
                 (b"force", _) => is_forced = true,

@@ -101,7 +101,8 @@ impl Trim {
         let first_pending = stream.groups().filter_map(|(_, group)| stream.pending_from(&group, StreamId::ZERO).next());
         let leading = first_pending.map(|pending| stream.rank_of(pending.id)).fold(end.min(count_max), usize::min);
         stream.remove_first(leading);
-        let (mut removed, mut awaited) = (leading, 0);
+        let mut removed = leading;
+        let mut awaited = 0;
         while removed < count_max && removed + awaited < end {
             let id = stream.id_at(awaited).expect("the rank is within the stream");
             if !stream.is_awaited(id) && stream.remove(id) { removed += 1 } else { awaited += 1 }
@@ -149,7 +150,8 @@ impl Trim {
 
 /// Acknowledges the oldest `count` entries in every group.
 fn acknowledge_first(stream: &mut Stream, count: usize) {
-    let (first_id, last_id) = (stream.extent().first_id, stream.id_at(count - 1));
+    let first_id = stream.extent().first_id;
+    let last_id = stream.id_at(count - 1);
     for group in stream.groups().map(|(_, group)| group).collect::<Vec<_>>() {
         let mut start = Some(first_id);
         while let Some(pending) = start.and_then(|start| stream.pending_from(&group, start).next())
@@ -168,7 +170,8 @@ fn parse_count(args: &mut Argv<'_>, option: &'static str) -> Result<usize, WireE
 }
 
 fn xtrim(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {
-    let (key, mut trim) = (args.word()?, Trim::default());
+    let key = args.word()?;
+    let mut trim = Trim::default();
     while let Some(keyword) = args.keyword() {
         if !trim.parse_option(keyword, &mut args, db)? {
             return Err(WireError::Syntax);

@@ -33,7 +33,8 @@ struct Backlog {
 
 pub(super) fn xreadgroup_worst_case(args: Argv<'_>, sizing: &mut Sizing<'_>) -> Option<WorstCase> {
     let request = ReadRequest::parse(args, Reader::Group, Timestamp::default()).ok()?;
-    let ((group, consumer), count_max) = (request.group?, request.count as u64);
+    let (group, consumer) = request.group?;
+    let count_max = request.count as u64;
     let mut worst_case = WorstCase::working(DOUBLING_FACTOR * (group.len() + consumer.len()) as u64);
     for (key, start) in request.sources() {
         let Backlog { undelivered, pending, unqueued } = Backlog::of(key, group, sizing);
@@ -52,14 +53,17 @@ pub(super) fn xreadgroup_worst_case(args: Argv<'_>, sizing: &mut Sizing<'_>) -> 
 }
 
 pub(super) fn xnack_worst_case(mut args: Argv<'_>, sizing: &mut Sizing<'_>) -> Option<WorstCase> {
-    let (key, group) = (args.next()?, args.next()?);
+    let key = args.next()?;
+    let group = args.next()?;
     Some(WorstCase::keeping(
         Backlog::of(key, group, sizing).unqueued * QUEUED_BYTES + args.len() as u64 * PENDING_BYTES,
     ))
 }
 
 pub(super) fn xautoclaim_worst_case(mut args: Argv<'_>, sizing: &mut Sizing<'_>) -> Option<WorstCase> {
-    let (key, group, consumer) = (args.next()?, args.next()?, args.next()?.len() as u64);
+    let key = args.next()?;
+    let group = args.next()?;
+    let consumer = args.next()?.len() as u64;
     // The slack of any write covers the default COUNT.
     let count = args.skip(2).filter_map(parse_integer).max().unwrap_or(0).max(0).unsigned_abs();
     let claimed = Backlog::of(key, group, sizing).pending.min(count);
@@ -69,7 +73,8 @@ pub(super) fn xautoclaim_worst_case(mut args: Argv<'_>, sizing: &mut Sizing<'_>)
 
 /// XGROUP CREATE and XGROUP SETID can make every entry undelivered.
 pub(super) fn setid_worst_case(mut args: Argv<'_>, sizing: &mut Sizing<'_>) -> Option<WorstCase> {
-    let (key, group) = (args.next()?, args.next()?.len() as u64);
+    let key = args.next()?;
+    let group = args.next()?.len() as u64;
     sizing.replace(key, Size::default());
     Some(WorstCase::keeping(STORED_PER_GROUP_BYTE * group).and_working(DOUBLING_FACTOR * group))
 }

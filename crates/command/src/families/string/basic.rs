@@ -48,7 +48,8 @@ fn get_later(args: &Args<'_>, entry: Entry<'_>, time: Time) -> ReadOutcome {
 }
 
 fn mget(keys: Argv<'_>, db: &mut Db<'_>, reply: &mut Reply) -> Result<(), WireError> {
-    let (copied_before, total_before) = (reply.len(), reply.total_len());
+    let copied_before = reply.len();
+    let total_before = reply.total_len();
     reply.array(keys.len());
     for key in keys {
         // A key of another type is null here, not an error.
@@ -74,7 +75,9 @@ fn strlen(mut args: Argv<'_>, db: &mut Db<'_>, reply: &mut Reply) -> Result<(), 
 }
 
 fn getrange(mut args: Argv<'_>, db: &mut Db<'_>, reply: &mut Reply) -> Result<(), WireError> {
-    let (key, start, end) = (args.word()?, args.integer()?, args.integer()?);
+    let key = args.word()?;
+    let start = args.integer()?;
+    let end = args.integer()?;
     match db.string(key)? {
         Some(value) => reply_range(&value, clamp_range(start, end, value.len()), reply),
         None => reply.bulk(b""),
@@ -89,7 +92,8 @@ fn clamp_range(start: i64, end: i64, length: usize) -> std::ops::Range<usize> {
         return 0..0;
     }
     let from_end = |bound: i64| if bound < 0 { length.saturating_add(bound).max(0) } else { bound };
-    let (start, end) = (from_end(start), from_end(end).min(length - 1));
+    let start = from_end(start);
+    let end = from_end(end).min(length - 1);
     if start > end { 0..0 } else { start as usize..end as usize + 1 }
 }
 

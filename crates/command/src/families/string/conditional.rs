@@ -26,7 +26,8 @@ pub const SET_IF: OpCode = OpCode(350);
 const DIGEST_DIGITS: usize = 16;
 
 pub fn set_if(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {
-    let (key, value) = (args.word()?, args.value()?);
+    let key = args.word()?;
+    let value = args.value()?;
     let options = Options::parse(args, Form::Set)?;
     let asks_existence = options.has(NX | XX);
     if asks_existence {
@@ -58,7 +59,8 @@ pub fn set_if(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> 
 }
 
 fn delifeq(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {
-    let (key, expected) = (args.word()?, args.word()?);
+    let key = args.word()?;
+    let expected = args.word()?;
     reply.integer(i64::from(holds(key, expected, db)? && db.delete(key)));
     Ok(())
 }

@@ -101,7 +101,8 @@ pub fn large_patch<'a>(op: &'a Op, stamp: Timestamp, keyspace: &Keyspace) -> Opt
 }
 
 fn append_worst_case(mut args: Argv<'_>, sizing: &mut Sizing<'_>) -> Option<WorstCase> {
-    let (key, bytes) = (args.next()?, args.next()?.len() as u64);
+    let key = args.next()?;
+    let bytes = args.next()?.len() as u64;
     let stored = sizing.stored(key, |entry| if entry.is_string() { entry.value_len() } else { 0 }).unwrap_or(0);
     let start = stored as u64 + sizing.noted(key).added.bytes;
     // The last piece has spare capacity, which may be as much again.
@@ -119,6 +120,7 @@ fn setrange_worst_case(mut args: Argv<'_>, sizing: &mut Sizing<'_>) -> Option<Wo
     let key = args.next()?;
     // The offset follows the key, as a number instead of a word.
     let (offset, value) = sizing.body.get(4 + key.len()..)?.split_first_chunk()?;
-    let (start, bytes) = (u32::from_le_bytes(*offset) as usize, value.len());
+    let start = u32::from_le_bytes(*offset) as usize;
+    let bytes = value.len();
     Some(sizing.edit_string(key, (start + bytes) as u64, &[start, start + bytes], bytes as u64))
 }

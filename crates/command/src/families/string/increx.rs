@@ -48,7 +48,8 @@ trait Number: Copy {
 }
 
 fn increx(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {
-    let (key, options) = (args.word()?, Options::parse(args)?);
+    let key = args.word()?;
+    let options = Options::parse(args)?;
     match options.increment.unwrap_or(Increment::Integer(1)) {
         Increment::Integer(increment) => add(key, increment, &options, db, reply),
         Increment::Float(increment) => add(key, increment, &options, db, reply),

@@ -22,9 +22,12 @@ enum Show {
 }
 
 fn lcs(mut args: Argv<'_>, db: &mut Db<'_>, _reply: &mut Reply) -> Result<(), WireError> {
-    let (key_a, key_b, show) = (args.word()?, args.word()?, parse(args)?);
+    let key_a = args.word()?;
+    let key_b = args.word()?;
+    let show = parse(args)?;
     let mut string = |key| db.string(key).map(|found| found.map_or_else(|| Bytes::new().into(), Value::into_shared));
-    let (a, b) = (string(key_a)?, string(key_b)?);
+    let a = string(key_a)?;
+    let b = string(key_b)?;
     let cells = (a.len() as u64 + 1).saturating_mul(b.len() as u64 + 1);
     if cells.saturating_mul(size_of::<u32>() as u64) > STRING_BYTES_MAX {
         return Err(WireError::LcsTooLarge);
@@ -38,7 +41,10 @@ fn lcs(mut args: Argv<'_>, db: &mut Db<'_>, _reply: &mut Reply) -> Result<(), Wi
 }
 
 fn parse(mut args: Argv<'_>) -> Result<Show, WireError> {
-    let (mut length, mut indexes, mut with_length, mut length_min) = (false, false, false, 0);
+    let mut length = false;
+    let mut indexes = false;
+    let mut with_length = false;
+    let mut length_min = 0;
     while let Some(keyword) = args.keyword() {
         match keyword.as_bytes() {
             b"len" => length = true,
@@ -126,7 +132,8 @@ impl Lengths {
 
     /// The runs of equal bytes that make up the subsequence, last one first, with Redis's choice among equals.
     fn ranges(&self, a: &[u8], b: &[u8]) -> Vec<MatchRange> {
-        let (mut i, mut j) = (a.len(), b.len());
+        let mut i = a.len();
+        let mut j = b.len();
         let mut ranges: Vec<MatchRange> = Vec::new();
         while i > 0 && j > 0 {
             if a[i - 1] == b[j - 1] {
@@ -136,7 +143,8 @@ impl Lengths {
                     }
                     Some(_) | None => ranges.push(MatchRange { a: i - 1, b: j - 1, length: 1 }),
                 }
-                (i, j) = (i - 1, j - 1);
+                i = i - 1;
+                j = j - 1;
             } else if self.at(i - 1, j) > self.at(i, j - 1) {
                 i -= 1;
             } else {

@@ -53,7 +53,8 @@ fn tdigest_quantile(mut args: Argv<'_>, db: &mut Db<'_>, reply: &mut Reply) -> R
 }
 
 fn tdigest_cdf(mut args: Argv<'_>, db: &mut Db<'_>, reply: &mut Reply) -> Result<(), WireError> {
-    let (distribution, value_of) = (distribution_of(&mut args, db)?, |word| number_of("cdf", word));
+    let distribution = distribution_of(&mut args, db)?;
+    let value_of = |word| number_of("cdf", word);
     answer_each(args, value_of, reply, |value, reply| reply.double(distribution.fraction_below(value)))
 }
 

@@ -65,7 +65,8 @@ fn tdigest_reset(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) 
 }
 
 fn tdigest_add(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {
-    let (key, value_count) = (args.word()?, args.len());
+    let key = args.word()?;
+    let value_count = args.len();
     let add = |digest: &mut TDigest| {
         let weight = figures_of(digest)?.weight();
         let values: SmallVec<f64, 8> = args.map(observation_of).collect::<Result<_, _>>()?;
@@ -84,7 +85,8 @@ fn tdigest_add(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) ->
 /// As in Redis, the destination loses its expiry. If it is also a source, its observations count twice.
 fn tdigest_merge(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {
     let (destination, keys) = merge_keys(&mut args)?;
-    let (old, options) = (db.get::<TDigest>(destination)?, MergeOptions::parse(args)?);
+    let old = db.get::<TDigest>(destination)?;
+    let options = MergeOptions::parse(args)?;
     let old = old.filter(|_| !options.overrides);
     let chosen = options.compression.or_else(|| old.as_ref().map(|old| old.figures().compression));
     let mut sources = Vec::with_capacity(1 + keys.len());
@@ -116,14 +118,16 @@ fn tdigest_merge(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) 
 
 /// Takes `destination numkeys source...`.
 fn merge_keys<'a>(args: &mut Argv<'a>) -> Result<(&'a [u8], Take<Argv<'a>>), WireError> {
-    let (destination, count) = (args.word()?, positive("numkeys", args.word()?)? as usize);
+    let destination = args.word()?;
+    let count = positive("numkeys", args.word()?)? as usize;
     let keys = args.clone().take(count);
     args.nth(count - 1).map(|_| (destination, keys)).ok_or(WireError::WrongArity("tdigest.merge"))
 }
 
 /// Any value may be the one that makes the digest merge its buffer.
 fn add_worst_case(mut args: Argv<'_>, sizing: &mut Sizing<'_>) -> Option<WorstCase> {
-    let (key, added_bytes) = (args.next()?, within_limit(args.len() as u64 * STORED_CENTROID_BYTES));
+    let key = args.next()?;
+    let added_bytes = within_limit(args.len() as u64 * STORED_CENTROID_BYTES);
     sizing.grow(key, Size { bytes: added_bytes, len: 0 });
     Some(WorstCase::keeping(added_bytes).and_working(WORKING_PER_STORED_BYTE * within_limit(sizing.size(key).bytes)))
 }

@@ -33,7 +33,8 @@ struct Request {
 }
 
 fn cl_throttle(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {
-    let (key, Request { limit, interval_ns, tolerance_ns, cost_ns }) = (args.word()?, Request::parse(args)?);
+    let key = args.word()?;
+    let Request { limit, interval_ns, tolerance_ns, cost_ns } = Request::parse(args)?;
     let now_ns = db.now().as_ms().saturating_mul(NS_PER_MS.cast_signed());
     let stored_ns = db.string(key)?.map(|value| integer_argument(value.as_slice().unwrap_or_default())).transpose()?;
     let old_lead_ns = stored_ns.map_or(0, |stored_ns| stored_ns.saturating_sub(now_ns).max(0));
@@ -66,7 +67,9 @@ impl Request {
         if args.len() > 4 {
             return Err(WireError::WrongArity("cl.throttle"));
         }
-        let (burst, count, period_seconds) = (args.integer()?, args.integer()?, args.integer()?);
+        let burst = args.integer()?;
+        let count = args.integer()?;
+        let period_seconds = args.integer()?;
         let quantity = args.next().map_or(Ok(1), integer_argument)?;
         if burst < -1 || count < 0 || period_seconds < 0 {
             return Err(WireError::NotAnInteger);
@@ -74,8 +77,10 @@ impl Request {
         let interval_ns = (i128::from(period_seconds) * i128::from(NS_PER_SECOND)).checked_div(count.into());
         let interval_ns = interval_ns.filter(|ns| *ns > 0).ok_or(StringError::ZeroRate)?;
         let within_range = || {
-            let (limit, interval_ns) = (burst.checked_add(1)?, i64::try_from(interval_ns).ok()?);
-            let (tolerance_ns, cost_ns) = (interval_ns.checked_mul(limit)?, interval_ns.checked_mul(quantity)?);
+            let limit = burst.checked_add(1)?;
+            let interval_ns = i64::try_from(interval_ns).ok()?;
+            let tolerance_ns = interval_ns.checked_mul(limit)?;
+            let cost_ns = interval_ns.checked_mul(quantity)?;
             Some(Self { limit, interval_ns, tolerance_ns, cost_ns })
         };
         within_range().ok_or(WireError::NotAnInteger)

@@ -23,7 +23,8 @@ commands! { [TimeSeries]
 }
 
 fn ts_add(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {
-    let (key, sample) = (args.word()?, parse_sample(&mut args, db)?);
+    let key = args.word()?;
+    let sample = parse_sample(&mut args, db)?;
     let options = Options::new(args, "ts.add", db)?;
     let policy = options.policy("on_duplicate")?;
     let change = |series: &mut TimeSeries| {
@@ -78,7 +79,8 @@ fn ts_decrby(args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Resul
 }
 
 fn ts_del(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {
-    let (key, times) = (args.word()?, parse_times(args.word()?, args.word()?)?);
+    let key = args.word()?;
+    let times = parse_times(args.word()?, args.word()?)?;
     prune(key, db)?;
     let delete = |series: &mut TimeSeries| {
         // Such a bucket would be aggregated anew from only a part of its samples.
@@ -98,7 +100,8 @@ fn ts_del(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Resu
 /// Takes two words.
 #[inline]
 fn parse_sample(args: &mut Argv<'_>, db: &DbMut<'_, '_>) -> Result<Sample, WireError> {
-    let (time, value) = (args.word()?, sample_value(args.word()?)?);
+    let time = args.word()?;
+    let value = sample_value(args.word()?)?;
     Ok(Sample { time_ms: sample_time(time, db)?, value })
 }
 

@@ -36,9 +36,11 @@ struct Neighbours {
 
 impl Aggregation {
     pub fn run(&self, selection: Selection<'_>, buckets: Buckets, admit: Admit<'_>) -> Result<Rows, WireError> {
-        let (query, mut rows) = (selection.query, Rows { width: self.aggregators.len(), ..Rows::default() });
+        let query = selection.query;
+        let mut rows = Rows { width: self.aggregators.len(), ..Rows::default() };
         let outside = if self.has_twa() { Neighbours::of(selection) } else { Neighbours::default() };
-        let (from_ms, to_ms) = (*query.times.start(), *query.times.end());
+        let from_ms = *query.times.start();
+        let to_ms = *query.times.end();
         let (mut next_ms, end_ms) = if self.has_empty_buckets {
             let Some(span) = span_with_empty_buckets(selection, buckets, outside) else { return Ok(rows) };
             let bucket_count = (span.end() - span.start()) / self.duration_ms;
@@ -86,7 +88,8 @@ impl Aggregation {
 
     /// Where a query without empty buckets starts. Only a backward query with COUNT skips anything.
     fn earliest_needed_ms(&self, selection: Selection<'_>, buckets: Buckets) -> u64 {
-        let (query, from_ms) = (selection.query, *selection.query.times.start());
+        let query = selection.query;
+        let from_ms = *selection.query.times.start();
         let Some(count) = query.count.filter(|_| query.direction == Direction::Backward) else { return from_ms };
         let samples = selection.samples(query.times.clone(), Direction::Backward);
         let mut start_ms = u64::MAX;
@@ -130,7 +133,8 @@ fn span_with_empty_buckets(
     buckets: Buckets,
     outside: Neighbours,
 ) -> Option<RangeInclusive<u64>> {
-    let (query, times) = (selection.query, &selection.query.times);
+    let query = selection.query;
+    let times = &selection.query.times;
     let edge_ms = |direction| selection.samples(times.clone(), direction).next().map(|sample| sample.time_ms);
     let first_ms = outside.before.map(|_| *times.start()).or_else(|| edge_ms(Direction::Forward))?;
     let last_ms = outside.after.map(|_| *times.end()).or_else(|| edge_ms(Direction::Backward))?;

@@ -53,13 +53,15 @@ pub(super) fn deletion_bytes(series: &TimeSeries, times: &RangeInclusive<u64>) -
 
 /// Each sample may close a bucket of each rule of its series.
 pub(super) fn madd_worst_case(args: Argv<'_>, sizing: &mut Sizing<'_>) -> Option<WorstCase> {
-    let (mut counts, mut worst_case) = (BTreeMap::<&[u8], u64>::new(), WorstCase::default());
+    let mut counts = BTreeMap::<&[u8], u64>::new();
+    let mut worst_case = WorstCase::default();
     args.step_by(3).for_each(|key| *counts.entry(key).or_default() += 1);
     for (key, count) in counts {
         let series = sizing.collection::<TimeSeries>(key);
         let rule_count = series.as_ref().map_or(0, TimeSeries::rule_count);
         let rule_count = if sizing.noted(key).is_replaced { RULE_COUNT_MAX } else { rule_count };
-        let (added, series_count) = (Size { bytes: count * STORED_SAMPLE_BYTES, len: 0 }, 1 + rule_count as u64);
+        let added = Size { bytes: count * STORED_SAMPLE_BYTES, len: 0 };
+        let series_count = 1 + rule_count as u64;
         sizing.grow(key, added);
         series.iter().flat_map(TimeSeries::rules).for_each(|(destination, _)| sizing.grow(destination, added));
         // A step that happens is paid for by the samples around it, so it does not count as growth.

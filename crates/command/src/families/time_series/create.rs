@@ -15,7 +15,8 @@ commands! { [TimeSeries]
 }
 
 fn ts_create(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {
-    let (key, mut series) = (args.word()?, db.empty::<TimeSeries>());
+    let key = args.word()?;
+    let mut series = db.empty::<TimeSeries>();
     Options::new(args, "ts.create", db)?.apply(&mut series)?;
     if db.entry(key).is_some() {
         return Err(TimeSeriesError::Exists.into());
@@ -26,7 +27,8 @@ fn ts_create(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> R
 }
 
 fn ts_alter(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {
-    let (key, options) = (args.word()?, Options::new(args, "ts.alter", db)?);
+    let key = args.word()?;
+    let options = Options::new(args, "ts.alter", db)?;
     options.check()?;
     let alter = |series: &mut TimeSeries| {
         if series.exists() { options.apply(series) } else { Err(TimeSeriesError::NotFound.into()) }

@@ -39,7 +39,8 @@ impl<'a> LateSamples<'a> {
             return None;
         }
         let series = db.get::<TimeSeries>(key).ok()??;
-        let (is_destination, is_late) = (series.source().is_some(), series.is_late(time_ms));
+        let is_destination = series.source().is_some();
+        let is_late = series.is_late(time_ms);
         drop(series);
         if is_destination {
             self.finish(db);

@@ -169,7 +169,8 @@ fn series_in(value: &AnyValue) -> Option<TimeSeries> {
 }
 
 fn ts_createrule(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {
-    let (source_key, destination_key) = (args.word()?, args.word()?);
+    let source_key = args.word()?;
+    let destination_key = args.word()?;
     let rule = parse_rule(args)?;
     if source_key == destination_key {
         return Err(TimeSeriesError::RuleToItself.into());
@@ -203,7 +204,8 @@ fn ts_createrule(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) 
 }
 
 fn ts_deleterule(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {
-    let (source_key, destination_key) = (args.word()?, args.word()?);
+    let source_key = args.word()?;
+    let destination_key = args.word()?;
     prune(source_key, db)?.rule_for(destination_key).ok_or(TimeSeriesError::NoRule)?;
     edit(source_key, db, |series| series.remove_rule(destination_key));
     edit(destination_key, db, |series| series.set_source(None));

@@ -111,11 +111,13 @@ impl<'a> Options<'a> {
         };
         settings.duplicate_policy = self.policy("duplicate_policy")?.unwrap_or(settings.duplicate_policy);
         if let Some(mut words) = self.behind("ignore") {
-            let (time_ms, difference) = (integer(&mut words, "IGNORE")?, double(&mut words, "IGNORE")?);
+            let time_ms = integer(&mut words, "IGNORE")?;
+            let difference = double(&mut words, "IGNORE")?;
             if time_ms < 0 || difference < 0.0 {
                 return Err(TimeSeriesError::NegativeIgnore.into());
             }
-            (settings.ignored_ms, settings.ignored_difference) = (time_ms.cast_unsigned(), difference);
+            settings.ignored_ms = time_ms.cast_unsigned();
+            settings.ignored_difference = difference;
         }
         Ok(settings)
     }

@@ -71,7 +71,8 @@ pub(super) struct Selection<'a> {
 impl RangeQuery {
     /// Takes the two times.
     pub(crate) fn parse_bounds(args: &mut Argv<'_>, direction: Direction) -> Result<Self, WireError> {
-        let (from, to) = (args.word()?, args.word()?);
+        let from = args.word()?;
+        let to = args.word()?;
         Ok(Self {
             direction,
             is_latest: false,
@@ -132,7 +133,8 @@ impl RangeQuery {
 
     /// The work of running the query and of writing its reply, in bytes copied.
     pub(crate) fn work_bytes(&self, series: &TimeSeries) -> usize {
-        let (width, count) = (self.aggregators().len().max(1), self.count.unwrap_or(usize::MAX));
+        let width = self.aggregators().len().max(1);
+        let count = self.count.unwrap_or(usize::MAX);
         // The search for a neighbour outside the range may pass any number of NaN samples.
         let times = if self.aggregators().contains(&Aggregator::Twa) { 0..=TIME_MS_MAX } else { self.times.clone() };
         let read_bytes = series.work_bytes(times).saturating_mul(4 * width);
@@ -260,7 +262,8 @@ impl Rows {
 
 /// Takes a list of aggregators with commas between them, and the duration of a bucket.
 pub(super) fn parse_aggregation(args: &mut Argv<'_>) -> Result<(Aggregators, u64), TimeSeriesError> {
-    let (names, duration_ms) = (args.next().unwrap_or_default(), integer(args, "AGGREGATION")?);
+    let names = args.next().unwrap_or_default();
+    let duration_ms = integer(args, "AGGREGATION")?;
     let mut aggregators = Aggregators::new();
     for name in names.split(|byte| *byte == b',') {
         if name.is_empty() && !names.is_empty() {

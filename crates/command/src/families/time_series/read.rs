@@ -50,7 +50,8 @@ fn ts_revrange(args: Argv<'_>, db: &mut Db<'_>, reply: &mut Reply) -> Result<(),
 
 fn range(mut args: Argv<'_>, direction: Direction, db: &mut Db<'_>, reply: &mut Reply) -> Result<(), WireError> {
     let key = args.word()?;
-    let (series, mut query) = (existing(key, db)?, RangeQuery::parse_bounds(&mut args, direction)?);
+    let series = existing(key, db)?;
+    let mut query = RangeQuery::parse_bounds(&mut args, direction)?;
     while let Some(keyword) = args.keyword() {
         query.parse_option(keyword.as_bytes(), &mut args)?;
     }
@@ -91,7 +92,8 @@ fn existing(key: &[u8], db: &mut Db<'_>) -> Result<TimeSeries, WireError> {
 }
 
 fn reply_figures(series: &TimeSeries, reply: &mut Reply) {
-    let (settings, retained) = (series.settings(), series.retained_from_ms()..=TIME_MS_MAX);
+    let settings = series.settings();
+    let retained = series.retained_from_ms()..=TIME_MS_MAX;
     let time_of = |sample: Option<Sample>| sample.map_or(0, |sample| sample.time_ms);
     for (name, number) in [
         ("totalSamples", series.count(retained.clone())),

@@ -36,7 +36,8 @@ fn topk_reserve(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -
     if db.entry(key).is_some() {
         return Err(TopKError::Exists.into());
     }
-    let (dimensions, mut sketch) = (parse_dimensions(args)?, db.empty::<TopK>());
+    let dimensions = parse_dimensions(args)?;
+    let mut sketch = db.empty::<TopK>();
     db.compute(dimensions.cells_bytes() + dimensions.heap_bytes(), || sketch.create(dimensions, &[]));
     db.store(key, sketch, Event::Silent);
     reply.ok();
@@ -49,12 +50,14 @@ fn topk_add(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Re
 
 /// As in Redis, the reply ends with an error at the first bad increment, and the items before it are counted.
 fn topk_incrby(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {
-    let (key, pair_count) = (args.word()?, args.len() / 2);
+    let key = args.word()?;
+    let pair_count = args.len() / 2;
     if !args.len().is_multiple_of(2) {
         return Err(WireError::WrongArity("topk.incrby"));
     }
     let pairs = std::iter::from_fn(move || {
-        let (item, increment) = (args.next()?, u32::try_from(parse_integer(args.next()?)?).ok()?);
+        let item = args.next()?;
+        let increment = u32::try_from(parse_integer(args.next()?)?).ok()?;
         (increment <= INCREMENT_MAX).then_some((item, increment))
     });
     let good_count = pairs.clone().count();
@@ -73,7 +76,8 @@ fn add_all<'a>(
     db: &mut DbMut<'_, '_>,
     reply: &mut Reply,
 ) -> Result<(), WireError> {
-    let (mut dice, mut has_changed) = (db.dice(), false);
+    let mut dice = db.dice();
+    let mut has_changed = false;
     let check = |sketch: &TopK| {
         let dimensions = sketch.exists().then(|| sketch.dimensions()).ok_or(TopKError::NotFound)?;
         if items.clone().any(|(item, _)| item.len() > dimensions.item_bytes_max()) {

@@ -45,7 +45,8 @@ fn topk_count(mut args: Argv<'_>, db: &mut Db<'_>, reply: &mut Reply) -> Result<
 }
 
 fn topk_list(mut args: Argv<'_>, db: &mut Db<'_>, reply: &mut Reply) -> Result<(), WireError> {
-    let (key, option) = (args.word()?, args.keyword());
+    let key = args.word()?;
+    let option = args.keyword();
     if !Argv::is_empty(&args) {
         return Err(WireError::WrongArity("topk.list"));
     }

@@ -65,7 +65,8 @@ impl SetGraph {
         let algorithm =
             VectorAlgorithm::Hnsw { m, ef_construction: m * LINKING_WIDTH_PER_M, ef_runtime: 1, epsilon: 0.0 };
         let spec = VectorSpec { algorithm, element, dimensions, metric, vamana: None };
-        let (index, indexed) = (VectorIndex::new(spec.clone()), Vectors::default());
+        let index = VectorIndex::new(spec.clone());
+        let indexed = Vectors::default();
         Self { settings, spec, index, indexed, ids: BTreeMap::new(), numbers: Vec::new(), vacant_ids: Vec::new() }
     }
 
@@ -88,11 +89,14 @@ impl SetGraph {
     pub fn plan(&self, set: &VectorSet, added_max: usize) -> Option<Update> {
         let mut vectors = (set.settings() == self.settings).then(|| set.vectors())?;
         vectors.truncate(vectors.count_up_to(self.indexed.last_number()).min(self.indexed.len()) + added_max);
-        let (mut removed, mut put, changes_max) = (Vec::new(), Vec::new(), self.indexed.len() / 2 + added_max);
+        let mut removed = Vec::new();
+        let mut put = Vec::new();
+        let changes_max = self.indexed.len() / 2 + added_max;
         let runs = vectors.changes_since(&self.indexed);
         let is_idle = runs.is_empty();
         for run in runs {
-            let (older, newer) = (self.indexed.range(run.older), vectors.range(run.newer));
+            let older = self.indexed.range(run.older);
+            let newer = vectors.range(run.newer);
             removed.extend(older.map(|(number, _)| number).filter(|number| vectors.get(*number).is_none()));
             put.extend(newer.filter(|(number, new)| self.indexed.get(*number) != Some(*new)).map(|(number, _)| number));
         }
@@ -101,7 +105,8 @@ impl SetGraph {
 
     /// What [`Self::apply`] allocates.
     pub fn growth_bytes(&self, update: &Update) -> usize {
-        let (count, id_bound) = (update.put.len(), update.vectors.len());
+        let count = update.put.len();
+        let id_bound = update.vectors.len();
         let numbers_bytes =
             if id_bound > self.numbers.capacity() { DOUBLING_FACTOR as usize * id_bound * size_of::<u64>() } else { 0 };
         self.index.growth_bytes(count, id_bound) + count * ID_ENTRY_BYTES + numbers_bytes
@@ -166,7 +171,8 @@ impl Update {
 impl Candidates {
     /// `set` must be the clone for which they were chosen.
     pub fn rank(self, set: &VectorSet, query: Query<'_>) -> Vec<Hit> {
-        let (vectors, mut nearest) = (set.vectors(), Nearest::new(set, query));
+        let vectors = set.vectors();
+        let mut nearest = Nearest::new(set, query);
         for number in self.numbers {
             nearest.offer(number, vectors.get(number).expect("both clones have this vector"));
         }

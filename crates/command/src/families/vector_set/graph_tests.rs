@@ -28,7 +28,8 @@ struct Replica {
 impl Replica {
     /// Has a set of [`LEN`] elements, and has asked for its graph.
     fn new(quantization: Quantization) -> Self {
-        let (keyspace, wake_count) = (Keyspace::new(HashSecret([1; 4])), Arc::new(AtomicUsize::new(0)));
+        let keyspace = Keyspace::new(HashSecret([1; 4]));
+        let wake_count = Arc::new(AtomicUsize::new(0));
         keyspace.set_state(KeySlot::of_key(KEY).slot(), SlotState::Owned);
         let counter = wake_count.clone();
         let mut graphs = VectorGraphs::new(move || _ = counter.fetch_add(1, Relaxed));
@@ -47,14 +48,16 @@ impl Replica {
     }
 
     fn put(&mut self, name: usize) -> Vec<u8> {
-        let (vector, attributes) = (self.draw(), format!("{{\"n\":{name}}}"));
+        let vector = self.draw();
+        let attributes = format!("{{\"n\":{name}}}");
         self.set.put(name.to_string().as_bytes(), StoredVector(&vector), Some(attributes.as_bytes()));
         vector
     }
 
     fn store(&mut self) {
         self.index += 1;
-        let (position, value) = (Position { index: self.index, op: 0 }, AnyValue::Collection(self.set.clone().into()));
+        let position = Position { index: self.index, op: 0 };
+        let value = AnyValue::Collection(self.set.clone().into());
         let _ = self.keyspace.apply(KeySlot::of_key(KEY), position, |bucket| bucket.insert_any(KEY, value, None));
     }
 
@@ -78,12 +81,15 @@ fn query(vector: &[u8]) -> Query<'_> {
 #[ignore = "long"]
 fn a_graph_finds_most_of_what_a_scan_finds_in_every_quantization() {
     for quantization in QUANTIZATIONS {
-        let (mut replica, filter, mut found_count) = (Replica::new(quantization), Filter::parse(b".n % 4").unwrap(), 0);
+        let mut replica = Replica::new(quantization);
+        let filter = Filter::parse(b".n % 4").unwrap();
+        let mut found_count = 0;
         replica.catch_up(u64::MAX);
         for _ in 0..20 {
             let vector = replica.draw();
             let query = Query { filter: Some(&filter), ..query(&vector) };
-            let (hits, exact) = (replica.search(query).expect("the graph is used"), query.scan(&replica.set));
+            let hits = replica.search(query).expect("the graph is used");
+            let exact = query.scan(&replica.set);
             assert!(hits.iter().all(|hit| query.admits(&replica.set, hit.number)));
             found_count += hits.iter().filter(|hit| hit.distance <= exact[2].distance).count();
         }
@@ -95,11 +101,14 @@ fn a_graph_finds_most_of_what_a_scan_finds_in_every_quantization() {
 #[test]
 #[ignore = "long"]
 fn a_search_sees_every_write_however_far_the_graph_lags() {
-    let (mut replica, mut walk_count) = (Replica::new(Quantization::Int8), 0);
+    let mut replica = Replica::new(Quantization::Int8);
+    let mut walk_count = 0;
     replica.catch_up(u64::MAX);
     for round in 0..120 {
-        let (removed, name) = (replica.dice.below(LEN).to_string(), replica.dice.below(LEN + 100));
-        let (older, vectors) = (replica.set.clone(), replica.set.vectors());
+        let removed = replica.dice.below(LEN).to_string();
+        let name = replica.dice.below(LEN + 100);
+        let older = replica.set.clone();
+        let vectors = replica.set.vectors();
         let gone = older.number_of(removed.as_bytes()).and_then(|number| vectors.get(number));
         replica.set.remove(removed.as_bytes());
         let added = replica.put(name);
@@ -126,7 +135,8 @@ fn a_search_sees_every_write_however_far_the_graph_lags() {
 #[ignore = "long"]
 fn a_graph_needs_free_memory_is_rebuilt_for_another_set_and_goes_with_its_key() {
     let mut replica = Replica::new(Quantization::Int8);
-    let (empty_bytes, vector) = (replica.catch_up(100_000), replica.draw());
+    let empty_bytes = replica.catch_up(100_000);
+    let vector = replica.draw();
     assert_eq!(replica.search(query(&vector)), None);
     assert!(replica.catch_up(1 << 20) > empty_bytes + 100 * LEN as u64);
     replica.set = new_set(Settings { quantization: Quantization::Binary, ..replica.set.settings() });

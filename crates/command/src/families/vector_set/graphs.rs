@@ -56,7 +56,8 @@ impl VectorGraphs {
     /// § A graph is optional, so it must not take the last memory. It grows only while all that it still lacks would
     /// fit into half of `available_bytes`.
     pub fn keep_up(&self, keyspace: &Keyspace, mut available_bytes: u64, memory: &dyn Allowance) -> GraphProgress {
-        let (graphs, mut progress) = (self.graphs.lock().clone(), GraphProgress::default());
+        let graphs = self.graphs.lock().clone();
+        let mut progress = GraphProgress::default();
         for (address, graph) in graphs {
             let Some(set) = stored_set(keyspace, &address).filter(|set| set.len() >= self.len_min / 2) else {
                 self.graphs.lock().remove(&address);

@@ -53,7 +53,8 @@ impl<'a> Nearest<'a> {
     #[inline]
     pub fn offer(&mut self, number: u64, vector: StoredVector<'_>) {
         let distance = self.metric.distance(self.query.vector, vector);
-        let (entry, is_full) = ((distance.to_bits(), number), self.heap.len() >= self.query.count);
+        let entry = (distance.to_bits(), number);
+        let is_full = self.heap.len() >= self.query.count;
         let is_beaten = is_full && self.heap.peek().is_some_and(|worst| *worst < entry);
         if is_beaten || distance > self.query.distance_max || !self.query.admits(self.set, number) {
             return;

@@ -43,7 +43,9 @@ fn vdim(mut args: Argv<'_>, db: &mut Db<'_>, reply: &mut Reply) -> Result<(), Wi
 }
 
 fn vemb(mut args: Argv<'_>, db: &mut Db<'_>, reply: &mut Reply) -> Result<(), WireError> {
-    let (key, name, is_raw) = (args.word()?, args.word()?, !args.is_empty());
+    let key = args.word()?;
+    let name = args.word()?;
+    let is_raw = !args.is_empty();
     if !args.all(|word| word.eq_ignore_ascii_case(b"raw")) {
         return Err(VectorSetError::Invalid("option").into());
     }
@@ -51,7 +53,8 @@ fn vemb(mut args: Argv<'_>, db: &mut Db<'_>, reply: &mut Reply) -> Result<(), Wi
         reply.null();
         return Ok(());
     };
-    let (settings, vectors) = (set.settings(), set.vectors());
+    let settings = set.settings();
+    let vectors = set.vectors();
     let vector = vectors.get(number).expect("every element has a vector");
     if is_raw {
         let range = (settings.quantization == Quantization::Int8).then(|| vector.range());
@@ -68,7 +71,8 @@ fn vemb(mut args: Argv<'_>, db: &mut Db<'_>, reply: &mut Reply) -> Result<(), Wi
 }
 
 fn vgetattr(mut args: Argv<'_>, db: &mut Db<'_>, reply: &mut Reply) -> Result<(), WireError> {
-    let (set, name) = (db.get::<VectorSet>(args.word()?)?, args.word()?);
+    let set = db.get::<VectorSet>(args.word()?)?;
+    let name = args.word()?;
     let attributes = set.as_ref().and_then(|set| Some(set.label(set.number_of(name)?).attributes));
     reply_attributes(attributes.unwrap_or_default(), db, reply)
 }
@@ -101,7 +105,8 @@ fn vinfo(mut args: Argv<'_>, db: &mut Db<'_>, reply: &mut Reply) -> Result<(), W
 }
 
 fn vismember(mut args: Argv<'_>, db: &mut Db<'_>, reply: &mut Reply) -> Result<(), WireError> {
-    let (set, name) = (db.get::<VectorSet>(args.word()?)?, args.word()?);
+    let set = db.get::<VectorSet>(args.word()?)?;
+    let name = args.word()?;
     reply.boolean(set.is_some_and(|set| set.number_of(name).is_some()));
     Ok(())
 }
@@ -120,7 +125,9 @@ fn vrandmember(mut args: Argv<'_>, db: &mut Db<'_>, reply: &mut Reply) -> Result
 }
 
 fn vrange(mut args: Argv<'_>, db: &mut Db<'_>, reply: &mut Reply) -> Result<(), WireError> {
-    let (key, start, end) = (args.word()?, args.word()?, args.word()?);
+    let key = args.word()?;
+    let start = args.word()?;
+    let end = args.word()?;
     if args.len() > 1 {
         return Err(WireError::WrongArity("VRANGE"));
     }

@@ -46,7 +46,8 @@ fn vsim(mut args: Argv<'_>, db: &mut Db<'_>, reply: &mut Reply) -> Result<(), Wi
     };
     let argument_bytes = args.clone().map(<[u8]>::len).sum::<usize>() * WORK_PER_ARGUMENT_BYTE;
     db.work(set.vectors().work_bytes() + projection_bytes(set.settings()) + argument_bytes)?;
-    let (vector, options) = (parse_vector(&mut args, &set)?, Options::parse(args)?);
+    let vector = parse_vector(&mut args, &set)?;
+    let options = Options::parse(args)?;
     let Options { with_scores, with_attributes, count, distance_max, .. } = options;
     if let Some(filter) = &options.filter {
         let bytes = Some(filter.work_bytes(&set)).filter(|bytes| *bytes <= FILTER_WORK_BYTES_MAX);
@@ -80,7 +81,9 @@ fn vsim(mut args: Argv<'_>, db: &mut Db<'_>, reply: &mut Reply) -> Result<(), Wi
 
 /// Redis shows its graph. No graph is part of a set here, so this shows the links that an ideal layer 0 would have.
 fn vlinks(mut args: Argv<'_>, db: &mut Db<'_>, reply: &mut Reply) -> Result<(), WireError> {
-    let (key, name, option) = (args.word()?, args.word()?, args.keyword());
+    let key = args.word()?;
+    let name = args.word()?;
+    let option = args.keyword();
     if !args.is_empty() || option.is_some_and(|option| option.as_bytes() != b"withscores") {
         return Err(WireError::WrongArity("VLINKS"));
     }
@@ -88,7 +91,8 @@ fn vlinks(mut args: Argv<'_>, db: &mut Db<'_>, reply: &mut Reply) -> Result<(), 
         reply.null();
         return Ok(());
     };
-    let (vectors, link_count) = (set.vectors(), 2 * set.settings().m);
+    let vectors = set.vectors();
+    let link_count = 2 * set.settings().m;
     db.work(vectors.work_bytes())?;
     let vector = vectors.get(number).expect("every element has a vector");
     let query = Query { vector, count: link_count + 1, distance_max: DISTANCE_MAX, filter: None };

@@ -23,7 +23,8 @@ pub fn draw_values(dice: &mut Dice, count: usize) -> Vec<f32> {
 }
 
 fn restored(payload: &[u8]) -> Option<VectorSet> {
-    let (mut input, hasher) = (Input::new(&payload[1..], 1 << 20), MemberHasher::new(HashSecret([1; 4])));
+    let mut input = Input::new(&payload[1..], 1 << 20);
+    let hasher = MemberHasher::new(HashSecret([1; 4]));
     let value = rdb::read_value(payload[0], Version::REDIS_8_8, &mut input, hasher).ok()?;
     if let AnyValue::Collection(collection) = value { Some(collection.into()) } else { None }
 }
@@ -43,7 +44,8 @@ fn random_writes_leave_the_elements_and_distances_of_a_model_also_after_a_dump()
     for (seed, quantization) in (0..).zip(QUANTIZATIONS) {
         // The length is no multiple of a kernel's block.
         let settings = Settings { quantization, m: 4, dimensions: 70, input_dimensions: 0 };
-        let (mut set, mut dice) = (new_set(settings), Dice::new(seed));
+        let mut set = new_set(settings);
+        let mut dice = Dice::new(seed);
         let mut model = BTreeMap::<Vec<u8>, (Vec<f32>, Vec<u8>)>::new();
         for step in 0..700 {
             let name: Vec<u8> = (0..dice.below(5)).map(|_| [0, 1, 255][dice.below(3)]).collect();
@@ -55,7 +57,8 @@ fn random_writes_leave_the_elements_and_distances_of_a_model_also_after_a_dump()
                     assert_eq!(exists, model.get_mut(&name).map(|known| known.1 = attributes).is_some());
                 }
                 choice => {
-                    let (values, given) = (draw_values(&mut dice, 70), (choice == 2).then_some(attributes));
+                    let values = draw_values(&mut dice, 70);
+                    let given = (choice == 2).then_some(attributes);
                     let is_new = set.put(&name, StoredVector(&settings.quantize(values.clone())), given.as_deref());
                     let kept = given.or_else(|| Some(model.get(&name)?.1.clone())).unwrap_or_default();
                     assert_eq!(is_new, model.insert(name, (values, kept)).is_none());
@@ -106,7 +109,8 @@ fn a_payload_of_redis_with_any_one_byte_changed_is_refused_or_can_be_searched_an
         let mut changed = payload.to_vec();
         changed[at] = byte;
         let Some(set) = restored(&changed) else { continue };
-        let (settings, vectors) = (set.settings(), set.vectors());
+        let settings = set.settings();
+        let vectors = set.vectors();
         let vector = settings.quantize(settings.values(vectors.get(1).unwrap()));
         let hits = Query { vector: StoredVector(&vector), count: 9, distance_max: 2.0, filter: None }.scan(&set);
         assert_eq!(hits.len(), set.len());

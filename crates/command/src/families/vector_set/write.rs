@@ -37,7 +37,8 @@ enum Given<'a> {
 }
 
 fn vadd(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {
-    let (key, addition) = (args.word()?, Addition::parse(args)?);
+    let key = args.word()?;
+    let addition = Addition::parse(args)?;
     let existing = db.get::<VectorSet>(key)?.map(|set| (set.settings(), set.projection()));
     let (settings, vector) = match &addition.vector {
         Given::Stored(bytes) => {
@@ -70,7 +71,8 @@ fn vadd(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result
 }
 
 fn vrem(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {
-    let (key, name) = (args.word()?, args.word()?);
+    let key = args.word()?;
+    let name = args.word()?;
     let is_last = db.get::<VectorSet>(key)?.is_some_and(|set| set.len() == 1 && set.number_of(name).is_some());
     // As in Redis, no `del` is published for the emptied set.
     let existed = if is_last { db.remove(key) } else { db.update(key, |set: &mut VectorSet| Ok(set.remove(name)))? };
@@ -80,7 +82,8 @@ fn vrem(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result
 }
 
 fn vsetattr(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {
-    let (key, label) = (args.word()?, Label { name: args.word()?, attributes: args.word()? });
+    let key = args.word()?;
+    let label = Label { name: args.word()?, attributes: args.word()? };
     let exists = db.update(key, |set: &mut VectorSet| Ok(set.set_attributes(label)))?;
     db.notify_if(exists, Event::Silent, key);
     reply.boolean(exists);
@@ -99,7 +102,9 @@ impl<'a> Addition<'a> {
             return Err(VectorSetError::Vector.into());
         }
         let name = args.next().ok_or(WireError::WrongArity("VADD"))?;
-        let (mut attributes, mut quantization, mut m) = (None, Quantization::Int8, M_DEFAULT);
+        let mut attributes = None;
+        let mut quantization = Quantization::Int8;
+        let mut m = M_DEFAULT;
         while let Some(keyword) = args.keyword() {
             match (keyword.as_bytes(), args.len()) {
                 (b"noquant", _) => quantization = Quantization::Float32,

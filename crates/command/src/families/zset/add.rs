@@ -38,7 +38,8 @@ pub fn add_members(
     let mut is_changed = false;
     db.update_long(key, work_bytes, |zset| {
         zset.reserve(members.len());
-        let (mut count, mut new) = (0, None);
+        let mut count = 0;
+        let mut new = None;
         for (member, score) in members {
             let old = zset.update(member, |old| {
                 new = options.new_score(old, *score);
@@ -99,7 +100,8 @@ fn parse_and_add(
 }
 
 fn zrem(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {
-    let (key, count) = (args.word()?, args.len());
+    let key = args.word()?;
+    let count = args.len();
     let work_bytes = |zset: &SortedSet| zset.search_work_bytes(count);
     let removed = db.update_long(key, work_bytes, |zset| Ok(args.filter(|member| zset.remove(member)).count()))?;
     db.notify_if(removed > 0, Event::Zrem, key);

@@ -162,7 +162,8 @@ impl Options {
         key_count: usize,
         asks_for_scores: fn(Keyword) -> bool,
     ) -> Result<Self, WireError> {
-        let (mut options, combines_scores) = (Self::default(), operation != Operation::Difference);
+        let mut options = Self::default();
+        let combines_scores = operation != Operation::Difference;
         while let Some(option) = args.keyword() {
             match option.as_bytes() {
                 b"weights" if combines_scores && args.len() >= key_count => {

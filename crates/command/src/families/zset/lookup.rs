@@ -40,7 +40,8 @@ fn zcard(mut args: Argv<'_>, db: &mut Db<'_>, reply: &mut Reply) -> Result<(), W
 }
 
 fn zscore(mut args: Argv<'_>, db: &mut Db<'_>, reply: &mut Reply) -> Result<(), WireError> {
-    let (zset, member) = (db.get::<SortedSet>(args.word()?)?, args.word()?);
+    let zset = db.get::<SortedSet>(args.word()?)?;
+    let member = args.word()?;
     db.work(member.len())?;
     reply_score(zset.and_then(|zset| zset.score(member)), reply);
     Ok(())
@@ -73,7 +74,8 @@ fn reply_rank(
     db: &mut Db<'_>,
     reply: &mut Reply,
 ) -> Result<(), WireError> {
-    let (key, member) = (args.word()?, args.word()?);
+    let key = args.word()?;
+    let member = args.word()?;
     let with_score = match args.keyword() {
         None => false,
         Some(_) if !args.is_empty() => return Err(WireError::WrongArity(command)),
@@ -97,7 +99,8 @@ fn reply_rank(
 }
 
 fn zrandmember(mut args: Argv<'_>, db: &mut Db<'_>, reply: &mut Reply) -> Result<(), WireError> {
-    let (key, sample) = (args.word()?, Sample::parse(args, Some("withscores"))?);
+    let key = args.word()?;
+    let sample = Sample::parse(args, Some("withscores"))?;
     let zset = db.get::<SortedSet>(key)?;
     sample.reply(zset.as_ref().map_or(0, SortedSet::len), db, reply, |rank, db, reply| {
         let (member, score) = zset.as_ref().and_then(|zset| zset.get(rank)).expect("the rank is below the length");

@@ -62,7 +62,8 @@ fn pop_one_key(
     if args.len() > 2 {
         return Err(WireError::Syntax);
     }
-    let (key, count) = (args.word()?, args.next().map(pop_count).transpose()?);
+    let key = args.word()?;
+    let count = args.next().map(pop_count).transpose()?;
     let layout = if count.is_some() { Layout::with_scores(reply) } else { Layout::Flat };
     if !(Pop { direction, count: count.unwrap_or(1), answer: Answer::Members(layout) }).take([key], db, reply)? {
         reply.array(0);
@@ -93,7 +94,8 @@ fn blocking_pop(
     reply: &mut Reply,
 ) -> Result<(), WireError> {
     let key_count = args.len().saturating_sub(1);
-    let (keys, timeout) = (args.clone().take(key_count), args.nth(key_count).ok_or(WireError::Syntax)?);
+    let keys = args.clone().take(key_count);
+    let timeout = args.nth(key_count).ok_or(WireError::Syntax)?;
     Pop { direction, count: 1, answer: Answer::KeyAndMember }.take_or_wait(keys, timeout, db, reply)
 }
 

@@ -56,7 +56,8 @@ fn zrevrangebylex(args: Argv<'_>, db: &mut Db<'_>, reply: &mut Reply) -> Result<
 }
 
 fn read(mut args: Argv<'_>, form: Form, db: &mut Db<'_>, reply: &mut Reply) -> Result<(), WireError> {
-    let (key, selection) = (args.word()?, Selection::parse(args, form)?);
+    let key = args.word()?;
+    let selection = Selection::parse(args, form)?;
     let Some(zset) = db.get::<SortedSet>(key)? else {
         reply.array(0);
         return Ok(());
@@ -78,19 +79,24 @@ fn zlexcount(args: Argv<'_>, db: &mut Db<'_>, reply: &mut Reply) -> Result<(), W
 }
 
 fn count(mut args: Argv<'_>, by: By, db: &mut Db<'_>, reply: &mut Reply) -> Result<(), WireError> {
-    let (key, selection) = (args.word()?, Selection::parse(args, Form::Fixed(by, Ascending))?);
+    let key = args.word()?;
+    let selection = Selection::parse(args, Form::Fixed(by, Ascending))?;
     reply.integer(db.get::<SortedSet>(key)?.map_or(0, |zset| selection.ranks(&zset).len() as i64));
     Ok(())
 }
 
 fn zrangestore_worst_case(mut args: Argv<'_>, sizing: &mut Sizing<'_>) -> Option<WorstCase> {
-    let (destination, source, selection) = (args.next()?, args.next()?, Selection::parse(args, Form::Store).ok()?);
+    let destination = args.next()?;
+    let source = args.next()?;
+    let selection = Selection::parse(args, Form::Store).ok()?;
     let ranks = sizing.collection::<SortedSet>(source).map(|zset| selection.ranks(&zset));
     Some(worst_case::of_selection((destination, source), ranks.as_slice(), usize::MAX, sizing))
 }
 
 fn zrangestore(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {
-    let (destination, source, selection) = (args.word()?, args.word()?, Selection::parse(args, Form::Store)?);
+    let destination = args.word()?;
+    let source = args.word()?;
+    let selection = Selection::parse(args, Form::Store)?;
     let zset = db.get::<SortedSet>(source)?.unwrap_or_else(|| db.empty());
     let ranks = selection.ranks(&zset);
     store_members(destination, zset.range(ranks.clone()), zset.range_work_bytes(ranks), Event::Zrangestore, db, reply);
@@ -118,7 +124,8 @@ fn unlisted_count(mut args: Argv<'_>, by: By, zset: &SortedSet) -> Option<usize>
 }
 
 fn remove(mut args: Argv<'_>, by: By, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result<(), WireError> {
-    let (key, selection) = (args.word()?, Selection::parse(args, Form::Fixed(by, Ascending))?);
+    let key = args.word()?;
+    let selection = Selection::parse(args, Form::Fixed(by, Ascending))?;
     let work_bytes = |zset: &SortedSet| zset.range_work_bytes(selection.ranks(zset));
     let removed = db.update_long(key, work_bytes, |zset| {
         let ranks = selection.ranks(zset);

@@ -67,12 +67,15 @@ enum Side {
 impl<'a> Selection<'a> {
     /// Parses two bounds and the options behind them.
     pub fn parse(mut args: Argv<'a>, form: Form) -> Result<Self, WireError> {
-        let (first, second) = (args.word()?, args.word()?);
+        let first = args.word()?;
+        let second = args.word()?;
         let (mut by, mut direction) = match form {
             Form::General | Form::Store => (None, None),
             Form::Fixed(by, direction) => (Some(by), Some(direction)),
         };
-        let (mut offset, mut count, mut with_scores) = (0, -1, false);
+        let mut offset = 0;
+        let mut count = -1;
+        let mut with_scores = false;
         while let Some(option) = args.keyword() {
             match option.as_bytes() {
                 b"withscores" if form != Form::Store => with_scores = true,
@@ -83,7 +86,8 @@ impl<'a> Selection<'a> {
                 _ => return Err(WireError::Syntax),
             }
         }
-        let (by, direction) = (by.unwrap_or(By::Rank), direction.unwrap_or(Direction::Ascending));
+        let by = by.unwrap_or(By::Rank);
+        let direction = direction.unwrap_or(Direction::Ascending);
         let (lower, upper) = if direction == Direction::Ascending { (first, second) } else { (second, first) };
         let bounds = match by {
             // Redis lets a LIMIT with the count -1 pass, and ignores its offset.

@@ -26,7 +26,8 @@ pub(super) fn of_operation(
     sizing: &mut Sizing<'_>,
 ) -> Option<WorstCase> {
     let measured = measure(operation, keys.clone(), sizing);
-    let (first, keys) = (keys.clone().next()?, keys.collect_tree::<BTreeSet<_>>());
+    let first = keys.clone().next()?;
+    let keys = keys.collect_tree::<BTreeSet<_>>();
     let size = match operation {
         Operation::Union => keys.iter().map(|key| as_sorted_set(key, sizing)).reduce(Size::plus)?,
         Operation::Intersection => keys.iter().map(|key| as_sorted_set(key, sizing)).reduce(Size::least)?,
@@ -66,7 +67,8 @@ pub(crate) fn of_selection(
     count_max: usize,
     sizing: &mut Sizing<'_>,
 ) -> WorstCase {
-    let (all, pending) = (as_sorted_set(source, sizing), sizing.pending(source));
+    let all = as_sorted_set(source, sizing);
+    let pending = sizing.pending(source);
     let stored_count = if pending.is_replaced { all.len } else { ranks.iter().map(Range::len).sum::<usize>() as u64 };
     let len = (stored_count + pending.added.len).min(count_max as u64);
     let mut member_bytes = len.saturating_mul(sizing.element_bytes_max(source)).min(all.bytes);

@@ -64,7 +64,8 @@ impl Callee {
         password: Option<&Secret>,
         reply: &mut Reply,
     ) -> Option<Call> {
-        let (step, body) = (args.get(2).unwrap_or_default(), args.get(3).unwrap_or_default());
+        let step = args.get(2).unwrap_or_default();
+        let body = args.get(3).unwrap_or_default();
         if origin.lacks_certificate {
             reply.error("ERR a node must present a certificate");
         } else if let (b"HELLO", Ok(theirs), false) = (step, body.try_into(), self.is_greeted) {

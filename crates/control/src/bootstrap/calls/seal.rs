@@ -124,7 +124,8 @@ mod tests {
         for (secret, direction, expected) in
             [(b"a", Direction::Question, Some(7)), (b"b", Direction::Question, None), (b"a", Direction::Answer, None)]
         {
-            let (caller, callee) = (KeyPair::draw(), KeyPair::draw());
+            let caller = KeyPair::draw();
+            let callee = KeyPair::draw();
             let public = caller.public;
             let sealed = caller.agree_with_callee(callee.public).into_seal(b"a").close(Direction::Question, &7_u8);
             assert_eq!(callee.agree_with_caller(public).into_seal(secret).open::<u8>(direction, &sealed), expected);

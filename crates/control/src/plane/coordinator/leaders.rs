@@ -240,8 +240,8 @@ impl Coordinator {
     /// leader failed before then, the peer could be elected without knowing the time. It would have to wait for the
     /// wall clocks, and its clients with it.
     fn tell_time(&mut self, peer: NodeId, late: &BTreeSet<GroupId>) {
-        let (is_back, was_late) =
-            (self.control.peers.read_links(|reports| !reports.contains_key(&peer)), self.control.routes.late());
+        let is_back = self.control.peers.read_links(|reports| !reports.contains_key(&peer));
+        let was_late = self.control.routes.late();
         for (group, (_, replica)) in &self.replicas {
             let can_lead_now = !late.contains(group) && (is_back || was_late.contains(&(peer, *group)));
             let own = &replica.group;
@@ -355,7 +355,8 @@ mod tests {
 
     #[test]
     fn a_group_without_a_leader_is_told_of_once_and_once_when_it_has_one_again() {
-        let (mut told, start) = (BTreeSet::new(), Instant::now());
+        let mut told = BTreeSet::new();
+        let start = Instant::now();
         let mut leaderless = SortedMap::from([(GroupId::META, start), (GroupId(2), start + LEADERLESS_TOLD_AFTER)]);
         let mut news = |leaderless: &SortedMap<GroupId, Instant>, after| {
             let (lost, back) = leaderless_news(&mut told, leaderless, start + after, LEADERLESS_TOLD_AFTER);

@@ -70,7 +70,8 @@ impl Coordinator {
     /// would pin all later segments for as long as the other nodes were away.
     fn cover_leaderless(&mut self) {
         for (_, replica) in self.leaderless_told.iter().filter_map(|group| self.replicas.get(group)) {
-            let (group, log) = (replica.group.clone(), &replica.group.log);
+            let group = replica.group.clone();
+            let log = &replica.group.log;
             let covers_more =
                 group.state().applied_id().is_some_and(|applied| log.snapshot_index() < Some(applied.index));
             if covers_more && log.bytes_since_snapshot() > WRITTEN_AGAIN_MAX && !self.start.seed.space.is_short() {

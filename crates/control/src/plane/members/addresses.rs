@@ -33,7 +33,8 @@ impl Members {
     /// another node may take over the registered address later.
     pub async fn announce_address(self: Arc<Self>) {
         let mut topologies = self.replicas.newest_topologies();
-        let (node, info) = (self.replicas.node(), self.peers.announced().clone());
+        let node = self.replicas.node();
+        let info = self.peers.announced().clone();
         let op = MetaOp::UpdateAddress { node, info: info.clone() };
         let mut reporter = Reporter::default();
         loop {
@@ -56,7 +57,8 @@ impl Members {
     /// Exchanges addresses with other nodes while some peers have no connection. `listed` holds the client addresses
     /// that the operator has configured. Runs until aborted.
     pub async fn find_peers(self: Arc<Self>, listed: BTreeSet<Address>) {
-        let (mut missing, mut pause) = (BTreeSet::new(), SEARCH_PAUSE_MIN);
+        let mut missing = BTreeSet::new();
+        let mut pause = SEARCH_PAUSE_MIN;
         loop {
             tokio::time::sleep(pause).await;
             let now = self.missing_peers();
@@ -66,7 +68,8 @@ impl Members {
                 pause = SEARCH_PAUSE_MIN;
                 continue;
             }
-            let (own, caller) = (self.peers.presence(), self.peers.caller());
+            let own = self.peers.presence();
+            let caller = self.peers.caller();
             let places: Vec<Address> = self.places_to_ask(&missing, &listed).into_iter().collect();
             for some in places.chunks(CALLS_AT_ONCE) {
                 let found = join_all(some.iter().map(|address| call_with_presence(&own, &caller, address))).await;
@@ -87,7 +90,8 @@ impl Members {
     }
 
     fn places_to_ask(&self, missing: &BTreeSet<NodeId>, listed: &BTreeSet<Address>) -> BTreeSet<Address> {
-        let (topology, own) = (self.replicas.newest_topology(), self.replicas.node());
+        let topology = self.replicas.newest_topology();
+        let own = self.replicas.node();
         let registered = missing.iter().chain([&own]).filter_map(|node| topology.node(*node));
         let known = registered.filter(|info| info.is_known()).map(NodeInfo::address);
         let mut places: BTreeSet<Address> = known.chain(listed.iter().cloned()).collect_tree();

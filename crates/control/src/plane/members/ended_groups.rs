@@ -55,7 +55,8 @@ impl Members {
     /// Asks the members which of this node's groups have ended. Call this before the data replicas start. Returns true
     /// if no member can know more.
     pub async fn learn_ended_groups(&self) -> bool {
-        let (topology, caller) = (self.replicas.stored_topology(), &self.peers.caller());
+        let topology = self.replicas.stored_topology();
+        let caller = &self.peers.caller();
         if topology.storage() == Storage::Memory {
             return true;
         }
@@ -89,7 +90,8 @@ impl Members {
                 continue;
             }
             loop {
-                let (linked, node_count) = (self.peers.reachable(), self.replicas.topology().nodes().len());
+                let linked = self.peers.reachable();
+                let node_count = self.replicas.topology().nodes().len();
                 let pause =
                     ASK_INTERVAL * u32::try_from(node_count.div_ceil(NODES_PER_INTERVAL)).expect("nodes are few");
                 let round = async {
@@ -121,7 +123,8 @@ impl Members {
 
     /// A node is written off only while no member on the side of the meta group's majority is connected to it.
     fn reaches_meta_majority(&self) -> bool {
-        let (members, linked) = (self.replicas.topology().meta_members(), self.peers.reachable());
+        let members = self.replicas.topology().meta_members();
+        let linked = self.peers.reachable();
         let voters = || members.values().filter(|(_, role)| *role == MetaRole::Voter);
         2 * voters().filter(|(node, _)| linked.contains(node)).count() > voters().count()
     }

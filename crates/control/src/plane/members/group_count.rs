@@ -99,7 +99,8 @@ impl Members {
 
     /// Keeps the topology's record of this node's `--cluster-enabled` up to date. Runs until aborted.
     pub async fn record_mode(self: Arc<Self>, is_plain: bool) {
-        let (node, mut topologies) = (self.replicas.node(), self.replicas.newest_topologies());
+        let node = self.replicas.node();
+        let mut topologies = self.replicas.newest_topologies();
         let is_wrong = |known: &Topology| known.lacks_mode(node, is_plain);
         while topologies.wait_for(|known| known.as_deref().is_some_and(is_wrong)).await.is_ok() {
             if let Err(reason) = self.meta.propose_anywhere(&MetaOp::SetMode { node, is_plain }).await {
@@ -117,7 +118,8 @@ fn check_memory(planned: &Topology, memories: &[NodeMemory]) -> Result<(), Failu
     let copies = nodes.min(planned.settings().replicas as usize);
     // The fraction of all data that the fullest node holds.
     let share = |groups: usize| planned.replicas_per_node(groups) as f64 / groups as f64;
-    let (before, after) = (share(planned.groups().len()), share(planned.target_group_count()));
+    let before = share(planned.groups().len());
+    let after = share(planned.target_group_count());
     let mean_bytes = memories.iter().map(|memory| memory.used_bytes as f64).sum::<f64>() / memories.len() as f64;
     let needed_bytes = (mean_bytes * nodes as f64 / copies as f64 * after) as u64;
     match memories.iter().map(|memory| memory.max_bytes).filter(|bytes| *bytes > 0).min() {

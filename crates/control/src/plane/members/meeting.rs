@@ -29,7 +29,8 @@ impl Members {
     /// Returns its id if it gave one, since it may be registered under another host name.
     pub async fn take_in(&self, address: &Address) -> Result<Option<NodeId>, Failure> {
         // Ask who answers there, because another node may have replaced the one registered at that address.
-        let (found, topology) = (self.peers.node_answering(address).await, self.replicas.newest_topology());
+        let found = self.peers.node_answering(address).await;
+        let topology = self.replicas.newest_topology();
         match &found {
             Some((node, _)) if topology.draining(*node).is_some() => {
                 return Err(Failure(leaves_already(&topology.name_of(*node))));
@@ -141,7 +142,8 @@ pub async fn join_other(
 async fn is_unknown_at(address: &Address, caller: &Caller, node: NodeId) -> bool {
     let probe = ask_at(address, caller, &[b"PROBE"]).await.unwrap_or_default();
     let Ok(Probe::Member { cluster }) = postcard::from_bytes(&probe) else { return false };
-    let (cluster, node) = (cluster.to_string(), node.to_string());
+    let cluster = cluster.to_string();
+    let node = node.to_string();
     let words: [&[u8]; 3] = [b"STANDING", cluster.as_bytes(), node.as_bytes()];
     ask_at(address, caller, &words).await.is_ok_and(|standing| standing == b"unknown")
 }

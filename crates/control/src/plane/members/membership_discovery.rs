@@ -30,7 +30,8 @@ impl Members {
             tokio::time::sleep(DOUBT_INTERVAL).await;
             self.peers.drop_old_hearsay();
             let Some(Witness { address, is_trusted }) = self.whom_to_ask(round) else { continue };
-            let (cluster, own) = (self.replicas.topology().cluster_id().to_string(), self.replicas.node().to_string());
+            let cluster = self.replicas.topology().cluster_id().to_string();
+            let own = self.replicas.node().to_string();
             match ask(&self, &address, &[b"STANDING", cluster.as_bytes(), own.as_bytes()]).await {
                 Some(Ok(answer)) if answer == b"removed" && is_trusted => return self.mark_removed(),
                 Some(Ok(answer)) if answer == b"removed" => reporter.note(&format!(
@@ -86,7 +87,8 @@ impl Members {
     /// The node to ask in this round. `None` if all peers and the meta leader are reachable.
     fn whom_to_ask(&self, round: usize) -> Option<Witness> {
         let stranger = self.peers.take_stranger();
-        let (topology, peers) = (self.replicas.topology(), self.peers.states());
+        let topology = self.replicas.topology();
+        let peers = self.peers.states();
         let misses_peer = peers.iter().any(|peer| peer.lost_for.is_some_and(|lost_for| lost_for > DOUBT_INTERVAL));
         let hears_leader =
             self.routes.hints().leader(GroupId::META).is_some_and(|hint| self.peers.reachable().contains(&hint.node));

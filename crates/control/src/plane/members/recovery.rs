@@ -132,7 +132,8 @@ impl Members {
     }
 
     pub(in crate::plane) fn replica_reports(&self) -> Vec<(ReplicaId, ReplicaReport)> {
-        let (topology, stopped) = (self.replicas.stored_topology(), self.recovery.stopped.load());
+        let topology = self.replicas.stored_topology();
+        let stopped = self.recovery.stopped.load();
         let report = |(group, replica): (GroupId, ReplicaId)| match self.replicas.group(group) {
             _ if stopped.contains(&group) => Some((replica, ReplicaReport::Stopped)),
             Some(group) if group.replica() == replica => {

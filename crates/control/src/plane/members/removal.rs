@@ -82,8 +82,9 @@ impl Members {
     /// Checks that each group on the `dead` node still has a quorum. A group needs a quorum of its current replicas to
     /// change them, so otherwise the removal would wait for nodes that are not coming back.
     async fn check_groups_go_on(&self, dead: NodeId) -> Result<(), Failure> {
-        let (led, topology, reachable) =
-            (self.reports.led_everywhere().await, self.replicas.newest_topology(), self.peers.reachable());
+        let led = self.reports.led_everywhere().await;
+        let topology = self.replicas.newest_topology();
+        let reachable = self.peers.reachable();
         for (group, _) in topology.replicas_on(dead).filter(|(group, _)| topology.is_in_use(*group)) {
             // Only the leader knows which replicas are voters. Without a leader, assume that all are.
             let voters = led.get(&group).map(|led| &led.voters);
@@ -110,7 +111,8 @@ impl Members {
     }
 
     fn check_leaving(&self, node: NodeId, successor: Option<NodeId>, gone: bool) -> Result<(), Failure> {
-        let (topology, reachable) = (self.replicas.newest_topology(), self.peers.reachable());
+        let topology = self.replicas.newest_topology();
+        let reachable = self.peers.reachable();
         let name = topology.name_of(node);
         if !reachable.contains(&node) && !gone {
             return Err(Failure(format!("{name} is not connected: start it, or use --force if it will not come back")));
@@ -119,8 +121,8 @@ impl Members {
             return Err(Failure(format!("{} is not connected: it cannot take over", topology.name_of(new))));
         }
         self.check_places_without(&topology, node, &reachable)?;
-        let (left, replicas) =
-            (topology.staying().filter(|other| *other != node).count(), topology.settings().replicas);
+        let left = topology.staying().filter(|other| *other != node).count();
+        let replicas = topology.settings().replicas;
         let loses_copies = left < replicas as usize && topology.counting_on(node).next().is_some();
         if loses_copies && !gone && topology.draining(node).is_none() {
             return Err(Failure(format!(

@@ -122,7 +122,8 @@ impl Members {
                 tokio::time::sleep(LINK_POLL).await;
             }
         };
-        let (caller, address) = (self.peers.caller(), info.address());
+        let caller = self.peers.caller();
+        let address = info.address();
         tokio::select! {
             biased;
             _ = tokio::time::timeout(LINK_WAIT_MAX, linked) => (),

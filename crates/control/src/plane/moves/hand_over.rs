@@ -52,7 +52,9 @@ impl Moves {
     }
 
     fn heirs(&self, group: GroupId, own: ReplicaId, status: &MembershipStatus) -> Vec<Heir> {
-        let (leaving, late, topology) = (self.routes.leaving(), self.routes.late(), self.replicas.topology());
+        let leaving = self.routes.leaving();
+        let late = self.routes.late();
+        let topology = self.replicas.topology();
         let preferred = topology.group(group).map(|info| info.preferred);
         let heir = |voter: &ReplicaId| {
             let matched = status.matched.get(voter).copied().unwrap_or(0);
@@ -63,7 +65,8 @@ impl Moves {
                 && self.replicas.space().is_at(node)
                 && !late.contains(&(node, group));
             let answers = status.heard.get(voter).is_some_and(|ago| *ago < self.replicas.election_timeout());
-            let (preferred, unlinked_proxy_count) = (preferred == Some(*voter), self.peers.unlinked_proxy_count(node));
+            let preferred = preferred == Some(*voter);
+            let unlinked_proxy_count = self.peers.unlinked_proxy_count(node);
             Some(Heir { replica: *voter, node, lag, preferred, able, answers, unlinked_proxy_count })
         };
         let heirs = status.voters.iter().filter(|voter| **voter != own).filter_map(heir);
@@ -72,7 +75,8 @@ impl Moves {
 
     /// Makes this node the leader of every group it has a replica of; `CLUSTER FAILOVER`.
     pub async fn take_leadership(&self) -> Result<(), Failure> {
-        let (hints, groups) = (self.routes.hints(), self.replicas.groups());
+        let hints = self.routes.hints();
+        let groups = self.replicas.groups();
         if groups.is_empty() {
             return Err(Failure("this node has no replica, so it cannot lead a group".to_owned()));
         }

@@ -183,7 +183,8 @@ impl Moves {
             .log_shifted_move(slot, &step, page, shift_ms)
             .await
             .map_err(|error| Refusal::ForNow(error.to_string()))?;
-        let (held, ended) = (group.held(slot), group.ended(slot));
+        let held = group.held(slot);
+        let ended = group.ended(slot);
         if let (MoveOp::Adopt { stamp, .. }, Some(Held::Adopted { .. })) = (step, held) {
             // The stamp is in the log now. Raise the clock to it, or the group's time would stand still until it caught
             // up.
@@ -243,11 +244,13 @@ mod tests {
 
     #[test]
     fn a_slot_from_a_group_whose_time_is_far_ahead_is_refused_for_good_at_its_first_and_last_step() {
-        let (id, attempt) = (MoveId(1), Attempt { term: 1, replica: 1, number: 1 });
+        let id = MoveId(1);
+        let attempt = Attempt { term: 1, replica: 1, number: 1 };
         let begin = |stamp| MoveOp::Begin { id, attempt, stamp };
         let adopt = |stamp| MoveOp::Adopt { id, attempt, number: 0, checksum: 0, stamp };
         for (lead_ms, refused) in [(-9_000_000, false), (0, false), (1000, false), (1001, true), (3_600_000, true)] {
-            let (clock, stamp) = (Timestamp(50_000), Timestamp(50_000 + lead_ms));
+            let clock = Timestamp(50_000);
+            let stamp = Timestamp(50_000 + lead_ms);
             for step in [begin(stamp), adopt(stamp)] {
                 let answer = check_time(step, clock, 7);
                 assert_eq!(matches!(answer, Err(Refusal::ForGood(_))), refused, "{lead_ms}: {answer:?}");
@@ -259,7 +262,9 @@ mod tests {
     #[test]
     fn a_slot_is_shifted_by_the_offsets_and_waits_while_only_one_group_has_logged_a_step() {
         const HOUR_MS: i64 = 3_600_000;
-        let (id, attempt, wall) = (MoveId(1), Attempt { term: 1, replica: 1, number: 1 }, 100 * HOUR_MS);
+        let id = MoveId(1);
+        let attempt = Attempt { term: 1, replica: 1, number: 1 };
+        let wall = 100 * HOUR_MS;
         // Each group's lead on the wall clock and its logged offset, and the shift if the slot is taken.
         for (source, target, expected) in [
             ((0, 0), (0, 0), Some(0)),

@@ -50,8 +50,8 @@ impl Moves {
             }
             self.wait_cleaned_up(&slots).await;
             let topology = self.replicas.newest_topology();
-            let (first, count) =
-                (topology.next_move(), slots.iter().filter(|slot| topology.group_of(**slot) != to).count());
+            let first = topology.next_move();
+            let count = slots.iter().filter(|slot| topology.group_of(**slot) != to).count();
             let ids = (first.0..).take(count).map(MoveId).collect();
             let op = MetaOp::StartMoves { first, to, slots: slots.clone(), why: why.to_owned(), by_hand: true };
             let proposed = self.meta.propose_anywhere(&op).await;
@@ -150,10 +150,12 @@ impl Moves {
     /// Returns a topology that includes every move started before this call. As proof it proposes an empty set of moves
     /// under the topology's next move id, which the meta group accepts only if that id is still the next.
     pub async fn with_all_moves(&self) -> Result<Arc<Topology>, Failure> {
-        let (deadline, mut topologies) = (Instant::now() + MOVE_SEEN_WAIT, self.replicas.newest_topologies());
+        let deadline = Instant::now() + MOVE_SEEN_WAIT;
+        let mut topologies = self.replicas.newest_topologies();
         loop {
             let topology = self.replicas.newest_topology();
-            let (first, to) = (topology.next_move(), topology.slots()[0]);
+            let first = topology.next_move();
+            let to = topology.slots()[0];
             let none = MetaOp::StartMoves { first, to, slots: BTreeSet::new(), why: String::new(), by_hand: true };
             let Err(error) = self.meta.propose_anywhere(&none).await else { return Ok(topology) };
             let newer = topologies.wait_for(|now| now.as_ref().is_some_and(|now| now.epoch() > topology.epoch()));

@@ -42,7 +42,8 @@ impl Arrivals {
             self.passed_over = number;
             return false;
         }
-        (self.delivered, self.delivered_at) = (number, now);
+        self.delivered = number;
+        self.delivered_at = now;
         true
     }
 }
@@ -53,7 +54,8 @@ mod tests {
 
     /// A 0 in `copies` stands for a long silence.
     fn delivered(copies: &[u64]) -> Vec<u64> {
-        let (mut now, sequence) = (Instant::now(), |number: u64| Sequence { previous: number.max(1) - 1, number });
+        let mut now = Instant::now();
+        let sequence = |number: u64| Sequence { previous: number.max(1) - 1, number };
         let mut arrivals = Arrivals::starting_with(sequence(copies[0]), now);
         let admit = |number: &u64| {
             now += 2 * GAP_WAIT_MAX * u32::from(*number == 0);

@@ -83,7 +83,8 @@ impl Peers {
 
     /// Replaces the reported members. Peers that only the previous report listed are dropped, unless they are members.
     fn set_news(&self, news: Option<MemberList>, is_trusted: bool) {
-        let (mut hearsay, topology) = (self.hearsay.lock(), self.replicas.newest_topology());
+        let mut hearsay = self.hearsay.lock();
+        let topology = self.replicas.newest_topology();
         hearsay.is_trusted = is_trusted;
         let before = std::mem::replace(&mut hearsay.news, news);
         let now = hearsay.news.as_ref().map(|members| &members.nodes);

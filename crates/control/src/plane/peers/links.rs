@@ -66,7 +66,8 @@ impl Peers {
 
     /// The pairs of connected members that both report having no connection to each other. The smaller id comes first.
     pub fn cuts(&self) -> BTreeSet<(NodeId, NodeId)> {
-        let (topology, connected) = (self.replicas.topology(), self.connected.lock());
+        let topology = self.replicas.topology();
+        let connected = self.connected.lock();
         let members = || connected.iter().filter(|(node, _)| topology.node(**node).is_some());
         let pairs = members().flat_map(|one| members().map(move |other| (one, other)));
         let cut =

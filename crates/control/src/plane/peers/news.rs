@@ -15,8 +15,8 @@ const LEVEL_POLL: Duration = Duration::from_millis(10);
 
 impl Peers {
     pub(in crate::plane) fn announce(&self) {
-        let (topology, peers) =
-            (self.replicas.newest_topology(), self.states().into_iter().chain(self.transport.proxies()));
+        let topology = self.replicas.newest_topology();
+        let peers = self.states().into_iter().chain(self.transport.proxies());
         let news = News {
             hints: Hints::clone(&self.routes.hints()),
             space: self.replicas.space().own(),

@@ -22,7 +22,8 @@ const FILE_NAME: &str = "peer-ips";
 impl Peers {
     /// Gives the stored addresses to the transport, and stores them again whenever they change. Runs until aborted.
     pub async fn keep_peer_ips(self: Arc<Self>, data_directory: PathBuf) {
-        let (path, mut changes) = (data_directory.join(FILE_NAME), self.routes.changes());
+        let path = data_directory.join(FILE_NAME);
+        let mut changes = self.routes.changes();
         // The file is small and is read once, before the node serves.
         let mut stored = decode(&std::fs::read_to_string(&path).unwrap_or_default());
         self.transport.recall_ips(&stored);
@@ -30,7 +31,8 @@ impl Peers {
         while changes.changed().await.is_ok() {
             let known = self.transport.proved_ips();
             if known != stored {
-                let (path, text) = (path.clone(), encode(&known));
+                let path = path.clone();
+                let text = encode(&known);
                 if let Err(error) = blocking(move || replace_file(&path, &[text.as_bytes()])).await.flatten() {
                     tracing::warn!(%error, "after a restart, this node may have to wait for DNS to find its peers");
                 }

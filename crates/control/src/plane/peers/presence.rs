@@ -70,7 +70,8 @@ pub(in crate::plane) async fn call_with_presence_within(
 
 impl Peers {
     pub(in crate::plane) fn presence(&self) -> Presence {
-        let (cluster, node) = (self.replicas.topology().cluster_id(), self.replicas.node());
+        let cluster = self.replicas.topology().cluster_id();
+        let node = self.replicas.node();
         Presence { cluster, node, info: self.announced().clone() }
     }
 

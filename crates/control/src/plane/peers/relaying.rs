@@ -78,7 +78,8 @@ impl Peers {
 
     /// To be called on a proxy when the topology or a server's links have changed.
     pub(in crate::plane) fn update_relays(&self) {
-        let (topology, connected) = (self.replicas.topology(), self.connected.lock());
+        let topology = self.replicas.topology();
+        let connected = self.connected.lock();
         let mut servers: Vec<NodeId> = connected.keys().copied().collect();
         // Different proxies prefer different servers.
         let first = usize::from(topology.client_tag(self.replicas.node()).unwrap_or(0)) % servers.len().max(1);
@@ -103,7 +104,8 @@ impl Peers {
     pub(super) fn relay_record(&self, record: &Record, is_for: impl Fn(NodeId) -> bool) -> bool {
         let mut outgoing = self.relays.outgoing.lock();
         outgoing.last_number += 1;
-        let (number, mut by_server) = (outgoing.last_number, SortedMap::<NodeId, Vec<_>>::new());
+        let number = outgoing.last_number;
+        let mut by_server = SortedMap::<NodeId, Vec<_>>::new();
         for (_, path) in outgoing.paths.iter_mut().filter(|(proxy, _)| is_for(**proxy)) {
             debug_assert!(!path.servers.is_empty(), "a path without servers is removed");
             let previous = std::mem::replace(&mut path.last_number, number);
@@ -133,8 +135,9 @@ impl Peers {
         }
         let own = topology.proxies().get(&self.replicas.node())?.tag;
         let (_, previous) = receivers.into_iter().find(|(tag, _)| *tag == own)?;
-        let (sequence, now, mut incoming) =
-            (Sequence { previous, number }, Instant::now(), self.relays.incoming.lock());
+        let sequence = Sequence { previous, number };
+        let now = Instant::now();
+        let mut incoming = self.relays.incoming.lock();
         let arrivals = incoming.entry(sender).or_insert_with(|| Arrivals::starting_with(sequence, now));
         arrivals.admit(sequence, now).then_some(record)
     }

@@ -69,7 +69,9 @@ impl Proxy {
 
 impl<'a> Search<'a> {
     async fn keep_asking(&self, address: &'a Address) -> String {
-        let (caller, mut reporter, mut rejected_since) = (self.proxy.peers.caller(), Reporter::default(), None);
+        let caller = self.proxy.peers.caller();
+        let mut reporter = Reporter::default();
+        let mut rejected_since = None;
         loop {
             let answer = match tokio::time::timeout(ANSWER_WAIT_MAX, self.request.send(&caller, address)).await {
                 Ok(Ok(answer)) => answer.body,

@@ -91,7 +91,8 @@ impl Readiness {
         if self.replicas.is_proxy() {
             return Ok(());
         }
-        let (topology, peers) = (self.replicas.topology(), self.peers.states());
+        let topology = self.replicas.topology();
+        let peers = self.peers.states();
         let shared = topology.replicas_on(self.replicas.node()).filter_map(|(group, _)| topology.group(group));
         let mut voters: BTreeSet<NodeId> =
             shared.flat_map(|info| info.replicas.values().chain(info.departing.values())).copied().collect_tree();

@@ -59,7 +59,8 @@ impl Catalog {
 impl Replicas {
     /// The newest definitions that this node has applied.
     pub fn catalog(&self) -> Arc<Catalog> {
-        let (stored, mut known) = (self.newest_topology().indexes().clone(), self.catalog.lock());
+        let stored = self.newest_topology().indexes().clone();
+        let mut known = self.catalog.lock();
         if known.version() < stored.version() {
             let by_id = stored.iter().filter_map(|index| Some((index.id, known.parse(index)?))).collect_tree();
             *known = Arc::new(Catalog { stored, by_id });

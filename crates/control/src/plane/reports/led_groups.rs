@@ -51,7 +51,9 @@ impl LedGroup {
         let lag = status.matched.iter().map(|(replica, at)| (*replica, status.last_log_index.saturating_sub(*at)));
         // Report no voters during a change, because the old voters still count.
         let voters = if status.joint { BTreeSet::new() } else { status.voters.clone() };
-        let (members, departing, space) = (BTreeSet::new(), BTreeSet::new(), DiskSpace::Enough);
+        let members = BTreeSet::new();
+        let departing = BTreeSet::new();
+        let space = DiskSpace::Enough;
         let stalls = SortedMap::new();
         Self {
             voters,
@@ -71,7 +73,9 @@ impl LedGroup {
         let departing = topology.group(group.id()).map(|info| info.departing.keys().copied().collect_tree());
         let members = group.members_at_rest();
         let keys = Some(group.keyspace().counters().keys);
-        let (moved, move_trouble, space) = (group.moved(), group.move_trouble(), group.space());
+        let moved = group.moved();
+        let move_trouble = group.move_trouble();
+        let space = group.space();
         let departing = departing.unwrap_or_default();
         Self { members, departing, moved, move_trouble, space, ..Self::new(&group.membership(), keys) }
     }
@@ -85,7 +89,8 @@ impl LedGroup {
 impl Reports {
     /// Collects the leaders' reports on their groups. Leaders that do not answer in time are left out.
     pub async fn led_everywhere(&self) -> BTreeMap<GroupId, LedGroup> {
-        let (topology, hints) = (self.replicas.topology(), self.routes.hints());
+        let topology = self.replicas.topology();
+        let hints = self.routes.hints();
         let mut led = self.led_here().await;
         let all = std::iter::once(GroupId::META).chain(topology.groups().keys().copied());
         let elsewhere = all.filter(|group| !led.contains_key(group)).filter_map(|group| hints.leader(group));

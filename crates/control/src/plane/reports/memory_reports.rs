@@ -66,7 +66,9 @@ impl Reports {
     /// Runs until it is aborted with its node.
     pub async fn report_memory(self: Arc<Self>) {
         let memory = self.replicas.accounts();
-        let (mut outboxes, mut pickers, mut probed) = (SortedMap::new(), SortedMap::new(), Instant::now());
+        let mut outboxes = SortedMap::new();
+        let mut pickers = SortedMap::new();
+        let mut probed = Instant::now();
         let mut interval = Duration::ZERO;
         loop {
             self.replicas.count_replicas();
@@ -131,7 +133,9 @@ fn probe(reports: &Reports, pickers: &mut SortedMap<GroupId, Picker>) {
 
 /// A peer that shares a group gets a report if its last is `interval` old.
 fn send(reports: &Arc<Reports>, outboxes: &mut SortedMap<NodeId, Outbox>, interval: Duration) {
-    let (topology, from, memory) = (reports.replicas.topology(), reports.replicas.node(), reports.replicas.accounts());
+    let topology = reports.replicas.topology();
+    let from = reports.replicas.node();
+    let memory = reports.replicas.accounts();
     let report = memory.report(topology.replicas_on(from).map(|(group, _)| group));
     let (tally, appendix) = begin_round(reports, &topology);
     let groups = reports.replicas.groups();
@@ -165,7 +169,8 @@ fn send(reports: &Arc<Reports>, outboxes: &mut SortedMap<NodeId, Outbox>, interv
 
 /// Returns the tally that the answers will refer to, and the encoded appendix.
 fn begin_round(reports: &Reports, topology: &Topology) -> (Tally, Vec<u8>) {
-    let (memory, groups) = (reports.replicas.accounts(), reports.replicas.groups());
+    let memory = reports.replicas.accounts();
+    let groups = reports.replicas.groups();
     let mut holders: SortedMap<_, _> = groups.iter().map(|group| (group.id(), Vec::new())).collect();
     for peer in topology.nodes().keys().filter(|peer| **peer != reports.replicas.node()) {
         topology.replicas_on(*peer).for_each(|(group, _)| holders.entry(group).and_modify(|peers| peers.push(*peer)));

@@ -36,7 +36,8 @@ impl Reports {
 
     /// The loads of all slots except those that are changing owner. `None` if a leader does not answer.
     pub async fn owned_slot_loads(&self) -> Option<BTreeMap<Slot, SlotLoad>> {
-        let (topology, hints) = (self.replicas.topology(), self.routes.hints());
+        let topology = self.replicas.topology();
+        let hints = self.routes.hints();
         let leaders: Option<BTreeSet<NodeId>> =
             topology.groups().keys().map(|group| hints.leader(*group).map(|leader| leader.node)).collect();
         let mut loads = self.slot_loads_here().await;

@@ -103,13 +103,15 @@ impl Reports {
     /// The task that calls the listed addresses. § A node that may be split is unready from this call on, before the
     /// task first runs.
     pub fn watch_splits(self: Arc<Self>, listed: BTreeSet<Address>, purpose: Purpose) -> impl Future<Output = ()> {
-        let (began, topology) = (Instant::now(), self.replicas.newest_topology());
+        let began = Instant::now();
+        let topology = self.replicas.newest_topology();
         let at_worst = |address| if self.is_own(address) { Holder::Own } else { Holder::Other };
         if is_split(&listed.iter().map(at_worst).collect::<Vec<_>>(), topology.nodes().len(), purpose) {
             self.set_unity(Unity::Unknown);
         }
         async move {
-            let (mut holders, mut pause) = (vec![Holder::Unknown; listed.len()], PAUSE_MIN);
+            let mut holders = vec![Holder::Unknown; listed.len()];
+            let mut pause = PAUSE_MIN;
             loop {
                 holders =
                     join_all(listed.iter().zip(holders).map(|(address, last)| self.holder_of(address, last))).await;

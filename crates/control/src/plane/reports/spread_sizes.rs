@@ -34,7 +34,8 @@ impl Reports {
             let (keys, bytes) = sizes_of(*group)?.spread;
             Some((sum.0.saturating_add(keys), sum.1.saturating_add(bytes)))
         });
-        let (prefixes, (spread_keys, spread_bytes)) = (topology.spread().prefixes().to_vec(), spread.unzip());
+        let prefixes = topology.spread().prefixes().to_vec();
+        let (spread_keys, spread_bytes) = spread.unzip();
         Some(SpreadStatus { prefixes, home_group: home_group.0, home_keys, home_bytes, spread_keys, spread_bytes })
     }
 

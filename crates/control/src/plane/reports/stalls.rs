@@ -55,7 +55,8 @@ impl Standstill {
 
 impl GroupProgress {
     fn next(&self, status: &MembershipStatus, acks: &Acks) -> Self {
-        let (mut next, rolled_back) = (Self::default(), acks.rolled_back());
+        let mut next = Self::default();
+        let rolled_back = acks.rolled_back();
         for replica in status.members.keys() {
             let before = self.stored.get(replica).copied().unwrap_or_default();
             let now = before.next(status.matched.get(replica).copied().unwrap_or(0), status.last_log_index);
@@ -77,10 +78,12 @@ impl Reports {
         let unknown = GroupProgress::default();
         loop {
             tokio::time::sleep(LOOK_INTERVAL).await;
-            let (known, mut all) = (self.progress.load_full(), SortedMap::new());
+            let known = self.progress.load_full();
+            let mut all = SortedMap::new();
             let before = |group: GroupId| known.get(&group).unwrap_or(&unknown);
             for group in self.replicas.led_groups() {
-                let (before, status) = (before(group.id()), group.membership());
+                let before = before(group.id());
+                let status = group.membership();
                 let applied = before.applied.next(group.applied_index(), status.last_log_index);
                 all.insert(group.id(), GroupProgress { applied, ..before.next(&status, &group.acks) });
             }

@@ -106,7 +106,8 @@ impl Reports {
 
     /// This node's data, and the lower of its two bounds.
     pub(in crate::plane) fn own_memory(&self) -> NodeMemory {
-        let (memory, ledger) = (self.replicas.memory(), self.replicas.ledger());
+        let memory = self.replicas.memory();
+        let ledger = self.replicas.ledger();
         let capacity_bytes = ledger.is_limited().then(|| ledger.balance().expected_capacity_bytes());
         let bounds = capacity_bytes.into_iter().chain((memory.max_bytes > 0).then_some(memory.max_bytes));
         NodeMemory { max_bytes: bounds.min().unwrap_or(0), ..memory }
@@ -123,7 +124,8 @@ impl Reports {
     }
 
     pub(in crate::plane) fn own_condition(&self) -> NodeCondition {
-        let (accounts, groups) = (self.replicas.accounts(), self.replicas.groups());
+        let accounts = self.replicas.accounts();
+        let groups = self.replicas.groups();
         NodeCondition {
             node: self.replicas.node().to_string(),
             disk_free_bytes: self.replicas.space().free_bytes(),
@@ -309,7 +311,8 @@ mod tests {
     #[test]
     fn what_waits_for_disk_space_is_told_as_long_as_it_does() {
         let mut topology = fixture_topology(3, 3, 3);
-        let (first, slots) = (topology.next_move(), topology.slots_of(GroupId(1)).take(1).collect());
+        let first = topology.next_move();
+        let slots = topology.slots_of(GroupId(1)).take(1).collect();
         let op = MetaOp::StartMoves { first, to: GroupId(2), slots, why: String::new(), by_hand: true };
         topology.apply(&op).expect("applies");
         let told = |source, short, space| {

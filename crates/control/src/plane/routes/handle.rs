@@ -131,7 +131,8 @@ impl Routes {
 
     /// This node's follower of the key slot's group, if it may be asked for reads of that key slot.
     pub fn follower_of(&self, key_slot: KeySlot) -> Option<Arc<Group>> {
-        let (named, groups) = (self.group_of(key_slot)?, self.replicas.running());
+        let named = self.group_of(key_slot)?;
+        let groups = self.replicas.running();
         let mut owners = groups.values().filter(|group| group.keyspace().owns(key_slot.slot()));
         let owner = owners.next().filter(|owner| owner.id() == named && !owner.leads())?;
         // § Two replicas here own a slot only if one of them has yet to apply its move.
@@ -222,7 +223,8 @@ impl Routes {
     /// Makes the current knowledge visible to requests, and wakes those that wait for a change.
     pub(in crate::plane) fn update(&self, topology: &Topology, leaders: Leaders<'_>) {
         let Leaders { known, usable, leads, leaderless, lost, leaderships } = leaders;
-        let (before, now) = (self.leaderless.load(), Instant::now());
+        let before = self.leaderless.load();
+        let now = Instant::now();
         let since = |group: GroupId| (group, before.get(&group).copied().unwrap_or(now));
         self.leaderless.store(Arc::new(leaderless.into_iter().map(since).collect()));
         let table = RouteTable::new(topology, usable, self.replicas.node(), leads);

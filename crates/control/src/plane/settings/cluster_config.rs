@@ -140,7 +140,8 @@ impl ClusterSettings {
     /// Asks the peers for changes that this node missed while it was down. Returns when a majority of the nodes has
     /// been heard, or after a short time.
     pub async fn catch_up_config(&self) {
-        let (topology, mut exchanged) = (self.replicas.newest_topology(), BTreeSet::new());
+        let topology = self.replicas.newest_topology();
+        let mut exchanged = BTreeSet::new();
         let asking = async {
             while 2 * (exchanged.len() + 1) <= topology.nodes().len() {
                 tokio::time::sleep(POLL).await;
@@ -210,7 +211,8 @@ impl ClusterSettings {
     /// § Waits until the replicas filter by this node's `notify-keyspace-events`. Otherwise its subscribers could miss
     /// the event of a write that follows CONFIG SET.
     async fn settle_letters(&self) {
-        let (count, mut confirmed) = (*self.letter_changes.borrow(), self.confirmed_letter_changes.subscribe());
+        let count = *self.letter_changes.borrow();
+        let mut confirmed = self.confirmed_letter_changes.subscribe();
         if self.letter_changes.receiver_count() > 0 {
             let _ = tokio::time::timeout(STORE_WAIT_MAX, confirmed.wait_for(|confirmed| *confirmed >= count)).await;
         }

@@ -65,7 +65,8 @@ impl ClusterSettings {
         if !self.replicas.newest_topology().is_primary() {
             return if matches!(change, FollowChange::StartOnce(_)) { Ok(()) } else { Err(FollowRefusal::NotPrimary) };
         }
-        let (deadline, body) = (Instant::now() + CHANGE_WAIT_MAX, postcard::to_vec(change).expect("texts encode"));
+        let deadline = Instant::now() + CHANGE_WAIT_MAX;
+        let body = postcard::to_vec(change).expect("texts encode");
         let generation = loop {
             let topology = self.replicas.newest_topology();
             let has_followed = topology.followed().generation > 0;

@@ -80,7 +80,8 @@ impl ClusterSettings {
     /// `None` for a cluster that has never been in a pair.
     pub async fn pair_status(&self) -> Option<PairStatus> {
         let topology = Some(self.replicas.newest_topology()).filter(|topology| topology.pairing().version > 0)?;
-        let (pairing, reports) = (topology.pairing(), self.pair_reports(&topology).await);
+        let pairing = topology.pairing();
+        let reports = self.pair_reports(&topology).await;
         let is_settled = covers(&topology, &reports, &|_| true);
         let link = worst_link(pairing, &reports).map(|link| match is_settled {
             true => link,
@@ -164,9 +165,11 @@ impl ClusterSettings {
     }
 
     fn own_pair_reports(&self) -> Vec<PairReport> {
-        let (topology, notes) = (self.replicas.newest_topology(), self.link_notes.lock().clone());
+        let topology = self.replicas.newest_topology();
+        let notes = self.link_notes.lock().clone();
         let report = |group: &Group| {
-            let (pair, note) = (group.pair(), notes.get(&group.id()).cloned().unwrap_or_default());
+            let pair = group.pair();
+            let note = notes.get(&group.id()).cloned().unwrap_or_default();
             let lag_ms = Timestamp::wall_now().0.saturating_sub(note.complete_at.unwrap_or(pair.complete_at).0);
             PairReport {
                 group: group.id(),
@@ -254,7 +257,8 @@ fn worst_link(pairing: &Pairing, reports: &[PairReport]) -> Option<StandbyStatus
 }
 
 fn as_replica(pairing: &Pairing, reports: &[PairReport]) -> Option<FollowStatus> {
-    let (source, link) = (pairing.source()?, worst_link(pairing, reports)?);
+    let source = pairing.source()?;
+    let link = worst_link(pairing, reports)?;
     let address = source.login.addresses.first()?;
     Some(FollowStatus {
         host: address.host.clone(),

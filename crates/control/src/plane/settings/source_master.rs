@@ -62,7 +62,8 @@ impl SourceMaster {
 impl ClusterSettings {
     /// The master that this standby names under `name`, if any.
     pub fn source_master(&self, name: &str) -> Option<SentinelMaster> {
-        let (topology, known) = (self.replicas.newest_topology(), self.source_master.lock().clone()?);
+        let topology = self.replicas.newest_topology();
+        let known = self.source_master.lock().clone()?;
         known.is_named(name, topology.pairing(), Instant::now()).then_some(known.master)
     }
 
@@ -112,13 +113,14 @@ mod tests {
 
     #[test]
     fn the_master_is_named_only_while_it_is_confirmed_for_this_name_and_role() {
-        let (heard_at, lineage) = (Instant::now(), fixture_topology(1, 1, 1).lineage());
+        let heard_at = Instant::now();
+        let lineage = fixture_topology(1, 1, 1).lineage();
         let address = Address { host: "east".to_owned(), port: 6379 };
         let login = Login { addresses: vec![address.clone()], user: None, password: None, has_tls: false };
         let master = SentinelMaster { name: "mymaster".to_owned(), node: fixture_node(1), address, epoch: 1 };
         let known = SourceMaster { master, generation: 1, expires_at: heard_at + CONFIRMED_FOR };
-        let (at, promotion) =
-            (Counterpart { login: login.clone(), lineage }, Promotion { of: lineage.cluster, number: 1 });
+        let at = Counterpart { login: login.clone(), lineage };
+        let promotion = Promotion { of: lineage.cluster, number: 1 };
         for (case, name, generation, task, age_ms, expected) in [
             ("the link is up", "mymaster", 1, None, 0, true),
             ("an answer is late", "mymaster", 1, None, 2999, true),

@@ -32,8 +32,10 @@ impl KnownLag {
 impl ClusterSettings {
     /// `None` on a proxy, and unless the cluster has a standby that must report. The first call starts the count.
     pub fn standby_lag_ms(&self) -> Option<u64> {
-        let (topology, mut known) = (self.replicas.newest_topology(), self.standby_lag.lock());
-        let (pairing, is_proxy) = (topology.pairing(), self.replicas.node().is_proxy());
+        let topology = self.replicas.newest_topology();
+        let mut known = self.standby_lag.lock();
+        let pairing = topology.pairing();
+        let is_proxy = self.replicas.node().is_proxy();
         let awaits_reports = pairing.has_standby && !is_proxy;
         let first = KnownLag { generation: pairing.generation, at: Instant::now(), reported_ms: None };
         *known = awaits_reports.then(|| known.filter(|known| known.generation == first.generation).unwrap_or(first));
@@ -43,7 +45,8 @@ impl ClusterSettings {
     pub(in crate::plane) fn note_standby_lag(&self, lag_ms: u64) {
         let is_news = |known: &&mut KnownLag| known.reported_ms.is_none() || lag_ms < known.present_ms();
         if let Some(known) = self.standby_lag.lock().as_mut().filter(is_news) {
-            (known.at, known.reported_ms) = (Instant::now(), Some(lag_ms));
+            known.at = Instant::now();
+            known.reported_ms = Some(lag_ms);
         }
     }
 

@@ -89,7 +89,8 @@ impl ClusterSettings {
             let answer = tokio::time::timeout(wait, self.take_call(call.clone(), copy, reservation)).await;
             return answer.unwrap_or(Err(Delay::Leader));
         };
-        let (id, total_bytes) = (random::draw_u64(), ops.len());
+        let id = random::draw_u64();
+        let total_bytes = ops.len();
         for (offset, part) in parts_of(ops) {
             self.ask_stream(leader, &Question::Part { id, total_bytes, offset }, part, WAIT_MAX).await?;
         }

@@ -99,13 +99,15 @@ impl NodeReport {
             Some(Halt::Stopped(reason)) => halted(LinkState::Stopped, reason),
         };
         let (replication_id, offset) = point.map(|point| (point.replication_id, point.offset)).unwrap_or_default();
-        let (primary, key_slots) = (stream.primary.to_string(), stream.key_slots.to_string());
+        let primary = stream.primary.to_string();
+        let key_slots = stream.key_slots.to_string();
         StreamStatus { id: stream.id, primary, key_slots, replication_id, offset, link }
     }
 
     /// It has the state of the worst stream, the replication id of the first, and the sum of the offsets.
     fn sum(&self, topology: &Topology, streams: &[StreamStatus]) -> Option<FollowStatus> {
-        let (followed, links) = (topology.followed(), || streams.iter().map(|stream| &stream.link));
+        let followed = topology.followed();
+        let links = || streams.iter().map(|stream| &stream.link);
         let source = followed.source.as_ref()?;
         let is_loading = self.groups.iter().any(|report| report.loaded != Some(followed.generation));
         let worst_first = [LinkState::Stopped, LinkState::Connecting, LinkState::Sync, LinkState::Connected];

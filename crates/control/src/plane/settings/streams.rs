@@ -39,7 +39,8 @@ impl ClusterSettings {
         let mut changes = self.routes.changes();
         loop {
             let topology = self.replicas.newest_topology();
-            let (followed, mut is_busy) = (topology.followed(), self.drop_stale_ops() || topology.follows_streams());
+            let followed = topology.followed();
+            let mut is_busy = self.drop_stale_ops() || topology.follows_streams();
             for group in self.replicas.led_groups() {
                 let mut steps: Vec<_> = group.read_following(|state| {
                     let void =
@@ -69,7 +70,8 @@ impl ClusterSettings {
         source: &FollowSource,
         is_cluster: bool,
     ) -> Result<(), FollowRefusal> {
-        let (known, is_new) = (topology.followed(), !topology.follows_streams());
+        let known = topology.followed();
+        let is_new = !topology.follows_streams();
         if (is_new && self.follow_status().await.is_some()) || (!is_new && known.is_cluster != is_cluster) {
             return Err(FollowRefusal::OtherKind);
         } else if is_new && topology.is_reshaping() {

@@ -42,7 +42,8 @@ impl ClusterSettings {
         self.check_meta_quorum().await.map_err(|reason| UserFailure::NoQuorum(reason.into()))?;
         for _ in 0..ATTEMPTS_MAX {
             let before = self.users().await;
-            let (edits, file) = (plan(&before)?, file.clone().map(|record| (self.replicas.node(), record)));
+            let edits = plan(&before)?;
+            let file = file.clone().map(|record| (self.replicas.node(), record));
             let request = random::draw_u64();
             let op = MetaOp::ChangeUsers(UserChange { request, version: before.version(), edits, file });
             let outcome = || self.replicas.newest_topology().users().outcome_of(request);

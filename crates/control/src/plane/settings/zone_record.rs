@@ -14,8 +14,8 @@ impl ClusterSettings {
     /// Keeps the topology in step with this node's `availability-zone`. Runs until aborted.
     pub async fn record_zone(self: Arc<Self>) {
         loop {
-            let (topology, zone) =
-                (self.replicas.newest_topology(), self.replicas.parameters().tunables().availability_zone.clone());
+            let topology = self.replicas.newest_topology();
+            let zone = self.replicas.parameters().tunables().availability_zone.clone();
             if topology.zones().of(self.replicas.node()).unwrap_or_default() != zone
                 && let Err(reason) =
                     self.meta.propose_anywhere(&MetaOp::SetZone { node: self.replicas.node(), zone }).await

@@ -66,7 +66,10 @@ impl Supply {
         peers: &Arc<Peers>,
         settings: &Arc<ClusterSettings>,
     ) -> Self {
-        let (replicas, routes, peers, settings) = (replicas.clone(), routes.clone(), peers.clone(), settings.clone());
+        let replicas = replicas.clone();
+        let routes = routes.clone();
+        let peers = peers.clone();
+        let settings = settings.clone();
         Self { replicas, routes, peers, settings, downloads: Mutex::default(), parked: Notify::new() }
     }
 
@@ -127,7 +130,8 @@ impl Supply {
             download.reservation.record(2 * frames.len().max(PIECE_BYTES_MAX) as u64);
             (download.image, download.parts) = (image, [frames].into());
         }
-        let (mut bytes, bytes_max) = (BytesMut::new(), bytes_max.min(PIECE_BYTES_MAX));
+        let mut bytes = BytesMut::new();
+        let bytes_max = bytes_max.min(PIECE_BYTES_MAX);
         while let Some(part) = download.parts.front_mut().filter(|_| bytes.len() < bytes_max) {
             bytes.extend_from_slice(&part.split_to(part.len().min(bytes_max - bytes.len())));
             download.parts.pop_front_if(|part| part.is_empty());
@@ -205,7 +209,8 @@ impl Supply {
     }
 
     fn has_capacity_for(&self, call: GroupCall) -> bool {
-        let (balance, downloads) = (self.replicas.ledger().balance(), self.downloads.lock());
+        let balance = self.replicas.ledger().balance();
+        let downloads = self.downloads.lock();
         let held_bytes: u64 = downloads.values().map(|(download, _)| download.reservation.bytes()).sum();
         let image_count = downloads.values().filter(|(download, _)| download.image.is_some()).count();
         downloads.len() < DOWNLOAD_COUNT_MAX

@@ -48,7 +48,8 @@ impl Supply {
         if let Some(lag_ms) = trailer.lag_ms {
             self.settings.spread_standby_lag(lag_ms).await;
         }
-        let (mut pieces, mut way_back_trouble) = (Vec::new(), None);
+        let mut pieces = Vec::new();
+        let mut way_back_trouble = None;
         match call {
             Call::Hello | Call::Definitions(_) => (),
             Call::Groups { ref calls, slots, bytes_max } => {
@@ -77,7 +78,8 @@ impl Supply {
         // the check has not seen.
         let topology = self.replicas.newest_topology();
         check(&topology, expected, &call)?;
-        let (definitions_version, role) = (topology.definitions_version(), &topology.pairing().role);
+        let definitions_version = topology.definitions_version();
+        let role = &topology.pairing().role;
         if matches!(call, Call::GiveWay(..)) && *role == Role::Primary {
             return Err(SourceRefusal::Forced);
         }
@@ -120,7 +122,8 @@ impl Supply {
         slots: SlotSet,
         bytes_max: usize,
     ) -> Result<Piece, SupplyError> {
-        let (order, mut changes) = (Order::Begin { group, call, slots, bytes_max }, self.routes.changes());
+        let order = Order::Begin { group, call, slots, bytes_max };
+        let mut changes = self.routes.changes();
         let present_leader = || self.routes.leader_of_group(group).unwrap_or(self.replicas.node());
         let leader = present_leader();
         let is_replaced = async { while changes.changed().await.is_ok() && present_leader() == leader {} };
@@ -134,7 +137,8 @@ impl Supply {
         else {
             return answer;
         };
-        let (topology, reachable) = (self.replicas.newest_topology(), self.peers.reachable());
+        let topology = self.replicas.newest_topology();
+        let reachable = self.peers.reachable();
         let homes: Vec<_> = topology.group(group).into_iter().flat_map(|info| info.homes()).collect();
         for node in homes.into_iter().filter(|node| *node != leader && reachable.contains(node)) {
             match self.gather(node, order, anchor).await {
@@ -149,8 +153,8 @@ impl Supply {
     /// Fetches pieces from `node` and joins them up to the order's size, because round trips to the standby are slow.
     async fn gather(&self, node: NodeId, order: Order, known: Option<Anchor>) -> Result<Piece, SupplyError> {
         let (Order::Begin { bytes_max, .. } | Order::Continue { bytes_max, .. }) = order;
-        let (began, Piece { label, bytes, mut rest, anchor }) =
-            (Instant::now(), self.order_from(node, order, known).await?);
+        let began = Instant::now();
+        let Piece { label, bytes, mut rest, anchor } = self.order_from(node, order, known).await?;
         let bytes_max = match label {
             // Allow some excess, because an extract includes the entry that crosses its size limit.
             Label::Entries { total_bytes, .. } => total_bytes.min(bytes_max + bytes_max / 2),

@@ -80,7 +80,9 @@ impl Books {
     /// The memory use of this node, then of its peers. For a group that has a replica here, the local size replaces the
     /// older size in a peer's report.
     pub(super) fn nodes(&mut self, memory: &MemoryAccounts) -> Vec<NodeUse> {
-        let (now, limit_bytes, policy) = (Instant::now(), memory.limit_bytes(), memory.policy());
+        let now = Instant::now();
+        let limit_bytes = memory.limit_bytes();
+        let policy = memory.policy();
         let is_settling = self.is_settling(memory, now);
         self.peers.retain(|_, (heard, ..)| now.duration_since(*heard) < REPORT_AGE_MAX);
         let groups = self.accounts.values().map(|(account, _)| self.group_use(account, policy)).collect();
@@ -108,7 +110,8 @@ impl Books {
     }
 
     fn group_use(&self, account: &Account, policy: Option<Policy>) -> GroupUse {
-        let (group, bytes) = (account.state.id, account.bytes());
+        let group = account.state.id;
+        let bytes = account.bytes();
         let evictable_bytes = account.evictable_bytes(bytes, policy);
         let is_led = *account.leads.borrow();
         let (coldness, wanted_bytes) = if is_led {

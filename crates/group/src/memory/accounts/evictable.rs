@@ -37,7 +37,8 @@ impl MemoryAccounts {
 
     /// The part of [`Self::used_bytes`] that the policy may not evict.
     pub fn kept_bytes(&self) -> u64 {
-        let (policy, books) = (self.policy(), self.books.lock());
+        let policy = self.policy();
+        let books = self.books.lock();
         let accounts = || books.accounts.values().map(|(account, _)| (account, account.bytes()));
         // Strings that are exempt from eviction (`spares_strings`) become evictable if the spill disk fills before the
         // memory does.
@@ -61,7 +62,8 @@ impl MemoryAccounts {
         let policy = policy.or((!list.is_empty()).then_some(WHOLE_CACHE));
         let mut total = CacheUse::default();
         for (account, _) in self.books.lock().accounts.values() {
-            let (keyspace, bytes) = (&account.state.keyspace, account.bytes());
+            let keyspace = &account.state.keyspace;
+            let bytes = account.bytes();
             let (evictable_keys, evictable_bytes) = policy.map_or((0, 0), |policy| {
                 let counters = account.counters(policy);
                 (policy.evictable_keys(&counters), account.part(bytes, policy, &counters))
@@ -116,7 +118,8 @@ impl Account {
         if policy.evictable_keys(counters) == 0 {
             return 0;
         }
-        let (data_bytes, all_bytes) = (policy.evictable_bytes(counters), self.state.keyspace.bytes());
+        let data_bytes = policy.evictable_bytes(counters);
+        let all_bytes = self.state.keyspace.bytes();
         let with_indexes = if policy.is_cache_only {
             self.state.index_footprint.victim_scale().up(data_bytes)
         } else if policy.is_volatile {

@@ -99,7 +99,8 @@ impl Evaluation<'_> {
     /// each key that they delete.
     fn delete(&mut self, target: Target, args: &Args<'_>, database: u8, reply: &mut Reply) -> Result<(), Halt> {
         self.reserve((2 * args.span() + args.len() * WORD_BYTES) as u64)?;
-        let (mut words, never) = (vec![&args[0]], Time::new(Timestamp(0), Timestamp(0)));
+        let mut words = vec![&args[0]];
+        let never = Time::new(Timestamp(0), Timestamp(0));
         for key in args.iter().skip(1) {
             let is_stored = |bucket: &Bucket| matches!(bucket.peek(key, never), Lookup::Hit(_));
             if self.reads_copy_of(key)
@@ -140,7 +141,9 @@ impl Evaluation<'_> {
         database: u8,
         reply: &mut Reply,
     ) -> Result<(), Halt> {
-        let (start, number, now) = (self.writes.chunk.ops.len(), self.writes.chunk.op_count, self.entry.moment());
+        let start = self.writes.chunk.ops.len();
+        let number = self.writes.chunk.op_count;
+        let now = self.entry.moment();
         self.memory.reservation.is_freeing = !grows(code) && self.growth_bytes() == 0;
         let op_bytes = args.span() + args.len() * OP_WORD_BYTES;
         self.reserve(op_bytes as u64)?;
@@ -207,7 +210,8 @@ impl Evaluation<'_> {
             Keys::Copies => self.view.scratch.keyspace(),
         };
         let stamp = if self.current.needs_entry || self.chunk_has_written() { self.stamp() } else { self.view.applied };
-        let (mark, time) = (reply.len(), Time { marking, offset: self.entry.offset, ..Time::new(stamp, self.stamp()) });
+        let mark = reply.len();
+        let time = Time { marking, offset: self.entry.offset, ..Time::new(stamp, self.stamp()) };
         match target.read(args, keyspace, database, time, reply).ok_or(Halt::SlotMoved)? {
             ReadOutcome::Done => (),
             ReadOutcome::Compute(job) => {

@@ -160,7 +160,8 @@ impl Evaluation<'_> {
         };
         let known_bytes = known_bytes.max(earlier.known_bytes).max(brought_bytes.unwrap_or(0));
         let bytes_max = (unknown_bytes + known_bytes).min(possible_bytes);
-        let (is_sizing, is_freeing) = (self.memory.fitting.is_sizing, self.memory.reservation.is_freeing);
+        let is_sizing = self.memory.fitting.is_sizing;
+        let is_freeing = self.memory.reservation.is_freeing;
         let may_size = self.may_evict() && self.logged_bytes() > 0 && !earlier.is_sized;
         let lack = if bytes <= bytes_max {
             // The request may go on to need more. Doubling the unknown part bounds how often it is evaluated.
@@ -199,7 +200,9 @@ impl Evaluation<'_> {
     /// Checks that the op at `start` fits on the group's nodes, and reserves the memory to run it here. § Call this
     /// before the op runs on the scratch copy.
     pub(super) fn make_room_for_write(&mut self, start: usize) -> Result<(), Halt> {
-        let (op, keyspace, stamp) = (self.op_at(start), self.view.scratch.keyspace(), self.stamp());
+        let op = self.op_at(start);
+        let keyspace = self.view.scratch.keyspace();
+        let stamp = self.stamp();
         let copied_bytes = match keyspace.bytes() {
             ..=SMALL_SCRATCH_BYTES_MAX => 0,
             _ => Copies::of([op], keyspace, stamp, Precision::Quick).bytes(),

@@ -25,7 +25,8 @@ impl Evaluation<'_> {
     pub fn flush(&mut self, database: Option<u8>) -> Result<(), Halt> {
         self.begin_reading_all()?;
         self.load_all_but(&|other| database.is_none_or(|database| database == other))?;
-        let (position, keyspace) = (self.position(self.writes.chunk.op_count), self.view.scratch.keyspace());
+        let position = self.position(self.writes.chunk.op_count);
+        let keyspace = self.view.scratch.keyspace();
         KeySlot::all().for_each(|key_slot| match database {
             Some(database) => keyspace.flush_database(key_slot, database, position),
             None => keyspace.flush(key_slot, position),

@@ -94,7 +94,8 @@ mod tests {
 
     #[test]
     fn a_short_disk_turns_back_only_large_chunks_that_are_not_all_reads() {
-        let (node, key_slot) = (TestNode::store(), KeySlot::of_key(b"key"));
+        let node = TestNode::store();
+        let key_slot = KeySlot::of_key(b"key");
         for (case, space, logged_bytes, is_read, is_rerouted) in [
             ("enough space", DiskSpace::Enough, SPACE_CHECKED_BYTES_MIN, false, false),
             ("a large chunk", DiskSpace::Low, SPACE_CHECKED_BYTES_MIN, false, true),
@@ -102,7 +103,8 @@ mod tests {
             ("a read that found expired keys", DiskSpace::Low, SPACE_CHECKED_BYTES_MIN, true, false),
         ] {
             // The key's length takes four bytes.
-            let (mut chunk, key) = (Chunk::new(Protocol::Resp2), vec![0; logged_bytes - op::HEADER_BYTES - 4]);
+            let mut chunk = Chunk::new(Protocol::Resp2);
+            let key = vec![0; logged_bytes - op::HEADER_BYTES - 4];
             chunk.push_silent(OpCode::EXPIRE_DUE, key_slot, |writer| writer.bytes(&key));
             if is_read {
                 let get = table::lookup(b"get").unwrap();

@@ -71,7 +71,8 @@ impl Admission {
         unannounced_bytes: u64,
     ) -> Option<()> {
         let growth_of = |submission: &Submission| growth_bytes(submission.chunk.op_bytes());
-        let (keyspace, stamp) = (&self.state.keyspace, self.state.stamp());
+        let keyspace = &self.state.keyspace;
+        let stamp = self.state.stamp();
         let replaced_by = |submission: &Submission| replaced_bytes(submission.chunk.op_bytes(), keyspace, stamp);
         let written: u64 = submissions.iter().map(growth_of).sum();
         let mut growth = self.state.index_footprint.growth(written - submissions.iter().map(replaced_by).sum::<u64>());
@@ -154,7 +155,8 @@ impl Admission {
         }
         let mut goals = is_overdrawn.then_some((0, 0));
         loop {
-            let (entries, now) = (round.in_flight_count(), Instant::now());
+            let entries = round.in_flight_count();
+            let now = Instant::now();
             let demand = self.evictor.demand(entries, growth);
             let excess_before = demand.excess_bytes.saturating_sub_unsigned(growth);
             let limit = self.evictor.memory.limit_bytes();
@@ -223,7 +225,8 @@ impl Admission {
     /// § The caller passes a `pause` if the last round freed nothing. openraft may refuse entries at once for a while
     /// before the intake closes, and the proposer must not spin meanwhile.
     async fn await_evictions(&mut self, round: &mut Round<'_>, pause: Duration) -> bool {
-        let (pressed, window) = (&self.evictor.account.pressed, round.window().clone());
+        let pressed = &self.evictor.account.pressed;
+        let window = round.window().clone();
         let progress = async {
             if !pause.is_zero() {
                 tokio::time::sleep(pause).await;
@@ -285,7 +288,8 @@ mod tests {
             ("volatile-lru", 1, true, false),
             ("allkeys-lru", 1, false, false),
         ] {
-            let (mut node, mut evictions) = (TestNode::new(1024 * MB, policy), Evictions::default());
+            let mut node = TestNode::new(1024 * MB, policy);
+            let mut evictions = Evictions::default();
             evictions.chunk = has_victims.then(|| Chunk::new(Protocol::Resp2));
             node.admission.eviction.tolerated = Some((1000, 0));
             let is_exhausted = matches!(node.admission.give_up(evictions, excess_before), EvictionOutcome::Exhausted);

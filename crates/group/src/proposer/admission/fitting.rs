@@ -64,7 +64,8 @@ struct Place {
 
 impl Admission {
     pub fn begin_fitting(&self, round: &Round<'_>) -> Fitting {
-        let (mut in_flight, mut earlier) = (WorstCase::default(), SmallVec::<_, 4>::new());
+        let mut in_flight = WorstCase::default();
+        let mut earlier = SmallVec::<_, 4>::new();
         round.window().all(|entry| {
             if let Some(Load { worst_case, effects, .. }) = &entry.load {
                 in_flight = WorstCase {
@@ -151,7 +152,8 @@ impl Admission {
     /// How much transactions and scripts may add under `maxmemory` or a cache's capacity. Entries in flight are
     /// ignored: they add little, or the proposer has waited for them (`eviction.rs`).
     pub fn allowance(&self) -> Allowance {
-        let (memory, limit_bytes) = (&self.evictor.memory, self.evictor.memory.limit_bytes());
+        let memory = &self.evictor.memory;
+        let limit_bytes = self.evictor.memory.limit_bytes();
         let reply_bytes = memory.evaluated_reply_bytes_max();
         if limit_bytes == 0 {
             return Allowance { entry_bytes: u64::MAX, request_bytes: u64::MAX, reply_bytes };
@@ -170,7 +172,8 @@ impl Admission {
     /// § Ends the entry once its late time-series samples would take long to apply, so that other clients' writes get
     /// their turns between those of a pipeline. Each late sample causes its buckets to be aggregated again.
     pub(super) fn limit_late_samples(&self, round: &mut Round<'_>, submissions: &mut Vec<Submission>) {
-        let (mut bytes, mut count) = (0_usize, 0_usize);
+        let mut bytes = 0_usize;
+        let mut count = 0_usize;
         let ends_entry = |op: Outline<'_>| {
             let is_full = bytes >= LATE_SAMPLE_BYTES_MAX;
             if count.is_multiple_of(OPS_PER_LOOK) {
@@ -187,7 +190,8 @@ impl Admission {
     pub(super) fn limit_fetches(&self, round: &mut Round<'_>, submissions: &mut Vec<Submission>) {
         let mut count = 0;
         let ends_entry = |op: Outline<'_>| {
-            let (before, own) = (count, read_keys(op).count());
+            let before = count;
+            let own = read_keys(op).count();
             count += own;
             own > 0 && before >= READ_KEYS_MAX
         };
@@ -258,8 +262,9 @@ impl Admission {
         submissions: &mut Vec<Submission>,
         index: usize,
     ) -> Option<(Fitting, bool)> {
-        let (mut fitting, state, submission) =
-            (self.begin_fitting(round), self.state.clone(), submissions.remove(index));
+        let mut fitting = self.begin_fitting(round);
+        let state = self.state.clone();
+        let submission = submissions.remove(index);
         let is_long = Outline::all(submission.chunk.op_bytes()).next().is_some_and(can_be_measured);
         let ledger = self.evictor.memory.ledger.clone();
         let measure = move || {
@@ -294,7 +299,8 @@ impl Admission {
                 && !headroom.admits(*op, WorstCase::default(), forecast.add(*op, &self.state.keyspace))
         };
         let mut refused_count = 1 + Outline::all(chunk.op_bytes()).skip(1).take_while(&mut is_misfit).count();
-        let (mut reply, mut ends) = (Reply::new(chunk.protocol), Vec::new());
+        let mut reply = Reply::new(chunk.protocol);
+        let mut ends = Vec::new();
         for item in chunk.items.iter().filter(|item| item.is_answered()) {
             if matches!(item, Item::Op) && refused_count > 0 {
                 WireError::NoMemoryLeft.reply(&mut reply);
@@ -345,7 +351,9 @@ mod tests {
     fn a_refusal_covers_the_first_write_and_those_directly_after_it_that_can_never_fit() {
         // Every write needs half a MiB, so only deletions fit a limit of a quarter. The last column is the number of
         // OOM replies up to each command. A command that adds none is sent again.
-        let (set, del, append) = (OpCode::SET, OpCode::DEL, OpCode::APPEND);
+        let set = OpCode::SET;
+        let del = OpCode::DEL;
+        let append = OpCode::APPEND;
         for (case, limit_bytes, codes, oom_counts) in [
             ("later writes may fit", 1024 * MB, [set, set, set], [1, 1, 1]),
             ("no write can fit", MB / 4, [set, set, set], [1, 2, 3]),

@@ -62,7 +62,8 @@ struct Need {
 impl Need {
     fn new(submission: &mut Submission, worst_case: WorstCase) -> Self {
         let wait = submission.chunk.memory_wait.get_or_insert_default().clone();
-        let (since, is_large) = (Instant::now(), needed_bytes(worst_case) > SMALL_WRITE_BYTES_MAX);
+        let since = Instant::now();
+        let is_large = needed_bytes(worst_case) > SMALL_WRITE_BYTES_MAX;
         let pause = match is_large {
             true => {
                 Duration::from_millis(kvorum_runtime::random::draw_u64() % PAUSE_MS_MAX) + wait.waited() / PAUSE_PART
@@ -86,7 +87,8 @@ impl Need {
 
 impl Waiting {
     pub fn new(memory: Arc<MemoryAccounts>, account: Arc<Account>) -> Self {
-        let (want, looks_again) = (Reservation::new(&memory.ledger, Part::Writes), Instant::now());
+        let want = Reservation::new(&memory.ledger, Part::Writes);
+        let looks_again = Instant::now();
         Self {
             memory,
             account,
@@ -172,8 +174,11 @@ impl Waiting {
 
     fn look(&mut self) -> Vec<Submission> {
         self.end_withdrawn_attempts();
-        let (group, now, leads) = (self.account.state.id, Instant::now(), *self.account.leads.borrow());
-        let (mut headroom, mut bytes) = (self.memory.headroom(group), 0);
+        let group = self.account.state.id;
+        let now = Instant::now();
+        let leads = *self.account.leads.borrow();
+        let mut headroom = self.memory.headroom(group);
+        let mut bytes = 0;
         let relief = self.memory.relief();
         let mut is_over = |need: &Need| {
             let Need { worst_case, from, is_large, .. } = *need;
@@ -201,7 +206,8 @@ impl Waiting {
     /// Has the group's nodes evict for the largest waiting write.
     fn ask_for_evictions(&mut self, now: Instant) {
         let largest = self.writes.iter().map(|(_, need)| need).max_by_key(|need| needed_bytes(need.worst_case));
-        let (wanted_bytes, ledger) = (largest.map_or(0, |need| needed_bytes(need.worst_case)), &self.memory.ledger);
+        let wanted_bytes = largest.map_or(0, |need| needed_bytes(need.worst_case));
+        let ledger = &self.memory.ledger;
         // This node has the entry in memory already, and the request's own reservation normally evicts for it. A
         // request that found free memory has evicted nothing, so a write that is held up evicts for its entry too.
         let by_others_bytes = ledger.balance().wanted_bytes.saturating_sub(self.own_wanted_bytes);
@@ -328,8 +334,10 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_large_write_that_seems_to_fit_but_never_does_has_few_tries_until_its_deadline() {
-        let (mut node, began) = (TestNode::store(), Instant::now());
-        let (mut submission, mut try_count) = (node.submission(&[OpCode::APPEND]), 0);
+        let mut node = TestNode::store();
+        let began = Instant::now();
+        let mut submission = node.submission(&[OpCode::APPEND]);
+        let mut try_count = 0;
         while node.admission.waiting.add(submission, WorstCase::keeping(100 * MB)).is_none() {
             submission = loop {
                 tokio::time::advance(POLL_INTERVAL).await;

@@ -23,10 +23,14 @@ impl Admission {
         assert_eq!(round.in_flight_count(), 0, "an entry in flight could take a transaction's slots away");
         assert!(submissions.len() <= 1, "a whole transaction shares its entry with another chunk");
         self.evictor.memory.ledger.measure();
-        let (mut fitting, state, submission) = (self.begin_fitting(round), self.state.clone(), submissions.pop()?);
-        let (growth_bytes_max, is_long) = (self.allowance().request_bytes, submission.chunk.bytes() > BATCH_BYTES_MAX);
+        let mut fitting = self.begin_fitting(round);
+        let state = self.state.clone();
+        let submission = submissions.pop()?;
+        let growth_bytes_max = self.allowance().request_bytes;
+        let is_long = submission.chunk.bytes() > BATCH_BYTES_MAX;
         let bound = move || {
-            let (ops, keyspace) = (submission.chunk.op_bytes(), &state.keyspace);
+            let ops = submission.chunk.op_bytes();
+            let keyspace = &state.keyspace;
             let fits = op::key_slots_of(ops).iter().all(|key_slot| keyspace.owns(key_slot.slot()))
                 && growth_bytes(ops) <= growth_bytes_max
                 && fitting.try_add_whole(ops, keyspace);
@@ -48,7 +52,9 @@ impl Admission {
             self.add_evictions(round, submissions, load.unannounced_bytes).await?;
         }
         if !submissions.is_empty() {
-            let (kind, entry, submissions) = (BatchKind::Isolated, round.next_entry(), std::mem::take(submissions));
+            let kind = BatchKind::Isolated;
+            let entry = round.next_entry();
+            let submissions = std::mem::take(submissions);
             round.propose_as(Proposal { kind, entry, submissions, load: Some(load), evaluated_bytes: 0 }).await;
         }
         Some(())

@@ -67,8 +67,10 @@ impl Leader {
 
     /// Like [`Self::apply`], with the bound that a script's evaluation finds.
     fn apply_evaluated(&mut self, chunk: Chunk) -> Taken {
-        let (keyspace, mut fitting) = (&self.state.keyspace, new_fitting());
-        let (mut scratch, mut ops) = (Scratch::new(keyspace), Bytes::copy_from_slice(chunk.op_bytes()));
+        let keyspace = &self.state.keyspace;
+        let mut fitting = new_fitting();
+        let mut scratch = Scratch::new(keyspace);
+        let mut ops = Bytes::copy_from_slice(chunk.op_bytes());
         for number in 0..chunk.op_count {
             let (op, position) = (op::decode(&mut ops).unwrap().unwrap(), Position { index: u64::MAX, op: number });
             load_keys(&mut scratch, keyspace, Outline::of(&op)).unwrap();
@@ -82,7 +84,8 @@ impl Leader {
 
     fn apply_within(&mut self, mut chunk: Chunk, bound_bytes: u64) -> Taken {
         self.index += 1;
-        let (ops, (sender, mut outcome)) = (Bytes::copy_from_slice(chunk.op_bytes()), oneshot::channel());
+        let ops = Bytes::copy_from_slice(chunk.op_bytes());
+        let (sender, mut outcome) = oneshot::channel();
         drop(chunk.take_ops());
         let mut run = EntryRun::new(&self.state, self.index, FACTS, ops.clone());
         let log_id = kvorum_raft::LogId::new(kvorum_raft::LeaderId { term: 1, node_id: 1 }, self.index);
@@ -91,7 +94,8 @@ impl Leader {
         run.memory = EntryMemory::begin(bound_bytes);
         let span = Span::begin();
         run.answer(Submission::new(chunk, sender)).unwrap();
-        let (net_bytes, excess_bytes) = (span.net_bytes(), run.memory.excess_bytes());
+        let net_bytes = span.net_bytes();
+        let excess_bytes = run.memory.excess_bytes();
         let Ok(ChunkOutcome::Replied { jobs, .. }) = outcome.try_recv() else { panic!("no replies") };
         Taken { net_bytes, bound_bytes, excess_bytes, job_count: jobs.len() }
     }
@@ -163,7 +167,8 @@ fn the_outcome_of_a_forwarded_call_is_set_aside() {
 
 #[test]
 fn reports_to_listeners_are_set_aside() {
-    let (hoarder, cell) = (Arc::new(Hoarder::default()), ObserverCell::default());
+    let hoarder = Arc::new(Hoarder::default());
+    let cell = ObserverCell::default();
     let key = format!("{{k}}#{}", "k".repeat(1000));
     let mut leader = Leader::with(&repeated(1000, &format!("SET {key} v")));
     cell.set(Arc::downgrade(&hoarder) as Weak<dyn Observer>).unwrap();
@@ -202,7 +207,8 @@ fn the_bound_on_copies_includes_long_elements_that_are_rewritten() {
     for (stored, change) in
         [("RPUSH {k} *100000", "LMOVE {k} {k} LEFT RIGHT"), ("HSET {k} # *100000", "HEXPIRE {k} 100 FIELDS 1 #")]
     {
-        let (mut leader, chunk) = (Leader::with(&repeated(20, stored)), chunk_of(&repeated(20, change)));
+        let mut leader = Leader::with(&repeated(20, stored));
+        let chunk = chunk_of(&repeated(20, change));
         let _holder = leader.clone_values();
         let copies = Copies::of(Outline::all(chunk.op_bytes()), &leader.state.keyspace, FACTS.stamp, Precision::Quick);
         assert!(copies.bytes() >= 2_000_000 && leader.apply(chunk).net_bytes >= 2_000_000, "{change}");
@@ -257,7 +263,8 @@ fn the_bound_of_a_filter_does_not_count_on_that_of_an_earlier_entry() {
         chunk_of(&[format!("BF.MADD {{k}}{items}")])
     };
     let mut leader = Leader::with(&repeated(1, "BF.RESERVE {k} 0.01 1000 EXPANSION 1500"));
-    let (mut first, mut second) = (new_fitting(), new_fitting());
+    let mut first = new_fitting();
+    let mut second = new_fitting();
     // Ten requests for the same items might have filled the second layer, but they only fill the first.
     assert!((0..10).all(|_| first.try_add(add("a").op_bytes(), &leader.state.keyspace)));
     leader.apply(add("a"));

@@ -16,13 +16,15 @@ impl EntryRun<'_> {
     pub(super) fn apply_marked(&mut self, marker: Marker) -> Result<(), DecodeError> {
         let Marker { call, kind, first_op, op_count, is_resp3, reads, note } = marker;
         self.apply_until(first_op)?;
-        let (count, lookups) = (op_count as usize + reads.len(), self.state.keyspace.own_lookups());
+        let count = op_count as usize + reads.len();
+        let lookups = self.state.keyspace.own_lookups();
         // § Only the leader has set memory aside for the reply, so a replica must not build more of it than it can
         // keep.
         let mut reply = Reply::kept_up_to(if is_resp3 { Protocol::Resp3 } else { Protocol::Resp2 }, KEPT_BYTES_MAX);
         reply.reserve(count * USUAL_REPLY_BYTES);
         self.runs.allow_until(first_op + reads.first().map_or(op_count, |read| read.ops_before));
-        let (mut reads, mut ends) = (reads.iter().peekable(), Vec::with_capacity(count));
+        let mut reads = reads.iter().peekable();
+        let mut ends = Vec::with_capacity(count);
         while ends.len() < count {
             let is_answered = match reads.next_if(|read| first_op + read.ops_before == self.next_op) {
                 Some(read) => planted::is(Bug::ReadRunAgainBehindWrite) || self.answer_read(read, &mut reply),

@@ -43,7 +43,8 @@ fn chunk_of(requests: &[&str]) -> Chunk {
 
 #[test]
 fn a_read_that_rides_along_sees_only_the_ops_ahead_of_it() {
-    let (state, mut replied) = (new_state(), BytesMut::new());
+    let state = new_state();
+    let mut replied = BytesMut::new();
     let chunks = [&[PUSH, PUSH, READ, PUSH, PUSH][..], &[PUSH, PUSH], &[READ, PUSH]].map(chunk_of);
     let ops: Bytes = chunks.iter().flat_map(|chunk| chunk.ops.iter().copied()).collect();
     let mut run = EntryRun::new(&state, 1, FACTS, ops);
@@ -59,7 +60,9 @@ fn a_read_that_rides_along_sees_only_the_ops_ahead_of_it() {
 /// An empty reply would have the read sent again, behind the write.
 #[test]
 fn a_read_of_a_wide_entry_waits_for_a_lock_that_another_thread_holds() {
-    let (state, chunk, is_locked) = (new_state(), chunk_of(&[READ, PUSH]), Barrier::new(2));
+    let state = new_state();
+    let chunk = chunk_of(&[READ, PUSH]);
+    let is_locked = Barrier::new(2);
     let mut run = EntryRun::new(&state, 1, FACTS, Bytes::copy_from_slice(&chunk.ops));
     let (sender, mut outcome) = oneshot::channel();
     state.keyspace.set_in_wide_entry(true);
@@ -80,10 +83,13 @@ fn a_read_of_a_wide_entry_waits_for_a_lock_that_another_thread_holds() {
 
 #[test]
 fn a_read_of_a_marker_sees_only_the_ops_ahead_of_it() {
-    let (state, call) = (new_state(), CallId { origin: 1, cell: 0, number: 1 });
-    let (key_slot, words) = (KeySlot::of_key(b"list").get(), READ.split(' ').map(Bytes::from).collect());
+    let state = new_state();
+    let call = CallId { origin: 1, cell: 0, number: 1 };
+    let key_slot = KeySlot::of_key(b"list").get();
+    let words = READ.split(' ').map(Bytes::from).collect();
     let reads = vec![MarkedRead { ops_before: 2, database: 0, key_slot, is_joint: false, words }];
-    let (kind, note) = (MarkerKind::Commands, Some(Bytes::new()));
+    let kind = MarkerKind::Commands;
+    let note = Some(Bytes::new());
     let mut run = EntryRun::new(&state, 1, FACTS, chunk_of(&[PUSH; 8]).ops.freeze());
     run.apply_marked(Marker { call, kind, first_op: 2, op_count: 4, is_resp3: false, reads, note }).unwrap();
     let ticket = CallTicket { id: call, group: GroupId(1), floor: Floor { ballot: Ballot::default(), index: 0 } };

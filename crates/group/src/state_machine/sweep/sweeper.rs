@@ -102,7 +102,8 @@ impl Sweeper {
         if self.measured.is_none_or(|measured| measured.elapsed() >= SLOW_INTERVAL) {
             self.measure(&states);
         }
-        let (size, balance) = (self.sweep.weigh(), self.sweep.ledger.balance());
+        let size = self.sweep.weigh();
+        let balance = self.sweep.ledger.balance();
         let excess_bytes = self.sweep.excess_bytes(&balance);
         let is_awaited = states.iter().any(|state| state.progress.is_short_of_memory());
         let is_wanted = self.sweep.spills_all || is_awaited || shortage_bytes(&balance, excess_bytes) > 0;
@@ -226,7 +227,8 @@ impl Sweeper {
 
     /// Writes the values and returns their places on the disk. Returns none if the write fails twice.
     fn write(&mut self, values: &[Value<'_>]) -> Vec<Place> {
-        let (disk, mut failure) = (&self.sweep.disk, None);
+        let disk = &self.sweep.disk;
+        let mut failure = None;
         let directory = disk.directory.path.display();
         for _ in (0..2).filter(|_| !values.is_empty()) {
             match self.writer.append(values) {
@@ -275,8 +277,8 @@ fn keep_coldest(sample: &mut Vec<(u64, usize, Picked)>, factor: usize) {
     let mut order: Vec<usize> = (0..sample.len()).collect();
     order.sort_unstable_by_key(|index| Reverse(sample[*index].0));
     let sampled_bytes: usize = sample.iter().map(|(.., picked)| picked.value_len()).sum();
-    let (mut bytes, mut is_kept) =
-        (sampled_bytes.div_ceil(factor).min(FETCHED_BYTES_AT_ONCE), vec![false; order.len()]);
+    let mut bytes = sampled_bytes.div_ceil(factor).min(FETCHED_BYTES_AT_ONCE);
+    let mut is_kept = vec![false; order.len()];
     for index in order {
         is_kept[index] = bytes > 0;
         bytes = bytes.saturating_sub(sample[index].2.value_len());

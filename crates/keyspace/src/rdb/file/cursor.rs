@@ -52,7 +52,8 @@ impl<R: Read> Cursor<R> {
     /// Starts to collect the bytes that are read.
     pub(crate) fn keep(&mut self) {
         self.kept.clear();
-        (self.expanded_bytes, self.expanded_bytes_max) = (0, Some(VALUE_BYTES_MAX));
+        self.expanded_bytes = 0;
+        self.expanded_bytes_max = Some(VALUE_BYTES_MAX);
     }
 
     pub(crate) fn discard(&mut self) {
@@ -145,7 +146,8 @@ impl<R: Read> Cursor<R> {
 
     /// Passes an array of Redis 8.8: a count, an optional insert position, and an index and a tagged item per element.
     pub(crate) fn pass_array(&mut self) -> Result<(), FileError> {
-        let (count, has_position) = (self.length()?, self.length()? != 0);
+        let count = self.length()?;
+        let has_position = self.length()? != 0;
         self.pass(&[Lengths(has_position.into())])?;
         (0..count).try_for_each(|_| match (self.length()?, self.length()?) {
             (_, 0 | 3) => self.pass_string(),
@@ -177,7 +179,8 @@ impl<R: Read> Cursor<R> {
         let stored_bytes = match self.byte()? {
             form @ 0xC0..=0xC2 => 1 << (form - 0xC0),
             0xC3 => {
-                let (compressed_len, len) = (self.length()?, self.length()?);
+                let compressed_len = self.length()?;
+                let len = self.length()?;
                 self.charge(len.saturating_sub(compressed_len))?;
                 compressed_len
             }

@@ -42,7 +42,8 @@ struct Strings {
 
 impl Templates {
     pub fn read_template(&mut self, cursor: &mut Cursor<impl Read>) -> Result<(), FileError> {
-        let (id, count) = (cursor.length()?, cursor.length()?);
+        let id = cursor.length()?;
+        let count = cursor.length()?;
         let names = Strings::read(count, cursor)?;
         self.bytes += TEMPLATE_BYTES + names.bytes.len();
         if self.bytes > TEMPLATES_BYTES_MAX {
@@ -130,11 +131,14 @@ fn open_zipmap(zipmap: &[u8]) -> Result<Vec<u8>, DumpError> {
         255 => Err(DumpError::Format),
         short => Ok(short.into()),
     };
-    let (mut input, mut names, mut values) = (Input::new(fields, 0), Strings::default(), Strings::default());
+    let mut input = Input::new(fields, 0);
+    let mut names = Strings::default();
+    let mut values = Strings::default();
     while !input.is_empty() {
         let name_bytes = size(&mut input)?;
         names.push(input.bytes(name_bytes)?)?;
-        let (value_bytes, padding_bytes) = (size(&mut input)?, input.byte()?);
+        let value_bytes = size(&mut input)?;
+        let padding_bytes = input.byte()?;
         values.push(input.bytes(value_bytes)?)?;
         input.bytes(padding_bytes.into())?;
     }

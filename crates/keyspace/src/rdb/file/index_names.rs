@@ -38,7 +38,9 @@ enum Item {
 impl IndexNames {
     /// Reads the items behind the module's id.
     pub fn read(cursor: &mut Cursor<impl Read>) -> Result<Self, FileError> {
-        let (mut last, mut names, mut count) = (VecDeque::new(), Vec::new(), None);
+        let mut last = VecDeque::new();
+        let mut names = Vec::new();
+        let mut count = None;
         while let Some(item) = Item::read(cursor)? {
             if last.len() == START_ITEM_COUNT {
                 last.pop_front();

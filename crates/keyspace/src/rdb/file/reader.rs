@@ -139,7 +139,8 @@ impl<R: Read> FileReader<R> {
                 }
                 format::END if self.version < Version::CHECKSUMMED => return Ok(None),
                 format::END => {
-                    let (computed, stored) = (cursor.checksum, u64::from_le_bytes(cursor.array()?));
+                    let computed = cursor.checksum;
+                    let stored = u64::from_le_bytes(cursor.array()?);
                     return if stored == computed || stored == 0 { Ok(None) } else { Err(FileError::Checksum) };
                 }
                 kind @ ..=format::TYPE_MAX => match self.key(kind, expire_at.take())? {
@@ -153,7 +154,9 @@ impl<R: Read> FileReader<R> {
     }
 
     fn key(&mut self, kind: u8, expire_at: Option<Timestamp>) -> Result<Record, FileError> {
-        let (cursor, database, version) = (&mut self.cursor, self.database, self.values_version.nearest_known());
+        let cursor = &mut self.cursor;
+        let database = self.database;
+        let version = self.values_version.nearest_known();
         if let Some(type_name) = self.values_version.unread_type(kind) {
             let unknown = FileError::UnknownRecord { kind, offset: cursor.offset };
             return Err(cursor.string().map_or(unknown, |key| FileError::UnreadType { database, key, type_name }));
@@ -213,7 +216,8 @@ impl StoredKey {
 
     /// Decodes the value, with all the checks of RESTORE.
     pub fn decode(&self) -> Result<AnyValue, FileError> {
-        let (mut input, hasher) = (Input::new(&self.body, VALUE_BYTES_MAX), MemberHasher::new(HashSecret([0; 4])));
+        let mut input = Input::new(&self.body, VALUE_BYTES_MAX);
+        let hasher = MemberHasher::new(HashSecret([0; 4]));
         match input.byte().and_then(|kind| read_value(kind, self.version, &mut input, hasher)) {
             Ok(value) if input.is_empty() => Ok(value),
             Ok(_) => Err(FileError::Damaged { offset: self.end_offset }),
@@ -224,7 +228,8 @@ impl StoredKey {
     /// Fails exactly if [`Self::decode`] does, and is several times as fast for a flat value.
     pub fn check(&self) -> Result<(), FileError> {
         let Some(value_type) = self.flat_type() else { return self.decode().map(drop) };
-        let (hasher, mut hashes) = (HashSecret([0; 4]), Vec::new());
+        let hasher = HashSecret([0; 4]);
+        let mut hashes = Vec::new();
         let Ok(()) = self.walk(|element| {
             let (Element::Member(name) | Element::Scored(name, _) | Element::Field(Field { name, .. })) = element;
             if value_type != ValueType::List || hashes.is_empty() {
@@ -244,7 +249,8 @@ impl StoredKey {
 
     /// Visits the elements of such a value. The inner result is that of `visit`.
     pub fn walk<E>(&self, mut visit: impl FnMut(Element<'_>) -> Result<(), E>) -> Result<Result<(), E>, FileError> {
-        let (mut input, mut visited) = (Input::new(&self.body, VALUE_BYTES_MAX), Ok(()));
+        let mut input = Input::new(&self.body, VALUE_BYTES_MAX);
+        let mut visited = Ok(());
         let take = |element: Element<'_>| {
             visited = visit(element);
             visited.is_ok()
@@ -272,7 +278,8 @@ impl StoredKey {
         else {
             return false;
         };
-        let (mut input, hasher) = (Input::new(value, 0), MemberHasher::new(HashSecret([0; 4])));
+        let mut input = Input::new(value, 0);
+        let hasher = MemberHasher::new(HashSecret([0; 4]));
         let value = read_possibly_empty(*kind, self.version, &mut input, hasher);
         matches!(value, Ok(AnyValue::Collection(collection)) if collection.is_empty())
     }

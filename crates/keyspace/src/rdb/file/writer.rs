@@ -111,7 +111,8 @@ pub fn version_needed(key: &ImageKey<'_>) -> Version {
 
 /// The records for a key, made from a reply to DUMP. `None` if that is damaged or of an unknown version.
 pub fn dumped_key(database: u64, name: &[u8], expire_at: Option<Timestamp>, payload: &[u8]) -> Option<Vec<u8>> {
-    let ((mut body, version), mut output) = (check_trailer(payload).ok()?, Output::new(usize::MAX));
+    let (mut body, version) = check_trailer(payload).ok()?;
+    let mut output = Output::new(usize::MAX);
     if let [format::KEY_METADATA, rest @ ..] = body {
         body = rest;
         Cursor::new(&mut body).pass_key_metadata().ok()?;

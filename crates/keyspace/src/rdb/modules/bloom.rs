@@ -34,12 +34,18 @@ pub fn write_filter(filter: &BloomFilter, key: Option<&[u8]>, output: &mut Outpu
 
 pub fn read_filter(input: &mut Input<'_>, hasher: MemberHasher) -> Result<BloomFilter, DumpError> {
     let mut filter = BloomFilter::from(Collection::new(ValueType::Bloom, hasher));
-    let (item_count, layer_count): (u64, usize) = (unsigned(input)?, unsigned(input)?);
+    let item_count: u64 = unsigned(input)?;
+    let layer_count: usize = unsigned(input)?;
     let growth = Growth { options: unsigned(input)?, expansion: unsigned(input)? };
     for index in 0..layer_count {
-        let (capacity, error_rate, hash_count) = (unsigned(input)?, double(input)?, unsigned(input)?);
-        let (bits_per_item, bit_count, power) = (double(input)?, unsigned(input)?, unsigned(input)?);
-        let (bitmap, item_count) = (string(input)?, unsigned(input)?);
+        let capacity = unsigned(input)?;
+        let error_rate = double(input)?;
+        let hash_count = unsigned(input)?;
+        let bits_per_item = double(input)?;
+        let bit_count = unsigned(input)?;
+        let power = unsigned(input)?;
+        let bitmap = string(input)?;
+        let item_count = unsigned(input)?;
         let layer = Layer { bit_count, item_count, error_rate, bits_per_item, hash_count, capacity, power };
         require(bitmap.len() == layer.bitmap_bytes() && filter.push_layer(layer, growth).is_ok())?;
         filter.write_bitmap(index, 0, &bitmap);

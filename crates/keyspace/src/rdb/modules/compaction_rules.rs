@@ -23,9 +23,11 @@ const NO_BUCKET: u64 = u64::MAX;
 
 /// Reads what follows the destination.
 pub fn read_rule(input: &mut Input<'_>, version: u64) -> Result<Rule, DumpError> {
-    let (duration_ms, alignment_ms) = (unsigned(input)?, if version >= 6 { unsigned(input)? } else { 0 });
+    let duration_ms = unsigned(input)?;
+    let alignment_ms = if version >= 6 { unsigned(input)? } else { 0 };
     let aggregator = Aggregator::of_number(unsigned(input)?).ok_or(DumpError::Format)?;
-    let (start_ms, has_samples) = (unsigned(input)?, version < 9 || flag(input)?);
+    let start_ms = unsigned(input)?;
+    let has_samples = version < 9 || flag(input)?;
     require((1..=TIME_MS_MAX).contains(&duration_ms) && alignment_ms <= TIME_MS_MAX)?;
     require(start_ms <= TIME_MS_MAX || start_ms == NO_BUCKET)?;
     let tally = read_tally(input, aggregator, version)?;
@@ -91,7 +93,8 @@ fn read_tally(input: &mut Input<'_>, aggregator: Aggregator, version: u64) -> Re
             (tally.second, tally.count) = (double(input)?, unsigned(input)?);
         }
         Aggregator::Twa => {
-            let (last, mut rest) = (Sample { time_ms: unsigned(input)?, value: double(input)? }, [0_u64; 7]);
+            let last = Sample { time_ms: unsigned(input)?, value: double(input)? };
+            let mut rest = [0_u64; 7];
             for number in &mut rest {
                 *number = unsigned(input)?;
             }

@@ -25,7 +25,8 @@ pub(in crate::rdb) fn write_count_min(sketch: &CountMinSketch, key: Option<&[u8]
 
 pub(super) fn read_count_min(input: &mut Input<'_>, hasher: MemberHasher) -> Result<Collection, DumpError> {
     let dimensions = Dimensions::new([unsigned(input)?, unsigned(input)?]).ok_or(DumpError::Format)?;
-    let (total, counters) = (unsigned(input)?, string(input)?);
+    let total = unsigned(input)?;
+    let counters = string(input)?;
     require(counters.len() == dimensions.counter_bytes())?;
     let mut sketch = CountMinSketch::from(Collection::new(ValueType::CountMin, hasher));
     sketch.create(dimensions, total, &counters);

@@ -30,15 +30,20 @@ pub(in crate::rdb) fn write_cuckoo(filter: &CuckooFilter, key: Option<&[u8]>, ou
 }
 
 pub(super) fn read_cuckoo(input: &mut Input<'_>, hasher: MemberHasher) -> Result<Collection, DumpError> {
-    let (layer_count, bucket_count) = (unsigned(input)?, unsigned(input)?);
-    let (item_count, delete_count) = (unsigned(input)?, unsigned(input)?);
-    let (bucket_size, displacement_count, expansion) = (unsigned(input)?, unsigned(input)?, unsigned(input)?);
+    let layer_count = unsigned(input)?;
+    let bucket_count = unsigned(input)?;
+    let item_count = unsigned(input)?;
+    let delete_count = unsigned(input)?;
+    let bucket_size = unsigned(input)?;
+    let displacement_count = unsigned(input)?;
+    let expansion = unsigned(input)?;
     let dimensions = Dimensions { bucket_count, bucket_size, displacement_count, expansion };
     let header = Header { dimensions, layer_count, item_count, delete_count };
     let mut filter = CuckooFilter::from(Collection::new(ValueType::Cuckoo, hasher));
     filter.create(header).ok_or(DumpError::Format)?;
     for index in 0..layer_count {
-        let (bucket_count, bytes): (u64, _) = (unsigned(input)?, string(input)?);
+        let bucket_count: u64 = unsigned(input)?;
+        let bytes = string(input)?;
         require(bucket_count == header.bucket_count(index) && bytes.len() == header.layer_bytes(index))?;
         filter.write_layer(index, 0, &bytes);
     }

@@ -54,11 +54,13 @@ pub fn read_chunk(
     for number in &mut head {
         *number = unsigned(input)?;
     }
-    let ([_, count, bit_count, value_bits, time_ms, ..], bytes) = (head, string(input)?);
+    let [_, count, bit_count, value_bits, time_ms, ..] = head;
+    let bytes = string(input)?;
     // Each sample but the first takes at least two bits.
     require(bit_count <= 8 * bytes.len() as u64 && count <= bit_count / 2 + 1)?;
     charge(input, count as usize)?;
-    let (mut previous, mut bits) = (Previous::first(time_ms, value_bits), BitReader { bytes: &bytes, position: 0 });
+    let mut previous = Previous::first(time_ms, value_bits);
+    let mut bits = BitReader { bytes: &bytes, position: 0 };
     for index in 0..count {
         if index > 0 {
             previous.read_next(&mut bits).filter(|()| bits.position as u64 <= bit_count).ok_or(DumpError::Format)?;
@@ -72,7 +74,8 @@ pub fn read_chunk(
 pub fn write_chunk(mut samples: impl Iterator<Item = Sample>, output: &mut Output) -> Option<()> {
     let first = samples.next();
     let (time_ms, value_bits) = first.map_or((0, 0), |first| (first.time_ms, first.value.to_bits()));
-    let (mut last, mut bits) = (Previous::first(time_ms, value_bits), BitWriter::default());
+    let mut last = Previous::first(time_ms, value_bits);
+    let mut bits = BitWriter::default();
     let count = samples.map(|sample| last.write_next(sample, &mut bits)).count() + usize::from(first.is_some());
     // Redis refuses an empty string, and reads whole words.
     bits.words.resize(bits.position / 64 + 1, 0);
@@ -123,12 +126,14 @@ impl Previous {
         if xor == 0 {
             return;
         }
-        let (leading, trailing) = (xor.leading_zeros().min((1 << LEADING_WIDTH) - 1), xor.trailing_zeros());
+        let leading = xor.leading_zeros().min((1 << LEADING_WIDTH) - 1);
+        let trailing = xor.trailing_zeros();
         let is_shorter_anew = LEADING_WIDTH + WIDTH_WIDTH + (64 - leading - trailing) <= self.width();
         let has_new_window = leading < self.leading || trailing < self.trailing || is_shorter_anew;
         bits.put(has_new_window.into(), 1);
         if has_new_window {
-            (self.leading, self.trailing) = (leading, trailing);
+            self.leading = leading;
+            self.trailing = trailing;
             bits.put(leading.into(), LEADING_WIDTH);
             bits.put((self.width() - 1).into(), WIDTH_WIDTH);
         }
@@ -139,7 +144,8 @@ impl Previous {
 impl BitReader<'_> {
     /// The bits behind the end are zeros.
     fn take(&mut self, width: u32) -> u64 {
-        let (rest, mut wide) = (self.bytes.get(self.position / 8..).unwrap_or_default(), [0; 16]);
+        let rest = self.bytes.get(self.position / 8..).unwrap_or_default();
+        let mut wide = [0; 16];
         let len = rest.len().min(wide.len());
         wide[..len].copy_from_slice(&rest[..len]);
         let bits = (u128::from_le_bytes(wide) >> (self.position % 8)) as u64;
@@ -150,7 +156,8 @@ impl BitReader<'_> {
 
 impl BitWriter {
     fn put(&mut self, bits: u64, width: u32) {
-        let (index, wide) = (self.position / 64, u128::from(lowest(bits, width)) << (self.position % 64));
+        let index = self.position / 64;
+        let wide = u128::from(lowest(bits, width)) << (self.position % 64);
         self.words.resize(index + 2, 0);
         self.words[index] |= wide as u64;
         self.words[index + 1] = (wide >> 64) as u64;

@@ -34,17 +34,22 @@ pub fn write_t_digest(digest: &TDigest, key: Option<&[u8]>, output: &mut Output)
 }
 
 pub fn read_t_digest(input: &mut Input<'_>, hasher: MemberHasher) -> Result<TDigest, DumpError> {
-    let (compression, min, max) = (whole(double(input)?)?, double(input)?, double(input)?);
+    let compression = whole(double(input)?)?;
+    let min = double(input)?;
+    let max = double(input)?;
     require((1..=COMPRESSION_MAX.into()).contains(&compression) && min.is_finite() && max.is_finite())?;
-    let (capacity, merged_count, buffered_count): (usize, usize, usize) =
-        (unsigned(input)?, unsigned(input)?, unsigned(input)?);
+    let capacity: usize = unsigned(input)?;
+    let merged_count: usize = unsigned(input)?;
+    let buffered_count: usize = unsigned(input)?;
     let mut figures = Figures { compression_count: unsigned(input)?, ..Figures::new(compression as u32) };
-    let (merged_weight, buffered_weight) = (double(input)?, double(input)?);
+    let merged_weight = double(input)?;
+    let buffered_weight = double(input)?;
     require(capacity == figures.capacity() && merged_count <= capacity)?;
     require(buffered_weight == buffered_count as f64 && matches!((merged_count, buffered_count), (_, 0) | (0, 1)))?;
 
     let mut digest = TDigest::from(Collection::new(ValueType::TDigest, hasher));
-    let (mut means, mut previous) = (Input::new(input.bytes((merged_count * DOUBLE_ITEM_BYTES) as u64)?, 0), min);
+    let mut means = Input::new(input.bytes((merged_count * DOUBLE_ITEM_BYTES) as u64)?, 0);
+    let mut previous = min;
     for _ in 0..merged_count {
         let centroid = Centroid { mean: double(&mut means)?, weight: whole(double(input)?)? };
         if centroid.weight > 0 {

@@ -69,8 +69,10 @@ pub fn series_head(payload: &[u8], expanded_bytes_max: u64, hasher: MemberHasher
 
 /// Leaves out the samples that retention hides, and the links that can have no effect.
 pub fn write_series(series: &TimeSeries, key: Option<&[u8]>, output: &mut Output) -> Option<()> {
-    let (settings, kept) = (series.settings(), series.retained_from_ms()..=TIME_MS_MAX);
-    let (count, last) = (series.count(kept.clone()), series.last().unwrap_or(Sample { time_ms: 0, value: 0.0 }));
+    let settings = series.settings();
+    let kept = series.retained_from_ms()..=TIME_MS_MAX;
+    let count = series.count(kept.clone());
+    let last = series.last().unwrap_or(Sample { time_ms: 0, value: 0.0 });
     let is_linkable = |other: &[u8]| key.is_some_and(|key| TimeSeries::can_link(key, other));
     let source = series.source().filter(|source| is_linkable(source));
     begin(TIME_SERIES + NEWEST_VERSION, key, output)?;
@@ -93,8 +95,8 @@ pub fn write_series(series: &TimeSeries, key: Option<&[u8]>, output: &mut Output
     let sample_bytes = if settings.is_compressed { TYPICAL_SAMPLE_BYTES } else { PLAIN_SAMPLE_BYTES };
     let per_chunk = (settings.chunk_bytes as usize / sample_bytes).max(1);
     // Redis appends to the last chunk, so even an empty series needs one.
-    let (chunk_count, mut samples) =
-        (count.div_ceil(per_chunk as u64).max(1), series.samples(kept, Direction::Forward));
+    let chunk_count = count.div_ceil(per_chunk as u64).max(1);
+    let mut samples = series.samples(kept, Direction::Forward);
     write_unsigned(&[chunk_count], output);
     for _ in 0..chunk_count {
         let chunk = samples.by_ref().take(per_chunk);
@@ -117,7 +119,8 @@ fn open(payload: &[u8], expanded_bytes_max: u64) -> Option<(Input<'_>, u64)> {
 
 fn read_series(input: &mut Input<'_>, version: u64, hasher: MemberHasher) -> Result<TimeSeries, DumpError> {
     let mut series = read_head(input, version, hasher)?;
-    let (is_compressed, mut pending) = (series.settings().is_compressed, None::<Sample>);
+    let is_compressed = series.settings().is_compressed;
+    let mut pending = None::<Sample>;
     // Early releases could store a time twice, and the later value counts. So each sample waits for the next one.
     let mut visit = |sample: Sample| {
         require(sample.time_ms <= TIME_MS_MAX && pending.is_none_or(|earlier| earlier.time_ms <= sample.time_ms))?;
@@ -177,10 +180,13 @@ fn read_head(input: &mut Input<'_>, version: u64, hasher: MemberHasher) -> Resul
 }
 
 fn read_labels(input: &mut Input<'_>, series: &mut TimeSeries) -> Result<(), DumpError> {
-    let (count, mut labels, mut bytes): (usize, _, _) = (unsigned(input)?, Vec::new(), 0);
+    let count: usize = unsigned(input)?;
+    let mut labels = Vec::new();
+    let mut bytes = 0;
     require(count <= LABEL_COUNT_MAX)?;
     for _ in 0..count {
-        let (name, value) = (string(input)?, string(input)?);
+        let name = string(input)?;
+        let value = string(input)?;
         bytes += name.len() + value.len();
         require(bytes <= LABEL_BYTES_MAX)?;
         labels.push((name, value));
@@ -202,7 +208,9 @@ fn read_plain_chunk(
     input: &mut Input<'_>,
     visit: impl FnMut(Sample) -> Result<(), DumpError>,
 ) -> Result<(), DumpError> {
-    let (_, count, len): (u64, usize, usize) = (unsigned(input)?, unsigned(input)?, unsigned(input)?);
+    let _: u64 = unsigned(input)?;
+    let count: usize = unsigned(input)?;
+    let len: usize = unsigned(input)?;
     let bytes = string(input)?;
     require(bytes.len() == len && count <= len / PLAIN_SAMPLE_BYTES)?;
     charge(input, count)?;
@@ -215,8 +223,8 @@ fn read_plain_chunk(
 fn write_plain_chunk(samples: impl Iterator<Item = Sample>, output: &mut Output) -> Option<()> {
     let mut bytes: Vec<u8> =
         samples.flat_map(|each| [each.time_ms, each.value.to_bits()]).flat_map(u64::to_le_bytes).collect();
-    let (count, first_ms) =
-        (bytes.len() / PLAIN_SAMPLE_BYTES, bytes.first_chunk().copied().map_or(0, u64::from_le_bytes));
+    let count = bytes.len() / PLAIN_SAMPLE_BYTES;
+    let first_ms = bytes.first_chunk().copied().map_or(0, u64::from_le_bytes);
     bytes.resize(bytes.len().max(CHUNK_BYTES_MIN as usize), 0);
     write_unsigned(&[first_ms, count as u64, bytes.len() as u64], output);
     write_string(&bytes, output)

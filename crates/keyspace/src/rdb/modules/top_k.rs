@@ -47,10 +47,14 @@ pub fn write_top_k(sketch: &TopK, key: Option<&[u8]>, output: &mut Output) -> Op
 }
 
 pub fn read_top_k(input: &mut Input<'_>, hasher: MemberHasher) -> Result<TopK, DumpError> {
-    let (k, width, depth, decay) = (unsigned(input)?, unsigned(input)?, unsigned(input)?, double(input)?);
+    let k = unsigned(input)?;
+    let width = unsigned(input)?;
+    let depth = unsigned(input)?;
+    let decay = double(input)?;
     let dimensions = Dimensions { k, width, depth, decay };
     require(dimensions.is_sound())?;
-    let (cells, heap) = (string(input)?, string(input)?);
+    let cells = string(input)?;
+    let heap = string(input)?;
     require(cells.len() == dimensions.cells_bytes() && heap.len() == k as usize * ENTRY_BYTES)?;
     let mut sketch = TopK::from(Collection::new(ValueType::TopK, hasher));
     sketch.create(dimensions, &cells);

@@ -127,7 +127,8 @@ impl<'a> Linker<'a> {
     fn search(&mut self, node: usize, layer: usize, width: usize, hits: &mut Vec<Hit>) {
         self.search_count += 1;
         for hit in hits.iter_mut() {
-            (hit.is_expanded, self.visits[hit.node]) = (false, self.search_count);
+            hit.is_expanded = false;
+            self.visits[hit.node] = self.search_count;
         }
         for _ in 0..width * EXPANSIONS_PER_WIDTH_MAX {
             let Some(next) = hits.iter_mut().find(|hit| !hit.is_expanded) else { return };
@@ -152,10 +153,11 @@ impl<'a> Linker<'a> {
     /// Links the node to those candidates that lie in different directions, and to the nearest others if they are few.
     /// If all candidates are full, the layer's previous node has capacity for another link.
     fn connect(&mut self, node: usize, layer: usize, candidates: &[Hit]) {
-        let (spare, links_max) =
-            (std::mem::replace(&mut self.newest[layer], node), self.chosen_max * LINKS_PER_CHOSEN_MAX);
+        let spare = std::mem::replace(&mut self.newest[layer], node);
+        let links_max = self.chosen_max * LINKS_PER_CHOSEN_MAX;
         let has_capacity = |hit: &&Hit| hit.node >= self.first_open && self.nodes[hit.node][layer].len() < links_max;
-        let (mut chosen, mut skipped) = (Vec::new(), Vec::new());
+        let mut chosen = Vec::new();
+        let mut skipped = Vec::new();
         for candidate in candidates.iter().filter(has_capacity) {
             if chosen.len() == self.chosen_max {
                 break;

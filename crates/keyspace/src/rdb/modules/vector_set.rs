@@ -25,7 +25,8 @@ const VERSION_MAX: u64 = 1;
 const NUMBER_COUNT_MIN: u64 = 5;
 
 pub fn write_vector_set(set: &VectorSet, key: Option<&[u8]>, output: &mut Output) -> Option<()> {
-    let (settings, has_attributes) = (set.settings(), set.attributed_count() > 0);
+    let settings = set.settings();
+    let has_attributes = set.attributed_count() > 0;
     let Settings { quantization, m, dimensions, input_dimensions } = settings;
     // A set that cannot fit is refused before it is linked.
     output.check_capacity(set.len() * settings.component_bytes())?;
@@ -66,8 +67,10 @@ pub fn write_vector_set(set: &VectorSet, key: Option<&[u8]>, output: &mut Output
 }
 
 pub fn read_vector_set(input: &mut Input<'_>, hasher: MemberHasher) -> Result<VectorSet, DumpError> {
-    let (dimensions, len): (usize, u32) = (unsigned(input)?, unsigned(input)?);
-    let (configuration, flags): (usize, u64) = (unsigned(input)?, unsigned(input)?);
+    let dimensions: usize = unsigned(input)?;
+    let len: u32 = unsigned(input)?;
+    let configuration: usize = unsigned(input)?;
+    let flags: u64 = unsigned(input)?;
     let has_matrix = flags & HAS_MATRIX != 0;
     let settings = Settings {
         quantization: Quantization::of_code(configuration as u8).ok_or(DumpError::Format)?,
@@ -105,7 +108,9 @@ pub fn is_vector_set(body: &[u8]) -> bool {
 
 /// Skips an element's place in the graph, and returns the number behind it.
 fn last_number(input: &mut Input<'_>) -> Result<u64, DumpError> {
-    let (count, _id, level): (u64, u64, u64) = (unsigned(input)?, unsigned(input)?, unsigned(input)?);
+    let count: u64 = unsigned(input)?;
+    let _id: u64 = unsigned(input)?;
+    let level: u64 = unsigned(input)?;
     require(count >= NUMBER_COUNT_MIN && level >> 24 <= VERSION_MAX)?;
     (2..count).try_fold(0, |_, _| unsigned(input))
 }

@@ -157,7 +157,8 @@ impl BloomFilter {
 
     /// The same for a filter whose newest layer is `layer`, of which `stored_count` pages are stored already.
     pub fn pages_max(mut layer: Layer, growth: Growth, mut stored_count: u64, mut item_count: u64) -> u64 {
-        let (mut page_count, mut bitmap_bytes) = (0_u64, 0_usize);
+        let mut page_count = 0_u64;
+        let mut bitmap_bytes = 0_usize;
         for _ in 0..LAYER_COUNT_MAX {
             bitmap_bytes = bitmap_bytes.saturating_add(layer.bitmap_bytes());
             if bitmap_bytes > FILTER_BYTES_MAX || !layer.is_sound() {
@@ -217,10 +218,12 @@ impl BloomFilter {
     /// Sets an item's bits in a layer, and says whether any of them was clear.
     fn set_bits(&mut self, index: usize, layer: &Layer, hashes: Hashes) -> bool {
         let bitmap = bitmap(index, layer);
-        let (mut stored, mut missing) = (SmallVec::<_, 16>::new(), Vec::new());
+        let mut stored = SmallVec::<_, 16>::new();
+        let mut missing = Vec::new();
         // All bytes are located before any is read, so that the waits for memory overlap.
         for bit in layer.bits_of(hashes) {
-            let (offset, mask) = ((bit / 8) as usize, 1_u8 << (bit % 8));
+            let offset = (bit / 8) as usize;
+            let mask = 1_u8 << (bit % 8);
             let within = NUMBER_BYTES + offset % PAGE_BYTES;
             match self.tree().locate_number(bitmap.page_number(offset)) {
                 (path, Some(page)) => {

@@ -95,8 +95,9 @@ impl CountMinSketch {
         if increment == 0 {
             return self.estimate(item);
         }
-        let (dimensions, step, least) =
-            (self.dimensions(), u32::try_from(increment).unwrap_or(u32::MAX), Cell::new(u32::MAX));
+        let dimensions = self.dimensions();
+        let step = u32::try_from(increment).unwrap_or(u32::MAX);
+        let least = Cell::new(u32::MAX);
         for offset in dimensions.offsets(item) {
             dimensions.array().edit(self.0.part_mut(0), offset, |rest| {
                 let counter = (&*rest).get_u32_le().saturating_add(step);

@@ -14,11 +14,15 @@ fn counters_of(sketch: &CountMinSketch) -> Vec<u32> {
 
 /// A sketch after random increments, each of which is checked.
 fn filled(dimensions: Dimensions, seed: u64) -> CountMinSketch {
-    let (width, mut dice, mut sketch) = (dimensions.width(), Dice::new(seed), empty());
+    let width = dimensions.width();
+    let mut dice = Dice::new(seed);
+    let mut sketch = empty();
     sketch.create(dimensions, 0, &[]);
-    let (mut table, mut counts) = (vec![0; (width * dimensions.depth()) as usize], [0; 100]);
+    let mut table = vec![0; (width * dimensions.depth()) as usize];
+    let mut counts = [0; 100];
     for _ in 0..dice.below(300) {
-        let (number, increment) = (dice.below(counts.len()), dice.below(1000) as u32);
+        let number = dice.below(counts.len());
+        let increment = dice.below(1000) as u32;
         let item = "x".repeat(number % 7) + &number.to_string();
         let increase = |row| {
             let counter = &mut table[(row * width + murmur_hash_2(item.as_bytes(), row) % width) as usize];
@@ -40,7 +44,8 @@ fn increments_and_weighted_sums_agree_with_a_table() {
         let mut dice = Dice::new(seed);
         let width = [1, 7, 124, 125, 5000][dice.below(5)];
         let dimensions = Dimensions::new([width, 1 + dice.below(5) as u64]).unwrap();
-        let (left, right) = (filled(dimensions, seed), filled(dimensions, seed + 1000));
+        let left = filled(dimensions, seed);
+        let right = filled(dimensions, seed + 1000);
         let sum = empty().with_sum(dimensions, &[(left.clone(), 2), (right.clone(), 3)]).unwrap();
         let expected =
             counters_of(&left).into_iter().zip(counters_of(&right)).map(|(left, right)| 2 * left + 3 * right);

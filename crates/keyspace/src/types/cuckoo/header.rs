@@ -82,7 +82,8 @@ impl Header {
 
     /// Whether the deletions, with `more` further ones, exceed a tenth of the items of a filter with several layers.
     pub fn is_compaction_due(&self, more: u64) -> bool {
-        let (delete_count, item_count) = (self.delete_count.saturating_add(more), self.item_count.saturating_sub(more));
+        let delete_count = self.delete_count.saturating_add(more);
+        let item_count = self.item_count.saturating_sub(more);
         self.layer_count > 1 && delete_count as f64 > item_count as f64 * 0.1
     }
 
@@ -94,7 +95,8 @@ impl Header {
 
     #[inline]
     pub(super) fn layer(&self, index: usize) -> Layer {
-        let (bucket_count, bucket_size) = (self.bucket_count(index), usize::from(self.dimensions.bucket_size));
+        let bucket_count = self.bucket_count(index);
+        let bucket_size = usize::from(self.dimensions.bucket_size);
         Layer {
             array: SparseArray { index, bytes: bucket_count as usize * bucket_size },
             bucket_size,

@@ -23,18 +23,21 @@ fn fingerprint(item: usize) -> Fingerprint {
 #[test]
 #[ignore = "ci"]
 fn ci_no_item_is_lost_by_displacement_growth_deletion_or_compaction() {
-    let (mut has_shrunk, mut has_refused) = (false, false);
+    let mut has_shrunk = false;
+    let mut has_refused = false;
     for seed in 0..16 {
         let mut dice = Dice::new(seed);
         // Buckets of 3 and 255 places cross the borders of pages.
         let bucket_size = [1, 2, 3, 255][dice.below(4)];
         let bucket_count = if bucket_size == 255 { 2 } else { 32 << dice.below(4) };
         // With other expansions, two items can look alike in one layer only, and a deletion may take the wrong one.
-        let (displacement_count, expansion) = (1 + dice.below(30) as u16, dice.below(2) as u16);
+        let displacement_count = 1 + dice.below(30) as u16;
+        let expansion = dice.below(2) as u16;
         let mut filter = filter_of(Dimensions { bucket_count, bucket_size, displacement_count, expansion });
         let mut items = Vec::new();
         for step in 0..1600 {
-            let (before, pages_max) = (filter.clone(), filter.compacted_pages_max());
+            let before = filter.clone();
+            let pages_max = filter.compacted_pages_max();
             if items.is_empty() || dice.below(10) < if step < 1000 { 9 } else { 1 } {
                 let item = dice.below(2000);
                 if filter.insert(fingerprint(item), &mut 0) == Insertion::Inserted {
@@ -79,7 +82,8 @@ fn a_compaction_that_runs_out_of_probes_keeps_every_item() {
 #[test]
 #[ignore = "ci"]
 fn ci_a_filter_stops_growing_at_its_limits() {
-    let (few, many) = ((1 << 29, 2, 2), (4, 1, LAYER_COUNT_MAX));
+    let few = (1 << 29, 2, 2);
+    let many = (4, 1, LAYER_COUNT_MAX);
     for (bucket_count, expansion, layer_count) in [few, many] {
         let mut filter = filter_of(Dimensions { bucket_count, bucket_size: 1, displacement_count: 1, expansion });
         let refusal = std::iter::repeat_with(|| filter.insert(fingerprint(1), &mut 0))

@@ -76,7 +76,9 @@ impl CuckooFilter {
     /// Moves each fingerprint of a layer into the oldest layer that has a free place for it, and says whether all have
     /// moved. The newest layer is then dropped. A compaction that runs out of probes leaves a valid filter.
     fn drain(&mut self, index: usize, header: &mut Header, probe_count: &mut usize) -> bool {
-        let (layer, mut is_drained, mut page) = (header.layer(index), true, Vec::new());
+        let layer = header.layer(index);
+        let mut is_drained = true;
+        let mut page = Vec::new();
         for number in 0..layer.array.stored_ranks(self.tree()).len() {
             let (start, bytes) = layer.array.stored_page(self.tree(), number);
             bytes.clone_into(&mut page);

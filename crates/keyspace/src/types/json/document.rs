@@ -90,7 +90,8 @@ impl Document {
 
 impl Editor<'_> {
     fn change(&mut self, container: Spread, location: &[u32], change: &Change) {
-        let (rank, below) = (container.start(self.trees.part(CHILDREN)) + location[0] as usize, &location[1..]);
+        let rank = container.start(self.trees.part(CHILDREN)) + location[0] as usize;
+        let below = &location[1..];
         match (below, change) {
             ([], Change::Replace(text)) => self.replace(container, rank, text),
             ([], Change::Remove(count)) => self.remove(container, rank..rank + count),
@@ -109,7 +110,8 @@ impl Editor<'_> {
         let new = self.take_value(&mut text);
         let element = self.element(rank);
         let (_, old) = container.split(element);
-        let (element, replaced) = ([&element[..element.len() - old.len()], &new].concat(), Spread::of(old));
+        let element = [&element[..element.len() - old.len()], &new].concat();
+        let replaced = Spread::of(old);
         self.bytes = self.bytes + new.len() - old.len();
         self.trees.part_mut(CHILDREN).replace(rank, &element);
         if let Some(replaced) = replaced {
@@ -152,7 +154,8 @@ impl Editor<'_> {
     }
 
     fn remove(&mut self, container: Spread, ranks: Range<usize>) {
-        let (mut names, mut nested) = (std::mem::take(self.trees.part_mut(NAMES)), Vec::new());
+        let mut names = std::mem::take(self.trees.part_mut(NAMES));
+        let mut nested = Vec::new();
         for (label, value) in self.trees.part(CHILDREN).range(ranks.clone()).map(|element| container.split(element)) {
             self.bytes -= label.len() + value.len() + 1;
             nested.extend(Spread::of(value));
@@ -187,7 +190,8 @@ fn changed_text(text: &[u8], location: &[u32], change: &Change) -> Vec<u8> {
         Change::Insert(children) => (0, &children[..]),
     };
     let (index, parent) = location.split_last().expect("the root has no siblings");
-    let (index, container) = (*index as usize, scan::find(text, parent));
+    let index = *index as usize;
+    let container = scan::find(text, parent);
     replace(container.clone(), &scan::splice(&text[container], index..index + removed_count, children))
 }
 

@@ -66,16 +66,22 @@ impl Footprint {
 
     /// Reads the text once.
     pub fn of_text(json: &[u8]) -> Self {
-        let (mut open, mut rest) = (Vec::<Open>::new(), &json[..json.len().min(DOCUMENT_BYTES_MAX)]);
-        let (mut text_bytes, mut spread_bytes, mut inner_count) = (0, 0, 0);
-        let (mut last_string_bytes, mut escaped_bytes_max) = (0, 0);
-        let (mut open_members, mut open_members_max) = (0, 0);
+        let mut open = Vec::<Open>::new();
+        let mut rest = &json[..json.len().min(DOCUMENT_BYTES_MAX)];
+        let mut text_bytes = 0;
+        let mut spread_bytes = 0;
+        let mut inner_count = 0;
+        let mut last_string_bytes = 0;
+        let mut escaped_bytes_max = 0;
+        let mut open_members = 0;
+        let mut open_members_max = 0;
         while let Some(byte) = rest.split_off_first() {
             text_bytes += u64::from(!byte.is_ascii_whitespace());
             match (*byte, open.last_mut()) {
                 (b'"', _) => {
                     let (length, has_escape) = pass_string(&mut rest);
-                    (text_bytes, last_string_bytes) = (text_bytes + length, length + 2);
+                    text_bytes = text_bytes + length;
+                    last_string_bytes = length + 2;
                     escaped_bytes_max = escaped_bytes_max.max(if has_escape { length } else { 0 });
                 }
                 (b'e' | b'E', _) if matches!(rest.first(), Some(b'0'..=b'9' | b'+' | b'-')) => {
@@ -115,7 +121,8 @@ impl Footprint {
 
 /// Takes the rest of a string off `text`. Returns how many bytes that was, and whether they hold an escape.
 fn pass_string(text: &mut &[u8]) -> (u64, bool) {
-    let (before, mut has_escape) = (text.len(), false);
+    let before = text.len();
+    let mut has_escape = false;
     while let Some(byte) = text.split_off_first() {
         match byte {
             b'"' => break,

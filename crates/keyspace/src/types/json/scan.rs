@@ -48,7 +48,8 @@ pub fn find(text: &[u8], location: &[u32]) -> Range<usize> {
 
 /// The container with `children`, which are separated by commas, in place of those at `indexes`.
 pub fn splice(container: &[u8], indexes: Range<usize>, children: &[u8]) -> Vec<u8> {
-    let (start, last) = (skip(container, 1, indexes.start), container.len() - 1);
+    let start = skip(container, 1, indexes.start);
+    let last = container.len() - 1;
     let end = skip(container, start, indexes.len());
     let runs = [container.get(1..start - 1), Some(children), container.get(end..last)];
     let runs: Vec<&[u8]> = runs.into_iter().flatten().filter(|run| !run.is_empty()).collect();
@@ -61,7 +62,8 @@ fn skip(container: &[u8], start: usize, count: usize) -> usize {
 }
 
 fn container_len(text: &[u8]) -> Option<usize> {
-    let (mut at, mut depth) = (1, 1);
+    let mut at = 1;
+    let mut depth = 1;
     while depth > 0 {
         match text.get(at)? {
             b'"' => at += string_len(&text[at..]) - 1,

@@ -188,7 +188,9 @@ impl<'de> Visitor<'de> for &mut Writer {
 
     fn visit_map<A: MapAccess<'de>>(self, mut object: A) -> Result<usize, A::Error> {
         self.out.push(b'{');
-        let (first, mut start, mut deepest) = (self.members.len(), self.out.len(), 0);
+        let first = self.members.len();
+        let mut start = self.out.len();
+        let mut deepest = 0;
         while object.next_key_seed(&mut *self)?.is_some() {
             self.members.push((murmur_hash_64a(&self.out[start..], 0) as u32, start as u32));
             self.out.push(b':');

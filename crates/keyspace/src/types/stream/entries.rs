@@ -21,7 +21,8 @@ pub struct StreamEntry<'a> {
 impl<'a> StreamEntry<'a> {
     /// Each field's name and value. There is at least one field, and names may repeat.
     pub fn fields(&self) -> impl Iterator<Item = (&'a [u8], &'a [u8])> + Clone + use<'a> {
-        let (mut names, mut values) = (Unpacker(self.names), Unpacker(self.values));
+        let mut names = Unpacker(self.names);
+        let mut values = Unpacker(self.values);
         std::iter::from_fn(move || {
             let name = (!names.0.is_empty()).then(|| names.text())?;
             Some((name, if names.0.is_empty() { values.0 } else { values.text() }))
@@ -86,7 +87,8 @@ impl Stream {
     /// Appends an entry, and leaves the figures to the caller. `id` is above every entry's, and `words` are the names
     /// and values of at least one field, in turn.
     pub fn push<W: AsRef<[u8]>>(&mut self, id: StreamId, words: impl Iterator<Item = W> + Clone) {
-        let (mut names, mut element) = (Packer::default(), Packer::default());
+        let mut names = Packer::default();
+        let mut element = Packer::default();
         for name in words.clone().step_by(2) {
             names.text(name.as_ref());
         }
@@ -148,7 +150,8 @@ impl Stream {
 
     fn unpack_entry<'a>(&'a self, element: &'a [u8]) -> StreamEntry<'a> {
         let mut rest = Unpacker(element);
-        let (id, mut names) = (rest.id(), rest.text());
+        let id = rest.id();
+        let mut names = rest.text();
         if names.is_empty() {
             let run = self.run_of(id).and_then(|run| self.part(Part::Fields).get(run));
             names = behind_id(run.expect("an entry without names lies in a run")).0;

@@ -157,7 +157,8 @@ fn unpack_group(element: &[u8]) -> (&[u8], ConsumerGroup) {
 
 fn unpack_consumer(element: &[u8]) -> (&[u8], Consumer) {
     let mut rest = Unpacker(element);
-    let (_group, number) = (rest.number(), ConsumerNumber(rest.number()));
+    let _group = rest.number();
+    let number = ConsumerNumber(rest.number());
     let consumer = Consumer { number, seen_at: Timestamp(rest.signed()), active_at: rest.optional().map(Timestamp) };
     (rest.0, consumer)
 }

@@ -38,7 +38,9 @@ impl Stream {
         let end_tick = u64::try_from(time.as_ms()).map_or(0, |ms| ms + 2);
         self.part(Part::Idle).range(rank_of(0)..rank_of(end_tick)).map(|element| {
             let mut rest = Unpacker(element);
-            let (_group, _tick, _turn) = (rest.number(), rest.number(), rest.number());
+            let _group = rest.number();
+            let _tick = rest.number();
+            let _turn = rest.number();
             self.pending(group, rest.id()).expect("a queued entry is pending")
         })
     }

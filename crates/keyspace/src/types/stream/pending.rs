@@ -126,6 +126,8 @@ fn unpack_pending(element: &[u8]) -> Pending {
 }
 
 fn take_pending(rest: &mut Unpacker<'_>) -> Pending {
-    let (_group, id, owner) = (rest.number(), rest.id(), ConsumerNumber(rest.number()));
+    let _group = rest.number();
+    let id = rest.id();
+    let owner = ConsumerNumber(rest.number());
     Pending { id, owner, delivered_at: Timestamp(rest.signed()), deliveries: rest.signed() }
 }

@@ -127,7 +127,8 @@ impl Stream {
     }
 
     fn produced_ranks(&self, producer: &[u8], start: StreamId) -> Range<usize> {
-        let (mut key, produced) = (Packer::default(), self.part(Part::Produced));
+        let mut key = Packer::default();
+        let produced = self.part(Part::Produced);
         let name = key.text(producer).as_bytes();
         let end = produced.partition_point(|element| element < name || element.starts_with(name));
         produced.lower_bound(key.id(start).as_bytes())..end

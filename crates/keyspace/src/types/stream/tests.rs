@@ -33,7 +33,9 @@ fn entries_equal_a_model_through_appends_deletions_and_trims() {
     let long = "n".repeat(2000);
     let name_lists: [&[&str]; 4] = [&["a"], &["a", "b", "a"], &[""], &[&long]];
     for seed in 0..10 {
-        let (mut dice, mut stream, mut names) = (Dice::new(seed), blank(), name_lists[0]);
+        let mut dice = Dice::new(seed);
+        let mut stream = blank();
+        let mut names = name_lists[0];
         let mut model: BTreeMap<StreamId, Vec<Vec<u8>>> = BTreeMap::new();
         for step in 0..600 {
             let top = model.last_key_value().map_or(0, |(id, _)| id.ms);
@@ -69,13 +71,17 @@ fn entries_equal_a_model_through_appends_deletions_and_trims() {
 
 #[test]
 fn pending_entries_equal_a_model_and_nothing_outlives_its_group() {
-    let (group_names, consumer_names): ([&[u8]; 2], [&[u8]; 3]) = ([b"g", b"g\0"], [b"", b"c", b"cc"]);
-    let (mut dice, mut stream) = (Dice::new(1), blank());
+    let group_names: [&[u8]; 2] = [b"g", b"g\0"];
+    let consumer_names: [&[u8]; 3] = [b"", b"c", b"cc"];
+    let mut dice = Dice::new(1);
+    let mut stream = blank();
     let mut model: BTreeMap<(&[u8], StreamId), &[u8]> = BTreeMap::new();
     for step in 0..3000 {
-        let (group_name, name) = (group_names[dice.below(2)], consumer_names[dice.below(3)]);
+        let group_name = group_names[dice.below(2)];
+        let name = consumer_names[dice.below(3)];
         stream.create_group(group_name, StreamId::ZERO, None);
-        let (group, id) = (stream.group(group_name).unwrap(), id(dice.roll() % 40));
+        let group = stream.group(group_name).unwrap();
+        let id = id(dice.roll() % 40);
         match dice.below(100) {
             0 => {
                 assert!(stream.destroy_group(group_name));

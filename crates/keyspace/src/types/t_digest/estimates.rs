@@ -25,7 +25,8 @@ struct Span {
 
 impl Distribution {
     pub fn of(summary: Summary) -> Self {
-        let (Summary { figures, centroids }, mut below) = (summary.compressed(), 0);
+        let Summary { figures, centroids } = summary.compressed();
+        let mut below = 0;
         let spans = centroids.iter().map(|centroid| {
             below += centroid.weight;
             Span { mean: centroid.mean, weight: centroid.weight as f64, start: (below - centroid.weight) as f64 }
@@ -40,7 +41,8 @@ impl Distribution {
             [only] => return only.mean,
             [first, .., last] => (first, last),
         };
-        let (rank, from_end) = (fraction * self.total, self.total - fraction * self.total);
+        let rank = fraction * self.total;
+        let from_end = self.total - fraction * self.total;
         // The share of the way from an extreme to the mean of its centroid.
         let share = |distance: f64, span: Span| (distance - 1.0) / (span.weight / 2.0 - 1.0);
         if rank < 1.0 {
@@ -53,8 +55,10 @@ impl Distribution {
             return between(self.max - share(from_end, last) * (self.max - last.mean), last.mean, self.max);
         }
         let next = self.spans.partition_point(|span| span.middle() <= rank).clamp(1, self.spans.len() - 1);
-        let (left, right) = (self.spans[next - 1], self.spans[next]);
-        let (passed, ahead) = (rank - left.middle() - left.exact_half(), right.middle() - rank - right.exact_half());
+        let left = self.spans[next - 1];
+        let right = self.spans[next];
+        let passed = rank - left.middle() - left.exact_half();
+        let ahead = right.middle() - rank - right.exact_half();
         if passed < 0.0 {
             left.mean
         } else if ahead <= 0.0 {
@@ -93,7 +97,8 @@ impl Distribution {
             };
         }
         let left = self.spans[next - 1];
-        let (from, to) = (left.middle() + left.exact_half(), right.middle() - right.exact_half());
+        let from = left.middle() + left.exact_half();
+        let to = right.middle() - right.exact_half();
         between(from + (to - from) * (value - left.mean) / (right.mean - left.mean), from, to) / self.total
     }
 
@@ -102,11 +107,14 @@ impl Distribution {
         if let [only] = self.spans[..] {
             return only.mean;
         }
-        let (from, to) = ((self.total * low).floor(), (self.total * high).ceil());
-        let (mut sum, mut count) = (0.0, 0.0);
+        let from = (self.total * low).floor();
+        let to = (self.total * high).ceil();
+        let mut sum = 0.0;
+        let mut count = 0.0;
         for span in &self.spans {
             let taken = (to.min(span.start + span.weight) - from.max(span.start)).max(0.0);
-            (sum, count) = (sum + span.mean * taken, count + taken);
+            sum = sum + span.mean * taken;
+            count = count + taken;
         }
         sum / count
     }

@@ -39,7 +39,8 @@ pub struct Summary {
 impl Figures {
     /// Of a digest without observations.
     pub fn new(compression: u32) -> Self {
-        let (min, max) = (f64::MAX, f64::MIN);
+        let min = f64::MAX;
+        let max = f64::MIN;
         Self { compression, min, max, merged_count: 0, merged_weight: 0, buffered_weight: 0, compression_count: 0 }
     }
 
@@ -119,7 +120,9 @@ impl Summary {
     /// Each sorted centroid takes in the next ones for as long as its weight times `scale` stays within q(1 - q), at
     /// the quantiles q of both of its ends.
     fn join_neighbours(&mut self, scale: f64) {
-        let (weight, total, mut below) = (self.figures.weight(), self.figures.weight() as f64, 0);
+        let weight = self.figures.weight();
+        let total = self.figures.weight() as f64;
+        let mut below = 0;
         // The weight above is exact, where 1 - q would round to 0 and leave the upper tail of a huge digest unmerged.
         let bound_at = |below: u64| (below as f64 / total) * ((weight - below) as f64 / total);
         self.centroids.dedup_by(|next, kept| {

@@ -18,7 +18,8 @@ fn estimates_are_near_the_true_ranks_also_after_a_merge() {
     let shapes: [fn(f64) -> f64; 3] = [|x| x, |x| (x * 20.0).exp(), |x| (x - 0.5).powi(3)];
     for shape in shapes {
         let mut values: Vec<f64> = (0..20_000).map(|_| shape(dice.roll() as f64 / u64::MAX as f64)).collect();
-        let (whole, mut merged) = (digest_of(100, &values).summary(), Summary::new(100));
+        let whole = digest_of(100, &values).summary();
+        let mut merged = Summary::new(100);
         values.chunks(1500).for_each(|part| merged.absorb(digest_of(200, part).summary()));
         values.sort_by(f64::total_cmp);
         for distribution in [whole, merged].map(Distribution::of) {
@@ -40,7 +41,8 @@ fn estimates_are_near_the_true_ranks_also_after_a_merge() {
 
 #[test]
 fn extreme_values_and_weights_leave_few_sorted_and_finite_centroids() {
-    let (mut dice, choices) = (Dice::new(SEED), [f64::MIN, -1e300, -0.0, 0.0, 5e-324, 1.0, 1e300, f64::MAX]);
+    let mut dice = Dice::new(SEED);
+    let choices = [f64::MIN, -1e300, -0.0, 0.0, 5e-324, 1.0, 1e300, f64::MAX];
     for compression in [1, 2, 3, 10, 100] {
         let mut values = || (0..300).map(|_| choices[dice.below(choices.len())]).collect::<Vec<_>>();
         let mut summary = digest_of(compression, &values()).summary();

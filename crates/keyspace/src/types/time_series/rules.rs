@@ -66,7 +66,8 @@ pub enum Refusal {
 impl TimeSeries {
     /// `policy` overrides the series's own. After a refusal nothing has changed.
     pub fn add(&mut self, sample: Sample, policy: Option<DuplicatePolicy>) -> Result<Added, Refusal> {
-        let (settings, last) = (self.settings(), self.last());
+        let settings = self.settings();
+        let last = self.last();
         let policy = policy.unwrap_or(settings.duplicate_policy);
         if let Some(last) = last {
             check_retention(sample, last, settings.retention_ms)?;
@@ -183,7 +184,8 @@ impl Rule {
 
     /// Takes in the series's new last sample.
     fn advance(&mut self, sample: Sample) -> Option<Compaction> {
-        let (start_ms, mut closed) = (self.buckets.around(sample.time_ms).start, None);
+        let start_ms = self.buckets.around(sample.time_ms).start;
+        let mut closed = None;
         let open = self.open.get_or_insert(OpenBucket { start_ms, tally: Tally::default(), before_newest: None });
         if start_ms > open.start_ms {
             let tally = Tally { last: open.tally.last.filter(|_| open.tally.count > 0), ..Tally::default() };
@@ -199,7 +201,8 @@ impl Rule {
 
     /// Follows the insertion or replacement of the sample at this time.
     fn revise(&mut self, series: &TimeSeries, time_ms: u64) -> Option<Compaction> {
-        let (last, bucket) = (series.last()?, self.buckets.around(time_ms));
+        let last = series.last()?;
+        let bucket = self.buckets.around(time_ms);
         if last.time_ms >= bucket.end {
             // A count of NaN samples falls to nothing when the last one is replaced by a number.
             let emptied = Compaction::Removed(bucket.start..=bucket.start);
@@ -291,8 +294,10 @@ impl Rule {
     pub(super) fn decode(mut fields: &[u8]) -> Self {
         let aggregator = Aggregator::of_number(fields.get_u8().into()).expect("a known aggregator was stored");
         let buckets = Buckets { duration_ms: fields.get_u64_le(), alignment_ms: fields.get_u64_le() };
-        let (tally_count, start_ms) = (fields.get_u8(), fields.get_u64_le());
-        let (tally, earlier) = (Tally::decode(&mut fields), Tally::decode(&mut fields));
+        let tally_count = fields.get_u8();
+        let start_ms = fields.get_u64_le();
+        let tally = Tally::decode(&mut fields);
+        let earlier = Tally::decode(&mut fields);
         let open = OpenBucket { start_ms, tally, before_newest: (tally_count == 2).then_some(earlier) };
         Self { aggregator, buckets, open: (tally_count > 0).then_some(open) }
     }

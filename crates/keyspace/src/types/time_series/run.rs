@@ -78,9 +78,13 @@ pub(super) fn stored_bits(value: f64) -> u64 {
 impl Head {
     #[inline]
     pub(super) fn of(mut element: &[u8]) -> Self {
-        let (first_ms, time_ms, step_ms) = (element.get_u64(), element.get_u64_le(), element.get_u64_le());
-        let (last, value) = (Sample { time_ms, value: element.get_f64_le() }, element.get_f64_le());
-        let (count, bit_count) = (element.get_u16_le(), element.get_u16_le());
+        let first_ms = element.get_u64();
+        let time_ms = element.get_u64_le();
+        let step_ms = element.get_u64_le();
+        let last = Sample { time_ms, value: element.get_f64_le() };
+        let value = element.get_f64_le();
+        let count = element.get_u16_le();
+        let bit_count = element.get_u16_le();
         Self { first_ms, last, count, bit_count, coder: Coder { step_ms, value, scale: element.get_u8() } }
     }
 
@@ -126,7 +130,8 @@ impl Run {
         if change != 0 {
             self.put_number(change.cast_signed());
         }
-        (self.head.last, self.head.count) = (sample, self.head.count + 1);
+        self.head.last = sample;
+        self.head.count = self.head.count + 1;
         true
     }
 
@@ -135,7 +140,8 @@ impl Run {
     }
 
     pub(super) fn element(&mut self) -> &[u8] {
-        let (Head { first_ms, last, count, bit_count, coder }, mut head) = (self.head, &mut self.bytes[..]);
+        let Head { first_ms, last, count, bit_count, coder } = self.head;
+        let mut head = &mut self.bytes[..];
         head.put_u64(first_ms);
         for field in [last.time_ms, coder.step_ms, stored_bits(last.value), coder.value.to_bits()] {
             head.put_u64_le(field);
@@ -187,14 +193,17 @@ impl Run {
 
 /// The samples of a run, oldest first.
 pub(super) fn decode(element: &[u8]) -> Vec<Sample> {
-    let (head, mut reader) = (Head::of(element), BitReader { codes: &element[HEAD_BYTES..], position: 0 });
-    let (mut samples, mut coder) = (Vec::with_capacity(usize::from(head.count) + 1), Coder::default());
+    let head = Head::of(element);
+    let mut reader = BitReader { codes: &element[HEAD_BYTES..], position: 0 };
+    let mut samples = Vec::with_capacity(usize::from(head.count) + 1);
+    let mut coder = Coder::default();
     let mut time_ms = head.first_ms;
     for _ in 1..head.count {
         match reader.ones(3) {
             0 => (),
             3 => {
-                let (shift, length) = (reader.take(6), reader.take(6) + 1);
+                let shift = reader.take(6);
+                let length = reader.take(6) + 1;
                 coder.value = f64::from_bits(coder.value.to_bits() ^ reader.take(length as u32) << shift);
             }
             ones => {

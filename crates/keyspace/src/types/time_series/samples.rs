@@ -36,7 +36,8 @@ impl TimeSeries {
 
     /// The stored samples at these times, whether they are retained or not.
     pub fn samples(&self, times: RangeInclusive<u64>, direction: Direction) -> impl Iterator<Item = Sample> {
-        let (mut runs, mut decoded) = (self.tree().range(self.ranks_of(&times)), Vec::new().into_iter());
+        let mut runs = self.tree().range(self.ranks_of(&times));
+        let mut decoded = Vec::new().into_iter();
         std::iter::from_fn(move || {
             loop {
                 match direction.next_of(&mut decoded) {
@@ -112,7 +113,8 @@ impl TimeSeries {
 
     /// Removes the samples at these times, and counts them.
     pub(super) fn remove(&mut self, times: RangeInclusive<u64>) -> u64 {
-        let (ranks, count) = (self.ranks_of(&times), self.count(times.clone()));
+        let ranks = self.ranks_of(&times);
+        let count = self.count(times.clone());
         if count > 0 {
             let mut runs = self.tree().range(ranks.clone());
             let edges = [runs.next(), runs.next_back()].into_iter().flatten().flat_map(decode);
@@ -123,7 +125,8 @@ impl TimeSeries {
     }
 
     fn replace_runs(&mut self, ranks: Range<usize>, samples: &[Sample]) {
-        let (mut runs, tree) = (Vec::new(), self.0.part_mut(RUNS));
+        let mut runs = Vec::new();
+        let tree = self.0.part_mut(RUNS);
         encode_halving(samples, &mut runs);
         let replaced_count = runs.len().min(ranks.len());
         tree.remove(ranks.start + replaced_count..ranks.end);

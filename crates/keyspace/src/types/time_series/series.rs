@@ -227,7 +227,8 @@ impl TimeSeries {
     }
 
     pub(super) fn set_rule(&mut self, index: usize, rule: Rule) {
-        let (tree, encoded) = (self.tree_mut(), rule.encode());
+        let tree = self.tree_mut();
+        let encoded = rule.encode();
         tree.overwrite_at(&tree.path_to(FIRST_RULE + index), |old| old[..RULE_BYTES].copy_from_slice(&encoded));
     }
 

@@ -106,7 +106,8 @@ impl Tally {
     /// Samples must come oldest first. `start_ms` is the start of the bucket, which only `Twa` needs.
     #[inline]
     pub fn add(&mut self, aggregator: Aggregator, sample: Sample, start_ms: u64) {
-        let (value, is_first) = (sample.value, self.count == 0);
+        let value = sample.value;
+        let is_first = self.count == 0;
         if !aggregator.accepts(value) {
             return;
         }
@@ -123,7 +124,8 @@ impl Tally {
                 self.second = if is_first || value > self.second { value } else { self.second };
             }
             Aggregator::StdP | Aggregator::StdS | Aggregator::VarP | Aggregator::VarS => {
-                (self.value, self.second) = (self.value + value, self.second + value * value);
+                self.value = self.value + value;
+                self.second = self.second + value * value;
             }
             Aggregator::Twa => match self.last.replace(sample) {
                 None => self.since_ms = sample.time_ms,
@@ -139,7 +141,8 @@ impl Tally {
     pub fn close(&mut self, next: Sample, end_ms: u64) {
         if let Some(last) = self.last.filter(|_| self.count > 0 && !next.value.is_nan()) {
             let end = last.toward(next, end_ms);
-            (self.value, self.last) = (self.value + area(last, end), Some(Sample { value: last.value, ..end }));
+            self.value = self.value + area(last, end);
+            self.last = Some(Sample { value: last.value, ..end });
         }
     }
 
@@ -147,7 +150,8 @@ impl Tally {
     pub fn result(&self, aggregator: Aggregator) -> f64 {
         let count = self.count as f64;
         let variance = || {
-            let (sum, mean) = (self.value, self.value / count);
+            let sum = self.value;
+            let mean = self.value / count;
             let variance = (self.second - 2.0 * sum * sum / count + mean * mean * count) / count;
             // Rounding can take the variance of nearly equal values below zero.
             if variance < 0.0 { 0.0 } else { variance }
@@ -173,11 +177,13 @@ impl Tally {
     }
 
     fn add_to_average(&mut self, value: f64) {
-        let (count, sum) = (self.count as f64, self.value + value);
+        let count = self.count as f64;
+        let sum = self.value + value;
         if self.has_overflowed {
             self.value = self.value / count * (count - 1.0) + value / count;
         } else if sum.is_infinite() {
-            (self.value, self.has_overflowed) = (self.value / count + value / count, true);
+            self.value = self.value / count + value / count;
+            self.has_overflowed = true;
         } else {
             self.value = sum;
         }
@@ -191,9 +197,12 @@ impl Tally {
     }
 
     pub(super) fn decode(fields: &mut &[u8]) -> Self {
-        let (count, since_ms) = (fields.get_u64_le(), fields.get_u64_le());
+        let count = fields.get_u64_le();
+        let since_ms = fields.get_u64_le();
         let last = Sample { time_ms: fields.get_u64_le(), value: fields.get_f64_le() };
-        let (value, second, has_overflowed) = (fields.get_f64_le(), fields.get_f64_le(), fields.get_u8() != 0);
+        let value = fields.get_f64_le();
+        let second = fields.get_f64_le();
+        let has_overflowed = fields.get_u8() != 0;
         Self { count, value, second, has_overflowed, since_ms, last: (fields.get_u8() != 0).then_some(last) }
     }
 }

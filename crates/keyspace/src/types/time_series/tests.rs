@@ -30,7 +30,9 @@ fn any_value(dice: &mut Dice) -> f64 {
 #[test]
 fn samples_come_back_bit_for_bit_after_any_insertions_and_deletions() {
     for seed in 0..6 {
-        let (mut dice, mut series, mut model) = (Dice::new(seed), series(Settings::DEFAULT), BTreeMap::new());
+        let mut dice = Dice::new(seed);
+        let mut series = series(Settings::DEFAULT);
+        let mut model = BTreeMap::new();
         let span_ms = [3000, 1 << 40, TIME_MS_MAX][seed as usize % 3];
         for step in 0..1200 {
             let time_ms = if step % 2 == 0 { span_ms / 1200 * step } else { dice.roll() % span_ms };
@@ -57,7 +59,8 @@ fn samples_come_back_bit_for_bit_after_any_insertions_and_deletions() {
 fn regular_series_take_at_most_three_bytes_per_sample() {
     const COUNT: u64 = 30_000;
     let bytes_per_sample = |jitter_ms: u64, value_at: &dyn Fn(u64, u64) -> f64| {
-        let (mut dice, mut series) = (Dice::new(1), series(Settings::DEFAULT));
+        let mut dice = Dice::new(1);
+        let mut series = series(Settings::DEFAULT);
         for index in 0..COUNT {
             let time_ms = 1_700_000_000_000 + index * 10_000 + dice.roll() % (jitter_ms + 1);
             series.append(Sample { time_ms, value: value_at(index, dice.roll()) });
@@ -101,8 +104,10 @@ fn retention_removes_old_runs_in_bounded_steps() {
 fn a_destination_equals_the_aggregation_of_its_source_after_any_writes() {
     // Like Redis, a rule does not revise the neighbours of a changed bucket, on which a time-weighted average depends.
     for aggregator in (1..=15).filter_map(Aggregator::of_number).filter(|aggregator| *aggregator != Aggregator::Twa) {
-        let (mut dice, buckets) = (Dice::new(aggregator as u64), Buckets { duration_ms: 10, alignment_ms: 23 });
-        let (mut source, mut destination) = (series(Settings::DEFAULT), series(Settings::DEFAULT));
+        let mut dice = Dice::new(aggregator as u64);
+        let buckets = Buckets { duration_ms: 10, alignment_ms: 23 };
+        let mut source = series(Settings::DEFAULT);
+        let mut destination = series(Settings::DEFAULT);
         source.push_rule(b"d", Rule { aggregator, buckets, open: None });
         for step in 0..200 {
             let last_ms = source.last().map_or(0, |last| last.time_ms);

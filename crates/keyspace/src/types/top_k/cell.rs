@@ -45,7 +45,8 @@ impl Cell {
             return Self { count: self.count.saturating_add(arrivals.count), ..arrivals };
         }
         while let Some(miss_count) = decay.misses(self.count, arrivals.count, dice) {
-            (self.count, arrivals.count) = (self.count - 1, arrivals.count - miss_count);
+            self.count = self.count - 1;
+            arrivals.count = arrivals.count - miss_count;
             if self.count == 0 {
                 return arrivals;
             }
@@ -67,7 +68,8 @@ impl Decay {
         if arrival_count == 0 || log_chance < LOG_CHANCE_MIN {
             return None;
         }
-        let (chance, uniform) = (libm::exp(log_chance), ((dice.roll() >> 11) + 1) as f64 / (1_u64 << 53) as f64);
+        let chance = libm::exp(log_chance);
+        let uniform = ((dice.roll() >> 11) + 1) as f64 / (1_u64 << 53) as f64;
         if arrival_count == 1 || chance == 1.0 {
             return (uniform <= chance).then_some(0);
         }

@@ -52,7 +52,8 @@ impl TopK {
         pages.push(&[&[0; NUMBER_BYTES][..], &dimensions.encode()].concat());
         for bytes in [dimensions.cells_bytes(), dimensions.heap_bytes()] {
             for len in (0..bytes).step_by(PAGE_BYTES).map(|start| PAGE_BYTES.min(bytes - start)) {
-                let (mut page, given) = ([0; NUMBER_BYTES + PAGE_BYTES], len.min(cells.len()));
+                let mut page = [0; NUMBER_BYTES + PAGE_BYTES];
+                let given = len.min(cells.len());
                 page[..NUMBER_BYTES].copy_from_slice(&(pages.len() as u64).to_be_bytes());
                 cells.copy_to_slice(&mut page[NUMBER_BYTES..][..given]);
                 pages.push(&page[..NUMBER_BYTES + len]);
@@ -114,7 +115,8 @@ impl TopK {
 
     /// The highest count among the item's cells. As in Redis, an item of the heap has none below the heap's lowest.
     pub fn count(&self, item: &[u8]) -> u32 {
-        let (dimensions, fingerprint) = (self.dimensions(), fingerprint_of(item));
+        let dimensions = self.dimensions();
+        let fingerprint = fingerprint_of(item);
         let least = if self.is_leader(item) { self.entry(dimensions, 0).count } else { 0 };
         let cells = cell_offsets(dimensions, item).map(|offset| Cell::decode(self.read(offset).1));
         let own = cells.filter(|cell| cell.fingerprint == fingerprint && cell.count >= least);
@@ -148,7 +150,8 @@ impl TopK {
 
     /// Returns the item's highest count.
     fn add_to_cells(&mut self, dimensions: Dimensions, item: &[u8], increment: u32, dice: &mut Dice) -> u32 {
-        let (arrivals, decay) = (Cell { fingerprint: fingerprint_of(item), count: increment }, Decay::of(dimensions));
+        let arrivals = Cell { fingerprint: fingerprint_of(item), count: increment };
+        let decay = Decay::of(dimensions);
         let mut count = 0;
         for offset in cell_offsets(dimensions, item) {
             let (path, old) = self.read(offset);
@@ -185,7 +188,8 @@ impl TopK {
 
     /// The item's id and its position in the heap.
     fn find(&self, item: &[u8]) -> Option<(u64, usize)> {
-        let (items, prefix) = (self.0.part(ITEMS), (self.0.hasher().hash(item) as u32).to_be_bytes());
+        let items = self.0.part(ITEMS);
+        let prefix = (self.0.hasher().hash(item) as u32).to_be_bytes();
         let alike = items.range(items.lower_bound(&prefix)..items.len());
         let mut alike = alike.take_while(|element| element.starts_with(&prefix));
         let mut element = alike.find(|element| &element[ITEM_HEAD_BYTES..] == item)?;
@@ -205,7 +209,8 @@ impl TopK {
 
     /// A vacant entry has no item to tell.
     fn note_position(&mut self, id: u64, position: usize) {
-        let (items, position) = (self.0.part_mut(ITEMS), (position as u32).to_le_bytes());
+        let items = self.0.part_mut(ITEMS);
+        let position = (position as u32).to_le_bytes();
         if let (path, Some(_)) = items.locate_number(id) {
             items.overwrite_at(&path, |element| element[NUMBER_BYTES..ITEM_HEAD_BYTES].copy_from_slice(&position));
         }

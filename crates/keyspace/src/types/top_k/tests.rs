@@ -17,8 +17,10 @@ fn sketch(dimensions: Dimensions) -> TopK {
 #[test]
 #[ignore = "ci"]
 fn ci_the_heap_follows_the_replies_and_ends_with_the_most_frequent_items() {
-    let (mut sketch, mut dice) = (sketch(Dimensions { k: 100, width: 800, depth: 5, decay: 0.9 }), Dice::new(SEED));
-    let (mut counts, mut members) = (BTreeMap::<Vec<u8>, u32>::new(), BTreeSet::<Vec<u8>>::new());
+    let mut sketch = sketch(Dimensions { k: 100, width: 800, depth: 5, decay: 0.9 });
+    let mut dice = Dice::new(SEED);
+    let mut counts = BTreeMap::<Vec<u8>, u32>::new();
+    let mut members = BTreeSet::<Vec<u8>>::new();
     for _ in 0..20_000 {
         // Low numbers are frequent. Some items are too long for a leaf.
         let bound = 2 << dice.below(12);
@@ -44,11 +46,16 @@ fn ci_the_heap_follows_the_replies_and_ends_with_the_most_frequent_items() {
 
 #[test]
 fn an_increment_decays_a_cell_like_as_many_single_arrivals() {
-    let (decay, mut dice) = (Decay::of(Dimensions { k: 1, width: 1, depth: 1, decay: 0.9 }), Dice::new(SEED));
-    let (old, one) = (Cell { fingerprint: 1, count: 12 }, Cell { fingerprint: 2, count: 1 });
+    let decay = Decay::of(Dimensions { k: 1, width: 1, depth: 1, decay: 0.9 });
+    let mut dice = Dice::new(SEED);
+    let old = Cell { fingerprint: 1, count: 12 };
+    let one = Cell { fingerprint: 2, count: 1 };
     // The other item's count is negative.
     let balance = |cell: Cell| f64::from(cell.count) * if cell.fingerprint == 1 { -1.0 } else { 1.0 };
-    let (mut at_once, mut singly, mut lowered, rounds) = (0.0, 0.0, 0.0, 10_000.0);
+    let mut at_once = 0.0;
+    let mut singly = 0.0;
+    let mut lowered = 0.0;
+    let rounds = 10_000.0;
     for _ in 0..rounds as usize {
         at_once += balance(old.after(Cell { count: 25, ..one }, decay, &mut dice)) / rounds;
         singly += balance((0..25).fold(old, |cell, _| cell.after(one, decay, &mut dice))) / rounds;
@@ -60,7 +67,8 @@ fn an_increment_decays_a_cell_like_as_many_single_arrivals() {
 
 #[test]
 fn a_count_stops_at_its_maximum() {
-    let (mut sketch, mut dice) = (sketch(Dimensions { k: 1, width: 1, depth: 1, decay: 0.9 }), Dice::new(SEED));
+    let mut sketch = sketch(Dimensions { k: 1, width: 1, depth: 1, decay: 0.9 });
+    let mut dice = Dice::new(SEED);
     [u32::MAX - 1, 5].into_iter().for_each(|increment| sketch.add(b"a", increment, &mut dice, |_| ()));
     assert_eq!(sketch.leaders(), [Leader { item: b"a", count: u32::MAX }]);
 }

@@ -27,7 +27,8 @@ impl Metric {
     /// bits do. A vector without a direction has the distance 1.
     #[inline]
     pub fn distance(self, left: StoredVector<'_>, right: StoredVector<'_>) -> f32 {
-        let (a, b) = (left.components(), right.components());
+        let a = left.components();
+        let b = right.components();
         let distance = match self.settings.quantization {
             Quantization::Float32 => 1.0 - dispatch!(self.level, simd => float_product(simd, a, b)),
             Quantization::Int8 => {
@@ -44,7 +45,8 @@ impl Metric {
 
 #[inline(always)]
 fn float_product<S: Simd>(simd: S, a: &[u8], b: &[u8]) -> f32 {
-    let ((a_blocks, a_rest), (b_blocks, b_rest)) = (a.as_chunks::<64>(), b.as_chunks::<64>());
+    let (a_blocks, a_rest) = a.as_chunks::<64>();
+    let (b_blocks, b_rest) = b.as_chunks::<64>();
     let mut lanes = f32x16::splat(simd, 0.0);
     for (a, b) in a_blocks.iter().zip(b_blocks) {
         let a: f32x16<S> = u8x64::load_array_ref(simd, a).bitcast();

@@ -37,7 +37,8 @@ impl Projection {
             return self.rows.iter().map(product).collect();
         }
         // All rows advance together, so that no addition waits for the one before.
-        let (mut sums, magnitude) = (vec![0.0; self.settings.dimensions], self.magnitude());
+        let mut sums = vec![0.0; self.settings.dimensions];
+        let magnitude = self.magnitude();
         for (column, value) in input.iter().enumerate() {
             let term = magnitude * value;
             sums.iter_mut().enumerate().for_each(|(row, sum)| *sum += signed(term, row & column));
@@ -47,7 +48,8 @@ impl Projection {
 
     /// The weights for one output dimension, as little-endian f32.
     pub(crate) fn row(&self, row: usize) -> Cow<'_, [u8]> {
-        let (columns, magnitude) = (0..self.settings.input_dimensions, self.magnitude());
+        let columns = 0..self.settings.input_dimensions;
+        let magnitude = self.magnitude();
         let usual = || columns.flat_map(|column| signed(magnitude, row & column).to_le_bytes()).collect();
         self.rows.get(row).map_or_else(|| Cow::Owned(usual()), Cow::Borrowed)
     }

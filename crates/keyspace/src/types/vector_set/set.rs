@@ -55,7 +55,8 @@ impl VectorSet {
 
     /// Gives a new set with a projection these weights: all rows, as little-endian f32.
     pub fn adopt_matrix(&mut self, weights: &[u8]) {
-        let (settings, usual) = (self.settings(), self.projection());
+        let settings = self.settings();
+        let usual = self.projection();
         assert_eq!(weights.len(), settings.weight_count() * size_of::<f32>());
         let rows = weights.chunks(settings.input_dimensions * size_of::<f32>());
         if rows.clone().enumerate().any(|(index, row)| *row != *usual.row(index)) {
@@ -136,7 +137,8 @@ impl VectorSet {
         assert_eq!(vector.0.len(), self.settings().vector_bytes());
         let (rank, known) = self.find(name);
         let number = known.unwrap_or_else(|| self.vectors().last_number() + 1);
-        let (vectors, element) = (self.0.part_mut(VECTORS), [&number.to_be_bytes(), vector.0].concat());
+        let vectors = self.0.part_mut(VECTORS);
+        let element = [&number.to_be_bytes(), vector.0].concat();
         if known.is_some() {
             vectors.replace_at(&vectors.locate_number(number).0, &element);
             if let Some(attributes) = attributes {

@@ -109,7 +109,9 @@ impl Settings {
 
     /// The values that were stored, as far as quantization has kept them. A binary vector has only 1 and -1.
     pub fn values(self, vector: StoredVector<'_>) -> Vec<f32> {
-        let (norm, range, components) = (vector.norm(), vector.range(), vector.components());
+        let norm = vector.norm();
+        let range = vector.range();
+        let components = vector.components();
         match self.quantization {
             Quantization::Float32 => {
                 components.as_chunks().0.iter().map(|bytes| f32::from_le_bytes(*bytes) * norm).collect()

@@ -36,7 +36,8 @@ fn scores_read_back_and_sort_as_numbers_whatever_follows_them() {
     scores.sort_by(f64::total_cmp);
     scores.dedup();
     for pair in scores.windows(2) {
-        let (lower, upper) = (element(&[0xFF; 10], pair[0]), element(b"", pair[1]));
+        let lower = element(&[0xFF; 10], pair[0]);
+        let upper = element(b"", pair[1]);
         assert!(lower < upper, "{pair:?}");
         assert_eq!((split(&lower), split(&upper)), ((&[0xFF; 10][..], pair[0]), (&b""[..], pair[1])));
     }
@@ -45,7 +46,9 @@ fn scores_read_back_and_sort_as_numbers_whatever_follows_them() {
 #[test]
 fn a_sorted_set_behaves_as_its_model() {
     for (seed, member_count) in [(1, 20), (2, 120), (3, 1500)] {
-        let (mut dice, mut zset, mut model) = (Dice::new(seed), empty(), BTreeMap::<Vec<u8>, f64>::new());
+        let mut dice = Dice::new(seed);
+        let mut zset = empty();
+        let mut model = BTreeMap::<Vec<u8>, f64>::new();
         let sorted = |model: &BTreeMap<Vec<u8>, f64>| {
             let mut sorted: Vec<_> = model.clone().into_iter().collect();
             sorted.sort_by(|left, right| left.1.partial_cmp(&right.1).unwrap());
@@ -83,7 +86,8 @@ fn check(zset: &SortedSet, sorted: &[(Vec<u8>, f64)], probe: f64) {
     assert!(sorted.iter().enumerate().all(|(rank, (member, score))| zset.rank(member) == Some((rank, *score))));
     assert_eq!(zset.count_below(probe), sorted.partition_point(|(_, score)| *score < probe));
     assert_eq!(zset.count_up_to(probe), sorted.partition_point(|(_, score)| *score <= probe));
-    let (mut cursor, mut scanned) = (0, 0);
+    let mut cursor = 0;
+    let mut scanned = 0;
     loop {
         let (next_cursor, page) = zset.scan(cursor, 50);
         scanned += page.filter(|(member, score)| zset.score(member) == Some(*score)).count();

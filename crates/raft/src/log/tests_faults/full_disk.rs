@@ -259,7 +259,8 @@ async fn on_a_full_disk_segments_that_are_not_needed_are_given_back_without_anot
 fn a_disk_that_gets_full_again_and_again_loses_nothing_acknowledged() {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
     for seed in 0..8 {
-        let (disk, mut chance) = (MemoryDisk::default(), Chance(seed));
+        let disk = MemoryDisk::default();
+        let mut chance = Chance(seed);
         let (node_log, _) = open(&disk, Fsync::Always).expect("opens");
         let (stop, stopped) = std::sync::mpsc::channel::<()>();
         let filled = disk.clone();

@@ -6,7 +6,8 @@ use super::*;
 use crate::batch::{self, BatchHeader, BatchKind, Origin};
 
 fn batch_of(durable: bool, bytes: usize) -> Vec<u8> {
-    let (kind, origin) = (BatchKind::Ops, Origin { replica: 1, nonce: 2 });
+    let kind = BatchKind::Ops;
+    let origin = Origin { replica: 1, nonce: 2 };
     let header = BatchHeader {
         level: 1,
         kind,

@@ -112,7 +112,8 @@ async fn a_late_answer_to_a_heartbeat_counts_from_the_heartbeats_sending() {
     until("the nodes are connected", || nodes[0].transport.is_connected(nodes[1].id)).await;
     let fake = FakeReplica::register(&nodes[1]);
     fake.gate.forget_permits(Semaphore::MAX_PERMITS);
-    let (acks, interval) = (Arc::new(crate::lease::Acks::default()), Duration::from_millis(20));
+    let acks = Arc::new(crate::lease::Acks::default());
+    let interval = Duration::from_millis(20);
     let mut factory = nodes[0].transport.network(GROUP, acks.clone(), watch::channel(0).1);
     let mut network = factory.new_heartbeat_client(REPLICA.0, &Member { node: nodes[1].id }).await;
     let heartbeat = futures_util::stream::iter([AppendRequest { entries: Vec::new(), ..append(1, 0) }]);
@@ -149,7 +150,8 @@ async fn a_read_of_the_log_is_completed_although_the_follower_is_stuck() {
     let mut network = client(&nodes[0], &nodes[1], REPLICA.0).await;
     // The commit index takes the last place in flight, while the request after it is being read.
     let commit = AppendRequest { entries: Vec::new(), ..append(1, 0) };
-    let (watched, (read, is_read)) = (fake.clone(), tokio::sync::oneshot::channel());
+    let watched = fake.clone();
+    let (read, is_read) = tokio::sync::oneshot::channel();
     let slow_read = futures_util::stream::once(async move {
         until("64 have arrived without an answer", || watched.count() == 64).await;
         read.send(()).unwrap();

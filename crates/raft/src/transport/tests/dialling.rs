@@ -20,7 +20,8 @@ fn port_of(node: &Node) -> u16 {
 
 #[tokio::test]
 async fn the_larger_id_dials_a_peer_that_cannot_find_it_and_the_peer_remembers_where_from() {
-    let (smaller, larger) = (start(1), start(2));
+    let smaller = start(1);
+    let larger = start(2);
     smaller.transport.set_peer(larger.id, STALE_NAME, port_of(&larger));
     introduce(&larger, &smaller);
     until("connected", || smaller.transport.is_connected(larger.id)).await;
@@ -31,7 +32,8 @@ async fn the_larger_id_dials_a_peer_that_cannot_find_it_and_the_peer_remembers_w
 
 #[tokio::test]
 async fn the_smaller_id_refuses_a_call_while_it_makes_or_has_a_connection() {
-    let (node, listener) = (start(1), TcpListener::bind("127.0.0.1:0").await.unwrap());
+    let node = start(1);
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let larger = hello(2, PROTOCOL_VERSION);
     let call = async || {
         let mut stream = TcpStream::connect(node.transport.local_addresses()[0]).await.unwrap();
@@ -50,7 +52,9 @@ async fn the_smaller_id_refuses_a_call_while_it_makes_or_has_a_connection() {
 #[tokio::test]
 async fn a_hint_leads_to_a_peer_with_a_stale_name_and_never_to_another_node() {
     let knowing = || Seen { known: vec![node_id(1)], ..Seen::default() };
-    let (node, peer, other) = (start(1), start_with(config(2), knowing()), start_with(config(3), knowing()));
+    let node = start(1);
+    let peer = start_with(config(2), knowing());
+    let other = start_with(config(3), knowing());
     let absent = node_id(4);
     node.transport.set_peer(absent, STALE_NAME, port_of(&other));
     node.transport.set_peer(peer.id, STALE_NAME, port_of(&peer));
@@ -91,7 +95,8 @@ async fn a_node_that_is_back_after_a_while_is_dialled_within_a_tenth_of_a_second
 #[tokio::test]
 async fn a_peer_is_dialled_where_it_was_named_to_be_and_where_it_says_that_it_is() {
     for named_is_right in [false, true] {
-        let (node, peer) = (start(1), start(2));
+        let node = start(1);
+        let peer = start(2);
         introduce(&peer, &node);
         let right = peer.transport.local_addresses()[0].port();
         let (named, told) = if named_is_right { (right, 1) } else { (1, right) };

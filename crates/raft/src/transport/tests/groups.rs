@@ -106,7 +106,8 @@ async fn timed_three_replicas_elect_replicate_and_transfer_leadership() {
     // Concurrent writers make the appends pipelined. The sizes straddle the thresholds of the codec and the frames.
     let sizes = [1, 100, 5_000, 20_000, 300_000, 3_000_000];
     let writes = (0..300).map(|number| {
-        let (raft, size) = (first.raft.clone(), if number < 12 { sizes[number % 6] } else { 64 });
+        let raft = first.raft.clone();
+        let size = if number < 12 { sizes[number % 6] } else { 64 };
         task::spawn(async move { raft.client_write(Batch(vec![number as u8; size].into())).await.unwrap() })
     });
     for write in writes.collect::<Vec<_>>() {
@@ -229,15 +230,16 @@ async fn propose(leader: &Replica) {
 async fn a_follower_whose_disk_hangs_prolongs_the_lease_but_does_not_count_as_answering() {
     let nodes = connected_nodes(2).await;
     let replicas = group(&nodes, 1).await;
-    let (leader, follower) = (leader(&replicas).await, &replicas[1]);
+    let leader = leader(&replicas).await;
+    let follower = &replicas[1];
     leader.raft.add_learner(follower.id, Member { node: nodes[1].id }, true).await.unwrap();
     membership::change_voters(&leader.raft, &ids(&replicas), false).await.unwrap();
     follower.log.hang();
     propose(leader).await;
     until("the entry waits for the disk", || follower.log.has_unwritten()).await;
     let hung = Boottime::now();
-    let (leadership, members) =
-        (leader.raft.as_leader().unwrap().to_committed_leader_id(), leader.machine.0.lock().membership.clone());
+    let leadership = leader.raft.as_leader().unwrap().to_committed_leader_id();
+    let members = leader.machine.0.lock().membership.clone();
     let is_confirmed = || leader.acks.confirm(leadership, ReplicaId(leader.id), &members, hung);
     until("a later heartbeat is answered", is_confirmed).await;
     let has_answered =
@@ -287,7 +289,8 @@ async fn after_a_transfer_to_a_stopped_replica_the_group_is_led_in_a_later_term(
 async fn the_log_is_purged_when_a_stuck_follower_has_been_removed() {
     let nodes = connected_nodes(2).await;
     let replicas = group(&nodes, 1).await;
-    let (leader, stuck) = (leader(&replicas).await, &replicas[1]);
+    let leader = leader(&replicas).await;
+    let stuck = &replicas[1];
     leader.raft.add_learner(stuck.id, Member { node: nodes[1].id }, true).await.unwrap();
     stuck.log.hang();
     // More than the window takes.
@@ -327,7 +330,8 @@ async fn a_change_that_a_new_leader_refuses_succeeds_when_it_is_repeated() {
 async fn one_more_voter_takes_a_joint_step_which_must_be_applied_before_the_final_step() {
     let nodes = connected_nodes(2).await;
     let replicas = group(&nodes, 1).await;
-    let (leader, voters) = (leader(&replicas).await, ids(&replicas));
+    let leader = leader(&replicas).await;
+    let voters = ids(&replicas);
     leader.raft.add_learner(replicas[1].id, Member { node: nodes[1].id }, true).await.unwrap();
     let turn = Arc::clone(&leader.machine.0.lock().turn);
     let applies_wait = turn.lock().await;
@@ -354,7 +358,8 @@ async fn one_more_voter_takes_a_joint_step_which_must_be_applied_before_the_fina
 async fn appends_are_no_change_of_a_followers_role() {
     let nodes = connected_nodes(2).await;
     let replicas = group(&nodes, 1).await;
-    let (leader, follower) = (leader(&replicas).await, &replicas[1]);
+    let leader = leader(&replicas).await;
+    let follower = &replicas[1];
     leader.raft.add_learner(follower.id, Member { node: nodes[1].id }, true).await.unwrap();
     let replicate = async |text: &'static [u8]| {
         leader.raft.client_write(Batch(Bytes::from_static(text))).await.unwrap();

@@ -72,7 +72,8 @@ async fn another_cluster_is_refused_and_the_right_one_accepted() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_unknown_node_of_the_cluster_is_asked_of_the_receiver() {
-    let (stranger, known) = (start(1), start(2));
+    let stranger = start(1);
+    let known = start(2);
     let judge = start_with(config(3), Seen { known: vec![known.id], ..Seen::default() });
     introduce(&stranger, &judge);
     introduce(&known, &judge);

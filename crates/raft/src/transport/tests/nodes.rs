@@ -79,7 +79,9 @@ pub(super) fn place(directory: &Path) -> ReplicaPlace {
     let space = Arc::new(Space::new(Arc::default()));
     let set_aside = directory.join("set-aside");
     let failed = tokio::sync::mpsc::channel(1).0;
-    let (disk, directory, heard_commit) = (Arc::new(RealDisk), directory.to_owned(), Arc::default());
+    let disk = Arc::new(RealDisk);
+    let directory = directory.to_owned();
+    let heard_commit = Arc::default();
     ReplicaPlace {
         storage: kvorum_config::Storage::Disk,
         live: None,

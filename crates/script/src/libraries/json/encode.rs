@@ -87,7 +87,8 @@ impl Encoder<'_, '_> {
         {
             return Ok(Some(table.length()));
         }
-        let (mut count, mut length) = (0_usize, 0);
+        let mut count = 0_usize;
+        let mut length = 0;
         while let Some((key, _)) = table.next_entry()? {
             let Some(index) = as_array_index(&key) else { return Ok(None) };
             self.meter.count_value()?;
@@ -150,7 +151,8 @@ impl Encoder<'_, '_> {
                 b'\n' => self.output.push(b"\\n"),
                 b'\r' => self.output.push(b"\\r"),
                 byte => {
-                    let (high, low) = (HEX[usize::from(byte >> 4)], HEX[usize::from(byte & 0x0f)]);
+                    let high = HEX[usize::from(byte >> 4)];
+                    let low = HEX[usize::from(byte & 0x0f)];
                     self.output.push(&[b'\\', b'u', b'0', b'0', high, low])
                 }
             }?;

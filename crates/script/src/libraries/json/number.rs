@@ -17,7 +17,8 @@ pub fn write_number(output: &mut Output, number: f64, precision: usize) -> Resul
     if number.is_sign_negative() {
         output.push(b"-")?;
     }
-    let (magnitude, whole) = (number.abs(), number.abs() as u64);
+    let magnitude = number.abs();
+    let whole = number.abs() as u64;
     if whole as f64 == magnitude && whole < 10_u64.pow(precision as u32) {
         return output.push(IntegerText::new(whole.cast_signed()).as_bytes());
     }

@@ -63,7 +63,8 @@ impl Packer<'_, '_> {
     /// A table whose keys are exactly 1 to n is an array, even if n is 0. Any other table is a map.
     fn table(&mut self, table: &Table<'_>, depth: usize) -> Result<(), LibraryError> {
         self.meter.count_table()?;
-        let (mut count, mut index_max) = (0, 0);
+        let mut count = 0;
+        let mut index_max = 0;
         while let Some((key, _)) = table.next_entry()? {
             count += 1;
             index_max = as_array_index(&key).unwrap_or(usize::MAX).max(index_max);

@@ -138,7 +138,8 @@ impl OpenTable {
             Expected::Value { forbidden_key: Some(key) } => return Err(LibraryError::MsgpackKey(key)),
             Expected::Value { forbidden_key: None } => (Step::SetField, Expected::Key),
         };
-        (self.next, self.missing) = (next, self.missing - 1);
+        self.next = next;
+        self.missing = self.missing - 1;
         call.push(step)
     }
 }

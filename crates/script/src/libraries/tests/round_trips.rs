@@ -42,7 +42,8 @@ fn is_same(a: &Value, b: &Value) -> bool {
 }
 
 fn check_round_trips(encode: &str, decode: &str, fuzz: fn(&[u8])) {
-    let (lua, context) = (Lua::new(), Arc::new(Context::default()));
+    let lua = Lua::new();
+    let context = Arc::new(Context::default());
     stack::install(&lua).unwrap();
     install(&lua, &context, &lua.globals()).unwrap();
     let call = |function: &Function, value: &Value| {

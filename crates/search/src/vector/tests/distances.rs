@@ -78,6 +78,7 @@ fn extreme_components_give_finite_distances() {
         assert_eq!(distance(element, Metric::Cosine, [&[3e38], &[-3e38]]), 2.0);
         assert_eq!(distance(element, Metric::Cosine, [&[1e-30], &[2e-30]]), 0.0);
     }
-    let (low, high) = (vec![-128.0; DIMENSIONS_MAX], vec![127.0; DIMENSIONS_MAX]);
+    let low = vec![-128.0; DIMENSIONS_MAX];
+    let high = vec![127.0; DIMENSIONS_MAX];
     assert_eq!(distance(Element::Int8, Metric::L2, [&low, &high]), (DIMENSIONS_MAX * 255 * 255) as f32);
 }

@@ -116,10 +116,12 @@ impl Model {
 
     /// The share of the 10 nearest that a beam of 20 finds. Every hit must be a match with its true distance, once.
     pub(super) fn recall(&mut self, among: &RoaringBitmap, query_count: usize) -> f64 {
-        let (mut found_count, mut wanted_count) = (0, 0);
+        let mut found_count = 0;
+        let mut wanted_count = 0;
         for _ in 0..query_count {
             let query = self.draw();
-            let (hits, ranking) = (self.nearest(&query, 10, among, 20), self.ranking(&query, among));
+            let hits = self.nearest(&query, 10, among, 20);
+            let ranking = self.ranking(&query, among);
             let wanted = &ranking[..ranking.len().min(10)];
             assert!(hits.len() >= wanted.len() && hits.iter().all(|hit| ranking.contains(hit)), "{hits:?}");
             assert!(hits.is_sorted_by(|a, b| (a.1, a.0) < (b.1, b.0)), "{hits:?}");
@@ -131,7 +133,8 @@ impl Model {
 
     /// Checks the graph's invariants against a count from scratch.
     pub(super) fn check_graph(&self) {
-        let (slab, graph) = (&self.index.slab, self.graph());
+        let slab = &self.index.slab;
+        let graph = self.graph();
         let count: usize = self.vectors.values().map(Vec::len).sum();
         assert_eq!((self.index.len(), slab.dead_count()), (count, graph.dead().len() as usize));
         assert!(slab.dead_count() * LIVE_PER_DEAD_MIN <= count);

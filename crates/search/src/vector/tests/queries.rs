@@ -97,7 +97,9 @@ fn a_beam_that_counts_ids_finds_as_many_as_it_is_wide() {
         model.put_several(id, vectors);
     }
     model.settle();
-    let (query, slab, mut never) = (model.vectors[&0][0].point(), &model.index.slab, |_| false);
+    let query = model.vectors[&0][0].point();
+    let slab = &model.index.slab;
+    let mut never = |_| false;
     let (mut walk, _) = Walk::start(slab, model.graph(), query, &mut never).unwrap();
     let hits = walk.search(0, Beam { counts_ids: true, ..Beam::of_width(5) }, |_| true).unwrap();
     let ids: RoaringBitmap = hits.iter().filter_map(|hit| slab.id(hit.node)).collect();
@@ -138,8 +140,11 @@ fn a_walk_that_finds_fewer_than_k_falls_back_to_the_scan() {
     let mut graph = Graph::new(2, (0..20).collect());
     (0..20).for_each(|node| graph.admit(node, 0));
     (0..20).for_each(|node| graph.set_edges(&EdgeList { node, layer: 0, edges: vec![node ^ 1] }));
-    let (vector, among) = (model.draw(), model.ids());
-    let (slab, point, goal) = (&model.index.slab, vector.point(), Goal::Nearest { k: 3 });
+    let vector = model.draw();
+    let among = model.ids();
+    let slab = &model.index.slab;
+    let point = vector.point();
+    let goal = Goal::Nearest { k: 3 };
     let query = Query { slab, point, among: &among, match_count: 20, goal, is_over: &|| false };
     assert_eq!(query.walk(&graph, Beam::of_width(3)).unwrap(), model.ranking(&vector, &among)[..3]);
 }
@@ -169,7 +174,8 @@ fn copies_of_one_vector_do_not_trap_a_walk() {
 #[test]
 fn bad_options_and_a_passed_deadline_are_errors() {
     let mut model = Model::linked("L2", 20);
-    let (query, among) = (model.draw(), model.ids());
+    let query = model.draw();
+    let among = model.ids();
     for ef in [0, 1_000_001] {
         let error = model.index.nearest(&query, 1, &among, Some(ef), &|| false).unwrap_err();
         assert!(matches!(error, VectorError::OutOfRange { attribute: "EF_RUNTIME", .. }));

@@ -102,7 +102,8 @@ fn numbers_round_to_the_nearest_16_bit_float() {
     }
     for bits in (0..=u16::MAX).step_by(7) {
         for element in [Element::Float16, Element::BFloat16] {
-            let (value, mut bytes) = (element.values(&bits.to_le_bytes()).next().unwrap(), Vec::new());
+            let value = element.values(&bits.to_le_bytes()).next().unwrap();
+            let mut bytes = Vec::new();
             element.append(value, &mut bytes).unwrap();
             assert!(!value.is_finite() || bytes == bits.to_le_bytes(), "{element:?} {bits:x}");
         }

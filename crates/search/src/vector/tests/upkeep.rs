@@ -53,7 +53,9 @@ fn separate_clusters_stay_reachable_while_most_vectors_are_deleted() {
         model.settle();
     }
     model.check_graph();
-    let (among, mut nearest_count, mut range_count) = (model.ids(), 0, 0);
+    let among = model.ids();
+    let mut nearest_count = 0;
+    let mut range_count = 0;
     let range_len = model.vectors.len() / 4;
     for cluster in (0..CLUSTER_COUNT).cycle().take(24) {
         let query = model.draw_in(cluster);
@@ -95,7 +97,8 @@ fn plans_are_safe_whatever_comes_between_planning_and_applying() {
 fn a_plan_does_not_link_the_vector_that_took_its_place() {
     let mut model = Model::linked("L2", 20);
     model.put_drawn(20);
-    let (node, plan) = (model.index.slab.next_node(20, None), model.index.plan_upkeep().unwrap());
+    let node = model.index.slab.next_node(20, None);
+    let plan = model.index.plan_upkeep().unwrap();
     model.put_drawn(20);
     assert_eq!(model.index.slab.next_node(20, None), node);
     model.index.apply_upkeep(plan);

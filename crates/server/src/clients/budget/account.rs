@@ -208,7 +208,8 @@ impl Budget {
 impl Account {
     pub fn local(budget: Arc<Budget>) -> Self {
         let mut account = Self::default();
-        (account._counted, account.budget) = (Some(CountedConnection::new(&budget.pool.ledger)), budget);
+        account._counted = Some(CountedConnection::new(&budget.pool.ledger));
+        account.budget = budget;
         account
     }
 

@@ -85,8 +85,10 @@ struct Holder {
 impl Eviction {
     /// Returns the time until the next review.
     pub fn review(&mut self, clients: &Clients, stats: &Stats) -> Duration {
-        let (budget, now) = (&clients.budget, Instant::now());
-        let (unreserved_bytes, reserved_bytes) = (budget.unreserved_bytes(), budget.reserved_bytes.load(Relaxed));
+        let budget = &clients.budget;
+        let now = Instant::now();
+        let unreserved_bytes = budget.unreserved_bytes();
+        let reserved_bytes = budget.reserved_bytes.load(Relaxed);
         self.recorded.get_or_insert_with(|| budget.pool.new_reservation()).record(unreserved_bytes as u64);
         let balance = budget.pool.review(unreserved_bytes + reserved_bytes);
         if budget.pool.ledger.take_unpinning_demand() {
@@ -94,7 +96,8 @@ impl Eviction {
         }
         self.hold_debt.review(&budget.push_hold);
         let is_short = budget.pool.is_awaited.swap(false, Relaxed) || balance.is_low();
-        let (bytes, bytes_max) = (budget.bytes() + budget.wanted_bytes.load(Relaxed), budget.bytes_max());
+        let bytes = budget.bytes() + budget.wanted_bytes.load(Relaxed);
+        let bytes_max = budget.bytes_max();
         let is_crowded = bytes > bytes_max / 2 || ((is_short || budget.pool.is_tight()) && bytes + reserved_bytes > 0);
         self.observe(if is_crowded { clients.with_stand_ins() } else { Vec::new() }, now);
         self.holders.iter_mut().for_each(|holder| holder.note_pace(now));
@@ -209,7 +212,8 @@ impl Holder {
     /// Extends the deadline by the time that the client's progress has earned. Without a minimum rate, any progress
     /// earns `PAUSE_MAX`.
     fn extend_deadline(&mut self, bytes_per_second_min: Option<u64>, now: Instant) {
-        let (account, moved_bytes) = (&self.client.account, self.moved_bytes);
+        let account = &self.client.account;
+        let moved_bytes = self.moved_bytes;
         if account.was_held_back.swap(false, Relaxed) {
             self.deadline = self.deadline.max(now + GRACE);
         }

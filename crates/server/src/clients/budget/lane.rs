@@ -56,7 +56,8 @@ pub(super) enum Ending {
 impl Lane {
     /// Waits until the request may be read. A request of any size can enter an empty lane. Cancel-safe.
     pub async fn enter(&self, bytes: usize, pool: &MemoryPool) -> &Self {
-        let (began, waiter) = (Instant::now(), Waiter(self, Arc::default()));
+        let began = Instant::now();
+        let waiter = Waiter(self, Arc::default());
         self.0.lock().waiting.push_back((waiter.1.clone(), bytes));
         loop {
             if !self.0.lock().head().is_some_and(|head| Arc::ptr_eq(head, &waiter.1)) {
@@ -73,7 +74,8 @@ impl Lane {
         pool.placed_bytes.fetch_sub(bytes, Relaxed);
         let mut load = self.0.lock();
         load.bytes -= bytes;
-        (load.stalled_bytes, load.finished) = (load.stalled_bytes.min(load.bytes), Some(Instant::now()));
+        load.stalled_bytes = load.stalled_bytes.min(load.bytes);
+        load.finished = Some(Instant::now());
         load.is_jammed = ending == Ending::Abandoned;
         load.wake_head();
     }

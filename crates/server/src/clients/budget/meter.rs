@@ -72,7 +72,8 @@ impl Meter {
 
     /// Whether the reply may grow to `bytes` now.
     fn may_grow(&self, bytes: usize, waited: Duration) -> bool {
-        let (account, budget) = (&self.client.account, self.client.account.budget());
+        let account = &self.client.account;
+        let budget = self.client.account.budget();
         if !self.has_turn.load(Relaxed) && budget.is_building.swap(true, Relaxed) {
             return false;
         }
@@ -88,7 +89,8 @@ impl Meter {
 
 impl ReplyMeter for Meter {
     fn add(&self, bytes: usize) -> bool {
-        let (account, mut waited) = (&self.client.account, CROWDED_INTERVAL * self.rest_count.load(Relaxed));
+        let account = &self.client.account;
+        let mut waited = CROWDED_INTERVAL * self.rest_count.load(Relaxed);
         let bytes = self.spend_reservation(bytes);
         let total = account.bytes_in(Buffer::Building) + bytes;
         let must_share = || self.reservation.is_none() && total > account.budget().bytes_max() / LARGE_PART;
@@ -102,7 +104,8 @@ impl ReplyMeter for Meter {
             self.rest_count.fetch_add(1, Relaxed);
             waited += CROWDED_INTERVAL;
         }
-        let (pool, began) = (&account.budget().pool, Instant::now());
+        let pool = &account.budget().pool;
+        let began = Instant::now();
         while !self.is_revoked() && (bytes > pool.spare_bytes() || !pool.replies.add(bytes)) {
             let balance = pool.ledger.balance();
             let relief = if can_spill(&balance) { Relief::Freeing } else { Relief::None };

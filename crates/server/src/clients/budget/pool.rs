@@ -212,7 +212,8 @@ impl MemoryPool {
         if try_resize(reservation) {
             return true;
         }
-        let (began, wanted_bytes) = (Instant::now(), bytes + peak.map_or(0, |peak| peak.held_bytes));
+        let began = Instant::now();
+        let wanted_bytes = bytes + peak.map_or(0, |peak| peak.held_bytes);
         let cache = self.accounts.as_ref().filter(|accounts| accounts.policy().is_some());
         let cache =
             cache.filter(|cache| peak.is_some_and(|peak| peak.is_worth_evicting_for(bytes, cache.hoped_bytes())));

@@ -81,7 +81,8 @@ impl Shortage {
 impl ReadReservation {
     /// Cancel-safe.
     pub async fn wait(client: &Arc<Client>, Shortage { bytes }: Shortage) -> Self {
-        let (account, is_large) = (&client.account, bytes >= ADMITTED_BYTES_MIN);
+        let account = &client.account;
+        let is_large = bytes >= ADMITTED_BYTES_MIN;
         let ReadQueues { local, remote, .. } = &account.budget().pool.reads;
         let queue = if account.is_remote { remote } else { local };
         let turn = if is_large { account.wait_for_turn(queue).await } else { None };
@@ -131,7 +132,8 @@ impl Account {
         if bytes < CONNECTION_BYTES as usize {
             return Ok(None);
         }
-        let (pool, is_large) = (&self.budget().pool, bytes >= ADMITTED_BYTES_MIN);
+        let pool = &self.budget().pool;
+        let is_large = bytes >= ADMITTED_BYTES_MIN;
         let (reserved_bytes, reservation) = reserved.map_or((0, None), |mut own| (own.bytes, own.memory.take()));
         let is_refused = reservation.is_none() && (1..=bytes).contains(&reserved_bytes);
         // Strings that keep growing must not send their read to the end of the queue each time.
@@ -239,7 +241,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn large_reads_go_on_in_their_order_and_a_new_one_does_not_overtake_them() {
-        let ([full, newcomer, readers @ ..], order) = (crowd::<6>(), parking_lot::Mutex::new(Vec::new()));
+        let [full, newcomer, readers @ ..] = crowd::<6>();
+        let order = parking_lot::Mutex::new(Vec::new());
         let read = async |client: &Arc<Client>| {
             tokio::time::sleep(CROWDED_INTERVAL / 7 * client.id as u32).await;
             let reservation = ReadReservation::wait(client, shortage_of(client)).await;

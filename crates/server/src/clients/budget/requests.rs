@@ -113,7 +113,8 @@ impl<'a> RequestReservation<'a> {
         has_arrived: &(dyn Fn() -> bool + Sync),
     ) -> bool {
         let bytes = bytes_to_reserve(need.announced_bytes, need.queued_bytes);
-        let (pool, wait) = (&self.account.budget().pool, &self.account.memory_wait);
+        let pool = &self.account.budget().pool;
+        let wait = &self.account.memory_wait;
         self.queued_bytes = need.queued_bytes;
         let small_bytes_max = (pool.least_bytes() as usize).min(window_bytes(pool)) / 2;
         if self.place.is_none() && need.expected_bytes > 0 {
@@ -121,7 +122,8 @@ impl<'a> RequestReservation<'a> {
             let LargeRequests { first, later, forwarded, arrived } = self.requests;
             let own = if self.has_completed { later } else { first };
             let Lanes { small, large } = if self.account.is_remote { forwarded } else { own };
-            let (is_small, is_local) = (bytes <= small_bytes_max, !self.account.is_remote);
+            let is_small = bytes <= small_bytes_max;
+            let is_local = !self.account.is_remote;
             let once_arrived = async {
                 loop {
                     tokio::time::sleep(ARRIVAL_POLL).await;
@@ -183,7 +185,8 @@ impl<'a> RequestReservation<'a> {
     }
 
     fn publish(&mut self) {
-        let (account, bytes) = (self.account, self.reservation.bytes() as usize);
+        let account = self.account;
+        let bytes = self.reservation.bytes() as usize;
         account.placed_bytes.store(self.place.map_or(0, |(_, bytes)| bytes), Relaxed);
         let before = account.reserved_bytes.swap(bytes, Relaxed);
         account.budget().reserved_bytes.fetch_add(bytes.wrapping_sub(before), Relaxed);
@@ -225,7 +228,9 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn stalled_requests_hold_up_large_ones_for_a_bounded_time_and_small_ones_not_at_all() {
-        let (requests, account, began) = (LargeRequests::default(), Account::default(), Instant::now());
+        let requests = LargeRequests::default();
+        let account = Account::default();
+        let began = Instant::now();
         let _stalled = join_all((0..10).map(|_| granted(&requests, &account, WINDOW_BYTES_MAX))).await;
         granted(&requests, &account, LARGE_REQUEST_BYTES_MIN).await;
         assert_eq!(began.elapsed(), STALL_MAX);
@@ -233,7 +238,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn the_newest_request_goes_first_only_behind_an_abandoned_one() {
-        let (requests, account) = (LargeRequests::default(), Account::default());
+        let requests = LargeRequests::default();
+        let account = Account::default();
         let order = parking_lot::Mutex::new(Vec::new());
         let send = async |number: usize| {
             let mut reservation = granted(&requests, &account, WINDOW_BYTES_MAX).await;
@@ -249,7 +255,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_smaller_request_amid_stalled_ones_waits_for_only_two_of_them() {
-        let (requests, account) = (LargeRequests::default(), Account::default());
+        let requests = LargeRequests::default();
+        let account = Account::default();
         let order = parking_lot::Mutex::new(Vec::new());
         let send = async |number: usize| {
             let _reservation = granted(&requests, &account, WINDOW_BYTES_MAX / if number == 4 { 2 } else { 1 }).await;
@@ -262,7 +269,9 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn requests_keep_their_turns_while_others_finish() {
-        let (requests, account, began) = (LargeRequests::default(), Account::default(), Instant::now());
+        let requests = LargeRequests::default();
+        let account = Account::default();
+        let began = Instant::now();
         let send = async || {
             let _reservation = granted(&requests, &account, WINDOW_BYTES_MAX).await;
             tokio::time::sleep(STALL_MAX / 2).await;

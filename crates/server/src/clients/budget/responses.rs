@@ -34,7 +34,8 @@ impl Budget {
     /// response.
     pub fn respond(&self, channel: &Channel, mut message: Bytes) {
         if message.len() >= ChannelLoad::COUNTED_BYTES_MIN {
-            let (load, node_bytes) = (channel.load().clone(), self.response_bytes.clone());
+            let load = channel.load().clone();
+            let node_bytes = self.response_bytes.clone();
             load.response_bytes.fetch_add(message.len(), Relaxed);
             node_bytes.fetch_add(message.len(), Relaxed);
             message = Bytes::from_owner(Queued { message, load, node_bytes });

@@ -65,7 +65,9 @@ pub async fn find_keys(
     session: &mut Session,
     filter: KeyFilter<'_>,
 ) -> Result<(usize, Reply), WireError> {
-    let (mut count, mut found, mut position) = (0, Reply::new(session.protocol), 0);
+    let mut count = 0;
+    let mut found = Reply::new(session.protocol);
+    let mut position = 0;
     found.set_meter(executor.limits.budget.pool.replies.clone());
     // The first keys of the key slot that `position` lies in.
     let mut first_keys = BTreeSet::<Bytes>::new();
@@ -169,7 +171,8 @@ async fn read_some<T: DeserializeOwned + Send + 'static>(
     slots: SlotSet,
     task: Task<'_>,
 ) -> Result<Vec<T>, WireError> {
-    let ((row, args), words) = (bare_command(command), |slots| Question::Slots(slots, task).words(&[]));
+    let (row, args) = bare_command(command);
+    let words = |slots| Question::Slots(slots, task).words(&[]);
     let parts = read_slots(executor, session, (row, &args.args()), slots, words).await?;
     Ok(parts.into_iter().map(|Covered { value, .. }| value).collect())
 }

@@ -37,7 +37,8 @@ async fn answer_within_memory(
     context: &mut CommandContext<'_>,
 ) -> Result<(), WriteError> {
     // Dropping a call ends its remote session, and the watches in it.
-    let (client, has_watches) = (context.session.client.clone(), context.session.watched.is_some());
+    let client = context.session.client.clone();
+    let has_watches = context.session.watched.is_some();
     tokio::select! {
         biased;
         answered = answer(row, merge, args, context) => match answered {
@@ -133,7 +134,8 @@ mod tests {
             slots: [KeySlot::of_key(key.as_bytes()).slot()].into_iter().collect(),
             value: Bytes::from(value),
         };
-        let (keys, mut reply) = (["bar", "foo", "{bar}2"].map(str::as_bytes), Reply::new(Protocol::Resp2));
+        let keys = ["bar", "foo", "{bar}2"].map(str::as_bytes);
+        let mut reply = Reply::new(Protocol::Resp2);
         merge_values(&keys, &[part("foo", of_foo), part("bar", of_bar)], &mut reply)?;
         Ok(String::from_utf8_lossy(&reply.take()).into_owned())
     }

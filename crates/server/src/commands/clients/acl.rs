@@ -53,7 +53,8 @@ pub enum Failure {
 
 /// A client that takes away its own access gets its reply before it is disconnected.
 pub async fn run(command: AclCommand, args: &Args<'_>, context: &mut CommandContext<'_>) -> Flow {
-    let (shared, client) = (context.shared, &context.session.client);
+    let shared = context.shared;
+    let client = &context.session.client;
     client.switches.changes_users.store(true, Ordering::Relaxed);
     if let Err(failure) = answer(command, args, shared, context.session, context.reply).await {
         context.reply.error(&failure.to_string());
@@ -90,7 +91,8 @@ async fn answer(
 }
 
 async fn set_user(args: &Args<'_>, access: &Access<'_>) -> Result<(), Failure> {
-    let (name, rules) = (&args[2], args.iter().skip(3).collect::<Vec<_>>());
+    let name = &args[2];
+    let rules = args.iter().skip(3).collect::<Vec<_>>();
     check_name(name)?;
     let channels = access.local.parameters.tunables().acl_pubsub_default;
     let plan = |stored: &StoredUsers| {
@@ -163,7 +165,8 @@ async fn load(access: &Access<'_>) -> Result<(), Failure> {
 }
 
 async fn save(shared: &Arc<Shared>) -> Result<(), Failure> {
-    let (path, writer) = (shared.config.aclfile.clone().ok_or(AclError::NoFile)?, shared.clone());
+    let path = shared.config.aclfile.clone().ok_or(AclError::NoFile)?;
+    let writer = shared.clone();
     let write = move |file: UserFile| {
         let _one_at_a_time = writer.rewriting.lock();
         replace_contents(&path, &file.text())?;

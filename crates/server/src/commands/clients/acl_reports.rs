@@ -24,7 +24,8 @@ pub fn list(access: &Access<'_>, reply: &mut Reply) {
 pub fn get_user(name: &[u8], access: &Access<'_>, reply: &mut Reply) {
     let Some(account) = access.users.get(name) else { return reply.null() };
     let user = shown(name, &account.user, access);
-    let (flags, selectors) = (user.flags(), user.selectors());
+    let flags = user.flags();
+    let selectors = user.selectors();
     // A user without rules for databases is shown as Redis shows it.
     let has_databases = selectors.iter().any(|selector| selector.database_rule().is_some());
     let field_count = 3 + usize::from(has_databases);
@@ -87,7 +88,8 @@ pub fn log(argument: Option<&[u8]>, access: &Access<'_>, reply: &mut Reply) -> R
         return Ok(());
     }
     let count = argument.map_or(Ok(LOG_COUNT_DEFAULT), integer_argument)?;
-    let (entries, now) = (access.acl_log.newest(usize::try_from(count).unwrap_or(0)), Timestamp::wall_now());
+    let entries = access.acl_log.newest(usize::try_from(count).unwrap_or(0));
+    let now = Timestamp::wall_now();
     reply.array(entries.len());
     for entry in entries {
         reply.map(10);

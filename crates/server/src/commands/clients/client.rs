@@ -111,7 +111,8 @@ fn set_notifications(args: &Args<'_>, context: &mut CommandContext<'_>) -> Resul
 }
 
 fn set_info(args: &Args<'_>, context: &mut CommandContext<'_>) -> Result<(), WireError> {
-    let (attribute, value) = (&args[2], &args[3]);
+    let attribute = &args[2];
+    let value = &args[3];
     let is_name = attribute.eq_ignore_ascii_case(b"lib-name");
     if !is_name && !attribute.eq_ignore_ascii_case(b"lib-ver") {
         return Err(WireError::UnrecognizedOption(WireError::echo(attribute)));

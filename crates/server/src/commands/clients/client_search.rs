@@ -54,7 +54,8 @@ pub async fn kill(mut filter: ClientFilter, diagnostics: &Diagnostics<'_>) -> us
 }
 
 async fn kill_in_one_round(filter: ClientFilter, diagnostics: &Diagnostics<'_>) -> usize {
-    let (here, peers) = (kill_here(&filter, diagnostics), peers_for(&filter, diagnostics.local));
+    let here = kill_here(&filter, diagnostics);
+    let peers = peers_for(&filter, diagnostics.local);
     let question = Question::KillClients(filter);
     let counts = join_all(peers.into_iter().map(|node| ask::<usize>(diagnostics.local, node, &question))).await;
     counts.into_iter().flatten().fold(here, usize::saturating_add)
@@ -75,7 +76,8 @@ pub fn line_of(client: &Client, diagnostics: &Diagnostics<'_>) -> Vec<u8> {
 }
 
 pub fn page(filter: &ClientFilter, after: u64, diagnostics: &Diagnostics<'_>) -> ClientPage {
-    let (mut page, mut bytes) = (ClientPage::default(), 0);
+    let mut page = ClientPage::default();
+    let mut bytes = 0;
     for client in diagnostics.clients.select(filter).iter().filter(|client| client.id > after) {
         if bytes > PIECE_BYTES_MAX {
             page.has_more = true;

@@ -44,7 +44,8 @@ enum Test {
 
 impl Selection {
     pub fn parse(args: &Args<'_>, purpose: Purpose, own_id: u64) -> Result<Self, WireError> {
-        let (mut args, mut selection) = (Argv::of_words(args.behind(2)), Self::default());
+        let mut args = Argv::of_words(args.behind(2));
+        let mut selection = Self::default();
         let filter = &mut selection.filter;
         filter.except = (purpose == Purpose::Kill).then_some(own_id);
         while let Some(option) = args.keyword() {

@@ -31,7 +31,8 @@ struct Request<'a> {
 }
 
 pub async fn tracking(args: &Args<'_>, context: &mut CommandContext<'_>) -> Result<(), WireError> {
-    let (shared, session) = (context.shared, &mut *context.session);
+    let shared = context.shared;
+    let session = &mut *context.session;
     let request = Request::parse(args)?;
     let redirect = match request.redirect {
         Some(id) => Some((id, find_target(id, &shared.messaging()).await?)),
@@ -41,7 +42,8 @@ pub async fn tracking(args: &Args<'_>, context: &mut CommandContext<'_>) -> Resu
         session.stop_tracking(&shared.tracker);
     } else if args[2].eq_ignore_ascii_case(b"on") {
         let options = TrackingOptions { redirect, ..request.added_to(shared.tracker.options(&session.client))? };
-        let (count, name_bytes) = (options.prefixes.len(), options.prefixes.iter().map(Bytes::len).sum());
+        let count = options.prefixes.len();
+        let name_bytes = options.prefixes.iter().map(Bytes::len).sum();
         let prefixes = Registration { count, name_bytes, entry_bytes: PREFIX_ENTRY_BYTES, ..Registration::default() };
         let _reservation = session.client.account.admit_registration(prefixes).await?;
         // § The peers must be reporting changes before the client starts tracking. If a leader's reports begin later,
@@ -72,9 +74,10 @@ pub fn caching(word: &[u8], context: &mut CommandContext<'_>) -> Result<(), Wire
 }
 
 pub fn trackinginfo(context: &mut CommandContext<'_>) {
-    let (session, reply) = (&*context.session, &mut *context.reply);
-    let (options, mode) =
-        (context.shared.tracker.options(&session.client), session.tracking.map(|tracking| tracking.mode));
+    let session = &*context.session;
+    let reply = &mut *context.reply;
+    let options = context.shared.tracker.options(&session.client);
+    let mode = session.tracking.map(|tracking| tracking.mode);
     let flags = [
         (mode.is_none(), "off"),
         (mode.is_some(), "on"),
@@ -113,7 +116,8 @@ async fn find_target(id: u64, messaging: &Messaging<'_>) -> Result<Redirect, Tra
 
 impl<'a> Request<'a> {
     fn parse(args: &Args<'a>) -> Result<Self, WireError> {
-        let (mut request, mut words) = (Self::default(), args.iter().skip(3));
+        let mut request = Self::default();
+        let mut words = args.iter().skip(3);
         while let Some(word) = words.next() {
             match &word.to_ascii_lowercase()[..] {
                 b"bcast" => request.is_broadcast = true,

@@ -31,7 +31,8 @@ pub async fn run(change: ClusterChange, args: &Args<'_>, context: &mut CommandCo
         ClusterChange::SetConfigEpoch => check_config_epoch(args, &control)?,
         // Epochs rise by themselves, and never to settle a dispute.
         ClusterChange::Bumpepoch => {
-            let (topology, hints) = (control.replicas.topology(), control.routes.hints());
+            let topology = control.replicas.topology();
+            let hints = control.routes.hints();
             let absent = control.peers.absent();
             let epoch = ClusterView::new(&topology, &hints, &absent).my_epoch(control.replicas.node());
             context.reply.simple(&format!("STILL {epoch}"));
@@ -132,7 +133,8 @@ async fn check_reset(args: &Args<'_>, control: &ControlPlane) -> Result<(), Wire
 /// Waits for this node to leave. RESET is the last command of `redis-cli --cluster del-node`, and a tool that ran next
 /// would otherwise find this node listed and lose it halfway.
 async fn wait_left(control: &ControlPlane) -> Result<(), WireError> {
-    let (node, mut topologies) = (control.replicas.node(), control.replicas.newest_topologies());
+    let node = control.replicas.node();
+    let mut topologies = control.replicas.newest_topologies();
     let stays = |now: &Topology| now.node(node).is_some() && now.draining(node).is_none();
     tokio::select! {
         () = control.members.removed() => Ok(()),
@@ -244,7 +246,8 @@ async fn remove(control: &ControlPlane, node: &str, successor: Option<&str>, gon
 async fn plan(control: &Arc<ControlPlane>) -> Result<Vec<u8>, String> {
     let led = control.reports.led_everywhere().await;
     let (weights, is_weighed) = rebalance::slot_weights_now(control).await;
-    let (topology, control) = (control.replicas.newest_topology(), control.clone());
+    let topology = control.replicas.newest_topology();
+    let control = control.clone();
     // A thousand steps of many groups take a while.
     let planned = task::spawn_blocking(move || {
         let situation = rebalance::situation(&control, &topology, &led);

@@ -34,7 +34,8 @@ pub async fn run(
     args: &Args<'_>,
     context: &mut CommandContext<'_>,
 ) -> Result<(), WireError> {
-    let (shared, reply) = (context.shared, &mut *context.reply);
+    let shared = context.shared;
+    let reply = &mut *context.reply;
     let control = &shared.local.control;
     match command {
         ClusterMigration::Migrateslots => {
@@ -62,7 +63,8 @@ pub async fn run(
 }
 
 async fn migration(args: &Args<'_>, context: &mut CommandContext<'_>) -> Result<(), WireError> {
-    let (shared, reply) = (context.shared, &mut *context.reply);
+    let shared = context.shared;
+    let reply = &mut *context.reply;
     let task = match (args.len(), args[3].to_ascii_lowercase().as_slice()) {
         (5, b"id") => Some(Some(String::from_utf8_lossy(&args[4]).into_owned())),
         (4, b"all") => Some(None),
@@ -178,7 +180,8 @@ fn export_job(wanted: Wanted, topology: &Topology, resharding: &Resharding<'_>) 
 
 /// This node is to have the slots.
 fn import_job(ranges: Vec<KeySlotRange>, topology: &Topology, local: &LocalNode) -> Result<Migration, WireError> {
-    let (hints, own) = (local.control.routes.hints(), local.control.replicas.node());
+    let hints = local.control.routes.hints();
+    let own = local.control.replicas.node();
     let leader = |slot: Slot| hints.leader(topology.group_of(slot)).map(|leader| leader.node);
     let owners: BTreeSet<NodeId> =
         slots_in(&ranges).into_iter().filter_map(leader).filter(|node| *node != own).collect_tree();
@@ -226,7 +229,8 @@ async fn give_up(jobs: &[Migration], control: &ControlPlane) {
 }
 
 fn look(resharding: &Resharding<'_>) -> Vec<Migration> {
-    let (control, now) = (&resharding.local.control, Timestamp::wall_now());
+    let control = &resharding.local.control;
+    let now = Timestamp::wall_now();
     let topology = control.replicas.newest_topology();
     resharding.migrations.adopt(&topology, &control.routes.hints(), control.replicas.node(), now);
     resharding.migrations.look(&topology, now)
@@ -297,7 +301,8 @@ fn write_pause_ms(job: &Migration, control: &ControlPlane) -> i64 {
     if job.state != MigrationState::Done || job.source != control.replicas.node() {
         return 0;
     }
-    let (groups, slots) = (control.replicas.groups(), job.slots.values().flatten());
+    let groups = control.replicas.groups();
+    let slots = job.slots.values().flatten();
     let longest = slots.flat_map(|slot| groups.iter().filter_map(|group| group.frozen_for(*slot))).max();
     longest.map_or(0, |longest| longest.as_micros().div_ceil(1000) as i64)
 }

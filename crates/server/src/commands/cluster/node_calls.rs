@@ -138,7 +138,8 @@ async fn answer(words: &[&[u8]], trust: Trust, shared: &Shared) -> Option<Result
     if shared.local.is_loading.load(Ordering::Acquire) && !shared.config.names_source() {
         return Some(Err(WireError::Loading.to_string()));
     }
-    let (control, (question, rest)) = (&shared.local.control, words.split_first()?);
+    let control = &shared.local.control;
+    let (question, rest) = words.split_first()?;
     let outcome = match (*question, rest) {
         (b"PROBE", []) => Ok(control.members.probe()),
         (b"TERMS", []) => Ok(control.members.terms()),

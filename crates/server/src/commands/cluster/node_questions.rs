@@ -43,14 +43,16 @@ pub async fn serve(
 }
 
 async fn answer(stream: TcpStream, shared: &Shared) -> io::Result<()> {
-    let (remote, local) = (stream.peer_addr()?.ip(), stream.local_addr()?.ip());
+    let remote = stream.peer_addr()?.ip();
+    let local = stream.local_addr()?.ip();
     let mut stream = shared.local.tls().accept(stream).await?;
     let origin =
         Origin { remote, local, lacks_certificate: shared.local.tls().is_on() && !stream.has_verified_certificate() };
     let mut reader = RequestReader::new(ReadLimits { requests_max: 1, ..ReadLimits::default() });
     // The limits before AUTH are enough for any question.
     reader.set_authenticated(false);
-    let (mut requests, mut buffer) = (Requests::default(), Vec::new());
+    let mut requests = Requests::default();
+    let mut buffer = Vec::new();
     let mut callee = Callee::default();
     loop {
         requests.clear();

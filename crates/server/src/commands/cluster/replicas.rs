@@ -74,7 +74,8 @@ mod tests {
     #[test]
     fn every_leader_is_first_listed_as_a_leader_and_nearly_all_key_slots_have_all_followers() {
         for (nodes, groups) in [(3, 1), (3, 3), (5, 5), (4, 16)] {
-            let (topology, absent) = (fixture_topology(nodes, groups, 3), Absent::default());
+            let topology = fixture_topology(nodes, groups, 3);
+            let absent = Absent::default();
             let ranges = ranges_with_followers(&ClusterView::new(&topology, &Hints::default(), &absent), &absent);
             for leader in ranges.iter().map(|range| range.nodes[0]) {
                 assert_eq!(ranges.iter().find(|range| range.nodes.contains(&leader)).unwrap().nodes[0], leader);
@@ -88,8 +89,8 @@ mod tests {
 
     #[test]
     fn a_follower_that_is_away_is_not_listed() {
-        let (topology, absent) =
-            (fixture_topology(3, 1, 3), Absent { failed: [fixture_node(3)].into(), ..Absent::default() });
+        let topology = fixture_topology(3, 1, 3);
+        let absent = Absent { failed: [fixture_node(3)].into(), ..Absent::default() };
         let ranges = ranges_with_followers(&ClusterView::new(&topology, &Hints::default(), &absent), &absent);
         assert_eq!(ranges.into_iter().map(|range| range.nodes).collect::<Vec<_>>(), [[1, 2].map(fixture_node)]);
     }

@@ -77,7 +77,8 @@ impl Selection {
     }
 
     fn parse_order(mut args: Argv<'_>) -> Result<Self, WireError> {
-        let (mut limit, mut is_ascending) = (None, None);
+        let mut limit = None;
+        let mut is_ascending = None;
         while let Some(keyword) = args.keyword() {
             let is_repeated = match keyword.as_bytes() {
                 b"limit" if !args.is_empty() => {

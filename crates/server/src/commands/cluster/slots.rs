@@ -58,7 +58,8 @@ pub fn ranges(args: &Args<'_>, from: usize, name: &'static str) -> Result<Vec<Ke
         return Err(WireError::WrongArity(name));
     }
     let range = |at: usize| {
-        let (start, end) = (key_slot(&args[at])?, key_slot(&args[at + 1])?);
+        let start = key_slot(&args[at])?;
+        let end = key_slot(&args[at + 1])?;
         if start <= end { Ok((start, end)) } else { Err(WireError::RangeReversed(start, end)) }
     };
     (from..args.len()).step_by(2).map(range).collect()
@@ -131,7 +132,8 @@ fn check_source(
     topology: &Topology,
     control: &ControlPlane,
 ) -> Result<Option<Arc<Group>>, WireError> {
-    let (slot, led) = (key_slot.slot(), control.replicas.led_groups());
+    let slot = key_slot.slot();
+    let led = control.replicas.led_groups();
     if let Some(group) = holder(&led, slot) {
         return Ok(Some(group.clone()));
     }

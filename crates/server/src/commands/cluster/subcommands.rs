@@ -74,7 +74,8 @@ async fn answer(command: ClusterCommand, args: &Args<'_>, context: &mut CommandC
         context.shared.local.control.peers.note_served_map(context.session.client.addr.ip());
     }
     let control = context.shared.local.control.clone();
-    let (topology, hints) = (control.replicas.topology(), control.routes.hints());
+    let topology = control.replicas.topology();
+    let hints = control.routes.hints();
     // Behind a port mapping, the announced loopback address is right and the connection's own address is not.
     let own_ip = context.shared.config.announce_host.is_none().then(|| context.session.client.laddr.ip());
     let reached = own_ip.and_then(|ip| as_reached(&topology, control.replicas.node(), ip.to_canonical()));
@@ -273,7 +274,8 @@ fn slots(view: &ClusterView<'_>, reply: &mut Reply) {
 }
 
 fn slots_with_followers(view: &ClusterView<'_>, absent: &Absent, of_followers: PortForm, reply: &mut Reply) {
-    let (ranges, mut ids) = (ranges_with_followers(view, absent), BTreeMap::new());
+    let ranges = ranges_with_followers(view, absent);
+    let mut ids = BTreeMap::new();
     reply.array(ranges.len());
     for range in ranges {
         reply.array(2 + range.nodes.len());

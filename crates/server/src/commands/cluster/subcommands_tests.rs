@@ -16,7 +16,8 @@ fn written(protocol: Protocol, write: impl FnOnce(&mut Reply)) -> String {
 
 #[test]
 fn slots_of_one_node_are_one_range_with_its_address_and_id() {
-    let (topology, absent) = (topology(1, 1, 1), Absent::default());
+    let topology = topology(1, 1, 1);
+    let absent = Absent::default();
     let view = ClusterView::new(&topology, &Hints::default(), &absent);
     let id = node_id(1);
     let head = format!("*1\r\n*3\r\n:0\r\n:16383\r\n*4\r\n$9\r\n127.0.0.1\r\n:7001\r\n$40\r\n{id}\r\n");
@@ -26,7 +27,8 @@ fn slots_of_one_node_are_one_range_with_its_address_and_id() {
 
 #[test]
 fn shards_name_ranges_and_the_one_node_of_each() {
-    let (topology, absent) = (topology(1, 1, 1), Absent::default());
+    let topology = topology(1, 1, 1);
+    let absent = Absent::default();
     let view = ClusterView::new(&topology, &Hints::default(), &absent);
     let id = node_id(1);
     let expected = format!(
@@ -45,7 +47,8 @@ fn shards_name_ranges_and_the_one_node_of_each() {
 
 #[test]
 fn shards_name_a_host_name_as_such() {
-    let (named, absent) = (topology(1, 1, 1).with_host(node_id(1), "a.example".to_owned()), Absent::default());
+    let named = topology(1, 1, 1).with_host(node_id(1), "a.example".to_owned());
+    let absent = Absent::default();
     let view = ClusterView::new(&named, &Hints::default(), &absent);
     let shown = written(Protocol::Resp3, |reply| shards(&view, &Tls::default(), reply));
     assert!(shown.contains("%8\r\n$2\r\nid\r\n"), "{shown}");
@@ -54,7 +57,8 @@ fn shards_name_a_host_name_as_such() {
 
 #[test]
 fn hashslot_names_slot_group_and_leader() {
-    let (topology, absent) = (topology(1, 1, 1), Absent::default());
+    let topology = topology(1, 1, 1);
+    let absent = Absent::default();
     let slot = KeySlot::of_key(b"foo").slot().to_string();
     let view = ClusterView::new(&topology, &Hints::default(), &absent);
     let text = written(Protocol::Resp2, |reply| hash_slot(b"foo", &view, reply));

@@ -382,7 +382,8 @@ fn server(shared: &Shared, hz: String) -> ServerFigures {
 }
 
 fn scripts(shared: &Shared) -> ScriptFigures {
-    let (cache, topology) = (shared.scripts.figures(), shared.local.control.replicas.newest_topology());
+    let cache = shared.scripts.figures();
+    let topology = shared.local.control.replicas.newest_topology();
     let libraries = topology.libraries();
     ScriptFigures {
         script_count: cache.script_count,

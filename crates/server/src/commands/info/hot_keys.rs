@@ -89,7 +89,8 @@ fn parse_metrics<'a>(words: &mut impl ExactSizeIterator<Item = &'a [u8]>) -> Res
     if words.len() < count {
         return Err(HotKeysError::TooFewMetrics);
     }
-    let (names, mut metrics) = (words.take(count).collect::<Vec<_>>(), Vec::new());
+    let names = words.take(count).collect::<Vec<_>>();
+    let mut metrics = Vec::new();
     for (name, metric) in METRICS {
         match names.iter().filter(|word| word.eq_ignore_ascii_case(name.as_bytes())).count() {
             0 => (),
@@ -128,7 +129,8 @@ async fn get(context: &mut CommandContext<'_>) {
     let Some(plan) = newest.cloned() else { return context.reply.null() };
     reports.retain(|_, report| report.plan == plan);
     let missing = nodes_not_covered(&reports, &context.shared.local);
-    let (reports, reply) = (reports.into_values().collect::<Vec<_>>(), &mut *context.reply);
+    let reports = reports.into_values().collect::<Vec<_>>();
+    let reply = &mut *context.reply;
     let figures = figures(&plan, &reports);
     reply.array(1);
     reply.map(3 + figures.len() + plan.metrics.len() + usize::from(!missing.is_empty()));
@@ -162,7 +164,8 @@ fn figures(plan: &Plan, reports: &[Report]) -> Vec<(&'static str, u64)> {
     let times = || reports.iter().map(|report| report.times);
     let has_slots = !plan.key_slots.is_empty();
     let is_sampled = has_slots && plan.sample_ratio > 1;
-    let (has_cpu, has_net) = (plan.metrics.contains(&Metric::Cpu), plan.metrics.contains(&Metric::Net));
+    let has_cpu = plan.metrics.contains(&Metric::Cpu);
+    let has_net = plan.metrics.contains(&Metric::Net);
     let figures = [
         (is_sampled, "sampled-commands-selected-slots-us", sums.sampled.cpu_ns.div_ceil(1000)),
         (has_slots, "all-commands-selected-slots-us", sums.selected.cpu_ns.div_ceil(1000)),

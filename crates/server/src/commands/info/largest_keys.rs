@@ -68,7 +68,9 @@ pub(super) async fn scan_here(diagnostics: &Diagnostics<'_>, reader: Bytes) -> O
         tokio::time::timeout(TURN_WAIT_MAX, diagnostics.scanning_sizes.clone().acquire_owned()).await.ok()?.ok()?;
     let groups = diagnostics.local.control.replicas.led_groups();
     let scan = move || {
-        let (_turn, reader, mut scanned) = (turn, Permissions::decode(&reader), Scanned::default());
+        let _turn = turn;
+        let reader = Permissions::decode(&reader);
+        let mut scanned = Scanned::default();
         let keyspaces: Vec<_> = groups.iter().map(|group| (group.keyspace(), group.time().clock)).collect();
         scanned.scan_all(&keyspaces, &reader, SCAN_TIME_MAX);
         scanned.groups = groups.iter().map(|group| group.id()).collect();
@@ -112,7 +114,8 @@ impl Scanned {
             let is_wanted = |key_slot: KeySlot| key_slots.contains(&u64::from(key_slot.get()));
             let mut cursor = ScanCursor(key_slots.start << 32);
             loop {
-                let (bytes_min, mut candidates) = (self.bytes_min(), Vec::new());
+                let bytes_min = self.bytes_min();
+                let mut candidates = Vec::new();
                 cursor = keyspace.scan_database(database, cursor, is_wanted, KEYS_PER_STEP, &mut |key, entry| {
                     self.scanned_count += 1;
                     let bytes = entry.memory_bytes() as u64;
@@ -163,8 +166,10 @@ mod tests {
         let keyspace = Keyspace::new(HashSecret([1, 2, 3, 4]));
         Slot::all().for_each(|slot| keyspace.set_state(slot, SlotState::Owned));
         for index in 1..=3000_u64 {
-            let (key, value) = (index.to_string(), vec![0; if index % 1000 == 0 { 10 * index as usize } else { 1 }]);
-            let (database, expire_at) = ((index / 2000) as u8, (index == 3000).then_some(Timestamp(1)));
+            let key = index.to_string();
+            let value = vec![0; if index % 1000 == 0 { 10 * index as usize } else { 1 }];
+            let database = (index / 2000) as u8;
+            let expire_at = (index == 3000).then_some(Timestamp(1));
             let insert = |bucket: &mut Bucket| {
                 bucket.database_mut(database).insert(key.as_bytes(), Value::Slice(&value), expire_at);
             };

@@ -14,7 +14,8 @@ const TOPS: [char; 3] = ['_', 'o', '#'];
 /// `None` if there are no samples. `now_seconds` is Unix time.
 pub fn draw(event: &str, series: &LatencySeries, now_seconds: i64) -> Option<String> {
     let durations = || series.samples.iter().map(|sample| sample.ms);
-    let (low, high) = (durations().min()?, durations().max()?);
+    let low = durations().min()?;
+    let high = durations().max()?;
     let mut graph = format!("{event} - high {high} ms, low {low} ms (all time high {} ms)\n", series.max_ms);
     graph.push_str(&"-".repeat(COLUMNS));
     graph.push('\n');

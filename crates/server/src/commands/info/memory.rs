@@ -66,8 +66,10 @@ fn stats(figures: &Figures, reply: &mut Reply) {
 }
 
 fn values(figures: &Figures) -> Vec<(&'static str, Value)> {
-    let (used, most) = (figures.used_bytes(), figures.used_bytes_max);
-    let (resident, allocated) = (figures.process.resident_bytes, figures.process.allocated_bytes);
+    let used = figures.used_bytes();
+    let most = figures.used_bytes_max;
+    let resident = figures.process.resident_bytes;
+    let allocated = figures.process.allocated_bytes;
     // All replicas' keys: it is their bytes that are counted.
     let keys: u64 = figures.groups.iter().map(|group| group.keys).sum();
     let ratio = |part: u64, whole: u64| Value::Ratio(figures::ratio(part, whole));
@@ -137,7 +139,8 @@ fn doctor(figures: &Figures) -> String {
 }
 
 fn findings(figures: &Figures) -> Vec<&'static str> {
-    let (used, has_list) = (figures.used_bytes(), figures.evict_only.is_some());
+    let used = figures.used_bytes();
+    let has_list = figures.evict_only.is_some();
     let noeviction = EvictionPolicy::Noeviction.to_string();
     let refuses = !has_list && figures.maxmemory_policy == noeviction;
     let nearly_fills = |bytes: u64, max: u64| max > 0 && bytes >= max - max / 10;

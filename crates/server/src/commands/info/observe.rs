@@ -243,7 +243,10 @@ enum Shutdown {
 }
 
 fn parse_shutdown(args: &Args<'_>) -> Result<Shutdown, WireError> {
-    let (mut save, mut nosave, mut hurry, mut abort) = (false, false, false, false);
+    let mut save = false;
+    let mut nosave = false;
+    let mut hurry = false;
+    let mut abort = false;
     for word in args.iter().skip(1) {
         match word.to_ascii_lowercase().as_slice() {
             b"save" => save = true,

@@ -219,7 +219,8 @@ fn clients(figures: &Figures, text: &mut Text) {
 fn memory(figures: &Figures, text: &mut Text) {
     let NodeMemory { used_bytes: used, max_bytes } = figures.fullness();
     let most = figures.used_bytes_max.max(used);
-    let (resident, allocated) = (figures.process.resident_bytes, figures.process.allocated_bytes);
+    let resident = figures.process.resident_bytes;
+    let allocated = figures.process.allocated_bytes;
     text.bytes("used_memory", used);
     text.bytes("used_memory_rss", resident);
     text.bytes("used_memory_peak", most);

@@ -58,10 +58,16 @@ fn the_fields_that_clients_read_are_there() {
     ];
     let mut figures = two_groups();
     figures.server.redis_version = "8.6.0".to_owned();
-    (figures.stats.reads, figures.stats.writes, figures.stats.denied_auths) = (3, 2, 4);
-    (figures.stats.per_second.peer_read_bytes, figures.stats.per_second.peer_written_bytes) = (1024.0, 512.0);
-    (figures.maxmemory_bytes, figures.log_memory_bytes) = (2048, 50);
-    (figures.stats.keyspace_hits, figures.stats.keyspace_misses, figures.stats.evicted_keys) = (3, 1, 6);
+    figures.stats.reads = 3;
+    figures.stats.writes = 2;
+    figures.stats.denied_auths = 4;
+    figures.stats.per_second.peer_read_bytes = 1024.0;
+    figures.stats.per_second.peer_written_bytes = 512.0;
+    figures.maxmemory_bytes = 2048;
+    figures.log_memory_bytes = 50;
+    figures.stats.keyspace_hits = 3;
+    figures.stats.keyspace_misses = 1;
+    figures.stats.evicted_keys = 6;
     let text = text(&all, &figures);
     for (name, value) in [
         ("redis_version", "8.6.0"),

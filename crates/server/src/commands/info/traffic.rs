@@ -42,7 +42,8 @@ pub async fn record_traffic(diagnostics: &Diagnostics<'_>) {
     let mut before = Totals::read(diagnostics, None);
     loop {
         // Half a period is skipped, so a timer that fires early cannot sample the same period twice.
-        let (now_ms, period_ms) = (Timestamp::wall_now().as_ms(), TrafficSample::PERIOD_MS);
+        let now_ms = Timestamp::wall_now().as_ms();
+        let period_ms = TrafficSample::PERIOD_MS;
         let time_ms = ((now_ms + period_ms / 2) / period_ms + 1) * period_ms;
         tokio::time::sleep(Duration::from_millis(time_ms.abs_diff(now_ms))).await;
         let now = Totals::read(diagnostics, Some(&before));
@@ -99,7 +100,8 @@ async fn traffic_at(local: &LocalNode, node: NodeId) -> Option<NodeTraffic> {
 
 impl Totals {
     fn read(diagnostics: &Diagnostics<'_>, before: Option<&Self>) -> Self {
-        let (requests, (hits, misses)) = (diagnostics.stats.commands.calls_total(), lookups(diagnostics.local));
+        let requests = diagnostics.stats.commands.calls_total();
+        let (hits, misses) = lookups(diagnostics.local);
         // An idle node is spared the walk through every command's histogram.
         let unchanged = before.filter(|before| before.requests == requests);
         let latencies = unchanged.map_or_else(|| latencies(diagnostics), |before| before.latencies.clone());

@@ -152,7 +152,8 @@ fn admit(bytes: &[u8], shared: &Shared) -> Result<Vec<u8>, Failure> {
 /// Runs each library's code. Blocks.
 fn register(sources: &[Vec<u8>], shared: &Shared) -> Result<Vec<StoredLibrary>, Failure> {
     let (limits, _reservation) = shared.scripts.reserve_heap(shared.parameters.tunables().script_memory_limit);
-    let (mut libraries, mut bytes) = (Vec::new(), 0);
+    let mut libraries = Vec::new();
+    let mut bytes = 0;
     for source in sources {
         let time_max = LOAD_TIME_MAX + LOAD_TIME_PER_BYTE * u32::try_from(source.len()).unwrap_or(u32::MAX);
         let time = ProcessorTime::start();

@@ -9,7 +9,9 @@ use crate::scripts::{RunningFunction, flags_of};
 const ENGINE: &[u8] = b"LUA";
 
 pub fn list(args: &Args<'_>, libraries: &Libraries, reply: &mut Reply) -> Result<(), WireError> {
-    let (mut words, mut pattern, mut with_code) = (args.iter().skip(2), None, false);
+    let mut words = args.iter().skip(2);
+    let mut pattern = None;
+    let mut with_code = false;
     while let Some(word) = words.next() {
         if !with_code && word.eq_ignore_ascii_case(b"withcode") {
             with_code = true;
@@ -19,7 +21,8 @@ pub fn list(args: &Args<'_>, libraries: &Libraries, reply: &mut Reply) -> Result
             return Err(FunctionError::ListOption(WireError::echo(word)).into());
         }
     }
-    let (mut listed, mut steps): (Vec<&StoredLibrary>, _) = (Vec::new(), GLOB_STEPS_MAX);
+    let mut listed: Vec<&StoredLibrary> = Vec::new();
+    let mut steps = GLOB_STEPS_MAX;
     for library in libraries.iter() {
         if glob_matches_ignoring_case(pattern.unwrap_or(b"*"), library.name.as_bytes(), &mut steps)? {
             listed.push(library);

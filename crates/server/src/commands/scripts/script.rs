@@ -15,7 +15,8 @@ use crate::scripts::ScriptKind;
 use crate::shared::Shared;
 
 pub async fn run(command: ScriptCommand, args: &Args<'_>, context: &mut CommandContext<'_>) {
-    let (shared, reply) = (context.shared, &mut *context.reply);
+    let shared = context.shared;
+    let reply = &mut *context.reply;
     let result = match command {
         ScriptCommand::Load => load(&args[2], shared, reply).await,
         ScriptCommand::Exists => {

@@ -73,7 +73,8 @@ pub async fn fetch(shas: &[&[u8]], shared: &Arc<Shared>) {
 /// § Also in cluster mode. A cluster client answers NOSCRIPT by loading the script on the nodes of its map, and tries
 /// once more. A node that has just come back may lead already, and be missing from that map.
 pub async fn spread(script: &Script, shared: &Arc<Shared>) {
-    let (flushed, holder) = (shared.script_flushes.latest(), shared.local.control.replicas.node());
+    let flushed = shared.script_flushes.latest();
+    let holder = shared.local.control.replicas.node();
     let question = Question::LoadScript { flushed, holder, start: start_of(script, shared) };
     let wait_max = ANSWER_WAIT_MAX + PIECE_WAIT * u32::try_from(script.source().len() / PIECE_BYTES_MAX).unwrap_or(0);
     let peers = shared.local.control.peers.responsive_peers();
@@ -113,7 +114,8 @@ pub async fn copy(start: ScriptStart, holder: NodeId, flush_count: u64, shared: 
 }
 
 pub fn start_of(script: &Script, shared: &Shared) -> ScriptStart {
-    let (sha, origin) = (script.sha().to_owned(), shared.scripts.origin_of(script));
+    let sha = script.sha().to_owned();
+    let origin = shared.scripts.origin_of(script);
     ScriptStart { sha, origin, source_bytes: script.source().len(), piece: piece_of(script, 0) }
 }
 

@@ -115,13 +115,15 @@ pub(super) async fn ask_together(
         .into_iter()
         .map(|(call, index, kind)| ((call, index), Query { name: index.name.clone(), id: index.id.0, kind }))
         .unzip();
-    let (encoded, (first, _)) = (postcard::to_vec(&queries).expect("plain data encodes"), calls[0]);
+    let encoded = postcard::to_vec(&queries).expect("plain data encodes");
+    let (first, _) = calls[0];
     let group_count = executor.local.control.replicas.topology().groups().len();
     let mut allowance = executor.searches.rows.at_once(group_count);
     let found = loop {
         let words = |slots| Question::Slots(slots, task(allowance.group_bytes)).words(&[&encoded]);
         let parts = read_slots(executor, session, (first.row, &first.args), SlotSet::ALL, words).await?;
-        let (mut found, mut needed_bytes) = (Vec::new(), None);
+        let mut found = Vec::new();
+        let mut needed_bytes = None;
         for Covered { value, .. } in parts {
             match value {
                 Searched::Outdated(version) => return Err(Failure::Outdated(version)),

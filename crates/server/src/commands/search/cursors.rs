@@ -16,7 +16,8 @@ pub(super) async fn read(call: Call<'_>, catalog: &Catalog, context: &mut Comman
         _ => return Err(WireError::Syntax.into()),
     };
     let (id, cursor) = take(call, catalog, context)?;
-    let (mut cursor, searches) = (cursor.ok_or(IndexError::UnknownCursor(id))?, context.shared.searches.clone());
+    let mut cursor = cursor.ok_or(IndexError::UnknownCursor(id))?;
+    let searches = context.shared.searches.clone();
     let write = move |reply: &mut Reply| {
         reply.array(2);
         cursor.table.reply_next(count.filter(|count| *count > 0).unwrap_or(cursor.count), reply);
@@ -43,8 +44,8 @@ pub(super) async fn delete(call: Call<'_>, catalog: &Catalog, context: &mut Comm
 
 /// § The user's access to the index is checked at each read, since it may have been withdrawn.
 fn take(call: Call<'_>, catalog: &Catalog, context: &CommandContext<'_>) -> Result<(u64, Option<Cursor>), Failure> {
-    let (id, index) =
-        (number(&call.args[3])?, call.find(&call.args[2], catalog, &context.shared.access(), context.session)?);
+    let id = number(&call.args[3])?;
+    let index = call.find(&call.args[2], catalog, &context.shared.access(), context.session)?;
     Ok((id, context.shared.searches.take_cursor(id, &context.session.client.user(), &index.definition)))
 }
 

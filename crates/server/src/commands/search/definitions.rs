@@ -116,7 +116,8 @@ async fn unlink(keys: &[&[u8]], executor: &Executor<'_>, session: &mut Session) 
     let row = kvorum_command::table::lookup(b"unlink").expect("the table has this command");
     let split = row.split.expect("UNLINK can be split");
     let request = OwnedArgs::from_words(&[&[&b"unlink"[..]], keys].concat());
-    let (args, slots) = (request.args(), keys.iter().map(|key| KeySlot::of_key(key).slot()).collect());
+    let args = request.args();
+    let slots = keys.iter().map(|key| KeySlot::of_key(key).slot()).collect();
     let words =
         |slots: SlotSet| split.with_slots(&args, &slots, |part| Question::Slots(slots, Task::Command).words(part));
     match write_slots::<Bytes>(executor, session, (row, &args), slots, words).await {
@@ -131,12 +132,13 @@ pub(super) async fn set_alias(
     catalog: &Catalog,
     CommandContext { shared, session, reply }: &mut CommandContext<'_>,
 ) -> Result<(), Failure> {
-    let (name, aliases) = (&call.args[2], catalog.stored().aliases());
+    let name = &call.args[2];
+    let aliases = catalog.stored().aliases();
     if catalog.find(name).is_none() || aliases.contains_key(name) {
         return Err(IndexError::AliasTarget.into());
     }
-    let (id, alias) =
-        (call.find(name, catalog, &shared.access(), session)?.id.0, Bytes::copy_from_slice(&call.args[1]));
+    let id = call.find(name, catalog, &shared.access(), session)?.id.0;
+    let alias = Bytes::copy_from_slice(&call.args[1]);
     let edit = if call.command == SearchCommand::AliasUpdate && aliases.contains_key(&alias) {
         // § The alias is taken from its present index, so the user needs access to that index too.
         call.find(&alias, catalog, &shared.access(), session)?;
@@ -178,7 +180,9 @@ pub(super) fn list(call: Call<'_>, catalog: &Catalog, context: &mut CommandConte
 pub(super) async fn info(call: Call<'_>, catalog: &Catalog, context: &mut CommandContext<'_>) -> Result<(), Failure> {
     let index = call.find(&call.args[1], catalog, &context.shared.access(), context.session)?;
     let answers = call.ask(&index, QueryKind::Report, catalog, &context.shared.executor(), context.session).await?;
-    let (mut stats, mut stale_count, mut groups) = (IndexStats::default(), 0, BTreeSet::new());
+    let mut stats = IndexStats::default();
+    let mut stale_count = 0;
+    let mut groups = BTreeSet::new();
     let mut is_suspended = false;
     for answer in &answers {
         let report = IndexReport::decode(answer)?;

@@ -50,7 +50,8 @@ pub(super) async fn answer_all(
     if calls.iter().map(|call| call.args.span()).sum::<usize>() > QUERY_BYTES_MAX {
         return Err(SearchError::Limit { what: "bytes in a query", max: QUERY_BYTES_MAX }.into());
     }
-    let (began, mut plans) = (Boottime::now(), Vec::new());
+    let began = Boottime::now();
+    let mut plans = Vec::new();
     for call in calls {
         plans.push(plan(call, catalog, executor, session).await);
         tokio::task::consume_budget().await;
@@ -61,7 +62,9 @@ pub(super) async fn answer_all(
     }
     let (answers, _allowance) =
         if asked.is_empty() { Default::default() } else { ask_together(asked, catalog, executor, session).await? };
-    let (query_count, mut answers, mut replies) = (answers.len(), answers.into_iter(), Vec::new());
+    let query_count = answers.len();
+    let mut answers = answers.into_iter();
+    let mut replies = Vec::new();
     let mut bytes_left = REPLY_BYTES_MAX;
     for plan in plans {
         let reply = match plan {
@@ -97,7 +100,8 @@ async fn plan(
 ) -> Result<(Named, QueryKind, Merge), Failure> {
     let index = call.find(&call.args[1], catalog, &executor.access, session)?;
     let words: Vec<Bytes> = call.args.iter().skip(2).map(Bytes::copy_from_slice).collect();
-    let (command, definition) = (call.command, index.definition.clone());
+    let command = call.command;
+    let definition = index.definition.clone();
     let parse = move || -> Result<_, SearchError> {
         Ok(if command == SearchCommand::Search {
             (Merge::Search(Request::parse(&definition, &borrowed(&words))?), QueryKind::Search(words))
@@ -126,7 +130,9 @@ async fn finish(
     executor: &Executor<'_>,
     session: &Session,
 ) -> Result<Reply, Failure> {
-    let (answers, searches, user) = (answers?, executor.searches.clone(), session.client.user());
+    let answers = answers?;
+    let searches = executor.searches.clone();
+    let user = session.client.user();
     // The stages of an aggregate can take long even for few rows.
     let has_stages = match &merge {
         Merge::Aggregate(..) => true,

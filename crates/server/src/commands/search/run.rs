@@ -20,7 +20,8 @@ const TRANSACTION_SEARCH_COUNT_MAX: usize = 1024;
 
 pub(crate) async fn run(command: SearchCommand, args: &Args<'_>, context: &mut CommandContext<'_>) {
     let row = kvorum_command::table::resolve(args).expect("the request was resolved before");
-    let (call, mut attempts) = (Call { command, row, args: *args }, Attempts::begin(&context.shared.local).await);
+    let call = Call { command, row, args: *args };
+    let mut attempts = Attempts::begin(&context.shared.local).await;
     let mut may_have_deleted = false;
     while let Err(failure) = answer(call, &attempts.catalog, context, &mut may_have_deleted).await {
         if !attempts.goes_on(&failure, &context.shared.local).await {

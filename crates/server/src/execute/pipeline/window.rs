@@ -34,12 +34,17 @@ mod tests {
     fn a_request_is_collected_a_few_times_however_early_the_batches_end() {
         const REQUEST_COUNT: usize = 10_000;
         for answered_max in [1, 3, 8, 100, 700, STEP_COUNT_MAX] {
-            let (mut window, mut left, mut collected_sum, mut batch_count) = (Window::FULL, REQUEST_COUNT, 0, 0);
+            let mut window = Window::FULL;
+            let mut left = REQUEST_COUNT;
+            let mut collected_sum = 0;
+            let mut batch_count = 0;
             while left > 0 {
                 let collected = window.step_count.min(left);
                 let answered = collected.min(answered_max);
                 window = if answered < collected { window.narrowed(answered) } else { window.widened() };
-                (left, collected_sum, batch_count) = (left - answered, collected_sum + collected, batch_count + 1);
+                left = left - answered;
+                collected_sum = collected_sum + collected;
+                batch_count = batch_count + 1;
             }
             assert!(collected_sum <= 9 * REQUEST_COUNT, "{answered_max}: {collected_sum}");
             assert_eq!(batch_count, REQUEST_COUNT.div_ceil(answered_max), "the window adds no batch");

@@ -73,7 +73,8 @@ impl Cursor {
             self.skip_to(range.to);
         }
         if range.to > self.place {
-            let (events, bytes) = (Bytes::copy_from_slice(range.events), RANGE_BYTES + range.events.len());
+            let events = Bytes::copy_from_slice(range.events);
+            let bytes = RANGE_BYTES + range.events.len();
             self.range_count += 1;
             self.bytes += bytes;
             self.ranges.insert((range.from, self.range_count), Waiting { to: range.to, events, bytes });
@@ -88,7 +89,8 @@ impl Cursor {
             while self.place < end
                 && let Some((event, rest)) = KeyEvent::split_first(&range.events).filter(|(event, _)| event.place < end)
             {
-                let (place, event_bytes) = (event.place, range.events.len() - rest.len());
+                let place = event.place;
+                let event_bytes = range.events.len() - rest.len();
                 let goes_on = place < self.place || deliver(event);
                 self.place = self.place.max(EventPlace { number: place.number + 1, ..place });
                 range.events.advance(event_bytes);

@@ -244,7 +244,8 @@ impl Order {
 
     /// Delivers a group's next events, and subtracts their number from `budget`. False if that is used up.
     fn deliver(&mut self, group: GroupId, budget: &mut usize, messaging: &Messaging<'_>) -> bool {
-        let (filter, mut buffer) = (self.filter, Vec::new());
+        let filter = self.filter;
+        let mut buffer = Vec::new();
         self.cursors.get_mut(&group).is_none_or(|cursor| {
             cursor.deliver(|event| {
                 messaging.check_replacement(&event);
@@ -291,7 +292,8 @@ impl Order {
     }
 
     fn tick(&mut self, messaging: &Messaging<'_>) {
-        let (topology, is_promised) = (messaging.local.control.replicas.topology(), self.is_promised());
+        let topology = messaging.local.control.replicas.topology();
+        let is_promised = self.is_promised();
         // A group that is lost before any of its replicas has reported must be noticed too.
         for group in topology.groups().keys() {
             if !self.cursors.contains_key(group) && topology.slots_of(*group).next().is_some() {

@@ -64,7 +64,8 @@ impl Range<'_> {
         mut pass_on: impl FnMut(Range<'_>),
     ) {
         let EventRange { group, first, to, is_own: is_proposers, is_last, .. } = reported;
-        let (mut from, mut events) = (from, Vec::new());
+        let mut from = from;
+        let mut events = Vec::new();
         let changes = observations.iter().filter_map(|observation| match observation {
             Observation::Changed { change, .. } => numbered_event(change),
             Observation::Read { .. } | Observation::Interrupted => None,

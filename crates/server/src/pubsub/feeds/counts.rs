@@ -64,7 +64,8 @@ impl Counts {
 
     /// The other node lists all its names again.
     pub(super) fn begin_renewal(&mut self) {
-        (self.partial_since, self.is_renewing) = (None, true);
+        self.partial_since = None;
+        self.is_renewing = true;
     }
 
     /// Call this at the end of each update. Its `ticket` is 0 while the other node has further names to list.
@@ -127,7 +128,8 @@ impl Counts {
 
     /// 0 if the patterns take too long to match, because the other node then drops the message.
     fn receiver_count(&self, kind: ChannelKind, channel: &[u8]) -> usize {
-        let (mut steps, mut total) = (MATCH_STEPS_MAX, self.subscriber_count(kind, channel));
+        let mut steps = MATCH_STEPS_MAX;
+        let mut total = self.subscriber_count(kind, channel);
         if kind == ChannelKind::Plain {
             for (pattern, count) in &self.by_name[SubscriptionKind::Pattern as usize] {
                 let Ok(matches) = glob_matches(pattern, channel, &mut steps) else { return 0 };

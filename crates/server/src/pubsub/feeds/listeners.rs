@@ -116,7 +116,8 @@ impl RemoteListeners {
 
     /// A channel's audience on all origins as far as it is known here, and the shares of the [`Self::partial_origins`].
     pub fn count(&self, audience: Audience, kind: ChannelKind, channel: &[u8]) -> (usize, Vec<(NodeId, usize)>) {
-        let (mut sum, mut partial) = (0, Vec::new());
+        let mut sum = 0;
+        let mut partial = Vec::new();
         if self.has_subscribers() {
             for feed in self.feeds.read().values() {
                 let count = feed.counts.count(audience, kind, channel);
@@ -235,8 +236,11 @@ impl RemoteListeners {
             }
         }
         let feed = feeds.entry(from).or_insert_with(|| Feed::new(from, header.feed));
-        let (was_tracking, mut answers) = (feed.interests.tracking, Vec::new());
-        (feed.update_count, feed.updated_at, feed.is_silent) = (header.number, Instant::now(), false);
+        let was_tracking = feed.interests.tracking;
+        let mut answers = Vec::new();
+        feed.update_count = header.number;
+        feed.updated_at = Instant::now();
+        feed.is_silent = false;
         feed.wanted_events = None;
         if items.iter().any(|item| matches!(item, FeedItem::Count { count: 1.., .. })) {
             feed.counts.check_capacity(ledger);
@@ -257,7 +261,8 @@ impl RemoteListeners {
 
     /// Sends the answers to an update. § Its echo follows the ranges that were filtered by earlier updates.
     fn answer(&self, feed: &Feed, answers: &[u8]) {
-        let (mut unsent, mut items) = (feed.unsent.lock(), Vec::new());
+        let mut unsent = feed.unsent.lock();
+        let mut items = Vec::new();
         if feed.wanted_events.is_some() {
             let groups = self.control.replicas.groups();
             let replicas = groups.iter().map(|group| (group.id(), group.next_event_place()));

@@ -76,7 +76,8 @@ impl<'a> Feeds<'a> {
 
     /// Sends each reachable peer an update, on a new feed if it has none.
     pub fn send_updates(&mut self, reachable: &BTreeSet<NodeId>) {
-        let (messaging, now_us) = (self.messaging, self.now_us());
+        let messaging = self.messaging;
+        let now_us = self.now_us();
         messaging.follow_wanted_events();
         // § The ticket first: whatever was changed before it was drawn is then in this update.
         let ticket = messaging.relay.last_ticket();
@@ -142,7 +143,8 @@ impl<'a> Feeds<'a> {
             peer.feed = None;
             return self.send_updates(&messaging.local.control.peers.reachable_with_proxies());
         }
-        let (mut observations, ticket_before) = (Vec::new(), feed.echo.ticket);
+        let mut observations = Vec::new();
+        let ticket_before = feed.echo.ticket;
         for item in items {
             match item {
                 FeedItem::Probe(echo) => {
@@ -193,8 +195,8 @@ impl<'a> Feeds<'a> {
 
     /// § A leader that is paused reports nothing, not even that its lease has ended.
     fn follow_leaders(&mut self) {
-        let (hints, topology) =
-            (self.messaging.local.control.routes.hints(), self.messaging.local.control.replicas.topology());
+        let hints = self.messaging.local.control.routes.hints();
+        let topology = self.messaging.local.control.replicas.topology();
         let leaders = topology.groups().keys().filter_map(|group| Some((*group, hints.leader(*group)?))).collect();
         if self.leaders != leaders {
             self.leaders = leaders;
@@ -214,7 +216,8 @@ impl<'a> Feeds<'a> {
                 // § Redirected invalidations may have been lost with the last feed.
                 messaging.tracker.invalidate_redirected_to(*node);
                 self.last_id = self.last_id.wrapping_add(1);
-                let (echo, cursor) = (Probe::default(), Some(CountCursor::default()));
+                let echo = Probe::default();
+                let cursor = Some(CountCursor::default());
                 Feed {
                     id: self.last_id,
                     update_count: 0,
@@ -232,7 +235,8 @@ impl<'a> Feeds<'a> {
 
     /// Tells the connections that wait how far the peers are, and the tracker of leaders whose reports stop or resume.
     fn publish_progress(&self) {
-        let (relay, now_us) = (&self.messaging.relay, self.now_us());
+        let relay = &self.messaging.relay;
+        let now_us = self.now_us();
         let within = |lag_max: std::time::Duration| {
             let is_prompt = move |peer: &Peer| u128::from(now_us.saturating_sub(peer.echoed_us)) < lag_max.as_micros();
             self.peers

@@ -153,7 +153,8 @@ mod tests {
 
     #[test]
     fn a_record_survives_encoding_and_a_cut_item_is_refused() {
-        let (from, header) = (NodeId([7; 20]), FeedHeader { kind: RecordKind::Update, feed: u64::MAX, number: 2 });
+        let from = NodeId([7; 20]);
+        let header = FeedHeader { kind: RecordKind::Update, feed: u64::MAX, number: 2 };
         let items = vec![
             FeedItem::Count { kind: 1, name: b"news.*", count: 300 },
             FeedItem::Changed { author: Some(4), key: b"\0key" },

@@ -33,7 +33,8 @@ struct Expression {
 
 impl Filter {
     pub fn parse<'a>(words: impl Iterator<Item = &'a [u8]>) -> Result<Self, WireError> {
-        let (mut expressions, mut values_left) = (Vec::new(), VALUE_COUNT_MAX);
+        let mut expressions = Vec::new();
+        let mut values_left = VALUE_COUNT_MAX;
         for word in words {
             if expressions.len() == EXPRESSION_COUNT_MAX {
                 return Err(LabelError::Limit { what: "expressions in a filter", max: EXPRESSION_COUNT_MAX }.into());
@@ -58,7 +59,8 @@ impl Filter {
 impl Expression {
     fn parse(word: &[u8], values_left: &mut usize) -> Result<Self, LabelError> {
         let sign = word.iter().position(|byte| *byte == b'=').ok_or(LabelError::Expression)?;
-        let (left, right) = (&word[..sign], &word[sign + 1..]);
+        let left = &word[..sign];
+        let right = &word[sign + 1..];
         let name = left.strip_suffix(b"!").unwrap_or(left);
         if name.is_empty() {
             return Err(LabelError::Expression);

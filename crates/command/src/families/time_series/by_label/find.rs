@@ -77,7 +77,9 @@ impl LabelQuery {
         let mut part = LabelPart::default();
         for (index, slot) in wanted.iter().enumerate() {
             // § What was read of a slot that cannot be covered is taken back, or a second request would count it twice.
-            let (series_count, bytes, groups) = (part.series.len(), part.bytes, std::mem::take(&mut part.groups));
+            let series_count = part.series.len();
+            let bytes = part.bytes;
+            let groups = std::mem::take(&mut part.groups);
             let is_covered = self.read_slot(slot, scope, &mut part)?;
             let added = std::mem::replace(&mut part.groups, groups);
             if is_covered {
@@ -120,7 +122,8 @@ impl LabelQuery {
         for key_slot in slot.key_slots() {
             let mut next = Some(0);
             while let Some(from) = next.filter(|_| part.bytes <= scope.available_bytes) {
-                let (mut candidate_count, mut is_due) = (0, false);
+                let mut candidate_count = 0;
+                let mut is_due = false;
                 let step = |bucket: &Bucket| {
                     let visit = |entry: Entry<'_>| {
                         candidate_count += 1;

@@ -196,7 +196,8 @@ mod tests {
 
     #[test]
     fn a_group_has_the_same_samples_however_its_series_are_divided_and_takes_little_memory() {
-        let (mut dice, bounds) = (Dice::new(3), OwnedArgs::from_words(&["-", "+"]));
+        let mut dice = Dice::new(3);
+        let bounds = OwnedArgs::from_words(&["-", "+"]);
         let range = RangeQuery::parse_bounds(&mut Argv::of_words(bounds.args()), Direction::Forward).unwrap();
         // All series have the first 20 times, and each has a rare one.
         let mut draw_series = |_| {
@@ -205,7 +206,8 @@ mod tests {
         };
         let all: Vec<Vec<(u64, f64)>> = (0..900).map(&mut draw_series).collect();
         for name in "sum avg min max range count countnan countall std.p std.s var.p var.s".split(' ') {
-            let (reducer, mut tallies) = (Aggregator::of_name(name.as_bytes()).unwrap(), BTreeMap::<u64, Tally>::new());
+            let reducer = Aggregator::of_name(name.as_bytes()).unwrap();
+            let mut tallies = BTreeMap::<u64, Tally>::new();
             for &(time_ms, value) in all.iter().flatten() {
                 tallies.entry(time_ms).or_default().add(reducer, Sample { time_ms, value }, 0);
             }

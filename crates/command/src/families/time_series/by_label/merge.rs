@@ -63,8 +63,10 @@ impl LabelQuery {
         reply: &mut Reply,
     ) {
         group.keys.sort_unstable();
-        let (value, keys): (&[u8], Vec<&[u8]>) = (&value, group.keys.iter().map(|key| &key[..]).collect());
-        let (reducer, sources) = (grouping.reducer.name().as_bytes(), keys.join(&b','));
+        let value: &[u8] = &value;
+        let keys: Vec<&[u8]> = group.keys.iter().map(|key| &key[..]).collect();
+        let reducer = grouping.reducer.name().as_bytes();
+        let sources = keys.join(&b',');
         let labels = [(&grouping.label[..], value), (b"__reducer__", reducer), (b"__source__", &sources)];
         let has_details_apart = reply.protocol() == Protocol::Resp3 && matches!(self.shown, Shown::All);
         let shown = self.shown.among(labels.into_iter().take(if has_details_apart { 1 } else { labels.len() }));

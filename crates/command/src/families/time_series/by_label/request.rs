@@ -122,7 +122,8 @@ fn parse_options<'a>(
     no_filter: WireError,
     mut parse_other: impl FnMut(&[u8], &mut Argv<'a>) -> Result<(), WireError>,
 ) -> Result<Shown, WireError> {
-    let (mut has_all, mut names) = (false, Vec::new());
+    let mut has_all = false;
+    let mut names = Vec::new();
     while let Some(keyword) = args.keyword() {
         match keyword.as_bytes() {
             b"filter" if has_all && !names.is_empty() => return Err(LabelError::AllAndSelected.into()),

@@ -83,7 +83,9 @@ fn keys_of(part: &LabelPart) -> Vec<String> {
 
 /// An expression of this form, and the values of its label that it accepts.
 fn expression(form: usize, dice: &mut Dice) -> (String, &'static str, BTreeSet<Option<&'static str>>) {
-    let (name, first, second) = (NAMES[dice.below(3)], VALUES[dice.below(3)], VALUES[dice.below(3)]);
+    let name = NAMES[dice.below(3)];
+    let first = VALUES[dice.below(3)];
+    let second = VALUES[dice.below(3)];
     let (text, listed) = match form % 3 {
         0 => (first.to_owned(), BTreeSet::from([Some(first)])),
         1 => (format!("({first},{second})"), BTreeSet::from([Some(first), Some(second)])),
@@ -96,7 +98,9 @@ fn expression(form: usize, dice: &mut Dice) -> (String, &'static str, BTreeSet<O
 
 #[test]
 fn a_query_finds_what_a_scan_of_the_model_finds() {
-    let (mut store, mut dice, mut found_count) = (Store::new(), Dice::new(1), 0);
+    let mut store = Store::new();
+    let mut dice = Dice::new(1);
+    let mut found_count = 0;
     let [mut model, mut other_database] = [(); 2].map(|()| BTreeMap::<String, Labels>::new());
     for step in 0..3000 {
         let key = format!("{{t}}{}", dice.below(12));
@@ -160,7 +164,8 @@ fn a_bucket_with_many_series_is_read_in_steps_that_miss_none() {
 
 #[test]
 fn a_slot_that_fails_in_its_last_step_leaves_nothing_behind() {
-    let (mut store, later) = (Store::new(), Timestamp(2000));
+    let mut store = Store::new();
+    let later = Timestamp(2000);
     (0..2500).for_each(|number| store.put(&format!("{{t}}{number}"), &Labels::from([("a", "x")]), None));
     let mut last_key = String::new();
     store.apply(|bucket| {
@@ -182,7 +187,8 @@ fn a_slot_that_fails_in_its_last_step_leaves_nothing_behind() {
 
 #[test]
 fn a_slot_is_not_covered_while_it_is_busy_or_absent_or_a_match_is_due_by_the_clock_alone() {
-    let (mut store, later) = (Store::new(), Timestamp(2000));
+    let mut store = Store::new();
+    let later = Timestamp(2000);
     store.put("{t}k", &Labels::from([("a", "x")]), Some(later));
     let outcome = |filter, time| {
         let part = store.find(filter, time);
@@ -224,7 +230,9 @@ fn malformed_and_oversized_queries_are_refused() {
 
 #[test]
 fn random_expressions_are_refused_or_can_be_run() {
-    let (mut store, mut dice, mut accepted) = (Store::new(), Dice::new(2), 0);
+    let mut store = Store::new();
+    let mut dice = Dice::new(2);
+    let mut accepted = 0;
     store.put("{t}k", &Labels::from([("a", "a")]), None);
     for _ in 0..20_000 {
         let pieces = ["a", "a", "a=", "=", "!", "(", ")", ",", "\0", " "];

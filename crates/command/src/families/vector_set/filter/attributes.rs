@@ -45,7 +45,8 @@ fn decode(text: &[u8]) -> Option<Value<'_>> {
 
 /// Takes the text of one value.
 fn take_value<'a>(rest: &mut &'a [u8]) -> Option<&'a [u8]> {
-    let (start, mut depth) = (rest.trim_ascii_start(), 0_usize);
+    let start = rest.trim_ascii_start();
+    let mut depth = 0_usize;
     *rest = start;
     loop {
         match *rest.first()? {

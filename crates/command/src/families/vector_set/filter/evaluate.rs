@@ -43,7 +43,8 @@ impl<'a> Filter<'a> {
                 Step::Field(name) => attributes::field(attributes, name)?,
                 Step::Not => Value::of_truth(!stack.pop()?.is_true()),
                 Step::Binary(operator) => {
-                    let (right, left) = (stack.pop()?, stack.pop()?);
+                    let right = stack.pop()?;
+                    let left = stack.pop()?;
                     Value::Number(apply(*operator, &left, &right))
                 }
             };

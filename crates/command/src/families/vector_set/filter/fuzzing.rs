@@ -7,6 +7,7 @@ use super::evaluate::Filter;
 pub fn check_vector_filter(input: &[u8]) {
     let (text, attributes) = input.split_at(input.iter().position(|byte| *byte == b'\n').unwrap_or(input.len()));
     let Ok(filter) = Filter::parse(text) else { return };
-    let (matches, negated) = (filter.matches(attributes), [b"!(", text, b")"].concat());
+    let matches = filter.matches(attributes);
+    let negated = [b"!(", text, b")"].concat();
     assert!(!(matches && Filter::parse(&negated).is_ok_and(|negation| negation.matches(attributes))));
 }

@@ -84,7 +84,8 @@ pub fn compile(text: &[u8]) -> Result<Vec<Step<'_>>, VectorSetError> {
     if text.len() > TEXT_BYTES_MAX as usize {
         return Err(VectorSetError::FilterSize { max: TEXT_BYTES_MAX, unit: "bytes" });
     }
-    let (mut rest, mut tokens) = (text.trim_ascii_start(), Vec::new());
+    let mut rest = text.trim_ascii_start();
+    let mut tokens = Vec::new();
     while !rest.is_empty() {
         if tokens.len() == TOKEN_COUNT_MAX as usize {
             return Err(VectorSetError::FilterSize { max: TOKEN_COUNT_MAX, unit: "operands and operators" });

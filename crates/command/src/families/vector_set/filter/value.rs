@@ -29,7 +29,8 @@ impl<'a> Value<'a> {
         if !quoted.contains(&b'\\') {
             return Self::Text(quoted.into());
         }
-        let (mut rest, mut text) = (quoted, Vec::with_capacity(quoted.len()));
+        let mut rest = quoted;
+        let mut text = Vec::with_capacity(quoted.len());
         while !rest.is_empty() {
             let units = std::iter::from_fn(|| take_code_unit(&mut rest));
             for letter in char::decode_utf16(units).map(|letter| letter.unwrap_or(char::REPLACEMENT_CHARACTER)) {
@@ -91,7 +92,8 @@ impl<'a> Value<'a> {
 
 /// Takes a string in the quotes that `rest` starts with, and returns the text between them.
 pub fn take_quoted<'a>(rest: &mut &'a [u8]) -> Option<&'a [u8]> {
-    let ((quote, body), mut len) = (rest.split_first()?, 0);
+    let (quote, body) = rest.split_first()?;
+    let mut len = 0;
     while body.get(len)? != quote {
         len += if body[len] == b'\\' { 2 } else { 1 };
     }
