@@ -7,7 +7,8 @@ use crate::harness::membership::{address, status, take_leadership};
 use crate::harness::moves::{place, start_move};
 use crate::harness::queries::{say, wait_for_reply, wait_node_ready};
 use crate::harness::shim::Shim;
-use crate::harness::{Cluster, Node, WAIT, eventually};
+use crate::harness::standby::write_mib;
+use crate::harness::{Cluster, LIMIT, Node, WAIT, eventually};
 
 /// Several times as long as a request waits for a leader.
 const SLOW_SYNC: Duration = Duration::from_secs(6);
@@ -128,4 +129,23 @@ fn a_follower_that_is_storing_a_setting_is_not_ready_once_it_is_cut_off() {
     other.signal("STOP");
     let is_cut_off = || slow.ask_http("/readyz/node").contains("cut off");
     eventually(Duration::from_secs(10), || slow.ask_http("/readyz/node"), is_cut_off);
+}
+
+#[test]
+#[ignore = "long"]
+fn a_node_with_a_slow_disk_receives_a_snapshot() {
+    let Some((cluster, shims)) =
+        start(&[ONE_GROUP, &["--log-bytes-max", "1mb", "--log-segment-bytes", "1mb"]].concat())
+    else {
+        return;
+    };
+    let [leader, _, slow] = &cluster.nodes[..] else { unreachable!("there are three") };
+    take_leadership(leader);
+    slow.signal("STOP");
+    eventually(LIMIT, || leader.log_tail(), || leader.log().contains("peer disconnected"));
+    write_mib(leader, 0..24);
+    shims[2].slow_syncs(SLOW_SYNC);
+    slow.signal("CONT");
+    eventually(LIMIT, || slow.log_tail(), || slow.log().contains("installed a snapshot"));
+    assert!(!slow.log().contains("broken off"), "{}", slow.log_tail());
 }

@@ -17,8 +17,10 @@
 use std::io::{self, BufRead, BufReader, BufWriter, Read, Write};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::{BufMut, BytesMut};
+use kvorum_runtime::clock::Boottime;
 use kvorum_topology::FIRST_LEVEL;
 
 use crate::disk::JOIN_OR_SALVAGE;
@@ -35,25 +37,37 @@ const BUFFER_BYTES: usize = 256 * 1024;
 /// Limit on a snapshot's unsynced bytes in the page cache. The log's next sync, and so every client, waits for whatever
 /// the disk has been given at once: half a second for 100 MB.
 const UNSYNCED_BYTES_MAX: u64 = 256 * 1024;
+/// § After a sync that has taken this long, the next one follows only after `SLOW_UNSYNCED_BYTES_MAX`. On a disk whose
+/// every sync takes seconds, a snapshot would otherwise take hours to write, and its sender would give up.
+const SLOW_SYNC: Duration = Duration::from_secs(1);
+const SLOW_UNSYNCED_BYTES_MAX: u64 = 16 << 20;
 
-/// Writes `bytes`, and syncs whenever the file passes a multiple of `UNSYNCED_BYTES_MAX`.
-pub fn write_in_steps(file: &dyn DiskFile, bytes: &[u8], offset: u64) -> io::Result<()> {
-    file.write_at(bytes, offset)?;
-    let end = offset + bytes.len() as u64;
-    if offset / UNSYNCED_BYTES_MAX == end / UNSYNCED_BYTES_MAX { Ok(()) } else { file.sync() }
+/// Reads or writes a file sequentially. What is written is synced in steps.
+pub(crate) struct Stream {
+    pub file: Arc<dyn DiskFile>,
+    offset: u64,
+    /// The offset at which the next sync is due.
+    sync_offset: u64,
 }
 
-/// Reads or writes a file sequentially.
-struct Stream {
-    file: Arc<dyn DiskFile>,
-    offset: u64,
+impl Stream {
+    pub fn new(file: Arc<dyn DiskFile>) -> Self {
+        Self { file, offset: 0, sync_offset: UNSYNCED_BYTES_MAX }
+    }
 }
 
 impl Write for Stream {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         let step = &bytes[..bytes.len().min(UNSYNCED_BYTES_MAX as usize)];
-        write_in_steps(&*self.file, step, self.offset)?;
+        self.file.write_at(step, self.offset)?;
         self.offset += step.len() as u64;
+        if self.offset >= self.sync_offset {
+            let began = Boottime::now();
+            self.file.sync()?;
+            let is_slow = Boottime::now().saturating_since(began) >= SLOW_SYNC;
+            let step_bytes = if is_slow { SLOW_UNSYNCED_BYTES_MAX } else { UNSYNCED_BYTES_MAX };
+            self.sync_offset = self.offset / UNSYNCED_BYTES_MAX * UNSYNCED_BYTES_MAX + step_bytes;
+        }
         Ok(step.len())
     }
 
@@ -78,7 +92,7 @@ pub struct SnapshotWriter {
 
 impl SnapshotWriter {
     pub fn create(disk: &dyn Disk, path: &Path) -> io::Result<Self> {
-        let mut file = BufWriter::with_capacity(BUFFER_BYTES, Stream { file: disk.create(path)?, offset: 0 });
+        let mut file = BufWriter::with_capacity(BUFFER_BYTES, Stream::new(disk.create(path)?));
         file.write_all(MAGIC)?;
         Ok(Self { file, bytes: MAGIC.len() as u64, blocks: 0 })
     }
@@ -152,7 +166,7 @@ impl SnapshotReader {
     pub fn open(disk: &dyn Disk, path: &Path) -> io::Result<Self> {
         let file = disk.open(path).map_err(|error| unreadable(path, &error))?;
         let file_bytes = file.length().map_err(|error| unreadable(path, &error))?;
-        Ok(Self { file_bytes, ..Self::new(Box::new(Stream { file, offset: 0 }), path)? })
+        Ok(Self { file_bytes, ..Self::new(Box::new(Stream::new(file)), path)? })
     }
 
     /// `path` names the source in errors.

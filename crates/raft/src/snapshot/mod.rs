@@ -16,7 +16,7 @@ pub use arriving::Arriving;
 pub use file::{EntriesBehind, SnapshotFile};
 pub use files::{GroupSnapshot, PublishError, SnapshotFiles, newest_in, wait_for_more};
 pub use in_memory::{InMemory, LiveOutput, LiveReplica};
-pub(crate) use io::write_in_steps;
+pub(crate) use io::Stream;
 pub use io::{BLOCK_BYTES_MAX, SnapshotReader, SnapshotWriter, put_block, put_end, put_magic, verify};
 pub use permits::SnapshotTurns;
 pub use threshold::{DiskPlan, LogSize, SnapshotThreshold};

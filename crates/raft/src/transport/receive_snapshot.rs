@@ -1,7 +1,7 @@
 //! Receives a snapshot into a temporary file, compares its checksums, and installs it. `receive_live.rs` takes over
 //! for a replica in memory.
 
-use std::io;
+use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,7 +22,7 @@ use super::send_snapshot::window_reservation;
 use crate::blocking::blocking;
 use crate::disk::{is_crowded, is_full};
 use crate::log::{Disk, DiskFile};
-use crate::snapshot::{SnapshotFile, verify, write_in_steps};
+use crate::snapshot::{SnapshotFile, Stream, verify};
 
 /// Limit on the steps that wait for the disk: twice what a sender may have in flight.
 const STEPS_WAITING_MAX: usize = 2 * super::send_snapshot::CHUNKS_IN_FLIGHT_MAX;
@@ -202,18 +202,17 @@ impl Incoming {
         {
             return self.link.refuse(request, Refusal::NoTransfer);
         }
-        let Some(file) = self.create_file(request).await else { return };
+        let Some(mut stream) = self.create_file(request).await.map(Stream::new) else { return };
         self.link.answer(request, codec::encode_answer(&[]));
         while let Some(arrival) = self.next().await {
             let (request, bytes) = match arrival {
                 Arrival::Chunk(request, bytes) => (request, bytes),
-                Arrival::End(request) => return self.finish(request, file, turn).await,
+                Arrival::End(request) => return self.finish(request, stream.file, turn).await,
             };
-            let file = file.clone();
-            let offset = self.received - bytes.len() as u64;
-            if let Err(error) = blocking(move || write_in_steps(&*file, &bytes, offset)).await.flatten() {
-                return self.fail(request, Some(&error), Refusal::Storage);
-            }
+            stream = match blocking(move || stream.write_all(&bytes).map(|()| stream)).await.flatten() {
+                Ok(stream) => stream,
+                Err(error) => return self.fail(request, Some(&error), Refusal::Storage),
+            };
             self.link.answer(request, codec::encode_answer(&[]));
         }
     }
