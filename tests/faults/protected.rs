@@ -7,7 +7,7 @@ use std::time::Duration;
 use super::net::Net;
 use crate::harness::fixtures::unpack;
 use crate::harness::http_client::{Response, send};
-use crate::harness::strangers::call_and_say_removed;
+use crate::harness::strangers::{call, call_and_say_removed};
 use crate::harness::{Connection, Node, eventually};
 
 const PORT: u16 = 6379;
@@ -49,7 +49,8 @@ fn listed_nodes_found_a_cluster_but_no_other_host_joins_in_protected_mode() {
     nodes[2].start();
     eventually(READY_WAIT, || nodes[2].log(), || nodes[2].log().contains("lets no node of another host join"));
     // Its answer could hold a founding plan, so a forming node ignores the probes of unlisted hosts.
-    assert!(nodes[2].ask(&["CLUSTER", "KVORUM", "PROBE"]).text().starts_with("DENIED"));
+    let refusal = call(&nodes[2], None, &[b"PROBE"]).unwrap_err();
+    assert!(refusal.starts_with("DENIED"), "{refusal}");
     nodes[0].kill();
     nodes[0].flags.extend(["--protected-mode", "no"].map(str::to_owned));
     nodes[0].start();

@@ -9,19 +9,23 @@ use kvorum_topology::{Address, ClusterKey, KeyState};
 
 use super::{LIMIT, Node, Reply, eventually, read_reply};
 
+/// Asks a node a question, as another node does at its client port.
+pub fn call(node: &Node, key: Option<ClusterKey>, words: &[&[u8]]) -> Result<Vec<u8>, String> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
+    let caller = Caller { key: key.map_or(KeyState::Missing, KeyState::Required), ..Caller::default() };
+    let address = Address::parse(&node.address().to_string()).expect("an address");
+    runtime.block_on(caller.call(&address, words)).expect("the node answers").body
+}
+
 /// Calls a node that misses a peer, and answers its question with "removed". Returns once the node has asked.
 pub fn call_and_say_removed(node: &Node, key: Option<ClusterKey>) {
     let host = TcpStream::connect(node.address()).and_then(|stream| stream.local_addr()).expect("it listens").ip();
     let listener = TcpListener::bind((host, 0)).expect("a port");
     listener.set_nonblocking(true).expect("a socket");
     let port = listener.local_addr().expect("it is bound").port();
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
-    let caller = Caller { key: key.map_or(KeyState::Missing, KeyState::Required), ..Caller::default() };
-    let address = Address::parse(&node.address().to_string()).expect("an address");
     let here = |cluster: [u8; 16]| {
         let presence = postcard::to_vec(&(cluster, [7_u8; 20], host.to_string(), [port; 3])).expect("encodes");
-        let answer = runtime.block_on(caller.call(&address, &[b"HERE", &presence])).expect("the node answers");
-        answer.body.expect("it tells its presence")[..16].try_into().expect("the id of its cluster")
+        call(node, key, &[b"HERE", &presence]).expect("it tells its presence")[..16].try_into().expect("a cluster's id")
     };
     let cluster = here([0; 16]);
     let has_asked = || {

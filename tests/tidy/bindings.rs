@@ -27,8 +27,9 @@ fn is_folded(text: &str) -> bool {
     let Some((values, 1.., rest)) = rest.strip_prefix(" =").map(str::trim_start).and_then(bracketed) else {
         return false;
     };
-    let words = |text| str::split(text, |letter: char| !letter.is_alphanumeric() && !"_.".contains(letter));
-    let roots: Vec<&str> = words(values).filter_map(|word| word.trim_start_matches("..").split('.').next()).collect();
+    let words = |text| str::split(text, |letter: char| !letter.is_alphanumeric() && !"_.:".contains(letter));
+    let roots: Vec<&str> =
+        words(values).filter_map(|word| word.trim_start_matches("..").split(['.', ':']).next()).collect();
     let is_shadowed = |name: &str| !["", "mut"].contains(&name) && roots.contains(&name);
     rest.starts_with(';') && !words(names).any(is_shadowed)
 }
