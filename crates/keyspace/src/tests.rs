@@ -488,8 +488,8 @@ fn one_hold_of_a_lock_touches_little_of_a_huge_bucket() {
             },
         );
         assert!(keys <= 1000 && bytes <= KEY_BYTES_PER_LOCK + 5020, "{keys} keys of {bytes} bytes");
-        holds = holds + 1;
-        seen = seen + keys;
+        holds += 1;
+        seen += keys;
         let ControlFlow::Break(next) = next else { break };
         hash = next;
     }

@@ -164,7 +164,7 @@ impl Replies {
             if cursor.of_value < value.len() {
                 return false;
             }
-            cursor.large = cursor.large + 1;
+            cursor.large += 1;
             cursor.of_value = 0;
         }
     }

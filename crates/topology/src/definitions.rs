@@ -60,7 +60,7 @@ impl Topology {
             return MetaOutcome::Unchanged;
         }
         let pairing = Arc::make_mut(&mut self.pairing);
-        pairing.version = pairing.version + 1;
+        pairing.version += 1;
         pairing.definitions_version = source.version;
         Arc::make_mut(&mut self.libraries).copy(&source.libraries);
         Arc::make_mut(&mut self.indexes).copy(&source.indexes);

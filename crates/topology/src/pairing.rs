@@ -178,7 +178,7 @@ impl Pairing {
 
     fn take_role(&mut self, role: Role) {
         self.role = role;
-        self.generation = self.generation + 1;
+        self.generation += 1;
     }
 }
 
@@ -228,8 +228,8 @@ impl Topology {
     pub(super) fn count_reset(&mut self) {
         if self.pairing.version > 0 {
             let Pairing { version, reset_count, is_as_sealed, .. } = Arc::make_mut(&mut self.pairing);
-            *version = *version + 1;
-            *reset_count = *reset_count + 1;
+            *version += 1;
+            *reset_count += 1;
             *is_as_sealed = false;
         } else if self.level >= Feature::ProvenHistory.level() {
             // § A source in memory may have gone back to a directory that is older than its standby.

@@ -226,7 +226,7 @@ impl Balance {
         self.rests.note_arrival(began.elapsed());
         if slots.iter().any(|slot| topology.group_of(*slot) != to) && !topology.leaving_groups().contains(&to) {
             self.failed_at = Some(Instant::now());
-            self.failures = self.failures + 1;
+            self.failures += 1;
         } else {
             self.failures = 0;
         }

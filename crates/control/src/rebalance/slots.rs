@@ -252,8 +252,8 @@ impl<'a> Plan<'a> {
         kept.sort_by(f64::total_cmp);
         for load in kept {
             if load * count < rest {
-                rest = rest - load;
-                count = count - 1.0;
+                rest -= load;
+                count -= 1.0;
             }
         }
         self.share = rest / count;

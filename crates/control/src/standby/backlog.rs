@@ -278,7 +278,7 @@ impl Backlog {
             }
         }
         queue.spool = Some(spool);
-        queue.turn = queue.turn + 1;
+        queue.turn += 1;
         queue.record_memory();
         Some(())
     }

@@ -98,7 +98,7 @@ fn the_counts_are_exact_after_writes_swaps_and_new_lists_in_the_middle_of_a_reco
                 1..=2 => outer.swap_databases([0, 1]),
                 3..=999 => _ = outer.database_mut(database).set_expire(&key, expire_at),
                 _ if action < 2000 + round * 1100 => _ = outer.database_mut(database).remove(&key, NOW),
-                _ if action % 3 == 0 => add_member(outer.database_mut(database), &key, &value),
+                _ if action.is_multiple_of(3) => add_member(outer.database_mut(database), &key, &value),
                 _ => outer.database_mut(database).insert(&key, Value::Slice(&value), expire_at),
             });
             if step == 5000 {

@@ -106,7 +106,7 @@ impl Bucket {
                 if !is_done {
                     return false;
                 }
-                cursor.done = cursor.done + 1;
+                cursor.done += 1;
                 cursor.element = ElementCursor::default();
                 if relocation.is_step_over() {
                     return false;

@@ -153,7 +153,7 @@ impl SegmentWriter {
             let is_chosen = live_bytes < bytes / 8 * eighths && live_bytes <= spare_bytes;
             segment.usage.is_emptying.store(is_chosen, Relaxed);
             if is_chosen {
-                spare_bytes = spare_bytes - live_bytes;
+                spare_bytes -= live_bytes;
                 gain_bytes = gain_bytes + bytes - live_bytes;
             }
         }

@@ -303,7 +303,7 @@ impl<'a> Patch<'a> {
                 }
                 overwrite(pieces[index].edit(start + part.len(), &mut replaced), start, part);
             }
-            at = at + part.len();
+            at += part.len();
             rest = tail;
         }
         replaced

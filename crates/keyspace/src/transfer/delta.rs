@@ -223,7 +223,7 @@ impl Delta {
             }
             (None, None) if usize::from(self.database) + 1 == DATABASE_COUNT => None,
             (None, None) => {
-                self.database = self.database + 1;
+                self.database += 1;
                 self.older_at = Cursor::default();
                 self.newer_at = Cursor::default();
                 Some(0)

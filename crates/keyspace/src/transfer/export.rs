@@ -154,7 +154,7 @@ impl BucketExport {
                 None => (self.table, self.record) = (self.table + 1, 0),
             }
         }
-        self.database = self.database + 1;
+        self.database += 1;
         self.table = 0;
         true
     }

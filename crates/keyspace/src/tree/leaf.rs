@@ -277,7 +277,7 @@ impl<'a> Packed<'a> {
             while (low..high).contains(&at) {
                 if is_before(self.get(at)) {
                     low = at + 1;
-                    at = at + step;
+                    at += step;
                 } else {
                     (high, at) = (at, at.wrapping_sub(step));
                 }

@@ -119,7 +119,7 @@ impl Tree {
         while let Node::Inner(children) = &tree.node {
             let (index, start) = child_at(children, tree.len, within);
             tree = &children[index];
-            within = within - start;
+            within -= start;
         }
         (tree, rank - within)
     }

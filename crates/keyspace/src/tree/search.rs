@@ -100,7 +100,7 @@ impl Tree {
             let (child, start) = child_at(children, tree.len, path.index);
             path.turn(child);
             tree = &children[child];
-            path.index = path.index - start;
+            path.index -= start;
         }
         path
     }

@@ -213,7 +213,7 @@ impl Tree {
         if siblings.is_empty() {
             self.memory_bytes = self.memory_bytes - bytes_before + children[index].memory_bytes;
             self.first = children[0].first;
-            self.len = self.len + 1;
+            self.len += 1;
             return siblings;
         }
         let last = index + siblings.len();

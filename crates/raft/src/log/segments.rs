@@ -284,7 +284,7 @@ impl Segments {
         if let Err(error) = written.and_then(|()| self.long_write.end()) {
             return Err(self.note_unwritten(error));
         }
-        self.lsn = self.lsn + 1;
+        self.lsn += 1;
         self.crc = crc;
         let prepare = match self.options.fsync {
             Fsync::Always => end > current.prepared && batch.len() <= SMALL_BATCH_BYTES,
@@ -436,7 +436,7 @@ impl Segments {
             }
             begun => begun?,
         };
-        self.lsn = self.lsn + 1;
+        self.lsn += 1;
         self.crc = crc;
         if let Some(full) = self.current.replace(segment) {
             // Free the old segment's reserve only now: until the new segment existed, there was no other. Some file

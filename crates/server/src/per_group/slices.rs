@@ -84,7 +84,7 @@ pub(super) async fn read_slots(
         bytes += keys.iter().map(Bytes::len).sum::<usize>();
         slice.keys.extend(keys);
         slice.next = next;
-        left = left - step;
+        left -= step;
         if next == 0 || left == 0 || bytes >= SLICE_BYTES_MAX {
             return Ok(Covered { slots, value: slice });
         }

@@ -190,7 +190,7 @@ impl<'a> Output<'a> {
             }
             self.keep_reply();
             self.sent_bytes = sent;
-            self.waiting_bytes = self.waiting_bytes - sent;
+            self.waiting_bytes -= sent;
         } else {
             self.keep_reply();
             while let Some(part) = self.waiting.front().map(Part::bytes) {

@@ -71,8 +71,8 @@ pub fn raise(sketch: &mut Vec<u8>, start: usize, seen: Observation) -> Result<bo
         if skipped < run.len {
             break (run, bytes);
         }
-        offset = offset + bytes;
-        skipped = skipped - run.len;
+        offset += bytes;
+        skipped -= run.len;
         before = Some((run, bytes));
     };
     if old.value >= seen.value {
@@ -84,12 +84,12 @@ pub fn raise(sketch: &mut Vec<u8>, start: usize, seen: Observation) -> Result<bo
     let lower = Run { len: skipped, ..old };
     let upper = Run { len: old.len - skipped - 1, ..old };
     if let Some((run, bytes)) = before.filter(|(run, _)| lower.len == 0 && run.value == seen.value) {
-        replaced.start = replaced.start - bytes;
-        raised.len = raised.len + run.len;
+        replaced.start -= bytes;
+        raised.len += run.len;
     }
     if let Some((run, bytes)) = rest.next().filter(|(run, _)| upper.len == 0 && run.value == seen.value) {
-        replaced.end = replaced.end + bytes;
-        raised.len = raised.len + run.len;
+        replaced.end += bytes;
+        raised.len += run.len;
     }
     drop(rest);
     let mut codes = SmallVec::<u8, 8>::new();

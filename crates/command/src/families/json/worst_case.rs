@@ -299,7 +299,7 @@ fn respread_bytes_of(matches: &[Match<'_>], root: Node<'_>, added_bytes: u64) ->
             let is_last = depth + 1 == found.location.len();
             let child = || holder.children().nth(found.location[depth] as usize).map(|child| child.node);
             holder = if is_last { found.node } else { child().unwrap_or(found.node) };
-            depth = depth + 1;
+            depth += 1;
         }
         if holder.is_container() && !holder.is_spread() {
             let before = holder.scanned_bytes() as u64;

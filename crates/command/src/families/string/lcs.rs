@@ -143,8 +143,8 @@ impl Lengths {
                     }
                     Some(_) | None => ranges.push(MatchRange { a: i - 1, b: j - 1, length: 1 }),
                 }
-                i = i - 1;
-                j = j - 1;
+                i -= 1;
+                j -= 1;
             } else if self.at(i - 1, j) > self.at(i, j - 1) {
                 i -= 1;
             } else {

@@ -80,7 +80,7 @@ impl Footprint {
             match (*byte, open.last_mut()) {
                 (b'"', _) => {
                     let (length, has_escape) = pass_string(&mut rest);
-                    text_bytes = text_bytes + length;
+                    text_bytes += length;
                     last_string_bytes = length + 2;
                     escaped_bytes_max = escaped_bytes_max.max(if has_escape { length } else { 0 });
                 }

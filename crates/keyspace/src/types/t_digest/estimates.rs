@@ -113,8 +113,8 @@ impl Distribution {
         let mut count = 0.0;
         for span in &self.spans {
             let taken = (to.min(span.start + span.weight) - from.max(span.start)).max(0.0);
-            sum = sum + span.mean * taken;
-            count = count + taken;
+            sum += span.mean * taken;
+            count += taken;
         }
         sum / count
     }

@@ -131,7 +131,7 @@ impl Run {
             self.put_number(change.cast_signed());
         }
         self.head.last = sample;
-        self.head.count = self.head.count + 1;
+        self.head.count += 1;
         true
     }
 

@@ -124,8 +124,8 @@ impl Tally {
                 self.second = if is_first || value > self.second { value } else { self.second };
             }
             Aggregator::StdP | Aggregator::StdS | Aggregator::VarP | Aggregator::VarS => {
-                self.value = self.value + value;
-                self.second = self.second + value * value;
+                self.value += value;
+                self.second += value * value;
             }
             Aggregator::Twa => match self.last.replace(sample) {
                 None => self.since_ms = sample.time_ms,
@@ -141,7 +141,7 @@ impl Tally {
     pub fn close(&mut self, next: Sample, end_ms: u64) {
         if let Some(last) = self.last.filter(|_| self.count > 0 && !next.value.is_nan()) {
             let end = last.toward(next, end_ms);
-            self.value = self.value + area(last, end);
+            self.value += area(last, end);
             self.last = Some(Sample { value: last.value, ..end });
         }
     }

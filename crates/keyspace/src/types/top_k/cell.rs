@@ -45,8 +45,8 @@ impl Cell {
             return Self { count: self.count.saturating_add(arrivals.count), ..arrivals };
         }
         while let Some(miss_count) = decay.misses(self.count, arrivals.count, dice) {
-            self.count = self.count - 1;
-            arrivals.count = arrivals.count - miss_count;
+            self.count -= 1;
+            arrivals.count -= miss_count;
             if self.count == 0 {
                 return arrivals;
             }

@@ -139,7 +139,7 @@ impl OpenTable {
             Expected::Value { forbidden_key: None } => (Step::SetField, Expected::Key),
         };
         self.next = next;
-        self.missing = self.missing - 1;
+        self.missing -= 1;
         call.push(step)
     }
 }

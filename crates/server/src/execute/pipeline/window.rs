@@ -42,9 +42,9 @@ mod tests {
                 let collected = window.step_count.min(left);
                 let answered = collected.min(answered_max);
                 window = if answered < collected { window.narrowed(answered) } else { window.widened() };
-                left = left - answered;
-                collected_sum = collected_sum + collected;
-                batch_count = batch_count + 1;
+                left -= answered;
+                collected_sum += collected;
+                batch_count += 1;
             }
             assert!(collected_sum <= 9 * REQUEST_COUNT, "{answered_max}: {collected_sum}");
             assert_eq!(batch_count, REQUEST_COUNT.div_ceil(answered_max), "the window adds no batch");
