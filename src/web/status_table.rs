@@ -508,6 +508,7 @@ meta   10.0.0.1:7001  4     -     -                                         10.0
 1      10.0.0.1:7001  4     1000  512: 0-511                                10.0.0.1:7001, 10.0.0.2:7001 (12), 10.0.0.3:7001 learner (?)
 2      NONE           4     1000  512: 512-600 602-700 702-800 and 1 more   10.0.0.1:7001 (0), 10.0.0.2:7001 (12), 10.0.0.3:7001 learner (?)
 each of the 1024 slots holds 16 of the 16384 key slots that MOVED names: see `kvorum cluster locate KEY`
+2 group(s), set to auto (one per node)
 
 SLOTS  FROM  TO  MOVE
 2      1     2   waiting or under way

@@ -246,8 +246,11 @@ fn seen(epoch: u64, owner: u32, state: &str, leader: &str, term: u64) -> Cluster
     };
     let groups = [0, 1, 2].map(group).join(",");
     let moves = format!(r#"{{"id":7,"slot":3,"from":1,"to":2,"state":"{state}"}}"#);
-    let text =
-        format!(r#"{{"cluster_id":"","epoch":{epoch},"asked":"","nodes":[],"groups":[{groups}],"moves":[{moves}]}}"#);
+    let rest = r#""held_slots":0,"held_empty":[],"paused":false,"replicas":3,"cuts":[],"feature_level":8,"proxies":[],
+        "group_count":{"setting":"auto","target":2,"leaving":[],"plain_nodes":[]},"storage":"disk","conditions":[]"#;
+    let text = format!(
+        r#"{{"cluster_id":"","epoch":{epoch},"asked":"","nodes":[],"groups":[{groups}],"moves":[{moves}],{rest}}}"#
+    );
     serde_json::from_str(&text).expect("a status")
 }
 

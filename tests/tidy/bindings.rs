@@ -24,7 +24,9 @@ fn bracketed(text: &str) -> Option<(&str, usize, &str)> {
 fn is_folded(text: &str) -> bool {
     let Some((names, _, rest)) = text.strip_prefix("let ").and_then(bracketed) else { return false };
     let rest = rest.strip_prefix(": ").and_then(bracketed).map_or(rest, |(_, _, rest)| rest);
-    let Some((values, 1.., rest)) = rest.strip_prefix(" =").map(str::trim_start).and_then(bracketed) else {
+    let Some((values, 1.., rest)) =
+        rest.strip_prefix(" =").map(str::trim_start).filter(|rest| rest.starts_with('(')).and_then(bracketed)
+    else {
         return false;
     };
     let words = |text| str::split(text, |letter: char| !letter.is_alphanumeric() && !"_.:".contains(letter));

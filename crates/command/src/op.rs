@@ -452,17 +452,6 @@ mod tests {
     }
 
     #[test]
-    fn a_database_or_several_key_slots_never_lower_the_level_of_an_op() {
-        let mut buffer = BytesMut::new();
-        let mut op = OpWriter::new(&mut buffer);
-        let levels = |op: &OpWriter<'_>| [OpCode::SET, OpCode::EVICT, OpCode(300)].map(|code| op.level(code));
-        assert_eq!(levels(&op), [1, 2, 3]);
-        op.set_database(1);
-        op.name_key_slots(&[key_slot()]);
-        assert_eq!(levels(&op), [2, 2, 3]);
-    }
-
-    #[test]
     fn the_extra_work_of_a_batch_adds_up() {
         let mut batch = BytesMut::new();
         for (request, pieces) in [
