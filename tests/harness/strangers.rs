@@ -2,12 +2,15 @@
 
 use std::io::{BufReader, Write};
 use std::net::{TcpListener, TcpStream};
+use std::time::Duration;
 
 use kvorum_control::bootstrap::{Answer, Callee, Caller, Origin};
 use kvorum_protocol::{OwnedArgs, Protocol};
 use kvorum_topology::{Address, ClusterKey, KeyState};
 
-use super::{LIMIT, Node, Reply, eventually, read_reply};
+use super::{LIMIT, Node, Reply, eventually, holds_within, read_reply};
+
+const SECOND_CALL_WAIT: Duration = Duration::from_secs(5);
 
 /// Asks a node a question, as another node does at its client port.
 pub fn call(node: &Node, key: Option<ClusterKey>, words: &[&[u8]]) -> Result<Vec<u8>, String> {
@@ -28,26 +31,34 @@ pub fn call_and_say_removed(node: &Node, key: Option<ClusterKey>) {
         call(node, key, &[b"HERE", &presence]).expect("it tells its presence")[..16].try_into().expect("a cluster's id")
     };
     let cluster = here([0; 16]);
+    let answer = || listener.accept().ok().and_then(|(asker, _)| say_removed(&asker, key).ok());
     let has_asked = || {
         here(cluster);
-        listener.accept().is_ok_and(|(asker, _)| say_removed(&asker, key).is_ok())
+        let Some(is_answered) = answer() else { return false };
+        // A node whose key is refused, and not required yet, asks again without it.
+        if !is_answered {
+            holds_within(SECOND_CALL_WAIT, || answer().is_some());
+        }
+        true
     };
     eventually(LIMIT, || node.log(), has_asked);
 }
 
-/// Takes both steps of a call.
-fn say_removed(mut asker: &TcpStream, key: Option<ClusterKey>) -> std::io::Result<()> {
+/// Takes both steps of a call. False if its proof was refused.
+fn say_removed(mut asker: &TcpStream, key: Option<ClusterKey>) -> std::io::Result<bool> {
     let origin = Origin { remote: asker.peer_addr()?.ip(), local: asker.local_addr()?.ip(), lacks_certificate: false };
     let mut reader = BufReader::new(asker);
     let mut callee = Callee::default();
+    let mut is_answered = false;
     for _ in 0..2 {
         let bytes_of = |word: &Reply| if let Reply::Bulk(bytes) = word { bytes.clone() } else { Vec::new() };
         let request = OwnedArgs::from_words(&read_reply(&mut reader)?.items().iter().map(bytes_of).collect::<Vec<_>>());
         let mut reply = kvorum_protocol::Reply::new(Protocol::Resp2);
         if let Some(call) = callee.receive(&request.args(), origin, key, None, &mut reply) {
             call.answer(&Answer::from(Ok(b"removed".to_vec())), &mut reply);
+            is_answered = true;
         }
         asker.write_all(&reply.into_bytes())?;
     }
-    Ok(())
+    Ok(is_answered)
 }
