@@ -292,6 +292,29 @@ fn a_group_frees_memory_on_a_node_that_holds_other_groups_than_its_leader() {
 }
 
 #[test]
+#[ignore = "ci"]
+fn ci_a_write_gets_oom_if_only_a_group_without_a_quorum_could_evict_for_it() {
+    let mut cluster = start(3, "volatile-lru", &["--replicas", "2", "--groups", "3"]);
+    write(&cluster, "{expiring}", 0..CAPACITY * 7 / 10, &["EX", "1000"]);
+    let by_use = |cluster: &Cluster| {
+        let mut nodes = [0, 1, 2];
+        nodes.sort_by_key(|node| used_bytes(&cluster.nodes[*node]));
+        nodes
+    };
+    let [empty, ..] = by_use(&cluster);
+    let tag = (0..100).map(|number| format!("{{{number}}}")).find(|tag| cluster.leader_of(tag) == empty).unwrap();
+    write(&cluster, &tag, 0..CAPACITY / 10, &[]);
+    // The fullest node holds both groups, and the next holds only the keys that can be evicted.
+    let [_, other, _] = by_use(&cluster);
+    cluster.nodes.remove(other).kill();
+
+    let mut replies = (0..CAPACITY).map(|key| try_write(&cluster, &tag, key..key + 1, &[]).remove(0).text());
+    assert_eq!(replies.find(|reply| reply != "OK").as_deref(), Some(OOM));
+    on_keys(&cluster, "DEL", &tag, 0..CAPACITY / 10, &[]);
+    eventually(WAIT, || "a write fits again".to_owned(), || try_write(&cluster, &tag, 0..1, &[])[0].text() == "OK");
+}
+
+#[test]
 #[ignore = "long"]
 fn a_new_leader_keeps_the_keys_that_were_read_at_the_old_one() {
     for policy in ["allkeys-weighted", "allkeys-lru", "allkeys-lfu"] {

@@ -8,9 +8,11 @@ mod evictable;
 
 use std::sync::atomic::{AtomicBool, AtomicU16, AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use kvorum_config::ConfigTable;
 use kvorum_keyspace::{MarkSettings, Ranking, Turnover};
+use kvorum_runtime::clock::Boottime;
 use kvorum_runtime::ledger::{Balance, Ledger};
 use kvorum_runtime::platform::MemoryGauge;
 use kvorum_topology::{GroupId, NodeId};
@@ -27,6 +29,9 @@ use crate::memory::shares::{self, Demand, GroupUse, NodeUse};
 use crate::proposal::Relief;
 use crate::state_machine::{CatchUp, GroupState, Sweep};
 
+/// How long a leader's finding that nothing can be evicted refuses writes. The writes that it has sent back return within
+/// this time. After it, the next write waits for evictions again.
+const EXHAUSTION_LIFE: Duration = Duration::from_secs(1);
 /// On a node without a limit, the size of the data stands in for the capacity that paces the tick, but is taken to be
 /// at least this. Otherwise nearly every write to an almost empty node would advance the tick.
 const CAPACITY_BYTES_MIN: u64 = 1 << 20;
@@ -67,6 +72,8 @@ pub struct Account {
     /// Whether some node of the group was nearly full at the last [`MemoryAccounts::headroom`]. Only if this is set
     /// does a write have to check the headroom before it is submitted to the proposer.
     pub(crate) is_nearly_full: AtomicBool,
+    /// Until this `Boottime`, the leader's finding that nothing can be evicted still holds. 0 if there is no finding.
+    exhausted_until: AtomicU64,
     /// See `GroupUse::wanted_bytes`.
     wanted_bytes: AtomicU64,
     pub coldness: Mutex<Option<f32>>,
@@ -348,6 +355,7 @@ impl MemoryAccounts {
             leads,
             is_replaying,
             is_nearly_full: AtomicBool::new(false),
+            exhausted_until: AtomicU64::new(0),
             wanted_bytes: AtomicU64::new(0),
             coldness: Mutex::new(None),
             pressed: Notify::new(),
@@ -421,6 +429,29 @@ impl MemoryAccounts {
     pub fn demand(&self, group: GroupId, growth_bytes: i64) -> Demand {
         let nodes = self.books.lock().nodes(self);
         shares::demand(&nodes, group, growth_bytes)
+    }
+
+    /// Records that the group's leader has given up waiting for evictions, and sends its writes back.
+    pub fn note_exhausted(&self, account: &Account) {
+        account.exhausted_until.store(Boottime::now().saturating_add(EXHAUSTION_LIFE).0, Relaxed);
+        self.refresh();
+    }
+
+    /// Whether the group's leader has just found no way to evict, and the excess remains. § The sizes alone may promise
+    /// evictions that do not come, as from a group without a quorum. Without this check the writes that the leader
+    /// sends back would go round until they got CLUSTERDOWN.
+    #[inline]
+    pub fn stays_exhausted(&self, account: &Account) -> bool {
+        let until = account.exhausted_until.load(Relaxed);
+        if until == 0 {
+            return false;
+        }
+        let stays = Boottime::now() < Boottime(until) && self.demand(account.state.id, 0).excess_bytes > 0;
+        if !stays {
+            // If the exchange fails, there is a newer finding.
+            let _ = account.exhausted_until.compare_exchange(until, 0, Relaxed, Relaxed);
+        }
+        stays
     }
 
     /// Whether a command that may add `bytes` to the group must be answered with OOM: it could never fit, or a node is

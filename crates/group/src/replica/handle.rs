@@ -174,7 +174,8 @@ impl Group {
         let limit_bytes = self.memory.limit_bytes();
         let is_nearly_full = self.account.is_nearly_full.load(Ordering::Relaxed);
         let is_refused = |bytes| {
-            (limit_bytes > 0 && memory.refuses(self.id(), bytes, limit_bytes))
+            (limit_bytes > 0
+                && (memory.refuses(self.id(), bytes, limit_bytes) || memory.stays_exhausted(&self.account)))
                 || (is_nearly_full && memory.headroom(self.id()).is_full())
         };
         (limit_bytes > 0 || is_nearly_full) && bytes().is_some_and(is_refused)

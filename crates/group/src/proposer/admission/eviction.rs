@@ -84,7 +84,7 @@ impl Admission {
             EvictionOutcome::Exhausted => {
                 // § Log no op that adds data. Such an op is re-routed and then gets OOM, unless the deletes before it
                 // have freed enough memory.
-                self.evictor.memory.refresh();
+                self.evictor.memory.note_exhausted(&self.evictor.account);
                 for Submission { chunk, .. } in submissions.iter_mut().filter(|one| !one.chunk.is_whole) {
                     let first_growing = Outline::all(chunk.op_bytes()).position(|op| grows(op.header.code));
                     if let Some(count @ 1..) = first_growing {
@@ -125,7 +125,7 @@ impl Admission {
             EvictionOutcome::Made(evictions) => Some(evictions),
             EvictionOutcome::Exhausted => {
                 // The evaluation answers OOM to the commands that need memory.
-                self.evictor.memory.refresh();
+                self.evictor.memory.note_exhausted(&self.evictor.account);
                 Some(Evictions::default())
             }
             EvictionOutcome::LeadershipEnded => None,
