@@ -58,6 +58,17 @@ impl Deadline {
         self.until = self.until.map(|until| until + began.elapsed());
     }
 
+    /// Begins work that is no wait for a leader. The result goes to [`Self::resume`] when that work has ended.
+    pub fn pause(&self) -> Option<Instant> {
+        self.has_begun().then(Instant::now)
+    }
+
+    pub fn resume(&mut self, paused: Option<Instant>) {
+        if let Some(began) = paused {
+            self.exclude(began);
+        }
+    }
+
     /// Notes an attempt that has come to nothing, perhaps after a long wait at a leader that was then replaced. § Only
     /// the longest attempt is not counted, because a leader without a quorum is also slow to refuse, every time.
     pub fn note_attempt(&mut self, began: Instant) {
@@ -111,4 +122,20 @@ async fn after_long_work(route: impl Fn() -> Route, group: impl Fn() -> GroupId,
 
 fn is_at_long_work(group: GroupId, local: &LocalNode) -> bool {
     local.control.replicas.group(group).is_some_and(|group| group.is_at_long_work())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_paused_deadline_keeps_the_time_that_it_had_left() {
+        let mut deadline = Deadline::after(Duration::from_secs(10));
+        tokio::time::advance(Duration::from_secs(4)).await;
+        let paused = deadline.pause();
+        tokio::time::advance(Duration::from_secs(60)).await;
+        deadline.resume(paused);
+        assert_eq!(deadline.until, Some(Instant::now() + Duration::from_secs(6)));
+        assert_eq!(Deadline::default().pause(), None);
+    }
 }

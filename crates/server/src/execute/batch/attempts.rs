@@ -71,7 +71,7 @@ impl<'a> Waits<'a> {
     }
 
     pub fn begin_attempt(&mut self) {
-        self.attempt_began = self.leaders.has_begun().then(Instant::now);
+        self.attempt_began = self.leaders.pause();
     }
 
     /// Any answer shows that there is a leader, so the wait starts anew and the next attempt follows at once. Otherwise

@@ -142,7 +142,12 @@ impl Pipeline<'_, '_> {
                 tokio::task::yield_now().await;
                 return Ok((0, Flow::Continue));
             }
-            BatchEnd::Barrier { row, command } => return Ok((1, self.run_barrier(next, row, command).await)),
+            BatchEnd::Barrier { row, command } => {
+                let paused = deadline.pause();
+                let flow = self.run_barrier(next, row, command).await;
+                deadline.resume(paused);
+                return Ok((1, flow));
+            }
             BatchEnd::Parked(key_slot) => {
                 let is_refused = self.park(next, key_slot, deadline).await == Parked::Refused;
                 return Ok((usize::from(is_refused), Flow::Continue));
@@ -176,7 +181,11 @@ impl Pipeline<'_, '_> {
     /// Waits until the next batch may run.
     async fn await_next_batch(&mut self, deadline: &mut Deadline) -> io::Result<()> {
         let Some(shortage) = self.batch.shortage.take() else {
-            return self.output.send_down_to(self.shared.parameters.tunables().client_output_limit).await;
+            // § The time that a client takes to read its replies is no wait for a leader.
+            let paused = deadline.pause();
+            self.output.send_down_to(self.shared.parameters.tunables().client_output_limit).await?;
+            deadline.resume(paused);
+            return Ok(());
         };
         *deadline = Deadline::default();
         Box::pin(self.reserve(shortage)).await
