@@ -1,8 +1,8 @@
-"""Compares two builds in the instructions that a whole node executes for a pipelined SET and GET.
+"""Compares two builds in the instructions that a whole node executes for a pipelined SET, GET and EVAL.
 
 Each build is one node in memory under valgrind's callgrind, which counts all threads but not the kernel. One client
-sends pipelines, each after the replies to the last. SETs overwrite, and GETs hit. What the node does in the same time
-without a client is subtracted.
+sends pipelines, each after the replies to the last. SETs overwrite, GETs hit, and the script does both. What the node
+does in the same time without a client is subtracted.
 """
 
 import re
@@ -22,14 +22,21 @@ FLAGS = ["--cluster-enabled", "no", "--storage", "memory", "--threads", "1"]
 KEY_COUNT = 10_000
 PIPELINE_LEN = 100
 VALUE = b"v" * 64
-# Each command's arguments after the key, and its reply.
-COMMANDS = {"SET": ([VALUE], b"+OK\r\n"), "GET": ([], b"$%d\r\n%b\r\n" % (len(VALUE), VALUE))}
+VALUE_REPLY = b"$%d\r\n%b\r\n" % (len(VALUE), VALUE)
+SCRIPT = b"redis.call('SET', KEYS[1], ARGV[1]) return redis.call('GET', KEYS[1])"
+# Each command's arguments before and after the key, and its reply.
+COMMANDS: dict[str, tuple[list[bytes], list[bytes], bytes]] = {
+    "SET": ([], [VALUE], b"+OK\r\n"),
+    "GET": ([], [], VALUE_REPLY),
+    "EVAL": ([SCRIPT, b"1"], [VALUE], VALUE_REPLY),
+}
 
 
 def count_during(node: Node, command: str, request_count: int, idle_seconds: float) -> tuple[int, float]:
     """The instructions, and the seconds that they cover."""
-    arguments, reply = COMMANDS[command]
-    requests = [encode(command.encode(), b"key:%08d" % (key % KEY_COUNT), *arguments) for key in range(request_count)]
+    before, after, reply = COMMANDS[command]
+    keys = (b"key:%08d" % (key % KEY_COUNT) for key in range(request_count))
+    requests = [encode(command.encode(), *before, key, *after) for key in keys]
     with connect(node.port) as connection:
         control([node], "--zero")
         began = time.monotonic()
