@@ -170,7 +170,7 @@ impl Headroom {
     }
 
     /// The headroom if the data may exceed the capacity by `bytes`.
-    pub fn overdrawn(self, bytes: u64) -> Self {
+    pub fn with_overshoot(self, bytes: u64) -> Self {
         let growth_bytes = self.growth_bytes.saturating_add_unsigned(bytes);
         Self {
             growth_bytes,

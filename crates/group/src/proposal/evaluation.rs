@@ -8,7 +8,8 @@
 //! Most evaluations are *brief*: they run on the group's worker, under a budget. § A request that would exceed the
 //! budget *overruns* before it does the long work. It is discarded, and evaluated again on another thread. The same
 //! happens to a request that touches a key slot which an entry in flight changes without updating the scratch copy
-//! (`group/proposal/overlay.rs`). `evaluation/halt.rs` lists all reasons for which a request is given up.
+//! (`group/proposal/overlay.rs`). `evaluation/halt.rs` lists the reasons for which a request is given up, and
+//! says how a script ends that meets one of its own limits.
 //!
 //! A chunk needs no entry if its answers are true of the applied data, like those of a plain read. § A chunk needs an
 //! entry if it has written or published, has seen a write that is not applied yet, or has met a key or field that
@@ -238,6 +239,11 @@ impl<'a> Evaluation<'a> {
     /// Call this before work that may take long.
     pub fn begin_long_work(&self) -> Result<(), Halt> {
         if self.pace.is_brief { Err(Halt::TooLong) } else { Ok(()) }
+    }
+
+    /// Call this when the request needs more memory than it has been allowed.
+    pub fn begin_large_work(&self) -> Result<(), Halt> {
+        if self.pace.is_brief { Err(Halt::TooLargeForWorker) } else { Ok(()) }
     }
 
     /// Fails if a brief evaluation has used up its time.

@@ -15,7 +15,7 @@ use kvorum_topology::{FollowStatus, LinkState, LinkStatus};
 use crate::credit::{Fitting, Headroom};
 use crate::proposal::{ChunkOutcome, FollowFence, Item};
 use crate::replica::handle::Group;
-use crate::replica::moves::{OVERDRAFT_PART, PAGE_COPIES};
+use crate::replica::moves::{OVERSHOOT_PART, PAGE_COPIES};
 use crate::state_machine::{FollowOp, FollowState, PairChange, PairState, StreamStep};
 
 impl Group {
@@ -131,7 +131,7 @@ impl Group {
     /// § A standby's data may exceed the capacity by as much as during a slot move. A source with the same limit fills
     /// its own capacity, and the evictions that free memory come later in its log.
     fn standby_headroom(&self) -> Headroom {
-        self.memory.headroom(self.id()).overdrawn(self.memory.ledger.working_bytes() / OVERDRAFT_PART)
+        self.memory.headroom(self.id()).with_overshoot(self.memory.ledger.working_bytes() / OVERSHOOT_PART)
     }
 
     /// Logs `ops` and then `last` as one entry, if `fence` holds. True if that entry is known to be applied.

@@ -18,7 +18,7 @@ use crate::state_machine::{Held, MoveOp, Moved};
 /// Limit on the text of a move's failure, so that the texts of a thousand groups fit in one frame.
 pub const TROUBLE_BYTES_MAX: usize = 96;
 /// Arriving slots may exceed the capacity by this part of the working memory, so that full nodes can still move slots.
-pub(super) const OVERDRAFT_PART: u64 = 4;
+pub(super) const OVERSHOOT_PART: u64 = 4;
 /// They may displace this part of a cache.
 const DISPLACED_PART: i64 = 3;
 /// A cache within this part of its limit may be evicting.
@@ -116,7 +116,7 @@ impl Group {
         let evicts = bytes > 0 && memory.policy().is_some() && excess_bytes > -signed(memory.limit_bytes() / FULL_PART);
         let displaced_bytes_max = signed(memory.ledger.balance().capacity_bytes) / DISPLACED_PART - moving_bytes;
         let available_bytes = if evicts { growth_bytes.min(displaced_bytes_max) } else { growth_bytes };
-        signed(bytes) <= available_bytes + signed(memory.ledger.working_bytes() / OVERDRAFT_PART)
+        signed(bytes) <= available_bytes + signed(memory.ledger.working_bytes() / OVERSHOOT_PART)
     }
 
     /// Waits until the group's nodes have free memory for a page, and takes it from the credit. Cancel-safe.

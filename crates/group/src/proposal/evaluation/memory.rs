@@ -128,11 +128,11 @@ impl Evaluation<'_> {
             self.memory.reservation.used_bytes() + (WRITTEN_COPIES - 1) * self.memory.need.dropped_bytes as u64;
         let bytes = own_bytes.max(needed_bytes(self.memory.fitting.worst_case));
         self.memory.fitting.is_sizing = false;
-        Err(if self.awaits(bytes, bytes) { Halt::AwaitsEvictions } else { Halt::TooLarge })
+        Err(if self.awaits(bytes, bytes) { Halt::AwaitsMemory } else { Halt::TooLarge })
     }
 
     /// Call this when `bytes` of memory were not enough for the request. Returns true if the proposer will wait until
-    /// more is free. The caller must then halt the request with [`Halt::AwaitsEvictions`].
+    /// more is free. The caller must then halt the request with [`Halt::AwaitsMemory`].
     pub fn awaits_more_than(&mut self, bytes: u64) -> bool {
         self.awaits(bytes, 0)
     }
@@ -221,7 +221,7 @@ impl Evaluation<'_> {
         if self.has_capacity_for(own_bytes + copied_bytes + table_bytes) {
             return Ok(());
         }
-        self.begin_long_work()?;
+        self.begin_large_work()?;
         self.reserve(own_bytes + copying_bytes(self.view.scratch, self.op_at(start), stamp))
     }
 
@@ -240,12 +240,12 @@ impl Evaluation<'_> {
     #[cold]
     fn note_shortage(&mut self, step_bytes: u64) -> Halt {
         if self.pace.is_brief {
-            Halt::TooLong
+            Halt::TooLargeForWorker
         } else if self.memory.may_plan {
             // Apply changes the values in place, and needs no scratch copy.
             Halt::NeedsPlan
         } else if self.awaits(self.memory.reservation.needed_bytes(), self.known_part(step_bytes)) {
-            Halt::AwaitsEvictions
+            Halt::AwaitsMemory
         } else {
             Halt::NoMemory
         }
@@ -264,7 +264,7 @@ impl Evaluation<'_> {
             if self.memory.may_plan {
                 return Err(Halt::NeedsPlan);
             } else if self.awaits_more_than(0) {
-                return Err(Halt::AwaitsEvictions);
+                return Err(Halt::AwaitsMemory);
             }
         }
         let op = Outline::all(&self.writes.chunk.ops[start..]).next().expect("it was just encoded");
@@ -276,11 +276,11 @@ impl Evaluation<'_> {
             return Ok(());
         }
         let lacked = self.memory.fitting.lacked.take();
-        self.begin_long_work()?;
+        self.begin_large_work()?;
         let bytes = needed_bytes(lacked.ok_or(Halt::TooLarge)?);
         let step_bytes = bytes.saturating_sub(needed_bytes(self.memory.fitting.worst_case));
         let known_bytes = if self.may_evict() { self.known_part(step_bytes) } else { bytes };
-        Err(if self.awaits(bytes, known_bytes) { Halt::AwaitsEvictions } else { Halt::TooLarge })
+        Err(if self.awaits(bytes, known_bytes) { Halt::AwaitsMemory } else { Halt::TooLarge })
     }
 
     /// A step's own bound counts as known if it is the larger part of what the request needs so far. A request that

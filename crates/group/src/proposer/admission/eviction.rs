@@ -35,7 +35,7 @@ const CATCH_UP_MAX: Duration = Duration::from_millis(250);
 const HELP_POLL: Duration = Duration::from_millis(2);
 /// Unannounced growth below this size does not make the next entry wait. Ordinary evictions make up for it. A lower
 /// value keeps the data closer to the limit, but makes more entries wait for those in flight.
-const OVERDRAFT_BYTES_MIN: u64 = 256 << 10;
+const UNANNOUNCED_BYTES_MIN: u64 = 256 << 10;
 
 /// What the proposer remembers from one entry to the next.
 #[derive(Debug, Default)]
@@ -44,7 +44,7 @@ pub struct EvictionState {
     tolerated: Option<(u64, i64)>,
     alone_until: Option<Instant>,
     /// An earlier entry may have added much more data than was evicted for it.
-    is_overdrawn: bool,
+    has_unannounced: bool,
 }
 
 /// The state of one entry's wait for evictions.
@@ -149,11 +149,11 @@ impl Admission {
 
     async fn evict_for(&mut self, round: &mut Round<'_>, growth: u64) -> EvictionOutcome {
         let mut wait: Option<Wait> = None;
-        let is_overdrawn = std::mem::take(&mut self.eviction.is_overdrawn);
-        if is_overdrawn && round.await_applied().await.is_none() {
+        let has_unannounced = std::mem::take(&mut self.eviction.has_unannounced);
+        if has_unannounced && round.await_applied().await.is_none() {
             return EvictionOutcome::LeadershipEnded;
         }
-        let mut goals = is_overdrawn.then_some((0, 0));
+        let mut goals = has_unannounced.then_some((0, 0));
         loop {
             let entries = round.in_flight_count();
             let now = Instant::now();
@@ -182,7 +182,7 @@ impl Admission {
             let can_evict = demand.evictable_bytes > 0 && (demand.share_bytes > 0 || least > 0);
             let is_helped = demand.has_help && !is_alone;
             let is_stuck = !can_evict && !is_helped;
-            let since = if is_overdrawn { wait.best.1 } else { wait.began };
+            let since = if has_unannounced { wait.best.1 } else { wait.began };
             if (is_stuck && (entries == 0 || excess_before <= 0)) || now > since + WAIT_MAX {
                 return self.give_up(evictions, excess_before);
             }
@@ -243,7 +243,7 @@ impl Admission {
 impl EvictionState {
     /// Records that an entry may add `bytes` more than was evicted for it.
     fn note_unannounced(&mut self, bytes: u64) {
-        self.is_overdrawn |= bytes >= OVERDRAFT_BYTES_MIN;
+        self.has_unannounced |= bytes >= UNANNOUNCED_BYTES_MIN;
     }
 
     /// The excess that the next entry may leave above the limit. It never rises while the limit stays the same.

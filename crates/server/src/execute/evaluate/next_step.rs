@@ -4,8 +4,11 @@ use kvorum_group::Halt;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Next {
-    /// The connection routes the request again, and sends it wherever its keys are by then.
+    /// The connection routes the request again, and sends it wherever its keys are by then. If the request has had
+    /// to wait for memory meanwhile, the same group gets it once more first.
     Reroute,
+    /// The connection submits it again, and the proposer waits for the memory. It is refused at its deadline.
+    Resubmit,
     /// The group evaluates it again on another thread. If it has lacked memory, the proposer first waits for that, and
     /// the request is refused at its deadline.
     EvaluateElsewhere,
@@ -23,7 +26,8 @@ pub(super) enum Next {
 pub(super) fn next_after(halt: Halt) -> Next {
     match halt {
         Halt::SlotMoved | Halt::LeadershipEnds | Halt::SentBack | Halt::OutOfTurn => Next::Reroute,
-        Halt::TooLong | Halt::KeyInFlight | Halt::AwaitsEvictions => Next::EvaluateElsewhere,
+        Halt::NoLoan => Next::Resubmit,
+        Halt::TooLong | Halt::TooLargeForWorker | Halt::KeyInFlight | Halt::AwaitsMemory => Next::EvaluateElsewhere,
         Halt::NeedsPlan => Next::Plan,
         Halt::BuffersFull => Next::AwaitBuffers,
         Halt::NoMemory | Halt::NoMemoryForReply => Next::AwaitMemoryOnce,
@@ -44,12 +48,14 @@ mod tests {
             ("a script that has reached a former leader", Halt::SentBack, Next::Reroute),
             ("a script that would take a blocked client's element", Halt::OutOfTurn, Next::Reroute),
             ("a script that runs too long for a worker", Halt::TooLong, Next::EvaluateElsewhere),
+            ("a script whose heap outgrows a worker", Halt::TooLargeForWorker, Next::EvaluateElsewhere),
+            ("a large write beside a full follower", Halt::NoLoan, Next::Resubmit),
             ("a script behind a plain write of its key", Halt::KeyInFlight, Next::EvaluateElsewhere),
-            ("a script in a full cache", Halt::AwaitsEvictions, Next::EvaluateElsewhere),
+            ("a script that would fit once others are done", Halt::AwaitsMemory, Next::EvaluateElsewhere),
             ("a transaction that changes a huge value", Halt::NeedsPlan, Next::Plan),
             ("a large reply among slow readers", Halt::BuffersFull, Next::AwaitBuffers),
-            ("a script in a full store", Halt::NoMemory, Next::AwaitMemoryOnce),
-            ("a large reply in a full store", Halt::NoMemoryForReply, Next::AwaitMemoryOnce),
+            ("a script that finds no memory to wait for", Halt::NoMemory, Next::AwaitMemoryOnce),
+            ("the same for a large reply", Halt::NoMemoryForReply, Next::AwaitMemoryOnce),
             ("a script that writes more than a node holds", Halt::TooLarge, Next::Refuse),
         ] {
             assert_eq!(next_after(halt), expected, "{case}");

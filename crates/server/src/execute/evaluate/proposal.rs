@@ -71,15 +71,16 @@ pub async fn propose(
             continue;
         }
         let lack_count = wait.lack_count();
-        let halt = match evaluate(group, batch, leeway, &mut entry, shared, session).await {
+        let evaluated = evaluate(group, batch, leeway, &mut entry, shared, session).await;
+        let has_lacked = wait.lack_count() > lack_count;
+        let halt = match evaluated {
             Ok(ended) => {
                 attempt = ended;
                 break;
             }
+            Err(Halt::SentBack) if has_lacked => Halt::NoLoan,
             Err(halt) => halt,
         };
-        // The proposer also notes a lack if the group's other nodes lend no memory for a finished evaluation.
-        let has_lacked = wait.lack_count() > lack_count;
         if has_lacked && wait.is_over(shared.local.control.replicas.memory_accounts().relief()) {
             attempt = Attempt::Done(vec![answer_with(session, |reply| refusal(wait, group).reply(reply))]);
             break;
@@ -90,6 +91,7 @@ pub async fn propose(
         match next_after(halt) {
             Next::EvaluateElsewhere => leeway.may_be_brief = false,
             Next::Plan => needs_plan = true,
+            Next::Resubmit => (),
             Next::AwaitBuffers | Next::AwaitMemoryOnce | Next::Reroute if has_waited || has_lacked => (),
             Next::AwaitBuffers | Next::AwaitMemoryOnce | Next::Reroute => break,
             Next::Refuse => unreachable!("the refusal is the request's answer"),

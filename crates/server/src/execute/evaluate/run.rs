@@ -217,7 +217,7 @@ impl RunningRequest<'_, '_> {
     fn refuse_if_hopeless(&mut self, interruption: Interruption) -> Interruption {
         let Interruption::Halted(halt) = interruption else { return interruption };
         let is_hopeless = match next_after(halt) {
-            Next::Reroute | Next::EvaluateElsewhere | Next::Plan | Next::AwaitBuffers => false,
+            Next::Reroute | Next::Resubmit | Next::EvaluateElsewhere | Next::Plan | Next::AwaitBuffers => false,
             Next::AwaitMemoryOnce => !self.caller.client.account.defer(),
             Next::Refuse => true,
         };

@@ -125,7 +125,7 @@ impl RunningRequest<'_, '_> {
             self.reservation().end_ahead();
         }
         if result == Err(Stop::MemoryLimit) {
-            self.begin_long_work()?;
+            self.place.as_ref().map_or(Ok(()), |place| place.evaluation.begin_large_work())?;
             if interruption.is_none() && self.was_short_of(configured_bytes as u64) {
                 return Err(self.lack_of_heap().into());
             }

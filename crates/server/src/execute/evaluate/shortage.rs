@@ -1,9 +1,10 @@
 //! The memory of a request, and what the request is halted with if it finds too little.
 //!
-//! § The request's work is discarded whole, even if a script uses `pcall`. A cache evicts keys for the request, which
-//! runs again when twice its measured use is free (`group/proposal/evaluation/memory.rs`). If nothing can be evicted,
-//! the request waits until the node is no longer low on memory. Its last try may take all free memory, and if that is
-//! too little, the request is refused. So is a request that still lacks memory at its deadline.
+//! § The request's work is discarded whole, even if a script uses `pcall`. If the request may fit later, the proposer
+//! waits for it, and a cache evicts keys. It runs again when twice its measured use is free
+//! (`group/proposal/evaluation/memory.rs`). Otherwise it waits once, until the node is no longer low on memory. Its
+//! last try may take all free memory, and if that is too little, the request is refused. So is a request that still
+//! lacks memory at its deadline.
 
 use std::sync::Arc;
 
@@ -85,14 +86,14 @@ impl RunningRequest<'_, '_> {
         // Nothing is evicted for a script that has not been offered all of the free memory yet.
         let may_evict = is_short || self.heap_share() == Share::All;
         let waits = may_evict && self.place.as_mut().is_some_and(|place| place.evaluation.awaits_more_than(bytes));
-        if waits { Halt::AwaitsEvictions } else { Halt::NoMemory }
+        if waits { Halt::AwaitsMemory } else { Halt::NoMemory }
     }
 
     /// The halt of a request whose reply lacks `bytes`. A cache evicts for the reply only if the request writes.
     fn lack_of(&mut self, bytes: usize) -> Halt {
         let writing = self.place.as_mut().filter(|place| place.evaluation.logged_bytes() > 0);
         let waits = writing.is_some_and(|place| place.evaluation.awaits_for_reply(bytes as u64));
-        if waits { Halt::AwaitsEvictions } else { Halt::NoMemoryForReply }
+        if waits { Halt::AwaitsMemory } else { Halt::NoMemoryForReply }
     }
 
     /// Like [`Self::lack_of`], for a write whose reply was refused more memory when it had `reply_bytes` of its
