@@ -3,12 +3,12 @@
 use std::time::{Duration, Instant};
 
 use crate::harness::flags::{DEFAULT_TIMERS, PLAIN};
-use crate::harness::membership::{address, status, take_leadership};
+use crate::harness::membership::{address, homes, status, take_leadership};
 use crate::harness::moves::{place, start_move};
 use crate::harness::queries::{say, wait_for_reply, wait_node_ready};
 use crate::harness::shim::Shim;
 use crate::harness::standby::write_mib;
-use crate::harness::{Cluster, LIMIT, Node, WAIT, eventually};
+use crate::harness::{Cluster, LIMIT, Node, Reply, WAIT, eventually};
 
 /// Several times as long as a request waits for a leader.
 const SLOW_SYNC: Duration = Duration::from_secs(6);
@@ -148,4 +148,26 @@ fn a_node_with_a_slow_disk_receives_a_snapshot() {
     slow.signal("CONT");
     eventually(LIMIT, || slow.log_tail(), || slow.log().contains("installed a snapshot"));
     assert!(!slow.log().contains("broken off"), "{}", slow.log_tail());
+}
+
+#[test]
+#[ignore = "long"]
+fn a_node_with_a_slow_disk_becomes_a_voter_under_constant_writes() {
+    let Some((cluster, shims)) = start(&[ONE_GROUP, &["--replicas", "2"]].concat()) else { return };
+    let leader = &cluster.nodes[cluster.leader_of("k")];
+    let voters = || homes(leader, 1, true);
+    let slow = cluster.nodes.iter().position(|node| !voters().contains(&address(node))).expect("two have replicas");
+    let leaving = voters().into_iter().find(|voter| *voter != address(leader)).expect("the group has a follower");
+    shims[slow].slow_syncs(Duration::from_secs(1));
+    let mut client = leader.connect();
+    let began = Instant::now();
+    std::thread::scope(|scope| {
+        let moving = scope.spawn(|| {
+            assert_eq!(say(leader, &format!("CLUSTER KVORUM REMOVE {leaving}")), "OK");
+            eventually(LIMIT, || leader.log_tail(), || voters().contains(&address(&cluster.nodes[slow])));
+        });
+        while !moving.is_finished() {
+            assert!(matches!(client.call(&["INCR", "k"]), Ok(Reply::Integer(_))), "after {:?}", began.elapsed());
+        }
+    });
 }

@@ -16,6 +16,7 @@ use tokio::time::Instant;
 
 use crate::plane::{AwaitedSnapshot, ControlPlane};
 use crate::rebalance::plan::{Desired, Step, Unheard, have_answered, next_step, weakens};
+use crate::rebalance::rounds::Rounds;
 use crate::rebalance::votes::desired_of_meta;
 
 const INTERVAL: Duration = Duration::from_millis(500);
@@ -60,6 +61,7 @@ struct Led {
     due: Option<Instant>,
     /// Since when the log's queue has been full at every look.
     queue_full_since: Option<Instant>,
+    rounds: Rounds,
     wish: Wish,
 }
 
@@ -124,6 +126,7 @@ pub async fn drive(control: Arc<ControlPlane>) {
                 awaited: None,
                 due: None,
                 queue_full_since: None,
+                rounds: Rounds::default(),
                 wish: Wish::default(),
             };
             let known = led.entry(group.id()).or_insert_with(begun);
@@ -259,7 +262,7 @@ async fn step_group(control: &ControlPlane, group: &Arc<Group>, led: &mut Led) -
     let topology = control.replicas.topology();
     let Some(info) = topology.group(group.id()) else { return false };
     let desired = Desired { voters: info.replicas.clone(), learners: BTreeMap::new() };
-    let status = group.membership();
+    let status = led.rounds.credit(group.membership(), Instant::now());
     let reachable = control.peers.reachable();
     let step = step_for(group.replica(), Some(info.preferred), &desired, &status, &reachable, &control.peers.cuts());
     let step = led.wish.check(step, &status, &reachable);

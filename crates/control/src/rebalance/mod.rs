@@ -20,6 +20,7 @@ mod plan;
 mod quorum_loss;
 mod resets;
 mod rests;
+mod rounds;
 mod scheduler;
 mod sending;
 mod slots;

@@ -11,7 +11,8 @@ use kvorum_runtime::collections::{CollectTree, SortedMap};
 use kvorum_topology::{NodeId, ReplicaId};
 use tokio::time::Instant;
 
-/// A learner at most this many entries behind the leader is ready to become a voter.
+/// A learner at most this many entries behind the leader is ready to become a voter. So is one that keeps pace at
+/// a greater distance; see `rounds.rs`.
 const PROMOTION_LAG_ENTRIES_MAX: u64 = 64;
 
 /// A member that has not answered for this long counts as unresponsive. The connection to a dead node times out sooner.
