@@ -8,6 +8,7 @@ use crate::harness::flags::REPLICAS_FOR_MANY_MOVES;
 use crate::harness::length::ByLength;
 use crate::harness::membership::{address, group_count, operate, status, wait_even};
 use crate::harness::queries::wait_ready;
+use crate::harness::standby::{check_equal, start_standby, url_of};
 use crate::harness::writers::{Written, check_nothing_lost, write_at_ease};
 use crate::harness::{Cluster, LIMIT, Node, eventually, eventually_with_backoff};
 
@@ -127,4 +128,19 @@ fn a_refused_change_says_why_and_changes_nothing() {
     operate(node, &["pause-rebalance"]).unwrap();
     assert!(operate(node, &["set-groups", "2"]).unwrap_err().contains("resume-rebalance"));
     assert!(operate(node, &["status"]).unwrap().contains("1 group(s), set to auto"));
+}
+
+#[test]
+#[ignore = "long"]
+fn no_slot_moves_for_balance_while_an_empty_group_waits_for_the_standby() {
+    let source = Cluster::start(1, &["--groups", "3"]);
+    let node = &source.nodes[0];
+    let standby = start_standby(1, &url_of([node.address()]), &["--groups", "3"]);
+    // Group 1 is left with more slots than the two others together.
+    operate(node, &["move-slots", "--slots", "0-799", "--to", "1"]).unwrap();
+    set_groups(node, "2");
+    let log = node.log();
+    let (before, _) = log.split_once("is dissolved").expect("the log names the change");
+    assert!(!before.contains("% of its share"), "{before}");
+    check_equal(&source, &standby);
 }

@@ -124,8 +124,10 @@ async fn step(control: &ControlPlane, balance: &mut Balance, leaders: &mut Leade
     }
     let placed = next.is_none() && !now.is_busy();
     // Groups that are to be dissolved are emptied while replicas are still moving, unless client load is heavy. A
-    // draining node has to wait for both.
-    if placed || !(topology.leaving_groups().is_empty() || crowded) {
+    // draining node has to wait for both. § Once those groups are empty, no slot moves until they are gone, since moves
+    // for balance could prolong the wait for a standby without end.
+    let is_emptying = topology.leaving_groups().into_iter().any(|group| topology.is_in_use(group));
+    if placed || (is_emptying && !crowded) {
         place_slots(control, balance, &unable).await;
     }
     !placed || balance.has_batch()
