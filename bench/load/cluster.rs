@@ -1,11 +1,13 @@
 //! Which node serves which keys: CLUSTER SLOTS, asked over a connection that blocks.
 
+use std::cell::OnceCell;
 use std::collections::BTreeMap;
 use std::io::{self, BufRead, BufReader, Write};
 use std::net::TcpStream;
 use std::time::Duration;
 
 use crate::options::Options;
+use crate::request::append_key;
 
 const KEY_SLOT_COUNT: usize = 16384;
 const ANSWER_MAX: Duration = Duration::from_secs(10);
@@ -21,19 +23,22 @@ pub enum Value {
     Error(String),
 }
 
-/// The numbers of the keys of each key slot: found once, as who serves what is asked again and again while slots move.
-pub struct Keys(Vec<Vec<u32>>);
+/// The numbers of the keys of each key slot. They are computed at most once, and only for a cluster.
+#[derive(Default)]
+pub struct Keys(OnceCell<Vec<Vec<u32>>>);
 
 impl Keys {
-    pub fn new(options: &Options) -> Keys {
-        let mut by_slot = vec![Vec::new(); KEY_SLOT_COUNT];
-        let mut key = Vec::new();
-        for number in 0..options.keys {
-            key.clear();
-            append_key(&mut key, number, options.key_bytes);
-            by_slot[key_slot(&key)].push(number);
-        }
-        Keys(by_slot)
+    fn by_slot(&self, options: &Options) -> &[Vec<u32>] {
+        self.0.get_or_init(|| {
+            let mut by_slot = vec![Vec::new(); KEY_SLOT_COUNT];
+            let mut key = Vec::new();
+            for number in options.key_numbers() {
+                key.clear();
+                append_key(&mut key, number, options.key_bytes);
+                by_slot[key_slot(&key)].push(number);
+            }
+            by_slot
+        })
     }
 }
 
@@ -42,7 +47,7 @@ impl Keys {
 /// # Errors
 /// It does not answer, or not with what CLUSTER SLOTS answers, or some key has no server.
 pub fn owners(address: &str, options: &Options, keys: &Keys) -> io::Result<Owners> {
-    let all_here = || Ok(BTreeMap::from([(address.to_owned(), (0..options.keys).collect())]));
+    let all_here = || Ok(BTreeMap::from([(address.to_owned(), options.key_numbers().collect())]));
     if options.is_memcached {
         return all_here();
     }
@@ -62,7 +67,7 @@ pub fn owners(address: &str, options: &Options, keys: &Keys) -> io::Result<Owner
     };
     let servers = servers(&ranges, &options.host).ok_or_else(|| unexpected("CLUSTER SLOTS"))?;
     let mut owners = Owners::new();
-    for (server, keys) in servers.into_iter().zip(&keys.0).filter(|(_, keys)| !keys.is_empty()) {
+    for (server, keys) in servers.into_iter().zip(keys.by_slot(options)).filter(|(_, keys)| !keys.is_empty()) {
         let server = server.ok_or_else(|| io::Error::other("a key slot has no server"))?;
         owners.entry(server).or_default().extend_from_slice(keys);
     }
@@ -107,17 +112,6 @@ fn unexpected(what: &str) -> io::Error {
     io::Error::other(format!("unexpected answer: {}", what.trim_end()))
 }
 
-/// `key:` and the number with zeros before it.
-pub fn append_key(out: &mut Vec<u8>, mut number: u32, size: usize) {
-    out.extend_from_slice(b"key:");
-    let start = out.len();
-    out.resize(start + size - 4, b'0');
-    for digit in out[start..].iter_mut().rev().take(10) {
-        *digit = b'0' + (number % 10) as u8;
-        number /= 10;
-    }
-}
-
 /// CRC-16/XMODEM of the key; the keys here have no hash tags.
 fn key_slot(key: &[u8]) -> usize {
     let crc = key.iter().fold(0u16, |crc, byte| {
@@ -133,17 +127,6 @@ mod tests {
     #[test]
     fn the_key_slot_that_redis_documents() {
         assert_eq!(key_slot(b"123456789"), 0x31c3);
-    }
-
-    #[test]
-    fn keys_are_padded_with_zeros() {
-        for (number, size, expected) in
-            [(0, 14, "key:0000000000"), (42, 16, "key:000000000042"), (u32::MAX, 14, "key:4294967295")]
-        {
-            let mut key = Vec::new();
-            append_key(&mut key, number, size);
-            assert_eq!(String::from_utf8_lossy(&key), expected);
-        }
     }
 
     #[test]

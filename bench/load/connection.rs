@@ -7,7 +7,9 @@ use std::net::TcpStream;
 #[derive(Clone, Copy, PartialEq, Debug)]
 pub enum Command {
     Set,
-    Get,
+    /// A GET, with its key's number.
+    Get(u32),
+    Mget,
     /// The command of `--after-pipeline`.
     Other,
 }
@@ -32,6 +34,8 @@ pub struct Connection {
     /// Index of the node that it goes to.
     pub node: usize,
     pub waiting: VecDeque<Waiting>,
+    /// The numbers of the keys that GETs have missed, and that `--fill-misses` has yet to set.
+    pub missed: VecDeque<u32>,
     pub out: Vec<u8>,
     written: usize,
     replies: ReplyScanner,
@@ -43,7 +47,20 @@ impl Connection {
         stream.set_nodelay(true)?;
         stream.set_nonblocking(true)?;
         let replies = ReplyScanner::default();
-        Ok(Connection { stream, node, waiting: VecDeque::new(), out: Vec::new(), written: 0, replies })
+        Ok(Connection {
+            stream,
+            node,
+            waiting: VecDeque::new(),
+            missed: VecDeque::new(),
+            out: Vec::new(),
+            written: 0,
+            replies,
+        })
+    }
+
+    /// The nulls within arrays so far, which are the keys that MGETs have missed.
+    pub fn null_element_count(&self) -> u64 {
+        self.replies.null_element_count
     }
 
     /// Writes what the socket takes. True if nothing is left.
@@ -90,6 +107,7 @@ pub struct ReplyScanner {
     elements_rest: usize,
     /// The first error among the elements, which is then the array's outcome.
     failure: Option<Outcome>,
+    null_element_count: u64,
 }
 
 impl ReplyScanner {
@@ -97,7 +115,7 @@ impl ReplyScanner {
         while !bytes.is_empty() {
             if self.value_rest > 0 {
                 let taken = self.value_rest.min(bytes.len());
-                self.value_rest = self.value_rest - taken;
+                self.value_rest -= taken;
                 bytes = &bytes[taken..];
                 if self.value_rest == 0 {
                     self.end_element(Outcome::Done).map_or(Ok(()), &mut each)?;
@@ -110,8 +128,14 @@ impl ReplyScanner {
             };
             let (line, rest) = bytes.split_at(end + 1);
             bytes = rest;
-            let joined = std::mem::take(&mut self.line);
-            match if joined.is_empty() { first_line(line)? } else { first_line(&[&joined, line].concat())? } {
+            let parsed = if self.line.is_empty() {
+                first_line(line)?
+            } else {
+                self.line.extend_from_slice(line);
+                first_line(&self.line)?
+            };
+            self.line.clear();
+            match parsed {
                 Line::Whole(outcome) => self.end_element(outcome).map_or(Ok(()), &mut each)?,
                 Line::Value(size) => self.value_rest = size,
                 Line::Array(count) => self.elements_rest = self.elements_rest.saturating_sub(1).saturating_add(count),
@@ -125,6 +149,7 @@ impl ReplyScanner {
         if self.elements_rest == 0 {
             return Some(outcome);
         }
+        self.null_element_count += u64::from(matches!(outcome, Outcome::Missing));
         if matches!(outcome, Outcome::Failed(_)) {
             self.failure.get_or_insert(outcome);
         }
@@ -143,6 +168,7 @@ enum Line {
 
 fn first_line(line: &[u8]) -> io::Result<Line> {
     let text = || String::from_utf8_lossy(line).trim_end().to_owned();
+    let unexpected = || io::Error::other(format!("unexpected reply {}", text()));
     Ok(match line {
         b"$-1\r\n" | b"*-1\r\n" | b"_\r\n" => Line::Whole(Outcome::Missing),
         [b'+' | b':', ..] | b"*0\r\n" => Line::Whole(Outcome::Done),
@@ -150,13 +176,19 @@ fn first_line(line: &[u8]) -> io::Result<Line> {
         [b'-', ..] => Line::Whole(Outcome::Failed(text())),
         // memcached.
         b"EN\r\n" => Line::Whole(Outcome::Missing),
-        [b'V', b'A', b' ', ..] => Line::Value(text()[3..].parse::<usize>().map_err(io::Error::other)? + 2),
-        [kind @ (b'$' | b'*'), ..] => match text()[1..].parse::<usize>() {
-            Ok(count) if *kind == b'*' => Line::Array(count),
-            Ok(size) => Line::Value(size.saturating_add(2)),
-            Err(_) => return Err(io::Error::other(format!("unexpected reply {}", text()))),
-        },
-        _ => return Err(io::Error::other(format!("unexpected reply {}", text()))),
+        [b'V', b'A', b' ', rest @ ..] | [b'$', rest @ ..] => {
+            Line::Value(length(rest).ok_or_else(unexpected)?.saturating_add(2))
+        }
+        [b'*', rest @ ..] => Line::Array(length(rest).ok_or_else(unexpected)?),
+        _ => return Err(unexpected()),
+    })
+}
+
+/// The decimal number that fills the rest of a line.
+fn length(rest: &[u8]) -> Option<usize> {
+    let digits = rest.strip_suffix(b"\r\n").filter(|digits| !digits.is_empty())?;
+    digits.iter().try_fold(0usize, |length, digit| {
+        length.checked_mul(10)?.checked_add(char::from(*digit).to_digit(10)? as usize)
     })
 }
 
@@ -192,6 +224,15 @@ mod tests {
                     .unwrap();
             }
             assert_eq!(found, expected, "cut at {cut}");
+            assert_eq!(scanner.null_element_count, 1, "cut at {cut}");
+        }
+    }
+
+    #[test]
+    fn a_length_is_digits_and_a_line_end() {
+        assert_eq!(length(b"1024\r\n"), Some(1024));
+        for wrong in ["\r\n", "-2\r\n", "1x\r\n", "1\n", "99999999999999999999\r\n"] {
+            assert_eq!(length(wrong.as_bytes()), None, "{wrong:?}");
         }
     }
 }

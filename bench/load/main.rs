@@ -1,13 +1,15 @@
-//! Loads a Redis-protocol cluster, or one node, with a mix of SETs and GETs and tells what that gave as one line of JSON.
+//! Loads a Redis-protocol cluster, or one node, with a mix of SETs and reads, and reports as one line of JSON.
 //!
-//! What redis-benchmark lacks: mixes, a fixed rate with latencies from when each request was due (so that a stall of the servers
-//! counts for all who would have asked meanwhile), any size of keys, and an end at the very time asked for.
+//! What redis-benchmark lacks: mixes, fills after misses, a fixed rate with latencies from when each request was due
+//! (so that a stall of the servers counts for all who would have asked meanwhile), any size of keys, and an end at the
+//! very time asked for.
 
 mod cluster;
 mod connection;
 mod histogram;
 mod options;
 mod repeat;
+mod request;
 mod run;
 
 use std::process::ExitCode;

@@ -12,6 +12,7 @@ use rustix::event::epoll::{self, CreateFlags, EventData, EventFlags};
 use crate::cluster::read_value;
 use crate::connection::{Outcome, ReplyScanner};
 use crate::options::Options;
+use crate::request::encode;
 
 const READ_BYTES: usize = 1 << 18;
 /// How long the node may stay silent, or refuse to take a request.
@@ -100,9 +101,4 @@ fn subscribe(subscribers: &[Client], publish: &[String]) -> io::Result<usize> {
         read_value(&mut BufReader::new(stream))?;
     }
     Ok(encode(&[&["message".to_owned()], &publish[1..]].concat()).len())
-}
-
-pub fn encode(words: &[impl AsRef<str>]) -> Vec<u8> {
-    let bulks = words.iter().map(|word| format!("${}\r\n{}\r\n", word.as_ref().len(), word.as_ref()));
-    format!("*{}\r\n{}", words.len(), bulks.collect::<String>()).into_bytes()
 }

@@ -1,24 +1,29 @@
-//! The loop: requests out when they are due, replies in, latencies counted. One thread; it shares its cores with the servers.
+//! The loop: requests out when they are due, replies in, latencies counted.
+//!
+//! Hot path. It runs on one thread, and may share its cores with the servers.
 
+use std::collections::VecDeque;
 use std::io::{self, ErrorKind};
 use std::time::{Duration, Instant};
 
 use rustix::event::Timespec;
-use rustix::event::epoll::{self, CreateFlags, EventData, EventFlags};
+use rustix::event::epoll::{self, CreateFlags, Event, EventData, EventFlags};
 use rustix::fd::OwnedFd;
 
-use crate::cluster::{Keys, append_key, owners};
+use crate::cluster::{Keys, owners};
 use crate::connection::{Command, Connection, Outcome, Waiting};
 use crate::histogram::Histogram;
 use crate::options::Options;
-use crate::repeat::encode;
+use crate::request::{Encoder, encode};
 
-/// Requests of an open loop that may be without a reply: beyond, the servers do not keep up, and memory is not to grow.
+/// Requests of an open loop that may be without a reply. Beyond this, the servers do not keep up.
 const OUTSTANDING_MAX: usize = 500_000;
 /// After the last request, how long its reply may take.
 const DRAIN_MAX: Duration = Duration::from_secs(30);
 /// Between two questions who serves what, while replies say MOVED.
 const RELOAD_PAUSE: Duration = Duration::from_millis(50);
+/// Sockets that one wait reports.
+const EVENTS_MAX: usize = 256;
 const READ_BYTES: usize = 1 << 18;
 /// Nanoseconds of one wait for sockets; then clocks are looked at.
 const WAIT_MAX: u64 = 100_000_000;
@@ -40,12 +45,17 @@ pub struct Run {
     epoll: OwnedFd,
     nodes: Vec<Node>,
     connections: Vec<Connection>,
-    value: Vec<u8>,
-    random: u64,
+    encoder: Encoder,
+    /// The command of `--after-pipeline`, encoded.
+    after_pipeline: Vec<u8>,
+    random: Random,
     start: Instant,
     counts: Counts,
     /// What reads go into.
     buffer: Vec<u8>,
+    events: Vec<Event>,
+    /// The connections that the latest wait has read from.
+    answered: VecDeque<usize>,
     moved_seen: u64,
     reloaded: Option<Instant>,
 }
@@ -64,18 +74,48 @@ struct Counts {
     failure: String,
 }
 
+/// xorshift64*.
+struct Random(u64);
+
+impl Random {
+    fn draw(&mut self) -> u64 {
+        self.0 ^= self.0 >> 12;
+        self.0 ^= self.0 << 25;
+        self.0 ^= self.0 >> 27;
+        self.0.wrapping_mul(0x2545_f491_4f6c_dd1d) >> 16
+    }
+}
+
+impl Node {
+    /// Without `--fill`, this is the count of all the node's keys.
+    fn unfilled_count(&self) -> usize {
+        self.keys.len().saturating_sub(self.filled)
+    }
+
+    fn draw_key(&self, options: &Options, random: &mut Random) -> u32 {
+        let is_hot = options.hot_keys < self.keys.len() && !random.draw().is_multiple_of(20);
+        let count = if is_hot { options.hot_keys } else { self.keys.len() };
+        let index = (random.draw() % count as u64) as usize;
+        // A draw among all keys needs no look-up, which would miss the processor's cache among millions of keys.
+        if count == options.keys as usize { options.first_key + index as u32 } else { self.keys[index] }
+    }
+}
+
 impl Run {
     pub fn new(options: Options) -> io::Result<Run> {
         let mut run = Run {
-            value: format!("${}\r\n{}\r\n", options.value_bytes, "x".repeat(options.value_bytes)).into_bytes(),
-            keys: Keys::new(&options),
+            encoder: Encoder::new(&options),
+            after_pipeline: encode(&options.after_pipeline),
+            keys: Keys::default(),
             epoll: epoll::create(CreateFlags::CLOEXEC)?,
             nodes: Vec::new(),
             connections: Vec::new(),
-            random: 0x9e37_79b9_7f4a_7c15 ^ options.seed,
+            random: Random(0x9e37_79b9_7f4a_7c15 ^ options.seed),
             start: Instant::now(),
             counts: Counts::default(),
             buffer: vec![0; READ_BYTES],
+            events: Vec::with_capacity(EVENTS_MAX),
+            answered: VecDeque::new(),
             moved_seen: 0,
             reloaded: None,
             options,
@@ -129,8 +169,8 @@ impl Run {
     fn closed_loop(&mut self) -> io::Result<()> {
         (0..self.connections.len()).try_for_each(|index| self.send_batch(index))?;
         while self.is_sending() || self.is_waited_for() {
-            let answered = self.wait(WAIT_MAX)?;
-            for index in answered {
+            self.wait(WAIT_MAX)?;
+            while let Some(index) = self.answered.pop_front() {
                 if self.connections[index].waiting.is_empty() {
                     self.send_batch(index)?;
                 }
@@ -143,12 +183,16 @@ impl Run {
     /// Requests are due at equal distances. One that cannot be sent in time keeps the time that it was due at.
     fn open_loop(&mut self) -> io::Result<()> {
         let interval = 1e9 / self.options.rate;
-        let count = (self.options.duration.as_secs_f64() * self.options.rate) as u64;
+        let count = if self.options.is_fill {
+            u64::from(self.options.keys)
+        } else {
+            (self.options.duration.as_secs_f64() * self.options.rate) as u64
+        };
+        let mut touched = Vec::new();
         let mut sent = 0u64;
         let mut outstanding = 0;
         while sent < count || outstanding > 0 {
             let now = self.elapsed();
-            let mut touched = Vec::new();
             while sent < count && sent as f64 * interval <= now as f64 {
                 let due = (sent as f64 * interval) as u64;
                 self.counts.late.add(now - due);
@@ -157,7 +201,7 @@ impl Run {
             }
             touched.sort_unstable();
             touched.dedup();
-            touched.into_iter().try_for_each(|index| self.flush(index))?;
+            touched.drain(..).try_for_each(|index| self.flush(index))?;
             let next = if sent < count { (sent as f64 * interval) as u64 } else { u64::MAX };
             self.wait(next.saturating_sub(self.elapsed()))?;
             outstanding = self.connections.iter().map(|connection| connection.waiting.len()).sum();
@@ -197,24 +241,23 @@ impl Run {
             for _ in 0..self.options.pipeline {
                 self.queue(index, since);
             }
-            let words = &self.options.after_pipeline;
             let connection = &mut self.connections[index];
-            if !words.is_empty() && !connection.waiting.is_empty() {
-                connection.out.extend_from_slice(&encode(words));
+            if !self.options.after_pipeline.is_empty() && !connection.waiting.is_empty() {
+                connection.out.extend_from_slice(&self.after_pipeline);
                 connection.waiting.push_back(Waiting { command: Command::Other, since });
             }
         }
         self.flush(index)
     }
 
-    /// Queues one request for whichever node has its key, on an idle connection, as a pool of clients would, or behind others if none is idle. Gives
-    /// the connection.
+    /// Queues one request for whichever node has its key, on an idle connection, as a pool of clients would, or behind
+    /// others if none is idle. Gives the connection.
     fn queue_due(&mut self, due: u64) -> usize {
-        let all: usize = self.nodes.iter().map(|node| node.keys.len()).sum();
-        let mut at = (self.draw() % all as u64) as usize;
+        let all: usize = self.nodes.iter().map(Node::unfilled_count).sum();
+        let mut at = (self.random.draw() % all as u64) as usize;
         let found = self.nodes.iter_mut().find(|node| {
-            let is_there = at < node.keys.len();
-            at = at.saturating_sub(node.keys.len());
+            let is_there = at < node.unfilled_count();
+            at = at.saturating_sub(node.unfilled_count());
             is_there
         });
         let node = found.expect("the number is below the count of all keys");
@@ -228,47 +271,36 @@ impl Run {
     }
 
     fn queue(&mut self, index: usize, since: u64) {
-        let draw = self.draw();
-        let kind = self.draw();
-        let options = &self.options;
+        let Run { options, encoder, random, .. } = self;
         let connection = &mut self.connections[index];
         let node = &mut self.nodes[connection.node];
-        let number = if options.is_fill {
-            let Some(number) = node.keys.get(node.filled) else { return };
-            node.filled += 1;
-            *number
-        } else if node.keys.is_empty() {
+        if node.unfilled_count() == 0 {
             return;
-        } else {
-            let count = if (kind >> 24) % 20 == 0 { node.keys.len() } else { node.keys.len().min(options.hot_keys) };
-            node.keys[(draw % count as u64) as usize]
-        };
-        let is_set = options.is_fill || kind % (options.sets + options.gets) < options.sets;
+        }
         let out = &mut connection.out;
-        if options.is_memcached {
-            out.extend_from_slice(b"mg ");
-            append_key(out, number, options.key_bytes);
-            out.extend_from_slice(b" v\r\n");
-            return connection.waiting.push_back(Waiting { command: Command::Get, since });
-        }
-        out.extend_from_slice(if is_set { b"*3\r\n$3\r\nSET\r\n$" } else { b"*2\r\n$3\r\nGET\r\n$" });
-        out.extend_from_slice(options.key_bytes.to_string().as_bytes());
-        out.extend_from_slice(b"\r\n");
-        append_key(out, number, options.key_bytes);
-        out.extend_from_slice(b"\r\n");
-        if is_set {
-            out.extend_from_slice(&self.value);
-        }
-        let command = if is_set { Command::Set } else { Command::Get };
+        let command = if options.is_fill {
+            encoder.append_set(out, node.keys[node.filled]);
+            node.filled += 1;
+            Command::Set
+        } else if let Some(number) = connection.missed.pop_front() {
+            encoder.append_set(out, number);
+            Command::Set
+        } else if random.draw() % (options.sets + options.gets) < options.sets {
+            encoder.append_set(out, node.draw_key(options, random));
+            Command::Set
+        } else if let Some(count) = options.mget_keys {
+            encoder.append_read(out, (0..count.get()).map(|_| node.draw_key(options, random)));
+            Command::Mget
+        } else {
+            let number = node.draw_key(options, random);
+            if options.is_memcached {
+                encoder.append_memcached_get(out, number);
+            } else {
+                encoder.append_read(out, [number]);
+            }
+            Command::Get(number)
+        };
         connection.waiting.push_back(Waiting { command, since });
-    }
-
-    /// xorshift64*.
-    fn draw(&mut self) -> u64 {
-        self.random ^= self.random >> 12;
-        self.random ^= self.random << 25;
-        self.random ^= self.random >> 27;
-        self.random.wrapping_mul(0x2545_f491_4f6c_dd1d) >> 16
     }
 
     /// Writes, and hears of the socket when it can take more if it did not take all.
@@ -280,19 +312,19 @@ impl Run {
         Ok(())
     }
 
-    /// Waits for sockets, at most so many nanoseconds, reads, and gives the connections that had something.
-    fn wait(&mut self, nanoseconds_max: u64) -> io::Result<Vec<usize>> {
+    /// Waits for sockets, at most so many nanoseconds, reads, and lists those connections in `answered`.
+    fn wait(&mut self, nanoseconds_max: u64) -> io::Result<()> {
         let limit = nanoseconds_max.min(WAIT_MAX);
         let limit = Timespec { tv_sec: 0, tv_nsec: limit as i64 };
-        let mut events = Vec::with_capacity(256);
+        let mut events = std::mem::take(&mut self.events);
         match epoll::wait(&self.epoll, rustix::buffer::spare_capacity(&mut events), Some(&limit)) {
             // Who pauses a process and lets it go on interrupts its wait.
             Ok(_) | Err(rustix::io::Errno::INTR) => {}
             Err(error) => return Err(error.into()),
         }
         let mut buffer = std::mem::take(&mut self.buffer);
-        let mut answered = Vec::with_capacity(events.len());
-        for event in events {
+        self.answered.clear();
+        for event in events.drain(..) {
             let index = event.data.u64() as usize;
             let flags = event.flags;
             if flags.contains(EventFlags::OUT) && self.connections[index].flush()? {
@@ -301,26 +333,35 @@ impl Run {
             }
             if flags.intersects(EventFlags::IN | EventFlags::HUP | EventFlags::ERR) {
                 self.receive(index, &mut buffer)?;
-                answered.push(index);
+                self.answered.push_back(index);
             }
         }
         self.buffer = buffer;
-        self.reload_after_moved()?;
-        Ok(answered)
+        self.events = events;
+        self.reload_after_moved()
     }
 
     fn receive(&mut self, index: usize, buffer: &mut [u8]) -> io::Result<()> {
         let now = self.elapsed();
         let is_in_time = self.start.elapsed() <= self.options.duration;
         let counts = &mut self.counts;
-        let received = self.connections[index].receive(buffer, |request, outcome| {
+        let connection = &mut self.connections[index];
+        let mut missed = std::mem::take(&mut connection.missed);
+        let received = connection.receive(buffer, |request, outcome| {
             match outcome {
                 Outcome::Done if request.command == Command::Other => return,
                 Outcome::Done => {}
-                Outcome::Missing => counts.missing += 1,
+                Outcome::Missing => {
+                    counts.missing += 1;
+                    if self.options.fills_misses
+                        && let Command::Get(number) = request.command
+                    {
+                        missed.push_back(number);
+                    }
+                }
                 Outcome::Moved => return counts.moved += 1,
                 Outcome::Failed(text) => {
-                    counts.failed = counts.failed + 1;
+                    counts.failed += 1;
                     counts.failure = text;
                     return;
                 }
@@ -329,6 +370,7 @@ impl Run {
             let latencies = if request.command == Command::Set { &mut counts.sets } else { &mut counts.gets };
             latencies.add(now.saturating_sub(request.since));
         });
+        connection.missed = missed;
         match received {
             Err(error) if error.kind() == ErrorKind::UnexpectedEof => self.part(index, error),
             received => received,
@@ -357,7 +399,8 @@ impl Run {
         self.reload()
     }
 
-    /// A node that is new gets as many connections as each had at the start. In a closed loop those that had nothing to ask for begin.
+    /// A node that is new gets as many connections as each had at the start. In a closed loop those that had nothing
+    /// to ask for begin.
     fn reload(&mut self) -> io::Result<()> {
         self.moved_seen = self.counts.moved;
         self.reloaded = Some(Instant::now());
@@ -389,12 +432,14 @@ impl Run {
 
     fn report(&self) -> String {
         let Counts { sets, gets, late, in_time, missing, moved, failed, failure } = &self.counts;
+        let missing = missing + self.connections.iter().map(Connection::null_element_count).sum::<u64>();
         let seconds = if self.options.is_fill { self.start.elapsed() } else { self.options.duration }.as_secs_f64();
         let replies = if self.options.is_fill { sets.total() } else { *in_time };
         let mut all = Histogram::default();
         [sets, gets].into_iter().for_each(|histogram| all.merge(histogram));
         format!(
-            r#"{{"seconds":{seconds:.3},"requests":{},"rps":{:.1},"missing":{missing},"moved":{moved},"failed":{failed},"failure":{:?},"all":{},"set":{},"get":{},"late":{}}}"#,
+            "{{\"seconds\":{seconds:.3},\"requests\":{},\"rps\":{:.1},\"missing\":{missing},\"moved\":{moved},\
+             \"failed\":{failed},\"failure\":{:?},\"all\":{},\"set\":{},\"get\":{},\"late\":{}}}",
             all.total(),
             replies as f64 / seconds,
             failure.replace(|letter: char| !letter.is_ascii_graphic(), " "),
@@ -403,5 +448,65 @@ impl Run {
             gets.json(),
             late.json()
         )
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::{BufReader, Write};
+    use std::net::TcpListener;
+
+    use super::*;
+    use crate::cluster::{Value, read_value};
+
+    /// Runs one client against a server whose GETs all miss, and returns each request's command and key.
+    fn requests_of(flags: &str) -> Vec<String> {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let flags = format!("--host 127.0.0.1 --port {} --clients 1 {flags}", listener.local_addr().unwrap().port());
+        let server = std::thread::spawn(move || {
+            let mut requests = Vec::new();
+            // The first connection asks for the key slots, and the second carries the load.
+            for stream in listener.incoming().take(2) {
+                let mut stream = BufReader::new(stream.unwrap());
+                while let Ok(Value::List(words)) = read_value(&mut stream) {
+                    let [Value::Text(name), Value::Text(key), ..] = &words[..] else { panic!("no key") };
+                    let reply = match name.as_str() {
+                        "CLUSTER" => "-ERR cluster support disabled\r\n",
+                        "GET" => "$-1\r\n",
+                        _ => "+OK\r\n",
+                    };
+                    stream.get_mut().write_all(reply.as_bytes()).unwrap();
+                    requests.push(format!("{name} {key}"));
+                }
+            }
+            requests.split_off(1)
+        });
+        let options = Options::parse(flags.split(' ').map(str::to_owned)).unwrap();
+        if options.is_fill {
+            Run::new(options).unwrap().go().unwrap();
+        } else {
+            // Two requests, however long they take.
+            let mut run = Run::new(options).unwrap();
+            for _ in 0..2 {
+                run.send_batch(0).unwrap();
+                while run.is_waited_for() {
+                    run.wait(WAIT_MAX).unwrap();
+                }
+            }
+        }
+        server.join().unwrap()
+    }
+
+    #[test]
+    fn a_miss_is_followed_by_a_set_of_its_key() {
+        let requests = requests_of("--sets 0 --gets 1 --fill-misses yes --seconds 600");
+        assert!(requests[0].starts_with("GET"));
+        assert_eq!(requests[1], requests[0].replace("GET", "SET"));
+    }
+
+    #[test]
+    fn a_fill_at_a_rate_sets_each_key_once() {
+        let requests = requests_of("--fill yes --rate 10000 --first-key 8 --keys 2");
+        assert_eq!(requests, ["SET key:000000000008", "SET key:000000000009"]);
     }
 }
