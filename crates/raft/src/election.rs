@@ -1,6 +1,5 @@
 //! What a replica knows about its group's current leader, read from openraft's metrics.
 
-use kvorum_runtime::planted::{self, Bug};
 use kvorum_topology::{GroupId, ReplicaId};
 use openraft::alias::WatchReceiverOf;
 use openraft::async_runtime::watch::WatchReceiver;
@@ -75,7 +74,7 @@ pub fn won<SM: RaftStateMachine<TypeConfig>>(
     let leader = metrics.vote.leader_id;
     let is_stored = metrics.vote.committed && leader.node_id == metrics.id;
     let is_running = leader.term > found_term && metrics.state.is_leader();
-    (is_stored && (is_running || planted::is(Bug::FormerLeadershipOpens))).then_some(leader)
+    (is_stored && is_running).then_some(leader)
 }
 
 /// Returns the current term and its leader, as far as this replica knows. Leaders elected before this replica started

@@ -36,8 +36,6 @@ pub enum Bug {
     LostLeadershipIsRefused,
     /// An entry that another leader truncates is taken for one that cannot come back (Raft's figure 8).
     TruncatedIsRefused,
-    /// After a restart the leadership that the vote tells of is taken for one that lasts.
-    FormerLeadershipOpens,
     PositionWithoutOpNumber,
     /// A snapshot is published before the log is durable through its buckets' positions.
     SnapshotAheadOfLog,

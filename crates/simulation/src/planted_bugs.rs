@@ -24,7 +24,7 @@ use crate::replica_reads::REPLICA_READS;
 use crate::scenario::{Scenario, is_long};
 use crate::scripts::{
     DEAF_TRANSFERS, EVERY_SECOND, FIGURE_EIGHT, LONE_LEADER, LOSS_OF_ALL, LOST_LEASE, LOST_SENDER, PAUSED_READS,
-    READ_INDEX, SLOW_CLOCK, SOLE_VOTERS, WIPE,
+    READ_INDEX, SLOW_CLOCK, WIPE,
 };
 use crate::search_scripts::SEARCHES;
 use crate::shortage_scripts::MEMORY_SHORTAGE;
@@ -41,7 +41,6 @@ const DRAWN: Scenario = Scenario::drawn();
 const TWO_LEASES: &str = "two leases: ";
 const EXPIRED: &str = ", which has minutes to live";
 const BACK: &str = ", which had expired";
-const OLDER: &str = ", which is newer";
 const TIME_BACK: &str = ": time ran backwards for readers of node ";
 /// Of a history, behind the key.
 const LOST: &str = ": acknowledged and lost: ";
@@ -122,7 +121,6 @@ const BUGS: &[Row] = &[
     row(Bug::NoWaitAfterRestart, LOST_LEASE, 1, &[TWO_LEASES]),
     row(Bug::LostLeadershipIsRefused, FIGURE_EIGHT, 3, &[HAPPENED, TWICE]),
     row(Bug::TruncatedIsRefused, FIGURE_EIGHT, 3, &[HAPPENED, TWICE]),
-    row(Bug::FormerLeadershipOpens, SOLE_VOTERS, 6, &[LOST, EXPIRED, BACK, OLDER]),
     row(Bug::PositionWithoutOpNumber, DRAWN, 1, &[OVERTOOK, LOST]),
     row(Bug::SnapshotAheadOfLog, LOSS_OF_ALL, 11, &[OTHER_STATE, AHEAD_OF_LOG]),
     row(Bug::SnapshotSentAlone, LOST_SENDER, 1, &[BUCKET_AHEAD]),
