@@ -13,6 +13,7 @@ use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::sync::oneshot;
 
 use crate::platform::mark_thread_as_pooled;
+use crate::task;
 
 /// A blocking thread's stack and its last page of each size class stay resident until the thread ends.
 const BLOCKING_THREAD_IDLE_MAX: Duration = Duration::from_secs(1);
@@ -39,8 +40,10 @@ impl Workers {
             let (stop, stopped) = oneshot::channel::<()>();
             let run = move || {
                 NUMBER.set(Some(index));
+                let usher = task::spawn_on(runtime.handle(), task::usher());
                 // Either a stop or a dropped sender ends the thread.
                 let _ = runtime.block_on(stopped);
+                usher.abort();
                 runtime.shutdown_background();
             };
             let thread =

@@ -194,6 +194,7 @@ impl Connection<'_> {
                 // A peer that has shut down its sending side may still read.
                 Event::Read(Ok(0)) => return self.farewell().await,
                 Event::Read(Ok(count)) => {
+                    task::take_turn().await;
                     let count = count + self.gather();
                     self.shared.stats.count_read(count as u64);
                     let account = self.output.account();

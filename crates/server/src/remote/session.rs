@@ -90,6 +90,7 @@ async fn serve_admitted(mut channel: Channel, shared: Arc<Shared>) {
     };
     let mut commands = Requests::default();
     while let Some((data, head, terms)) = remote.channel.receive().await.and_then(unseal_extended::<CallHead, _>) {
+        task::take_turn().await;
         remote.session.sampler.begin_pipeline();
         let is_announcement = matches!(head.call, Call::Announce { .. }) && !remote.reservation.is_held();
         // A transaction may have too many commands to be read on a worker.
