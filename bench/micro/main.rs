@@ -396,10 +396,7 @@ fn apply_pipelines(requests: &[Vec<u8>]) -> Work {
         runs.allow_until(count);
         for number in 0..count {
             if (number as usize).is_multiple_of(WARMED_AT_ONCE) {
-                let keys = op::first_keys(&ops);
-                if keys.len() > 1 {
-                    keyspace.warm(&keys);
-                }
+                op::warm_first(&ops, &keyspace);
                 reply.truncate(0);
             }
             let op = op::decode(&mut ops).ok().flatten().expect("it was just encoded");

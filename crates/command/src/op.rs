@@ -6,20 +6,21 @@
 use std::slice::from_ref;
 
 use bytes::{Buf, Bytes};
-use kvorum_keyspace::{Applied, FIELD_REMOVAL_BYTES, Keyspace, PIECE_BYTES, Position, WARMED_AT_ONCE};
+use kvorum_keyspace::{
+    Applied, FIELD_REMOVAL_BYTES, Keyspace, PIECE_BYTES, Position, WARMED_AT_ONCE, WARMED_KEYS_MAX, Warmer,
+};
 use kvorum_protocol::slot::KeySlot;
 use kvorum_protocol::{Args, Reply};
 use kvorum_runtime::clock::{ClockOffset, Moment, Timestamp};
 use kvorum_runtime::feature::Formerly;
 use kvorum_topology::LATEST_LEVEL;
-use smallvec::SmallVec;
 
 #[cfg(debug_assertions)]
 use crate::bound_check::Watch;
 use crate::copies::EDIT_BYTES_MIN;
 use crate::families::{self, Extent};
 use crate::forecast::is_amplifying;
-use crate::outline::{Outline, split_word};
+use crate::outline::Outline;
 use crate::parse::Argv;
 pub use crate::spec::{
     ARGUMENT_BYTES_MAX, Apply, BODY_BYTES_MAX, DamagedBody, HEADER_BYTES, KEY_BYTES_MAX, Op, OpCode, OpReader,
@@ -29,9 +30,6 @@ use crate::spec::{
     Applier, DbMut, Duration, Occasion, OpHeader, WORK_PER_BODY_BYTE, Wait, argument_ranges, reply_or_error,
 };
 use crate::table;
-
-/// Hashing a longer key takes longer than what it would save.
-const WARMED_KEY_BYTES_MAX: usize = 256;
 
 /// From here on, the elements of one op take about a millisecond.
 const LARGE_BODY_BYTES_MIN: usize = 32 << 10;
@@ -99,19 +97,26 @@ pub fn decode(batch: &mut Bytes) -> Result<Option<Op>, DecodeError> {
     Ok(Some(Op { code, key_slot, body: batch.split_to(length), database, is_joint }))
 }
 
-/// The keys of the first ops of `batch`, so that their memory can be prefetched. Most bodies begin with their key. For
-/// any other body this finds a wrong key or none, which does no harm. Consecutive ops on one key yield it once.
-pub fn first_keys(batch: &[u8]) -> SmallVec<(KeySlot, &[u8]), WARMED_AT_ONCE> {
-    let mut keys = SmallVec::new();
-    for Outline { header, body } in Outline::all(batch).take(WARMED_AT_ONCE) {
-        if let Some((key, _)) = split_word(body)
-            && key.len() <= WARMED_KEY_BYTES_MAX
-            && keys.last() != Some(&(header.key_slot, key))
-        {
-            keys.push((header.key_slot, key));
+/// Prefetches the keys of the first [`WARMED_AT_ONCE`] ops of `batch`.
+pub fn warm_first(batch: &[u8], keyspace: &Keyspace) {
+    let mut warmer = Warmer::default();
+    for op in Outline::all(batch).take(WARMED_AT_ONCE) {
+        let OpHeader { key_slot, database, is_joint, .. } = op.header;
+        for key in likely_keys(op).take(WARMED_KEYS_MAX - warmer.key_count()) {
+            warmer.add(keyspace, if is_joint { KeySlot::of_key(key) } else { key_slot }, database, key);
         }
     }
-    keys
+    warmer.finish();
+}
+
+/// Most bodies begin with their keys, at the row's places. For any other body this finds wrong keys or none.
+#[inline]
+fn likely_keys(op: Outline<'_>) -> impl Iterator<Item = &[u8]> {
+    let (word_count, step) = match table::row_of(op.header.code).map(|row| row.keys) {
+        Some(keys) if keys.first == 1 => (usize::try_from(keys.last).unwrap_or(usize::MAX), keys.step as usize),
+        Some(_) | None => (1, 1),
+    };
+    op.words().take(word_count).step_by(step)
 }
 
 /// The most bytes that applying `batch` may copy or read beside its own; `usize::MAX` if that has no small bound.
@@ -401,25 +406,27 @@ mod tests {
     }
 
     #[test]
-    fn the_first_keys_of_a_batch_are_found_and_damage_is_passed_over() {
-        let long = [b'x'; WARMED_KEY_BYTES_MAX + 1];
-        let mut batch = BytesMut::new();
-        for key in [&b"a"[..], &long, b"", b"b"] {
-            encode(&mut batch, OpCode::SET, KeySlot::of_key(key), |op| {
-                op.bytes(key);
-                op.bytes(b"value");
+    fn the_keys_to_prefetch_are_found_by_the_row() {
+        let words = [&b"a"[..], b"1", b"b", b"2"];
+        for (code, is_joint, expected) in [
+            (OpCode::SET, false, "a"),
+            (OpCode::MSET, false, "ab"),
+            (OpCode::DEL, false, "a1b2"),
+            (OpCode(48), true, "ab"),
+            (OpCode::EXPIRE_STEP, false, "a"),
+        ] {
+            let mut batch = BytesMut::new();
+            encode(&mut batch, code, key_slot(), |op| {
+                if is_joint {
+                    op.name_key_slots(&[KeySlot::HOME, key_slot()]);
+                }
+                words.iter().for_each(|word| op.bytes(word));
                 Ok(())
             })
             .unwrap();
+            let keys: Vec<&[u8]> = Outline::all(&batch).flat_map(likely_keys).collect();
+            assert_eq!(keys.concat(), expected.as_bytes(), "{code:?}");
         }
-        encode(&mut batch, OpCode::FLUSH, key_slot(), |_| Ok(())).unwrap();
-        batch.extend_from_slice(b"\x01\0\x02\x01\xff\xff\xff\xff");
-        let keys = [&b"a"[..], b"", b"b"].map(|key| (KeySlot::of_key(key), key));
-        assert_eq!(first_keys(&batch)[..], keys);
-        assert_eq!(first_keys(&batch.repeat(WARMED_AT_ONCE)).len(), 3, "what follows damage is not read");
-        assert_eq!(first_keys(&batch[..batch.len() - 8].repeat(4)).len(), 10, "of sixteen ops");
-        let first_op = &batch[..HEADER_BYTES + Outline::all(&batch).next().unwrap().body.len()];
-        assert_eq!(first_keys(&first_op.repeat(3))[..], keys[..1]);
     }
 
     #[test]

@@ -1,6 +1,6 @@
 //! A request for keys, once it has been routed: how it is planned or read, in one bucket or in several. Hot path.
 
-use kvorum_keyspace::{Keyspace, Time};
+use kvorum_keyspace::{Keyspace, Time, WARMED_KEYS_MAX, Warmer};
 use kvorum_protocol::slot::KeySlot;
 use kvorum_protocol::{Args, Reply, WORKER_WORD_COUNT_MAX};
 use kvorum_runtime::clock::Moment;
@@ -8,7 +8,9 @@ use kvorum_runtime::clock::Moment;
 use crate::errors::WireError;
 use crate::families::sort_lookup_option;
 use crate::parse::Argv;
-use crate::spec::{Db, Mark, OpCode, OpWriter, ReadOutcome, Row, Run, Wait, key_slots_of, keys_of, plan_arguments};
+use crate::spec::{
+    Db, Mark, OpCode, OpWriter, ReadOutcome, Row, Run, Wait, key_positions, key_slots_of, keys_of, plan_arguments,
+};
 
 /// A command and the place of its keys.
 #[derive(Debug, Clone, Copy)]
@@ -22,6 +24,7 @@ pub struct Target {
 
 impl Target {
     /// The op code of a write, unless its plan chooses another.
+    #[inline]
     pub fn code(&self) -> Option<OpCode> {
         self.row.run.plan().map(|(code, _)| code)
     }
@@ -38,6 +41,19 @@ impl Target {
             op.recode(code);
         }
         plan_arguments(args, now, op)
+    }
+
+    /// Adds the request's keys to `warmer`, as long as that takes more.
+    #[inline]
+    pub fn warm<'k>(&self, args: &Args<'_>, keyspace: &'k Keyspace, database: u8, warmer: &mut Warmer<'k>) {
+        let count_max = WARMED_KEYS_MAX.saturating_sub(warmer.key_count());
+        let add = |key: &[u8]| {
+            warmer.add(keyspace, if self.is_joint { KeySlot::of_key(key) } else { self.key_slot }, database, key);
+        };
+        match self.row.check_keys {
+            None => key_positions(self.row, args.len()).filter_map(|at| args.get(at)).take(count_max).for_each(add),
+            Some(_) => keys_of(self.row, args).take(count_max).for_each(add),
+        }
     }
 
     /// Answers a read from one database; `None` if a bucket is not owned.

@@ -45,8 +45,7 @@ pub fn lookup(name: &[u8]) -> Option<&'static Row> {
     let mut at = hash(name);
     loop {
         let row = table.by_name[at & (table.by_name.len() - 1)]?;
-        let is_same = |(known, given): (u8, &u8)| known == given.to_ascii_lowercase();
-        if row.name.len() == name.len() && row.name.bytes().zip(name).all(is_same) {
+        if row.is_named(name) {
             return Some(row);
         }
         at += 1;

@@ -16,6 +16,8 @@ use crate::terms::SlotState;
 
 /// § Tables searched per hold of a read lock.
 const TABLES_PER_LOCK: usize = 4;
+/// The most key slots without due keys that one step passes.
+const KEY_SLOTS_PER_STEP: usize = 1024;
 
 /// § A search ends once it has found keys of so many bytes, because their deletion copies them into one entry.
 pub const DUE_KEY_BYTES_MAX: usize = 256 << 10;
@@ -31,11 +33,43 @@ pub struct DueKey {
     pub key: Bytes,
 }
 
+/// A search for the keys that are due at one time. It goes once around the key slots, in short steps.
+#[derive(Debug)]
+pub struct DueSearch {
+    clock: Timestamp,
+    count_max: usize,
+    /// Where the search goes on. The next search should begin where this one has ended.
+    pub key_slot: KeySlot,
+    place: Resume,
+    /// The key slots that are still to be searched.
+    left_count: usize,
+    key_bytes: usize,
+    pub found: Vec<DueKey>,
+}
+
 /// Where in a bucket the search goes on.
 #[derive(Debug, Clone, Copy, Default)]
 struct Resume {
     database: u8,
     hash: u32,
+}
+
+impl DueSearch {
+    pub fn new(clock: Timestamp, count_max: usize, key_slot: KeySlot) -> Self {
+        let place = Resume::default();
+        Self { clock, count_max, key_slot, place, left_count: KEY_SLOT_COUNT, key_bytes: 0, found: Vec::new() }
+    }
+
+    /// Whether it has found as many keys as it may, so that more may be due.
+    pub fn is_full(&self) -> bool {
+        self.found.len() >= self.count_max || self.key_bytes >= DUE_KEY_BYTES_MAX
+    }
+
+    fn pass_key_slot(&mut self) {
+        self.key_slot = KeySlot::new(self.key_slot.get() + 1).unwrap_or(KeySlot::HOME);
+        self.place = Resume::default();
+        self.left_count -= 1;
+    }
 }
 
 impl Keyspace {
@@ -55,40 +89,37 @@ impl Keyspace {
         if self.is_expiry_suspended() { NOTHING_DUE } else { stamp }
     }
 
-    /// Like [`Self::collect_due_keys`], keeping only the keys of database 0.
-    pub fn collect_due(&self, clock: Timestamp, budget: usize, resume: &mut KeySlot, out: &mut Vec<(KeySlot, Bytes)>) {
-        let mut due = Vec::new();
-        self.collect_due_keys(clock, budget, resume, &mut due);
-        out.extend(due.into_iter().filter(|due| due.database == 0).map(|due| (due.key_slot, due.key)));
+    /// Whether any key is due at `clock`. When none is, this is one relaxed load per bucket, and none if no key
+    /// expires.
+    pub fn has_due_key(&self, clock: Timestamp) -> bool {
+        let mut search = DueSearch::new(clock, 1, KeySlot::HOME);
+        while self.search_due(&mut search) {}
+        !search.found.is_empty()
     }
 
-    /// Adds up to `budget` keys due at `clock` to `out`, from `resume` on and once around; `resume` is left where to go
-    /// on. It stops early at keys of 256 KiB in all. When nothing is due this is one relaxed load per bucket, and none
-    /// if no key expires.
-    pub fn collect_due_keys(&self, clock: Timestamp, budget: usize, resume: &mut KeySlot, out: &mut Vec<DueKey>) {
-        self.set_access_clock(clock);
-        if self.counters().keys_with_ttl == 0 && !self.context.has_expiring_elements.load(Relaxed) {
-            return;
-        }
-        let end = out.len() + budget;
-        let start = resume.index();
-        let mut key_bytes = 0;
-        for step in 0..KEY_SLOT_COUNT {
-            let key_slot = KeySlot::new(((start + step) % KEY_SLOT_COUNT) as u16).expect("reduced modulo the count");
-            *resume = key_slot;
-            if !self.may_have_due(key_slot, clock) {
-                continue;
+    /// Takes one short step of the search. Returns false if the search has ended.
+    pub fn search_due(&self, search: &mut DueSearch) -> bool {
+        if search.left_count == KEY_SLOT_COUNT {
+            self.set_access_clock(search.clock);
+            if self.counters().keys_with_ttl == 0 && !self.context.has_expiring_elements.load(Relaxed) {
+                return false;
             }
-            let mut from = Some(Resume::default());
-            while let Some(place) = from {
-                let known_count = out.len();
-                from = self.collect_from(key_slot, place, clock, end, out).break_value();
-                key_bytes += out[known_count..].iter().map(|due| due.key.len()).sum::<usize>();
-                if out.len() >= end || key_bytes >= DUE_KEY_BYTES_MAX {
-                    return;
+        }
+        for _ in 0..search.left_count.min(KEY_SLOTS_PER_STEP) {
+            if self.may_have_due(search.key_slot, search.clock) {
+                let known_count = search.found.len();
+                let rest = self.collect_from(search).break_value();
+                search.key_bytes += search.found[known_count..].iter().map(|due| due.key.len()).sum::<usize>();
+                match rest {
+                    _ if search.is_full() => return false,
+                    Some(place) => search.place = place,
+                    None => search.pass_key_slot(),
                 }
+                break;
             }
+            search.pass_key_slot();
         }
+        search.left_count > 0
     }
 
     #[inline]
@@ -96,14 +127,8 @@ impl Keyspace {
         self.cells.get(key_slot).is_some_and(|cell| cell.next_expiry.load(Relaxed) <= time.0)
     }
 
-    fn collect_from(
-        &self,
-        key_slot: KeySlot,
-        from: Resume,
-        clock: Timestamp,
-        end: usize,
-        out: &mut Vec<DueKey>,
-    ) -> ControlFlow<Resume> {
+    fn collect_from(&self, search: &mut DueSearch) -> ControlFlow<Resume> {
+        let DueSearch { key_slot, place: from, clock, count_max: end, found: ref mut out, .. } = *search;
         let cell = self.cells.get_or_make(key_slot);
         let outer = cell.bucket.read();
         // What is not served expires where it is.
@@ -115,7 +140,7 @@ impl Keyspace {
         for bucket in outer.databases().filter(|bucket| bucket.database >= from.database) {
             let database = bucket.database;
             let hash = if bucket.database == from.database { from.hash } else { 0 };
-            for reference in bucket.tables.iter().skip(bucket.table_of(hash)) {
+            for (table, reference) in bucket.tables.iter().enumerate().skip(bucket.table_of(hash)) {
                 if reference.next_expiry.load(Relaxed) > clock.0 {
                     continue;
                 }
@@ -123,19 +148,18 @@ impl Keyspace {
                     return ControlFlow::Break(Resume { database, hash: reference.first });
                 }
                 searched += 1;
-                for record in reference.table.records() {
+                let bound = reference.table.find_due(bucket.range(table), clock, |record| {
                     // What is passed over for its size is found the next time around.
-                    let has_capacity = out.len() < end && key_bytes < KEY_BYTES_PER_LOCK;
-                    if has_capacity && record.next_expiry().is_some_and(|at| at <= clock) {
+                    if out.len() < end && key_bytes < KEY_BYTES_PER_LOCK {
                         key_bytes += record.key().len();
                         out.push(DueKey { key_slot, database, key: record.shared_key() });
                     }
-                }
+                });
                 // Writers are shut out by the read lock, so the bound cannot be raised past an expiry set meanwhile.
-                reference.next_expiry.store(reference.table.next_expiry(), Relaxed);
+                reference.next_expiry.store(bound, Relaxed);
             }
         }
         cell.next_expiry.store(outer.databases().map(Bucket::next_expiry).fold(i64::MAX, i64::min), Relaxed);
-        if out.len() >= end { ControlFlow::Break(Resume::default()) } else { ControlFlow::Continue(()) }
+        ControlFlow::Continue(())
     }
 }

@@ -7,6 +7,7 @@
 //! |---|---|
 //! | `store`, `cells`, `locked` | the keyspace and its counters; its buckets; the ways to lock them |
 //! | `storage/` | how keys and strings lie in memory |
+//! | `warmer` | prefetching the keys of several lookups |
 //! | `cold/` | strings that have left memory |
 //! | `tree/`, `collection`, `types/` | the B+tree; collections as storage and as commands see them |
 //! | `event`, `journal` | what an op has changed, for WATCH, tracking and notifications |
@@ -58,6 +59,7 @@ mod transfer;
 mod tree;
 pub mod types;
 mod versions;
+mod warmer;
 
 pub use cold::{
     ColdSize, FETCHED_BYTES_AT_ONCE, Fetch, Picked, Place, SPILLED_BYTES_MAX, SPILLED_BYTES_MIN, Swap, Urgency,
@@ -68,7 +70,7 @@ pub use dice::Dice;
 pub use entry::{AnyValue, Entry, Lookup};
 pub use event::{Event, EventClass};
 pub use eviction::{AccessHint, Eviction, Exemption, Picker, Policy, Ranking, Victim};
-pub use expiry::{DUE_KEY_BYTES_MAX, DueKey, NOTHING_DUE};
+pub use expiry::{DUE_KEY_BYTES_MAX, DueKey, DueSearch, NOTHING_DUE};
 pub use field_expiry::{FIELD_REMOVAL_BYTES, FIELDS_PER_STEP};
 pub use index_marks::{DIRTY_KEYS_MAX, TakenMarks};
 pub use isolation::Isolation;
@@ -85,8 +87,9 @@ pub use shape::{Encoding, ValueType};
 pub use storage::{
     Bucket, DATABASE_COUNT, PIECE_BYTES, Patch, SHARE_BYTES_MIN, SharedValue, Signature, SubTable, WrongType,
 };
-pub use store::{Counters, KeyCounts, Keyspace, WARMED_AT_ONCE};
+pub use store::{Counters, KeyCounts, Keyspace};
 pub use terms::{Applied, Key, KeyAddress, Marking, Position, SlotState, Time, Value};
+pub use warmer::{WARMED_AT_ONCE, WARMED_KEYS_MAX, Warmer};
 
 pub use kvorum_runtime::hash_secret::HashSecret;
 pub use transfer::{

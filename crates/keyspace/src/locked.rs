@@ -11,7 +11,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use kvorum_protocol::slot::KeySlot;
-use parking_lot::{RwLockReadGuard, RwLockWriteGuard};
+use parking_lot::{RwLock, RwLockReadGuard, RwLockWriteGuard};
 use smallvec::SmallVec;
 
 use crate::storage::Bucket;
@@ -83,7 +83,10 @@ impl Keyspace {
         database: u8,
         read: impl FnOnce(&ReadBuckets<'_>) -> R,
     ) -> Option<R> {
-        let guards = key_slots.iter().map(|key_slot| self.lock_for_client(*key_slot)).collect::<Option<_>>()?;
+        let mut guards = Vec::with_capacity(key_slots.len());
+        for key_slot in key_slots {
+            guards.push(self.lock_for_client(*key_slot)?);
+        }
         Some(read(&ReadBuckets { keyspace: self, key_slots, database, guards }))
     }
 
@@ -116,12 +119,17 @@ impl Keyspace {
     #[inline]
     pub(super) fn lock_for_client(&self, key_slot: KeySlot) -> Option<RwLockReadGuard<'_, Bucket>> {
         let lock = &self.cells.get_for_use(key_slot)?.bucket;
-        let mut guard = lock.try_read();
+        lock.try_read().or_else(|| self.await_lock(lock)).filter(|bucket| bucket.is_readable())
+    }
+
+    #[cold]
+    fn await_lock<'l>(&self, lock: &'l RwLock<Bucket>) -> Option<RwLockReadGuard<'l, Bucket>> {
+        let mut guard = None;
         let may_be_held_long = || self.is_in_bulk_write.load(Relaxed) || self.is_in_wide_entry();
         while guard.is_none() && (IS_BETWEEN_OPS.get() || !may_be_held_long()) {
             guard = lock.try_read_for(LOCK_POLL);
         }
-        guard.filter(|bucket| bucket.is_readable())
+        guard
     }
 }
 

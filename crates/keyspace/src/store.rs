@@ -11,13 +11,9 @@ use kvorum_runtime::clock::Timestamp;
 use kvorum_runtime::hash_secret::HashSecret;
 
 use crate::cells::{Cell, Cells};
-use crate::storage::{Bucket, Context, DATABASE_COUNT, Size, WarmStep, prefetch};
+use crate::storage::{Bucket, Context, DATABASE_COUNT, Size};
 use crate::terms::{Applied, Position, SlotState};
 use crate::types::time_series::TimeSeries;
-
-/// Keys whose memory is fetched together: about as many fetches as a core has under way.
-pub const WARMED_AT_ONCE: usize = 16;
-const CELL_LINES: usize = 3;
 
 #[derive(Debug)]
 pub struct Keyspace {
@@ -117,29 +113,6 @@ impl Keyspace {
         read(&self.cells.read(key_slot))
     }
 
-    /// Prefetches the memory that applying ops to these keys will need, so that the waits for memory overlap. A
-    /// prefetch does not stall the CPU but taking a lock does, so all locks are taken first.
-    pub fn warm(&self, keys: &[(KeySlot, &[u8])]) {
-        let mut hashes = [0; WARMED_AT_ONCE];
-        let keys = &keys[..keys.len().min(WARMED_AT_ONCE)];
-        for (hash, (key_slot, key)) in hashes.iter_mut().zip(keys) {
-            if let Some(cell) = self.cells.get(*key_slot) {
-                prefetch(cell, CELL_LINES);
-            }
-            *hash = self.context.hash(key);
-        }
-        // § Only try the locks: a thread that holds a bucket's lock must not wait for another bucket, or for the same
-        // bucket again behind a writer.
-        let buckets: [_; WARMED_AT_ONCE] = std::array::from_fn(|at| self.cells.get(keys.get(at)?.0)?.bucket.try_read());
-        for step in [WarmStep::Table, WarmStep::Records, WarmStep::Body] {
-            for (hash, bucket) in hashes.iter().zip(&buckets) {
-                if let Some(bucket) = bucket {
-                    bucket.warm(*hash, step);
-                }
-            }
-        }
-    }
-
     /// Runs one op on a bucket. § Replay skips an op at or below the bucket's position, and the position is set under
     /// the same lock as the op's effect, so that an export can never show one without the other.
     pub fn apply<R>(&self, key_slot: KeySlot, position: Position, run: impl FnOnce(&mut Bucket) -> R) -> Applied<R> {
@@ -216,6 +189,7 @@ impl Keyspace {
     }
 
     /// Whether requests for the slot may be tried here.
+    #[inline]
     pub fn owns(&self, slot: Slot) -> bool {
         self.owned[slot.index() / 64].load(Acquire) & 1 << (slot.index() % 64) != 0
     }

@@ -237,6 +237,13 @@ fn a_key_past_due_by_the_clock_alone_is_due_and_past_the_stamp_a_miss() {
     assert_eq!([look(99, 99), look(99, 100), look(100, 100), look(100, 99)], ["hit", "due", "miss", "miss"]);
 }
 
+fn due_keys(keyspace: &Keyspace, clock: i64, count_max: usize, resume: &mut KeySlot) -> Vec<(KeySlot, Bytes)> {
+    let mut search = crate::DueSearch::new(Timestamp(clock), count_max, *resume);
+    while keyspace.search_due(&mut search) {}
+    *resume = search.key_slot;
+    search.found.into_iter().map(|due| (due.key_slot, due.key)).collect()
+}
+
 #[test]
 fn due_keys_are_collected_once_around_within_the_budget() {
     let keyspace = owned_keyspace();
@@ -244,11 +251,7 @@ fn due_keys_are_collected_once_around_within_the_budget() {
         put(&keyspace, 2 * number + 1, &tagged(number), b"v", Some(1000 + number as i64));
         put(&keyspace, 2 * number + 2, format!("other{number}").as_bytes(), b"v", Some(10_000));
     }
-    let collect = |clock, budget, resume: &mut KeySlot| {
-        let mut out = Vec::new();
-        keyspace.collect_due(Timestamp(clock), budget, resume, &mut out);
-        out
-    };
+    let collect = |clock, budget, resume: &mut KeySlot| due_keys(&keyspace, clock, budget, resume);
     let mut resume = KeySlot::new(16000).unwrap();
     assert!(collect(999, 10_000, &mut resume).is_empty());
     let due = collect(2999, 10_000, &mut resume);
@@ -512,8 +515,7 @@ fn one_search_finds_few_due_keys_if_their_names_are_long_in_whatever_key_slots()
     let keyspace = owned_keyspace();
     let key = |number: u64| [number.to_string().as_bytes(), &[b'k'; 50_000]].concat();
     (0..100).for_each(|number| put(&keyspace, number + 1, &key(number), b"v", Some(5)));
-    let mut due = Vec::new();
-    keyspace.collect_due(Timestamp(5), 1000, &mut KeySlot::new(0).unwrap(), &mut due);
+    let due = due_keys(&keyspace, 5, 1000, &mut KeySlot::new(0).unwrap());
     assert_eq!(due.len(), crate::DUE_KEY_BYTES_MAX.div_ceil(50_000));
 }
 
@@ -525,8 +527,7 @@ fn due_keys_of_many_bytes_are_collected_over_several_calls() {
     let mut index = 1000;
     let mut calls = 0;
     while keyspace.counters().keys > 0 {
-        let mut due = Vec::new();
-        keyspace.collect_due(Timestamp(5), 10_000, &mut KeySlot::new(0).unwrap(), &mut due);
+        let due = due_keys(&keyspace, 5, 10_000, &mut KeySlot::new(0).unwrap());
         assert!(!due.is_empty() && due.len() <= KEY_BYTES_PER_LOCK / 3000 + 1, "{}", due.len());
         for (key_slot, key) in due {
             index += 1;

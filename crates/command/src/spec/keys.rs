@@ -121,6 +121,7 @@ impl KeyRange {
     }
 
     /// The range's words in a request of `word_count` words.
+    #[inline]
     pub fn positions(self, word_count: usize) -> Positions {
         let end = match self.last {
             _ if self.first == 0 => 0,

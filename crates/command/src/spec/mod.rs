@@ -48,7 +48,7 @@ pub(crate) use read_view::EDIT_COPY_BYTES;
 pub use read_view::{Db, ReadOutcome, ViewFn};
 pub use replies::{check_reply_size, reply_or_error, reply_range, reply_value};
 pub(crate) use replies::{check_scratch, push_scratch};
-pub use routing::{check_reach, key_positions, key_slot_of, key_slots_of, keys_of};
+pub use routing::{check_reach, first_key_slot, key_positions, key_slot_of, key_slots_of, keys_of};
 pub(crate) use row::RunApplier;
 pub use row::{Applier, ApplyFn, Duration, PlanFn, ReadFn, Row, Run};
 pub use sample::{Sample, reply_element};

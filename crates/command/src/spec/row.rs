@@ -162,6 +162,20 @@ impl Row {
         if let Run::Node(command) = self.run { Some(command) } else { None }
     }
 
+    /// Whether `word` is the row's whole name, in any case.
+    #[inline]
+    pub fn is_named(&self, word: &[u8]) -> bool {
+        let is_same = |(known, given): (u8, &u8)| known == given.to_ascii_lowercase();
+        self.name.len() == word.len() && self.name.bytes().zip(word).all(is_same)
+    }
+
+    /// Whether a request may name more than one key.
+    #[inline]
+    pub fn has_several_keys(&self) -> bool {
+        self.keys.first != self.keys.last || self.check_keys.is_some()
+    }
+
+    #[inline]
     pub fn has(&self, flag: Flag) -> bool {
         self.flags.contains(&flag)
     }
@@ -171,6 +185,7 @@ impl Row {
     }
 
     /// Whether a request of `word_count` words has the right number of them.
+    #[inline]
     pub fn accepts(&self, word_count: usize) -> bool {
         let least = usize::from(self.arity.unsigned_abs());
         if self.arity >= 0 { word_count == least } else { word_count >= least }

@@ -8,7 +8,6 @@ use bytes::BytesMut;
 use kvorum_command::op::{EntryFacts, OpCode};
 use kvorum_command::{Forecast, Outline, WorstCase};
 use kvorum_protocol::Protocol;
-use kvorum_protocol::slot::KeySlot;
 use kvorum_raft::blocking;
 use kvorum_topology::{FollowStatus, LinkState, LinkStatus};
 
@@ -60,9 +59,7 @@ impl Group {
     /// Logs the current time if a key is due. KEYS, SCAN and RANDOMKEY use the log's time, which does not advance while
     /// the source is idle.
     pub async fn hide_due_keys(&self) {
-        let mut due = Vec::new();
-        self.keyspace().collect_due_keys(self.time().clock, 1, &mut KeySlot::of_key(b""), &mut due);
-        if !due.is_empty() && !self.refuses_writes() {
+        if self.keyspace().has_due_key(self.time().clock) && !self.refuses_writes() {
             self.stamp().await;
         }
     }

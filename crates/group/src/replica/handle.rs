@@ -272,6 +272,7 @@ impl Group {
     }
 
     /// Like [`Self::time`], for requests that had all arrived by `now`. The stamp is still the newest.
+    #[inline]
     pub fn time_at(&self, now: Boottime) -> Time {
         let stamp = self.state.stamp();
         if planted::is(Bug::ExpiryByLocalClock) {

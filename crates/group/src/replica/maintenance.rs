@@ -1,13 +1,12 @@
-//! A replica's background work: founding the group, expiring keys, freeing flushed keys, and taking the snapshots that
-//! let the log be purged.
+//! A replica's background work: founding the group, expiring keys (`expiring.rs`), freeing flushed keys, and taking the
+//! snapshots that let the log be purged.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use kvorum_command::{OpCode, plan_expire_due};
 use kvorum_config::Storage;
-use kvorum_keyspace::{DUE_KEY_BYTES_MAX, DueKey, FIELDS_PER_STEP, Keyspace};
+use kvorum_keyspace::Keyspace;
 use kvorum_protocol::Protocol;
 use kvorum_protocol::slot::{KeySlot, Slot};
 use kvorum_raft::Walls;
@@ -18,7 +17,8 @@ use kvorum_runtime::ledger::{Part, Reservation};
 use kvorum_topology::GroupId;
 use tokio::sync::watch;
 
-use crate::proposal::{Chunk, ChunkOutcome};
+use crate::proposal::Chunk;
+use crate::replica::expiring::expire;
 use crate::replica::handle::Group;
 use crate::replica::timekeeper::Timekeeper;
 use crate::state_machine::Applied;
@@ -27,10 +27,6 @@ const TICK: Duration = Duration::from_millis(100);
 const REPLAY_POLL: Duration = Duration::from_millis(20);
 /// A group that has logged nothing for this long logs its time.
 const STAMP_INTERVAL_MS: i64 = 10_000;
-/// Limit on the due keys that a group proposes per tick. If a tick reaches the limit, the next tick follows at once.
-const DUE_KEYS_MAX: usize = 1024;
-/// Limit on the due hash fields that a group proposes per tick.
-const DUE_FIELDS_MAX: usize = 8 * FIELDS_PER_STEP;
 /// Sub-tables (of at most 1,000 keys each) that are freed before yielding to other tasks.
 const TABLES_FREED_AT_ONCE: usize = 4;
 /// Entries purged at a time: openraft's core frees them, and must not be held up for long.
@@ -166,7 +162,7 @@ impl Upkeep {
             // When disk space is short, keep the rest of it for requests that clients wait for.
             let more_due = if self.group.leads() && !self.group.refuses_writes() {
                 self.stamp().await;
-                !self.group.is_following() && self.expire(&mut resume).await
+                !self.group.is_following() && expire(&self.group, &mut resume).await
             } else {
                 false
             };
@@ -207,36 +203,6 @@ impl Upkeep {
         if is_quiet || self.group.has_unlogged_calibration() {
             self.group.stamp().await;
         }
-    }
-
-    /// Proposes the deletion of due keys, and returns true if there may be more. § Only a logged op deletes a due key.
-    async fn expire(&self, resume: &mut KeySlot) -> bool {
-        self.group.await_wide_entry().await;
-        let clock = self.group.time().clock;
-        let mut due = Vec::new();
-        self.group.keyspace().collect_due_keys(clock, DUE_KEYS_MAX, resume, &mut due);
-        if due.is_empty() {
-            return false;
-        }
-        let key_bytes: usize = due.iter().map(|due| due.key.len()).sum();
-        let mut more = due.len() >= DUE_KEYS_MAX || key_bytes >= DUE_KEY_BYTES_MAX;
-        let mut field_count = 0;
-        let mut chunk = self.group.new_chunk(Protocol::Resp2);
-        for DueKey { key_slot, database, key } in due {
-            chunk.database = database;
-            let fields = self.group.keyspace().due_field_count(&key, database, clock).min(DUE_FIELDS_MAX);
-            for _ in 0..fields.div_ceil(FIELDS_PER_STEP).max(1) {
-                chunk.push_silent(OpCode::EXPIRE_STEP, key_slot, |op| plan_expire_due([&key[..]], op));
-            }
-            field_count += fields;
-            if field_count >= DUE_FIELDS_MAX {
-                // Resume after this key slot, so that other keys get a turn between two steps of a large hash.
-                (more, *resume) = (true, KeySlot::new(key_slot.get() + 1).unwrap_or(*resume));
-                break;
-            }
-        }
-        // Report more work only after a commit. Without a quorum the same keys would be found again at once.
-        matches!(self.group.submit(chunk).await, ChunkOutcome::Replied { .. }) && more
     }
 
     /// Ends a wait for memory that holds up a received snapshot. § Only openraft knows that it will install the

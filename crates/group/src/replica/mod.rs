@@ -36,6 +36,7 @@
 mod anchors;
 mod batch_sizer;
 mod control;
+mod expiring;
 mod extract;
 mod following;
 mod graph_keeper;

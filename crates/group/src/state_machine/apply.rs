@@ -16,7 +16,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use bytes::Bytes;
 use kvorum_command::op::{self, DecodeError, EntryFacts, Op};
 use kvorum_command::{Flag, Job, OpRuns, Outline, ReadOutcome, Target, Wait, WireError, table};
-use kvorum_keyspace::{Applied, Keyspace, Marking, Position, SHARE_BYTES_MIN, Time, WARMED_AT_ONCE};
+use kvorum_keyspace::{Applied, Keyspace, Marking, Position, SHARE_BYTES_MIN, Time, WARMED_AT_ONCE, Warmer};
 use kvorum_protocol::slot::Spread;
 use kvorum_protocol::{OwnedArgs, Protocol, REPLY_BYTES_MAX, Replies, Reply};
 use kvorum_raft::batch::{self, BatchKind};
@@ -241,6 +241,18 @@ fn unpin(op: &mut Op, entry_bytes: usize) {
     }
 }
 
+/// Prefetches the keys of the reads that ride along with a chunk.
+#[inline]
+fn warm_reads(items: &[Item], keyspace: &Keyspace, database: u8) {
+    let mut warmer = Warmer::default();
+    for item in items {
+        if let Item::Read { target, args, .. } = item {
+            target.warm(&args.args(), keyspace, database, &mut warmer);
+        }
+    }
+    warmer.finish();
+}
+
 fn corrupt(log_id: LogId, error: &dyn std::fmt::Display) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, format!("entry {log_id}: {error}"))
 }
@@ -302,6 +314,7 @@ impl<'a> EntryRun<'a> {
         let bytes_max = REPEATED_BYTES_MAX
             + REPLY_BYTES_PER_STORED_BYTE * (self.state.keyspace.bytes() as usize + self.entry_bytes);
         self.runs.allow_until(self.next_op + items.iter().take_while(|item| matches!(item, Item::Op)).count() as u32);
+        warm_reads(&items, &self.state.keyspace, database);
         for item in items {
             if reply.len() > bytes_max {
                 reply = Reply::discard();
@@ -387,7 +400,7 @@ impl<'a> EntryRun<'a> {
         Ok(())
     }
 
-    /// Prefetches the memory that the next ops need, if there are several of them. In an entry that the node has died
+    /// Prefetches the memory that the next ops need. In an entry that the node has died
     /// in, marks each op instead; doing that here saves all other ops a branch.
     fn warm(&mut self) {
         if let Some(marks) = self.state.marks.as_ref().filter(|marks| marks.is_tracing()) {
@@ -396,10 +409,7 @@ impl<'a> EntryRun<'a> {
             return marks.note_op(Outline::all(&self.ops).next().map(Outline::shown).unwrap_or_default());
         }
         self.warm_at = self.next_op + WARMED_AT_ONCE as u32;
-        let keys = op::first_keys(&self.ops);
-        if keys.len() > 1 {
-            self.state.keyspace.warm(&keys);
-        }
+        op::warm_first(&self.ops, &self.state.keyspace);
     }
 
     fn apply_next(&mut self, reply: &mut Reply) -> Result<(), DecodeError> {

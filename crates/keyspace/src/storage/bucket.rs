@@ -27,7 +27,6 @@ use crate::memory::{Graveyard, Marks};
 use crate::storage::body::Traits;
 use crate::storage::cache_bits::CacheBits;
 use crate::storage::lookup_counts::LookupCounts;
-use crate::storage::prefetch::{prefetch, prefetch_shared};
 use crate::storage::record::{Discarded, Record};
 use crate::storage::rope::Patch;
 use crate::storage::series_list::SeriesList;
@@ -115,14 +114,6 @@ pub struct Bucket {
     pub(crate) cache: Option<Box<BucketCache>>,
 }
 
-/// In this order.
-#[derive(Debug, Clone, Copy)]
-pub enum WarmStep {
-    Table,
-    Records,
-    Body,
-}
-
 /// Where a key's record is.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct RecordIndex {
@@ -157,6 +148,7 @@ impl Context {
         }
     }
 
+    #[inline]
     pub fn hash(&self, key: &[u8]) -> u32 {
         (self.hasher.hash_one(key) >> 32) as u32
     }
@@ -211,6 +203,7 @@ impl Bucket {
         self.context.member_hasher
     }
 
+    #[inline]
     pub fn get(&self, key: &[u8], time: Time) -> Lookup<'_> {
         let miss = || {
             self.context.lookups.own().misses.fetch_add(u64::from(!time.marking.is_trial), Relaxed);
@@ -283,7 +276,7 @@ impl Bucket {
         match found {
             Ok(index) => {
                 if self.record_mut(index).overwrite(&value, traits) {
-                    self.note_expiry(index.table, expire_at);
+                    self.note_expiry(index, expire_at);
                 } else {
                     self.change(index, |record| record.set_value(value, traits));
                 }
@@ -350,35 +343,23 @@ impl Bucket {
         }
     }
 
+    #[inline]
     pub(crate) fn hash(&self, key: &[u8]) -> u32 {
         self.context.hash(key)
     }
 
+    #[inline]
     pub(crate) fn table_of(&self, hash: u32) -> usize {
         self.tables.partition_point(|table| table.first <= hash).saturating_sub(1)
     }
 
+    #[inline]
     pub(crate) fn range(&self, table: usize) -> HashRange {
         let last = self.tables.get(table + 1).map_or(u32::MAX, |next| next.first - 1);
         HashRange { first: self.tables[table].first, last }
     }
 
-    /// Fetches what `find` will look at next; each step knows where that is once the step before it has come.
-    pub(crate) fn warm(&self, hash: u32, step: WarmStep) {
-        let table = self.table_of(hash);
-        let Some(reference) = self.tables.get(table) else { return };
-        match step {
-            WarmStep::Table => prefetch_shared(&reference.table),
-            WarmStep::Records => prefetch(reference.table.near(self.range(table), hash), 2),
-            WarmStep::Body => {
-                let at = reference.table.lower_bound(self.range(table), hash);
-                if let Some(record) = reference.table.records().get(at) {
-                    record.warm();
-                }
-            }
-        }
-    }
-
+    #[inline]
     pub(crate) fn find(&self, hash: u32, key: &[u8]) -> Found {
         let table = self.table_of(hash);
         let Some(reference) = self.tables.get(table) else { return Err(RecordIndex { table, record: 0 }) };
@@ -423,6 +404,7 @@ impl Bucket {
         }
     }
 
+    #[inline]
     pub(crate) fn record(&self, index: RecordIndex) -> &Record {
         &self.tables[index.table].table.records()[index.record]
     }
@@ -430,9 +412,7 @@ impl Bucket {
     /// The records whose keys have this hash: hardly ever more than one.
     pub(crate) fn records_with(&self, hash: u32) -> &[Record] {
         let index = self.table_of(hash);
-        let Some(TableRef { table, .. }) = self.tables.get(index) else { return &[] };
-        let records = &table.records()[table.lower_bound(self.range(index), hash)..];
-        &records[..records.iter().take_while(|record| record.hash == hash).count()]
+        self.tables.get(index).map_or(&[], |reference| reference.table.records_with(self.range(index), hash))
     }
 
     pub(crate) fn remove_all_with(&mut self, hash: u32) {
@@ -595,14 +575,16 @@ impl Bucket {
         if next_expiry.is_some() && next_expiry != record.expire_at() {
             self.context.has_expiring_elements.store(true, Relaxed);
         }
-        self.note_expiry(index.table, next_expiry);
+        self.note_expiry(index, next_expiry);
     }
 
     /// Lowers the bounds by which active expiry finds due keys.
     #[inline]
-    fn note_expiry(&mut self, table: usize, expire_at: Option<Timestamp>) {
+    fn note_expiry(&mut self, index: RecordIndex, expire_at: Option<Timestamp>) {
         if let Some(Timestamp(at)) = expire_at {
-            let bound = self.tables[table].next_expiry.get_mut();
+            let reference = &mut self.tables[index.table];
+            reference.table.note_expiry(index.record, Timestamp(at));
+            let bound = reference.next_expiry.get_mut();
             *bound = at.min(*bound);
             self.earliest_noted = at.min(self.earliest_noted);
         }

@@ -1,9 +1,4 @@
-//! Asking the CPU to fetch memory that is needed soon. Hot path.
-//!
-//! Applying a small op is mostly waiting for memory: bucket, sub-table, records and body are at four addresses, and
-//! each address is known only when the previous fetch has completed. An entry's ops are independent of each other, so
-//! the waits of several can overlap (`Keyspace::warm`): 3.7 instead of 4.2 us of CPU per SET at P=64 over three
-//! replicas, 5.15 instead of 5.5 at P=16.
+//! Asking the CPU to fetch memory that is needed soon; see `warmer.rs`. Hot path.
 
 use std::sync::Arc;
 

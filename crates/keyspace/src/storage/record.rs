@@ -22,6 +22,9 @@ use crate::tree::{Packed, Tree};
 
 /// Spare capacity for a typical element, which a write to an inline collection may add to its copy.
 const WRITE_SPARE_BYTES: usize = 96;
+/// The cache lines that are prefetched of an inline and of a packed body. The processor goes on by itself behind them.
+const INLINE_LINES: usize = 4;
+const PACKED_LINES: usize = 16;
 /// A record's place in its sub-table, with its share of the spare places there.
 pub(super) const PLACE_BYTES: usize = size_of::<Record>() + 3;
 
@@ -64,11 +67,21 @@ impl Record {
     }
 
     /// Fetches the key, and the value with it if it is small.
+    #[inline]
     pub(crate) fn warm(&self) {
         match &self.body {
-            Body::Inline { bytes, .. } => prefetch(&**bytes, 2),
+            Body::Inline { bytes, .. } => prefetch(&**bytes, INLINE_LINES),
             Body::Large(large) => prefetch(&**large, 1),
             Body::Cold { stub, .. } => prefetch(&**stub, 1),
+        }
+    }
+
+    /// Fetches what a large body points to, once [`Self::warm`] has fetched the body.
+    pub(crate) fn warm_content(&self) {
+        let Body::Large(large) = &self.body else { return };
+        match &large[0] {
+            Large::Packed(block) => prefetch(&**block, PACKED_LINES),
+            Large::Big(big) => prefetch(&**big, INLINE_LINES),
         }
     }
 

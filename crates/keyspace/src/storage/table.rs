@@ -4,15 +4,22 @@
 //! of the right one; SCAN and splits need the order anyway; and there are no empty slots to pay for (the spare places
 //! are those that the allocator's size class has anyway).
 
+use std::ops::Range;
+
+use kvorum_runtime::clock::Timestamp;
 use kvorum_runtime::meter;
 
 use crate::memory::allocated;
 use crate::storage::record::Record;
+use crate::storage::soonest::Soonest;
 
 /// § Splitting, copying or scanning one sub-table is the largest step taken under a bucket's lock.
 pub const RECORDS_MAX: usize = 1000;
 /// Neighbours that together hold fewer are merged.
 pub const MERGE_RECORDS_MAX: usize = RECORDS_MAX / 4;
+
+/// A search compares so many records without a branch. The key usually lies among them.
+const WINDOW_RECORDS: usize = 8;
 
 const _: () = assert!(RECORDS_MAX * super::body::INLINE_BYTES_MAX <= 256 * 1024);
 
@@ -25,6 +32,7 @@ thread_local! {
 #[derive(Debug, Default)]
 pub struct SubTable {
     records: Vec<Record>,
+    soonest: Soonest,
 }
 
 /// The hashes that a sub-table covers, both inclusive.
@@ -40,7 +48,7 @@ impl Clone for SubTable {
         #[cfg(debug_assertions)]
         COPIED_TABLE_BYTES.set(COPIED_TABLE_BYTES.get() + self.clone_bytes() as u64);
         // The holder of the table pays for this copy; see `versions.rs`.
-        meter::set_aside(|| Self { records: self.records.clone() })
+        meter::set_aside(|| Self { records: self.records.clone(), soonest: Soonest::default() })
     }
 }
 
@@ -48,7 +56,7 @@ impl SubTable {
     /// The records must be in ascending order of hash.
     pub(crate) fn of_records(records: Vec<Record>) -> Self {
         debug_assert!(records.is_sorted_by_key(|record| record.hash), "records are not in order of hash");
-        Self { records }
+        Self { records, soonest: Soonest::default() }
     }
 
     /// What a copy of the table allocates.
@@ -95,21 +103,38 @@ impl SubTable {
         Err(index)
     }
 
-    /// Where the hash should be, as hashes are uniform.
-    fn guess(&self, range: HashRange, hash: u32) -> usize {
+    /// The records whose keys have this hash: hardly ever more than one.
+    #[inline]
+    pub(crate) fn records_with(&self, range: HashRange, hash: u32) -> &[Record] {
+        let records = &self.records[self.lower_bound(range, hash)..];
+        &records[..records.iter().take_while(|record| record.hash == hash).count()]
+    }
+
+    /// Where the hash should be, as hashes are uniform. That is wrong by about the square root of the table's length.
+    #[inline]
+    pub(crate) fn guess(&self, range: HashRange, hash: u32) -> usize {
         let width = u64::from(range.last - range.first) + 1;
-        let guess = u64::from(hash.saturating_sub(range.first)) * self.records.len() as u64 / width;
+        let scaled = u64::from(hash.saturating_sub(range.first)) * self.records.len() as u64;
+        // Most buckets have one table, which needs no division.
+        let guess = if width > u64::from(u32::MAX) { scaled >> u32::BITS } else { scaled / width };
         (guess as usize).min(self.records.len())
     }
 
-    /// The records around where the hash should be.
-    pub(crate) fn near(&self, range: HashRange, hash: u32) -> &[Record] {
-        &self.records[self.guess(range, hash).saturating_sub(2)..]
+    /// The few records among which the hash should be. The first guess is corrected by the error that a guess makes for
+    /// the record at that place, since neighbours share most of their error.
+    #[inline]
+    pub(crate) fn window(&self, range: HashRange, hash: u32) -> Range<usize> {
+        let guess = self.guess(range, hash);
+        let there = self.records.get(guess).map_or(guess, |record| self.guess(range, record.hash));
+        let end = ((2 * guess).saturating_sub(there) + WINDOW_RECORDS / 2).max(WINDOW_RECORDS).min(self.records.len());
+        end.saturating_sub(WINDOW_RECORDS)..end
     }
 
     /// Index of the first record whose hash is at least `hash`.
+    #[inline]
     pub(crate) fn lower_bound(&self, range: HashRange, hash: u32) -> usize {
-        let mut index = self.guess(range, hash);
+        let window = self.window(range, hash);
+        let mut index = window.start + self.records[window].iter().filter(|record| record.hash < hash).count();
         while index > 0 && self.records[index - 1].hash >= hash {
             index -= 1;
         }
@@ -155,7 +180,7 @@ impl SubTable {
         let mut records = Vec::with_capacity(self.records.len() - cut + self.records.len() / 8);
         records.extend(self.records.drain(cut..));
         self.records.shrink_to(cut + cut / 8);
-        Some(Self { records })
+        Some(Self { records, soonest: Soonest::default() })
     }
 
     pub(crate) fn append(&mut self, mut upper: Self) {
@@ -164,6 +189,18 @@ impl SubTable {
             "the hashes of merged sub-tables overlap"
         );
         self.records.append(&mut upper.records);
+        self.soonest = Soonest::default();
+    }
+
+    /// See [`Soonest::note`].
+    #[inline]
+    pub(crate) fn note_expiry(&self, index: usize, at: Timestamp) {
+        self.soonest.note(at, self.records[index].hash);
+    }
+
+    /// Calls `found` for each record that is due at `clock`. Returns a lower bound of the table's expiries.
+    pub(crate) fn find_due<'t>(&'t self, range: HashRange, clock: Timestamp, found: impl FnMut(&'t Record)) -> i64 {
+        self.soonest.find_due(&self.records, |hash| self.records_with(range, hash), clock, found)
     }
 
     /// Milliseconds of the earliest expiry, `i64::MAX` without any.

@@ -85,9 +85,9 @@ fn active_expiry_finds_a_due_field_and_removes_it_by_the_stamp() {
     let key_slot = KeySlot::of_key(KEY);
     for keyspace in keyspaces() {
         let due_keys = |clock| {
-            let mut due = Vec::new();
-            keyspace.collect_due_keys(Timestamp(clock), 10, &mut { key_slot }, &mut due);
-            due.into_iter().map(|due| due.key).collect::<Vec<_>>()
+            let mut search = kvorum_keyspace::DueSearch::new(Timestamp(clock), 10, key_slot);
+            while keyspace.search_due(&mut search) {}
+            search.found.into_iter().map(|due| due.key).collect::<Vec<_>>()
         };
         let expire_due = |stamp| {
             let mut batch = BytesMut::new();

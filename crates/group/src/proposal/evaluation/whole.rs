@@ -65,9 +65,7 @@ impl Evaluation<'_> {
         self.begin_long_work()?;
         self.reserve(0)?;
         if self.view.has_due_keys.is_none() {
-            let mut due = Vec::new();
-            self.view.source.collect_due_keys(self.stamp(), 1, &mut KeySlot::of_key(b""), &mut due);
-            self.view.has_due_keys = Some(!due.is_empty());
+            self.view.has_due_keys = Some(self.view.source.has_due_key(self.stamp()));
         }
         self.note_read_of_copies();
         self.current.needs_entry |= self.view.has_due_keys == Some(true);

@@ -42,7 +42,7 @@ struct Job {
 }
 
 /// Runs a command under its bucket's lock, and replaces a reply for which the node has no memory by an error.
-#[inline]
+#[inline(always)]
 pub fn within_memory<T>(
     row: &Row,
     args: &Args<'_>,
@@ -156,10 +156,7 @@ impl RequestBatch {
         }
         match self.steps.first().map(|step| &step.task) {
             Some(Task::AtReplica { .. }) => self.execute_at_replicas(context),
-            _ => {
-                self.warm(context);
-                self.execute(0..self.steps.len(), context)
-            }
+            _ => self.execute(0..self.steps.len(), context),
         }
     }
 

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use kvorum_command::{Job, NodeCommand, Row, Run, Target, WireError};
 use kvorum_config::ReadMode;
 use kvorum_group::{Chunk, Confirmation, Group, TrackingNotice};
-use kvorum_keyspace::{Marking, WARMED_AT_ONCE};
+use kvorum_keyspace::{Marking, WARMED_AT_ONCE, Warmer};
 use kvorum_protocol::{Args, Protocol, Replies, Reply, Requests};
 use kvorum_raft::CHUNK_BYTES_MAX;
 use kvorum_runtime::clock::Boottime;
@@ -45,8 +45,8 @@ const FREE_WORDS: usize = 64;
 const WORD_BYTES: usize = 24;
 /// Jobs count so many times towards the chunk's size, which bounds them like local replies.
 const JOB_FACTOR: usize = CHUNK_BYTES_MAX / LOCAL_BYTES_MAX;
-/// The memory of more keys would leave the processor's cache before its turn.
-const WARMED_STEPS_MAX: usize = 128;
+/// So many steps, or about so many keys, are prefetched at a time. More would leave the processor's first cache.
+const WARMED_STEPS: usize = 2 * WARMED_AT_ONCE;
 
 /// What one request of the batch needs.
 #[derive(Debug)]
@@ -302,12 +302,18 @@ impl RequestBatch {
             marking: self.marking(context),
             notice_source: context.session.notice_source(&context.shared.local),
         };
+        // A lone request with a single key has nothing to overlap.
+        let mut warmed_end =
+            usize::from(matches!(&self.steps[..], [step] if !step.task.row().is_some_and(Row::has_several_keys)));
         for index in steps {
             if context.reply.total_len() > end
                 || progress.chunk_bytes > CHUNK_BYTES_MAX
                 || progress.later_words >= LATER_WORDS_MAX
             {
                 break;
+            }
+            if index >= warmed_end {
+                warmed_end = self.warm(index, context);
             }
             let step = &self.steps[index];
             let start = context.reply.len();
@@ -397,19 +403,36 @@ impl RequestBatch {
         StepOutcome::AnsweredLater
     }
 
-    /// Fetches the memory that the first reads will need, so that their cache misses overlap.
-    pub fn warm(&self, context: &BatchContext<'_>) {
-        let read_of = |step: &Step| match step.task {
-            Task::Keyed { target, part } if matches!(target.row.run, Run::Read(_)) => {
-                Some((part, (target.key_slot, context.requests.get(step.request, context.bytes).get(1)?)))
+    /// Prefetches the keys of the next reads, from the step `from` on. Returns the step at which to do so again. Reads
+    /// behind a write ride along with it, and are prefetched at apply.
+    #[inline(never)]
+    fn warm(&self, from: usize, context: &BatchContext<'_>) -> usize {
+        let mut warmer = Warmer::default();
+        let mut written = SmallVec::<usize, 4>::new();
+        let mut end = from;
+        for step in self.steps[from..].iter().take(WARMED_STEPS) {
+            if warmer.key_count() >= WARMED_STEPS {
+                break;
             }
-            _ => None,
-        };
-        for steps in self.steps.chunks(WARMED_AT_ONCE).take(WARMED_STEPS_MAX / WARMED_AT_ONCE) {
-            let Some((part, _)) = read_of(&steps[0]).filter(|_| steps.len() > 1) else { continue };
-            let keys = steps.iter().filter_map(read_of).filter_map(|(own, key)| (own == part).then_some(key));
-            self.parts[part].group.keyspace().warm(&keys.collect::<SmallVec<_, WARMED_AT_ONCE>>());
+            end += 1;
+            let Task::Keyed { target, part } = step.task else { continue };
+            let GroupPart { group, chunk, database, logs_reads, .. } = &self.parts[part];
+            if *logs_reads || !chunk.is_empty() || written.contains(&part) {
+                continue;
+            }
+            if matches!(target.row.run, Run::Read(_)) {
+                target.warm(
+                    &context.requests.get(step.request, context.bytes),
+                    group.keyspace(),
+                    *database,
+                    &mut warmer,
+                );
+            } else {
+                written.push(part);
+            }
         }
+        warmer.finish();
+        end
     }
 
     /// Runs all of these steps regardless of the bounds, because later steps of the batch may have been answered
