@@ -32,12 +32,14 @@ impl<'a> Args<'a> {
     }
 
     /// Bytes from where the first word begins to where the last one ends.
+    #[inline]
     pub fn span(&self) -> usize {
         let ends = self.ranges.first().zip(self.ranges.last());
         ends.map_or(0, |(first, last)| (last.end - first.start) as usize)
     }
 
     /// Outlives the `Args` itself, unlike `args[index]`.
+    #[inline]
     pub fn get(&self, index: usize) -> Option<&'a [u8]> {
         let range = self.ranges.get(index)?;
         Some(&self.bytes[range.start as usize..range.end as usize])

@@ -53,6 +53,7 @@ impl Requests {
     }
 
     /// Request `index`; `bytes` is the buffer it was decoded from.
+    #[inline]
     pub fn get<'a>(&'a self, index: usize, bytes: &'a [u8]) -> Args<'a> {
         let first = if index == 0 { 0 } else { self.ends[index - 1].0 };
         let ranges = &self.ranges[first as usize..self.ends[index].0 as usize];

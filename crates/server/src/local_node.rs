@@ -79,9 +79,11 @@ impl LocalNode {
     /// The error for a request for data, if this node is a stranger; see `control/plane/reports/splits.rs`.
     #[inline]
     pub(crate) fn refusal_as_stranger(&self) -> Option<WireError> {
-        if !self.control.reports.is_stranger() {
-            return None;
-        }
+        if self.control.reports.is_stranger() { self.refusal_by_disunity() } else { None }
+    }
+
+    #[cold]
+    fn refusal_by_disunity(&self) -> Option<WireError> {
         let reason = self.control.readiness.check_unity().err()?;
         Some(WireError::Stranger(reason.to_string().into()))
     }

@@ -66,6 +66,7 @@ impl RouteTable {
     }
 
     /// Routes a key slot with two array look-ups.
+    #[inline]
     pub fn route(&self, key_slot: KeySlot) -> Route<'_> {
         let Some(index) = self.slots.get(key_slot.slot().index()) else { return Route::Down };
         self.route_at(usize::from(*index))
@@ -79,6 +80,7 @@ impl RouteTable {
         }
     }
 
+    #[inline]
     fn route_at(&self, index: usize) -> Route<'_> {
         let (group, route) = &self.groups[index];
         match route {

@@ -4,7 +4,7 @@ use kvorum_command::{Flag, Row, Run, table};
 
 use crate::harness::requests::{check, say};
 use crate::harness::users::{NO_KEY, log_in};
-use crate::harness::{Cluster, Connection, Node};
+use crate::harness::{Cluster, Connection, Node, encode};
 
 const NO_CHANNEL: &str = "NOPERM No permissions to access a channel";
 
@@ -157,4 +157,28 @@ fn no_password_or_hash_shows_in_logs_reports_or_errors() {
     assert!(shown.contains("ACL SETUSER (redacted)") && !shown.contains("sesame") && !shown.contains(&hash), "{shown}");
     let stored = String::from_utf8_lossy(&std::fs::read(node.directory.join("node.kvn")).unwrap()).into_owned();
     assert!(stored.contains(&hash) && !stored.contains("sesame"));
+}
+
+#[test]
+fn each_request_in_a_run_of_like_requests_is_checked_by_itself() {
+    let cluster = Cluster::start(1, &[]);
+    let mut client = cluster.nodes[0].connect();
+    for words in [&["ACL", "SETUSER", "reader", "on", ">sesame", "~own*", "+@all"][..], &["AUTH", "reader", "sesame"]] {
+        assert_eq!(client.call(words).unwrap().text(), "OK");
+    }
+    let pipeline: [(&[&str], &str); 8] = [
+        (&["SET", "own", "1"], "OK"),
+        (&["set", "other", "1"], "NOPERM"),
+        (&["GET", "own"], "1"),
+        (&["GET", "other"], "NOPERM"),
+        (&["GET", "own", "own"], "ERR wrong number of arguments"),
+        (&["gEt", "own"], "1"),
+        (&["OBJECT", "ENCODING", "own"], "int"),
+        (&["object|encoding", "ENCODING", "own"], "ERR unknown command"),
+    ];
+    client.send_raw(&pipeline.iter().flat_map(|(words, _)| encode(words)).collect::<Vec<_>>()).unwrap();
+    for (words, expected) in pipeline {
+        let reply = client.receive().unwrap().text();
+        assert!(reply.starts_with(expected), "{words:?}: {reply}");
+    }
 }

@@ -86,7 +86,7 @@ pub use peers::{PeerInbox, Question, check_resolvable};
 pub use proxy_router::{ProxyRouter, ProxyStart};
 pub use replicas::Catalog;
 pub use reports::{LedGroup, SlotLoad, Unity};
-pub use routes::Route;
+pub use routes::{Route, RouteView};
 pub(crate) use settings::LinkNote;
 pub use settings::{
     ConfigureError, Delay, FollowChange, FollowError, IndexChangeError, LibraryFailure, LinkReport, SURVEY_ID,

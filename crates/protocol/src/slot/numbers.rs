@@ -46,7 +46,7 @@ pub struct SlotSet([u64; SLOT_COUNT / 64]);
 pub struct KeySlotRanges(Vec<(KeySlot, KeySlot)>);
 
 /// Table `n` holds the CRC of each byte followed by `n` zeros.
-static CRC16: [[u16; 256]; 4] = crc16_tables();
+static CRC16: [[u16; 256]; 8] = crc16_tables();
 static SLOT_OF_BLOCK: LazyLock<[u16; SLOT_COUNT]> = LazyLock::new(slot_of_block);
 static BLOCK_OF_SLOT: LazyLock<[u16; SLOT_COUNT]> = LazyLock::new(|| {
     let mut blocks = [0; SLOT_COUNT];
@@ -83,6 +83,7 @@ impl KeySlot {
     }
 
     /// The slot that holds this key slot.
+    #[inline]
     pub fn slot(self) -> Slot {
         Slot(SLOT_OF_BLOCK[self.index() / KEY_SLOTS_PER_SLOT])
     }
@@ -240,7 +241,7 @@ impl std::fmt::Display for Slot {
 
 /// The part of the key that is hashed: between the first `{` and the first `}` after it, unless that is empty.
 fn hash_tag(key: &[u8]) -> &[u8] {
-    let Some(open) = key.iter().position(|byte| *byte == b'{') else { return key };
+    let Some(open) = memchr::memchr(b'{', key) else { return key };
     let tail = &key[open + 1..];
     match tail.iter().position(|byte| *byte == b'}') {
         Some(0) | None => key,
@@ -248,23 +249,26 @@ fn hash_tag(key: &[u8]) -> &[u8] {
     }
 }
 
-/// Takes four bytes at a time, whose lookups do not wait for each other.
+/// Takes eight bytes at a time, whose lookups do not wait for each other.
 fn crc16(bytes: &[u8]) -> u16 {
     let of = |zeros: usize, byte: u8| CRC16[zeros][usize::from(byte)];
-    let (words, rest) = bytes.as_chunks::<4>();
-    let crc = words
-        .iter()
-        .fold(0, |crc: u16, [a, b, c, d]| of(3, a ^ (crc >> 8) as u8) ^ of(2, b ^ crc as u8) ^ of(1, *c) ^ of(0, *d));
+    let (words, rest) = bytes.as_chunks::<8>();
+    let crc = words.iter().fold(0, |crc: u16, [a, b, c, d, e, f, g, h]| {
+        let later = of(5, *c) ^ of(4, *d) ^ of(3, *e) ^ of(2, *f) ^ of(1, *g) ^ of(0, *h);
+        later ^ of(7, a ^ (crc >> 8) as u8) ^ of(6, b ^ crc as u8)
+    });
+    let (pairs, rest) = rest.as_chunks::<2>();
+    let crc = pairs.iter().fold(crc, |crc, [a, b]| of(1, a ^ (crc >> 8) as u8) ^ of(0, b ^ crc as u8));
     rest.iter().fold(crc, |crc, byte| (crc << 8) ^ of(0, (crc >> 8) as u8 ^ byte))
 }
 
-const fn crc16_tables() -> [[u16; 256]; 4] {
-    let mut tables = [[0; 256]; 4];
+const fn crc16_tables() -> [[u16; 256]; 8] {
+    let mut tables = [[0; 256]; 8];
     let mut index = 0;
     while index < 256 {
         let mut crc = (index as u16) << 8;
         let mut bit = 0;
-        while bit < 32 {
+        while bit < 64 {
             crc = if crc & 0x8000 != 0 { (crc << 1) ^ 0x1021 } else { crc << 1 };
             tables[bit / 8][index] = crc;
             bit += 1;

@@ -5,11 +5,12 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use kvorum_command::op::ARGUMENT_BYTES_MAX;
 use kvorum_command::{
     ClusterCommand, ConfigCommand, Flag, Mark, NodeCommand, Row, Run, ScriptSource, Target, Timeout,
     TransactionCommand, WireError,
 };
-use kvorum_control::plane::Route;
+use kvorum_control::plane::{Route, RouteView};
 use kvorum_group::Group;
 use kvorum_protocol::Args;
 use kvorum_protocol::slot::KeySlot;
@@ -80,17 +81,46 @@ pub enum Dispatch {
     CrossProtocol,
 }
 
-/// What a batch's earlier requests have left for routing the next.
+/// What a batch's earlier requests have left for dispatching the next.
 #[derive(Debug, Default)]
 pub struct RouteCache {
-    /// A handle that is no longer needed; see `Routes::route_reusing`.
+    /// The last command with keys that has passed the checks which do not depend on its arguments.
+    run: Option<&'static Row>,
+    /// The routes, as the batch's first command with keys has found them.
+    routes: Option<RouteView>,
+    /// A handle that is no longer needed; see `RouteView::route`.
     pub group: Option<Arc<Group>>,
     /// The node that gets all commands with keys, because it leads a plain cluster's only group. § Only the route is
     /// reused. Every other check is made for each command.
     leader: Option<NodeId>,
 }
 
+/// In a run of like requests, only the first is looked up and checked against the state of the node and the session.
+/// § Permissions are checked for each request, since they depend on its keys.
+#[inline(always)]
 pub fn dispatch(
+    args: &Args<'_>,
+    shared: &Shared,
+    session: &Session,
+    paused: Option<Paused>,
+    cache: &mut RouteCache,
+) -> Dispatch {
+    match cache.run {
+        Some(row) if continues_run(row, args) && session.check_next(row, args).is_ok() => {
+            dispatch_or_split(row, args, shared, session, cache)
+        }
+        Some(_) | None => dispatch_first(args, shared, session, paused, cache),
+    }
+}
+
+#[inline]
+fn continues_run(row: &Row, args: &Args<'_>) -> bool {
+    let is_named = args.get(0).is_some_and(|name| row.is_named(name));
+    is_named && row.accepts(args.len()) && args.len() < MANY_WORDS_MIN
+}
+
+#[inline(never)]
+fn dispatch_first(
     args: &Args<'_>,
     shared: &Shared,
     session: &Session,
@@ -193,14 +223,9 @@ fn dispatch_row(
     match row.run {
         Run::Read(_) if let Some(keyed) = at_replica(row, args, shared, session) => Dispatch::AtReplica(keyed),
         Run::Read(_) | Run::Write { .. } | Run::Logged { .. } => {
-            match dispatch_keyed(row, args, shared, session, cache) {
-                Dispatch::Refused { error, .. }
-                    if !shared.config.cluster_enabled && is_splittable(row, args, &error) =>
-                {
-                    Dispatch::Split(row)
-                }
-                dispatch => dispatch,
-            }
+            // Whether a follower may answer depends on the key. A subcommand's row is not named by the first word.
+            cache.run = Some(row).filter(|row| !session.reads_at_followers(&shared.local) && row.is_named(&args[0]));
+            dispatch_or_split(row, args, shared, session, cache)
         }
         Run::Node(command @ (NodeCommand::Publish(_) | NodeCommand::Pubsub(_))) => {
             match route_shard_command(row, command, args, &shared.local, &session.client) {
@@ -223,6 +248,22 @@ fn dispatch_row(
         Run::Node(command) if commands::runs_inline(command) => Dispatch::Inline { row, command },
         Run::Node(command) => Dispatch::Barrier { row, command },
         Run::Container => Dispatch::Refused { row: Some(row), error: WireError::WrongArity(row.name) },
+    }
+}
+
+#[inline(always)]
+fn dispatch_or_split(
+    row: &'static Row,
+    args: &Args<'_>,
+    shared: &Shared,
+    session: &Session,
+    cache: &mut RouteCache,
+) -> Dispatch {
+    match dispatch_keyed(row, args, shared, session, cache) {
+        Dispatch::Refused { error, .. } if !shared.config.cluster_enabled && is_splittable(row, args, &error) => {
+            Dispatch::Split(row)
+        }
+        dispatch => dispatch,
     }
 }
 
@@ -284,6 +325,7 @@ fn declares_no_writes(source: ScriptSource, word: &[u8], shared: &Shared) -> boo
     flags.is_some_and(|flags| flags.no_writes)
 }
 
+#[inline(always)]
 pub fn dispatch_keyed(
     row: &'static Row,
     args: &Args<'_>,
@@ -292,7 +334,7 @@ pub fn dispatch_keyed(
     cache: &mut RouteCache,
 ) -> Dispatch {
     let refused = |error| Dispatch::Refused { row: Some(row), error };
-    if argument_bytes(args) > kvorum_command::op::ARGUMENT_BYTES_MAX {
+    if args.span() > ARGUMENT_BYTES_MAX && argument_bytes(args) > ARGUMENT_BYTES_MAX {
         return refused(WireError::CommandTooLarge);
     }
     let target = match target_of(row, args, &shared.local) {
@@ -302,7 +344,8 @@ pub fn dispatch_keyed(
     if let Some(node) = cache.leader.filter(|_| !may_block(row, args)) {
         return Dispatch::Forwarded { target, node };
     }
-    let dispatch = match shared.local.control.routes.route_reusing(target.key_slot, &mut cache.group) {
+    let routes = cache.routes.get_or_insert_with(|| shared.local.control.routes.view());
+    let dispatch = match routes.route(target.key_slot, &mut cache.group) {
         Route::Local(group) => match refusal_at(&group, target, args, &shared.local) {
             Some(error) => return refused(error),
             None => Dispatch::Keyed(Keyed { target, group }),
@@ -336,13 +379,12 @@ fn at_replica(row: &'static Row, args: &Args<'_>, shared: &Shared, session: &Ses
     {
         return None;
     }
-    let target = target_of(row, args, &shared.local)
-        .ok()
-        .filter(|_| argument_bytes(args) <= kvorum_command::op::ARGUMENT_BYTES_MAX)?;
+    let target = target_of(row, args, &shared.local).ok().filter(|_| argument_bytes(args) <= ARGUMENT_BYTES_MAX)?;
     Some(Keyed { target, group: shared.local.control.routes.follower_of(target.key_slot)? })
 }
 
 /// Whether the request may wait.
+#[inline]
 fn may_block(row: &Row, args: &Args<'_>) -> bool {
     row.has(Flag::Blocking)
         && (row.timeout() != Some(Timeout::BlockOption) || args.iter().any(|word| word.eq_ignore_ascii_case(b"block")))

@@ -3,30 +3,38 @@
 use kvorum_command::{Row, Target, WireError};
 use kvorum_group::Group;
 use kvorum_protocol::Args;
-use kvorum_protocol::slot::{KeySlot, Spread};
+use kvorum_protocol::slot::Spread;
 
 use crate::local_node::LocalNode;
 use crate::session::KeyMix;
 
 /// Errors: no keys, keys of several slots in a cluster of several groups, or a malformed count of keys.
-#[inline]
+#[inline(always)]
 pub fn target_of(row: &'static Row, args: &Args<'_>, local: &LocalNode) -> Result<Target, WireError> {
-    let refusal = match (kvorum_command::key_slot_of(row, args), kvorum_command::check_reach(row, args)) {
-        (Ok(Some(key_slot)), Ok(())) => return Ok(Target { row, key_slot, is_joint: false }),
+    match (kvorum_command::key_slot_of(row, args), kvorum_command::check_reach(row, args)) {
+        (Ok(Some(key_slot)), Ok(())) => Ok(Target { row, key_slot, is_joint: false }),
         // Every row that reads or writes names a key; `resolve` has counted the words.
-        (Ok(None), Ok(())) => return Err(WireError::WrongArity(row.name)),
-        (Err(error @ WireError::CrossSlot), _) | (Ok(_), Err(error)) => error,
-        (Err(error), _) => return Err(error),
-    };
-    if refusal == WireError::CrossSlot && Spread::is_on() {
-        return Err(two_keys_apart(row, args).error());
-    } else if !local.has_single_group() {
-        return Err(local.advise(refusal));
+        (Ok(None), Ok(())) => Err(WireError::WrongArity(row.name)),
+        (Err(error @ WireError::CrossSlot), _) | (Ok(_), Err(error)) => joint_target_of(row, args, error, local),
+        (Err(error), _) => Err(error),
     }
-    let key_slots = kvorum_command::key_slots_of(row, args)?;
-    // A redirect names the slot of the first key, which is the one that the client routed by.
-    let key_slot = kvorum_command::keys_of(row, args).next().map_or(key_slots[0], KeySlot::of_key);
-    Ok(Target { row, key_slot, is_joint: true })
+}
+
+/// The target of a request that needs several key slots, or `refusal` if the cluster does not allow that.
+#[inline(never)]
+fn joint_target_of(
+    row: &'static Row,
+    args: &Args<'_>,
+    refusal: WireError,
+    local: &LocalNode,
+) -> Result<Target, WireError> {
+    if refusal == WireError::CrossSlot && Spread::is_on() {
+        Err(two_keys_apart(row, args).error())
+    } else if local.has_single_group() {
+        Ok(Target { row, key_slot: kvorum_command::first_key_slot(row, args)?, is_joint: true })
+    } else {
+        Err(local.advise(refusal))
+    }
 }
 
 #[cold]
@@ -50,7 +58,7 @@ pub fn argument_bytes(args: &Args<'_>) -> usize {
 
 /// Why the group that a request is routed to cannot take it now. § This is decided before anything is proposed, so a
 /// refused write certainly does not happen.
-#[inline]
+#[inline(always)]
 pub fn refusal_at(group: &Group, target: Target, args: &Args<'_>, local: &LocalNode) -> Option<WireError> {
     if let Some(error) = local.refusal_as_stranger() {
         Some(error)
@@ -62,14 +70,20 @@ pub fn refusal_at(group: &Group, target: Target, args: &Args<'_>, local: &LocalN
         } else {
             group.lacks_snapshot().then_some(WireError::Loading)
         }
-    } else if finds_no_space(target.row, args, group, local) {
-        Some(WireError::DiskFull)
-    } else if is_write(target.row) && lacks_replicas(group, local) {
-        Some(WireError::TooFewReplicas)
-    } else if is_write(target.row) && group.lacks_memory(|| kvorum_command::needed_bytes(target.row, args)) {
-        Some(WireError::OutOfMemory)
+    } else if is_write(target.row) {
+        refusal_of_write(group, target.row, args, local)
     } else {
         None
+    }
+}
+
+fn refusal_of_write(group: &Group, row: &Row, args: &Args<'_>, local: &LocalNode) -> Option<WireError> {
+    if group.refuses_writes() || !local.control.replicas.space().fits(argument_bytes(args) as u64) {
+        Some(WireError::DiskFull)
+    } else if lacks_replicas(group, local) {
+        Some(WireError::TooFewReplicas)
+    } else {
+        group.lacks_memory(|| kvorum_command::needed_bytes(row, args)).then_some(WireError::OutOfMemory)
     }
 }
 
@@ -91,9 +105,4 @@ pub fn refusal_of_flush(group: &Group, local: &LocalNode) -> Option<WireError> {
 fn lacks_replicas(group: &Group, local: &LocalNode) -> bool {
     let wanted = local.config.min_replicas_to_write as usize;
     wanted > 0 && group.quorum_follower_count() < wanted
-}
-
-/// A write that could not be logged.
-fn finds_no_space(row: &Row, args: &Args<'_>, group: &Group, local: &LocalNode) -> bool {
-    is_write(row) && (group.refuses_writes() || !local.control.replicas.space().fits(argument_bytes(args) as u64))
 }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use arc_swap::ArcSwap;
-use kvorum_group::{Group, Held, Late, Leaderships, ReplicaSeed};
+use kvorum_group::{Group, Late, Leaderships, ReplicaSeed};
 use kvorum_protocol::slot::{KeySlot, Slot};
 use kvorum_runtime::collections::SortedMap;
 use kvorum_topology::{GroupId, Hints, NodeId, RouteTable, Topology, shown_masters};
@@ -17,19 +17,7 @@ use tokio::time::Instant;
 
 use crate::plane::replicas::{Replicas, all_groups};
 use crate::plane::routes::slot_requests::SlotRequests;
-
-/// Where a key slot's commands go.
-#[derive(Debug, Clone)]
-pub enum Route {
-    /// This node leads the group.
-    Local(Arc<Group>),
-    /// Another node leads it: its client address, `host:port`.
-    Moved(Arc<str>),
-    /// No leader is known, or the slot is changing owner. The request waits for a bounded time.
-    Park,
-    /// The topology has no node that could serve the slot.
-    Down,
-}
+use crate::plane::routes::view::{Route, RouteView};
 
 /// What is known of the leaders at one moment; see [`Routes::update`].
 pub(in crate::plane) struct Leaders<'a> {
@@ -94,39 +82,13 @@ impl Routes {
     }
 
     pub fn route(&self, key_slot: KeySlot) -> Route {
-        self.route_reusing(key_slot, &mut None)
+        self.view().route(key_slot, &mut None)
     }
 
-    /// Like [`Self::route`], but takes the handle in `spare` if that is the group's. All workers share the group's
-    /// reference count, so a pipeline should not change it for every command.
-    pub fn route_reusing(&self, key_slot: KeySlot, spare: &mut Option<Arc<Group>>) -> Route {
-        let slot = key_slot.slot();
-        let routes = self.table.load();
-        let route = routes.route(key_slot);
-        let groups = self.replicas.running();
-        if let kvorum_topology::Route::Local(group) = route
-            && let Some(group) = groups.get(&group).filter(|group| group.keyspace().owns(slot))
-        {
-            return Route::Local(spare.take_if(|spare| Arc::ptr_eq(spare, group)).unwrap_or_else(|| group.clone()));
-        }
-        // § A group's own record of its slots may be ahead of this node's topology. A slot that has arrived is served,
-        // and requests for an arriving slot wait. If they were redirected to the old owner, it would redirect them
-        // back.
-        let named = routes.group_of(key_slot);
-        for group in groups.values().filter(|group| Some(group.id()) != named && group.leads()) {
-            if group.keyspace().owns(slot) {
-                return Route::Local(group.clone());
-            }
-            if matches!(group.held(slot), Some(Held::Adopted { .. })) {
-                return Route::Park;
-            }
-        }
-        match route {
-            kvorum_topology::Route::Moved(address) => Route::Moved(address.clone()),
-            // The slot is frozen, or has left and the topology is behind.
-            kvorum_topology::Route::Local(_) | kvorum_topology::Route::Park(_) => Route::Park,
-            kvorum_topology::Route::Down => Route::Down,
-        }
+    /// For routing several requests in a row. It must not be kept for long.
+    #[inline]
+    pub fn view(&self) -> RouteView {
+        RouteView { table: self.table.load(), groups: self.replicas.running() }
     }
 
     /// This node's follower of the key slot's group, if it may be asked for reads of that key slot.

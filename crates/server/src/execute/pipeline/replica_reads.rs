@@ -21,7 +21,7 @@ use crate::session::ReplyMode;
 
 impl Pipeline<'_, '_> {
     /// A read behind a forwarded request travels with it, which saves a round trip.
-    #[inline]
+    #[inline(always)]
     pub(super) fn dispatch_in_batch(
         &self,
         args: &Args<'_>,
