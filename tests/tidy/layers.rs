@@ -24,6 +24,7 @@ const LAYERS: &[(&str, &[&str])] = &[
             "planted",
             "platform",
             "metrics",
+            "queueing",
             "workers",
             "task",
             "meter",

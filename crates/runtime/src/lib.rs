@@ -11,6 +11,7 @@
 //! | `platform` | listening sockets, and Linux-only system calls with their fallbacks |
 //! | `metrics` | the names and handles of all metrics |
 //! | `workers`, `task` | worker threads; starting tasks, and measuring how long each keeps its worker |
+//! | `queueing` | keeps a crowd of ready connections from delaying a worker's other tasks |
 //! | `meter` | the allocator that counts each thread's bytes |
 //! | `ledger` | the node's memory limit, and the reservations that are taken from it |
 
@@ -30,6 +31,7 @@ pub mod meter;
 pub mod metrics;
 pub mod planted;
 pub mod platform;
+pub mod queueing;
 pub mod random;
 pub mod task;
 pub mod workers;

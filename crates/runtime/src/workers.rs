@@ -13,7 +13,7 @@ use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::sync::oneshot;
 
 use crate::platform::mark_thread_as_pooled;
-use crate::task;
+use crate::queueing;
 
 /// A blocking thread's stack and its last page of each size class stay resident until the thread ends.
 const BLOCKING_THREAD_IDLE_MAX: Duration = Duration::from_secs(1);
@@ -40,7 +40,8 @@ impl Workers {
             let (stop, stopped) = oneshot::channel::<()>();
             let run = move || {
                 NUMBER.set(Some(index));
-                let usher = task::spawn_on(runtime.handle(), task::usher());
+                #[expect(clippy::disallowed_methods, reason = "`task` builds on this module")]
+                let usher = runtime.handle().spawn(queueing::usher());
                 // Either a stop or a dropped sender ends the thread.
                 let _ = runtime.block_on(stopped);
                 usher.abort();

@@ -29,8 +29,8 @@ use crate::memory::shares::{self, Demand, GroupUse, NodeUse};
 use crate::proposal::Relief;
 use crate::state_machine::{CatchUp, GroupState, Sweep};
 
-/// How long a leader's finding that nothing can be evicted refuses writes. The writes that it has sent back return within
-/// this time. After it, the next write waits for evictions again.
+/// How long a leader's finding that nothing can be evicted refuses writes. The writes that it has sent back return
+/// within this time. After it, the next write waits for evictions again.
 const EXHAUSTION_LIFE: Duration = Duration::from_secs(1);
 /// On a node without a limit, the size of the data stands in for the capacity that paces the tick, but is taken to be
 /// at least this. Otherwise nearly every write to an almost empty node would advance the tick.

@@ -20,6 +20,7 @@ use futures_util::FutureExt;
 use kvorum_command::WireError;
 use kvorum_command::acl::DEFAULT_USER;
 use kvorum_protocol::{Protocol, ProtocolError, ReadLimits, RequestReader, Requests};
+use kvorum_runtime::queueing;
 use kvorum_runtime::task::{self, Place};
 use tokio::io::AsyncReadExt;
 use tokio::sync::broadcast::{self, error::RecvError};
@@ -194,7 +195,7 @@ impl Connection<'_> {
                 // A peer that has shut down its sending side may still read.
                 Event::Read(Ok(0)) => return self.farewell().await,
                 Event::Read(Ok(count)) => {
-                    task::take_turn().await;
+                    queueing::take_turn().await;
                     let count = count + self.gather();
                     self.shared.stats.count_read(count as u64);
                     let account = self.output.account();

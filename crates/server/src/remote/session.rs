@@ -15,6 +15,7 @@ use kvorum_keyspace::DATABASE_COUNT;
 use kvorum_protocol::slot::KeySlot;
 use kvorum_protocol::{Args, OwnedArgs, Protocol, Reply, Requests};
 use kvorum_raft::{CHANNEL_BYTES_MAX, Channel};
+use kvorum_runtime::queueing;
 use kvorum_runtime::task::{self, Place};
 use kvorum_topology::{GroupId, NodeId};
 use tokio::time::Instant;
@@ -90,7 +91,7 @@ async fn serve_admitted(mut channel: Channel, shared: Arc<Shared>) {
     };
     let mut commands = Requests::default();
     while let Some((data, head, terms)) = remote.channel.receive().await.and_then(unseal_extended::<CallHead, _>) {
-        task::take_turn().await;
+        queueing::take_turn().await;
         remote.session.sampler.begin_pipeline();
         let is_announcement = matches!(head.call, Call::Announce { .. }) && !remote.reservation.is_held();
         // A transaction may have too many commands to be read on a worker.

@@ -7,7 +7,6 @@
 
 use std::cell::RefCell;
 use std::collections::VecDeque;
-use std::convert::Infallible;
 use std::future::poll_fn;
 use std::task::{Poll, Waker};
 
@@ -43,7 +42,7 @@ pub fn take_turn() -> impl Future<Output = ()> {
 }
 
 /// Runs on each worker for as long as the worker does.
-pub(crate) async fn usher() -> Infallible {
+pub(crate) async fn usher() {
     poll_fn(|context| {
         QUEUE.with_borrow_mut(|queue| {
             queue.usher.get_or_insert_with(|| context.waker().clone());
@@ -77,15 +76,15 @@ impl Queue {
 }
 
 #[cfg(test)]
+#[expect(clippy::disallowed_methods, reason = "`task` builds on this module")]
 mod tests {
     use std::sync::Arc;
 
     use parking_lot::Mutex;
     use tokio::sync::mpsc;
-    use tokio::task::JoinSet;
+    use tokio::task::{JoinSet, spawn};
 
     use super::*;
-    use crate::task::{Spawn, spawn};
 
     /// The order in which ready connections are served, and how many were served before a relay of ten tasks had ended.
     async fn serve(count: usize) -> (Vec<usize>, usize) {
@@ -95,7 +94,10 @@ mod tests {
         for _ in 0..10 {
             let (next, taken) = mpsc::channel(1);
             let mut own = std::mem::replace(&mut baton, taken);
-            tasks.start(async move { next.send(own.recv().await.unwrap()).await.unwrap() });
+            tasks.spawn(async move {
+                own.recv().await.unwrap();
+                next.send(()).await.unwrap();
+            });
         }
         let seen = served.clone();
         let relay = spawn(async move { baton.recv().await.map(|()| seen.lock().len()) });
@@ -103,7 +105,7 @@ mod tests {
         for number in 0..count {
             let served = served.clone();
             let first = first.clone();
-            tasks.start(async move {
+            tasks.spawn(async move {
                 take_turn().await;
                 served.lock().push(number);
                 if number == 0 {
