@@ -286,8 +286,7 @@ fn prepare_cluster(plan: &Plan, nodes: usize, groups: usize, further: &[&str]) -
     let flags: Vec<&str> = flags.iter().map(String::as_str).chain(further.iter().copied()).collect();
     let mut cluster = Cluster::prepare(nodes, &flags);
     for (number, node) in (1..).zip(&mut cluster.nodes) {
-        // The last of several nodes is the small one. A standby must have as much memory as its source.
-        equip(node, plan, if number < nodes || nodes == 1 { plan.further_mib } else { 0 });
+        equip(node, plan, if number < nodes { plan.further_mib } else { 0 });
     }
     cluster
 }
