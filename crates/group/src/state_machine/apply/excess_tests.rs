@@ -2,11 +2,13 @@
 
 use std::sync::{Arc, Weak};
 
-use kvorum_command::{Copies, Forecast, Precision};
-use kvorum_keyspace::{HashSecret, Keyspace, Scratch, SlotState};
+use kvorum_command::{Copies, Forecast, Precision, Target};
+use kvorum_keyspace::{HashSecret, Keyspace, Marking, Scratch, SlotState};
+use kvorum_protocol::OwnedArgs;
 use kvorum_protocol::slot::KeySlot;
 use kvorum_runtime::clock::{ClockOffset, Moment};
 use kvorum_runtime::ledger::Ledger;
+use kvorum_runtime::meter::Span;
 use kvorum_topology::{GroupId, LATEST_LEVEL, ReplicaId};
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
@@ -14,6 +16,7 @@ use tokio::sync::oneshot;
 use super::*;
 use crate::credit::{Fitting, Headroom, Spare, load_keys};
 use crate::outcomes::CallTicket;
+use crate::proposal::{Chunk, ChunkOutcome, Submission};
 use crate::state_machine::observer::{Observation, Observer, ObserverCell, ReportedEntry, Reporter};
 
 const FACTS: EntryFacts =

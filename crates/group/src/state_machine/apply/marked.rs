@@ -5,7 +5,8 @@ use kvorum_keyspace::Marking;
 use kvorum_protocol::{Protocol, Reply};
 use kvorum_runtime::planted::{self, Bug};
 
-use super::{EntryRun, USUAL_REPLY_BYTES};
+use super::EntryRun;
+use super::answering::USUAL_REPLY_BYTES;
 use crate::outcomes::{MarkedRead, Marker, MarkerKind, OUTCOME_BYTES_MAX};
 
 /// With a margin, so that only `OUTCOME_BYTES_MAX` decides which replies are kept.

@@ -4,8 +4,9 @@ use std::sync::Barrier;
 use std::time::Duration;
 
 use bytes::BytesMut;
-use kvorum_command::table;
-use kvorum_keyspace::{HashSecret, SlotState};
+use kvorum_command::{Target, table};
+use kvorum_keyspace::{HashSecret, Keyspace, Marking, SlotState};
+use kvorum_protocol::OwnedArgs;
 use kvorum_protocol::slot::KeySlot;
 use kvorum_runtime::clock::{ClockOffset, Moment};
 use kvorum_topology::{Ballot, GroupId, LATEST_LEVEL, ReplicaId};
@@ -13,6 +14,7 @@ use tokio::sync::oneshot;
 
 use super::*;
 use crate::outcomes::{CallId, CallTicket, Finding, Floor, MarkedRead, MarkerKind};
+use crate::proposal::{Chunk, ChunkOutcome, Submission};
 
 const FACTS: EntryFacts =
     EntryFacts { stamp: Timestamp(1), offset: ClockOffset::NONE, seq: 1, level: LATEST_LEVEL, op_shift: 0 };
