@@ -9,6 +9,7 @@ unexpected share of misses ends the benchmark.
 * On three nodes only the leader's processor time counts, and the ratio is to the lone Valkey.
 * GET's tail is measured in an open loop, while a second client sets 10,000 new keys a second. Those keys get a long
   expiry in the baseline and a short one otherwise. The table says how many keys the server did delete meanwhile.
+* After a fill, the rounds begin when Kvorum has stopped moving its data to huge pages.
 * Tails and rows with 1,000 connections run four times as long, so that connecting hardly counts.
 """
 
@@ -22,10 +23,11 @@ import statistics
 import subprocess
 import sys
 import time
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from functools import cache, partial
+from pathlib import Path
 from typing import Any, NamedTuple
 
 from harness.client import LOOPBACK, ask, info
@@ -43,6 +45,8 @@ NEW_KEYS_PER_SECOND = 10_000
 # The second client sets keys that are due this long before the GETs begin, and ends this long after them.
 WRITER_MARGIN_SECONDS = 0.2
 WARM_UP_SECONDS = 0.1
+SETTLED_SECONDS = 3
+SETTLING_SECONDS_MAX = 90
 LONG_RUN_FACTOR = 4
 MANY_CLIENTS = 1000
 FULL_MISS_SHARE = 0.1
@@ -115,6 +119,7 @@ class Bench:
             with self.on_server_core():
                 nodes[name] = launch.kvorum(binary, port, 1, FLAGS)[0]
             self.fill(nodes[name], fill)
+        await_huge_pages(nodes.values())
         return nodes
 
     def fill(self, node: Node, flags: Flags) -> None:
@@ -172,6 +177,18 @@ class Bench:
 
     def add_tail(self, label: str, figures: Mapping[str, Sequence[float]]) -> None:
         self.tails.append([label, *(str(spread(figures[name])) for name in [*self.builds, VALKEY])])
+
+
+def await_huge_pages(nodes: Iterable[Node]) -> None:
+    """Kvorum moves its data to huge pages in the background, which would count as the requests' work."""
+    paths = [Path(f"/proc/{node.process.pid}/smaps_rollup") for node in nodes]
+    earlier = None
+    for _ in range(SETTLING_SECONDS_MAX // SETTLED_SECONDS):
+        sizes = [re.findall(r"AnonHugePages: *(\d+)", path.read_text()) for path in paths]
+        if sizes == earlier:
+            return
+        earlier = sizes
+        time.sleep(SETTLED_SECONDS)
 
 
 def find_leader(nodes: list[Node]) -> Node:
@@ -301,6 +318,7 @@ def measure_three_nodes(bench: Bench, valkey: Callable[[], Node]) -> None:
                 clusters[name] = launch.kvorum(binary, port, 3, [*FLAGS, "--groups", "1"])
             pause_rebalance(binary, port)
             bench.fill(find_leader(clusters[name]), {})
+        await_huge_pages(itertools.chain(*clusters.values()))
         leaders = {name: partial(bench.sample_leader, nodes=nodes) for name, nodes in clusters.items()}
         if rows:
             bench.compare_work(rows, {**leaders, **bench.samplers({VALKEY: valkey()})})
