@@ -85,6 +85,12 @@ impl<'a> Client<'a> {
             return std::thread::sleep(RETRY_PAUSE);
         };
         if let Some(filler) = self.generator.keys.sets[set].selection.filler {
+            if self.shared.awaits_deletion.load(SeqCst) {
+                let units = self.generator.filling("DEL $key");
+                self.run(address, units, Pace::default());
+                self.unfilled_bytes = usize::MAX;
+                return;
+            }
             if self.unfilled_bytes > 0 || self.shared.awaits_eviction.load(SeqCst) {
                 return self.fill(address, filler);
             }

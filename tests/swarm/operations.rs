@@ -2,7 +2,8 @@
 
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
-use std::time::Duration;
+use std::sync::atomic::Ordering::SeqCst;
+use std::time::{Duration, Instant};
 
 use super::events::let_pass;
 use super::shared::Shared;
@@ -15,6 +16,8 @@ use crate::harness::{encode, may_open_files};
 
 const CROWD_COUNT: usize = 3000;
 const DEAF_COUNT: usize = 30;
+/// How long the nodes stay overfull after a forced removal.
+const FORCED_WAIT_MAX: Duration = Duration::from_secs(30);
 
 /// Returns when the groups are made or dissolved. Slots may go on moving.
 pub fn set_groups(site: &mut Site<'_>, random: &mut Random) {
@@ -43,13 +46,24 @@ pub fn add_and_remove_node(site: &mut Site<'_>, shared: &Shared<'_>, random: &mu
     let_pass(Duration::from_millis(random.pick(&[0, 2000, 6000])), site, shared);
     let mut reply = say(&site.cluster.nodes[0], &format!("CLUSTER KVORUM REMOVE {name}"));
     // A full store has grown into the further node's memory. Force makes the others take more than fits.
-    if reply.contains("would have to hold") && site.plan.memory.limit_mib.or(site.plan.memory.maxmemory_mib).is_some() {
+    let is_limited = site.plan.memory.limit_mib.or(site.plan.memory.maxmemory_mib).is_some();
+    let is_forced = is_limited && reply.contains("would have to hold");
+    if is_forced {
+        println!("the removal is forced, after: {reply}");
         reply = say(&site.cluster.nodes[0], &format!("CLUSTER KVORUM REMOVE {name} force"));
     }
     assert_eq!(reply, "OK");
     // The node ends by itself when it has left, and until then the cluster can do without it.
     let mut visitor = site.visitor.take().expect("it was started");
-    site.wait("the node has left", |site| is_member(site) == Some(false));
+    let began = Instant::now();
+    site.wait("the node has left", |site| {
+        // What does not fit can only wait, so the operator deletes keys at last, as the refusal has said.
+        shared.awaits_deletion.store(is_forced && began.elapsed() > FORCED_WAIT_MAX, SeqCst);
+        is_member(site) == Some(false)
+    });
+    if shared.awaits_deletion.swap(false, SeqCst) {
+        println!("keys were deleted for the removal");
+    }
     visitor.kill();
     let limits = visitor.cgroup.as_ref().filter(|cgroup| cgroup.was_exceeded()).map(|cgroup| cgroup.summary());
     assert!(limits.is_none(), "{VIOLATION}the further node has died: {limits:?}\n{}", visitor.log_tail());

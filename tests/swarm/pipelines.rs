@@ -117,7 +117,7 @@ impl<'a> Generator<'a> {
         units
     }
 
-    /// A pipeline that only adds data to the first key set.
+    /// A pipeline that repeats one template on the first key set.
     pub fn filling(&mut self, filler: &'static str) -> Vec<Unit> {
         let mut units = Vec::new();
         let mut bytes = 0;

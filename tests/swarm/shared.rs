@@ -29,6 +29,8 @@ pub struct Shared<'a> {
     pub is_filled: AtomicBool,
     /// The seed has `evict-only`, and no node has evicted yet. The filling goes on until one has.
     pub awaits_eviction: AtomicBool,
+    /// A forced removal waits for memory, so the client that fills the nodes deletes its keys instead.
+    pub awaits_deletion: AtomicBool,
     /// Rises when a fault begins and when it has ended, so it is odd during a fault.
     fault_edges: AtomicU64,
     has_failed: AtomicBool,
@@ -91,6 +93,7 @@ impl<'a> Shared<'a> {
             keys: Mutex::default(),
             is_filled: AtomicBool::new(plan.memory.filled_bytes().is_none()),
             awaits_eviction: AtomicBool::new(plan.memory.cache_list.is_some()),
+            awaits_deletion: AtomicBool::new(false),
             fault_edges: AtomicU64::new(0),
             has_failed: AtomicBool::new(false),
         }
