@@ -13,6 +13,7 @@
 //! | task | wakes on | does | in |
 //! |---|---|---|---|
 //! | main | signals, SHUTDOWN, failures | starts and stops the rest | this file, `node/stopping.rs` |
+//! | usher, per worker | a crowd of ready connections | lets them in; ends with its worker | `runtime/queueing.rs` |
 //! | log level | CONFIG SET | applies the new level | this file |
 //! | certificates | 1 s, SIGHUP | reloads changed certificates | `node/certificates.rs` |
 //! | ACL users (two) | topologies, a timer | puts them into force; logs this start's file | `node/users.rs` |

@@ -189,6 +189,7 @@ def await_huge_pages(nodes: Iterable[Node]) -> None:
             return
         earlier = sizes
         time.sleep(SETTLED_SECONDS)
+    print(f"cache_traffic: huge pages still change after {SETTLING_SECONDS_MAX} s", file=sys.stderr)
 
 
 def find_leader(nodes: list[Node]) -> Node:

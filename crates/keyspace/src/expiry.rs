@@ -38,9 +38,9 @@ pub struct DueKey {
 pub struct DueSearch {
     clock: Timestamp,
     count_max: usize,
-    /// Where the search goes on. The next search should begin where this one has ended.
-    pub key_slot: KeySlot,
-    place: Resume,
+    key_slot: KeySlot,
+    /// `None` until the search has entered that key slot.
+    place: Option<Resume>,
     /// The key slots that are still to be searched.
     left_count: usize,
     key_bytes: usize,
@@ -56,8 +56,7 @@ struct Resume {
 
 impl DueSearch {
     pub fn new(clock: Timestamp, count_max: usize, key_slot: KeySlot) -> Self {
-        let place = Resume::default();
-        Self { clock, count_max, key_slot, place, left_count: KEY_SLOT_COUNT, key_bytes: 0, found: Vec::new() }
+        Self { clock, count_max, key_slot, place: None, left_count: KEY_SLOT_COUNT, key_bytes: 0, found: Vec::new() }
     }
 
     /// Whether it has found as many keys as it may, so that more may be due.
@@ -65,9 +64,21 @@ impl DueSearch {
         self.found.len() >= self.count_max || self.key_bytes >= DUE_KEY_BYTES_MAX
     }
 
+    /// Forgets the keys that were found, so that a full search can go on and find as many others.
+    pub fn forget_found(&mut self) {
+        self.found.clear();
+        self.key_bytes = 0;
+    }
+
+    /// Where the next search should begin. § That is behind a key slot which this search has entered, or one busy hash
+    /// tag would keep all other keys from expiring.
+    pub fn next_start(&self) -> KeySlot {
+        if self.place.is_some() { self.key_slot.wrapping_next() } else { self.key_slot }
+    }
+
     fn pass_key_slot(&mut self) {
-        self.key_slot = KeySlot::new(self.key_slot.get() + 1).unwrap_or(KeySlot::HOME);
-        self.place = Resume::default();
+        self.key_slot = self.key_slot.wrapping_next();
+        self.place = None;
         self.left_count -= 1;
     }
 }
@@ -97,7 +108,7 @@ impl Keyspace {
         !search.found.is_empty()
     }
 
-    /// Takes one short step of the search. Returns false if the search has ended.
+    /// Takes one short step of the search. Returns false if the search has ended, or is full.
     pub fn search_due(&self, search: &mut DueSearch) -> bool {
         if search.left_count == KEY_SLOT_COUNT {
             self.set_access_clock(search.clock);
@@ -111,15 +122,14 @@ impl Keyspace {
                 let rest = self.collect_from(search).break_value();
                 search.key_bytes += search.found[known_count..].iter().map(|due| due.key.len()).sum::<usize>();
                 match rest {
-                    _ if search.is_full() => return false,
-                    Some(place) => search.place = place,
+                    Some(place) => search.place = Some(place),
                     None => search.pass_key_slot(),
                 }
                 break;
             }
             search.pass_key_slot();
         }
-        search.left_count > 0
+        search.left_count > 0 && !search.is_full()
     }
 
     #[inline]
@@ -128,7 +138,8 @@ impl Keyspace {
     }
 
     fn collect_from(&self, search: &mut DueSearch) -> ControlFlow<Resume> {
-        let DueSearch { key_slot, place: from, clock, count_max: end, found: ref mut out, .. } = *search;
+        let DueSearch { key_slot, place, clock, count_max: end, found: ref mut out, .. } = *search;
+        let from = place.unwrap_or_default();
         let cell = self.cells.get_or_make(key_slot);
         let outer = cell.bucket.read();
         // What is not served expires where it is.

@@ -240,7 +240,7 @@ fn a_key_past_due_by_the_clock_alone_is_due_and_past_the_stamp_a_miss() {
 fn due_keys(keyspace: &Keyspace, clock: i64, count_max: usize, resume: &mut KeySlot) -> Vec<(KeySlot, Bytes)> {
     let mut search = crate::DueSearch::new(Timestamp(clock), count_max, *resume);
     while keyspace.search_due(&mut search) {}
-    *resume = search.key_slot;
+    *resume = search.next_start();
     search.found.into_iter().map(|due| (due.key_slot, due.key)).collect()
 }
 
@@ -265,6 +265,33 @@ fn due_keys_are_collected_once_around_within_the_budget() {
     assert!(collect(2999, 5, &mut resume).is_empty());
     assert_eq!(keyspace.counters().expired, 2000);
     assert_eq!(collect(3999, 10_000, &mut resume).len(), 1000);
+}
+
+#[test]
+fn a_key_slot_with_many_due_keys_does_not_hold_up_the_others() {
+    let keyspace = owned_keyspace();
+    (0..3000).for_each(|number| put(&keyspace, number + 1, &tagged(number), b"v", Some(5)));
+    put(&keyspace, 4000, b"other", b"v", Some(5));
+    let mut resume = KeySlot::of_key(&tagged(0));
+    let searches = [(); 2].map(|()| due_keys(&keyspace, 5, 100, &mut resume));
+    assert_eq!(searches[1][0].1, "other");
+}
+
+#[test]
+fn a_full_search_goes_on_to_other_keys() {
+    let keyspace = owned_keyspace();
+    for number in 0..3000 {
+        put(&keyspace, 2 * number + 1, &tagged(number), b"v", Some(5));
+        put(&keyspace, 2 * number + 2, format!("other{number}").as_bytes(), b"v", Some(5));
+    }
+    let mut search = crate::DueSearch::new(Timestamp(5), 1024, KeySlot::HOME);
+    let mut found = BTreeSet::new();
+    for _ in 0..4 {
+        while keyspace.search_due(&mut search) {}
+        found.extend(search.found.iter().map(|due| due.key.clone()));
+        search.forget_found();
+    }
+    assert_eq!(found.len(), 4 * 1024);
 }
 
 #[test]

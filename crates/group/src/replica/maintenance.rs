@@ -8,7 +8,7 @@ use std::time::Duration;
 use kvorum_config::Storage;
 use kvorum_keyspace::Keyspace;
 use kvorum_protocol::Protocol;
-use kvorum_protocol::slot::{KeySlot, Slot};
+use kvorum_protocol::slot::Slot;
 use kvorum_raft::Walls;
 use kvorum_raft::log::{GroupLog, Space};
 use kvorum_raft::snapshot::LogSize;
@@ -18,7 +18,7 @@ use kvorum_topology::GroupId;
 use tokio::sync::watch;
 
 use crate::proposal::Chunk;
-use crate::replica::expiring::expire;
+use crate::replica::expiring::Expirer;
 use crate::replica::handle::Group;
 use crate::replica::timekeeper::Timekeeper;
 use crate::state_machine::Applied;
@@ -148,7 +148,7 @@ impl Group {
 impl Upkeep {
     /// Runs until it is aborted with its group.
     pub async fn run(self) {
-        let mut resume = KeySlot::new(0).expect("0 is a key slot");
+        let mut expirer = Expirer::new();
         let mut covered = Covered::default();
         let mut timekeeper = Timekeeper::new(self.group.clone(), self.walls.clone());
         let mut log_memory = Reservation::new(&self.group.memory.ledger, Part::Log);
@@ -162,7 +162,7 @@ impl Upkeep {
             // When disk space is short, keep the rest of it for requests that clients wait for.
             let more_due = if self.group.leads() && !self.group.refuses_writes() {
                 self.stamp().await;
-                !self.group.is_following() && expire(&self.group, &mut resume).await
+                !self.group.is_following() && expirer.expire(&self.group).await
             } else {
                 false
             };
@@ -346,6 +346,7 @@ async fn free_flushed(keyspace: &Keyspace) {
 #[cfg(test)]
 mod tests {
     use kvorum_keyspace::{HashSecret, Position, SlotState, Value};
+    use kvorum_protocol::slot::KeySlot;
 
     use super::*;
 

@@ -82,6 +82,11 @@ impl KeySlot {
         self.0
     }
 
+    /// The key slot behind this one. The first follows the last.
+    pub fn wrapping_next(self) -> Self {
+        Self((self.0 + 1) % KEY_SLOT_COUNT as u16)
+    }
+
     /// The slot that holds this key slot.
     #[inline]
     pub fn slot(self) -> Slot {
