@@ -2,14 +2,13 @@
 //!
 //! A lookup is mostly waiting for memory: bucket, sub-table, records and body are at different addresses, and each
 //! address is known only when the previous fetch has completed. So each of those steps is taken for many keys, before
-//! the next step is taken for the first. The last step, to the bodies, is put off, and each lookup then takes it for a
-//! later key. Nothing depends on the result: a wrong key or a busy bucket only costs time.
+//! the next step is taken for the first. Nothing depends on the result: a wrong key or a busy bucket only costs time.
 
 use kvorum_protocol::slot::KeySlot;
 use smallvec::SmallVec;
 
 use crate::cells::Cell;
-use crate::storage::{HashRange, Record, SubTable, prefetch, prefetch_next, prefetch_shared};
+use crate::storage::{HashRange, Record, SubTable, prefetch, prefetch_shared};
 use crate::store::Keyspace;
 
 /// Keys whose memory is fetched together. One step over so many takes about as long as a fetch.
@@ -18,8 +17,6 @@ pub const WARMED_AT_ONCE: usize = 32;
 pub const WARMED_KEYS_MAX: usize = 1024;
 /// Hashing a longer key takes longer than what it would save.
 const KEY_BYTES_MAX: usize = 256;
-/// A body is fetched so many lookups ahead of its own, which take longer than a fetch.
-const BODIES_AHEAD: usize = 4;
 const CELL_LINES: usize = 3;
 const WINDOW_LINES: usize = 3;
 
@@ -28,7 +25,6 @@ const WINDOW_LINES: usize = 3;
 pub struct Warmer<'a> {
     places: SmallVec<Place<'a>, WARMED_AT_ONCE>,
     key_count: usize,
-    has_fetched: bool,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -55,7 +51,8 @@ impl<'a> Warmer<'a> {
         prefetch(cell, CELL_LINES);
         self.places.push(Place { cell, database, hash });
         if self.places.len() == WARMED_AT_ONCE {
-            self.fetch();
+            fetch(&self.places);
+            self.places.clear();
         }
     }
 
@@ -63,20 +60,7 @@ impl<'a> Warmer<'a> {
     pub fn finish(&mut self) {
         // A single key has nothing to overlap with.
         if self.places.len() > 1 {
-            self.fetch();
-        }
-    }
-
-    fn fetch(&mut self) {
-        let is_first = !std::mem::replace(&mut self.has_fetched, true);
-        // The bodies that an earlier warmer has left would keep these waiting beyond their lookups.
-        while is_first && prefetch_next() {}
-        fetch(&self.places);
-        self.places.clear();
-        if is_first {
-            for _ in 0..BODIES_AHEAD {
-                prefetch_next();
-            }
+            fetch(&self.places);
         }
     }
 }
@@ -105,16 +89,16 @@ fn fetch(places: &[Place<'_>]) {
     for (table, range, hash) in &searches {
         prefetch(&table.records()[table.window(*range, *hash)], WINDOW_LINES);
     }
-    let mut records = SmallVec::<&Record, WARMED_AT_ONCE>::new();
+    let mut large = SmallVec::<&Record, WARMED_AT_ONCE>::new();
     for (table, range, hash) in &searches {
         let record = table.records().get(table.lower_bound(*range, *hash));
         let Some(record) = record.filter(|record| record.hash == *hash) else { continue };
+        record.warm();
         if record.can_be_shared() {
-            record.warm();
+            large.push(record);
         }
-        records.push(record);
     }
-    for record in &records {
-        record.warm_later();
+    for record in &large {
+        record.warm_content();
     }
 }

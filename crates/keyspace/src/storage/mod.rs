@@ -24,7 +24,7 @@ pub use bucket::{Bucket, Context, Size, TableRef};
 pub(super) use bucket::{INDEXED, MOVING, RecordIndex, SCANNED};
 pub use bucket_collections::WrongType;
 pub use databases::DATABASE_COUNT;
-pub use prefetch::{prefetch, prefetch_next, prefetch_shared};
+pub use prefetch::{prefetch, prefetch_shared};
 pub use record::{Discarded, Record};
 pub use rope::{PIECE_BYTES, Patch, SharedValue};
 pub use series_list::Signature;

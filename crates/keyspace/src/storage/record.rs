@@ -14,7 +14,7 @@ use crate::collection::{Collection, MemberHasher};
 use crate::memory::{AccessMark, ElementCursor, Relocation, allocated, span_of};
 use crate::shape::{Shape, ValueType};
 use crate::storage::body::{Big, Body, Content, FLAG_EDITED, Large, PACKED_BYTES_MAX, Traits, View};
-use crate::storage::prefetch::{prefetch, prefetch_later};
+use crate::storage::prefetch::prefetch;
 use crate::storage::rope::{Patch, Piece, SharedValue};
 use crate::storage::stub::Stub;
 use crate::terms::Value;
@@ -76,17 +76,12 @@ impl Record {
         }
     }
 
-    /// Has the key and a short value fetched shortly before their lookup. A large body points to them, so it must have
-    /// been fetched by [`Self::warm`].
-    #[inline]
-    pub(crate) fn warm_later(&self) {
-        match &self.body {
-            Body::Inline { bytes, .. } => prefetch_later(&**bytes, INLINE_LINES),
-            Body::Large(large) => match &large[0] {
-                Large::Packed(block) => prefetch_later(&**block, PACKED_LINES),
-                Large::Big(big) => prefetch_later(&**big, INLINE_LINES),
-            },
-            Body::Cold { stub, .. } => prefetch_later(&**stub, 1),
+    /// Fetches what a large body points to, once [`Self::warm`] has fetched the body.
+    pub(crate) fn warm_content(&self) {
+        let Body::Large(large) = &self.body else { return };
+        match &large[0] {
+            Large::Packed(block) => prefetch(&**block, PACKED_LINES),
+            Large::Big(big) => prefetch(&**big, INLINE_LINES),
         }
     }
 

@@ -10,7 +10,6 @@ use kvorum_runtime::clock::Timestamp;
 use kvorum_runtime::meter;
 
 use crate::memory::allocated;
-use crate::storage::prefetch::{prefetch, prefetch_next};
 use crate::storage::record::Record;
 use crate::storage::soonest::Soonest;
 
@@ -21,8 +20,6 @@ pub const MERGE_RECORDS_MAX: usize = RECORDS_MAX / 4;
 
 /// A search compares so many records without a branch. The key usually lies among them.
 const WINDOW_RECORDS: usize = 8;
-/// The cache lines of a window on each side of the first guess.
-const GUESSED_LINES: usize = 5;
 
 const _: () = assert!(RECORDS_MAX * super::body::INLINE_BYTES_MAX <= 256 * 1024);
 
@@ -94,9 +91,6 @@ impl SubTable {
 
     /// Index of the key's record, or where it belongs.
     pub(crate) fn find(&self, range: HashRange, hash: u32, key: &[u8]) -> Result<usize, usize> {
-        prefetch_next();
-        // Without a warmer, the window would be fetched only once the record at the first guess has arrived.
-        prefetch(&self.records[self.guess(range, hash).saturating_sub(WINDOW_RECORDS)..], GUESSED_LINES);
         let mut index = self.lower_bound(range, hash);
         while let Some(record) = self.records.get(index)
             && record.hash == hash
