@@ -197,11 +197,19 @@ fn ci_a_watch_ends_when_another_node_has_led() {
     for client in [&mut early, &mut late] {
         assert_eq!(say(client, "WATCH k ; MULTI ; INCR k"), "OK ; OK ; QUEUED");
     }
-    for (next_leader, client) in [((home + 1) % 3, &mut early), (home, &mut late)] {
+    let unqueued = &mut cluster.nodes[home].connect();
+    assert_eq!(say(unqueued, "WATCH k"), "OK");
+    let hand_over = |next_leader: usize| {
         let take_over = || cluster.nodes[next_leader].ask(&["CLUSTER", "FAILOVER"]).text() == "OK";
         eventually(Duration::from_secs(30), || "the leader changes".to_owned(), take_over);
-        assert_eq!(say(client, "EXEC"), "(nil)");
-    }
+    };
+    hand_over((home + 1) % 3);
+    assert_eq!(say(&mut early, "EXEC"), "(nil)");
+    // redis-rs follows a MOVED with the transaction alone, which then runs unwatched.
+    assert_eq!(say(unqueued, "MULTI ; INCR k ; INCR j ; EXEC"), "OK ; QUEUED ; QUEUED ; (nil)");
+    assert!(say(unqueued, "WATCH k").starts_with("MOVED "));
+    hand_over(home);
+    assert_eq!(say(&mut late, "EXEC"), "(nil)");
     assert_eq!(cluster.client().call(&["GET", "k"]).unwrap(), Reply::Null);
 }
 

@@ -33,7 +33,7 @@ pub fn is_outage(error: &RedisError) -> bool {
     }
 }
 
-/// The library follows MOVED, and corrects its map, for a plain command but not for one inside MULTI.
+/// Corrects the library's map by a MOVED, so that the next commands share one connection.
 pub async fn find_leader(connection: &mut ClusterConnection) -> RedisResult<()> {
     connection.strlen(PREFIX).await
 }

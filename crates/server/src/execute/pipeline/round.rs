@@ -90,8 +90,8 @@ impl<'a> Rounds<'a> {
         let detour = session.detour(request.row, key_slot, &shared.local);
         match self.retry.next_leader(key_slot, detour, request.bytes, &shared.forwarder()).await {
             Ok(_) => (),
-            // The watched keys may have changed at their new leader. The client tries again, and is redirected then.
-            Err(WireError::Moved { .. }) if request.watched().is_some() => {
+            // The watched keys may have changed at their new leader. The client tries again, and gets the error then.
+            Err(WireError::Moved { .. } | WireError::ClusterDown) if request.watched().is_some() => {
                 *first = State::Answered(request, answer_with(session, Reply::null_array));
                 return Ok(());
             }

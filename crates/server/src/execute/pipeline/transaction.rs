@@ -140,6 +140,8 @@ impl Pipeline<'_, '_> {
             _ if is_channel && !self.shared.config.cluster_enabled => (),
             Ok(target) => match self.shared.local.control.routes.route(target.key_slot) {
                 Route::Local(group) => refusal_at(&group, target, args, &self.shared.local).map_or(Ok(()), Err)?,
+                // § EXEC answers null. After an error, a client may send the transaction again without its WATCH.
+                Route::Moved(_) | Route::Down if self.is_watching(target.key_slot) => (),
                 Route::Moved(address) if self.shared.config.cluster_enabled => {
                     self.session.note_redirect();
                     return Err(moved(target.key_slot, &address));
@@ -167,6 +169,12 @@ impl Pipeline<'_, '_> {
             transaction.mix.add(KeyMix::NO_KEY);
         }
         transaction.queue(row, args)
+    }
+
+    /// Whether the connection watches keys that a transaction on this slot may depend on.
+    fn is_watching(&self, key_slot: KeySlot) -> bool {
+        let watched = self.session.watched.as_ref().and_then(|watched| watched.key_slot);
+        watched.is_some_and(|watched| watched == key_slot || self.shared.local.has_single_group())
     }
 
     fn script_request(&self, row: &'static Row, args: &Args<'_>) -> Result<Request, WireError> {
