@@ -53,6 +53,9 @@ struct Large {
     value: Bytes,
 }
 
+/// What `Bytes` may allocate to take over a vector.
+const SHARED_HEADER_BYTES: usize = 32;
+
 /// § A large value is not copied while its bucket is locked: it is kept by reference count until `fill_in` or
 /// [`Replies::append_to`], which the caller runs when the lock is gone, and a connection when its buffer has space for
 /// the value.
@@ -61,6 +64,8 @@ pub struct Reply {
     buffer: BytesMut,
     large: Vec<Large>,
     large_bytes: usize,
+    /// The memory of the large values that were made for this reply.
+    made_bytes: usize,
     protocol: Protocol,
     discarded: bool,
     /// About how long the strings and doubles are that came after the reply was discarded.
@@ -261,9 +266,9 @@ impl Reply {
         self.buffer.len() + self.large_bytes
     }
 
-    /// What the reply has allocated. Its large values are shared, and do not count.
+    /// What the reply has allocated. Large values that it shares with the data do not count.
     pub fn memory_bytes(&self) -> usize {
-        self.buffer.capacity() + self.large.capacity() * size_of::<Large>()
+        self.buffer.capacity() + self.large.capacity() * size_of::<Large>() + self.made_bytes
     }
 
     /// About how long the reply would be if nothing had been discarded. It is less if the command has stopped writing.
@@ -325,6 +330,7 @@ impl Reply {
     /// Everything, as it is.
     pub fn take_replies(&mut self) -> Replies {
         self.large_bytes = 0;
+        self.made_bytes = 0;
         Replies { bytes: self.buffer.split(), large: std::mem::take(&mut self.large) }
     }
 
@@ -454,6 +460,17 @@ impl Reply {
             }
         }
         self.buffer.put_slice(b"\r\n");
+    }
+
+    /// Writes a bulk string that was made for this reply, without copying a large one. § The caller has asked the
+    /// meter for its memory.
+    pub fn bulk_made(&mut self, bytes: Vec<u8>) {
+        let capacity = bytes.capacity();
+        let large_count = self.large.len();
+        self.bulk_pieces(bytes.len(), [bytes.into()]);
+        if self.large.len() > large_count {
+            self.made_bytes += capacity + SHARED_HEADER_BYTES;
+        }
     }
 
     pub fn null(&mut self) {

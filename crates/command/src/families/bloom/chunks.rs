@@ -37,7 +37,7 @@ fn bf_scandump(mut args: Argv<'_>, db: &mut Db<'_>, reply: &mut Reply) -> Result
     };
     reply.array(2);
     reply.integer(next);
-    reply.bulk_pieces(chunk.len(), [chunk.into()]);
+    reply.bulk(&chunk);
     Ok(())
 }
 

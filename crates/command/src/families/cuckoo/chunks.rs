@@ -39,7 +39,7 @@ fn cf_scandump(mut args: Argv<'_>, db: &mut Db<'_>, reply: &mut Reply) -> Result
             db.work(len)?;
             let chunk = filter.read_layer(index, rest.start..rest.start + len).collect::<Vec<_>>().concat();
             reply.integer(cursor + len as i64);
-            reply.bulk_pieces(len, [chunk.into()]);
+            reply.bulk(&chunk);
         }
         Some(_) | None => {
             reply.integer(0);

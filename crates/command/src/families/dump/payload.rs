@@ -82,7 +82,7 @@ fn dump(mut args: Argv<'_>, db: &mut Db<'_>, reply: &mut Reply) -> Result<(), Wi
     db.compute(work_bytes.saturating_mul(DUMP_WORK_PER_BYTE), reply, move |reply| {
         reply_or_error(reply, |reply| {
             let payload = seal(&value, offset, likely_bytes, reply)?;
-            reply.bulk_pieces(payload.len(), [payload.into()]);
+            reply.bulk_made(payload);
             Ok(())
         });
     });

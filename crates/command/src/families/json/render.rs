@@ -120,7 +120,7 @@ pub fn is_resp3(reply: &Reply) -> bool {
 }
 
 pub fn reply_text(text: Vec<u8>, reply: &mut Reply) {
-    reply.bulk_pieces(text.len(), [text.into()]);
+    reply.bulk_made(text);
 }
 
 pub fn reply_count(count: usize, reply: &mut Reply) {

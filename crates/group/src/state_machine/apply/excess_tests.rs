@@ -169,6 +169,21 @@ fn the_outcome_of_a_forwarded_call_is_set_aside() {
 }
 
 #[test]
+fn large_strings_that_are_made_for_a_reply_count_as_the_reply() {
+    let items: String = (0..7000).map(|number| format!(" {number}")).collect();
+    for (stored, read) in [
+        ("CF.RESERVE {k} 30000; CF.ADD {k} a".to_owned(), "CF.SCANDUMP {k} 1"),
+        ("BF.RESERVE {k} 0.01 30000".to_owned(), "BF.SCANDUMP {k} 1"),
+        (format!("RPUSH {{k}}{}", &items[..30_000]), "DUMP {k}"),
+        (format!("JSON.SET {{k}} $ [{}]", items[1..30_000].trim().replace(' ', ",")), "JSON.GET {k}"),
+    ] {
+        let chunk = chunk_of(&repeated(10, read));
+        let taken = Leader::with(&repeated(1, &stored)).apply_within(chunk, 4 << 10);
+        assert!(taken.net_bytes > 160_000 && taken.excess_bytes == 0, "{read}: {taken:?}");
+    }
+}
+
+#[test]
 fn reports_to_listeners_are_set_aside() {
     let hoarder = Arc::new(Hoarder::default());
     let cell = ObserverCell::default();
