@@ -7,7 +7,8 @@ use std::net::TcpStream;
 use super::full_node_clients::{NO_MEMORY, WAIT, call, connect, fill, info, start};
 use crate::harness::cgroup::{check_within_limit, start_limited};
 use crate::harness::proxies::start_proxy;
-use crate::harness::{encode, eventually, may_open_files};
+use crate::harness::requests::say;
+use crate::harness::{Connection, encode, eventually, may_open_files};
 
 #[test]
 #[ignore = "long"]
@@ -30,6 +31,36 @@ fn a_full_leader_bears_the_calls_of_many_proxies_and_their_responses() {
         });
     }
     check_within_limit(node);
+}
+
+#[test]
+#[ignore = "long"]
+fn a_full_store_refuses_the_clients_of_a_proxy_that_it_has_no_memory_for() {
+    if !may_open_files(15_000) {
+        return;
+    }
+    let mut cluster = start(128, "noeviction");
+    let proxy = start_proxy(&cluster, &[]);
+    let node = &mut cluster.nodes[0];
+    fill(node);
+    let mut clients: Vec<_> = (0..6000).map(|_| connect(&proxy)).collect();
+    let is_served = |client: &mut Connection| match call(client, &["EXISTS", "k"]).as_str() {
+        "0" => true,
+        NO_MEMORY => false,
+        other => panic!("{other}"),
+    };
+    let served_count = clients.iter_mut().map(is_served).take_while(|is_served| *is_served).count();
+    assert!((200..5900).contains(&served_count), "{served_count}");
+    let last = &mut clients.pop().unwrap();
+    let large = format!("SET k {}", "v".repeat(200_000));
+    for request in
+        ["GET k", "DEL k", &large, "EVAL return(redis.call('get','k')) 1 k", "BLPOP k 1", "DBSIZE", "WATCH k"]
+    {
+        assert_eq!(say(last, request), NO_MEMORY, "{request:.20}");
+    }
+    check_within_limit(node);
+    drop(clients);
+    eventually(WAIT, || node.log_tail(), || call(last, &["EXISTS", "k"]) == "0");
 }
 
 #[test]

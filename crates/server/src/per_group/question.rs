@@ -89,7 +89,7 @@ pub(super) fn owned_among(slots: &SlotSet, group: &Group) -> SlotSet {
     slots.iter().filter(|slot| group.keyspace().owns(*slot)).collect()
 }
 
-pub(super) fn encode_answer(answer: Result<impl Serialize, WireError>) -> BytesMut {
+pub(crate) fn encode_answer(answer: Result<impl Serialize, WireError>) -> BytesMut {
     match answer {
         // Measured first, so that a large value is copied only once.
         Ok(value) => {

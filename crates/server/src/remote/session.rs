@@ -32,7 +32,7 @@ use crate::forward::{
     inquire_here, peak_at_leader, read_commands, route_after_long_work, route_group_after_long_work, seal,
     seal_extended, target_of, unseal, unseal_extended,
 };
-use crate::per_group::answer_for_group;
+use crate::per_group::{answer_for_group, encode_answer};
 use crate::session::{Session, offload_if_long};
 use crate::shared::Shared;
 
@@ -63,15 +63,16 @@ struct RemoteSession<'a> {
 /// Counts a session in the metrics and among the clients for as long as its task lives, however that ends.
 struct Counted<'a>(&'a Shared, Arc<Client>);
 
-/// A damaged message ends the session, and so does a lack of memory at its start.
+/// A damaged message ends the session.
 pub async fn serve(channel: Channel, shared: Arc<Shared>) {
-    if shared.local.control.replicas.ledger().admits_connection().await {
-        // Boxed, so that a session which waits is small.
-        task::movable(Box::pin(serve_admitted(channel, shared))).await;
-    }
+    let is_admitted = shared.local.control.replicas.ledger().admits_connection().await;
+    // Boxed, so that a session which waits is small.
+    task::movable(Box::pin(serve_calls(channel, is_admitted, shared))).await;
 }
 
-async fn serve_admitted(mut channel: Channel, shared: Arc<Shared>) {
+/// § A session that the node has no memory for refuses one call, and ends. If it ended without a word, its origin would
+/// open it again and again.
+async fn serve_calls(mut channel: Channel, is_admitted: bool, shared: Arc<Shared>) {
     let Some((_, Opening { id, address })) = channel.receive().await.and_then(unseal) else { return };
     shared.stats.node.remote_sessions.increment(1.0);
     let session = Session::new(shared.clients.stand_in(id, address), false);
@@ -96,6 +97,9 @@ async fn serve_admitted(mut channel: Channel, shared: Arc<Shared>) {
         let is_announcement = matches!(head.call, Call::Announce { .. }) && !remote.reservation.is_held();
         // A transaction may have too many commands to be read on a worker.
         if read_commands(if head.call.is_evaluated() { &[] } else { &data }, &mut commands).is_none() {
+            break;
+        }
+        if !is_admitted && remote.refuse(&head.call, commands.len()) {
             break;
         }
         let is_long = commands.has_wide() || (matches!(head.call, Call::Unwatch) && remote.session.holds_many_names());
@@ -204,6 +208,33 @@ impl RemoteSession<'_> {
         }
         self.respond_in_pieces(responded);
         Some(())
+    }
+
+    /// Answers a call with OOM. False for the calls that do nothing for a client, and are answered as usual.
+    #[cold]
+    fn refuse(&mut self, call: &Call, command_count: usize) -> bool {
+        let error = WireError::NoMemoryLeft;
+        let responded = match call {
+            Call::Floor(_) | Call::Inquire(_) => return false,
+            Call::Backup | Call::Withdraw | Call::Unwatch | Call::Pull(_) => return true,
+            Call::Batch => {
+                let mut refuse_next = |_| {
+                    error.reply(&mut self.reply);
+                    self.reply.len() as u32
+                };
+                let ends = (0..command_count).map(&mut refuse_next).collect();
+                (self.reply.take(), Response::Batch { ends, remainder: Remainder::NotDone, written: Vec::new() })
+            }
+            Call::Evaluate(_) | Call::EvaluateMixed { .. } => {
+                let answer = answer_with(&self.session, |reply| error.reply(reply));
+                (encode_answers(&[answer]).into(), Response::Evaluated { written: Vec::new() })
+            }
+            Call::Watch | Call::Block => self.refused(&error),
+            Call::Group(_) => self.replied(encode_answer(Err::<(), _>(error))),
+            Call::Announce { .. } => self.replied(BytesMut::new()),
+        };
+        self.respond(responded);
+        true
     }
 
     async fn reserve_for_call(&mut self, bytes: usize, purpose: Use) -> Responded {
