@@ -142,10 +142,13 @@ async fn load(
     writer: &mut Writer,
 ) -> Result<(), LinkError> {
     let observer = writer.clone();
+    let mut reservation = Reservation::new(writer.site.control.replicas.ledger(), Part::Transfers);
     while !spool.figures().is_drained() {
         let spool = spool.clone();
         let state = writer.group.state().clone();
         let batch = blocking(move || next_batch(&spool, slots, &state)).await.flatten().map_err(LinkError::Spool)?;
+        // A batch that waited unreserved would pass for overhead, and lower the capacity that it waits for.
+        reservation.record(batch.ops.bytes.len() as u64);
         tokio::select! {
             biased;
             written = Box::pin(writer.write_all(vec![batch])) => written?,

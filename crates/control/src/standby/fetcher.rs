@@ -33,16 +33,47 @@ pub(super) struct Fetcher<'a> {
     pub slots: SlotSet,
 }
 
+/// Chooses the groups of each poll. § The source divides a poll's bytes evenly among its groups, so a busy group among
+/// many idle ones would fall behind if all were always polled.
+#[derive(Default)]
+struct Turns {
+    /// The groups that had more entries than the last poll could bring.
+    cut: Vec<GroupId>,
+    all_polled_at: Option<Instant>,
+}
+
+impl Turns {
+    /// The cursors of the groups that were cut, or all of them once in each `POLL_INTERVAL`.
+    fn choose(&mut self, mut cursors: Vec<(GroupId, LogPlace)>, now: Instant) -> Vec<(GroupId, LogPlace)> {
+        let is_cut = |(group, _): &(GroupId, LogPlace)| self.cut.contains(group);
+        if self.all_polled_at.is_some_and(|at| now - at < POLL_INTERVAL) && cursors.iter().any(is_cut) {
+            cursors.retain(is_cut);
+        } else {
+            self.all_polled_at = None;
+        }
+        cursors
+    }
+
+    fn note(&mut self, poll: &Poll) {
+        // Counted from its end, since a poll of many groups may itself take that long.
+        self.all_polled_at.get_or_insert_with(Instant::now);
+        let cut = poll.pieces.iter().filter(|(.., fetched)| fetched.as_ref().is_ok_and(|fetched| fetched.is_cut));
+        self.cut = cut.map(|(group, ..)| *group).collect();
+    }
+}
+
 impl Fetcher<'_> {
     pub async fn run(mut self) -> Infallible {
         let mut retry_pause = RETRY_PAUSE_MIN;
         let mut next_probe = Instant::now();
+        let mut turns = Turns::default();
         loop {
             let bytes_max = self.backlog.poll_bytes_max();
             let is_full = !self.backlog.spool_if_full(bytes_max).await;
             let began = Instant::now();
             let is_probe = began >= next_probe;
             let cursors = self.backlog.cursors(&|has_unplanned| !is_full || !has_unplanned || is_probe);
+            let cursors = turns.choose(cursors, began);
             if cursors.is_empty() {
                 tokio::time::sleep(if is_full { SHORT_POLL_INTERVAL } else { POLL_INTERVAL }).await;
                 continue;
@@ -51,6 +82,7 @@ impl Fetcher<'_> {
             }
             match Box::pin(self.poll(&cursors, bytes_max)).await {
                 Ok((poll, pause)) => {
+                    turns.note(&poll);
                     self.backlog.add(Poll { is_full, ..poll });
                     retry_pause = RETRY_PAUSE_MIN;
                     tokio::time::sleep_until(began + pause).await;
@@ -130,4 +162,32 @@ fn end_of(mut extract: &[u8], mut after: LogPlace) -> Option<LogPlace> {
         after = ExtractedEntry::take(&mut extract).filter(|entry| entry.place.index > after.index)?.place;
     }
     Some(after)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_busy_group_is_polled_alone_between_the_polls_of_all() {
+        let mut turns = Turns::default();
+        let mut poll = |busy: u32| {
+            let all = (1..=3).map(|group| (GroupId(group), LogPlace::default())).collect();
+            let fetched = |(group, end): (GroupId, LogPlace)| {
+                let is_cut = group == GroupId(busy);
+                (group, end, Ok(Fetched { bytes: Vec::new(), end, anchor: None, commit_index: None, is_cut }))
+            };
+            let pieces: Vec<_> = turns.choose(all, Instant::now()).into_iter().map(fetched).collect();
+            let polled: Vec<_> = pieces.iter().map(|(group, ..)| group.0).collect();
+            let groups = Vec::new();
+            turns.note(&Poll { asked_at: Timestamp(0), groups, next_group: GroupId(4), is_full: false, pieces });
+            polled
+        };
+        assert_eq!(poll(2), [1, 2, 3]);
+        assert_eq!(poll(2), [2]);
+        tokio::time::advance(POLL_INTERVAL).await;
+        assert_eq!(poll(2), [1, 2, 3]);
+        assert_eq!(poll(0), [2]);
+        assert_eq!(poll(0), [1, 2, 3]);
+    }
 }
