@@ -1,17 +1,15 @@
-"""Hashes, lists, sets and sorted sets: huge ones under stress, and speed and size beside Valkey.
+"""Hashes, lists, sets and sorted sets: huge ones under stress, and speed beside Valkey.
 
 huge        A hash, a list and a sorted set are filled, read whole, snapshotted, moved while they are written to, and
             deleted, on three nodes. The exit status is 1 if a leader changes or an element is missing.
 throughput  redis-benchmark's default tests with pipelines of 16, in turns on three nodes and on a Valkey Cluster with
             as many copies. Each run lasts at least three seconds.
-bytes       Bytes per element by used_memory, for many small collections and for one large one.
 scaling     The node's processor time per operation on collections of 100,000 and of a million elements.
 """
 
 import argparse
 import itertools
 import random
-import re
 import subprocess
 import sys
 import threading
@@ -121,26 +119,6 @@ def throughput(options: argparse.Namespace) -> bool:
     return True
 
 
-def bytes_per_element(port: int, kind: str, keys: int, elements: int) -> float:
-    def used() -> int:
-        return int(re.findall(r"used_memory:(\d+)", cli(port, "info", "memory"))[0])
-
-    cli(port, "flushall", "sync")
-    before = used()
-    send_all(port, (request for key in range(keys) for request in additions(kind, b"key:%08d" % key, range(elements))))
-    return (used() - before) / (keys * elements)
-
-
-def sizes(options: argparse.Namespace) -> bool:
-    with launcher() as launch:
-        launch.kvorum(options.kvorum, options.port, 1)
-        launch.valkey(options.valkey, options.port + 100)
-        for kind, (keys, elements) in itertools.product(TYPES, [(20_000, 10), (1, 200_000)]):
-            ours, theirs = (bytes_per_element(options.port + step, kind, keys, elements) for step in (0, 100))
-            print(f"{kind:5} of {elements:6}: {ours:5.1f} against {theirs:5.1f} bytes per element", flush=True)
-    return True
-
-
 def microseconds_per_operation(node: Node, kind: str, elements: int) -> float:
     """Each operation overwrites or finds a random element that exists."""
     cli(node.port, "flushall")
@@ -165,7 +143,7 @@ def scaling(options: argparse.Namespace) -> bool:
     return True
 
 
-SCENARIOS = {"huge": huge, "throughput": throughput, "bytes": sizes, "scaling": scaling}
+SCENARIOS = {"huge": huge, "throughput": throughput, "scaling": scaling}
 
 
 def main() -> None:
