@@ -94,7 +94,8 @@ class Target:
         if load.is_http:
             counted = job.encode_http_role(load.connections, load.requests, self.call)
         else:
-            login = f"AUTH {self.password} ; " if self.password else ""
+            # A connection that is opened again does not repeat its greeting.
+            login = f"AUTH {self.password} {';' if load.reconnects else '=>'} " if self.password else ""
             counted = job.encode_role(load.connections, load.depth, login + load.requests, self.call)
         side = job.encode_role(load.side_connections, 1, load.side_requests, self.call)
         return b" ".join([*(b"%d" % number for number in [*settings, first_serial, seed]), counted, side]) + b"\n"
