@@ -17,7 +17,7 @@ pub use args::{ArgRange, Args, OwnedArgs};
 pub use client::{FRAME_BYTES_MAX, FRAME_DEPTH_MAX, Frame, FrameError, decode_frame, encode_command};
 pub use integer::{IntegerText, parse_integer};
 pub use limits::{LINE_BYTES_MAX, ProtocolError, ReadLimits, STRING_BYTES_MAX, WORKER_WORD_COUNT_MAX};
-pub use numbers::double_text;
+pub use numbers::{double_text, with_double_text};
 pub use reply::{Cursor, Protocol, REPLY_BYTES_MAX, Replies, Reply, ReplyMeter, byte_char};
 pub use request::{AwaitedWord, RequestReader, Requests};
 pub use value_length::value_length;

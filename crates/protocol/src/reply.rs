@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use bytes::{BufMut, Bytes, BytesMut};
 
-use crate::numbers::{double_text, number_line};
+use crate::numbers::{number_line, with_double_text};
 
 /// What the client asked for with HELLO.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -533,11 +533,10 @@ impl Reply {
         if self.discarded {
             return self.lose(size_of::<f64>());
         }
-        let text = double_text(value);
-        match self.protocol {
-            Protocol::Resp2 => self.bulk(text.as_bytes()),
-            Protocol::Resp3 => self.line(b',', text.as_bytes()),
-        }
+        with_double_text(value, |text| match self.protocol {
+            Protocol::Resp2 => self.bulk(text),
+            Protocol::Resp3 => self.line(b',', text),
+        });
     }
 
     pub fn boolean(&mut self, value: bool) {

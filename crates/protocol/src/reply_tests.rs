@@ -9,6 +9,7 @@ use redis_protocol::resp3;
 use redis_protocol::resp3::types::{BorrowedFrame as Frame3, OwnedFrame as Owned3, VerbatimStringFormat};
 
 use super::*;
+use crate::double_text;
 
 fn written(protocol: Protocol, write: impl Fn(&mut Reply)) -> Vec<u8> {
     let mut reply = Reply::new(protocol);

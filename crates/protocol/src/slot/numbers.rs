@@ -178,6 +178,37 @@ impl SlotSet {
         Self(std::array::from_fn(|word| self.0[word] & !other.0[word]))
     }
 
+    /// A set with one bit for each slot, from the lowest bit of the first word on.
+    pub fn of_words(words: [u64; SLOT_COUNT / 64]) -> Self {
+        Self(words)
+    }
+
+    pub fn within(&self, other: &Self) -> Self {
+        Self(std::array::from_fn(|word| self.0[word] & other.0[word]))
+    }
+
+    /// The slots of each owner that has some in this set, in the order of their first slots. `owners` has an item for
+    /// each slot. Owners have long runs of slots, so this takes a whole word at a time where it can.
+    pub fn by_owner<T: Copy + PartialEq>(&self, owners: &[T]) -> Vec<(T, Self)> {
+        let mut divided = Vec::<(T, Self)>::new();
+        for (word, owners) in owners.as_chunks::<64>().0.iter().enumerate() {
+            let mut left = self.0[word];
+            while left != 0 {
+                let owner = owners[left.trailing_zeros() as usize];
+                let owns_all = owners.iter().fold(true, |owns_all, other| owns_all & (*other == owner));
+                let own = || owners.iter().rev().fold(0, |bits, other| bits << 1 | u64::from(*other == owner));
+                let bits = if owns_all { left } else { left & own() };
+                let at = divided.iter().rposition(|(other, _)| *other == owner).unwrap_or(divided.len());
+                if at == divided.len() {
+                    divided.push((owner, Self::default()));
+                }
+                divided[at].1.0[word] = bits;
+                left &= !bits;
+            }
+        }
+        divided
+    }
+
     /// In ascending order.
     pub fn iter(&self) -> impl Iterator<Item = Slot> + '_ {
         Slot::all().filter(|slot| self.contains(*slot))
@@ -299,6 +330,17 @@ mod tests {
     #[test]
     fn crc16_matches_the_check_value_of_the_cluster_specification() {
         assert_eq!(crc16(b"123456789"), 0x31C3);
+    }
+
+    #[test]
+    fn a_set_is_divided_among_the_owners_of_its_slots() {
+        let owners: Vec<usize> = (0..SLOT_COUNT).map(|slot| if slot == 700 { 0 } else { slot / 300 }).collect();
+        for set in [SlotSet::ALL, SlotSet::default(), Slot::all().skip(400).step_by(3).collect()] {
+            let of = |owner| (owner, set.iter().filter(|slot| owners[slot.index()] == owner).collect::<SlotSet>());
+            let mut divided = set.by_owner(&owners);
+            divided.sort_by_key(|(owner, _)| *owner);
+            assert_eq!(divided, Vec::from_iter((0..4).map(of).filter(|(_, own)| !own.is_empty())));
+        }
     }
 
     #[test]

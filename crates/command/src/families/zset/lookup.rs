@@ -1,7 +1,7 @@
 //! Reads that are not about a range: the size, scores and ranks of members, random members, and ZSCAN. Hot path.
 
 use kvorum_keyspace::types::zset::SortedSet;
-use kvorum_protocol::{Reply, double_text};
+use kvorum_protocol::{Reply, with_double_text};
 
 use crate::errors::WireError;
 use crate::parse::Argv;
@@ -118,7 +118,7 @@ fn zscan(args: Argv<'_>, db: &mut Db<'_>, reply: &mut Reply) -> Result<(), WireE
         reply_element(member, db, reply)?;
         if scan.with_values {
             // A string in RESP3 too.
-            reply.bulk(double_text(score).as_bytes());
+            with_double_text(score, |text| reply.bulk(text));
         }
         Ok(())
     };
