@@ -1,6 +1,6 @@
-//! Compiles Lua 5.1 from the `lua-src` crate, with the change in `patches/lua/string_hash.h`.
+//! Compiles Lua 5.1 from the `lua-src` crate, with the changes in `patches/lua/`.
 
-const HEADER_FLAGS: &str = " -Ipatches/lua -DLUA_USER_H=<string_hash.h>";
+const HEADER_FLAGS: &str = " -Ipatches/lua -DLUA_USER_H=<changes.h>";
 
 fn main() {
     println!("cargo::rerun-if-changed=patches/lua");

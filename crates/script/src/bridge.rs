@@ -9,7 +9,7 @@ use std::cell::Cell;
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 
-use kvorum_protocol::{ArgRange, Args, IntegerText, Protocol, Reply, double_text};
+use kvorum_protocol::{ArgRange, Args, Protocol, Reply, with_double_text};
 use mlua::{Lua, WeakLua};
 use parking_lot::Mutex;
 
@@ -223,11 +223,8 @@ impl Bridge {
                 self.check_buffer(bytes.len() + text.len())?;
                 bytes.extend_from_slice(text);
             }
-            // This also turns -0 into 0.
-            Value::Number(number) if number.abs() <= (1_u64 << 62) as f64 && number as i64 as f64 == number => {
-                bytes.extend_from_slice(IntegerText::new(number as i64).as_bytes());
-            }
-            Value::Number(number) => bytes.extend_from_slice(double_text(number).as_bytes()),
+            // The addition turns -0 into 0.
+            Value::Number(number) => with_double_text(number + 0.0, |text| bytes.extend_from_slice(text)),
             Value::Nil | Value::Null | Value::Boolean(_) | Value::Table(_) | Value::Other(_) => return Ok(false),
         }
         let end = u32::try_from(bytes.len()).map_err(|_| self.stop(Stop::MemoryLimit))?;

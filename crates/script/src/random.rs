@@ -3,10 +3,9 @@
 
 use std::hash::{BuildHasher, RandomState};
 
-use mlua::{Lua, MultiValue, Value};
-
 use crate::failure::bad_argument;
 use crate::sandbox::{Context, Exports};
+use crate::stack::{Stack, Step};
 use crate::strings::integer_argument;
 
 const DRAW_MAX: u64 = i32::MAX as u64;
@@ -31,25 +30,28 @@ impl Random {
 }
 
 pub fn export(native: &Exports<'_>) -> mlua::Result<()> {
-    native.add("random", random)?;
-    native.add("randomseed", |lua, context, seed: Value| {
-        let seed = integer_argument(lua, seed, "randomseed", 1)? as u32;
+    native.add_on_stack_with_context("random", |context, mut stack| {
+        let number = random(context, &stack)?;
+        stack.apply(&[Step::Number(number)])
+    })?;
+    native.add_on_stack_with_context("randomseed", |context, stack| {
+        let seed = integer_argument(&stack, "randomseed", 1)? as u32;
         context.random.lock().state = Some(u64::from(seed) << 16 | 0x330E);
         Ok(())
     })
 }
 
-fn random(lua: &Lua, context: &Context, args: MultiValue) -> mlua::Result<f64> {
+fn random(context: &Context, stack: &Stack<'_>) -> mlua::Result<f64> {
     let fraction = context.random.lock().draw();
-    let bound = |index: usize| integer_argument(lua, args[index].clone(), "random", index + 1);
-    let (low, high) = match args.len() {
+    let bound = |index: usize| integer_argument(stack, "random", index + 1);
+    let (low, high) = match stack.argument_count() {
         0 => return Ok(fraction),
         1 => (1, bound(0)?),
         2 => (bound(0)?, bound(1)?),
         _ => return Err(mlua::Error::runtime("wrong number of arguments")),
     };
     if low > high {
-        return Err(bad_argument("random", args.len(), "interval is empty"));
+        return Err(bad_argument("random", stack.argument_count(), "interval is empty"));
     }
     Ok((fraction * (high as f64 - low as f64 + 1.0)).floor() + low as f64)
 }

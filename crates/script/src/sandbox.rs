@@ -72,8 +72,16 @@ impl<'a> Exports<'a> {
         name: &str,
         function: impl Fn(&Bridge, Stack<'_>) -> mlua::Result<()> + Send + Sync + 'static,
     ) -> mlua::Result<()> {
+        self.add_on_stack_with_context(name, move |context, stack| function(&context.bridge, stack))
+    }
+
+    pub(crate) fn add_on_stack_with_context(
+        &self,
+        name: &str,
+        function: impl Fn(&Context, Stack<'_>) -> mlua::Result<()> + Send + Sync + 'static,
+    ) -> mlua::Result<()> {
         let context = Arc::clone(self.context);
-        self.table.raw_set(name, stack::function(self.lua, move |stack| function(&context.bridge, stack))?)
+        self.table.raw_set(name, stack::function(self.lua, move |stack| function(&context, stack))?)
     }
 }
 

@@ -3,47 +3,57 @@
 
 use std::ops::Range;
 
-use mlua::{BorrowedBytes, IntoLua, IntoLuaMulti, Lua, LuaString, MultiValue, Value};
+use mlua::{Lua, LuaString};
 
 use crate::bridge::{BYTES_PER_WORK, Bridge};
+use crate::builder::Builder;
 use crate::failure::bad_argument;
+use crate::libraries::type_name;
 use crate::pattern::{Capture, Matcher, until_zero};
 use crate::sandbox::{Context, Exports};
+use crate::stack::{Stack, Step, Value};
 
 pub fn export(native: &Exports<'_>) -> mlua::Result<()> {
-    native.add("find", find)?;
-    native.add("match", match_first)?;
     native.add("rep", repeat)?;
-    native.add("search", search)?;
-    native.add("substitute", substitute)
+    native.add_on_stack("find", find)?;
+    native.add_on_stack("match", match_first)?;
+    native.add_on_stack("search", search)?;
+    native.add_on_stack("substitute", substitute)
 }
 
 /// Converts as Lua's C functions do: from a numeric string too, and dropping the fraction.
-pub fn integer_argument(lua: &Lua, value: Value, function: &str, position: usize) -> mlua::Result<i64> {
-    let kind = type_name(&value);
-    let number = lua.coerce_number(value)?;
-    number
-        .map(|number| number as i64)
-        .ok_or_else(|| bad_argument(function, position, &format!("number expected, got {kind}")))
-}
-
-fn string_argument(lua: &Lua, value: Value, function: &str, position: usize) -> mlua::Result<BorrowedBytes> {
-    let kind = type_name(&value);
-    let text = lua.coerce_string(value)?.map(|text| text.as_bytes());
-    text.ok_or_else(|| bad_argument(function, position, &format!("string expected, got {kind}")))
-}
-
-fn type_name(value: &Value) -> &'static str {
-    match value {
-        Value::Integer(_) => "number",
-        Value::LightUserData(_) => "userdata",
-        other => other.type_name(),
+pub(crate) fn integer_argument(stack: &Stack<'_>, function: &str, position: usize) -> mlua::Result<i64> {
+    match stack.number(position) {
+        Some(number) => Ok(number as i64),
+        None => Err(wrong_type(stack, function, position, "number")?),
     }
 }
 
+fn optional_integer(stack: &Stack<'_>, function: &str, position: usize) -> mlua::Result<Option<i64>> {
+    let is_given = !matches!(stack.argument(position)?, Value::Nil);
+    is_given.then(|| integer_argument(stack, function, position)).transpose()
+}
+
+fn string_argument<'a>(stack: &mut Stack<'a>, function: &str, position: usize) -> mlua::Result<&'a [u8]> {
+    match stack.string(position)? {
+        Some(text) => Ok(text),
+        None => Err(wrong_type(stack, function, position, "string")?),
+    }
+}
+
+/// The inner error is the one to raise.
+fn wrong_type(stack: &Stack<'_>, function: &str, position: usize, expected: &str) -> mlua::Result<mlua::Error> {
+    let kind = type_name(&stack.argument(position)?);
+    Ok(bad_argument(function, position, &format!("{expected} expected, got {kind}")))
+}
+
+fn is_true(stack: &Stack<'_>, position: usize) -> mlua::Result<bool> {
+    Ok(!matches!(stack.argument(position)?, Value::Nil | Value::Boolean(false)))
+}
+
 /// The offset for the optional third argument, which counts from 1, or from the end if it is negative.
-fn start_argument(lua: &Lua, start: Value, function: &str, length: usize) -> mlua::Result<usize> {
-    let start = if start.is_nil() { 1 } else { integer_argument(lua, start, function, 3)? };
+fn start_argument(stack: &Stack<'_>, function: &str, length: usize) -> mlua::Result<usize> {
+    let start = optional_integer(stack, function, 3)?.unwrap_or(1);
     let distance = usize::try_from(start.unsigned_abs()).unwrap_or(usize::MAX);
     Ok(if start < 0 { length.saturating_sub(distance) } else { distance.saturating_sub(1).min(length) })
 }
@@ -56,20 +66,18 @@ fn repeat(lua: &Lua, context: &Context, (text, count): (LuaString, f64)) -> mlua
     lua.create_string(text.repeat(count as usize))
 }
 
-fn find(lua: &Lua, context: &Context, args: (Value, Value, Value, bool)) -> mlua::Result<MultiValue> {
-    let (text, pattern, start, is_plain) = args;
-    let text = string_argument(lua, text, "find", 1)?;
-    let pattern = string_argument(lua, pattern, "find", 2)?;
-    let start = start_argument(lua, start, "find", text.len())?;
-    if is_plain || !until_zero(&pattern).iter().any(|byte| b"^$*+?.([%-".contains(byte)) {
-        return match find_plain(&context.bridge, &text[start..], &pattern)? {
-            Some(offset) => (start + offset + 1, start + offset + pattern.len()).into_lua_multi(lua),
-            None => Value::Nil.into_lua_multi(lua),
-        };
+fn find(bridge: &Bridge, mut stack: Stack<'_>) -> mlua::Result<()> {
+    let text = string_argument(&mut stack, "find", 1)?;
+    let pattern = string_argument(&mut stack, "find", 2)?;
+    let start = start_argument(&stack, "find", text.len())?;
+    if is_true(&stack, 4)? || !until_zero(pattern).iter().any(|byte| b"^$*+?.([%-".contains(byte)) {
+        let Some(offset) = find_plain(bridge, &text[start..], pattern)? else { return stack.apply(&[Step::Nil]) };
+        return push_bounds(&mut stack, &(start + offset..start + offset + pattern.len()));
     }
-    let mut matcher = Matcher::new(&context.bridge, &text, &pattern).with_anchor();
-    let Some(whole) = matcher.search(start)? else { return Value::Nil.into_lua_multi(lua) };
-    (whole.start + 1, whole.end, captures(lua, &matcher, &whole, matcher.capture_count())?).into_lua_multi(lua)
+    let mut matcher = Matcher::new(bridge, text, pattern).with_anchor();
+    let Some(whole) = matcher.search(start)? else { return stack.apply(&[Step::Nil]) };
+    push_bounds(&mut stack, &whole)?;
+    push_captures(Builder::new(stack, bridge), &matcher, &whole, matcher.capture_count())
 }
 
 fn find_plain(bridge: &Bridge, text: &[u8], needle: &[u8]) -> mlua::Result<Option<usize>> {
@@ -87,48 +95,57 @@ fn find_plain(bridge: &Bridge, text: &[u8], needle: &[u8]) -> mlua::Result<Optio
     Ok(None)
 }
 
-fn match_first(lua: &Lua, context: &Context, args: (Value, Value, Value)) -> mlua::Result<MultiValue> {
-    let (text, pattern, start) = args;
-    let text = string_argument(lua, text, "match", 1)?;
-    let pattern = string_argument(lua, pattern, "match", 2)?;
-    let mut matcher = Matcher::new(&context.bridge, &text, &pattern).with_anchor();
-    match matcher.search(start_argument(lua, start, "match", text.len())?)? {
-        Some(whole) => captures(lua, &matcher, &whole, matcher.capture_count().max(1)),
-        None => Value::Nil.into_lua_multi(lua),
+fn match_first(bridge: &Bridge, mut stack: Stack<'_>) -> mlua::Result<()> {
+    let text = string_argument(&mut stack, "match", 1)?;
+    let pattern = string_argument(&mut stack, "match", 2)?;
+    let mut matcher = Matcher::new(bridge, text, pattern).with_anchor();
+    match matcher.search(start_argument(&stack, "match", text.len())?)? {
+        Some(whole) => push_captures(Builder::new(stack, bridge), &matcher, &whole, matcher.capture_count().max(1)),
+        None => stack.apply(&[Step::Nil]),
     }
 }
 
-/// Returns the first and last position of the next match and its captures, or nothing.
-fn search(lua: &Lua, context: &Context, args: (LuaString, LuaString, usize, bool, bool)) -> mlua::Result<MultiValue> {
-    let (text, pattern, start, may_anchor, wants_one_capture) = args;
-    let text = text.as_bytes();
-    let pattern = pattern.as_bytes();
-    let matcher = Matcher::new(&context.bridge, &text, &pattern);
-    let mut matcher = if may_anchor { matcher.with_anchor() } else { matcher };
-    let Some(whole) = matcher.search(start.saturating_sub(1))? else { return Ok(MultiValue::new()) };
-    let count = if wants_one_capture { 1 } else { matcher.capture_count().max(1) };
-    (whole.start + 1, whole.end, captures(lua, &matcher, &whole, count)?).into_lua_multi(lua)
+/// Returns the first and last position of the next match and its captures, or nothing. The arguments are the text, the
+/// pattern, the start, whether a `^` anchors, and whether only one capture is wanted.
+fn search(bridge: &Bridge, mut stack: Stack<'_>) -> mlua::Result<()> {
+    let text = string_argument(&mut stack, "search", 1)?;
+    let matcher = Matcher::new(bridge, text, string_argument(&mut stack, "search", 2)?);
+    let mut matcher = if is_true(&stack, 4)? { matcher.with_anchor() } else { matcher };
+    let start = integer_argument(&stack, "search", 3)? as usize;
+    let Some(whole) = matcher.search(start.saturating_sub(1))? else { return Ok(()) };
+    let count = if is_true(&stack, 5)? { 1 } else { matcher.capture_count().max(1) };
+    push_bounds(&mut stack, &whole)?;
+    push_captures(Builder::new(stack, bridge), &matcher, &whole, count)
 }
 
-fn captures(lua: &Lua, matcher: &Matcher<'_>, whole: &Range<usize>, count: usize) -> mlua::Result<MultiValue> {
-    let value = |index| match matcher.capture(index, whole)? {
-        Capture::Text(text) => lua.create_string(text).map(Value::String),
-        Capture::Position(position) => position.into_lua(lua),
-    };
-    (0..count).map(value).collect()
+/// Pushes the first and last position of a match. A single number needs no protected call.
+fn push_bounds(stack: &mut Stack<'_>, whole: &Range<usize>) -> mlua::Result<()> {
+    [whole.start + 1, whole.end].into_iter().try_for_each(|position| stack.apply(&[Step::Number(position as f64)]))
+}
+
+fn push_captures<'a>(
+    mut builder: Builder<'a>,
+    matcher: &Matcher<'a>,
+    whole: &Range<usize>,
+    count: usize,
+) -> mlua::Result<()> {
+    for index in 0..count {
+        match matcher.capture(index, whole)? {
+            Capture::Text(text) => builder.string(text)?,
+            Capture::Position(position) => builder.push(Step::Number(position as f64))?,
+        }
+    }
+    builder.flush()
 }
 
 /// `string.gsub` with a string as the replacement.
-fn substitute(lua: &Lua, context: &Context, args: (Value, Value, Value, Value)) -> mlua::Result<(LuaString, i64)> {
-    let (text, pattern, template, count_max) = args;
-    let text = string_argument(lua, text, "gsub", 1)?;
-    let pattern = string_argument(lua, pattern, "gsub", 2)?;
-    let count_max = if count_max.is_nil() { i64::MAX } else { integer_argument(lua, count_max, "gsub", 4)? };
-    let template = lua.coerce_string(template)?.map(|template| template.as_bytes());
-    let template = template.ok_or_else(|| bad_argument("gsub", 3, "string/function/table expected"))?;
+fn substitute(bridge: &Bridge, mut stack: Stack<'_>) -> mlua::Result<()> {
+    let text = string_argument(&mut stack, "gsub", 1)?;
+    let pattern = string_argument(&mut stack, "gsub", 2)?;
+    let count_max = optional_integer(&stack, "gsub", 4)?.unwrap_or(i64::MAX);
+    let template = stack.string(3)?.ok_or_else(|| bad_argument("gsub", 3, "string/function/table expected"))?;
 
-    let bridge = &context.bridge;
-    let mut matcher = Matcher::new(bridge, &text, &pattern).with_anchor();
+    let mut matcher = Matcher::new(bridge, text, pattern).with_anchor();
     let mut result = Vec::new();
     let mut append = |bytes: &[u8]| {
         bridge.check_buffer(result.len() + bytes.len())?;
@@ -142,7 +159,7 @@ fn substitute(lua: &Lua, context: &Context, args: (Value, Value, Value, Value)) 
         && let Some(whole) = matcher.search(start)?
     {
         append(&text[copied..whole.start])?;
-        let mut rest = &template[..];
+        let mut rest = template;
         while let Some(escape) = rest.iter().position(|byte| *byte == b'%') {
             append(&rest[..escape])?;
             // A `%` at the very end escapes the zero byte that ends the string in C.
@@ -163,5 +180,5 @@ fn substitute(lua: &Lua, context: &Context, args: (Value, Value, Value, Value)) 
         }
     }
     append(&text[copied..])?;
-    Ok((lua.create_string(result)?, count))
+    stack.apply(&[Step::String(result.into()), Step::Number(count as f64)])
 }

@@ -1,5 +1,5 @@
 /*
- * Makes Lua 5.1.5 hash every byte of a string. build.rs names this file as LUA_USER_H, which lua.h includes.
+ * Makes Lua 5.1.5 hash every byte of a string.
  *
  * Lua keeps all strings in one hash table, and hashes at most 31 bytes of each, `step` bytes apart. Texts that differ
  * only between those bytes, such as JSON with an id, share one chain, so making n of them takes n * n comparisons.

@@ -23,5 +23,6 @@ mod structs;
 #[cfg(test)]
 mod tests;
 
+pub(crate) use call::type_name;
 pub use install::install;
 pub(crate) use json::SharedSettings;

@@ -145,6 +145,20 @@ fn the_other_functions_check_their_arguments() {
 }
 
 #[test]
+fn numbers_and_their_texts_convert_as_in_the_c_library() {
+    check(&[
+        (
+            "for _, n in ipairs({0, 0 * -1, 1, 9, 10, -7, 1.5, 99999999999999, 1e14, 2 ^ 63, 1 / 0}) do \
+             assert(n .. '' == string.format('%.14g', n), n) end return 1",
+            ":1",
+        ),
+        ("return {tonumber('007'), tonumber('999999999999999'), '12' + 1}", "*3 :7 :999999999999999 :13"),
+        ("return {tonumber('0x10'), tonumber('1e2'), tonumber('3 '), tonumber('2.5') * 2}", "*4 :16 :100 :3 :5"),
+        ("return {tonumber('9007199254740993'), tonumber('1x') or 0, tonumber('') or 0}", "*3 :9007199254740992 :0 :0"),
+    ]);
+}
+
+#[test]
 fn a_seeded_script_draws_the_numbers_of_redis_and_leaves_no_seed_behind() {
     check(&[
         (
