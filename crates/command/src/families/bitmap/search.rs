@@ -2,6 +2,7 @@
 
 use std::ops::Range;
 
+use fearless_simd::{Level, dispatch};
 use kvorum_keyspace::SharedValue;
 use kvorum_protocol::Reply;
 
@@ -98,6 +99,7 @@ fn mask(bits: &Range<u64>, index: usize) -> u8 {
 }
 
 fn count_ones(string: &SharedValue, bits: &Range<u64>) -> u64 {
+    let level = Level::new();
     let mut count = 0;
     let mut at = bytes_of(bits).start;
     for slice in string.slices(bytes_of(bits)) {
@@ -106,15 +108,22 @@ fn count_ones(string: &SharedValue, bits: &Range<u64>) -> u64 {
         count += u64::from(match slice {
             [] => 0,
             [_] => masked(0),
-            [_, inner @ .., _] => {
-                let (words, rest) = inner.as_chunks();
-                let in_words: u32 = words.iter().map(|word| u64::from_ne_bytes(*word).count_ones()).sum();
-                masked(0) + in_words + rest.iter().map(|byte| byte.count_ones()).sum::<u32>() + masked(slice.len() - 1)
-            }
+            [_, inner @ .., _] => masked(0) + dispatch!(level, _simd => ones_in(inner)) + masked(slice.len() - 1),
         });
         at += slice.len();
     }
     count
+}
+
+/// Inlined into `dispatch!`, which enables the processor's vector instructions.
+#[inline(always)]
+fn ones_in(bytes: &[u8]) -> u32 {
+    let (words, rest) = bytes.as_chunks();
+    let mut count = 0;
+    for word in words {
+        count += u64::from(u64::from_ne_bytes(*word).count_ones());
+    }
+    count as u32 + rest.iter().map(|byte| byte.count_ones()).sum::<u32>()
 }
 
 /// The first of `bits` that differs from the bits of `filler`, which is 0x00 or 0xFF.

@@ -2,6 +2,8 @@
 //!
 //! Three bytes, read as a little-endian number, hold four registers. The first register is in the lowest bits.
 
+use fearless_simd::{Level, dispatch};
+
 use crate::families::hyperloglog::registers::{Observation, REGISTER_COUNT, Registers};
 
 pub const BODY_BYTES: usize = REGISTER_COUNT / 4 * 3;
@@ -9,6 +11,29 @@ pub const BODY_BYTES: usize = REGISTER_COUNT / 4 * 3;
 /// All registers, four at a time.
 pub fn quads(body: &[u8]) -> impl Iterator<Item = [u8; 4]> {
     body.as_chunks().0.iter().copied().map(unpack)
+}
+
+/// Raises each of `union`'s registers to that of `body`.
+pub fn merge_into(body: &[u8], union: &mut Registers) {
+    dispatch!(Level::new(), _simd => merge_blocks(body, union));
+}
+
+/// Inlined into `dispatch!`, which enables the processor's vector instructions.
+#[inline(always)]
+fn merge_blocks(body: &[u8], union: &mut Registers) {
+    for (block, into) in body.as_chunks::<96>().0.iter().zip(union.0.as_chunks_mut::<128>().0) {
+        // Each number is read as four bytes, so the last one needs a byte behind it.
+        let mut padded = [0; 97];
+        padded[..96].copy_from_slice(block);
+        let mut values = [[0; 4]; 32];
+        for (index, quad) in values.iter_mut().enumerate() {
+            let bits = u32::from_le_bytes(*padded[3 * index..].first_chunk().expect("the block is padded"));
+            *quad = (bits & 0x3F | bits << 2 & 0x3F00 | bits << 4 & 0x3F_0000 | bits << 6 & 0x3F00_0000).to_le_bytes();
+        }
+        for (into, value) in into.iter_mut().zip(values.as_flattened()) {
+            *into = (*into).max(*value);
+        }
+    }
 }
 
 pub fn encode(registers: &Registers, out: &mut Vec<u8>) {

@@ -6,6 +6,7 @@
 mod debug;
 mod dense;
 mod estimate;
+mod recent;
 mod registers;
 mod sketch;
 mod sparse;

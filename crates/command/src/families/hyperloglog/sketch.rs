@@ -12,7 +12,7 @@ use kvorum_keyspace::Value;
 use crate::errors::HyperLogLogError;
 use crate::families::hyperloglog::estimate::Histogram;
 use crate::families::hyperloglog::registers::Registers;
-use crate::families::hyperloglog::{dense, sparse};
+use crate::families::hyperloglog::{dense, recent, sparse};
 
 pub const HEADER_BYTES: usize = 16;
 /// The offset of the byte that holds [`STALE_BIT`].
@@ -65,13 +65,11 @@ impl<'a> Sketch<'a> {
         if let Some(cached @ 0..) = self.header.last_chunk().copied().map(i64::from_le_bytes) {
             return Ok(cached);
         }
-        let mut histogram = Histogram([0; 64]);
-        match self.layout {
-            Layout::Dense => histogram = Histogram::of_quads(dense::quads(self.body)),
-            Layout::Sparse => {
-                sparse::for_each_run(self.body, |_, run| histogram.0[usize::from(run.value)] += run.len as u32)?;
-            }
+        if self.layout == Layout::Dense {
+            return Ok(recent::estimate_of(self.body, || Histogram::of_quads(dense::quads(self.body)).estimate()));
         }
+        let mut histogram = Histogram([0; 64]);
+        sparse::for_each_run(self.body, |_, run| histogram.0[usize::from(run.value)] += run.len as u32)?;
         Ok(histogram.estimate())
     }
 
@@ -84,9 +82,7 @@ impl<'a> Sketch<'a> {
     pub fn merge_into(self, union: &mut Registers) -> Result<(), HyperLogLogError> {
         match self.layout {
             Layout::Dense => {
-                for (into, quad) in union.0.as_chunks_mut::<4>().0.iter_mut().zip(dense::quads(self.body)) {
-                    *into = std::array::from_fn(|lane| into[lane].max(quad[lane]));
-                }
+                dense::merge_into(self.body, union);
                 Ok(())
             }
             Layout::Sparse => sparse::for_each_run(self.body, |index, run| {
