@@ -37,8 +37,13 @@ impl<'a> Intset<'a> {
 
     /// Panics unless `rank` is below the length.
     pub fn get(self, rank: usize) -> i64 {
-        let mut bytes = [0; 8];
-        bytes[8 - self.width..].copy_from_slice(&self.integers[rank * self.width..][..self.width]);
+        let end = (rank + 1) * self.width;
+        // A read of eight bytes needs no call to `memcpy`. The shift drops those of earlier integers.
+        let bytes = self.integers[..end].last_chunk().copied().unwrap_or_else(|| {
+            let mut bytes = [0; 8];
+            bytes[8 - end..].copy_from_slice(&self.integers[..end]);
+            bytes
+        });
         i64::from_le_bytes(bytes) >> (64 - 8 * self.width)
     }
 

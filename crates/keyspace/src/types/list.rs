@@ -14,7 +14,7 @@ use std::borrow::Cow;
 use std::io::Write;
 use std::ops::{Deref, Range};
 
-use crate::collection::{Collection, CollectionType, PerElement};
+use crate::collection::{Collection, CollectionType, INSERTED_AT_ONCE, PerElement};
 use crate::shape::{Encoding, ValueType};
 use crate::tree::Tree;
 
@@ -22,6 +22,8 @@ const ESCAPE_TAG: u8 = 0xC0;
 const INTEGER_TAG: u8 = 0xC1;
 /// The length of `-9223372036854775808`.
 const DIGITS_MAX: usize = 20;
+/// A longer element ends the batch in which it is pushed.
+const BATCHED_BYTES_MAX: usize = 128;
 /// Redis's default `list-max-listpack-size`.
 const LISTPACK_BYTES_MAX: usize = 8192;
 const EMPTY_LISTPACK_BYTES: usize = 7;
@@ -103,6 +105,22 @@ impl List {
             End::Right => (self.len(), stored.collect()),
         };
         self.0.part_mut(0).insert_all(rank, &stored);
+    }
+
+    /// Like [`Self::push_all`], for any number of elements of any length.
+    pub fn extend<'a>(&mut self, end: End, elements: impl Iterator<Item = &'a [u8]>) {
+        let mut batch = PerElement::new();
+        for element in elements {
+            batch.push(element);
+            // § An element may be copied on its way, and a write's bound allows for one long copy at a time.
+            if batch.len() == INSERTED_AT_ONCE || element.len() > BATCHED_BYTES_MAX {
+                self.push_all(end, &std::mem::take(&mut batch));
+            }
+        }
+        match batch[..] {
+            [only] => self.push(end, only),
+            _ => self.push_all(end, &batch),
+        }
     }
 
     /// Panics if `rank` is above the length.

@@ -27,17 +27,7 @@ pub struct Place {
 impl Place {
     /// Looks `member` up, and also returns its value if it has one.
     pub fn find<'a>(table: &'a Tree, hasher: MemberHasher, member: &[u8]) -> (Self, Option<&'a [u8]>) {
-        let mut start = SmallVec::new();
-        start.extend(hash_of(hasher, member));
-        let mut length = member.len();
-        while length >= 0x80 {
-            start.push(length as u8 | 0x80);
-            length >>= 7;
-        }
-        start.push(length as u8);
-        // § Otherwise the capacity is the next power of two, which a write's bound does not allow for.
-        start.reserve_exact(member.len());
-        start.extend_from_slice_copy(member);
+        let start = start_of(hash_of(hasher, member), member);
         let (path, element) = table.locate(&start);
         let value = element.map(|element| &element[start.len()..]);
         (Self { path, is_taken: value.is_some(), start }, value)
@@ -58,6 +48,49 @@ impl Place {
         }
         self.is_taken
     }
+}
+
+/// An element without its value.
+#[inline]
+fn start_of(hash: [u8; HASH_BYTES], member: &[u8]) -> SmallVec<u8, 128> {
+    let mut start = SmallVec::new();
+    start.extend(hash);
+    let mut length = member.len();
+    while length >= 0x80 {
+        start.push(length as u8 | 0x80);
+        length >>= 7;
+    }
+    start.push(length as u8);
+    // § Otherwise the capacity is the next power of two, which a write's bound does not allow for.
+    start.reserve_exact(member.len());
+    start.extend_from_slice_copy(member);
+    start
+}
+
+/// A table of the elements of `source`, each of which `split` turns into a distinct member and its value. It is built
+/// from its start to its end, which needs no search and leaves its leaves full. That saves more memory than the eight
+/// bytes for each member that the order takes meanwhile.
+pub fn build(source: &Tree, hasher: MemberHasher, split: impl Fn(&[u8]) -> (&[u8], &[u8])) -> Tree {
+    let element_at = |(hash, rank): (u32, u32)| {
+        let (member, value) = split(source.get(rank as usize).expect("the rank is the source's"));
+        let mut element = start_of(hash.to_be_bytes(), member);
+        element.reserve_exact(value.len());
+        element.extend_from_slice_copy(value);
+        element
+    };
+    let hashes = source.iter().map(|element| u32::from_be_bytes(hash_of(hasher, split(element).0)));
+    let mut order = Vec::with_capacity(source.len());
+    order.extend(hashes.zip(0..u32::MAX));
+    assert_eq!(order.len(), source.len(), "a collection has fewer than 2^32 members");
+    order.sort_unstable();
+    let mut table = Tree::EMPTY;
+    for alike in order.chunk_by(|one, next| one.0 == next.0) {
+        match alike {
+            [only] => table.push(&element_at(*only)),
+            _ => alike.iter().for_each(|member| table.insert_sorted(&element_at(*member))),
+        }
+    }
+    table
 }
 
 /// The member's value.

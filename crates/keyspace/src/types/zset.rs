@@ -133,6 +133,28 @@ impl SortedSet {
         self.update(member, |_| Some(score)).is_none()
     }
 
+    /// Like [`Self::insert`] for each of `members`, into an empty set. § A member may repeat only with the same score.
+    pub fn fill<'a>(&mut self, members: impl Iterator<Item = Scored<'a>>) {
+        assert!(self.is_empty() && self.is_small(), "only a new set is filled");
+        let tree = self.0.part_mut(BY_SCORE);
+        let mut longest_bytes = 0;
+        for (member, score) in members.filter(|(_, score)| !score.is_nan()) {
+            let element = element(member, score);
+            // Most results come in order.
+            if tree.last().is_none_or(|last| *last < *element) {
+                tree.push(&element);
+            } else if let (path, found) = tree.locate(&element)
+                && found != Some(&element)
+            {
+                tree.insert_at(&path, &element);
+            }
+            longest_bytes = longest_bytes.max(member.len());
+        }
+        if self.len() > SMALL_MEMBERS_MAX || longest_bytes > SMALL_MEMBER_BYTES_MAX {
+            self.make_large();
+        }
+    }
+
     /// Gives the member the score that `decide` makes of its present one, and returns that present one. If `decide`
     /// returns `None` or NaN, nothing changes.
     pub fn update(&mut self, member: &[u8], decide: impl FnOnce(Option<f64>) -> Option<f64>) -> Option<f64> {
@@ -215,11 +237,10 @@ impl SortedSet {
     }
 
     fn make_large(&mut self) {
-        let mut table = Tree::EMPTY;
-        for (member, score) in self.iter() {
-            Place::find(&table, self.0.hasher(), member).0.put(&mut table, &[ScoreBytes::new(score).as_bytes()]);
-        }
-        *self.0.part_mut(BY_MEMBER) = table;
+        *self.0.part_mut(BY_MEMBER) = members::build(self.by_score(), self.0.hasher(), |element| {
+            let member = split(element).0;
+            (member, &element[..element.len() - member.len()])
+        });
         self.0.set_encoding(Encoding::Skiplist);
     }
 }

@@ -55,7 +55,7 @@ fn push(
     let key = args.word()?;
     let len = db.update(key, |list: &mut List| {
         if if_missing == IfMissing::Create || !list.is_empty() {
-            args.for_each(|element| list.push(end, element));
+            list.extend(end, args);
         }
         Ok(list.len())
     })?;

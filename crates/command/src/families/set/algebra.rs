@@ -11,7 +11,9 @@ use crate::errors::WireError;
 use crate::families::set::read::reply_members;
 use crate::families::zset::{SetOperation, measure_operation};
 use crate::parse::{Argv, parse_integer};
-use crate::spec::{Db, DbMut, EDIT_COPY_BYTES, Size, Sizing, WorstCase, check_scratch, commands};
+use crate::spec::{
+    Db, DbMut, EDIT_COPY_BYTES, Size, Sizing, WorstCase, check_scratch, commands, push_scratch, reply_element,
+};
 
 commands! { [Set]
     "sinter"      -2 [Readonly] keys(1, -1, 1, Read) tips(Unordered) long_read(sinter);
@@ -46,7 +48,15 @@ struct Operands {
 }
 
 fn sinter(args: Argv<'_>, db: &mut Db<'_>, reply: &mut Reply) -> Result<(), WireError> {
-    answer(Operation::Intersection, args, db, reply)
+    let operands = Operands::fetch(Operation::Intersection, args, |key| db.get(key))?;
+    db.work(operands.as_ref().map_or(0, Operands::work_bytes))?;
+    // The members are distinct already, so no set is built of them.
+    let mut members = Vec::new();
+    for member in operands.iter().flat_map(Operands::intersection) {
+        push_scratch(&mut members, member, reply)?;
+    }
+    reply.set(members.len());
+    members.iter().try_for_each(|member| reply_element(member, db, reply))
 }
 
 fn sunion(args: Argv<'_>, db: &mut Db<'_>, reply: &mut Reply) -> Result<(), WireError> {

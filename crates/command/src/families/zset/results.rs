@@ -71,11 +71,7 @@ pub fn store_members<'a>(
     reply: &mut Reply,
 ) {
     let mut zset = db.empty::<SortedSet>();
-    db.compute(zset.search_work_bytes(members.len()).saturating_add(member_bytes), || {
-        for (member, score) in members {
-            zset.insert(member, score);
-        }
-    });
+    db.compute(zset.search_work_bytes(members.len()).saturating_add(member_bytes), || zset.fill(members));
     reply.integer(zset.len() as i64);
     db.store(key, zset, event);
 }

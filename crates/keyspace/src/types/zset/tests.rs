@@ -25,6 +25,25 @@ fn scores_are_stored_as_drawn() {
 }
 
 #[test]
+fn a_filled_set_equals_one_that_took_its_members_one_by_one() {
+    let mut dice = Dice::new(2);
+    // Some members of the largest set share their hashes.
+    for (count, width) in [(0, 1), (128, 64), (128, 65), (129, 1), (40, 2000), (150_000, 1)] {
+        let mut members: Vec<_> =
+            (0..count).map(|number| (format!("{number:width$}"), dice.below(50) as f64)).collect();
+        members[..count / 2].sort_by(|one, other| one.1.total_cmp(&other.1));
+        members.extend_from_within(..count.min(3));
+        let mut filled = empty();
+        filled.fill(members.iter().map(|(member, score)| (member.as_bytes(), *score)));
+        let mut expected = empty();
+        expected.reserve(count);
+        members.iter().for_each(|(member, score)| _ = expected.insert(member.as_bytes(), *score));
+        assert_eq!(filled.is_small(), expected.is_small());
+        assert!([BY_SCORE, BY_MEMBER].iter().all(|part| filled.0.part(*part).iter().eq(expected.0.part(*part).iter())));
+    }
+}
+
+#[test]
 fn scores_read_back_and_sort_as_numbers_whatever_follows_them() {
     let mut dice = Dice::new(1);
     let mut scores = vec![0.0, f64::MAX, f64::INFINITY];
