@@ -10,9 +10,10 @@
 //! in 4096.
 
 use std::ops::ControlFlow;
+use std::sync::atomic::Ordering::Relaxed;
 
 use bytes::Bytes;
-use kvorum_protocol::slot::{KEY_SLOT_COUNT, KeySlot};
+use kvorum_protocol::slot::{KEY_SLOT_COUNT, KeySlot, Slot};
 
 use crate::dice::Dice;
 use crate::entry::Entry;
@@ -203,13 +204,17 @@ impl Keyspace {
             keys if is_alone || keys == 0 => keys,
             _ => self.read_owned(key_slot, database, Bucket::len).unwrap_or(0),
         };
-        let counts = KeySlot::all().map(keys_in).collect::<Vec<_>>();
+        let counts: Vec<u32> = match is_alone {
+            true => self.slot_keys.iter().map(|keys| keys.load(Relaxed)).collect(),
+            false => Slot::all().map(|slot| slot.key_slots().map(keys_in).sum::<usize>() as u32).collect(),
+        };
         let mut dice = Dice::new(seed);
-        let total = Some(counts.iter().sum()).filter(|total| *total > 0)?;
+        let total = Some(counts.iter().map(|keys| *keys as usize).sum()).filter(|total| *total > 0)?;
         (0..RANDOM_TRIES_MAX).find_map(|_| {
             let mut index = dice.below(total);
             let mut holds_it = |keys: usize| index.checked_sub(keys).map(|rest| index = rest).is_none();
-            let (key_slot, _) = KeySlot::all().zip(&counts).find(|(_, keys)| holds_it(**keys))?;
+            let (slot, _) = Slot::all().zip(&counts).find(|(_, keys)| holds_it(**keys as usize))?;
+            let key_slot = slot.key_slots().find(|key_slot| holds_it(keys_in(*key_slot)))?;
             self.read_owned(key_slot, database, |bucket| draw_key(bucket, &mut dice, time))?
         })
     }

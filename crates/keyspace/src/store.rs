@@ -4,9 +4,9 @@
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
-use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU32, AtomicU64};
 
-use kvorum_protocol::slot::{KeySlot, SLOT_COUNT, Slot};
+use kvorum_protocol::slot::{KeySlot, SLOT_COUNT, Slot, SlotSet};
 use kvorum_runtime::clock::Timestamp;
 use kvorum_runtime::hash_secret::HashSecret;
 
@@ -27,6 +27,8 @@ pub struct Keyspace {
     pub(super) is_copy_of_part: AtomicBool,
     /// Of owned buckets, by database.
     totals: [Totals; DATABASE_COUNT],
+    /// The sum of [`Cell::keys`] for each slot.
+    pub(super) slot_keys: Box<[AtomicU32; SLOT_COUNT]>,
     /// The bytes of all databases.
     pub(super) bytes: AtomicI64,
     bytes_with_ttl: AtomicI64,
@@ -83,6 +85,7 @@ impl Keyspace {
             owned: std::array::from_fn(|_| owned_bits.into()),
             is_copy_of_part: AtomicBool::new(false),
             totals: Default::default(),
+            slot_keys: Box::new([const { AtomicU32::new(0) }; SLOT_COUNT]),
             bytes: AtomicI64::new(0),
             bytes_with_ttl: AtomicI64::new(0),
             moving_bytes: AtomicI64::new(0),
@@ -194,10 +197,9 @@ impl Keyspace {
         self.owned[slot.index() / 64].load(Acquire) & 1 << (slot.index() % 64) != 0
     }
 
-    /// One bit per slot that `owns` is true for.
-    #[cfg(debug_assertions)]
-    pub fn owned(&self) -> [u64; SLOT_COUNT / 64] {
-        std::array::from_fn(|word| self.owned[word].load(Acquire))
+    /// The slots that `owns` is true for.
+    pub fn owned(&self) -> SlotSet {
+        SlotSet::of_words(std::array::from_fn(|word| self.owned[word].load(Acquire)))
     }
 
     /// Empties a slot that is not owned. Each bucket is one step, which replay skips like any op. The buckets keep
@@ -455,7 +457,10 @@ impl Keyspace {
         }
         debug_assert!(cell.keys.load(Relaxed) >= before.keys, "a key slot counts fewer keys than its database");
         debug_assert!(size.keys_with_ttl <= size.keys, "more keys expire than exist");
-        cell.keys.store(cell.keys.load(Relaxed) - before.keys + size.keys, Relaxed);
+        if size.keys != before.keys {
+            cell.keys.store(cell.keys.load(Relaxed) - before.keys + size.keys, Relaxed);
+            self.slot_keys[bucket.key_slot.slot().index()].fetch_add(size.keys.wrapping_sub(before.keys), Relaxed);
+        }
         let totals = &self.totals[usize::from(bucket.database)];
         let changes = [
             (&totals.keys, i64::from(size.keys) - i64::from(before.keys)),

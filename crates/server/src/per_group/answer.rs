@@ -19,7 +19,7 @@ use crate::per_group::progress::progress_of;
 use crate::per_group::question::{Covered, DatabaseCounts, Drawn, Question, Task, encode_answer, owned_among};
 use crate::per_group::reads::{draw_key, read_leading, read_led};
 use crate::per_group::search::search_group;
-use crate::per_group::slices::read_slots;
+use crate::per_group::slices::scan_among;
 use crate::session::{Session, offload_if_long};
 
 /// `args` are the words of a [`Question`]. `session` has the client's database, protocol and tracking.
@@ -32,21 +32,16 @@ pub async fn answer_for_group(
     let is_database = |database: u8| usize::from(database) < DATABASE_COUNT;
     match args.get(0).and_then(|word| postcard::from_bytes(word).ok()) {
         Some(Question::Slots(slots, Task::Count)) => {
-            let read = |group: &Group| count_keys(group, &slots);
+            let read = |group: &Group| count_among(group, &slots);
             outcome_of(read_led(group, read).await)
         }
         Some(Question::Slots(slots, Task::Scan { position, count, filter })) if is_database(filter.database) => {
-            let slice = read_slots(group, slots, position, count, filter).await;
+            let slice = scan_among(group, slots, position, count, filter).await;
             let bytes = slice.as_ref().map_or(0, |slice| size_of_val(&slice.value.keys[..]));
             offload_if_long(bytes, move || outcome_of(slice)).await.unwrap_or(Attempt::NotDone)
         }
         Some(Question::Slots(slots, Task::Draw { seed })) => {
-            let database = session.database;
-            let read = |group: &Group| {
-                let Covered { slots, value: counts } = count_keys(group, &slots);
-                let key_count = counts[usize::from(database)].keys;
-                Covered { slots, value: Drawn { key: draw_key(group, database, seed), key_count } }
-            };
+            let read = |group: &Group| draw_among(group, &slots, session.database, seed);
             outcome_of(read_led(group, read).await)
         }
         Some(Question::Slots(slots, Task::Flush { database })) if database.is_none_or(is_database) => {
@@ -100,7 +95,7 @@ fn outcome_of(result: Result<impl Serialize, impl Into<Failure>>) -> Attempt<Byt
 }
 
 /// Uses the group's totals, unless it owns other slots than the wanted ones too.
-fn count_keys(group: &Group, wanted: &SlotSet) -> Covered<DatabaseCounts> {
+pub(crate) fn count_among(group: &Group, wanted: &SlotSet) -> Covered<DatabaseCounts> {
     let keyspace = group.keyspace();
     let slots = owned_among(wanted, group);
     let value = if slots == owned_among(&SlotSet::ALL, group) {
@@ -109,6 +104,12 @@ fn count_keys(group: &Group, wanted: &SlotSet) -> Covered<DatabaseCounts> {
         keyspace.key_counts_in(slots.iter())
     };
     Covered { slots, value }
+}
+
+pub(crate) fn draw_among(group: &Group, wanted: &SlotSet, database: u8, seed: u64) -> Covered<Drawn> {
+    let Covered { slots, value: counts } = count_among(group, wanted);
+    let key_count = counts[usize::from(database)].keys;
+    Covered { slots, value: Drawn { key: draw_key(group, database, seed), key_count } }
 }
 
 async fn flush(

@@ -8,7 +8,6 @@ use bytes::BytesMut;
 use kvorum_command::{Row, WireError};
 use kvorum_protocol::slot::SlotSet;
 use kvorum_protocol::{Args, OwnedArgs};
-use kvorum_runtime::collections::SortedMap;
 use kvorum_topology::GroupId;
 use serde::de::DeserializeOwned;
 
@@ -80,7 +79,7 @@ async fn gather<T: DeserializeOwned + Send + 'static>(
     let mut retry = Retry::new(executor.local);
     loop {
         // Leaders are awaited first, so that the wait is no part of the attempt.
-        for group in by_group(&left, executor.local).into_keys() {
+        for (group, _) in by_group(&left, executor.local) {
             let _ =
                 find_leader(Subject::Group(group), Detour::Forward, 0, &executor.forwarder, &mut retry.deadline).await;
         }
@@ -131,16 +130,6 @@ async fn decode<T: DeserializeOwned + Send + 'static>(reply: BytesMut) -> Result
     offload_if_long(reply.len(), move || decode_answer(&reply)).await.ok_or(WireError::Misunderstood)?
 }
 
-fn by_group(slots: &SlotSet, local: &LocalNode) -> SortedMap<GroupId, SlotSet> {
-    let topology = local.control.replicas.topology();
-    let mut groups = SortedMap::<GroupId, SlotSet>::new();
-    let mut slots = slots.iter().peekable();
-    // Groups own runs of slots, and every search divides all slots, so the map is asked once for each run.
-    while let Some(group) = slots.peek().map(|slot| topology.group_of(*slot)) {
-        let own = groups.entry(group).or_default();
-        while let Some(slot) = slots.next_if(|slot| topology.group_of(*slot) == group) {
-            own.insert(slot);
-        }
-    }
-    groups
+fn by_group(slots: &SlotSet, local: &LocalNode) -> Vec<(GroupId, SlotSet)> {
+    slots.by_owner(local.control.replicas.topology().slots())
 }

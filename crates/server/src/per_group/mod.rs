@@ -21,6 +21,7 @@ mod search;
 mod slices;
 
 pub use answer::answer_for_group;
+pub(crate) use answer::{count_among, draw_among};
 pub use asking::ask_once;
 pub use digest::digest_elsewhere;
 pub use executor::Executor;
@@ -34,4 +35,5 @@ pub(crate) use question::{check_reply, encode_answer};
 pub use reads::{ReadAllError, draw_key, read_leading, read_led};
 pub use scan_marks::{LedGroup, ScanMarks};
 pub(crate) use search::{IndexReport, Query, QueryKind, Searched, borrowed, query_time_max};
+pub(crate) use slices::scan_among;
 pub use slices::{KeyFilter, SLICE_KEYS, Slice, matching_now, merge, read_slice, slice_of};

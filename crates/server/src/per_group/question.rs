@@ -86,7 +86,7 @@ impl Question<'_> {
 }
 
 pub(super) fn owned_among(slots: &SlotSet, group: &Group) -> SlotSet {
-    slots.iter().filter(|slot| group.keyspace().owns(*slot)).collect()
+    slots.within(&group.keyspace().owned())
 }
 
 pub(crate) fn encode_answer(answer: Result<impl Serialize, WireError>) -> BytesMut {

@@ -59,7 +59,7 @@ pub async fn read_slice(
 ///
 /// § A slot is covered only if the group has owned it at every step. The keys of other slots are dropped, because their
 /// next owner is asked for the same run.
-pub(super) async fn read_slots(
+pub(crate) async fn scan_among(
     group: &Group,
     mut slots: SlotSet,
     position: u64,

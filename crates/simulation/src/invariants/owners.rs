@@ -2,14 +2,14 @@
 //! and that the final owner is the group that the topology names.
 
 use kvorum_group::Held;
-use kvorum_protocol::slot::{SLOT_COUNT, Slot};
+use kvorum_protocol::slot::{Slot, SlotSet};
 use kvorum_topology::GroupId;
 
 use crate::invariants::Seen;
 
 /// Of all nodes at one moment: a bit for each slot.
 #[derive(Default)]
-pub struct Owners(Vec<(GroupId, usize, [u64; SLOT_COUNT / 64])>);
+pub struct Owners(Vec<(GroupId, usize, SlotSet)>);
 
 impl Owners {
     /// § Who may serve reads now; a follower, or a leader whose lease is over, may be behind.
@@ -17,8 +17,8 @@ impl Owners {
         for group in seen.groups.iter().filter(|group| group.lease().is_some()) {
             let owned = group.keyspace().owned();
             for (other, node, theirs) in self.0.iter().filter(|(other, ..)| *other != group.id()) {
-                if let Some(word) = (0..owned.len()).find(|word| owned[*word] & theirs[*word] != 0) {
-                    let slot = word * 64 + (owned[word] & theirs[word]).trailing_zeros() as usize;
+                if let Some(slot) = owned.within(theirs).iter().next() {
+                    let slot = slot.get();
                     return Err(format!(
                         "slot {slot} is served by group {other} on node {node} and by group {} on node {}",
                         group.id(),

@@ -1,10 +1,13 @@
 //! SCAN, KEYS, DBSIZE, RANDOMKEY, the flushes and INFO's key counts, over all groups of the cluster.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use kvorum_command::{FilterError, Row, WireError, table};
+use kvorum_control::plane::Route;
+use kvorum_group::Group;
 use kvorum_keyspace::ScanCursor;
 use kvorum_protocol::slot::{KeySlot, SlotSet};
 use kvorum_protocol::{OwnedArgs, Reply};
@@ -16,8 +19,8 @@ use crate::commands::keyspace::{drawn_index, finish_flush};
 use crate::commands::scan::append_keys;
 use crate::local_node::LocalNode;
 use crate::per_group::{
-    Covered, DatabaseCounts, Drawn, Executor, KeyFilter, Question, Slice, Task, WriteError, merge, read_slots,
-    write_slots,
+    Covered, DatabaseCounts, Drawn, Executor, KeyFilter, Question, Slice, Task, WriteError, count_among, draw_among,
+    merge, read_led, read_slots, scan_among, write_slots,
 };
 use crate::session::{Flow, Session, growing_reply_bytes_max};
 
@@ -46,6 +49,11 @@ pub async fn scan_slice(
 ) -> Result<Slice, WireError> {
     let Some(key_slot) = key_slot else {
         let count = count.div_ceil(executor.local.control.replicas.topology().groups().len().max(1));
+        if let Some(group) = only_group(executor.local)
+            && let Some(slice) = whole(scan_among(&group, SlotSet::ALL, position, count, filter).await)
+        {
+            return Ok(slice);
+        }
         return Ok(merge(read_all(executor, session, command, Task::Scan { position, count, filter }).await?));
     };
     let number = u64::from(key_slot.get());
@@ -97,6 +105,11 @@ pub async fn find_keys(
 }
 
 pub async fn count_keys(executor: &Executor<'_>, session: &mut Session) -> Result<DatabaseCounts, WireError> {
+    if let Some(group) = only_group(executor.local)
+        && let Some(counts) = whole(read_led(&group, |group| count_among(group, &SlotSet::ALL)).await)
+    {
+        return Ok(counts);
+    }
     Ok(sum(read_all(executor, session, "dbsize", Task::Count).await?))
 }
 
@@ -129,8 +142,14 @@ fn sum(parts: impl IntoIterator<Item = DatabaseCounts>) -> DatabaseCounts {
 
 /// Every group draws a key. One of those is chosen, weighted by the groups' numbers of keys.
 pub async fn random_key(executor: &Executor<'_>, session: &mut Session) -> Result<Option<Bytes>, WireError> {
-    let mut drawn: Vec<Drawn> =
-        read_all(executor, session, "randomkey", Task::Draw { seed: random::draw_u64() }).await?;
+    let seed = random::draw_u64();
+    let database = session.database;
+    if let Some(group) = only_group(executor.local)
+        && let Some(drawn) = whole(read_led(&group, |group| draw_among(group, &SlotSet::ALL, database, seed)).await)
+    {
+        return Ok(drawn.key);
+    }
+    let mut drawn: Vec<Drawn> = read_all(executor, session, "randomkey", Task::Draw { seed }).await?;
     drawn.retain(|drawn| drawn.key.is_some());
     let counts: Vec<u64> = drawn.iter().map(|drawn| drawn.key_count).collect();
     Ok(drawn.into_iter().nth(drawn_index(&counts, random::draw_u64())).and_then(|drawn| drawn.key))
@@ -153,6 +172,17 @@ pub async fn flush(database: Option<u8>, context: &mut CommandContext<'_>) -> Fl
         Err(WriteError::Unknown) => return Flow::Close,
     }
     Flow::Continue
+}
+
+/// The cluster's only group, if this node can read it at once. A question to it would take longer than the read.
+fn only_group(local: &LocalNode) -> Option<Arc<Group>> {
+    let Route::Local(group) = local.control.routes.route(KeySlot::HOME) else { return None };
+    (local.control.replicas.topology().groups().len() == 1 && group.lease().is_some()).then_some(group)
+}
+
+/// § The value of a read only if it has covered all slots. Otherwise the groups are asked as usual.
+fn whole<T, E>(read: Result<Covered<T>, E>) -> Option<T> {
+    read.ok().filter(|covered| covered.slots == SlotSet::ALL).map(|covered| covered.value)
 }
 
 async fn read_all<T: DeserializeOwned + Send + 'static>(
