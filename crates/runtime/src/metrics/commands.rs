@@ -123,8 +123,12 @@ impl CommandStats {
 
     /// Commands that were called, refused or failed at least once.
     pub fn used(&self) -> impl Iterator<Item = (&'static str, CommandCounts)> + '_ {
-        let all = self.names.iter().enumerate().map(|(index, name)| (*name, self.counts(index)));
-        all.filter(|(_, counts)| counts.calls + counts.rejected + counts.failed > 0)
+        let is_used = |command: &usize| {
+            let of_stripes = self.stripes.iter().map(|stripe| &stripe[*command]);
+            let mut counts = of_stripes.flat_map(|counters| [&counters.calls, &counters.rejected, &counters.failed]);
+            counts.any(|count| count.load(Ordering::Relaxed) > 0)
+        };
+        (0..self.names.len()).filter(is_used).map(|command| (self.names[command], self.counts(command)))
     }
 
     /// Commands executed since the start or the last CONFIG RESETSTAT.

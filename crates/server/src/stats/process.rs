@@ -3,7 +3,13 @@
 //!
 //! Reads a few hundred bytes that the kernel generates on demand; no disk is touched.
 
+use std::time::{Duration, Instant};
+
 use kvorum_runtime::platform::proc_text as text;
+use parking_lot::Mutex;
+
+/// The kernel counts processor time in ticks of this length anyway.
+const AGE_MAX: Duration = Duration::from_millis(10);
 
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
 pub struct UsageFigures {
@@ -25,6 +31,17 @@ impl UsageFigures {
     pub fn read() -> Self {
         let ticks_per_second = rustix::param::clock_ticks_per_second() as f64;
         Self::parse(&text("/proc/self/status"), &text("/proc/self/stat"), &text("/proc/meminfo"), ticks_per_second)
+    }
+
+    /// Like [`Self::read`], but may be `AGE_MAX` old. The kernel takes longer for these files than INFO for the rest.
+    pub fn recent() -> Self {
+        static LAST: Mutex<Option<(Instant, UsageFigures)>> = Mutex::new(None);
+        let last = LAST.lock().filter(|(read_at, _)| read_at.elapsed() < AGE_MAX);
+        last.unwrap_or_else(|| {
+            let read = (Instant::now(), Self::read());
+            *LAST.lock().insert(read)
+        })
+        .1
     }
 
     fn parse(status: &str, stat: &str, meminfo: &str, ticks_per_second: f64) -> Self {

@@ -55,7 +55,10 @@ impl ClientFilter {
     /// One that was killed is gone, though its task may still have to end.
     pub fn covers(&self, client: &Client) -> bool {
         let is = |wanted: &Option<Box<[u8]>>, addr: SocketAddr| {
-            wanted.as_ref().is_none_or(|wanted| wanted[..] == *client.shown(addr).as_bytes())
+            // The port's last digit spares most clients the formatting.
+            let may_be =
+                |wanted: &[u8]| wanted.ends_with(b":0") || wanted.ends_with(&[b'0' + (addr.port() % 10) as u8]);
+            wanted.as_ref().is_none_or(|wanted| may_be(wanted) && wanted[..] == *client.shown(addr).as_bytes())
         };
         !self.nobody
             && !client.is_killed()

@@ -278,7 +278,7 @@ impl Figures {
             clients: clients(shared),
             pubsub: shared.pubsub.figures(),
             tracking: shared.tracker.figures(),
-            process: UsageFigures::read(),
+            process: UsageFigures::recent(),
             memory: shared.local.memory_figures(),
             spill: shared.local.spill_figures(),
             stretch: task::longest_stretch(),
