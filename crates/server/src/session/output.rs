@@ -269,6 +269,11 @@ impl<'a> Output<'a> {
         self.waiting_bytes
     }
 
+    /// Whether the unsent replies are so few that they may wait for the next ones.
+    pub fn holds_little(&self) -> bool {
+        self.waiting.is_empty() && self.reply.total_len() < self.account().budget().part_bytes(SMALL_PART_BYTES)
+    }
+
     /// All that the socket has not taken, in order.
     #[cfg(debug_assertions)]
     pub fn unsent(&self) -> impl Iterator<Item = &[u8]> {

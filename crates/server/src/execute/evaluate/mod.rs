@@ -33,5 +33,5 @@ mod whole_keyspace;
 pub use forwarded::{WatchLost, decode_requests, encode_answers};
 pub use forwarding::Forwarded;
 pub use proposal::{answer_with, caller, propose};
-pub use request::{Answer, EvaluationBatch, Piece, Request, Work};
-pub use run::answer_without_keys;
+pub use request::{Answer, Caller, EvaluationBatch, Piece, Request, Work};
+pub use run::{BRIEF_WITHOUT_KEYS_MAX, Unanswered, answer_without_keys};

@@ -2,6 +2,8 @@
 //!
 //! § A request is evaluated whole or not at all. Whatever interrupts it discards its writes and its messages.
 
+use std::time::Duration;
+
 use kvorum_command::{
     ChannelKind, ClientCommand, Flag, NodeCommand, Row, Run, ScriptCommand, Target, TransactionError, WireError,
     database_argument,
@@ -9,7 +11,7 @@ use kvorum_command::{
 use kvorum_group::{Evaluation, Group, Halt};
 use kvorum_protocol::slot::{KeySlot, Spread};
 use kvorum_protocol::{Args, REPLY_BYTES_MAX, Reply};
-use kvorum_runtime::clock::Boottime;
+use kvorum_runtime::clock::{Boottime, ProcessorTime};
 use kvorum_runtime::ledger::MeteredReservation;
 use kvorum_script::{Origin, Stop};
 
@@ -31,6 +33,8 @@ const NOTED_READ_BYTES_MAX: usize = 64 << 10;
 const USUAL_REPLY_BYTES: usize = 48;
 /// The most that a request's reply, or a script's heap and writes, may take in a brief evaluation.
 pub const BRIEF_BYTES_MAX: usize = 1 << 20;
+/// After this time a request without keys leaves its worker, and runs again on another thread.
+pub const BRIEF_WITHOUT_KEYS_MAX: Duration = Duration::from_millis(2);
 
 /// The evaluation of one request.
 pub struct RunningRequest<'a, 'e> {
@@ -46,6 +50,8 @@ pub struct RunningRequest<'a, 'e> {
     pub tally: Tally,
     /// The memory of a request without a place. The others use that of their evaluation.
     pub own_reservation: Option<MeteredReservation>,
+    /// The time of a request without a place that runs on a worker.
+    pub brief_time: Option<ProcessorTime>,
 }
 
 /// Where a request with keys runs.
@@ -82,7 +88,7 @@ pub enum Interruption {
 }
 
 /// The interruptions that are not told to the client, because the request runs again.
-enum Unanswered {
+pub enum Unanswered {
     NeedsKeys(KeySlot),
     Halted(Halt),
 }
@@ -118,7 +124,7 @@ pub fn answer_all(
         let may_publish = index < batch.publishing_count;
         evaluation.begin_request(caller.may_plan && can_be_planned(request));
         let place = Place { group, key_slot: *key_slot, evaluation, may_publish, waiters: waiters.as_ref() };
-        let mut answer = match answer(request, caller, Some(place)) {
+        let mut answer = match answer(request, caller, Some(place), None) {
             Ok(answer) => answer,
             Err(Unanswered::Halted(cause)) => {
                 halt = Some(cause);
@@ -153,16 +159,21 @@ pub fn answer_all(
     Answered { answers, halt }
 }
 
-/// Answers a request that names no key, or returns the key slot that it has turned out to need. `Err(None)` if the node
-/// has no memory for its reply.
-pub fn answer_without_keys(request: &Request, caller: &Caller) -> Result<Answer, Option<KeySlot>> {
-    answer(request, caller, None).map_err(|unanswered| match unanswered {
-        Unanswered::NeedsKeys(key_slot) => Some(key_slot),
-        Unanswered::Halted(_) => None,
-    })
+/// Answers a request that names no key. With `brief_time` it runs on a worker, and is halted before any long work.
+pub fn answer_without_keys(
+    request: &Request,
+    caller: &Caller,
+    brief_time: Option<ProcessorTime>,
+) -> Result<Answer, Unanswered> {
+    answer(request, caller, None, brief_time)
 }
 
-fn answer(request: &Request, caller: &Caller, place: Option<Place<'_, '_>>) -> Result<Answer, Unanswered> {
+fn answer(
+    request: &Request,
+    caller: &Caller,
+    place: Option<Place<'_, '_>>,
+    brief_time: Option<ProcessorTime>,
+) -> Result<Answer, Unanswered> {
     let began = Boottime::now();
     let mut reply = Reply::new(caller.protocol);
     reply.reserve(USUAL_REPLY_BYTES);
@@ -175,6 +186,7 @@ fn answer(request: &Request, caller: &Caller, place: Option<Place<'_, '_>>) -> R
         messages: Vec::new(),
         tally: Tally::default(),
         own_reservation: None,
+        brief_time,
     };
     let result = match &request.work {
         Work::Transaction { commands, .. } => running.transaction(commands, request.watched(), &mut reply),
@@ -271,8 +283,8 @@ impl RunningRequest<'_, '_> {
             if sent_bytes + reply.total_len() > BRIEF_BYTES_MAX {
                 self.begin_long_work()?;
             }
-            if let Some(Place { evaluation, .. }) = self.place.as_mut().filter(|place| place.evaluation.is_brief()) {
-                evaluation.check_time(Boottime::now())?;
+            if self.is_brief() {
+                self.check_time(Boottime::now())?;
             }
         }
         Ok(())
@@ -305,12 +317,21 @@ impl RunningRequest<'_, '_> {
     }
 
     pub fn is_brief(&self) -> bool {
-        self.place.as_ref().is_some_and(|place| place.evaluation.is_brief())
+        self.place.as_ref().map_or(self.brief_time.is_some(), |place| place.evaluation.is_brief())
     }
 
     /// See [`Evaluation::begin_long_work`].
     pub fn begin_long_work(&self) -> Result<(), Interruption> {
-        Ok(self.place.as_ref().map_or(Ok(()), |place| place.evaluation.begin_long_work())?)
+        if self.is_brief() { Err(Halt::TooLong.into()) } else { Ok(()) }
+    }
+
+    /// Fails if a brief request has used up its time.
+    pub fn check_time(&mut self, now: Boottime) -> Result<(), Halt> {
+        match (&mut self.place, &self.brief_time) {
+            (Some(place), _) => place.evaluation.check_time(now),
+            (None, Some(time)) if time.has_reached(BRIEF_WITHOUT_KEYS_MAX, now) => Err(Halt::TooLong),
+            (None, _) => Ok(()),
+        }
     }
 
     /// § All commands of a transaction are checked before the first one runs.

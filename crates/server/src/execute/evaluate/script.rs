@@ -16,7 +16,7 @@ use smallvec::SmallVec;
 
 use crate::commands;
 use crate::commands::CommandContext;
-use crate::execute::evaluate::run::{BRIEF_BYTES_MAX, Interruption, Place, RunningRequest};
+use crate::execute::evaluate::run::{BRIEF_BYTES_MAX, Interruption, RunningRequest};
 use crate::execute::evaluate::whole_keyspace::is_whole_keyspace;
 use crate::forward::{refusal_at, target_of};
 use crate::pubsub::Source;
@@ -125,7 +125,9 @@ impl RunningRequest<'_, '_> {
             self.reservation().end_ahead();
         }
         if result == Err(Stop::MemoryLimit) {
-            self.place.as_ref().map_or(Ok(()), |place| place.evaluation.begin_large_work())?;
+            if is_brief {
+                return Err(Halt::TooLargeForWorker.into());
+            }
             if interruption.is_none() && self.was_short_of(configured_bytes as u64) {
                 return Err(self.lack_of_heap().into());
             }
@@ -264,9 +266,8 @@ impl Host for ScriptHost<'_, '_, '_> {
             self.time_limit = self.time_limit.saturating_sub(Duration::from_millis(50));
         }
         let now = Boottime::now();
-        if let Some(Place { evaluation, .. }) = &mut self.running.place
-            && let Err(halt) = evaluation.check_leadership().and_then(|()| evaluation.check_time(now))
-        {
+        let leads = self.running.place.as_ref().map_or(Ok(()), |place| place.evaluation.check_leadership());
+        if let Err(halt) = leads.and_then(|()| self.running.check_time(now)) {
             Err(self.interrupt(halt.into()))
         } else if self.registered.is_killed() {
             Err(Stop::Killed)

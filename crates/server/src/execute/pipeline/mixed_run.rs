@@ -264,7 +264,11 @@ impl Pipeline<'_, '_> {
                 }
                 self.output.account().release_replies();
                 self.output.account().memory_wait.end_request();
-                Box::pin(self.output.send_down_to(self.shared.parameters.tunables().client_output_limit)).await?;
+                // A request without keys waits for no leader.
+                let runs_here = matches!(waiting[0].state, State::Open(OpenRequest { key_slot: None, .. }));
+                if !(runs_here && self.output.holds_little()) {
+                    Box::pin(self.output.send_down_to(self.shared.parameters.tunables().client_output_limit)).await?;
+                }
             }
         }
         Ok(Flow::Continue)

@@ -96,6 +96,7 @@ impl Pipeline<'_, '_> {
                 return Ok(Flow::Close);
             }
             self.output.take_pushes(&self.session.client.mailbox);
+            let may_keep_replies = matches!(end, BatchEnd::Barrier { .. } | BatchEnd::Transactional);
             // A pass that met its bounds leaves the rest of what was collected for the next round.
             if answered == collected && !matches!(end, BatchEnd::Bound) {
                 let (count, flow) = self.pass_batch_end(end, next, &mut deadline).await?;
@@ -121,7 +122,8 @@ impl Pipeline<'_, '_> {
                 self.session.has_untold_subscriptions = false;
                 Box::pin(self.shared.relay.tell_peers(&self.shared.local)).await;
             }
-            if next < self.requests.len() {
+            // Clients greet and watch in pipelines, and a write to the socket takes far longer than such a command.
+            if next < self.requests.len() && !(may_keep_replies && self.has_nothing_to_await()) {
                 self.await_next_batch(&mut deadline).await?;
             }
         }
@@ -149,6 +151,7 @@ impl Pipeline<'_, '_> {
                 return Ok((1, flow));
             }
             BatchEnd::Parked(key_slot) => {
+                self.output.send()?;
                 let is_refused = self.park(next, key_slot, deadline).await == Parked::Refused;
                 return Ok((usize::from(is_refused), Flow::Continue));
             }
@@ -176,6 +179,10 @@ impl Pipeline<'_, '_> {
         if answered_count > 0 {
             self.output.account().memory_wait.end_request();
         }
+    }
+
+    fn has_nothing_to_await(&self) -> bool {
+        self.batch.shortage.is_none() && self.output.holds_little()
     }
 
     /// Waits until the next batch may run.

@@ -11,18 +11,21 @@
 
 use std::collections::VecDeque;
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures_util::future::join_all;
 use kvorum_command::{NodeCommand, Run, ScriptSource, TransactionError, WireError};
 use kvorum_protocol::Reply;
 use kvorum_protocol::slot::{KeySlot, Spread};
+use kvorum_runtime::clock::{Boottime, ProcessorTime};
 use kvorum_topology::GroupId;
 use smallvec::SmallVec;
 
 use crate::execute::batch::{CALLS_PER_NODE_MAX, compute};
 use crate::execute::dispatch::is_splittable;
 use crate::execute::evaluate::{
-    Answer, EvaluationBatch, Forwarded, Request, Work, answer_with, answer_without_keys, caller, propose,
+    Answer, BRIEF_WITHOUT_KEYS_MAX, Caller, EvaluationBatch, Forwarded, Request, Unanswered, Work, answer_with,
+    answer_without_keys, caller, propose,
 };
 use crate::execute::pipeline::mixed_run::{OpenRequest, RunRequest, State};
 use crate::forward::{Attempt, Leader, Retry, Subject, leader_now, with_same_routes};
@@ -32,6 +35,8 @@ use crate::shared::Shared;
 
 /// A round takes no request from behind so many bytes of answers that wait for their turn.
 const HELD_BYTES_MAX: usize = 1 << 20;
+/// A larger request without keys is not tried on a worker, since reading its words would already take long.
+const BRIEF_REQUEST_BYTES_MAX: usize = 32 << 10;
 
 /// Most runs have one call, and many have one request.
 type Few<T> = SmallVec<T, 1>;
@@ -46,6 +51,8 @@ pub(super) struct Rounds<'a> {
     is_publishing: bool,
     /// This node had no memory for the answers to a call. Requests now go one by one, so that only the large one fails.
     sends_singly: bool,
+    /// The time that requests without keys have taken since this task last let others run.
+    worked: Duration,
 }
 
 /// § A write may or may not have happened, so the connection must be closed.
@@ -62,7 +69,14 @@ struct Call {
 
 impl<'a> Rounds<'a> {
     pub fn new(shared: &'a Arc<Shared>, has_several_calls: bool) -> Self {
-        Self { shared, retry: Retry::new(&shared.local), has_several_calls, is_publishing: false, sends_singly: false }
+        Self {
+            shared,
+            retry: Retry::new(&shared.local),
+            has_several_calls,
+            is_publishing: false,
+            sends_singly: false,
+            worked: Duration::ZERO,
+        }
     }
 
     /// Makes one round. The first of the requests must be open.
@@ -115,23 +129,47 @@ impl<'a> Rounds<'a> {
 
     /// Runs the request on this node, until it ends or comes to a command with keys.
     async fn attempt_without_keys(
-        &self,
+        &mut self,
         state: &mut State,
         request: Arc<Request>,
         session: &Session,
     ) -> Result<(), UnknownOutcome> {
         let caller = caller(self.shared, session);
-        let running = request.clone();
-        let answered = compute(&self.shared.scripting, move || answer_without_keys(&running, &caller)).await;
-        match (answered.map_err(|_| UnknownOutcome)?, &mut *state) {
+        let answered = match self.try_briefly(&request, &caller).await {
+            Some(answered) => answered,
+            None => {
+                let running = request.clone();
+                let answering = compute(&self.shared.scripting, move || answer_without_keys(&running, &caller, None));
+                answering.await.map_err(|_| UnknownOutcome)?
+            }
+        };
+        match (answered, &mut *state) {
             (Ok(answer), _) => *state = State::Answered(request, answer),
-            (Err(key_slot), State::Open(open)) => {
-                open.key_slot = key_slot.map(|reached| if Spread::is_on() { KeySlot::HOME } else { reached });
+            (Err(unanswered), State::Open(open)) => {
+                if let Unanswered::NeedsKeys(reached) = unanswered {
+                    open.key_slot = Some(if Spread::is_on() { KeySlot::HOME } else { reached });
+                }
                 session.client.account.reserve_deferred().await;
             }
             (Err(_), _) => unreachable!("the request was open"),
         }
         Ok(())
+    }
+
+    /// Runs a request without keys on this worker. `None` if it needs another thread.
+    async fn try_briefly(&mut self, request: &Request, caller: &Caller) -> Option<Result<Answer, Unanswered>> {
+        // A monitor would see the commands of a request that overruns twice.
+        if request.bytes > BRIEF_REQUEST_BYTES_MAX || self.shared.monitors.is_in_use() {
+            return None;
+        }
+        let began = Boottime::now();
+        let answered = answer_without_keys(request, caller, Some(ProcessorTime::start_lazily()));
+        self.worked += Boottime::now().saturating_since(began);
+        if self.worked >= BRIEF_WITHOUT_KEYS_MAX {
+            self.worked = Duration::ZERO;
+            tokio::task::yield_now().await;
+        }
+        Some(answered).filter(|answered| !matches!(answered, Err(Unanswered::Halted(halt)) if halt.is_overrun()))
     }
 
     /// Divides the open requests into calls, up to the first that cannot be sent now.
