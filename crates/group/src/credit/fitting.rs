@@ -54,6 +54,10 @@ impl Fitting {
         let mut worst_case = self.worst_case;
         let mut unannounced_bytes = self.unannounced_bytes;
         let mut uncopied = self.uncopied;
+        // The bounds of such ops look at their keys, and a pipeline's ops are mostly alike.
+        if Outline::all(ops).next().is_some_and(is_amplifying) {
+            op::warm_first(ops, keyspace);
+        }
         for op in Outline::all(ops) {
             let mut own = self.forecast.add(op, keyspace);
             uncopied = uncopied.follow(op, worst_case, &mut own);
