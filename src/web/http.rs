@@ -27,6 +27,8 @@ use tokio::sync::watch;
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::Instant;
 
+use crate::web::key_client::SpareClient;
+
 /// Connections served at a time. A further one takes the place of an idle one.
 pub const HTTP_CONNECTIONS_MAX: usize = 64;
 /// A connection has this long to send its request before it can be closed to admit another connection.
@@ -142,7 +144,9 @@ async fn serve_connection(
     // A streamed body follows its head in a write of its own, which must not wait for an acknowledgement.
     let _ = stream.set_nodelay(true);
     let Ok(stream) = tls.accept(stream).await else { return };
-    let service = service_fn(move |request| {
+    let spare_client = SpareClient::default();
+    let service = service_fn(move |mut request: Request<Incoming>| {
+        request.extensions_mut().insert(spare_client.clone());
         let responder = responder.clone();
         let idle_since = idle_since.clone();
         async move {

@@ -1,7 +1,8 @@
-//! The RESP client behind one HTTP request. Values stream through it in both directions, so only the server holds them
-//! whole.
+//! The RESP client behind HTTP requests. Long values stream through it in both directions, so only the server holds
+//! them whole.
 
 use std::io;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
@@ -9,6 +10,7 @@ use futures_util::stream;
 use http_body_util::{BodyExt, StreamBody};
 use hyper::body::Frame;
 use kvorum_server::GatewayConnection;
+use parking_lot::Mutex;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufStream};
 use tokio::net::UnixStream;
 use tokio::task::JoinSet;
@@ -19,11 +21,22 @@ use crate::web::http::HttpBody;
 
 /// How long the server may take to accept more of a command, or to reply.
 const WAIT_MAX: Duration = Duration::from_secs(30);
-const PIECE_BYTES_MAX: usize = 64 << 10;
+pub const PIECE_BYTES_MAX: usize = 64 << 10;
 
 pub struct KeyClient {
     socket: BufStream<UnixStream>,
     _task: JoinSet<()>,
+}
+
+/// The client that has answered an HTTP connection's last request. Each request carries this in its extensions.
+#[derive(Clone, Default)]
+pub struct SpareClient(Arc<Mutex<Option<(KeyClient, ClientState)>>>);
+
+/// What a request leaves behind on its client connection.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct ClientState {
+    pub has_login: bool,
+    pub has_selected: bool,
 }
 
 /// A reply other than an error.
@@ -35,6 +48,19 @@ pub enum Answer {
     Nothing,
     /// A value of this many bytes follows.
     Value(usize),
+}
+
+impl SpareClient {
+    /// § Only a request that replaces all of the last one's `state` gets its client. Any other would run as the last
+    /// user, or in the last database.
+    pub fn take(&self, state: ClientState) -> Option<KeyClient> {
+        self.0.lock().take().filter(|(client, last)| *last == state && client.is_open()).map(|(client, _)| client)
+    }
+
+    /// § Every reply must have been read whole.
+    pub fn keep(&self, client: KeyClient, state: ClientState) {
+        *self.0.lock() = Some((client, state));
+    }
 }
 
 impl KeyClient {
@@ -74,7 +100,20 @@ impl KeyClient {
         self.answer().await.unwrap_or(Err(ApiError::OutcomeUnknown))
     }
 
+    /// False once the server has closed the connection, as it does for `timeout` or CLIENT KILL.
+    fn is_open(&self) -> bool {
+        self.socket.get_ref().try_read(&mut [0]).is_err_and(|error| error.kind() == io::ErrorKind::WouldBlock)
+    }
+
     /// The value that [`Answer::Value`] has announced.
+    pub async fn read_value(&mut self, length: usize) -> Result<Vec<u8>, ApiError> {
+        let mut value = vec![0; length + b"\r\n".len()];
+        timeout(WAIT_MAX, self.socket.read_exact(&mut value)).await.ok().and_then(Result::ok).ok_or_else(not_run)?;
+        value.truncate(length);
+        Ok(value)
+    }
+
+    /// Like [`Self::read_value`], piece by piece.
     pub fn into_body(self, length: usize) -> HttpBody {
         StreamBody::new(stream::try_unfold((self, length), |(mut client, left)| async move {
             if left == 0 {

@@ -1,7 +1,7 @@
 //! GET, PUT and DELETE on `/api/v1/keys/KEY`.
 //!
-//! Each request becomes a client connection of its own that sends AUTH, SELECT and then GET, SET or DEL. Nothing here
-//! decides who may touch a key or which node holds it.
+//! Each request is sent over a client connection as AUTH, SELECT and then GET, SET or DEL. Nothing here decides who may
+//! touch a key or which node holds it. An HTTP connection keeps its client connection for its next request.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -18,7 +18,7 @@ use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
 
 use super::error::ApiError;
-use super::key_client::{Answer, KeyClient};
+use super::key_client::{Answer, ClientState, KeyClient, PIECE_BYTES_MAX, SpareClient};
 use super::key_request::{Action, Credentials, KeyRequest};
 use super::origin;
 use crate::web::http::{HTTP_CONNECTIONS_MAX, HttpResponse, http_response};
@@ -63,7 +63,9 @@ impl Keys {
         })?;
         // § AUTH and SELECT are awaited. A command pipelined behind a failed one would run as the wrong user or in
         // database 0.
-        let mut client = self.log_in(request.credentials.as_ref(), peer, shared).await?;
+        let spare = head.extensions.get::<SpareClient>().cloned().unwrap_or_default();
+        let state = ClientState { has_login: request.credentials.is_some(), has_selected: request.database.is_some() };
+        let mut client = self.log_in(request.credentials.as_ref(), spare.take(state), peer, shared).await?;
         if let Some(database) = request.database {
             client.call(&[b"SELECT", database.as_bytes()]).await?;
         }
@@ -75,22 +77,31 @@ impl Keys {
                 client.finish_write().await?
             }
         };
-        match answer {
+        let response = match answer {
             Answer::Done => Ok(http_response(StatusCode::NO_CONTENT, VALUE_TYPE, "")),
             Answer::Nothing if request.action == Action::Put => Err(ApiError::ConditionFailed),
             Answer::Nothing => Err(ApiError::NoSuchKey),
-            Answer::Value(length) => {
-                let mut response = http_response(StatusCode::OK, VALUE_TYPE, "").map(|_| client.into_body(length));
+            Answer::Value(length @ ..=PIECE_BYTES_MAX) => {
+                let mut response = http_response(StatusCode::OK, VALUE_TYPE, client.read_value(length).await?);
                 response.headers_mut().insert(CONTENT_LENGTH, length.into());
                 Ok(response)
             }
-        }
+            Answer::Value(length) => {
+                let mut response = http_response(StatusCode::OK, VALUE_TYPE, "").map(|_| client.into_body(length));
+                response.headers_mut().insert(CONTENT_LENGTH, length.into());
+                return Ok(response);
+            }
+        };
+        spare.keep(client, state);
+        response
     }
 
     /// A connection of the user with these credentials. Without any it is the default user's, if that has no password.
+    /// § A `spare` connection passes the same checks as a new one, since the users may have changed meanwhile.
     pub async fn log_in(
         &self,
         credentials: Option<&Credentials>,
+        spare: Option<KeyClient>,
         peer: GatewayPeer,
         shared: &Arc<Shared>,
     ) -> Result<KeyClient, ApiError> {
@@ -98,16 +109,22 @@ impl Keys {
         if credentials.is_none() && shared.access().has_password() {
             return Err(ApiError::Unauthorized);
         }
-        let runtime = &self.runtimes[self.next_runtime.fetch_add(1, Ordering::Relaxed) % self.runtimes.len()];
-        let connection = GatewayConnection::open(shared.clone(), peer, runtime).map_err(|error| match error {
-            GatewayError::Protected => ApiError::Forbidden(error.to_string()),
-            GatewayError::MaxClients | GatewayError::Socket(_) => ApiError::Unavailable(error.to_string()),
-        })?;
-        let mut client = KeyClient::new(connection);
+        let mut client = match spare.filter(|_| GatewayConnection::admits(shared, peer)) {
+            Some(client) => client,
+            None => self.open(peer, shared)?,
+        };
         if let Some(credentials) = credentials {
             client.call(&[b"AUTH", &credentials.user, &credentials.password]).await?;
         }
         Ok(client)
+    }
+
+    fn open(&self, peer: GatewayPeer, shared: &Arc<Shared>) -> Result<KeyClient, ApiError> {
+        let runtime = &self.runtimes[self.next_runtime.fetch_add(1, Ordering::Relaxed) % self.runtimes.len()];
+        GatewayConnection::open(shared.clone(), peer, runtime).map(KeyClient::new).map_err(|error| match error {
+            GatewayError::Protected => ApiError::Forbidden(error.to_string()),
+            GatewayError::MaxClients | GatewayError::Socket(_) => ApiError::Unavailable(error.to_string()),
+        })
     }
 }
 

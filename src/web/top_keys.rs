@@ -116,7 +116,7 @@ impl TopKeys {
         let credentials =
             head.headers.get(AUTHORIZATION).map(|header| Credentials::parse(header).ok_or(ApiError::Unauthorized));
         let credentials = credentials.transpose()?;
-        keys.log_in(credentials.as_ref(), peer, shared).await?;
+        keys.log_in(credentials.as_ref(), None, peer, shared).await?;
         let user = credentials.as_ref().map_or(DEFAULT_USER, |credentials| &credentials.user);
         let permissions = shared.users.get(user).ok_or(ApiError::Unauthorized)?.permissions.clone();
         table.check(&permissions, shared)?;

@@ -1,10 +1,13 @@
 //! GET, PUT and DELETE on keys at the HTTP port.
 
+use std::io::{BufRead, Read};
+
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 
 use crate::harness::http_client::{Response, get, send};
-use crate::harness::{Cluster, Node, WAIT, eventually};
+use crate::harness::requests::say;
+use crate::harness::{Cluster, Connection, Node, WAIT, eventually};
 
 const FLAGS: &[&str] = &["--http-keys", "yes"];
 
@@ -46,6 +49,40 @@ fn any_node_serves_any_key_in_both_modes() {
             eventually(WAIT, || node.log(), || call(node, "GET k", &[], b"").body == b"v");
         }
     }
+}
+
+#[test]
+fn requests_on_one_connection_share_a_client_but_no_login_or_database() {
+    let cluster = Cluster::start(1, FLAGS);
+    let node = &cluster.nodes[0];
+    let admin = &mut node.connect();
+    say(admin, "MSET k zero own mine ; SELECT 2 ; SET k two ; ACL SETUSER narrow on >secret +get ~own");
+    let mut connection = Connection::open_at((node.host, node.port + 1000).into()).unwrap();
+    let mut read = |key: &str, login: Option<&str>| {
+        let login = login.map_or_else(String::new, |login| format!("{}\r\n", basic(login)));
+        connection.send_raw(format!("GET /api/v1/keys/{key} HTTP/1.1\r\n{login}\r\n").as_bytes()).unwrap();
+        let lines = connection.reader().lines().map(Result::unwrap);
+        let head: Vec<String> = lines.take_while(|line| !line.is_empty()).collect();
+        let length = head.iter().find_map(|line| line.strip_prefix("content-length: ")).unwrap();
+        let mut body = vec![0; length.parse().unwrap()];
+        connection.reader().read_exact(&mut body).unwrap();
+        if head[0].contains(" 200 ") { String::from_utf8(body).unwrap() } else { head[0][9..12].to_owned() }
+    };
+    let next_client_id = || say(&mut node.connect(), "CLIENT ID").parse::<u64>().unwrap();
+    let before = next_client_id();
+    assert_eq!([read("k", None), read("missing", None), read("own", None)], ["zero", "404", "mine"]);
+    assert_eq!(next_client_id(), before + 2);
+    assert_eq!([read("k?db=2", None), read("k", None)], ["two", "zero"]);
+    let narrow = Some("narrow:secret");
+    assert_eq!([read("own", narrow), read("k", None), read("k", narrow)], ["mine", "zero", "403"]);
+    assert_eq!([read("own", narrow), read("own", Some("narrow:wrong")), read("own", narrow)], ["mine", "401", "mine"]);
+    say(admin, "ACL SETUSER narrow off");
+    assert_eq!([read("own", narrow), read("k", None)], ["401", "zero"]);
+    say(admin, "CLIENT KILL TYPE normal");
+    eventually(WAIT, || node.log(), || say(admin, "CLIENT LIST").lines().count() == 1);
+    assert_eq!(read("k", None), "zero");
+    say(admin, "CONFIG SET requirepass password");
+    assert_eq!(read("k", None), "401");
 }
 
 #[test]

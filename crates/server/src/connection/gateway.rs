@@ -37,10 +37,15 @@ pub enum GatewayError {
 }
 
 impl GatewayConnection {
+    /// False if protected mode keeps this peer out.
+    pub fn admits(shared: &Shared, peer: GatewayPeer) -> bool {
+        shared.access().has_password() || shared.access().is_open_to(peer.remote.ip())
+    }
+
     /// Opens a connection whose commands run on `runtime`.
     pub fn open(shared: Arc<Shared>, peer: GatewayPeer, runtime: &Handle) -> Result<Self, GatewayError> {
         let password_needed = shared.access().has_password();
-        if !password_needed && !shared.access().is_open_to(peer.remote.ip()) {
+        if !Self::admits(&shared, peer) {
             return Err(GatewayError::Protected);
         }
         let (socket, served) = UnixStream::pair()?;
