@@ -94,13 +94,23 @@ impl Checks {
         }
     }
 
+    /// After a MOVED the library opens two connections to the new leader, and the second replaces the first. A watch
+    /// belongs to its connection, so the attempt is repeated if EXEC has gone over another one.
     async fn watch(&mut self) -> RedisResult<bool> {
         let key = new_name();
+        let identity = |info: &str| info.split(" fd=").next().map(str::to_owned);
         find_leader(&mut self.plain).await?;
-        cmd("WATCH").arg(&key).exec_async(&mut self.plain).await?;
-        let () = self.subscriber.set(&key, "theirs").await?;
-        let reply: Option<(String,)> = pipe().atomic().set(&key, "ours").query_async(&mut self.plain).await?;
-        assert_eq!(reply, None, "EXEC ran although a watched key had changed");
+        let ((), watcher): ((), String) =
+            pipe().cmd("WATCH").arg(&key).cmd("CLIENT").arg("INFO").query_async(&mut self.plain).await?;
+        // Not on the subscriber: the library renews several subscriptions in one command but expects one confirmation,
+        // and takes the others for the replies to its next requests.
+        assert_eq!(self.caching.set::<_, _, String>(&key, "theirs").await?, "OK");
+        let reply: Option<((), String)> =
+            pipe().atomic().set(&key, "ours").cmd("CLIENT").arg("INFO").query_async(&mut self.plain).await?;
+        if let Some(((), writer)) = reply {
+            assert_ne!(identity(&writer), identity(&watcher), "EXEC ran although a watched key had changed");
+            return Ok(false);
+        }
         assert_eq!(self.plain.get::<_, String>(&key).await?, "theirs");
         Ok(true)
     }
