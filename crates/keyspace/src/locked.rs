@@ -149,6 +149,10 @@ impl<'a> LockedBuckets<'a> {
         &self.guards[0]
     }
 
+    pub fn count(&self) -> usize {
+        self.guards.len()
+    }
+
     pub fn keyspace(&self) -> &'a Keyspace {
         self.keyspace
     }

@@ -27,6 +27,9 @@ use crate::spec::wait::Wait;
 /// The most work that changes a collection in place: about 12,000 members of a ZADD. A clone would copy a leaf for each
 /// of them, but beyond this the lock would be held for too long.
 const IN_PLACE_BYTES_MAX: usize = 16 << 20;
+/// Releasing a bucket's lock and taking it again takes about as long as reading this many bytes. An op on all buckets
+/// would otherwise spend most of its time on that.
+const RELOCKING_BYTES: usize = 128;
 
 /// An op's buckets under their write locks, at the entry's stamp. § A key that is due at the stamp counts as absent.
 #[derive(Debug)]
@@ -448,7 +451,8 @@ impl<'a, 'lock> DbMut<'a, 'lock> {
     pub fn compute<T>(&mut self, bytes: usize, work: impl FnOnce() -> T) -> T {
         self.computed_bytes = self.computed_bytes.saturating_add(bytes as u64);
         self.locked_bytes = self.locked_bytes.saturating_add(bytes);
-        if self.locked_bytes <= LOCKED_BYTES_MAX || self.has_changed {
+        let bytes_max = LOCKED_BYTES_MAX.max(self.buckets.count() * RELOCKING_BYTES);
+        if self.locked_bytes <= bytes_max || self.has_changed {
             return work();
         }
         self.locked_bytes = 0;
