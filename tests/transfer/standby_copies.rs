@@ -75,6 +75,33 @@ fn a_new_copy_takes_the_memory_of_all_old_keys_and_leaves_them_if_it_cannot_fit(
 }
 
 #[test]
+#[ignore = "long"]
+fn a_standby_keeps_its_lists_if_only_strings_would_fit_with_its_spill_disk() {
+    let source = Cluster::start(1, FORGETFUL);
+    let client = &mut connect(&source.nodes[0]);
+    let element = "v".repeat(VALUE_BYTES);
+    let mut push_mib = |numbers: std::ops::Range<u64>| {
+        for number in numbers {
+            let request = encode(&["RPUSH", &number.to_string(), &element]);
+            exchange(client, &vec![request; (1 << 20) / VALUE_BYTES]);
+        }
+    };
+    push_mib(0..LIMIT_MIB / 4);
+    let relay = Relay::start(&source.nodes[0], Duration::ZERO);
+    let flags = ["--spill-max", "1gb", "--spill-dir", DIRECTORY, "--standby-of", &url_of([relay.address])];
+    let standby = start_limited(1, LIMIT_MIB, &[PLAIN, &flags].concat());
+    let node = &standby.nodes[0];
+    catch_up(node);
+    relay.cut();
+    wait_for_trouble(node, "cannot reach");
+    push_mib(LIMIT_MIB / 4..2 * LIMIT_MIB);
+    relay.lead_to(&source.nodes[0]);
+    wait_for_trouble(node, "more memory than a node has left");
+    succeed(&standby, &["cluster", "promote", "--force", "--yes"]);
+    assert_eq!(say(node, "DBSIZE"), (LIMIT_MIB / 4).to_string());
+}
+
+#[test]
 #[ignore = "ci"]
 fn ci_a_standby_that_restarts_during_a_copy_is_promoted_only_without_the_slots_that_it_names() {
     let mut source = Cluster::start(1, &["--groups", "3"]);

@@ -121,8 +121,14 @@ impl Group {
     }
 
     /// How much more data a standby's group can hold on its fullest node. Negative if that node is overfull.
+    ///
+    /// § The spill disk counts only as far as data like the present data could use it. Otherwise a standby would delete
+    /// its collections for a copy that only strings would have room for.
     pub fn standby_growth_bytes(&self) -> i64 {
-        self.standby_headroom().growth_bytes.saturating_add_unsigned(self.memory.spill_space_bytes().unwrap_or(0))
+        let balance = self.memory.ledger.balance();
+        let expected_bytes = balance.expected_capacity_bytes() - balance.capacity_bytes;
+        let spill_bytes = self.memory.spill_space_bytes().unwrap_or(0).min(expected_bytes);
+        self.standby_headroom().growth_bytes.saturating_add_unsigned(spill_bytes)
     }
 
     /// § A standby's data may exceed the capacity by as much as during a slot move. A source with the same limit fills
