@@ -40,7 +40,7 @@ pub trait CollectionType: From<Collection> + Into<Collection> + Clone {
 
 /// SipHash-1-3 under the cluster's secret. § Its output is specified and equal on every node, so the order of a large
 /// hash or set may follow it.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, PartialEq, Eq)]
 pub struct MemberHasher([u64; 2]);
 
 impl MemberHasher {

@@ -5,6 +5,8 @@
 //! ```
 //! The width is that of the widest integer that the set has held, from 1 to 8. A set without members has no bytes.
 
+use std::ops::Range;
+
 use smallvec::SmallVec;
 
 /// The length of `-9223372036854775808`.
@@ -58,18 +60,25 @@ impl<'a> Intset<'a> {
         if low < self.len() && self.get(low) == integer { Ok(low) } else { Err(low) }
     }
 
-    /// The set with `integer` inserted at `rank`.
-    pub fn with(self, rank: usize, integer: i64) -> Packed {
-        let sign_bits = if integer < 0 { integer.leading_ones() } else { integer.leading_zeros() };
-        let width = self.width.max((65 - sign_bits as usize).div_ceil(8));
-        let mut packed = Packed::with_capacity(1 + width * (self.len() + 1));
+    /// The set with further integers. They are in ascending order, and each has the rank that [`Self::find`] gave.
+    pub fn with(self, added: &[(i64, usize)]) -> Packed {
+        let width = added.iter().map(|(integer, _)| width_of(*integer)).fold(self.width, usize::max);
+        let copy = |ranks: Range<usize>, packed: &mut Packed| {
+            if width == self.width {
+                packed.extend_from_slice_copy(&self.integers[ranks.start * width..ranks.end * width]);
+            } else {
+                ranks.for_each(|rank| packed.extend_from_slice_copy(&self.get(rank).to_le_bytes()[..width]));
+            }
+        };
+        let mut packed = Packed::with_capacity(1 + width * (self.len() + added.len()));
         packed.push(width as u8);
-        if width == self.width {
-            packed.extend_from_slice_copy(self.integers);
-        } else {
-            (0..self.len()).for_each(|rank| packed.extend_from_slice_copy(&self.get(rank).to_le_bytes()[..width]));
+        let mut start = 0;
+        for &(integer, rank) in added {
+            copy(start..rank, &mut packed);
+            packed.extend_from_slice_copy(&integer.to_le_bytes()[..width]);
+            start = rank;
         }
-        packed.insert_from_slice_copy(1 + rank * width, &integer.to_le_bytes()[..width]);
+        copy(start..self.len(), &mut packed);
         packed
     }
 
@@ -101,6 +110,11 @@ impl Digits {
     pub fn as_bytes(&self) -> &[u8] {
         &self.bytes[usize::from(self.start)..]
     }
+}
+
+fn width_of(integer: i64) -> usize {
+    let sign_bits = if integer < 0 { integer.leading_ones() } else { integer.leading_zeros() };
+    (65 - sign_bits as usize).div_ceil(8)
 }
 
 /// The integer that prints exactly as `text`.

@@ -10,6 +10,8 @@
 
 use std::ops::{Deref, Range};
 
+use smallvec::SmallVec;
+
 use crate::collection::{Collection, CollectionType};
 use crate::shape::{Encoding, ValueType};
 use crate::tree::Tree;
@@ -20,6 +22,10 @@ use crate::types::members::{self, Place};
 const INTSET_LEN_MAX: usize = 512;
 const LISTPACK_LEN_MAX: usize = 128;
 const LISTPACK_BYTES_MAX: usize = 64;
+/// Every change copies a set of integers, so this many are added in one change.
+const INTEGERS_AT_ONCE: usize = 64;
+/// Finding a member in a table takes about as long as walking past this many.
+const STEPS_PER_LOOKUP: usize = 4;
 
 #[derive(Debug, Clone)]
 pub struct Set(Collection);
@@ -96,6 +102,21 @@ impl Set {
         })
     }
 
+    /// The members that `other` has too. Two tables of similar size have the same order, and are walked side by side.
+    pub fn shared_with<'a>(&'a self, other: &'a Self) -> impl Iterator<Item = Member<'a>> {
+        let is_walked = matches!((self.layout(), other.layout()), (Layout::Table, Layout::Table))
+            && self.0.hasher() == other.0.hasher()
+            && other.len() <= self.len().saturating_mul(STEPS_PER_LOOKUP);
+        let walked_count = if is_walked { self.len() } else { 0 };
+        let mut others = other.tree().iter().peekable();
+        let walked = self.tree().range(0..walked_count).filter(move |element| {
+            while others.next_if(|other| other < element).is_some() {}
+            others.peek() == Some(element)
+        });
+        let looked_up = self.range(walked_count..self.len()).filter(|member| other.contains(member));
+        walked.map(|element| Member(Text::Stored(members::split(element).0))).chain(looked_up)
+    }
+
     /// One step of a scan: the next cursor and about `count` members. A small set takes a single step.
     pub fn scan(&self, cursor: u64, count: usize) -> (u64, impl Iterator<Item = Member<'_>>) {
         let (next_cursor, ranks) = match self.layout() {
@@ -126,7 +147,7 @@ impl Set {
                 match intset::parse(member).map(|integer| (integer, integers.find(integer))) {
                     Some((_, Ok(_))) => return false,
                     Some((integer, Err(rank))) if integers.len() < INTSET_LEN_MAX => {
-                        self.set_integers(&integers.with(rank, integer));
+                        self.set_integers(&integers.with(&[(integer, rank)]));
                     }
                     Some(_) | None => {
                         self.convert(if fits_list { Encoding::Listpack } else { Encoding::Hashtable });
@@ -146,6 +167,29 @@ impl Set {
             }
         }
         true
+    }
+
+    /// Like [`Self::insert`] for each of `members` in turn. Returns how many were new.
+    pub fn insert_all(&mut self, members: impl Iterator<Item: Deref<Target = [u8]>>) -> usize {
+        let len = self.len();
+        let mut members = members.peekable();
+        while let Layout::Integers(integers) = self.layout() {
+            let mut added = SmallVec::<(i64, usize), INTEGERS_AT_ONCE>::new();
+            let count_max = INTEGERS_AT_ONCE.min(INTSET_LEN_MAX.saturating_sub(integers.len()));
+            while added.len() < count_max
+                && let Some(integer) = members.next_if_map(|member| intset::parse(&member).ok_or(member))
+            {
+                added.extend(integers.find(integer).err().map(|rank| (integer, rank)));
+            }
+            if added.is_empty() {
+                break;
+            }
+            added.sort_unstable();
+            added.dedup();
+            self.set_integers(&integers.with(&added));
+        }
+        members.for_each(|member| _ = self.insert(&member));
+        self.len() - len
     }
 
     /// Removes the member, and says whether it was there.
@@ -209,9 +253,7 @@ impl Set {
 
 impl<'a> Extend<Member<'a>> for Set {
     fn extend<I: IntoIterator<Item = Member<'a>>>(&mut self, members: I) {
-        for member in members {
-            self.insert(&member);
-        }
+        self.insert_all(members.into_iter());
     }
 }
 

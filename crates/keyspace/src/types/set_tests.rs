@@ -53,6 +53,40 @@ fn random_changes_agree_with_a_model() {
 }
 
 #[test]
+fn many_members_at_once_are_stored_as_one_by_one() {
+    for seed in 0..200 {
+        let mut dice = Dice::new(seed);
+        let range = 1 + dice.below(2000);
+        let mut draw = |_| match dice.below(1500) {
+            0 => "text".to_owned(),
+            1..5 => (i64::MIN >> dice.below(64)).to_string(),
+            _ => dice.below(range).to_string(),
+        };
+        let texts: Vec<_> = (0..4 * seed).map(&mut draw).collect();
+        let (earlier, later) = texts.split_at(texts.len() / 3);
+        let mut set = set_of(earlier);
+        let added = set.insert_all(later.iter().map(String::as_bytes));
+        let expected = set_of(&texts);
+        assert_eq!(added, expected.len() - set_of(earlier).len(), "seed {seed}");
+        assert_eq!(set.0.encoding(), expected.0.encoding(), "seed {seed}");
+        assert!(set.tree().iter().eq(expected.tree().iter()), "seed {seed}");
+    }
+}
+
+#[test]
+fn the_shared_members_are_those_that_the_other_set_contains() {
+    let sets = [(0, 0), (10, 20), (100, 700), (600, 1000), (900, 1000), (9000, 12_000)].map(|(count, range)| {
+        let mut dice = Dice::new(count);
+        ["", "m"].map(|prefix| set_of((0..count).map(|_| format!("{prefix}{}", dice.below(range)))))
+    });
+    for (one, other) in sets.as_flattened().iter().flat_map(|one| sets.as_flattened().iter().map(move |set| (one, set)))
+    {
+        let expected = one.iter().filter(|member| other.contains(member)).map(|member| member.to_vec());
+        assert!(one.shared_with(other).map(|member| member.to_vec()).eq(expected), "{} {}", one.len(), other.len());
+    }
+}
+
+#[test]
 fn the_encoding_changes_at_the_limits() {
     let with = |count: usize, last: &str| set_of((1..count).map(|number| number.to_string()).chain([last.into()]));
     for (count, last, encoding) in [

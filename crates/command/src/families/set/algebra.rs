@@ -185,7 +185,8 @@ impl Operands {
     }
 
     fn intersection(&self) -> impl Iterator<Item = Member<'_>> {
-        self.base.iter().filter(|member| self.others.iter().all(|other| other.contains(member)))
+        let (next, rest) = self.others.split_first().unwrap_or((&self.base, &[]));
+        self.base.shared_with(next).filter(|member| rest.iter().all(|other| other.contains(member)))
     }
 
     /// The result, in the smallest encoding that holds it.

@@ -21,7 +21,7 @@ fn sadd(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> Result
     let first = args.clone().word()?;
     let added = db.update(key, |set: &mut Set| {
         set.reserve(first, args.len());
-        Ok(args.map(|member| i64::from(set.insert(member))).sum())
+        Ok(set.insert_all(args) as i64)
     })?;
     db.notify_if(added > 0, Event::Sadd, key);
     reply.integer(added);
