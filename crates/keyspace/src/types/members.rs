@@ -95,7 +95,11 @@ pub fn build(source: &Tree, hasher: MemberHasher, split: impl Fn(&[u8]) -> (&[u8
 
 /// The member's value.
 pub fn get<'a>(table: &'a Tree, hasher: MemberHasher, member: &[u8]) -> Option<&'a [u8]> {
-    Place::find(table, hasher, member).1
+    // Few members share a hash, so a search for the hash alone spares the copy of the member.
+    match split(table.locate(&hash_of(hasher, member)).1?) {
+        (first, value) if first == member => Some(value),
+        (_, _) => Place::find(table, hasher, member).1,
+    }
 }
 
 /// The member and the value of one of a table's elements. A malformed element gives empty ones.
@@ -156,6 +160,20 @@ mod tests {
             assert!(Place::find(&table, hasher, member).0.remove(&mut table));
             assert!(!Place::find(&table, hasher, member).0.remove(&mut table));
         }
+    }
+
+    #[test]
+    fn members_with_the_same_hash_are_told_apart() {
+        let hasher = MemberHasher::new(HashSecret([1, 2, 3, 4]));
+        let mut seen = std::collections::BTreeMap::new();
+        let mut members = (0_u32..).map(u32::to_be_bytes);
+        let pair = members.find_map(|member| Some([seen.insert(hash_of(hasher, &member), member)?, member])).unwrap();
+        let mut table = Tree::EMPTY;
+        for member in &pair {
+            assert_eq!(get(&table, hasher, member), None);
+            Place::find(&table, hasher, member).0.put(&mut table, &[member]);
+        }
+        assert!(pair.iter().all(|member| get(&table, hasher, member) == Some(member)));
     }
 
     #[test]
