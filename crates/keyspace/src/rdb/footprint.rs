@@ -124,7 +124,7 @@ impl Footprint {
 }
 
 impl Payload<'_> {
-    /// Bounds a flat value by the sum of its elements. They are stored one at a time, so only the longest element
+    /// Bounds a flat value by the sum of its elements. Long ones are stored one at a time, so only the longest element
     /// counts for the working memory.
     fn measure_flat(self, value_type: ValueType) -> Footprint {
         let mut total_bytes = 0;

@@ -3,7 +3,7 @@
 //! | file | holds |
 //! |---|---|
 //! | `kinds` | the type bytes and versions |
-//! | `read`, `read_stream`, `write` | values |
+//! | `read`, `batch`, `read_stream`, `write` | values |
 //! | `modules/`, `cbor` | the types that Redis has in modules |
 //! | `input`, `output` | lengths, strings and times |
 //! | `packed` | listpacks, ziplists and intsets |
@@ -14,6 +14,7 @@
 //! § Reading runs at apply on a client's bytes. It never panics, and allocates only for bytes that it has read, never
 //! by a size that the input announces.
 
+mod batch;
 mod cbor;
 mod crc;
 mod error;

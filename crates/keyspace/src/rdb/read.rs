@@ -7,6 +7,7 @@ use std::borrow::Cow;
 use bytes::Bytes;
 use kvorum_runtime::clock::Timestamp;
 
+use crate::rdb::batch::Batch;
 use crate::rdb::error::DumpError;
 use crate::rdb::input::{Input, require};
 use crate::rdb::kinds::{self, Version};
@@ -87,17 +88,12 @@ pub fn read_possibly_empty(
             input.charge(string.len())?;
             return Ok(AnyValue::String(Bytes::from(Cow::into_owned(string)).into()));
         }
-        _ if is(ValueType::List) => build(hasher, |list: &mut List| {
-            read_list(kind, input, |item| {
-                list.push(End::Right, item);
-                true
-            })
-        }),
-        _ if is(ValueType::Set) => build(hasher, |set: &mut Set| read_set(kind, input, |member| set.insert(member))),
+        _ if is(ValueType::List) => build(hasher, |list| fill_list(kind, input, list)),
+        _ if is(ValueType::Set) => build(hasher, |set| fill_set(kind, input, set)),
         _ if is(ValueType::SortedSet) => {
             build(hasher, |zset: &mut SortedSet| read_zset(kind, input, |member, score| zset.insert(member, score)))
         }
-        _ if is(ValueType::Hash) => build(hasher, |hash: &mut Hash| read_hash(kind, input, |field| hash.insert(field))),
+        _ if is(ValueType::Hash) => build(hasher, |hash| fill_hash(kind, input, hash)),
         kinds::STREAM
         | kinds::STREAM_COUNTERS
         | kinds::STREAM_ACTIVE_TIMES
@@ -115,6 +111,33 @@ fn build<T: CollectionType>(
 ) -> Result<Collection, DumpError> {
     let mut value = T::from(Collection::new(T::TYPE, hasher));
     fill(&mut value).map(|()| value.into())
+}
+
+fn fill_list(kind: u8, input: &mut Input<'_>, list: &mut List) -> Result<(), DumpError> {
+    let mut batch = Batch::default();
+    let mut store = |items: &[[&[u8]; 1]]| {
+        list.extend(End::Right, items.as_flattened().iter().copied());
+        true
+    };
+    read_list(kind, input, |item| batch.add([item], &mut store))?;
+    require(batch.flush(store))
+}
+
+fn fill_set(kind: u8, input: &mut Input<'_>, set: &mut Set) -> Result<(), DumpError> {
+    let mut batch = Batch::default();
+    let mut store = |members: &[[&[u8]; 1]]| set.insert_all(members.as_flattened().iter().copied()) == members.len();
+    read_set(kind, input, |member| batch.add([member], &mut store))?;
+    require(batch.flush(store))
+}
+
+fn fill_hash(kind: u8, input: &mut Input<'_>, hash: &mut Hash) -> Result<(), DumpError> {
+    let mut batch = Batch::default();
+    let store = |hash: &mut Hash, pairs: &[[&[u8]; 2]]| !hash.insert_all(pairs).contains(&false);
+    read_hash(kind, input, |field| match field.expire_at {
+        None => batch.add([field.name, field.value], |pairs| store(hash, pairs)),
+        Some(_) => batch.flush(|pairs| store(hash, pairs)) && hash.insert(field),
+    })?;
+    require(batch.flush(|pairs| store(hash, pairs)))
 }
 
 /// Reads a count, and calls `read` that many times.
