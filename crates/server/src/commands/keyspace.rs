@@ -154,7 +154,7 @@ pub async fn random_key(context: &mut CommandContext<'_>) {
             drawn => drawn,
         }
     } else {
-        across::random_key(&context.shared.executor(), context.session).await
+        across::random_key(&context.shared.executor(), context.session, seed).await
     };
     match drawn {
         Ok(Some(key)) => context.reply.bulk(&key),

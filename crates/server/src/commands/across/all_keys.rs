@@ -141,8 +141,7 @@ fn sum(parts: impl IntoIterator<Item = DatabaseCounts>) -> DatabaseCounts {
 }
 
 /// Every group draws a key. One of those is chosen, weighted by the groups' numbers of keys.
-pub async fn random_key(executor: &Executor<'_>, session: &mut Session) -> Result<Option<Bytes>, WireError> {
-    let seed = random::draw_u64();
+pub async fn random_key(executor: &Executor<'_>, session: &mut Session, seed: u64) -> Result<Option<Bytes>, WireError> {
     let database = session.database;
     if let Some(group) = only_group(executor.local)
         && let Some(drawn) = whole(read_led(&group, |group| draw_among(group, &SlotSet::ALL, database, seed)).await)
