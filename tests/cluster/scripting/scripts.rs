@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use crate::harness::requests::{connect, say};
-use crate::harness::{Cluster, Connection, Node, encode, eventually};
+use crate::harness::{Cluster, Connection, LONG_WAIT, Node, encode, eventually};
 
 const ENDLESS: &str = "redis.call('set', KEYS[1], 'changed') while true do pcall(function() while true do end end) end";
 
@@ -263,4 +263,24 @@ fn the_time_limit_counts_processor_time_and_a_longer_lua_time_limit_raises_it() 
     eventually(30 * LIMIT, String::new, || stopped.elapsed() > LIMIT);
     node.signal("CONT");
     assert_eq!(client.receive().unwrap().text(), "done");
+}
+
+#[test]
+fn other_clients_are_served_between_brief_scripts_that_barriers_separate() {
+    let cluster = Cluster::start(1, &["--threads", "1"]);
+    let node = &cluster.nodes[0];
+    let runner = &mut connect(node);
+    let observer = &mut connect(node);
+    let sha = runner.call(&["SCRIPT", "LOAD", "for n = 1, 6e4 do end"]).unwrap().text();
+    let name = |name: &str| encode(&["CLIENT", "SETNAME", name]);
+    let step = [encode(&["EVALSHA", &sha, "0"]), name("running")].concat();
+    let step_count = 20;
+    let mut is_seen_running = || {
+        runner.send_raw(&[step.repeat(step_count), name("idle")].concat()).unwrap();
+        let is_seen = say(observer, "CLIENT LIST").contains("name=running");
+        (0..=2 * step_count).for_each(|_| drop(runner.receive().unwrap()));
+        is_seen
+    };
+    // A script that overruns goes to another thread, so a single sighting could be chance.
+    eventually(LONG_WAIT, String::new, || (0..5).all(|_| is_seen_running()));
 }

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use bytes::Bytes;
 use kvorum_command::acl::{DEFAULT_USER, Permissions};
@@ -107,6 +108,9 @@ pub struct Session {
     /// CLUSTER PEER.
     pub callee: Callee,
     pub(crate) sampler: WriteSampler,
+    /// The time that scripts and transactions without keys have taken since they last let other tasks run. § It outlives
+    /// a run of requests, because any barrier ends a run without a wait.
+    pub(crate) worked_without_keys: Duration,
 }
 
 impl Session {
@@ -146,6 +150,7 @@ impl Session {
             shown_slots: None,
             known_masters: KnownMasters::default(),
             callee: Callee::default(),
+            worked_without_keys: Duration::ZERO,
         }
     }
 

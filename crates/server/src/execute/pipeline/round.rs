@@ -51,8 +51,6 @@ pub(super) struct Rounds<'a> {
     is_publishing: bool,
     /// This node had no memory for the answers to a call. Requests now go one by one, so that only the large one fails.
     sends_singly: bool,
-    /// The time that requests without keys have taken since this task last let others run.
-    worked: Duration,
 }
 
 /// § A write may or may not have happened, so the connection must be closed.
@@ -69,14 +67,7 @@ struct Call {
 
 impl<'a> Rounds<'a> {
     pub fn new(shared: &'a Arc<Shared>, has_several_calls: bool) -> Self {
-        Self {
-            shared,
-            retry: Retry::new(&shared.local),
-            has_several_calls,
-            is_publishing: false,
-            sends_singly: false,
-            worked: Duration::ZERO,
-        }
+        Self { shared, retry: Retry::new(&shared.local), has_several_calls, is_publishing: false, sends_singly: false }
     }
 
     /// Makes one round. The first of the requests must be open.
@@ -132,10 +123,10 @@ impl<'a> Rounds<'a> {
         &mut self,
         state: &mut State,
         request: Arc<Request>,
-        session: &Session,
+        session: &mut Session,
     ) -> Result<(), UnknownOutcome> {
         let caller = caller(self.shared, session);
-        let answered = match self.try_briefly(&request, &caller).await {
+        let answered = match self.try_briefly(&request, &caller, &mut session.worked_without_keys).await {
             Some(answered) => answered,
             None => {
                 let running = request.clone();
@@ -157,16 +148,21 @@ impl<'a> Rounds<'a> {
     }
 
     /// Runs a request without keys on this worker. `None` if it needs another thread.
-    async fn try_briefly(&mut self, request: &Request, caller: &Caller) -> Option<Result<Answer, Unanswered>> {
+    async fn try_briefly(
+        &self,
+        request: &Request,
+        caller: &Caller,
+        worked: &mut Duration,
+    ) -> Option<Result<Answer, Unanswered>> {
         // A monitor would see the commands of a request that overruns twice.
         if request.bytes > BRIEF_REQUEST_BYTES_MAX || self.shared.monitors.is_in_use() {
             return None;
         }
         let began = Boottime::now();
         let answered = answer_without_keys(request, caller, Some(ProcessorTime::start_lazily()));
-        self.worked += Boottime::now().saturating_since(began);
-        if self.worked >= BRIEF_WITHOUT_KEYS_MAX {
-            self.worked = Duration::ZERO;
+        *worked += Boottime::now().saturating_since(began);
+        if *worked >= BRIEF_WITHOUT_KEYS_MAX {
+            *worked = Duration::ZERO;
             tokio::task::yield_now().await;
         }
         Some(answered).filter(|answered| !matches!(answered, Err(Unanswered::Halted(halt)) if halt.is_overrun()))
