@@ -162,7 +162,7 @@ fn private_server(shared: &Shared) -> impl FnMut() -> io::Result<UnixStream> + u
     move || {
         let peer = GatewayPeer { remote: address, local: address };
         let connection = GatewayConnection::open(server.clone(), peer, &runtime).map_err(io::Error::other)?;
-        serving.push(connection.task);
+        serving.push(connection.server_end);
         let socket = connection.socket.into_std()?;
         socket.set_nonblocking(false).map(|()| socket)
     }

@@ -9,11 +9,10 @@ use bytes::{Bytes, BytesMut};
 use futures_util::stream;
 use http_body_util::{BodyExt, StreamBody};
 use hyper::body::Frame;
-use kvorum_server::GatewayConnection;
+use kvorum_server::{GatewayConnection, GatewayEnd};
 use parking_lot::Mutex;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufStream};
 use tokio::net::UnixStream;
-use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use super::error::ApiError;
@@ -25,7 +24,7 @@ pub const PIECE_BYTES_MAX: usize = 64 << 10;
 
 pub struct KeyClient {
     socket: BufStream<UnixStream>,
-    _task: JoinSet<()>,
+    server_end: GatewayEnd,
 }
 
 /// The client that has answered an HTTP connection's last request. Each request carries this in its extensions.
@@ -65,7 +64,7 @@ impl SpareClient {
 
 impl KeyClient {
     pub fn new(connection: GatewayConnection) -> Self {
-        Self { socket: BufStream::new(connection.socket), _task: connection.task }
+        Self { socket: BufStream::new(connection.socket), server_end: connection.server_end }
     }
 
     /// Runs a command that writes no key.
@@ -100,9 +99,10 @@ impl KeyClient {
         self.answer().await.unwrap_or(Err(ApiError::OutcomeUnknown))
     }
 
-    /// False once the server has closed the connection, as it does for `timeout` or CLIENT KILL.
+    /// False once the server has closed the connection, as it does for `timeout`, or is about to.
     fn is_open(&self) -> bool {
-        self.socket.get_ref().try_read(&mut [0]).is_err_and(|error| error.kind() == io::ErrorKind::WouldBlock)
+        !self.server_end.is_killed()
+            && self.socket.get_ref().try_read(&mut [0]).is_err_and(|error| error.kind() == io::ErrorKind::WouldBlock)
     }
 
     /// The value that [`Answer::Value`] has announced.

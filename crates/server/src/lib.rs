@@ -74,7 +74,7 @@ pub use commands::{
 };
 #[cfg(debug_assertions)]
 pub use connection::SimulatedConnection;
-pub use connection::{GatewayConnection, GatewayError, GatewayPeer, Listener, serve_again};
+pub use connection::{GatewayConnection, GatewayEnd, GatewayError, GatewayPeer, Listener, serve_again};
 pub use local_node::LocalNode;
 pub use per_group::Executor;
 pub use pubsub::{Messaging, Source, publish_answered};

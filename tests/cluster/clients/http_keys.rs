@@ -78,9 +78,11 @@ fn requests_on_one_connection_share_a_client_but_no_login_or_database() {
     assert_eq!([read("own", narrow), read("own", Some("narrow:wrong")), read("own", narrow)], ["mine", "401", "mine"]);
     say(admin, "ACL SETUSER narrow off");
     assert_eq!([read("own", narrow), read("k", None)], ["401", "zero"]);
-    say(admin, "CLIENT KILL TYPE normal");
-    eventually(WAIT, || node.log(), || say(admin, "CLIENT LIST").lines().count() == 1);
-    assert_eq!(read("k", None), "zero");
+    // The socket of a killed client is closed a moment after the reply.
+    for _ in 0..200 {
+        say(admin, "CLIENT KILL TYPE normal");
+        assert_eq!(read("k", None), "zero");
+    }
     say(admin, "CONFIG SET requirepass password");
     assert_eq!(read("k", None), "401");
 }

@@ -6,14 +6,15 @@
 use std::io;
 use std::net::SocketAddr;
 use std::os::fd::AsRawFd;
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::sync::{Arc, Weak};
 
 use kvorum_runtime::task::Spawn;
 use tokio::net::UnixStream;
 use tokio::runtime::Handle;
 use tokio::task::JoinSet;
 
+use crate::clients::Client;
 use crate::connection::lifetime::{self, Registered};
 use crate::session::Accepted;
 use crate::shared::Shared;
@@ -22,8 +23,20 @@ use crate::shared::Shared;
 pub struct GatewayConnection {
     /// Speaks RESP2. Commands for another node's keys are forwarded, also in cluster mode.
     pub socket: UnixStream,
-    /// Owns the task that serves the other end.
-    pub task: JoinSet<()>,
+    pub server_end: GatewayEnd,
+}
+
+/// The server's end of a [`GatewayConnection`].
+pub struct GatewayEnd {
+    client: Weak<Client>,
+    _task: JoinSet<()>,
+}
+
+impl GatewayEnd {
+    /// True as soon as CLIENT KILL or a change of its user has ended the client. The socket is closed only later.
+    pub fn is_killed(&self) -> bool {
+        self.client.upgrade().is_none_or(|client| client.is_killed())
+    }
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -58,12 +71,13 @@ impl GatewayConnection {
         shared.stats.node.connections.increment(1.0);
         shared.stats.node.connections_total.increment(1);
         client.switches.never_redirected.store(true, Ordering::Relaxed);
+        let watched = Arc::downgrade(&client);
         // The guard is created outside the task, so that the client is unregistered even if its task is aborted before
         // it has started.
         let registered = Registered { client, shared };
         let mut task = JoinSet::new();
         task.start_on(lifetime::serve(Accepted::Unix(served), registered, password_needed, None), runtime);
-        Ok(Self { socket, task })
+        Ok(Self { socket, server_end: GatewayEnd { client: watched, _task: task } })
     }
 }
 

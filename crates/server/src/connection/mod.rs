@@ -19,7 +19,7 @@ mod simulated;
 mod size_limits;
 
 pub use demotion::close_clients_on_demotion;
-pub use gateway::{GatewayConnection, GatewayError, GatewayPeer};
+pub use gateway::{GatewayConnection, GatewayEnd, GatewayError, GatewayPeer};
 pub(super) use handshake::{REFUSAL_COUNT_MAX, refuse};
 pub(super) use listener::{ACCEPT_PAUSE, tune};
 pub use listener::{Listener, serve_again};
