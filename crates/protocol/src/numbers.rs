@@ -13,8 +13,8 @@ pub fn with_double_text<T>(value: f64, take: impl FnOnce(&[u8]) -> T) -> T {
         let mut buffer = zmij::Buffer::new();
         let text = buffer.format_finite(value).as_bytes();
         let is_plain = size < 1e4 || text.iter().rev().take(7).any(|byte| *byte == b'.');
-        // § Where two texts are equally near, zmij takes the even one and Redis the larger. That needs 16 digits, and
-        // a value whose exact digits are hardly more.
+        // § Where two texts are equally near, zmij takes the even one and `double_text` the larger. That needs 16
+        // digits, and a value whose exact digits are hardly more.
         let scaled = size * f64::from(1 << 26);
         let may_be_tied = text.len() > 16 && (scaled >= 1e18 || scaled as i64 as f64 == scaled);
         if is_plain && !may_be_tied {
