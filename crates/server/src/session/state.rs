@@ -108,8 +108,8 @@ pub struct Session {
     /// CLUSTER PEER.
     pub callee: Callee,
     pub(crate) sampler: WriteSampler,
-    /// The time that scripts and transactions without keys have taken since they last let other tasks run. § It outlives
-    /// a run of requests, because any barrier ends a run without a wait.
+    /// The time that scripts and transactions without keys have taken since they last let other tasks run. § It
+    /// outlives a run of requests, because any barrier ends a run without a wait.
     pub(crate) worked_without_keys: Duration,
 }
 
