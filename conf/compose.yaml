@@ -18,6 +18,8 @@ x-node: &node
     KVORUM_INITIAL_CLUSTER: kvorum-1:6379,kvorum-2:6379,kvorum-3:6379
     # Nodes forward commands to the leader. A redirection would name a container, which the host cannot resolve.
     KVORUM_CLUSTER_ENABLED: "no"
+    # With auto, the nodes are a cache that may evict any key, within mem_limit.
+    KVORUM_CACHE: ${KVORUM_CACHE:-}
     # The cache's keys, such as cache: or db=1. Only those are evicted. Without it, a full node refuses writes.
     KVORUM_EVICT_ONLY: ${KVORUM_EVICT_ONLY:-}
     # For a pair with a cluster on another machine, which also needs PUBLISH_KVORUM_ON. Empty values count as unset.

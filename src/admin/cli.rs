@@ -9,9 +9,10 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
 
+use clap::builder::ArgPredicate;
 use clap::{Args, CommandFactory, Parser, Subcommand};
 use kvorum_config::daemon::start_in_background;
-use kvorum_config::{Config, ConfigError, HostPort, LoadedConfig, LogFormat, YesNo, proxy_help};
+use kvorum_config::{CacheSize, Config, ConfigError, HostPort, LoadedConfig, LogFormat, YesNo, proxy_help};
 use kvorum_control::bootstrap::{damaged_tail, power_loss};
 use kvorum_control::files::{arguments_as_text, load_proxy_settings, load_settings, settings_without_flags};
 use kvorum_transfer::client::{Access, AccessError, AccessFlags, check_health};
@@ -204,10 +205,18 @@ pub struct LocalFlags {
     /// Client port of the first node; the other nodes use the next ports.
     #[arg(long, default_value_t = 7001, value_parser = clap::value_parser!(u16).range(1..=55_000))]
     pub port: u16,
-    /// Directory for data and logs; with --plain the default is ./kvorum-plain. Run again with the same --nodes and
-    /// --port to reuse the data.
-    #[arg(long, default_value = "./kvorum-local", default_value_if("plain", "true", "./kvorum-plain"))]
+    /// Directory for data and logs; the default is ./kvorum-cache with --cache, and ./kvorum-plain with --plain. Run
+    /// again with the same --nodes and --port to reuse the data.
+    #[arg(
+        long,
+        default_value = "./kvorum-local",
+        default_value_if("cache", ArgPredicate::IsPresent, "./kvorum-cache"),
+        default_value_if("plain", "true", "./kvorum-plain")
+    )]
     pub dir: PathBuf,
+    /// Be an evicting cache with this much memory for each node; auto divides the machine's. Implies --plain.
+    #[arg(long, value_name = "SIZE", conflicts_with_all = ["cluster_enabled", "evict_only"])]
+    pub cache: Option<CacheSize>,
     /// Look like one Redis server, for clients without cluster support: one group, and a proxy to connect to.
     #[arg(long, conflicts_with = "cluster_enabled")]
     pub plain: bool,
@@ -227,6 +236,12 @@ pub struct LocalFlags {
     /// Flags to pass to every node, as in: kvorum local -- --appendfsync everysec
     #[arg(last = true, value_name = "SERVER FLAGS")]
     pub server_flags: Vec<String>,
+}
+
+impl LocalFlags {
+    pub(super) fn is_plain(&self) -> bool {
+        self.plain || self.cache.is_some()
+    }
 }
 
 #[derive(Debug, Args)]

@@ -172,7 +172,8 @@ fn plan_nodes(flags: &LocalFlags, dir: &Path) -> Vec<NodePlan> {
         let name = if is_proxy { "proxy".to_owned() } else { node_directory_name(index + 1) };
         let mut words = flags.server_flags.clone();
         words.extend(flags.cluster_enabled.map(|value| format!("--cluster-enabled={value}")));
-        words.extend(flags.plain.then(|| "--cluster-enabled=no".to_owned()));
+        words.extend(flags.is_plain().then(|| "--cluster-enabled=no".to_owned()));
+        words.extend(flags.cache.map(|size| format!("--cache={size}")));
         words.extend(flags.spread.iter().map(|prefixes| format!("--spread={prefixes}")));
         words.extend(flags.evict_only.iter().map(|entries| format!("--evict-only={entries}")));
         words.extend([
@@ -193,7 +194,7 @@ fn plan_nodes(flags: &LocalFlags, dir: &Path) -> Vec<NodePlan> {
             pid_file: None,
         }
     };
-    (0..flags.nodes + u16::from(flags.proxy || flags.plain)).map(plan).collect()
+    (0..flags.nodes + u16::from(flags.proxy || flags.is_plain())).map(plan).collect()
 }
 
 /// A peer, HTTP or Sentinel port that is given is the first node's; the others follow, as their client ports do.
@@ -330,7 +331,7 @@ fn announce(plans: &[NodePlan], flags: &LocalFlags, given: &Config) {
     say(&format!("Kvorum: {} nodes on 127.0.0.1, ports {ports}; data and logs in {dir}", plans.len()));
     let follow = if given.cluster_enabled { "-c " } else { "" };
     let tls = tls_flags(given);
-    if let Some(NodePlan { address, .. }) = proxies.first().filter(|_| flags.plain) {
+    if let Some(NodePlan { address, .. }) = proxies.first().filter(|_| flags.is_plain()) {
         let scheme = if given.tls { "rediss" } else { "redis" };
         say(&format!("  connect   {scheme}://{address} with any client, or redis-cli -p {}{tls}", address.port));
     } else {
@@ -498,6 +499,7 @@ mod tests {
             nodes,
             port: 7001,
             dir: PathBuf::from("/d"),
+            cache: None,
             plain: false,
             cluster_enabled: None,
             spread: Vec::new(),

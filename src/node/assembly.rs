@@ -80,7 +80,7 @@ pub fn formation_config(config: &Config, registered: Option<&NodeInfo>) -> Forma
         election_timeout,
         waits,
         tls: Tls::default(),
-        spread: WantedSpread { spread, cluster_enabled: config.chosen_mode() },
+        spread: WantedSpread { spread, cluster_enabled: config.chosen_mode(), expects_cache: config.expects_cache() },
         inherited: None,
         founding_refusal: super::password_files::founding_refusal(config),
     }

@@ -5,12 +5,16 @@
 //! | founds the cluster | set what has no value yet |
 //! | joins the cluster | set nothing |
 //! | is restarted | set what differs from its record (`files/flag_record.rs`) |
+//!
+//! § The values that `--cache` implies count only at founding. A store never becomes a cache through a node's flag.
 
 use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use kvorum_config::{ConfigTable, EVICT_ONLY, LoadedConfig, MAXMEMORY_POLICY, NO_LIST, NOEVICTION, imply_policy};
+use kvorum_config::{
+    ConfigTable, EVICT_ONLY, LoadedConfig, MAXMEMORY_POLICY, NO_LIST, NOEVICTION, NOT_A_CACHE, imply_policy,
+};
 use kvorum_control::files::FlagRecord;
 use kvorum_control::plane::ControlPlane;
 use kvorum_raft::NodeFile;
@@ -40,7 +44,7 @@ impl ClusterFlags {
         // § The record has the policy as it was given, also where a list overrules it. Otherwise the same flag would
         // count as changed once the list has gone.
         given.insert(MAXMEMORY_POLICY.to_owned(), loaded.config.maxmemory_policy.to_string());
-        given.retain(|name, _| is_given(name));
+        given.retain(|name, _| is_given(name) || loaded.implied.contains(name));
         let (flags, from_file) = given.into_iter().partition(|(name, _)| loaded.overriding.contains(name));
         let record = FlagRecord { cluster: topology.cluster_id().to_string(), flags, file: from_file };
         let earlier = FlagRecord::read(&directory)?.filter(|earlier| earlier.cluster == record.cluster);
@@ -49,8 +53,16 @@ impl ClusterFlags {
             None if file.plan().is_none() => (ConfigSource::Founding, ConfigValues::new()),
             None => (ConfigSource::Founding, record.values()),
         };
-        let list = topology.config().and_then(|config| config.values().get(EVICT_ONLY));
-        settle_policy(&mut values, &record, list.is_some_and(|list| list != NO_LIST));
+        let value_of = |name| topology.config().and_then(|config| config.values().get(name));
+        let had_list = value_of(EVICT_ONLY).is_some_and(|list| list != NO_LIST);
+        if earlier.is_some() {
+            let is_store = had_list || value_of(MAXMEMORY_POLICY).is_none_or(|policy| policy == NOEVICTION);
+            if is_store && loaded.implied.contains(MAXMEMORY_POLICY) && values.contains_key(MAXMEMORY_POLICY) {
+                return Err(io::Error::other(NOT_A_CACHE));
+            }
+            values.retain(|name, _| !loaded.implied.contains(name));
+        }
+        settle_policy(&mut values, &record, had_list);
         let change = (!values.is_empty()).then_some((source, values));
         Ok(Self { directory, record: Some(record).filter(|record| earlier.as_ref() != Some(record)), change })
     }

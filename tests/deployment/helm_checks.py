@@ -43,6 +43,8 @@ REFUSED = {
     "spread={cache:*}": "spread",
     "memory.evictOnly={cache:*}": "evictOnly",
     "memory.evictOnly={cache:},memory.policy=allkeys-lru": "needs memory.policy=noeviction",
+    "cache=true,memory.evictOnly={cache:}": "memory.evictOnly alone",
+    "cache=true,history=1h": "storage.type=disk",
     "history=1h,storage.type=memory": "storage.type=disk",
     "standbyAddress={west.example.com}": "standbyAddress",
     "standbyAddress={redis://west:6379}": "standbyAddress",
@@ -198,6 +200,19 @@ def check_evict_only() -> None:
     ok("helm: the nodes get the list of keys to evict")
 
 
+def check_cache() -> None:
+    cases: list[tuple[Spec, list[str | None]]] = [
+        ({}, [None, "disk", "noeviction"]),
+        ({"cache": True}, ["auto", "memory", None]),
+        ({"cache": True, "storage": {"type": "disk"}, "memory": {"policy": "allkeys-lru"}}, ["auto", "disk", "allkeys-lru"]),
+    ]
+    for values, expected in cases:
+        (container,) = pod_templates(render(MINIMAL | values))[0]["spec"]["containers"]
+        variables = {entry["name"]: entry.get("value") for entry in container["env"]}
+        assert [variables.get(f"KVORUM_{name}") for name in ("CACHE", "STORAGE", "MAXMEMORY_POLICY")] == expected
+    ok("helm: cache changes only defaults")
+
+
 def check_memory(objects: Objects, maxmemory: str | None) -> None:
     (container,) = pod_templates(objects)[0]["spec"]["containers"]
     assert container["resources"]["limits"] == {"memory": "2Gi"}
@@ -240,6 +255,7 @@ def check(network: Network) -> None:
     ok("helm and manifests: only the container's memory is limited, unless maxmemory is given")
     check_spread()
     check_evict_only()
+    check_cache()
     check_standby()
     check_standby_address()
     ok("helm: a standby's source comes from a Secret, and the nodes get their cluster's address")

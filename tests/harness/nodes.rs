@@ -236,9 +236,9 @@ impl Node {
         self.ask(words).text().contains("cluster_state:ok")
     }
 
-    /// Whether its flags say `--cluster-enabled no`.
+    /// Whether its flags say `--cluster-enabled no`, or imply it.
     pub fn is_plain(&self) -> bool {
-        self.flags.windows(2).any(|words| words == ["--cluster-enabled", "no"])
+        self.flags.windows(2).any(|words| words == ["--cluster-enabled", "no"] || words[0] == "--cache")
     }
 }
 

@@ -16,6 +16,10 @@ size: 3
 # cluster  cluster clients spread their writes over all nodes; they must run inside Kubernetes
 mode: plain
 
+# With true, the nodes are a cache that may evict any key, within memory.limit; see docs/use/caching.md. It is fixed when
+# the cluster is founded.
+cache: false
+
 # The key prefixes of a cache that outgrows one node, such as ["cache:"]. Only those keys are spread over all nodes.
 # Needs plain mode, and is fixed at the installation. A standby takes its source's prefixes.
 spread: []
@@ -29,7 +33,8 @@ auth:
 # Fixed at the installation.
 storage:
   # disk, or memory for a cache whose keys live only while a majority of their replicas runs. Both need a volume.
-  type: disk
+  # Default: disk, or memory with cache.
+  type: ""
   size: 10Gi
   # Default: the default StorageClass.
   className: ""
@@ -42,8 +47,8 @@ memory:
   limit: 2Gi
   # An optional lower limit for the data alone, such as 1gb or 50%. Empty keeps the cluster's setting, and 0 removes it.
   maxmemory: ""
-  # With noeviction a full node refuses writes. If every key is cache, choose allkeys-weighted.
-  policy: noeviction
+  # With noeviction a full node refuses writes. Default: noeviction, or allkeys-weighted with cache.
+  policy: ""
   # The cache beside sessions, locks or queues, such as ["cache:"] or ["db=1"]; see docs/use/caching.md. Only those keys
   # are evicted, and policy must be noeviction. Empty keeps the cluster's list, and ["none"] removes it.
   evictOnly: []

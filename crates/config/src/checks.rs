@@ -13,6 +13,7 @@ const ADDRESS_COUNT_MAX: usize = 256;
 /// Of `spread`.
 const PREFIX_COUNT_MAX: usize = 64;
 const PREFIX_BYTES_MAX: usize = 256;
+pub(super) const MEMORY_LIMIT_BYTES_MIN: u64 = 64 << 20;
 
 impl Config {
     /// Refuses settings that a cluster of so many nodes, with so many copies of each key, can never satisfy.
@@ -157,7 +158,7 @@ impl Config {
         if (1..SOCKET_BYTES_MIN).contains(&self.client_socket_buffer.0) {
             return Err(format!("client-socket-buffer: {} is below 16kb; 0 chooses a size", self.client_socket_buffer));
         }
-        if (1..64 * MB).contains(&self.memory_limit.0) {
+        if (1..MEMORY_LIMIT_BYTES_MIN).contains(&self.memory_limit.0) {
             return Err(format!("memory-limit: {} is below 64mb; 0 leaves the limit to the system", self.memory_limit));
         }
         for (name, size, min, max) in bounds {

@@ -9,6 +9,7 @@
 //! into effect: [`tls`] holds certificates and encrypted connections, and [`daemon`] holds logging, signals and service
 //! managers.
 
+mod cache;
 mod checks;
 pub mod daemon;
 mod derived;
@@ -38,6 +39,7 @@ mod units;
 mod url;
 mod zone;
 
+pub use cache::{CacheSize, EARLY_FILLS, NOT_A_CACHE};
 pub use environment::{Environment, setting_in};
 pub use evict_only::{
     EVICT_ONLY, EVICT_ONLY_POLICY, EVICTION_SETTINGS, MAXMEMORY_POLICY, NO_LIST, NOEVICTION, imply_policy,

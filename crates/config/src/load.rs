@@ -54,6 +54,8 @@ pub struct LoadedConfig {
     pub given: BTreeSet<String>,
     /// Those of them that the command line or the environment gave, which override the file.
     pub overriding: BTreeSet<String>,
+    /// The cluster-wide settings that no source gave, and whose values follow from `cache`.
+    pub implied: BTreeSet<String>,
     /// Whether `config.bind` was given, by any source.
     pub names_bind: bool,
     /// The command line has `--requirepass ""`. An empty value from another source may be an accident.
@@ -113,7 +115,8 @@ pub fn load_with(
     environment: &Environment<'_>,
     files: Files<'_>,
 ) -> Result<LoadedConfig, ConfigError> {
-    let loaded = load_unchecked(flags, environment, files)?;
+    let mut loaded = load_unchecked(flags, environment, files)?;
+    loaded.implied = loaded.config.settle_cache(&loaded.given).map_err(ConfigError::Combination)?;
     loaded.config.check().map_err(ConfigError::Combination)?;
     Ok(loaded)
 }
@@ -192,7 +195,16 @@ pub fn load_unchecked(
     if has_redis_file && !names_bind && !config.is_socket_only() {
         warnings.push("the config file has no bind; unlike Redis, Kvorum does not listen on every address then".into());
     }
-    Ok(LoadedConfig { config, file, given, overriding, names_bind, removes_password, warnings })
+    Ok(LoadedConfig {
+        config,
+        file,
+        given,
+        overriding,
+        implied: BTreeSet::new(),
+        names_bind,
+        removes_password,
+        warnings,
+    })
 }
 
 /// The systemd unit and the image set the directory, so whoever edits the file may not know that it is overridden.

@@ -7,6 +7,7 @@ use std::path::PathBuf;
 
 use clap::{Args, ValueEnum, value_parser};
 
+use super::cache::CacheSize;
 use super::keyspace_events::KeyspaceEvents;
 use super::redis_version::{DEFAULT_REDIS_VERSION, RedisVersion};
 use super::syntax::Syntax;
@@ -365,6 +366,11 @@ pub struct Config {
     /// closed.
     #[arg(long, default_value = "256mb", value_name = "SIZE|PERCENT", help_heading = "Limits")]
     pub maxmemory_clients: MemoryLimit,
+    /// Be an evicting cache for any client, within this much memory; auto takes the container's limit. It changes the
+    /// defaults to --memory-limit SIZE --maxmemory-policy allkeys-weighted --storage memory --cluster-enabled no
+    /// --early-fills yes.
+    #[arg(long, value_name = "SIZE", help_heading = "Limits")]
+    pub cache: Option<CacheSize>,
     /// Most memory that this process may take. To stay below it, the node evicts keys, delays writes or refuses them. 0
     /// means the least of its container's limit, its address space and the machine's memory, which also cap any other
     /// value.
@@ -384,6 +390,17 @@ pub struct Config {
     /// Which of the keys that --evict-only names are evicted first. Cluster-wide.
     #[arg(long, value_enum, default_value = "allkeys-weighted", value_name = "POLICY", help_heading = "Limits")]
     pub evict_only_policy: EvictionPolicy,
+    /// Acknowledge the SET of an absent key that may be evicted before it is replicated. If the leader then fails, the
+    /// key may be absent again. Cluster-wide.
+    #[arg(
+        long,
+        value_enum,
+        default_value = "no",
+        value_name = "YES|NO",
+        hide_possible_values = true,
+        help_heading = "Limits"
+    )]
+    pub early_fills: YesNo,
     /// How many keys the lru, lfu and ttl policies compare for each eviction. Cluster-wide.
     #[arg(long, default_value_t = 5, value_name = "COUNT", value_parser = value_parser!(u32).range(1..=64),
           help_heading = "Limits")]

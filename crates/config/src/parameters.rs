@@ -7,6 +7,7 @@
 
 use std::path::Path;
 
+use super::cache::EARLY_FILLS;
 use super::evict_only::{EVICT_ONLY, EVICT_ONLY_POLICY, MAXMEMORY_POLICY};
 use super::options::Config;
 use super::units::LogLevel;
@@ -239,6 +240,7 @@ pub(super) static PARAMETERS: &[Parameter] = &[
     live(MAXMEMORY_POLICY, POLICIES, |config| config.maxmemory_policy.to_string()).cluster_wide(),
     live(EVICT_ONLY, Kind::EvictOnly, |config| config.evict_only_list().unwrap_or_default().to_string()).cluster_wide(),
     live(EVICT_ONLY_POLICY, POLICIES, |config| config.evict_only_policy.to_string()).cluster_wide(),
+    live(EARLY_FILLS, Kind::YesNo, |config| config.early_fills.to_string()).cluster_wide(),
     live("maxmemory-samples", Kind::Integer { min: 1, max: 64 }, |config| config.maxmemory_samples.to_string())
         .cluster_wide(),
     live("notify-keyspace-events", Kind::KeyspaceEvents, |config| config.notify_keyspace_events.to_string())
@@ -286,6 +288,7 @@ pub(super) static PARAMETERS: &[Parameter] = &[
     started_with("node-down-after", |config| config.node_down_after.to_string()),
     started_with("log-segment-bytes", |config| config.log_segment_bytes.0.to_string()),
     started_with("log-bytes-max", |config| config.log_bytes_max.0.to_string()),
+    started_with("cache", |config| config.cache.map(|size| size.to_string()).unwrap_or_default()),
     started_with("memory-limit", |config| config.memory_limit.0.to_string()),
     started_with("client-socket-buffer", |config| config.client_socket_buffer.0.to_string()),
     started_with("disk-free-min", |config| config.disk_free_min.0.to_string()),

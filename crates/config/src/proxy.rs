@@ -17,6 +17,7 @@ const SERVER_ONLY: &[(&str, &[&str])] = &[
         &[
             "data-dir",
             "dir",
+            "cache",
             "storage",
             "appendfsync",
             "appendonly",
@@ -43,6 +44,7 @@ const SERVER_ONLY: &[(&str, &[&str])] = &[
             "maxmemory-samples",
             "evict-only",
             "evict-only-policy",
+            "early-fills",
             "notify-keyspace-events",
             "notify-keyspace-gaps",
             "redis-version",

@@ -12,6 +12,7 @@ use clap::ValueEnum;
 use kvorum_runtime::evict_only::EvictOnly;
 use parking_lot::Mutex;
 
+use super::cache::EARLY_FILLS;
 use super::evict_only::{CONFLICT, EVICT_ONLY, EVICT_ONLY_POLICY, MAXMEMORY_POLICY, NO_LIST, NOEVICTION, imply_policy};
 use super::glob::glob_matches;
 use super::keyspace_events::KeyspaceEvents;
@@ -78,6 +79,7 @@ pub struct Tunables {
     pub redis_version: RedisVersion,
     pub evict_only: Arc<EvictOnly>,
     pub evict_only_policy: EvictionPolicy,
+    pub has_early_fills: bool,
     pub keyspace_gaps: KeyspaceGaps,
 }
 
@@ -541,6 +543,7 @@ impl Tunables {
             eviction_policy: word(values, MAXMEMORY_POLICY),
             evict_only: Arc::new(values[EVICT_ONLY].parse().expect("the row takes only lists")),
             evict_only_policy: word(values, EVICT_ONLY_POLICY),
+            has_early_fills: word::<YesNo>(values, EARLY_FILLS).is_yes(),
             keyspace_gaps: word(values, "notify-keyspace-gaps"),
             maxmemory_bytes: maxmemory.bytes_of(memory_bytes),
             maxmemory_samples: number(values, "maxmemory-samples"),

@@ -82,7 +82,7 @@ impl Settings {
                  give appendonly no and save \"\""
                 .to_owned()),
             Some(Storage::Memory) => Err("storage is memory here and disk in the cluster, where it was fixed at founding; \
-                 to change it, import the keys into a new cluster"
+                 to change it, import the keys into a new cluster. If this node has --cache, give --memory-limit instead"
                 .to_owned()),
             None => Ok(()),
         }

@@ -18,6 +18,8 @@ pub struct WantedSpread {
     pub spread: Spread,
     /// `None` if the node takes the mode of its cluster.
     pub cluster_enabled: Option<bool>,
+    /// The node has `--cache`, and must not join a store.
+    pub expects_cache: bool,
 }
 
 /// § What a standby must share with its source. Ops carry their key slot, and the order of a large set, and so SPOP,

@@ -32,6 +32,10 @@ app.kubernetes.io/component: proxy
 {{- join "," $founders }}
 {{- end }}
 
+{{- define "kvorum.storage" -}}
+{{ .Values.storage.type | default (.Values.cache | default false | ternary "memory" "disk") }}
+{{- end }}
+
 {{- define "kvorum.passwordSecret" -}}
 {{ .Values.auth.existingSecret | default (include "kvorum.name" .) }}
 {{- end }}

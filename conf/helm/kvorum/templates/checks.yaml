@@ -11,10 +11,13 @@
 {{- if and .Values.spread (eq .Values.mode "cluster") }}
 {{- fail "spread needs mode=plain, because cluster clients compute each key's slot themselves" }}
 {{- end }}
-{{- if and (without (.Values.memory.evictOnly | default list) "none") (ne .Values.memory.policy "noeviction") }}
+{{- if and (without (.Values.memory.evictOnly | default list) "none") (ne (.Values.memory.policy | default "noeviction") "noeviction") }}
 {{- fail "memory.evictOnly needs memory.policy=noeviction; memory.evictOnlyPolicy says how the cache is evicted" }}
 {{- end }}
-{{- if and .Values.history (eq .Values.storage.type "memory") }}
+{{- if and .Values.cache (without (.Values.memory.evictOnly | default list) "none") }}
+{{- fail "cache lets every key be evicted; for a cache beside durable data, set memory.evictOnly alone" }}
+{{- end }}
+{{- if and .Values.history (eq (include "kvorum.storage" .) "memory") }}
 {{- fail "history needs storage.type=disk" }}
 {{- end }}
 {{- if and .Values.zones.enabled (gt (int .Values.size) 3) (semverCompare "<1.35.0-0" .Capabilities.KubeVersion.Version) }}

@@ -82,11 +82,16 @@ spec:
             {{- end }}
             # A directory of the node's own; the top of the volume belongs to root.
             - {name: KVORUM_DATA_DIR, value: /data/node}
-            - {name: KVORUM_STORAGE, value: {{ .Values.storage.type }}}
+            {{- if .Values.cache }}
+            - {name: KVORUM_CACHE, value: auto}
+            {{- end }}
+            - {name: KVORUM_STORAGE, value: {{ include "kvorum.storage" . }}}
             {{- if not (has .Values.memory.maxmemory (list "" nil)) }}
             - {name: KVORUM_MAXMEMORY, value: {{ include "kvorum.word" .Values.memory.maxmemory }}}
             {{- end }}
-            - {name: KVORUM_MAXMEMORY_POLICY, value: {{ .Values.memory.policy }}}
+            {{- if or .Values.memory.policy (not .Values.cache) }}
+            - {name: KVORUM_MAXMEMORY_POLICY, value: {{ .Values.memory.policy | default "noeviction" }}}
+            {{- end }}
             {{- with .Values.memory.evictOnly }}
             - {name: KVORUM_EVICT_ONLY, value: {{ include "kvorum.word" (join "," .) }}}
             {{- end }}

@@ -25,9 +25,9 @@ pub struct Terms {
 }
 
 impl Terms {
-    pub(crate) fn encode_with(&self, topology: &Topology) -> Vec<u8> {
+    pub(crate) fn encode_with(&self, topology: &Topology, is_store: bool) -> Vec<u8> {
         let refuses_plain_mode = topology.check_one_address().is_err();
-        postcard::to_vec(&(self, topology.spread(), refuses_plain_mode)).expect("numbers and texts encode")
+        postcard::to_vec(&(self, topology.spread(), refuses_plain_mode, is_store)).expect("numbers and texts encode")
     }
 }
 
@@ -50,11 +50,14 @@ pub fn check_terms(
 }
 
 /// Like [`check_terms`], for what follows the terms: the prefixes, and from release 0.8 on whether the cluster refuses
-/// plain mode.
+/// plain mode and whether it is a store.
 pub(crate) fn check_spread(terms: &[u8], wanted: &WantedSpread) -> Result<(), String> {
     let refuses_plain_mode = matches!(postcard::from_bytes::<(Terms, Spread, bool)>(terms), Ok((.., true)));
     if refuses_plain_mode && wanted.cluster_enabled == Some(false) {
         return Err(MetaError::UnaskedGroups.to_string());
+    }
+    if wanted.expects_cache && matches!(postcard::from_bytes::<(Terms, Spread, bool, bool)>(terms), Ok((.., true))) {
+        return Err(kvorum_config::NOT_A_CACHE.to_owned());
     }
     let fixed = postcard::from_bytes::<(Terms, Spread)>(terms).map(|(_, spread)| spread);
     wanted.check(&fixed.unwrap_or_default(), "the cluster")

@@ -39,7 +39,7 @@ impl Members {
             election_timeouts: self.peers.transport().election_timeouts(),
             is_group_count_set: topology.is_group_count_set(),
         };
-        terms.encode_with(&topology)
+        terms.encode_with(&topology, self.replicas.accounts().policy().is_none_or(|policy| policy.is_cache_only))
     }
 
     /// Admits a new node, here or through the meta leader, and returns the encoded topology that it starts with. `held`

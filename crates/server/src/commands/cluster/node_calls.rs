@@ -185,7 +185,11 @@ pub async fn begin_meeting(address: Address, newcomer: Newcomer, shared: &Shared
     shared.config.check_cluster(2, shared.config.replica_count())?;
     shared.local.control.members.check_meeting(&address).await?;
     let config = &shared.config;
-    let spread = WantedSpread { spread: Spread::new(&config.spread), cluster_enabled: config.chosen_mode() };
+    let spread = WantedSpread {
+        spread: Spread::new(&config.spread),
+        cluster_enabled: config.chosen_mode(),
+        expects_cache: config.expects_cache(),
+    };
     shared
         .local
         .control

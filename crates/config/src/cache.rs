@@ -1,0 +1,130 @@
+//! `--cache SIZE`: the one switch that makes a node an evicting cache for any client. It changes only defaults.
+
+use std::collections::BTreeSet;
+use std::fmt;
+use std::str::FromStr;
+
+use super::checks::MEMORY_LIMIT_BYTES_MIN;
+use super::evict_only::{EVICT_ONLY, MAXMEMORY_POLICY};
+use super::options::{Config, GROUPS_AUTO};
+use super::units::{ByteSize, EvictionPolicy, Storage, YesNo};
+
+pub const EARLY_FILLS: &str = "early-fills";
+/// Why a node with `--cache` may not be a member of a cluster that protects keys.
+pub const NOT_A_CACHE: &str = "this node has --cache, but its cluster is a store: its maxmemory-policy is noeviction. \
+    Give --memory-limit instead of --cache. Or, if every key may be evicted, first send the cluster \
+    CONFIG SET evict-only none maxmemory-policy allkeys-weighted early-fills yes";
+
+/// The value of `--cache`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum CacheSize {
+    /// The limit of the container, or else the machine's memory.
+    Auto,
+    Limit(ByteSize),
+}
+
+impl Config {
+    /// Whether `--cache` says that this node's cluster evicts keys.
+    pub fn expects_cache(&self) -> bool {
+        self.cache.is_some() && self.maxmemory_policy != EvictionPolicy::Noeviction
+    }
+
+    /// Gives the settings that are not among `given` their defaults for a cache. Returns the cluster-wide ones of
+    /// those.
+    pub(super) fn settle_cache(&mut self, given: &BTreeSet<String>) -> Result<BTreeSet<String>, String> {
+        let Some(size) = self.cache else { return Ok(BTreeSet::new()) };
+        // § Protected keys must not be kept in memory alone unless that is asked for.
+        if !self.evict_only_list()?.is_empty() {
+            return Err(format!(
+                "cache lets every key be evicted, and {EVICT_ONLY} protects some; for a cache beside durable data, give \
+                 {EVICT_ONLY} and memory-limit without cache"
+            ));
+        }
+        let is_open = |name: &str| !given.contains(name);
+        if let (CacheSize::Limit(limit), true) = (size, is_open("memory-limit")) {
+            self.memory_limit = limit;
+        }
+        if is_open(MAXMEMORY_POLICY) {
+            self.maxmemory_policy = EvictionPolicy::AllkeysWeighted;
+        }
+        if is_open(EARLY_FILLS) {
+            self.early_fills = YesNo::Yes;
+        }
+        if is_open("cluster-enabled") {
+            self.cluster_enabled = false;
+            self.is_mode_open = false;
+        }
+        self.storage.get_or_insert(Storage::Memory);
+        // One group would leave the further nodes without keys.
+        if self.initial_cluster.len() > self.replica_count() as usize {
+            self.groups.get_or_insert(GROUPS_AUTO);
+        }
+        Ok([MAXMEMORY_POLICY, EARLY_FILLS].into_iter().filter(|name| is_open(name)).map(str::to_owned).collect())
+    }
+}
+
+impl FromStr for CacheSize {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        if text.trim().eq_ignore_ascii_case("auto") {
+            return Ok(Self::Auto);
+        }
+        let least = ByteSize(MEMORY_LIMIT_BYTES_MIN);
+        let limit = text.parse().ok().filter(|limit| *limit >= least);
+        limit.map(Self::Limit).ok_or_else(|| format!("give a size of at least {least}, such as 4gb, or auto"))
+    }
+}
+
+impl fmt::Display for CacheSize {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Auto => f.write_str("auto"),
+            Self::Limit(limit) => limit.fmt(f),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::{ConfigTable, load};
+
+    /// The values of `names` under `flags`, or the error.
+    fn settled(flags: &str, names: &str) -> String {
+        let flags: Vec<String> = flags.split(' ').map(str::to_owned).collect();
+        let config = match load(&flags, &|_| None, &|_| unreachable!("there is no file")) {
+            Ok(loaded) => loaded.config,
+            Err(error) => return error.to_string(),
+        };
+        let table = ConfigTable::new(&config);
+        let value = |name| if name == "groups" { format!("{:?}", config.groups) } else { table.get(name).remove(0).1 };
+        names.split(' ').map(value).collect::<Vec<_>>().join(" ")
+    }
+
+    #[test]
+    fn the_switch_changes_only_defaults() {
+        let names = "memory-limit maxmemory-policy storage cluster-enabled early-fills groups";
+        let four = "--initial-cluster 127.0.0.1:6379,127.0.0.1:2,127.0.0.1:3,127.0.0.1:4";
+        for (flags, expected) in [
+            ("--port 6379", "0 noeviction disk yes no None"),
+            ("--cache 1gb", "1073741824 allkeys-weighted memory no yes None"),
+            ("--cache AUTO", "0 allkeys-weighted memory no yes None"),
+            ("--cache 1gb --memory-limit 0 --early-fills no", "0 allkeys-weighted memory no no None"),
+            ("--cache auto --maxmemory-policy allkeys-lru --storage disk", "0 allkeys-lru disk no yes None"),
+            ("--cache auto --appendonly yes --cluster-enabled yes", "0 allkeys-weighted disk yes yes None"),
+            (&format!("--cache auto {four}"), "0 allkeys-weighted memory no yes Some(0)"),
+            (&format!("--cache auto {four} --groups 2"), "0 allkeys-weighted memory no yes Some(2)"),
+            (&format!("--cache auto {four} --replicas 5"), "0 allkeys-weighted memory no yes None"),
+        ] {
+            assert_eq!(settled(flags, names), expected, "{flags}");
+        }
+    }
+
+    #[test]
+    fn protected_keys_and_small_sizes_are_refused() {
+        assert!(settled("--cache 1gb --evict-only cache:", "").contains("give evict-only and memory-limit without"));
+        for size in ["0", "63mb", "yes", "50%"] {
+            assert!(settled(&format!("--cache {size}"), "").contains("at least 64mb"), "{size}");
+        }
+    }
+}
