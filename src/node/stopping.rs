@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::FutureExt;
+use futures_util::future::join_all;
 use kvorum_config::Config;
 use kvorum_control::plane::{ControlPlane, Failure};
 use kvorum_raft::{NodeLog, Transport};
@@ -20,6 +21,8 @@ use crate::node::{NodeError, following, meeting, rollback};
 const HAND_OVER_MAX: Duration = Duration::from_secs(2);
 /// Part of the stop during which clients are sent to the new leaders.
 const LEAVE_MAX: Duration = Duration::from_secs(3);
+/// Part of the stop during which early fills are committed, in the groups that nobody has taken over.
+const FILLS_WAIT_MAX: Duration = Duration::from_millis(500);
 
 /// What has to be stopped in order.
 pub(super) struct RunningNode {
@@ -46,6 +49,8 @@ impl RunningNode {
             }
             self.serving.stop().await;
             // Nobody writes any more.
+            let groups = control.replicas.led_groups();
+            drop(tokio::time::timeout(FILLS_WAIT_MAX, join_all(groups.iter().map(|group| group.await_fills()))).await);
             let alone = control.members.check_alone().map(|()| control.replicas.node());
             self.background.shutdown().await;
             self.stop.send_replace(true);

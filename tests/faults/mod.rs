@@ -4,6 +4,9 @@ mod aftermath;
 #[path = "../../crates/simulation/src/bank/mod.rs"]
 mod bank;
 mod bank_run;
+mod cache_aside;
+#[path = "../../crates/simulation/src/cached_key.rs"]
+mod cached_key;
 mod clients;
 mod every_key;
 mod failover;

@@ -1,4 +1,5 @@
-//! Nodes to be harmed: three of Kvorum, or six of a Redis Cluster, each in a namespace and on a small disk of its own where root allows.
+//! Nodes to be harmed: three of Kvorum, or six of a Redis Cluster, each in a namespace and on a small disk of its own
+//! where root allows.
 
 use std::net::SocketAddr;
 use std::process::Command;
@@ -73,6 +74,10 @@ impl Nodes {
 
     pub fn kvorum_in_memory() -> Self {
         Self::kvorum_in(FOUNDERS, &["--storage", "memory"])
+    }
+
+    pub fn kvorum_as_cache() -> Self {
+        Self { clients: ClientKind::Plain, ..Self::kvorum_in(FOUNDERS, &["--cache", "256mb"]) }
     }
 
     pub fn kvorum_with_spare() -> Self {

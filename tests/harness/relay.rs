@@ -8,9 +8,10 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 
-use super::Node;
 use super::ports::LOOPBACK;
+use super::{Cluster, Node};
 
+const FAR_ROUND_TRIP: Duration = Duration::from_millis(200);
 const CHUNK_BYTES_MAX: usize = 64 << 10;
 const CHUNK_COUNT_MAX: usize = 256;
 
@@ -111,4 +112,17 @@ fn carry(mut from: &TcpStream, mut to: &TcpStream, delay: Duration) {
         }
         let _ = to.shutdown(Shutdown::Both);
     });
+}
+
+/// Three nodes in plain mode, with [`FAR_ROUND_TRIP`] between their peer ports. The relays must outlive the nodes.
+pub fn start_apart(flags: &[&str]) -> (Vec<Relay>, Cluster) {
+    let mut cluster = Cluster::prepare(3, &[&["--cluster-enabled", "no"], flags].concat());
+    let put_behind_relay = |node: &mut Node| {
+        let relay = Relay::cut_at(TcpListener::bind((node.host, 0)).expect("a free port"), FAR_ROUND_TRIP);
+        relay.lead_to_address((node.host, node.port + 10_000).into());
+        node.flags.extend(["--announce-peer-port".to_owned(), relay.address.port().to_string()]);
+        node.start();
+        relay
+    };
+    (cluster.nodes.iter_mut().map(put_behind_relay).collect(), cluster)
 }

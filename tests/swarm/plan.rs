@@ -68,6 +68,8 @@ pub struct MemoryPlan {
     pub policy: Option<String>,
     /// With `evict-only`, the policy applies only to the keys that this list names.
     pub cache_list: Option<CacheList>,
+    /// A fault excuses lost keys where it excuses unheard evictions. Without one, the replies must equal the oracle's.
+    pub has_early_fills: bool,
     pub spills: bool,
     /// Every string spills at once. Only a build with debug assertions can do that.
     pub is_cold: bool,
@@ -238,6 +240,7 @@ impl Draws {
         let policy = (is_limited && self.flag("CACHE", 50)).then(|| self.word("POLICY", &policies));
         let cache_list = (policy.is_some() && self.flag("EVICT_ONLY", 50))
             .then(|| if self.flag("EVICT_BY_DATABASE", 40) { CacheList::ByDatabase } else { CacheList::ByPrefix });
+        let has_early_fills = policy.is_some() && self.flag("EARLY_FILLS", 60);
         let spills = self.flag("SPILL", 20);
         let is_cold = spills && (limit_mib.is_none() || self.flag("COLD", 30));
         let mut hoard = (String::new(), 0);
@@ -245,7 +248,7 @@ impl Draws {
             hoard.0 = self.word("HOARD", &["string", "string", "zset", "list", "hash", "set", "stream"]);
             hoard.1 = self.choice("HOARD_BYTES", &[100, 100, 1000, 20_000]);
         }
-        MemoryPlan { limit_mib, maxmemory_mib, policy, cache_list, spills, is_cold, hoard }
+        MemoryPlan { limit_mib, maxmemory_mib, policy, cache_list, has_early_fills, spills, is_cold, hoard }
     }
 
     fn load(&mut self) -> LoadPlan {

@@ -306,6 +306,7 @@ fn node_flags(plan: &Plan, groups: usize) -> Vec<String> {
         (plan.cluster.is_on_disk && !plan.cluster.syncs, "--appendfsync no".to_owned()),
         (plan.cluster.has_short_log, "--log-segment-bytes 4mb --log-bytes-max 8mb".to_owned()),
         (!policy.is_empty(), eviction),
+        (plan.memory.has_early_fills, "--early-fills yes".to_owned()),
         (!policy.is_empty() && !plan.has_notifications, format!("--notify-keyspace-events {NOTIFICATIONS}")),
         (plan.has_notifications, format!("--notify-keyspace-events {ALL_EVENTS}")),
     ] {

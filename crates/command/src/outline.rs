@@ -7,9 +7,9 @@ use kvorum_protocol::slot::KeySlot;
 use kvorum_protocol::{ArgRange, Args};
 use smallvec::SmallVec;
 
-use crate::families::Extent;
+use crate::families::{Extent, set_is_unconditional};
 use crate::parse::Argv;
-use crate::spec::{Applier, Duration, HEADER_BYTES, Layout, Op, OpCode, OpHeader, encode};
+use crate::spec::{Applier, Duration, HEADER_BYTES, Layout, Mark, Op, OpCode, OpHeader, encode};
 use crate::table;
 
 /// A longer word is hardly a key, and hashing it would take long.
@@ -177,6 +177,14 @@ impl<'a> Outline<'a> {
             table::row_of(self.header.code).is_some_and(|row| row.keys.last == 1 && row.check_keys.is_none());
         let words = self.words().take(if has_one_key { 1 } else { usize::MAX });
         words.filter(|word| word.len() <= LOOKED_UP_BYTES_MAX)
+    }
+
+    /// The op's key, if the op is a fill whenever that key is absent. Its reply is then OK.
+    pub fn filled_key(self) -> Option<&'a [u8]> {
+        let row = table::row_of(self.header.code).filter(|row| row.is(Mark::Fills))?;
+        // A SET that compares the old value has another code, and another body.
+        let is_planned = row.run.plan().is_some_and(|(code, _)| code == self.header.code) && !self.header.is_joint;
+        self.possible_keys().next().filter(|_| is_planned && set_is_unconditional(self.body))
     }
 
     /// The key slots of a joint op, and the rest of the body.

@@ -102,6 +102,11 @@ impl Target {
         self.read_view(args, (keyspace, database), time, reply, |db| db.on_worker()).map(|(outcome, _)| outcome)
     }
 
+    /// The keys that a read looks at; `None` if it may find further ones as it goes.
+    pub fn read_keys<'a>(&self, args: &Args<'a>) -> Option<impl Iterator<Item = &'a [u8]>> {
+        (self.row.check_reach.is_none() && !self.reads_links(args)).then(|| keys_of(self.row, args))
+    }
+
     /// Whether the read has many keys, or finds further ones as it goes. It cannot work on clones then.
     #[inline]
     pub fn may_lock_for_long(&self, args: &Args<'_>) -> bool {

@@ -61,6 +61,15 @@ pub enum Bug {
     /// A replica's range of keyspace events goes on across a snapshot that it has installed.
     RangeSpansSnapshot,
     ReadOvertakesWrite,
+    /// The SET of a key that exists is acknowledged before its commit.
+    OverwriteIsEarly,
+    /// A fill is acknowledged early although an entry in flight touches its key.
+    FillIgnoresEntries,
+    /// Fills that were acknowledged under one leadership are proposed under a later one.
+    FillIsRerouted,
+    /// A read goes by the data alone, as it would if the fill were applied between its look at the data and at the
+    /// table.
+    ReadMissesFill,
     /// A transaction's buckets are not marked busy while it is applied.
     ReadInsideTransaction,
     /// Plain writes get in front of transactions and scripts that were evaluated without them.

@@ -14,6 +14,7 @@
 mod bank;
 mod bank_clients;
 mod bank_scripts;
+mod cached_key;
 mod client;
 mod clock_scripts;
 mod cold_scripts;
@@ -26,6 +27,7 @@ mod events;
 mod eviction_scripts;
 mod exact_clients;
 mod faults;
+mod fill_scripts;
 mod forming;
 mod founder_scripts;
 mod growth;

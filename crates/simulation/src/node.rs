@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use kvorum::node::{self, Ground};
-use kvorum_config::{Appendfsync, ByteSize, Config, ConfigTable, EvictionPolicy, HostPort, Storage};
+use kvorum_config::{Appendfsync, ByteSize, Config, ConfigTable, EvictionPolicy, HostPort, Storage, YesNo};
 use kvorum_control::bootstrap::{LogWitness, ReplicaStorage, power_loss};
 use kvorum_control::rebalance;
 use kvorum_control::standby::{Dial, Site};
@@ -120,6 +120,7 @@ impl Machine {
         Config {
             maxmemory: maxmemory.to_string().parse().expect("a number of bytes"),
             maxmemory_policy,
+            early_fills: if self.scenario.has_early_fills { YesNo::Yes } else { YesNo::No },
             memory_limit: ByteSize(self.scenario.memory_limit),
             script_memory_limit: if self.scenario.draws_memory {
                 ByteSize(SCRIPT_BYTES_MAX)

@@ -12,6 +12,7 @@ use crate::collection_scripts::JOINT_COLLECTIONS;
 use crate::damage_scripts::{DAMAGED_SOLE_VOTER, DAMAGED_VOTE, DAMAGED_WRITE};
 use crate::event_scripts::{FAILOVER_EVENTS, SNAPSHOT_EVENTS};
 use crate::eviction_scripts::EVICTIONS;
+use crate::fill_scripts::{ABANDONED_FILLS, FAILING_FILLS, MOVING_FILLS, ORDERED_FILLS};
 use crate::founder_scripts::LOST_FOUNDER;
 use crate::holder_scripts::HELD_VALUES;
 use crate::member_scripts::MEMBER_CRASHES;
@@ -134,6 +135,10 @@ const BUGS: &[Row] = &[
     row(Bug::TimerRefusesLoggedWrite, HELD_VALUES, 1, &[HAPPENED]),
     row(Bug::RevokedReadRunsAlone, HELD_VALUES, 1, &[": a reply went back in time: "]),
     row(Bug::ReadOvertakesWrite, DRAWN, 1, &[OVERTOOK]),
+    row(Bug::OverwriteIsEarly, FAILING_FILLS, 1, &[STALE]),
+    row(Bug::FillIgnoresEntries, ORDERED_FILLS, 1, &[": a fill overtook a write: "]),
+    row(Bug::FillIsRerouted, ABANDONED_FILLS, 1, &[STALE]),
+    row(Bug::ReadMissesFill, MOVING_FILLS, 1, &[": vanished: "]),
     row(Bug::ReadInsideTransaction, JOINT_BANK, 1, &[HALF_SEEN]),
     row(Bug::EntryChangedAfterEvaluation, MOVING_BANK, 1, &[COUNTED_TWICE, DELIVERED_TWICE]),
     row(Bug::UnloggedWithoutLease, DEPOSED_READS, 1, &[STALE]),

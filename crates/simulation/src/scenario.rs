@@ -33,6 +33,7 @@ pub struct Scenario {
     pub slow_ms: i64,
     /// `maxmemory` and its policy.
     pub eviction: Option<(u64, EvictionPolicy)>,
+    pub has_early_fills: bool,
     /// `memory-limit`; 0 for none.
     pub memory_limit: u64,
     /// Each node draws its `memory-limit` instead, and shortages are among the faults; see `limit_scripts.rs`.
@@ -88,6 +89,7 @@ impl Scenario {
             node_down_after: 300,
             slow_ms: 4,
             eviction: None,
+            has_early_fills: false,
             memory_limit: 0,
             draws_memory: false,
             spills: false,

@@ -12,6 +12,7 @@ use crate::event_scripts::{
     DIRECT_EVENTS, FAILOVER_EVENTS, FAULTY_EVENTS, GROUP_EVENTS, REFILL_EVENTS, SNAPSHOT_EVENTS,
 };
 use crate::eviction_scripts::{EVICTIONS, VOLATILE_EVICTIONS};
+use crate::fill_scripts::{ABANDONED_FILLS, FAILING_FILLS, MOVING_FILLS, ORDERED_FILLS};
 use crate::founder_scripts::LOST_FOUNDER;
 use crate::growth::GROWTH;
 use crate::holder_scripts::HELD_VALUES;
@@ -48,7 +49,7 @@ use crate::standby_scripts::{
 };
 
 /// Without a planted bug, none of them finds anything.
-pub static SCRIPTS: [Scenario; 107] = [
+pub static SCRIPTS: [Scenario; 111] = [
     WIPE,
     LONE_LEADER,
     LOST_LEASE,
@@ -87,6 +88,10 @@ pub static SCRIPTS: [Scenario; 107] = [
     STALE_REPLICA_READS,
     EVICTIONS,
     VOLATILE_EVICTIONS,
+    FAILING_FILLS,
+    MOVING_FILLS,
+    ORDERED_FILLS,
+    ABANDONED_FILLS,
     MEMORY_SHORTAGE,
     HELD_VALUES,
     LONG_SHORTAGES,

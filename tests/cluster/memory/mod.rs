@@ -3,11 +3,13 @@
 mod amplification;
 #[cfg(target_os = "linux")]
 mod bulk_deletes;
+mod cache_switch;
 mod client_memory;
 #[cfg(target_os = "linux")]
 mod crowds;
 #[cfg(target_os = "linux")]
 mod deadlines;
+mod early_fills;
 mod evict_only;
 mod evict_only_operations;
 mod eviction;

@@ -1,28 +1,11 @@
 //! Nodes that are far apart: relays delay everything between their peer ports.
 
-use std::net::TcpListener;
-use std::time::Duration;
-
 use crate::harness::membership::{operate, status};
-use crate::harness::relay::Relay;
+use crate::harness::relay::start_apart;
 use crate::harness::requests::{check, connect, read};
 use crate::harness::{Cluster, LONG_WAIT, Node, eventually};
 
-const ROUND_TRIP: Duration = Duration::from_millis(200);
 const TOO_FAR: &str = "the election timeouts allow for";
-
-/// The relays must outlive the nodes.
-fn start_apart(flags: &[&str]) -> (Vec<Relay>, Cluster) {
-    let mut cluster = Cluster::prepare(3, &[&["--cluster-enabled", "no"], flags].concat());
-    let put_behind_relay = |node: &mut Node| {
-        let relay = Relay::cut_at(TcpListener::bind((node.host, 0)).expect("a free port"), ROUND_TRIP);
-        relay.lead_to_address((node.host, node.port + 10_000).into());
-        node.flags.extend(["--announce-peer-port".to_owned(), relay.address.port().to_string()]);
-        node.start();
-        relay
-    };
-    (cluster.nodes.iter_mut().map(put_behind_relay).collect(), cluster)
-}
 
 fn check_serves(cluster: &Cluster, nodes: &[Node]) {
     read(cluster, &mut cluster.client(), &["SET", "k", "0"]);

@@ -36,8 +36,8 @@ pub use hyperloglog::hyperloglog_registers;
 pub use json::fuzzing::check_json;
 pub use json::{Extent, IndexedPath, PATH_BYTES_MAX as JSON_PATH_BYTES_MAX};
 pub use sort::lookup_option as sort_lookup_option;
-pub(crate) use string::set_returns_old_value;
 pub use string::{SET_IF, SET_IF_EQUAL, large_patch};
+pub(crate) use string::{set_is_unconditional, set_returns_old_value};
 #[cfg(fuzzing)]
 pub use time_series::check_label_filter;
 pub(super) use time_series::revision_bytes;

@@ -39,6 +39,8 @@ pub enum Mark {
     ReadsStrings,
     /// The write is of a family of strings, but never reads the old string.
     IgnoresStrings,
+    /// Without any option but an expiry, the write of an absent key is a *fill*, which a cache may acknowledge early.
+    Fills,
     /// The write can give blocked clients something to take, although it is allowed when memory is full.
     WakesClients,
     /// Every repetition of the write may add more: a pending entry or a consumer.

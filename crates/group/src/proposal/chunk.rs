@@ -5,7 +5,7 @@ use std::sync::Arc;
 use bytes::{Bytes, BytesMut};
 use kvorum_command::op::{self, OpWriter};
 use kvorum_command::{Job, OpCode, Outline, Row, Target, WireError};
-use kvorum_keyspace::Marking;
+use kvorum_keyspace::{Keyspace, Marking, Warmer};
 use kvorum_protocol::slot::KeySlot;
 use kvorum_protocol::{Args, OwnedArgs, Protocol, Replies};
 use kvorum_raft::MESSAGE_BYTES_MAX;
@@ -16,6 +16,7 @@ use kvorum_runtime::feature::FLOOR_LEVEL;
 
 use crate::outcomes::{Awaited, CallTicket};
 use crate::proposal::evaluation::Evaluation;
+use crate::proposal::fills::EarlyAnswer;
 use crate::proposal::memory_wait::MemoryWait;
 use crate::proposal::notice::TrackingNotice;
 
@@ -87,6 +88,10 @@ pub struct Chunk {
     pub(crate) has_long_read: bool,
     /// A chunk of evictions holds `Account::eviction_token` until it is applied or given up.
     pub(crate) eviction_token: Option<Arc<()>>,
+    /// The chunk is a run of a client's plain commands, whose fills may be acknowledged early.
+    pub may_be_early: bool,
+    /// Set once they are.
+    pub(crate) early: Option<Box<EarlyAnswer>>,
     /// Bytes held by ride-along reads, or by `requests`.
     read_bytes: usize,
     /// Transactions and scripts that the proposer has yet to evaluate. A chunk has these instead of items.
@@ -210,6 +215,8 @@ impl Chunk {
             follows_links: false,
             has_long_read: false,
             eviction_token: None,
+            may_be_early: false,
+            early: None,
             read_bytes: 0,
             requests: None,
             follows: None,
@@ -426,6 +433,12 @@ impl Chunk {
         self.items.extend((0..answered).map(|_| Item::Deferred));
     }
 
+    /// Drops the ride-along reads, which have been answered.
+    pub(crate) fn drop_reads(&mut self) {
+        self.items.retain(|item| !matches!(item, Item::Read { .. }));
+        self.read_bytes = 0;
+    }
+
     /// Number of items, silent ones included.
     pub fn len(&self) -> usize {
         self.items.len()
@@ -460,6 +473,18 @@ impl Chunk {
         self.header_bytes = 0;
         std::mem::take(&mut self.ops)
     }
+}
+
+/// Prefetches the keys of the reads that ride along with a chunk.
+#[inline]
+pub(crate) fn warm_reads(items: &[Item], keyspace: &Keyspace, database: u8) {
+    let mut warmer = Warmer::default();
+    for item in items {
+        if let Item::Read { target, args, .. } = item {
+            target.warm(&args.args(), keyspace, database, &mut warmer);
+        }
+    }
+    warmer.finish();
 }
 
 #[cfg(test)]

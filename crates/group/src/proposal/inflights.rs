@@ -11,6 +11,7 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use crate::credit::{Fitting, Loan};
+use crate::proposal::Touched;
 
 /// The commit time is a moving average, in which the newest entry has a weight of one over this.
 const SMOOTHING: u32 = 8;
@@ -45,6 +46,8 @@ pub struct InFlight {
     /// The entry holds an attempt of a blocked client.
     pub has_attempts: bool,
     pub(crate) load: Option<Load>,
+    /// `None` if the entry may touch any key, and while there are no early fills.
+    pub(crate) touched: Option<Touched>,
 }
 
 /// What an entry may do to the memory of its replicas; see `group/proposer/admission/fitting.rs`.

@@ -6,12 +6,14 @@
 //! `waiters` holds the clients of blocking commands, and `wait_queues` picks those that a key can serve. `evaluation`
 //! turns transactions and scripts into ops, `overlay` keeps their writes until they are applied, and `watches` holds
 //! the keys that clients WATCH. `mark` ties a chunk to a forwarded call, and `memory_wait` to its request's deadline.
+//! `fills` lists the writes that were acknowledged before their commit, and `touched` the keys of an entry in flight.
 
 mod alarms;
 mod cadence;
 mod chunk;
 mod cycle;
 mod evaluation;
+mod fills;
 mod group_commit;
 mod inflights;
 mod mark;
@@ -20,15 +22,17 @@ mod notice;
 mod overlay;
 mod pending;
 pub mod submissions;
+mod touched;
 mod wait_queues;
 mod waiters;
 mod watches;
 
 pub use cadence::Cadence;
-pub(crate) use chunk::Mark;
 pub use chunk::{Chunk, ChunkJob, ChunkOutcome, FollowFence, Item, Reach, WaiterId};
+pub(crate) use chunk::{Mark, warm_reads};
 pub use cycle::Cycle;
 pub use evaluation::{Allowance, Evaluation, Halt, Lent, script_peak_bytes};
+pub(crate) use fills::{EarlyAnswer, Fills, KeyHash, KeyHashes};
 pub use group_commit::Cohorts;
 pub(crate) use inflights::Load;
 pub use inflights::{InFlight, Window};
@@ -40,5 +44,6 @@ pub use notice::TrackingNotice;
 pub(crate) use overlay::Overlay;
 pub use pending::{Pending, PendingEntry};
 pub use submissions::{Submission, Submissions, reroute};
+pub(crate) use touched::Touched;
 pub use waiters::{AwaitedKeys, BlockingRequest, Waiters};
 pub use watches::{Watcher, Watches};

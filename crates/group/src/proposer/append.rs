@@ -12,13 +12,15 @@ use kvorum_runtime::planted::{self, Bug};
 use openraft::errors::ClientWriteError;
 use openraft::raft::ClientWriteResult;
 
-use crate::proposal::{Cycle, InFlight, Load, PendingEntry, Submission, Window};
+use crate::memory::MemoryAccounts;
+use crate::proposal::{Cycle, InFlight, Load, PendingEntry, Submission, Touched, Window};
 use crate::proposer::intake::Leadership;
 use crate::proposer::open_entry::Opening;
 use crate::state_machine::{GroupRaft, GroupState};
 
 pub struct Appender {
     state: Arc<GroupState>,
+    memory: Arc<MemoryAccounts>,
     raft: GroupRaft,
     log: GroupLog,
     cycle: Arc<Cycle>,
@@ -45,9 +47,16 @@ pub struct Proposal {
 }
 
 impl Appender {
-    pub fn new(state: Arc<GroupState>, raft: GroupRaft, log: GroupLog, cycle: Arc<Cycle>) -> Self {
+    pub fn new(
+        state: Arc<GroupState>,
+        memory: Arc<MemoryAccounts>,
+        raft: GroupRaft,
+        log: GroupLog,
+        cycle: Arc<Cycle>,
+    ) -> Self {
         Self {
             state,
+            memory,
             raft,
             log,
             cycle,
@@ -105,10 +114,14 @@ impl Appender {
         let header = BatchHeader { level, kind, count, stamp, calibration, origin, seq, durable };
         self.expected.note_proposal(&leadership.window, self.log.batch_count());
         let has_attempts = submissions.iter().any(|submission| submission.chunk.waiter.is_some());
+        // § The ops of a transaction or script do not show what it has read.
+        let lists_keys = kind == BatchKind::Ops && direct_id.is_none() && self.memory.has_early_fills();
+        let touched = lists_keys.then(|| Touched::of(&submissions)).flatten();
         let batch = encode(&header, &mut submissions);
         let (_, ops) = batch::decode(&batch).expect("it was just encoded");
         let bytes_max = load.as_ref().map_or(u64::MAX, |load| load.worst_case.bytes());
-        let in_flight = InFlight { seq, bytes: batch.0.len(), ops: ops.clone(), evaluated_bytes, has_attempts, load };
+        let in_flight =
+            InFlight { seq, bytes: batch.0.len(), ops: ops.clone(), evaluated_bytes, has_attempts, load, touched };
         let place = (leadership.window.enter(in_flight), self.cycle.enter(self.state.id));
         let traces = submissions.iter().filter_map(|submission| submission.chunk.trace.clone());
         match direct_id {

@@ -6,16 +6,19 @@
 //! usually come back at once (`group/proposal/group_commit.rs`). A chunk is never split over two entries, so it has one
 //! outcome.
 
+use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::time::Duration;
 
 use kvorum_raft::WRITTEN_AGAIN_MAX;
 use kvorum_raft::batch::BATCH_BYTES_MAX;
 use kvorum_runtime::ledger::Ledger;
+use kvorum_runtime::planted::{self, Bug};
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 
 use crate::proposal::{Cadence, Cohorts, Cycle, Submission};
+use crate::proposer::early_fills::EarlyFills;
 use crate::proposer::intake::{Intake, Leadership};
 
 /// Entries in flight per leadership. More would only make batches smaller.
@@ -31,6 +34,8 @@ const WINDOW_BYTES: usize = 4 << 20;
 pub(super) const BATCH_OPS_MAX: u32 = 1024;
 /// How long an entry waits for the next of the clients that the previous entry answered.
 const COHORT_GAP_MAX: Duration = Duration::from_millis(1);
+/// So many early chunks are answered in a row, before other tasks may get a turn.
+const EARLY_IN_A_ROW_MAX: usize = 32;
 
 pub struct Collector {
     queue: mpsc::Receiver<Submission>,
@@ -49,6 +54,14 @@ pub struct Turn {
     pub leadership: Arc<Leadership>,
     /// The entry has waited for clients that did not come in time.
     pub in_vain: bool,
+}
+
+/// How a wait for the next entry has ended.
+pub enum Collected {
+    /// There is no turn if this replica does not lead.
+    Submissions(Vec<Submission>, Option<Turn>),
+    /// The leadership that has acknowledged the gathered fills has ended, or is being handed over.
+    Interrupted,
 }
 
 /// The next entry.
@@ -110,24 +123,37 @@ impl Collector {
         }
     }
 
-    /// Waits until the next entry has a chunk. False if the queue is closed. Cancel-safe.
-    pub async fn await_first(&mut self) -> bool {
+    /// Waits until the next entry has a chunk, or the gathered fills have to be proposed. False if the queue is closed.
+    /// Cancel-safe.
+    pub async fn await_first(&mut self, fills: &mut EarlyFills) -> bool {
         // Some requests may not have fitted in the previous entry.
-        if self.forming.submissions.is_empty() {
-            let Some(first) = self.queue.recv().await else { return false };
-            self.take(first);
+        while self.forming.submissions.is_empty() && self.judge_fills(fills).is_none() {
+            let next = if fills.gathered().is_none() {
+                self.queue.recv().await
+            } else {
+                tokio::select! {
+                    biased;
+                    next = self.queue.recv() => next,
+                    Ok(()) = self.intake.changed() => continue,
+                    () = fills.may_be_due() => continue,
+                }
+            };
+            let Some(next) = next else { return false };
+            self.take(next, fills);
         }
         true
     }
 
-    /// Collects submissions until the entry may be proposed. There is no turn if this replica does not lead.
-    pub async fn collect(&mut self) -> (Vec<Submission>, Option<Turn>) {
-        self.take_waiting();
+    /// Collects submissions until the entry may be proposed.
+    pub async fn collect(&mut self, fills: &mut EarlyFills) -> Collected {
+        self.take_waiting(fills);
         if !self.forming.is_full() {
             self.cycle.next().await;
         }
-        let turn = self.await_turn().await;
-        (self.forming.take(), turn)
+        match self.await_turn(fills).await {
+            ControlFlow::Continue(turn) => Collected::Submissions(self.forming.take(), turn),
+            ControlFlow::Break(()) => Collected::Interrupted,
+        }
     }
 
     /// Keeps a submission for the next entry.
@@ -149,27 +175,52 @@ impl Collector {
         self.cadence.has_time_to_spare()
     }
 
-    fn take(&mut self, mut submission: Submission) {
+    /// True if the submission has joined the next entry, and false if it was answered early.
+    fn take(&mut self, mut submission: Submission, fills: &mut EarlyFills) -> bool {
         submission.leave_queue();
         self.cohorts.arrived(submission.chunk.follows);
-        self.forming.push(submission);
+        let intake = fills.may_take(&submission.chunk).then(|| self.intake.borrow().clone());
+        let ordinary = match intake {
+            Some(Intake::Open(leadership)) => fills.acknowledge(submission, &leadership),
+            Some(Intake::Paused | Intake::Closed) | None => Some(submission),
+        };
+        ordinary.map(|submission| self.forming.push(submission)).is_some()
     }
 
-    fn take_waiting(&mut self) {
-        while !self.forming.is_full() {
+    fn take_waiting(&mut self, fills: &mut EarlyFills) {
+        let mut early_count = 0;
+        while !self.forming.is_full() && early_count < EARLY_IN_A_ROW_MAX {
             let Ok(submission) = self.queue.try_recv() else { return };
-            self.take(submission);
+            early_count += usize::from(!self.take(submission, fills));
         }
     }
 
-    async fn await_turn(&mut self) -> Option<Turn> {
+    /// `None` while there are no fills, or they may go on gathering. Otherwise their turn, or a break if they have
+    /// none.
+    #[inline]
+    fn judge_fills(&mut self, fills: &EarlyFills) -> Option<ControlFlow<(), Option<Turn>>> {
+        let gathered = fills.gathered()?;
+        let reroutes = planted::is(Bug::FillIsRerouted);
+        match &*self.intake.borrow_and_update() {
+            Intake::Open(leadership) if Arc::ptr_eq(leadership, &gathered.leadership) || reroutes => {
+                let turn = || Turn { leadership: leadership.clone(), in_vain: false };
+                gathered.are_due().then(|| ControlFlow::Continue(Some(turn())))
+            }
+            Intake::Open(_) | Intake::Paused | Intake::Closed => (!reroutes).then_some(ControlFlow::Break(())),
+        }
+    }
+
+    async fn await_turn(&mut self, fills: &mut EarlyFills) -> ControlFlow<(), Option<Turn>> {
         let mut timer = std::pin::pin!(tokio::time::sleep_until(Instant::now()));
         loop {
-            self.take_waiting();
+            self.take_waiting(fills);
+            if let Some(end) = self.judge_fills(fills) {
+                return end;
+            }
             let verdict = self.judge();
             match verdict {
-                Verdict::Now(turn) => return Some(turn),
-                Verdict::Never => return None,
+                Verdict::Now(turn) => return ControlFlow::Continue(Some(turn)),
+                Verdict::Never => return ControlFlow::Continue(None),
                 Verdict::At(deadline) | Verdict::Freed(_, Some(deadline)) if timer.deadline() != deadline => {
                     timer.as_mut().reset(deadline);
                 }
@@ -191,9 +242,12 @@ impl Collector {
                 biased;
                 // Stop waiting when the leadership is lost: its window may stay full until rule (c) of `pending.rs`
                 // resolves it.
-                changed = self.intake.changed() => changed.ok()?,
+                changed = self.intake.changed() => if changed.is_err() { return ControlFlow::Continue(None) },
                 () = allowed => (),
-                Some(submission) = self.queue.recv(), if !self.forming.is_full() => self.take(submission),
+                () = fills.may_be_due() => (),
+                Some(submission) = self.queue.recv(), if !self.forming.is_full() => {
+                    self.take(submission, fills);
+                }
             }
         }
     }

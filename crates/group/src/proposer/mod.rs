@@ -5,6 +5,7 @@
 //! | step | does |
 //! |---|---|
 //! | `collect` | gathers chunks until an entry may be proposed |
+//! | `early_fills` | answers a cache's fills while they are collected, and proposes them ahead of the other chunks |
 //! | `following` | proposes the writes of a followed Redis, and keeps all others out |
 //! | `evaluate` | runs transactions and scripts, and turns them into ops |
 //! | `admission` | keeps the entry within the memory limits, evicting if need be |
@@ -17,6 +18,7 @@ mod admission;
 mod append;
 mod backlog;
 mod collect;
+mod early_fills;
 mod evaluate;
 mod following;
 mod intake;

@@ -71,7 +71,7 @@ impl<'a> Round<'a> {
 
     /// Re-routes the forwarded calls that this leadership must not propose.
     pub fn refuse_stray_calls(&self, submissions: &mut Vec<Submission>) {
-        reroute(submissions.extract_if(.., |submission| !self.may_propose(submission)));
+        reroute(submissions.extract_if(.., |submission| !may_propose(self.state, self.leader(), &submission.chunk)));
     }
 
     /// Adds the attempts of the blocked clients that are due, or that these submissions may serve.
@@ -79,7 +79,8 @@ impl<'a> Round<'a> {
         let state = self.state;
         if state.waiters.is_in_use() {
             state.waiters.add_attempts(submissions, &state.keyspace, time_of(state), state.present_level());
-            let is_refused = |one: &Submission| !self.may_propose(one) || self.is_shut_out(&one.chunk);
+            let is_refused =
+                |one: &Submission| !may_propose(state, self.leader(), &one.chunk) || self.is_shut_out(&one.chunk);
             reroute(submissions.extract_if(.., |one| one.chunk.waiter.is_some() && is_refused(one)));
         }
     }
@@ -114,15 +115,15 @@ impl<'a> Round<'a> {
         self.state.progress.set_eager(self.collector.has_time_to_spare());
         self.appender.append(leadership, proposal, direct_id).await;
     }
+}
 
-    /// § A forwarded call is proposed only in the group and under the ballot that it was meant for, and not after its
-    /// origin has asked what became of it.
-    fn may_propose(&self, submission: &Submission) -> bool {
-        submission.chunk.mark.as_ref().map(|mark| &mark.ticket).is_none_or(|ticket| {
-            let is_meant = ticket.group == self.state.id && ticket.floor.ballot == ballot_of(self.leader());
-            (is_meant || planted::is(Bug::CallUnderAnotherBallot)) && self.state.fences.admits(ticket)
-        })
-    }
+/// § A forwarded call is proposed only in the group and under the ballot that it was meant for, and not after its
+/// origin has asked what became of it.
+pub fn may_propose(state: &GroupState, leader: LeaderId, chunk: &Chunk) -> bool {
+    chunk.mark.as_ref().map(|mark| &mark.ticket).is_none_or(|ticket| {
+        let is_meant = ticket.group == state.id && ticket.floor.ballot == ballot_of(leader);
+        (is_meant || planted::is(Bug::CallUnderAnotherBallot)) && state.fences.admits(ticket)
+    })
 }
 
 /// The applied stamp and the group clock. The next entry's stamp will not be below that clock.

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use kvorum_raft::{GroupLog, Space};
+use kvorum_runtime::planted::{self, Bug};
 use tokio::sync::{mpsc, watch};
 
 use crate::indexing::Indexing;
@@ -12,7 +13,8 @@ use crate::proposal::{Cycle, Submission, reroute};
 use crate::proposer::admission::Admission;
 use crate::proposer::append::Appender;
 use crate::proposer::backlog::Backlog;
-use crate::proposer::collect::Collector;
+use crate::proposer::collect::{Collected, Collector, Turn};
+use crate::proposer::early_fills::EarlyFills;
 use crate::proposer::evaluate::Evaluator;
 use crate::proposer::following::FollowGate;
 use crate::proposer::intake::Intake;
@@ -27,6 +29,7 @@ pub struct Proposer {
     log: GroupLog,
     backlog: Backlog,
     collector: Collector,
+    fills: EarlyFills,
     following: FollowGate,
     evaluator: Evaluator,
     admission: Admission,
@@ -52,10 +55,11 @@ impl Proposer {
         Self {
             backlog: Backlog::new(indexing, evictor.memory.clone(), evictor.account.clone()),
             collector: Collector::new(queue, intake, cycle.clone(), evictor.memory.ledger.clone()),
+            fills: EarlyFills::new(state.clone(), evictor.memory.clone()),
+            appender: Appender::new(state.clone(), evictor.memory.clone(), raft, log.clone(), cycle),
             following: FollowGate::default(),
             evaluator: Evaluator::new(state.clone()),
             admission: Admission::new(state.clone(), evictor, space),
-            appender: Appender::new(state.clone(), raft, log.clone(), cycle),
             state,
             log,
         }
@@ -75,7 +79,7 @@ impl Proposer {
             self.admission.keep_pace().await;
             self.admission.waiting.take_ready().into_iter().for_each(|ready| self.collector.put_back(ready));
             self.backlog.release(&mut self.collector);
-            let (mut submissions, turn) = self.collector.collect().await;
+            let (mut submissions, turn) = self.collect().await;
             reroute(submissions.extract_if(.., |submission| self.admission.finds_no_space(submission)));
             if let Some(turn) = turn {
                 self.backlog.hold(&mut submissions);
@@ -83,6 +87,11 @@ impl Proposer {
                 round.refuse_stray_calls(&mut submissions);
                 // A step gives `None` when the leadership has ended or is being handed over.
                 async {
+                    if let Some(fills) = self.fills.take() {
+                        let is_own = Arc::ptr_eq(round.window(), &fills.leadership.window);
+                        assert!(is_own || planted::is(Bug::FillIsRerouted), "fills have outlived their leadership");
+                        Box::pin(self.admission.propose_fills(&mut round, *fills, true)).await?;
+                    }
                     if self.log.is_queue_full() {
                         Box::pin(round.while_leading(self.log.queue_capacity())).await?;
                     }
@@ -107,13 +116,27 @@ impl Proposer {
         self.state.pending.unknown_all();
     }
 
+    /// Collects the next entry's chunks. § Fills whose leadership is interrupted meanwhile are proposed under that
+    /// leadership at once: a hand-over waits for them, and openraft refuses them if the leadership has ended.
+    async fn collect(&mut self) -> (Vec<Submission>, Option<Turn>) {
+        loop {
+            if let Collected::Submissions(submissions, turn) = self.collector.collect(&mut self.fills).await {
+                return (submissions, turn);
+            }
+            let fills = self.fills.take().expect("only fills are interrupted");
+            let turn = Turn { leadership: fills.leadership.clone(), in_vain: false };
+            let mut round = Round::new(&self.state, turn, &mut self.collector, &mut self.appender);
+            Box::pin(self.admission.propose_fills(&mut round, *fills, false)).await;
+        }
+    }
+
     /// Waits until there may be something to propose. False if the group's handle is dropped.
     async fn await_work(&mut self) -> bool {
         loop {
             self.evaluator.forget_applied();
             tokio::select! {
                 biased;
-                is_open = self.collector.await_first() => return is_open,
+                is_open = self.collector.await_first(&mut self.fills) => return is_open,
                 // The next entry may hold the attempts of blocked clients alone.
                 () = self.state.waiters.marked.notified() => return true,
                 () = await_alarm(&self.state) => return true,

@@ -109,7 +109,7 @@ impl Group {
     pub async fn extract(&self, after: LogPlace, slots: SlotSet, bytes_max: usize) -> Result<Extract, SupplyError> {
         let log = &self.log;
         let progress = &self.state.progress;
-        let is_confirmed = self.leads() && self.confirms_leadership().await;
+        let is_confirmed = self.leads() && self.await_fills().await.is_ok() && self.confirms_leadership().await;
         let commit_index =
             progress.begun().max(self.state.applied_id()).filter(|_| is_confirmed).map(|last| last.index);
         let applied = progress.read_outside_installs(|| self.applied_index()).ok_or(SupplyError::Unavailable)?;

@@ -4,10 +4,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-use kvorum_command::{OpCode, plan_expire_due};
+use kvorum_command::{OpCode, Target, plan_expire_due};
 use kvorum_keyspace::{Keyspace, Time};
-use kvorum_protocol::Protocol;
 use kvorum_protocol::slot::KeySlot;
+use kvorum_protocol::{Args, Protocol};
 use kvorum_raft::election::won;
 use kvorum_raft::log::GroupLog;
 use kvorum_raft::{Acks, LeaseGuard, LogId};
@@ -303,8 +303,21 @@ impl Group {
         Chunk::at_level(protocol, self.state.level.load(Ordering::Relaxed))
     }
 
+    /// Whether the read has to be answered in log order, because it may look at a key whose fill is not applied yet.
+    #[inline]
+    pub fn awaits_fill(&self, target: Target, args: &Args<'_>) -> bool {
+        self.state.fills.delay(target, args)
+    }
+
+    /// Waits until the fills that were acknowledged before the call are applied. § Call this before any read that does
+    /// not ask [`Self::awaits_fill`].
+    pub async fn await_fills(&self) -> Result<(), NoLeader> {
+        if self.state.fills.is_empty() || Box::pin(self.await_stamp()).await { Ok(()) } else { Err(NoLeader) }
+    }
+
     /// Waits until the local state includes everything acknowledged before the call (Raft section 6.4, ReadIndex).
     pub async fn read_index(&self) -> Result<(), NoLeader> {
+        self.await_fills().await?;
         let begun = self.confirm_by_quorum().await?;
         self.liveness.in_time(Instant::now(), self.state.progress.reach(begun)).await.ok_or(NoLeader)
     }

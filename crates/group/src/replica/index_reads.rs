@@ -68,6 +68,7 @@ impl Group {
         wait_max: Duration,
         mut work: impl FnOnce(&[&Index<KeyContent>], &SlotSet) -> T + Send + 'static,
     ) -> Result<(SlotSet, T), IndexFailure> {
+        self.await_fills().await.map_err(|_| IndexFailure::NotDone)?;
         let need_now =
             || Need { mark_count: self.keyspace().mark_count(), clock: self.time().clock, slots: wanted, fields };
         let leased = self.lease().and_then(|lease| {

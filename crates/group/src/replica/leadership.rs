@@ -376,7 +376,8 @@ impl LeadershipTask {
         loop {
             let is_late = Instant::now() > deadline;
             let Look { logged, committed, .. } = self.look(None);
-            if self.has_whole_log(target) && (committed == logged || is_late) {
+            // § Early fills were acknowledged, and a hand-over is no failure that may lose them.
+            if self.has_whole_log(target) && ((committed == logged && self.state.fills.is_empty()) || is_late) {
                 return Ok(());
             }
             if is_late {

@@ -77,7 +77,7 @@ impl Group {
 
     /// `None` unless this replica led at some time during the call.
     async fn own_read_index(&self) -> Option<ReadIndex> {
-        let is_leader = self.leads() && self.confirms_leadership().await;
+        let is_leader = self.leads() && self.await_fills().await.is_ok() && self.confirms_leadership().await;
         is_leader.then(|| ReadIndex { entry: self.state.progress.begun(), clock: self.time().clock })
     }
 

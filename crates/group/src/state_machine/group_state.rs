@@ -22,7 +22,7 @@ use tokio::time::Instant;
 
 use crate::indexing::Footprint;
 use crate::outcomes::{Fences, OutcomeTable};
-use crate::proposal::{Overlay, Pending, Waiters, Watches};
+use crate::proposal::{Fills, Overlay, Pending, Waiters, Watches};
 use crate::state_machine::apply_memory::{ApplyMemory, LASTING_MIN};
 use crate::state_machine::direct::DirectPath;
 use crate::state_machine::following::FollowState;
@@ -49,6 +49,7 @@ pub struct GroupState {
     /// One permit, held while an entry is applied, a backup takes its image or the indexer takes a cut.
     pub apply_turn: Semaphore,
     pub pending: Pending,
+    pub(crate) fills: Arc<Fills>,
     /// Belongs to the proposer. Apply only empties it.
     pub(crate) overlay: Mutex<Overlay>,
     pub outcomes: OutcomeTable,
@@ -147,6 +148,7 @@ impl GroupState {
         keyspace: Keyspace,
         found_last: Option<LogId>,
     ) -> Self {
+        let metrics = GroupMetrics::new(id.0);
         Self {
             id,
             replica,
@@ -161,6 +163,7 @@ impl GroupState {
             progress: Arc::default(),
             apply_turn: Semaphore::new(1),
             pending: Pending::default(),
+            fills: Arc::new(Fills::new(metrics.dropped_fills.clone())),
             overlay: Mutex::default(),
             outcomes: OutcomeTable::default(),
             fences: Fences::default(),
@@ -168,7 +171,7 @@ impl GroupState {
             watches: Watches::default(),
             leader_applied: Notify::new(),
             entries_applied: Notify::new(),
-            metrics: GroupMetrics::new(id.0),
+            metrics,
             reporter: Reporter::default(),
             snapshot_threshold: Arc::default(),
             marks: None,

@@ -19,6 +19,7 @@ mod write_stages;
 pub use commands::{CommandCounts, CommandStats, ErrorStats};
 pub use handles::{GroupMetrics, LogMetrics, NodeMetrics};
 pub use latency::{LatencyCounts, LatencyHistogram};
+pub use metrics::Counter;
 pub use names::{Rendered, install};
 pub use pubsub::PubsubMetrics;
 pub use spill::SpillFigures;

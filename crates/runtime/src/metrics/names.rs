@@ -99,6 +99,8 @@ pub(super) const GROUP_COMMIT_SECONDS: &str = "kvorum_commit_seconds";
 pub(super) const GROUP_BATCH_OPS: &str = "kvorum_batch_ops";
 pub(super) const GROUP_BATCH_BYTES: &str = "kvorum_batch_bytes";
 pub(super) const GROUP_OPS: &str = "kvorum_ops_total";
+pub(super) const GROUP_EARLY_FILLS: &str = "kvorum_early_fills_total";
+pub(super) const GROUP_DROPPED_FILLS: &str = "kvorum_early_fills_dropped_total";
 pub(super) const GROUP_LEASE_MISSES: &str = "kvorum_lease_misses_total";
 pub(super) const GROUP_REPLICA_READ_ROUNDS: &str = "kvorum_replica_read_rounds_total";
 pub(super) const GROUP_STAMPS_CLAMPED: &str = "kvorum_stamps_clamped_total";
@@ -242,6 +244,8 @@ static METRICS: &[(&str, Described, &str)] = &[
     (GROUP_BATCH_OPS, Histogram(&COUNTS), "Ops in one entry."),
     (GROUP_BATCH_BYTES, Histogram(&BYTES), "Bytes of one entry."),
     (GROUP_OPS, Counter, "Ops applied."),
+    (GROUP_EARLY_FILLS, Counter, "Fills that were acknowledged before their commit."),
+    (GROUP_DROPPED_FILLS, Counter, "Early fills that this replica gave up when its leadership ended."),
     (GROUP_LEASE_MISSES, Counter, "Chunks of reads that needed a round trip because the lease was in doubt."),
     (GROUP_REPLICA_READ_ROUNDS, Counter, "Times that this follower asked its leader for a read index."),
     (GROUP_STAMPS_CLAMPED, Counter, "Entries whose stamp was more than a second ahead and was cut back."),

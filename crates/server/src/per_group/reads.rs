@@ -51,6 +51,7 @@ pub async fn read_led<T>(group: &Group, read: impl Fn(&Group) -> T) -> Result<T,
 ///
 /// § The lease is checked before and after the read. If either check fails, the read follows a ReadIndex instead.
 pub async fn read_leading<T>(group: &Group, read: impl Fn(&Group) -> T) -> Result<T, NoLeader> {
+    group.await_fills().await?;
     group.await_wide_entry().await;
     if let Some(value) = read_leased(group, &read) {
         return Ok(value);

@@ -14,7 +14,7 @@ use crate::spec::Family;
 
 pub use conditional::{SET_IF, SET_IF_EQUAL, set_if};
 pub use edit::large_patch;
-pub(crate) use set::set_returns_old_value;
+pub(crate) use set::{set_is_unconditional, set_returns_old_value};
 
 pub const FAMILY: Family = Family {
     docs: include_str!("docs.txt"),

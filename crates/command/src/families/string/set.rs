@@ -19,13 +19,13 @@ use crate::spec::{Access, Apply, DamagedBody, OpReader, OpWriter, commands, plan
 
 commands! { [String]
     "set"    -3 [Write DenyOom]      key(1, Update) access_by(set_access) planned(SET, plan_set, apply_set)
-        by_strings() plain_if(has_short_reply);
+        by_strings() plain_if(has_short_reply) is(Fills);
     "setnx"   3 [Write DenyOom Fast] key(1, Create) planned(SETNX, plan_setnx, apply_set) by_strings() plain(Always)
         is(IgnoresStrings);
     "setex"   4 [Write DenyOom]      key(1, Replace) planned(SETEX, plan_setex, apply_set) by_strings() plain(Always)
-        is(IgnoresStrings);
+        is(IgnoresStrings) is(Fills);
     "psetex"  4 [Write DenyOom]      key(1, Replace) planned(PSETEX, plan_psetex, apply_set) by_strings() plain(Always)
-        is(IgnoresStrings);
+        is(IgnoresStrings) is(Fills);
     "getset"  3 [Write DenyOom Fast] key(1, Update) planned(GETSET, plan_getset, apply_set) by_strings();
     "getex"  -2 [Write Fast]         key(1, Update) planned(GETEX, plan_getex, apply_getex) by_request(1, 1);
 }
@@ -91,6 +91,11 @@ fn write_set(op: &mut OpWriter<'_>, key: &[u8], value: &[u8], expire_at: Option<
 
 pub(crate) fn set_returns_old_value(body: &[u8]) -> bool {
     body.last().is_some_and(|flags| flags & GET != 0)
+}
+
+/// Whether the op has no option but an expiry.
+pub(crate) fn set_is_unconditional(body: &[u8]) -> bool {
+    body.last() == Some(&0)
 }
 
 fn apply_set(op: &mut OpReader<'_>, apply: &mut Apply<'_>, reply: &mut Reply) -> Result<(), DamagedBody> {

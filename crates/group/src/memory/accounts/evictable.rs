@@ -35,6 +35,11 @@ impl MemoryAccounts {
         (policy_of(&tunables), tunables.evict_only.clone())
     }
 
+    #[inline]
+    pub(crate) fn has_early_fills(&self) -> bool {
+        self.parameters.tunables().has_early_fills
+    }
+
     /// The part of [`Self::used_bytes`] that the policy may not evict.
     pub fn kept_bytes(&self) -> u64 {
         let policy = self.policy();

@@ -15,8 +15,9 @@ use kvorum_raft::batch::CHUNK_BYTES_MAX;
 use tokio::time::Instant;
 
 use crate::memory::Evictions;
-use crate::proposal::{Submission, reroute};
+use crate::proposal::{Load, Submission, reroute};
 use crate::proposer::admission::Admission;
+use crate::proposer::early_fills::GatheredFills;
 use crate::proposer::round::Round;
 
 /// The longest that an entry waits for evictions. The group logs nothing else meanwhile.
@@ -54,6 +55,7 @@ struct Wait {
     best: (i64, Instant),
 }
 
+#[expect(clippy::large_enum_variant, reason = "the large variant is the usual one")]
 enum EvictionOutcome {
     Made(Evictions),
     /// Some node is above its limit, and nothing more can be evicted.
@@ -138,6 +140,22 @@ impl Admission {
             self.evictor.proposed(evictions, self.state.index_footprint.growth(growth_bytes));
             self.eviction.note_unannounced(growth_bytes);
         }
+    }
+
+    /// Proposes fills that were acknowledged early, behind their evictions. § They are proposed whatever becomes of the
+    /// evictions, since the policy could evict the fills themselves. `None` if the leadership has ended or is being
+    /// handed over, which the caller may know already.
+    pub async fn propose_fills(&mut self, round: &mut Round<'_>, fills: GatheredFills, is_leading: bool) -> Option<()> {
+        let GatheredFills { mut submissions, fitting, .. } = fills;
+        let growth = submissions.iter().map(|submission| growth_bytes(submission.chunk.op_bytes())).sum();
+        let evictions = if is_leading { self.evict_for_evaluation(round, growth).await } else { None };
+        let is_leading = evictions.is_some();
+        let mut evictions = evictions.unwrap_or_default();
+        submissions.splice(..0, evictions.chunk.take().map(Submission::unanswered));
+        self.note_evaluated(evictions, growth);
+        self.state.overlay.lock().release_for(&submissions, &self.state.keyspace, self.state.stamp());
+        round.propose(submissions, Some(Load::new(fitting, None))).await;
+        is_leading.then_some(())
     }
 
     /// The evictions for an entry that adds nothing.

@@ -23,7 +23,7 @@ use smallvec::SmallVec;
 use tokio::time::Instant;
 
 use crate::credit::{Fitting, Headroom, Loan, needed_bytes};
-use crate::proposal::{Allowance, Chunk, ChunkOutcome, Item, Load, Submission};
+use crate::proposal::{Allowance, Chunk, ChunkOutcome, Item, Load, Submission, Window};
 use crate::proposer::admission::Admission;
 use crate::proposer::admission::waiting::SMALL_WRITE_BYTES_MAX;
 use crate::proposer::round::Round;
@@ -62,21 +62,26 @@ struct Place {
     op: usize,
 }
 
+/// A fitting for the entry that follows those in `window`.
+pub fn fitting_behind(window: &Window, level: u16, headroom: Headroom) -> Fitting {
+    let mut in_flight = WorstCase::default();
+    let mut earlier = SmallVec::<_, 4>::new();
+    window.all(|entry| {
+        if let Some(Load { worst_case, effects, .. }) = &entry.load {
+            in_flight = WorstCase {
+                fetched_bytes: in_flight.fetched_bytes + worst_case.fetched_bytes,
+                ..in_flight.then(*worst_case)
+            };
+            earlier.push(effects.clone());
+        }
+        true
+    });
+    Fitting::new(Forecast::new(level, earlier), headroom.behind(in_flight))
+}
+
 impl Admission {
     pub fn begin_fitting(&self, round: &Round<'_>) -> Fitting {
-        let mut in_flight = WorstCase::default();
-        let mut earlier = SmallVec::<_, 4>::new();
-        round.window().all(|entry| {
-            if let Some(Load { worst_case, effects, .. }) = &entry.load {
-                in_flight = WorstCase {
-                    fetched_bytes: in_flight.fetched_bytes + worst_case.fetched_bytes,
-                    ..in_flight.then(*worst_case)
-                };
-                earlier.push(effects.clone());
-            }
-            true
-        });
-        Fitting::new(Forecast::new(self.state.present_level(), earlier), self.headroom().behind(in_flight))
+        fitting_behind(round.window(), self.state.present_level(), self.headroom())
     }
 
     /// Deducts a finished entry from the credit, extends the pause if memory is low, and returns the entry's load.

@@ -13,4 +13,5 @@ mod waiting;
 mod whole;
 
 pub use admit::Admission;
+pub use fitting::fitting_behind;
 pub use waiting::SMALL_WRITE_BYTES_MAX;

@@ -2,13 +2,13 @@
 
 use kvorum_command::op::DecodeError;
 use kvorum_command::{Flag, Job, ReadOutcome, Target, WireError};
-use kvorum_keyspace::{Keyspace, Marking, Time, Warmer};
+use kvorum_keyspace::{Keyspace, Marking, Time};
 use kvorum_protocol::{OwnedArgs, REPLY_BYTES_MAX, Replies, Reply};
 use kvorum_runtime::meter::{self, Span};
 
 use super::EntryRun;
 use crate::outcomes::Awaited;
-use crate::proposal::{Chunk, ChunkJob, ChunkOutcome, Item, Mark, Submission};
+use crate::proposal::{Chunk, ChunkJob, ChunkOutcome, EarlyAnswer, Item, Mark, Submission, warm_reads};
 
 /// Space reserved for each reply, which is enough for OK and for most integers.
 pub(super) const USUAL_REPLY_BYTES: usize = 12;
@@ -25,8 +25,13 @@ impl EntryRun<'_> {
     /// Applies a chunk that was proposed here, and answers it (rule (b) of `pending.rs`).
     pub(super) fn answer(&mut self, submission: Submission) -> Result<(), DecodeError> {
         let Submission {
-            chunk: Chunk { items, protocol, database, waiter, awaited, mark, trace, .. }, outcome, ..
+            chunk: Chunk { items, protocol, database, waiter, awaited, mark, trace, early, op_count, .. },
+            outcome,
+            ..
         } = submission;
+        if let Some(early) = early {
+            return self.apply_fills(op_count, *early, mark.as_deref());
+        }
         // § The writes are committed, so a reply that finds no memory is never an error. Its connection is closed.
         let mut reply = self.state.outcomes.new_reply(protocol);
         let answered_count = items.iter().filter(|item| item.is_answered()).count();
@@ -96,6 +101,18 @@ impl EntryRun<'_> {
                 drop(outcome.send(if is_lost { ChunkOutcome::Unknown } else { replied }));
             }
         }
+        Ok(())
+    }
+
+    /// Applies a chunk that was answered early. § Its keys leave the table of fills only behind its ops.
+    fn apply_fills(&mut self, op_count: u32, mut early: EarlyAnswer, mark: Option<&Mark>) -> Result<(), DecodeError> {
+        (0..op_count).try_for_each(|_| self.apply_next(&mut Reply::discard()))?;
+        self.report.send();
+        if let Some((mark, outcome)) = mark.zip(early.outcome.take()) {
+            // The table limits the sum of all outcomes.
+            meter::set_aside(|| self.state.outcomes.record(mark.ticket.id, self.index, self.facts.stamp, outcome));
+        }
+        early.is_applied = true;
         Ok(())
     }
 
@@ -189,16 +206,4 @@ impl EntryRun<'_> {
         reply.set_meter(usual);
         has_capacity.then_some(result)
     }
-}
-
-/// Prefetches the keys of the reads that ride along with a chunk.
-#[inline]
-fn warm_reads(items: &[Item], keyspace: &Keyspace, database: u8) {
-    let mut warmer = Warmer::default();
-    for item in items {
-        if let Item::Read { target, args, .. } = item {
-            target.warm(&args.args(), keyspace, database, &mut warmer);
-        }
-    }
-    warmer.finish();
 }

@@ -158,6 +158,7 @@ impl RequestBatch {
             let empty = part.new_chunk();
             let mut chunk = std::mem::replace(&mut part.chunk, empty);
             session.describe_chunk(&mut chunk, part.group.id());
+            chunk.may_be_early = true;
             (part.group.clone(), chunk, std::mem::take(&mut part.items))
         };
         let waiting: Vec<_> = match (submitted.next(), submitted.next()) {

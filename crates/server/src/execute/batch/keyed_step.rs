@@ -74,6 +74,8 @@ pub struct KeyedStep<'a> {
     pub now: Boottime,
     /// In the batch, this one included.
     pub steps_left: usize,
+    /// See `Group::awaits_fill`.
+    pub awaits_fill: bool,
 }
 
 pub enum KeyedOutcome {
@@ -121,7 +123,8 @@ pub fn run_keyed<'g>(
         Run::Read(_) => {
             // § A read that follows a write of the same pipeline to the same group rides along with the write, and is
             // answered in order at apply.
-            if part.logs_reads || (!part.chunk.is_empty() && !planted::is(Bug::ReadOvertakesWrite)) {
+            if part.logs_reads || keyed.awaits_fill || (!part.chunk.is_empty() && !planted::is(Bug::ReadOvertakesWrite))
+            {
                 return ride_along(keyed, part);
             }
             // A full disk takes no entry, and so no apply waits for the read.

@@ -376,11 +376,14 @@ impl RequestBatch {
             self.listed_bytes += listed_bytes;
         }
         let bytes_before = part.chunk.bytes();
+        let awaits_fill =
+            matches!(target.row.run, Run::Read(_)) && part.chunk.is_empty() && group.awaits_fill(target, &args);
         if let Some(source) = &progress.notice_source {
-            part.add_notices(source, target.row, &args);
+            part.add_notices(source, target.row, &args, awaits_fill);
         }
         let steps_left = self.steps.len() - index;
-        let keyed = KeyedStep { index, target, args, marking: progress.marking, now: progress.began, steps_left };
+        let keyed =
+            KeyedStep { index, target, args, marking: progress.marking, now: progress.began, steps_left, awaits_fill };
         let run = |reply: &mut Reply| run_keyed(&keyed, part, group, lease, reply);
         let outcome = within_memory(target.row, &args, &context.shared.reply_limits(), context.reply, run);
         progress.chunk_bytes += part.chunk.bytes() - bytes_before + listed_bytes.div_ceil(LISTED_PART);
@@ -558,8 +561,8 @@ impl GroupPart {
     /// § A key is registered before it is read. For a read that will ride along, that happens at its turn in the log,
     /// or the connection's own earlier write would undo it.
     #[cold]
-    fn add_notices(&mut self, notice_source: &NoticeSource, row: &'static Row, args: &Args<'_>) {
-        let is_local = self.chunk.is_empty() && !self.logs_reads;
+    fn add_notices(&mut self, notice_source: &NoticeSource, row: &'static Row, args: &Args<'_>, awaits_fill: bool) {
+        let is_local = self.chunk.is_empty() && !self.logs_reads && !awaits_fill;
         for notice in notice_source.notices(row, args, self.database) {
             match notice {
                 TrackingNotice::Read { .. } | TrackingNotice::Lookup { .. } if is_local => {
