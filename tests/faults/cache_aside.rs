@@ -11,7 +11,7 @@ use super::nodes::{FOUNDERS, Nodes};
 use super::run::{from_environment, seed};
 use crate::harness::host::VIOLATION;
 use crate::harness::metrics::metric_at;
-use crate::harness::queries::say;
+use crate::harness::queries::{say, wait_node_ready};
 use crate::harness::random::Random;
 use crate::harness::{Connection, LONG_WAIT, Node, Reply, eventually};
 
@@ -96,7 +96,8 @@ fn no_read_is_stale_while_a_caches_leaders_are_killed_and_cut_off() {
             assert!(!has_failed(), "a client has failed");
         };
         for round in 0..from_environment("KVORUM_CACHE_FAULTS").unwrap_or(100) {
-            nodes.wait_ready();
+            // A restarted node has to get its keys back before the cluster can spare another.
+            nodes.nodes.iter().for_each(wait_node_ready);
             pass();
             let Some(leader) = nodes.nodes.iter().position(leads) else { continue };
             early_count += metric_at(addresses[leader], "kvorum_early_fills_total").unwrap_or(0);
@@ -109,7 +110,12 @@ fn no_read_is_stale_while_a_caches_leaders_are_killed_and_cut_off() {
             }
             eventually(
                 LONG_WAIT,
-                || "another node leads".to_owned(),
+                || {
+                    format!(
+                        "another node leads in round {round}\n{}",
+                        nodes.nodes.iter().map(Node::log_tail).collect::<String>()
+                    )
+                },
                 || others.clone().any(|other| leads(&nodes.nodes[other])),
             );
             pass();
