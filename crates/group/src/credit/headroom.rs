@@ -22,6 +22,7 @@ const _: () = assert!(OVERSHOOT_BYTES_MAX < 2 * FREEING_BYTES_MAX);
 
 /// The memory that one node has for further writes. Any figure may be negative.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(Default))]
 pub struct Spare {
     pub(super) free_bytes: i64,
     /// How much more data the node can hold, if need be by evicting.

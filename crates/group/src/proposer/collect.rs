@@ -135,7 +135,7 @@ impl Collector {
                     biased;
                     next = self.queue.recv() => next,
                     Ok(()) = self.intake.changed() => continue,
-                    () = fills.may_be_due() => continue,
+                    () = fills.await_due() => continue,
                 }
             };
             let Some(next) = next else { return false };
@@ -244,7 +244,7 @@ impl Collector {
                 // resolves it.
                 changed = self.intake.changed() => if changed.is_err() { return ControlFlow::Continue(None) },
                 () = allowed => (),
-                () = fills.may_be_due() => (),
+                () = fills.await_due() => (),
                 Some(submission) = self.queue.recv(), if !self.forming.is_full() => {
                     self.take(submission, fills);
                 }

@@ -77,11 +77,10 @@ impl EarlyFills {
         self.gathered.take()
     }
 
-    /// Returns when [`GatheredFills::are_due`] may have become true. Cancel-safe.
-    pub async fn may_be_due(&mut self) {
+    /// Returns when the gathered fills are due. Cancel-safe.
+    pub async fn await_due(&mut self) {
         match &mut self.gathered {
-            Some(gathered) if gathered.has_gathered() => gathered.leadership.window.freed().await,
-            Some(gathered) => gathered.timer.as_mut().await,
+            Some(gathered) => gathered.await_due().await,
             None => std::future::pending().await,
         }
     }
@@ -253,7 +252,45 @@ impl GatheredFills {
         self.has_gathered() && self.leadership.window.in_flight().0 < IN_FLIGHT_MAX
     }
 
+    /// § The time may have run out since the caller's last look, and no entry need be in flight to end a wait then.
+    async fn await_due(&mut self) {
+        if !self.has_gathered() {
+            self.timer.as_mut().await;
+        }
+        while self.leadership.window.in_flight().0 >= IN_FLIGHT_MAX {
+            self.leadership.window.freed().await;
+        }
+    }
+
     fn has_gathered(&self) -> bool {
         self.op_count >= OP_COUNT_MAX / 2 || self.bytes >= BYTES_MAX / 2 || self.timer.deadline() <= Instant::now()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::pin::pin;
+
+    use futures_util::poll;
+    use kvorum_raft::LeaderId;
+
+    use super::*;
+    use crate::credit::{Headroom, Spare};
+    use crate::proposal::InFlight;
+
+    #[tokio::test(start_paused = true)]
+    async fn fills_are_due_when_their_time_has_passed_and_the_window_has_space() {
+        let leadership = Arc::new(Leadership::new(LeaderId { term: 1, node_id: 1 }));
+        let window = leadership.window.clone();
+        let mut fills = GatheredFills::new(leadership, fitting_behind(&window, 0, Headroom::local(Spare::default())));
+        assert!(poll!(pin!(fills.await_due())).is_pending() && !fills.are_due());
+        tokio::time::advance(GATHERING_TIME).await;
+        assert!(poll!(pin!(fills.await_due())).is_ready() && fills.are_due());
+
+        let [first, _second] = [1, 2].map(|seq| window.enter(InFlight { seq, ..InFlight::default() }));
+        let mut due = pin!(fills.await_due());
+        assert!(poll!(&mut due).is_pending());
+        drop(first);
+        assert!(poll!(due).is_ready());
     }
 }
