@@ -111,3 +111,17 @@ fn every_later_request_sees_a_fill_that_has_not_reached_the_distant_nodes() {
         }
     }
 }
+
+#[test]
+#[ignore = "ci"]
+fn ci_wait_vouches_for_no_write_from_before_a_failover() {
+    let mut cluster = Cluster::start(3, &[EARLY, EVICTING].concat());
+    let leader = cluster.leader_of("k");
+    let [mut unsure, mut sure] = [1, 2].map(|offset| connect(&cluster.nodes[(leader + offset) % 3]));
+    assert_eq!(say(&mut sure, "SET a v ; WAIT 2 0"), "OK ; 2");
+    assert_eq!(say(&mut unsure, "SET b v"), "OK");
+    cluster.nodes[leader].kill();
+    assert_eq!(say(&mut unsure, "WAIT 1 0"), "0");
+    wait_for_reply(&cluster.nodes[(leader + 2) % 3], "GET a", "v");
+    assert_eq!([&mut unsure, &mut sure].map(|client| say(client, "SET c v ; WAIT 1 0")), ["OK ; 1"; 2]);
+}

@@ -4,6 +4,9 @@
 //! earlier requests of the connection have been answered, so a log index that a group's leader chooses now covers the
 //! connection's writes to that group. A connection that has not written asks about all groups that the node answers
 //! for.
+//!
+//! § An early fill is on no majority when it is acknowledged, and its leader's successor cannot tell whether it was
+//! lost. So with `early-fills`, the answer is 0 if a leader has changed since the writes.
 
 use std::time::Duration;
 
@@ -118,6 +121,12 @@ async fn wait_for(request: &Request, executor: &Executor<'_>, session: &mut Sess
                 watched.ask_leader(durability, executor, session).await;
             }
         }
+        if may_have_lost_fills(session, executor.local) {
+            session.first_unconfirmed_write = None;
+            return Ok(Copies::default());
+        }
+        // A leader chooses its index behind all fills.
+        session.first_unconfirmed_write.take_if(|_| groups.iter().all(|watched| watched.index.is_some()));
         let copies = groups.iter().map(|watched| watched.copies).reduce(Copies::least).unwrap_or_default();
         // Waiting for more copies than a final count is of no use.
         let finals = groups.iter().filter(|watched| watched.is_final).map(|watched| watched.copies);
@@ -132,6 +141,11 @@ async fn wait_for(request: &Request, executor: &Executor<'_>, session: &mut Sess
         let pause = Instant::now() + LOOK_INTERVAL;
         tokio::time::sleep_until(deadline.map_or(pause, |deadline| deadline.min(pause))).await;
     }
+}
+
+fn may_have_lost_fills(session: &Session, local: &LocalNode) -> bool {
+    let count = local.control.routes.leader_change_count();
+    local.parameters.tunables().has_early_fills && session.first_unconfirmed_write.is_some_and(|before| before != count)
 }
 
 fn groups_of(session: &Session, local: &LocalNode) -> Vec<GroupId> {
@@ -164,7 +178,8 @@ impl Watched {
             Ok(progress) => self.note(progress),
             Err(_) => {
                 self.is_final = true;
-                if durability == Durability::Acknowledged {
+                let is_committed = self.index.is_some() || !local.parameters.tunables().has_early_fills;
+                if durability == Durability::Acknowledged && is_committed {
                     self.copies.replicas = count_implied_by_quorum(&group.membership());
                 }
             }

@@ -34,6 +34,7 @@ pub(in crate::plane) struct Leaders<'a> {
 pub struct Routes {
     pub(super) replicas: Arc<Replicas>,
     hints: ArcSwap<Hints>,
+    leader_change_count: AtomicU64,
     table: ArcSwap<RouteTable>,
     /// Groups without a leader, and since when; see `Coordinator::leaderless_now`.
     leaderless: ArcSwap<SortedMap<GroupId, Instant>>,
@@ -61,6 +62,7 @@ impl Routes {
         Self {
             replicas: replicas.clone(),
             hints: ArcSwap::default(),
+            leader_change_count: AtomicU64::new(0),
             table: ArcSwap::from_pointee(RouteTable::new(
                 &topology,
                 &Hints::default(),
@@ -123,6 +125,12 @@ impl Routes {
 
     pub fn hints(&self) -> Arc<Hints> {
         self.hints.load_full()
+    }
+
+    /// How often this node has heard of a data group's new leader.
+    #[inline]
+    pub fn leader_change_count(&self) -> u64 {
+        self.leader_change_count.load(Ordering::Acquire)
     }
 
     /// Bumped at every change of leadership, hints or topology.
@@ -192,6 +200,11 @@ impl Routes {
         let table = RouteTable::new(topology, usable, self.replicas.node(), leads);
         self.served.lock().extend(Slot::all().filter(|slot| leads.contains(&topology.group_of(*slot))));
         self.leaderships.store(leaderships);
+        // § The count rises before any request is routed to a new leader.
+        let earlier = self.hints();
+        let has_new_leader = |group| earlier.leader(group).is_some_and(|leader| known.leader(group) != Some(leader));
+        let is_changed = self.replicas.topology().groups().keys().copied().any(has_new_leader);
+        self.leader_change_count.fetch_add(u64::from(is_changed), Ordering::AcqRel);
         self.hints.store(Arc::new(known.clone()));
         let masters = shown_masters(topology, known, &lost);
         self.lost.store(Arc::new(lost));

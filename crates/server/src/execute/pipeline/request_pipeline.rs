@@ -68,6 +68,7 @@ impl Pipeline<'_, '_> {
         let mut next = 0;
         let mut window = Window::FULL;
         let mut deadline = Deadline::default();
+        self.session.leader_change_count = self.shared.local.control.routes.leader_change_count();
         while next < self.requests.len() {
             self.session.refresh_permissions(&self.shared.users);
             let first = next;
