@@ -1,4 +1,4 @@
-//! Kvorum is a Redis-protocol cache and store that never loses a write it has acknowledged.
+//! Kvorum is a Redis-protocol cache that is never stale, and a store that never loses a write it has acknowledged.
 //!
 //! Keys hash to 1024 slots, and each slot belongs to one Raft group. A write is encoded as an op, committed to its
 //! group's log and applied on every replica. A read is answered by the group's leader under a lease. A separate meta

@@ -189,7 +189,7 @@ async fn serve(
     let first_load = first_load::FirstLoad::plan(&loaded, &opened.1.record, &mut formation)?;
     let found = find_unless_stopped(&config, &loaded, opened, &formation, &health, &mut signal).await?;
     let Some((log, file, topology, open_port, aftermath)) = found else { return Ok(End::Stop) };
-    let flags = adopt_settings(&mut config, &loaded, &parameters, &formation, &file, &topology)?;
+    let flags = adopt_settings(&mut config, &loaded, &parameters, &formation, &file, &topology, is_restart)?;
 
     let (failed, mut failures) = mpsc::channel(FAILURES_MAX);
     let runtimes = workers.handles().to_vec();
@@ -245,13 +245,14 @@ fn adopt_settings(
     formation: &FormationConfig,
     file: &kvorum_raft::NodeFile,
     topology: &kvorum_topology::Topology,
+    is_restart: bool,
 ) -> Result<ClusterFlags, NodeError> {
     mode::take_from_cluster(config, parameters, file, topology);
     check_settings(config, formation, topology)?;
     opening::log_surprising_settings(config, formation, topology);
     parameters.show_storage(topology.storage());
     parameters.show_spread(topology.spread().prefixes());
-    Ok(ClusterFlags::read(loaded, parameters, file, topology)?)
+    Ok(ClusterFlags::read(loaded, parameters, file, topology, is_restart)?)
 }
 
 /// The steps that need the data directory locked, and come before the node talks to any other.

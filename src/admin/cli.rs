@@ -32,7 +32,7 @@ const WRONG_USAGE: u8 = 2;
 /// Runs a node until it is stopped; `main` supplies it, because the node is made of layers above this one.
 pub type RunNode = fn(LoadedConfig) -> Result<(), NodeError>;
 
-/// A Redis-protocol cache and store that never loses a write it acknowledged.
+/// A Redis-protocol cache that is never stale, and a store that never loses a write it acknowledged.
 #[derive(Debug, Parser)]
 #[command(
     name = "kvorum",

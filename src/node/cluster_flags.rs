@@ -37,6 +37,7 @@ impl ClusterFlags {
         parameters: &ConfigTable,
         file: &NodeFile,
         topology: &Topology,
+        is_restart: bool,
     ) -> io::Result<Self> {
         let directory = loaded.config.data_dir.clone();
         let is_given = |name: &str| loaded.given.contains(name) || ConfigTable::is_directive_of(&loaded.config, name);
@@ -55,9 +56,14 @@ impl ClusterFlags {
         };
         let value_of = |name| topology.config().and_then(|config| config.values().get(name));
         let had_list = value_of(EVICT_ONLY).is_some_and(|list| list != NO_LIST);
-        if earlier.is_some() {
+        if is_restart {
             let is_store = had_list || value_of(MAXMEMORY_POLICY).is_none_or(|policy| policy == NOEVICTION);
-            if is_store && loaded.implied.contains(MAXMEMORY_POLICY) && values.contains_key(MAXMEMORY_POLICY) {
+            // Without a record, this may be a cache's founder that has stopped before it heard of the founding values.
+            if is_store
+                && earlier.is_some()
+                && loaded.implied.contains(MAXMEMORY_POLICY)
+                && values.contains_key(MAXMEMORY_POLICY)
+            {
                 return Err(io::Error::other(NOT_A_CACHE));
             }
             values.retain(|name, _| !loaded.implied.contains(name));

@@ -1,6 +1,6 @@
 apiVersion: v2
 name: kvorum
-description: A Redis-protocol cache and store that never loses a write it acknowledged
+description: A Redis-protocol cache that is never stale, and a store that never loses a write it acknowledged
 type: application
 version: 0.8.0
 appVersion: 0.8.0

@@ -6,14 +6,17 @@ use std::str::FromStr;
 
 use super::checks::MEMORY_LIMIT_BYTES_MIN;
 use super::evict_only::{EVICT_ONLY, MAXMEMORY_POLICY};
-use super::options::{Config, GROUPS_AUTO};
+use super::options::Config;
 use super::units::{ByteSize, EvictionPolicy, Storage, YesNo};
 
 pub const EARLY_FILLS: &str = "early-fills";
 /// Why a node with `--cache` may not be a member of a cluster that protects keys.
 pub const NOT_A_CACHE: &str = "this node has --cache, but its cluster is a store: its maxmemory-policy is noeviction. \
-    Give --memory-limit instead of --cache. Or, if every key may be evicted, first send the cluster \
+    Give --memory-limit instead of --cache. If every key may be evicted, then send \
     CONFIG SET evict-only none maxmemory-policy allkeys-weighted early-fills yes";
+/// Why `evict-only` is refused beside `cache`.
+pub(super) const PROTECTS_NOTHING: &str =
+    "cache lets every key be evicted; for a cache beside durable data, give evict-only and memory-limit without cache";
 
 /// The value of `--cache`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -35,10 +38,7 @@ impl Config {
         let Some(size) = self.cache else { return Ok(BTreeSet::new()) };
         // § Protected keys must not be kept in memory alone unless that is asked for.
         if !self.evict_only_list()?.is_empty() {
-            return Err(format!(
-                "cache lets every key be evicted, and {EVICT_ONLY} protects some; for a cache beside durable data, give \
-                 {EVICT_ONLY} and memory-limit without cache"
-            ));
+            return Err(format!("{EVICT_ONLY}: {PROTECTS_NOTHING}"));
         }
         let is_open = |name: &str| !given.contains(name);
         if let (CacheSize::Limit(limit), true) = (size, is_open("memory-limit")) {
@@ -55,10 +55,6 @@ impl Config {
             self.is_mode_open = false;
         }
         self.storage.get_or_insert(Storage::Memory);
-        // One group would leave the further nodes without keys.
-        if self.initial_cluster.len() > self.replica_count() as usize {
-            self.groups.get_or_insert(GROUPS_AUTO);
-        }
         Ok([MAXMEMORY_POLICY, EARLY_FILLS].into_iter().filter(|name| is_open(name)).map(str::to_owned).collect())
     }
 }
@@ -87,6 +83,7 @@ impl fmt::Display for CacheSize {
 
 #[cfg(test)]
 mod tests {
+    use super::*;
     use crate::{ConfigTable, load};
 
     /// The values of `names` under `flags`, or the error.
@@ -112,9 +109,9 @@ mod tests {
             ("--cache 1gb --memory-limit 0 --early-fills no", "0 allkeys-weighted memory no no None"),
             ("--cache auto --maxmemory-policy allkeys-lru --storage disk", "0 allkeys-lru disk no yes None"),
             ("--cache auto --appendonly yes --cluster-enabled yes", "0 allkeys-weighted disk yes yes None"),
-            (&format!("--cache auto {four}"), "0 allkeys-weighted memory no yes Some(0)"),
+            // Over several groups, the transactions with which many libraries write in bulk would be refused.
+            (&format!("--cache auto {four}"), "0 allkeys-weighted memory no yes None"),
             (&format!("--cache auto {four} --groups 2"), "0 allkeys-weighted memory no yes Some(2)"),
-            (&format!("--cache auto {four} --replicas 5"), "0 allkeys-weighted memory no yes None"),
         ] {
             assert_eq!(settled(flags, names), expected, "{flags}");
         }
@@ -123,6 +120,12 @@ mod tests {
     #[test]
     fn protected_keys_and_small_sizes_are_refused() {
         assert!(settled("--cache 1gb --evict-only cache:", "").contains("give evict-only and memory-limit without"));
+        let table = ConfigTable::new(&Config { cache: Some(CacheSize::Auto), ..Config::default() });
+        assert!(table.set(&[(EVICT_ONLY, "cache:")]).unwrap_err().contains(PROTECTS_NOTHING));
+        assert_eq!(table.set(&[(EVICT_ONLY, "none")]), Ok(()));
+        // Another node has taken the list. This node could not start with it in its file.
+        table.adopt(&[(EVICT_ONLY.to_owned(), "cache:".to_owned())].into());
+        assert!(table.rewritten("").unwrap_err().contains(PROTECTS_NOTHING));
         for size in ["0", "63mb", "yes", "50%"] {
             assert!(settled(&format!("--cache {size}"), "").contains("at least 64mb"), "{size}");
         }

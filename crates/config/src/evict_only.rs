@@ -7,14 +7,15 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use kvorum_runtime::evict_only::EvictOnly;
 
+use super::cache::EARLY_FILLS;
 use super::options::Config;
 use super::units::EvictionPolicy;
 
 pub const EVICT_ONLY: &str = "evict-only";
 pub const EVICT_ONLY_POLICY: &str = "evict-only-policy";
 pub const MAXMEMORY_POLICY: &str = "maxmemory-policy";
-/// The settings that say which keys may be evicted.
-pub const EVICTION_SETTINGS: [&str; 3] = [EVICT_ONLY, EVICT_ONLY_POLICY, MAXMEMORY_POLICY];
+/// The settings that say which keys may be evicted, or be lost as if they were.
+pub const EVICTION_SETTINGS: [&str; 4] = [EVICT_ONLY, EVICT_ONLY_POLICY, MAXMEMORY_POLICY, EARLY_FILLS];
 pub const NO_LIST: &str = "none";
 pub const NOEVICTION: &str = "noeviction";
 pub(super) const CONFLICT: &str = "beside evict-only it must be noeviction, because it describes the protected keys; \

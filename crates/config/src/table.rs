@@ -12,7 +12,7 @@ use clap::ValueEnum;
 use kvorum_runtime::evict_only::EvictOnly;
 use parking_lot::Mutex;
 
-use super::cache::EARLY_FILLS;
+use super::cache::{EARLY_FILLS, PROTECTS_NOTHING};
 use super::evict_only::{CONFLICT, EVICT_ONLY, EVICT_ONLY_POLICY, MAXMEMORY_POLICY, NO_LIST, NOEVICTION, imply_policy};
 use super::glob::glob_matches;
 use super::keyspace_events::KeyspaceEvents;
@@ -111,6 +111,7 @@ pub struct ConfigTable {
     syntax: Syntax,
     /// The next start reads the password from `requirepass-file`, so CONFIG REWRITE must not copy it elsewhere.
     has_password_file: bool,
+    is_cache: bool,
 }
 
 impl ConfigTable {
@@ -135,6 +136,7 @@ impl ConfigTable {
             values: Mutex::new(values),
             changed: Mutex::default(),
             has_password_file: config.requirepass_file.is_some(),
+            is_cache: config.cache.is_some(),
             tunables,
             keyspace_events,
             clients_max: u32::MAX,
@@ -276,6 +278,9 @@ impl ConfigTable {
     /// Like [`Self::rewritten`], and also returns the cluster-wide values that it wrote.
     pub fn rewrite(&self, file_text: &str) -> Result<(String, ClusterValues), String> {
         let values = self.values.lock();
+        if self.is_cache && values[EVICT_ONLY] != NO_LIST {
+            return Err(format!("{EVICT_ONLY}: {PROTECTS_NOTHING}"));
+        }
         let changed = self.changed.lock().clone();
         let rows = PARAMETERS.iter().filter(|row| changed.contains(row.name));
         let rows = rows.filter(|row| row.name != "requirepass" || !self.has_password_file);
@@ -317,6 +322,9 @@ impl ConfigTable {
             align_output_limits(&mut next, parameter.name);
         }
         if next[EVICT_ONLY] != NO_LIST {
+            if self.is_cache && parameters.iter().any(|row| row.name == EVICT_ONLY) {
+                return Err(refused(EVICT_ONLY, PROTECTS_NOTHING));
+            }
             let policy = next.insert(MAXMEMORY_POLICY, NOEVICTION.to_owned());
             if parameters.iter().any(|row| row.name == MAXMEMORY_POLICY) && policy.as_deref() != Some(NOEVICTION) {
                 return Err(refused(MAXMEMORY_POLICY, CONFLICT));

@@ -45,7 +45,9 @@ fn ci_a_store_refuses_a_node_that_restarts_or_joins_as_a_cache() {
         assert_eq!(node.stop(), Some(0));
         node.flags.extend(CACHE.iter().map(|word| (*word).to_owned()));
         check_refused(node, reason);
-        node.remove_flag("--cache");
+        // A founder that has lost its record does not found the settings again.
+        std::fs::remove_file(node.directory.join("last-settings")).unwrap();
+        node.flags.extend(["--storage", if storage.is_empty() { "disk" } else { "memory" }].map(str::to_owned));
         node.start();
         wait_ready(node);
         assert_eq!(["maxmemory-policy", "early-fills"].map(|name| setting(node, name)), ["noeviction", "no"]);
