@@ -1,8 +1,8 @@
 """A full cache with and without early fills, on three nodes with a delay between them.
 
 GETs are drawn evenly from a ninth more keys than fit, so a tenth of them miss, and each miss is filled. One cluster
-serves all rounds, and takes turns with `early-fills` on and off. The network is that of bench/applications, and needs the
-same programs and privileges.
+serves all rounds, and takes turns with `early-fills` on and off. The network is that of bench/applications, and needs
+the same programs and privileges.
 """
 
 import json
@@ -29,7 +29,8 @@ Report = dict[str, Any]
 
 
 def send(node: Node, flags: str) -> Report:
-    words = [load_binary(), "--host", node.host, "--port", str(node.port), *flags.split()]  # type: ignore[no-untyped-call]
+    generator = load_binary()  # type: ignore[no-untyped-call]
+    words = [generator, "--host", node.host, "--port", str(node.port), *flags.split()]
     run = subprocess.run(words, capture_output=True, text=True)
     report: Report = {} if run.returncode else json.loads(run.stdout)
     if not report or report["failed"] or not report["requests"]:

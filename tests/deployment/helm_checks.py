@@ -201,10 +201,11 @@ def check_evict_only() -> None:
 
 
 def check_cache() -> None:
+    chosen: Spec = {"storage": {"type": "disk"}, "memory": {"policy": "allkeys-lru"}}
     cases: list[tuple[Spec, list[str | None]]] = [
         ({}, [None, "disk", "noeviction"]),
         ({"cache": True}, ["auto", "memory", None]),
-        ({"cache": True, "storage": {"type": "disk"}, "memory": {"policy": "allkeys-lru"}}, ["auto", "disk", "allkeys-lru"]),
+        ({"cache": True} | chosen, ["auto", "disk", "allkeys-lru"]),
     ]
     for values, expected in cases:
         (container,) = pod_templates(render(MINIMAL | values))[0]["spec"]["containers"]
