@@ -1,17 +1,21 @@
-# Alert rules for Kvorum. They expect one job per cluster, with "kvorum" in its name.
+# Alert rules for Kvorum. They expect one job per cluster, with "kvorum" in its name, and the label
+# component="proxy" on the targets that are proxies.
 groups:
   - name: kvorum
     rules:
       - alert: KvorumNoLeader
-        expr: min by (job) (kvorum_groups_without_leader) > 0
+        expr: min by (job) (kvorum_groups_without_leader{component!="proxy"}) > 0
         for: 30s
         labels: {severity: critical}
         annotations:
           summary: "A group of {{ $labels.job }} has no leader"
           description: Bring its nodes back; `kvorum cluster status` names them.
 
+      # A pod without an address is no target, so its `up` ends instead of falling to 0. The rule therefore looks back.
       - alert: KvorumClusterDown
-        expr: max by (job) (up{job=~".*kvorum.*"}) == 0
+        expr: >-
+          count by (job) (count_over_time(up{job=~".*kvorum.*"}[6h]))
+          unless on (job) up{job=~".*kvorum.*", component!="proxy"} == 1
         for: 1m
         labels: {severity: critical}
         annotations:
@@ -72,7 +76,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} does not answer"
-          description: Start or replace the node before another one fails.
+          description: Start or replace it. A node should be back before another one fails.
 
       - alert: KvorumNodeUnreachable
         expr: max by (job) (kvorum_nodes_unreachable) > 0

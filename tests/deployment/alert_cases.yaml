@@ -6,6 +6,7 @@ tests:
     input_series:
       - {series: 'kvorum_groups_without_leader{job="kvorum-good"}', values: 0x90}
       - {series: 'kvorum_groups_without_leader{job="kvorum-bad"}', values: 1x90}
+      - {series: 'kvorum_groups_without_leader{job="kvorum-bad",component="proxy"}', values: 0x90}
     promql_expr_test:
       - expr: count by (job) (ALERTS{alertname="KvorumNoLeader",alertstate="firing"})
         eval_time: 90m
@@ -13,12 +14,21 @@ tests:
 
   - interval: 1m
     input_series:
-      - {series: 'up{job="kvorum-good"}', values: 1x90}
+      - {series: 'up{job="kvorum-good",instance="stays"}', values: 1x90}
+      - {series: 'up{job="kvorum-good",instance="fails"}', values: 0x90}
+      - {series: 'up{job="kvorum-good",instance="leaves"}', values: 1x30 stale}
       - {series: 'up{job="kvorum-bad"}', values: 0x90}
+      # Every pod becomes Pending, ten minutes before the check.
+      - {series: 'up{job="kvorum-pending",component="node"}', values: 1x80 stale}
+      - {series: 'up{job="kvorum-only-proxies",component="node"}', values: 1x30 stale}
+      - {series: 'up{job="kvorum-only-proxies",component="proxy"}', values: 1x90}
     promql_expr_test:
       - expr: count by (job) (ALERTS{alertname="KvorumClusterDown",alertstate="firing"})
         eval_time: 90m
-        exp_samples: [{labels: '{job="kvorum-bad"}', value: 1}]
+        exp_samples:
+          - {labels: '{job="kvorum-bad"}', value: 1}
+          - {labels: '{job="kvorum-pending"}', value: 1}
+          - {labels: '{job="kvorum-only-proxies"}', value: 1}
 
   - interval: 1m
     input_series:

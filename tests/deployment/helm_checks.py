@@ -180,6 +180,12 @@ def check_proxies() -> None:
         assert service["internalTrafficPolicy"] == "Local"
     ok("helm: the proxies are off by default, and have their own machines, settings and Service")
 
+    eviction = "cluster-autoscaler.kubernetes.io/enable-ds-eviction"
+    for given in {}, {"example.com/team": "shop"}, {eviction: "true"}:
+        pod = pod_templates(render(MINIMAL | {"proxy": {"enabled": True, "podAnnotations": given}}))[-1]
+        assert pod["metadata"]["annotations"] == {eviction: "false"} | given
+    ok("helm: the Cluster Autoscaler leaves the proxies running while it drains a machine")
+
 
 def check_spread() -> None:
     for prefixes, expected in ([":1:", "$(cache)"], ":1:,$$(cache)"), ([], None), (None, None):
@@ -220,19 +226,30 @@ def check_memory(objects: Objects, maxmemory: str | None) -> None:
     assert {entry["name"]: entry.get("value") for entry in container["env"]}.get("KVORUM_MAXMEMORY") == maxmemory
 
 
+def selects(selector: Spec, labels: dict[str, str]) -> bool:
+    assert all(term["operator"] == "In" for term in selector["matchExpressions"])
+    has_values = all(labels.get(term["key"]) in term["values"] for term in selector["matchExpressions"])
+    return has_values and selector["matchLabels"].items() <= labels.items()
+
+
 def check_monitoring(objects: Objects) -> None:
     monitor = objects["PodMonitor", "kvorum"]["spec"]
-    assert monitor["selector"]["matchLabels"] == objects["Service", "kvorum"]["spec"]["selector"]
     (endpoint,) = monitor["podMetricsEndpoints"]
     assert endpoint["scheme"] == "https"
-    ports = pod_templates(objects)[0]["spec"]["containers"][0]["ports"]
-    assert {"name": endpoint["port"], "containerPort": 7379} in ports
+    nodes, *_, proxies = templates = pod_templates(objects)
+    selected = [pod for pod in templates if selects(monitor["selector"], pod["metadata"]["labels"])]
+    assert selected == [nodes, proxies]
+    for pod in selected:
+        assert {"name": endpoint["port"], "containerPort": 7379} in pod["spec"]["containers"][0]["ports"]
+    sources = {rule["targetLabel"]: rule["sourceLabels"] for rule in endpoint["relabelings"]}
+    assert sources["component"] == ["__meta_kubernetes_pod_label_app_kubernetes_io_component"]
+    assert proxies["metadata"]["labels"]["app.kubernetes.io/component"] == "proxy"
     (group,) = yaml.safe_load((CONF / "prometheus/alerts.yaml").read_text())["groups"]
     group["rules"] = [rule for rule in group["rules"] if rule["alert"] != "KvorumNoBackup"]
     assert objects["PrometheusRule", "kvorum"]["spec"]["groups"] == [group]
     board = objects["ConfigMap", "kvorum-dashboard"]["data"]["kvorum.json"]
     assert json.loads(board) == json.loads((CONF / "grafana/kvorum.json").read_text())
-    ok("helm: the monitor names the HTTP port, and the alerts and the board are those of conf/")
+    ok("helm: the monitor scrapes nodes and proxies, and the alerts and the board are those of conf/")
 
 
 def check(network: Network) -> None:

@@ -129,7 +129,7 @@ proxy:
   podAnnotations: {}
 
 monitoring:
-  # A PodMonitor for the Prometheus Operator. It selects the nodes, and not the proxies.
+  # A PodMonitor for the Prometheus Operator. It selects the nodes and the proxies.
   enabled: false
   # A PrometheusRule. Its alerts cover every Kvorum cluster that Prometheus scrapes, so one release needs it.
   alerts: false

@@ -9,12 +9,16 @@ metadata:
   labels: {{- toYaml $labels | nindent 4 }}
 spec:
   selector:
-    matchLabels: {{- include "kvorum.nodeLabels" . | nindent 6 }}
+    matchLabels: {{- include "kvorum.labels" . | nindent 6 }}
+    matchExpressions:
+      - {key: app.kubernetes.io/component, operator: In, values: [node, proxy]}
   podMetricsEndpoints:
     - port: http
       relabelings:
         # A pod's name stays when its IP address changes.
         - {action: replace, sourceLabels: [__meta_kubernetes_pod_name], targetLabel: instance}
+        # The alerts and the board tell proxies from nodes by this label.
+        - {action: replace, sourceLabels: [__meta_kubernetes_pod_label_app_kubernetes_io_component], targetLabel: component}
       {{- if .Values.tls.enabled }}
       scheme: https
       tlsConfig:

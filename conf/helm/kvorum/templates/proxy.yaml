@@ -30,9 +30,9 @@ spec:
   template:
     metadata:
       labels: {{- include "kvorum.proxyLabels" . | nindent 8 }}
-      {{- with $proxy.podAnnotations }}
-      annotations: {{ toJson . }}
-      {{- end }}
+      {{- /* The Cluster Autoscaler would evict the proxy together with the applications, which need it while they stop. */}}
+      {{- $defaults := dict "cluster-autoscaler.kubernetes.io/enable-ds-eviction" "false" }}
+      annotations: {{ mergeOverwrite $defaults ($proxy.podAnnotations | default dict) | toJson }}
     spec:
       {{- include "kvorum.pod" . | nindent 6 }}
       {{- include "kvorum.placement" $proxy | indent 6 }}
