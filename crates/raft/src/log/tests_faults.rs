@@ -40,7 +40,15 @@ const SEEDS: u64 = 3;
 const REUSED_BYTES: u64 = 20_000;
 
 fn open(disk: &MemoryDisk, fsync: Fsync) -> Result<(NodeLog, Recovered), LogError> {
-    let options = LogOptions { fsync, segment_bytes: 1500, accept_loss: false, memory_bytes: u64::MAX };
+    open_with_segments_of(1500, disk, fsync)
+}
+
+fn open_with_segments_of(
+    segment_bytes: u64,
+    disk: &MemoryDisk,
+    fsync: Fsync,
+) -> Result<(NodeLog, Recovered), LogError> {
+    let options = LogOptions { fsync, segment_bytes, accept_loss: false, memory_bytes: u64::MAX };
     NodeLog::open_on(Arc::new(disk.clone()), Path::new(DIRECTORY), options, b"boot".to_vec(), None)
         .inspect(|(log, _)| log.reuse_segments(REUSED_BYTES))
 }

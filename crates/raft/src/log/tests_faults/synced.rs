@@ -25,7 +25,8 @@ fn batch_of(durable: bool, bytes: usize) -> Vec<u8> {
 async fn without_fsync_an_entry_that_says_so_is_synced_with_all_before_it_and_another_is_not() {
     for bytes in [10, 3 * PART_BYTES] {
         let disk = MemoryDisk::default();
-        let (node_log, _) = open(&disk, Fsync::No).expect("opens");
+        // The start of another segment would sync everything too, so one segment holds all entries.
+        let (node_log, _) = open_with_segments_of(16 * PART_BYTES as u64, &disk, Fsync::No).expect("opens");
         let mut replica = Replica::new(&node_log, KEYS[1]);
         for (index, durable) in [(0, false), (1, false), (2, true)] {
             replica.append(vec![entry(log_id(1, index), batch_of(durable, bytes))], Fsync::No).await.expect("queued");
