@@ -6,7 +6,7 @@ import { chromium } from 'playwright-core';
 
 const [own, second, third, proxy] = JSON.parse(process.argv[3]);
 const browser = await chromium.launch({ executablePath: process.argv[2], args: ['--disable-gpu', '--disable-quic'] });
-const page = await browser.newPage();
+const page = await browser.newPage({ hasTouch: true });
 page.setDefaultTimeout(60_000);
 const complaints = [];
 page.on('pageerror', (error) => complaints.push(error.message));
@@ -35,6 +35,27 @@ async function showsAHealthyCluster() {
   await see('#slot-detail', /slot 1023 .* group 3/);
 }
 
+async function worksWithoutAMouse() {
+  await page.mouse.move(0, 0);
+  await page.getByRole('link', { name: 'Metrics' }).focus();
+  const press = async (...keys) => {
+    for (const key of keys) await page.keyboard.press(key);
+  };
+  const moment = () => page.locator('.axis small').nth(1).textContent();
+  assert.equal(await moment(), 'now');
+  await press('Tab', 'ArrowLeft');
+  assert.match(await moment(), /\d\d:\d\d:\d\d/);
+  await press('Tab');
+  assert.equal(await moment(), 'now');
+  await page.locator('#slots').focus();
+  await press('Home', 'ArrowDown', 'ArrowRight');
+  await see('#slot-detail', 'slot 65 ');
+  await page.locator('.slot').nth(500).tap();
+  await see('#slot-detail', 'slot 500 ');
+  await page.locator('.chart svg').first().tap();
+  assert.match(await moment(), /\d\d:\d\d:\d\d/);
+}
+
 async function showsKeysOnlyAfterALogin() {
   const find = async (user, password) => {
     await page.getByLabel('User').fill(user);
@@ -53,6 +74,10 @@ async function showsKeysOnlyAfterALogin() {
   await see('#largest td', 'and 1,492 bytes more');
   const names = await page.locator('#largest .key').allTextContents();
   assert.deepEqual(names, [`app:${'k'.repeat(508)}`, 'app:<b>bold</b>\\xff']);
+  await page.locator('#find-keys').press('Enter');
+  await see('#keys-status', 'Counting');
+  await page.locator('#keys-status:empty').waitFor({ state: 'attached' });
+  assert.equal(await page.evaluate(() => document.activeElement.id), 'find-keys');
 }
 
 async function fitsADarkPhone() {
@@ -61,6 +86,10 @@ async function fitsADarkPhone() {
   await page.setViewportSize({ width: 375, height: 700 });
   assert.notEqual(await background(), light);
   assert.equal(await page.evaluate(() => document.documentElement.scrollWidth), 375);
+  const cutOff = await page.$$eval('.scroll, .key', (boxes) =>
+    boxes.filter((box) => box.scrollWidth > box.clientWidth || box.scrollHeight > box.clientHeight),
+  );
+  assert.equal(cutOff.length, 0);
 }
 
 async function showsMarkupAsText() {
@@ -82,6 +111,29 @@ async function showsMarkupAsText() {
   await page.unroute('**/cluster');
 }
 
+async function showsEachEntryOfEvictOnlyAsWhatItIs() {
+  const cluster = await page.evaluate(async () => (await fetch('api/v1/cluster')).json());
+  const entries = ['c:', 'keep=c:session', 'cahce:', 'cash:'];
+  const evict_only = { entries, policy: 'allkeys-lru', unmatched_entries: entries.slice(2), nodes: [] };
+  await page.route('**/cluster', (route) => route.fulfill({ json: { ...cluster, evict_only } }));
+  await see('#cache-list tr:has-text("keep=c:session")', 'Protected');
+  await see('#cache-list tr:has-text("cahce:")', 'Evicted by allkeys-lru');
+  assert.deepEqual(await page.locator('#cache-list tr:has(.warn) .key').allTextContents(), entries.slice(2));
+  await page.unroute('**/cluster');
+}
+
+async function showsTheNodesRoomAtAProxy() {
+  const atProxy = await browser.newPage();
+  await atProxy.goto(proxy.url);
+  await atProxy
+    .locator('#room tr', { hasText: /(200 MiB){2}/ })
+    .nth(2)
+    .waitFor();
+  assert.ok(await atProxy.locator('#process').isHidden());
+  assert.ok(await page.locator('#process').isVisible());
+  await atProxy.close();
+}
+
 async function showsNodesGoingDown() {
   process.kill(third.pid, 'SIGKILL');
   await seeState(third, 'down');
@@ -100,9 +152,12 @@ async function saysWhenItsOwnNodeIsGone() {
 
 try {
   await showsAHealthyCluster();
+  await worksWithoutAMouse();
+  await showsTheNodesRoomAtAProxy();
   await showsKeysOnlyAfterALogin();
   await fitsADarkPhone();
   await showsMarkupAsText();
+  await showsEachEntryOfEvictOnlyAsWhatItIs();
   await showsNodesGoingDown();
   assert.deepEqual(complaints, []);
   await saysWhenItsOwnNodeIsGone();

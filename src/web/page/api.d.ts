@@ -23,6 +23,7 @@ export interface Cluster {
 export interface EvictOnly {
   entries: string[];
   policy: string;
+  unmatched_entries: string[];
   nodes: {
     node: string;
     evictable_keys: number;

@@ -1,7 +1,7 @@
 // The charts. Pointing at one of them shows that moment's values in all.
 
 /** @import { Sample } from './api.js' */
-import { byId, element, update } from './dom.js';
+import { byId, element, offerPlaces, update } from './dom.js';
 import * as format from './format.js';
 
 /**
@@ -52,8 +52,8 @@ const CHARTS = [
 
 /** @type {Sample[]} */
 let samples = [];
-/** @type {number | null} The pointer's place in a chart, from 0 to 100. */
-let pointer = null;
+/** @type {Sample | undefined} */
+let pointed;
 
 /**
  * Samples that are already drawn are kept, because a node that goes down takes its share of the history with it.
@@ -65,14 +65,38 @@ export function showCharts(reported) {
   const kept = samples.slice(0, -1).filter((sample) => sample.time_ms < end);
   const added = reported.filter((sample) => sample.time_ms > (kept.at(-1)?.time_ms ?? 0));
   samples = [...kept, ...added].filter((sample) => sample.time_ms >= end - SPAN_MS_MAX);
+  pointed = samples.find((sample) => sample.time_ms === pointed?.time_ms);
   draw();
 }
 
-/** @type {(event: PointerEvent) => void} */
-export function pointAtChart({ target, clientX }) {
-  const box = target instanceof Element && target.closest('svg')?.getBoundingClientRect();
-  pointer = box ? (100 * (clientX - box.left)) / box.width : null;
-  draw();
+/** @type {() => void} */
+export function offerMoments() {
+  offerPlaces(byId('charts'), {
+    count: () => samples.length,
+    rowLength: () => 0,
+    chosen: () => (pointed ? samples.indexOf(pointed) : null),
+    under: ({ target, clientX }) => {
+      const box = target instanceof Element && target.closest('svg')?.getBoundingClientRect();
+      return box ? samples.findIndex((sample) => x(sample) >= (100 * (clientX - box.left)) / box.width) : null;
+    },
+    choose: (index) => {
+      pointed = index === null ? undefined : samples[index];
+      draw();
+    },
+  });
+}
+
+/** @type {() => number} */
+function spanMs() {
+  return Math.max(SPAN_MS_MIN, (samples.at(-1)?.time_ms ?? 0) - (samples[0]?.time_ms ?? 0));
+}
+
+/**
+ * A sample's place in a chart, from 0 to 100.
+ * @type {(sample: Sample) => number}
+ */
+function x(sample) {
+  return 100 - (100 * ((samples.at(-1)?.time_ms ?? 0) - sample.time_ms)) / spanMs();
 }
 
 /** @type {() => void} */
@@ -82,14 +106,9 @@ function draw() {
 
 /** @type {(chart: Chart) => HTMLElement} */
 function card({ title, field, median, unit, text, top, scale = Number }) {
-  const end = samples.at(-1)?.time_ms ?? 0;
-  const span = Math.max(SPAN_MS_MIN, end - (samples[0]?.time_ms ?? 0));
   const ceiling = top(Math.max(1, ...samples.map((sample) => sample[field] ?? 0)));
-  /** @type {(sample: Sample) => number} */
-  const x = (sample) => 100 - (100 * (end - sample.time_ms)) / span;
   /** @type {(value: number) => number} */
   const y = (value) => 100 - (100 * scale(value)) / scale(ceiling);
-  const pointed = samples.find((sample) => pointer !== null && x(sample) >= pointer);
   const shown = pointed ?? samples.at(-1);
 
   const plot = shape('svg', { viewBox: '0 0 100 100', preserveAspectRatio: 'none', 'aria-hidden': 'true' });
@@ -105,7 +124,7 @@ function card({ title, field, median, unit, text, top, scale = Number }) {
 
   const note = element('small', '', unit);
   if (median) note.append(' · ', element('span', 'second', `${format.optional(shown?.[median], text)} median`));
-  const ends = [`${format.duration(span / 1000)} ago`, pointed ? format.time(pointed.time_ms) : 'now'];
+  const ends = [`${format.duration(spanMs() / 1000)} ago`, pointed ? format.time(pointed.time_ms) : 'now'];
   return element(
     'div',
     'card chart',

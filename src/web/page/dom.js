@@ -32,6 +32,41 @@ export function update(parent, children) {
   });
 }
 
+/**
+ * Lets the keyboard, a finger and a mouse choose one of an element's places, which are numbered row by row.
+ * @param {HTMLElement} area
+ * @param {object} places
+ * @param {() => number} places.count
+ * @param {() => number} places.rowLength
+ * @param {() => number | null} places.chosen
+ * @param {(event: PointerEvent) => number | null} places.under
+ * @param {(place: number | null) => void} places.choose
+ */
+export function offerPlaces(area, { count, rowLength, chosen, under, choose }) {
+  area.tabIndex = 0;
+  area.addEventListener('pointerdown', (event) => choose(under(event)));
+  area.addEventListener('pointermove', (event) => choose(under(event)));
+  // A finger leaves as soon as it is lifted, and its choice is read after that.
+  area.addEventListener('pointerleave', (event) => event.pointerType !== 'touch' && choose(null));
+  area.addEventListener('blur', () => choose(null));
+  area.addEventListener('keydown', (event) => {
+    /** @type {Record<string, number>} */
+    const steps = {
+      ArrowLeft: -1,
+      ArrowRight: 1,
+      ArrowUp: -rowLength(),
+      ArrowDown: rowLength(),
+      Home: -count(),
+      End: count(),
+    };
+    const step = steps[event.key];
+    if (!step || event.altKey || event.ctrlKey || event.metaKey) return;
+    event.preventDefault();
+    const outside = step > 0 ? -1 : count();
+    choose(Math.max(0, Math.min(count() - 1, (chosen() ?? outside) + step)));
+  });
+}
+
 /** @type {(id: number) => string} */
 export function groupColor(id) {
   return id === 0 ? 'var(--muted)' : (COLORS[id - 1] ?? `hsl(${id * GOLDEN_ANGLE} 55% 58%)`);

@@ -18,14 +18,16 @@ const input = (/** @type {string} */ id) => /** @type {HTMLInputElement} */ (byI
 /** @type {(event: Event) => Promise<void>} */
 export async function findKeys(event) {
   event.preventDefault();
+  // A button with the attribute `disabled` would lose the keyboard's focus.
+  if (byId('find-keys').ariaDisabled === 'true') return;
+  byId('find-keys').ariaDisabled = 'true';
   const isAnonymous = !input('user').value && !input('password').value;
-  byId('find-keys').toggleAttribute('disabled', true);
   showStatus('', 'Counting and scanning…');
   const filling = [fill('hottest', hottest, isAnonymous), fill('largest', largest, isAnonymous)];
   byId('refused-part').hidden = byId('spread-card').hidden;
   if (!byId('refused-part').hidden) filling.push(fill('refused', refused, isAnonymous));
   const statuses = await Promise.all(filling);
-  byId('find-keys').toggleAttribute('disabled', false);
+  byId('find-keys').ariaDisabled = 'false';
   const needsLogin = statuses.includes(UNAUTHORIZED);
   if (needsLogin || statuses.includes(FORBIDDEN)) byId('login').hidden = false;
   byId('key-tables').hidden = needsLogin;

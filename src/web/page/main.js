@@ -1,11 +1,11 @@
 // Polls the node's API and shows the answers. All URLs are relative, so the page also works behind a path prefix.
 
 /** @import { Cluster, Events, Health, SlotMap, Traffic } from './api.js' */
-import { pointAtChart, showCharts } from './charts.js';
+import { offerMoments, showCharts } from './charts.js';
 import { byId, element, update } from './dom.js';
 import { plural, sentence, time } from './format.js';
 import { findKeys } from './keys.js';
-import { activeMoves, pointAtSlot, showSlots } from './slots.js';
+import { activeMoves, offerSlots, showSlots } from './slots.js';
 import {
   showCache,
   showEvents,
@@ -109,9 +109,7 @@ async function poll() {
   setTimeout(poll, POLL_MS);
 }
 
-for (const type of /** @type {const} */ (['pointermove', 'pointerleave'])) {
-  byId('charts').addEventListener(type, pointAtChart);
-  byId('slots').addEventListener(type, pointAtSlot);
-}
+offerMoments();
+offerSlots();
 byId('keys-form').addEventListener('submit', findKeys);
 poll();

@@ -1,8 +1,11 @@
 // The picture of the 1024 slots, and the moves that are under way.
 
 /** @import { Cluster, Move, SlotMap } from './api.js' */
-import { byId, element, groupColor, groupLabel, update } from './dom.js';
+import { byId, element, groupColor, groupLabel, offerPlaces, update } from './dom.js';
 import { plural } from './format.js';
+
+/** @type {number | null} */
+let pointed = null;
 
 /** @type {(cluster: Cluster) => Move[]} */
 export function activeMoves(cluster) {
@@ -26,12 +29,29 @@ export function showSlots(cluster, map) {
     return cell;
   });
   update(byId('slots'), cells);
+  pointAt(pointed);
   update(byId('moves'), describeMoves(cluster));
 }
 
-/** @type {(event: PointerEvent) => void} */
-export function pointAtSlot({ target }) {
-  byId('slot-detail').textContent = (target instanceof HTMLElement && target.dataset.detail) || '';
+/** @type {() => void} */
+export function offerSlots() {
+  const grid = byId('slots');
+  offerPlaces(grid, {
+    count: () => grid.children.length,
+    rowLength: () => getComputedStyle(grid).gridTemplateColumns.split(' ').length,
+    chosen: () => pointed,
+    under: ({ target }) => (target instanceof Element && target !== grid ? [...grid.children].indexOf(target) : null),
+    choose: pointAt,
+  });
+}
+
+/** @type {(slot: number | null) => void} */
+function pointAt(slot) {
+  pointed = slot;
+  const cell = slot === null ? undefined : byId('slots').children[slot];
+  byId('slots').querySelector('.pointed')?.classList.remove('pointed');
+  cell?.classList.add('pointed');
+  update(byId('slot-detail'), [new Text(cell?.getAttribute('data-detail') ?? '')]);
 }
 
 /**

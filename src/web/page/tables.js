@@ -106,8 +106,12 @@ export function showSpread({ spread }) {
 export function showCache({ evict_only: list, nodes }) {
   byId('cache-card').hidden = !list;
   if (!list) return;
-  const entries = element('code', 'key', list.entries.join(' '));
-  update(byId('cache-list'), [new Text('Only these keys are evicted: '), entries, new Text(` (${list.policy})`)]);
+  const entries = list.entries.map((entry) => [
+    element('code', 'key', entry),
+    entry.startsWith('keep=') ? 'Protected' : `Evicted by ${list.policy}`,
+    list.unmatched_entries.includes(entry) ? element('span', 'badge warn', 'has matched no key') : '–',
+  ]);
+  showTable('cache-list', ['Entry', 'Its keys are', 'Warning'], [...entries, ['All other keys', 'Protected', '–']]);
   const rows = [...nodes].sort(byAddress).map(({ id, address }) => {
     const sizes = list.nodes.find(({ node }) => node === id);
     return [
@@ -122,7 +126,16 @@ export function showCache({ evict_only: list, nodes }) {
 }
 
 /** @type {(cluster: Cluster) => void} */
-export function showMemory({ memory }) {
+export function showMemory({ memory, nodes, asked }) {
+  const rows = [...nodes].sort(byAddress).map(({ address, memory }) => {
+    const limit = memory?.max_bytes || undefined;
+    const room = memory && limit && Math.max(0, limit - memory.used_bytes);
+    const limitText = memory && !limit ? 'none' : optional(limit, bytes);
+    return [address, optional(memory?.used_bytes, bytes), limitText, optional(room, bytes)];
+  });
+  showTable('room', ['Address', 'Data', 'Limit for data', 'Room left'], rows);
+  // A proxy's own memory says nothing about the room for data.
+  byId('process').hidden = !nodes.some(({ id }) => id === asked);
   const sums = ['Limit', 'Charge', 'Free', 'Capacity', 'Overhead'];
   const headings = [...sums, 'Clients', 'Writes', 'Log', 'Transfers', 'Scripts', 'Search'];
   showTable('memory', headings, [headings.map((name) => bytes(memory[`${name.toLowerCase()}_bytes`]))]);
@@ -169,10 +182,16 @@ export function showEvents({ events }) {
 
 /** @type {(id: string, headings: string[], rows: (Node | string)[][]) => void} */
 export function showTable(id, headings, rows) {
-  /** @type {(tag: string, cells: (Node | string)[]) => HTMLElement} */
-  const row = (tag, cells) => element('tr', '', ...cells.map((cell) => element(tag, '', cell)));
-  const body = element('tbody', '', ...rows.map((cells) => row('td', cells)));
-  update(byId(id), [element('thead', '', row('th', headings)), body]);
+  /** @type {(content: Node | string, column: number) => HTMLElement} */
+  const cell = (content, column) => {
+    const made = element('td', '', content);
+    // A narrow screen shows each cell under its own heading.
+    made.dataset.heading = headings[column];
+    return made;
+  };
+  const head = element('tr', '', ...headings.map((heading) => element('th', '', heading)));
+  const body = rows.map((cells) => element('tr', '', ...cells.map(cell)));
+  update(byId(id), [element('thead', '', head), element('tbody', '', ...body)]);
 }
 
 /** @type {(node: Member) => Node | string} */

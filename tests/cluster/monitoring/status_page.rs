@@ -26,7 +26,7 @@ fn the_page_in_chromium_shows_keys_after_a_login_and_a_killed_node_as_down() {
     let Some((node_js, chromium)) = programs.filter(|_| folder.join("node_modules").exists()) else {
         return skip("`node`, `chromium` and `npm ci --prefix tests/status_page`");
     };
-    let mut cluster = Cluster::start(3, &["--groups", "auto"]);
+    let mut cluster = Cluster::start(3, &["--groups", "auto", "--maxmemory", "200mb"]);
     let describe = |node: &Node| json!({ "address": node.address(), "url": format!("http://127.0.0.1:{}/", node.port + 1000), "pid": node.pid() });
     let proxy = start_proxy(&cluster, &[]);
     let mut idle = proxy.connect();
