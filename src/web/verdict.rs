@@ -56,7 +56,7 @@ impl Verdict {
         let mut troubles = critical_troubles(status);
         let critical = troubles.first().map(|_| Severity::Critical);
         troubles.extend(node_warnings(status).into_iter().chain(group_warnings(status)));
-        troubles.extend(evict_only_warnings(status));
+        troubles.extend(evict_only_warning(status));
         troubles.extend(status.pair.as_ref().and_then(pair_warning));
         let led = status.groups.iter().filter(|group| group.leader.is_some());
         let unserved_count = SLOT_COUNT.saturating_sub(led.map(|group| group.slot_count as usize).sum());
@@ -249,13 +249,21 @@ fn group_warnings(status: &ClusterStatus) -> Vec<Trouble> {
     troubles.into_iter().flatten().collect()
 }
 
-fn evict_only_warnings(status: &ClusterStatus) -> Vec<Trouble> {
+fn evict_only_warning(status: &ClusterStatus) -> Option<Trouble> {
     let unmatched = status.evict_only.iter().flat_map(|list| &list.unmatched_entries);
-    let mut unmatched = unmatched.map(|entry| format!("the entry {entry:?} of evict-only has matched no key"));
-    let advice = Some("Compare it with the application's keys, and correct or remove it.");
-    Vec::from_iter(
-        Trouble::of("evict-only entry(s) UNMATCHED", &mut unmatched).map(|trouble| Trouble { advice, ..trouble }),
-    )
+    let names: Vec<String> = unmatched.map(|entry| format!("{entry:?}")).collect();
+    let text = match &names[..] {
+        [] => return None,
+        [name] => format!("the entry {name} of evict-only has matched no key"),
+        [others @ .., last] => {
+            format!("the entries {} and {last} of evict-only have matched no key", others.join(", "))
+        }
+    };
+    Some(Trouble {
+        label: format!("{} evict-only entry(s) UNMATCHED", names.len()),
+        text,
+        advice: Some("Compare the list with the application's keys, and correct it."),
+    })
 }
 
 /// Beside a list, an evicting `maxmemory-policy` is refused.

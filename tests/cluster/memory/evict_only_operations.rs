@@ -74,6 +74,8 @@ fn the_status_names_an_entry_that_matches_nothing_and_the_advice_fits_a_list() {
     let node = &cluster.nodes[0];
     write(&cluster, "c:", 0..2 * CAPACITY, &[]);
     wait_for_table(node, "the entry \"cahce:\" of evict-only has matched no key.");
+    assert_eq!(say(node, "CONFIG SET evict-only c:,cahce:,cash:"), "OK");
+    wait_for_table(node, "the entries \"cahce:\" and \"cash:\" of evict-only have matched no key.");
     assert_eq!(say(node, "CONFIG SET evict-only c:"), "OK");
     wait_for_table(node, "all well");
     let report = say(node, "MEMORY DOCTOR");

@@ -1,12 +1,15 @@
 //! A broken cluster shows no green light: not in the probes, the page, `kvorum cluster status` or the alerts' gauges.
 
+use std::thread;
+use std::time::Duration;
+
 use serde_json::Value;
 
 use crate::harness::flags::PLAIN;
 use crate::harness::http_client::get;
 use crate::harness::launch::{kvorum, outcome};
 use crate::harness::membership::{address, operate};
-use crate::harness::proxies::prepare_proxy;
+use crate::harness::proxies::{prepare_proxy, start_proxy};
 use crate::harness::queries::{say, wait_for_page, wait_for_reply, wait_ready};
 use crate::harness::requests::connect;
 use crate::harness::{Cluster, LIMIT, LONG_WAIT, Node, eventually, eventually_with_backoff};
@@ -88,6 +91,48 @@ fn ci_a_lone_node_or_a_proxy_whose_join_names_another_cluster_is_unready() {
     restart_with(&mut cluster.nodes[1], ["--join", &member]);
     check_split(&cluster, &cluster.nodes[1]);
     wait_ready(&cluster.nodes[0]);
+}
+
+#[test]
+#[ignore = "ci"]
+fn ci_a_proxy_names_no_leader_without_a_quorum_and_is_never_away_for_itself() {
+    let mut cluster = Cluster::start(3, PLAIN);
+    let proxy = start_proxy(&cluster, &[]);
+    let report = || get(&proxy, "/api/v1/cluster").json();
+    let is_leaderless = || report()["groups"].as_array().unwrap().iter().all(|group| group["leader"].is_null());
+    assert!(!is_leaderless());
+    cluster.nodes[1..].iter_mut().for_each(Node::kill);
+    eventually(LONG_WAIT, || report().to_string(), is_leaderless);
+
+    cluster.nodes[0].kill();
+    let are_all_down = || report()["nodes"].as_array().unwrap().iter().all(|node| node["state"] == "down");
+    eventually(LONG_WAIT, || report().to_string(), are_all_down);
+    assert!(is_leaderless());
+    assert_eq!(report()["proxies"][0]["connected"], true);
+}
+
+#[test]
+#[ignore = "long"]
+fn the_time_that_a_node_was_away_is_not_blamed_on_its_disk() {
+    let mut cluster = Cluster::start(3, PLAIN);
+    cluster.nodes[2].kill();
+    wait_for_reply(&cluster.nodes[0], "SET missed 1", "OK");
+    // This is twice the time after which a connected replica counts as stalled.
+    thread::sleep(Duration::from_secs(10));
+    let counts_it = |node: &Node| !node.ask_http("/metrics").contains("\nkvorum_replicas_stalled 0\n");
+    assert!(cluster.nodes[..2].iter().any(counts_it), "the gauge counts the replicas of absent nodes too");
+    let report = get(&cluster.nodes[0], "/api/v1/cluster").json();
+    let mut replicas =
+        report["groups"].as_array().unwrap().iter().flat_map(|group| group["replicas"].as_array().unwrap());
+    assert!(replicas.all(|replica| replica["stalled_seconds"].is_null()), "{report}");
+
+    cluster.nodes[2].start();
+    let table = || operate(&cluster.nodes[0], &["status"]).unwrap_or_else(|error| error);
+    eventually(LONG_WAIT, table, || {
+        let shown = table();
+        assert!(!shown.contains("check that node's disk"), "{shown}");
+        shown.contains("all well")
+    });
 }
 
 #[test]

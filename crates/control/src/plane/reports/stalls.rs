@@ -1,15 +1,16 @@
 //! Replicas that make no progress, as the leaders on this node see them.
 //!
-//! A replica is stalled when it lacks entries and has stored none for five seconds. Its node may still answer
-//! heartbeats, as a node with a hung disk does. A stall triggers no action: `kvorum cluster status` shows it, and a
-//! group that applies nothing fails its leader's readiness check.
+//! A replica is stalled when it lacks entries and has stored none for five seconds, although its node is connected, as
+//! a node with a hung disk is. A stall triggers no action: `kvorum cluster status` shows it, and a group that applies
+//! nothing fails its leader's readiness check.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use kvorum_raft::{Acks, MembershipStatus};
 use kvorum_runtime::collections::SortedMap;
-use kvorum_topology::{GroupId, ReplicaId};
+use kvorum_topology::{GroupId, NodeId, ReplicaId};
 use serde::{Deserialize, Serialize};
 
 use crate::plane::reports::handle::Reports;
@@ -35,6 +36,8 @@ pub(crate) struct GroupProgress {
     /// How long the leader's applied index has stood still.
     applied: Standstill,
     pub stalls: SortedMap<ReplicaId, Stall>,
+    /// The other replicas that are behind, and whose nodes are not connected.
+    absent_count: usize,
 }
 
 /// For how long a log index has been behind without advancing.
@@ -54,17 +57,21 @@ impl Standstill {
 }
 
 impl GroupProgress {
-    fn next(&self, status: &MembershipStatus, acks: &Acks) -> Self {
+    fn next(&self, status: &MembershipStatus, acks: &Acks, connected: &BTreeSet<NodeId>) -> Self {
         let mut next = Self::default();
         let rolled_back = acks.rolled_back();
-        for replica in status.members.keys() {
-            let before = self.stored.get(replica).copied().unwrap_or_default();
+        for (replica, node) in &status.members {
+            // The time for which a node was away says nothing about its disk.
+            let is_connected = connected.contains(node);
+            let before = self.stored.get(replica).copied().filter(|_| is_connected).unwrap_or_default();
             let now = before.next(status.matched.get(replica).copied().unwrap_or(0), status.last_log_index);
             let seconds_min =
                 if acks.sends_snapshot(*replica) { STALLED_SECONDS_MIN_IN_SNAPSHOT } else { STALLED_SECONDS_MIN };
             let stall = Stall { seconds: now.seconds, lost_entries: rolled_back.contains(replica) };
             if stall.lost_entries || stall.seconds >= seconds_min {
                 next.stalls.insert(*replica, stall);
+            } else if !is_connected && now.behind_at.is_some() {
+                next.absent_count += 1;
             }
             next.stored.insert(*replica, now);
         }
@@ -79,16 +86,17 @@ impl Reports {
         loop {
             tokio::time::sleep(LOOK_INTERVAL).await;
             let known = self.progress.load_full();
+            let connected = self.peers.reachable();
             let mut all = SortedMap::new();
             let before = |group: GroupId| known.get(&group).unwrap_or(&unknown);
             for group in self.replicas.led_groups() {
                 let before = before(group.id());
                 let status = group.membership();
                 let applied = before.applied.next(group.applied_index(), status.last_log_index);
-                all.insert(group.id(), GroupProgress { applied, ..before.next(&status, &group.acks) });
+                all.insert(group.id(), GroupProgress { applied, ..before.next(&status, &group.acks, &connected) });
             }
             if let Some(meta) = self.meta.group().filter(|meta| meta.leadership().is_some()) {
-                all.insert(GroupId::META, before(GroupId::META).next(&meta.membership(), &meta.acks));
+                all.insert(GroupId::META, before(GroupId::META).next(&meta.membership(), &meta.acks, &connected));
             }
             self.progress.store(Arc::new(all));
         }
@@ -99,9 +107,9 @@ impl Reports {
         self.progress.load().get(&group).is_some_and(|progress| progress.applied.seconds >= STALLED_SECONDS_MIN)
     }
 
-    /// How many replicas are stalled in the groups that this node leads.
+    /// How many replicas are behind and store nothing, in the groups that this node leads.
     pub(in crate::plane) fn stalled_count(&self) -> usize {
-        self.progress.load().values().map(|progress| progress.stalls.len()).sum()
+        self.progress.load().values().map(|progress| progress.stalls.len() + progress.absent_count).sum()
     }
 }
 
@@ -124,8 +132,23 @@ mod tests {
             let matched = [(idle, 100), (slow, u64::from(look)), (hung, 99)].into();
             let status =
                 MembershipStatus { members: members.clone(), matched, last_log_index: 100, ..Default::default() };
-            progress = progress.next(&status, &acks);
+            progress = progress.next(&status, &acks, &[fixture_node(1)].into());
         }
         assert_eq!(progress.stalls, [(hung, Stall { seconds: STALLED_SECONDS_MIN, lost_entries: false })].into());
+    }
+
+    #[test]
+    fn a_stall_counts_from_the_return_of_its_node() {
+        let members = [(ReplicaId(1), fixture_node(1))].into();
+        let status = MembershipStatus { members, last_log_index: 100, ..Default::default() };
+        let after = |start: GroupProgress, looks: u32, connected: &BTreeSet<NodeId>| {
+            (0..looks).fold(start, |progress, _| progress.next(&status, &Acks::default(), connected))
+        };
+        let away = after(GroupProgress::default(), 100, &BTreeSet::new());
+        assert_eq!((away.stalls.len(), away.absent_count), (0, 1));
+        let connected = [fixture_node(1)].into();
+        let back = after(away, STALLED_SECONDS_MIN - 1, &connected);
+        assert_eq!((back.stalls.len(), back.absent_count), (0, 0));
+        assert_eq!(after(back, 1, &connected).stalls[&ReplicaId(1)].seconds, STALLED_SECONDS_MIN);
     }
 }

@@ -202,8 +202,9 @@ impl Reports {
         // A node with no replica of the group is not told when its leader loses the quorum, so it counts connections.
         let reachable = self.peers.reachable();
         let has_quorum = 2 * replicas.values().filter(|node| reachable.contains(node)).count() > replicas.len();
-        let is_led = self.routes.is_led(id)
-            && (led.is_some() || has_quorum || id == GroupId::META || self.replicas.group(id).is_some());
+        let has_replica =
+            if id == GroupId::META { self.meta.group().is_some() } else { self.replicas.group(id).is_some() };
+        let is_led = self.routes.is_led(id) && (led.is_some() || has_quorum || has_replica);
         let hint = self.routes.hints().leader(id);
         let own = || match self.replicas.group(id) {
             Some(group) => {
@@ -250,7 +251,7 @@ impl Reports {
         let status = |(node, info): (&NodeId, &ProxyInfo)| ProxyStatus {
             id: node.to_string(),
             address: info.address.clone(),
-            connected: self.peers.is_present(*node),
+            connected: *node == self.replicas.node() || self.peers.is_present(*node),
         };
         self.replicas.newest_topology().proxies().iter().map(status).collect()
     }
