@@ -202,9 +202,13 @@ impl Reports {
         // A node with no replica of the group is not told when its leader loses the quorum, so it counts connections.
         let reachable = self.peers.reachable();
         let has_quorum = 2 * replicas.values().filter(|node| reachable.contains(node)).count() > replicas.len();
-        let has_replica =
-            if id == GroupId::META { self.meta.group().is_some() } else { self.replicas.group(id).is_some() };
-        let is_led = self.routes.is_led(id) && (led.is_some() || has_quorum || has_replica);
+        let is_informed = if id == GroupId::META {
+            // Unlike the other leaders, this group's leader reports without confirming that it still leads.
+            self.meta.group().is_some()
+        } else {
+            led.is_some() || self.replicas.group(id).is_some()
+        };
+        let is_led = self.routes.is_led(id) && (is_informed || has_quorum);
         let hint = self.routes.hints().leader(id);
         let own = || match self.replicas.group(id) {
             Some(group) => {
