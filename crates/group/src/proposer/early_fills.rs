@@ -80,6 +80,8 @@ impl EarlyFills {
     /// Returns when the gathered fills are due. Cancel-safe.
     pub async fn await_due(&mut self) {
         match &mut self.gathered {
+            // The bug keeps due fills between two leaderships, and its caller must not spin meanwhile.
+            Some(gathered) if planted::is(Bug::FillIsRerouted) && gathered.are_due() => std::future::pending().await,
             Some(gathered) => gathered.await_due().await,
             None => std::future::pending().await,
         }
