@@ -16,7 +16,13 @@ pub fn send(connection: &mut Connection, lines: &str) {
 
 /// The next reply or push in either protocol, as words. A RESP3 push begins with `>`.
 pub fn next(connection: &mut Connection) -> String {
-    let kind = *connection.reader().fill_buf().expect("answers").first().expect("the connection is open");
+    let kind = loop {
+        match connection.reader().fill_buf() {
+            // A signal interrupts a read that has a timeout, and unlike `read_exact`, `fill_buf` does not try again.
+            Err(error) if error.kind() == std::io::ErrorKind::Interrupted => (),
+            filled => break *filled.expect("answers").first().expect("the connection is open"),
+        }
+    };
     if !b">%*_".contains(&kind) {
         return connection.receive().expect("answers").text();
     }
