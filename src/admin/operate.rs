@@ -110,7 +110,7 @@ fn ask_at(address: &HostPort, access: &Access, words: &[&str]) -> Result<String,
     client.request(&[&["CLUSTER", "KVORUM"], words].concat())
 }
 
-fn parse<T: serde::de::DeserializeOwned>(node: &HostPort, text: &str) -> Result<T, String> {
+pub(super) fn parse<T: serde::de::DeserializeOwned>(node: &HostPort, text: &str) -> Result<T, String> {
     serde_json::from_str(text).map_err(|error| format!("{node} is not a Kvorum of this version: {error}"))
 }
 

@@ -40,5 +40,5 @@ pub use node_pages::{keep_metrics, responder, serve_pages, tell_waits, watch_hea
 #[cfg(test)]
 pub use status_table::example;
 pub use status_table::{PAUSED, group_count_text, held, hindrance, table, troubles};
-pub(crate) use status_table::{differing_settings, pair_text};
+pub(crate) use status_table::{columns, differing_settings, pair_text};
 pub(crate) use verdict::Verdict;

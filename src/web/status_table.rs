@@ -410,7 +410,7 @@ fn short_names(status: &ClusterStatus) -> SortedMap<&str, &str> {
 }
 
 /// Left-aligned columns, two blanks apart.
-fn columns(titles: &[&str], rows: Vec<Vec<String>>) -> String {
+pub(crate) fn columns(titles: &[&str], rows: Vec<Vec<String>>) -> String {
     let mut table = Table::new();
     table.load_style(presets::NOTHING).set_header(titles).add_rows(rows);
     for column in table.column_iter_mut() {

@@ -1,18 +1,19 @@
-//! POST on `/api/v1/hottest-keys`, `largest-keys` and `refused-keys`: the status page's tables of keys.
+//! The status page's tables of keys, prefixes and slow commands, which a POST asks for.
 //!
 //! § Unlike the other reports these hold key names. The visitor logs in as an ordinary client does, needs the commands
 //! that give the same information, and sees only keys that its user may read. Nothing is cached between visitors.
 
-use std::fmt::Write as _;
 use std::sync::Arc;
 
 use hyper::header::{AUTHORIZATION, WWW_AUTHENTICATE};
 use hyper::http::request::Parts;
 use hyper::{Method, StatusCode};
 use kvorum_command::acl::{DEFAULT_USER, Permissions};
-use kvorum_protocol::OwnedArgs;
 use kvorum_runtime::metrics::NodeMetrics;
-use kvorum_server::{Diagnostics, GatewayPeer, KeyName, Shared, hottest_keys, largest_keys, spread_refusals};
+use kvorum_server::{
+    Diagnostics, GatewayPeer, PREFIX_COMMANDS, Shared, check_reader, hottest_keys, key_prefixes, largest_keys,
+    shown_text, slow_commands, spread_refusals,
+};
 use serde_json::{Value, json};
 use tokio::sync::Semaphore;
 
@@ -23,13 +24,15 @@ use super::origin::{self, OWN_PAGE};
 use crate::web::http::{HttpResponse, http_response};
 
 /// § Each takes seconds. With the requests for keys, they must leave connections free for the health probes.
-const SURVEYS_AT_ONCE: usize = 4;
+const SURVEYS_AT_ONCE: usize = 6;
 
 #[derive(Debug, Clone, Copy)]
 pub enum Table {
     Hottest,
     Largest,
     Refused,
+    Prefixes,
+    Slow,
 }
 
 pub struct TopKeys {
@@ -42,6 +45,8 @@ impl Table {
             "/api/v1/hottest-keys" => Some(Self::Hottest),
             "/api/v1/largest-keys" => Some(Self::Largest),
             "/api/v1/refused-keys" => Some(Self::Refused),
+            "/api/v1/prefixes" => Some(Self::Prefixes),
+            "/api/v1/slow-commands" => Some(Self::Slow),
             _ => None,
         }
     }
@@ -51,22 +56,9 @@ impl Table {
             Self::Hottest => &["hotkeys|start", "hotkeys|get"],
             Self::Largest => &["scan", "memory|usage"],
             Self::Refused => &["scan"],
+            Self::Prefixes => PREFIX_COMMANDS,
+            Self::Slow => &["slowlog|get"],
         }
-    }
-
-    fn check(self, permissions: &Permissions, shared: &Shared) -> Result<(), ApiError> {
-        for name in self.needed_commands() {
-            let Some(row) = shared.local.command_names.lookup_full(name.as_bytes()) else {
-                return Err(ApiError::Forbidden(format!(
-                    "rename-command has taken away {name}, which this table needs"
-                )));
-            };
-            if !permissions.allows_command(row, &OwnedArgs::from_words(&name.split('|').collect::<Vec<_>>()).args()) {
-                let rules = self.needed_commands().join(" +");
-                return Err(ApiError::Forbidden(format!("this table needs a user with the ACL rules +{rules}")));
-            }
-        }
-        Ok(())
     }
 }
 
@@ -119,7 +111,7 @@ impl TopKeys {
         keys.log_in(credentials.as_ref(), None, peer, shared).await?;
         let user = credentials.as_ref().map_or(DEFAULT_USER, |credentials| &credentials.user);
         let permissions = shared.users.get(user).ok_or(ApiError::Unauthorized)?.permissions.clone();
-        table.check(&permissions, shared)?;
+        check_reader(table.needed_commands(), &permissions, &shared.local).map_err(ApiError::Forbidden)?;
         let _place = self.places.try_acquire().map_err(|_| {
             NodeMetrics::limit_reached("http_key_surveys").increment(1);
             ApiError::Unavailable(format!("{SURVEYS_AT_ONCE} tables of keys are being made already; try again"))
@@ -128,6 +120,8 @@ impl TopKeys {
             Table::Hottest => hottest(&permissions, &shared.diagnostics()).await,
             Table::Largest => largest(&permissions, &shared.diagnostics()).await,
             Table::Refused => json!(spread_refusals(&permissions, &shared.diagnostics()).await),
+            Table::Prefixes => json!(key_prefixes(&permissions, &shared.diagnostics()).await),
+            Table::Slow => slow(&shared.diagnostics()).await,
         })
     }
 }
@@ -136,7 +130,7 @@ async fn hottest(permissions: &Permissions, diagnostics: &Diagnostics<'_>) -> Va
     let found = hottest_keys(permissions, diagnostics).await;
     let keys = found.keys.iter().map(|(name, load)| {
         json!({
-            "key": text_of(name),
+            "key": shown_text(name.start()),
             "key_bytes_omitted": name.cut_bytes(),
             "requests_per_second": load.requests as f64 / 1000.0,
             "net_bytes_per_second": load.net_bytes / 1000,
@@ -146,10 +140,10 @@ async fn hottest(permissions: &Permissions, diagnostics: &Diagnostics<'_>) -> Va
 }
 
 async fn largest(permissions: &Permissions, diagnostics: &Diagnostics<'_>) -> Value {
-    let (found, missing) = largest_keys(permissions, diagnostics).await;
+    let found = largest_keys(permissions, diagnostics).await;
     let keys = found.keys.iter().map(|key| {
         json!({
-            "key": text_of(&key.name),
+            "key": shown_text(key.name.start()),
             "key_bytes_omitted": key.name.cut_bytes(),
             "database": key.database,
             "type": key.value_type,
@@ -158,35 +152,23 @@ async fn largest(permissions: &Permissions, diagnostics: &Diagnostics<'_>) -> Va
     });
     json!({
         "keys": keys.collect::<Value>(),
-        "keys_scanned": found.scanned_count,
-        "keys_skipped": found.skipped_count,
-        "groups_not_covered": missing.iter().map(|group| group.0).collect::<Value>(),
+        "keys_scanned": found.coverage.scanned_count,
+        "keys_skipped": found.coverage.skipped_count,
+        "groups_not_covered": found.coverage.missing_groups(diagnostics.local),
     })
 }
 
-/// § Backslashes, bytes that are not UTF-8, and characters that are invisible or turn text around are escaped, so a
-/// name cannot pass for another one or disturb what is shown beside it.
-fn text_of(name: &KeyName) -> String {
-    let mut text = String::new();
-    for chunk in name.start().utf8_chunks() {
-        text += &chunk.valid().escape_debug().to_string().replace("\\\"", "\"").replace("\\'", "'");
-        write!(text, "{}", chunk.invalid().escape_ascii()).expect("writing into a String cannot fail");
-    }
-    text
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_name_is_shown_as_it_is_unless_it_could_mislead() {
-        for (name, expected) in [
-            ("<b>\"größe\" 'キー'".as_bytes(), "<b>\"größe\" 'キー'"),
-            (b"a\xff\0\n\\xff\\\"", r#"a\xff\0\n\\xff\\""#),
-            ("a\u{202e}b\u{200b}".as_bytes(), r"a\u{202e}b\u{200b}"),
-        ] {
-            assert_eq!(text_of(&KeyName::new(name)), expected);
-        }
-    }
+async fn slow(diagnostics: &Diagnostics<'_>) -> Value {
+    let found = slow_commands(diagnostics).await;
+    let commands = found.entries.iter().map(|(node, entry)| {
+        json!({
+            "time_ms": entry.at.as_ms(),
+            "duration_us": entry.usec,
+            "arguments": entry.args.iter().map(|word| shown_text(word)).collect::<Value>(),
+            "client_address": entry.addr.to_string(),
+            "client_name": shown_text(&entry.name),
+            "node": node,
+        })
+    });
+    json!({ "commands": commands.collect::<Value>(), "nodes_not_covered": found.nodes_not_covered })
 }

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use super::pages::{assert_current, escaped, files, read};
+use crate::harness::proxies::start_proxy;
 use crate::harness::tls::Site;
 use crate::harness::{Cluster, eventually};
 
@@ -43,6 +44,9 @@ fn the_page_of_metrics_is_current() {
     let cluster = Cluster::start(2, &[]);
     let node = &cluster.nodes[0];
     assert!(node.ask(&["SELECT", "none"]).text().contains("ERR"));
+    let proxy = start_proxy(&cluster, &[]);
+    proxy.ask(&["GET", "forwarded"]);
+    let proxy_scrape = proxy.ask_http("/metrics");
     let site = Site::generate();
     let with_tls = site.start(1, &[]);
     let tls_scrape = site.open(with_tls.nodes[0].port + 1000, None).unwrap().exchange(b"GET /metrics HTTP/1.0\r\n\r\n");
@@ -50,7 +54,9 @@ fn the_page_of_metrics_is_current() {
     for name in declared_names() {
         let mut found = None;
         let has_sample = || {
-            found = describe(&node.ask_http("/metrics"), &name).or_else(|| describe(&tls_scrape, &name));
+            found = describe(&node.ask_http("/metrics"), &name)
+                .or_else(|| describe(&tls_scrape, &name))
+                .or_else(|| describe(&proxy_scrape, &name));
             found.is_some()
         };
         eventually(Duration::from_secs(30), || format!("/metrics shows {name}"), has_sample);

@@ -24,6 +24,7 @@ async function showsAHealthyCluster() {
   await seeState(third, 'up');
   await see('.chart:has(path) .reading', /\d .*B on all nodes/);
   await see('.chart h2', 'Commit of a write');
+  await see('.chart:has-text("Hit ratio") + .chart h2', 'Evictions');
   await see(`#nodes tr:has-text("${third.address}") td:nth-child(7)`, /\d .iB/);
   await see(`#proxies tr:has-text("${proxy.address}") .badge`, 'up');
   await see('#proxy-clients', '1 client');
@@ -74,6 +75,11 @@ async function showsKeysOnlyAfterALogin() {
   await see('#largest td', 'and 1,492 bytes more');
   const names = await page.locator('#largest .key').allTextContents();
   assert.deepEqual(names, [`app:${'k'.repeat(508)}`, 'app:<b>bold</b>\\xff']);
+  await see('#prefixes tr:has-text("app:") td:nth-child(3)', 'KiB');
+  assert.ok(!(await page.locator('#prefixes').textContent()).includes('secret'));
+  await see('#slow .key', 'EVAL "for i = 1, 3e6 do end -- <i>slow</i>" 1 app:script');
+  await see('#slow .key', '<u>worker</u>');
+  assert.equal(await page.locator('#slow i, #slow u').count(), 0);
   await page.locator('#find-keys').press('Enter');
   await see('#keys-status', 'Counting');
   await page.locator('#keys-status:empty').waitFor({ state: 'attached' });
@@ -122,6 +128,14 @@ async function showsEachEntryOfEvictOnlyAsWhatItIs() {
   await page.unroute('**/cluster');
 }
 
+async function showsTheSlotsOfLaterBatches() {
+  const cluster = await page.evaluate(async () => (await fetch('api/v1/cluster')).json());
+  await page.route('**/cluster', (route) => route.fulfill({ json: { ...cluster, slots_to_come: 590 } }));
+  await see('#moves', 'About 590 slots will move');
+  assert.doesNotMatch(await page.locator('#moves').textContent(), /None is moving/);
+  await page.unroute('**/cluster');
+}
+
 async function showsTheNodesRoomAtAProxy() {
   const atProxy = await browser.newPage();
   await atProxy.goto(proxy.url);
@@ -138,6 +152,7 @@ async function showsNodesGoingDown() {
   process.kill(third.pid, 'SIGKILL');
   await seeState(third, 'down');
   await see('#health.warn', `${third.address} is down`);
+  await see('#charts-note:visible', 'incomplete');
   process.kill(second.pid, 'SIGKILL');
   await see('#health.bad', 'No leader serves 1024 of the 1024 slots');
   await see('#troubles li', 'is down (and 1 more)');
@@ -158,6 +173,7 @@ try {
   await fitsADarkPhone();
   await showsMarkupAsText();
   await showsEachEntryOfEvictOnlyAsWhatItIs();
+  await showsTheSlotsOfLaterBatches();
   await showsNodesGoingDown();
   assert.deepEqual(complaints, []);
   await saysWhenItsOwnNodeIsGone();

@@ -46,6 +46,15 @@ pub fn run_event(event: Event, site: &mut Site<'_>, shared: &Shared<'_>, random:
         Event::SetGroups => set_groups(site, random),
         Event::Visitor => add_and_remove_node(site, shared, random),
         Event::Setting => change_setting(site, node, random),
+        Event::Diagnosis => {
+            let asked = site.proxy.as_ref().filter(|_| node == 0).unwrap_or(&site.cluster.nodes[node]);
+            for (line, part) in [("CLUSTER KVORUM PREFIXES", "keys_scanned"), ("INFO stats", "keyspace_hits")] {
+                let reply = say(asked, line);
+                assert!(reply.contains(part) || reply.starts_with("OOM"), "{VIOLATION}{line}: {reply}");
+            }
+            let slow = say(asked, "SLOWLOG GET -1");
+            assert!(!slow.contains("CLUSTER PEER"), "{VIOLATION}the slow log lists a node's call: {slow}");
+        }
         Event::Crowd => send_crowd(shared.proxy.filter(|_| node == 0).unwrap_or(shared.nodes[node]), shared, random),
     }
 }

@@ -131,6 +131,8 @@ pub enum Event {
     Visitor,
     Setting,
     Crowd,
+    /// An operator asks for the figures by prefix, the slow log and the statistics.
+    Diagnosis,
 }
 
 struct Draws {
@@ -296,6 +298,7 @@ impl Draws {
             ("VISITORS", Event::Visitor, cluster.nodes > 1),
             ("SETTINGS", Event::Setting, true),
             ("CROWDS", Event::Crowd, true),
+            ("DIAGNOSES", Event::Diagnosis, true),
         ];
         if !self.flag("OPERATIONS", 25) {
             return Vec::new();

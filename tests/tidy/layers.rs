@@ -136,7 +136,7 @@ const LAYERS: &[(&str, &[&str])] = &[
             "tasks",
         ],
     ),
-    ("server/execute", &["evaluate", "dispatch", "batch", "blocking", "pipeline"]),
+    ("server/execute", &["evaluate", "accounting", "dispatch", "batch", "blocking", "pipeline"]),
 ];
 /// These modules know neither tasks nor sockets nor files.
 const PURE: &[&str] = &["protocol", "config", "topology", "keyspace", "search", "script", "command"];

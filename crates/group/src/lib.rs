@@ -32,8 +32,8 @@ pub use indexing::{Fields, IndexId, MemoryBudget};
 pub use memory::{CacheUse, MemoryAccounts, Report};
 pub use outcomes::{CallId, CallOutcome, CallTicket, Finding, Floor, OUTCOME_BYTES_MAX, ReplyMemory};
 pub use proposal::{
-    BlockingRequest, Chunk, ChunkJob, ChunkOutcome, Cycle, Evaluation, FollowFence, Halt, MemoryWait, Reach, Relief,
-    TrackingNotice, script_peak_bytes,
+    ApplyTimes, BlockingRequest, Chunk, ChunkJob, ChunkOutcome, Cycle, Evaluation, FollowFence, Halt, MemoryWait,
+    Reach, Relief, TrackingNotice, script_peak_bytes,
 };
 #[cfg(debug_assertions)]
 pub use replica::TROUBLE_BYTES_MAX;

@@ -7,6 +7,7 @@
 //! |---|---|
 //! | `store`, `cells`, `locked` | the keyspace and its counters; its buckets; the ways to lock them |
 //! | `storage/` | how keys and strings lie in memory |
+//! | `activity` | counts and samples of hits, misses, evictions and expiries |
 //! | `warmer` | prefetching the keys of several lookups |
 //! | `cold/` | strings that have left memory |
 //! | `tree/`, `collection`, `types/` | the B+tree; collections as storage and as commands see them |
@@ -23,6 +24,7 @@
 //! Two folders build on all of this. [`rdb`] is Redis's format for values and for whole files. [`spill`] keeps the
 //! files that hold cold strings, and is the only part that is not pure.
 
+mod activity;
 mod attached;
 mod cells;
 mod cold;
@@ -61,6 +63,7 @@ pub mod types;
 mod versions;
 mod warmer;
 
+pub use activity::{Activity, KeySample, KeySampler, SampledKey};
 pub use cold::{
     ColdSize, FETCHED_BYTES_AT_ONCE, Fetch, Picked, Place, SPILLED_BYTES_MAX, SPILLED_BYTES_MIN, Swap, Urgency,
 };

@@ -14,6 +14,7 @@ use kvorum_protocol::slot::{KeySlot, Slot};
 use kvorum_runtime::hash_secret::HashSecret;
 pub use merged::MergedKeys;
 
+use crate::activity::ActivityContext;
 use crate::entry::Lookup;
 use crate::storage::{Bucket, Context, DATABASE_COUNT, Record, TableRef};
 use crate::store::Keyspace;
@@ -50,7 +51,8 @@ impl Scratch {
     pub fn new(source: &Keyspace) -> Self {
         let hasher = source.context.hasher.clone();
         let member_hasher = source.context.member_hasher;
-        let mut context = Context { hasher, member_hasher, ..Context::new(HashSecret([0; 4])) };
+        let activity = ActivityContext::of_copy(&source.context.activity);
+        let mut context = Context { hasher, member_hasher, activity, ..Context::new(HashSecret([0; 4])) };
         context.index_marks.schemas = source.context.index_marks.schemas.clone();
         let keyspace = Keyspace::of_context(context, SlotState::Owned);
         let (loaded, shared, loaded_counts) = Default::default();

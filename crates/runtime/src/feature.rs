@@ -30,6 +30,8 @@ pub enum Feature {
     NumberedMessages,
     /// A copy that replaces a group's keys has a place among the group's keyspace events.
     ReplacementEvents,
+    /// The cluster's events tell of a proxy's death and of an outage.
+    IncidentEvents,
 }
 
 /// How entries and topologies below the floor differ. § They are applied as they first were, for ever: followers and

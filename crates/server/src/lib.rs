@@ -67,10 +67,11 @@ mod stats;
 mod tasks;
 
 pub use access::Access;
-pub use clients::{Client, ClientFilter, ClientNames, Clients, Diagnostics, Paused, Push, Signal};
+pub use clients::{Client, ClientFilter, ClientNames, Clients, Paused, Push, Signal};
 pub use commands::{
-    REDIS_VERSION, answer_peers, begin_meeting, hottest_keys, largest_keys, parse_replica_of, replay_index_edit,
-    reset_libraries, spread_refusals, traffic_everywhere,
+    PREFIX_COMMANDS, PrefixRow, PrefixTable, REDIS_VERSION, answer_peers, begin_meeting, check_reader, hottest_keys,
+    key_prefixes, largest_keys, parse_replica_of, replay_index_edit, reset_libraries, search_figures, slow_commands,
+    spread_refusals, traffic_everywhere,
 };
 #[cfg(debug_assertions)]
 pub use connection::SimulatedConnection;
@@ -80,8 +81,8 @@ pub use per_group::Executor;
 pub use pubsub::{Messaging, Source, publish_answered};
 pub use remote::serve_peers;
 pub use sentinel::SentinelListener;
-pub use shared::{Meeting, Shared};
-pub use stats::{KeyName, Stats, TrafficSample};
+pub use shared::{Diagnostics, Meeting, Shared};
+pub use stats::{KeyName, Stats, TrafficSample, shown_text};
 pub use tasks::{
     close_clients_on_demotion, end_moved_subscriptions, notify_clients, record_traffic, relay_messages, run_saves,
 };

@@ -13,6 +13,8 @@ use serde::{Deserialize, Serialize};
 use super::{Epoch, GroupId, MetaOp, MetaOutcome, Move, MoveId, MoveState, NodeId, NodeInfo, ReplicaId, Topology};
 use crate::move_jobs::{DISSOLVED, JobStep};
 
+const PROXY_LOST: &str = "no server has a connection, and no orderly stop was announced";
+const PROXY_EVENT_COUNT_MAX: usize = 10;
 const ON_REQUEST: &str = "an operator asked for it";
 /// § The reason of every event that names something which a client has created. The HTTP port withholds those names.
 pub const ON_CLIENTS_REQUEST: &str = "a client asked for it";
@@ -59,6 +61,12 @@ fn bounded(why: &str) -> String {
         end -= 1;
     }
     why[..end].replace(['\r', '\n'], " ")
+}
+
+impl Event {
+    pub fn is_loss_of_proxies(&self) -> bool {
+        self.why == PROXY_LOST
+    }
 }
 
 impl Topology {
@@ -113,6 +121,14 @@ impl Topology {
             MetaOp::Led { node, groups, .. } => (self.led(*node, groups), ""),
             MetaOp::Leaderless { groups, .. } => {
                 (format!("{} NOT SERVED", named(groups)), "the meta group's leader hears of no leader with a quorum")
+            }
+            MetaOp::LoseProxies { nodes } => (bounded(&before.lost_proxies(nodes)), PROXY_LOST),
+            MetaOp::EndOutage { down, .. } => {
+                let names = Vec::from_iter(down.iter().map(|node| self.name_of(*node))).join(", ");
+                (
+                    bounded(&format!("an OUTAGE has ended, in which these nodes were down: {names}")),
+                    "they were a majority",
+                )
             }
             MetaOp::CutOnlyCopy { node, .. } => self.cut_text(*node),
             MetaOp::EvenSlots => ("slots are to be evened out".to_owned(), ON_REQUEST),
@@ -234,6 +250,22 @@ impl Topology {
             "an operator cancelled it or wants the slot moved otherwise; if none did, the new group is short of disk space"
         };
         Some((JobStep::GiveUp { count: 1, from: *from, to: *to }.to_string(), why))
+    }
+
+    fn lost_proxies(&self, nodes: &BTreeSet<NodeId>) -> String {
+        let addresses = Vec::from_iter(nodes.iter().filter_map(|node| Some(&*self.proxies().get(node)?.address)));
+        match addresses[..] {
+            [address] => format!("the proxy {address} is gone"),
+            _ => format!("the proxies {} are gone", addresses.join(", ")),
+        }
+    }
+
+    /// Makes room for one more event about lost proxies.
+    pub(super) fn limit_proxy_events(&mut self) {
+        let mut places = (0..self.events.len()).rev().filter(|at| self.events[*at].is_loss_of_proxies());
+        if let Some(oldest) = places.nth(PROXY_EVENT_COUNT_MAX - 1) {
+            self.events.remove(oldest);
+        }
     }
 
     /// The event for the end of the moves to a group. `None` while another slot is still moving to that group.

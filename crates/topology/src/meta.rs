@@ -204,7 +204,7 @@ pub enum MetaOp {
         address: String,
         tag: Option<u16>,
     },
-    /// These proxies have stopped, or are connected to no server.
+    /// These proxies have stopped.
     ForgetProxies {
         nodes: BTreeSet<NodeId>,
     },
@@ -253,6 +253,15 @@ pub enum MetaOp {
     CutOnlyCopy {
         epoch: Epoch,
         node: NodeId,
+    },
+    /// Like `ForgetProxies`, for proxies that have not said that they stop.
+    LoseProxies {
+        nodes: BTreeSet<NodeId>,
+    },
+    /// Only records an event: the meta group had no quorum, because these nodes were down. Valid only at `epoch`.
+    EndOutage {
+        epoch: Epoch,
+        down: BTreeSet<NodeId>,
     },
 }
 
@@ -374,6 +383,8 @@ impl MetaOp {
             FIRST_LEVEL
         } else if matches!(self, Self::CutOnlyCopy { .. }) {
             Feature::TailInquiries.level()
+        } else if matches!(self, Self::LoseProxies { .. } | Self::EndOutage { .. }) {
+            Feature::IncidentEvents.level()
         } else {
             FLOOR_LEVEL
         }

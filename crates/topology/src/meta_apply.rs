@@ -38,6 +38,10 @@ pub fn apply_meta(state: &mut Option<Topology>, op: &MetaOp, at: Timestamp) -> R
     if let Some(topology) = state.as_mut().filter(|_| outcome != MetaOutcome::Unchanged) {
         let before = before.as_ref().unwrap_or(topology);
         if let Some(event) = topology.event_of(before, op, &outcome, at) {
+            // A proxy that crashes again and again must not crowd out the other events.
+            if matches!(op, MetaOp::LoseProxies { .. }) {
+                topology.limit_proxy_events();
+            }
             move_jobs::note(&mut topology.events, event);
         }
     }
@@ -89,7 +93,9 @@ impl Topology {
                 self.check_known(groups)?
             }
             MetaOp::Leaderless { epoch, groups } => self.check_epoch(*epoch).and_then(|()| self.check_known(groups))?,
-            MetaOp::CutOnlyCopy { epoch, node: _ } => self.check_epoch(*epoch).map(|()| MetaOutcome::Changed)?,
+            MetaOp::CutOnlyCopy { epoch, node: _ } | MetaOp::EndOutage { epoch, down: _ } => {
+                self.check_epoch(*epoch).map(|()| MetaOutcome::Changed)?
+            }
             MetaOp::Keep { epoch, group, replica, instead, why: _ } => {
                 self.check_epoch(*epoch).and_then(|()| self.keep(*group, *replica, *instead))?
             }
@@ -109,7 +115,7 @@ impl Topology {
             MetaOp::WriteOff { node } => self.write_off(*node)?,
             MetaOp::GiveUpGroups { groups, dead } => self.give_up_groups(groups, dead),
             MetaOp::AddProxy { node, address, tag } => self.add_proxy(*node, address, *tag)?,
-            MetaOp::ForgetProxies { nodes } => self.forget_proxies(nodes),
+            MetaOp::ForgetProxies { nodes } | MetaOp::LoseProxies { nodes } => self.forget_proxies(nodes),
             MetaOp::RecordBackup { at } => self.record_backup(*at),
             MetaOp::SetZone { node, zone } => self.set_zone(*node, zone)?,
             MetaOp::Order { request, order } => return self.carry_out(*request, *order),

@@ -93,7 +93,7 @@ pub(super) fn note(events: &mut VecDeque<Event>, event: Event) {
     events[at].epoch = event.epoch;
     // The job goes on, so it has not ended after all.
     if let JobStep::Begin { to, .. } = step
-        && let Some(end) = (at..events.len()).rfind(|end| ended_at(&events[*end]) == Some(to))
+        && let Some(end) = (at..events.len()).rfind(|end| events[*end].ends_moves_to() == Some(to))
     {
         events.remove(end);
     }
@@ -136,7 +136,7 @@ fn merge_beginning(
         if to == target {
             // Events are not merged across an idle period.
             let rested =
-                |next: usize| ended_at(&events[next - 1]).is_some() && is_pause(&events[next - 1], &events[next]);
+                |next: usize| events[next - 1].ends_moves_to().is_some() && is_pause(&events[next - 1], &events[next]);
             from.extend(sources);
             let step = JobStep::Begin { count: count.saturating_add(more), from, to };
             return (!(at + 1..events.len()).any(rested)).then_some((at, step));
@@ -149,10 +149,13 @@ fn is_pause(earlier: &Event, later: &Event) -> bool {
     later.at.as_ms().saturating_sub(earlier.at.as_ms()) > JOB_PAUSE_MS_MAX
 }
 
-/// The group at which all slots have arrived, if that is what the event says.
-fn ended_at(event: &Event) -> Option<GroupId> {
-    let JobStep::End { to, .. } = JobStep::of(event)? else { return None };
-    Some(to)
+impl Event {
+    /// The group at which all slots have arrived, if that is what the event says. The event is removed if another batch
+    /// follows.
+    pub fn ends_moves_to(&self) -> Option<GroupId> {
+        let JobStep::End { to, .. } = JobStep::of(self)? else { return None };
+        Some(to)
+    }
 }
 
 /// Replicas and leaderships move at the same time as slots, so their events do not end a job. Any other event does.

@@ -13,7 +13,8 @@ export interface Cluster {
   moves: Move[];
   zone_warnings: string[];
   pair_summary: string | null;
-  search: Search;
+  cluster_search: Search;
+  slots_to_come: number;
   memory: Record<`${string}_bytes`, number>;
   spill: Record<string, number>;
   spread?: Spread;
@@ -113,8 +114,12 @@ export interface Sample {
   p99_us: number | null;
   commit_p50_us: number | null;
   commit_p99_us: number | null;
+  wait_p50_us: number | null;
+  wait_p99_us: number | null;
   hit_ratio: number | null;
+  evictions_per_second: number;
   used_bytes: number;
+  is_complete: boolean;
 }
 
 export interface Events {
@@ -131,11 +136,38 @@ export interface HottestKeys {
   nodes_not_covered: string[];
 }
 
-export interface LargestKeys {
-  keys: (Key & { database: number; type: string; memory_bytes: number })[];
+export interface Coverage {
   keys_scanned: number;
   keys_skipped: number;
   groups_not_covered: number[];
+}
+
+export interface LargestKeys extends Coverage {
+  keys: (Key & { database: number; type: string; memory_bytes: number })[];
+}
+
+export interface Prefixes extends Coverage {
+  prefixes: {
+    prefix: string;
+    keys: number;
+    memory_bytes: number;
+    hits_per_second: number;
+    misses_per_second: number;
+    evictions_per_second: number;
+    expiries_per_second: number;
+  }[];
+}
+
+export interface SlowCommands {
+  commands: {
+    time_ms: number;
+    duration_us: number;
+    arguments: string[];
+    client_address: string;
+    client_name: string;
+    node: string;
+  }[];
+  nodes_not_covered: string[];
 }
 
 export interface RefusedKeys {

@@ -4,15 +4,16 @@
 import { byId, element, offerPlaces, update } from './dom.js';
 import * as format from './format.js';
 
+/** @typedef {Exclude<keyof Sample, 'is_complete'>} Figure */
 /**
  * @typedef {object} Chart
  * @property {string} title
- * @property {keyof Sample} field
+ * @property {Figure} field
  * @property {string} unit
  * @property {format.Format} text
  * @property {(peak: number) => number} top The value at the upper edge.
  * @property {(value: number) => number} [scale] Linear by default.
- * @property {keyof Sample} [median] A second line.
+ * @property {Figure} [median] A second line.
  */
 
 const SPAN_MS_MIN = 30_000;
@@ -23,6 +24,8 @@ const GAP_MS = 7000;
 /** @type {Chart[]} */
 const CHARTS = [
   { title: 'Requests', field: 'requests_per_second', unit: 'per second', text: format.count, top: roundUp },
+  { title: 'Hit ratio', field: 'hit_ratio', unit: 'of reads', text: format.percent, top: () => 1 },
+  { title: 'Evictions', field: 'evictions_per_second', unit: 'per second', text: format.count, top: roundUp },
   {
     title: 'Latency, without commit',
     field: 'p99_us',
@@ -40,7 +43,14 @@ const CHARTS = [
     text: format.micros,
     top: roundUp,
   },
-  { title: 'Hit ratio', field: 'hit_ratio', unit: 'of reads', text: format.percent, top: () => 1 },
+  {
+    title: 'Wait for forwarded commands',
+    field: 'wait_p99_us',
+    median: 'wait_p50_us',
+    unit: 'p99',
+    text: format.micros,
+    top: roundUp,
+  },
   {
     title: 'Memory',
     field: 'used_bytes',
@@ -102,6 +112,7 @@ function x(sample) {
 /** @type {() => void} */
 function draw() {
   update(byId('charts'), CHARTS.map(card));
+  byId('charts-note').hidden = samples.slice(1).every((sample) => sample.is_complete);
 }
 
 /** @type {(chart: Chart) => HTMLElement} */
@@ -112,6 +123,10 @@ function card({ title, field, median, unit, text, top, scale = Number }) {
   const shown = pointed ?? samples.at(-1);
 
   const plot = shape('svg', { viewBox: '0 0 100 100', preserveAspectRatio: 'none', 'aria-hidden': 'true' });
+  const gaps = samples.map((sample, index) =>
+    sample.is_complete || index === 0 ? '' : `M${x(samples[index - 1])},0H${x(sample)}V100H${x(samples[index - 1])}Z`,
+  );
+  plot.append(shape('path', { class: 'incomplete', d: gaps.join('') }));
   for (const series of median ? [field, median] : [field]) {
     const tone = series === median ? 'second' : '';
     for (const run of runs(series)) {
@@ -138,7 +153,7 @@ function card({ title, field, median, unit, text, top, scale = Number }) {
 
 /**
  * The unbroken runs of samples that have a value.
- * @type {(field: keyof Sample) => Sample[][]}
+ * @type {(field: Figure) => Sample[][]}
  */
 function runs(field) {
   /** @type {Sample[][]} */

@@ -1,13 +1,27 @@
-// The tables of the hottest, largest and refused keys. They are made only on request, and a password stays in its field.
+// The tables of keys, prefixes and slow commands. They are made only on request, and a password stays in its field.
 
-/** @import { HottestKeys, Key, LargestKeys, RefusedKeys } from './api.js' */
+/** @import { Coverage, HottestKeys, Key, LargestKeys, Prefixes, RefusedKeys, SlowCommands } from './api.js' */
 import { byId, element } from './dom.js';
-import { bytes, count, day, plural, time } from './format.js';
+import { bytes, count, day, micros, plural, time } from './format.js';
 import { showTable } from './tables.js';
 
-/** @typedef {{ hottest: HottestKeys, largest: LargestKeys, refused: RefusedKeys }} Reports */
+/**
+ * @typedef {object} Reports
+ * @property {HottestKeys} hottest
+ * @property {LargestKeys} largest
+ * @property {RefusedKeys} refused
+ * @property {Prefixes} prefixes
+ * @property {SlowCommands} slow
+ */
 /** @typedef {{ headings: string[], rows: (Node | string)[][], notes: string[] }} Table */
 
+const PATHS = {
+  hottest: 'hottest-keys',
+  largest: 'largest-keys',
+  refused: 'refused-keys',
+  prefixes: 'prefixes',
+  slow: 'slow-commands',
+};
 const ANSWER_MS_MAX = 20_000;
 const UNAUTHORIZED = 401;
 const FORBIDDEN = 403;
@@ -23,7 +37,12 @@ export async function findKeys(event) {
   byId('find-keys').ariaDisabled = 'true';
   const isAnonymous = !input('user').value && !input('password').value;
   showStatus('', 'Counting and scanning…');
-  const filling = [fill('hottest', hottest, isAnonymous), fill('largest', largest, isAnonymous)];
+  const filling = [
+    fill('hottest', hottest, isAnonymous),
+    fill('largest', largest, isAnonymous),
+    fill('prefixes', prefixes, isAnonymous),
+    fill('slow', slow, isAnonymous),
+  ];
   byId('refused-part').hidden = byId('spread-card').hidden;
   if (!byId('refused-part').hidden) filling.push(fill('refused', refused, isAnonymous));
   const statuses = await Promise.all(filling);
@@ -66,7 +85,7 @@ async function fill(name, describe, isAnonymous) {
   };
   try {
     const signal = AbortSignal.timeout(ANSWER_MS_MAX);
-    const response = await fetch(`api/v1/${name}-keys`, { method: 'POST', headers, signal });
+    const response = await fetch(`api/v1/${PATHS[name]}`, { method: 'POST', headers, signal });
     const body = await response.json();
     show(response.ok ? describe(body) : { headings: [], rows: [], notes: [`Not shown: ${body.message}.`] });
     return response.status;
@@ -88,16 +107,54 @@ function hottest({ keys, nodes_not_covered }) {
 }
 
 /** @type {(report: LargestKeys) => Table} */
-function largest({ keys, keys_scanned, keys_skipped, groups_not_covered }) {
+function largest({ keys, ...coverage }) {
   const rows = keys.map((key) => [label(key), bytes(key.memory_bytes), key.type, count(key.database)]);
+  const notes = scanNotes(coverage, rows, 'the next scan starts elsewhere');
+  return { headings: ['Key', 'Memory', 'Type', 'Database'], rows, notes };
+}
+
+/** @type {(report: Prefixes) => Table} */
+function prefixes({ prefixes, ...coverage }) {
+  const rows = prefixes.map((row) => [
+    row.prefix ? element('code', 'key', row.prefix) : element('small', '', 'all other keys'),
+    count(row.keys),
+    bytes(row.memory_bytes),
+    ...[row.hits_per_second, row.misses_per_second, row.evictions_per_second, row.expiries_per_second].map(rate),
+  ]);
+  const notes = scanNotes(coverage, rows, 'their figures are estimated');
+  notes.push('A key counts once, in the row with its longest prefix.');
+  return { headings: ['Prefix', 'Keys', 'Memory', 'Hits/s', 'Misses/s', 'Evictions/s', 'Expiries/s'], rows, notes };
+}
+
+/** @type {(coverage: Coverage, rows: unknown[], ofSkipped: string) => string[]} */
+function scanNotes({ keys_scanned, keys_skipped, groups_not_covered }, rows, ofSkipped) {
   const notes = [`Scanned ${plural(keys_scanned, 'key')}.`];
-  if (keys_skipped > 0) notes.push(`Time ran out before ${count(keys_skipped)} more; the next scan starts elsewhere.`);
-  if (keys.length === 0 && keys_scanned > 0) notes.push('You may read none of them.');
+  if (keys_skipped > 0) notes.push(`Time ran out before ${count(keys_skipped)} more; ${ofSkipped}.`);
+  if (rows.length === 0 && keys_scanned > 0) notes.push('You may read none of them.');
   if (groups_not_covered.length > 0) {
     const groups = groups_not_covered.map((group) => `group ${group}`).join(', ');
     notes.push(`The keys of ${groups} are left out: no leader answers, or an upgrade is under way.`);
   }
-  return { headings: ['Key', 'Memory', 'Type', 'Database'], rows, notes };
+  return notes;
+}
+
+/** @type {(report: SlowCommands) => Table} */
+function slow({ commands, nodes_not_covered }) {
+  const quoted = (/** @type {string} */ word) => (/^[^\s"]+$/.test(word) ? word : `"${word.replaceAll('"', '\\"')}"`);
+  const rows = commands.map((command) => [
+    element('code', 'key', command.arguments.map(quoted).join(' ')),
+    micros(command.duration_us),
+    element('div', '', command.client_address, element('code', 'key', command.client_name)),
+    command.node,
+    `${day(command.time_ms)} ${time(command.time_ms)}`,
+  ]);
+  const notes = [
+    rows.length > 0 ? 'The newest that took longer than slowlog-log-slower-than.' : 'No command was slow.',
+  ];
+  if (nodes_not_covered.length > 0) {
+    notes.push(`Those of ${nodes_not_covered.join(', ')} are left out: no answer, or an upgrade is under way.`);
+  }
+  return { headings: ['Command', 'Took', 'Client', 'Ran at', 'Time'], rows, notes };
 }
 
 /** @type {(report: RefusedKeys) => Table} */

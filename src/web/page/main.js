@@ -71,8 +71,8 @@ function facts(cluster) {
   const keyCount = groups.reduce((sum, group) => sum + (group.keys ?? 0), 0);
   const bound = groups.some((group) => group.keys === null) ? 'At least ' : '';
   const parts = [`${bound}${plural(keyCount, 'key')} in ${plural(groups.length, 'group')}`];
-  const moveCount = activeMoves(cluster).length;
-  if (moveCount > 0) parts.push(`${plural(moveCount, 'slot')} moving`);
+  const moveCount = activeMoves(cluster).length + cluster.slots_to_come;
+  if (moveCount > 0) parts.push(`${plural(moveCount, 'slot')} to move`);
   if (cluster.nodes.length === 1) parts.push('no other node has a copy');
   if (cluster.pair_summary) parts.push(cluster.pair_summary);
   if (cluster.paused) parts.push('rebalancing is paused');

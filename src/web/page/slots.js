@@ -65,11 +65,14 @@ function describeMoves(cluster) {
     const pair = `${from} ${to}`;
     pairs.set(pair, { from, to, count: (pairs.get(pair)?.count ?? 0) + 1 });
   }
-  if (pairs.size === 0)
+  const later = cluster.slots_to_come;
+  if (pairs.size === 0 && later === 0)
     return [element('li', '', 'Each square is a slot, in the colour of its group. None is moving.')];
-  return [...pairs.values()].map(({ from, to, count }) => {
+  const rest = later > 0 ? [element('li', '', `About ${plural(later, 'slot')} will move in later batches.`)] : [];
+  const lines = [...pairs.values()].map(({ from, to, count }) => {
     const trouble = cluster.groups.find((group) => group.id === from)?.move_trouble;
     const route = [groupLabel(from, 'group '), ' to ', groupLabel(to, 'group ')];
     return element('li', '', `Moving ${plural(count, 'slot')} from `, ...route, trouble ? ` (${trouble})` : '');
   });
+  return [...lines, ...rest];
 }

@@ -156,7 +156,7 @@ export function showSpill({ spill }) {
 }
 
 /** @type {(cluster: Cluster) => void} */
-export function showSearch({ search }) {
+export function showSearch({ cluster_search: search }) {
   byId('search-card').hidden = search.indexes === 0;
   const row = [
     count(search.indexes),

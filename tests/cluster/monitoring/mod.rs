@@ -1,6 +1,8 @@
 //! Health checks, metrics and the status page.
 
+mod causes;
 mod hot_keys;
+mod incidents;
 mod node_readiness;
 mod probes;
 mod spread_refusals;

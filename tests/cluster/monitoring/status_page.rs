@@ -26,12 +26,15 @@ fn the_page_in_chromium_shows_keys_after_a_login_and_a_killed_node_as_down() {
     let Some((node_js, chromium)) = programs.filter(|_| folder.join("node_modules").exists()) else {
         return skip("`node`, `chromium` and `npm ci --prefix tests/status_page`");
     };
-    let mut cluster = Cluster::start(3, &["--groups", "auto", "--maxmemory", "200mb"]);
+    let mut cluster =
+        Cluster::start(3, &["--groups", "auto", "--maxmemory", "200mb", "--slowlog-log-slower-than", "3000"]);
     let describe = |node: &Node| json!({ "address": node.address(), "url": format!("http://127.0.0.1:{}/", node.port + 1000), "pid": node.pid() });
     let proxy = start_proxy(&cluster, &[]);
     let mut idle = proxy.connect();
     assert_eq!(say(&mut idle, "PING"), "PONG");
     let nodes: Value = cluster.nodes.iter().chain([&proxy]).map(describe).collect();
+    assert_eq!(say(&mut idle, "CLIENT SETNAME <u>worker</u>"), "OK");
+    idle.call(&["EVAL", "for i = 1, 3e6 do end -- <i>slow</i>", "1", "app:script"]).unwrap();
     let mut client = cluster.client();
     let long = [&b"app:"[..], &[b'k'; 2000]].concat();
     for key in [&b"app:<b>bold</b>\xff"[..], &long, b"secret"] {

@@ -53,7 +53,7 @@ fn the_letters_choose_the_channels_and_the_classes() {
 fn each_letter_of_redis_8_8_is_accepted_or_refused_as_missing_and_listed() {
     let cluster = Cluster::start(1, &[]);
     let page = include_str!("../../../docs/reference/compatibility.md").replace('\n', " ");
-    let listed = page.split_once("**Some keyspace notifications").unwrap().1.split_once("| From |").unwrap().0;
+    let listed = page.split_once("Some keyspace notifications").unwrap().1.split_once("| From |").unwrap().0;
     for letter in "Ag$lshzxeKEtmdnocaSTIV".chars() {
         let reply = say(&cluster.nodes[0], &format!("CONFIG SET notify-keyspace-events K{letter}"));
         let is_missing = reply.contains(&format!("Kvorum does not publish the events of '{letter}'"));

@@ -60,7 +60,8 @@ impl ControlPlane {
         let supply = Arc::new(Supply::new(&replicas, &routes, &peers, &settings));
         let reports = Arc::new(Reports::new(&replicas, &routes, &peers, &meta, &settings));
         let moves = Arc::new(Moves::new(&replicas, &routes, &peers, &meta, seed.map_or(0, |seed| seed.log_bytes_max)));
-        let members = Arc::new(Members::new(&replicas, &routes, &peers, &meta, &settings, &reports, recovery));
+        let members =
+            Arc::new(Members::new(&replicas, &routes, &peers, &meta, &settings, &reports, (recovery, is_restart)));
         let proxy = Arc::new(Proxy::new(&replicas, &peers, &meta));
         let readiness = Arc::new(Readiness::new(&replicas, &routes, &peers, &meta, &settings, &reports, &members));
         Arc::new(Self { replicas, routes, peers, meta, settings, supply, reports, moves, members, proxy, readiness })

@@ -121,9 +121,31 @@ fn next_step(now: &Situation<'_>) -> Option<MetaOp> {
 pub fn whole_plan(now: &Situation<'_>, slots: &SlotWeights) -> Vec<PlannedStep> {
     let mut state = Some(now.topology.clone());
     let _ = apply_meta(&mut state, &MetaOp::EvenSlots, Timestamp(0));
+    simulate(now, state, slots, UNEVEN).into_iter().filter_map(|(_, step)| step).collect()
+}
+
+/// How many slots each group will get in the batches that the scheduler has yet to start.
+pub(super) fn later_moves(now: &Situation<'_>, slots: &SlotWeights) -> SortedMap<GroupId, usize> {
+    // An operator's moves do not make the scheduler balance more closely.
+    let tolerance = if now.topology.held_count() == 0 { EVEN } else { UNEVEN };
+    let mut counts = SortedMap::new();
+    for (op, _) in simulate(now, Some(now.topology.clone()), slots, tolerance) {
+        if let MetaOp::StartMoves { to, slots, .. } = op {
+            *counts.entry(to).or_default() += slots.len();
+        }
+    }
+    counts
+}
+
+/// The scheduler's ops from `state` on, each with its event.
+fn simulate(
+    now: &Situation<'_>,
+    mut state: Option<Topology>,
+    slots: &SlotWeights,
+    mut tolerance: f64,
+) -> Vec<(MetaOp, Option<PlannedStep>)> {
     settle(&mut state);
     let mut steps = Vec::new();
-    let mut tolerance = UNEVEN;
     let unable = Unable { short: now.short.clone(), ..Unable::default() };
     while let Some(topology) = state.clone().filter(|_| steps.len() < PLAN_STEPS_MAX) {
         let at_rest = Situation {
@@ -147,7 +169,7 @@ pub fn whole_plan(now: &Situation<'_>, slots: &SlotWeights) -> Vec<PlannedStep> 
             break;
         }
         let newest = state.as_ref().and_then(|topology| topology.events().back());
-        steps.extend(newest.map(|event| PlannedStep { what: event.what.clone(), why: event.why.clone() }));
+        steps.push((op, newest.map(|event| PlannedStep { what: event.what.clone(), why: event.why.clone() })));
         settle(&mut state);
     }
     steps

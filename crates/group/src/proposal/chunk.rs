@@ -1,6 +1,7 @@
 //! A chunk: a run of one connection's commands for one group, proposed together and answered together. Hot path.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use kvorum_command::op::{self, OpWriter};
@@ -163,7 +164,7 @@ pub enum ChunkOutcome {
     /// Reply `i` is `replies[ends[i - 1]..ends[i]]`, one per item that is not silent. An *empty* reply means that this
     /// item did not happen and is to be routed again: the slot had left the group when the item's turn came. `entry` is
     /// for the next chunk's `follows`.
-    Replied { entry: u64, replies: Replies, ends: Vec<u32>, jobs: Vec<ChunkJob> },
+    Replied { entry: u64, replies: Replies, ends: Vec<u32>, jobs: Vec<ChunkJob>, times: ApplyTimes },
     /// The chunk certainly had no effect. Its commands must be routed and planned again.
     Reroute,
     /// Nothing is known. The connection must be closed without a reply: neither OK nor "did not happen" would be true.
@@ -175,12 +176,34 @@ pub enum ChunkOutcome {
     Unlogged { leadership: (u64, u64) },
 }
 
+/// How long the leader has taken to apply a chunk.
+#[derive(Debug, Default)]
+pub struct ApplyTimes {
+    /// Of all items but those in `long_items`.
+    pub shared: Duration,
+    /// The items that took long, by their index among the answered items.
+    pub long_items: Vec<(usize, Duration)>,
+}
+
 /// A ride-along read that has captured its values in log order but takes long to compute. The connection finishes it.
 #[derive(Debug)]
 pub struct ChunkJob {
     /// The read's index among the answered items. Its reply in the outcome is empty.
     pub item: usize,
     pub job: Box<Job>,
+}
+
+impl ChunkOutcome {
+    /// Replies that no entry has made.
+    pub fn unapplied(replies: Replies, ends: Vec<u32>) -> Self {
+        Self::Replied { entry: 0, replies, ends, jobs: Vec::new(), times: ApplyTimes::default() }
+    }
+}
+
+impl ApplyTimes {
+    pub fn total(&self) -> Duration {
+        self.shared + self.long_items.iter().map(|(_, took)| *took).sum::<Duration>()
+    }
 }
 
 impl Item {

@@ -28,7 +28,7 @@ mod waiters;
 mod watches;
 
 pub use cadence::Cadence;
-pub use chunk::{Chunk, ChunkJob, ChunkOutcome, FollowFence, Item, Reach, WaiterId};
+pub use chunk::{ApplyTimes, Chunk, ChunkJob, ChunkOutcome, FollowFence, Item, Reach, WaiterId};
 pub(crate) use chunk::{Mark, warm_reads};
 pub use cycle::Cycle;
 pub use evaluation::{Allowance, Evaluation, Halt, Lent, script_peak_bytes};

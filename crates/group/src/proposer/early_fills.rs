@@ -128,7 +128,7 @@ impl EarlyFills {
         }
         self.gathered.as_mut().expect("the first chunk has begun the entry").add(chunk);
         // The connection may be gone.
-        let _ = outcome.send(ChunkOutcome::Replied { entry: 0, replies, ends, jobs: Vec::new() });
+        let _ = outcome.send(ChunkOutcome::unapplied(replies, ends));
         None
     }
 

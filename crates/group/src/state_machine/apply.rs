@@ -1,7 +1,7 @@
 //! Applying a data group's entries. `apply/answering.rs` answers the chunks that were proposed here. Hot path.
 //!
-//! Runs on every replica, reads no clock and is deterministic: everything it needs is in the entry. A panic here ends
-//! the process (see `node.rs`): a replica that may have diverged must stop.
+//! Runs on every replica and is deterministic: everything it needs is in the entry, and it reads a clock only for
+//! statistics. A panic here ends the process (see `node.rs`): a replica that may have diverged must stop.
 
 mod answering;
 mod excess;
@@ -23,7 +23,7 @@ use kvorum_protocol::{Protocol, Reply};
 use kvorum_raft::batch::{self, BatchKind};
 use kvorum_raft::log::{READ_BYTES_MAX, ReplicaMarks};
 use kvorum_raft::{Batch, Entry, LogId, StoredMembership};
-use kvorum_runtime::clock::Timestamp;
+use kvorum_runtime::clock::{Boottime, Timestamp};
 use kvorum_runtime::feature::Feature;
 use kvorum_runtime::meter::{self};
 use kvorum_runtime::planted::{self, Bug};
@@ -187,6 +187,7 @@ fn apply_batch(state: &GroupState, log_id: LogId, batch: &Batch, place: Option<E
     entry_run.next_op = first_op;
     entry_run.warm_at = first_op;
     entry_run.is_own = own.is_some();
+    state.keyspace.note_proposer(own.is_some());
     let reported = ReportedEntry { log_id, level: header.level, is_own: header.origin == state.origin };
     entry_run.report = state.reporter.begin_entry(&state.keyspace, reported);
     match own {
@@ -195,6 +196,8 @@ fn apply_batch(state: &GroupState, log_id: LogId, batch: &Batch, place: Option<E
             state.metrics.commit_seconds.record(commit_time);
             kvorum_runtime::metrics::COMMIT_TIMES.record(commit_time);
             entry_run.memory = EntryMemory::begin(entry.bytes_max);
+            entry_run.is_long = state.is_applying_elsewhere.load(Relaxed);
+            entry_run.timed_until = Boottime::now();
             for submission in entry.submissions {
                 // End the isolation before the attempts of blocked clients, which come after all transactions and may
                 // be reads.
@@ -245,6 +248,10 @@ struct EntryRun<'a> {
     replayed: Option<EntryFacts>,
     /// This process proposed the entry.
     is_own: bool,
+    /// The entry is expected to take long, so its items are timed one by one.
+    is_long: bool,
+    /// The end of the last time that was counted for a chunk or an item.
+    timed_until: Boottime,
     entry_bytes: usize,
     memory: EntryMemory,
     /// The ops that are not applied yet.
@@ -265,6 +272,8 @@ impl<'a> EntryRun<'a> {
             index,
             facts,
             is_own: false,
+            is_long: false,
+            timed_until: Boottime(0),
             replayed: None,
             entry_bytes: ops.len(),
             memory: EntryMemory::begin(u64::MAX),

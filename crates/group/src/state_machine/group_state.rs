@@ -97,6 +97,8 @@ pub struct GroupState {
     pub(crate) proposers: Mutex<Proposers>,
     /// See `Group::lacks_snapshot`.
     pub(crate) lacks_snapshot: AtomicBool,
+    /// A long entry is being applied on another thread.
+    pub(crate) is_applying_elsewhere: AtomicBool,
     /// Not replicated. Locked after `following`.
     pub(crate) link: Mutex<LinkStatus>,
     /// Wakes requests that wait for a slot to be served.
@@ -196,6 +198,7 @@ impl GroupState {
             found_anchor: Mutex::default(),
             proposers: Mutex::default(),
             lacks_snapshot: AtomicBool::new(false),
+            is_applying_elsewhere: AtomicBool::new(false),
             link: Mutex::default(),
             changes: watch::Sender::new(0),
             space: AtomicU8::new(DiskSpace::Enough as u8),

@@ -3,6 +3,7 @@
 
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 
 use futures_util::Stream;
 use kvorum_raft::log::{Committed, GroupLog, ReplicaMarks};
@@ -59,7 +60,9 @@ async fn apply_elsewhere(state: &Arc<GroupState>, entry: Entry) -> io::Result<us
     let shared = state.clone();
     state.marks.iter().for_each(ReplicaMarks::expect_long_entry);
     state.keyspace.set_in_wide_entry(is_wide);
+    state.is_applying_elsewhere.store(true, Relaxed);
     let applied = blocking(move || apply_entry(&shared, &entry)).await;
+    state.is_applying_elsewhere.store(false, Relaxed);
     state.keyspace.set_in_wide_entry(false);
     applied?
 }

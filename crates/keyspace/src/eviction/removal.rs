@@ -49,6 +49,7 @@ impl Bucket {
         }
         self.context.marks.note_evicted(hash, count, record.memory_bytes());
         self.context.evicted.fetch_add(1, Relaxed);
+        self.context.activity.count_eviction(key);
         self.remove_at(index);
         self.notify(Event::Evicted, key);
     }

@@ -16,6 +16,7 @@ use kvorum_runtime::hash_secret::HashSecret;
 use kvorum_runtime::meter;
 use smallvec::SmallVec;
 
+use crate::activity::{Activity, ActivityContext};
 use crate::cold::{BucketSizes, ColdContext, ColdSize};
 use crate::collection::MemberHasher;
 use crate::entry::{Entry, Lookup};
@@ -59,6 +60,7 @@ pub struct Context {
     /// Some collection has had an element that expires.
     pub has_expiring_elements: AtomicBool,
     pub lookups: LookupCounts,
+    pub(crate) activity: ActivityContext,
     pub expired: AtomicU64,
     pub expired_fields: AtomicU64,
     pub evicted: AtomicU64,
@@ -140,6 +142,7 @@ impl Context {
             index_marks: IndexMarks::new(),
             has_expiring_elements: AtomicBool::new(false),
             lookups: LookupCounts::default(),
+            activity: ActivityContext::default(),
             expired: AtomicU64::new(0),
             expired_fields: AtomicU64::new(0),
             evicted: AtomicU64::new(0),
@@ -206,7 +209,9 @@ impl Bucket {
     #[inline]
     pub fn get(&self, key: &[u8], time: Time) -> Lookup<'_> {
         let miss = || {
-            self.context.lookups.own().misses.fetch_add(u64::from(!time.marking.is_trial), Relaxed);
+            if !time.marking.is_trial {
+                self.context.activity.count(Activity::Miss, key, &self.context.lookups.own().misses);
+            }
             Lookup::Miss
         };
         let Ok(index) = self.find(self.hash(key), key) else { return miss() };
@@ -216,7 +221,9 @@ impl Bucket {
             // Looked up again when the log has decided.
             Some(at) if at <= time.clock => Lookup::Due,
             Some(_) | None => {
-                self.context.lookups.own().hits.fetch_add(u64::from(!time.marking.is_trial), Relaxed);
+                if !time.marking.is_trial {
+                    self.context.activity.count(Activity::Hit, key, &self.context.lookups.own().hits);
+                }
                 Lookup::Hit(Entry::new(record, self))
             }
         }
@@ -250,8 +257,12 @@ impl Bucket {
     /// The same for a write that answers with the value: counted as a read.
     pub fn live_read(&mut self, key: &[u8], stamp: Timestamp) -> Option<Entry<'_>> {
         let found = self.find_live(self.hash(key), key, stamp);
-        let counter = if found.is_ok() { &self.context.lookups.own().hits } else { &self.context.lookups.own().misses };
-        counter.fetch_add(1, Relaxed);
+        let Context { activity, lookups, .. } = &*self.context;
+        match found {
+            _ if !activity.counts_writes() => (),
+            Ok(_) => activity.count(Activity::Hit, key, &lookups.own().hits),
+            Err(_) => activity.count(Activity::Miss, key, &lookups.own().misses),
+        }
         if found.is_err() {
             self.notify(Event::KeyMiss, key);
         }
@@ -388,6 +399,7 @@ impl Bucket {
         if self.record(index).expire_at().is_some_and(|at| at <= stamp) {
             self.remove_at(index);
             self.context.expired.fetch_add(1, Relaxed);
+            self.context.activity.count_expiry(key);
             return self.notify(Event::Expired, key);
         }
         let field_count = self.record(index).big_collection().map_or(0, |hash| hash.due_count(stamp));

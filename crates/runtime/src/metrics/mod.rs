@@ -16,7 +16,7 @@ mod pubsub;
 mod spill;
 mod write_stages;
 
-pub use commands::{CommandCounts, CommandStats, ErrorStats};
+pub use commands::{CommandCounts, CommandStats, ErrorStats, Role};
 pub use handles::{GroupMetrics, LogMetrics, NodeMetrics};
 pub use latency::{LatencyCounts, LatencyHistogram};
 pub use metrics::Counter;

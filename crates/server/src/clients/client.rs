@@ -298,6 +298,13 @@ impl Client {
         self.names.lock().clone()
     }
 
+    /// The beginning of the name, for slow logs.
+    pub(crate) fn short_name(&self) -> Box<[u8]> {
+        const BYTES_MAX: usize = 256;
+        let name = &self.names.lock().name;
+        name[..name.len().min(BYTES_MAX)].into()
+    }
+
     pub fn rename(&self, change: impl FnOnce(&mut ClientNames)) {
         change(&mut self.names.lock());
     }

@@ -8,13 +8,11 @@
 //! | `reply_limits` | what bounds the size of a reply |
 //! | `pause` | CLIENT PAUSE |
 //! | `watched_keys` | what CLIENT LIST and INFO show of a client's watches |
-//! | `diagnostics` | what CLIENT LIST, HOTKEYS and the status page ask every node about |
 //!
 //! What only a client's own task uses is in `server/session/`.
 
 mod budget;
 mod client;
-mod diagnostics;
 mod ids;
 mod mailbox;
 mod pause;
@@ -27,7 +25,6 @@ pub(crate) use budget::{
     UNRESERVED_BYTES_MAX, Use,
 };
 pub use client::{CLIENT_TEXT_BYTES_MAX, Client, ClientFilter, ClientNames, Clients, Signal, Unblocked};
-pub use diagnostics::Diagnostics;
 pub use ids::{ClientIds, node_of_client};
 pub use mailbox::{Mailbox, Push};
 pub use pause::{Pause, Paused};

@@ -16,7 +16,7 @@ use kvorum_topology::Topology;
 
 use crate::commands::clients::{Failure, acl};
 use crate::commands::context::CommandContext;
-use crate::commands::info::lookups;
+use crate::commands::info::{activity, lookups};
 use crate::shared::Shared;
 use crate::stats::Baseline;
 
@@ -38,6 +38,9 @@ pub async fn run(command: ConfigCommand, args: &Args<'_>, context: &mut CommandC
             }
         }
         ConfigCommand::Resetstat => {
+            if shared.config.is_proxy {
+                Box::pin(activity::reset_of_cluster(shared)).await;
+            }
             reset_statistics(shared);
             context.reply.ok();
         }

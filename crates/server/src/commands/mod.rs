@@ -33,7 +33,10 @@ pub use clients::connection::{Hello, check_client_text};
 pub use cluster::{PROTECTED_MODE_TEXT, QUESTIONERS_MAX, begin_meeting, node_questions};
 pub use context::{CommandContext, REDIS_VERSION};
 pub use following::parse_replica_of;
-pub use info::{hottest_keys, info_at_once, largest_keys, record_traffic, spread_refusals, traffic_everywhere};
+pub use info::{
+    PREFIX_COMMANDS, PrefixRow, PrefixTable, check_reader, hottest_keys, info_at_once, key_prefixes, largest_keys,
+    record_traffic, search_figures, slow_commands, spread_refusals, traffic_everywhere,
+};
 pub use keyspace::is_flush_mode;
 pub use peer_answers::answer_peers;
 pub use peer_questions::{Question, ask_within};

@@ -40,7 +40,7 @@ pub async fn answer_peers(shared: Arc<Shared>) {
             Question::UnblockClient { id, how } => encode(&client_search::unblock_here(id, how, &diagnostics)),
             Question::KillScripts(kind) => encode(&shared.running_scripts.kill(kind)),
             Question::Traffic => encode(&traffic::traffic_here(&diagnostics)),
-            Question::Commits => encode(&traffic::commits_here(&diagnostics)),
+            Question::Commits => encode(&traffic::details_here(&diagnostics)),
             Question::Audience { audience, kind, channel } => encode(&pubsub.own_count(audience, kind, &channel)),
             Question::Names { kind, pattern, after } => {
                 encode(&names_here(&shared.messaging(), kind, pattern.as_deref(), after.as_deref()).unwrap_or_default())

@@ -55,7 +55,7 @@ pub enum Question {
     SentinelPort { name: String },
     /// What the survey says. Also asked in cluster mode.
     Keys(Survey),
-    /// The commit times that belong to the samples of `Traffic`.
+    /// The `SampleDetails` that belong to the samples of `Traffic`.
     Commits,
     /// How many of the peer's own clients belong to it.
     Audience { audience: Audience, kind: ChannelKind, channel: Bytes },

@@ -8,7 +8,7 @@ use kvorum_protocol::Args;
 use crate::backup;
 use crate::commands::clients::{acl, client, connection};
 use crate::commands::context::CommandContext;
-use crate::commands::info::{hot_keys, memory, observe};
+use crate::commands::info::{hot_keys, memory, observe, slow_commands};
 use crate::commands::pubsub::Setting;
 use crate::commands::scripts::{function, script};
 use crate::commands::{cluster, config, following, info, keyspace, proxy, pubsub, scan, search, wait, watch};
@@ -110,7 +110,7 @@ pub async fn run_barrier(command: NodeCommand, args: &Args<'_>, context: &mut Co
         NodeCommand::Replicaof => following::replica_of(args, context).await,
         NodeCommand::Standby => Box::pin(super::standby::standby(args, context)).await,
         NodeCommand::Config(which) => config::run(which, args, context).await,
-        NodeCommand::Slowlog(which) => observe::slowlog(which, args, context),
+        NodeCommand::Slowlog(which) => Box::pin(slow_commands::slowlog(which, args, context)).await,
         NodeCommand::Latency(which) => observe::latency(which, args, context),
         NodeCommand::HotKeys(which) => Box::pin(hot_keys::run(which, args, context)).await,
         NodeCommand::Memory(which) => memory::run(which, context),

@@ -37,7 +37,6 @@ use crate::connection::size_limits;
 use crate::execute::{Pipeline, RequestBatch};
 use crate::session::{Flow, Output, ReplyMode, Session, Stream};
 use crate::shared::Shared;
-use crate::stats::Verdict;
 
 /// The most requests in one pipeline. Further requests that have arrived form the next pipeline.
 const REQUEST_COUNT_MAX: usize = 1024;
@@ -416,7 +415,7 @@ impl Connection<'_> {
         let of_memory = if std::mem::take(&mut self.lacks_memory) { Err(WireError::NoMemoryLeft) } else { Ok(()) };
         let Err(error) = size_limits::check_announced(&word).and(of_memory) else { return false };
         if let Some(row) = size_limits::row_of(&word.before) {
-            self.shared.stats.count(row, Verdict::Rejected, Duration::ZERO);
+            self.shared.stats.count_rejected(row);
         }
         self.reader.discard_request();
         self.session.client.account.memory_wait.end_request();

@@ -6,14 +6,17 @@
 //! | `blocking` | blocking commands |
 //! | `batch` | running consecutive reads and writes together |
 //! | `dispatch` | checking and routing one request |
+//! | `accounting` | what happens after every command: statistics, monitors and the slow log |
 //! | `evaluate` | running transactions and scripts |
 
+mod accounting;
 mod batch;
 mod blocking;
 mod dispatch;
 mod evaluate;
 mod pipeline;
 
+pub use accounting::{Accounting, Details, Timing};
 pub use batch::{BatchContext, BatchReplies, RequestBatch};
 pub use blocking::{BlockingDeadline, QUORUM_CHECK_INTERVAL, Waited, Waiter};
 pub use evaluate::{

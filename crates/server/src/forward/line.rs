@@ -50,7 +50,8 @@ impl Line {
     /// `None` if there is no connection to `node`.
     pub fn open(node: NodeId, local: &LocalNode, client: &Arc<Client>) -> Option<Self> {
         let channel = local.control.peers.open_channel(node)?;
-        channel.sender().send(seal(BytesMut::new(), &Opening { id: client.id, address: client.addr }));
+        let name = BytesMut::from(&*client.short_name());
+        channel.sender().send(seal(name, &Opening { id: client.id, address: client.addr }));
         Some(Self::new(node, channel, client))
     }
 

@@ -33,7 +33,7 @@ pub const PIECE_BYTES_MAX: usize = 2 << 20;
 /// Spare buffer space for a trailer of the usual size.
 const TRAILER_BYTES: usize = 64;
 
-/// The client that a channel is for.
+/// The client that a channel is for. The message's data is the client's name.
 #[derive(Debug, Serialize, serde::Deserialize)]
 pub struct Opening {
     pub id: u64,

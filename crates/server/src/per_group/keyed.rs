@@ -161,7 +161,7 @@ async fn read(
                 match Admitted::first_of(jobs, reserved.take(), &executor.limits, account).await {
                     Ok(admitted) => {
                         let reply = compute(executor, session, job, admitted).await;
-                        if !account.repeats_revoked(&revocation, began) {
+                        if !session.client.account.repeats_revoked(&revocation, began) {
                             return reply;
                         }
                         Shortage::OF_MEMORY
@@ -254,7 +254,7 @@ fn filled_in(mut replies: Replies) -> BytesMut {
 /// Finishes a long read where it blocks nobody.
 async fn compute(
     executor: &Executor<'_>,
-    session: &Session,
+    session: &mut Session,
     job: Box<Job>,
     admitted: Admitted,
 ) -> Result<BytesMut, Failure> {
@@ -263,11 +263,10 @@ async fn compute(
         job.run(reply);
         reply.fill_in();
     };
-    admitted
-        .compute(write, Some(revocation), &executor.limits, session)
-        .await
-        .map(|mut reply| reply.take())
-        .ok_or(Failure::NotDone)
+    let computed = admitted.compute(write, Some(revocation), &executor.limits, session).await;
+    let (mut reply, took) = computed.ok_or(Failure::NotDone)?;
+    session.worked_on_parts += took;
+    Ok(reply.take())
 }
 
 /// Like [`submit`], for a write that covers `slots`.
@@ -290,7 +289,8 @@ async fn submit(session: &mut Session, group: &Group, mut chunk: Chunk) -> Resul
     match group.submit(chunk).await {
         // An empty reply means that a slot had left the group, and nothing happened.
         ChunkOutcome::Replied { replies, jobs, .. } if replies.is_empty() && jobs.is_empty() => Err(Failure::NotDone),
-        ChunkOutcome::Replied { entry, replies, mut jobs, .. } => {
+        ChunkOutcome::Replied { entry, replies, mut jobs, times, .. } => {
+            session.worked_on_parts += times.total();
             session.note_answer(group.id(), entry);
             Ok(jobs.pop().map_or(Taken::Reply(replies), |job| Taken::Job(job.job)))
         }

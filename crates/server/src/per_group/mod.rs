@@ -31,7 +31,7 @@ pub(crate) use labels::Labelled;
 pub use leaders::{await_earlier_messages, awaited_keys_elsewhere, has_earlier_messages, is_full_elsewhere};
 pub use progress::{Durability, Progress, progress_of};
 pub use question::{Covered, DatabaseCounts, Drawn, Question, Task};
-pub(crate) use question::{check_reply, encode_answer};
+pub(crate) use question::{check_reply, command_of_question, encode_answer};
 pub use reads::{ReadAllError, draw_key, read_leading, read_led};
 pub use scan_marks::{LedGroup, ScanMarks};
 pub(crate) use search::{IndexReport, Query, QueryKind, Searched, borrowed, query_time_max};

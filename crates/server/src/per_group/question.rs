@@ -12,7 +12,7 @@ use kvorum_command::WireError;
 use kvorum_group::Group;
 use kvorum_keyspace::{DATABASE_COUNT, KeyCounts};
 use kvorum_protocol::slot::SlotSet;
-use kvorum_protocol::{OwnedArgs, Protocol, Reply};
+use kvorum_protocol::{Args, OwnedArgs, Protocol, Reply};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
@@ -83,6 +83,11 @@ impl Question<'_> {
         let question = postcard::to_vec(self).expect("plain data encodes");
         OwnedArgs::from_words(&[&[&question[..]], command].concat())
     }
+}
+
+/// The client's command, or its part, if the question is to run one.
+pub(crate) fn command_of_question<'a>(words: &Args<'a>) -> Option<Args<'a>> {
+    matches!(postcard::from_bytes(words.get(0)?), Ok(Question::Slots(_, Task::Command))).then(|| words.behind(1))
 }
 
 pub(super) fn owned_among(slots: &SlotSet, group: &Group) -> SlotSet {

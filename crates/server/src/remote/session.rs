@@ -5,6 +5,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use bytes::{BufMut, Bytes, BytesMut};
 use kvorum_command::acl::Permissions;
@@ -24,15 +25,15 @@ use crate::backup::serve_part;
 use crate::clients::{Buffer, Client, LARGE_REQUEST_BYTES_MIN, Need, Peak, RequestReservation, Use, node_of_client};
 use crate::commands;
 use crate::execute::{
-    Answer, BatchContext, BatchReplies, BlockingDeadline, EvaluationBatch, QUORUM_CHECK_INTERVAL, Request,
-    RequestBatch, Waited, Waiter, WatchLost, answer_with, decode_requests, encode_answers, propose,
+    Accounting, Answer, BatchContext, BatchReplies, BlockingDeadline, Details, EvaluationBatch, QUORUM_CHECK_INTERVAL,
+    Request, RequestBatch, Timing, Waited, Waiter, WatchLost, answer_with, decode_requests, encode_answers, propose,
 };
 use crate::forward::{
     Attempt, Call, CallHead, CallWriter, FLOOR_AGE_MAX, Opening, Outgoing, Remainder, Response, Terms, WHOLE_BYTES_MAX,
     inquire_here, peak_at_leader, read_commands, route_after_long_work, route_group_after_long_work, seal,
     seal_extended, target_of, unseal, unseal_extended,
 };
-use crate::per_group::{answer_for_group, encode_answer};
+use crate::per_group::{answer_for_group, command_of_question, encode_answer};
 use crate::session::{Session, offload_if_long};
 use crate::shared::Shared;
 
@@ -73,9 +74,10 @@ pub async fn serve(channel: Channel, shared: Arc<Shared>) {
 /// § A session that the node has no memory for refuses one call, and ends. If it ended without a word, its origin would
 /// open it again and again.
 async fn serve_calls(mut channel: Channel, is_admitted: bool, shared: Arc<Shared>) {
-    let Some((_, Opening { id, address })) = channel.receive().await.and_then(unseal) else { return };
+    let Some((name, Opening { id, address })) = channel.receive().await.and_then(unseal) else { return };
     shared.stats.node.remote_sessions.increment(1.0);
     let session = Session::new(shared.clients.stand_in(id, address), false);
+    session.client.rename(|names| names.name = (*name).into());
     let reply = Reply::default();
     shared.clients.add_stand_in(&session.client);
     let counted = Counted(&shared, session.client.clone());
@@ -314,7 +316,12 @@ impl RemoteSession<'_> {
                     let mut requests = requests.into_iter().filter_map(routable);
                     let requests = requests.next().into_iter().chain(requests.take_while(is_here)).collect();
                     let batch = Arc::new(EvaluationBatch { requests, publishing_count });
-                    propose(&group, &batch, shared, session).await.take_in(session)
+                    let attempt = propose(&group, &batch, shared, session).await.take_in(session);
+                    if let Attempt::Done(answers) = &attempt {
+                        let mut accounting = Accounting::of_peer(shared, session);
+                        batch.all().zip(answers).for_each(|(request, answer)| accounting.add_answer(request, answer));
+                    }
+                    attempt
                 }
                 Route::Moved(_) | Route::Park | Route::Down => Attempt::NotDone,
             },
@@ -333,9 +340,22 @@ impl RemoteSession<'_> {
             return not_done();
         };
         match answer_for_group(&self.shared.executor(), &mut self.session, &group, args).await {
-            Attempt::Done(reply) => self.replied(reply),
+            Attempt::Done(reply) => {
+                let worked = std::mem::take(&mut self.session.worked_on_parts);
+                if let Some(command) = command_of_question(args) {
+                    self.account(command, &reply, worked);
+                }
+                self.replied(reply)
+            }
             Attempt::NotDone => not_done(),
             Attempt::Unknown => (BytesMut::new(), Response::Unknown),
+        }
+    }
+
+    fn account(&self, args: Args<'_>, reply: &[u8], worked: Duration) {
+        if let Ok(row) = table::resolve(&args) {
+            let mut accounting = Accounting::of_peer(self.shared, &self.session);
+            accounting.add(row, reply, Timing::local(worked), || Details { args, reply_bytes: 0 });
         }
     }
 
@@ -405,7 +425,10 @@ impl RemoteSession<'_> {
             Err(attempt) => attempt,
         };
         match attempt {
-            Attempt::Done(Waited::Served(reply)) => self.replied(reply),
+            Attempt::Done(Waited::Served(reply)) => {
+                self.account(*args, &reply, Duration::ZERO);
+                self.replied(reply)
+            }
             Attempt::Done(Waited::InVain(timeout_reply)) => (timeout_reply, Response::FoundNothing),
             Attempt::NotDone => not_done(),
             Attempt::Unknown => (BytesMut::new(), Response::Unknown),

@@ -12,12 +12,13 @@ use std::time::Duration;
 use bytes::Bytes;
 use kvorum_command::IndexError;
 use kvorum_control::plane::ControlPlane;
+use kvorum_group::Group;
 use kvorum_runtime::ledger::{Ledger, Part, Reservation};
 use kvorum_runtime::random;
 use kvorum_runtime::task;
 use kvorum_search::{Definition, Table};
 use parking_lot::Mutex;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
@@ -64,7 +65,7 @@ struct Idle {
 }
 
 /// Statistics of the indexes of all replicas on this node, and of the queries that clients have sent to this node.
-#[derive(Debug, Default, Clone, Copy, Serialize)]
+#[derive(Debug, Default, Clone, Copy, Serialize, Deserialize)]
 pub struct SearchFigures {
     pub indexes: usize,
     pub documents: u64,
@@ -82,6 +83,27 @@ pub struct SearchFigures {
     pub cursor_bytes: usize,
     pub queries: u64,
     pub query_micros: u64,
+}
+
+impl SearchFigures {
+    /// Adds another node's figures. All nodes have the same indexes.
+    pub(crate) fn plus(self, other: Self) -> Self {
+        Self {
+            indexes: self.indexes.max(other.indexes),
+            documents: self.documents + other.documents,
+            bytes: self.bytes + other.bytes,
+            vector_bytes: self.vector_bytes + other.vector_bytes,
+            failures: self.failures + other.failures,
+            backlog_keys: self.backlog_keys + other.backlog_keys,
+            backlog_key_slots: self.backlog_key_slots + other.backlog_key_slots,
+            unlinked_vectors: self.unlinked_vectors + other.unlinked_vectors,
+            paused: self.paused + other.paused,
+            cursors: self.cursors + other.cursors,
+            cursor_bytes: self.cursor_bytes + other.cursor_bytes,
+            queries: self.queries + other.queries,
+            query_micros: self.query_micros + other.query_micros,
+        }
+    }
 }
 
 impl std::fmt::Debug for Searches {
@@ -158,6 +180,15 @@ impl Searches {
     }
 
     pub fn figures(&self, control: &ControlPlane) -> SearchFigures {
+        self.figures_of(control.replicas.groups(), control)
+    }
+
+    /// Like [`Self::figures`], without the replicas that follow.
+    pub fn led_figures(&self, control: &ControlPlane) -> SearchFigures {
+        self.figures_of(control.replicas.led_groups(), control)
+    }
+
+    fn figures_of(&self, groups: Vec<Arc<Group>>, control: &ControlPlane) -> SearchFigures {
         let mut all = SearchFigures {
             indexes: control.replicas.newest_topology().indexes().iter().len(),
             cursors: self.cursors.lock().len(),
@@ -166,7 +197,7 @@ impl Searches {
             query_micros: self.query_micros.load(Relaxed),
             ..SearchFigures::default()
         };
-        for group in control.replicas.groups() {
+        for group in groups {
             let indexes = group.index_figures();
             // A group has one set of changed keys for all its indexes.
             all.backlog_keys += indexes.iter().map(|index| index.dirty_key_count as u64).max().unwrap_or(0);

@@ -2,10 +2,12 @@
 
 use std::pin::pin;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::BytesMut;
 use kvorum_command::{Job, Revocation, WireError};
 use kvorum_protocol::Reply;
+use kvorum_runtime::clock::Boottime;
 use kvorum_runtime::ledger::{POLL_INTERVAL, Reservation};
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Instant, timeout};
@@ -58,7 +60,8 @@ impl Admitted {
         }
     }
 
-    /// Builds the reply on another thread. If memory runs out, or the job is revoked, the reply is an error.
+    /// Builds the reply on another thread. If memory runs out, or the job is revoked, the reply is an error. Also
+    /// returns how long the work took.
     ///
     /// § The reply is counted before the permit is given back, so at most one reply for each permit can exceed the
     /// limit.
@@ -68,7 +71,7 @@ impl Admitted {
         revocation: Option<Revocation>,
         limits: &ReplyLimits<'_>,
         session: &Session,
-    ) -> Option<Reply> {
+    ) -> Option<(Reply, Duration)> {
         let client = session.client.clone();
         let mut reply = Reply::new(session.protocol);
         let (permit, reservation) = match self {
@@ -76,13 +79,15 @@ impl Admitted {
             Self::Permitted(permit) => (permit, None),
             Self::Refused => {
                 WireError::NoMemoryLeft.reply(&mut reply);
-                return Some(reply);
+                return Some((reply, Duration::ZERO));
             }
         };
         let work = move || {
             let is_counted = reservation.is_some();
             reply.set_meter(Arc::new(Meter::new(client.clone(), reservation, revocation)));
+            let began = Boottime::now();
             write(&mut reply);
+            let took = Boottime::now().saturating_since(began);
             client.account.add(Buffer::Replies, if is_counted || reply.is_discarded() { 0 } else { reply.total_len() });
             if !reply.end_meter(0) {
                 WireError::NoMemoryLeft.reply(&mut reply);
@@ -90,7 +95,7 @@ impl Admitted {
                 client.account.memory_wait.note_granted();
             }
             drop(permit);
-            reply
+            (reply, took)
         };
         kvorum_raft::blocking(work).await.ok()
     }
@@ -123,7 +128,7 @@ pub async fn compute_reply(
     let mut reserved = None;
     loop {
         match Admitted::while_memory_is_free(reserved, limits, &session.client.account).await {
-            Ok(admitted) => return admitted.compute(write, None, limits, session).await,
+            Ok(admitted) => return admitted.compute(write, None, limits, session).await.map(|(reply, _)| reply),
             Err(shortage) => reserved = Some(ReadReservation::wait(&session.client, shortage).await),
         }
     }

@@ -18,7 +18,7 @@ use kvorum_topology::{Address, GroupId, NodeId};
 use tokio::sync::broadcast;
 
 use crate::access::{Access, DenialContext, Users};
-use crate::clients::{Client, ClientNames, Signal};
+use crate::clients::{Client, Signal};
 use crate::local_node::LocalNode;
 use crate::pubsub::Messaging;
 use crate::session::known_masters::KnownMasters;
@@ -115,6 +115,8 @@ pub struct Session {
     /// The time that scripts and transactions without keys have taken since they last let other tasks run. § It
     /// outlives a run of requests, because any barrier ends a run without a wait.
     pub(crate) worked_without_keys: Duration,
+    /// The time that this node has spent on parts of a command that is split by group.
+    pub(crate) worked_on_parts: Duration,
 }
 
 impl Session {
@@ -157,6 +159,7 @@ impl Session {
             known_masters: KnownMasters::default(),
             callee: Callee::default(),
             worked_without_keys: Duration::ZERO,
+            worked_on_parts: Duration::ZERO,
         }
     }
 
@@ -332,8 +335,17 @@ impl Session {
         for switch in [&switches.no_evict, &switches.no_touch, &switches.readonly] {
             switch.store(false, Ordering::Relaxed);
         }
-        self.client.rename(|names| {
-            *names = ClientNames { name: Box::default(), ..std::mem::take(names) };
-        });
+        self.set_name(b"");
+    }
+
+    /// A leader learns the name when a channel opens, so the channels are opened anew. § Those that hold watched keys
+    /// must stay.
+    pub fn set_name(&mut self, name: &[u8]) {
+        if *self.client.names().name != *name {
+            self.client.rename(|names| names.name = name.into());
+            if self.watched.is_none() {
+                self.channels.clear();
+            }
+        }
     }
 }

@@ -8,6 +8,7 @@ use bytes::Bytes;
 use kvorum_config::{Config, ConfigTable};
 use kvorum_control::bootstrap::Newcomer;
 use kvorum_control::plane::{ControlPlane, sample_metrics};
+use kvorum_keyspace::KeySampler;
 use kvorum_runtime::clock::{Boottime, Timestamp};
 use kvorum_runtime::metrics::{StageTimes, WriteStage};
 use kvorum_script::{Program, Scripts};
@@ -25,7 +26,7 @@ use crate::pubsub::{KeyEvents, Monitors, Relay, RemoteListeners, SeenMessages, S
 use crate::resharding::{Migrations, SlotIntents};
 use crate::scripts::{Functions, RunningScripts, ScriptFlushes};
 use crate::search::{SearchFigures, Searches};
-use crate::stats::{HotKeys, Latency, LatencyEvent, Rates, SlowLog, Stats, Totals, UsageFigures};
+use crate::stats::{ClusterActivity, HotKeys, Latency, LatencyEvent, Rates, SlowLog, Stats, Totals, UsageFigures};
 
 /// How many long computations run at a time on a node, for all clients together. Each may take half a gigabyte.
 const COMPUTING_MAX: usize = 2;
@@ -61,6 +62,13 @@ pub struct Shared {
     pub(crate) hot_keys: Arc<HotKeys>,
     /// One permit, for the search for the largest keys.
     pub(crate) scanning_sizes: Arc<Semaphore>,
+    pub(crate) key_sampler: Arc<KeySampler>,
+    /// One permit, for the use of `key_sampler`.
+    pub(crate) sampling_keys: Arc<Semaphore>,
+    /// Only a proxy uses this.
+    pub(crate) cluster_activity: Mutex<ClusterActivity>,
+    /// One permit, for updating `cluster_activity`.
+    pub(crate) asking_activity: Semaphore,
     pub pause: Pause,
     /// Holds back other nodes' calls while this node may be a stranger. `CLIENT PAUSE` does not touch them.
     pub node_pause: Pause,
@@ -155,6 +163,10 @@ impl Shared {
             latency: Latency::default(),
             hot_keys: Arc::default(),
             scanning_sizes: Arc::new(Semaphore::new(1)),
+            key_sampler: Arc::default(),
+            sampling_keys: Arc::new(Semaphore::new(1)),
+            cluster_activity: Mutex::default(),
+            asking_activity: Semaphore::new(1),
             pause: Pause::default(),
             node_pause: Pause::default(),
             tickets: Arc::default(),
@@ -207,7 +219,7 @@ impl Shared {
         let load = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
         let (peer_read_bytes, peer_written_bytes) = self.local.peer_bytes();
         let totals = Totals {
-            commands: self.stats.commands.calls_total(),
+            commands: self.stats.request_count(),
             read_bytes: load(&self.stats.read_bytes),
             written_bytes: load(&self.stats.written_bytes),
             peer_read_bytes,

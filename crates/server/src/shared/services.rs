@@ -2,11 +2,12 @@
 
 use crate::access::Access;
 use crate::backup::Backups;
-use crate::clients::{Diagnostics, ReplyLimits};
+use crate::clients::ReplyLimits;
 use crate::forward::Forwarder;
 use crate::per_group::Executor;
 use crate::pubsub::Messaging;
 use crate::resharding::Resharding;
+use crate::shared::diagnostics::Diagnostics;
 use crate::shared::parts::Shared;
 
 impl Shared {
@@ -66,7 +67,9 @@ impl Shared {
     }
 
     pub fn diagnostics(&self) -> Diagnostics<'_> {
-        let Self { local, clients, stats, hot_keys, scanning_sizes, .. } = self;
-        Diagnostics { local, clients, stats, hot_keys, scanning_sizes }
+        let Self {
+            local, clients, stats, slowlog, searches, hot_keys, scanning_sizes, key_sampler, sampling_keys, ..
+        } = self;
+        Diagnostics { local, clients, stats, slowlog, searches, hot_keys, scanning_sizes, key_sampler, sampling_keys }
     }
 }

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use kvorum_command::{DenialReason, Row};
-use kvorum_runtime::metrics::{CommandStats, ErrorStats, NodeMetrics, WriteStages};
+use kvorum_runtime::metrics::{CommandStats, ErrorStats, NodeMetrics, Role, WriteStages};
 use parking_lot::Mutex;
 
 use crate::stats::history::History;
@@ -57,7 +57,7 @@ pub struct Stats {
 
 impl std::fmt::Debug for Stats {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Stats").field("commands", &self.commands.calls_total()).finish_non_exhaustive()
+        f.debug_struct("Stats").field("commands", &self.request_count()).finish_non_exhaustive()
     }
 }
 
@@ -119,35 +119,43 @@ impl Stats {
         }
     }
 
-    pub fn count(&self, row: &'static Row, verdict: Verdict, duration: Duration) {
+    /// Counts `count` commands that took `duration` each.
+    pub(crate) fn count(
+        &self,
+        role: Role,
+        row: &'static Row,
+        verdict: Verdict,
+        duration: Option<Duration>,
+        count: u64,
+    ) {
         let number = self.number(row) as usize;
         match verdict {
-            Verdict::Done => self.commands.record(number, duration),
+            Verdict::Done => self.commands.record(role, number, duration, count),
             Verdict::Failed => {
-                self.commands.record(number, duration);
-                self.commands.record_failed(number);
+                self.commands.record(role, number, duration, count);
+                self.commands.record_failed(role, number, count);
             }
-            Verdict::Rejected => self.commands.record_rejected(number),
+            Verdict::Rejected if role == Role::ForPeer => (),
+            Verdict::Rejected => self.commands.record_rejected(number, count),
         }
     }
 
-    /// Counts commands that have succeeded, and took `duration` each.
-    pub(crate) fn count_done(&self, row: &'static Row, duration: Duration, count: u64) {
-        self.commands.record_many(self.number(row) as usize, duration, count);
-    }
-
-    /// Counts a command that has run, as failed if its reply is an error.
-    pub fn count_reply(&self, row: &'static Row, reply: &[u8], duration: Duration) {
-        let has_failed = reply.first() == Some(&b'-');
-        if has_failed {
-            self.count_error(reply);
-        }
-        self.count(row, if has_failed { Verdict::Failed } else { Verdict::Done }, duration);
+    pub(crate) fn count_rejected(&self, row: &'static Row) {
+        self.count(Role::Local, row, Verdict::Rejected, None, 1);
     }
 
     /// `reply` is an error reply with its `-` and line end.
     pub fn count_error(&self, reply: &[u8]) {
-        self.errors.record(reply.get(1..).unwrap_or_default().trim_ascii_end());
+        self.count_errors(reply, 1);
+    }
+
+    pub(crate) fn count_errors(&self, reply: &[u8], count: u64) {
+        self.errors.record_many(reply.get(1..).unwrap_or_default().trim_ascii_end(), count);
+    }
+
+    /// The commands of this node's own clients.
+    pub(crate) fn request_count(&self) -> u64 {
+        self.commands.calls_total(&Role::OF_CLIENTS)
     }
 
     pub fn count_read(&self, bytes: u64) {
@@ -210,10 +218,10 @@ mod tests {
     fn rejected_commands_are_no_calls_and_errors_go_by_their_code() {
         let stats = Stats::default();
         let get = kvorum_command::table::lookup(b"get").expect("exists");
-        stats.count(get, Verdict::Done, Duration::from_micros(3));
-        stats.count(get, Verdict::Failed, Duration::from_micros(1));
-        stats.count(get, Verdict::Rejected, Duration::ZERO);
-        let counts = stats.commands.counts(stats.number(get) as usize);
+        stats.count(Role::Local, get, Verdict::Done, Some(Duration::from_micros(3)), 1);
+        stats.count(Role::Local, get, Verdict::Failed, Some(Duration::from_micros(1)), 1);
+        stats.count_rejected(get);
+        let counts = stats.commands.counts(&Role::ALL, stats.number(get) as usize);
         assert_eq!((counts.calls, counts.micros, counts.rejected, counts.failed), (2, 4, 1, 1));
         stats.count_error(b"-MOVED 1 a:1\r\n");
         stats.count_error(b"-EXECABORT\r\n");

@@ -148,6 +148,17 @@ impl HeavyKeys {
     }
 }
 
+/// § Backslashes, bytes that are not UTF-8, and characters that are invisible or turn text around are escaped, so a
+/// name cannot pass for another one or disturb what is shown beside it.
+pub fn shown_text(bytes: &[u8]) -> String {
+    let mut text = String::new();
+    for chunk in bytes.utf8_chunks() {
+        text += &chunk.valid().escape_debug().to_string().replace("\\\"", "\"").replace("\\'", "'");
+        text += &chunk.invalid().escape_ascii().to_string();
+    }
+    text
+}
+
 fn stored_name(key: &[u8]) -> Cow<'_, [u8]> {
     match key.split_at_checked(NAME_BYTES_MAX) {
         None | Some((_, [])) => key.into(),
@@ -165,6 +176,17 @@ mod tests {
 
     fn bytes(net_bytes: u64) -> Load {
         Load { requests: 1, cpu_ns: 0, net_bytes }
+    }
+
+    #[test]
+    fn a_name_is_shown_as_it_is_unless_it_could_mislead() {
+        for (name, expected) in [
+            ("<b>\"größe\" 'キー'".as_bytes(), "<b>\"größe\" 'キー'"),
+            (b"a\xff\0\n\\xff\\\"", r#"a\xff\0\n\\xff\\""#),
+            ("a\u{202e}b\u{200b}".as_bytes(), r"a\u{202e}b\u{200b}"),
+        ] {
+            assert_eq!(shown_text(name), expected);
+        }
     }
 
     #[test]

@@ -24,9 +24,14 @@ pub struct TrafficSample {
     /// The execution times of commands, as in [`Durations`].
     pub latencies: BTreeMap<u64, u64>,
     pub used_bytes: u64,
-    /// The commit times of log entries. Peers ask for them separately.
+    /// The commit times of log entries. Peers ask for this and the next fields separately.
     #[serde(skip)]
     pub commits: Durations,
+    /// How long clients have waited for forwarded commands.
+    #[serde(skip)]
+    pub waits: Durations,
+    #[serde(skip)]
+    pub evictions_per_second: f64,
 }
 
 /// The count in each bucket, by the bucket's upper bound in microseconds.
@@ -61,6 +66,8 @@ impl TrafficSample {
         self.used_bytes += other.used_bytes;
         other.latencies.iter().for_each(|(bound, count)| *self.latencies.entry(*bound).or_default() += count);
         self.commits.add(other.commits.buckets());
+        self.waits.add(other.waits.buckets());
+        self.evictions_per_second += other.evictions_per_second;
     }
 
     /// Of the commands' execution times.

@@ -10,6 +10,7 @@ use kvorum_command::{AclCommand, NodeCommand, table};
 use kvorum_protocol::Args;
 use kvorum_runtime::clock::Timestamp;
 use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
 
 /// Arguments kept per command, and bytes kept per argument; Redis's numbers.
 const ARG_COUNT_MAX: usize = 32;
@@ -30,7 +31,7 @@ const SECRETS: [&[u8]; 9] = [
 const BYTES_MAX: u64 = 32 << 20;
 const LIMIT_PART: u64 = 64;
 
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct SlowEntry {
     pub id: u64,
     pub at: Timestamp,
@@ -38,6 +39,15 @@ pub struct SlowEntry {
     pub args: Vec<Box<[u8]>>,
     pub addr: SocketAddr,
     pub name: Box<[u8]>,
+}
+
+/// The newest entries of one log.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub struct SlowPage {
+    pub entries: Vec<SlowEntry>,
+    /// How many entries the log has.
+    pub len: usize,
+    pub next_id: u64,
 }
 
 #[derive(Debug)]
@@ -91,9 +101,16 @@ impl SlowLog {
         }
     }
 
-    /// The newest `count`.
-    pub fn newest(&self, count: usize) -> Vec<SlowEntry> {
-        self.0.lock().entries.iter().take(count).cloned().collect()
+    /// The newest `count` entries, or as many as fit into `bytes_max`.
+    pub fn newest(&self, count: usize, bytes_max: usize) -> SlowPage {
+        let ring = self.0.lock();
+        let mut bytes = 0;
+        let fits = |entry: &&SlowEntry| {
+            bytes += entry.bytes();
+            bytes <= bytes_max
+        };
+        let entries = ring.entries.iter().take(count).take_while(fits).cloned().collect();
+        SlowPage { entries, len: ring.entries.len(), next_id: ring.next_id }
     }
 
     pub fn len(&self) -> usize {
@@ -168,7 +185,7 @@ mod tests {
         for _ in 0..3 {
             push(&log, &[b"GET", b"k"], 2);
         }
-        assert_eq!(log.newest(10).iter().map(|entry| entry.id).collect::<Vec<_>>(), [2, 1]);
+        assert_eq!(log.newest(10, usize::MAX).entries.iter().map(|entry| entry.id).collect::<Vec<_>>(), [2, 1]);
         log.reset();
         assert!(log.is_empty());
     }
@@ -178,11 +195,11 @@ mod tests {
         let log = SlowLog::new(u64::MAX);
         let words = vec![&b"x"[..]; 40];
         push(&log, &words, 8);
-        let entry = &log.newest(1)[0];
+        let entry = &log.newest(1, usize::MAX).entries[0];
         assert_eq!(entry.args.len(), 32);
         assert_eq!(&entry.args[31][..], b"... (9 more arguments)");
         push(&log, &[b"SET", &[b'v'; 200]], 8);
-        assert!(log.newest(1)[0].args[1].ends_with(b"... (72 more bytes)"));
+        assert!(log.newest(1, usize::MAX).entries[0].args[1].ends_with(b"... (72 more bytes)"));
     }
 
     #[test]
@@ -199,11 +216,11 @@ mod tests {
         ];
         for (words, secret) in hidden {
             push(&log, words, 10);
-            let newest = log.newest(1).remove(0);
+            let newest = log.newest(1, usize::MAX).entries.remove(0);
             assert_eq!(&*newest.args[secret], b"(redacted)");
             assert!(!newest.args.iter().any(|word| &**word == b"secret"));
         }
         push(&log, &[b"SET", b"auth", b"secret"], 10);
-        assert_eq!(&*log.newest(1)[0].args[2], b"secret");
+        assert_eq!(&*log.newest(1, usize::MAX).entries[0].args[2], b"secret");
     }
 }

@@ -1,6 +1,6 @@
 //! The state that the membership tasks share.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use tokio::sync::watch;
 
@@ -23,6 +23,8 @@ pub struct Members {
     pub(super) reports: Arc<Reports>,
     pub(super) rollback: Rollback,
     pub(super) recovery: Recovery,
+    /// The first term in which this process has seen a leader of the meta group.
+    pub(super) first_term: OnceLock<u64>,
     removed: watch::Sender<bool>,
 }
 
@@ -34,7 +36,7 @@ impl Members {
         meta: &Arc<Meta>,
         settings: &Arc<ClusterSettings>,
         reports: &Arc<Reports>,
-        recovery: Recovery,
+        (recovery, is_restart): (Recovery, bool),
     ) -> Self {
         Self {
             replicas: replicas.clone(),
@@ -45,6 +47,8 @@ impl Members {
             reports: reports.clone(),
             rollback: Rollback::default(),
             recovery,
+            // A new node has missed nothing.
+            first_term: if is_restart { OnceLock::new() } else { OnceLock::from(0) },
             removed: watch::Sender::default(),
         }
     }

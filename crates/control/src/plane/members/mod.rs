@@ -5,6 +5,7 @@
 //! | adding and removing servers | `joins`, `meeting`, `removal` |
 //! | a lone node at a member's address | `claims` |
 //! | listing proxies | `roster` |
+//! | recording that a majority was down | `outages` |
 //! | the number of groups | `group_count` |
 //! | nodes at another address, and copies of a node | `addresses`, `copies` |
 //! | what changed while this node was away | `membership_discovery`, `ended_groups` |
@@ -19,6 +20,7 @@ mod handle;
 mod joins;
 mod meeting;
 mod membership_discovery;
+mod outages;
 mod recovery;
 mod removal;
 mod rollback;

@@ -137,7 +137,7 @@ impl Reports {
     }
 
     /// This node's answer, and that of each peer that answers in time.
-    pub(super) async fn ask_all_nodes<T: DeserializeOwned>(&self, kind: Ask, own: T) -> SortedMap<NodeId, T> {
+    pub(in crate::plane) async fn ask_all_nodes<T: DeserializeOwned>(&self, kind: Ask, own: T) -> SortedMap<NodeId, T> {
         let ask = async |node: NodeId| {
             let answer = self.peers.ask(node, kind, &[], ANSWER_WAIT_MAX).await.ok()?;
             Some((node, postcard::from_bytes(&answer).ok()?))

@@ -316,7 +316,7 @@ impl Admission {
             ends.push(reply.len() as u32);
         }
         // The connection may be gone.
-        let _ = outcome.send(ChunkOutcome::Replied { entry: 0, replies: reply.into_replies(), ends, jobs: Vec::new() });
+        let _ = outcome.send(ChunkOutcome::unapplied(reply.into_replies(), ends));
     }
 }
 

@@ -1,14 +1,17 @@
 //! Answers the chunks that were proposed here, and the reads that ride along with them. Hot path.
 
+use std::time::Duration;
+
 use kvorum_command::op::DecodeError;
 use kvorum_command::{Flag, Job, ReadOutcome, Target, WireError};
 use kvorum_keyspace::{Keyspace, Marking, Time};
 use kvorum_protocol::{OwnedArgs, REPLY_BYTES_MAX, Replies, Reply};
+use kvorum_runtime::clock::Boottime;
 use kvorum_runtime::meter::{self, Span};
 
 use super::EntryRun;
 use crate::outcomes::Awaited;
-use crate::proposal::{Chunk, ChunkJob, ChunkOutcome, EarlyAnswer, Item, Mark, Submission, warm_reads};
+use crate::proposal::{ApplyTimes, Chunk, ChunkJob, ChunkOutcome, EarlyAnswer, Item, Mark, Submission, warm_reads};
 
 /// Space reserved for each reply, which is enough for OK and for most integers.
 pub(super) const USUAL_REPLY_BYTES: usize = 12;
@@ -20,6 +23,8 @@ const REPLIES_BYTES_MAX: usize = u32::MAX as usize;
 /// that the node survives.
 const REPEATED_BYTES_MAX: usize = 256 << 20;
 const REPLY_BYTES_PER_STORED_BYTE: usize = 4;
+/// An item that takes this long does not share its time with the others of its chunk.
+const LONG_ITEM_TIME_MIN: Duration = Duration::from_micros(100);
 
 impl EntryRun<'_> {
     /// Applies a chunk that was proposed here, and answers it (rule (b) of `pending.rs`).
@@ -40,6 +45,7 @@ impl EntryRun<'_> {
         }
         let mut ends = Vec::with_capacity(answered_count);
         let mut jobs = Vec::new();
+        let mut times = ApplyTimes::default();
         let bytes_max = REPEATED_BYTES_MAX
             + REPLY_BYTES_PER_STORED_BYTE * (self.state.keyspace.bytes() as usize + self.entry_bytes);
         self.runs.allow_until(self.next_op + items.iter().take_while(|item| matches!(item, Item::Op)).count() as u32);
@@ -73,8 +79,12 @@ impl EntryRun<'_> {
             if reply.len() > REPLIES_BYTES_MAX {
                 reply = Reply::discard();
             }
+            if self.is_long {
+                self.time_item(ends.len(), &mut times);
+            }
             ends.push(reply.len() as u32);
         }
+        times.shared += self.take_time();
         self.report.send();
         self.memory.reply_bytes += (reply.memory_bytes() + size_of_val(&ends[..])) as u64;
         let waiters = &self.state.waiters;
@@ -96,12 +106,26 @@ impl EntryRun<'_> {
                 if let Some(trace) = trace {
                     trace.note_applied();
                 }
-                let replied = ChunkOutcome::Replied { entry: self.facts.seq, replies, ends, jobs };
+                let replied = ChunkOutcome::Replied { entry: self.facts.seq, replies, ends, jobs, times };
                 // The connection may be gone. The ops stay applied.
                 drop(outcome.send(if is_lost { ChunkOutcome::Unknown } else { replied }));
             }
         }
         Ok(())
+    }
+
+    fn take_time(&mut self) -> Duration {
+        let now = Boottime::now();
+        now.saturating_since(std::mem::replace(&mut self.timed_until, now))
+    }
+
+    #[cold]
+    fn time_item(&mut self, item: usize, times: &mut ApplyTimes) {
+        match self.take_time() {
+            // The list is short beside the memory of the items.
+            took if took >= LONG_ITEM_TIME_MIN => meter::set_aside(|| times.long_items.push((item, took))),
+            took => times.shared += took,
+        }
     }
 
     /// Applies a chunk that was answered early. § Its keys leave the table of fills only behind its ops.
@@ -113,6 +137,7 @@ impl EntryRun<'_> {
             meter::set_aside(|| self.state.outcomes.record(mark.ticket.id, self.index, self.facts.stamp, outcome));
         }
         early.is_applied = true;
+        self.take_time();
         Ok(())
     }
 

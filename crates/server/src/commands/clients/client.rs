@@ -41,7 +41,7 @@ async fn answer(command: ClientCommand, args: &Args<'_>, context: &mut CommandCo
         ClientCommand::Setname => {
             let name = &args[2];
             check_client_text(name, WireError::ClientName)?;
-            client.rename(|names| names.name = name.into());
+            context.session.set_name(name);
             context.reply.ok();
         }
         ClientCommand::Getname => {

@@ -9,11 +9,12 @@ use kvorum_runtime::collections::CollectTree;
 use kvorum_topology::NodeId;
 use serde::{Deserialize, Serialize};
 
-use crate::clients::{Client, ClientFilter, Diagnostics, Signal, Unblocked, node_of_client};
+use crate::clients::{Client, ClientFilter, Signal, Unblocked, node_of_client};
 use crate::commands::clients::selection::Selection;
 use crate::commands::peer_questions;
 use crate::commands::peer_questions::{PIECE_BYTES_MAX, Question, ask};
 use crate::local_node::LocalNode;
+use crate::shared::Diagnostics;
 
 /// A longer list of ids is not sent to the peers. They list all clients, and this node picks.
 const IDS_SENT_MAX: usize = 1024;

@@ -162,7 +162,7 @@ fn try_hello(args: &Args<'_>, context: &mut CommandContext<'_>) -> Result<(), Wi
         return Err(WireError::NoAuthHello);
     }
     if let Some(name) = hello.name {
-        context.session.client.rename(|names| names.name = name.into());
+        context.session.set_name(name);
     }
     if let Some(protocol) = hello.protocol {
         context.session.set_protocol(protocol);

@@ -5,14 +5,12 @@
 //! configuration file are managed automatically, so Redis's commands for them get the answer of a Redis in the same
 //! state.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use kvorum_command::{ClusterChange, WireError, integer_argument};
 use kvorum_control::plane::{ControlPlane, Failure};
 use kvorum_control::rebalance;
 use kvorum_protocol::Args;
-use kvorum_runtime::task;
 use kvorum_topology::{Address, ClusterView, GroupId, NodeId, Order, Topology};
 
 use crate::commands::context::CommandContext;
@@ -181,8 +179,8 @@ pub async fn operate(question: &[u8], words: &[&[u8]], context: &mut CommandCont
             return Some(());
         }
         (b"PLAN", []) => {
-            match plan(&control).await {
-                Ok(plan) => context.reply.bulk(&plan),
+            match rebalance::plan_now(&control).await {
+                Ok(plan) => context.reply.bulk(&serde_json::to_vec(&plan).expect("a plan is plain values")),
                 Err(error) => answer(Err(Failure(error)), context),
             }
             return Some(());
@@ -240,31 +238,6 @@ async fn remove(control: &ControlPlane, node: &str, successor: Option<&str>, gon
     let node = control.members.member_named(node)?;
     let successor = successor.map(|new| control.members.member_named(new)).transpose()?;
     control.members.drain(node, successor, gone).await
-}
-
-/// What `kvorum cluster rebalance` would do, as JSON: whether it is paused, and what each step does and why.
-async fn plan(control: &Arc<ControlPlane>) -> Result<Vec<u8>, String> {
-    let led = control.reports.led_everywhere().await;
-    let (weights, is_weighed) = rebalance::slot_weights_now(control).await;
-    let topology = control.replicas.newest_topology();
-    let control = control.clone();
-    // A thousand steps of many groups take a while.
-    let planned = task::spawn_blocking(move || {
-        let situation = rebalance::situation(&control, &topology, &led);
-        rebalance::Plan {
-            epoch: topology.epoch().0,
-            paused: topology.is_paused(),
-            held_slots: topology.held_count(),
-            held_empty: topology.groups_held_empty().map(|group| group.0).collect(),
-            moving_slots: topology.moves().count(),
-            moving_groups: situation.busy_groups(),
-            absent: situation.absent.iter().map(|node| topology.name_of(*node)).collect(),
-            unweighed: !is_weighed,
-            steps: rebalance::whole_plan(&situation, &weights),
-        }
-    });
-    let plan = planned.await.map_err(|error| error.to_string())?;
-    Ok(serde_json::to_vec(&plan).expect("a plan is plain values"))
 }
 
 /// The node that a client names by its id.

@@ -22,6 +22,7 @@ use crate::commands::cluster::change::registered;
 use crate::commands::cluster::replicas::{PortForm, ranges_with_followers};
 use crate::commands::cluster::{change, migrations, node_calls, slot_stats, slots};
 use crate::commands::context::CommandContext;
+use crate::commands::info::{PREFIX_COMMANDS, check_reader, key_prefixes};
 use crate::commands::led::route_in_time;
 use crate::per_group::read_led;
 use crate::session::KnownMasters;
@@ -192,6 +193,14 @@ async fn kvorum(args: &Args<'_>, context: &mut CommandContext<'_>) {
                 slots.iter().filter_map(|slot| loads.get(slot)).map(|load| load.bytes).sum()
             });
             context.reply.bulk(&serde_json::to_vec(&bytes).expect("a number is a plain value"));
+        }
+        (b"PREFIXES", None) => {
+            let reader = &context.session.permissions;
+            if let Err(text) = check_reader(PREFIX_COMMANDS, reader, &context.shared.local) {
+                return context.reply.error(&format!("NOPERM {text}"));
+            }
+            let table = Box::pin(key_prefixes(reader, &context.shared.diagnostics())).await;
+            context.reply.bulk(&serde_json::to_vec(&table).expect("a table is plain values"));
         }
         (b"STATUS", None) => {
             let status = serde_json::to_vec(&control.reports.status().await).expect("a status is plain values");

@@ -10,7 +10,7 @@ use kvorum_runtime::collections::CollectTree;
 use crate::commands::across;
 use crate::commands::context::CommandContext;
 use crate::commands::info::figures::{Figures, Section};
-use crate::commands::info::text;
+use crate::commands::info::{activity, text};
 use crate::per_group::awaited_keys_elsewhere;
 
 /// The sections that the words ask for, each once; as in Redis, a word that names none is passed over.
@@ -45,6 +45,11 @@ pub async fn info(args: &Args<'_>, context: &mut CommandContext<'_>) {
             figures.fullest_server = Some(memory);
             figures.cache = Box::pin(reports.cache_use_at(server)).await.unwrap_or_default();
         }
+    }
+    if context.shared.config.is_proxy && sections.contains(&Section::Stats) {
+        let stats = &mut figures.stats;
+        [stats.keyspace_hits, stats.keyspace_misses, stats.evicted_keys, stats.expired_keys] =
+            Box::pin(activity::of_cluster(context.shared)).await;
     }
     // Persistence shows as `loading` that the source's snapshot is missing.
     if sections.contains(&Section::Replication) || sections.contains(&Section::Persistence) {

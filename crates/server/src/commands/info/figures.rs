@@ -7,7 +7,7 @@ use kvorum_config::Storage;
 use kvorum_group::CacheUse;
 use kvorum_keyspace::{DATABASE_COUNT, KeyCounts};
 use kvorum_runtime::clock::{Boottime, Timestamp};
-use kvorum_runtime::metrics::{CommandCounts, SpillFigures};
+use kvorum_runtime::metrics::{CommandCounts, Role, SpillFigures};
 use kvorum_runtime::task::{self, Stretch};
 use kvorum_topology::{FollowStatus, GroupId, NodeMemory};
 
@@ -301,7 +301,7 @@ impl Figures {
             disk_full: shared.local.control.replicas.space().is_short(),
             groups,
             cluster_keys: None,
-            commands: if wants_commands { shared.stats.commands.used().collect() } else { Vec::new() },
+            commands: if wants_commands { shared.stats.commands.used(&Role::ALL).collect() } else { Vec::new() },
             errors: shared.stats.errors.counts(),
             latency_percentiles: tunables.latency_percentiles.clone(),
             parked: ParkedFigures { requests, bytes, wait_ms_max },
@@ -431,7 +431,7 @@ fn stats(shared: &Shared, groups: &[GroupFigures]) -> StatFigures {
     StatFigures {
         connections_received: load(&shared.clients.accepted).saturating_sub(baseline.accepted),
         connections_rejected: load(&shared.clients.rejected).saturating_sub(baseline.rejected),
-        commands: shared.stats.commands.calls_total(),
+        commands: shared.stats.request_count(),
         read_bytes: load(&shared.stats.read_bytes),
         written_bytes: load(&shared.stats.written_bytes),
         reads: load(&shared.stats.reads),

@@ -10,10 +10,10 @@ use kvorum_command::{HotKeysCommand, HotKeysError, parse_integer};
 use kvorum_protocol::slot::KEY_SLOT_COUNT;
 use kvorum_protocol::{Args, Reply};
 
-use crate::clients::Diagnostics;
 use crate::commands::context::CommandContext;
 use crate::commands::info::key_surveys::{Survey, nodes_not_covered, reports};
 use crate::local_node::LocalNode;
+use crate::shared::Diagnostics;
 use crate::stats::{KeyName, Metric, Owner, Plan, Report, Sums};
 
 const METRICS: [(&str, Metric); 2] = [("CPU", Metric::Cpu), ("NET", Metric::Net)];

@@ -1,4 +1,4 @@
-//! Asks all servers and proxies about their hot, large and refused keys, and answers for this node. Unlike most
+//! Asks all servers and proxies about their keys and their slow commands, and answers for this node. Unlike most
 //! questions to peers, these are also asked in cluster mode.
 //!
 //! § Each node leaves out the keys that the asking user may not read. A node that gives no answer is named in the
@@ -9,23 +9,29 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::{join, join_all};
+use kvorum_command::NodeCommand;
 use kvorum_command::acl::Permissions;
+use kvorum_protocol::OwnedArgs;
 use kvorum_runtime::collections::{CollectTree, SortedMap};
 use kvorum_topology::NodeId;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use crate::clients::Diagnostics;
-use crate::commands::info::largest_keys::{self, LARGEST_WAIT_MAX};
+use crate::commands::info::key_scan::SCAN_WAIT_MAX;
+use crate::commands::info::{activity, key_prefixes, largest_keys};
 use crate::commands::peer_questions::{Question, ask_within, encode};
 use crate::local_node::LocalNode;
+use crate::search::SearchFigures;
+use crate::shared::Diagnostics;
 use crate::stats::{KeyName, Load, Metric, Owner, Plan, Report, SpreadRefusals};
 
 /// How many keys the status page lists.
 pub(super) const LISTED_KEYS_MAX: usize = 20;
 /// How long the status page counts requests.
-const MEASURED_TIME: Duration = Duration::from_secs(3);
+pub(super) const MEASURED_TIME: Duration = Duration::from_secs(3);
 const ANSWER_WAIT_MAX: Duration = Duration::from_secs(2);
+/// An answer must fit into a frame of 256 KiB.
+const SLOW_PAGE_BYTES_MAX: usize = 224 << 10;
 
 /// Each with its answer. `reader` is the user's encoded [`Permissions`].
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -44,6 +50,16 @@ pub(crate) enum Survey {
     Largest { reader: Bytes },
     /// The node's `SpreadRefusals`.
     Refusals { reader: Bytes },
+    /// A `SlowPage`.
+    SlowLog { count: usize },
+    /// Nothing.
+    ResetSlowLog,
+    /// A `Sampled`.
+    Prefixes { reader: Bytes },
+    /// An `ActivityReport`.
+    Activity,
+    /// The `SearchFigures` of the groups that the node leads.
+    Search,
 }
 
 /// The hottest keys of the cluster, for the status page.
@@ -76,6 +92,14 @@ impl Survey {
             }
             Self::Largest { reader } => encode(&largest_keys::scan_here(diagnostics, reader).await?),
             Self::Refusals { reader } => encode(&diagnostics.stats.spread_refusals_for(&Permissions::decode(&reader))),
+            Self::SlowLog { count } => encode(&diagnostics.slowlog.newest(count, SLOW_PAGE_BYTES_MAX)),
+            Self::ResetSlowLog => {
+                diagnostics.slowlog.reset();
+                Vec::new()
+            }
+            Self::Prefixes { reader } => encode(&Box::pin(key_prefixes::sample_here(diagnostics, reader)).await?),
+            Self::Activity => encode(&activity::report_here(diagnostics.local)),
+            Self::Search => encode(&diagnostics.searches.led_figures(&diagnostics.local.control)),
         })
     }
 
@@ -84,17 +108,47 @@ impl Survey {
         self,
         diagnostics: &Diagnostics<'_>,
     ) -> SortedMap<NodeId, T> {
-        let is_about_data = matches!(self, Self::Largest { .. });
-        let wait_max = if is_about_data { LARGEST_WAIT_MAX } else { ANSWER_WAIT_MAX };
-        let question = &Question::Keys(self.clone());
+        let (own, mut answers) = join(self.clone().answer(diagnostics), self.ask_peers(diagnostics)).await;
+        let own = own.and_then(|own| postcard::from_bytes(&own).ok());
+        answers.extend(own.map(|own| (diagnostics.local.control.replicas.node(), own)));
+        answers
+    }
+
+    /// The answers of the peers that answer in time.
+    pub(super) async fn ask_peers<T: DeserializeOwned>(self, diagnostics: &Diagnostics<'_>) -> SortedMap<NodeId, T> {
+        let is_scan = matches!(self, Self::Largest { .. } | Self::Prefixes { .. });
+        let is_about_data = is_scan || matches!(self, Self::Activity);
+        let wait_max = if is_scan { SCAN_WAIT_MAX } else { ANSWER_WAIT_MAX };
+        let question = &Question::Keys(self);
         let mut peers = diagnostics.local.control.peers.responsive_peers();
         peers.retain(|node| !(is_about_data && node.is_proxy()));
         let ask = |node| async move { Some((node, ask_within(diagnostics.local, node, question, wait_max).await?)) };
-        let (own, answers) = join(self.answer(diagnostics), join_all(peers.into_iter().map(ask))).await;
-        let own =
-            own.and_then(|own| Some((diagnostics.local.control.replicas.node(), postcard::from_bytes(&own).ok()?)));
-        answers.into_iter().flatten().chain(own).collect()
+        join_all(peers.into_iter().map(ask)).await.into_iter().flatten().collect()
     }
+}
+
+/// Checks that a user has the commands that give the same information as a table. The error says what is missing.
+pub fn check_reader(commands: &[&str], reader: &Permissions, local: &LocalNode) -> Result<(), String> {
+    for name in commands {
+        let row = local.command_names.lookup_full(name.as_bytes());
+        let row = row.ok_or_else(|| format!("rename-command has taken away {name}, which this table needs"))?;
+        let words = OwnedArgs::from_words(&name.split('|').collect::<Vec<_>>());
+        if !reader.allows_command(row, &words.args()) {
+            return Err(format!("this table needs a user with the ACL rules +{}", commands.join(" +")));
+        }
+        // § The slow log has the arguments of all databases.
+        if matches!(row.node_command(), Some(NodeCommand::Slowlog(_)))
+            && reader.check_in(0, row, &words.args()).is_err()
+        {
+            return Err("this table needs a user that may use all databases".to_owned());
+        }
+    }
+    Ok(())
+}
+
+/// The search indexes of all groups, each counted at its leader, and the queries of all nodes.
+pub async fn search_figures(diagnostics: &Diagnostics<'_>) -> SearchFigures {
+    Survey::Search.ask_everywhere(diagnostics).await.into_values().fold(SearchFigures::default(), SearchFigures::plus)
 }
 
 /// The report of each node that has a session of this owner.
@@ -109,7 +163,7 @@ pub(super) async fn reports(
 }
 
 /// The addresses of the servers and proxies that have no report, sorted.
-pub(super) fn nodes_not_covered(reports: &SortedMap<NodeId, Report>, local: &LocalNode) -> Vec<String> {
+pub(super) fn nodes_not_covered<T>(reports: &SortedMap<NodeId, T>, local: &LocalNode) -> Vec<String> {
     let topology = local.control.replicas.topology();
     let servers = topology.nodes().iter().map(|(node, info)| (node, info.address().to_string()));
     let proxies = topology.proxies().iter().map(|(node, info)| (node, info.address.clone()));

@@ -1,12 +1,12 @@
-//! SLOWLOG, LATENCY, DEBUG SLEEP and DIGEST, and SHUTDOWN.
+//! LATENCY, DEBUG SLEEP and DIGEST, and SHUTDOWN.
 
 use std::time::Duration;
 
-use kvorum_command::{LatencyCommand, SlowlogCommand, WireError, integer_argument};
+use kvorum_command::{LatencyCommand, WireError};
 use kvorum_protocol::{Args, Reply};
 use kvorum_runtime::clock::Timestamp;
 use kvorum_runtime::collections::SortedMap;
-use kvorum_runtime::metrics::LatencyCounts;
+use kvorum_runtime::metrics::{LatencyCounts, Role};
 
 use crate::commands::context::CommandContext;
 use crate::commands::info::{latency_graph, write_stages};
@@ -14,49 +14,8 @@ use crate::per_group::digest_elsewhere;
 use crate::session::Flow;
 use crate::stats::{LatencyEvent, LatencySeries};
 
-const SLOWLOG_ENTRIES_DEFAULT: usize = 10;
 /// DEBUG SLEEP holds up its own connection only, and not for ever.
 const SLEEP_MAX: Duration = Duration::from_secs(3600);
-
-pub fn slowlog(command: SlowlogCommand, args: &Args<'_>, context: &mut CommandContext<'_>) {
-    match command {
-        SlowlogCommand::Len => context.reply.integer(context.shared.slowlog.len() as i64),
-        SlowlogCommand::Reset => {
-            context.shared.slowlog.reset();
-            context.reply.ok();
-        }
-        SlowlogCommand::Get => match slowlog_count(args) {
-            Ok(count) => slowest(count, context),
-            Err(error) => error.reply(context.reply),
-        },
-    }
-}
-
-fn slowlog_count(args: &Args<'_>) -> Result<usize, WireError> {
-    if args.len() > 3 {
-        return Err(WireError::subcommand_or_arity("SLOWLOG", &args[1]));
-    }
-    let Some(word) = args.get(2) else { return Ok(SLOWLOG_ENTRIES_DEFAULT) };
-    match integer_argument(word).map_err(|_| WireError::SlowlogCount)? {
-        -1 => Ok(usize::MAX),
-        count => usize::try_from(count).map_err(|_| WireError::SlowlogCount),
-    }
-}
-
-fn slowest(count: usize, context: &mut CommandContext<'_>) {
-    let entries = context.shared.slowlog.newest(count);
-    context.reply.array(entries.len());
-    for entry in entries {
-        context.reply.array(6);
-        context.reply.integer(entry.id as i64);
-        context.reply.integer(entry.at.as_ms() / 1000);
-        context.reply.integer(entry.usec as i64);
-        context.reply.array(entry.args.len());
-        entry.args.iter().for_each(|arg| context.reply.bulk(arg));
-        context.reply.bulk(entry.addr.to_string().as_bytes());
-        context.reply.bulk(&entry.name);
-    }
-}
 
 pub fn latency(command: LatencyCommand, args: &Args<'_>, context: &mut CommandContext<'_>) {
     match command {
@@ -137,7 +96,7 @@ fn histogram(args: &Args<'_>, context: &mut CommandContext<'_>) {
     let matches = |name: &str| {
         wanted.is_empty() || wanted.iter().any(|word| name == word || name.split('|').next() == Some(word.as_str()))
     };
-    let used = context.shared.stats.commands.used().map(|(name, counts)| (name.to_owned(), counts.latency));
+    let used = context.shared.stats.commands.used(&Role::ALL).map(|(name, counts)| (name.to_owned(), counts.latency));
     let stages = write_stages::histograms(&context.shared.stats.write_stages).filter(|_| !wanted.is_empty());
     let shown: Vec<_> = used.chain(stages).filter(|(name, counts)| counts.total() > 0 && matches(name)).collect();
     context.reply.map(shown.len());
@@ -322,21 +281,6 @@ mod tests {
         assert!(diagnosis(10, &events).starts_with("No spike of 10 ms or more"));
         events.insert(LatencyEvent::Command, LatencySeries { max_ms: 30, ..LatencySeries::default() });
         assert_eq!(diagnosis(0, &events), "command: 0 events, worst 30 ms\n");
-    }
-
-    #[test]
-    fn the_slow_log_is_asked_for_in_redis_words() {
-        assert_eq!(slowlog_count(&words("slowlog get").args()), Ok(10));
-        assert_eq!(slowlog_count(&words("slowlog get -1").args()), Ok(usize::MAX));
-        assert_eq!(slowlog_count(&words("slowlog get 0").args()), Ok(0));
-        for line in ["slowlog get -2", "slowlog get x"] {
-            let error = slowlog_count(&words(line).args()).unwrap_err().to_string();
-            assert_eq!(error, "ERR count should be greater than or equal to -1");
-        }
-        assert_eq!(
-            slowlog_count(&words("SLOWLOG GET 1 2").args()).unwrap_err().to_string(),
-            "ERR unknown subcommand or wrong number of arguments for 'GET'. Try SLOWLOG HELP."
-        );
     }
 
     #[test]

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use kvorum_runtime::metrics::{CommandCounts, CommandStats};
+use kvorum_runtime::metrics::{CommandCounts, CommandStats, Role};
 
 use super::*;
 use crate::commands::info::figures::GroupFigures;
@@ -146,11 +146,11 @@ fn groups_have_a_line_each_with_the_role_of_this_replica() {
 #[test]
 fn commands_errors_and_percentiles_have_a_line_each() {
     let stats = CommandStats::new(vec!["get", "config|set"]);
-    stats.record(0, Duration::from_micros(3));
-    stats.record(0, Duration::from_micros(4));
-    stats.record_failed(0);
-    stats.record_rejected(1);
-    let commands: Vec<(&'static str, CommandCounts)> = stats.used().collect();
+    stats.record(Role::Local, 0, Some(Duration::from_micros(3)), 1);
+    stats.record(Role::Local, 0, Some(Duration::from_micros(4)), 1);
+    stats.record_failed(Role::Local, 0, 1);
+    stats.record_rejected(1, 1);
+    let commands: Vec<(&'static str, CommandCounts)> = stats.used(&Role::ALL).collect();
     let figures = Figures {
         commands,
         errors: [("MOVED".to_owned(), 2)].into(),

@@ -4,17 +4,19 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use kvorum_command::Flag;
+use kvorum_keyspace::Activity;
 use kvorum_runtime::clock::{Boottime, Timestamp};
 use kvorum_runtime::collections::SortedMap;
-use kvorum_runtime::metrics::COMMIT_TIMES;
+use kvorum_runtime::metrics::{COMMIT_TIMES, Role};
 use kvorum_topology::NodeId;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-use crate::clients::Diagnostics;
+use crate::commands::info::activity;
 use crate::commands::info::figures::lookups;
 use crate::commands::peer_questions::{Question, ask};
 use crate::local_node::LocalNode;
+use crate::shared::Diagnostics;
 use crate::stats::{Durations, TrafficSample};
 
 /// What one node reports about itself.
@@ -33,8 +35,21 @@ struct Totals {
     requests: u64,
     hits: u64,
     misses: u64,
+    evictions: u64,
+    /// The commands of all roles.
+    command_count: u64,
     latencies: Durations,
+    waits: Durations,
     commits: Durations,
+}
+
+/// The fields of the samples that `Question::Commits` brings.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub struct SampleDetails {
+    /// By the period's end.
+    commits: Vec<(i64, Durations)>,
+    /// The waits and the evictions of the same periods.
+    others: Vec<(Durations, f64)>,
 }
 
 /// Takes a sample at the end of each period. Runs until aborted.
@@ -47,10 +62,12 @@ pub async fn record_traffic(diagnostics: &Diagnostics<'_>) {
         let time_ms = ((now_ms + period_ms / 2) / period_ms + 1) * period_ms;
         tokio::time::sleep(Duration::from_millis(time_ms.abs_diff(now_ms))).await;
         let now = Totals::read(diagnostics, Some(&before));
+        let seconds = (now.taken - before.taken).as_secs_f64();
         diagnostics.stats.history.push(TrafficSample {
             time_ms,
-            requests_per_second: now.requests.saturating_sub(before.requests) as f64
-                / (now.taken - before.taken).as_secs_f64(),
+            requests_per_second: now.requests.saturating_sub(before.requests) as f64 / seconds,
+            evictions_per_second: now.evictions.saturating_sub(before.evictions) as f64 / seconds,
+            waits: now.waits.since(&before.waits),
             hits: now.hits.saturating_sub(before.hits),
             misses: now.misses.saturating_sub(before.misses),
             latencies: now.latencies.since(&before.latencies).0,
@@ -81,18 +98,19 @@ pub fn traffic_here(diagnostics: &Diagnostics<'_>) -> NodeTraffic {
     }
 }
 
-/// The commit times of each period, by the period's end.
-pub fn commits_here(diagnostics: &Diagnostics<'_>) -> Vec<(i64, Durations)> {
-    diagnostics.stats.history.samples().into_iter().map(|sample| (sample.time_ms, sample.commits)).collect()
+pub fn details_here(diagnostics: &Diagnostics<'_>) -> SampleDetails {
+    let samples = diagnostics.stats.history.samples().into_iter();
+    let (commits, others) =
+        samples.map(|sample| ((sample.time_ms, sample.commits), (sample.waits, sample.evictions_per_second))).unzip();
+    SampleDetails { commits, others }
 }
 
 async fn traffic_at(local: &LocalNode, node: NodeId) -> Option<NodeTraffic> {
     let mut traffic: NodeTraffic = ask(local, node, &Question::Traffic).await?;
-    let periods: Option<Vec<(i64, Durations)>> =
-        if node.is_proxy() { None } else { ask(local, node, &Question::Commits).await };
-    for (time_ms, commits) in periods.unwrap_or_default() {
+    let details: SampleDetails = ask(local, node, &Question::Commits).await.unwrap_or_default();
+    for ((time_ms, commits), (waits, evictions_per_second)) in details.commits.into_iter().zip(details.others) {
         if let Some(sample) = traffic.samples.iter_mut().find(|sample| sample.time_ms == time_ms) {
-            sample.commits = commits;
+            *sample = TrafficSample { commits, waits, evictions_per_second, ..std::mem::take(sample) };
         }
     }
     Some(traffic)
@@ -100,22 +118,26 @@ async fn traffic_at(local: &LocalNode, node: NodeId) -> Option<NodeTraffic> {
 
 impl Totals {
     fn read(diagnostics: &Diagnostics<'_>, before: Option<&Self>) -> Self {
-        let requests = diagnostics.stats.commands.calls_total();
+        let requests = diagnostics.stats.request_count();
+        let command_count = diagnostics.stats.commands.calls_total(&Role::ALL);
         let (hits, misses) = lookups(diagnostics.local);
+        let evictions = activity::count_here(Activity::Eviction, diagnostics.local);
         // An idle node is spared the walk through every command's histogram.
-        let unchanged = before.filter(|before| before.requests == requests);
-        let latencies = unchanged.map_or_else(|| latencies(diagnostics), |before| before.latencies.clone());
+        let (latencies, waits) = match before.filter(|before| before.command_count == command_count) {
+            Some(before) => (before.latencies.clone(), before.waits.clone()),
+            None => (times(&Role::EXECUTING, diagnostics), times(&[Role::Forwarded], diagnostics)),
+        };
         let mut commits = Durations::default();
         commits.add(COMMIT_TIMES.counts().buckets());
-        Self { taken: Instant::now(), requests, hits, misses, latencies, commits }
+        Self { taken: Instant::now(), requests, hits, misses, evictions, command_count, latencies, waits, commits }
     }
 }
 
 /// Blocking commands are left out, because their time says nothing about the server.
-fn latencies(diagnostics: &Diagnostics<'_>) -> Durations {
+fn times(roles: &[Role], diagnostics: &Diagnostics<'_>) -> Durations {
     let blocks = |name: &str| kvorum_command::table::lookup(name.as_bytes()).is_some_and(|row| row.has(Flag::Blocking));
     let mut sums = Durations::default();
-    for (_, counts) in diagnostics.stats.commands.used().filter(|(name, _)| !blocks(name)) {
+    for (_, counts) in diagnostics.stats.commands.used(roles).filter(|(name, _)| !blocks(name)) {
         sums.add(counts.latency.buckets());
     }
     sums

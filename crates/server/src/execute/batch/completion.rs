@@ -189,7 +189,11 @@ impl RequestBatch {
 
     fn take_in(&mut self, group: GroupId, outcome: ChunkOutcome, items: &[usize], session: &mut Session) -> bool {
         match outcome {
-            ChunkOutcome::Replied { entry, replies, ends, jobs } => {
+            ChunkOutcome::Replied { entry, replies, ends, jobs, times } => {
+                self.worked += times.shared;
+                for (item, took) in times.long_items {
+                    self.steps[items[item]].add_work(took);
+                }
                 session.note_answer(group, entry);
                 debug_assert_eq!(ends.len(), items.len());
                 self.place_replies(replies, &ends, items);
@@ -317,7 +321,7 @@ async fn refused_by_timer(outcome: impl Future<Output = ChunkOutcome>, item_coun
             WireError::NoMemoryLeft.reply(&mut reply);
             ends.push(reply.len() as u32);
         }
-        ChunkOutcome::Replied { entry: 0, replies: reply.into_replies(), ends, jobs: Vec::new() }
+        ChunkOutcome::unapplied(reply.into_replies(), ends)
     })
 }
 

@@ -7,6 +7,7 @@
 //! holds for a read whose job is revoked. A read that a later write has passed gets OOM instead.
 
 use std::collections::VecDeque;
+use std::time::Duration;
 
 use kvorum_command::{Category, Flag, ReadOutcome, Row, Target, WireError, keys_of};
 use kvorum_keyspace::{Bucket, Lookup, Marking, Time};
@@ -278,15 +279,16 @@ impl RequestBatch {
                     .compute(|reply| job.run(reply), revocation, &context.shared.reply_limits(), context.session)
                     .await
             }
-            None => Some(reply),
+            None => Some((reply, Duration::ZERO)),
         };
-        let Some(reply) = reply else {
+        let Some((reply, took)) = reply else {
             // The job has panicked, which is a bug and has been reported. For the client, the read's outcome is
             // unknown.
             self.steps[step].location = ReplyLocation::Unknown;
             return 0;
         };
         let bytes = reply.total_len();
+        self.steps[step].add_work(took);
         self.place_reply(step, reply);
         bytes
     }

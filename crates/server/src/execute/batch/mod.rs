@@ -7,13 +7,13 @@
 //! | `forwarding`, `remote_batch` | sending commands to other leaders, and running them there |
 //! | `marking` | logging a forwarded batch so that its replies can be recovered |
 //! | `large_reads`, `long_replies` | building large replies as memory allows; passing forwarded ones on in pieces |
-//! | `hot_keys` | counting the commands for HOTKEYS |
+//! | `counting` | handing the commands and their times to the accounting |
 
 mod at_replicas;
 mod attempts;
 mod completion;
+mod counting;
 mod forwarding;
-mod hot_keys;
 mod keyed_step;
 mod large_reads;
 mod long_replies;

@@ -3,6 +3,8 @@
 //! § It gets one attempt and is never forwarded further. The origin routes again whatever has not happened, so the
 //! order of a client's commands is kept in one place.
 
+use std::time::Duration;
+
 use bytes::BytesMut;
 use kvorum_command::{Run, WireError};
 use kvorum_group::OUTCOME_BYTES_MAX;
@@ -12,6 +14,7 @@ use kvorum_runtime::clock::Boottime;
 use kvorum_runtime::ledger::Reservation;
 
 use crate::clients::{ADMITTED_BYTES_MIN, ReadReservation};
+use crate::execute::accounting::Accounting;
 use crate::execute::batch::request_batch::{BatchContext, RequestBatch, STEP_COUNT_MAX, Step, Task};
 use crate::execute::dispatch::{Dispatch, RouteCache, dispatch_keyed, is_splittable};
 use crate::forward::{Outgoing, Remainder, Tail, route_after_long_work, target_of, with_same_routes};
@@ -59,6 +62,8 @@ impl RequestBatch {
             self.reservation = Some(Box::new(Box::pin(ReadReservation::wait(&context.session.client, shortage)).await));
         };
         self.note_slot_requests(Boottime::now(), &context.shared.local);
+        let accounting = Accounting::of_peer(context.shared, context.session);
+        self.account(accounting, (context.requests, context.bytes), context.reply, Duration::ZERO);
         // § A reply that has begun to reach the client cannot be recovered, so the origin gathers the replies first.
         let reply_bytes = self.buffers.iter().map(|replies| replies.total_len_of(&(0..replies.bytes().len())));
         let is_gathered =
@@ -77,16 +82,13 @@ impl RequestBatch {
         if context.session.ticket.is_some() {
             self.prepare_marking(context);
         }
-        let began = context.shared.hot_keys.is_on().then(Boottime::now);
+        let began = Boottime::now();
         let mut ran = self.begin(context);
-        let worked = began.map(|began| Boottime::now().saturating_since(began));
+        self.worked += Boottime::now().saturating_since(began);
         if context.reply.total_len() >= ADMITTED_BYTES_MIN {
             ran = Box::pin(self.admit_last_read(ran, context)).await;
         }
         self.truncate(ran);
-        if let Some(worked) = worked {
-            self.note_forwarded_time(worked, context);
-        }
         let reservation = if self.lists_much() { Box::pin(self.admit_listed(context)).await } else { None };
         if self.steps.iter().any(|step| !matches!(step.location, ReplyLocation::Own { .. })) {
             self.settle_once(context).await;

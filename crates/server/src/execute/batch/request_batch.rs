@@ -4,6 +4,7 @@
 //! waiting (commits, doubtful leases, re-routing) is `completion.rs`.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use kvorum_command::{Job, NodeCommand, Row, Run, Target, WireError};
 use kvorum_config::ReadMode;
@@ -91,6 +92,8 @@ pub struct Step {
     /// The work that is still to be done for a read whose values were taken under the lock.
     pub(super) job: Option<Box<Job>>,
     pub(super) tail: Option<StepTail>,
+    /// Zero unless the command was timed by itself.
+    pub(super) worked_us: u32,
 }
 
 /// How far reads from the local replica may be trusted.
@@ -143,6 +146,8 @@ pub struct RequestBatch {
     pub has_trailing: bool,
     /// About how large the replies of its writes will be.
     pub listed_bytes: usize,
+    /// The time of the steps that were not timed by themselves.
+    pub worked: Duration,
     /// The steps from this one on are left for the next batch, once the calls and chunks under way are answered.
     pub(super) cut: Option<usize>,
     /// What the first of those steps has to wait for, and then what it has got. Both outlast `clear`.
@@ -200,6 +205,7 @@ impl RequestBatch {
         self.cut = None;
         self.buffers.clear();
         self.listed_bytes = 0;
+        self.worked = Duration::ZERO;
         self.first_open_part = 0;
         self.has_forwarded = false;
         self.has_trailing = false;
@@ -230,7 +236,7 @@ impl RequestBatch {
     pub fn push(&mut self, request: usize, task: Task) {
         self.has_forwarded |= matches!(task, Task::Forwarded { .. });
         self.has_trailing |= matches!(task, Task::Trailing { .. });
-        self.steps.push(Step { request, task, location: ReplyLocation::Pending, job: None, tail: None });
+        self.steps.push(Step { request, task, location: ReplyLocation::Pending, job: None, tail: None, worked_us: 0 });
     }
 
     /// Returns the request's handle to its group, if the batch has one already.

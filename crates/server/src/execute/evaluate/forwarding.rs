@@ -7,6 +7,7 @@ use bytes::BytesMut;
 use kvorum_command::WireError;
 use kvorum_group::{CallId, CallOutcome};
 use kvorum_protocol::Reply;
+use kvorum_runtime::clock::Boottime;
 use kvorum_runtime::planted::{self, Bug};
 use kvorum_topology::{GroupId, NodeId};
 
@@ -23,6 +24,7 @@ use crate::session::{Session, offload_if_long};
 pub struct Forwarded {
     exchange: Exchange,
     group: GroupId,
+    began: Boottime,
     /// What [`Self::receive`] has found.
     received: Option<Option<Received>>,
 }
@@ -36,6 +38,7 @@ impl Forwarded {
         forwarder: &Forwarder<'_>,
         session: &mut Session,
     ) -> Result<Self, Attempt<Vec<Answer>>> {
+        let began = Boottime::now();
         let _copy = reserve_copy(&batch.requests[0].0, peak_at_leader(batch.bytes()), session)
             .await
             .map_err(|error| Attempt::Done(vec![error]))?;
@@ -56,7 +59,7 @@ impl Forwarded {
         let sent = batch.clone();
         let encoded = offload_if_long(batch.bytes(), move || encode_requests(&sent)).await;
         let exchange = encoded.and_then(|(call, commands)| exchange.send(call, commands, session));
-        Ok(Self { exchange: exchange.ok_or(Attempt::NotDone)?, group, received: None })
+        Ok(Self { exchange: exchange.ok_or(Attempt::NotDone)?, group, began, received: None })
     }
 
     /// Waits for the response, unless that is done.
@@ -80,11 +83,11 @@ impl Forwarded {
         session: &mut Session,
     ) -> Attempt<Vec<Answer>> {
         self.receive(batch, forwarder).await;
-        let Self { exchange, group, received } = self;
+        let Self { exchange, group, began, received } = self;
         let ticket = exchange.ticket();
         // Of several requests, any may have had the long reply.
         let is_too_large = exchange.lacks_memory() && batch.requests.len() == 1;
-        match exchange.end(received.flatten(), session) {
+        let mut attempt = match exchange.end(received.flatten(), session) {
             (_, Response::NotDone) if is_too_large => {
                 Attempt::Done(vec![answer_with(session, |reply| WireError::NoMemoryLeft.reply(reply))])
             }
@@ -103,7 +106,16 @@ impl Forwarded {
                 recovered_answers(*outcome, ticket.id, &batch.requests, session).map_or(Attempt::Unknown, Attempt::Done)
             }
             (_, _) => Attempt::Unknown,
+        };
+        if let Attempt::Done(answers) = &mut attempt {
+            let waited = Boottime::now().saturating_since(began);
+            for answer in answers {
+                // The leader has counted the evaluation.
+                answer.took = Duration::ZERO;
+                answer.waited = Some(waited);
+            }
         }
+        attempt
     }
 }
 

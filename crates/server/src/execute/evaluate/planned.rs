@@ -131,7 +131,7 @@ async fn submit(
     session.describe_chunk(&mut chunk, group.id());
     chunk.mark(session.ticket, || Note::of_planned(count));
     match group.submit(chunk).await {
-        ChunkOutcome::Replied { entry, replies, ends, .. } => {
+        ChunkOutcome::Replied { entry, replies, ends, times, .. } => {
             *logged = Some(entry);
             if shared.monitors.is_in_use() {
                 let batch = batch.clone();
@@ -139,10 +139,10 @@ async fn submit(
                 let bytes = batch.all().take(count).map(|request| request.bytes).sum();
                 Box::pin(offload_if_long(bytes, move || show_to_monitors(&batch.requests[..count], &caller))).await;
             }
-            // As for the writes of a pipeline, the time of planning is shared out evenly.
+            // As for the writes of a pipeline, the time of planning and applying is shared out evenly.
             let batch = batch.clone();
             let protocol = session.protocol;
-            let each = took() / count as u32;
+            let each = (took() + times.total()) / count as u32;
             let bytes = ends.len() * ANSWER_WORK_BYTES;
             let answer = move || answers(&batch.requests[..count], &replies, &ends, protocol, each);
             offload_if_long(bytes, answer).await.map_or(Attempt::Unknown, Attempt::Done)

@@ -79,7 +79,14 @@ pub struct Answer {
     #[serde(skip)]
     pub handed_over: Vec<Message>,
     pub tally: Tally,
+    /// The time of its evaluation at this node.
     pub took: Duration,
+    /// How long this node has waited for it, if it was forwarded.
+    #[serde(skip)]
+    pub waited: Option<Duration>,
+    /// The commands of a transaction that took long, by their index.
+    #[serde(skip)]
+    pub long_commands: Vec<(usize, Duration)>,
 }
 
 /// What the connection does with an answer, in order.
@@ -132,6 +139,11 @@ impl Answer {
     /// The memory of its pieces.
     pub fn bytes(&self) -> usize {
         self.pieces.iter().map(Piece::bytes).sum()
+    }
+
+    /// The beginning of the reply.
+    pub fn first_reply(&self) -> &[u8] {
+        if let Some(Piece::Reply(reply)) = self.pieces.first() { reply } else { &[] }
     }
 
     /// Whether the commands that it leaves to the connection are such commands of `request`.

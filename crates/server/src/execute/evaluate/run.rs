@@ -35,6 +35,8 @@ const USUAL_REPLY_BYTES: usize = 48;
 pub const BRIEF_BYTES_MAX: usize = 1 << 20;
 /// After this time a request without keys leaves its worker, and runs again on another thread.
 pub const BRIEF_WITHOUT_KEYS_MAX: Duration = Duration::from_millis(2);
+/// A command of a transaction that takes this long may enter the slow log beside its EXEC.
+const LONG_COMMAND_TIME_MIN: Duration = Duration::from_millis(2);
 
 /// The evaluation of one request.
 pub struct RunningRequest<'a, 'e> {
@@ -48,6 +50,7 @@ pub struct RunningRequest<'a, 'e> {
     pub pieces: Vec<Piece>,
     pub messages: Vec<Message>,
     pub tally: Tally,
+    pub long_commands: Vec<(usize, Duration)>,
     /// The memory of a request without a place. The others use that of their evaluation.
     pub own_reservation: Option<MeteredReservation>,
     /// The time of a request without a place that runs on a worker.
@@ -185,6 +188,7 @@ fn answer(
         pieces: Vec::new(),
         messages: Vec::new(),
         tally: Tally::default(),
+        long_commands: Vec::new(),
         own_reservation: None,
         brief_time,
     };
@@ -195,7 +199,7 @@ fn answer(
     };
     let result = result.and_then(|()| running.end_request(&reply).map_err(Interruption::Halted));
     let result = result.map_err(|interruption| running.refuse_if_hopeless(interruption));
-    let RunningRequest { place, mut pieces, mut messages, tally, .. } = running;
+    let RunningRequest { place, mut pieces, mut messages, tally, long_commands, .. } = running;
     if let Some(Place { evaluation, .. }) = place {
         match result {
             Ok(()) => evaluation.keep(),
@@ -221,7 +225,8 @@ fn answer(
         }
     }
     pieces.push(Piece::Reply(reply.into_bytes()));
-    Ok(Answer { pieces, messages, tally, took: Boottime::now().saturating_since(began), ..Answer::default() })
+    let took = Boottime::now().saturating_since(began);
+    Ok(Answer { pieces, messages, tally, took, long_commands, ..Answer::default() })
 }
 
 impl RunningRequest<'_, '_> {
@@ -259,6 +264,7 @@ impl RunningRequest<'_, '_> {
         }
         reply.array(commands.len());
         let mut sent_bytes = 0;
+        let mut began = Boottime::now();
         for (index, (Queued { row, args }, step)) in commands.iter().zip(steps).enumerate() {
             let args = args.args();
             let mark = reply.len();
@@ -283,8 +289,12 @@ impl RunningRequest<'_, '_> {
             if sent_bytes + reply.total_len() > BRIEF_BYTES_MAX {
                 self.begin_long_work()?;
             }
+            let now = Boottime::now();
+            let took = now.saturating_since(std::mem::replace(&mut began, now));
             if self.is_brief() {
-                self.check_time(Boottime::now())?;
+                self.check_time(now)?;
+            } else if took >= LONG_COMMAND_TIME_MIN {
+                self.long_commands.push((index, took));
             }
         }
         Ok(())

@@ -1,6 +1,4 @@
-//! The commands that a transaction or script has run. They enter the statistics of the client's node with the answer.
-
-use std::time::Duration;
+//! The commands that a transaction or script has run. They enter the statistics with the answer.
 
 use kvorum_command::{Denial, Row, table};
 use serde::{Deserialize, Serialize};
@@ -74,19 +72,14 @@ impl Tally {
         }
     }
 
-    /// The commands' time counts for the EXEC or the script.
-    pub fn add_to(&self, stats: &Stats) {
-        for (row, verdict, count) in
-            self.commands.iter().filter_map(|(named, verdict, count)| Some((named.0?, verdict, count)))
-        {
-            for _ in 0..*count {
-                stats.count(row, *verdict, Duration::ZERO);
-            }
-        }
+    /// Each command with what became of it, and how often.
+    pub fn commands(&self) -> impl Iterator<Item = (&'static Row, Verdict, u64)> {
+        self.commands.iter().filter_map(|(named, verdict, count)| Some((named.0?, *verdict, *count)))
+    }
+
+    pub fn count_errors(&self, stats: &Stats) {
         for (word, count) in &self.errors {
-            for _ in 0..*count {
-                stats.count_error(word);
-            }
+            stats.count_errors(word, *count);
         }
     }
 }

@@ -24,13 +24,14 @@ use kvorum_runtime::clock::Boottime;
 
 use crate::commands;
 use crate::commands::CommandContext;
+use crate::execute::accounting::{Details, Timing};
 use crate::execute::batch::STEP_COUNT_MAX;
 use crate::execute::dispatch::{Dispatch, Keyed, RouteCache, dispatch, dispatch_keyed};
 use crate::execute::evaluate::{Answer, Piece, Request, Work};
 use crate::execute::pipeline::request_pipeline::Pipeline;
 use crate::execute::pipeline::round::Rounds;
 use crate::per_group::{await_earlier_messages, is_full_elsewhere};
-use crate::session::{Flow, Queued, ReplyMode, append_long, offload_if_long};
+use crate::session::{Flow, Queued, ReplyMode, append_long};
 
 /// After queueing so many commands a connection lets other tasks run, since queueing waits for nothing.
 const QUEUED_COUNT_MAX: usize = 256;
@@ -220,7 +221,7 @@ impl Pipeline<'_, '_> {
         let mark = replies.len();
         error.reply(replies);
         self.session.abort_transaction();
-        self.count_refusal(row, error, &replies.buffer()[mark..]);
+        self.accounting().add_refusal(row, error, &replies.buffer()[mark..]);
     }
 
     async fn answer_waiting(&mut self, mut waiting: VecDeque<RunRequest>, may_mix: bool) -> io::Result<Flow> {
@@ -239,11 +240,7 @@ impl Pipeline<'_, '_> {
             let is_known =
                 !matches!(first.state, State::Open(_)) || rounds.attempt(&mut waiting, self.session).await.is_ok();
             let count = waiting.len();
-            let is_tracking = self.shared.hot_keys.is_on();
             while let Some(ready) = waiting.pop_front_if(|waiting| !matches!(waiting.state, State::Open(_))) {
-                if is_tracking && let State::Answered(request, answer) = &ready.state {
-                    self.note_hot_answer(request, answer);
-                }
                 let is_in_parts = matches!(ready.state, State::InParts(_));
                 if self.deliver(ready).await == Flow::Close {
                     return Ok(Flow::Close);
@@ -290,17 +287,11 @@ impl Pipeline<'_, '_> {
     pub(super) async fn send_answer(&mut self, index: usize, request: &Request, answer: Answer) -> Flow {
         let mark = self.output.reply.len();
         if !request.is_plain() {
-            for row in answer.tally.done() {
-                self.session.audit(row);
-            }
+            self.accounting().add_contents(request, &answer);
             if answer.tally.done().any(|row| matches!(row.run, Run::Node(NodeCommand::Flushall | NodeCommand::Flushdb)))
             {
                 Box::pin(self.drop_indexes_after(request, &answer)).await;
             }
-            answer.tally.note_denials(&self.shared.access(), &self.session.client);
-            let tally = answer.tally;
-            let shared = self.shared.clone();
-            offload_if_long(request.bytes, move || tally.add_to(&shared.stats)).await;
         }
         if !answer.messages.is_empty() {
             Box::pin(await_earlier_messages(
@@ -320,11 +311,12 @@ impl Pipeline<'_, '_> {
             searched =
                 Box::pin(commands::search_together(request.commands(), &self.shared.executor(), self.session)).await;
         }
+        let timing = answer.timing();
         for piece in answer.pieces {
             match piece {
                 Piece::Reply(bytes) => append_long(&mut self.output.reply, bytes).await,
                 Piece::Command(number) if let Some(reply) = searched.get_mut(number).and_then(Option::take) => {
-                    self.shared.stats.count_reply(request.commands()[number].row, reply.buffer(), Duration::ZERO);
+                    self.account_queued(&request.commands()[number], reply.buffer(), Duration::ZERO);
                     append_long(&mut self.output.reply, reply.into_bytes()).await;
                 }
                 Piece::Command(number) => {
@@ -335,17 +327,10 @@ impl Pipeline<'_, '_> {
                 }
             }
         }
-        let reply = self.output.reply.buffer().get(mark..).unwrap_or_default();
-        self.shared.stats.count_reply(request.row, reply, answer.took);
-        if request.is_plain() && reply.first() != Some(&b'-') {
-            self.session.audit(request.row);
-        }
         if index + 1 == self.requests.len() {
             self.session.client.mark_active(Boottime::now(), self.shared.stats.number(request.row));
         }
-        self.show_to_monitors(index);
-        let usec = i64::try_from(answer.took.as_micros()).unwrap_or(i64::MAX);
-        self.note_slow(usec, std::iter::once((index, request.row)));
+        self.account_last(index, request.row, mark, timing);
         Flow::Continue
     }
 
@@ -366,7 +351,7 @@ impl Pipeline<'_, '_> {
     }
 
     /// Runs a transaction's command that touches no keys.
-    async fn run_queued(&mut self, Queued { row, args }: &Queued) -> Flow {
+    async fn run_queued(&mut self, queued @ Queued { row, args }: &Queued) -> Flow {
         let Run::Node(command) = row.run else { unreachable!("commands with keys are evaluated") };
         // Nothing waits inside a transaction.
         let brief = (command == NodeCommand::Wait).then(|| {
@@ -383,8 +368,13 @@ impl Pipeline<'_, '_> {
         if let NodeCommand::Client(command) = command {
             self.session.settle_queued(command, &self.shared.tracker);
         }
-        self.shared.stats.count_reply(row, self.output.reply.buffer().get(mark..).unwrap_or_default(), took);
-        self.note_slow_commands(i64::try_from(took.as_micros()).unwrap_or(i64::MAX), std::iter::once((args, *row)));
+        self.account_queued(queued, self.output.reply.buffer().get(mark..).unwrap_or_default(), took);
         flow
+    }
+
+    /// Monitors have seen the command when its transaction was evaluated.
+    fn account_queued(&self, Queued { row, args }: &Queued, reply: &[u8], took: Duration) {
+        let details = || Details { args: args.args(), reply_bytes: reply.len() };
+        self.accounting().without_monitors().add(row, reply, Timing::local(took), details);
     }
 }

@@ -11,11 +11,7 @@
 //! | `replica_reads` | reads at followers |
 //! | `splitting` | commands and transactions that are divided among several groups |
 //! | `key_slot_parts` | a write that is split into one command for each key slot |
-//! | `accounting` | counting commands and refusals; monitors and the slow log |
-//! | `hot_keys` | counting the requests outside batches for HOTKEYS |
 
-mod accounting;
-mod hot_keys;
 mod key_slot_parts;
 mod mixed_run;
 mod replica_reads;

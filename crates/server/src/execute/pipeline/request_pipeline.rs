@@ -22,13 +22,16 @@ use kvorum_runtime::task;
 
 use crate::clients::{ADMITTED_BYTES_MIN, ReadReservation, Shortage, Signal};
 use crate::commands::CommandContext;
+use crate::execute::accounting::{Accounting, Details, Timing};
 use crate::execute::batch::{BatchContext, RequestBatch, Step, Task};
 use crate::execute::blocking::BlockingCommand;
 use crate::execute::dispatch::{Dispatch, RouteCache};
 use crate::execute::pipeline::window::Window;
 use crate::forward::{Deadline, Detour, Subject, find_leader, with_same_routes};
+use crate::pubsub::Source;
 use crate::session::{Assembled, Flow, Output, ReplyLocation, ReplyMode, Session, append_long, assemble};
 use crate::shared::Shared;
+use crate::stats::LatencyEvent;
 use crate::{backup, commands};
 
 #[derive(Debug)]
@@ -325,7 +328,8 @@ impl Pipeline<'_, '_> {
         };
         let began = Boottime::now();
         let mut answered = self.batch.begin(&mut context);
-        let worked = Boottime::now().saturating_since(began);
+        let mut elapsed = Boottime::now().saturating_since(began);
+        self.batch.worked += elapsed;
         if context.reply.total_len() - mark >= ADMITTED_BYTES_MIN {
             answered = Box::pin(self.batch.admit_last_read(answered, &mut context)).await;
         }
@@ -335,7 +339,8 @@ impl Pipeline<'_, '_> {
         if self.batch.steps.iter().any(|step| !matches!(step.location, ReplyLocation::Own { .. })) {
             self.batch.settle(&mut context, deadline).await;
             self.batch.note_writes(self.session);
-            self.note_commit(began);
+            elapsed = Boottime::now().saturating_since(began);
+            self.shared.note_latency(LatencyEvent::Commit, elapsed.as_millis() as u64);
         }
         drop((reservation, self.batch.reservation.take()));
         if self.batch.has_trailing {
@@ -344,7 +349,7 @@ impl Pipeline<'_, '_> {
         }
         // Settling may have left the last steps for the next batch.
         let answered = self.batch.steps.len();
-        self.account(began, worked);
+        self.account_batch(began, elapsed);
         if self.session.tracking.is_some() && self.has_only_swapped() {
             self.output.take_pushes(&self.session.client.mailbox);
             mark = self.output.reply.len();
@@ -383,6 +388,27 @@ impl Pipeline<'_, '_> {
         }
     }
 
+    fn account_batch(&self, began: Boottime, elapsed: Duration) {
+        self.batch.note_slot_requests(began, &self.shared.local);
+        let row_of = |step: &Step| if let Task::Refused { row, .. } = step.task { row } else { step.task.row() };
+        self.batch.account(self.accounting(), (self.requests, self.bytes), &self.output.reply, elapsed);
+        let last_row = self.batch.steps.iter().rev().find_map(row_of);
+        self.session.client.mark_active(began, last_row.map_or(u32::MAX, |row| self.shared.stats.number(row)));
+    }
+
+    pub(super) fn accounting(&self) -> Accounting<'_> {
+        Accounting::of_client(self.shared, self.session)
+    }
+
+    /// Accounts for a request whose reply is the end of the output, from `mark` on.
+    pub(super) fn account_last(&self, request: usize, row: &'static Row, mark: usize, timing: Timing) {
+        let reply = &self.output.reply;
+        self.accounting().add(row, reply.buffer().get(mark..).unwrap_or_default(), timing, || Details {
+            args: self.requests.get(request, self.bytes),
+            reply_bytes: reply.total_len_of(&(mark.min(reply.len())..reply.len())),
+        });
+    }
+
     /// CLIENT REPLY OFF and SKIP.
     pub(super) fn mute(&mut self, mark: usize) {
         match self.session.reply_mode {
@@ -406,17 +432,12 @@ impl Pipeline<'_, '_> {
         // CLIENT LIST shows the request that is running as part of the query buffer.
         self.session.client.memory.query_bytes.store(self.bytes.len(), Ordering::Relaxed);
         let (flow, mark) = self.run_watched(&args, command).await;
-        self.show_to_monitors(request);
-        if self.output.reply.buffer().get(mark) != Some(&b'-') {
-            self.session.audit(row);
-        }
         // As in Redis, what WAIT and SYNC wait for is not work.
         let took = match command {
             NodeCommand::Wait | NodeCommand::Sync => Duration::ZERO,
             _ => Boottime::now().saturating_since(began),
         };
-        self.shared.stats.count_reply(row, &self.output.reply.buffer()[mark..], took);
-        self.note_slow(i64::try_from(took.as_micros()).unwrap_or(i64::MAX), std::iter::once((request, row)));
+        self.account_last(request, row, mark, Timing::local(took));
         // CLIENT REPLY SKIP is about the next one's.
         if self.session.reply_mode != ReplyMode::SkipNext {
             self.mute(mark);
@@ -432,7 +453,8 @@ impl Pipeline<'_, '_> {
     async fn run_blocking(&mut self, request: usize, target: Target) -> Flow {
         let args = self.requests.get(request, self.bytes);
         self.session.client.mark_active(Boottime::now(), self.shared.stats.number(target.row));
-        self.show_to_monitors(request);
+        // Monitors see the command while it waits.
+        self.shared.monitors.feed(Source::Client(self.session.client.addr), self.session.database, &args);
         self.session.sampler.discard();
         let tracked = self.session.begin_blocking_read(target.row, &args, &self.shared.tracker);
         let mut command =
@@ -440,12 +462,11 @@ impl Pipeline<'_, '_> {
         // Boxed, because its state would make every connection's task larger.
         let Some(reply) = Box::pin(command.run(target, &args)).await else { return Flow::Close };
         if let Some(denial) = command.denial {
-            self.count_refusal(Some(target.row), &denial, &reply);
+            self.accounting().add_refusal(Some(target.row), &denial, &reply);
         } else {
-            self.shared.stats.count_reply(target.row, &reply, Duration::ZERO);
-            self.note_hot_command(request, target.row, reply.len());
+            let details = || Details { args, reply_bytes: reply.len() };
+            self.accounting().without_monitors().add(target.row, &reply, Timing::default(), details);
         }
-        self.note_slow(0, std::iter::once((request, target.row)));
         self.session.client.mark_active(Boottime::now(), self.shared.stats.number(target.row));
         // The invalidations of the command's own writes follow its reply.
         if self.session.tracking.is_none() {
@@ -516,7 +537,7 @@ impl Pipeline<'_, '_> {
                 let mark = self.output.reply.len();
                 WireError::ClusterDown.reply(&mut self.output.reply);
                 let row = table::resolve(&self.requests.get(request, self.bytes)).ok();
-                self.count_refusal(row, &WireError::ClusterDown, &self.output.reply.buffer()[mark..]);
+                self.accounting().add_refusal(row, &WireError::ClusterDown, &self.output.reply.buffer()[mark..]);
                 self.mute(mark);
                 Parked::Refused
             }

@@ -17,6 +17,7 @@ use super::transaction_parts::Division;
 use crate::clients::Peak;
 use crate::commands;
 use crate::commands::CommandContext;
+use crate::execute::accounting::Timing;
 use crate::execute::evaluate::{Answer, answer_with};
 use crate::execute::pipeline::request_pipeline::Pipeline;
 use crate::session::{Flow, TRANSACTION_BYTES_MAX, offload_if_long};
@@ -25,22 +26,22 @@ use crate::session::{Flow, TRANSACTION_BYTES_MAX, offload_if_long};
 const PART_COPIES: usize = 3;
 
 impl Pipeline<'_, '_> {
-    /// As for every command with keys, the time spent waiting does not count as the command's.
+    /// The command counts as forwarded, even if this node leads all of its groups.
     pub(super) async fn run_split(&mut self, request: usize, row: &'static Row) -> Flow {
         let args = self.requests.get(request, self.bytes);
         let mark = self.output.reply.len();
-        self.session.client.mark_active(Boottime::now(), self.shared.stats.number(row));
+        let began = Boottime::now();
+        self.session.client.mark_active(began, self.shared.stats.number(row));
         task::name_command(row.name);
-        self.show_to_monitors(request);
+        self.session.worked_on_parts = Duration::ZERO;
         let mut context = CommandContext { shared: self.shared, session: self.session, reply: &mut self.output.reply };
         // Boxed, because its state would make every connection's task larger.
         let flow = match row.split.expect("the command is splittable").parts {
             Parts::PerGroup(merge) => Box::pin(commands::run_split(row, merge, &args, &mut context)).await,
             Parts::PerKeySlot => Box::pin(run_by_key_slot(row, &args, &mut context)).await,
         };
-        self.shared.stats.count_reply(row, &self.output.reply.buffer()[mark..], Duration::ZERO);
-        self.note_hot_command(request, row, self.output.reply.total_len_of(&(mark..self.output.reply.len())));
-        self.note_slow(0, std::iter::once((request, row)));
+        let waited = Some(Boottime::now().saturating_since(began));
+        self.account_last(request, row, mark, Timing { worked: self.session.worked_on_parts, waited });
         self.mute(mark);
         flow
     }
@@ -50,9 +51,6 @@ impl Pipeline<'_, '_> {
             self.shared.stats.node.unknown_outcomes.increment(1);
             return Flow::Close;
         };
-        if self.shared.hot_keys.is_on() {
-            self.note_hot_answer(&whole.request, &answer);
-        }
         self.send_answer(index, &whole.request, answer).await
     }
 

@@ -2,8 +2,6 @@
 //!
 //! `mixed_run.rs` collects these requests, and `server/execute/evaluate/` runs them.
 
-use std::time::Duration;
-
 use kvorum_command::{Flag, NodeCommand, Row, Run, TransactionCommand, TransactionError, WireError};
 use kvorum_control::plane::Route;
 use kvorum_protocol::slot::{KeySlot, Spread};
@@ -12,6 +10,7 @@ use kvorum_runtime::clock::Boottime;
 use kvorum_runtime::feature::FLOOR_LEVEL;
 
 use crate::commands::{check_queued_search, is_search};
+use crate::execute::accounting::{Details, Timing};
 use crate::execute::dispatch::is_splittable;
 use crate::execute::evaluate::{Request, Work};
 use crate::execute::pipeline::request_pipeline::Pipeline;
@@ -48,19 +47,19 @@ impl Pipeline<'_, '_> {
             },
             _ => self.script_request(row, &args).map(|request| Some((request, false))),
         };
-        match result {
+        let mut accounting = match result {
             Ok(Some(request)) => return Some(request),
-            Ok(None) => self.show_to_monitors(index),
+            Ok(None) => self.accounting(),
             Err(error) => {
                 self.shared.stats.note_spread_refusal(&error);
                 error.reply(reply);
                 // A monitor must see the end of a transaction that was aborted.
-                if matches!(row.run, Run::Node(NodeCommand::Transaction(_))) {
-                    self.show_to_monitors(index);
-                }
+                let is_shown = matches!(row.run, Run::Node(NodeCommand::Transaction(_)));
+                if is_shown { self.accounting() } else { self.accounting().without_monitors() }
             }
-        }
-        self.shared.stats.count_reply(row, &reply.buffer()[mark..], Duration::ZERO);
+        };
+        let reply = &reply.buffer()[mark..];
+        accounting.add(row, reply, Timing::default(), || Details { args, reply_bytes: reply.len() });
         None
     }
 

@@ -131,7 +131,7 @@ impl Division {
     /// Takes back the last [`Self::parts`]. `None` if an answer makes no sense, and so its outcome is unknown.
     pub fn take_in(&mut self, parts: VecDeque<RunRequest>) -> Option<()> {
         for (part, steps) in parts.into_iter().zip(std::mem::take(&mut self.sent)) {
-            let State::Answered(_, Answer { mut pieces, took, .. }) = part.state else { continue };
+            let State::Answered(_, Answer { mut pieces, took, waited, .. }) = part.state else { continue };
             let Piece::Reply(mut replies) = pieces.pop()? else { return None };
             if let Some(error) = replies.strip_prefix(b"-") {
                 self.refusal = Some(String::from_utf8_lossy(error.trim_ascii_end()).into_owned());
@@ -140,6 +140,7 @@ impl Division {
             let header = format!("*{}\r\n", steps.len());
             replies.starts_with(header.as_bytes()).then(|| replies.advance(header.len()))?;
             self.answer.took += took;
+            self.answer.waited = self.answer.waited.max(waited);
             self.reply_bytes += replies.len();
             self.open_count -= steps.len();
             for index in steps {
