@@ -1,6 +1,6 @@
 //! Generates the reference of the command line from the binary's `--help`.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::os::unix::process::CommandExt;
 use std::process::Command;
 
@@ -27,6 +27,8 @@ struct Page {
     text: String,
     /// The command under which each table first appeared. Later commands link to it.
     tables: HashMap<String, String>,
+    /// The rows of `kvorum server`, which `kvorum proxy` only names.
+    server_rows: HashSet<String>,
 }
 
 fn help(command: &str) -> String {
@@ -90,8 +92,15 @@ impl Page {
         self.text += &format!("\n## {command}\n\n{}\n\n```text\n{usage}\n```\n", escaped(about));
         let (sections, footer) = sections(rest);
         let mut subcommands = Vec::new();
+        let mut same_flags = Vec::new();
         for Section { title, mut entries } in sections {
             entries.retain(|(name, _)| name != "help" && name != "-h, --help");
+            if command == "kvorum server" {
+                self.server_rows.extend(entries.iter().map(flag_row));
+            } else if command == "kvorum proxy" {
+                let same = entries.extract_if(.., |entry| self.server_rows.contains(&flag_row(entry)));
+                same_flags.extend(same.map(|(name, _)| format!("`{}`", name.split(' ').next().expect("a name"))));
+            }
             if title == "Commands" {
                 self.text += "\n| Command | What it does |\n|---|---|\n";
                 for (name, description) in entries {
@@ -108,6 +117,9 @@ impl Page {
                     format!("\n{title}: as for {}.\n", link(first))
                 };
             }
+        }
+        if !same_flags.is_empty() {
+            self.text += &format!("\nAs for {}: {}.\n", link("kvorum server"), same_flags.join(", "));
         }
         if !footer.is_empty() {
             self.text += &format!("\n```text\n{footer}\n```\n");

@@ -41,7 +41,7 @@ fn describe(scrape: &str, name: &str) -> Option<(String, String)> {
 
 #[test]
 fn the_page_of_metrics_is_current() {
-    let cluster = Cluster::start(2, &[]);
+    let cluster = Cluster::start(2, &["--groups", "auto"]);
     let node = &cluster.nodes[0];
     assert!(node.ask(&["SELECT", "none"]).text().contains("ERR"));
     let proxy = start_proxy(&cluster, &[]);

@@ -8,8 +8,8 @@ use super::source::{ROOT_CRATE, Source, assert_none, folder_of, root, sources};
 
 /// Stands for all parts of a folder that its row does not name, and for its facade.
 const REST: &str = "*";
-/// The layers inside a crate or folder, from lowest to highest: its sub-folders and its loose files, without `.rs`. Each
-/// may import only from those before it. Test and fuzzing code may import from all of them and needs no entry.
+/// The layers inside a crate or folder, from lowest to highest: its sub-folders and its loose files, without `.rs`.
+/// Each may import only from those before it. Test and fuzzing code may import from all of them and needs no entry.
 const LAYERS: &[(&str, &[&str])] = &[
     (
         "runtime",

@@ -32,6 +32,8 @@ pub enum Feature {
     ReplacementEvents,
     /// The cluster's events tell of a proxy's death and of an outage.
     IncidentEvents,
+    /// Nodes ask each other for slow commands, key prefixes, hits and search figures.
+    ClusterDiagnostics,
 }
 
 /// How entries and topologies below the floor differ. § They are applied as they first were, for ever: followers and

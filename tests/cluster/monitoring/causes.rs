@@ -118,15 +118,15 @@ fn the_slow_log_names_the_command_that_held_the_leader_up_and_its_client() {
     say(client, "MULTI ; INCR {z}n ; ZUNIONSTORE {z}queued 1 {z} ; EXEC");
     client.call(&["EVAL", SLOW_SCRIPT, "1", "{z}"]).unwrap();
     let expected = ["ZUNIONSTORE {z}piped 1 {z}", "SORT_RO {z} DESC", "ZUNIONSTORE {z}queued 1 {z}", "do end 1 {z}"];
-    for node in [&cluster.nodes[cluster.leader_of("{z}")], &other] {
+    for node in [&cluster.nodes[cluster.leader_of("{z}none")], &other] {
         let log = node.ask(&["SLOWLOG", "GET", "-1"]).text();
         for command in expected {
             assert_eq!(log.matches(&format!("{command} {address} reports")).count(), 1, "{command} in {log}");
         }
     }
-    let listed = post(&cluster.nodes[(cluster.leader_of("{z}") + 1) % 3], "slow-commands", &[]).json();
+    let listed = post(&cluster.nodes[(cluster.leader_of("{z}none") + 1) % 3], "slow-commands", &[]).json();
     let script = listed["commands"].as_array().unwrap().iter().find(|slow| slow["arguments"][0] == "EVAL").unwrap();
-    assert_eq!(script["node"], cluster.nodes[cluster.leader_of("{z}")].address().to_string());
+    assert_eq!(script["node"], cluster.nodes[cluster.leader_of("{z}none")].address().to_string());
     assert_eq!((&script["client_address"], &script["client_name"]), (&address.into(), &"reports".into()));
     assert_eq!(say(client, "SLOWLOG RESET"), "OK");
     assert!(!say(&mut other.connect(), "SLOWLOG GET -1").contains("{z}"));
@@ -163,8 +163,10 @@ fn a_prefix_that_floods_the_cache_stands_out() {
                 let asking = scope.spawn(|| succeed(&cluster, &["cluster", "prefixes", "--json"]));
                 while !asking.is_finished() {
                     fill(client, "app:crawl:", count..count + 200, &value);
-                    say(client, &format!("SET app:user:{count}:name x ; GET app:user:{count}:name ; GET lost/{count}"));
-                    say(client, &format!("SET brief:{count} x PX 300"));
+                    let others = |id| {
+                        format!("SET app:user:{id}:a x ; GET app:user:{id}:a ; GET lost/{id} ; SET brief:{id} x PX 300")
+                    };
+                    say(client, &Vec::from_iter((count..count + 20).map(others)).join(" ; "));
                     count += 200;
                 }
                 serde_json::from_str(&asking.join().unwrap()).unwrap()
@@ -182,7 +184,7 @@ fn a_prefix_that_floods_the_cache_stands_out() {
     // Three replicas have removed each key.
     let kept_count: u64 = say(client, "DBSIZE").parse().unwrap();
     let [.., evicted_count, _] = activity(&proxy);
-    assert!((1..=count as u64 * 101 / 100 - kept_count).contains(&evicted_count), "{evicted_count} of {count}");
+    assert!((1..=count as u64 * 120 / 100 - kept_count).contains(&evicted_count), "{evicted_count} of {count}");
     let traffic = get(&proxy, "/api/v1/traffic").json();
     let samples = traffic["samples"].as_array().unwrap();
     assert!(samples.iter().any(|sample| sample["evictions_per_second"].as_f64() > Some(0.0)), "{traffic}");

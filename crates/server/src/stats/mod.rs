@@ -3,8 +3,8 @@
 //! `counters` counts requests, `rates` turns counts into rates per second, `slowlog` and `latency` record slow commands
 //! and latency spikes, and `process` reads memory and CPU use from the kernel. `hot_keys` holds the sessions of
 //! HOTKEYS, which count with `heavy_keys`. `spread_refusals` remembers what `--spread` has ruled out.
-//! `prefixes` adds figures up by key prefix, and `cluster_activity` adds up the servers' hits and evictions for a proxy.
-//! `memory_figures` and `spill_figures` show where the memory and the spilled strings are.
+//! `prefixes` adds figures up by key prefix, and `cluster_activity` adds up the servers' hits and evictions for a
+//! proxy. `memory_figures` and `spill_figures` show where the memory and the spilled strings are.
 
 mod cluster_activity;
 mod counters;

@@ -18,7 +18,7 @@ const SEGMENT_COUNT_MAX: usize = 6;
 const PREFIX_COUNT_MAX: usize = 4096;
 const FIGURE_COUNT: usize = 2 + Activity::ALL.len();
 /// A figure with a lower total is taken to have this one, so that a handful of events makes no prefix stand out.
-const TOTAL_MIN: u64 = 100;
+const TOTAL_MIN: u64 = 1000;
 
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Figure {

@@ -1,9 +1,10 @@
 //! The state that the membership tasks share.
 
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 
 use tokio::sync::watch;
 
+use crate::plane::members::outages::FirstLeader;
 use crate::plane::members::recovery::Recovery;
 use crate::plane::members::rollback::Rollback;
 use crate::plane::meta::Meta;
@@ -23,8 +24,7 @@ pub struct Members {
     pub(super) reports: Arc<Reports>,
     pub(super) rollback: Rollback,
     pub(super) recovery: Recovery,
-    /// The first term in which this process has seen a leader of the meta group.
-    pub(super) first_term: OnceLock<u64>,
+    pub(super) first_leader: FirstLeader,
     removed: watch::Sender<bool>,
 }
 
@@ -47,8 +47,7 @@ impl Members {
             reports: reports.clone(),
             rollback: Rollback::default(),
             recovery,
-            // A new node has missed nothing.
-            first_term: if is_restart { OnceLock::new() } else { OnceLock::from(0) },
+            first_leader: FirstLeader::new(is_restart),
             removed: watch::Sender::default(),
         }
     }
