@@ -135,6 +135,7 @@ async fn traffic(shared: Arc<Shared>) -> Value {
             "uptime_seconds": node.uptime_seconds,
             "clients": node.client_count,
             "requests_per_second": node.samples.last().map(|sample| sample.requests_per_second),
+            "sync_p50_us": node.samples.last().and_then(|sample| sample.syncs.percentile_us(50)),
         }));
     }
     let samples = sums.iter().map(|(time_ms, sum)| {

@@ -103,7 +103,14 @@ export interface SlotMap {
 }
 
 export interface Traffic {
-  nodes: { id: string; version: string; uptime_seconds: number; clients: number; requests_per_second: number | null }[];
+  nodes: {
+    id: string;
+    version: string;
+    uptime_seconds: number;
+    clients: number;
+    requests_per_second: number | null;
+    sync_p50_us: number | null;
+  }[];
   samples: Sample[];
 }
 

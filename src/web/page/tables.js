@@ -2,7 +2,7 @@
 
 /** @import { Cluster, Events, Member, Replica, Traffic } from './api.js' */
 import { byId, element, groupLabel, update } from './dom.js';
-import { bytes, count, day, duration, optional, plural, time } from './format.js';
+import { bytes, count, day, duration, micros, optional, plural, time } from './format.js';
 
 /** @type {Record<Member['state'], string>} */
 const TONES = {
@@ -34,13 +34,25 @@ export function showNodes(cluster, traffic) {
       optional(figures?.clients, count),
       memoryUse(node),
       optional(cluster.conditions.find((condition) => condition.node === node.id)?.disk_free_bytes, bytes),
+      optional(figures?.sync_p50_us, micros),
       optional(figures?.uptime_seconds, duration),
       figures?.version ?? '–',
       ...(hasZones ? [node.zone ?? '–'] : []),
       ...(hasHistory ? [optional(node.history_seconds ?? undefined, duration)] : []),
     ];
   });
-  const headings = ['Address', 'State', 'Leads', 'Requests/s', 'Clients', 'Memory', 'Free disk', 'Uptime', 'Version'];
+  const headings = [
+    'Address',
+    'State',
+    'Leads',
+    'Requests/s',
+    'Clients',
+    'Memory',
+    'Free disk',
+    'Disk sync',
+    'Uptime',
+    'Version',
+  ];
   showTable('nodes', [...headings, ...(hasZones ? ['Zone'] : []), ...(hasHistory ? ['History'] : [])], rows);
 }
 

@@ -1,6 +1,8 @@
 //! What an operator asks when applications use a proxy: hits, times, slow commands and prefixes.
 
+use std::process::Command;
 use std::thread;
+use std::time::Duration;
 
 use serde_json::Value;
 
@@ -10,9 +12,10 @@ use crate::harness::metrics::metric_at;
 use crate::harness::proxies::{start_pair, start_proxy};
 use crate::harness::queries::wait_ready;
 use crate::harness::requests::{check, connect, say};
+use crate::harness::shim::Shim;
 use crate::harness::transfer::succeed;
 use crate::harness::users::log_in;
-use crate::harness::{Cluster, Connection, Node, WAIT, eventually};
+use crate::harness::{Cluster, Connection, KVORUM, Node, WAIT, eventually};
 
 const SLOW_SCRIPT: &str = "for i = 1, 1e7 do end";
 
@@ -188,8 +191,27 @@ fn a_prefix_that_floods_the_cache_stands_out() {
     let traffic = get(&proxy, "/api/v1/traffic").json();
     let samples = traffic["samples"].as_array().unwrap();
     assert!(samples.iter().any(|sample| sample["evictions_per_second"].as_f64() > Some(0.0)), "{traffic}");
-    let text = succeed(&cluster, &["cluster", "prefixes"]);
+    let at_proxy = Command::new(KVORUM).args(["cluster", "prefixes", "--node", &proxy.address().to_string()]).output();
+    let text = String::from_utf8(at_proxy.unwrap().stdout).unwrap();
     assert!(text.starts_with("PREFIX") && text.lines().nth(1).unwrap().starts_with("app:crawl:"), "{text}");
+}
+
+#[test]
+fn a_proxy_reports_the_sync_time_of_a_slow_disk() {
+    let mut cluster = Cluster::prepare(1, PLAIN);
+    let Some(shim) = Shim::build(cluster.directory(), "slow") else { return };
+    shim.load_without_undo_into(&mut cluster.nodes[0]);
+    cluster.nodes[0].start();
+    cluster.wait_ready();
+    let proxy = start_proxy(&cluster, &[]);
+    shim.slow_syncs(Duration::from_millis(100));
+    let nodes = || get(&proxy, "/api/v1/traffic").json()["nodes"].clone();
+    let is_slow = |node: &Value| node["sync_p50_us"].as_u64() >= Some(100_000);
+    eventually(
+        WAIT,
+        || nodes().to_string(),
+        || proxy.ask(&["SET", "k", "v"]).text() == "OK" && nodes().as_array().unwrap().iter().any(is_slow),
+    );
 }
 
 #[test]

@@ -339,7 +339,7 @@ impl Segments {
         }
         let started = Instant::now();
         current.file.sync().map_err(failed)?;
-        self.metrics.fsync_seconds.record(started.elapsed().as_secs_f64());
+        self.metrics.note_sync(started.elapsed());
         self.durable_lsn = self.lsn;
         self.dirty_since = None;
         Ok(())
@@ -394,7 +394,7 @@ impl Segments {
         let finished = background.poll().map_err(|error| LogError::unsynced(&current.path, error))?;
         if let Some(Synced { lsn, took }) = finished {
             assert!(lsn <= self.lsn, "a background sync covers batches that are not written");
-            self.metrics.fsync_seconds.record(took.as_secs_f64());
+            self.metrics.note_sync(took);
             self.durable_lsn = self.durable_lsn.max(lsn);
         }
         if self.durable_lsn == self.lsn {

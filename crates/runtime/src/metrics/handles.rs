@@ -105,7 +105,7 @@ pub struct GroupMetrics {
 /// The node's write-ahead log.
 #[derive(Clone)]
 pub struct LogMetrics {
-    pub fsync_seconds: Histogram,
+    fsync_seconds: Histogram,
     pub write_bytes: Counter,
     pub batch_records: Histogram,
     pub segments: Gauge,
@@ -251,6 +251,11 @@ impl GroupMetrics {
 }
 
 impl LogMetrics {
+    pub fn note_sync(&self, took: std::time::Duration) {
+        self.fsync_seconds.record(took);
+        super::SYNC_TIMES.record(took);
+    }
+
     pub fn new() -> Self {
         Self {
             fsync_seconds: histogram!(names::LOG_FSYNC_SECONDS),

@@ -23,4 +23,4 @@ pub use metrics::Counter;
 pub use names::{Rendered, install};
 pub use pubsub::PubsubMetrics;
 pub use spill::SpillFigures;
-pub use write_stages::{COMMIT_TIMES, StageTimes, WriteStage, WriteStages};
+pub use write_stages::{COMMIT_TIMES, SYNC_TIMES, StageTimes, WriteStage, WriteStages};

@@ -15,6 +15,8 @@ const STAGE_COUNT: usize = WriteStage::ALL.len();
 /// The time from proposing an entry to applying it, in all groups that this process leads. The status page needs this
 /// beside the sampled writes, which are too few at low rates, and the exported histograms, which cannot be read back.
 pub static COMMIT_TIMES: LatencyHistogram = LatencyHistogram::new();
+/// The same for the syncs of the log.
+pub static SYNC_TIMES: LatencyHistogram = LatencyHistogram::new();
 
 /// A part of a write's time at its leader. Each stage begins where the previous stage ends.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

@@ -8,7 +8,7 @@ const NO_FILES: &str = "ERR a proxy writes no files; send this command to a serv
 const NO_LAYOUT: &str = "ERR a proxy does not manage the cluster; send this command to a server";
 const NO_PASSWORD: &str = "ERR servers admit proxies by their own requirepass; send this command to every server";
 /// The questions of `CLUSTER KVORUM` that a proxy answers.
-const REPORTS: [&str; 6] = ["info", "nodes", "slots", "myid", "status", "events"];
+const REPORTS: [&str; 7] = ["info", "nodes", "slots", "myid", "status", "events", "prefixes"];
 
 /// The error that a proxy gives for this command, if any.
 pub fn refusal(command: NodeCommand, args: &Args<'_>) -> Option<&'static str> {

@@ -30,6 +30,9 @@ pub struct TrafficSample {
     /// How long clients have waited for forwarded commands.
     #[serde(skip)]
     pub waits: Durations,
+    /// The times of the syncs of the log.
+    #[serde(skip)]
+    pub syncs: Durations,
     #[serde(skip)]
     pub evictions_per_second: f64,
 }

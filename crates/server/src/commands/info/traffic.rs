@@ -7,7 +7,7 @@ use kvorum_command::Flag;
 use kvorum_keyspace::Activity;
 use kvorum_runtime::clock::{Boottime, Timestamp};
 use kvorum_runtime::collections::SortedMap;
-use kvorum_runtime::metrics::{COMMIT_TIMES, Role};
+use kvorum_runtime::metrics::{COMMIT_TIMES, Role, SYNC_TIMES};
 use kvorum_topology::NodeId;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
@@ -40,6 +40,7 @@ struct Totals {
     command_count: u64,
     latencies: Durations,
     waits: Durations,
+    syncs: Durations,
     commits: Durations,
 }
 
@@ -48,8 +49,8 @@ struct Totals {
 pub struct SampleDetails {
     /// By the period's end.
     commits: Vec<(i64, Durations)>,
-    /// The waits and the evictions of the same periods.
-    others: Vec<(Durations, f64)>,
+    /// The waits, syncs and evictions of the same periods.
+    others: Vec<(Durations, Durations, f64)>,
 }
 
 /// Takes a sample at the end of each period. Runs until aborted.
@@ -67,6 +68,7 @@ pub async fn record_traffic(diagnostics: &Diagnostics<'_>) {
             time_ms,
             requests_per_second: now.requests.saturating_sub(before.requests) as f64 / seconds,
             evictions_per_second: now.evictions.saturating_sub(before.evictions) as f64 / seconds,
+            syncs: now.syncs.since(&before.syncs),
             waits: now.waits.since(&before.waits),
             hits: now.hits.saturating_sub(before.hits),
             misses: now.misses.saturating_sub(before.misses),
@@ -100,17 +102,18 @@ pub fn traffic_here(diagnostics: &Diagnostics<'_>) -> NodeTraffic {
 
 pub fn details_here(diagnostics: &Diagnostics<'_>) -> SampleDetails {
     let samples = diagnostics.stats.history.samples().into_iter();
-    let (commits, others) =
-        samples.map(|sample| ((sample.time_ms, sample.commits), (sample.waits, sample.evictions_per_second))).unzip();
+    let (commits, others) = samples
+        .map(|sample| ((sample.time_ms, sample.commits), (sample.waits, sample.syncs, sample.evictions_per_second)))
+        .unzip();
     SampleDetails { commits, others }
 }
 
 async fn traffic_at(local: &LocalNode, node: NodeId) -> Option<NodeTraffic> {
     let mut traffic: NodeTraffic = ask(local, node, &Question::Traffic).await?;
     let details: SampleDetails = ask(local, node, &Question::Commits).await.unwrap_or_default();
-    for ((time_ms, commits), (waits, evictions_per_second)) in details.commits.into_iter().zip(details.others) {
+    for ((time_ms, commits), (waits, syncs, evictions_per_second)) in details.commits.into_iter().zip(details.others) {
         if let Some(sample) = traffic.samples.iter_mut().find(|sample| sample.time_ms == time_ms) {
-            *sample = TrafficSample { commits, waits, evictions_per_second, ..std::mem::take(sample) };
+            *sample = TrafficSample { commits, waits, syncs, evictions_per_second, ..std::mem::take(sample) };
         }
     }
     Some(traffic)
@@ -129,7 +132,20 @@ impl Totals {
         };
         let mut commits = Durations::default();
         commits.add(COMMIT_TIMES.counts().buckets());
-        Self { taken: Instant::now(), requests, hits, misses, evictions, command_count, latencies, waits, commits }
+        let mut syncs = Durations::default();
+        syncs.add(SYNC_TIMES.counts().buckets());
+        Self {
+            taken: Instant::now(),
+            requests,
+            hits,
+            misses,
+            evictions,
+            command_count,
+            latencies,
+            waits,
+            syncs,
+            commits,
+        }
     }
 }
 
