@@ -32,5 +32,6 @@ GENERATED_LOADS = {
     "serial": Entry("A serial writer beside steady traffic", steady_loads.measure_serial_writer, 0.3),
     "set-alone": Entry("SET, 1 client", steady_loads.measure_lone_writer, 0.3),
     "set-pipelined": Entry("SET P=16", steady_loads.measure_pipelines, 0.3),
+    "get-pipelined": Entry("GET P=16", steady_loads.measure_read_pipelines, 0.3),
 }
 LOADS = USUAL_LOADS | GENERATED_LOADS

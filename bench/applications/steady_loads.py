@@ -37,12 +37,12 @@ def send(run: Run, flags: str) -> dict[str, Any]:
     return report
 
 
-def measure_first(run: Run, *all_flags: str) -> Outcome:
-    """Runs one generator for each set of flags. The figures are those of the first one's SETs."""
+def measure_first(run: Run, *all_flags: str, command: str = "set") -> Outcome:
+    """Runs one generator for each set of flags. The figures are those of the first one's `command`."""
     send(run, "--fill yes --clients 4 --pipeline 64")
     with run.timed(), ThreadPoolExecutor(len(all_flags)) as pool:
         first, *_ = pool.map(functools.partial(send, run), all_flags)
-    return Outcome(round(first["rps"] * run.seconds), run.seconds, first["set"]["p99"], first["set"]["p50"])
+    return Outcome(round(first["rps"] * run.seconds), run.seconds, first[command]["p99"], first[command]["p50"])
 
 
 def measure_steady_writes(run: Run) -> Outcome:
@@ -59,3 +59,7 @@ def measure_lone_writer(run: Run) -> Outcome:
 
 def measure_pipelines(run: Run) -> Outcome:
     return measure_first(run, "--clients 50 --pipeline 16")
+
+
+def measure_read_pipelines(run: Run) -> Outcome:
+    return measure_first(run, "--clients 50 --pipeline 16 --sets 0 --gets 1", command="get")
