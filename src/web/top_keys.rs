@@ -1,7 +1,8 @@
 //! The status page's tables of keys, prefixes and slow commands, which a POST asks for.
 //!
 //! § Unlike the other reports these hold key names. The visitor logs in as an ordinary client does, needs the commands
-//! that give the same information, and sees only keys that its user may read. Nothing is cached between visitors.
+//! that give the same information, and sees only keys that its user may read. Slow commands are shown whole to a user
+//! with `SLOWLOG GET`, as that command shows them. Nothing is cached between visitors.
 
 use std::sync::Arc;
 

@@ -93,7 +93,7 @@ pub use spec::{
     HotKeysCommand, Job, KeyFlag, KeyRange, LabelCommand, LatencyCommand, Mark, MemoryCommand, Merge, NodeCommand,
     OpCode, Parts, Plain, PlanFn, Precision, PubsubCommand, ReadFn, ReadOutcome, Revocation, Row, Run, ScriptCommand,
     ScriptSource, SearchCommand, SlowlogCommand, Split, SubscriptionKind, Timeout, TransactionCommand, ViewFn, Wait,
-    WorstCase, check_reach, check_reply_size, first_key_slot, key_positions, key_slot_of, key_slots_of, keys_of,
+    Work, WorstCase, check_reach, check_reply_size, first_key_slot, key_positions, key_slot_of, key_slots_of, keys_of,
 };
 
 #[cfg(test)]

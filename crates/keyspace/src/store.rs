@@ -329,18 +329,6 @@ impl Keyspace {
         self.context.lookups.total()
     }
 
-    /// The part of [`Self::lookups`] that this thread has counted.
-    pub fn own_lookups(&self) -> (u64, u64) {
-        self.context.lookups.own().read()
-    }
-
-    /// Takes back the lookups since [`Self::own_lookups`] returned `before`, for reads that another node counts.
-    pub fn uncount_lookups(&self, before: (u64, u64)) {
-        if self.own_lookups() != before {
-            self.context.lookups.own().set(before);
-        }
-    }
-
     /// Bytes that ops have computed on since the process started. Replaying those ops would take that work again.
     pub fn computed_bytes(&self) -> u64 {
         self.computed_bytes.load(Relaxed)

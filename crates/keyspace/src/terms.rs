@@ -61,7 +61,7 @@ pub struct Marking {
     pub untouched: bool,
     /// Their counter counts, not their age.
     pub by_frequency: bool,
-    /// The read is only tried out, and counts as neither a hit nor a miss.
+    /// The read is only tried out or repeated, and counts as neither a hit nor a miss.
     pub is_trial: bool,
 }
 

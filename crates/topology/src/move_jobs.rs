@@ -158,9 +158,12 @@ impl Event {
     }
 }
 
-/// Replicas and leaderships move at the same time as slots, so their events do not end a job. Any other event does.
-fn is_beside_jobs(Event { what, .. }: &Event) -> bool {
-    what.starts_with("a replica ") || what.starts_with("group") && !what.ends_with(DISSOLVED)
+/// Replicas and leaderships move at the same time as slots, and proxies die at any time, so their events do not end a
+/// job. Any other event does.
+fn is_beside_jobs(event @ Event { what, .. }: &Event) -> bool {
+    event.is_loss_of_proxies()
+        || what.starts_with("a replica ")
+        || what.starts_with("group") && !what.ends_with(DISSOLVED)
 }
 
 /// The part of a reason that identifies a job: the text before its first number. A reason that names a group to be

@@ -15,7 +15,7 @@ use crate::harness::requests::{check, connect, say};
 use crate::harness::shim::Shim;
 use crate::harness::transfer::succeed;
 use crate::harness::users::log_in;
-use crate::harness::{Cluster, Connection, KVORUM, Node, WAIT, eventually};
+use crate::harness::{Cluster, Connection, KVORUM, Node, Reply, WAIT, eventually};
 
 const SLOW_SCRIPT: &str = "for i = 1, 1e7 do end";
 
@@ -131,6 +131,18 @@ fn the_slow_log_names_the_command_that_held_the_leader_up_and_its_client() {
     let script = listed["commands"].as_array().unwrap().iter().find(|slow| slow["arguments"][0] == "EVAL").unwrap();
     assert_eq!(script["node"], cluster.nodes[cluster.leader_of("{z}none")].address().to_string());
     assert_eq!((&script["client_address"], &script["client_name"]), (&address.into(), &"reports".into()));
+
+    // Neither a peer that goes nor the wait for it changes the log.
+    let is_script = |entry: &&Reply| entry.text().contains(SLOW_SCRIPT);
+    let script_id = || one.ask(&["SLOWLOG", "GET", "-1"]).items().iter().find(is_script).unwrap().items()[0].text();
+    let id = script_id();
+    let follower = &cluster.nodes[(cluster.leader_of("{z}none") + 1) % 3];
+    follower.signal("STOP");
+    say(client, "INFO stats");
+    assert_eq!(script_id(), id);
+    let is_a_wait = |entry: &Reply| entry.text().contains("INFO") && entry.items()[2].text().len() > 6;
+    assert!(!one.ask(&["SLOWLOG", "GET", "-1"]).items().iter().any(is_a_wait));
+    follower.signal("CONT");
     assert_eq!(say(client, "SLOWLOG RESET"), "OK");
     assert!(!say(&mut other.connect(), "SLOWLOG GET -1").contains("{z}"));
 }
@@ -194,6 +206,25 @@ fn a_prefix_that_floods_the_cache_stands_out() {
     let at_proxy = Command::new(KVORUM).args(["cluster", "prefixes", "--node", &proxy.address().to_string()]).output();
     let text = String::from_utf8(at_proxy.unwrap().stdout).unwrap();
     assert!(text.starts_with("PREFIX") && text.lines().nth(1).unwrap().starts_with("app:crawl:"), "{text}");
+}
+
+#[test]
+fn a_read_behind_a_forwarded_write_is_sampled_once_although_every_replica_runs_it() {
+    let cluster = Cluster::start(3, PLAIN);
+    let proxy = start_proxy(&cluster, &[]);
+    let client = &mut connect(&proxy);
+    let mut miss_count = 0.0;
+    let table = thread::scope(|scope| {
+        let asking = scope.spawn(|| post(&proxy, "prefixes", &[]).json());
+        while !asking.is_finished() {
+            say(client, "SET k v ; GET lost:k");
+            miss_count += 1.0;
+        }
+        asking.join().unwrap()
+    });
+    let rate: f64 =
+        table["prefixes"].as_array().unwrap().iter().map(|row| row["misses_per_second"].as_f64().unwrap()).sum();
+    assert!(0.0 < rate && 3.0 * rate < 1.2 * miss_count, "{miss_count} in {table}");
 }
 
 #[test]

@@ -59,6 +59,7 @@ pub(crate) use split::Layout;
 pub use split::{Merge, Parts, Split};
 pub use syntax::{Argument, ArgumentType};
 pub use wait::Wait;
+pub use work::Work;
 pub use worst_case::WorstCase;
 pub(crate) use worst_case::{Growth, SLACK_BYTES, Scores, ScoresFn, UNBOUNDED, WorstCaseFn};
 pub use write_view::{DbMut, Expiry, Occasion};

@@ -125,9 +125,7 @@ pub fn whole_plan(now: &Situation<'_>, slots: &SlotWeights) -> Vec<PlannedStep> 
 }
 
 /// How many slots each group will get in the batches that the scheduler has yet to start.
-pub(super) fn later_moves(now: &Situation<'_>, slots: &SlotWeights) -> SortedMap<GroupId, usize> {
-    // An operator's moves do not make the scheduler balance more closely.
-    let tolerance = if now.topology.held_count() == 0 { EVEN } else { UNEVEN };
+pub(super) fn later_moves(now: &Situation<'_>, slots: &SlotWeights, tolerance: f64) -> SortedMap<GroupId, usize> {
     let mut counts = SortedMap::new();
     for (op, _) in simulate(now, Some(now.topology.clone()), slots, tolerance) {
         if let MetaOp::StartMoves { to, slots, .. } = op {

@@ -5,9 +5,12 @@
 //! 1 | count / 2, 3 bits | fingerprint, 12 bits
 //! ```
 //! A false match only gives a new key a head start. Every replica keeps its own table, and none is stored.
+//!
+//! § The table is allocated at the first eviction, when the node is full. So it counts as data before that.
 
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
+use kvorum_runtime::meter;
 use parking_lot::Mutex;
 
 const ENTRIES_PER_BUCKET: u64 = 4;
@@ -19,32 +22,30 @@ const COUNT_SHIFT: u32 = 12;
 pub struct Ghosts {
     /// Empty until a key is evicted.
     buckets: Mutex<Vec<[u16; ENTRIES_PER_BUCKET as usize]>>,
-    wanted_buckets: AtomicU64,
-    bytes: AtomicU64,
+    /// How many buckets the table has, or will have.
+    bucket_count: AtomicU64,
 }
 
 impl Ghosts {
     pub fn bytes(&self) -> u64 {
-        self.bytes.load(Relaxed)
+        self.bucket_count.load(Relaxed) * size_of::<[u16; ENTRIES_PER_BUCKET as usize]>() as u64
     }
 
     /// Sizes the table for so many resident keys. A table whose size is off by more than half is dropped.
     pub fn fit(&self, keys: u64) {
         let wanted = keys.div_ceil(ENTRIES_PER_BUCKET);
-        self.wanted_buckets.store(wanted, Relaxed);
-        let present = self.bytes() / (ENTRIES_PER_BUCKET * 2);
-        if present > 0 && (2 * present > 3 * wanted || 3 * present < 2 * wanted) {
-            let mut buckets = self.buckets.lock();
+        let present = self.bucket_count.load(Relaxed);
+        let mut buckets = self.buckets.lock();
+        if buckets.is_empty() || 2 * present > 3 * wanted || 3 * present < 2 * wanted {
             *buckets = Vec::new();
-            self.bytes.store(0, Relaxed);
+            self.bucket_count.store(wanted, Relaxed);
         }
     }
 
     pub fn insert(&self, hash: u32, count: u8) {
         let mut buckets = self.buckets.lock();
         if buckets.is_empty() {
-            *buckets = vec![Default::default(); self.wanted_buckets.load(Relaxed) as usize];
-            self.bytes.store(size_of_val(&buckets[..]) as u64, Relaxed);
+            *buckets = meter::set_aside(|| vec![Default::default(); self.bucket_count.load(Relaxed) as usize]);
         }
         let index = index(hash, buckets.len());
         if let Some(bucket) = buckets.get_mut(index) {
@@ -87,11 +88,13 @@ mod tests {
     }
 
     #[test]
-    fn the_table_takes_two_bytes_per_key_and_only_once_a_key_is_evicted() {
+    fn the_table_takes_two_bytes_per_key_that_count_before_a_key_is_evicted() {
         let ghosts = Ghosts::default();
         ghosts.fit(1000);
-        assert_eq!(ghosts.bytes(), 0);
+        assert_eq!((ghosts.bytes(), ghosts.buckets.lock().len()), (2000, 0));
+        let span = meter::Span::begin();
         ghosts.insert(7, 0);
+        assert_eq!((span.bounded_bytes(), ghosts.buckets.lock().len()), (0, 250));
         ghosts.fit(1200);
         assert_eq!(ghosts.bytes(), 2000);
         ghosts.fit(0);

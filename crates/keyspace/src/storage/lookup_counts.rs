@@ -44,11 +44,11 @@ impl LookupCounts {
 }
 
 impl Stripe {
-    pub fn read(&self) -> (u64, u64) {
+    fn read(&self) -> (u64, u64) {
         (self.hits.load(Relaxed), self.misses.load(Relaxed))
     }
 
-    pub fn set(&self, (hits, misses): (u64, u64)) {
+    fn set(&self, (hits, misses): (u64, u64)) {
         self.hits.store(hits, Relaxed);
         self.misses.store(misses, Relaxed);
     }

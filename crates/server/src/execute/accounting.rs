@@ -103,7 +103,7 @@ impl<'a> Accounting<'a> {
             }
         }
         if timing.worked >= self.observed_from {
-            self.observe(row, reply, timing.worked, details());
+            self.observe(row, reply, timing, details());
         }
     }
 
@@ -186,14 +186,16 @@ impl<'a> Accounting<'a> {
     }
 
     #[cold]
-    fn observe(&mut self, row: &'static Row, reply: &[u8], worked: Duration, details: Details<'a>) {
+    fn observe(&mut self, row: &'static Row, reply: &[u8], Timing { worked, waited }: Timing, details: Details<'a>) {
         if self.feeds_monitors {
             self.shared.monitors.feed(Source::Client(self.session.client.addr), self.session.database, &details.args);
         }
         if self.shared.hot_keys.is_on() && !is_redirect(reply) {
             self.note_hot(row, worked, details);
         }
-        self.note_if_slow(row, details.args, worked);
+        if waited.is_none() || !worked.is_zero() {
+            self.note_if_slow(row, details.args, worked);
+        }
     }
 
     fn note_if_slow(&self, row: &'static Row, args: Args<'_>, worked: Duration) {

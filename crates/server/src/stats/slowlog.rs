@@ -47,7 +47,6 @@ pub struct SlowPage {
     pub entries: Vec<SlowEntry>,
     /// How many entries the log has.
     pub len: usize,
-    pub next_id: u64,
 }
 
 #[derive(Debug)]
@@ -110,7 +109,7 @@ impl SlowLog {
             bytes <= bytes_max
         };
         let entries = ring.entries.iter().take(count).take_while(fits).cloned().collect();
-        SlowPage { entries, len: ring.entries.len(), next_id: ring.next_id }
+        SlowPage { entries, len: ring.entries.len() }
     }
 
     pub fn len(&self) -> usize {

@@ -18,7 +18,6 @@ impl EntryRun<'_> {
         let Marker { call, kind, first_op, op_count, is_resp3, reads, note } = marker;
         self.apply_until(first_op)?;
         let count = op_count as usize + reads.len();
-        let lookups = self.state.keyspace.own_lookups();
         // § Only the leader has set memory aside for the reply, so a replica must not build more of it than it can
         // keep.
         let mut reply = Reply::kept_up_to(if is_resp3 { Protocol::Resp3 } else { Protocol::Resp2 }, KEPT_BYTES_MAX);
@@ -36,7 +35,6 @@ impl EntryRun<'_> {
             }
             ends.push(reply.len() as u32);
         }
-        self.state.keyspace.uncount_lookups(lookups);
         self.apply_until(first_op + op_count)?;
         let goes_on_waiting = match kind {
             MarkerKind::Commands => false,
@@ -51,7 +49,8 @@ impl EntryRun<'_> {
 
     /// Answers a read from a marker. False if the command is unknown here, or is long work, which only the leader does.
     fn answer_read(&mut self, read: &MarkedRead, reply: &mut Reply) -> bool {
-        let marking = Marking { untouched: true, ..Marking::default() };
+        // The leader counts its hit or miss.
+        let marking = Marking { untouched: true, is_trial: true, ..Marking::default() };
         read.request().is_some_and(|(target, args)| self.read(target, &args, read.database, marking, reply).is_none())
     }
 }

@@ -29,21 +29,29 @@ pub struct SlowCommands {
 
 pub async fn slowlog(command: SlowlogCommand, args: &Args<'_>, context: &mut CommandContext<'_>) {
     let diagnostics = context.shared.diagnostics();
-    let is_plain = !context.shared.config.cluster_enabled;
+    let config = &context.shared.config;
+    let has_others = config.is_proxy || diagnostics.local.control.replicas.topology().nodes().len() > 1;
+    let covers_cluster = has_others && !config.cluster_enabled;
     match command {
         SlowlogCommand::Len => {
-            let len: usize = pages(0, is_plain, &diagnostics).await.values().map(|page| page.len).sum();
+            let len: usize = pages(0, covers_cluster, &diagnostics).await.values().map(|page| page.len).sum();
             context.reply.integer(len as i64);
         }
         SlowlogCommand::Reset => {
             diagnostics.slowlog.reset();
-            if is_plain {
+            if covers_cluster {
                 Survey::ResetSlowLog.ask_everywhere::<()>(&diagnostics).await;
             }
             context.reply.ok();
         }
         SlowlogCommand::Get => match slowlog_count(args) {
-            Ok(count) => reply_with(&merged(pages(count, is_plain, &diagnostics).await, count), context.reply),
+            Ok(count) if covers_cluster => {
+                let entries = merged(pages(count, true, &diagnostics).await, count).into_iter();
+                let entries: Vec<_> =
+                    entries.map(|(_, entry)| SlowEntry { id: id_in_cluster(&entry), ..entry }).collect();
+                reply_with(&entries, context.reply);
+            }
+            Ok(count) => reply_with(&diagnostics.slowlog.newest(count, usize::MAX).entries, context.reply),
             Err(error) => error.reply(context.reply),
         },
     }
@@ -65,15 +73,19 @@ async fn pages(count: usize, asks_peers: bool, diagnostics: &Diagnostics<'_>) ->
     pages
 }
 
-/// Newest first. The ids count the entries of all logs, so they rise with every entry, as monitoring expects.
+/// Newest first.
 fn merged(pages: SortedMap<NodeId, SlowPage>, count: usize) -> Vec<(NodeId, SlowEntry)> {
-    let next_id = pages.values().map(|page| page.next_id).fold(0, u64::saturating_add);
     let of_node = |(node, page): (NodeId, SlowPage)| page.entries.into_iter().map(move |entry| (node, entry));
     let mut entries: Vec<_> = pages.into_iter().flat_map(of_node).collect();
     entries.sort_by_key(|(_, entry)| Reverse(entry.at));
     entries.truncate(count);
-    entries.iter_mut().zip((0..next_id).rev()).for_each(|((_, entry), id)| entry.id = id);
     entries
+}
+
+/// An entry's id among those of several nodes. § Monitoring remembers the highest id that it has seen. So ids follow
+/// the time, and stay as they are when nodes come, go or restart.
+fn id_in_cluster(entry: &SlowEntry) -> u64 {
+    entry.at.as_ms().unsigned_abs() * 1000 + entry.id % 1000
 }
 
 fn slowlog_count(args: &Args<'_>) -> Result<usize, WireError> {
@@ -87,9 +99,9 @@ fn slowlog_count(args: &Args<'_>) -> Result<usize, WireError> {
     }
 }
 
-fn reply_with(entries: &[(NodeId, SlowEntry)], reply: &mut Reply) {
+fn reply_with(entries: &[SlowEntry], reply: &mut Reply) {
     reply.array(entries.len());
-    for (_, entry) in entries {
+    for entry in entries {
         reply.array(6);
         reply.integer(entry.id as i64);
         reply.integer(entry.at.as_ms() / 1000);

@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use kvorum_command::{NodeCommand, PubsubCommand, Row, Run, Target, WireError, table};
+use kvorum_command::{NodeCommand, PubsubCommand, Row, Run, Target, WireError, Work, table};
 use kvorum_protocol::slot::KeySlot;
 use kvorum_protocol::{Args, Reply, Requests};
 use kvorum_runtime::clock::Boottime;
@@ -431,10 +431,12 @@ impl Pipeline<'_, '_> {
         }
         // CLIENT LIST shows the request that is running as part of the query buffer.
         self.session.client.memory.query_bytes.store(self.bytes.len(), Ordering::Relaxed);
-        let (flow, mark) = self.run_watched(&args, command).await;
+        let ((flow, mark), polled) = task::polled_time(std::pin::pin!(self.run_watched(&args, command))).await;
         // As in Redis, what WAIT and SYNC wait for is not work.
         let took = match command {
             NodeCommand::Wait | NodeCommand::Sync => Duration::ZERO,
+            // Such a command has no work on other threads or nodes, so it only waits for a commit or a silent peer.
+            _ if row.work == Work::Request => polled,
             _ => Boottime::now().saturating_since(began),
         };
         self.account_last(request, row, mark, Timing::local(took));
