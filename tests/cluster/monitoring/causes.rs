@@ -200,9 +200,9 @@ fn a_prefix_that_floods_the_cache_stands_out() {
     let kept_count: u64 = say(client, "DBSIZE").parse().unwrap();
     let [.., evicted_count, _] = activity(&proxy);
     assert!((1..=count as u64 * 120 / 100 - kept_count).contains(&evicted_count), "{evicted_count} of {count}");
-    let traffic = get(&proxy, "/api/v1/traffic").json();
-    let samples = traffic["samples"].as_array().unwrap();
-    assert!(samples.iter().any(|sample| sample["evictions_per_second"].as_f64() > Some(0.0)), "{traffic}");
+    let traffic = || get(&proxy, "/api/v1/traffic").json();
+    let has_evictions = |sample: &Value| sample["evictions_per_second"].as_f64() > Some(0.0);
+    eventually(WAIT, || traffic().to_string(), || traffic()["samples"].as_array().unwrap().iter().any(has_evictions));
     let at_proxy = Command::new(KVORUM).args(["cluster", "prefixes", "--node", &proxy.address().to_string()]).output();
     let text = String::from_utf8(at_proxy.unwrap().stdout).unwrap();
     assert!(text.starts_with("PREFIX") && text.lines().nth(1).unwrap().starts_with("app:crawl:"), "{text}");
