@@ -324,7 +324,7 @@ fn start_upkeep(background: &mut JoinSet<()>, shared: &Arc<Shared>, formation: &
     }
     background.start(kvorum_control::plane::roll_out_key(control.clone()));
     background.start(control.members.clone().forget_absent_proxies());
-    background.start(control.members.clone().record_outages());
+    background.start(control.members.clone().record_outage());
     background.start(relay_messages(shared.clone()));
     background.start(end_moved_subscriptions(shared.clone()));
     background.start(meeting::answer(shared.clone()));

@@ -13,6 +13,7 @@ use serde::{Deserialize, Serialize};
 use super::{Epoch, GroupId, MetaOp, MetaOutcome, Move, MoveId, MoveState, NodeId, NodeInfo, ReplicaId, Topology};
 use crate::move_jobs::{DISSOLVED, JobStep};
 
+const MAJORITY_DOWN: &str = "they were a majority";
 const PROXY_LOST: &str = "no server has a connection, and no orderly stop was announced";
 const PROXY_EVENT_COUNT_MAX: usize = 10;
 const ON_REQUEST: &str = "an operator asked for it";
@@ -64,6 +65,10 @@ fn bounded(why: &str) -> String {
 }
 
 impl Event {
+    pub fn is_end_of_outage(&self) -> bool {
+        self.why == MAJORITY_DOWN
+    }
+
     pub fn is_loss_of_proxies(&self) -> bool {
         self.why == PROXY_LOST
     }
@@ -125,10 +130,7 @@ impl Topology {
             MetaOp::LoseProxies { nodes } => (bounded(&before.lost_proxies(nodes)), PROXY_LOST),
             MetaOp::EndOutage { down, .. } => {
                 let names = Vec::from_iter(down.iter().map(|node| self.name_of(*node))).join(", ");
-                (
-                    bounded(&format!("an OUTAGE has ended, in which these nodes were down: {names}")),
-                    "they were a majority",
-                )
+                (bounded(&format!("an OUTAGE has ended, in which these nodes were down: {names}")), MAJORITY_DOWN)
             }
             MetaOp::CutOnlyCopy { node, .. } => self.cut_text(*node),
             MetaOp::EvenSlots => ("slots are to be evened out".to_owned(), ON_REQUEST),

@@ -56,8 +56,8 @@ fn an_outage_leaves_an_event_and_a_rolling_restart_does_not() {
     cluster.wait_ready();
     wait_for_page(&cluster.nodes[0], "/api/v1/events", "OUTAGE");
     let events = report(&cluster.nodes[0], "events");
-    let mut outages = events["events"].as_array().unwrap().iter().filter(|event| event.to_string().contains("OUTAGE"));
-    assert!(outages.all(|event| event["time_ms"].as_u64() >= Some(killed_ms)), "{events}");
+    let outages = events["events"].as_array().unwrap().iter().filter(|event| event.to_string().contains("OUTAGE"));
+    assert_eq!(Vec::from_iter(outages.map(|event| event["time_ms"].as_u64() >= Some(killed_ms))), [true], "{events}");
 }
 
 #[test]

@@ -77,7 +77,7 @@ async fn answer(control: &Arc<ControlPlane>, kind: Ask, body: &Bytes) -> Vec<u8>
             encode(&postcard::from_bytes(body).ok().and_then(|client| control.peers.hear_map_reload(client)))
         }
         Ask::ReplicaCountMax => encode(&control.replicas.replica_count_max()),
-        Ask::FirstTerm => encode(&control.members.first_term()),
+        Ask::Comeback => encode(&control.members.time_since_comeback()),
         Ask::History => encode(&*control.replicas.space().history_seconds.lock()),
         Ask::LedGroups => control.reports.encoded_led_groups().await,
         Ask::Move => control.moves.answer_move(ClockOffset::NONE, body).await,

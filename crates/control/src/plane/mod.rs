@@ -50,7 +50,7 @@
 //! | `members/group_count` | topologies | logs this node's `cluster-enabled` |
 //! | `members/rollback` | a timer | tells nodes that they have lost entries |
 //! | `members/recovery` | the start | on a restarted node in memory, has the lost replicas replaced |
-//! | `members/outages` | routes | on the meta group's leader, records that a majority was down |
+//! | `members/outages` | the start | on a restarted node, records that a majority was down |
 //! | `members/roster` | a timer | on the meta group's leader, forgets absent proxies |
 
 mod answers;

@@ -110,8 +110,8 @@ ask_kinds! {
     MapReload = 115, level 8;
     /// Report how many data replicas fit into the receiver's memory. The body is empty.
     ReplicaCountMax = 120, level 8;
-    /// Report the first term in which the receiver has seen a meta leader; see `members/outages.rs`.
-    FirstTerm = 121, level 8;
+    /// Report how long ago the receiver came back from a restart. The body is empty; see `members/outages.rs`.
+    Comeback = 121, level 8;
     /// A step of a move from a group whose clock has an offset; see `move_calls.rs`.
     OffsetMove = 130, level 8;
 }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use tokio::sync::watch;
 
-use crate::plane::members::outages::FirstLeader;
+use crate::plane::members::outages::Comeback;
 use crate::plane::members::recovery::Recovery;
 use crate::plane::members::rollback::Rollback;
 use crate::plane::meta::Meta;
@@ -24,7 +24,7 @@ pub struct Members {
     pub(super) reports: Arc<Reports>,
     pub(super) rollback: Rollback,
     pub(super) recovery: Recovery,
-    pub(super) first_leader: FirstLeader,
+    pub(super) comeback: Comeback,
     removed: watch::Sender<bool>,
 }
 
@@ -47,7 +47,7 @@ impl Members {
             reports: reports.clone(),
             rollback: Rollback::default(),
             recovery,
-            first_leader: FirstLeader::new(is_restart),
+            comeback: Comeback::new(is_restart),
             removed: watch::Sender::default(),
         }
     }

@@ -1,13 +1,15 @@
 //! Records an event when the cluster comes back from an outage.
 //!
-//! Nothing can be logged while a majority is down, so the meta group's next leader tells of it afterwards. A node was
-//! down if it is still away, or if this leader is the first that it has seen since its start.
+//! Nothing can be logged while a majority is down, so the nodes that have restarted tell of it afterwards. When such a
+//! node first sees a leader, it asks which others were down with it. Those are the nodes that are still away, and those
+//! that have restarted too and had seen no leader when this node started.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use kvorum_raft::Ask;
+use kvorum_runtime::clock::Timestamp;
 use kvorum_runtime::collections::CollectTree;
 use kvorum_runtime::feature::Feature;
 use kvorum_topology::{GroupId, MetaOp, MetaRole, NodeId};
@@ -15,81 +17,75 @@ use tokio::time::Instant;
 
 use crate::plane::members::handle::Members;
 
-const TRY_COUNT_MAX: usize = 10;
-const RETRY_PAUSE: Duration = Duration::from_millis(200);
+/// The meta group may elect its leader later than the others.
+const TRY_COUNT_MAX: usize = 60;
+const RETRY_PAUSE: Duration = Duration::from_millis(500);
 
-/// When this process has first seen a leader of the meta group.
+/// How this process has begun.
 #[derive(Debug)]
-pub(super) struct FirstLeader {
-    started: Instant,
-    /// With the leader's term.
-    seen: OnceLock<(u64, Instant)>,
+pub(super) struct Comeback {
+    /// `None` for a new node, which has missed nothing.
+    restarted: Option<(Instant, Timestamp)>,
+    first_leader_seen: OnceLock<Instant>,
 }
 
-impl FirstLeader {
-    /// A new node has missed nothing, so it counts as having seen the term 0.
+impl Comeback {
     pub fn new(is_restart: bool) -> Self {
-        let started = Instant::now();
-        Self { started, seen: if is_restart { OnceLock::new() } else { OnceLock::from((0, started)) } }
+        let restarted = is_restart.then(|| (Instant::now(), Timestamp::wall_now()));
+        Self { restarted, first_leader_seen: OnceLock::new() }
     }
 }
 
 impl Members {
-    /// Runs until aborted. § It judges a term at once, because a node that stops later was not down in between.
-    pub async fn record_outages(self: Arc<Self>) {
+    /// Ends soon after this node has seen a leader.
+    pub async fn record_outage(self: Arc<Self>) {
+        let Some((started, started_at)) = self.comeback.restarted else { return };
         let mut changes = self.routes.changes();
-        let mut judged_term = 0;
-        loop {
-            self.first_term();
-            if let Some(term) = self.meta_term().filter(|term| *term > judged_term && self.meta.leads()) {
-                judged_term = term;
-                if let Some(down) = self.majority_down_before(term).await {
-                    self.record_outage(down).await;
-                }
-            } else if changes.changed().await.is_err() {
+        while !self.has_seen_leader() {
+            if changes.changed().await.is_err() {
                 return;
             }
         }
-    }
-
-    /// The term of the first leader that this process has seen, and how long ago that was.
-    pub(in crate::plane) fn first_term(&self) -> Option<(u64, Duration)> {
-        if let Some(term) = self.meta_term() {
-            self.first_leader.seen.get_or_init(|| (term, Instant::now()));
-        }
-        self.first_leader.seen.get().map(|(term, at)| (*term, at.elapsed()))
-    }
-
-    fn meta_term(&self) -> Option<u64> {
-        self.routes.hints().leader(GroupId::META).filter(|_| self.routes.is_led(GroupId::META)).map(|hint| hint.term)
-    }
-
-    /// The voters that were down, if the others were no quorum.
-    async fn majority_down_before(&self, term: u64) -> Option<BTreeSet<NodeId>> {
-        let topology = self.replicas.newest_topology();
-        if topology.level() < Feature::IncidentEvents.level() {
-            return None;
-        }
-        let reachable = self.peers.reachable();
-        let first_terms = self.reports.ask_all_nodes(Ask::FirstTerm, self.first_term()).await;
-        let members = topology.meta_members().into_values();
-        let voters: Vec<NodeId> = members.filter(|(_, role)| *role == MetaRole::Voter).map(|(node, _)| node).collect();
-        // A leader that restarts quickly keeps its term, so the term alone does not tell.
-        let is_this = |(first, ago): (u64, Duration)| first >= term && ago <= self.first_leader.started.elapsed();
-        let is_fresh = |node| first_terms.get(node).is_some_and(|first| first.is_none_or(is_this));
-        let down: BTreeSet<NodeId> =
-            voters.iter().filter(|node| !reachable.contains(node) || is_fresh(node)).copied().collect_tree();
-        (2 * (voters.len() - down.len()) <= voters.len()).then_some(down)
-    }
-
-    /// The op fails if another one has raised the epoch meanwhile.
-    async fn record_outage(&self, down: BTreeSet<NodeId>) {
+        let Some(down) = self.majority_down_with_this_node(started).await else { return };
         for _ in 0..TRY_COUNT_MAX {
-            let op = MetaOp::EndOutage { epoch: self.replicas.newest_topology().epoch(), down: down.clone() };
-            if self.meta.propose(&op).await.is_ok() {
+            // § The other nodes that were down try the same. The epoch lets only one of them succeed.
+            let topology = self.replicas.newest_topology();
+            let is_recorded = topology.events().iter().any(|event| event.at >= started_at && event.is_end_of_outage());
+            let op = MetaOp::EndOutage { epoch: topology.epoch(), down: down.clone() };
+            if is_recorded || self.meta.propose_anywhere(&op).await.is_ok() {
                 return;
             }
             tokio::time::sleep(RETRY_PAUSE).await;
         }
+    }
+
+    /// The time since this process has first seen a leader, or zero. `None` unless the node has restarted.
+    pub(in crate::plane) fn time_since_comeback(&self) -> Option<Duration> {
+        self.has_seen_leader();
+        self.comeback.restarted.map(|_| self.comeback.first_leader_seen.get().map_or(Duration::ZERO, Instant::elapsed))
+    }
+
+    fn has_seen_leader(&self) -> bool {
+        if self.replicas.topology().groups_in_use().chain([GroupId::META]).any(|group| self.routes.is_led(group)) {
+            self.comeback.first_leader_seen.get_or_init(Instant::now);
+        }
+        self.comeback.first_leader_seen.get().is_some()
+    }
+
+    /// The meta group's voters that were down, if the others were no quorum.
+    async fn majority_down_with_this_node(&self, started: Instant) -> Option<BTreeSet<NodeId>> {
+        let topology = self.replicas.newest_topology();
+        if topology.level() < Feature::IncidentEvents.level() {
+            return None;
+        }
+        let members = topology.meta_members().into_values();
+        let voters: Vec<NodeId> = members.filter(|(_, role)| *role == MetaRole::Voter).map(|(node, _)| node).collect();
+        let is_away = |node: &NodeId| *node != self.replicas.node() && !self.peers.is_present(*node);
+        let mut down: BTreeSet<NodeId> = voters.iter().copied().filter(is_away).collect_tree();
+        let comebacks = self.reports.ask_all_nodes(Ask::Comeback, self.time_since_comeback()).await;
+        let uptime = started.elapsed();
+        let was_down = |node: &NodeId| comebacks.get(node).copied().flatten().is_some_and(|ago| ago <= uptime);
+        down.extend(voters.iter().copied().filter(was_down));
+        (2 * (voters.len() - down.len()) <= voters.len()).then_some(down)
     }
 }
