@@ -162,13 +162,13 @@ mod tests {
             prefixes.add(key.as_bytes(), &[(Figure::Keys, 1)]);
             assert!(prefixes.0.len() < PREFIX_COUNT_MAX);
         }
-        prefixes.add(b"gone:1", &[(misses, 500)]);
+        prefixes.add(b"gone:1", &[(misses, 5000)]);
         prefixes.fold(20, 0.01);
         let rows = prefixes.ranked();
         let shown = |(prefix, sums): &(Vec<u8>, Sums)| {
             format!("{} {} {}", prefix.escape_ascii(), sums.get(Figure::Keys), sums.get(misses))
         };
-        let expected = ["gone: 0 500", "app:user: 20000 0", "app:user:7:cart: 10000 0", " 5000 0", "page/ 5000 0"];
+        let expected = ["gone: 0 5000", "app:user: 20000 0", "app:user:7:cart: 10000 0", " 5000 0", "page/ 5000 0"];
         assert_eq!(rows.iter().map(shown).collect::<Vec<_>>(), expected);
     }
 }
