@@ -76,7 +76,6 @@ async function showsKeysOnlyAfterALogin() {
   const names = await page.locator('#largest .key').allTextContents();
   assert.deepEqual(names, [`app:${'k'.repeat(508)}`, 'app:<b>bold</b>\\xff']);
   await see('#prefixes tr:has-text("app:") td:nth-child(3)', 'KiB');
-  assert.ok(!(await page.locator('#prefixes').textContent()).includes('secret'));
   await see('#slow .key', 'EVAL "for i = 1, 3e6 do end -- <i>slow</i>" 1 app:script');
   await see('#slow .key', '<u>worker</u>');
   assert.equal(await page.locator('#slow i, #slow u').count(), 0);

@@ -1,7 +1,5 @@
 //! The reports behind the status page are true after an incident, and during a long change.
 
-use std::time::Duration;
-
 use serde_json::Value;
 
 use crate::harness::flags::PLAIN;
@@ -10,10 +8,7 @@ use crate::harness::launch::restart;
 use crate::harness::proxies::{start_pair, start_proxy};
 use crate::harness::queries::{wait_for_page, wait_ready};
 use crate::harness::requests::{connect, say};
-use crate::harness::{Cluster, Node, WAIT, eventually, eventually_with_backoff};
-
-/// A debug build on a busy machine moves about two slots a second.
-const BATCHES_WAIT: Duration = Duration::from_secs(180);
+use crate::harness::{Cluster, LONG_WAIT, Node, WAIT, eventually, eventually_with_backoff};
 
 fn report(node: &Node, name: &str) -> Value {
     get(node, &format!("/api/v1/{name}")).json()
@@ -77,7 +72,7 @@ fn ci_between_two_batches_the_slots_of_the_whole_change_remain() {
     assert_eq!(say(client, "CLUSTER KVORUM SET-GROUPS 3"), "OK");
     // Each report simulates the rest of the change, so frequent ones would slow a debug build down.
     eventually_with_backoff(
-        BATCHES_WAIT,
+        LONG_WAIT,
         || report(node, "cluster").to_string(),
         || {
             let events = report(node, "events").to_string();

@@ -24,7 +24,9 @@ pub(super) async fn of_cluster(shared: &Shared) -> ActivityCounts {
     let reports = Survey::Activity.ask_peers::<ActivityReport>(&shared.diagnostics()).await;
     let topology = shared.local.control.replicas.topology();
     let mut activity = shared.cluster_activity.lock();
-    reports.into_iter().for_each(|(node, report)| activity.add(node, report));
+    for (node, report) in reports {
+        activity.add(node, report);
+    }
     activity.retain(|node| topology.node(node).is_some());
     activity.sums
 }
