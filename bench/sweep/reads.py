@@ -48,6 +48,7 @@ READS = {
         SCAN 0 COUNT {n}
         SCAN 0 MATCH none COUNT {n}
         DEBUG DIGEST
+        CLUSTER KVORUM PREFIXES
         EVAL return~#redis.call('KEYS','*') 0; EVAL_RO return~1 0
         MULTI; KEYS *; EXEC
         WATCH [k{j}]; UNWATCH; MULTI; DISCARD; WAIT 0 1; WAITAOF 0 0 1
