@@ -244,17 +244,17 @@ impl RequestReader {
         self.begun.and_then(|begun| Some(begun.next + begun.length? + 2)).unwrap_or(0)
     }
 
+    /// The words that have arrived of the array that has begun, and its announced number of words. `bytes` are the
+    /// unconsumed bytes.
+    pub fn begun_words<'a>(&'a self, bytes: &'a [u8]) -> Option<(Args<'a>, usize)> {
+        Some((Args::new(bytes, &self.partial), self.partial.len() + self.begun?.remaining))
+    }
+
     /// The word that `decode` is waiting for, if any. `bytes` are the unconsumed bytes.
     pub fn awaited_word<'a>(&'a self, bytes: &'a [u8]) -> Option<AwaitedWord<'a>> {
-        let Begun { remaining, length, .. } = self.begun?;
-        let length = length?;
-        let before = Args::new(bytes, &self.partial);
-        Some(AwaitedWord {
-            before,
-            length,
-            total_length: self.partial_bytes + length,
-            word_count: before.len() + remaining,
-        })
+        let length = self.begun?.length?;
+        let (before, word_count) = self.begun_words(bytes)?;
+        Some(AwaitedWord { before, length, total_length: self.partial_bytes + length, word_count })
     }
 
     /// Gives up the request of the [`awaited_word`](Self::awaited_word). `decode` consumes its bytes as they arrive,

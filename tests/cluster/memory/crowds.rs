@@ -172,8 +172,16 @@ fn a_crowd_may_send_many_short_commands_or_words() {
     let pipeline = encode(&["INCR", "n"]).repeat(800);
     let sets = encode(&["SET", "k", &"v".repeat(100)]).repeat(100);
     let transaction = [encode(&["MULTI"]), sets, encode(&["EXEC"])].concat();
-    for (name, client_count, requests) in [("HSET", 9000, hset), ("INCR", 4000, pipeline), ("MULTI", 9000, transaction)]
-    {
+    // Most reads of these two end inside a line.
+    let empty_words = encode(&[&["SADD", "set"], &[""; 3000][..]].concat());
+    let inline = format!("SET k {}\r\n", "v".repeat(30_000)).into_bytes();
+    for (name, client_count, requests) in [
+        ("HSET", 9000, hset),
+        ("INCR", 4000, pipeline),
+        ("MULTI", 9000, transaction),
+        ("empty words", 9000, empty_words),
+        ("inline", 9000, inline),
+    ] {
         println!("{name}");
         let mut cluster = start_limited(1, 256, &["--threads", "2"]);
         let node = &mut cluster.nodes[0];

@@ -22,6 +22,8 @@ pub(super) struct ReadState {
     pub buffered_bytes: usize,
     /// The size of read that the connection would choose; see [`next_read_bytes`].
     pub wanted_bytes: usize,
+    /// The buffer ends inside the line that announces an argument's length.
+    pub is_in_length_line: bool,
     /// The request needs a reservation, and the clients' memory is tight.
     pub is_reserved_tightly: bool,
     /// The request's reservation was refused, so the request is about to be refused too.
@@ -35,16 +37,21 @@ pub(super) enum Read {
     Whatever { bytes: usize },
     /// With [`fill_word`].
     UpToWord { bytes: usize, end: usize },
+    /// With [`fill_byte`].
+    Byte { bytes: usize },
 }
 
 /// § A large request is read only as far as its reservation reaches. One without memory gets the smallest reads.
+/// It can be refused only while it awaits an argument's bytes, so the line before those is read byte by byte.
 #[inline]
 pub(super) fn next_read(state: ReadState) -> Read {
     let ReadState { announced_bytes, buffered_bytes, wanted_bytes, .. } = state;
     let has_small_buffer = buffered_bytes < LARGE_REQUEST_BYTES_MIN;
     let is_small_request = announced_bytes < LARGE_REQUEST_BYTES_MIN && !state.is_reserved_tightly;
-    if state.lacks_memory && has_small_buffer {
-        Read::Whatever { bytes: READ_BYTES_MIN }
+    if state.is_in_length_line && (state.lacks_memory || !has_small_buffer) {
+        Read::Byte { bytes: wanted_bytes }
+    } else if state.lacks_memory && has_small_buffer {
+        Read::Whatever { bytes: wanted_bytes.min(READ_BYTES_MIN) }
     } else if state.lacks_memory {
         Read::UpToWord { bytes: READ_BYTES_MIN, end: announced_bytes.min(buffered_bytes) }
     } else if has_small_buffer && is_small_request {
@@ -91,9 +98,7 @@ pub(super) async fn fill(input: &mut Input<'_>, buffer: &mut BytesMut, mut wante
     input.read_buf(buffer).await
 }
 
-/// Reads a large request up to a little beyond `end`, where its reservation ends. § `end` is 0 inside the line that
-/// announces an argument's length. That line is read byte by byte, because a request can enlarge its reservation, or be
-/// refused, only while it awaits an argument's bytes. Cancel-safe.
+/// Reads a large request up to a little beyond `end`, where its reservation ends. Cancel-safe.
 pub(super) async fn fill_word(
     input: &mut Input<'_>,
     buffer: &mut BytesMut,
@@ -104,9 +109,16 @@ pub(super) async fn fill_word(
     if buffer.capacity() == buffer.len() {
         buffer.reserve(wanted + beyond_bytes);
     }
-    let is_in_line = end == 0 && buffer.len() >= LARGE_REQUEST_BYTES_MIN;
-    let bytes_max = if is_in_line { 1 } else { end.saturating_sub(buffer.len()) + beyond_bytes };
+    let bytes_max = end.saturating_sub(buffer.len()) + beyond_bytes;
     input.read_buf(&mut buffer.limit(bytes_max)).await
+}
+
+/// Reads one byte. Cancel-safe.
+pub(super) async fn fill_byte(input: &mut Input<'_>, buffer: &mut BytesMut, wanted: usize) -> io::Result<usize> {
+    if buffer.capacity() == buffer.len() {
+        buffer.reserve(wanted);
+    }
+    input.read_buf(&mut buffer.limit(1)).await
 }
 
 #[cfg(test)]
@@ -120,6 +132,7 @@ mod tests {
             announced_bytes: 900,
             buffered_bytes: 100,
             wanted_bytes: 777,
+            is_in_length_line: false,
             is_reserved_tightly: false,
             lacks_memory: false,
         };
@@ -129,8 +142,10 @@ mod tests {
             (small, Read::Whatever { bytes: 777 }),
             (ReadState { is_reserved_tightly: true, ..small }, Read::UpToWord { bytes: 777, end: 900 }),
             (announced, Read::UpToWord { bytes: 777, end: 3 * LARGE }),
-            (ReadState { announced_bytes: 0, ..arriving }, Read::UpToWord { bytes: 777, end: 0 }),
-            (ReadState { lacks_memory: true, ..announced }, Read::Whatever { bytes: READ_BYTES_MIN }),
+            (ReadState { is_in_length_line: true, ..small }, Read::Whatever { bytes: 777 }),
+            (ReadState { is_in_length_line: true, ..arriving }, Read::Byte { bytes: 777 }),
+            (ReadState { is_in_length_line: true, lacks_memory: true, ..small }, Read::Byte { bytes: 777 }),
+            (ReadState { lacks_memory: true, ..announced }, Read::Whatever { bytes: 777 }),
             (ReadState { lacks_memory: true, ..arriving }, Read::UpToWord { bytes: READ_BYTES_MIN, end: LARGE }),
         ] {
             assert_eq!(next_read(state), expected, "{state:?}");

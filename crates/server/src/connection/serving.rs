@@ -31,7 +31,7 @@ use crate::clients::{
 use crate::connection::input::Input;
 use crate::connection::placement::Placement;
 use crate::connection::read_buffer::{
-    READ_BYTES_MIN, Read, ReadState, fill, fill_word, next_read, next_read_bytes, reserve_expected,
+    READ_BYTES_MIN, Read, ReadState, fill, fill_byte, fill_word, next_read, next_read_bytes, reserve_expected,
 };
 use crate::connection::size_limits;
 use crate::execute::{Pipeline, RequestBatch};
@@ -194,7 +194,11 @@ impl Connection<'_> {
                 // A peer that has shut down its sending side may still read.
                 Event::Read(Ok(0)) => return self.farewell().await,
                 Event::Read(Ok(count)) => {
+                    let client = self.reservation.is_held().then(|| self.session.client.clone());
+                    // § A client that holds memory has not stalled while it waits for its turn.
+                    let served = client.as_ref().map(|client| client.account.enter(Activity::Served));
                     queueing::take_turn().await;
+                    drop(served);
                     let count = count + self.gather();
                     self.shared.stats.count_read(count as u64);
                     let account = self.output.account();
@@ -260,14 +264,16 @@ impl Connection<'_> {
         let output_bytes_max = self.shared.parameters.tunables().client_output_limit;
         let has_capacity = self.output.has_capacity(output_bytes_max);
         let wanted = self.next_read_bytes();
-        let announced = self.reader.wanted();
+        let awaited_bytes = self.reader.wanted();
+        // § A request that ends inside a line awaits no word, but needs memory all the same.
+        let announced = if self.buffer.is_empty() { awaited_bytes } else { awaited_bytes.max(self.buffer.len() + 1) };
         let queued_bytes = self.session.queued_bytes();
         let bytes = announced + queued_bytes;
         let needs_reservation = bytes > self.kept_bytes_max();
         let need = (needs_reservation && !self.reservation.covers(announced, queued_bytes)).then(|| {
             // This may be the connection's first request.
             self.session.refresh_permissions(&self.shared.users);
-            size_limits::need_of(self.reader.awaited_word(&self.buffer), announced, self.session, &self.shared.local)
+            size_limits::need_of(self.reader.begun_words(&self.buffer), announced, self.session, &self.shared.local)
         });
         let Session { client, notifications, transaction, .. } = &mut *self.session;
         let read = async {
@@ -287,12 +293,14 @@ impl Connection<'_> {
                 announced_bytes: announced,
                 buffered_bytes: self.buffer.len(),
                 wanted_bytes: wanted,
+                is_in_length_line: awaited_bytes == 0 && self.reader.begun_words(&self.buffer).is_some(),
                 is_reserved_tightly: needs_reservation
                     && client.account.budget().pool.unreserved_bytes_max() < UNRESERVED_BYTES_MAX,
                 lacks_memory: self.lacks_memory,
             };
             match next_read(state) {
                 Read::Whatever { bytes } => fill(&mut self.input, &mut self.buffer, bytes).await,
+                Read::Byte { bytes } => fill_byte(&mut self.input, &mut self.buffer, bytes).await,
                 Read::UpToWord { bytes, end } => {
                     if let Some(need) = need.filter(|_| !self.lacks_memory) {
                         reserve_expected(&mut self.buffer, need, &client.account);

@@ -8,7 +8,7 @@ use kvorum_command::{Flag, NodeCommand, Row, Run, WireError, WorstCase, request_
 use kvorum_control::plane::Route;
 use kvorum_group::{needed_bytes, script_peak_bytes};
 use kvorum_protocol::slot::KeySlot;
-use kvorum_protocol::{Args, AwaitedWord};
+use kvorum_protocol::{Args, AwaitedWord, LINE_BYTES_MAX};
 
 use crate::clients::{Need, Peak, Use};
 use crate::forward::peak_at_leader;
@@ -20,33 +20,36 @@ use crate::session::{Session, Transaction};
 const OPTION_COUNT_MAX: usize = 8;
 
 /// The memory that a connection has to reserve before it reads on. Its buffer needs `announced_bytes` to hold the
-/// request through the awaited argument.
+/// request through the awaited argument. `begun` has the words that have arrived, and the announced number of words.
 #[cold]
 pub(super) fn need_of(
-    word: Option<AwaitedWord<'_>>,
+    begun: Option<(Args<'_>, usize)>,
     announced_bytes: usize,
     session: &Session,
     local: &LocalNode,
 ) -> Need {
-    let may_write = |word: AwaitedWord<'_>| {
+    let may_write = |(words, _): (Args<'_>, usize)| {
         let writes = |row: &&Row| row.has(Flag::Write) || matches!(row.run, Run::Node(NodeCommand::Eval(_)));
-        row_of(&word.before).filter(writes).is_some_and(|row| session.permissions.allows_command(row, &word.before))
+        row_of(&words).filter(writes).is_some_and(|row| session.permissions.allows_command(row, &words))
     };
-    let expected_bytes = match word {
-        Some(AwaitedWord { before, word_count, .. }) if word_count > before.len() + OPTION_COUNT_MAX => {
-            (announced_bytes.div_ceil(before.len() + 1) * word_count).min(ARGUMENT_BYTES_MAX)
+    let expected_bytes = match begun {
+        Some((words, word_count)) if word_count > words.len() + OPTION_COUNT_MAX => {
+            (announced_bytes.div_ceil(words.len() + 1) * word_count).min(ARGUMENT_BYTES_MAX)
         }
+        // An inline command announces no length.
+        None if announced_bytes > 0 => announced_bytes.max(LINE_BYTES_MAX),
         Some(_) | None => announced_bytes,
     };
-    let is_write = word.is_some_and(may_write) || session.has_queued_write();
+    let word_count = begun.map_or(0, |(_, word_count)| word_count.min(expected_bytes));
+    let is_write = begun.is_some_and(may_write) || session.has_queued_write();
     // A command that is queued, or split among groups, is copied more often.
     let is_whole = session.transaction.is_none() && (local.config.cluster_enabled || local.has_single_group());
-    let purpose = match word.and_then(|word| row_of(&word.before)) {
+    let purpose = match begun.and_then(|(words, _)| row_of(&words)) {
         Some(row) if is_write && is_whole && row.deletes_keys() => Use::Delete,
         _ if is_write => Use::Write,
         _ => Use::Other,
     };
-    Need { announced_bytes, expected_bytes, queued_bytes: session.queued_bytes(), purpose }
+    Need { announced_bytes, expected_bytes, word_count, queued_bytes: session.queued_bytes(), purpose }
 }
 
 /// The most memory that a write which is being read will take, together with its transaction. The bound is the

@@ -242,7 +242,7 @@ impl RemoteSession<'_> {
     async fn reserve_for_call(&mut self, bytes: usize, purpose: Use) -> Responded {
         let peak = Peak::known(peak_at_leader(bytes.min(CHANNEL_BYTES_MAX)));
         let bytes = bytes.min(CHANNEL_BYTES_MAX) / 2 * ARRIVING_CALL_HALVES;
-        let need = Need { announced_bytes: bytes, expected_bytes: bytes, queued_bytes: 0, purpose };
+        let need = Need { announced_bytes: bytes, expected_bytes: bytes, word_count: 0, queued_bytes: 0, purpose };
         let control = &self.shared.local.control;
         let mut data = BytesMut::new();
         if self.reservation.ask(need, &|| peak, &|| false).await {

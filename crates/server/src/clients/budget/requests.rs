@@ -24,6 +24,9 @@ use crate::clients::budget::pool::Peak;
 pub const LARGE_REQUEST_BYTES_MIN: usize = 128 << 10;
 /// A request is in memory twice: in the read buffer, and as an op or a forwarded call.
 const COPIES: usize = 2;
+/// What a word's position takes in lists that have doubled. § For short words that is more than their bytes, so a lane
+/// counts it.
+const WORD_BYTES: usize = 16;
 /// How often a waiting request checks whether all its bytes have arrived in the socket. A shorter interval costs more
 /// checks, and a longer one keeps a complete request behind stalled clients.
 const ARRIVAL_POLL: Duration = Duration::from_millis(100);
@@ -54,6 +57,7 @@ pub(crate) struct Need {
     pub announced_bytes: usize,
     /// The estimated size of the whole request.
     pub expected_bytes: usize,
+    pub word_count: usize,
     pub queued_bytes: usize,
     pub purpose: Use,
 }
@@ -118,7 +122,7 @@ impl<'a> RequestReservation<'a> {
         self.queued_bytes = need.queued_bytes;
         let small_bytes_max = (pool.least_bytes() as usize).min(window_bytes(pool)) / 2;
         if self.place.is_none() && need.expected_bytes > 0 {
-            let bytes = COPIES * need.expected_bytes;
+            let bytes = COPIES * need.expected_bytes + WORD_BYTES * need.word_count;
             let LargeRequests { first, later, forwarded, arrived } = self.requests;
             let own = if self.has_completed { later } else { first };
             let Lanes { small, large } = if self.account.is_remote { forwarded } else { own };
@@ -221,7 +225,8 @@ mod tests {
 
     async fn granted<'a>(requests: &'a LargeRequests, account: &'a Account, bytes: usize) -> RequestReservation<'a> {
         let mut reservation = RequestReservation::new(requests, account);
-        let need = Need { announced_bytes: bytes, expected_bytes: bytes, queued_bytes: 0, purpose: Use::Write };
+        let need =
+            Need { announced_bytes: bytes, expected_bytes: bytes, word_count: 0, queued_bytes: 0, purpose: Use::Write };
         assert!(reservation.ask(need, &|| Peak::known(bytes), &|| false).await);
         reservation
     }
