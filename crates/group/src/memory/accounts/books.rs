@@ -89,7 +89,7 @@ impl Books {
         let hot_bytes = memory.does_any_node_spill().then(|| memory.ledger.balance().hot_capacity_bytes());
         let mut nodes = vec![NodeUse { limit_bytes, groups, hot_bytes }];
         if limit_bytes > 0 && !is_settling {
-            for (id, (_, peer, _)) in self.peers.iter() {
+            for (id, (_, peer, maxmemory_bytes)) in self.peers.iter() {
                 let newest = |held: &GroupUse| *nodes[0].find(held.group).unwrap_or(held);
                 let groups = peer.groups.iter().map(newest).collect();
                 let mut node = NodeUse { limit_bytes: peer.limit_bytes, groups, hot_bytes };
@@ -99,8 +99,9 @@ impl Books {
                     node.limit_bytes += node.used_bytes().saturating_sub(peer.used_bytes()).min(*available_bytes);
                 }
                 // § A peer that cannot hold even the protected keys will not catch up. It must neither empty the cache
-                // nor stop the writes, so the replicas that it has reported as empty do not count.
-                if policy.is_some() && node.is_beyond_help() {
+                // nor stop the writes, so the replicas that it has reported as empty do not count. Neither do those of a
+                // peer that is starting, and has yet to learn the cluster's `maxmemory`.
+                if (policy.is_some() && node.is_beyond_help()) || *maxmemory_bytes != self.maxmemory_bytes {
                     node.groups.retain(|held| peer.find(held.group).is_some_and(|reported| reported.bytes > 0));
                 }
                 nodes.push(node);
