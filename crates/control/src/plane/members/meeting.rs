@@ -16,6 +16,7 @@ use crate::plane::members::handle::Members;
 use crate::plane::members::joins::check_given_up;
 use crate::plane::members::removal::leaves_already;
 use crate::plane::peers::CALL_ANSWER_WAIT_MAX;
+use crate::plane::polling::{CHANGE_WAIT_MAX, wait_until};
 
 /// The call by which a stranger asks whether it could rejoin now. The second word is its client address.
 pub const ADMITS: &[u8] = b"ADMITS";
@@ -51,6 +52,8 @@ impl Members {
 
     /// Whether this node may leave its own cluster, of which it is the only node, for the one at `address`.
     pub async fn check_meeting(&self, address: &Address) -> Result<(), Failure> {
+        // A node takes commands before it has replayed its log.
+        wait_until(CHANGE_WAIT_MAX, || self.replicas.newest_topology().nodes().len() > 1 || self.has_replayed()).await;
         self.check_alone()?;
         let words: [&[u8]; 1] = [b"PROBE"];
         let answer = ask_at(address, &self.peers.outside_caller(), &words).await?;
@@ -94,18 +97,24 @@ impl Members {
                 topology.nodes().len()
             )));
         }
-        let groups = self.replicas.groups();
         // § A replica that has not replayed its log looks empty.
-        if groups.len() < topology.groups().len() || groups.iter().any(|group| !group.state().has_replayed()) {
+        if !self.has_replayed() {
             return Err(Failure(format!("{} is starting", self.peers.address())));
         }
-        match groups.iter().map(|group| group.keyspace().counters().keys).sum::<u64>() {
+        match self.replicas.groups().iter().map(|group| group.keyspace().counters().keys).sum::<u64>() {
             0 => Ok(()),
             keys => Err(Failure(format!(
                 "{} holds {keys} keys: it joins no other cluster until it is empty (FLUSHALL)",
                 self.peers.address()
             ))),
         }
+    }
+
+    /// Whether this node has a replica of every group, and each has replayed its log.
+    fn has_replayed(&self) -> bool {
+        let groups = self.replicas.groups();
+        groups.len() >= self.replicas.newest_topology().groups().len()
+            && groups.iter().all(|group| group.state().has_replayed())
     }
 }
 
