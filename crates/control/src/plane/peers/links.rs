@@ -61,7 +61,11 @@ impl Peers {
     /// Call this before a server takes clients. A node without a link to it would miss what those clients publish, and
     /// would have to close its subscribers.
     pub async fn wait_for_running_nodes(&self) {
-        wait_until(START_WAIT_MAX, || !self.misses_running_node(&self.reachable_with_proxies())).await;
+        // § Only the peers' reports tell which nodes run.
+        let has_reported = |node: &NodeId| *node == self.replicas.node() || self.connected.lock().contains_key(node);
+        let has_links =
+            || self.reachable().iter().all(has_reported) && !self.misses_running_node(&self.reachable_with_proxies());
+        wait_until(START_WAIT_MAX, has_links).await;
     }
 
     /// The pairs of connected members that both report having no connection to each other. The smaller id comes first.
