@@ -15,7 +15,7 @@ pub enum BackupError {
     NoReplicas,
     #[error("ERR this node is already sending {0} backups")]
     TooMany(usize),
-    #[error("CLUSTERDOWN cannot back up group {0}: it has no reachable leader, or its leader runs release 0.1")]
+    #[error("CLUSTERDOWN cannot back up group {0}: it has no reachable leader")]
     NoLeader(u32),
     #[error("ERR the node that supplied group {0} stopped answering during the backup")]
     Lost(u32),
