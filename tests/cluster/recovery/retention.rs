@@ -70,13 +70,14 @@ fn the_log_of_large_values_is_purged_by_bytes_not_by_count() {
     let written = node.log().matches("wrote a snapshot").count();
     assert!((1..=20).contains(&written), "{written} snapshots for 20 MB");
     // The meta group, which writes nothing, does not hold the segments that it shares; they go as others are begun.
-    let segments = || fs::read_dir(node.directory.join("log")).expect("reads").count() - 1;
+    let is_segment = |file: &fs::DirEntry| file.file_name().to_string_lossy().starts_with("wal-");
+    let segments = || fs::read_dir(node.directory.join("log")).expect("reads").flatten().filter(is_segment).count();
     eventually(
         Duration::from_secs(20),
         || format!("{} segments are left", segments()),
         || {
             write_large(node, 1, 200_000);
-            segments() <= 7
+            segments() <= 5
         },
     );
 }
