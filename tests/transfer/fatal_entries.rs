@@ -15,17 +15,13 @@ use crate::harness::{Cluster, KVORUM, LONG_WAIT, Node, eventually};
 const ACCUSATION: &str = "times while applying entry";
 /// The fatal write's key, which must neither break the log line nor reach the shell.
 const KEY: &str = "{a}'\"$(touch pasted)\n\u{1b}run: kvorum backup";
-/// The address space that a restarted node has to spare, beside up to 100 MB that its allocator has reserved already.
+/// The memory that a restarted node has to spare, beside up to 100 MB that its allocator has reserved already.
 /// The fatal write takes 250 MB.
 const SPARE_BYTES: u64 = 32 << 20;
 
-/// Starts the node with too little address space for the fatal write, and waits until it has died.
+/// Starts the node with too little memory for the fatal write, and waits until it has died. The limit is one that a
+/// node does not read, or it would wait for memory.
 fn die(node: &mut Node, halt: &Path) {
-    assert!((0..5).any(|_| dies_unwarned(node, halt)), "{}", node.log());
-}
-
-/// A node reads its limits once a second. If it sees the new one in time, it waits for memory, and is stopped.
-fn dies_unwarned(node: &mut Node, halt: &Path) -> bool {
     let said_bytes = node.log().len();
     let reached = halt.with_extension("reached");
     fs::write(halt, "").expect("writes");
@@ -34,20 +30,14 @@ fn dies_unwarned(node: &mut Node, halt: &Path) -> bool {
     let pid = Pid::from_raw(node.pid().cast_signed());
     eventually(LONG_WAIT, || node.log(), || reached.exists());
     let status = fs::read_to_string(format!("/proc/{}/status", node.pid())).expect("it runs");
-    let size = status.lines().find_map(|line| line.strip_prefix("VmSize:")?.trim().strip_suffix(" kB")?.parse().ok());
+    let size = status.lines().find_map(|line| line.strip_prefix("VmData:")?.trim().strip_suffix(" kB")?.parse().ok());
     let used_kb: u64 = size.expect("a size");
     let limit = Some(used_kb * 1024 + SPARE_BYTES);
-    prlimit(pid, Resource::As, Rlimit { current: limit, maximum: limit }).expect("limits");
+    prlimit(pid, Resource::Data, Rlimit { current: limit, maximum: limit }).expect("limits");
     prlimit(pid, Resource::Core, Rlimit { current: Some(0), maximum: Some(0) }).expect("limits");
     fs::remove_file(halt).expect("removes");
-    let has_said = |text| node.log()[said_bytes..].contains(text);
-    eventually(LONG_WAIT, || node.log(), || has_said("memory allocation of") || has_said("waits for memory"));
-    if !has_said("memory allocation of") {
-        node.kill();
-        return false;
-    }
+    eventually(LONG_WAIT, || node.log(), || node.log()[said_bytes..].contains("memory allocation of"));
     assert_eq!(node.wait(LONG_WAIT), None, "{}", node.log());
-    true
 }
 
 #[test]
