@@ -127,7 +127,7 @@ fn a_neighbour_displaces_keys_only_if_it_stays() {
     write_megabytes(node, 0..125);
     let held_bytes = info(node, "used_memory");
     let neighbour = Neighbour::start(&directory, 70);
-    eventually(WAIT, || node.log(), || info(node, "memory_charge") > held_bytes + 70 * MIB);
+    eventually(WAIT, || node.log(), || info(node, "memory_others") >= 70 * MIB);
     write_megabytes(node, 125..145);
     assert!(info(node, "used_memory") > held_bytes - 10 * MIB, "{}", node.ask(&["INFO", "memory"]).text());
     eventually(WAIT, || node.log(), || info(node, "used_memory") < 120 * MIB);
