@@ -23,7 +23,7 @@ fn check_reader(node: &mut Node, writer: &Node, channel: &str, request: fn(&str)
     let _stalled: Vec<_> = (0..STALLED_COUNT).map(|_| subscriber(node, "subscribe", channel)).collect();
     let mut reader = subscriber(node, "subscribe", channel);
     reader.set_timeout(LIMIT);
-    let requests: Vec<_> = (0..PUSH_COUNT).map(|number| request(&format!("{number:0100}"))).collect();
+    let requests: Vec<_> = (0..PUSH_COUNT).map(|number| request(&format!("{number:0150}"))).collect();
     let mut heard = BTreeSet::new();
     std::thread::scope(|scope| {
         let mut connection = connect(writer);
