@@ -138,7 +138,7 @@ impl Hash {
             pairs.iter().filter_map(|[name, value]| rest.split_off(..1 + name.len() + value.len())).collect();
         let len = self.len();
         self.0.part_mut(FIELDS).insert_all(len, &elements);
-        smallvec::from_elem(true, pairs.len())
+        SmallVec::from_elem(true, pairs.len())
     }
 
     /// Changes the expiry of the field, if it exists.
