@@ -70,4 +70,4 @@ def check(network):
         assert [reader.mget("a", "b") for reader in clients] == [[str(number)] * 2] * 3
     ok("compose: a plain client on the host writes and reads at every published port")
 
-    monitoring_checks.check(provisioned_board(services), clients[0], nodes[2])
+    monitoring_checks.check(provisioned_board(services), clients[:2], nodes[2])

@@ -45,10 +45,13 @@ def check_rules():
     ok("monitoring: promtool accepts the rules, and each alert fires only in its bad case")
 
 
-def check(board, node, victim):
+def check(board, clients, victim):
+    """Of the two `clients`, at least one is at a node that forwards its commands."""
+    node = clients[0]
     wait("the limit", node.config_set, "maxmemory", "1mb", "maxmemory-policy", "allkeys-lru")
     done = threading.Event()
-    threading.Thread(target=load, args=(node, done), daemon=True).start()
+    for client in clients:
+        threading.Thread(target=load, args=(client, done), daemon=True).start()
     check_rules()
 
     expect("sum(kvorum_ready) == 3", "min(kvorum_nodes) == 3", "min(kvorum_slots) == 1024")
