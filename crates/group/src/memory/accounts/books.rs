@@ -99,8 +99,8 @@ impl Books {
                     node.limit_bytes += node.used_bytes().saturating_sub(peer.used_bytes()).min(*available_bytes);
                 }
                 // § A peer that cannot hold even the protected keys will not catch up. It must neither empty the cache
-                // nor stop the writes, so the replicas that it has reported as empty do not count. Neither do those of a
-                // peer that is starting, and has yet to learn the cluster's `maxmemory`.
+                // nor stop the writes, so the replicas that it has reported as empty do not count. Neither do those of
+                // a peer that is starting, and has yet to learn the cluster's `maxmemory`.
                 if (policy.is_some() && node.is_beyond_help()) || *maxmemory_bytes != self.maxmemory_bytes {
                     node.groups.retain(|held| peer.find(held.group).is_some_and(|reported| reported.bytes > 0));
                 }
