@@ -164,11 +164,7 @@ fn download(
         connection.request(&["REPLCONF", "rdb-settings", "1"])?;
     }
     let asked_at = Timestamp::wall_now();
-    let lag_ms = match connection.request(&["REPLCONF", "rdb-lag", "1"]) {
-        // A node before release 0.6 does not know the option.
-        Err(ClientError::Refused { .. }) => None,
-        reply => reply?.parse::<u64>().ok(),
-    };
+    let lag_ms = connection.request(&["REPLCONF", "rdb-lag", "1"])?.parse::<u64>().ok();
     request_file(&mut connection)?;
     let name = destination.name();
     let summary = receive_file(connection, destination, &name)?;
