@@ -57,7 +57,7 @@ fn a_standby_with_more_groups_keeps_up_with_a_full_cache_of_its_own_size() {
     let mut standby = start_limited(1, 128, &[&cache[..], &["--standby-of", &url, "--groups", "8"]].concat());
     assert_eq!(check_equal(&source, &standby), ONE_COPY);
     write_mib(&source.nodes[0], 0..200);
-    assert_eq!(check_equal(&source, &standby), ONE_COPY);
+    assert_eq!(check_equal(&source, &standby), ONE_COPY, "{}", standby.nodes[0].log());
     source.nodes.iter_mut().chain(&mut standby.nodes).for_each(check_within_limit);
 }
 
