@@ -50,6 +50,6 @@ pub mod writers;
 
 pub use self::nodes::{Cluster, KVORUM, Node, send_signal};
 pub use self::ports::{HTTP_OFFSET, free_ports};
-pub use self::skipping::{may_open_files, skip};
+pub use self::skipping::{reserve_open_files, skip};
 pub use self::waiting::{LIMIT, LONG_WAIT, WAIT, eventually, eventually_with_backoff, holds_within};
 pub use self::wire::{ClusterClient, Connection, Reply, encode, read_reply};

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::io::Write;
-use std::sync::Mutex;
+use std::sync::{Mutex, MutexGuard, PoisonError};
 
 /// Says that the running test, or a part of it, is left out because it `needs` something. The caller then leaves it out.
 ///
@@ -20,7 +20,10 @@ pub fn skip(needs: &str) {
 }
 
 /// Raises this process's limit of open files, or says that the test is skipped.
-pub fn may_open_files(count: u64) -> bool {
+///
+/// All tests share that limit, so those that need much of it take turns. The turn ends when the result is dropped.
+pub fn reserve_open_files(count: u64) -> Option<MutexGuard<'static, ()>> {
+    static TURN: Mutex<()> = Mutex::new(());
     use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
     let maximum = getrlimit(Resource::Nofile).maximum;
     let is_raised = maximum.is_none_or(|maximum| maximum >= count)
@@ -28,5 +31,5 @@ pub fn may_open_files(count: u64) -> bool {
     if !is_raised {
         skip(&format!("a limit of {count} open files"));
     }
-    is_raised
+    is_raised.then(|| TURN.lock().unwrap_or_else(PoisonError::into_inner))
 }

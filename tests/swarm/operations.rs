@@ -12,7 +12,7 @@ use crate::harness::host::VIOLATION;
 use crate::harness::membership::{address, group_count, status};
 use crate::harness::queries::say;
 use crate::harness::random::Random;
-use crate::harness::{encode, may_open_files};
+use crate::harness::{encode, reserve_open_files};
 
 const CROWD_COUNT: usize = 3000;
 const DEAF_COUNT: usize = 30;
@@ -76,9 +76,7 @@ pub fn change_setting(site: &Site<'_>, node: usize, random: &mut Random) {
 
 /// Thousands of clients send one write each, at the same time. Each is answered or closed. The writes change nothing.
 pub fn send_crowd(address: SocketAddr, shared: &Shared<'_>, random: &mut Random) {
-    if !may_open_files(2 * CROWD_COUNT as u64) {
-        return;
-    }
+    let Some(_turn) = reserve_open_files(2 * CROWD_COUNT as u64) else { return };
     let request = encode(&["SET", "crowd", &"v".repeat(random.pick(&[100, 6000, 20_000])), "XX"]);
     let mut clients: Vec<_> = (0..CROWD_COUNT).map(|_| shared.closings.connect_bystander(address)).collect();
     clients.retain_mut(|client| client.write_all(&request).is_ok());

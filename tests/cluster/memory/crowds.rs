@@ -8,7 +8,7 @@ use super::full_node_clients::{NO_MEMORY, WAIT, call, connect, fill, info, start
 use crate::harness::cgroup::{check_within_limit, start_limited};
 use crate::harness::proxies::start_proxy;
 use crate::harness::requests::say;
-use crate::harness::{Connection, encode, eventually, may_open_files};
+use crate::harness::{Connection, encode, eventually, reserve_open_files};
 
 #[test]
 #[ignore = "long"]
@@ -36,9 +36,7 @@ fn a_full_leader_bears_the_calls_of_many_proxies_and_their_responses() {
 #[test]
 #[ignore = "long"]
 fn a_full_store_refuses_the_clients_of_a_proxy_that_it_has_no_memory_for() {
-    if !may_open_files(15_000) {
-        return;
-    }
+    let Some(_turn) = reserve_open_files(15_000) else { return };
     let mut cluster = start(128, "noeviction");
     let proxy = start_proxy(&cluster, &[]);
     let node = &mut cluster.nodes[0];
@@ -128,9 +126,7 @@ fn a_long_slow_log_fits_a_full_node() {
 #[test]
 #[ignore = "long"]
 fn all_the_connections_that_a_node_admits_can_send_and_read_at_once() {
-    if !may_open_files(15_000) {
-        return;
-    }
+    let Some(_turn) = reserve_open_files(15_000) else { return };
     // The smaller request would fit into one ordinary read.
     for bytes in [20_000, 15_000] {
         let mut cluster = start_limited(1, 256, &["--threads", "2"]);
@@ -164,9 +160,7 @@ fn all_the_connections_that_a_node_admits_can_send_and_read_at_once() {
 #[test]
 #[ignore = "long"]
 fn a_crowd_may_send_many_short_commands_or_words() {
-    if !may_open_files(15_000) {
-        return;
-    }
+    let Some(_turn) = reserve_open_files(15_000) else { return };
     let fields: Vec<String> = (0..2000).map(|number| (number / 2).to_string()).collect();
     let hset = encode(&[&["HSET".to_owned(), "hash".to_owned()], &fields[..]].concat());
     let pipeline = encode(&["INCR", "n"]).repeat(800);

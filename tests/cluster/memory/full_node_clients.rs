@@ -7,7 +7,7 @@ use crate::harness::cgroup::{Cgroup, check_within_limit, start_limited};
 use crate::harness::proxies::prepare_proxy;
 use crate::harness::queries::wait_ready;
 use crate::harness::requests::{receive, say};
-use crate::harness::{Cluster, Connection, Node, encode, eventually, may_open_files};
+use crate::harness::{Cluster, Connection, Node, encode, eventually, reserve_open_files};
 
 pub(super) const WAIT: Duration = Duration::from_secs(120);
 pub(super) const NO_MEMORY: &str = "OOM command not allowed when it may need more memory than a node has left.";
@@ -105,9 +105,7 @@ fn a_store_at_its_capacity_refuses_what_redis_refuses_at_maxmemory() {
 #[test]
 #[ignore = "long"]
 fn a_full_store_refuses_connections_without_free_memory_and_a_cache_evicts_for_them() {
-    if !may_open_files(8000) {
-        return;
-    }
+    let Some(_turn) = reserve_open_files(8000) else { return };
     let mut cluster = start(128, "noeviction");
     let node = &mut cluster.nodes[0];
     fill(node);
