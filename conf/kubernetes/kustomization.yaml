@@ -8,7 +8,7 @@ kind: Kustomization
 images:
   - name: kvorum
     newName: kvorum
-    newTag: 0.8.0
+    newTag: 0.9.0
 
 resources:
   - statefulset.yaml

@@ -4,7 +4,8 @@
 //! |---|---|---|---|---|
 //! | 1 to 6 | 0.1 to 0.6 | up to 899 | `KVSNAP01` to `KVSNAP06` | 6 to 11, not spoken |
 //! | 7, the floor | 0.7 | up to 899 | `KVSNAP07` | 12 |
-//! | 8 | 0.8 | 900 to 999 | `KVSNAP08` | 13 |
+//! | 8 | 0.8 | up to 901 | `KVSNAP08` | 13 |
+//! | 9 | 0.9 | 902 to 999 | `KVSNAP09` | 14 |
 //!
 //! `runtime/feature.rs` lists what level 8 has added, and what differs below the floor. A cluster below the floor
 //! rises to it before it serves (`control/plane/earlier/`).

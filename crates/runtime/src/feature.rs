@@ -34,6 +34,8 @@ pub enum Feature {
     IncidentEvents,
     /// Nodes ask each other for slow commands, key prefixes, hits and search figures.
     ClusterDiagnostics,
+    /// Early fills are on only where somebody has asked for them.
+    AskedEarlyFills,
 }
 
 /// How entries and topologies below the floor differ. § They are applied as they first were, for ever: followers and
@@ -67,7 +69,7 @@ pub enum Formerly {
 impl Feature {
     /// The lowest feature level that has the feature.
     pub const fn level(self) -> u16 {
-        FLOOR_LEVEL + 1
+        if (self as u8) < Self::AskedEarlyFills as u8 { 8 } else { 9 }
     }
 }
 

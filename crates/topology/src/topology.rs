@@ -76,7 +76,7 @@ pub enum MetaRole {
 /// The feature level of release 0.1, the lowest.
 pub const FIRST_LEVEL: u16 = 1;
 /// The feature level of this release. `raft/level.rs` has the rules.
-pub const LATEST_LEVEL: u16 = 8;
+pub const LATEST_LEVEL: u16 = 9;
 
 /// The cluster's replicated map of slots, groups, replicas and nodes. A `Topology` always belongs to a founded cluster;
 /// a node that is not in a cluster yet holds `None`.

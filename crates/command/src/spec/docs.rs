@@ -34,7 +34,7 @@ pub struct Docs {
 impl Docs {
     /// The feature level that the command needs. A node of the last release does not know the name of a newer one.
     pub fn level(&self) -> u16 {
-        if self.since == "0.8.0" { kvorum_topology::LATEST_LEVEL } else { FLOOR_LEVEL }
+        if self.since == "0.9.0" { kvorum_topology::LATEST_LEVEL } else { FLOOR_LEVEL }
     }
 }
 

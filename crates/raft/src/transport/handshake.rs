@@ -34,7 +34,7 @@ use super::wire::Duplex;
 
 pub const HANDSHAKE_WAIT_MAX: Duration = Duration::from_secs(2);
 /// Raised whenever the handshake, frames or bodies change their form.
-pub const PROTOCOL_VERSION: u16 = 13;
+pub const PROTOCOL_VERSION: u16 = 14;
 /// Each feature level has one protocol, whose number is higher by this much.
 const PROTOCOL_LEAD: u16 = PROTOCOL_VERSION - LATEST_LEVEL;
 const _: () = assert!(PROTOCOL_LEAD == 5, "the protocol and the feature level rise together");
