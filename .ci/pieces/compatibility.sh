@@ -2,7 +2,7 @@
 
 # The commit of each earlier release. The packages are upgraded from the last one.
 declare -A RELEASES=([0.1]=9c42c5a [0.2]=d222bce [0.3]=b87c4d1 [0.4]=f4992b13 [0.5]=419a4c84 [0.6]=5f533bf4
-  [0.7]=a1f8d07c)
+  [0.7]=a1f8d07c [0.8]=8061390f)
 mapfile -t VERSIONS < <(printf '%s\n' "${!RELEASES[@]}" | sort -V)
 
 # The code that writes or reads what nodes store and send.

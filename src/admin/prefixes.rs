@@ -16,9 +16,7 @@ pub fn prefixes(members: &Members, json: bool) -> Result<String, String> {
     let mut text = columns(&titles, table.prefixes.iter().map(cells).collect());
     text += &format!("\n\nScanned {} of {} keys.\n", table.keys_scanned, table.keys_scanned + table.keys_skipped);
     for group in table.groups_not_covered {
-        text += &format!(
-            "Group {group} is left out: its leader is away or busy with other scans, or an upgrade is under way.\n"
-        );
+        text += &format!("Group {group} is left out: its leader is away or busy with other scans.\n");
     }
     Ok(text)
 }

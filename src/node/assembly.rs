@@ -166,7 +166,7 @@ pub(super) async fn start_control_plane(config: &Config, ground: Ground) -> Resu
     let peers = transport_config(config, parameters.clone(), disk_state.clone(), identity, &topology, disk.clone());
     let level = peers.level.clone();
     let peers = TransportConfig { workers: runtimes.clone(), ..peers };
-    let memory = Arc::new(MemoryAccounts::new(parameters.clone(), level.clone()));
+    let memory = Arc::new(MemoryAccounts::new(parameters.clone()));
     let transport = {
         // Beside the groups of the first worker: with one worker a commit then crosses no thread but the log's.
         let _on_worker = runtimes[0].enter();

@@ -1,6 +1,6 @@
 //! Nodes of other releases and processors.
 //!
-//! `KVORUM_RELEASE_0_7` may name a binary of the last release. Without it, this build stands in: it then knows only
+//! `KVORUM_RELEASE_0_8` may name a binary of the last release. Without it, this build stands in: it then knows only
 //! that release's feature level and speaks only its peer protocol. `KVORUM_ARM` may name what
 //! `tests/build-arm` prints; its stand-in has other key hashes.
 
@@ -11,7 +11,7 @@ use super::{Cluster, KVORUM, LIMIT, Node, eventually, eventually_with_backoff};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Build {
-    Release07,
+    Release08,
     Current,
     /// The current release with other key hashes, as with another ahash or `target-cpu=native`.
     OtherHash,
@@ -24,7 +24,7 @@ pub enum Build {
 impl Build {
     pub fn level(self) -> u64 {
         match self {
-            Self::Release07 => 7,
+            Self::Release08 => 8,
             Self::Current | Self::OtherHash | Self::Arm => known_level().into(),
             Self::Next => Self::Current.level() + 1,
         }

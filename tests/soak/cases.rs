@@ -56,10 +56,10 @@ fn a_full_cache_whose_keys_share_one_slot_survives_digests_under_load() {
 
 #[test]
 #[ignore = "long"]
-fn a_full_cache_of_release_0_7_is_upgraded_under_load_and_grows_once_its_maxmemory_is_lifted() {
+fn a_full_cache_of_release_0_8_is_upgraded_under_load_and_grows_once_its_maxmemory_is_lifted() {
     let (limit_mib, flags) = ByLength { short: (192, "--maxmemory 40%"), long: (512, "--maxmemory 60%") }.get();
     let mut site = Site::prepare(limit_mib, Policy::Cache, flags);
-    site.processes().for_each(|node| start_as(node, Build::Release07));
+    site.processes().for_each(|node| start_as(node, Build::Release08));
     site.wait_ready();
     site.write(10_000, 60);
     for number in 0..=NODE_COUNT {

@@ -10,24 +10,29 @@ const EARLIER: &str = concat!(
     include_str!("../fixtures/release-0.3/enums.txt"),
     include_str!("../fixtures/release-0.4/enums.txt"),
     include_str!("../fixtures/release-0.5/enums.txt"),
-    include_str!("../fixtures/release-0.6/enums.txt")
+    include_str!("../fixtures/release-0.6/enums.txt"),
+    include_str!("../fixtures/release-0.7/enums.txt")
 );
 /// Every peer knows the variants of the last release.
-const LAST: &str = include_str!("../fixtures/release-0.7/enums.txt");
+const LAST: &str = include_str!("../fixtures/release-0.8/enums.txt");
 /// The code that applies, sizes or decodes what is stored. § No other code may depend on a level below the floor.
-const READERS_OF_OLD_DATA: [&str; 12] = [
+const READERS_OF_OLD_DATA: [&str; 16] = [
     "runtime/feature",
     "keyspace/collection",
     "topology/changes",
     "topology/config",
+    "topology/group_count",
     "topology/key",
+    "topology/pairing",
     "topology/proxies",
     "command/op",
     "command/spec/write_view",
     "command/families",
     "command/earlier_tests",
     "raft/disk/node_file",
+    "group/replica/extract",
     "group/state_machine",
+    "control/standby/planner",
 ];
 /// Only a variant's place is sent or stored, so its name may change.
 const RENAMED: [(&str, &str); 1] = [("NeedsRoom", "NeedsMemory")];

@@ -23,8 +23,8 @@ fn ci_a_source_that_goes_back_to_a_copy_of_its_directory_stops_its_standby() {
 
 #[test]
 #[ignore = "long"]
-fn a_source_that_goes_back_to_release_0_7_stops_its_standby() {
-    check_going_back(Build::Release07);
+fn a_source_that_goes_back_to_release_0_8_stops_its_standby() {
+    check_going_back(Build::Release08);
 }
 
 #[test]
@@ -71,9 +71,9 @@ fn a_whole_cluster_that_goes_back_and_purges_its_logs_stops_its_standby() {
 
 #[test]
 #[ignore = "long"]
-fn a_source_that_goes_back_to_release_0_7_and_purges_its_log_stops_its_standby_also_after_another_upgrade() {
-    let mut pair = Pair::with_later_writes(1, Build::Release07);
-    pair.go_back(Build::Release07);
+fn a_source_that_goes_back_to_release_0_8_and_purges_its_log_stops_its_standby_also_after_another_upgrade() {
+    let mut pair = Pair::with_later_writes(1, Build::Release08);
+    pair.go_back(Build::Release08);
     purge_log(&pair.source);
     pair.check_kept();
 
@@ -133,7 +133,7 @@ fn ci_a_standby_that_is_far_behind_a_restarted_source_is_copied_by_itself() {
 #[test]
 #[ignore = "long"]
 fn a_standby_that_is_far_behind_an_upgraded_source_is_copied_by_itself() {
-    let mut pair = Pair::new(start_source(1, Build::Release07));
+    let mut pair = Pair::new(start_source(1, Build::Release08));
     pair.write_and_cut();
     purge_log(&pair.source);
     restart_as(&mut pair.source, Build::Current);

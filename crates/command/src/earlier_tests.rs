@@ -13,7 +13,7 @@ use crate::{Target, key_slot_of, table};
 
 const NOW: Timestamp = Timestamp(1_700_000_000_000);
 /// In all requests `#` stands for a hash tag.
-const SETUP: [&str; 8] = [
+const SETUP: [&str; 9] = [
     "SET #text a",
     "GEOADD #places 1 1 a",
     "XGROUP CREATE #stream g 0 MKSTREAM",
@@ -22,6 +22,7 @@ const SETUP: [&str; 8] = [
     "XCLAIM #stream g c 0 1 2 FORCE RETRYCOUNT 9223372036854775807",
     r#"JSON.SET #document $ [{"name":"É"}]"#,
     "TS.CREATE #series",
+    "HSET #fields f v",
 ];
 
 struct Replica {
@@ -105,6 +106,10 @@ fn an_option_that_failed_when_it_was_logged_fails_again() {
         (Formerly::PlainStreams, "XADD #stream IDMP p r * f v"),
         (Formerly::PlainStreams, "XADD #stream IDMPAUTO p * f v"),
         (Formerly::SeriesOptionsRefused, "TS.CREATE #new 0"),
+        (Formerly::FixedOptionOrders, "SET #text b IFEQ a XX"),
+        (Formerly::FixedOptionOrders, "SET #new b IFNE a NX"),
+        (Formerly::FixedOptionOrders, "HEXPIRE #fields 100 FIELDS 1 f NX"),
+        (Formerly::FixedOptionOrders, "HPEXPIREAT #fields 4200000000000 LT LT FIELDS 1 f"),
     ];
     for (meaning, line) in redis_8.map(|line| (Formerly::NoRedis8Options, line)).into_iter().chain(others) {
         let [then, now] = replies(meaning, &[line]);
@@ -129,6 +134,14 @@ fn a_write_that_has_changed_its_effect_keeps_the_one_that_it_was_logged_with() {
             found.iter().zip(expected).all(|(reply, end)| reply.trim_end().ends_with(end)),
             "{meaning:?}: {found:?}"
         );
+    }
+}
+
+#[test]
+fn a_group_kept_a_count_of_read_entries_above_those_that_were_added() {
+    for write in ["XGROUP SETID #stream g 0 ENTRIESREAD 9", "XGROUP CREATE #stream h 0 ENTRIESREAD 9"] {
+        let [then, now] = replies(Formerly::UnboundedEntriesRead, &[write, "XINFO GROUPS #stream"]);
+        assert!(then.contains("entries-read :9") && now.contains("entries-read :2"), "{write}: {then}, and now {now}");
     }
 }
 

@@ -2,12 +2,11 @@
 //!
 //! | level | release | op codes | snapshot | peer protocol |
 //! |---|---|---|---|---|
-//! | 1 to 6 | 0.1 to 0.6 | up to 899 | `KVSNAP01` to `KVSNAP06` | 6 to 11, not spoken |
-//! | 7, the floor | 0.7 | up to 899 | `KVSNAP07` | 12 |
-//! | 8 | 0.8 | up to 901 | `KVSNAP08` | 13 |
+//! | 1 to 7 | 0.1 to 0.7 | up to 899 | `KVSNAP01` to `KVSNAP07` | 6 to 12, not spoken |
+//! | 8, the floor | 0.8 | up to 901 | `KVSNAP08` | 13 |
 //! | 9 | 0.9 | 902 to 999 | `KVSNAP09` | 14 |
 //!
-//! `runtime/feature.rs` lists what level 8 has added, and what differs below the floor. A cluster below the floor
+//! `runtime/feature.rs` lists what level 9 has added, and what differs below the floor. A cluster below the floor
 //! rises to it before it serves (`control/plane/earlier/`).
 //!
 //! The topology holds the cluster's level. A cluster is founded at the highest level that all founding nodes know, and

@@ -4,36 +4,12 @@
 //! Op codes, commands and the variants of messages state their levels in their own tables.
 
 /// The level of the last release, from which a cluster can roll. § No node serves below it.
-pub const FLOOR_LEVEL: u16 = 7;
+pub const FLOOR_LEVEL: u16 = 8;
 
 /// What lies above the floor. § A feature is used only once the cluster, the log entry or the peer concerned has
 /// reached its level.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Feature {
-    /// A node whose log ends in damage asks the other replicas what that end may have held.
-    TailInquiries,
-    /// A group remembers which processes have proposed its entries, and a cluster counts all of its resets. A
-    /// source can then prove to its standby that it has not gone back to an older data directory.
-    ProvenHistory,
-    /// Entries and snapshots have the offset between their group's clock and the wall clock, and a standby asks
-    /// for its source's clock.
-    ClockOffsets,
-    /// The condition of HEXPIRE and its kin behind the fields or repeated, and NX or XX behind a comparison of SET.
-    OptionOrders,
-    /// XGROUP lowers ENTRIESREAD to the number of entries that were ever added.
-    BoundedEntriesRead,
-    /// A cluster claims a lone node that runs at the address of a missing member.
-    Claims,
-    /// A cluster tells its default groups from groups that were asked for, and a joining node gets its mode.
-    AskedGroups,
-    /// Published messages have numbers, and peers confirm them.
-    NumberedMessages,
-    /// A copy that replaces a group's keys has a place among the group's keyspace events.
-    ReplacementEvents,
-    /// The cluster's events tell of a proxy's death and of an outage.
-    IncidentEvents,
-    /// Nodes ask each other for slow commands, key prefixes, hits and search figures.
-    ClusterDiagnostics,
     /// Early fills are on only where somebody has asked for them.
     AskedEarlyFills,
 }
@@ -64,12 +40,26 @@ pub enum Formerly {
     SwapEmpties,
     /// Only an entry's proposer reported its keyspace events.
     NoEventRanges,
+    /// A copy that replaced a group's keys had no place among the group's keyspace events.
+    NoReplacementEvents,
+    /// A group did not remember which processes had proposed its entries, and a cluster counted its resets only within
+    /// a pair. So a source cannot prove that it still has such an entry.
+    UnprovenHistory,
+    /// Entries had no offset between their group's clock and the wall clock.
+    NoClockOffsets,
+    /// HEXPIRE and its kin refused a condition that followed the fields or was repeated, and SET refused NX or XX
+    /// behind a comparison.
+    FixedOptionOrders,
+    /// XGROUP stored ENTRIESREAD as it was given, even above the number of entries that were ever added.
+    UnboundedEntriesRead,
+    /// A cluster did not tell its default groups from groups that were asked for, and passed no mode on to a joiner.
+    NoDefaultGroups,
 }
 
 impl Feature {
     /// The lowest feature level that has the feature.
     pub const fn level(self) -> u16 {
-        if (self as u8) < Self::AskedEarlyFills as u8 { 8 } else { 9 }
+        FLOOR_LEVEL + 1
     }
 }
 
@@ -82,6 +72,8 @@ impl Formerly {
             Self::AsciiJsonPaths => 4,
             Self::NoRulesAcrossSlots | Self::RevisionPerSample | Self::SeriesOptionsRefused => 5,
             Self::SwapEmpties | Self::NoEventRanges => 7,
+            Self::NoReplacementEvents | Self::UnprovenHistory | Self::NoClockOffsets => 8,
+            Self::FixedOptionOrders | Self::UnboundedEntriesRead | Self::NoDefaultGroups => 8,
         }
     }
 

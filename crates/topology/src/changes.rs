@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use kvorum_protocol::slot::{SLOT_COUNT, Slot};
 use kvorum_runtime::collections::{CollectTree, SortedMap};
-use kvorum_runtime::feature::{Feature, Formerly};
+use kvorum_runtime::feature::Formerly;
 use kvorum_runtime::planted::{self, Bug};
 use serde::{Deserialize, Serialize};
 
@@ -400,7 +400,7 @@ impl Topology {
             self.config.await_leader();
             self.key_rollout = Some(super::KeyRollout::Needed);
         }
-        if self.level < Feature::AskedGroups.level() && level >= Feature::AskedGroups.level() {
+        if Formerly::NoDefaultGroups.holds_at(self.level) && !Formerly::NoDefaultGroups.holds_at(level) {
             self.keep_groups_as_asked();
         }
         self.level = level;

@@ -12,7 +12,7 @@ use std::str::FromStr;
 
 use kvorum_protocol::slot::SLOT_COUNT;
 use kvorum_runtime::collections::CollectTree;
-use kvorum_runtime::feature::Feature;
+use kvorum_runtime::feature::Formerly;
 use serde::{Deserialize, Serialize};
 
 use super::{MetaError, MetaOutcome, NodeId, SettingsMismatch, Topology, WantedSettings};
@@ -87,10 +87,10 @@ impl Topology {
 
     /// Whether nobody has chosen the number of groups, by `--groups`, `set-groups` or `--spread`.
     ///
-    /// § Release 0.7 served any cluster's groups behind one address, and its clusters must roll. So a cluster that it
-    /// founded counts as having asked, both below the level and after the rise ([`Self::keep_groups_as_asked`]).
+    /// § Up to 0.7, any cluster's groups were served behind one address. So a cluster of that time counts as having
+    /// asked, both while its entries are replayed and after the rise ([`Self::keep_groups_as_asked`]).
     fn is_group_count_default(&self) -> bool {
-        self.level >= Feature::AskedGroups.level()
+        !Formerly::NoDefaultGroups.holds_at(self.level)
             && self.settings.groups.is_none()
             && !self.is_group_count_set()
             && self.spread.is_empty()
@@ -148,7 +148,7 @@ impl Topology {
     /// Records a joining node as plain if any member is, since the other members may not have reported their modes
     /// yet. A node that was given another mode corrects the record.
     pub(super) fn pass_on_mode(&mut self, joiner: NodeId) {
-        if self.level >= Feature::AskedGroups.level() && !self.plain_nodes().is_empty() {
+        if !Formerly::NoDefaultGroups.holds_at(self.level) && !self.plain_nodes().is_empty() {
             self.group_policy.plain_nodes.insert(joiner);
         }
     }
@@ -225,7 +225,7 @@ mod tests {
 
     /// `groups` of 0 is the automatic count.
     fn founded(nodes: usize, groups: u32) -> Topology {
-        Topology { level: Feature::AskedGroups.level() - 1, ..fixture_topology(nodes, groups, 3) }
+        Topology { level: Formerly::NoDefaultGroups.end_level() - 1, ..fixture_topology(nodes, groups, 3) }
     }
 
     fn set(request: u64, count: GroupCount) -> MetaOp {
@@ -278,7 +278,7 @@ mod tests {
 
     #[test]
     fn only_groups_that_were_asked_for_are_served_behind_one_address() {
-        let level = Feature::AskedGroups.level();
+        let level = Formerly::NoDefaultGroups.end_level();
         let mut by_default = Topology { level, ..founded(3, 0) };
         assert_eq!(by_default.check_one_address(), Err(MetaError::UnaskedGroups));
         assert_eq!(by_default.check_new_proxy(None), Err(MetaError::UnaskedGroups));
@@ -295,7 +295,7 @@ mod tests {
 
     #[test]
     fn a_joiner_follows_members_that_agree_and_otherwise_keeps_its_mode() {
-        let mut topology = Topology { level: Feature::AskedGroups.level(), ..founded(2, 1) };
+        let mut topology = Topology { level: Formerly::NoDefaultGroups.end_level(), ..founded(2, 1) };
         topology.apply(&mode(1, true)).unwrap();
         for (op, is_plain) in [
             (join(&topology, 3, None), true),

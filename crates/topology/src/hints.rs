@@ -80,8 +80,7 @@ pub struct News {
 /// What follows the [`News`] on the wire.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Postscript {
-    /// The epoch of the sender's topology, which tells a proxy or a lagging server to copy it. It is 0 if none was
-    /// sent.
+    /// The epoch of the sender's topology, which tells a proxy or a lagging server to copy it.
     pub epoch: Epoch,
     /// Where the sender is connected to the servers that are registered by name.
     pub ips: BTreeMap<NodeId, IpAddr>,
@@ -165,9 +164,7 @@ impl News {
 
     /// Never panics on damaged bytes.
     pub fn decode(bytes: &[u8]) -> Result<(Self, Postscript), HintsError> {
-        let (news, rest): (Self, &[u8]) = postcard::take_from_bytes(bytes)?;
-        // § Release 0.7 sends no postscript in a cluster without proxies and host names.
-        let postscript = if rest.is_empty() { Postscript::default() } else { postcard::from_bytes(rest)? };
+        let (news, postscript): (Self, Postscript) = postcard::from_bytes(bytes)?;
         let count = news.hints.groups.len();
         if count > HINT_COUNT_MAX { Err(HintsError::Count(count)) } else { Ok((news, postscript)) }
     }
@@ -251,10 +248,8 @@ mod tests {
         };
         let postscript = Postscript { epoch: Epoch(3), ips: [(NodeId([7; 20]), [127, 0, 0, 1].into())].into() };
         let bytes = news.encode(&postscript);
-        assert_eq!(News::decode(&bytes), Ok((news.clone(), postscript)));
-        let bare = postcard::to_vec(&news).unwrap();
-        assert_eq!(News::decode(&bare), Ok((news, Postscript::default())));
-        for length in (0..bytes.len()).filter(|length| *length != bare.len()) {
+        assert_eq!(News::decode(&bytes), Ok((news, postscript)));
+        for length in 0..bytes.len() {
             assert!(News::decode(&bytes[..length]).is_err());
         }
         let mut crowd = News::default();

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use kvorum_protocol::slot::{SLOT_COUNT, Slot};
 use kvorum_runtime::clock::Timestamp;
-use kvorum_runtime::feature::{FLOOR_LEVEL, Feature};
+use kvorum_runtime::feature::FLOOR_LEVEL;
 use serde::{Deserialize, Serialize};
 
 use super::{
@@ -381,10 +381,6 @@ impl MetaOp {
     pub fn level(&self) -> u16 {
         if matches!(self, Self::Found(_) | Self::UpdateAddress { .. } | Self::RaiseLevel { .. }) {
             FIRST_LEVEL
-        } else if matches!(self, Self::CutOnlyCopy { .. }) {
-            Feature::TailInquiries.level()
-        } else if matches!(self, Self::LoseProxies { .. } | Self::EndOutage { .. }) {
-            Feature::IncidentEvents.level()
         } else {
             FLOOR_LEVEL
         }

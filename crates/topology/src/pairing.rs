@@ -13,7 +13,7 @@
 use std::fmt;
 use std::sync::Arc;
 
-use kvorum_runtime::feature::Feature;
+use kvorum_runtime::feature::Formerly;
 use serde::{Deserialize, Serialize};
 
 use super::ids::ClusterId;
@@ -31,7 +31,7 @@ pub struct Pairing {
     /// Rises with each promotion.
     pub era: u64,
     /// How many groups have been reset, and so lost their keys, since the cluster first became part of a pair, or
-    /// reached the level of `Feature::ProvenHistory`.
+    /// reached feature level 8.
     pub(crate) reset_count: u64,
     pub has_standby: bool,
     /// The data has not changed since this cluster was sealed, so it can replicate from its promoted standby without a
@@ -231,7 +231,7 @@ impl Topology {
             *version += 1;
             *reset_count += 1;
             *is_as_sealed = false;
-        } else if self.level >= Feature::ProvenHistory.level() {
+        } else if !Formerly::UnprovenHistory.holds_at(self.level) {
             // § A source in memory may have gone back to a directory that is older than its standby.
             Arc::make_mut(&mut self.pairing).reset_count += 1;
         }

@@ -284,12 +284,9 @@ pub struct ReplicaStatus {
     /// The replica has lost entries that it acknowledged, and has to be rebuilt.
     pub lost_entries: bool,
     /// The keys that the replica has evicted since it started; `None` if its node does not answer.
-    #[serde(default)]
     pub evicted_keys: Option<u64>,
     /// The replica's node expects the group to evict more keys, even if nothing more is written.
-    #[serde(default)]
     pub evicting: bool,
     /// The last log entry that the replica has applied; `None` if its node does not answer.
-    #[serde(default)]
     pub applied_index: Option<u64>,
 }

@@ -101,7 +101,7 @@ function hottest({ keys, nodes_not_covered }) {
   const rows = keys.map((key) => [label(key), rate(key.requests_per_second), `${bytes(key.net_bytes_per_second)}/s`]);
   const notes = [keys.length > 0 ? 'Reads and writes, in all databases.' : 'No key that you may read was requested.'];
   if (nodes_not_covered.length > 0) {
-    notes.push(`The clients of ${nodes_not_covered.join(', ')} are left out: no answer, or an upgrade is under way.`);
+    notes.push(`The clients of ${nodes_not_covered.join(', ')} are left out: no answer.`);
   }
   return { headings: ['Key', 'Requests/s', 'Traffic'], rows, notes };
 }
@@ -134,7 +134,7 @@ function scanNotes({ keys_scanned, keys_skipped, groups_not_covered }, rows, ofS
   if (groups_not_covered.length > 0) {
     const groups = groups_not_covered.map((group) => `group ${group}`).join(', ');
     notes.push(
-      `The keys of ${groups} are left out: their leader is away or busy with other scans, or an upgrade is under way.`,
+      `The keys of ${groups} are left out: their leader is away or busy with other scans.`,
     );
   }
   return notes;
@@ -154,7 +154,7 @@ function slow({ commands, nodes_not_covered }) {
     rows.length > 0 ? 'The newest that took longer than slowlog-log-slower-than.' : 'No command was slow.',
   ];
   if (nodes_not_covered.length > 0) {
-    notes.push(`Those of ${nodes_not_covered.join(', ')} are left out: no answer, or an upgrade is under way.`);
+    notes.push(`Those of ${nodes_not_covered.join(', ')} are left out: no answer.`);
   }
   return { headings: ['Command', 'Took', 'Client', 'Ran at', 'Time'], rows, notes };
 }

@@ -280,28 +280,6 @@ fn a_node_answers_its_meet_as_a_member_with_the_same_id_which_a_copy_of_it_does_
 /// Whoever decides about members asks the leaders, which prove without a lease that they lead.
 #[test]
 #[ignore = "long"]
-fn a_node_that_runs_alone_at_the_address_of_another_is_taken_in_when_that_is_lost() {
-    let mut cluster = Cluster::prepare(3, &["--node-down-after", "20"]);
-    // A cluster at a later level claims the node.
-    cluster.nodes[0].set_environment("_KVORUM_LEVEL", "7");
-    cluster.nodes.iter_mut().for_each(Node::start);
-    cluster.wait_ready();
-    cluster.nodes[2].kill();
-    cluster.nodes[2].wipe();
-    cluster.nodes[2].remove_flag("--initial-cluster");
-    cluster.nodes[2].start();
-    cluster.wait_ready();
-    let all: Vec<&Node> = cluster.nodes.iter().collect();
-    let status = || operate(all[0], &["status"]).unwrap_or_else(|error| error);
-    let refusal = operate(all[0], &["add-node", &address(all[2])]).unwrap_err();
-    assert!(refusal.contains("not given up yet") && refusal.contains("--join"), "{refusal}");
-    eventually_with_backoff(LIMIT, status, || status().contains("LOST"));
-    operate(all[0], &["add-node", &address(all[2])]).unwrap_or_else(|error| panic!("{error}\n{}", all[2].log()));
-    wait_spread(all[0], &all, &[3; 3]);
-}
-
-#[test]
-#[ignore = "long"]
 fn without_leases_a_node_joins_gets_its_share_and_leaves_too() {
     let flags = ["--read-mode", "read-index", "--replicas", "2"];
     let mut cluster = Cluster::start(2, &flags);

@@ -1,6 +1,7 @@
 //! With default settings, nobody gets several groups behind one address, and a joining node takes the cluster's mode.
 
-use crate::harness::builds::{Build, start_as, start_cluster, wait_for_latest_level};
+use crate::harness::builds::wait_for_latest_level;
+use crate::harness::fixtures::unpack_archive;
 use crate::harness::flags::{PLAIN, SPREAD};
 use crate::harness::launch::{check_refused, restart};
 use crate::harness::membership::{address, group_count, operate, status};
@@ -80,14 +81,11 @@ fn ci_the_flag_groups_auto_asks_for_one_group_per_node() {
 
 #[test]
 #[ignore = "long"]
-fn the_default_groups_of_release_0_7_count_as_asked_for() {
-    let mut cluster = start_cluster(&[Build::Release07; 3]);
+fn the_default_groups_of_an_earlier_release_count_as_asked_for() {
+    let (mut cluster, _) = unpack_archive("release-0.4/cluster.tar.xz", 3, PLAIN);
+    cluster.nodes.iter_mut().for_each(Node::start);
+    cluster.nodes.iter().for_each(check_serves_all_keys);
     let mut proxy = start_proxy(&cluster, &[]);
-    for node in &mut cluster.nodes {
-        stop_for_plain_mode(node);
-        start_as(node, Build::Current);
-        check_serves_all_keys(node);
-    }
     wait_for_latest_level(&cluster);
     for node in [&mut proxy, &mut cluster.nodes[0]] {
         restart(node);

@@ -229,7 +229,7 @@ fn in_cluster_mode_the_death_of_a_node_loses_no_message_and_closes_no_other_subs
 #[ignore = "long"]
 fn a_subscriber_lives_through_the_upgrade_of_the_other_nodes_and_is_then_closed_by_a_gap() {
     let mut cluster = Cluster::prepare(3, PLAIN);
-    cluster.nodes.iter_mut().for_each(|node| start_as(node, Build::Release07));
+    cluster.nodes.iter_mut().for_each(|node| start_as(node, Build::Release08));
     let mut listener = None;
     for number in 0..3 {
         wait_all_ready(&cluster);

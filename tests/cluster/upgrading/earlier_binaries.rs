@@ -12,7 +12,7 @@ const KEY_COUNT: usize = 50;
 
 fn start_earlier(node_count: usize) -> Option<Cluster> {
     let Ok(program) = std::env::var("KVORUM_EARLIER_RELEASE") else {
-        skip("a binary of release 0.1 to 0.6 in KVORUM_EARLIER_RELEASE");
+        skip("a binary of release 0.1 to 0.7 in KVORUM_EARLIER_RELEASE");
         return None;
     };
     let mut cluster = Cluster::prepare(node_count, &[]);
@@ -36,7 +36,7 @@ fn append(cluster: &Cluster, text: &str) {
 #[ignore = "long"]
 fn a_node_beside_running_members_exits_with_its_directory_unchanged_and_a_whole_stop_upgrades() {
     let Some(mut cluster) = start_earlier(3) else { return };
-    let refusal = format!("runs at feature level {}. Finish upgrading to 0.7", level_at(&cluster.nodes[0]));
+    let refusal = format!("runs at feature level {}. Finish upgrading to 0.8", level_at(&cluster.nodes[0]));
     let node = &mut cluster.nodes[2];
     node.kill();
     let before = files_in(&node.directory);

@@ -1,7 +1,6 @@
 //! Rolling upgrades from the last release, and the data that earlier releases stored.
 
 mod earlier_binaries;
-mod level_8_writes;
 mod pairs;
 mod rising;
 mod stored_by_0_5;

@@ -8,8 +8,8 @@ use crate::harness::{Cluster, Node};
 
 #[test]
 #[ignore = "long"]
-fn a_pair_of_release_0_7_upgrades_standby_first_without_a_copy() {
-    let old = Build::Release07;
+fn a_pair_of_release_0_8_upgrades_standby_first_without_a_copy() {
+    let old = Build::Release08;
     let source = start_release(old, &["--groups", "2"]);
     append(&source, "copied");
     let standby = start_release(old, &["--standby-of", &url_of(source.nodes.iter().map(Node::address))]);

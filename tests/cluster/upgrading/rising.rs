@@ -75,7 +75,7 @@ fn ci_directories_that_release_0_7_wrote_at_level_6_rise_without_their_third_nod
 #[cfg(debug_assertions)]
 #[ignore = "long"]
 fn a_crash_at_each_step_of_the_rise_loses_nothing_in_any_format() {
-    let earlier = CLUSTERS[..6].iter().map(|(fixture, flags)| (*fixture, 3, *flags));
+    let earlier = CLUSTERS[..7].iter().map(|(fixture, flags)| (*fixture, 3, *flags));
     let others = [("release-0.1/single.tar.xz", 1, &[][..]), ("release-0.4/single.tar.xz", 1, &[])];
     for (fixture, node_count, flags) in earlier.chain(others) {
         let (mut cluster, check) = unpack_with_check(fixture, node_count, flags);

@@ -91,8 +91,8 @@ fn check_rounds(cluster: &Cluster, rounds: &[&str]) {
 
 #[test]
 #[ignore = "long"]
-fn nodes_of_release_0_7_are_upgraded_under_load_and_can_go_back_until_the_last_one_is() {
-    let old = Build::Release07;
+fn nodes_of_release_0_8_are_upgraded_under_load_and_can_go_back_until_the_last_one_is() {
+    let old = Build::Release08;
     let mut cluster = start_cluster(&[old; 3]);
     let stop = Arc::new(AtomicBool::new(false));
     let clients = write_at_ease(&stop, &cluster.ports(), Duration::from_millis(ByLength { short: 50, long: 2 }.get()));
@@ -140,8 +140,8 @@ fn nodes_of_release_0_7_are_upgraded_under_load_and_can_go_back_until_the_last_o
 
 #[test]
 #[ignore = "long"]
-fn nodes_of_release_0_7_and_upgraded_ones_forward_requests_to_each_other() {
-    let old = Build::Release07;
+fn nodes_of_release_0_8_and_upgraded_ones_forward_requests_to_each_other() {
+    let old = Build::Release08;
     let mut cluster = Cluster::prepare(3, &["--cluster-enabled", "no", "--groups", "3"]);
     cluster.nodes.iter_mut().for_each(|node| start_as(node, old));
     wait_all_ready(&cluster);
@@ -219,7 +219,7 @@ fn the_first_write_of_level_2_after_a_start_is_never_refused() {
 #[test]
 #[ignore = "ci"]
 fn ci_the_level_waits_for_a_proxy_of_the_earlier_release() {
-    let old = Build::Release07;
+    let old = Build::Release08;
     let mut cluster = Cluster::prepare(1, &["--cluster-enabled", "no"]);
     start_as(&mut cluster.nodes[0], old);
     cluster.wait_ready();
@@ -243,7 +243,7 @@ fn a_new_cluster_starts_at_the_latest_level_and_refuses_earlier_releases() {
     assert_eq!(cluster.nodes.iter().map(level_at).collect::<Vec<_>>(), [Build::Current.level(); 3]);
     let joiner = cluster.add(&["--join", &address(&cluster.nodes[0])]);
     assert_eq!(cluster.nodes[2].stop(), Some(0));
-    let old = Build::Release07;
+    let old = Build::Release08;
     for node in [joiner, 2] {
         let node = &mut cluster.nodes[node];
         start_as(node, old);
@@ -261,7 +261,7 @@ fn a_new_cluster_starts_at_the_latest_level_and_refuses_earlier_releases() {
 #[test]
 #[ignore = "long"]
 fn a_cluster_founded_with_a_node_of_an_earlier_release_starts_at_its_level() {
-    let old = Build::Release07;
+    let old = Build::Release08;
     // The first node writes the founding plan.
     for place in [0, 1] {
         let mut builds = [Build::OtherHash; 2];

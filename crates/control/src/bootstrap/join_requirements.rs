@@ -49,16 +49,19 @@ pub fn check_terms(
     terms.election_timeouts.iter().find_map(|theirs| lease_objection(own, *theirs)).map_or(Ok(wanted), Err)
 }
 
-/// Like [`check_terms`], for what follows the terms: the prefixes, and from release 0.8 on whether the cluster refuses
-/// plain mode and whether it is a store.
+/// Like [`check_terms`], for what follows the terms: the prefixes, whether the cluster refuses plain mode, and whether
+/// it is a store.
 pub(crate) fn check_spread(terms: &[u8], wanted: &WantedSpread) -> Result<(), String> {
-    let refuses_plain_mode = matches!(postcard::from_bytes::<(Terms, Spread, bool)>(terms), Ok((.., true)));
+    let Ok((_, spread, refuses_plain_mode, is_store)) = postcard::from_bytes::<(Terms, Spread, bool, bool)>(terms)
+    else {
+        // A cluster below the floor sends less, and `check_terms` refuses it for its level.
+        return Ok(());
+    };
     if refuses_plain_mode && wanted.cluster_enabled == Some(false) {
         return Err(MetaError::UnaskedGroups.to_string());
     }
-    if wanted.expects_cache && matches!(postcard::from_bytes::<(Terms, Spread, bool, bool)>(terms), Ok((.., true))) {
+    if is_store && wanted.expects_cache {
         return Err(kvorum_config::NOT_A_CACHE.to_owned());
     }
-    let fixed = postcard::from_bytes::<(Terms, Spread)>(terms).map(|(_, spread)| spread);
-    wanted.check(&fixed.unwrap_or_default(), "the cluster")
+    wanted.check(&spread, "the cluster")
 }

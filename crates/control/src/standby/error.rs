@@ -1,6 +1,7 @@
 //! Why a link makes no progress, and why an operator's order is refused.
 
 use kvorum_group::SupplyError;
+use kvorum_runtime::feature::FLOOR_LEVEL;
 
 use crate::plane::{Delay, Failure};
 
@@ -12,7 +13,7 @@ pub enum LinkError {
     Unreachable { address: String, reason: String },
     #[error("{address} refuses the login, or does not allow its user `+standby ~*`: {message}")]
     Login { address: String, message: String },
-    #[error("{0} is not a node of Kvorum 0.7 or later")]
+    #[error("{0} is not a node of Kvorum 0.{FLOOR_LEVEL} or later")]
     NotKvorum(String),
     #[error("{address} answered: {message}")]
     Refused { address: String, message: String },
@@ -20,7 +21,7 @@ pub enum LinkError {
     Damaged,
     #[error("the source writes at feature level {0}; upgrade the standby")]
     Level(u16),
-    #[error("the source is below feature level 7; upgrade the source")]
+    #[error("the source is below feature level {FLOOR_LEVEL}; upgrade the source")]
     OldSource,
     #[error(transparent)]
     Supply(#[from] SupplyError),

@@ -6,7 +6,6 @@
 
 use kvorum_group::{Anchor, PairChange, PairState, SupplyError};
 use kvorum_protocol::slot::SlotSet;
-use kvorum_runtime::feature::Feature;
 use kvorum_topology::GroupId;
 
 use super::error::LinkError;
@@ -27,11 +26,9 @@ pub(super) async fn check_history(source: &mut Source, state: &PairState) -> Res
         return Ok(None);
     }
     let hello = source.call(Call::Hello).await?;
-    // § A cluster's level and its next group never fall, unless it goes back. But one node's topology can be outdated,
-    // so this stop is not logged, and the link asks again.
-    if hello.level() < Feature::ProvenHistory.level()
-        || state.provable_groups.iter().any(|group| *group >= hello.next_group)
-    {
+    // § A cluster's next group never falls, unless the cluster goes back. But one node's topology can be outdated, so
+    // this stop is not logged, and the link asks again.
+    if state.provable_groups.iter().any(|group| *group >= hello.next_group) {
         return Err(LinkError::Halted(diverged_reason()));
     }
     let groups = hello.groups.into_iter().filter(|group| state.provable_groups.contains(group));

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use kvorum_group::{Group, Mode, PairChange, SupplyError, Track};
-use kvorum_runtime::feature::Feature;
 use kvorum_topology::LinkState;
 use tokio::sync::SemaphorePermit;
 use tokio::time::Instant;
@@ -203,9 +202,7 @@ impl<'a> Link<'a> {
     async fn open(&mut self, planner: &mut Planner) -> Result<(), LinkError> {
         let is_at_origins = planner.state.mode == Mode::Standby { is_at_origins: true };
         let call = if is_at_origins { GroupCall::Origin } else { GroupCall::Present };
-        let hello = self.source.call(Call::Hello).await?;
-        let can_prove = hello.level() >= Feature::ProvenHistory.level();
-        let groups = hello.groups;
+        let groups = self.source.call(Call::Hello).await?.groups;
         let calls = groups.iter().map(|group| (*group, call)).collect();
         let mut pieces =
             self.source.call(Call::Groups { calls, slots: planner.own, bytes_max: 0 }).await?.pieces.into_iter();
@@ -218,8 +215,8 @@ impl<'a> Link<'a> {
             tracks.push((group, track));
             anchors.extend(anchor.map(|anchor| (group, anchor)));
         }
-        // An idle group's anchor may be older than the source's level. A later entry then makes the group provable.
-        let proofs = if can_prove { prove(&mut self.source, anchors.clone()).await? } else { Vec::new() };
+        // An idle group's anchor may be too old to be proved. A later entry then makes the group provable.
+        let proofs = prove(&mut self.source, anchors.clone()).await?;
         planner.change(PairChange::Open(tracks));
         planner.anchor(anchors);
         for (group, _) in proofs.into_iter().filter(|(_, proof)| proof.is_ok()) {

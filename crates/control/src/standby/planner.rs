@@ -15,7 +15,7 @@ use kvorum_group::{
     flushed_slots, is_shifted_adoption,
 };
 use kvorum_protocol::slot::{KeySlot, Slot, SlotSet};
-use kvorum_runtime::feature::Feature;
+use kvorum_runtime::feature::Formerly;
 use kvorum_topology::{GroupId, Topology};
 
 use super::error::LinkError;
@@ -181,7 +181,7 @@ impl Planner {
             return Err(LinkError::Level(entry.facts.level));
         } else if entry.place.index <= before.index {
             return Err(LinkError::Damaged);
-        } else if entry.facts.level >= Feature::ProvenHistory.level() {
+        } else if !Formerly::UnprovenHistory.holds_at(entry.facts.level) {
             self.mark_provable(group);
         }
         let is_divisible = !entry.is_isolated && entry.ops().all(|(_, op, _)| !op.header.code.is_group_wide());

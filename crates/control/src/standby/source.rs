@@ -162,7 +162,7 @@ impl Caller {
                 Ok(reply) => {
                     self.line = Some(line);
                     let answer = Answer::decode(&reply).ok_or(LinkError::Damaged)?;
-                    // § A source of an earlier release may not check anchors, and could diverge unnoticed.
+                    // § A source below the floor cannot prove its history, and could diverge unnoticed.
                     return if answer.level() < FLOOR_LEVEL { Err(LinkError::OldSource) } else { Ok(answer) };
                 }
                 Err(error @ LinkError::Unreachable { .. }) => failure = failure.or(Some(error)),

@@ -9,7 +9,6 @@ use std::time::Duration;
 use kvorum_group::Group;
 use kvorum_protocol::slot::SlotSet;
 use kvorum_runtime::clock::Timestamp;
-use kvorum_runtime::feature::Feature;
 
 use super::source::Source;
 use crate::plane::{Call, GroupCall, Label};
@@ -31,7 +30,7 @@ pub(super) async fn follow_clock(group: &Group, mut source: Source) -> Infallibl
 
 /// The latest clock of the source's groups. `None` unless all of them answer; the link reports such trouble.
 async fn ask_clock(source: &mut Source) -> Option<Timestamp> {
-    let hello = source.call(Call::Hello).await.ok().filter(|hello| hello.level() >= Feature::ClockOffsets.level())?;
+    let hello = source.call(Call::Hello).await.ok()?;
     let calls = hello.groups.iter().map(|group| (*group, GroupCall::Clock)).collect();
     let answer = source.call(Call::Groups { calls, slots: SlotSet::default(), bytes_max: 0 }).await.ok()?;
     let mut latest = None;

@@ -6,7 +6,7 @@
 mod books;
 mod evictable;
 
-use std::sync::atomic::{AtomicBool, AtomicU16, AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -86,7 +86,6 @@ pub struct Account {
 #[derive(Debug)]
 pub struct MemoryAccounts {
     parameters: Arc<ConfigTable>,
-    level: Arc<AtomicU16>,
     books: Mutex<Books>,
     /// The limit under which the last refresh found no node exhausted; 0 if it found one.
     calm_limit_bytes: AtomicU64,
@@ -108,7 +107,7 @@ pub struct MemoryAccounts {
 }
 
 impl MemoryAccounts {
-    pub fn new(parameters: Arc<ConfigTable>, level: Arc<AtomicU16>) -> Self {
+    pub fn new(parameters: Arc<ConfigTable>) -> Self {
         let calm_limit_bytes = AtomicU64::new(0);
         let peer_limit_bytes = AtomicU64::new(u64::MAX);
         let books = Mutex::default();
@@ -123,7 +122,6 @@ impl MemoryAccounts {
             sweep: OnceLock::new(),
             does_any_peer_spill: AtomicBool::new(false),
             parameters,
-            level,
             books,
             calm_limit_bytes,
             peer_limit_bytes,
@@ -290,11 +288,6 @@ impl MemoryAccounts {
     /// once.
     pub(crate) fn evaluated_reply_bytes_max(&self) -> usize {
         Some(self.parameters.tunables().maxmemory_clients_bytes / 2).filter(|bytes| *bytes > 0).unwrap_or(usize::MAX)
-    }
-
-    /// The cluster's feature level.
-    pub(super) fn level(&self) -> u16 {
-        self.level.load(Relaxed)
     }
 
     /// Whether the accounts must be refreshed after every applied entry.

@@ -69,11 +69,10 @@ impl Evictor {
         if victims.is_empty() {
             return Evictions::default();
         }
-        let level = self.memory.level();
-        let mut chunk = Chunk::at_level(Protocol::Resp2, level);
+        let mut chunk = Chunk::new(Protocol::Resp2);
         chunk.eviction_token = Some(self.account.eviction_token.clone());
         for victim in &victims {
-            let code = eviction_code(policy, &list, victim.address.database, level);
+            let code = eviction_code(policy, &list, victim.address.database);
             chunk.database = victim.address.database;
             chunk.push_silent(code, victim.address.key_slot, |op| plan_eviction(victim, op));
         }

@@ -577,15 +577,15 @@ mod tests {
     fn an_op_above_the_feature_level_is_refused_and_leaves_nothing() {
         let push = |chunk: &mut Chunk, code| chunk.push_op(OpCode(code), KeySlot::of_key(b"key"), 0, |_| Ok(()));
         let mut floor = Chunk::new(Protocol::Resp2);
-        let refusal = Err(WireError::FeatureLevel { needed: 8, current: 7 });
-        assert_eq!(push(&mut floor, 900), refusal);
+        let refusal = Err(WireError::FeatureLevel { needed: 9, current: 8 });
+        assert_eq!(push(&mut floor, 902), refusal);
         let recoded = floor.push_op(OpCode::SET, KeySlot::of_key(b"key"), 0, |op| {
-            op.recode(OpCode(900));
+            op.recode(OpCode(902));
             Ok(())
         });
         assert_eq!(recoded, refusal);
         assert!(floor.is_empty() && floor.bytes() == 0);
-        assert_eq!((push(&mut floor, 899), push(&mut Chunk::at_level(Protocol::Resp2, 8), 900)), (Ok(()), Ok(())));
+        assert_eq!((push(&mut floor, 901), push(&mut Chunk::at_level(Protocol::Resp2, 9), 902)), (Ok(()), Ok(())));
     }
 
     #[test]

@@ -7,7 +7,6 @@ use kvorum_command::op::EntryFacts;
 use kvorum_raft::batch::{self, BatchHeader, BatchKind};
 use kvorum_raft::{Batch, Completion, GroupLog, LeaderId, LogId, TypeConfig};
 use kvorum_runtime::clock::{Boottime, Calibration, Timestamp};
-use kvorum_runtime::feature::Feature;
 use kvorum_runtime::planted::{self, Bug};
 use openraft::errors::ClientWriteError;
 use openraft::raft::ClientWriteResult;
@@ -73,12 +72,12 @@ impl Appender {
         // The clock of a group that follows a source may have been set back.
         self.stamp = if self.state.is_following() { now } else { self.stamp.max(now) };
         let level = self.state.present_level();
-        EntryFacts { stamp: self.stamp, offset: self.calibration_at(level).offset, seq: self.seq, level, op_shift: 0 }
+        EntryFacts { stamp: self.stamp, offset: self.calibration().offset, seq: self.seq, level, op_shift: 0 }
     }
 
     /// § The times of a followed Redis are stored as they come, from the first entry on.
-    fn calibration_at(&self, level: u16) -> Calibration {
-        if level < Feature::ClockOffsets.level() || self.state.keyspace.is_expiry_suspended() {
+    fn calibration(&self) -> Calibration {
+        if self.state.keyspace.is_expiry_suspended() {
             return Calibration::default();
         }
         self.state.proposed_calibration.load()
@@ -110,7 +109,7 @@ impl Appender {
         let count = submissions.iter().map(|submission| submission.chunk.op_count).sum();
         self.state.metrics.ops.increment(u64::from(count));
         let durable = submissions.iter().any(|submission| submission.chunk.durable);
-        let calibration = Calibration { offset, ..self.calibration_at(level) };
+        let calibration = Calibration { offset, ..self.calibration() };
         let header = BatchHeader { level, kind, count, stamp, calibration, origin, seq, durable };
         self.expected.note_proposal(&leadership.window, self.log.batch_count());
         let has_attempts = submissions.iter().any(|submission| submission.chunk.waiter.is_some());

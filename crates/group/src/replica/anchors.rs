@@ -35,7 +35,7 @@ impl Group {
         Ok(())
     }
 
-    /// Fails unless the group has applied the anchor's entry, and that entry has the level of `Feature::ProvenHistory`.
+    /// Fails unless the group has applied the anchor's entry, and that entry is of level 8 or later.
     pub async fn prove_anchor(&self, anchor: Anchor) -> Result<(), SupplyError> {
         self.read_index().await.map_err(|_| SupplyError::Unavailable)?;
         let _turn = self.state.apply_turn.acquire().await;

@@ -19,7 +19,7 @@ use kvorum_raft::Entry;
 use kvorum_raft::batch::{self, BatchKind};
 use kvorum_raft::log::READ_BYTES_MAX;
 use kvorum_runtime::clock::{ClockOffset, Timestamp};
-use kvorum_runtime::feature::Feature;
+use kvorum_runtime::feature::Formerly;
 use kvorum_runtime::ledger::{Part, Reservation};
 use openraft::EntryPayload;
 use serde::{Deserialize, Serialize};
@@ -204,7 +204,7 @@ impl Encoder {
             self.open.put_u64_le(number);
         }
         self.open.put_u16_le(level);
-        if let Some(header) = header.filter(|_| level >= Feature::ClockOffsets.level()) {
+        if let Some(header) = header.filter(|_| !Formerly::NoClockOffsets.holds_at(level)) {
             self.open.put_i64_le(header.calibration.offset.0);
         }
         self.open.put_u8(header.is_some_and(|header| header.kind == BatchKind::Isolated).into());
@@ -240,7 +240,7 @@ impl<'a> ExtractedEntry<'a> {
         let stamp = Timestamp(bytes.try_get_i64_le().ok()?);
         let seq = bytes.try_get_u64_le().ok()?;
         let level = bytes.try_get_u16_le().ok()?;
-        let offset_ms = if level >= Feature::ClockOffsets.level() { bytes.try_get_i64_le().ok()? } else { 0 };
+        let offset_ms = if Formerly::NoClockOffsets.holds_at(level) { 0 } else { bytes.try_get_i64_le().ok()? };
         let facts = EntryFacts { stamp, offset: ClockOffset(offset_ms), seq, level, op_shift: 0 };
         let is_isolated = bytes.try_get_u8().ok()? != 0;
         let count = bytes.try_get_u32_le().ok()?;

@@ -140,9 +140,6 @@ impl Group {
     /// Logs `ops` and then `last` as one entry, if `fence` holds. True if that entry is known to be applied.
     pub async fn submit_following(&self, ops: BytesMut, last: FollowOp, fence: FollowFence) -> bool {
         let mut chunk = self.new_chunk(Protocol::Resp2);
-        if chunk.level < last.level() {
-            return false;
-        }
         chunk.items.extend(Outline::all(&ops).map(|_| Item::Silent));
         (chunk.op_count, chunk.ops, chunk.fence) = (chunk.items.len() as u32, ops, Some(Box::new(fence)));
         // A power loss must not undo a cut-over or a promotion, whatever the fsync mode.

@@ -12,7 +12,6 @@ use kvorum_raft::election::{LeaderSighting, RoleChanges, led_before, sighted, wo
 use kvorum_raft::log::Space;
 use kvorum_raft::{Acks, LeaderId, StoredMembership, Walls, lease_of};
 use kvorum_runtime::clock::{Boottime, ClockAlarm, STEP_MS_MIN, Timestamp, alarm_unless_near, until_tick};
-use kvorum_runtime::feature::Feature;
 use kvorum_runtime::planted::{self, Bug};
 use kvorum_topology::{DiskSpace, ReplicaId};
 use openraft::async_runtime::watch::WatchReceiver;
@@ -282,8 +281,7 @@ impl LeadershipTask {
         let clock = self.state.clock.now(now);
         let own_lead = self.state.proposed_calibration.offset().to_group(Timestamp::wall_now()).0 - clock.0;
         let agreed = self.agreed_near(clock);
-        let is_for_timekeeper =
-            (agreed.0 - clock.0).abs() > STEP_MS_MIN && self.state.present_level() >= Feature::ClockOffsets.level();
+        let is_for_timekeeper = (agreed.0 - clock.0).abs() > STEP_MS_MIN;
         let alarm = if is_for_timekeeper { None } else { self.state.clock.slew(agreed, now) };
         if let Some(alarm) = alarm_unless_near(own_lead).or(alarm) {
             self.warn_of_clock(alarm);

@@ -14,7 +14,6 @@ use std::time::Duration;
 use kvorum_protocol::Protocol;
 use kvorum_raft::{AgreedTime, StoredMembership, Walls};
 use kvorum_runtime::clock::{Boottime, Calibration, ClockOffset, STEP_MS_MIN, Timestamp};
-use kvorum_runtime::feature::Feature;
 
 use crate::replica::handle::Group;
 
@@ -43,7 +42,7 @@ impl Timekeeper {
         if state.is_founded() {
             self.walls.usual_calibration.store(state.calibration.load());
         }
-        if !self.group.leads() || state.present_level() < Feature::ClockOffsets.level() {
+        if !self.group.leads() {
             self.is_settled |= !state.clock.has_led() && state.last_stamp().seen.is_some();
             return;
         }
@@ -94,7 +93,7 @@ impl Group {
     /// belong to. That clock said `at_source` some time after the group's clock had said `asked_at`.
     pub async fn take_time_of_source(&self, asked_at: Timestamp, at_source: Timestamp) {
         let is_following = self.pair().mode.is_standby() || self.keyspace().is_expiry_suspended();
-        if !is_following || !self.leads() || self.state.present_level() < Feature::ClockOffsets.level() {
+        if !is_following || !self.leads() {
             return;
         }
         if asked_at.0.saturating_sub(at_source.0) <= STEP_MS_MIN {

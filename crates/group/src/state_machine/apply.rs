@@ -24,7 +24,7 @@ use kvorum_raft::batch::{self, BatchKind};
 use kvorum_raft::log::{READ_BYTES_MAX, ReplicaMarks};
 use kvorum_raft::{Batch, Entry, LogId, StoredMembership};
 use kvorum_runtime::clock::{Boottime, Timestamp};
-use kvorum_runtime::feature::Feature;
+use kvorum_runtime::feature::Formerly;
 use kvorum_runtime::meter::{self};
 use kvorum_runtime::planted::{self, Bug};
 use openraft::EntryPayload;
@@ -163,7 +163,7 @@ fn apply_batch(state: &GroupState, log_id: LogId, batch: &Batch, place: Option<E
     let first_row = Outline::all(&body).next().and_then(|op| table::row_of(op.header.code));
     kvorum_runtime::task::name_command(first_row.map_or("", |row| row.name));
     state.note_level(header.level);
-    if header.level >= Feature::ProvenHistory.level() {
+    if !Formerly::UnprovenHistory.holds_at(header.level) {
         state.proposers.lock().note(Anchor { index: log_id.index, nonce: header.origin.nonce });
     }
     state.calibration.store(header.calibration);

@@ -15,7 +15,6 @@ use kvorum_command::{OpCode, Outline};
 use kvorum_keyspace::{Applied, Position};
 use kvorum_protocol::Reply;
 use kvorum_protocol::slot::{KeySlot, SlotSet, Spread};
-use kvorum_runtime::feature::FLOOR_LEVEL;
 use kvorum_topology::FollowSource;
 use serde::{Deserialize, Serialize};
 
@@ -75,13 +74,6 @@ pub struct FollowState {
     /// Encoded together with `cursors`.
     #[serde(skip)]
     pub pair: Arc<PairState>,
-}
-
-impl FollowOp {
-    pub(crate) fn level(&self) -> u16 {
-        let Self::Pair(changes) = self else { return FLOOR_LEVEL };
-        changes.iter().map(PairChange::level).fold(FLOOR_LEVEL, u16::max)
-    }
 }
 
 impl FollowState {

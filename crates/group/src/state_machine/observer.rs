@@ -14,7 +14,6 @@ use bytes::Bytes;
 use kvorum_keyspace::{Bucket, Change, Event, Keyspace, Listening, Lookup, Time};
 use kvorum_protocol::slot::{KeySlot, Slot};
 use kvorum_raft::LogId;
-use kvorum_runtime::feature::Feature;
 use kvorum_runtime::feature::Formerly;
 use kvorum_runtime::ledger::{Ledger, Part, Reservation};
 use kvorum_runtime::meter;
@@ -104,7 +103,7 @@ pub struct Report<'a> {
     is_own: bool,
     /// § The entry's level decides whether its events travel in ranges, so that no event takes both ways.
     is_ranged: bool,
-    /// § The level also decides this, because replicas of an earlier release give [`Event::Replaced`] no place.
+    /// § The level also decides this, so that all replicas agree on whether [`Event::Replaced`] has a place.
     has_replacements: bool,
     /// The range of `observations`, if the entry is numbered.
     range: Option<EventRange>,
@@ -144,7 +143,7 @@ impl Reporter {
         let group = self.group;
         let range = places.map(|(from, first)| EventRange { group, from, first, to: first, is_own, is_last: false });
         let reporter = (is_own || range.is_some()).then_some(self);
-        let has_replacements = level >= Feature::ReplacementEvents.level();
+        let has_replacements = !Formerly::NoReplacementEvents.holds_at(level);
         Report {
             reporter,
             is_own,

@@ -11,7 +11,7 @@ use crate::state_machine::tracks::Anchor;
 /// The most processes that are remembered. A standby that has missed more restarts than this stops instead of copying.
 const PROPOSER_COUNT_MAX: usize = 1024;
 
-/// The last applied entry of each process, oldest first. Only entries of `Feature::ProvenHistory` count.
+/// The last applied entry of each process, oldest first. Only entries of level 8 or later count.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Proposers(Vec<Anchor>);
 

@@ -8,8 +8,6 @@
 
 use kvorum_protocol::slot::{Slot, SlotSet};
 use kvorum_runtime::clock::Timestamp;
-use kvorum_runtime::feature::FLOOR_LEVEL;
-use kvorum_runtime::feature::Feature;
 use kvorum_runtime::planted::{self, Bug};
 use kvorum_topology::{GroupId, MoveId, Promotion};
 use serde::{Deserialize, Serialize};
@@ -36,8 +34,8 @@ pub struct PairState {
     /// Encoded behind the other fields, once it is in use.
     #[serde(skip)]
     pub trailer: PairTrailer,
-    /// The source's groups that must prove their anchors before a copy, because those entries have the level of
-    /// `Feature::ProvenHistory`. Encoded behind the trailer.
+    /// The source's groups that must prove their anchors before a copy, because those entries are of level 8 or
+    /// later. Encoded behind the trailer.
     #[serde(skip)]
     pub provable_groups: Vec<GroupId>,
 }
@@ -158,12 +156,6 @@ pub enum PairChange {
     },
     /// Adds to `PairState::provable_groups`.
     Provable(GroupId),
-}
-
-impl PairChange {
-    pub(super) fn level(&self) -> u16 {
-        if matches!(self, Self::Provable(_)) { Feature::ProvenHistory.level() } else { FLOOR_LEVEL }
-    }
 }
 
 impl Mode {

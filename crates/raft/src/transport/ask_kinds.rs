@@ -105,13 +105,13 @@ ask_kinds! {
     /// Report how the receiver's data divides by `evict-only`. The body is empty; see `reports/cache_sizes.rs`.
     CacheUse = 113;
     /// Report how far each of the receiver's replicas is with its evictions. The body is empty.
-    Evictions = 114, level 8;
+    Evictions = 114;
     /// The body is postcard of the IP address of a client that is told to reload its slot map; see `map_reloads.rs`.
-    MapReload = 115, level 8;
+    MapReload = 115;
     /// Report how many data replicas fit into the receiver's memory. The body is empty.
-    ReplicaCountMax = 120, level 8;
+    ReplicaCountMax = 120;
     /// Report how long ago the receiver came back from a restart. The body is empty; see `members/outages.rs`.
-    Comeback = 121, level 8;
+    Comeback = 121;
     /// A step of a move from a group whose clock has an offset; see `move_calls.rs`.
-    OffsetMove = 130, level 8;
+    OffsetMove = 130;
 }

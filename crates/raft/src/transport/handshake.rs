@@ -410,9 +410,9 @@ mod tests {
 
     #[tokio::test]
     async fn the_last_release_is_refused_while_it_runs_below_the_floor() {
-        let lagging = || Hello { version: 12, oldest: 11, ..hello(1) };
-        assert!(meet(lagging(), hello(2), 2).await.1.contains("it runs at feature level 6"));
-        assert!(meet(hello(2), lagging(), 1).await.0.contains("it runs at feature level 6"));
+        let lagging = || Hello { version: 13, oldest: 12, ..hello(1) };
+        assert!(meet(lagging(), hello(2), 2).await.1.contains("it runs at feature level 7"));
+        assert!(meet(hello(2), lagging(), 1).await.0.contains("it runs at feature level 7"));
     }
 
     #[tokio::test]

@@ -6,7 +6,7 @@
 //! kind u8 (0 plain, 1 shard) | channel length u32, little-endian | channel | message
 //! ```
 //! That may follow the byte 128 and an id of 20 bytes (`server/pubsub/seen_messages.rs`).
-//! From level 8 on, a stamp comes first (`server/pubsub/numbers/`).
+//! A stamp comes first (`server/pubsub/numbers/`).
 
 use std::time::Duration;
 

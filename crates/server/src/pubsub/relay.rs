@@ -80,10 +80,8 @@ async fn receive(
     for body in records.bodies().filter_map(|body| messaging.local.control.peers.open_record(records, body)) {
         let (stamp, body) = Stamp::split_off(body);
         let (id, body) = split_id(body);
-        if let Some((kind, channel, message)) = decode(body) {
-            if let Some(stamp) = stamp {
-                numbers.take_message(stamp, messaging);
-            }
+        if let Some((stamp, (kind, channel, message))) = stamp.zip(decode(body)) {
+            numbers.take_message(stamp, messaging);
             deliver_once(id, messaging, kind, channel, message);
             burst.count(channel, messaging).await;
         } else if let Some(tally) = Tally::decode(body) {

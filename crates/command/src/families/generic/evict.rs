@@ -10,13 +10,13 @@ use kvorum_runtime::evict_only::EvictOnly;
 
 use crate::spec::{Apply, DamagedBody, OpCode, OpReader, OpWriter};
 
-/// The op for a victim in `database`, at the cluster's feature `level`.
+/// The op for a victim in `database`.
 ///
 /// § A write that is in flight can make the victim a key that must stay, so the op repeats what the leader has checked.
-pub fn eviction_code(policy: Policy, list: &EvictOnly, database: u8, level: u16) -> OpCode {
+pub fn eviction_code(policy: Policy, list: &EvictOnly, database: u8) -> OpCode {
     if policy.is_volatile {
         OpCode::EVICT_VOLATILE
-    } else if list.protects_persistent_sets(database) && level >= OpCode::EVICT_UNLESS_PERSISTENT_SET.level() {
+    } else if list.protects_persistent_sets(database) {
         OpCode::EVICT_UNLESS_PERSISTENT_SET
     } else {
         OpCode::EVICT
@@ -42,17 +42,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_op_exempts_what_the_policy_protects_once_every_node_knows_that_op() {
-        for (list, is_volatile, database, level, expected) in [
-            ("none", false, 0, 8, OpCode::EVICT),
-            ("c:,db=1", false, 0, 8, OpCode::EVICT_UNLESS_PERSISTENT_SET),
-            ("c:,db=1", false, 0, 7, OpCode::EVICT),
-            ("c:,db=1", false, 1, 8, OpCode::EVICT),
-            ("c:,db=1", true, 0, 8, OpCode::EVICT_VOLATILE),
+    fn the_op_exempts_what_the_policy_protects() {
+        for (list, is_volatile, database, expected) in [
+            ("none", false, 0, OpCode::EVICT),
+            ("c:,db=1", false, 0, OpCode::EVICT_UNLESS_PERSISTENT_SET),
+            ("c:,db=1", false, 1, OpCode::EVICT),
+            ("c:,db=1", true, 0, OpCode::EVICT_VOLATILE),
         ] {
             let policy = Policy { ranking: Ranking::Lru, is_volatile, samples: 5, is_cache_only: list != "none" };
-            let code = eviction_code(policy, &list.parse().unwrap(), database, level);
-            assert_eq!(code, expected, "{list}, database {database}, level {level}");
+            let code = eviction_code(policy, &list.parse().unwrap(), database);
+            assert_eq!(code, expected, "{list}, database {database}");
         }
     }
 }

@@ -6,7 +6,7 @@ use kvorum_keyspace::Event;
 use kvorum_keyspace::types::hash::{FIELD_EXPIRY_MAX, Hash};
 use kvorum_protocol::Reply;
 use kvorum_runtime::clock::{Moment, Timestamp};
-use kvorum_runtime::feature::Feature;
+use kvorum_runtime::feature::Formerly;
 
 use crate::errors::{HashError, WireError};
 use crate::families::hash::read::find;
@@ -109,11 +109,11 @@ fn expire(
 ) -> Result<(), WireError> {
     let now = db.moment();
     let due_at = db.due_at();
-    let may_reorder = db.require_level(Feature::OptionOrders.level());
+    let may_reorder = db.refuse_formerly(Formerly::FixedOptionOrders);
     update_fields(args, db, |hash, mut args| {
         let at = expire_time(args.integer()?, unit, now, command)?;
         let ExpireOptions { names, condition, is_reordered } = ExpireOptions::parse(args)?;
-        // § Release 0.7 logs such a request too, and then refuses it without a change.
+        // § Earlier releases logged such a request too, and then refused it without a change.
         if is_reordered {
             may_reorder?;
         }

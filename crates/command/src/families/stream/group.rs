@@ -3,7 +3,7 @@
 use kvorum_keyspace::Event;
 use kvorum_keyspace::types::stream::{ConsumerGroup, Stream, StreamId};
 use kvorum_protocol::Reply;
-use kvorum_runtime::feature::Feature;
+use kvorum_runtime::feature::Formerly;
 
 use crate::errors::{StreamError, WireError};
 use crate::families::stream::ids::{parse_id, parse_id_or_extreme};
@@ -152,9 +152,8 @@ fn parse_entries_read(args: &mut Argv<'_>) -> Result<Option<i64>, WireError> {
 }
 
 /// Gives the count to store, from the number of entries that were ever added. A group cannot have read more than those.
-/// § Release 0.7 stores the count as it is given.
 fn bounded(entries_read: Option<i64>, db: &DbMut<'_, '_>) -> impl Fn(i64) -> Option<i64> + use<> {
-    let is_bounded = db.require_level(Feature::BoundedEntriesRead.level()).is_ok();
+    let is_bounded = !db.formerly(Formerly::UnboundedEntriesRead);
     move |entries_added| entries_read.map(|count| if is_bounded { count.min(entries_added) } else { count })
 }
 

@@ -4,7 +4,7 @@
 use bytes::Bytes;
 use kvorum_keyspace::{SharedValue, Value};
 use kvorum_protocol::{Args, Reply};
-use kvorum_runtime::feature::Feature;
+use kvorum_runtime::feature::Formerly;
 use xxhash_rust::xxh3::Xxh3Default;
 
 use crate::errors::{StringError, WireError};
@@ -31,7 +31,7 @@ pub fn set_if(mut args: Argv<'_>, db: &mut DbMut<'_, '_>, reply: &mut Reply) -> 
     let options = Options::parse(args, Form::Set)?;
     let asks_existence = options.has(NX | XX);
     if asks_existence {
-        db.require_level(Feature::OptionOrders.level())?;
+        db.refuse_formerly(Formerly::FixedOptionOrders)?;
     }
     let expiry = options.expiry(db.moment(), "set")?;
     let (comparison, operand) = options.condition.ok_or(WireError::Syntax)?;

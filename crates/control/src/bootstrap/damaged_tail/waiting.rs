@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use futures_util::{StreamExt, stream};
 use kvorum_raft::{Membership, NodeFile, NodeRecord, Recovered, replace_file};
-use kvorum_runtime::feature::Feature;
+use kvorum_runtime::feature::FLOOR_LEVEL;
 use kvorum_topology::{Address, NodeId};
 use tokio::time::Instant;
 
@@ -54,8 +54,8 @@ pub async fn resolve(
     listen: &[SocketAddr],
 ) -> Result<Outcome, FormationError> {
     let topology = match &file.record.membership {
-        Membership::Member { topology, .. } if topology.level() >= Feature::TailInquiries.level() => topology,
-        // A node that is no member has acknowledged nothing, and members of release 0.7 cannot answer.
+        Membership::Member { topology, .. } if topology.level() >= FLOOR_LEVEL => topology,
+        // A node that is no member has acknowledged nothing, and members that have yet to rise cannot answer.
         Membership::Member { .. } | Membership::Planned(_) | Membership::Empty => {
             storage.log.end_doubt(&[]).await?;
             return Ok(Outcome::Resume { is_loss_accepted: false, has_only_copy: false });

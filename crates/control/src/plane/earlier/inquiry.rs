@@ -4,6 +4,7 @@ use futures_util::future::join_all;
 use kvorum_config::tls::Tls;
 use kvorum_raft::{Membership, NodeRecord};
 use kvorum_runtime::feature::FLOOR_LEVEL;
+use kvorum_topology::LATEST_LEVEL;
 
 use crate::plane::members::inquire_at;
 
@@ -21,8 +22,8 @@ pub async fn check_no_old_member(tls: &Tls, record: &NodeRecord) -> Result<(), S
     });
     match join_all(inquiries).await.into_iter().flatten().next() {
         Some((address, level)) => Err(format!(
-            "{address} runs at feature level {level}. Finish upgrading to 0.7, or stop all nodes and start them on 0.8. \
-             Nothing was changed."
+            "{address} runs at feature level {level}. Finish upgrading to 0.{FLOOR_LEVEL}, or stop all nodes and start \
+             them on 0.{LATEST_LEVEL}. Nothing was changed."
         )),
         None => Ok(()),
     }

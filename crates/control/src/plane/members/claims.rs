@@ -15,7 +15,6 @@ use futures_util::future::join_all;
 use kvorum_command::WireError;
 use kvorum_runtime::clock::until_tick;
 use kvorum_runtime::collections::CollectTree;
-use kvorum_runtime::feature::Feature;
 use kvorum_topology::Address;
 
 use crate::bootstrap::{Caller, WRONG_KEY};
@@ -53,7 +52,7 @@ impl Members {
         let topology = self.replicas.newest_topology();
         let reachable = self.peers.reachable();
         let is_caller = reachable.iter().take(CALLER_COUNT).any(|node| *node == self.replicas.node());
-        if !is_caller || topology.level() < Feature::Claims.level() {
+        if !is_caller {
             return BTreeSet::new();
         }
         let missing = topology.nodes().iter().filter(|(node, info)| !reachable.contains(node) && info.is_known());

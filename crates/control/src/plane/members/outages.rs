@@ -11,7 +11,6 @@ use std::time::Duration;
 use kvorum_raft::Ask;
 use kvorum_runtime::clock::Timestamp;
 use kvorum_runtime::collections::CollectTree;
-use kvorum_runtime::feature::Feature;
 use kvorum_topology::{GroupId, MetaOp, MetaRole, NodeId};
 use tokio::time::Instant;
 
@@ -75,9 +74,6 @@ impl Members {
     /// The meta group's voters that were down, if the others were no quorum.
     async fn majority_down_with_this_node(&self, started: Instant) -> Option<BTreeSet<NodeId>> {
         let topology = self.replicas.newest_topology();
-        if topology.level() < Feature::IncidentEvents.level() {
-            return None;
-        }
         let members = topology.meta_members().into_values();
         let voters: Vec<NodeId> = members.filter(|(_, role)| *role == MetaRole::Voter).map(|(node, _)| node).collect();
         let is_away = |node: &NodeId| *node != self.replicas.node() && !self.peers.is_present(*node);

@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use kvorum_runtime::clock::until_tick;
 use kvorum_runtime::collections::{CollectTree, SortedMap};
-use kvorum_runtime::feature::Feature;
 use kvorum_topology::{MetaError, MetaOp, NodeId};
 
 use crate::bootstrap::{JoinFailure, ProxyRequest};
@@ -57,9 +56,7 @@ impl Members {
             let nodes: BTreeSet<NodeId> =
                 looks.iter().filter(|(_, count)| **count >= ABSENT_LOOKS_MAX).map(|(node, _)| *node).collect_tree();
             let count = nodes.len();
-            let has_events = topology.level() >= Feature::IncidentEvents.level();
-            let op = if has_events { MetaOp::LoseProxies { nodes } } else { MetaOp::ForgetProxies { nodes } };
-            if count > 0 && self.meta.propose(&op).await.is_ok() {
+            if count > 0 && self.meta.propose(&MetaOp::LoseProxies { nodes }).await.is_ok() {
                 tracing::info!(count, "forgot proxies that are connected to no server");
             }
         }

@@ -22,7 +22,6 @@ use kvorum_group::{Held, MoveOp};
 use kvorum_protocol::slot::{SLOT_COUNT, Slot};
 use kvorum_raft::Ask;
 use kvorum_runtime::clock::{Boottime, ClockOffset, STAMP_LEAD_MS_MAX, Timestamp};
-use kvorum_runtime::feature::Feature;
 use kvorum_topology::{GroupId, MoveId};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
@@ -175,7 +174,7 @@ impl Moves {
         if group.refuses_writes() && !matches!(step, MoveOp::Settle { .. }) {
             return Err(Refusal::NoSpace);
         }
-        check_time(step, group.time().clock, self.replicas.level()).inspect_err(|refusal| {
+        check_time(step, group.time().clock).inspect_err(|refusal| {
             group.state().metrics.stamps_clamped.increment(1);
             tracing::warn!(group = %group.id(), %slot, ?refusal, "a slot is not taken");
         })?;
@@ -220,10 +219,10 @@ fn question<T: Serialize>(head: &T, page: &[u8]) -> Vec<u8> {
 ///
 /// § A slot from a group whose time is far behind would lose that much of its keys' lives. Such a difference lasts only
 /// until both groups have logged the same step of the wall clocks.
-fn check_time(step: MoveOp, clock: Timestamp, level: u16) -> Result<(), Refusal> {
+fn check_time(step: MoveOp, clock: Timestamp) -> Result<(), Refusal> {
     let (MoveOp::Begin { stamp, .. } | MoveOp::Adopt { stamp, .. }) = step else { return Ok(()) };
     let lead_ms = stamp.0.saturating_sub(clock.0);
-    if lead_ms < -STEP_AGE_MS_MAX && level >= Feature::ClockOffsets.level() {
+    if lead_ms < -STEP_AGE_MS_MAX {
         return Err(Refusal::ForNow(format!(
             "the time of the slot's group is {} ms behind this one's: check NTP on the machines that lead them",
             lead_ms.unsigned_abs()
@@ -252,11 +251,11 @@ mod tests {
             let clock = Timestamp(50_000);
             let stamp = Timestamp(50_000 + lead_ms);
             for step in [begin(stamp), adopt(stamp)] {
-                let answer = check_time(step, clock, 7);
+                let answer = check_time(step, clock);
                 assert_eq!(matches!(answer, Err(Refusal::ForGood(_))), refused, "{lead_ms}: {answer:?}");
             }
         }
-        assert!(matches!(check_time(adopt(Timestamp(i64::MAX)), Timestamp(-1), 7), Err(Refusal::ForGood(_))));
+        assert!(matches!(check_time(adopt(Timestamp(i64::MAX)), Timestamp(-1)), Err(Refusal::ForGood(_))));
     }
 
     #[test]
@@ -276,7 +275,7 @@ mod tests {
         ] {
             let op = MoveOp::Adopt { id, attempt, number: 0, checksum: 0, stamp: Timestamp(wall + source.0) };
             let (op, shift_ms) = MoveStep { op, offset: ClockOffset(source.1) }.converted_to(ClockOffset(target.1));
-            let answer = check_time(op, Timestamp(wall + target.0), 8);
+            let answer = check_time(op, Timestamp(wall + target.0));
             assert_eq!(answer.ok().map(|()| shift_ms), expected, "{source:?} to {target:?}");
         }
     }

@@ -55,7 +55,7 @@ impl Replicas {
     /// A proxy has no `seed`.
     pub(in crate::plane) fn new(basis: Basis, seed: Option<&ReplicaSeed>) -> Self {
         let Basis { node, meta_state, topology, parameters, level, election_timeout } = basis;
-        let own_accounts = || Arc::new(MemoryAccounts::new(parameters.clone(), level.clone()));
+        let own_accounts = || Arc::new(MemoryAccounts::new(parameters.clone()));
         let duties = seed.map(|seed| seed.duties.clone()).unwrap_or_default();
         duties.follow(&topology);
         Self {

@@ -17,7 +17,7 @@ pub(in crate::plane) struct CacheReport {
     list: String,
     cache: CacheUse,
     memory: NodeMemory,
-    /// Always false. Release 0.7 reads this field.
+    /// Always false. Release 0.8 reads this field.
     has_waiting_list: bool,
 }
 

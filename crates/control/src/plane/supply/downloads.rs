@@ -117,9 +117,6 @@ impl Supply {
                 ((Label::Continued, download, None), bytes_max)
             }
         };
-        if label.level() > self.replicas.level() {
-            return Err(SupplyError::Unavailable);
-        }
         if let Some(mut image) = download.image.take_if(|_| download.parts.is_empty()) {
             let encode = move || {
                 let frames = image.next_frames(PIECE_BYTES_MAX / 4 * 3)?;

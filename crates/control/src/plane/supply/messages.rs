@@ -8,8 +8,6 @@ use bytes::Bytes;
 use kvorum_group::{Anchor, CopyHead, LogPlace, SupplyError, Track};
 use kvorum_protocol::slot::{Slot, SlotSet};
 use kvorum_runtime::clock::Timestamp;
-use kvorum_runtime::feature::FLOOR_LEVEL;
-use kvorum_runtime::feature::Feature;
 use kvorum_topology::{
     ClusterId, ConfigValues, Counterpart, Definitions, GroupId, KeyHashing, Lineage, Login, NodeId, Promotion,
 };
@@ -153,8 +151,6 @@ pub enum SourceRefusal {
     Damaged,
     #[error("the source is at feature level {own} and the standby at {theirs}; upgrade the standby")]
     OlderStandby { own: u16, theirs: u16 },
-    #[error("the source's feature level is too low for this request; upgrade all of the source's nodes")]
-    Level,
     #[error("this is cluster {own}, and the standby's source is cluster {expected}; see `kvorum cluster follow`")]
     OtherCluster { own: ClusterId, expected: ClusterId },
     #[error("this cluster is in era {own}, and a promotion has begun era {expected} since")]
@@ -186,34 +182,6 @@ impl Request {
         }
         let (request, trailer) = postcard::from_bytes(message).map_err(|_| SourceRefusal::Damaged)?;
         Ok(Self { trailer, ..request })
-    }
-}
-
-impl Call {
-    /// The level that the source must have.
-    pub(super) fn level(&self) -> u16 {
-        let Self::Groups { calls, .. } = self else { return FLOOR_LEVEL };
-        calls.iter().map(|(_, call)| call.level()).fold(FLOOR_LEVEL, u16::max)
-    }
-}
-
-impl GroupCall {
-    fn level(self) -> u16 {
-        match self {
-            Self::Present | Self::Origin | Self::Entries(_) | Self::Copy | Self::Sizes => FLOOR_LEVEL,
-            Self::Prove => Feature::ProvenHistory.level(),
-            Self::Clock => Feature::ClockOffsets.level(),
-        }
-    }
-}
-
-impl Label {
-    pub(super) fn level(&self) -> u16 {
-        match self {
-            Self::Track(_) | Self::Entries { .. } | Self::Copy(_) | Self::Continued | Self::Sizes(_) => FLOOR_LEVEL,
-            Self::Proved => Feature::ProvenHistory.level(),
-            Self::Clock(_) => Feature::ClockOffsets.level(),
-        }
     }
 }
 

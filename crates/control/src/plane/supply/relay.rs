@@ -210,8 +210,6 @@ fn check(topology: &Topology, expected: Option<Lineage>, call: &Call) -> Result<
     };
     Err(if !is_sound {
         SourceRefusal::Damaged
-    } else if topology.level() < call.level() {
-        SourceRefusal::Level
     } else if own.cluster != expected.cluster {
         SourceRefusal::OtherCluster { own: own.cluster, expected: expected.cluster }
     } else if matches!(call, Call::Lift(_) | Call::GiveWay(..)) {

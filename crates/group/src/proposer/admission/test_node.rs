@@ -1,7 +1,6 @@
 //! An `Admission` without a Raft node or peers, for the tests of this folder. It never reads the machine's memory.
 
 use std::sync::Arc;
-use std::sync::atomic::AtomicU16;
 
 use kvorum_command::OpCode;
 use kvorum_command::op::OpWriter;
@@ -40,8 +39,7 @@ impl TestNode {
     pub fn new(limit_bytes: u64, policy: &str) -> Self {
         let parameters = ConfigTable::new(&Config { memory_limit: ByteSize(limit_bytes), ..Config::default() });
         parameters.set(&[("maxmemory-policy", policy)]).expect("the test names a policy");
-        let level = Arc::new(AtomicU16::new(OpCode::EVICT.level()));
-        let memory = Arc::new(MemoryAccounts::new(Arc::new(parameters), level));
+        let memory = Arc::new(MemoryAccounts::new(Arc::new(parameters)));
         let state = Arc::new(GroupState::new(GroupId(1), ReplicaId(1), 7, Keyspace::new(HashSecret([1; 4])), None));
         let (leads, is_leader) = watch::channel(true);
         let account = memory.open_account(state.clone(), is_leader);

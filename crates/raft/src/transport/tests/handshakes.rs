@@ -17,7 +17,8 @@ async fn a_peer_is_sent_nothing_above_the_feature_level_of_its_protocol() {
     let known = FLOOR_LEVEL;
     let newer = known + 1;
     let protocol = handshake::protocol_of(known);
-    let newer_question = crate::transport::Ask::Evictions as u8;
+    // An unlisted question counts as one of the latest level.
+    let newer_question = u8::MAX;
     let config = config(1);
     let level = config.level.clone();
     let node = start_with(config, knowing_node_0());
@@ -45,7 +46,7 @@ async fn a_peer_is_sent_nothing_above_the_feature_level_of_its_protocol() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_peer_below_the_floor_is_refused_even_if_it_knows_the_last_protocol() {
     let node = start_with(config(1), knowing_node_0());
-    for (oldest, version, reason) in [(6, 6, "no common protocol"), (11, 11, "no common protocol"), (11, 12, "level 6")]
+    for (oldest, version, reason) in [(6, 6, "no common protocol"), (12, 12, "no common protocol"), (12, 13, "level 7")]
     {
         let mut stream = tokio::net::TcpStream::connect(node.transport.local_addresses()[0]).await.unwrap();
         let old = Hello { oldest, ..hello(0, version) };

@@ -13,7 +13,6 @@ use kvorum_command::NodeCommand;
 use kvorum_command::acl::Permissions;
 use kvorum_protocol::OwnedArgs;
 use kvorum_runtime::collections::{CollectTree, SortedMap};
-use kvorum_runtime::feature::{FLOOR_LEVEL, Feature};
 use kvorum_topology::NodeId;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -72,16 +71,6 @@ pub struct HottestKeys {
 }
 
 impl Survey {
-    fn level(&self) -> u16 {
-        match self {
-            Self::IsActive | Self::Start(..) | Self::Stop | Self::Reset => FLOOR_LEVEL,
-            Self::Report { .. } | Self::Largest { .. } | Self::Refusals { .. } => FLOOR_LEVEL,
-            Self::SlowLog { .. } | Self::ResetSlowLog | Self::Prefixes { .. } | Self::Activity | Self::Search => {
-                Feature::ClusterDiagnostics.level()
-            }
-        }
-    }
-
     /// This node's encoded answer.
     pub async fn answer(self, diagnostics: &Diagnostics<'_>) -> Option<Vec<u8>> {
         Some(match self {
@@ -127,9 +116,6 @@ impl Survey {
 
     /// The answers of the peers that answer in time.
     pub(super) async fn ask_peers<T: DeserializeOwned>(self, diagnostics: &Diagnostics<'_>) -> SortedMap<NodeId, T> {
-        if diagnostics.local.control.replicas.topology().level() < self.level() {
-            return SortedMap::new();
-        }
         let is_scan = matches!(self, Self::Largest { .. } | Self::Prefixes { .. });
         let is_about_data = is_scan || matches!(self, Self::Activity);
         let wait_max = if is_scan { SCAN_WAIT_MAX } else { ANSWER_WAIT_MAX };

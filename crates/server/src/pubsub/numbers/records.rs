@@ -1,5 +1,4 @@
-//! Stamps, tallies and receipts. They exist from `Feature::NumberedMessages` on, and share the link's stream with the
-//! records of feeds. Hot path.
+//! Stamps, tallies and receipts. They share the link's stream with the records of feeds. Hot path.
 //!
 //! ```text
 //! stamp      sequence u64 | number u64 | idle ms u32                                          little-endian

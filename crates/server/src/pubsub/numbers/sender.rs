@@ -8,7 +8,6 @@ use std::time::Duration;
 use kvorum_control::plane::ControlPlane;
 use kvorum_runtime::clock::Boottime;
 use kvorum_runtime::collections::SortedMap;
-use kvorum_runtime::feature::Feature;
 use kvorum_runtime::random;
 use kvorum_topology::NodeId;
 use parking_lot::Mutex;
@@ -120,9 +119,6 @@ impl Messaging<'_> {
     /// Sends a message, the concatenation of `parts`, to the peers.
     pub(crate) fn send_message(&self, parts: &[&[u8]], addressees: &Addressees) {
         let control = &self.local.control;
-        if !self.numbers_messages() {
-            return control.peers.publish(parts, |node| !addressees.skipped.contains(&node));
-        }
         let mut sequence = self.sent_numbers.sequence.lock();
         let now = Boottime::now();
         sequence.note_awake(now, control);
@@ -135,11 +131,9 @@ impl Messaging<'_> {
     /// Gives all nodes a gap, because this node should have published some messages and cannot.
     pub fn lose_messages(&self, reason: &str) {
         self.note_missed_messages(Duration::ZERO, reason);
-        if self.numbers_messages() {
-            let mut sequence = self.sent_numbers.sequence.lock();
-            sequence.skip(&[], &self.local.control);
-            sequence.draw(Boottime::now());
-        }
+        let mut sequence = self.sent_numbers.sequence.lock();
+        sequence.skip(&[], &self.local.control);
+        sequence.draw(Boottime::now());
     }
 
     /// § Call this before the client with the id `publisher` gets its reply. It waits until that client's messages have
@@ -163,9 +157,6 @@ impl Messaging<'_> {
 
     /// To be called every [`Relay::INTERVAL`].
     pub(super) fn send_tallies(&self, reachable: &BTreeSet<NodeId>) {
-        if !self.numbers_messages() {
-            return;
-        }
         let control = &self.local.control;
         let mut sequence = self.sent_numbers.sequence.lock();
         let now = Boottime::now();
@@ -181,10 +172,6 @@ impl Messaging<'_> {
             }
         }
         self.sent_numbers.progress.send_replace(());
-    }
-
-    fn numbers_messages(&self) -> bool {
-        self.local.control.replicas.topology().level() >= Feature::NumberedMessages.level()
     }
 }
 
