@@ -77,7 +77,7 @@ impl Nodes {
     }
 
     pub fn kvorum_as_cache() -> Self {
-        Self { clients: ClientKind::Plain, ..Self::kvorum_in(FOUNDERS, &["--cache", "256mb"]) }
+        Self { clients: ClientKind::Plain, ..Self::kvorum_in(FOUNDERS, &["--cache", "256mb", "--early-fills", "yes"]) }
     }
 
     pub fn kvorum_with_spare() -> Self {

@@ -7,13 +7,14 @@ use std::str::FromStr;
 use super::checks::MEMORY_LIMIT_BYTES_MIN;
 use super::evict_only::{EVICT_ONLY, MAXMEMORY_POLICY};
 use super::options::Config;
-use super::units::{ByteSize, EvictionPolicy, Storage, YesNo};
+use super::units::{ByteSize, EvictionPolicy, Storage};
 
+/// § `--cache` leaves this setting off. Some libraries invalidate by setting an absent key, which looks like a fill.
 pub const EARLY_FILLS: &str = "early-fills";
 /// Why a node with `--cache` may not be a member of a cluster that protects keys.
 pub const NOT_A_CACHE: &str = "this node has --cache, but its cluster is a store: its maxmemory-policy is noeviction. \
     Give --memory-limit instead of --cache. If every key may be evicted, then send \
-    CONFIG SET evict-only none maxmemory-policy allkeys-weighted early-fills yes";
+    CONFIG SET evict-only none maxmemory-policy allkeys-weighted";
 /// Why `evict-only` is refused beside `cache`.
 pub(super) const PROTECTS_NOTHING: &str =
     "cache lets every key be evicted; for a cache beside durable data, give evict-only and memory-limit without cache";
@@ -47,15 +48,12 @@ impl Config {
         if is_open(MAXMEMORY_POLICY) {
             self.maxmemory_policy = EvictionPolicy::AllkeysWeighted;
         }
-        if is_open(EARLY_FILLS) {
-            self.early_fills = YesNo::Yes;
-        }
         if is_open("cluster-enabled") {
             self.cluster_enabled = false;
             self.is_mode_open = false;
         }
         self.storage.get_or_insert(Storage::Memory);
-        Ok([MAXMEMORY_POLICY, EARLY_FILLS].into_iter().filter(|name| is_open(name)).map(str::to_owned).collect())
+        Ok(is_open(MAXMEMORY_POLICY).then(|| MAXMEMORY_POLICY.to_owned()).into_iter().collect())
     }
 }
 
@@ -104,14 +102,14 @@ mod tests {
         let four = "--initial-cluster 127.0.0.1:6379,127.0.0.1:2,127.0.0.1:3,127.0.0.1:4";
         for (flags, expected) in [
             ("--port 6379", "0 noeviction disk yes no None"),
-            ("--cache 1gb", "1073741824 allkeys-weighted memory no yes None"),
-            ("--cache AUTO", "0 allkeys-weighted memory no yes None"),
-            ("--cache 1gb --memory-limit 0 --early-fills no", "0 allkeys-weighted memory no no None"),
-            ("--cache auto --maxmemory-policy allkeys-lru --storage disk", "0 allkeys-lru disk no yes None"),
-            ("--cache auto --appendonly yes --cluster-enabled yes", "0 allkeys-weighted disk yes yes None"),
+            ("--cache 1gb", "1073741824 allkeys-weighted memory no no None"),
+            ("--cache AUTO", "0 allkeys-weighted memory no no None"),
+            ("--cache 1gb --memory-limit 0 --early-fills yes", "0 allkeys-weighted memory no yes None"),
+            ("--cache auto --maxmemory-policy allkeys-lru --storage disk", "0 allkeys-lru disk no no None"),
+            ("--cache auto --appendonly yes --cluster-enabled yes", "0 allkeys-weighted disk yes no None"),
             // Over several groups, the transactions with which many libraries write in bulk would be refused.
-            (&format!("--cache auto {four}"), "0 allkeys-weighted memory no yes None"),
-            (&format!("--cache auto {four} --groups 2"), "0 allkeys-weighted memory no yes Some(2)"),
+            (&format!("--cache auto {four}"), "0 allkeys-weighted memory no no None"),
+            (&format!("--cache auto {four} --groups 2"), "0 allkeys-weighted memory no no Some(2)"),
         ] {
             assert_eq!(settled(flags, names), expected, "{flags}");
         }

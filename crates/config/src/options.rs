@@ -367,8 +367,7 @@ pub struct Config {
     #[arg(long, default_value = "256mb", value_name = "SIZE|PERCENT", help_heading = "Limits")]
     pub maxmemory_clients: MemoryLimit,
     /// Be an evicting cache for any client, within this much memory; auto takes the container's limit. It changes the
-    /// defaults to --memory-limit SIZE --maxmemory-policy allkeys-weighted --storage memory --cluster-enabled no
-    /// --early-fills yes.
+    /// defaults to --memory-limit SIZE --maxmemory-policy allkeys-weighted --storage memory --cluster-enabled no.
     #[arg(long, value_name = "SIZE", help_heading = "Limits")]
     pub cache: Option<CacheSize>,
     /// Most memory that this process may take. To stay below it, the node evicts keys, delays writes or refuses them. 0
@@ -391,7 +390,7 @@ pub struct Config {
     #[arg(long, value_enum, default_value = "allkeys-weighted", value_name = "POLICY", help_heading = "Limits")]
     pub evict_only_policy: EvictionPolicy,
     /// Acknowledge the SET of an absent key that may be evicted before it is replicated. If the leader then fails, the
-    /// key may be absent again. Cluster-wide.
+    /// key may be absent again, so this is unsafe for libraries that invalidate by setting a key. Cluster-wide.
     #[arg(
         long,
         value_enum,

@@ -112,6 +112,7 @@ pub struct ConfigTable {
     /// The next start reads the password from `requirepass-file`, so CONFIG REWRITE must not copy it elsewhere.
     has_password_file: bool,
     is_cache: bool,
+    asks_for_early_fills: bool,
 }
 
 impl ConfigTable {
@@ -133,6 +134,7 @@ impl ConfigTable {
         let tunables = ArcSwap::from_pointee(Tunables::from_values(&values, 0));
         let keyspace_events = AtomicU16::new(config.notify_keyspace_events.0);
         Self {
+            asks_for_early_fills: tunables.load().has_early_fills,
             values: Mutex::new(values),
             changed: Mutex::default(),
             has_password_file: config.requirepass_file.is_some(),
@@ -273,6 +275,11 @@ impl ConfigTable {
     /// stay. A TOML file has no keys for remembered parameters. An error says why the file would not load.
     pub fn rewritten(&self, file_text: &str) -> Result<String, String> {
         self.rewrite(file_text).map(|(text, _)| text)
+    }
+
+    /// Whether this node's flag, variable or file said `early-fills yes` at its start.
+    pub fn asks_for_early_fills(&self) -> bool {
+        self.asks_for_early_fills
     }
 
     /// Like [`Self::rewritten`], and also returns the cluster-wide values that it wrote.

@@ -1,5 +1,5 @@
-//! Cluster-wide parameters such as `maxmemory`, as the meta group stores them: a map from name to text. This file does
-//! not know what the names mean; `config/parameters.rs` lists them.
+//! Cluster-wide parameters such as `maxmemory`, as the meta group stores them: a map from name to text. The names
+//! are listed in `config/parameters.rs`.
 //!
 //! § The parameters exist from feature level 2 on. They are encoded after everything that release 0.1 reads, and only
 //! if there are any, so a topology of level 1 has the same bytes as in 0.1. Release 0.1 ignores trailing bytes, so it
@@ -8,8 +8,9 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
+use kvorum_config::EARLY_FILLS;
 use kvorum_runtime::collections::CollectTree;
-use kvorum_runtime::feature::{FLOOR_LEVEL, Formerly};
+use kvorum_runtime::feature::{FLOOR_LEVEL, Feature, Formerly};
 use serde::{Deserialize, Serialize};
 
 use super::{CodecError, MetaError, MetaOutcome, StoredIndexes, Topology, Zones};
@@ -108,6 +109,21 @@ impl Topology {
     /// Whether a node may serve by this topology: it has the floor level, and the cluster-wide parameters.
     pub fn has_risen(&self) -> bool {
         self.level >= FLOOR_LEVEL && self.config().is_some()
+    }
+
+    /// Whether early fills are on, perhaps only because `--cache` of release 0.8 has turned them on.
+    pub fn has_unasked_fills(&self) -> bool {
+        self.level < Feature::AskedEarlyFills.level()
+            && self.config.values.get(EARLY_FILLS).is_some_and(|value| value == "yes")
+    }
+
+    /// Like `raise_level`. § If the rise passes level 9, it turns early fills off.
+    pub(super) fn raise_level_without_fills(&mut self, level: u16) -> MetaOutcome {
+        if self.has_unasked_fills() && level >= Feature::AskedEarlyFills.level() {
+            self.config.values.insert(EARLY_FILLS.to_owned(), "no".to_owned());
+            self.config.raise_version();
+        }
+        self.raise_level(level)
     }
 
     /// Encodes the part of the topology that its `Serialize` form lacks. § Code that stores or sends a topology must

@@ -40,8 +40,14 @@ pub struct Event {
     pub why: String,
 }
 
-fn level_raised(level: u16) -> (String, &'static str) {
-    (format!("entries are written at feature level {level}"), "every node's version knows it")
+/// What has happened when the level has risen from that of `before` to that of `after`, and why.
+fn level_raised(before: &Topology, after: &Topology) -> (String, &'static str) {
+    let what = format!("entries are written at feature level {}", after.level());
+    if before.has_unasked_fills() && before.config() != after.config() {
+        let why = "every node's version knows the level, and no node was started with early fills";
+        return (format!("{what}, and early-fills is set to no"), why);
+    }
+    (what, "every node's version knows it")
 }
 
 /// Formats groups as the subject of a sentence: "group 1 is", "groups 1, 2 are".
@@ -120,7 +126,7 @@ impl Topology {
                 (format!("group {group} is made, to be led by {}", self.leader_to_be(group)?), why.as_str())
             }
             MetaOp::Dissolve { group, why, .. } => (format!("group {group} is {DISSOLVED}"), why.as_str()),
-            MetaOp::RaiseLevel { level } => level_raised(*level),
+            MetaOp::RaiseLevel { .. } | MetaOp::RaiseLevelWithFills { .. } => level_raised(before, self),
             MetaOp::OfferKey(_) => ("a cluster key is handed to the members".to_owned(), "all are upgraded"),
             MetaOp::RequireKey { .. } => ("peers must prove the cluster key".to_owned(), "every member has stored it"),
             MetaOp::Led { node, groups, .. } => (self.led(*node, groups), ""),

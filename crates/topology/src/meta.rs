@@ -263,6 +263,11 @@ pub enum MetaOp {
         epoch: Epoch,
         down: BTreeSet<NodeId>,
     },
+    /// Like `RaiseLevel`, but leaves `early-fills` on, because a node was started with that setting. It is proposed
+    /// only when every node knows `level`.
+    RaiseLevelWithFills {
+        level: u16,
+    },
 }
 
 /// What an applied entry did.
@@ -379,7 +384,10 @@ impl MetaOp {
     /// The feature level that the op needs. § It must not be logged or sent below that level, because older releases
     /// cannot decode it. Only the ops that a cluster needs to rise are allowed below the floor.
     pub fn level(&self) -> u16 {
-        if matches!(self, Self::Found(_) | Self::UpdateAddress { .. } | Self::RaiseLevel { .. }) {
+        if matches!(
+            self,
+            Self::Found(_) | Self::UpdateAddress { .. } | Self::RaiseLevel { .. } | Self::RaiseLevelWithFills { .. }
+        ) {
             FIRST_LEVEL
         } else {
             FLOOR_LEVEL

@@ -86,7 +86,8 @@ impl Topology {
             }
             MetaOp::EvenSlots => self.ask_for_evening(),
             MetaOp::ConfirmMove { id } => self.confirm_move(*id)?,
-            MetaOp::RaiseLevel { level } => self.raise_level(*level),
+            MetaOp::RaiseLevel { level } => self.raise_level_without_fills(*level),
+            MetaOp::RaiseLevelWithFills { level } => self.raise_level(*level),
             MetaOp::Led { epoch, node, groups } => {
                 self.check_epoch(*epoch)?;
                 self.node(*node).ok_or(MetaError::UnknownNode(*node))?;

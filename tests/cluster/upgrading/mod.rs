@@ -1,6 +1,7 @@
 //! Rolling upgrades from the last release, and the data that earlier releases stored.
 
 mod earlier_binaries;
+mod early_fills;
 mod pairs;
 mod rising;
 mod stored_by_0_5;

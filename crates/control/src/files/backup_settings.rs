@@ -2,15 +2,19 @@
 //! file, which Redis ignores.
 //!
 //! ```text
+//! level NUMBER LF            the cluster's feature level, from level 9 on
 //! setting NAME VALUE LF
 //! user NAME RULE ... LF      with password hashes; the default user only if it has been changed
 //! ```
 //! Words are percent-encoded, because names and rules may hold any bytes.
+//!
+//! § A field without a level does not turn early fills on, because `--cache` of release 0.8 did so unasked.
 
 use std::collections::BTreeMap;
 
 use kvorum_command::acl::{User, check_name};
-use kvorum_config::{Config, ConfigTable};
+use kvorum_config::{Config, ConfigTable, EARLY_FILLS};
+use kvorum_runtime::feature::Feature;
 use kvorum_topology::{ConfigValues, Topology, USERS_BYTES_MAX, UserRules};
 use percent_encoding::{AsciiSet, CONTROLS, percent_decode, percent_encode};
 
@@ -23,6 +27,7 @@ pub(super) const ENCODED: &AsciiSet = &CONTROLS.add(b' ').add(b'%');
 pub struct CarriedSettings {
     pub users: BTreeMap<Vec<u8>, User>,
     pub values: ConfigValues,
+    level: Option<u16>,
 }
 
 /// Why the field cannot be decoded. The messages never quote the field, because it holds password hashes.
@@ -38,6 +43,9 @@ pub enum CarriedError {
 pub fn settings_field(topology: &Topology) -> (&'static [u8], String) {
     let word = |bytes: &[u8]| percent_encode(bytes, ENCODED).to_string();
     let mut text = String::new();
+    if topology.level() >= Feature::AskedEarlyFills.level() {
+        text += &format!("level {}\n", topology.level());
+    }
     for (name, value) in topology.config().into_iter().flat_map(|config| config.values()) {
         text += &format!("setting {name} {}\n", word(value.as_bytes()));
     }
@@ -59,6 +67,9 @@ impl CarriedSettings {
         for (index, line) in text.split(|byte| *byte == b'\n').filter(|line| !line.is_empty()).enumerate() {
             carried.add(line, &table).ok_or(CarriedError::Entry(index + 1))?;
         }
+        if carried.level.is_none() {
+            carried.values.retain(|name, value| name != EARLY_FILLS || value == "no");
+        }
         Ok(carried)
     }
 
@@ -67,6 +78,10 @@ impl CarriedSettings {
         let kind = words.next()?;
         let name = words.next()?;
         match &kind[..] {
+            b"level" => {
+                self.level = Some(str::from_utf8(&name).ok()?.parse().ok()?);
+                words.next().is_none().then_some(())
+            }
             b"user" => {
                 check_name(&name).ok()?;
                 self.users.insert(name, User::from_rules(&UserRules(words.collect())).ok()?);

@@ -71,6 +71,7 @@ async fn answer(control: &Arc<ControlPlane>, kind: Ask, body: &Bytes) -> Vec<u8>
         Ask::Condition => encode(&control.reports.own_condition()),
         Ask::SpreadSizes => encode(&control.reports.own_spread_sizes().await),
         Ask::FarPeer => encode(&control.reports.own_far_peer()),
+        Ask::EarlyFills => encode(&control.replicas.parameters().asks_for_early_fills()),
         Ask::CacheUse => encode(&control.reports.own_cache_report()),
         Ask::Evictions => encode(&control.reports.own_evictions()),
         Ask::MapReload => {

@@ -70,8 +70,8 @@ pub async fn schedule(control: Arc<ControlPlane>, node_down_after: Duration) {
             copied = Instant::now();
         }
         led = leads;
-        if let Some(level) = control.peers.next_level().filter(|_| leads) {
-            propose(&control, &MetaOp::RaiseLevel { level }).await;
+        if leads && let Some(rise) = control.settings.next_rise().await {
+            propose(&control, &rise).await;
         }
         busy = leads && step(&control, &mut balance, &mut leaders, moved).await;
     }

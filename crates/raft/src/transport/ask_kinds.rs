@@ -114,4 +114,6 @@ ask_kinds! {
     Comeback = 121;
     /// A step of a move from a group whose clock has an offset; see `move_calls.rs`.
     OffsetMove = 130;
+    /// Report whether the receiver was started with `early-fills yes`. The body is empty; see `level_rise.rs`.
+    EarlyFills = 140, level 9;
 }

@@ -3,6 +3,7 @@
 mod cluster_config;
 mod following;
 mod indexes;
+mod level_rise;
 mod libraries;
 mod pairing;
 mod source_master;
