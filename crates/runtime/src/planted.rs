@@ -67,6 +67,8 @@ pub enum Bug {
     FillIgnoresEntries,
     /// Fills that were acknowledged under one leadership are proposed under a later one.
     FillIsRerouted,
+    /// Fills are dropped when openraft refuses their entry, although their leader stays.
+    RefusedFillIsDropped,
     /// A read goes by the data alone, as it would if the fill were applied between its look at the data and at the
     /// table.
     ReadMissesFill,

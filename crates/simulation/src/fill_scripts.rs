@@ -28,6 +28,8 @@ pub const MOVING_FILLS: Scenario = Scenario { name: "moving-fills", disturb: mov
 pub const ORDERED_FILLS: Scenario = Scenario { name: "ordered-fills", disturb: ordered_fills, ..CACHE };
 /// A leader is cut off with fills that it has not proposed, and later leads again.
 pub const ABANDONED_FILLS: Scenario = Scenario { name: "abandoned-fills", disturb: abandoned_fills, ..CACHE };
+/// A leader with fills that it has not proposed hears no follower for longer than its lease, and stays the leader.
+pub const STALLED_FILLS: Scenario = Scenario { name: "stalled-fills", disturb: stalled_fills, ..CACHE };
 
 const LOAD_MS: ByLength = ByLength { short: 8_000, long: 30_000 };
 const CLIENTS: usize = 12;
@@ -37,6 +39,9 @@ const PAUSE_MS: u64 = 8;
 const FAULT_GAP_MS: u64 = 1500;
 const MOVE_GAP_MS: u64 = 100;
 const SLOW_DELAY_MS_MAX: u64 = 30;
+/// Longer than the election timeout, after which openraft refuses a lone leader's entries.
+const STALL_MS: u64 = 1000;
+const STALL_COUNT_MAX: usize = 20;
 const CALL_MS_MAX: u64 = 5000;
 
 /// A client sends pipelines with one request for each of some of its keys.
@@ -195,6 +200,40 @@ fn abandoned_fills(world: &mut World) -> Result<(), String> {
         }
     }
     Ok(())
+}
+
+fn stalled_fills(world: &mut World) -> Result<(), String> {
+    for round in 0..STALL_COUNT_MAX {
+        let keys = || (0..6).map(move |number| format!("stalled{round}-{number}"));
+        world.idle(1000)?;
+        let leader = find_leader(world)?;
+        let term = world.term(leader, FIRST);
+        let followers = others(world, &[leader]);
+        let began_ms = world.now_ms;
+        followers.iter().for_each(|node| world.pause(*node));
+        // A fill that meets an entry in flight is not early, and gets no reply yet.
+        let mut filled = Vec::new();
+        for key in keys() {
+            if world.call(leader, &[b"SET", key.as_bytes(), b"filled"], 10)?.is_some() {
+                filled.push(key);
+            }
+            world.idle(10)?;
+        }
+        world.idle(began_ms + STALL_MS - world.now_ms)?;
+        let _counted = world.send(leader, &[b"INCR", b"writes"]);
+        world.idle(100)?;
+        followers.iter().for_each(|node| world.resume(*node));
+        world.idle(1000)?;
+        if world.term(leader, FIRST) == term && !filled.is_empty() {
+            for key in filled {
+                if world.read(&key)?.is_empty() {
+                    return Err(format!("{key}: vanished: its leader has stayed"));
+                }
+            }
+            return Ok(());
+        }
+    }
+    Err("no leader has outlasted a stall".to_owned())
 }
 
 fn find_leader(world: &mut World) -> Result<usize, String> {

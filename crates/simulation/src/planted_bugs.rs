@@ -12,7 +12,7 @@ use crate::collection_scripts::JOINT_COLLECTIONS;
 use crate::damage_scripts::{DAMAGED_SOLE_VOTER, DAMAGED_VOTE, DAMAGED_WRITE};
 use crate::event_scripts::{FAILOVER_EVENTS, SNAPSHOT_EVENTS};
 use crate::eviction_scripts::EVICTIONS;
-use crate::fill_scripts::{ABANDONED_FILLS, FAILING_FILLS, MOVING_FILLS, ORDERED_FILLS};
+use crate::fill_scripts::{ABANDONED_FILLS, FAILING_FILLS, MOVING_FILLS, ORDERED_FILLS, STALLED_FILLS};
 use crate::founder_scripts::LOST_FOUNDER;
 use crate::holder_scripts::HELD_VALUES;
 use crate::member_scripts::MEMBER_CRASHES;
@@ -138,6 +138,7 @@ const BUGS: &[Row] = &[
     row(Bug::OverwriteIsEarly, FAILING_FILLS, 1, &[STALE]),
     row(Bug::FillIgnoresEntries, ORDERED_FILLS, 1, &[": a fill overtook a write: "]),
     row(Bug::FillIsRerouted, ABANDONED_FILLS, 1, &[STALE]),
+    row(Bug::RefusedFillIsDropped, STALLED_FILLS, 1, &[": vanished: "]),
     row(Bug::ReadMissesFill, MOVING_FILLS, 1, &[": vanished: "]),
     row(Bug::ReadInsideTransaction, JOINT_BANK, 1, &[HALF_SEEN]),
     row(Bug::EntryChangedAfterEvaluation, MOVING_BANK, 1, &[COUNTED_TWICE, DELIVERED_TWICE]),

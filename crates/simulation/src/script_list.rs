@@ -12,7 +12,7 @@ use crate::event_scripts::{
     DIRECT_EVENTS, FAILOVER_EVENTS, FAULTY_EVENTS, GROUP_EVENTS, REFILL_EVENTS, SNAPSHOT_EVENTS,
 };
 use crate::eviction_scripts::{EVICTIONS, VOLATILE_EVICTIONS};
-use crate::fill_scripts::{ABANDONED_FILLS, FAILING_FILLS, MOVING_FILLS, ORDERED_FILLS};
+use crate::fill_scripts::{ABANDONED_FILLS, FAILING_FILLS, MOVING_FILLS, ORDERED_FILLS, STALLED_FILLS};
 use crate::founder_scripts::LOST_FOUNDER;
 use crate::growth::GROWTH;
 use crate::holder_scripts::HELD_VALUES;
@@ -92,6 +92,7 @@ pub static SCRIPTS: [Scenario; 111] = [
     MOVING_FILLS,
     ORDERED_FILLS,
     ABANDONED_FILLS,
+    STALLED_FILLS,
     MEMORY_SHORTAGE,
     HELD_VALUES,
     LONG_SHORTAGES,

@@ -1,7 +1,8 @@
 //! Proposals whose outcome is not known yet, in proposal order. Hot path.
 //!
 //! § The outcome of a chunk:
-//! * (a) openraft answers ForwardToLeader: the entry was never appended. Re-route.
+//! * (a) openraft answers ForwardToLeader: the entry was never appended. Re-route. Early fills are offered again
+//!   instead, as long as their leadership lasts (`proposer/append.rs`).
 //! * (b) the own entry is applied: reply.
 //! * (c) an entry of a *newer* leader id is applied, blank ones included: a pending entry of an older leader id can no
 //!   longer be committed, because a log holds entries in leader order. The same holds for an entry proposed before an

@@ -1,6 +1,7 @@
 //! The proposer's last step: encodes an entry, and gives it to openraft. Hot path.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
 use kvorum_command::op::EntryFacts;
@@ -8,7 +9,7 @@ use kvorum_raft::batch::{self, BatchHeader, BatchKind};
 use kvorum_raft::{Batch, Completion, GroupLog, LeaderId, LogId, TypeConfig};
 use kvorum_runtime::clock::{Boottime, Calibration, Timestamp};
 use kvorum_runtime::planted::{self, Bug};
-use openraft::errors::ClientWriteError;
+use openraft::errors::{ClientWriteError, ForwardReason};
 use openraft::raft::ClientWriteResult;
 
 use crate::memory::MemoryAccounts;
@@ -28,6 +29,14 @@ pub struct Appender {
     /// The last stamp given out: stamps of one proposer never go back.
     stamp: Timestamp,
     expected: ExpectedCount,
+    refused: Option<FillsEntry>,
+}
+
+/// A pending entry with early fills.
+struct FillsEntry {
+    leader: LeaderId,
+    seq: u64,
+    batch: Batch,
 }
 
 /// The log's count of batches once all entries are appended that were proposed since the window was last empty.
@@ -63,6 +72,7 @@ impl Appender {
             seq: 0,
             stamp: Timestamp(i64::MIN),
             expected: ExpectedCount::default(),
+            refused: None,
         }
     }
 
@@ -98,6 +108,7 @@ impl Appender {
         } = proposal;
         // § An evaluated entry must find the data that its evaluation saw.
         assert_eq!(seq, self.seq, "another entry was begun after this one");
+        assert!(self.refused.is_none(), "an entry overtakes acknowledged fills");
         debug_assert!(direct_id.is_none() || leadership.window.in_flight().0 == 0, "a direct write overtakes an entry");
         for Submission { chunk, .. } in &submissions {
             debug_assert!(!chunk.has_requests(), "a request is proposed without its evaluation");
@@ -113,6 +124,7 @@ impl Appender {
         let header = BatchHeader { level, kind, count, stamp, calibration, origin, seq, durable };
         self.expected.note_proposal(&leadership.window, self.log.batch_count());
         let has_attempts = submissions.iter().any(|submission| submission.chunk.waiter.is_some());
+        let has_fills = submissions.iter().any(|submission| submission.chunk.early.is_some());
         // § The ops of a transaction or script do not show what it has read.
         let lists_keys = kind == BatchKind::Ops && direct_id.is_none() && self.memory.has_early_fills();
         let touched = lists_keys.then(|| Touched::of(&submissions)).flatten();
@@ -136,9 +148,45 @@ impl Appender {
         }
         self.close_entry().await;
         self.record_entry(&batch);
+        if has_fills && !planted::is(Bug::RefusedFillIsDropped) {
+            return Box::pin(self.offer_fills(FillsEntry { leader, seq, batch })).await;
+        }
+        let state = self.state.clone();
+        let responder = Completion::new(move |result| take_result(&state, leader, seq, result));
         // An error means that openraft's core has stopped, perhaps after appending the entry. The node then stops too,
         // and rule (e) of `pending.rs` resolves the entry.
-        let _ = self.raft.write(batch).with_leader(leader).responder(completion(self.state.clone(), leader, seq)).await;
+        let _ = self.raft.write(batch).with_leader(leader).responder(responder).await;
+    }
+
+    /// § While this holds, no other entry may be appended.
+    pub fn has_refused_fills(&self) -> bool {
+        self.refused.is_some()
+    }
+
+    pub async fn offer_refused_fills(&mut self) {
+        if let Some(entry) = self.refused.take() {
+            self.offer_fills(entry).await;
+        }
+    }
+
+    /// § A leader that has not heard from a quorum lately refuses entries, but may go on leading. Acknowledged fills
+    /// are then kept, and so this waits for openraft's decision. Any other refusal ends the leadership.
+    async fn offer_fills(&mut self, entry: FillsEntry) {
+        let FillsEntry { leader, seq, .. } = entry;
+        let state = self.state.clone();
+        let lacks_quorum = Arc::new(AtomicBool::new(false));
+        let refusal_note = lacks_quorum.clone();
+        let responder = Completion::new(move |result| match result {
+            Err(ClientWriteError::ForwardToLeader(refusal)) if refusal.reason == ForwardReason::LeaseExpired => {
+                refusal_note.store(true, Ordering::Release);
+            }
+            result => take_result(&state, leader, seq, result),
+        });
+        // Errors mean that openraft's core has stopped, as in `append`.
+        let _ = self.raft.write(entry.batch.clone()).with_leader(leader).responder(responder).await;
+        // The core takes its requests in order, and refuses a write at once.
+        let _ = self.raft.with_raft_state(|_| ()).await;
+        self.refused = lacks_quorum.load(Ordering::Acquire).then_some(entry);
     }
 
     /// Returns when the open entry, if there is one, should be closed. Cancel-safe.
@@ -200,8 +248,8 @@ impl ExpectedCount {
 }
 
 /// Takes openraft's result for the entry `seq`, by the rules of `pending.rs`.
-fn completion(state: Arc<GroupState>, leader: LeaderId, seq: u64) -> Completion<ClientWriteResult<TypeConfig>> {
-    Completion::new(move |result| match result {
+fn take_result(state: &GroupState, leader: LeaderId, seq: u64, result: ClientWriteResult<TypeConfig>) {
+    match result {
         // The chunks were answered at apply, by rule (b).
         Ok(_) => (),
         // Rule (a): the entry was never appended.
@@ -215,7 +263,7 @@ fn completion(state: Arc<GroupState>, leader: LeaderId, seq: u64) -> Completion<
             | ClientWriteError::ChangeMembershipError(_)
             | ClientWriteError::PreconditionFailed(_),
         ) => (),
-    })
+    }
 }
 
 /// Encodes the chunks' ops as one entry, and takes the ops out of the chunks.

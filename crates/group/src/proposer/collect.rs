@@ -156,6 +156,13 @@ impl Collector {
         }
     }
 
+    /// Takes the submissions of the next entry, and all that are queued.
+    pub fn take_all(&mut self) -> Vec<Submission> {
+        let mut submissions = self.forming.take();
+        submissions.extend((0..self.queue.len()).map_while(|_| self.queue.try_recv().ok()));
+        submissions
+    }
+
     /// Keeps a submission for the next entry.
     pub fn put_back(&mut self, submission: Submission) {
         self.forming.push(submission);

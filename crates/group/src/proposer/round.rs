@@ -49,6 +49,11 @@ impl<'a> Round<'a> {
         self.appender.is_all_appended()
     }
 
+    /// Whether openraft has refused early fills. Nothing else may then be proposed in this round.
+    pub fn has_refused_fills(&self) -> bool {
+        self.appender.has_refused_fills()
+    }
+
     /// Waits for `wait`. `None` if the leadership ends or is handed over first.
     pub async fn while_leading<T>(&mut self, wait: impl Future<Output = T>) -> Option<T> {
         tokio::select! {

@@ -23,6 +23,8 @@ use crate::state_machine::{GroupRaft, GroupState};
 
 /// How often the group's clock is read while an alarm is set, since that clock can jump.
 const ALARM_CHECK_MS: u64 = 1000;
+/// How often early fills are offered to openraft again while their leader hears no quorum.
+const FILLS_RETRY_INTERVAL: Duration = Duration::from_millis(10);
 
 pub struct Proposer {
     state: Arc<GroupState>,
@@ -112,6 +114,9 @@ impl Proposer {
                 .await;
             }
             reroute(submissions);
+            if self.appender.has_refused_fills() {
+                Box::pin(self.insist_on_fills()).await;
+            }
         }
         self.state.pending.unknown_all();
     }
@@ -127,6 +132,17 @@ impl Proposer {
             let turn = Turn { leadership: fills.leadership.clone(), in_vain: false };
             let mut round = Round::new(&self.state, turn, &mut self.collector, &mut self.appender);
             Box::pin(self.admission.propose_fills(&mut round, *fills, false)).await;
+            Box::pin(self.insist_on_fills()).await;
+        }
+    }
+
+    /// § Offers refused fills until openraft appends them or their leadership ends. The chunks that arrive meanwhile
+    /// are re-routed, as openraft would refuse them too.
+    async fn insist_on_fills(&mut self) {
+        while self.appender.has_refused_fills() {
+            reroute(self.collector.take_all());
+            tokio::time::sleep(FILLS_RETRY_INTERVAL).await;
+            self.appender.offer_refused_fills().await;
         }
     }
 

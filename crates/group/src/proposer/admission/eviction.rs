@@ -144,7 +144,7 @@ impl Admission {
 
     /// Proposes fills that were acknowledged early, behind their evictions. § They are proposed whatever becomes of the
     /// evictions, since the policy could evict the fills themselves. `None` if the leadership has ended or is being
-    /// handed over, which the caller may know already.
+    /// handed over, which the caller may know already, or if openraft has refused the fills.
     pub async fn propose_fills(&mut self, round: &mut Round<'_>, fills: GatheredFills, is_leading: bool) -> Option<()> {
         let GatheredFills { mut submissions, fitting, .. } = fills;
         let growth = submissions.iter().map(|submission| growth_bytes(submission.chunk.op_bytes())).sum();
@@ -155,7 +155,7 @@ impl Admission {
         self.note_evaluated(evictions, growth);
         self.state.overlay.lock().release_for(&submissions, &self.state.keyspace, self.state.stamp());
         round.propose(submissions, Some(Load::new(fitting, None))).await;
-        is_leading.then_some(())
+        (is_leading && !round.has_refused_fills()).then_some(())
     }
 
     /// The evictions for an entry that adds nothing.
