@@ -1,7 +1,10 @@
 //! Early fills between distant nodes: which writes are early, and that every later request sees them.
 
+use std::time::{Duration, Instant};
+
 use crate::harness::metrics::metric_at;
 use crate::harness::proxies::start_proxy;
+use crate::harness::pushes::{self, EVERYTHING, next, subscriber, tracker};
 use crate::harness::queries::{wait_for_reply, wait_ready};
 use crate::harness::relay::start_apart;
 use crate::harness::requests::{connect, say};
@@ -75,7 +78,7 @@ fn ci_an_orderly_stop_loses_no_fill() {
 #[ignore = "long"]
 fn every_later_request_sees_a_fill_that_has_not_reached_the_distant_nodes() {
     let timeouts = ["--election-timeout-min-ms", "2000", "--election-timeout-max-ms", "4000"];
-    let (_relays, cluster) = start_apart(&[&timeouts[..], &["--cache", "256mb"]].concat());
+    let (_relays, cluster) = start_apart(&[&timeouts[..], &["--cache", "256mb", "--early-fills", "yes"]].concat());
     cluster.wait_ready();
     let proxy = start_proxy(&cluster, &[]);
     let leader = cluster.leader_of("k");
@@ -120,8 +123,135 @@ fn ci_wait_vouches_for_no_write_from_before_a_failover() {
     let [mut unsure, mut sure] = [1, 2].map(|offset| connect(&cluster.nodes[(leader + offset) % 3]));
     assert_eq!(say(&mut sure, "SET a v ; WAIT 2 0"), "OK ; 2");
     assert_eq!(say(&mut unsure, "SET b v"), "OK");
+    let mut scripting = connect(&cluster.nodes[(leader + 1) % 3]);
+    assert_eq!(say(&mut scripting, "SET d v"), "OK");
     cluster.nodes[leader].kill();
     assert_eq!(say(&mut unsure, "WAIT 1 0"), "0");
     wait_for_reply(&cluster.nodes[(leader + 2) % 3], "GET a", "v");
+    assert_eq!(say(&mut unsure, "WAIT 1 0 ; GET a ; WAIT 1 0"), "0 ; v ; 0");
     assert_eq!([&mut unsure, &mut sure].map(|client| say(client, "SET c v ; WAIT 1 0")), ["OK ; 1"; 2]);
+    let script = "WAIT 1 0 ; EVAL return(redis.call('incr',KEYS[1])) 1 e ; WAIT 1 0";
+    assert_eq!(say(&mut scripting, script), "0 ; 1 ; 1");
+}
+
+#[test]
+#[ignore = "long"]
+fn a_leader_that_outlasts_a_stall_of_its_followers_keeps_its_fills() {
+    let timeouts = ["--election-timeout-min-ms", "500", "--election-timeout-max-ms", "1000"];
+    let cluster = Cluster::start(3, &[EARLY, EVICTING, &timeouts].concat());
+    let metric = |node: &Node, name| metric_at(node.address(), name).expect("the node serves its metrics");
+    let has_outlasted = (0..20).any(|round| {
+        let leader = &cluster.nodes[cluster.leader_of("k")];
+        let followers = || cluster.nodes.iter().filter(|node| node.port != leader.port);
+        let [mut filling, mut watching, mut counting] = [(); 3].map(|()| connect(leader));
+        let keys: Vec<String> = (0..6).map(|number| format!("fill{round}-{number}")).collect();
+        assert_eq!(say(&mut watching, &format!("WATCH {}", keys.join(" "))), "OK");
+        let leaderships = metric(leader, "kvorum_leader_changes_total");
+        followers().for_each(|node| node.signal("STOP"));
+        followers().for_each(Node::wait_stopped);
+        let began = Instant::now();
+        for key in &keys {
+            filling.send(&["SET", key, "v"]).unwrap();
+            std::thread::sleep(Duration::from_millis(10));
+        }
+        // By then openraft refuses the entry of the fills, which the INCR closes.
+        std::thread::sleep(Duration::from_millis(1200).saturating_sub(began.elapsed()));
+        counting.send(&["INCR", "counter"]).unwrap();
+        std::thread::sleep(Duration::from_millis(100));
+        followers().for_each(|node| node.signal("CONT"));
+        let is_acknowledged = keys.iter().all(|_| filling.receive().is_ok_and(|reply| reply.text() == "OK"));
+        let has_stayed = is_acknowledged
+            && say(&mut filling, "WAIT 2 5000") == "2"
+            && metric(leader, "kvorum_leader_changes_total") == leaderships;
+        if has_stayed {
+            assert_eq!(say(&mut filling, &format!("EXISTS {}", keys.join(" "))), "6");
+            assert_eq!(say(&mut watching, "MULTI ; INCR counter ; EXEC"), "OK ; QUEUED ; (nil)");
+        }
+        has_stayed
+    });
+    assert!(has_outlasted, "every stall has ended the leadership");
+}
+
+/// A client-side cache holds misses too. Its owner must hear of a fill no later than of any other write.
+fn check_invalidations(node: &Node, leader: &Node, name: &str) {
+    let before = early_count(leader);
+    let mut caching = tracker(node, "");
+    for is_own in [true, false] {
+        let key = format!("cached-{name}-{is_own}");
+        pushes::send(&mut caching, &format!("GET {key}"));
+        while next(&mut caching) != "(nil)" {}
+        let mut heard = Vec::new();
+        if is_own {
+            pushes::send(&mut caching, &format!("SET {key} v"));
+            heard.extend(std::iter::repeat_with(|| next(&mut caching)).take_while(|push| push != "OK"));
+        } else {
+            assert_eq!(say(&mut connect(node), &format!("SET {key} v")), "OK");
+        }
+        heard.extend(pushes::pushes(&mut caching));
+        // A lease that lapses on a slow machine invalidates everything.
+        assert!(heard.iter().any(|push| *push == format!(">invalidate {key}") || push == EVERYTHING), "{heard:?}");
+    }
+    assert_eq!(early_count(leader), before);
+
+    drop(caching);
+    let mut keys = (0..).map(|number| format!("untracked-{name}-{number}"));
+    eventually(LONG_WAIT, || leader.log_tail(), || run(node, leader, "SET KEY v", &keys.next().unwrap()).1 == 1);
+}
+
+/// A fill's notification is published at its commit, so the connection's later messages must follow it.
+fn check_messages(node: &Node, leader: &Node, name: &str) {
+    wait_for_reply(leader, "CONFIG SET notify-keyspace-events E$", "OK");
+    let mut listening = subscriber(leader, "subscribe", "__keyevent@0__:set");
+    pushes::check(&mut listening, "SUBSCRIBE news", &["subscribe news 2"]);
+    let mut keys = (0..).map(|number| format!("{name}{number}"));
+    for publishing in [
+        "PUBLISH news filled",
+        "GET other ; PUBLISH news filled",
+        "MULTI ; PUBLISH news filled ; EXEC",
+        "EVAL return(redis.call('publish','news','filled')) 0",
+        "EVAL return(redis.call('publish','news','filled')) 1 other",
+    ] {
+        for is_one_pipeline in [false, true] {
+            let key = keys.next().unwrap();
+            let client = &mut connect(node);
+            if is_one_pipeline {
+                say(client, &format!("SET {key} v ; {publishing}"));
+            } else {
+                assert_eq!(say(client, &format!("SET {key} v")), "OK");
+                say(client, publishing);
+            }
+            let heard = [next(&mut listening), next(&mut listening)];
+            let expected = [format!("message __keyevent@0__:set {key}"), "message news filled".to_owned()];
+            assert_eq!(heard, expected, "{publishing}, {is_one_pipeline}");
+        }
+    }
+}
+
+#[test]
+#[ignore = "ci"]
+fn ci_invalidations_and_messages_come_as_without_early_fills() {
+    for mode in ["no", "yes"] {
+        let cluster = Cluster::start(1, &[&["--cluster-enabled", mode, "--early-fills", "yes"], EVICTING].concat());
+        let node = &cluster.nodes[0];
+        check_invalidations(node, node, "lone");
+        let before = early_count(node);
+        check_messages(node, node, "lone");
+        assert!(early_count(node) > before, "no fill was early");
+    }
+}
+
+#[test]
+#[ignore = "long"]
+fn invalidations_and_messages_come_as_without_early_fills_between_distant_nodes() {
+    let timeouts = ["--election-timeout-min-ms", "2000", "--election-timeout-max-ms", "4000"];
+    let (_relays, cluster) = start_apart(&[&timeouts[..], &["--early-fills", "yes"], EVICTING].concat());
+    cluster.wait_ready();
+    let proxy = start_proxy(&cluster, &[]);
+    let leader = cluster.leader_of("k");
+    let follower = &cluster.nodes[(leader + 1) % 3];
+    let leader = &cluster.nodes[leader];
+    for (node, name) in [(leader, "leader"), (follower, "follower"), (&proxy, "proxy")] {
+        check_invalidations(node, leader, name);
+        check_messages(node, leader, name);
+    }
 }

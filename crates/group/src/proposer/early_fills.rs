@@ -12,7 +12,9 @@
 //!   ride-along read in flight touches a filled key, and no op touches a key that the chunk reads.
 //! * § Nothing refuses a fill afterwards. It has its memory from the credit, and its entry's evictions only delay it. A
 //!   slot's freeze, a seal and REPLICAOF are entries too, and so come behind it.
-//! * § It is proposed under the leadership that acknowledged it, or never. It is not routed again.
+//! * § It is proposed under the leadership that acknowledged it, or never. It is not routed again, and it is given
+//!   up only when that leadership ends.
+//! * § No client tracks keys. A client-side cache may hold the key's miss, and its invalidation is sent at the commit.
 //! * § A forwarded call's ticket and fence are checked before the acknowledgement, and never again.
 
 use std::pin::Pin;
@@ -144,6 +146,7 @@ impl EarlyFills {
             && chunk.bytes() <= CHUNK_BYTES_MAX
             && !chunk.has_long_read
             && !submission.is_abandoned()
+            && !state.reporter.has_trackers()
             && !state.is_following()
             && !state.is_short_of_space()
             && !state.keyspace.is_in_wide_entry()

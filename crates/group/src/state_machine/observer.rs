@@ -36,6 +36,11 @@ pub trait Observer: Send + Sync {
 
     fn observe(&self, observations: Vec<Observation>);
 
+    /// Whether some client, on any node, has turned tracking on.
+    fn has_trackers(&self) -> bool {
+        false
+    }
+
     /// Called once per entry: whether some node has subscribers that want ranges of events.
     fn wants_ranges(&self) -> bool {
         false
@@ -154,6 +159,10 @@ impl Reporter {
             key_bytes: 0,
             author: None,
         }
+    }
+
+    pub fn has_trackers(&self) -> bool {
+        self.observer().is_some_and(|observer| observer.has_trackers())
     }
 
     /// Turns the journal on, also for the rest of an entry that is being applied.

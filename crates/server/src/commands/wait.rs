@@ -6,7 +6,7 @@
 //! for.
 //!
 //! § An early fill is on no majority when it is acknowledged, and its leader's successor cannot tell whether it was
-//! lost. So with `early-fills`, the answer is 0 if a leader has changed since the writes.
+//! lost. So the answer is 0 if a leader has changed since a fill (`session/own_fills.rs`).
 
 use std::time::Duration;
 
@@ -121,12 +121,13 @@ async fn wait_for(request: &Request, executor: &Executor<'_>, session: &mut Sess
                 watched.ask_leader(durability, executor, session).await;
             }
         }
-        if may_have_lost_fills(session, executor.local) {
-            session.first_unconfirmed_write = None;
+        if session.fills.may_be_lost(executor.local.control.routes.leader_change_count()) {
             return Ok(Copies::default());
         }
         // A leader chooses its index behind all fills.
-        session.first_unconfirmed_write.take_if(|_| groups.iter().all(|watched| watched.index.is_some()));
+        if groups.iter().all(|watched| watched.index.is_some()) {
+            session.fills.confirm();
+        }
         let copies = groups.iter().map(|watched| watched.copies).reduce(Copies::least).unwrap_or_default();
         // Waiting for more copies than a final count is of no use.
         let finals = groups.iter().filter(|watched| watched.is_final).map(|watched| watched.copies);
@@ -141,11 +142,6 @@ async fn wait_for(request: &Request, executor: &Executor<'_>, session: &mut Sess
         let pause = Instant::now() + LOOK_INTERVAL;
         tokio::time::sleep_until(deadline.map_or(pause, |deadline| deadline.min(pause))).await;
     }
-}
-
-fn may_have_lost_fills(session: &Session, local: &LocalNode) -> bool {
-    let count = local.control.routes.leader_change_count();
-    local.parameters.tunables().has_early_fills && session.first_unconfirmed_write.is_some_and(|before| before != count)
 }
 
 fn groups_of(session: &Session, local: &LocalNode) -> Vec<GroupId> {

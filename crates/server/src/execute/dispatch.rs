@@ -231,12 +231,13 @@ fn dispatch_row(
             match route_shard_command(row, command, args, &shared.local, &session.client) {
                 ShardRoute::Refused(error) => Dispatch::Refused { row: Some(row), error },
                 ShardRoute::Park(key_slot) => Dispatch::Park(key_slot),
-                // A subscriber gets its own message before the next reply, and earlier messages or a peer's count may
-                // have to be waited for.
+                // A subscriber gets its own message before the next reply, and earlier messages, early fills or a
+                // peer's count may have to be waited for.
                 ShardRoute::Here
                     if commands::runs_inline(command)
                         && !session.client.is_listener()
                         && session.publishers.is_empty()
+                        && !session.fills.delay_messages
                         && !shared.remote_listeners.has_partial_counts() =>
                 {
                     Dispatch::Inline { row, command }

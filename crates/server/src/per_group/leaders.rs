@@ -6,16 +6,19 @@ use kvorum_command::Row;
 use kvorum_protocol::Args;
 use kvorum_topology::{GroupId, NodeId};
 
-use crate::forward::target_of;
+use crate::forward::{Deadline, target_of};
 use crate::local_node::LocalNode;
 use crate::per_group::asking::ask_once;
 use crate::per_group::executor::Executor;
+use crate::per_group::progress::{Durability, Progress};
 use crate::per_group::question::Question;
 use crate::pubsub::Relay;
 use crate::session::Session;
 
 /// None of these questions is worth a longer wait.
 const WAIT_MAX: Duration = Duration::from_millis(500);
+/// The pause before a leader that could not commit a connection's fills is asked again.
+const FILLS_PAUSE: Duration = Duration::from_millis(10);
 
 /// The number of keys that clients wait for at other nodes, and of those among them whose deletion ends a wait.
 pub async fn awaited_keys_elsewhere(executor: &Executor<'_>, session: &mut Session) -> (usize, usize) {
@@ -53,7 +56,11 @@ pub async fn is_full_elsewhere(
 
 /// § To be called before `publisher`, which is this node or a leader, may publish for the connection. Only one node's
 /// messages stay in order on their way, so those that other nodes have published for the connection must arrive first.
+/// The connection's early fills must be committed too, as any other write would be by now.
 pub async fn await_earlier_messages(publisher: NodeId, executor: &Executor<'_>, session: &mut Session) {
+    if std::mem::take(&mut session.fills.delay_messages) {
+        Box::pin(await_own_fills(executor, session)).await;
+    }
     let is_here = publisher == executor.local.control.replicas.node();
     if !is_here && std::mem::take(&mut session.has_published_here) {
         // The round trip shares its lane with the messages, and so follows them.
@@ -66,7 +73,26 @@ pub async fn await_earlier_messages(publisher: NodeId, executor: &Executor<'_>, 
     }
 }
 
-/// Whether [`await_earlier_messages`] may have anything to wait for.
-pub fn has_earlier_messages(publisher: NodeId, local: &LocalNode, session: &Session) -> bool {
-    !session.publishers.is_empty() || (session.has_published_here && publisher != local.control.replicas.node())
+/// A group that commits nothing for as long as a request would wait for it has failed, and may have lost the fills.
+async fn await_own_fills(executor: &Executor<'_>, session: &mut Session) {
+    let topology = executor.local.control.replicas.topology();
+    let written = session.written.iter().map(|(group, _)| *group).filter(|group| topology.group(*group).is_some());
+    let mut deadline = Deadline::default();
+    // A leader chooses the index of its progress behind all fills.
+    let question = Question::Progress(None, Durability::Acknowledged);
+    for group in written.collect::<Vec<_>>() {
+        while !deadline.is_over(executor.local)
+            && ask_once::<Progress>(executor, session, group, question, WAIT_MAX).await.is_none()
+        {
+            tokio::time::sleep(FILLS_PAUSE).await;
+        }
+    }
+}
+
+/// Whether [`await_earlier_messages`] may have anything to wait for, before requests for `group` that may publish.
+/// Those requests follow that group's fills anyway.
+pub fn has_earlier_messages(publisher: NodeId, group: GroupId, local: &LocalNode, session: &Session) -> bool {
+    !session.publishers.is_empty()
+        || (session.has_published_here && publisher != local.control.replicas.node())
+        || (session.fills.delay_messages && session.written.iter().any(|(written, _)| *written != group))
 }

@@ -15,8 +15,11 @@ impl Messaging<'_> {
     /// Whether some client, on this node or on a peer, would hear of a change.
     pub(crate) fn has_listeners(&self) -> bool {
         let has_subscribers = || self.remote_listeners.has_subscribers() || self.subscriptions.has_event_subscribers();
-        let has_trackers = self.tracker.is_in_use() || self.remote_listeners.has_trackers();
-        has_trackers || self.local.parameters.keyspace_events().is_on() && has_subscribers()
+        self.has_trackers() || self.local.parameters.keyspace_events().is_on() && has_subscribers()
+    }
+
+    pub(crate) fn has_trackers(&self) -> bool {
+        self.tracker.is_in_use() || self.remote_listeners.has_trackers()
     }
 
     pub(crate) fn observe(&self, observations: Vec<Observation>) {

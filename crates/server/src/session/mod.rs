@@ -7,6 +7,7 @@
 //! | `reply_locations` | putting replies in the order of their requests |
 //! | `transaction`, `queued` | what MULTI has queued and WATCH has registered |
 //! | `tracking` | which of the connection's reads are tracked |
+//! | `own_fills` | whether the connection's early fills are committed |
 //! | `computing`, `fetching` | building long replies on another thread, and waiting for cold strings |
 //! | `key_mix` | finding two keys that `--spread` keeps apart |
 //! | `write_sampler` | choosing the writes whose stages are timed |
@@ -18,6 +19,7 @@ mod fetching;
 mod key_mix;
 mod known_masters;
 mod output;
+mod own_fills;
 mod queued;
 mod reply_locations;
 mod state;

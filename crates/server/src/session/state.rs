@@ -22,6 +22,7 @@ use crate::clients::{Client, Signal};
 use crate::local_node::LocalNode;
 use crate::pubsub::Messaging;
 use crate::session::known_masters::KnownMasters;
+use crate::session::own_fills::OwnFills;
 use crate::session::tracking::SessionTracking;
 use crate::session::transaction::{Transaction, Watched};
 use crate::session::write_sampler::WriteSampler;
@@ -77,10 +78,7 @@ pub struct Session {
     pub database: u8,
     /// Groups that this connection has written to, for WAIT, and the entry that answered it last in each.
     pub written: Vec<(GroupId, Option<u64>)>,
-    /// `Routes::leader_change_count` when the current pipeline began.
-    pub(crate) leader_change_count: u64,
-    /// The same for the oldest write that no WAIT has covered.
-    pub(crate) first_unconfirmed_write: Option<u64>,
+    pub(crate) fills: OwnFills,
     /// The channels to the nodes that this connection's requests were forwarded to; see `server/forward/`.
     pub channels: Vec<(NodeId, Channel)>,
     /// A time after the last forwarded request was answered; `None` until a replica read needs it.
@@ -140,8 +138,7 @@ impl Session {
             protocol: Protocol::Resp2,
             database: 0,
             written: Vec::new(),
-            leader_change_count: 0,
-            first_unconfirmed_write: None,
+            fills: OwnFills::default(),
             channels: Vec::new(),
             last_forwarded: Some(Boottime::default()),
             was_redirected: AtomicBool::new(false),
@@ -285,7 +282,6 @@ impl Session {
     }
 
     fn last_answer(&mut self, group: GroupId) -> &mut Option<u64> {
-        self.first_unconfirmed_write.get_or_insert(self.leader_change_count);
         let known = self.written.iter().position(|(written, _)| *written == group);
         let at = known.unwrap_or_else(|| {
             self.written.push((group, None));

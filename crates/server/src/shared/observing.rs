@@ -19,6 +19,10 @@ impl Observer for Shared {
         self.messaging().has_listeners()
     }
 
+    fn has_trackers(&self) -> bool {
+        self.messaging().has_trackers()
+    }
+
     fn observe(&self, observations: Vec<Observation>) {
         self.messaging().observe(observations);
     }

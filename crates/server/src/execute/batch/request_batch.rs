@@ -6,7 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use kvorum_command::{Job, NodeCommand, Row, Run, Target, WireError};
+use kvorum_command::{Job, Mark, NodeCommand, Row, Run, Target, WireError};
 use kvorum_config::ReadMode;
 use kvorum_group::{Chunk, Confirmation, Group, TrackingNotice};
 use kvorum_keyspace::{Marking, WARMED_AT_ONCE, Warmer};
@@ -486,6 +486,21 @@ impl RequestBatch {
     pub fn note_writes(&self, session: &mut Session) {
         for part in self.parts.iter().filter(|part| part.wrote) {
             session.note_write(part.group.id());
+        }
+    }
+
+    /// Whether a step so far may be acknowledged before its commit.
+    pub fn may_fill_early(&self, local: &LocalNode) -> bool {
+        local.parameters.tunables().has_early_fills
+            && self.steps.iter().filter_map(|step| step.task.target()).any(|target| target.row.is(Mark::Fills))
+    }
+
+    /// Tells a client's session what the batch means for its early fills.
+    pub fn note_fills(&self, session: &mut Session, local: &LocalNode) {
+        if self.may_fill_early(local) {
+            session.fills.note_fill();
+        } else if self.steps.iter().filter_map(|step| step.task.target()).any(|target| target.code().is_some()) {
+            session.fills.note_write();
         }
     }
 

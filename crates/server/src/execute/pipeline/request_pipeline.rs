@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use kvorum_command::{NodeCommand, PubsubCommand, Row, Run, Target, WireError, Work, table};
+use kvorum_command::{Flag, NodeCommand, PubsubCommand, Row, Run, Target, WireError, Work, table};
 use kvorum_protocol::slot::KeySlot;
 use kvorum_protocol::{Args, Reply, Requests};
 use kvorum_runtime::clock::Boottime;
@@ -65,13 +65,25 @@ pub(super) enum BatchEnd {
     CrossProtocol,
 }
 
+impl BatchEnd {
+    fn may_write(&self) -> bool {
+        match self {
+            Self::Barrier { row, .. } | Self::Split(row) | Self::Blocking(Target { row, .. }) => row.has(Flag::Write),
+            Self::Transactional => true,
+            Self::Bound | Self::Yield | Self::AtReplica | Self::Parked(_) | Self::Paused(_) | Self::CrossProtocol => {
+                false
+            }
+        }
+    }
+}
+
 impl Pipeline<'_, '_> {
     /// Leaves the replies in the output. `Close`: the connection must be closed once they are sent.
     pub async fn run(mut self) -> io::Result<Flow> {
         let mut next = 0;
         let mut window = Window::FULL;
         let mut deadline = Deadline::default();
-        self.session.leader_change_count = self.shared.local.control.routes.leader_change_count();
+        self.session.fills.leader_change_count = self.shared.local.control.routes.leader_change_count();
         while next < self.requests.len() {
             self.session.refresh_permissions(&self.shared.users);
             let first = next;
@@ -141,6 +153,9 @@ impl Pipeline<'_, '_> {
         next: usize,
         deadline: &mut Deadline,
     ) -> io::Result<(usize, Flow)> {
+        if end.may_write() {
+            self.session.fills.note_write();
+        }
         let answered = match end {
             BatchEnd::Bound | BatchEnd::AtReplica => return Ok((0, Flow::Continue)),
             BatchEnd::CrossProtocol => return Ok((0, Flow::Close)),
@@ -234,6 +249,12 @@ impl Pipeline<'_, '_> {
                     self.session.abort_transaction();
                     self.batch.push(request, Task::Refused { row, error });
                     continue;
+                }
+                // § The message has to wait for the fill's commit, which it does as a barrier.
+                Dispatch::Inline { command: NodeCommand::Publish(_), .. }
+                    if self.batch.may_fill_early(&self.shared.local) =>
+                {
+                    BatchEnd::Bound
                 }
                 Dispatch::Inline { row, command } => {
                     let is_trailing = self.batch.has_keys();
@@ -339,6 +360,7 @@ impl Pipeline<'_, '_> {
         if self.batch.steps.iter().any(|step| !matches!(step.location, ReplyLocation::Own { .. })) {
             self.batch.settle(&mut context, deadline).await;
             self.batch.note_writes(self.session);
+            self.batch.note_fills(self.session, &self.shared.local);
             elapsed = Boottime::now().saturating_since(began);
             self.shared.note_latency(LatencyEvent::Commit, elapsed.as_millis() as u64);
         }

@@ -242,10 +242,10 @@ impl<'a> Rounds<'a> {
         session: &mut Session,
     ) -> Result<(), UnknownOutcome> {
         let shared = self.shared;
-        if let Some(Call { leader, batch, .. }) = calls.first() {
+        if let Some(Call { leader, group, batch, .. }) = calls.first() {
             let publisher =
                 if let Leader::Remote(node) = leader { *node } else { shared.local.control.replicas.node() };
-            if has_earlier_messages(publisher, &shared.local, session) && batch.may_publish() {
+            if has_earlier_messages(publisher, *group, &shared.local, session) && batch.may_publish() {
                 Box::pin(await_earlier_messages(publisher, &shared.executor(), session)).await;
             }
         }
