@@ -430,13 +430,13 @@ mod tests {
             (
                 Hello { version: 100, oldest: 99, ..hello(1) },
                 "protocol version",
-                format!("12 to {PROTOCOL_VERSION}"),
+                format!("{} to {PROTOCOL_VERSION}", protocol_of(FLOOR_LEVEL)),
                 "99 to 100".to_owned(),
             ),
             (
                 Hello { version: 2, oldest: 0, ..hello(1) },
                 "protocol version",
-                format!("12 to {PROTOCOL_VERSION}"),
+                format!("{} to {PROTOCOL_VERSION}", protocol_of(FLOOR_LEVEL)),
                 "0 to 2".to_owned(),
             ),
             (Hello { settings_fingerprint: 80, ..hello(1) }, "settings fingerprint", "8".to_owned(), "80".to_owned()),
