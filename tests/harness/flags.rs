@@ -26,3 +26,5 @@ pub const REPLICAS_FOR_MANY_MOVES: ByLength<[&str; 2]> =
 pub const PLAIN: &[&str] = &["--cluster-enabled", "no"];
 pub const SPREAD: &[&str] = &["--cluster-enabled", "no", "--spread", "cache:"];
 pub const SMALL_FILES: &[&str] = &["--log-segment-bytes", "1mb", "--log-bytes-max", "1mb"];
+/// A source keeps hardly any log for a standby that is behind.
+pub const NO_STANDBY_LOG: &[&str] = &["--standby-log-bytes", "1kb"];

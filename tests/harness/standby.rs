@@ -9,8 +9,9 @@ use serde_json::Value;
 use super::host::VIOLATION;
 use super::membership::status;
 use super::requests::{connect, exchange};
+use super::snapshots::take_snapshot;
 use super::transfer::{Digests, digests_of};
-use super::{Cluster, LIMIT, LONG_WAIT, Node, Reply, encode, eventually_with_backoff};
+use super::{Cluster, LIMIT, LONG_WAIT, Node, Reply, encode, eventually, eventually_with_backoff};
 
 /// The `copied_slots` of a standby that has had only its first copy.
 pub const ONE_COPY: u64 = 1024;
@@ -30,6 +31,21 @@ pub fn write_mib(node: &Node, numbers: Range<u64>) {
         let expected = vec![Reply::Simple("OK".to_owned()); requests.len()];
         assert_eq!(exchange(&mut connection, &requests), expected, "{}", node.log_tail());
     }
+}
+
+/// Writes until every node has deleted all log segments that it has now.
+pub fn purge_log(source: &Cluster) {
+    let segments = |node: &Node| {
+        let files = std::fs::read_dir(node.directory.join("log")).expect("a directory").flatten();
+        files.map(|file| file.path()).filter(|path| path.extension().is_some_and(|end| end == "log"))
+    };
+    let old: Vec<_> = source.nodes.iter().flat_map(segments).collect();
+    let write_more = || {
+        write_mib(&source.nodes[0], 0..1);
+        source.nodes.iter().for_each(|node| drop(take_snapshot(node)));
+        old.iter().all(|path| !path.exists())
+    };
+    eventually(LIMIT, || format!("{old:?} are deleted"), write_more);
 }
 
 pub fn url_of(addresses: impl IntoIterator<Item = SocketAddr>) -> String {

@@ -4,12 +4,13 @@ use std::process::Command;
 use std::time::Duration;
 
 use crate::harness::builds::{Build, start_as, wait_all_ready, wait_for_latest_level};
-use crate::harness::flags::{PLAIN, SMALL_FILES};
+use crate::harness::flags::{NO_STANDBY_LOG, PLAIN, SMALL_FILES};
 use crate::harness::membership::status;
 use crate::harness::queries::{say, wait_for_reply};
 use crate::harness::relay::Relay;
-use crate::harness::snapshots::take_snapshot;
-use crate::harness::standby::{ONE_COPY, catch_up, check_equal, start_standby, url_of, wait_for_trouble, write_mib};
+use crate::harness::standby::{
+    ONE_COPY, catch_up, check_equal, purge_log, start_standby, url_of, wait_for_trouble, write_mib,
+};
 use crate::harness::transfer::succeed;
 use crate::harness::{Cluster, LIMIT, LONG_WAIT, Node, eventually};
 
@@ -202,7 +203,7 @@ fn check_going_back(build: Build) {
 }
 
 fn start_source(node_count: usize, build: Build) -> Cluster {
-    let mut source = Cluster::prepare(node_count, &[PLAIN, SMALL_FILES, &["--standby-log-bytes", "1kb"]].concat());
+    let mut source = Cluster::prepare(node_count, &[PLAIN, SMALL_FILES, NO_STANDBY_LOG].concat());
     start_all(&mut source, build);
     source
 }
@@ -224,19 +225,4 @@ fn save_directory(node: &Node) {
 
 fn write(node: &Node, value: &str, count: usize) {
     (0..count).for_each(|number| wait_for_reply(node, &format!("SET k{number} {value}"), "OK"));
-}
-
-/// Writes until every node has deleted all log segments that it has now.
-fn purge_log(source: &Cluster) {
-    let segments = |node: &Node| {
-        let files = std::fs::read_dir(node.directory.join("log")).expect("a directory").flatten();
-        files.map(|file| file.path()).filter(|path| path.extension().is_some_and(|end| end == "log"))
-    };
-    let old: Vec<_> = source.nodes.iter().flat_map(segments).collect();
-    let write_more = || {
-        write_mib(&source.nodes[0], 0..1);
-        source.nodes.iter().for_each(|node| drop(take_snapshot(node)));
-        old.iter().all(|path| !path.exists())
-    };
-    eventually(LIMIT, || format!("{old:?} are deleted"), write_more);
 }

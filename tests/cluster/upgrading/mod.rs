@@ -7,5 +7,6 @@ mod rising;
 mod stored_by_0_5;
 mod stored_by_0_6;
 mod stored_by_0_7;
+mod stored_by_0_8;
 mod stored_data;
 mod upgrades;

@@ -13,7 +13,7 @@ use crate::harness::strangers::call_and_say_removed;
 use crate::harness::{Cluster, LIMIT, Node, eventually};
 
 /// A cluster of three nodes in each format, and its flags.
-const CLUSTERS: [(&str, &[&str]); 7] = [
+const CLUSTERS: [(&str, &[&str]); 8] = [
     ("release-0.1/cluster.tar.xz", &[]),
     ("release-0.2/cluster.tar.xz", &[]),
     ("release-0.3/cluster.tar.xz", &[]),
@@ -21,6 +21,7 @@ const CLUSTERS: [(&str, &[&str]); 7] = [
     ("release-0.5/spread.tar.xz", PLAIN),
     ("release-0.6/cluster.tar.xz", PLAIN),
     ("release-0.7/cluster.tar.xz", PLAIN),
+    ("release-0.8/cluster.tar.xz", &[]),
 ];
 
 /// Checks that a cluster has all that its fixture has recorded.

@@ -5,15 +5,14 @@ use std::time::Duration;
 
 use serde_json::json;
 
-use super::stored_data::check_rules_and_indexes;
-use crate::harness::builds::wait_for_latest_level;
+use super::stored_data::{check_rules_and_indexes, open};
 use crate::harness::fixtures::{check_answers, listen_at, unpack_clusters};
-use crate::harness::flags::PLAIN;
+use crate::harness::flags::{NO_STANDBY_LOG, PLAIN, SMALL_FILES};
 use crate::harness::membership::{operate, status};
 use crate::harness::queries::{say, wait_for_reply};
 use crate::harness::relay::Relay;
-use crate::harness::standby::{ONE_COPY, catch_up, check_equal, wait_for_trouble};
-use crate::harness::{Cluster, LIMIT, eventually_with_backoff};
+use crate::harness::standby::{ONE_COPY, catch_up, check_equal, purge_log, wait_for_trouble};
+use crate::harness::{LIMIT, eventually_with_backoff};
 
 /// Where the standby of `pair.tar.xz` looks for its source.
 const PAIR_SOURCE_PORT: u16 = 9910;
@@ -57,6 +56,19 @@ fn ci_a_standby_of_release_0_6_resumes_without_a_copy_and_can_be_promoted() {
 
 #[test]
 #[ignore = "long"]
+fn a_standby_of_release_0_6_that_is_far_behind_is_copied_although_its_anchors_cannot_be_proved() {
+    let relay = Relay::cut_at(listen_at(PAIR_SOURCE_PORT), Duration::ZERO);
+    let ([mut source, mut standby], _) =
+        unpack_clusters("release-0.6/pair.tar.xz", &[SMALL_FILES, NO_STANDBY_LOG].concat());
+    open(&mut standby);
+    open(&mut source);
+    purge_log(&source);
+    relay.lead_to(&source.nodes[0]);
+    assert!(check_equal(&source, &standby) > ONE_COPY);
+}
+
+#[test]
+#[ignore = "long"]
 fn a_standby_that_release_0_6_left_inside_an_entry_applies_each_other_op_once() {
     let relay = Relay::cut_at(listen_at(PARTS_SOURCE_PORT), Duration::ZERO);
     let ([mut source, mut standby, _], listings) = unpack_clusters("release-0.6/parts.tar.xz", PLAIN);
@@ -88,10 +100,4 @@ fn the_anchor_that_release_0_6_logged_stops_a_standby_whose_source_has_gone_back
     relay.lead_to(&earlier_source.nodes[0]);
     wait_for_trouble(&standby.nodes[0], "has lost writes that this standby has");
     check_answers(&standby, &listings["standby.resp"]);
-}
-
-fn open(cluster: &mut Cluster) {
-    cluster.nodes[0].start();
-    cluster.wait_ready();
-    wait_for_latest_level(cluster);
 }

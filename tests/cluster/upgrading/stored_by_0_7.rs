@@ -1,13 +1,12 @@
 //! Directories of release 0.7 open whole, and what was under way in them is settled.
 //! `tests/fixtures/release-0.7/make.py` says what they hold.
 
-use super::stored_data::{check_recorded_fixture_with, check_rules_and_indexes};
-use crate::harness::builds::wait_for_latest_level;
+use super::stored_data::{check_recorded_fixture_with, check_rules_and_indexes, open};
 use crate::harness::fixtures::{check_answers, unpack_archive};
 use crate::harness::flags::PLAIN;
 use crate::harness::membership::status;
 use crate::harness::requests::read;
-use crate::harness::{Cluster, LIMIT, Node, eventually_with_backoff};
+use crate::harness::{LIMIT, eventually_with_backoff};
 
 #[test]
 #[ignore = "long"]
@@ -40,10 +39,4 @@ fn of_the_unequal_tails_of_release_0_7_the_overruled_one_is_dropped() {
     let mut client = cluster.client();
     read(&cluster, &mut client, &["SELECT", "1"]);
     assert_eq!(read(&cluster, &mut client, &["MGET", "committed", "overruled"]).text(), "yes (nil)");
-}
-
-fn open(cluster: &mut Cluster) {
-    cluster.nodes.iter_mut().for_each(Node::start);
-    cluster.wait_ready();
-    wait_for_latest_level(cluster);
 }

@@ -11,8 +11,15 @@ use crate::harness::{Cluster, LONG_WAIT, Node, encode, eventually, read_reply};
 
 /// Where the nodes of `release-0.3/following.tar.xz` look for their source.
 const SOURCE_PORT: u16 = 9904;
-/// The prefixes of the keys, indexes and aliases in the fixtures of releases 0.4 to 0.6.
+/// The prefixes of the keys, indexes and aliases in the fixtures of releases 0.4 and later.
 const PREFIXES: [&str; 4] = ["{a}before-small:", "{b}before-large:", "{c}after-small:", "{d}after-large:"];
+
+/// Starts all nodes, and waits until their cluster has risen to the latest level.
+pub fn open(cluster: &mut Cluster) {
+    cluster.nodes.iter_mut().for_each(Node::start);
+    cluster.wait_ready();
+    wait_for_latest_level(cluster);
+}
 
 fn check_fixture(fixture: &str, node_count: usize, key_count_min: usize) {
     let (mut cluster, keys) = unpack(fixture, node_count);
@@ -45,9 +52,7 @@ pub fn check_recorded_fixture_with(fixture: &str, node_count: usize, flags: &[&s
     let (mut cluster, listings) = unpack_archive(fixture, node_count, flags);
     // The second start replays the old entries on a node whose feature level has risen.
     for _ in 0..2 {
-        cluster.nodes.iter_mut().for_each(Node::start);
-        cluster.wait_ready();
-        wait_for_latest_level(&cluster);
+        open(&mut cluster);
         check_answers(&cluster, &listings["answers.resp"]);
         check_more(&cluster);
         for (node, user) in cluster.nodes.iter().flat_map(|node| [(node, "before"), (node, "after")]) {
@@ -146,9 +151,7 @@ fn a_cluster_that_followed_a_redis_under_release_0_3_resumes_where_it_was() {
     let (mut cluster, listings) = unpack_archive("release-0.3/following.tar.xz", 3, &flags);
     let source = listen_at(SOURCE_PORT);
     source.set_nonblocking(true).unwrap();
-    cluster.nodes.iter_mut().for_each(Node::start);
-    cluster.wait_ready();
-    wait_for_latest_level(&cluster);
+    open(&mut cluster);
     check_answers(&cluster, &listings["answers.resp"]);
     assert!(cluster.nodes[0].ask(&["SET", "key", "value"]).text().starts_with("READONLY"));
 

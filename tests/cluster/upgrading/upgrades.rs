@@ -326,7 +326,7 @@ fn a_file_of_a_newer_format_is_reported_as_such_and_kept() {
         ("groups/0-", magic.as_bytes(), &version),
         ("groups/2-", magic.as_bytes(), &version),
     ] {
-        let (mut cluster, _) = unpack_archive("release-0.7/cluster.tar.xz", 3, &[]);
+        let (mut cluster, _) = unpack_archive("release-0.8/cluster.tar.xz", 3, &[]);
         let mut files = files_in(&cluster.nodes[0].directory).into_iter();
         let (path, mut bytes) = files.rfind(|(path, _)| path.to_string_lossy().contains(name)).unwrap();
         bytes[..start.len()].copy_from_slice(start);
