@@ -30,6 +30,7 @@
 //! | move driver, per busy group | topologies, a timer | moves slots | `rebalance/moves.rs` |
 //! | transport, per peer | frames | accepts, dials, carries messages | `raft/transport/tasks.rs` |
 //! | floors | a timer | lifts them after a damaged last write | `damaged_tail/catching_up.rs` |
+//! | starts | a peer's new start | stores it | `raft/log/starts.rs` |
 //! | log writer (thread) | its queue | writes and syncs | `raft/log/writer.rs` |
 //! | log sync (thread) | files to sync | syncs for `everysec` | `raft/log/background_sync.rs` |
 //! | file removal (thread) | unlinked files | frees them in steps | `raft/log/removal.rs` |

@@ -15,7 +15,8 @@ use kvorum_group::{MemoryAccounts, Reads, ReplicaSeed, Timers};
 use kvorum_keyspace::HashSecret;
 use kvorum_protocol::slot::{Slot, Spread};
 use kvorum_raft::{
-    Disk, Fsync, NodeFile, NodeLog, Room, SnapshotTurns, Space, Transport, TransportConfig, Wire, restart_vote_delay,
+    Disk, Fsync, NodeFile, NodeLog, Room, SnapshotTurns, Space, Starts, Transport, TransportConfig, Wire,
+    restart_vote_delay,
 };
 use kvorum_runtime::collections::CollectTree;
 use kvorum_runtime::random;
@@ -165,7 +166,10 @@ pub(super) async fn start_control_plane(config: &Config, ground: Ground) -> Resu
     let timers = timers(config);
     let peers = transport_config(config, parameters.clone(), disk_state.clone(), identity, &topology, disk.clone());
     let level = peers.level.clone();
-    let peers = TransportConfig { workers: runtimes.clone(), ..peers };
+    let nonce = random::draw_u64();
+    let starts = log.starts().clone();
+    starts.begin(nonce as u32, &topology).await;
+    let peers = TransportConfig { workers: runtimes.clone(), starts: starts.clone(), ..peers };
     let memory = Arc::new(MemoryAccounts::new(parameters.clone()));
     let transport = {
         // Beside the groups of the first worker: with one worker a commit then crosses no thread but the log's.
@@ -189,7 +193,7 @@ pub(super) async fn start_control_plane(config: &Config, ground: Ground) -> Resu
         raft_config: Arc::new(timers.raft_config(fsync_of(config, storage) != Fsync::Always)?),
         timers,
         promised,
-        nonce: random::draw_u64(),
+        nonce,
         started,
         log_bytes_max,
         snapshot_turns: SnapshotTurns::new(log_bytes_max),
@@ -221,6 +225,7 @@ pub(super) async fn start_control_plane(config: &Config, ground: Ground) -> Resu
     let control = coordinator.replication();
     known.get_or_init(|| Arc::downgrade(&control));
     let mut tasks = start_peer_tasks(config, &control, questions_received);
+    tasks.start(starts.keep_stored());
     tasks.start(keep_promise(config.data_dir.clone(), promised, timers.election_max, started));
     Ok((coordinator, control, transport, tasks))
 }
@@ -305,6 +310,7 @@ pub(super) fn transport_config(
         level: Arc::new(AtomicU16::new(topology.level())),
         parameters,
         room: disk_state,
+        starts: Starts::default(),
         settings_fingerprint: (groups.unwrap_or(0) << 16 | replicas) ^ topology.spread().checksum(),
         election_timeout: config.election_timeout_max(),
         silent_max: PEER_SILENT_MAX,

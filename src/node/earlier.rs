@@ -68,7 +68,7 @@ pub async fn rise(
     let outcome: Result<(), NodeError> = tokio::select! {
         risen = rise_to_floor(&control, formation, &listen) => risen.map_err(Into::into),
         () = control.members.removed() => Err(format!("this node was removed from its cluster: {JOIN_ANEW}").into()),
-        error = rollback::reported(config, &control) => Err(error),
+        error = rollback::reported(config, &control, log) => Err(error),
         Some(reason) = failures.recv() => Err(reason.into()),
         reason = log.failure() => Err(format!("the log cannot be written: {reason}").into()),
     };

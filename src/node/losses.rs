@@ -21,28 +21,28 @@ pub(super) struct Aftermath {
     pub has_only_copy: bool,
 }
 
-/// Returns what the node goes on with. § A suspected power loss and a rollback take precedence over a damaged end,
-/// because they may have taken more than the last write.
+/// Returns what the node goes on with. § A suspected power loss and a rollback take precedence over an inquiry,
+/// because they replace the node's replicas altogether.
 pub(super) async fn settle(
     config: &Config,
-    (log, file, recovered): (NodeLog, NodeFile, Recovered),
+    (log, mut file, recovered): (NodeLog, NodeFile, Recovered),
     formation: &FormationConfig,
 ) -> Result<(NodeLog, NodeFile, Aftermath), NodeError> {
     let directory = &config.data_dir;
     let listen = config.listen_addresses(config.port);
-    let storage = ReplicaStorage { log, disk: Arc::new(RealDisk), data_directory: directory.as_path().into() };
+    let storage = ReplicaStorage::new(log, Arc::new(RealDisk), directory);
     let resolution = if power_loss::is_suspected(directory, file.record.node, &recovered)? {
         power_loss::resolve(&storage, &file, &recovered, formation, &listen).await?
     } else {
         // § The operator's word counts only for a wait that was reported before it, and is still going on.
-        let still_waits = recovered.is_in_doubt || !storage.log.floors().is_empty();
+        let still_waits = recovered.needs_inquiry() || !storage.log.floors().is_empty();
         if !still_waits || damaged_tail::report(directory)?.is_none() {
             power_loss::settled(directory)?;
         }
-        if !recovered.is_in_doubt {
+        if !recovered.needs_inquiry() {
             return Ok((storage.log, file, Aftermath::default()));
         }
-        match damaged_tail::resolve(&storage, &file, &recovered, formation, &listen).await? {
+        match damaged_tail::resolve(&storage, &mut file, &recovered, formation, &listen).await? {
             Outcome::Resume { is_loss_accepted, has_only_copy } => {
                 return Ok((storage.log, file, Aftermath { is_loss_accepted, has_only_copy }));
             }

@@ -63,6 +63,9 @@ impl RunningNode {
             Err(Failure("it did not stop in time".to_owned()))
         });
         self.log.close();
+        if let Err(error) = self.log.starts().end() {
+            tracing::warn!(%error, "this stop is not recorded, so after a move the node waits for all other voters");
+        }
         tracing::info!("stopped");
         alone
     }
@@ -82,7 +85,7 @@ pub(super) async fn wait_for_end(
         }
         outcome = must_stop(shared, failures, log) => outcome.map(|()| None),
         meeting = meeting::asked(shared) => Ok(Some(meeting)),
-        error = rollback::reported(&shared.config, &shared.local.control) => Err(error),
+        error = rollback::reported(&shared.config, &shared.local.control, log) => Err(error),
     }
 }
 

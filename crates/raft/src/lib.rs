@@ -44,8 +44,8 @@ pub use lease::{
 };
 pub use level::{check_level, check_running_level, known_level, newer_format, version_in_magic};
 pub use log::{
-    Disk, Floor, Fsync, GroupLog, History, LogError, LogOptions, LossBound, NodeLog, RealDisk, Recovered, Room, Space,
-    Suspect, WRITTEN_AGAIN_MAX, WriteTrace, retire_replica, watch_space,
+    Disk, Floor, Fsync, GroupLog, History, LogError, LogOptions, LossBound, NodeLog, PeerStarts, RealDisk, Recovered,
+    Room, Space, StartId, Starts, Suspect, Suspicion, WRITTEN_AGAIN_MAX, WriteTrace, retire_replica, watch_space,
 };
 #[cfg(debug_assertions)]
 pub use log::{SimulatedLog, SimulatedWriter};

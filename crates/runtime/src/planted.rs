@@ -30,6 +30,12 @@ pub enum Bug {
     FloorIsIgnored,
     /// A replica whose last write was damaged keeps its own vote, although the other replicas know a greater one.
     LostVoteIsIgnored,
+    /// A node takes copies of its files for the files that it has left.
+    CopiedFilesAreTrusted,
+    /// A node links to a peer that remembers a start of which the node's files know nothing.
+    UnknownStartIsIgnored,
+    /// A node on an older copy asks only about the replicas that the copy has.
+    ForgottenReplicaIsNew,
     /// A restarted voter votes at once, also while a leader that it has forgotten holds a lease.
     NoWaitAfterRestart,
     /// What is pending when leadership is lost is taken for what did not happen.

@@ -19,7 +19,7 @@ pub const DAMAGED_VOTERS: Scenario =
 /// The same for a sole voter, which could elect itself.
 pub const DAMAGED_SOLE_VOTER: Scenario = Scenario { name: "damaged-sole-voter", replicas: 1, ..DAMAGED_VOTERS };
 
-const KEY: &str = "mark";
+pub const KEY: &str = "mark";
 
 fn damaged_write(world: &mut World) -> Result<(), String> {
     for round in 0..2 {
@@ -128,7 +128,7 @@ fn damaged_voters(world: &mut World) -> Result<(), String> {
     world.idle_until(LEADER_WAIT_MS_MAX, World::is_at_rest).map(drop)
 }
 
-fn membership(world: &World, node: usize) -> Option<MembershipStatus> {
+pub fn membership(world: &World, node: usize) -> Option<MembershipStatus> {
     Some(world.machines[node].shared()?.local.control.replicas.group(FIRST)?.membership())
 }
 
@@ -147,7 +147,7 @@ fn await_inquiry(world: &mut World, node: usize) -> Result<(), String> {
     }
 }
 
-fn check_value(world: &mut World, value: &str) -> Result<(), String> {
+pub fn check_value(world: &mut World, value: &str) -> Result<(), String> {
     match world.read(KEY)? {
         found if found == value => Ok(()),
         found => Err(format!("{KEY}: acknowledged and lost: it is {found}, not {value}")),

@@ -1,5 +1,5 @@
-//! A node whose log is in doubt. It runs the real inquiry (`bootstrap/damaged_tail/`), but the simulation delivers its
-//! questions to the peers directly, and plays the operator if a peer is gone for good.
+//! A node whose log is in doubt, or may be an older copy. It runs the real inquiry (`bootstrap/damaged_tail/`), but the
+//! simulation delivers its questions to the peers directly, and plays the operator if a peer is gone for good.
 
 use std::io;
 use std::sync::Arc;
@@ -9,7 +9,7 @@ use std::time::Duration;
 use kvorum::node;
 use kvorum_control::bootstrap::LogWitness;
 use kvorum_control::bootstrap::damaged_tail::Inquiry;
-use kvorum_raft::NodeLog;
+use kvorum_raft::{NodeFile, NodeLog, Recovered};
 use parking_lot::Mutex;
 
 use crate::node::Machine;
@@ -18,6 +18,7 @@ const POLL: Duration = Duration::from_millis(5);
 
 pub struct Doubt {
     witness: LogWitness,
+    recovered: Recovered,
     /// `None` before the inquiry has begun, and after it has ended.
     inquiry: Mutex<Option<Inquiry>>,
     is_accepted: AtomicBool,
@@ -25,8 +26,14 @@ pub struct Doubt {
 }
 
 impl Doubt {
-    pub fn new(witness: LogWitness) -> Arc<Self> {
-        Arc::new(Self { witness, inquiry: Mutex::default(), is_accepted: false.into(), has_ended: false.into() })
+    pub fn new(witness: LogWitness, recovered: Recovered) -> Arc<Self> {
+        Arc::new(Self {
+            witness,
+            recovered,
+            inquiry: Mutex::default(),
+            is_accepted: false.into(),
+            has_ended: false.into(),
+        })
     }
 
     pub fn has_ended(&self) -> bool {
@@ -34,17 +41,17 @@ impl Doubt {
     }
 
     /// Returns when the replicas may start.
-    pub async fn resolve(&self, log: &NodeLog) -> io::Result<()> {
-        let begun = Inquiry::begin(&self.witness).await?;
+    pub async fn resolve(&self, log: &NodeLog, file: &mut NodeFile) -> io::Result<()> {
+        let begun = Inquiry::begin(&self.witness, &self.recovered).await?;
         *self.inquiry.lock() = Some(begun);
-        let is_over = |inquiry: &mut Inquiry| inquiry.missing().is_empty() || self.is_accepted.load(Ordering::Relaxed);
+        let is_over = |inquiry: &mut Inquiry| inquiry.is_settled() || self.is_accepted.load(Ordering::Relaxed);
         let inquiry = loop {
             if let Some(inquiry) = self.inquiry.lock().take_if(is_over) {
                 break inquiry;
             }
             tokio::time::sleep(POLL).await;
         };
-        log.end_doubt(&inquiry.bounds()).await?;
+        inquiry.conclude(log, file).await?;
         self.has_ended.store(true, Ordering::Relaxed);
         Ok(())
     }

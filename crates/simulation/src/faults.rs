@@ -4,6 +4,7 @@ use kvorum_config::Storage;
 use kvorum_raft::Fsync;
 
 use crate::limit_scripts::begin_shortage;
+use crate::restore_scripts::copy_or_restore;
 use crate::scenario::ByLength;
 use crate::world::{Later, World};
 
@@ -41,6 +42,9 @@ pub fn drawn(world: &mut World) -> Result<(), String> {
 pub fn begin(world: &mut World) {
     if world.scenario.draws_memory && world.chance.below(2) == 0 {
         begin_shortage(world);
+    }
+    if world.scenario.restores_disks && copy_or_restore(world) {
+        return;
     }
     let nodes = world.machines.len();
     let node = world.chance.below(nodes as u64) as usize;

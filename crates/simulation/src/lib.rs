@@ -57,6 +57,7 @@ mod queues;
 mod quiet;
 mod replay;
 mod replica_reads;
+mod restore_scripts;
 mod scenario;
 mod scores;
 mod script_list;

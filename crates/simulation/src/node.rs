@@ -12,7 +12,9 @@ use kvorum_config::{Appendfsync, ByteSize, Config, ConfigTable, EvictionPolicy, 
 use kvorum_control::bootstrap::{LogWitness, ReplicaStorage, power_loss};
 use kvorum_control::rebalance;
 use kvorum_control::standby::{Dial, Site};
-use kvorum_raft::{Disk, Fsync, LogOptions, Membership, NodeFile, NodeLog, SimulatedLog, SimulatedWriter, Wire};
+use kvorum_raft::{
+    Disk, Fsync, LogOptions, Membership, NodeFile, NodeLog, NodeRecord, SimulatedLog, SimulatedWriter, Wire,
+};
 use kvorum_runtime::clock::{self, Boottime, Timestamp};
 use kvorum_runtime::random;
 use kvorum_runtime::random::simulated::Chance;
@@ -37,6 +39,8 @@ use crate::scenario::Scenario;
 
 /// Why a node ends that the others have let go of.
 pub const REMOVED: &str = "it was removed";
+/// Why a node ends that has to start again and ask the other voters.
+pub const OUTDATED: &str = "a peer remembers an unknown start";
 
 const STEP: Duration = Duration::from_millis(1);
 /// The simulation begins at this wall clock.
@@ -63,6 +67,8 @@ pub struct Machine {
     pub hash_secret: Option<[u64; 4]>,
     pub gateway: Arc<Gateway>,
     pub event_reports: EventReports,
+    /// It was given an older copy of its disk, and may still lack entries that it has acknowledged.
+    pub is_restored: bool,
     /// A process has run as the member that the directory holds.
     has_run: bool,
     is_disk_stalled: Arc<AtomicBool>,
@@ -72,8 +78,24 @@ pub struct Machine {
     network: Network,
 }
 
+/// What a machine's disk held at one moment.
+pub struct DiskCopy {
+    record: NodeRecord,
+    log: SimulatedLog,
+}
+
+/// How a disk is put back.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Restore {
+    /// The files are copied.
+    Files,
+    /// The volume is rolled back, so the files are the ones that the node has written.
+    Volume,
+}
+
 pub struct Process {
     runtime: Runtime,
+    log: NodeLog,
     shared: Arc<Mutex<Option<Arc<Shared>>>>,
     /// Why it cannot go on.
     failure: Arc<Mutex<Option<String>>>,
@@ -97,6 +119,7 @@ impl Machine {
             hash_secret: None,
             gateway: Arc::default(),
             event_reports: Arc::default(),
+            is_restored: false,
             has_run: false,
             is_disk_stalled: Arc::default(),
             directory: tempfile::tempdir().expect("a directory"),
@@ -195,15 +218,14 @@ impl Machine {
             self.forming = Some(Forming::new(self, file, power_loss::held(&recovered)));
             return Ok(());
         }
-        let doubt = recovered.is_in_doubt.then(|| Doubt::new(self.witness(&file, &log)));
+        let doubt = recovered.needs_inquiry().then(|| Doubt::new(self.witness(&file, &log), recovered));
         self.run(file, log, writer, doubt);
         Ok(())
     }
 
     fn witness(&self, file: &NodeFile, log: &NodeLog) -> LogWitness {
         let Membership::Member { topology, .. } = file.record.membership.clone() else { unreachable!("formed before") };
-        let data_directory = self.directory.path().into();
-        let storage = ReplicaStorage { log: log.clone(), disk: self.log.disk(), data_directory };
+        let storage = ReplicaStorage::new(log.clone(), self.log.disk(), self.directory.path());
         LogWitness::new(file.record.node, topology.into(), &storage)
     }
 
@@ -225,6 +247,33 @@ impl Machine {
     /// See [`SimulatedLog::damage_after`].
     pub fn damage_after(&mut self, lsn: u64, chance: &mut Chance) -> bool {
         self.log.damage_after(lsn, chance)
+    }
+
+    /// `None` unless the machine holds a member.
+    pub fn copy_disk(&self) -> Option<DiskCopy> {
+        self.member()?;
+        let record = NodeFile::read(self.directory.path()).expect("the node's file")?;
+        Some(DiskCopy { record, log: self.log.snapshot() })
+    }
+
+    /// Whether the copy is of the member that this machine holds now.
+    pub fn is_original_of(&self, copy: &DiskCopy) -> bool {
+        self.member() == Some(copy.record.node)
+    }
+
+    /// Whether this machine's disk remembers a start of another node that came after the copy of that node's disk.
+    pub fn remembers_start_after(&self, copy: &DiskCopy) -> bool {
+        self.log.remembers_start_beyond(copy.record.node, &copy.log)
+    }
+
+    pub fn restore_disk(&mut self, copy: DiskCopy, way: Restore) {
+        assert!(self.process.is_none(), "a node runs on the disk");
+        NodeFile::open(self.directory.path()).and_then(|mut file| file.replace(copy.record)).expect("writes");
+        self.log = match way {
+            Restore::Files => copy.log.copied(),
+            Restore::Volume => copy.log,
+        };
+        self.is_restored = true;
     }
 
     /// What a machine that is formed goes on with; see `Forming`.
@@ -252,7 +301,7 @@ impl Machine {
         let place = Place {
             file,
             is_restart,
-            log,
+            log: log.clone(),
             doubt: doubt.clone(),
             wire,
             dial,
@@ -265,7 +314,7 @@ impl Machine {
         task::spawn_on(runtime.handle(), async move { *reason.lock() = Some(life.await) });
         self.is_disk_stalled = Arc::default();
         task::spawn_on(runtime.handle(), write_log(writer, self.is_disk_stalled.clone(), Chance(random::draw_u64())));
-        self.process = Some(Process { runtime, shared, failure, doubt, missed: 0, paused: false });
+        self.process = Some(Process { runtime, log, shared, failure, doubt, missed: 0, paused: false });
     }
 
     pub fn kill(&mut self) {
@@ -320,6 +369,9 @@ impl Machine {
             process.missed += 1;
             return;
         }
+        if self.is_restored && process.doubt.as_ref().is_some_and(|doubt| doubt.has_ended()) {
+            self.is_restored = !process.log.floors().is_empty();
+        }
         let missed = std::mem::take(&mut process.missed);
         process.runtime.block_on(async {
             if missed > 0 {
@@ -372,9 +424,9 @@ struct Place {
 }
 
 /// Returns why the node cannot go on.
-async fn live(config: Config, place: Place, slot: Arc<Mutex<Option<Arc<Shared>>>>) -> String {
+async fn live(config: Config, mut place: Place, slot: Arc<Mutex<Option<Arc<Shared>>>>) -> String {
     if let Some(doubt) = &place.doubt
-        && let Err(error) = doubt.resolve(&place.log).await
+        && let Err(error) = doubt.resolve(&place.log, &mut place.file).await
     {
         return error.to_string();
     }
@@ -434,6 +486,11 @@ async fn serve(config: Config, place: Place, slot: Arc<Mutex<Option<Arc<Shared>>
     tokio::select! {
         biased;
         () = removed.members.removed() => REMOVED.to_owned(),
+        () = log.starts().outdated() => {
+            // A node whose disk cannot store this finds it out again after its next start.
+            log.starts().store().await.ok();
+            OUTDATED.to_owned()
+        }
         reason = failures.recv() => reason.unwrap_or_default(),
         reason = log.failure() => reason.to_string(),
     }

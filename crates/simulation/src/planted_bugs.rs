@@ -22,6 +22,7 @@ use crate::move_scripts::MOVE_CRASHES;
 use crate::outcome_scripts::{BURIED_CALL, EXACT_OUTCOMES, LATE_CALL, OVERTAKEN_CALL, RETURNED_CALL};
 use crate::plain_scripts::{BROKEN_LINKS, BROKEN_WATCH};
 use crate::replica_reads::REPLICA_READS;
+use crate::restore_scripts::{COPIED_FILES, FORGOTTEN_REPLICA, RESTORED_VOLUME};
 use crate::scenario::{Scenario, is_long};
 use crate::scripts::{
     DEAF_TRANSFERS, EVERY_SECOND, FIGURE_EIGHT, LONE_LEADER, LOSS_OF_ALL, LOST_LEASE, LOST_SENDER, PAUSED_READS,
@@ -110,6 +111,9 @@ const BUGS: &[Row] = &[
     row(Bug::FloorIsIgnored, DAMAGED_WRITE, 1, &[LOST, OTHER_ENTRY, AMONG_ANOTHERS, OTHER_HISTORY]),
     row(Bug::FloorIsIgnored, DAMAGED_SOLE_VOTER, 1, &[OTHER_ENTRY, AMONG_ANOTHERS, OTHER_HISTORY]),
     row(Bug::LostVoteIsIgnored, DAMAGED_VOTE, 1, &[LOST, OTHER_ENTRY, AMONG_ANOTHERS, OTHER_HISTORY]),
+    row(Bug::CopiedFilesAreTrusted, COPIED_FILES, 1, &[LOST, OTHER_ENTRY, AMONG_ANOTHERS, OTHER_HISTORY]),
+    row(Bug::UnknownStartIsIgnored, RESTORED_VOLUME, 1, &[LOST, OTHER_ENTRY, AMONG_ANOTHERS, OTHER_HISTORY]),
+    row(Bug::ForgottenReplicaIsNew, FORGOTTEN_REPLICA, 3, &[LOST, OTHER_ENTRY, AMONG_ANOTHERS, OTHER_HISTORY]),
     row(Bug::LeaseWithoutMargin, SLOW_CLOCK, 1, &[TWO_LEASES]),
     row(Bug::LeaseWithoutEnd, DRAWN, 9, &[TWO_LEASES]),
     row(Bug::ReadUnconfirmed, PAUSED_READS, 1, &[STALE]),

@@ -38,6 +38,8 @@ pub struct Scenario {
     pub memory_limit: u64,
     /// Each node draws its `memory-limit` instead, and shortages are among the faults; see `limit_scripts.rs`.
     pub draws_memory: bool,
+    /// Starts on older copies of a disk are among the faults; see `restore_scripts.rs`.
+    pub restores_disks: bool,
     /// See `cold_scripts.rs`.
     pub spills: bool,
     /// Keyspace notifications are on; see `event_scripts.rs`. Only then do nodes keep feeds at each other.
@@ -92,6 +94,7 @@ impl Scenario {
             has_early_fills: false,
             memory_limit: 0,
             draws_memory: false,
+            restores_disks: false,
             spills: false,
             has_subscribers: false,
             standby_log_bytes: None,
@@ -109,7 +112,7 @@ impl Scenario {
     /// a node that loses power may lose entries that only it has, and must join anew. Every tenth seed has no leases:
     /// the invariants about leases then hold trivially, and reads are judged only by the clients' replies. Three seeds
     /// in ten have plain clients, one of them with a single group. In every third exploratory seed, strings spill.
-    /// Three exploratory seeds in seven draw memory limits.
+    /// Three exploratory seeds in seven draw memory limits. Every fourth restores disks, if its log is synced.
     pub const fn of_seed(seed: u64) -> Self {
         let fsync = match seed % 10 {
             4 => Fsync::No,
@@ -124,6 +127,7 @@ impl Scenario {
         };
         let spills = seed > 10 && seed.is_multiple_of(3);
         let draws_memory = seed > 10 && seed % 7 < 3;
-        Self { fsync, read_mode, draws_memory, spills, ..cluster }
+        let restores_disks = seed > 10 && seed % 4 == 1 && matches!(fsync, Fsync::Always);
+        Self { fsync, read_mode, draws_memory, restores_disks, spills, ..cluster }
     }
 }

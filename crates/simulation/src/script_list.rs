@@ -31,6 +31,7 @@ use crate::outcome_scripts::{
 };
 use crate::plain_scripts::{BROKEN_LINKS, BROKEN_WATCH, PLAIN_HAND_OVERS};
 use crate::replica_reads::{REPLICA_READS, STALE_REPLICA_READS, UNLEASED_REPLICA_READS};
+use crate::restore_scripts::{COPIED_FILES, FORGOTTEN_REPLICA, RESTORED_DISKS, RESTORED_TOGETHER, RESTORED_VOLUME};
 use crate::scenario::Scenario;
 use crate::scripts::{
     CUT_LINK, DEAF_TRANSFERS, DEPARTURES, EVERY_SECOND, FIGURE_EIGHT, FULL_DISKS, LASTING_LEADERS, LONE_LEADER,
@@ -49,7 +50,7 @@ use crate::standby_scripts::{
 };
 
 /// Without a planted bug, none of them finds anything.
-pub static SCRIPTS: [Scenario; 111] = [
+pub static SCRIPTS: [Scenario; 116] = [
     WIPE,
     LONE_LEADER,
     LOST_LEASE,
@@ -75,6 +76,11 @@ pub static SCRIPTS: [Scenario; 111] = [
     DAMAGED_VOTE,
     DAMAGED_VOTERS,
     DAMAGED_SOLE_VOTER,
+    COPIED_FILES,
+    RESTORED_VOLUME,
+    FORGOTTEN_REPLICA,
+    RESTORED_TOGETHER,
+    RESTORED_DISKS,
     LOST_FOUNDER,
     GROWTH,
     MEMBER_CRASHES,

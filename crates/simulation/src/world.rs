@@ -24,7 +24,7 @@ use crate::invariants::{Acknowledged, Invariants, Seen};
 use crate::late::OldMoves;
 use crate::limit_scripts::draw_limit_bytes;
 use crate::network::Network;
-use crate::node::{Machine, REMOVED};
+use crate::node::{DiskCopy, Machine, OUTDATED, REMOVED};
 use crate::scenario::Scenario;
 
 const CLIENTS: usize = 8;
@@ -45,6 +45,8 @@ pub struct World {
     pub clients: Clients,
     pub scenario: Scenario,
     pub old_moves: OldMoves,
+    /// A machine and an earlier state of its disk, for a random fault to come.
+    pub disk_copy: Option<(usize, DiskCopy)>,
     invariants: Invariants,
     acknowledged: Acknowledged,
     later: Vec<(u64, Later)>,
@@ -157,6 +159,7 @@ impl World {
             clients: Clients::new(CLIENTS, scenario.nodes, scenario.clients),
             scenario,
             old_moves: OldMoves::default(),
+            disk_copy: None,
             invariants: Invariants::default(),
             acknowledged: Acknowledged::default(),
             later: Vec::new(),
@@ -253,6 +256,12 @@ impl World {
             let Some(reason) = self.machines[node].failure() else { continue };
             if reason == REMOVED || reason.contains("no longer a member") {
                 self.leave(node);
+                continue;
+            }
+            if reason == OUTDATED {
+                self.kill(node);
+                self.later(1, 100, Later::Start(node));
+                self.count("outdated node");
                 continue;
             }
             if !self.machines[node].disk_fails {

@@ -3,6 +3,7 @@
 mod full_disk;
 mod large_data;
 mod low_disk;
+mod older_copies;
 mod reset_groups;
 mod retention;
 mod rollback;

@@ -64,6 +64,7 @@ fn older_copy(node: &Node) -> PathBuf {
 }
 
 /// Three nodes whose keys are all "new". The last node is down, and its directory is from when they were "old".
+/// Like a snapshot of its volume from since its last start, the directory shows no sign of being a copy.
 fn restore_last_node(flags: &[&str]) -> (Cluster, String) {
     let mut cluster = Cluster::start(3, flags);
     let ports = cluster.ports();
@@ -79,6 +80,7 @@ fn restore_last_node(flags: &[&str]) -> (Cluster, String) {
     assert_eq!(id(&cluster.nodes[2]), before, "a node that was merely behind stays what it is");
     let node = &mut cluster.nodes[2];
     node.kill();
+    std::fs::rename(node.directory.join("log/starts"), older_copy(node).join("log/starts")).expect("is there");
     node.wipe();
     std::fs::rename(older_copy(node), &node.directory).expect("restores");
     (cluster, before)

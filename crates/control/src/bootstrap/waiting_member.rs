@@ -1,7 +1,7 @@
 //! A member that may have lost acknowledged entries, while it waits at its start (`power_loss.rs`, `damaged_tail/`).
 //! It answers the other members at its client port, and can ask them to take it in as a new member.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -10,22 +10,19 @@ use futures_util::future::BoxFuture;
 use kvorum_raft::{NodeRecord, Recovered};
 use kvorum_runtime::collections::CollectTree;
 use kvorum_topology::{Address, GroupId, KeyState, MetaOp, NodeId, NodeInfo, Topology, WantedSettings};
-use parking_lot::Mutex;
 
 use crate::bootstrap::calls::{Call, Proof};
 use crate::bootstrap::early_answers::EarlyMember;
 use crate::bootstrap::early_port::EarlyPort;
 use crate::bootstrap::formation::{FormationError, Newcomer, join};
 use crate::bootstrap::join_failure::JoinFailure;
-use crate::bootstrap::log_witness::{Asker, LogQuestion, LogWitness};
+use crate::bootstrap::log_witness::{LogQuestion, LogWitness};
 use crate::bootstrap::settings::FormationConfig;
 
 pub(super) struct WaitingMember {
     pub witness: LogWitness,
     config: FormationConfig,
     key: KeyState,
-    /// The members that have called, at the addresses that they announce now.
-    callers: Mutex<BTreeMap<NodeId, Address>>,
     /// The id under which this node asks to join.
     successor: NodeId,
 }
@@ -39,8 +36,7 @@ pub(super) enum Rejoining {
 
 impl WaitingMember {
     pub fn new(witness: LogWitness, config: &FormationConfig, key: KeyState) -> Arc<Self> {
-        let callers = Mutex::default();
-        Arc::new(Self { witness, config: config.clone(), key, callers, successor: NodeId::random() })
+        Arc::new(Self { witness, config: config.clone(), key, successor: NodeId::random() })
     }
 
     /// Opens the client port. Clients get the error that `refusal` returns.
@@ -56,11 +52,10 @@ impl WaitingMember {
     async fn answer_call(&self, call: &Call) -> Option<Result<Vec<u8>, String>> {
         let ([word, argument], Proof::Key) = (&call.words[..], call.proof) else { return None };
         // A member that has moved looks for this node, and says where it is.
-        if (word == b"HERE" || word == LogQuestion::WORD)
-            && let Ok(Asker { node, info, .. }) = postcard::from_bytes(argument)
-            && self.witness.topology.node(node).is_some()
+        if word == b"HERE"
+            && let Ok(caller) = postcard::from_bytes(argument)
         {
-            self.callers.lock().insert(node, info.address());
+            self.witness.note_caller(&caller);
         }
         if word != LogQuestion::WORD {
             return None;
@@ -73,7 +68,7 @@ impl WaitingMember {
         let registered = topology.nodes().values().filter(|info| info.is_known()).map(NodeInfo::address);
         let mut places: BTreeSet<Address> = registered.collect_tree();
         places.extend(self.config.intent.addresses.iter().cloned());
-        places.extend(self.callers.lock().values().cloned());
+        places.extend(self.witness.callers.lock().values().cloned());
         places.remove(&self.config.info.address());
         places
     }

@@ -8,6 +8,7 @@ use std::io;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::{Duration, UNIX_EPOCH};
 
 use kvorum_runtime::platform;
 
@@ -55,6 +56,9 @@ pub trait Disk: std::fmt::Debug + Send + Sync {
     }
     /// Replaces `to` if it exists.
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()>;
+    /// When the file was created, since 1970. A copy of the file has another time, while a rename, a write or a new
+    /// owner changes nothing. `None` if the file system does not say.
+    fn birth(&self, path: &Path) -> Option<Duration>;
     /// Bytes still available to this process on the directory's file system.
     fn free_bytes(&self, directory: &Path) -> io::Result<u64>;
     /// Makes creations, renames and removals in the directory durable.
@@ -124,6 +128,10 @@ impl Disk for RealDisk {
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
         fs::rename(from, to)
+    }
+
+    fn birth(&self, path: &Path) -> Option<Duration> {
+        fs::metadata(path).ok()?.created().ok()?.duration_since(UNIX_EPOCH).ok()
     }
 
     fn free_bytes(&self, directory: &Path) -> io::Result<u64> {

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
 
 use kvorum_runtime::random::simulated::Chance;
 use parking_lot::Mutex;
@@ -71,6 +72,8 @@ struct State {
     /// Makes `reserve` do nothing, as on a file system that cannot preallocate.
     keeps_no_space: bool,
     shrinks_retired: bool,
+    /// The time of birth of every file.
+    birth: Duration,
 }
 
 /// Clones are the same disk.
@@ -146,8 +149,16 @@ impl MemoryDisk {
             files,
             names: state.names.clone(),
             synced_names: state.synced_names.clone(),
+            birth: state.birth,
             ..State::default()
         })))
+    }
+
+    /// A disk with copies of this disk's files.
+    pub fn copied(&self) -> Self {
+        let copy = self.after_kill();
+        copy.0.lock().birth += Duration::from_secs(1);
+        copy
     }
 
     /// The disk after a power loss that keeps a random part of the unsynced data.
@@ -193,7 +204,13 @@ impl MemoryDisk {
             }
             files.insert(*id, Contents::synced(kept));
         }
-        Self(Arc::new(Mutex::new(State { files, synced_names: names.clone(), names, ..State::default() })))
+        Self(Arc::new(Mutex::new(State {
+            files,
+            synced_names: names.clone(),
+            names,
+            birth: state.birth,
+            ..State::default()
+        })))
     }
 
     fn open_file(&self, path: &Path) -> io::Result<MemoryFile> {
@@ -331,6 +348,10 @@ impl Disk for MemoryDisk {
         let id = state.names.remove(from).ok_or(io::ErrorKind::NotFound)?;
         state.names.insert(to.to_owned(), id);
         Ok(())
+    }
+
+    fn birth(&self, _: &Path) -> Option<Duration> {
+        Some(self.0.lock().birth)
     }
 
     fn free_bytes(&self, _: &Path) -> io::Result<u64> {

@@ -31,6 +31,7 @@
 //! | `doubt` | the marker file for a cut end that may have been acknowledged, and that end's bytes |
 //! | `long_write` | the note which proves that a kill has torn the last batch |
 //! | `floors`, `resumption` | what a replica in doubt must reach before it votes freely; ending the doubt |
+//! | `starts` | the starts of this node and of its peers, which show that a directory is an older copy |
 //! | `apply_marks` | the file that tells the next start which entries the process died in |
 //! | `write_trace` | the times at which sampled writes pass their stages |
 //! | `error` | the log's errors |
@@ -69,6 +70,7 @@ mod segments;
 mod simulated;
 mod space;
 mod spares;
+mod starts;
 mod store;
 pub(crate) mod tail;
 #[cfg(test)]
@@ -102,5 +104,6 @@ pub use segments::first_lsn;
 #[cfg(debug_assertions)]
 pub use simulated::{SimulatedLog, SimulatedWriter};
 pub use space::{Space, watch_space};
+pub use starts::{PeerStarts, StartId, Starts, Suspicion};
 pub use store::{GroupLog, READ_BYTES_MAX, WRITTEN_AGAIN_MAX};
 pub use write_trace::WriteTrace;

@@ -26,15 +26,16 @@ use crate::log::queue::{Item, Queue};
 use crate::log::recover::{DroppedTail, Replayed, replay};
 use crate::log::segments::{Segments, first_lsn};
 use crate::log::spares::is_spare;
+use crate::log::starts::{Starts, Suspicion};
 use crate::log::store::{Backing, GroupLog};
 use crate::log::tail::Tail;
 use crate::log::writer::Writer;
-use crate::log::{doubt, durable_lsn, failed_sync, floors, in_place, long_write};
+use crate::log::{doubt, durable_lsn, failed_sync, floors, in_place, long_write, starts};
 use crate::types::LogId;
 
 const LOCK_FILE: &str = "lock";
 /// The files that describe the segments beside them.
-const SMALL_FILES: [&str; 7] = [
+const SMALL_FILES: [&str; 9] = [
     durable_lsn::FILE,
     failed_sync::FILE,
     long_write::FILE,
@@ -42,6 +43,8 @@ const SMALL_FILES: [&str; 7] = [
     doubt::CUT_FILE,
     floors::FILE,
     floors::NEW_FILE,
+    starts::FILE,
+    starts::NEW_FILE,
 ];
 /// The most entries that an idle replica drops from memory at a time, since its next append waits for the same lock.
 const RELEASED_AT_ONCE: usize = 4096;
@@ -78,7 +81,7 @@ pub struct LogOptions {
     /// A segment is full at this size; its last batch may exceed it.
     pub segment_bytes: u64,
     /// § Accepts whatever a power loss may have lost, which clears `power_loss_suspected` from this start on.
-    /// It also ends a doubt, and lifts all floors.
+    /// It also ends a doubt or a suspicion, and lifts all floors.
     pub accept_loss: bool,
     /// About how many bytes of entries stay in memory, for all replicas together. Older entries are read back when a
     /// follower or a restart needs them.
@@ -98,8 +101,17 @@ pub struct Recovered {
     /// § This start or an earlier one has cut an end off the log that may have been acknowledged. No replica may run
     /// before [`NodeLog::end_doubt`].
     pub is_in_doubt: bool,
+    /// § The files may be an older copy of this node's. Like a doubt, this keeps the replicas from running.
+    pub suspicion: Option<Suspicion>,
     /// The last process closed the log before it ended.
     pub stopped_cleanly: bool,
+}
+
+impl Recovered {
+    /// Whether the node has to ask the other voters what it may lack (`bootstrap/damaged_tail/`).
+    pub fn needs_inquiry(&self) -> bool {
+        self.is_in_doubt || self.suspicion.is_some()
+    }
 }
 
 struct Closer {
@@ -126,6 +138,7 @@ pub struct NodeLog {
     failed: watch::Receiver<Option<Arc<LogError>>>,
     closer: Arc<Closer>,
     apply_marks: Option<Arc<ApplyMarks>>,
+    starts: Starts,
 }
 
 impl NodeLog {
@@ -193,7 +206,10 @@ impl NodeLog {
         let Replayed { mut tails, end, dropped, start, clean } = replayed;
         let cut_short =
             start.is_some_and(|last| last.loss_suspected || !(last.synced || clean || last.is_of_boot(&boot_id)));
+        let read = Starts::read(disk.clone(), directory);
+        let (starts, suspicion) = read.map_err(|error| LogError::io("read", &directory.join(starts::FILE), error))?;
         if options.accept_loss {
+            starts.accept_all();
             let accepted = floors::write(&*disk, directory, &[]).and_then(|()| doubt::clear(&*disk, directory));
             accepted.map_err(|error| LogError::io("remove the marks of a damaged tail from", directory, error))?;
         }
@@ -204,6 +220,7 @@ impl NodeLog {
             dropped_tail: dropped,
             power_loss_suspected,
             is_in_doubt,
+            suspicion: suspicion.filter(|_| !options.accept_loss),
             stopped_cleanly: clean,
         };
         if planted::is(Bug::RestartForgetsVote) {
@@ -243,6 +260,7 @@ impl NodeLog {
             failed: failure,
             closer: Arc::new(closer),
             apply_marks: None,
+            starts,
         };
         Ok((log, recovered, writer))
     }
@@ -296,6 +314,10 @@ impl NodeLog {
     /// `None` on a simulated disk, or if their file cannot be opened.
     pub fn apply_marks(&self) -> Option<&Arc<ApplyMarks>> {
         self.apply_marks.as_ref()
+    }
+
+    pub fn starts(&self) -> &Starts {
+        &self.starts
     }
 
     /// Lowers the limit on the entries that wait for the disk, and on the large entries that wait for apply.

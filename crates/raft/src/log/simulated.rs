@@ -5,6 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use kvorum_runtime::random::simulated::Chance;
+use kvorum_topology::NodeId;
 
 use super::disk::Disk;
 use super::durable_lsn;
@@ -13,6 +14,7 @@ use super::format::{BATCH_HEADER_BYTES, Record, SEGMENT_HEADER_BYTES, read_batch
 use super::memory_disk::{Fault, MemoryDisk};
 use super::node_log::{LogOptions, NodeLog, Recovered};
 use super::recover::replay;
+use super::starts::Starts;
 use super::writer::Writer;
 
 const DIRECTORY: &str = "/log";
@@ -60,6 +62,22 @@ impl SimulatedLog {
     /// Simulates a process crash. Everything that the process wrote survives.
     pub fn kill(&mut self) {
         self.disk = self.disk.after_kill();
+    }
+
+    /// A snapshot of the volume, as it is now.
+    pub fn snapshot(&self) -> Self {
+        Self { disk: self.disk.after_kill(), boots: self.boots }
+    }
+
+    /// The same files, copied to another volume.
+    pub fn copied(&self) -> Self {
+        Self { disk: self.disk.copied(), boots: self.boots }
+    }
+
+    /// Whether this disk remembers a start of `node` that is unknown to `other`, which is a disk of that node.
+    pub fn remembers_start_beyond(&self, node: NodeId, other: &Self) -> bool {
+        let starts = |log: &Self| Starts::read(log.disk(), Path::new(DIRECTORY)).expect("reading never fails").0;
+        !starts(other).admit(starts(self).of_peer(node).remembered)
     }
 
     /// The LSN of the last batch that is written.

@@ -141,6 +141,6 @@ async fn greet(
         return Err(LinkError::Replaced);
     }
     let mine = shared.hello();
-    let theirs = handshake::dial(&mut stream, &mine, peer.node).await?;
+    let theirs = handshake::dial(&mut stream, &mine, &shared.starts, peer.node).await?;
     Ok(peer.adopt(stream, ip, Dialler::ThisNode, &mine, &theirs))
 }

@@ -27,7 +27,7 @@ use super::channels::Channel;
 use super::dial::dial_loop;
 use super::errors::{CallError, LinkError};
 use super::frame::{FRAGMENT_BYTES_MAX, Header, Kind};
-use super::handshake::{Hello, PROTOCOL_VERSION, protocol_of};
+use super::handshake::{Hello, NamedStarts, PROTOCOL_VERSION, protocol_of};
 use super::inbound::Receiver;
 use super::link::Link;
 use super::messages::{MessageInbox, Record, Records};
@@ -42,7 +42,7 @@ use super::wire::Wire;
 use crate::batch::level_of;
 use crate::lease::{Acks, Progress};
 use crate::level::known_level;
-use crate::log::{Disk, Room};
+use crate::log::{Disk, Room, Starts};
 use crate::snapshot::SnapshotFile;
 use crate::types::{Entry, TypeConfig};
 
@@ -72,6 +72,8 @@ pub struct TransportConfig {
     pub parameters: Arc<ConfigTable>,
     /// The disk space of this node's log.
     pub room: Arc<Room>,
+    /// The starts that handshakes name and compare.
+    pub starts: Starts,
     /// A connection that receives nothing for this long, despite pings, is dropped and dialled again.
     pub silent_max: Duration,
     /// The disk that holds the snapshots.
@@ -125,6 +127,7 @@ pub struct Shared {
     hash_secret: HashSecret,
     parameters: Arc<ConfigTable>,
     pub(super) disk_state: Arc<Room>,
+    pub(super) starts: Starts,
     pub(super) silent_max: Duration,
     pub(super) disk: Arc<dyn Disk>,
     pub(super) receiver: Arc<dyn Receiver>,
@@ -169,6 +172,7 @@ impl Transport {
             node: config.node,
             settings_fingerprint: config.settings_fingerprint,
             election_timeout: u32::try_from(config.election_timeout.as_millis()).unwrap_or(u32::MAX),
+            starts: NamedStarts::default(),
             password_digest: 0,
         };
         let (opened_channels, accepted_channels) = mpsc::channel(OPENED_CHANNELS_MAX);
@@ -181,6 +185,7 @@ impl Transport {
             hash_secret: config.hash_secret,
             parameters: config.parameters,
             disk_state: config.room,
+            starts: config.starts,
             silent_max: config.silent_max,
             disk: config.disk,
             receiver,

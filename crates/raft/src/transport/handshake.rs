@@ -2,8 +2,8 @@
 //! are, then both say whether they accept the other.
 //!
 //! ```text
-//! hello    "KVPEER\r\n" 8 | version u16 | oldest u16 | cluster id 16 | node id 20 | unused 8 |
-//!          settings fingerprint u32 | election timeout u32 (ms) | unused 8 |
+//! hello    "KVPEER\r\n" 8 | version u16 | oldest u16 | cluster id 16 | node id 20 | own start 8 |
+//!          settings fingerprint u32 | election timeout u32 (ms) | the other's last known start 8 |
 //!          crc32 of all before u32                                                            little-endian
 //! verdict  0 u8 | 0 u16 | password digest u64   accepted
 //!          1 u8 | length u16 | text             refused, with the reason, which both sides log
@@ -14,6 +14,8 @@
 //! The hello and the refusal keep this form in every version. A node speaks the versions from `oldest` to `version`.
 //! Two nodes speak the highest version that both have, and refuse each other if there is none. What entries mean is
 //! settled separately, by the feature level (`raft/level.rs`).
+//!
+//! The two starts are those of `log/starts.rs`. Proxies and releases before 0.9 send zeros, and ignore them.
 //!
 //! A hello of version 1 asks for a side link (`side_links.rs`), and has the dialler's worker in place of `oldest`. The
 //! acceptor answers with its hello and a verdict of three bytes, or closes the connection.
@@ -31,6 +33,7 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use super::challenge;
 use super::errors::LinkError;
 use super::wire::Duplex;
+use crate::log::{StartId, Starts};
 
 pub const HANDSHAKE_WAIT_MAX: Duration = Duration::from_secs(2);
 /// Raised whenever the handshake, frames or bodies change their form.
@@ -76,11 +79,32 @@ pub struct Hello {
     pub settings_fingerprint: u32,
     /// The node's maximum election timeout, in milliseconds.
     pub election_timeout: u32,
+    pub starts: NamedStarts,
     /// A SipHash-1-3 of `requirepass` under the cluster's secret. It is sent in the verdict, not in the hello.
     pub password_digest: u64,
 }
 
+/// The starts in a hello.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct NamedStarts {
+    sender: Option<StartId>,
+    /// The receiver's last start, as far as the sender knows.
+    receiver: Option<StartId>,
+}
+
 impl Hello {
+    /// This hello as it is sent to `peer`.
+    fn addressed_to(&self, peer: NodeId, starts: &Starts) -> Self {
+        let starts = NamedStarts { sender: starts.current(), receiver: starts.of_peer(peer).remembered };
+        Self { starts, ..self.clone() }
+    }
+
+    /// Why the receiver of this hello, which has `starts`, must not link to any peer.
+    fn outdates(&self, starts: &Starts) -> Option<String> {
+        (!starts.admit(self.starts.receiver))
+            .then(|| "the refusing node runs on an older copy of its data directory".to_owned())
+    }
+
     /// The protocol that a connection between the two speaks.
     pub fn protocol_with(&self, other: &Self) -> u16 {
         self.version.min(other.version)
@@ -103,10 +127,10 @@ impl Hello {
         out.extend_from_slice(&self.oldest.to_le_bytes());
         out.extend_from_slice(&self.cluster.0);
         out.extend_from_slice(&self.node.0);
-        out.extend_from_slice(&[0; 8]);
+        out.extend_from_slice(&StartId::encode(self.starts.sender));
         out.extend_from_slice(&self.settings_fingerprint.to_le_bytes());
         out.extend_from_slice(&self.election_timeout.to_le_bytes());
-        out.extend_from_slice(&[0; 8]);
+        out.extend_from_slice(&StartId::encode(self.starts.receiver));
         out.extend_from_slice(&crc32fast::hash(&out).to_le_bytes());
         out.try_into().expect("the fields add up to HELLO_BYTES")
     }
@@ -128,11 +152,14 @@ impl Hello {
         let mut node = [0; 20];
         let mut settings = [0; 4];
         let mut timeout = [0; 4];
+        let mut sender = [0; 8];
+        let mut receiver = [0; 8];
         take(&mut rest, &mut cluster);
         take(&mut rest, &mut node);
-        take(&mut rest, &mut [0; 8]);
+        take(&mut rest, &mut sender);
         take(&mut rest, &mut settings);
         take(&mut rest, &mut timeout);
+        take(&mut rest, &mut receiver);
         Ok(Self {
             version: u16::from_le_bytes(version),
             oldest: u16::from_le_bytes(oldest),
@@ -140,6 +167,7 @@ impl Hello {
             node: NodeId(node),
             settings_fingerprint: u32::from_le_bytes(settings),
             election_timeout: u32::from_le_bytes(timeout),
+            starts: NamedStarts { sender: StartId::decode(sender), receiver: StartId::decode(receiver) },
             password_digest: 0,
         })
     }
@@ -190,10 +218,11 @@ fn take<const N: usize>(rest: &mut &[u8], field: &mut [u8; N]) {
 pub async fn dial(
     stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
     mine: &Hello,
+    starts: &Starts,
     expected: NodeId,
 ) -> Result<Hello, LinkError> {
     in_time(async {
-        stream.write_all(&mine.encode()).await?;
+        stream.write_all(&mine.addressed_to(expected, starts).encode()).await?;
         stream.flush().await?;
         let mut theirs = read_hello(stream).await?;
         read_verdict(stream).await?;
@@ -201,8 +230,13 @@ pub async fn dial(
         let objection = mine.objection(&theirs).or_else(|| {
             (theirs.node != expected).then(|| format!("node {expected} was dialled, node {} answered", theirs.node))
         });
+        let objection = objection.or_else(|| theirs.outdates(starts));
         write_verdict(stream, mine, objection.as_deref()).await?;
-        objection.map_or(Ok(theirs), |reason| Err(LinkError::Refused(reason)))
+        if let Some(reason) = objection {
+            return Err(LinkError::Refused(reason));
+        }
+        starts.note_link(theirs.node, theirs.starts.sender);
+        Ok(theirs)
     })
     .await
 }
@@ -249,6 +283,7 @@ pub async fn inquire(
         node,
         settings_fingerprint: 0,
         election_timeout: 0,
+        starts: NamedStarts::default(),
         password_digest: 0,
     };
     stream.write_all(&inquiry.encode()).await.ok()?;
@@ -265,13 +300,14 @@ pub async fn inquire(
 pub async fn accept(
     stream: &mut impl Duplex,
     mine: &Hello,
+    starts: &Starts,
     key: KeyState,
     objection: impl FnOnce(NodeId) -> Option<String>,
     registered: impl FnOnce(NodeId) -> String,
 ) -> Result<Hello, LinkError> {
     in_time(async {
         let mut theirs = read_proved_hello(stream, key, mine.node).await?;
-        stream.write_all(&mine.encode()).await?;
+        stream.write_all(&mine.addressed_to(theirs.node, starts).encode()).await?;
         if theirs.version == INQUIRY {
             write_verdict(stream, mine, Some(&registered(theirs.node))).await?;
             return Err(LinkError::Inquiry);
@@ -279,13 +315,14 @@ pub async fn accept(
         if theirs.version == SIDE_LINK && theirs.cluster == mine.cluster {
             return Ok(theirs);
         }
-        let objection = mine.objection(&theirs).or_else(|| objection(theirs.node));
+        let objection = mine.objection(&theirs).or_else(|| objection(theirs.node)).or_else(|| theirs.outdates(starts));
         write_verdict(stream, mine, objection.as_deref()).await?;
         if let Some(reason) = objection {
             return Err(LinkError::Refused(format!("node {}: {reason}", theirs.node)));
         }
         read_verdict(stream).await?;
         theirs.password_digest = stream.read_u64_le().await?;
+        starts.note_link(theirs.node, theirs.starts.sender);
         Ok(theirs)
     })
     .await
@@ -360,6 +397,7 @@ mod tests {
             node: NodeId([node; 20]),
             settings_fingerprint: 8,
             election_timeout: 400,
+            starts: NamedStarts::default(),
             password_digest: 10,
         }
     }
@@ -367,11 +405,13 @@ mod tests {
     /// Both sides' outcomes as text.
     async fn meet(dialler: Hello, acceptor: Hello, expected: u8) -> (String, String) {
         let (mut a, mut b) = tokio::io::duplex(4096);
+        let starts = Starts::default();
         let (dialled, accepted) = tokio::join!(
-            dial(&mut a, &dialler, NodeId([expected; 20])),
+            dial(&mut a, &dialler, &starts, NodeId([expected; 20])),
             accept(
                 &mut b,
                 &acceptor,
+                &starts,
                 KeyState::Missing,
                 |node| (node.0[0] == 9).then(|| "unknown node".to_owned()),
                 |_| String::new()
@@ -399,9 +439,10 @@ mod tests {
             let dialler = Hello { password_digest, ..hello(1) };
             let acceptor = hello(2);
             let (mut a, mut b) = tokio::io::duplex(4096);
+            let starts = Starts::default();
             let (answered, dialled) = tokio::join!(
-                dial(&mut a, &dialler, acceptor.node),
-                accept(&mut b, &acceptor, KeyState::Missing, |_| None, |_| String::new())
+                dial(&mut a, &dialler, &starts, acceptor.node),
+                accept(&mut b, &acceptor, &starts, KeyState::Missing, |_| None, |_| String::new())
             );
             assert_eq!(dialler.password_digest != answered.unwrap().password_digest, differs);
             assert_eq!(acceptor.password_digest != dialled.unwrap().password_digest, differs);
@@ -478,7 +519,7 @@ mod tests {
             let (mut a, mut b) = tokio::io::duplex(4096);
             a.write_all(&bytes).await.unwrap();
             assert!(matches!(
-                accept(&mut b, &hello(2), KeyState::Missing, |_| None, |_| String::new()).await,
+                accept(&mut b, &hello(2), &Starts::default(), KeyState::Missing, |_| None, |_| String::new()).await,
                 Err(LinkError::Damaged(_))
             ));
             drop(b);

@@ -225,6 +225,7 @@ async fn serve(shared: &Arc<Shared>, mut stream: Stream, from: SocketAddr, place
     let greeting = handshake::accept(
         &mut stream,
         &mine,
+        &shared.starts,
         key,
         |node| {
             // A proxy that is not listed here yet, or no longer, dials again.

@@ -46,7 +46,8 @@ impl World {
         // The topology names a restarted node's lost replicas until that node has asked for new ones.
         let are_refilled = self.scenario.storage == Storage::Disk
             || seen.iter().all(|seen| seen.control.readiness.cluster_readiness().is_ok());
-        let settled = self.now_ms > self.joined_ms + SETTLING_MS && are_refilled;
+        let is_any_restored = self.machines.iter().any(|machine| machine.is_restored);
+        let settled = self.now_ms > self.joined_ms + SETTLING_MS && are_refilled && !is_any_restored;
         settled && seen.len() == self.members().len() && groups.chain([meta]).all(|(id, wanted)| whole(&id, wanted))
     }
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 use kvorum_raft::{NodeLog, blocking};
 use tokio::time::Instant;
 
-use crate::bootstrap::damaged_tail::waiting::{CAUSE, report, write_report};
+use crate::bootstrap::damaged_tail::waiting::{report, write_report};
 use crate::bootstrap::formation::Reporter;
 use crate::bootstrap::power_loss::{self, MARKER_FILE, TAIL_REPORT_FILE, name_entries, name_group};
 
@@ -35,7 +35,10 @@ async fn wait(log: &NodeLog, directory: PathBuf) -> io::Result<()> {
         }
         let named =
             floors.iter().map(|((group, _), last)| format!("{} {}", name_group(*group), name_entries(Some(*last))));
-        let state = format!("It waits for a leader that has these entries: {}.", named.collect::<Vec<_>>().join(", "));
+        let state = format!(
+            "This node may lack acknowledged writes, and waits for a leader that has these entries: {}.",
+            named.collect::<Vec<_>>().join(", ")
+        );
         if state != reported {
             reported.clone_from(&state);
             let directory = directory.clone();
@@ -45,9 +48,8 @@ async fn wait(log: &NodeLog, directory: PathBuf) -> io::Result<()> {
             }
         }
         if Instant::now() >= silent_until {
-            reporter.note(&format!(
-                "{CAUSE}. {state} If their holder is gone for good, see `kvorum cluster accept-loss --help`"
-            ));
+            reporter
+                .note(&format!("{state} If their holder is gone for good, see `kvorum cluster accept-loss --help`"));
         }
         if power_loss::is_accepted(&directory) {
             log.give_up_floors().await?;

@@ -6,6 +6,14 @@
 //! § A replica that the newest topology lacks is not asked. It left the topology only after its group had committed an
 //! entry without it, so the remaining voters have all that it acknowledged. A replica that is newer than every topology
 //! seen was added by a leader that has not answered yet.
+//!
+//! § An older copy may lack whole replicas, which have voted and acknowledged since. So a suspected node also asks
+//! about the replicas that the newest topology gives it.
+//!
+//! A node that was moved must start although a voter is down. It can if a peer *vouches* for it: that peer's process
+//! was linked to the start after whose orderly stop the files were copied, and has met no later start. A peer that has
+//! restarted since may have missed one, and does not vouch. Only a later start that was cut off from the peer for its
+//! whole life escapes this.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -13,33 +21,60 @@ use std::sync::Arc;
 
 use kvorum_config::Storage;
 use kvorum_group::LogEnd;
-use kvorum_raft::LossBound;
+use kvorum_raft::{LossBound, NodeFile, NodeLog, PeerStarts, Recovered, Suspicion};
 use kvorum_runtime::collections::CollectTree;
-use kvorum_topology::{GroupId, NodeId, NodeInfo, ReplicaId, Topology};
+use kvorum_runtime::planted::{self, Bug};
+use kvorum_topology::{Address, GroupId, NodeId, NodeInfo, ReplicaId, Topology};
 
-use crate::bootstrap::log_witness::{Asker, LogQuestion, LogReport, LogWitness};
+use crate::bootstrap::log_witness::{Acquaintance, Asker, LogQuestion, LogReport, LogWitness};
 
 pub struct Inquiry {
     node: NodeId,
     /// This node's replicas on disk.
-    own: Vec<(GroupId, ReplicaId)>,
+    own: BTreeSet<(GroupId, ReplicaId)>,
+    /// The newest topology has added to `own`.
+    has_forgotten: bool,
+    suspicion: Option<Suspicion>,
     /// The newest topology that this node or an answer has.
     topology: Arc<Topology>,
     /// Where the logs of this node, and of each node that has answered, end.
     ends: BTreeMap<NodeId, Vec<LogEnd>>,
+    /// What each node that has answered knows of this node's starts.
+    starts: BTreeMap<NodeId, PeerStarts>,
+    /// The addresses at which other members have called those nodes.
+    callers: BTreeMap<NodeId, Address>,
 }
 
 impl Inquiry {
     /// `own` has this node's logs.
-    pub async fn begin(own: &LogWitness) -> io::Result<Self> {
-        Ok(Self::new(own.node, own.topology.clone(), own.ends().await?))
+    pub async fn begin(own: &LogWitness, recovered: &Recovered) -> io::Result<Self> {
+        // § No peer can vouch for a log that was damaged on its way.
+        let weigh = |suspicion| match suspicion {
+            Suspicion::Moved(_) if recovered.is_in_doubt => Suspicion::Copied,
+            Suspicion::Moved(_) | Suspicion::Copied | Suspicion::Outdated => suspicion,
+        };
+        Ok(Self {
+            suspicion: recovered.suspicion.map(weigh),
+            ..Self::new(own.node, own.topology.clone(), own.ends().await?)
+        })
     }
 
     fn new(node: NodeId, topology: Arc<Topology>, ends: Vec<LogEnd>) -> Self {
-        let meta = topology.meta_replica_on(node).map(|replica| (GroupId::META, replica));
-        let data = topology.replicas_on(node).filter(|_| topology.storage() == Storage::Disk);
-        let own = meta.into_iter().chain(data).collect();
-        Self { node, own, topology, ends: [(node, ends)].into() }
+        Self {
+            node,
+            own: replicas_on_disk(&topology, node),
+            has_forgotten: false,
+            suspicion: None,
+            topology,
+            ends: [(node, ends)].into(),
+            starts: BTreeMap::new(),
+            callers: BTreeMap::new(),
+        }
+    }
+
+    /// Further places to ask.
+    pub fn callers(&self) -> impl Iterator<Item = &Address> {
+        self.callers.iter().filter(|(node, _)| **node != self.node).map(|(_, address)| address)
     }
 
     pub fn topology(&self) -> &Topology {
@@ -54,15 +89,23 @@ impl Inquiry {
 
     /// Takes an encoded answer. Returns false if it does not decode, or is this node's own.
     pub fn hear(&mut self, answer: &[u8]) -> bool {
-        let Ok(LogReport { node, ends, topology }) = postcard::from_bytes(answer) else { return false };
+        let Ok((LogReport { node, ends, topology }, rest)) = postcard::take_from_bytes(answer) else { return false };
         let Ok(topology) = topology.as_deref().map(Topology::decode).transpose() else { return false };
         if node == self.node {
             return false;
         }
         if let Some(topology) = topology.filter(|topology| topology.epoch() > self.topology.epoch()) {
+            if self.suspicion.is_some() && !planted::is(Bug::ForgottenReplicaIsNew) {
+                for key in replicas_on_disk(&topology, self.node) {
+                    self.has_forgotten |= self.own.insert(key);
+                }
+            }
             self.topology = Arc::new(topology);
         }
         self.ends.insert(node, ends);
+        let Acquaintance { starts, callers } = postcard::from_bytes(rest).unwrap_or_default();
+        self.starts.insert(node, starts);
+        self.callers.extend(callers);
         true
     }
 
@@ -76,11 +119,36 @@ impl Inquiry {
         nodes.filter(|node| !self.ends.contains_key(node)).collect_tree()
     }
 
+    /// Whether the node may start without the operator's word.
+    pub fn is_settled(&self) -> bool {
+        self.missing().is_empty() || self.is_vouched_for()
+    }
+
+    fn is_vouched_for(&self) -> bool {
+        let Some(Suspicion::Moved(last)) = self.suspicion else { return false };
+        let is_outdated = self.starts.values().filter_map(|known| known.remembered).any(|start| start.is_beyond(last));
+        !is_outdated && self.starts.values().any(|known| known.linked == Some(last))
+    }
+
+    /// Stores what the answers demand, after which the replicas may start.
+    pub async fn conclude(&self, log: &NodeLog, file: &mut NodeFile) -> io::Result<()> {
+        // § A start deletes the votes and the floors of replicas that the node file lacks.
+        if self.has_forgotten && self.topology.node(self.node).is_some() {
+            file.update_topology(&self.topology)?;
+        }
+        log.end_doubt(&self.bounds()).await?;
+        // § A voter that was not waited for may still know of a later start.
+        if self.missing().is_empty() || !self.is_vouched_for() {
+            log.starts().accept_all();
+        }
+        Ok(())
+    }
+
     /// What the answers so far demand of each replica.
     ///
     /// § Only a voter's log sets a floor. A learner may be ahead of all voters, and could never be elected to bring
     /// them up to its log.
-    pub fn bounds(&self) -> Vec<LossBound> {
+    fn bounds(&self) -> Vec<LossBound> {
         let bound = |key: &(GroupId, ReplicaId)| {
             let voters = self.other_voters(key.0);
             let of_voters = self.ends_of(key.0).filter(|end| voters.contains_key(&end.replica));
@@ -121,6 +189,12 @@ impl Inquiry {
         replicas.retain(|_, node| *node != self.node);
         replicas
     }
+}
+
+fn replicas_on_disk(topology: &Topology, node: NodeId) -> BTreeSet<(GroupId, ReplicaId)> {
+    let meta = topology.meta_replica_on(node).map(|replica| (GroupId::META, replica));
+    let data = topology.replicas_on(node).filter(|_| topology.storage() == Storage::Disk);
+    meta.into_iter().chain(data).collect_tree()
 }
 
 #[cfg(test)]
@@ -170,6 +244,26 @@ mod tests {
         hear(&mut inquiry, 4, 2, 12, &[1, 2, 3, 4]);
         check(&inquiry, &[], 3, Some(12));
         assert!(!inquiry.has_only_copy());
+    }
+
+    #[test]
+    fn a_peer_vouches_for_a_moved_node_only_if_it_was_linked_to_its_last_start_and_nobody_knows_a_later_one() {
+        let start = |count: u32, token: u32| postcard::from_bytes(&postcard::to_vec(&(count, token)).unwrap()).unwrap();
+        let last = start(5, 1);
+        let linked = PeerStarts { remembered: Some(last), linked: Some(last) };
+        let restarted = |start| PeerStarts { remembered: Some(start), linked: None };
+        for (suspicion, answers, expected) in [
+            (Suspicion::Moved(last), [linked, restarted(start(4, 7))], true),
+            (Suspicion::Moved(last), [restarted(last), PeerStarts::default()], false),
+            (Suspicion::Moved(last), [linked, restarted(start(6, 7))], false),
+            (Suspicion::Moved(last), [linked, restarted(start(5, 7))], false),
+            (Suspicion::Copied, [linked, linked], false),
+            (Suspicion::Outdated, [linked, linked], false),
+        ] {
+            let starts = [2, 3].map(fixture_node).into_iter().zip(answers).collect();
+            let inquiry = Inquiry { suspicion: Some(suspicion), starts, ..begin(&[1, 2, 3, 4]) };
+            assert_eq!(inquiry.is_settled(), expected, "{suspicion:?} {answers:?}");
+        }
     }
 
     #[test]

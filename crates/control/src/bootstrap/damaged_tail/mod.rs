@@ -1,4 +1,5 @@
-//! Handles a start that has cut an unreadable end off the log (`raft/log/doubt.rs`).
+//! Handles a start that has cut an unreadable end off the log (`raft/log/doubt.rs`), or whose files may be an older
+//! copy (`raft/log/starts.rs`). Such a copy is a log that has lost a longer end.
 //!
 //! The node cannot tell a torn write from a damaged write that it had acknowledged, but the other replicas can. This is
 //! protocol-aware recovery (Alagappan and others, 2018):

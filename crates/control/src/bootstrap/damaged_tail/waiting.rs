@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::{StreamExt, stream};
-use kvorum_raft::{Membership, NodeFile, NodeRecord, Recovered, replace_file};
+use kvorum_raft::{Membership, NodeFile, NodeRecord, Recovered, Suspicion, replace_file};
 use kvorum_runtime::feature::FLOOR_LEVEL;
 use kvorum_topology::{Address, NodeId};
 use tokio::time::Instant;
@@ -29,7 +29,6 @@ const PAUSE_MAX: Duration = Duration::from_secs(1);
 /// An answer takes a few round trips and one sync.
 const ANSWER_WAIT_MAX: Duration = Duration::from_secs(10);
 const CALLS_AT_ONCE: usize = 64;
-pub(super) const CAUSE: &str = "the last write in this node's log is torn or damaged, and may have been acknowledged";
 
 /// How the doubt has ended.
 #[derive(Debug)]
@@ -45,10 +44,10 @@ pub enum Outcome {
     Replace(Box<NodeRecord>),
 }
 
-/// Ends the doubt of a log. Until then the node explains on its client port whom it waits for.
+/// Ends the doubt of a log, or the suspicion of a copy. Until then the node tells its clients whom it waits for.
 pub async fn resolve(
     storage: &ReplicaStorage,
-    file: &NodeFile,
+    file: &mut NodeFile,
     recovered: &Recovered,
     config: &FormationConfig,
     listen: &[SocketAddr],
@@ -63,11 +62,14 @@ pub async fn resolve(
     };
     let directory = &*storage.data_directory;
     let witness = LogWitness::new(file.record.node, Arc::new((**topology).clone()), storage);
-    let mut inquiry = Inquiry::begin(&witness).await?;
+    let mut inquiry = Inquiry::begin(&witness, recovered).await?;
+    let cause = name_cause(recovered);
     if !inquiry.missing().is_empty() {
-        write_report(directory, &format!("It waits for the other replicas. {}", power_loss::list_replicas(recovered)))?;
+        let replicas = power_loss::list_replicas(recovered);
+        write_report(directory, &format!("This node waits for the other replicas, because {cause}. {replicas}"))?;
+        tracing::info!("{cause}; it asks the other replicas");
         let member = WaitingMember::new(witness, config, file.record.key_state());
-        config.waits.send_replace(format!("{CAUSE}; it asks the other replicas"));
+        config.waits.send_replace(format!("{cause}; it asks the other replicas"));
         let waits = config.waits.subscribe();
         let port = member.open_port(listen, move || format!("CLUSTERDOWN {}", *waits.borrow()))?;
         let caller = config.caller(file.record.key_state());
@@ -80,10 +82,26 @@ pub async fn resolve(
             return Ok(Outcome::Replace(record));
         }
     }
-    storage.log.end_doubt(&inquiry.bounds()).await?;
+    inquiry.conclude(&storage.log, file).await?;
+    if recovered.suspicion == Some(Suspicion::Outdated) && inquiry.has_only_copy() {
+        tracing::warn!("{cause}. A group has no other voter, so its writes since the copy are lost");
+    }
     // The operator's word was about the absent voters, and does not lift the floors that the others have set.
     power_loss::remove_files(directory, &[MARKER_FILE])?;
-    Ok(Outcome::Resume { is_loss_accepted: !inquiry.missing().is_empty(), has_only_copy: inquiry.has_only_copy() })
+    let has_only_copy = recovered.is_in_doubt && inquiry.has_only_copy();
+    Ok(Outcome::Resume { is_loss_accepted: !inquiry.is_settled(), has_only_copy })
+}
+
+fn name_cause(recovered: &Recovered) -> &'static str {
+    match recovered.suspicion {
+        None => "the last write in this node's log is torn or damaged, and may have been acknowledged",
+        Some(Suspicion::Moved(_) | Suspicion::Copied) => {
+            "this node's data directory is a copy, and may lack acknowledged writes"
+        }
+        Some(Suspicion::Outdated) => {
+            "this node's data directory was restored from an older copy, and may lack acknowledged writes"
+        }
+    }
 }
 
 /// The report of a node in this directory that is in doubt, or below a floor. `None` if there is none.
@@ -92,8 +110,7 @@ pub fn report(directory: &Path) -> io::Result<Option<String>> {
 }
 
 /// Writes the report that `kvorum cluster accept-loss` shows. A node must be able to start on a full disk without it.
-pub(super) fn write_report(directory: &Path, state: &str) -> io::Result<()> {
-    let text = format!("After a crash, {CAUSE}. {state}");
+pub(super) fn write_report(directory: &Path, text: &str) -> io::Result<()> {
     match replace_file(&directory.join(TAIL_REPORT_FILE), &[text.as_bytes()]) {
         Err(error) if kvorum_raft::is_full(&error) => Ok(()),
         written => written,
@@ -109,8 +126,8 @@ struct Wait<'a> {
 }
 
 impl Wait<'_> {
-    /// Returns `None` when all have answered or the operator has accepted the loss, and the new record if this node
-    /// has rejoined.
+    /// Returns `None` when the inquiry is settled or the operator has accepted the loss, and the new record if this
+    /// node has rejoined.
     async fn run(&self, inquiry: &mut Inquiry) -> Result<Option<Box<NodeRecord>>, FormationError> {
         let mut reporter = Reporter::telling(self.config.waits.clone());
         let rejoin_at = Instant::now() + ABSENCE_MAX;
@@ -120,7 +137,7 @@ impl Wait<'_> {
             let answering = self.ask_all(inquiry).await;
             // § The answer to a join may have been lost. Only asking again then gets this node its new record.
             let is_replaced = has_asked_to_join && inquiry.topology().node(self.member.witness.node).is_none();
-            if !is_replaced && (inquiry.missing().is_empty() || power_loss::is_accepted(self.directory)) {
+            if !is_replaced && (inquiry.is_settled() || power_loss::is_accepted(self.directory)) {
                 return Ok(None);
             }
             reporter.note(&self.describe(inquiry));
@@ -144,7 +161,9 @@ impl Wait<'_> {
             let answer = tokio::time::timeout(ANSWER_WAIT_MAX, self.caller.call(&address, &words)).await;
             Some((answer.ok()?.ok()?.body.ok()?, address))
         };
-        let mut answers = stream::iter(self.member.places(inquiry.topology())).map(ask).buffer_unordered(CALLS_AT_ONCE);
+        let mut places = self.member.places(inquiry.topology());
+        places.extend(inquiry.callers().cloned());
+        let mut answers = stream::iter(places).map(ask).buffer_unordered(CALLS_AT_ONCE);
         let mut answering = BTreeSet::new();
         while let Some(answer) = answers.next().await {
             if let Some((answer, address)) = answer
@@ -163,8 +182,9 @@ impl Wait<'_> {
         let address = |node: NodeId| Some(inquiry.topology().node(node)?.address().to_string());
         let missing: Vec<String> = inquiry.missing().into_iter().filter_map(address).collect();
         format!(
-            "{CAUSE}; it waits for {}, which may have that write. If a node is gone for good, see `kvorum cluster \
+            "{}; it waits for {}, which may have what is missing here. If a node is gone for good, see `kvorum cluster \
              accept-loss --help`",
+            name_cause(self.recovered),
             missing.join(", ")
         )
     }

@@ -1,6 +1,7 @@
 //! A node that has lost entries which it acknowledged, as when its directory was restored from an older copy.
 //!
-//! The node cannot detect this itself, but leaders remember what it acknowledged. Before its data replicas start, it
+//! `raft/log/starts.rs` finds most copies, but not a snapshot of the volume from since the node's last start. Leaders
+//! also remember what it acknowledged. Before its data replicas start, it
 //! asks the running peers and compares their answers with its log. If none of them knows, a leader finds out later:
 //! the replica denies having an entry that it acknowledged to that same leader (`transport/network.rs`), and the leader
 //! tells the node. § Both checks are proofs, not guesses, so a node that is merely behind is never reported.

@@ -66,11 +66,7 @@ impl Replicas {
             topology: ArcSwap::new(topology),
             groups: ArcSwap::default(),
             space: seed.map_or_else(|| Arc::new(Space::new(Arc::default())), |seed| seed.space.clone()),
-            storage: seed.map(|seed| ReplicaStorage {
-                log: seed.log.clone(),
-                disk: seed.disk.clone(),
-                data_directory: seed.data_directory.as_path().into(),
-            }),
+            storage: seed.map(|seed| ReplicaStorage::new(seed.log.clone(), seed.disk.clone(), &seed.data_directory)),
             memory: seed.map_or_else(own_accounts, |seed| seed.memory.clone()),
             walls: seed.map(|seed| seed.walls.clone()).unwrap_or_default(),
             observer: seed.map(|seed| seed.observer.clone()).unwrap_or_default(),

@@ -37,13 +37,15 @@ async fn the_smaller_id_refuses_a_call_while_it_makes_or_has_a_connection() {
     let larger = hello(2, PROTOCOL_VERSION);
     let call = async || {
         let mut stream = TcpStream::connect(node.transport.local_addresses()[0]).await.unwrap();
-        handshake::dial(&mut stream, &larger, node.id).await.unwrap_err().to_string()
+        handshake::dial(&mut stream, &larger, &Default::default(), node.id).await.unwrap_err().to_string()
     };
     node.transport.set_peer(larger.node, "127.0.0.1", listener.local_addr().unwrap().port());
     let (mut stream, _) = listener.accept().await.unwrap();
     stream.peek(&mut [0]).await.unwrap();
     assert!(call().await.contains("has or is making a connection"));
-    handshake::accept(&mut stream, &larger, KeyState::Missing, |_| None, |_| String::new()).await.unwrap();
+    handshake::accept(&mut stream, &larger, &Default::default(), KeyState::Missing, |_| None, |_| String::new())
+        .await
+        .unwrap();
     until("connected", || node.transport.is_connected(larger.node)).await;
     assert!(call().await.contains("has or is making a connection"));
     assert_eq!(node.seen.changes.lock().as_slice(), [(larger.node, true)]);

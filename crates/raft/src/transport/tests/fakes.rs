@@ -136,6 +136,7 @@ pub(super) fn hello(number: u8, version: u16) -> Hello {
         node: config.node,
         settings_fingerprint: config.settings_fingerprint,
         election_timeout: 400,
+        starts: Default::default(),
         password_digest: 0,
     }
 }
@@ -147,7 +148,9 @@ pub(super) async fn raw(node: &Node) -> TcpStream {
 
 pub(super) async fn raw_of_version(node: &Node, version: u16) -> Result<TcpStream, String> {
     let mut stream = TcpStream::connect(node.transport.local_addresses()[0]).await.unwrap();
-    handshake::dial(&mut stream, &hello(0, version), node.id).await.map_err(|error| error.to_string())?;
+    handshake::dial(&mut stream, &hello(0, version), &Default::default(), node.id)
+        .await
+        .map_err(|error| error.to_string())?;
     Ok(stream)
 }
 

@@ -50,7 +50,7 @@ async fn a_peer_below_the_floor_is_refused_even_if_it_knows_the_last_protocol() 
     {
         let mut stream = tokio::net::TcpStream::connect(node.transport.local_addresses()[0]).await.unwrap();
         let old = Hello { oldest, ..hello(0, version) };
-        let refusal = handshake::dial(&mut stream, &old, node.id).await.unwrap_err().to_string();
+        let refusal = handshake::dial(&mut stream, &old, &Default::default(), node.id).await.unwrap_err().to_string();
         assert!(refusal.contains(reason), "{refusal}");
     }
     assert!(!node.transport.is_connected(node_id(0)));

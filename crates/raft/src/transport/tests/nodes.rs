@@ -70,6 +70,7 @@ pub(super) fn config(number: u8) -> TransportConfig {
         hash_secret: HashSecret([1; 4]),
         parameters: Arc::new(ConfigTable::new(&Config::default())),
         room: Arc::default(),
+        starts: Default::default(),
         silent_max: Duration::from_secs(5),
         disk: Arc::new(RealDisk),
     }
