@@ -220,6 +220,7 @@ async fn serve(
     first_load.announce(&shared);
     strangers::start(&shared, &formation, is_restart, &mut background)?;
     control.peers.wait_for_running_nodes().await;
+    kvorum_server::copy_pause(&shared).await;
     let serving = Serving::start(&shared, open_port, workers.handles(), DRAIN_MAX)?;
     let Some(()) = first_load.run_unless_stopped(&shared, &health, &mut signal).await? else { return Ok(End::Stop) };
     node.get_or_init(|| Arc::downgrade(&shared));
@@ -331,6 +332,7 @@ fn start_upkeep(background: &mut JoinSet<()>, shared: &Arc<Shared>, formation: &
     background.start(meeting::answer(shared.clone()));
     background.start(notify_clients(shared.clone()));
     background.start(kvorum_server::close_clients_on_demotion(shared.clone()));
+    background.start(kvorum_server::follow_pause(shared.clone()));
     background.start(kvorum_server::run_saves(shared.clone()));
     background.start(kvorum_transfer::keep_link(shared.clone()));
     background.start(control.settings.clone().keep_cursors());

@@ -71,6 +71,8 @@ pub(super) async fn serve(
     background.start(kvorum_server::close_clients_on_demotion(shared.clone()));
     background.start(resident::keep_small(shared.clone(), None, workers.handles().to_vec()));
     control.proxy.wait_for_servers().await;
+    kvorum_server::copy_pause(&shared).await;
+    background.start(kvorum_server::follow_pause(shared.clone()));
     super::strangers::watch_list(&shared, &formation, Duration::ZERO, &mut background);
     let mut serving = Serving::start(&shared, OpenPort::default(), workers.handles(), DRAIN_MAX)?;
     node.get_or_init(|| Arc::downgrade(&shared));

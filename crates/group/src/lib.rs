@@ -45,7 +45,7 @@ pub use replica::{
     Watch, answer_read_index, leader_transfer, retention,
 };
 pub use state_machine::{
-    Anchor, Attempt, BatchPlace, BatchResult, CopyHead, Cursor, EventPlace, EventRange, FollowOp, GroupState, Held,
+    Anchor, Attempt, BatchPlace, BatchResult, ClientPause, CopyHead, Cursor, EventPlace, EventRange, FollowOp, GroupState, Held,
     LogPlace, Mode, MoveOp, Observation, Observer, ObserverCell, Outcome, PairChange, PairDuties, PairState,
     ResumePoint, StandbyOps, StreamStep, Sweep, SweepSettings, Track, checksum_of, flushed_slots, is_shifted_adoption,
     numbered_event, plan_flush_of, replay_failure,

@@ -12,6 +12,8 @@ pub const FLOOR_LEVEL: u16 = 8;
 pub enum Feature {
     /// Early fills are on only where somebody has asked for them.
     AskedEarlyFills,
+    /// CLIENT PAUSE in plain mode is logged by every group.
+    ClusterPause,
 }
 
 /// How entries and topologies below the floor differ. § They are applied as they first were, for ever: followers and

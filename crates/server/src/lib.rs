@@ -41,6 +41,7 @@
 //! | `backup/save` | node | SAVE, BGSAVE | writes the RDB file |
 //! | `backup/leader` (thread) | image being fetched | space in its queue of pieces | encodes keys as RDB |
 //! | `commands/peer_answers` | node | peers | answers for this node's clients, scripts, and hot and large keys |
+//! | `commands/clients/cluster_pause` | node | 500 ms | copies the cluster's CLIENT PAUSE |
 //! | `commands/info/traffic` | node | a timer | samples the figures for the status page |
 
 // The futures of a connection nest deeper than the default allows for computing their layout.
@@ -69,7 +70,7 @@ mod tasks;
 pub use access::Access;
 pub use clients::{Client, ClientFilter, ClientNames, Clients, Paused, Push, Signal};
 pub use commands::{
-    PREFIX_COMMANDS, PrefixRow, PrefixTable, REDIS_VERSION, answer_peers, begin_meeting, check_reader, hottest_keys,
+    PREFIX_COMMANDS, PrefixRow, PrefixTable, REDIS_VERSION, answer_peers, begin_meeting, check_reader, copy_pause, hottest_keys,
     key_prefixes, largest_keys, parse_replica_of, replay_index_edit, reset_libraries, search_figures, slow_commands,
     spread_refusals, traffic_everywhere,
 };
@@ -84,7 +85,7 @@ pub use sentinel::SentinelListener;
 pub use shared::{Diagnostics, Meeting, Shared};
 pub use stats::{KeyName, Stats, TrafficSample, shown_text};
 pub use tasks::{
-    close_clients_on_demotion, end_moved_subscriptions, notify_clients, record_traffic, relay_messages, run_saves,
+    close_clients_on_demotion, end_moved_subscriptions, follow_pause, notify_clients, record_traffic, relay_messages, run_saves,
 };
 
 #[cfg(test)]

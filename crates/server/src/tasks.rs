@@ -20,6 +20,11 @@ pub async fn close_clients_on_demotion(shared: Arc<Shared>) {
     connection::close_clients_on_demotion(&shared.local, &shared.clients).await;
 }
 
+/// Keeps this node's copy of the cluster's CLIENT PAUSE up to date. Runs until aborted.
+pub async fn follow_pause(shared: Arc<Shared>) {
+    commands::follow_pause(&shared).await;
+}
+
 /// Samples the figures for the status page's charts. Runs until aborted.
 pub async fn record_traffic(shared: Arc<Shared>) {
     commands::record_traffic(&shared.diagnostics()).await;

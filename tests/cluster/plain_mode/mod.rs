@@ -3,6 +3,7 @@
 mod defaults;
 mod forwarding;
 mod keyspace;
+mod pause;
 mod pushes;
 mod restarts;
 mod sentinel;

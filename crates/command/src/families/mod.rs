@@ -92,6 +92,7 @@ pub const OPS_WITHOUT_A_ROW: &[(OpCode, Applier)] = &[
     (OpCode::FOLLOW, Applier::Group),
     (OpCode::REPLAY, Applier::Group),
     (OpCode::REWIND, Applier::Group),
+    (OpCode::PAUSE, Applier::Group),
     (string::SET_IF_EQUAL, Applier::Logged { run: string::set_if, duration: Duration::Short }),
     (string::SET_IF, Applier::Logged { run: string::set_if, duration: Duration::Long }),
 ];

@@ -100,6 +100,8 @@ impl OpCode {
     pub const REWIND: Self = Self(900);
     /// Evicts a key unless it is a set or a sorted set without an expiry.
     pub const EVICT_UNLESS_PERSISTENT_SET: Self = Self(901);
+    /// Begins or ends a pause of clients' writes. Group-wide: see `group/state_machine/pause.rs`.
+    pub const PAUSE: Self = Self(902);
     /// Every code is below this. Not every number below it is a code.
     pub const COUNT: usize = 1024;
 
@@ -132,6 +134,7 @@ impl OpCode {
                 | Self::FOLLOW
                 | Self::REPLAY
                 | Self::REWIND
+                | Self::PAUSE
         )
     }
 

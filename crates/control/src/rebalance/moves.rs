@@ -229,8 +229,8 @@ impl Driver {
         loop {
             sending.until_little_is_left().await?;
             // § A slot that is frozen while the log accepts no entries would stay frozen. Wait for space without
-            // holding the permit, so that other groups can still freeze their slots.
-            while self.group.space() == DiskSpace::Ended {
+            // holding the permit, so that other groups can still freeze their slots. A paused group refuses the freeze.
+            while self.group.space() == DiskSpace::Ended || self.group.state().is_paused() {
                 tokio::time::sleep(RETRY_DELAY).await;
                 sending.check()?;
             }

@@ -268,6 +268,8 @@ impl Planner {
             OpCode::FOUND => (),
             // It has an effect only between two FOLLOW ops, which make the standby copy everything.
             OpCode::REWIND => (),
+            // It concerns only the source's own clients.
+            OpCode::PAUSE => (),
             OpCode::FOLLOW => match postcard::from_bytes(op.words().next()?).ok()? {
                 FollowOp::Pair(changes) => match changes[..] {
                     [PairChange::Turn { mode, .. }] if !mode.is_standby() => {

@@ -93,6 +93,8 @@ pub struct Chunk {
     pub may_be_early: bool,
     /// Set once they are.
     pub(crate) early: Option<Box<EarlyAnswer>>,
+    /// The chunk's transactions and scripts only read, so they may run during a pause of clients' writes.
+    pub passes_pause: bool,
     /// Bytes held by ride-along reads, or by `requests`.
     read_bytes: usize,
     /// Transactions and scripts that the proposer has yet to evaluate. A chunk has these instead of items.
@@ -126,6 +128,8 @@ pub enum FollowFence {
     Stream { has_transaction: bool },
     /// For a REWIND op instead: the group follows. The next entry is stamped only after the clock has been set back.
     Rewind,
+    /// For a PAUSE op instead: nothing. The fence only keeps other entries from being in flight beside it.
+    Pause,
 }
 
 /// What the proposer does for a chunk of transactions and scripts.
@@ -240,6 +244,7 @@ impl Chunk {
             eviction_token: None,
             may_be_early: false,
             early: None,
+            passes_pause: false,
             read_bytes: 0,
             requests: None,
             follows: None,
@@ -367,6 +372,10 @@ impl Chunk {
         let count = count.min(RESERVED_BYTES_MAX / (bytes + OP_OVERHEAD_BYTES));
         self.ops.reserve(count * (bytes + OP_OVERHEAD_BYTES));
         self.items.reserve(count);
+    }
+
+    pub fn level(&self) -> u16 {
+        self.level
     }
 
     pub fn protocol(&self) -> Protocol {

@@ -102,7 +102,8 @@ impl EarlyFills {
         let answered = state.lease.get().and_then(|lease| {
             let keys =
                 self.is_open_to(&submission, leadership).then(|| self.fills_of(&submission.chunk, leadership))??;
-            self.are_absent(&submission.chunk, time).then_some(())?;
+            // § A PAUSE op commutes with nothing while it is in flight, so the pause is asked after the window.
+            (!state.is_paused() && self.are_absent(&submission.chunk, time)).then_some(())?;
             let first_fitting = self.fit(&submission.chunk, &leadership.window)?;
             let replies = self.answer(&submission.chunk, time)?;
             lease.confirm().then_some((keys, first_fitting, replies))

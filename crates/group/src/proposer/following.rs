@@ -4,6 +4,8 @@
 //! nothing else is proposed until it is applied too. So the proposer always knows whether the group follows. No
 //! client's write is logged after REPLICAOF, and no write of the source is logged after REPLICAOF NO ONE, twice, or out
 //! of order.
+//!
+//! § A PAUSE op is fenced in the same way, so no client's write is logged during a pause.
 
 use kvorum_protocol::slot::Slot;
 use kvorum_raft::batch::BatchKind;
@@ -15,7 +17,7 @@ use crate::state_machine::GroupState;
 
 #[derive(Default)]
 pub struct FollowGate {
-    /// An entry with a FOLLOW op may be in flight.
+    /// An entry with a fenced op may be in flight.
     awaits_fenced: bool,
 }
 
@@ -24,7 +26,7 @@ impl FollowGate {
     /// has ended or is being handed over.
     pub async fn propose_fenced(&mut self, round: &mut Round<'_>, submissions: &mut Vec<Submission>) -> Option<()> {
         let has_fence = || submissions.iter().any(|submission| submission.chunk.fence.is_some());
-        if !self.awaits_fenced && !round.state().is_following() && !has_fence() {
+        if !self.awaits_fenced && !round.state().is_following() && !round.state().is_paused() && !has_fence() {
             return Some(());
         }
         loop {
@@ -59,6 +61,7 @@ fn holds(fence: FollowFence, chunk: &Chunk, state: &GroupState) -> bool {
         FollowFence::Link { version, .. } => state.following.lock().version == version,
         FollowFence::Stream { .. } => chunk.stream_step().is_some_and(|step| state.admits(&step)),
         FollowFence::Rewind => state.is_following(),
+        FollowFence::Pause => true,
         FollowFence::Operator { generation } => {
             let is_vacant = state.is_vacant() && Slot::all().all(|slot| state.keyspace.owns(slot));
             let following = state.following.lock();

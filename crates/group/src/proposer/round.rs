@@ -90,10 +90,11 @@ impl<'a> Round<'a> {
         }
     }
 
-    /// Whether the chunk must be re-routed because the group follows a Redis. A client's write then gets READONLY, and
-    /// a slot move waits.
+    /// Whether the chunk must be re-routed because the group follows a Redis, or is paused. A client's write then gets
+    /// READONLY or waits for the pause to end, and a slot move waits.
     pub fn is_shut_out(&self, chunk: &Chunk) -> bool {
-        self.state.is_following() && !Outline::all(chunk.op_bytes()).all(|op| op.header.code.is_expiry())
+        (self.state.is_following() && !Outline::all(chunk.op_bytes()).all(|op| op.header.code.is_expiry()))
+            || (self.state.is_paused() && chunk.is_held_by_pause())
     }
 
     /// Fixes the next entry's number, stamp and level. § A transaction is logged at the level that it was evaluated at.

@@ -15,7 +15,7 @@ use kvorum_runtime::meter;
 use crate::proposal::{Chunk, FollowFence};
 use crate::state_machine::group_state::GroupState;
 use crate::state_machine::slots::SlotTable;
-use crate::state_machine::{following, move_op};
+use crate::state_machine::{following, move_op, pause};
 
 /// A set of slots in an op has one bit per slot. The body of FOUND is such a bitmap. The body of FLUSH_SLOTS is a
 /// bitmap and one byte: 1 for all databases, 0 for the op's database. Its bitmap may have a bit
@@ -114,6 +114,7 @@ pub fn apply(state: &GroupState, op: &Op, position: Position, reply: &mut Reply)
         OpCode::MOVE => meter::set_aside(|| move_op::apply(state, op, position))?,
         OpCode::FOLLOW => following::apply(state, op, position)?,
         OpCode::REPLAY => (),
+        OpCode::PAUSE => pause::apply(state, op)?,
         OpCode::REWIND => rewind(state, Timestamp(OpReader::new(&op.body).i64()?)),
         // § The keys of a slot that waits for a move's outcome would survive the flush. So do nothing; the empty reply
         // causes a retry.

@@ -27,6 +27,7 @@ use crate::state_machine::apply_memory::{ApplyMemory, LASTING_MIN};
 use crate::state_machine::direct::DirectPath;
 use crate::state_machine::following::FollowState;
 use crate::state_machine::observer::Reporter;
+use crate::state_machine::pause::PauseCell;
 use crate::state_machine::proposers::Proposers;
 use crate::state_machine::refill::Refilled;
 use crate::state_machine::slots::SlotTable;
@@ -89,6 +90,7 @@ pub struct GroupState {
     pub moved: Moved,
     pub(crate) following: Mutex<FollowState>,
     pub(super) is_following: AtomicBool,
+    pub(super) pause: PauseCell,
     pub(crate) duties: Arc<super::PairDuties>,
     /// How much log for a standby the disk has space for.
     pub(crate) standby_disk_bytes: AtomicU64,
@@ -193,6 +195,7 @@ impl GroupState {
             moved: Moved::default(),
             following: Mutex::default(),
             is_following: AtomicBool::new(false),
+            pause: PauseCell::default(),
             duties: Arc::default(),
             standby_disk_bytes: AtomicU64::new(u64::MAX),
             found_anchor: Mutex::default(),

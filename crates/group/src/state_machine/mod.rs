@@ -10,6 +10,7 @@
 //! and `numbering` gives each keyspace event its place.
 //! `following` is the state of a group that follows a Redis, with `cursors` for several streams. `tracks` and
 //! `standby_ops` are the same for a standby, and `proposers` lets a source prove its history to its standby.
+//! `pause` is `CLIENT PAUSE` in plain mode.
 //!
 //! Three choices here are not obvious:
 //!
@@ -36,6 +37,7 @@ mod move_op;
 mod need;
 mod numbering;
 mod observer;
+mod pause;
 #[cfg(debug_assertions)]
 mod probe;
 mod proposers;
@@ -62,6 +64,7 @@ pub use machine::{GroupMachine, GroupRaft};
 pub use move_op::is_shifted_adoption;
 pub use numbering::{EventPlace, EventRange, numbered_event};
 pub use observer::{Observation, Observer, ObserverCell, Reporter};
+pub use pause::ClientPause;
 #[cfg(debug_assertions)]
 pub use probe::set_probe;
 pub use refill::MemoryReplica;

@@ -39,8 +39,15 @@ impl Chunk {
 
 /// Whether the op is an adoption with a shift, which changes every expiry time of its slot.
 pub fn is_shifted_adoption(op: Outline<'_>) -> bool {
-    let step = op.words().next().filter(|_| op.header.code == OpCode::MOVE);
-    step.is_some_and(|step| decode_step(step).is_ok_and(|(_, shift_ms)| shift_ms != 0))
+    step_of(op).is_some_and(|(_, shift_ms)| shift_ms != 0)
+}
+
+pub fn is_freeze(op: Outline<'_>) -> bool {
+    matches!(step_of(op), Some((MoveOp::Freeze { .. }, _)))
+}
+
+fn step_of(op: Outline<'_>) -> Option<(MoveOp, i64)> {
+    decode_step(op.words().next().filter(|_| op.header.code == OpCode::MOVE)?).ok()
 }
 
 /// A step and its shift.

@@ -38,6 +38,7 @@ use crate::state_machine::apply_memory::Thread;
 use crate::state_machine::catch_up::{Load, STEP_BYTES};
 use crate::state_machine::following::FollowState;
 use crate::state_machine::group_state::{Applied, GroupState};
+use crate::state_machine::pause::LoggedPause;
 use crate::state_machine::proposers::Proposers;
 use crate::state_machine::slots::SlotTable;
 use crate::state_machine::stall::LoadedFile;
@@ -75,6 +76,9 @@ pub struct Head {
     /// Encoded together with `proposers`.
     #[serde(skip)]
     calibration: Calibration,
+    /// Encoded behind `calibration`, and only while a pause lasts. That needs feature level 9.
+    #[serde(skip)]
+    pause: Option<LoggedPause>,
 }
 
 impl Head {
@@ -89,6 +93,7 @@ impl Head {
             following: state.following.lock().clone(),
             proposers: state.proposers.lock().clone(),
             calibration: state.calibration.load(),
+            pause: state.pause.at(state.stamp()),
         }
     }
 
@@ -106,6 +111,7 @@ impl Head {
         let missing = self.following.pair.missing_slots();
         state.update_following(|following| *following = self.following);
         *state.proposers.lock() = self.proposers;
+        state.pause.set(self.pause);
         state.update_applied(|applied| {
             applied.log_id = self.last_log_id;
             applied.membership = self.membership;
@@ -128,9 +134,13 @@ impl Head {
         let FollowState { version, cursors, pair, .. } = &self.following;
         let encoded = match (*version, cursors.generation + pair.generation) {
             // A calibration comes with an entry of level 8, which also adds a proposer.
-            _ if !self.proposers.is_empty() => {
+            _ if !self.proposers.is_empty() || self.pause.is_some() => {
                 let level_8 = (&self.proposers, &pair.provable_groups, self.calibration);
-                postcard::to_vec(&(self, &self.following, cursors, &**pair, &pair.trailer, level_8))
+                let head = (self, &self.following, cursors, &**pair, &pair.trailer, level_8);
+                match self.pause {
+                    Some(pause) => postcard::to_vec(&(head, pause)),
+                    None => postcard::to_vec(&head),
+                }
             }
             (0, _) => postcard::to_vec(self),
             (_, 0) => postcard::to_vec(&(self, &self.following)),
@@ -161,8 +171,11 @@ impl Head {
             (Arc::make_mut(&mut head.following.pair).trailer, rest) = postcard::take_from_bytes(rest)?;
         }
         if !rest.is_empty() {
-            (head.proposers, Arc::make_mut(&mut head.following.pair).provable_groups, head.calibration) =
-                postcard::from_bytes(rest)?;
+            ((head.proposers, Arc::make_mut(&mut head.following.pair).provable_groups, head.calibration), rest) =
+                postcard::take_from_bytes(rest)?;
+        }
+        if !rest.is_empty() {
+            head.pause = Some(postcard::from_bytes(rest)?);
         }
         Ok(head)
     }
@@ -428,6 +441,7 @@ pub(crate) fn empty_head() -> Vec<u8> {
         following: FollowState::default(),
         proposers: Proposers::default(),
         calibration: Calibration::default(),
+        pause: None,
     };
     postcard::to_vec(&head).expect("a head encodes")
 }

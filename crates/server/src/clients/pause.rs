@@ -1,71 +1,103 @@
 //! CLIENT PAUSE: commands wait until the pause ends. Hot path: one relaxed load per pipeline while nothing is paused.
+//!
+//! A node has a pause of its own, and a copy of its cluster's (`server/commands/clients/cluster_pause.rs`).
 
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use kvorum_runtime::clock::Boottime;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-/// What a pause holds back.
+/// What a pause holds back. Each variant holds all that the earlier ones do.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Paused {
     Writes,
+    /// All but the commands that set up a connection, which include CLIENT UNPAUSE. § A cluster's pause outlasts
+    /// restarts, so there has to be a way to end it.
+    AllButSetup,
     All,
 }
 
 #[derive(Debug, Default)]
 pub struct Pause {
-    /// Boot time at which the pause ends; 0 when there is none. The fast check.
-    until: AtomicU64,
-    what: Mutex<Option<Paused>>,
-    ended: Notify,
+    /// False if there is no hold. The fast check.
+    may_hold: AtomicBool,
+    holds: Mutex<Holds>,
+    changed: Notify,
+}
+
+#[derive(Debug, Default)]
+struct Holds {
+    own: Option<Hold>,
+    of_cluster: Option<Hold>,
+}
+
+#[derive(Debug, Clone, Copy)]
+struct Hold {
+    what: Paused,
+    until: Boottime,
 }
 
 impl Pause {
-    /// As in Redis a new pause never shortens or weakens one that is under way.
+    /// Pauses this node. As in Redis, a new pause never shortens or weakens one that is under way.
     pub fn start(&self, what: Paused, duration: Duration) {
-        let mut current = self.what.lock();
-        let active = self.now_paused(&current);
-        *current = Some(active.map_or(what, |active| active.max(what)));
-        self.until.fetch_max(Boottime::now().saturating_add(duration).0, Ordering::AcqRel);
+        let new = Hold::from_now(what, duration);
+        self.update(|holds| {
+            let old = holds.own.unwrap_or(new);
+            holds.own = Some(Hold { what: old.what.max(what), until: old.until.max(new.until) });
+        });
     }
 
+    /// Ends this node's own pause.
     pub fn end(&self) {
-        *self.what.lock() = None;
-        self.until.store(0, Ordering::Release);
-        self.ended.notify_waiters();
+        self.update(|holds| holds.own = None);
+        self.changed.notify_waiters();
+    }
+
+    /// Replaces the copy of the cluster's pause.
+    pub(crate) fn follow(&self, pause: Option<(Paused, Duration)>) {
+        let new = pause.map(|(what, duration)| Hold::from_now(what, duration));
+        self.update(|holds| holds.of_cluster = new);
+        self.changed.notify_waiters();
     }
 
     /// What is held back now, if anything.
     pub fn paused(&self) -> Option<Paused> {
-        if self.until.load(Ordering::Relaxed) == 0 {
-            return None;
-        }
-        let mut what = self.what.lock();
-        let paused = self.now_paused(&what);
-        if paused.is_none() {
-            *what = None;
-            self.until.store(0, Ordering::Release);
-        }
-        paused
+        self.strongest().map(|hold| hold.what)
     }
 
-    fn now_paused(&self, what: &Option<Paused>) -> Option<Paused> {
-        what.filter(|_| Boottime::now().0 < self.until.load(Ordering::Acquire))
-    }
-
-    /// Ends when the pause does.
-    pub async fn wait(&self) {
+    /// Ends when no pause holds back as much as `what`. Cancel-safe.
+    pub async fn outlast(&self, what: Paused) {
         loop {
-            let ended = self.ended.notified();
-            if self.paused().is_none() {
-                return;
-            }
-            let left = Boottime(self.until.load(Ordering::Acquire)).saturating_since(Boottime::now());
+            let changed = self.changed.notified();
+            let Some(hold) = self.strongest().filter(|hold| hold.what >= what) else { return };
+            let left = hold.until.saturating_since(Boottime::now());
             // Whichever comes first; the loop looks again.
-            let _ = tokio::time::timeout(left.max(Duration::from_millis(1)), ended).await;
+            let _ = tokio::time::timeout(left.max(Duration::from_millis(1)), changed).await;
         }
+    }
+
+    fn strongest(&self) -> Option<Hold> {
+        self.may_hold.load(Ordering::Relaxed).then_some(())?;
+        self.update(|holds| holds.own.into_iter().chain(holds.of_cluster).max_by_key(|hold| hold.what))
+    }
+
+    /// `change` sees only the holds that are not over.
+    fn update<T>(&self, change: impl FnOnce(&mut Holds) -> T) -> T {
+        let mut holds = self.holds.lock();
+        let now = Boottime::now();
+        holds.own.take_if(|hold| hold.until <= now);
+        holds.of_cluster.take_if(|hold| hold.until <= now);
+        let result = change(&mut holds);
+        self.may_hold.store(holds.own.is_some() || holds.of_cluster.is_some(), Ordering::Release);
+        result
+    }
+}
+
+impl Hold {
+    fn from_now(what: Paused, duration: Duration) -> Self {
+        Self { what, until: Boottime::now().saturating_add(duration) }
     }
 }
 
@@ -73,11 +105,13 @@ impl Pause {
 mod tests {
     use super::*;
 
+    const MINUTE: Duration = Duration::from_secs(60);
+
     #[test]
     fn a_weaker_pause_does_not_weaken_the_one_under_way() {
         let pause = Pause::default();
         assert_eq!(pause.paused(), None);
-        pause.start(Paused::All, Duration::from_secs(60));
+        pause.start(Paused::All, MINUTE);
         pause.start(Paused::Writes, Duration::from_secs(1));
         assert_eq!(pause.paused(), Some(Paused::All));
         pause.end();
@@ -92,13 +126,17 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn waiters_wake_when_the_pause_is_lifted() {
+    async fn a_reader_wakes_when_the_nodes_pause_is_lifted_although_the_clusters_goes_on() {
         let pause = Pause::default();
-        pause.start(Paused::All, Duration::from_secs(60));
+        pause.start(Paused::All, MINUTE);
+        pause.follow(Some((Paused::Writes, MINUTE)));
         let lift = async {
             tokio::task::yield_now().await;
             pause.end();
         };
-        tokio::time::timeout(Duration::from_secs(5), async { tokio::join!(pause.wait(), lift) }).await.expect("wakes");
+        tokio::time::timeout(MINUTE / 2, async { tokio::join!(pause.outlast(Paused::All), lift) }).await.expect("wakes");
+        assert_eq!(pause.paused(), Some(Paused::Writes));
+        pause.follow(None);
+        assert_eq!(pause.paused(), None);
     }
 }

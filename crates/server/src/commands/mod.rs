@@ -29,6 +29,7 @@ mod wait;
 mod watch;
 
 pub use across::run_split;
+pub use clients::cluster_pause::{copy_pause, follow_pause};
 pub use clients::connection::{Hello, check_client_text};
 pub use cluster::{PROTECTED_MODE_TEXT, QUESTIONERS_MAX, begin_meeting, node_questions};
 pub use context::{CommandContext, REDIS_VERSION};

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use kvorum_runtime::task::Spawn;
 use tokio::task::JoinSet;
 
-use crate::commands::clients::client_search;
+use crate::commands::clients::{client_search, cluster_pause};
 use crate::commands::info::traffic;
 use crate::commands::peer_questions::{Question, encode};
 use crate::commands::scripts::script_sharing;
@@ -16,6 +16,8 @@ use crate::shared::Shared;
 const LOADS_AT_ONCE: usize = 64;
 /// Questions about hot and large keys that are being answered. A further one gets no answer.
 const SURVEYS_AT_ONCE: usize = 64;
+/// Requests to copy the cluster's pause that are under way. A further one is left to the regular copy.
+const COPIES_AT_ONCE: usize = 64;
 
 /// Runs until aborted. A question that is dropped tells its asker that there will be no answer.
 pub async fn answer_peers(shared: Arc<Shared>) {
@@ -23,6 +25,7 @@ pub async fn answer_peers(shared: Arc<Shared>) {
     let diagnostics = shared.diagnostics();
     let mut loads = JoinSet::new();
     let mut surveys = JoinSet::new();
+    let mut copies = JoinSet::new();
     let flushes = &shared.script_flushes;
     let scripts = &shared.scripts;
     let pubsub = &shared.pubsub;
@@ -76,6 +79,18 @@ pub async fn answer_peers(shared: Arc<Shared>) {
                     let shared = shared.clone();
                     let send = move |answer: Vec<u8>| asked.reply.send(&answer);
                     surveys.start(async move { survey.answer(&shared.diagnostics()).await.map(send) });
+                }
+                continue;
+            }
+            Question::Pause => encode(&cluster_pause::pause_as_leader(&shared.local)),
+            Question::CopyPause => {
+                while copies.try_join_next().is_some() {}
+                if copies.len() < COPIES_AT_ONCE {
+                    let shared = shared.clone();
+                    copies.start(async move {
+                        cluster_pause::copy_pause(&shared).await;
+                        asked.reply.send(&[]);
+                    });
                 }
                 continue;
             }

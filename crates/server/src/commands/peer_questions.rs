@@ -9,6 +9,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::future::join_all;
 use kvorum_command::{Audience, ChannelKind};
+use kvorum_runtime::feature::{FLOOR_LEVEL, Feature};
 use kvorum_script::Origin;
 use kvorum_topology::NodeId;
 use serde::de::DeserializeOwned;
@@ -61,6 +62,18 @@ pub enum Question {
     Audience { audience: Audience, kind: ChannelKind, channel: Bytes },
     /// The next names that the peer's own clients subscribe to, or none. `kind` is the index of a `SubscriptionKind`.
     Names { kind: u8, pattern: Option<Bytes>, after: Option<Bytes> },
+    /// An `Option<Option<ClientPause>>`: the cluster's pause, if the peer is the leader that tells it. Also asked in
+    /// cluster mode.
+    Pause,
+    /// Nothing, once the peer has copied the cluster's pause.
+    CopyPause,
+}
+
+impl Question {
+    /// The feature level from which all nodes know the question.
+    fn level(&self) -> u16 {
+        if matches!(self, Self::Pause | Self::CopyPause) { Feature::ClusterPause.level() } else { FLOOR_LEVEL }
+    }
 }
 
 /// A cached script, with the first piece of its source.
@@ -87,6 +100,9 @@ pub async fn ask_within<T: DeserializeOwned>(
     question: &Question,
     wait_max: Duration,
 ) -> Option<T> {
+    if question.level() > local.control.replicas.topology().level().max(FLOOR_LEVEL) {
+        return None;
+    }
     postcard::from_bytes(&local.control.peers.ask_server(node, &encode(question), wait_max).await?).ok()
 }
 

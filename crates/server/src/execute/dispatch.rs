@@ -7,18 +7,18 @@ use std::sync::atomic::Ordering;
 
 use kvorum_command::op::ARGUMENT_BYTES_MAX;
 use kvorum_command::{
-    ClusterCommand, ConfigCommand, Flag, Mark, NodeCommand, Row, Run, ScriptSource, Target, Timeout,
+    ClusterCommand, ConfigCommand, Flag, NodeCommand, Row, Run, Target, Timeout,
     TransactionCommand, WireError,
 };
 use kvorum_control::plane::{Route, RouteView};
 use kvorum_group::Group;
 use kvorum_protocol::Args;
 use kvorum_protocol::slot::KeySlot;
-use kvorum_script::{Program, script_flags};
 use kvorum_topology::NodeId;
 
 use crate::clients::Paused;
 use crate::commands;
+use crate::execute::evaluate::is_paused_as_write;
 use crate::forward::{Detour, argument_bytes, refusal_at, target_of};
 use crate::local_node::moved;
 use crate::pubsub::{ShardRoute, route_shard_command};
@@ -27,8 +27,6 @@ use crate::shared::Shared;
 
 /// The longest blocking command. Its attempts are added to entries of other commands.
 const BLOCKING_BYTES_MAX: usize = 32 << 20;
-/// How much of a script is searched for its flags during a pause. A script with a longer first line waits.
-const SHEBANG_BYTES_MAX: usize = 1024;
 /// With so many words, a request is checked by `lacks_memory_for_words`, at this size for each.
 const MANY_WORDS_MIN: usize = 1024;
 const WORD_BYTES: usize = 128;
@@ -303,27 +301,9 @@ fn is_held_back(row: &Row, args: &Args<'_>, paused: Paused, shared: &Shared) -> 
     match paused {
         // The calls of other nodes wait in `commands/cluster/node_calls.rs`, unless they cannot wait.
         Paused::All => !matches!(row.run, Run::Node(NodeCommand::Cluster(ClusterCommand::Peer))),
-        Paused::Writes => match row.run {
-            Run::Node(NodeCommand::Publish(_)) => true,
-            Run::Node(NodeCommand::Eval(source)) => {
-                !row.has(Flag::Readonly) && !declares_no_writes(source, &args[1], shared)
-            }
-            _ => row.has(Flag::Write) || row.is(Mark::PausedAsWrite),
-        },
+        Paused::AllButSetup => !runs_while_loading(row),
+        Paused::Writes => is_paused_as_write(row, args, shared),
     }
-}
-
-/// False for a script or function that this node does not know.
-fn declares_no_writes(source: ScriptSource, word: &[u8], shared: &Shared) -> bool {
-    let flags = match source {
-        ScriptSource::Text => script_flags(&word[..word.len().min(SHEBANG_BYTES_MAX)]).ok(),
-        ScriptSource::Sha => shared.scripts.get(word).map(|script| Program::Script(script).flags()),
-        ScriptSource::Function => shared
-            .functions
-            .find(shared.local.control.replicas.newest_topology().libraries(), word)
-            .map(|function| function.flags()),
-    };
-    flags.is_some_and(|flags| flags.no_writes)
 }
 
 #[inline(always)]

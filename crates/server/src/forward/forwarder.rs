@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use crate::clients::Pause;
 use crate::forward::departures::Departures;
 use crate::forward::parking::Parking;
 use crate::forward::tickets::Tickets;
@@ -14,6 +15,7 @@ use crate::stats::{Latency, Stats};
 pub struct Forwarder<'a> {
     pub(crate) local: &'a LocalNode,
     pub(crate) parking: &'a Parking,
+    pub(crate) pause: &'a Pause,
     pub(crate) tickets: &'a Arc<Tickets>,
     pub(crate) departures: &'a Arc<Departures>,
     /// A response waits for the pushes that its call has caused.

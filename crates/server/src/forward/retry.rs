@@ -10,6 +10,7 @@ use kvorum_protocol::slot::KeySlot;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+use crate::clients::Paused;
 use crate::forward::deadline::Deadline;
 use crate::forward::forwarder::Forwarder;
 use crate::forward::route::{Detour, Leader, Subject, find_leader};
@@ -59,6 +60,15 @@ impl<'a> Retry<'a> {
     pub fn note_progress(&mut self) {
         self.deadline = Deadline::default();
         self.begin_attempt();
+    }
+
+    /// For a write that was not done: waits while CLIENT PAUSE holds back writes. The time to find a leader then starts
+    /// anew. Cancel-safe.
+    pub async fn outlast_client_pause(&mut self, forwarder: &Forwarder<'_>) {
+        if forwarder.pause.paused().is_some() {
+            Box::pin(forwarder.pause.outlast(Paused::Writes)).await;
+            self.note_progress();
+        }
     }
 
     /// Follows an attempt that was not done. Fails with CLUSTERDOWN once the deadline has passed.

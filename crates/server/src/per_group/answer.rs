@@ -4,9 +4,10 @@ use std::sync::Arc;
 
 use bytes::BytesMut;
 use kvorum_command::WireError;
-use kvorum_group::{Group, NoLeader};
+use kvorum_group::{ChunkOutcome, ClientPause, Group, NoLeader};
 use kvorum_keyspace::DATABASE_COUNT;
-use kvorum_protocol::Args;
+use kvorum_protocol::{Args, Protocol};
+use kvorum_runtime::feature::Feature;
 use kvorum_protocol::slot::SlotSet;
 use serde::Serialize;
 
@@ -47,6 +48,7 @@ pub async fn answer_for_group(
         Some(Question::Slots(slots, Task::Flush { database })) if database.is_none_or(is_database) => {
             outcome_of(flush(executor.local, session, group, &slots, database).await)
         }
+        Some(Question::Slots(slots, Task::Pause(pause))) => outcome_of(log_pause(group, &slots, pause).await),
         Some(Question::Slots(slots, Task::Command)) => {
             outcome_of(run_command(executor, session, group, &slots, &args.behind(1)).await)
         }
@@ -133,6 +135,18 @@ async fn flush(
     let chunk = local.plan_with_level(plan).await?;
     submit_write(session, group, chunk, &slots).await?;
     Ok(Covered { slots, value: () })
+}
+
+/// § The covered slots are read after the op, because no slot leaves a paused group.
+async fn log_pause(group: &Group, wanted: &SlotSet, pause: Option<ClientPause>) -> Result<Covered<()>, Failure> {
+    let mut chunk = group.new_chunk(Protocol::Resp2);
+    // This node may hear of the level a moment later than the origin.
+    if owned_among(wanted, group).is_empty() || chunk.level() < Feature::ClusterPause.level() {
+        return Err(Failure::NotDone);
+    }
+    chunk.push_pause(pause);
+    let ChunkOutcome::Replied { .. } = group.submit(chunk).await else { return Err(Failure::NotDone) };
+    Ok(Covered { slots: owned_among(wanted, group), value: () })
 }
 
 async fn digest(group: Arc<Group>) -> Result<u64, NoLeader> {

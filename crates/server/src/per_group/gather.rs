@@ -118,6 +118,9 @@ async fn gather<T: DeserializeOwned + Send + 'static>(
             return Ok(());
         }
         match left == before {
+            true if is_write && executor.forwarder.pause.paused().is_some() => {
+                retry.outlast_client_pause(&executor.forwarder).await;
+            }
             true => retry.pause().await.map_err(WriteError::Refused)?,
             false => retry = Retry::new(executor.local),
         }

@@ -9,10 +9,11 @@
 
 use bytes::{Bytes, BytesMut};
 use kvorum_command::WireError;
-use kvorum_group::Group;
+use kvorum_group::{ClientPause, Group};
 use kvorum_keyspace::{DATABASE_COUNT, KeyCounts};
 use kvorum_protocol::slot::SlotSet;
 use kvorum_protocol::{Args, OwnedArgs, Protocol, Reply};
+use kvorum_runtime::feature::{FLOOR_LEVEL, Feature};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
@@ -59,6 +60,8 @@ pub enum Task<'a> {
     Labels { available_bytes: usize },
     /// The same for a query with GROUPBY, whose series the leader reduces.
     LabelGroups { available_bytes: usize },
+    /// `()`, once the group has logged the beginning of this pause, or without one the end of any.
+    Pause(Option<ClientPause>),
 }
 
 /// The result of a task, and exactly the slots that it was run on.
@@ -75,6 +78,13 @@ pub type DatabaseCounts = [KeyCounts; DATABASE_COUNT];
 pub struct Drawn {
     pub key: Option<Bytes>,
     pub key_count: u64,
+}
+
+impl Task<'_> {
+    /// The feature level from which all leaders know the task.
+    pub fn level(&self) -> u16 {
+        if matches!(self, Self::Pause(_)) { Feature::ClusterPause.level() } else { FLOOR_LEVEL }
+    }
 }
 
 impl Question<'_> {

@@ -70,6 +70,8 @@ pub struct Shared {
     /// One permit, for updating `cluster_activity`.
     pub(crate) asking_activity: Semaphore,
     pub pause: Pause,
+    /// One permit, for updating the copy of the cluster's pause.
+    pub(crate) copying_pause: Semaphore,
     /// Holds back other nodes' calls while this node may be a stranger. `CLIENT PAUSE` does not touch them.
     pub node_pause: Pause,
     pub parking: Parking,
@@ -168,6 +170,7 @@ impl Shared {
             cluster_activity: Mutex::default(),
             asking_activity: Semaphore::new(1),
             pause: Pause::default(),
+            copying_pause: Semaphore::new(1),
             node_pause: Pause::default(),
             tickets: Arc::default(),
             departures: Arc::default(),

@@ -47,8 +47,8 @@ impl Shared {
 
     #[inline]
     pub(crate) fn forwarder(&self) -> Forwarder<'_> {
-        let Self { local, parking, tickets, departures, relay, tracker, stats, latency, .. } = self;
-        Forwarder { local, parking, tickets, departures, relay, tracker, stats, latency }
+        let Self { local, parking, pause, tickets, departures, relay, tracker, stats, latency, .. } = self;
+        Forwarder { local, parking, pause, tickets, departures, relay, tracker, stats, latency }
     }
 
     pub fn executor(&self) -> Executor<'_> {

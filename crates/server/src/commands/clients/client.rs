@@ -4,13 +4,14 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use kvorum_command::{ClientCommand, WireError, parse_integer};
+use kvorum_group::ClientPause;
 use kvorum_protocol::{Args, Protocol};
 use kvorum_runtime::collections::CollectTree;
 
 use crate::clients::{ClientFilter, Paused, Unblocked};
 use crate::commands::clients::connection::check_client_text;
 use crate::commands::clients::selection::{Purpose, Selection};
-use crate::commands::clients::{client_search, tracking};
+use crate::commands::clients::{client_search, cluster_pause, tracking};
 use crate::commands::context::CommandContext;
 use crate::commands::wait::timeout_argument;
 use crate::session::{Flow, ReplyMode};
@@ -53,11 +54,8 @@ async fn answer(command: ClientCommand, args: &Args<'_>, context: &mut CommandCo
         // § A Sentinel that takes this node for a stray replica would close all its clients every ten seconds.
         ClientCommand::Kill if context.session.client.names().is_sentinel() => return Err(WireError::FromSentinel),
         ClientCommand::Kill => return kill(args, context).await,
-        ClientCommand::Pause => pause(args, context)?,
-        ClientCommand::Unpause => {
-            context.shared.pause.end();
-            context.reply.ok();
-        }
+        ClientCommand::Pause => pause(args, context).await?,
+        ClientCommand::Unpause => unpause(context).await?,
         ClientCommand::NoEvict => {
             client.switches.no_evict.store(on_or_off(&args[2])?, Ordering::Relaxed);
             context.reply.ok();
@@ -168,9 +166,24 @@ async fn kill(args: &Args<'_>, context: &mut CommandContext<'_>) -> Result<Flow,
     Ok(if kills_itself { Flow::Close } else { Flow::Continue })
 }
 
-fn pause(args: &Args<'_>, context: &mut CommandContext<'_>) -> Result<(), WireError> {
+async fn pause(args: &Args<'_>, context: &mut CommandContext<'_>) -> Result<(), WireError> {
     let (what, duration) = parse_pause(args)?;
-    context.shared.pause.start(what, duration);
+    if context.shared.config.cluster_enabled {
+        context.shared.pause.start(what, duration);
+    } else {
+        let pause = ClientPause { holds_reads: what == Paused::All, duration };
+        Box::pin(cluster_pause::change(Some(pause), context)).await?;
+    }
+    context.reply.ok();
+    Ok(())
+}
+
+async fn unpause(context: &mut CommandContext<'_>) -> Result<(), WireError> {
+    if context.shared.config.cluster_enabled {
+        context.shared.pause.end();
+    } else {
+        Box::pin(cluster_pause::change(None, context)).await?;
+    }
     context.reply.ok();
     Ok(())
 }

@@ -4,6 +4,7 @@ pub mod acl;
 mod acl_reports;
 pub mod client;
 pub mod client_search;
+pub mod cluster_pause;
 pub mod connection;
 mod selection;
 mod tracking;

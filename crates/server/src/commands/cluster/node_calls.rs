@@ -18,6 +18,7 @@ use kvorum_protocol::slot::Spread;
 use kvorum_protocol::{Args, Reply};
 use kvorum_topology::{Address, MetaOp, WantedSpread};
 
+use crate::clients::Paused;
 use crate::commands::context::CommandContext;
 use crate::shared::{Meeting, Shared};
 
@@ -94,7 +95,7 @@ pub async fn answer_sealed(args: &Args<'_>, origin: Origin, callee: &mut Callee,
     // § A node that has just started pauses its clients until it knows whether it is a stranger. Two calls tell it so,
     // and one only reads its logs. All others must wait too, or a node or a proxy could join it meanwhile.
     if !matches!(words[..], [CLAIM | b"HERE" | LogQuestion::WORD, ..]) {
-        shared.node_pause.wait().await;
+        shared.node_pause.outlast(Paused::All).await;
     }
     let control = &shared.local.control;
     let body = match (Trust::of(&call, origin, shared), &words[..]) {

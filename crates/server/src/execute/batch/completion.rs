@@ -13,7 +13,7 @@ use kvorum_topology::GroupId;
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
-use crate::clients::Account;
+use crate::clients::{Account, Paused};
 use crate::execute::batch::attempts::{AttemptOutcome, Next, Waits, next_after};
 use crate::execute::batch::request_batch::{BatchContext, GroupPart, RequestBatch, Task, Trust, is_of_part};
 use crate::forward::{Deadline, Leader, RoutesVersion, Subject, find_leader, refusal_at};
@@ -70,6 +70,11 @@ impl RequestBatch {
             let began = Instant::now();
             self.gather_tails(context).await;
             waits.leaders.exclude(began);
+        }
+        // A leader turns back the writes that were on their way when a pause began.
+        if context.shared.pause.paused().is_some() && pending.iter().any(|step| !self.steps[*step].changes_nothing()) {
+            context.shared.pause.outlast(Paused::Writes).await;
+            *waits.leaders = Deadline::default();
         }
         waits.backoff.pause(&mut local.control.routes.changes(), waits.leaders.until(local)).await;
         self.route_again(&pending, context, waits.leaders).await;

@@ -58,10 +58,16 @@ impl BlockingCommand<'_, '_> {
         let mut has_tried = false;
         let error = loop {
             let detour = self.session.detour(target.row, target.key_slot, &shared.local);
+            let next_leader = async {
+                if has_tried && target.code().is_some() {
+                    retry.outlast_client_pause(&forwarder).await;
+                }
+                retry.next_leader(target.key_slot, detour, args.span(), &forwarder).await
+            };
             // § A client that has gone gets no delayed attempt, which could take an element that was pushed since.
             let leader = tokio::select! {
                 biased;
-                leader = retry.next_leader(target.key_slot, detour, args.span(), &forwarder) => leader,
+                leader = next_leader => leader,
                 () = self.output.closed() => return None,
             };
             if std::mem::replace(&mut has_tried, true) && self.output.closed().now_or_never().is_some() {

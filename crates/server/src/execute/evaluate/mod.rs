@@ -11,6 +11,7 @@
 //! | `shortage` | the memory of a request, and how much it has lacked |
 //! | `whole_keyspace`, `messages` | the commands that concern all keys; PUBLISH |
 //! | `waiters_turn` | where an evaluation batch ends for the sake of blocked clients |
+//! | `paused_writes` | what CLIENT PAUSE WRITE holds back |
 //! | `tally` | the counts of the commands that have run |
 //!
 //! `server/execute/pipeline/mixed_run.rs` is the connection's side.
@@ -20,6 +21,7 @@ mod forwarding;
 mod messages;
 mod next_step;
 mod note;
+mod paused_writes;
 mod planned;
 mod proposal;
 mod request;
@@ -32,6 +34,7 @@ mod whole_keyspace;
 
 pub use forwarded::{WatchLost, decode_requests, encode_answers};
 pub use forwarding::Forwarded;
+pub use paused_writes::is_paused_as_write;
 pub use proposal::{answer_with, caller, propose};
 pub use request::{Answer, Caller, EvaluationBatch, Piece, Request, Work};
 pub use run::{BRIEF_WITHOUT_KEYS_MAX, Unanswered, answer_without_keys};

@@ -126,6 +126,7 @@ async fn evaluate(
     session.describe_chunk(&mut chunk, group.id());
     chunk.mark(session.ticket, Bytes::new);
     chunk.describe_requests(batch.clone(), leeway.may_be_brief);
+    chunk.passes_pause = group.state().is_paused() && !batch.all().any(|request| request.is_paused_as_write(shared));
     match group.submit(chunk).await {
         ChunkOutcome::Replied { entry, .. } => *logged = Some(entry),
         ChunkOutcome::Unlogged { leadership } if group.confirms_unlogged(leadership).await => (),

@@ -20,7 +20,7 @@ use kvorum_protocol::{Args, Reply, Requests};
 use kvorum_runtime::clock::Boottime;
 use kvorum_runtime::task;
 
-use crate::clients::{ADMITTED_BYTES_MIN, ReadReservation, Shortage, Signal};
+use crate::clients::{ADMITTED_BYTES_MIN, Paused, ReadReservation, Shortage, Signal};
 use crate::commands::CommandContext;
 use crate::execute::accounting::{Accounting, Details, Timing};
 use crate::execute::batch::{BatchContext, RequestBatch, Step, Task};
@@ -59,7 +59,7 @@ pub(super) enum BatchEnd {
     Split(&'static Row),
     Blocking(Target),
     Parked(KeySlot),
-    Paused(&'static Row),
+    Paused(&'static Row, Paused),
     /// A script or a request of a transaction; see `mixed_run.rs`.
     Transactional,
     CrossProtocol,
@@ -165,6 +165,9 @@ impl Pipeline<'_, '_> {
             }
             BatchEnd::Barrier { row, command } => {
                 let paused = deadline.pause();
+                if matches!(command, NodeCommand::Function(_) | NodeCommand::Search(_)) && row.has(Flag::Write) {
+                    Box::pin(self.wait_for_cluster_pause(row)).await;
+                }
                 let flow = self.run_barrier(next, row, command).await;
                 deadline.resume(paused);
                 return Ok((1, flow));
@@ -176,8 +179,8 @@ impl Pipeline<'_, '_> {
             }
             BatchEnd::Split(row) => (1, self.run_split(next, row).await),
             BatchEnd::Blocking(target) => (1, self.run_blocking(next, target).await),
-            BatchEnd::Paused(row) => {
-                self.wait_for_unpause(row).await;
+            BatchEnd::Paused(row, what) => {
+                self.wait_for_unpause(row, what).await;
                 (0, Flow::Continue)
             }
             BatchEnd::Transactional => Box::pin(self.answer_run(next)).await?,
@@ -286,7 +289,7 @@ impl Pipeline<'_, '_> {
                 Dispatch::Split(row) => BatchEnd::Split(row),
                 Dispatch::Blocking(target) => BatchEnd::Blocking(target),
                 Dispatch::Park(key_slot) => BatchEnd::Parked(key_slot),
-                Dispatch::Paused(row) => BatchEnd::Paused(row),
+                Dispatch::Paused(row) => BatchEnd::Paused(row, paused.expect("only a pause holds a request back")),
                 Dispatch::Transactional(_) => BatchEnd::Transactional,
                 Dispatch::CrossProtocol => BatchEnd::CrossProtocol,
             };
@@ -539,14 +542,20 @@ impl Pipeline<'_, '_> {
     }
 
     /// The client counts as blocked meanwhile, by the command that waits; CLIENT UNBLOCK leaves it alone, as in Redis.
-    async fn wait_for_unpause(&mut self, row: &'static Row) {
+    async fn wait_for_unpause(&mut self, row: &'static Row, what: Paused) {
         let client = &self.session.client;
         client.mark_active(Boottime::now(), self.shared.stats.number(row));
         let _blocked = client.postpone();
         tokio::select! {
-            () = self.shared.pause.wait() => (),
-            () = Box::pin(self.output.send_until_closed(client)) => self.shared.pause.wait().await,
+            () = self.shared.pause.outlast(what) => (),
+            () = Box::pin(self.output.send_until_closed(client)) => self.shared.pause.outlast(what).await,
         }
+    }
+
+    /// § No data group logs this write, so none would turn it back if this node has missed the beginning of a pause.
+    async fn wait_for_cluster_pause(&mut self, row: &'static Row) {
+        commands::copy_pause(self.shared).await;
+        self.wait_for_unpause(row, Paused::Writes).await;
     }
 
     /// Waits for a leader of the key slot's group. § Nothing behind the request runs meanwhile.

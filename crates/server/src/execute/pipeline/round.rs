@@ -112,8 +112,12 @@ impl<'a> Rounds<'a> {
         }
         let calls = with_same_routes(&shared.local, || self.divide(waiting, session));
         let outcome = self.make_calls(calls, waiting, session).await;
+        let is_open_write =
+            |one: &RunRequest| matches!(&one.state, State::Open(open) if open.request.is_paused_as_write(shared));
         if !matches!(waiting[0].state, State::Open(_)) {
             self.retry = Retry::new(&shared.local);
+        } else if outcome.is_ok() && shared.pause.paused().is_some() && waiting.iter().any(is_open_write) {
+            self.retry.outlast_client_pause(&shared.forwarder()).await;
         }
         outcome
     }
