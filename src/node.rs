@@ -219,6 +219,8 @@ async fn serve(
     password::settle_removal(&loaded, &shared)?;
     first_load.announce(&shared);
     strangers::start(&shared, &formation, is_restart, &mut background)?;
+    // § Before the first client, so that a publisher waits for the other nodes.
+    background.start(relay_messages(shared.clone()));
     control.peers.wait_for_running_nodes().await;
     kvorum_server::copy_pause(&shared).await;
     let serving = Serving::start(&shared, open_port, workers.handles(), DRAIN_MAX)?;
@@ -327,7 +329,6 @@ fn start_upkeep(background: &mut JoinSet<()>, shared: &Arc<Shared>, formation: &
     background.start(kvorum_control::plane::roll_out_key(control.clone()));
     background.start(control.members.clone().forget_absent_proxies());
     background.start(control.members.clone().record_outage());
-    background.start(relay_messages(shared.clone()));
     background.start(end_moved_subscriptions(shared.clone()));
     background.start(meeting::answer(shared.clone()));
     background.start(notify_clients(shared.clone()));

@@ -8,6 +8,7 @@ mod cache_aside;
 #[path = "../../crates/simulation/src/cached_key.rs"]
 mod cached_key;
 mod clients;
+mod cut_publishers;
 mod every_key;
 mod failover;
 mod history;

@@ -45,10 +45,10 @@ pub use replica::{
     Watch, answer_read_index, leader_transfer, retention,
 };
 pub use state_machine::{
-    Anchor, Attempt, BatchPlace, BatchResult, ClientPause, CopyHead, Cursor, EventPlace, EventRange, FollowOp, GroupState, Held,
-    LogPlace, Mode, MoveOp, Observation, Observer, ObserverCell, Outcome, PairChange, PairDuties, PairState,
-    ResumePoint, StandbyOps, StreamStep, Sweep, SweepSettings, Track, checksum_of, flushed_slots, is_shifted_adoption,
-    numbered_event, plan_flush_of, replay_failure,
+    Anchor, Attempt, BatchPlace, BatchResult, ClientPause, CopyHead, Cursor, EventPlace, EventRange, FollowOp,
+    GroupState, Held, LogPlace, Mode, MoveOp, Observation, Observer, ObserverCell, Outcome, PairChange, PairDuties,
+    PairState, ResumePoint, StandbyOps, StreamStep, Sweep, SweepSettings, Track, checksum_of, flushed_slots,
+    is_shifted_adoption, numbered_event, plan_flush_of, replay_failure,
 };
 pub(crate) use state_machine::{Head, SlotTable, apply_entry, newest_bucket, restore_offline};
 #[cfg(debug_assertions)]

@@ -14,6 +14,8 @@ pub enum Feature {
     AskedEarlyFills,
     /// CLIENT PAUSE in plain mode is logged by every group.
     ClusterPause,
+    /// A node leaves a waiver with the servers before it answers a publisher without some node's receipt.
+    Waivers,
 }
 
 /// How entries and topologies below the floor differ. § They are applied as they first were, for ever: followers and

@@ -70,9 +70,9 @@ mod tasks;
 pub use access::Access;
 pub use clients::{Client, ClientFilter, ClientNames, Clients, Paused, Push, Signal};
 pub use commands::{
-    PREFIX_COMMANDS, PrefixRow, PrefixTable, REDIS_VERSION, answer_peers, begin_meeting, check_reader, copy_pause, hottest_keys,
-    key_prefixes, largest_keys, parse_replica_of, replay_index_edit, reset_libraries, search_figures, slow_commands,
-    spread_refusals, traffic_everywhere,
+    PREFIX_COMMANDS, PrefixRow, PrefixTable, REDIS_VERSION, answer_peers, begin_meeting, check_reader, copy_pause,
+    hottest_keys, key_prefixes, largest_keys, parse_replica_of, replay_index_edit, reset_libraries, search_figures,
+    slow_commands, spread_refusals, traffic_everywhere,
 };
 #[cfg(debug_assertions)]
 pub use connection::SimulatedConnection;
@@ -85,7 +85,8 @@ pub use sentinel::SentinelListener;
 pub use shared::{Diagnostics, Meeting, Shared};
 pub use stats::{KeyName, Stats, TrafficSample, shown_text};
 pub use tasks::{
-    close_clients_on_demotion, end_moved_subscriptions, follow_pause, notify_clients, record_traffic, relay_messages, run_saves,
+    close_clients_on_demotion, end_moved_subscriptions, follow_pause, notify_clients, record_traffic, relay_messages,
+    run_saves,
 };
 
 #[cfg(test)]

@@ -109,7 +109,7 @@ fn ci_a_server_in_cluster_mode_that_has_stood_still_closes_its_subscribers_and_t
 #[test]
 #[ignore = "long"]
 fn a_message_that_a_full_queue_drops_closes_the_subscribers_without_any_later_message() {
-    let mut cluster = Cluster::prepare(2, PLAIN);
+    let mut cluster = Cluster::prepare(3, PLAIN);
     for node in &mut cluster.nodes {
         std::fs::create_dir(failpoints_of(node)).unwrap();
         node.set_environment("_KVORUM_HALTS", &failpoints_of(node).display().to_string());
@@ -184,6 +184,19 @@ fn ci_the_shard_messages_that_a_server_is_spared_are_no_gap() {
     check(&mut owner.connect(), "SPUBLISH shard 4 ; PUBLISH news 5", &["0", "1"]);
     for listener in &mut listeners {
         assert_eq!([next(listener), next(listener)], ["message news 2", "message news 5"]);
+    }
+}
+
+#[test]
+#[ignore = "ci"]
+fn ci_the_survivor_of_two_servers_answers_its_publishers() {
+    for ended in [0, 1] {
+        let mut cluster = Cluster::start(2, PLAIN);
+        wait_linked(&cluster);
+        let mut listener = subscriber(&cluster.nodes[1 - ended], "subscribe", "news");
+        cluster.nodes[ended].kill();
+        assert_eq!(say(&cluster.nodes[1 - ended], "PUBLISH news m"), "1");
+        assert_eq!(next(&mut listener), "message news m");
     }
 }
 

@@ -134,7 +134,9 @@ mod tests {
             tokio::task::yield_now().await;
             pause.end();
         };
-        tokio::time::timeout(MINUTE / 2, async { tokio::join!(pause.outlast(Paused::All), lift) }).await.expect("wakes");
+        tokio::time::timeout(MINUTE / 2, async { tokio::join!(pause.outlast(Paused::All), lift) })
+            .await
+            .expect("wakes");
         assert_eq!(pause.paused(), Some(Paused::Writes));
         pause.follow(None);
         assert_eq!(pause.paused(), None);

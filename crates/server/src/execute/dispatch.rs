@@ -7,8 +7,7 @@ use std::sync::atomic::Ordering;
 
 use kvorum_command::op::ARGUMENT_BYTES_MAX;
 use kvorum_command::{
-    ClusterCommand, ConfigCommand, Flag, NodeCommand, Row, Run, Target, Timeout,
-    TransactionCommand, WireError,
+    ClusterCommand, ConfigCommand, Flag, NodeCommand, Row, Run, Target, Timeout, TransactionCommand, WireError,
 };
 use kvorum_control::plane::{Route, RouteView};
 use kvorum_group::Group;

@@ -6,9 +6,9 @@ use bytes::BytesMut;
 use kvorum_command::WireError;
 use kvorum_group::{ChunkOutcome, ClientPause, Group, NoLeader};
 use kvorum_keyspace::DATABASE_COUNT;
+use kvorum_protocol::slot::SlotSet;
 use kvorum_protocol::{Args, Protocol};
 use kvorum_runtime::feature::Feature;
-use kvorum_protocol::slot::SlotSet;
 use serde::Serialize;
 
 use crate::forward::{Attempt, refusal_of_flush};

@@ -7,7 +7,7 @@ use crate::local_node::LocalNode;
 use crate::pubsub::events::KeyEvents;
 use crate::pubsub::feeds::{Relay, RemoteListeners};
 use crate::pubsub::monitors::Monitors;
-use crate::pubsub::numbers::SentNumbers;
+use crate::pubsub::numbers::{CutOff, SentNumbers};
 use crate::pubsub::seen_messages::SeenMessages;
 use crate::pubsub::subscriptions::Subscriptions;
 use crate::pubsub::tracker::Tracker;
@@ -29,9 +29,10 @@ pub struct Messaging<'a> {
 
 impl Messaging<'_> {
     /// To be called between the messages of the client with the id `publisher` and their replies. Cancel-safe.
-    pub(crate) async fn finish_publishing(&self, publisher: u64) {
-        self.await_receipts(publisher).await;
+    pub(crate) async fn finish_publishing(&self, publisher: u64) -> Result<(), CutOff> {
+        self.await_receipts(publisher).await?;
         self.clients.budget.wait_to_push().await;
+        Ok(())
     }
 
     /// A feed whose echoes are later than this counts as interrupted.

@@ -7,7 +7,7 @@ use tokio::time::{Instant, MissedTickBehavior};
 use crate::pubsub::feeds::{FeedRecord, Feeds, RecordKind, Relay};
 use crate::pubsub::messages::{Burst, decode, deliver_once, split_id};
 use crate::pubsub::messaging::Messaging;
-use crate::pubsub::numbers::{Receipt, ReceivedNumbers, Stamp, Tally};
+use crate::pubsub::numbers::{Receipt, ReceivedNumbers, Stamp, Tally, Waiver};
 
 /// After so many bytes of records, the peer links, which share the thread, go next.
 const BURST_BYTES: usize = 16 << 10;
@@ -62,6 +62,7 @@ async fn keep_feeds(messaging: &Messaging<'_>) {
         let reachable = messaging.local.control.peers.reachable_with_proxies();
         if is_sweep_due {
             messaging.remote_listeners.sweep(&reachable, messaging);
+            numbers.pass_on_waivers(&reachable, messaging);
         }
         if !messaging.local.config.cluster_enabled {
             feeds.send_updates(&reachable);
@@ -87,7 +88,11 @@ async fn receive(
         } else if let Some(tally) = Tally::decode(body) {
             numbers.take_tally(tally, messaging);
         } else if let Some(receipt) = Receipt::decode(body) {
-            messaging.sent_numbers.take_receipt(receipt);
+            numbers.take_receipt(receipt, messaging);
+        } else if let Some(waiver) = Waiver::decode(body) {
+            numbers.take_waiver(waiver, messaging);
+        } else if let Some(receipt) = Receipt::decode_for_waiver(body) {
+            messaging.take_waivers_receipt(receipt);
         } else if let Some(record) = FeedRecord::decode(body) {
             match record.header.kind {
                 RecordKind::Update => messaging.remote_listeners.update(record, messaging),

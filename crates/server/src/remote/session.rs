@@ -205,10 +205,10 @@ impl RemoteSession<'_> {
                 return Some(());
             }
         };
-        if std::mem::take(&mut self.session.awaits_receipts) {
-            Box::pin(self.shared.messaging().finish_publishing(self.session.client.id)).await;
-        }
-        self.respond_in_pieces(responded);
+        let is_cut_off = std::mem::take(&mut self.session.awaits_receipts)
+            && Box::pin(self.shared.messaging().finish_publishing(self.session.client.id)).await.is_err();
+        // An origin that recovers the outcome publishes the messages again.
+        self.respond_in_pieces(if is_cut_off { (BytesMut::new(), Response::Unknown) } else { responded });
         Some(())
     }
 

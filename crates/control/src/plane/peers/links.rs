@@ -28,6 +28,16 @@ impl Peers {
         self.transport.has_refused_node()
     }
 
+    /// See `Transport::refusing_server`.
+    pub fn refusing_server(&self) -> Option<NodeId> {
+        self.transport.refusing_server()
+    }
+
+    /// See `Transport::link_number`.
+    pub fn link_number(&self, node: NodeId) -> Option<u64> {
+        self.transport.link_number(node)
+    }
+
     /// Servers that this node is connected to, and itself.
     pub fn reachable(&self) -> BTreeSet<NodeId> {
         let peers = self.states();

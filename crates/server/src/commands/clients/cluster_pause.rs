@@ -42,7 +42,8 @@ pub async fn change(pause: Option<ClientPause>, context: &mut CommandContext<'_>
         return Ok(());
     }
     shared.local.plan_with_level(check_level).await?;
-    let command = OwnedArgs::from_words(if pause.is_some() { &["client", "pause", "0"][..] } else { &["client", "unpause"] });
+    let command =
+        OwnedArgs::from_words(if pause.is_some() { &["client", "pause", "0"][..] } else { &["client", "unpause"] });
     let row = table::resolve(&command.args())?;
     let words = |slots| Question::Slots(slots, task).words(&[]);
     // The op may be logged twice, so it is sent again like a read if its outcome is unknown.

@@ -104,7 +104,7 @@ impl Pipeline<'_, '_> {
             // A command that blocks may follow, and the client must not be closed for replies that it has read.
             self.output.account().end_pins();
             if std::mem::take(&mut self.session.awaits_receipts) {
-                Box::pin(self.shared.messaging().finish_publishing(self.session.client.id)).await;
+                Box::pin(self.finish_publishing()).await?;
             }
             next += answered;
             window = if answered < collected { window.narrowed(answered) } else { window.widened() };
@@ -117,7 +117,7 @@ impl Pipeline<'_, '_> {
             if answered == collected && !matches!(end, BatchEnd::Bound) {
                 let (count, flow) = self.pass_batch_end(end, next, &mut deadline).await?;
                 if std::mem::take(&mut self.session.awaits_receipts) {
-                    Box::pin(self.shared.messaging().finish_publishing(self.session.client.id)).await;
+                    Box::pin(self.finish_publishing()).await?;
                 }
                 if flow == Flow::Close {
                     return Ok(Flow::Close);
@@ -144,6 +144,14 @@ impl Pipeline<'_, '_> {
             }
         }
         Ok(Flow::Continue)
+    }
+
+    /// § An error ends the connection at once, without the replies that are in the output.
+    async fn finish_publishing(&mut self) -> io::Result<()> {
+        self.shared.messaging().finish_publishing(self.session.client.id).await.map_err(|cut_off| {
+            self.shared.stats.node.unknown_outcomes.increment(1);
+            io::Error::other(cut_off)
+        })
     }
 
     /// Does what has ended a batch ahead of the request `next`. Returns how many requests that has answered.

@@ -21,6 +21,7 @@ use crate::clients::{Client, ClientFilter, node_of_client};
 use crate::pubsub::events::{EventFilter, KeyEvent, Range, UnsentRanges};
 use crate::pubsub::feeds::counts::Counts;
 use crate::pubsub::feeds::records::{FeedHeader, FeedItem, FeedRecord, Interests, RECORD_BYTES, RecordKind};
+use crate::pubsub::feeds::relay::Relay;
 use crate::pubsub::messaging::Messaging;
 use crate::pubsub::tracker::{author_of, invalidation};
 
@@ -134,9 +135,21 @@ impl RemoteListeners {
     }
 
     /// The origins that are known to have no subscriber for a channel.
+    ///
+    /// § An origin confirms a subscription without this node's echo after [`Relay::WAIT_MAX`], so an origin that has
+    /// been silent for nearly that long may have any subscriber. Between two proxies an idle feed is always silent.
     pub(crate) fn origins_without(&self, kind: ChannelKind, channel: &[u8]) -> Vec<NodeId> {
         let feeds = self.feeds.read();
-        feeds.values().filter(|feed| !feed.counts.may_receive(kind, channel)).map(|feed| feed.origin).collect()
+        let is_known = |feed: &&Feed| {
+            feed.updated_at.elapsed() + 2 * Relay::INTERVAL < Relay::WAIT_MAX
+                || self.control.peers.is_relayed(feed.origin)
+        };
+        feeds
+            .values()
+            .filter(|feed| !feed.counts.may_receive(kind, channel))
+            .filter(is_known)
+            .map(|feed| feed.origin)
+            .collect()
     }
 
     /// The sum of a figure over the subscriptions of all origins.

@@ -43,8 +43,8 @@ pub(super) struct Contact {
 }
 
 impl Contact {
-    /// Returns the reason if the node has a gap.
-    pub fn tick(&mut self, sight: &Sight<'_>) -> Option<&'static str> {
+    /// If the node has a gap, returns how long ago that ended, and its reason.
+    pub fn tick(&mut self, sight: &Sight<'_>) -> Option<(Duration, &'static str)> {
         self.met.extend(sight.reachable);
         self.met.retain(|node| sight.servers.contains(node));
         // The servers that are lost may be serving clients on the other side of a partition.
@@ -59,11 +59,14 @@ impl Contact {
         let has_lost_link = !reached.is_subset(sight.reachable) || connect_count != sight.connect_count;
         if self.doubt_ticks > 0 && has_lost_link {
             self.doubt_ticks = 0;
-            Some("this node has stood still, and has lost a link")
+            Some((Duration::ZERO, "this node has stood still, and has lost a link"))
         } else if is_cut_off && (is_overdue || !was_cut_off) {
-            Some("this node has lost its links to most servers")
+            Some((Duration::ZERO, "this node has lost its links to most servers"))
         } else if is_overdue {
-            Some("this node has no link to a node that is running")
+            Some((Duration::ZERO, "this node has no link to a node that is running"))
+        } else if was_cut_off && !is_cut_off {
+            // § Clients have subscribed meanwhile, and all servers that held a waiver may have restarted.
+            Some((sight.since_last_tick, "this node was without its links to most servers"))
         } else {
             None
         }
@@ -104,8 +107,8 @@ mod tests {
             ("a short pause and a failover", [calm, (1, 1900, 3, false), (10, 100, 2, false)], 0),
             ("a long pause that the links survive", [calm, (1, 8000, 3, false), calm], 0),
             ("a long pause that a link does not", [calm, (1, 8000, 3, false), (10, 100, 2, false)], 1),
-            ("a short partition", [calm, (10, 100, 1, false), calm], 1),
-            ("a long partition", [calm, (100, 100, 1, false), calm], 3),
+            ("a short partition", [calm, (10, 100, 1, false), calm], 2),
+            ("a long partition", [calm, (100, 100, 1, false), calm], 4),
             ("one broken link", [calm, (100, 100, 2, true), calm], 2),
         ] {
             assert_eq!(gap_count(&phases), expected, "{case}");

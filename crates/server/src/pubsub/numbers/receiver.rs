@@ -11,7 +11,8 @@ use kvorum_topology::NodeId;
 use crate::pubsub::feeds::Relay;
 use crate::pubsub::messaging::Messaging;
 use crate::pubsub::numbers::contact::{Contact, Sight};
-use crate::pubsub::numbers::records::{Receipt, Stamp, Tally};
+use crate::pubsub::numbers::kept_waivers::KeptWaivers;
+use crate::pubsub::numbers::records::{Receipt, Stamp, Tally, Waiver};
 
 /// Beyond this, the sequence that was heard longest ago is forgotten. Its process has most likely ended.
 const SEQUENCES_MAX: usize = 4096;
@@ -21,6 +22,7 @@ const SEQUENCES_MAX: usize = 4096;
 pub struct ReceivedNumbers {
     sequences: SortedMap<u64, Position>,
     record_count: u64,
+    waivers: KeptWaivers,
 }
 
 #[derive(Debug, Default)]
@@ -42,6 +44,22 @@ impl ReceivedNumbers {
         let receipt = Receipt { from: control.replicas.node(), sequence: stamp.sequence, number: stamp.number };
         // If the receipt is dropped, the peer sends another tally.
         control.peers.send_record(from, &[&receipt.encode()]);
+    }
+
+    pub fn take_receipt(&mut self, receipt: Receipt, messaging: &Messaging<'_>) {
+        messaging.sent_numbers.take_receipt(receipt);
+        self.waivers.take_receipt(receipt);
+    }
+
+    pub fn take_waiver(&mut self, waiver: Waiver, messaging: &Messaging<'_>) {
+        self.waivers.keep(waiver, &messaging.local.control);
+    }
+
+    /// To be called about every [`Relay::INTERVAL`].
+    pub fn pass_on_waivers(&mut self, reachable: &BTreeSet<NodeId>, messaging: &Messaging<'_>) {
+        for tally in self.waivers.pass_on(reachable, &messaging.local.control) {
+            self.advance(tally.previous, tally.stamp, messaging);
+        }
     }
 
     /// The record with this stamp was sent behind the message with the number `previous`.
@@ -68,8 +86,8 @@ impl Messaging<'_> {
         loop {
             let reachable = self.local.control.peers.reachable_with_proxies();
             let now = Boottime::now();
-            if let Some(reason) = contact.tick(&self.look(now.saturating_since(last_tick), &reachable)) {
-                self.note_missed_messages(Duration::ZERO, reason);
+            if let Some((age, reason)) = contact.tick(&self.look(now.saturating_since(last_tick), &reachable)) {
+                self.note_missed_messages(age, reason);
             }
             last_tick = now;
             self.send_tallies(&reachable);

@@ -7,7 +7,8 @@ use std::time::Duration;
 
 use kvorum_control::plane::ControlPlane;
 use kvorum_runtime::clock::Boottime;
-use kvorum_runtime::collections::SortedMap;
+use kvorum_runtime::collections::{CollectTree, SortedMap};
+use kvorum_runtime::feature::Feature;
 use kvorum_runtime::random;
 use kvorum_topology::NodeId;
 use parking_lot::Mutex;
@@ -18,10 +19,13 @@ use crate::pubsub::feeds::Relay;
 use crate::pubsub::messaging::Messaging;
 use crate::pubsub::numbers::contact::STANDSTILL_MAX;
 use crate::pubsub::numbers::held::{HOLDING_STANDSTILL, HeldMessages};
-use crate::pubsub::numbers::records::{Receipt, Stamp, Tally};
+use crate::pubsub::numbers::records::{Receipt, Stamp, Tally, Waiver};
+use crate::pubsub::numbers::witnesses::Witnesses;
 
 /// Publishers stop waiting for a peer that has sent no receipt for so many ticks, although it still has a link.
 const SILENT_TICKS_MAX: u32 = 30;
+/// A publisher is closed if its waiver has found no majority in this time.
+const WAIVER_WAIT_MAX: Duration = Duration::from_secs(3);
 /// A peer that has not confirmed all messages gets a tally every so many ticks, and so finds a loss at the end.
 const TALLY_TICKS: u32 = 5;
 /// The size of a window. A larger one fills the queues of a small node, and a smaller one costs more round trips.
@@ -38,6 +42,12 @@ pub struct SentNumbers {
     /// Notified when a wait for receipts may have ended.
     progress: watch::Sender<()>,
 }
+
+/// Other nodes may have missed a message, and would never learn of it if this node ended now. § Its publisher must
+/// get no reply.
+#[derive(Debug, thiserror::Error)]
+#[error("this node is cut off from most servers, and cannot confirm a published message")]
+pub struct CutOff;
 
 /// A message is for all peers, with these exceptions.
 #[derive(Debug, Clone)]
@@ -62,6 +72,9 @@ struct Sequence {
     /// When this node was last known to run.
     awake_at: Boottime,
     held: Option<HeldMessages>,
+    /// At the last tick, some server or proxy of the cluster was not among `peers`.
+    lacks_peers: bool,
+    witnesses: Witnesses,
 }
 
 /// A reachable server or proxy.
@@ -71,6 +84,8 @@ struct Peer {
     is_answering: bool,
     /// By client id, the last message whose receipt that publisher needs. Confirmed messages are removed.
     dues: SortedMap<u64, u64>,
+    /// The last message that it may have needed, and whose publisher does not wait for its receipt.
+    waived: u64,
     /// The bytes in the current window, and the number of the message that filled the previous one.
     window_bytes: usize,
     window_end: u64,
@@ -91,6 +106,8 @@ impl Default for SentNumbers {
             skipped: SortedMap::new(),
             awake_at: Boottime::now(),
             held: None,
+            lacks_peers: false,
+            witnesses: Witnesses::default(),
         };
         Self { sequence: Mutex::new(sequence), progress: watch::Sender::new(()) }
     }
@@ -137,8 +154,9 @@ impl Messaging<'_> {
     }
 
     /// § Call this before the client with the id `publisher` gets its reply. It waits until that client's messages have
-    /// been delivered on the peers, so that this node's death cannot lose them. Cancel-safe.
-    pub(crate) async fn await_receipts(&self, publisher: u64) {
+    /// been delivered on the peers or are covered by a waiver, so that this node's death cannot lose them unnoticed.
+    /// Cancel-safe.
+    pub(crate) async fn await_receipts(&self, publisher: u64) -> Result<(), CutOff> {
         let SentNumbers { sequence, progress } = self.sent_numbers;
         let mut changes = progress.subscribe();
         while sequence.lock().held.is_some() {
@@ -153,6 +171,22 @@ impl Messaging<'_> {
         {
             changes.changed().await.expect("the sender is in `self`");
         }
+        let Some(version) = sequence.lock().ask_for_witnesses(&self.local.control) else { return Ok(()) };
+        let witnessed = async {
+            while sequence.lock().witnesses.witnessed < version {
+                changes.changed().await.expect("the sender is in `self`");
+            }
+        };
+        tokio::time::timeout(WAIVER_WAIT_MAX, witnessed).await.map_err(|_| CutOff)
+    }
+
+    pub(crate) fn take_waivers_receipt(&self, receipt: Receipt) {
+        let mut sequence = self.sent_numbers.sequence.lock();
+        if receipt.sequence == sequence.id {
+            sequence.witnesses.confirm(receipt.from, receipt.number);
+            sequence.count_witnesses(&self.local.control);
+            self.sent_numbers.progress.send_replace(());
+        }
     }
 
     /// To be called every [`Relay::INTERVAL`].
@@ -164,18 +198,63 @@ impl Messaging<'_> {
         if sequence.held.as_mut().is_some_and(|held| held.tick(reachable)) {
             sequence.send_held(now, control);
         }
-        sequence.peers.retain(|node, _| reachable.contains(node));
-        let number = sequence.number;
-        for node in reachable.iter().filter(|node| **node != control.replicas.node()) {
-            if sequence.peers.entry(*node).or_default().tick(number) {
-                sequence.send_tally(*node, control);
-            }
+        sequence.follow_links(reachable, control);
+        if sequence.witnesses.witnessed < sequence.witnesses.asked {
+            sequence.send_waiver(control);
         }
         self.sent_numbers.progress.send_replace(());
     }
 }
 
 impl Sequence {
+    /// Updates the peers, and sends the tallies that are due.
+    fn follow_links(&mut self, reachable: &BTreeSet<NodeId>, control: &ControlPlane) {
+        for (_, peer) in self.peers.iter_mut().filter(|(node, _)| !reachable.contains(node)) {
+            peer.stop_awaiting(&mut self.witnesses);
+        }
+        self.peers.retain(|node, _| reachable.contains(node));
+        let number = self.number;
+        for node in reachable.iter().filter(|node| **node != control.replicas.node()) {
+            let peer = self.peers.entry(*node).or_insert_with(|| Peer { waived: number, ..Peer::default() });
+            if peer.tick(number, &mut self.witnesses) {
+                self.send_tally(*node, control);
+            }
+        }
+        let topology = control.replicas.topology();
+        self.lacks_peers =
+            topology.nodes().keys().chain(topology.proxies().keys()).any(|node| !reachable.contains(node));
+    }
+
+    /// The version of the waiver that a majority must hold before a publisher is answered, unless it does already.
+    fn ask_for_witnesses(&mut self, control: &ControlPlane) -> Option<u64> {
+        let version = self.witnesses.version;
+        if version <= self.witnesses.witnessed || control.replicas.topology().level() < Feature::Waivers.level() {
+            return None;
+        }
+        if self.witnesses.asked < version {
+            self.send_waiver(control);
+        }
+        Some(version)
+    }
+
+    fn send_waiver(&mut self, control: &ControlPlane) {
+        let from = control.replicas.node();
+        let in_touch = self.peers.iter().filter(|(_, peer)| peer.is_answering && peer.confirmed >= peer.waived);
+        let spared = in_touch.map(|(node, _)| *node).chain([from]).collect_tree();
+        let stamp = Stamp { number: self.witnesses.number, ..self.stamp(Boottime::now()) };
+        self.witnesses.asked = self.witnesses.version;
+        let waiver = Waiver { from, stamp, version: self.witnesses.version, spared }.encode();
+        for server in control.replicas.topology().nodes().keys().filter(|server| **server != from) {
+            control.peers.send_record(*server, &[&waiver]);
+        }
+        self.count_witnesses(control);
+    }
+
+    fn count_witnesses(&mut self, control: &ControlPlane) {
+        let servers = control.replicas.topology().nodes().keys().copied().collect_tree();
+        self.witnesses.count(control.replicas.node(), &servers, control.peers.refusing_server());
+    }
+
     /// Begins to hold the messages if this node has stood still.
     fn note_awake(&mut self, now: Boottime, control: &ControlPlane) {
         let standstill = now.saturating_since(std::mem::replace(&mut self.awake_at, now));
@@ -197,11 +276,17 @@ impl Sequence {
         self.skip(&addressees.skipped, control);
         let stamp = self.draw(now);
         let bytes = MESSAGE_OVERHEAD_BYTES + parts.iter().map(|part| part.len()).sum::<usize>();
+        if self.lacks_peers {
+            self.witnesses.waive(stamp.number);
+        }
         for (node, peer) in self.peers.iter_mut().filter(|(node, _)| is_for(**node)) {
             peer.add_to_window(stamp.number, bytes);
             let is_awaited = peer.confirmed < peer.window_end || !addressees.uninterested.contains(node);
             if is_awaited && let Some(publisher) = addressees.publisher {
                 peer.dues.insert(publisher, stamp.number);
+                if !peer.is_answering {
+                    peer.stop_awaiting(&mut self.witnesses);
+                }
             }
         }
         let head = stamp.encode();
@@ -249,7 +334,9 @@ impl Sequence {
         let is_queued = control.peers.send_record(node, &[&tally.encode()]);
         if let Some(peer) = self.peers.get_mut(&node) {
             peer.tallied = self.number;
-            peer.is_answering &= is_queued;
+            if !is_queued {
+                peer.stop_awaiting(&mut self.witnesses);
+            }
         }
     }
 }
@@ -257,7 +344,17 @@ impl Sequence {
 impl Peer {
     /// The message whose receipt the client with the id `publisher` has to wait for.
     fn owed(&self, publisher: u64) -> Option<u64> {
-        self.dues.get(&publisher).copied().filter(|_| self.is_answering)
+        self.dues.get(&publisher).copied()
+    }
+
+    /// § The publishers that were waiting for this peer need a waiver instead.
+    fn stop_awaiting(&mut self, witnesses: &mut Witnesses) {
+        self.is_answering = false;
+        self.waived = self.dues.values().copied().fold(self.waived, u64::max);
+        if !self.dues.is_empty() {
+            witnesses.waive(self.waived);
+        }
+        self.dues.clear();
     }
 
     fn add_to_window(&mut self, number: u64, bytes: usize) {
@@ -269,14 +366,13 @@ impl Peer {
     }
 
     /// Returns whether a tally is to be sent. `number` is that of the last message.
-    fn tick(&mut self, number: u64) -> bool {
+    fn tick(&mut self, number: u64, witnesses: &mut Witnesses) -> bool {
         if self.is_answering && self.confirmed == number {
             return false;
         }
         self.silent_ticks = self.silent_ticks.saturating_add(1);
         if self.silent_ticks > SILENT_TICKS_MAX {
-            self.is_answering = false;
-            self.dues.clear();
+            self.stop_awaiting(witnesses);
         }
         !self.is_answering || self.silent_ticks.is_multiple_of(TALLY_TICKS)
     }
