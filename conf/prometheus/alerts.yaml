@@ -68,7 +68,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.job }} is sealed, and refuses writes"
-          description: Finish or cancel `kvorum cluster promote` at its standby. If that is lost, use --force here.
+          description: Its standby is being promoted, or was by force. `kvorum cluster status` here names the next step.
 
       - alert: KvorumNodeDown
         expr: up{job=~".*kvorum.*"} == 0

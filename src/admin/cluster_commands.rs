@@ -89,6 +89,11 @@ pub enum ClusterCommand {
     },
     /// Stop keeping log for a standby that is gone for good.
     ForgetStandby(NodeFlags),
+    /// Stop trying to reach an old source that is gone for good.
+    ///
+    /// After a forced promotion, a cluster tries to stop its old source's writes until it succeeds or gets this
+    /// command. If the old source returns afterwards, it takes writes.
+    ForgetSource(NodeFlags),
     /// Give the slots of groups that have lost their quorum for good to new, empty groups.
     ///
     /// This deletes the keys of those groups, also on the surviving nodes. Without --yes it only lists the groups, and
@@ -241,6 +246,7 @@ impl ClusterCommand {
             | Self::Promote { node, .. }
             | Self::Follow { node, .. }
             | Self::ForgetStandby(node)
+            | Self::ForgetSource(node)
             | Self::RecordBackup(node)
             | Self::ResetGroups(ResetGroupsFlags { node, .. })
             | Self::PauseRebalance(node)
@@ -283,6 +289,7 @@ pub fn run_cluster(command: ClusterCommand, access: &Access) -> Result<String, S
         ClusterCommand::Promote { node, flags } => Side::at(node.node, access)?.promote(&flags),
         ClusterCommand::Follow { node, flags } => Side::at(node.node, access)?.follow(&flags),
         ClusterCommand::ForgetStandby(node) => Side::at(node.node, access)?.forget_standby(),
+        ClusterCommand::ForgetSource(node) => Side::at(node.node, access)?.forget_source(),
         ClusterCommand::AcceptLoss(flags) => accept_loss(&flags),
     }
 }

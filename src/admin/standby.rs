@@ -1,4 +1,4 @@
-//! `kvorum cluster promote`, `follow` and `forget-standby`.
+//! `kvorum cluster promote`, `follow`, `forget-standby` and `forget-source`.
 //!
 //! Each order is safe to repeat, and the cluster carries it out by itself (`standby/orders.rs`). § A URL holds a
 //! password, and is never printed.
@@ -11,6 +11,7 @@ use kvorum_control::plane::Failure;
 use kvorum_control::standby::OrderError;
 use kvorum_protocol::slot::SlotSet;
 use kvorum_runtime::clock::{Timestamp, utc};
+use kvorum_runtime::feature::Feature;
 use kvorum_topology::{ClusterStatus, PairStatus, PromotionStep, RoleName};
 use kvorum_transfer::client::{Access, ClientError, Connection, is_confirmed, say};
 
@@ -32,12 +33,16 @@ pub(super) struct PromoteFlags {
     /// Do not ask for confirmation.
     #[arg(long)]
     yes: bool,
-    /// Take writes without asking the other cluster, because it is lost. Its latest writes may be missing.
+    /// Take writes without waiting for the other cluster, because it is lost. Its latest writes may be missing. The
+    /// source is made to refuse writes as soon as it can be reached.
     #[arg(long)]
     force: bool,
     /// With --force, promote even if slots are missing because their copy is unfinished. They are left without keys.
     #[arg(long, requires = "force")]
     accept_missing: bool,
+    /// With --force, let the source keep taking writes, for a drill.
+    #[arg(long, requires = "force")]
+    leave_source: bool,
     /// Cancel an unfinished promotion, so that the source takes writes again.
     #[arg(long, conflicts_with = "force")]
     cancel: bool,
@@ -62,7 +67,7 @@ pub(super) struct FollowFlags {
 
 /// What a forced promotion gives up.
 struct Loss {
-    /// The source's writes since then. `None` for a sealed cluster, which gives up those of its standby.
+    /// The source's writes since then. `None` for a sealed or superseded cluster, which gives up its standby's.
     since: Option<Timestamp>,
     missing_slots: String,
 }
@@ -107,11 +112,20 @@ impl<'a> Side<'a> {
         if self.before.groups.len() == 2 && before.link.as_ref().is_some_and(|link| link.source_groups > 1) {
             say("This cluster has one group, so the old source, which has several, cannot follow it.");
         }
+        let stops_source = before.link.is_some() && !flags.leave_source && self.can_supersede();
+        if is_new && flags.force {
+            say(&self.source_notice(&before, flags));
+        }
         if is_new && !flags.yes {
             let warning = loss.as_ref().map(Loss::warning).unwrap_or_default();
             confirm(&format!("{warning}Make this cluster take the writes, in place of the other?"))?;
         }
-        let options = [flags.force.then_some("FORCE"), flags.accept_missing.then_some("ACCEPT-MISSING"), url];
+        let options = [
+            flags.force.then_some("FORCE"),
+            flags.accept_missing.then_some("ACCEPT-MISSING"),
+            flags.leave_source.then_some("LEAVE-SOURCE"),
+            url,
+        ];
         let words: Vec<&str> = ["STANDBY", "PROMOTE"].into_iter().chain(options.into_iter().flatten()).collect();
         self.order(&words)?;
         let era = before.era + u64::from(is_new);
@@ -128,7 +142,15 @@ impl<'a> Side<'a> {
         }
         let advice = if flags.force {
             // § These are the slots that the groups have really emptied. A copy may have begun or ended meanwhile.
-            loss.map(|loss| Loss { missing_slots: after.emptied_slots.clone(), ..loss }.warning()).unwrap_or_default()
+            let lost = loss.map(|loss| Loss { missing_slots: after.emptied_slots.clone(), ..loss }.warning());
+            let source = if !after.old_sources.is_empty() {
+                "`kvorum cluster status` here shows the old source until it refuses writes.\n"
+            } else if stops_source {
+                "The old source refuses writes.\n"
+            } else {
+                ""
+            };
+            lost.unwrap_or_default() + source
         } else {
             "`kvorum cluster status` at the old source shows whether it reaches this one.\n".to_owned()
         };
@@ -156,6 +178,39 @@ impl<'a> Side<'a> {
     pub fn forget_standby(mut self) -> Result<String, String> {
         self.order(&["STANDBY", "FORGET"])?;
         Ok("This cluster keeps no log for a standby until one connects.\n".to_owned())
+    }
+
+    pub fn forget_source(mut self) -> Result<String, String> {
+        let is_paired = self.before.pair.is_some();
+        self.order(&["STANDBY", "FORGET", "SOURCE"])?;
+        if is_paired {
+            self.watch(&mut |pair| pair.old_sources.is_empty())?;
+        }
+        Ok("This cluster no longer tries to stop an old source's writes.\n".to_owned())
+    }
+
+    fn can_supersede(&self) -> bool {
+        self.before.feature_level >= Feature::Supersession.level()
+    }
+
+    /// What a forced promotion will do about the other cluster.
+    fn source_notice(&self, pair: &PairStatus, flags: &PromoteFlags) -> String {
+        const KEEP_AWAY: &str =
+            "Keep clients away from it, until `kvorum cluster follow --discard` has made it a standby.";
+        match pair.link.as_ref().map(|link| &link.source) {
+            None => format!("This cluster cannot stop the writes of its promoted standby. {KEEP_AWAY}"),
+            Some(source) if flags.leave_source => {
+                format!("The source at {source} is left alone, so both clusters will take writes.")
+            }
+            Some(source) if self.can_supersede() => format!(
+                "This cluster will STOP THE WRITES of the source at {source}, as soon as it can reach it. The source \
+                 keeps its keys.\nFor a drill, --leave-source leaves the source alone."
+            ),
+            Some(source) => format!(
+                "This cluster cannot stop the writes of the source at {source}, because its own upgrade is unfinished. \
+                 {KEEP_AWAY}"
+            ),
+        }
     }
 
     /// Warns if the source could not follow this cluster. Any other refusal is left to the promotion itself.
@@ -267,12 +322,9 @@ impl Loss {
                 let ms = Timestamp::wall_now().0.saturating_sub(since.0);
                 format!("{others} source's writes of the last {ms} ms, since {}, may be missing here.\n", utc(since))
             }
-            None => "Writes that the standby has taken since this cluster was sealed may be missing here.\n".to_owned(),
+            None => "Writes that the standby has taken since its promotion may be missing here.\n".to_owned(),
         };
-        format!(
-            "{keys}{writes}Nothing fences the old cluster: keep clients away from it, until `kvorum cluster follow \
-             --discard` has made it a standby.\n"
-        )
+        keys + &writes
     }
 }
 

@@ -9,8 +9,8 @@
 
 use kvorum_server::Shared;
 use kvorum_topology::{
-    ClusterStatus, Event, FollowStatus, GroupStatus, LinkStatus, ON_CLIENTS_REQUEST, PairStatus, StandbyStatus,
-    StreamStatus, Topology,
+    ClusterStatus, Event, FollowStatus, GroupStatus, LinkStatus, ON_CLIENTS_REQUEST, OldSourceStatus, PairStatus,
+    StandbyStatus, StreamStatus, Topology,
 };
 
 const WITHHELD: &str = "`kvorum cluster status` gives the reason";
@@ -68,11 +68,14 @@ fn withhold_in_link(LinkStatus { trouble, state: _, lag_bytes: _, silent_seconds
 fn withhold_in_pair(pair: &mut PairStatus) {
     #[rustfmt::skip]
     let PairStatus {
-        link, trouble,
+        link, trouble, old_sources,
         role: _, era: _, has_standby: _, is_settled: _, promotion: _, standby_lag_ms: _, emptied_slots: _,
         differing_settings: _,
     } = pair;
     withhold(trouble);
+    for OldSourceStatus { trouble, source: _ } in old_sources {
+        withhold(trouble);
+    }
     if let Some(link) = link {
         #[rustfmt::skip]
         let StandbyStatus {

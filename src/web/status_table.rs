@@ -93,6 +93,9 @@ pub(crate) fn pair_text(pair: &PairStatus) -> String {
             format!("a standby of {} in era {era}: {}, lag {} ms", link.source, link.state.name(), link.lag_ms)
         }
         None if pair.role == RoleName::Sealed => format!("sealed in era {era}, for the promotion of its standby"),
+        None if pair.role == RoleName::Superseded => {
+            format!("superseded in era {era}, because its standby was promoted by force")
+        }
         None if pair.has_standby => {
             let lag = pair.standby_lag_ms.map(|ms| format!(": lag at most {ms} ms")).unwrap_or_default();
             format!("a primary in era {era}, with a standby{lag}")
@@ -109,7 +112,13 @@ pub(crate) fn pair_text(pair: &PairStatus) -> String {
     let missing = link
         .filter(|link| !link.missing_slots.is_empty())
         .map(|link| format!("slots {} are missing", link.missing_slots));
-    [Some(role.as_str()), missing.as_deref(), step, trouble].into_iter().flatten().collect::<Vec<_>>().join("; ")
+    let mut clauses: Vec<_> =
+        [Some(role.as_str()), missing.as_deref(), step, trouble].into_iter().flatten().map(str::to_owned).collect();
+    for old in &pair.old_sources {
+        let reason = old.trouble.as_ref().map(|trouble| format!(" ({trouble})")).unwrap_or_default();
+        clauses.push(format!("still trying to stop the writes of its old source at {}{reason}", old.source));
+    }
+    clauses.join("; ")
 }
 
 /// One clause for each setting that a promotion would change for the clients.

@@ -57,7 +57,8 @@ impl Verdict {
         let critical = troubles.first().map(|_| Severity::Critical);
         troubles.extend(node_warnings(status).into_iter().chain(group_warnings(status)));
         troubles.extend(evict_only_warning(status));
-        troubles.extend(status.pair.as_ref().and_then(pair_warning));
+        troubles.extend(status.pair.as_ref().and_then(old_source_warning));
+        troubles.extend(status.pair.as_ref().filter(|pair| pair.role != RoleName::Superseded).and_then(pair_warning));
         let led = status.groups.iter().filter(|group| group.leader.is_some());
         let unserved_count = SLOT_COUNT.saturating_sub(led.map(|group| group.slot_count as usize).sum());
         let (state, summary) = if status.conditions.iter().any(|own| own.split_from.is_some()) {
@@ -163,7 +164,14 @@ fn critical_troubles(status: &ClusterStatus) -> Vec<Trouble> {
         status.pair.as_ref().filter(|pair| pair.role == RoleName::Sealed).map(|_| Trouble {
             label: "SEALED".to_owned(),
             text: "the cluster is sealed, and refuses writes".to_owned(),
-            advice: Some("Finish or cancel `kvorum cluster promote` at its standby."),
+            advice: Some(
+                "Finish or cancel `kvorum cluster promote` at its standby. If that is lost, use --force here.",
+            ),
+        }),
+        status.pair.as_ref().filter(|pair| pair.role == RoleName::Superseded).map(|_| Trouble {
+            label: "SUPERSEDED".to_owned(),
+            text: "the cluster's standby was promoted by force, so it refuses writes".to_owned(),
+            advice: Some("Back up what you need. `kvorum cluster follow URL --discard` then makes it a standby."),
         }),
         (slot_count != SLOT_COUNT).then(|| Trouble {
             label: format!("{slot_count} of {SLOT_COUNT} slots assigned"),
@@ -275,6 +283,14 @@ fn memory_advice(status: &ClusterStatus) -> &'static str {
     }
 }
 
+fn old_source_warning(pair: &PairStatus) -> Option<Trouble> {
+    pair.old_sources.first().map(|old| Trouble {
+        label: "OLD SOURCE NOT STOPPED".to_owned(),
+        text: format!("the old source at {} may still take writes", old.source),
+        advice: Some("This cluster keeps trying. If that source is gone for good, run `kvorum cluster forget-source`."),
+    })
+}
+
 fn pair_warning(pair: &PairStatus) -> Option<Trouble> {
     if let Some(lag_ms) = pair.standby_lag_ms.filter(|lag_ms| *lag_ms > STANDBY_LAG_MS_MAX) {
         return Some(Trouble {
@@ -337,6 +353,7 @@ mod tests {
             standby_lag_ms: None,
             emptied_slots: String::new(),
             differing_settings: Vec::new(),
+            old_sources: Vec::new(),
         }
     }
 

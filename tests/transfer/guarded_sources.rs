@@ -55,7 +55,7 @@ fn ci_a_standby_without_a_password_takes_the_one_that_its_source_gets_later() {
 fn ci_an_open_cluster_is_not_told_to_follow_a_source_that_needs_a_login() {
     let source = start_source();
     let promoted = start_standby(1, &link_url(&source), &[]);
-    assert_eq!(say(&promoted.nodes[0], "STANDBY PROMOTE FORCE"), "OK");
+    assert_eq!(say(&promoted.nodes[0], "STANDBY PROMOTE FORCE LEAVE-SOURCE"), "OK");
     wait_for_reply(&promoted.nodes[0], "SET kept 2", "OK");
     assert_eq!(say(&promoted.nodes[0], "CONFIG SET requirepass west"), "OK");
     fail(&source, &["cluster", "follow", &link_url(&promoted), "--discard", "--yes"], REFUSAL);

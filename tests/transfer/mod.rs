@@ -30,6 +30,7 @@ mod standby_copies;
 mod standby_faults;
 mod standby_going_back;
 mod standby_obstacles;
+mod standby_old_sources;
 mod standby_promotions;
 mod standby_reports;
 mod standby_switch;

@@ -74,7 +74,7 @@ fn ci_a_forced_promotion_outlasts_the_flag_and_the_old_source_rejoins_by_discard
     wait_for_trouble(&new.nodes[0], "cannot reach");
     assert_eq!(say(&old.nodes[0], "SET {t}lost 1"), "OK");
     assert!(say(&new.nodes[0], "STANDBY PROMOTE").contains("use --force"));
-    let printed = succeed(&new, &["cluster", "promote", "--force", "--yes"]);
+    let printed = succeed(&new, &["cluster", "promote", "--force", "--leave-source", "--yes"]);
     assert!(printed.contains("may be missing"), "{printed}");
     assert_eq!(say(&new.nodes[0], "INCR {t}new"), "1");
 
@@ -163,7 +163,7 @@ fn reach_from_afar(cluster: &Cluster) -> (Vec<Relay>, String) {
     (relays, url)
 }
 
-fn leader_of_group(cluster: &Cluster, group: u64) -> usize {
+pub(super) fn leader_of_group(cluster: &Cluster, group: u64) -> usize {
     let find = || -> Option<usize> {
         let status = status(&cluster.nodes[0]);
         let found = status["groups"].as_array()?.iter().find(|found| found["id"] == group)?;

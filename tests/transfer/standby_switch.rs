@@ -170,7 +170,7 @@ fn ci_discarded_keys_are_neither_served_nor_promoted() {
     let old = Cluster::start(1, &[]);
     wait_for_reply(&old.nodes[0], "SET k old", "OK");
     let new = start_standby(1, &url_of([old.nodes[0].address()]), &[]);
-    succeed(&new, &["cluster", "promote", "--force", "--yes"]);
+    succeed(&new, &["cluster", "promote", "--force", "--leave-source", "--yes"]);
     // A copy needs three round trips.
     let relay = Relay::start(&new.nodes[0], Duration::from_secs(2));
     succeed(&old, &["cluster", "follow", &url_of([relay.address]), "--discard", "--yes"]);

@@ -16,6 +16,8 @@ pub enum Feature {
     ClusterPause,
     /// A node leaves a waiver with the servers before it answers a publisher without some node's receipt.
     Waivers,
+    /// A cluster that is promoted by force remembers its old source, and supersedes it.
+    Supersession,
 }
 
 /// How entries and topologies below the floor differ. § They are applied as they first were, for ever: followers and

@@ -45,9 +45,15 @@ pub const STANDBY_PROMOTIONS: Scenario =
 pub const STANDBY_CANCELS: Scenario =
     Scenario { name: "standby-cancels", disturb: |world| Pair::run(world, 1, cancels), ..STANDBY_BATCHES };
 
+/// Forced promotions back and forth. Both sides lose a leader while the old source, which moves slots, is stopped.
+pub const STANDBY_SUPERSESSIONS: Scenario =
+    Scenario { name: "standby-supersessions", disturb: |world| Pair::run(world, 2, supersessions), ..SOURCE };
+
 const SOURCE: Scenario = Scenario { standby_log_bytes: Some(512 << 20), ..Scenario::plain() };
 const CACHE: Option<(u64, EvictionPolicy)> = Some((64 << 10, EvictionPolicy::VolatileLru));
 const ONE_COPY: u64 = SLOT_COUNT as u64;
+/// How long a stopped source is watched. Longer than a crashed node stays down.
+const SUPERSEDED_MS: u64 = 800;
 const FAULT_COUNT: ByLength = ByLength { short: 5, long: 20 };
 const ROUND_COUNT: ByLength = ByLength { short: 2, long: 5 };
 
@@ -177,6 +183,42 @@ fn cancels(pair: &mut Pair<'_>) -> Result<(), String> {
     pair.cut_lines(|_| false);
     pair.worlds[1].network.mend();
     finish_promotion(pair)
+}
+
+fn supersessions(pair: &mut Pair<'_>) -> Result<(), String> {
+    for _ in 0..ROUND_COUNT.get() {
+        pair.check(ONE_COPY)?;
+        let old = pair.source;
+        let new = 1 - old;
+        pair.lose_source();
+        pair.order(new, Order::Force)?;
+        pair.until("the promoted cluster to take writes", |pair| pair.is_writable(new))?;
+        pair.until("all nodes to know the old source", |pair| count_stopping(pair, new) == SOURCE.nodes)?;
+        move_on(pair, slot_of("counter0"));
+        pair.cut_lines(|_| false);
+        for side in [new, old] {
+            let ms = pair.worlds[side].chance.below(200);
+            pair.pass(ms)?;
+            crash_leader(pair.worlds[side]);
+        }
+        let is_up = |pair: &Pair<'_>| pair.worlds[new].seen().len() == SOURCE.nodes;
+        pair.until("the attempts to end", |pair| is_up(pair) && count_stopping(pair, new) == 0)?;
+        for _ in 0..SUPERSEDED_MS {
+            if pair.is_writable(old) {
+                return Err("the old source takes writes after the attempts have ended".to_owned());
+            }
+            pair.pass(1)?;
+        }
+        pair.source = new;
+        pair.order(old, Order::Discard)?;
+    }
+    pair.check(ONE_COPY)
+}
+
+/// The nodes that know of an old source.
+fn count_stopping(pair: &Pair<'_>, side: usize) -> usize {
+    let all = pair.worlds[side].seen();
+    all.iter().filter(|seen| !seen.control.replicas.newest_topology().old_sources().is_empty()).count()
 }
 
 /// Returns as soon as the standby has logged the promotion's beginning.

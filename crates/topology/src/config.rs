@@ -153,8 +153,11 @@ impl Topology {
         if uses_level_5 {
             postcard::to_extend(&(&*self.followed, &*self.pairing), &mut bytes).expect(ENCODES);
         }
-        if !self.source_settings.is_empty() {
+        if !self.source_settings.is_empty() || !self.old_sources.is_empty() {
             postcard::to_extend(&*self.source_settings, &mut bytes).expect(ENCODES);
+        }
+        if !self.old_sources.is_empty() {
+            postcard::to_extend(&*self.old_sources, &mut bytes).expect(ENCODES);
         }
         bytes
     }
@@ -175,7 +178,10 @@ impl Topology {
                     postcard::take_from_bytes(rest)?;
             }
             if !rest.is_empty() {
-                self.source_settings = Arc::new(postcard::from_bytes(rest)?);
+                (*Arc::make_mut(&mut self.source_settings), rest) = postcard::take_from_bytes(rest)?;
+            }
+            if !rest.is_empty() {
+                self.old_sources = Arc::new(postcard::from_bytes(rest)?);
             }
             self.key_rollout = key_rollout;
             self.losses = losses;

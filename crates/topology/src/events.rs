@@ -118,7 +118,12 @@ impl Topology {
             MetaOp::ConfirmMove { .. } | MetaOp::AddProxy { .. } | MetaOp::ForgetProxies { .. } => return None,
             MetaOp::RecordBackup { .. } | MetaOp::Follow(_) => return None,
             MetaOp::CopyDefinitions { .. } | MetaOp::NoteSourceSettings { .. } => return None,
-            MetaOp::Pair(_) => (self.role_changed(before)?, ""),
+            MetaOp::Pair(_) | MetaOp::SupersedeSource(_) => (self.role_changed(before)?, ""),
+            MetaOp::ForgetOldSource { promotion } => {
+                let old = before.old_sources().iter().find(|old| old.promotion == *promotion)?;
+                let text = format!("the attempts to stop the old source at {} have ended", old.at.login);
+                (bounded(&text), "it refuses writes, or an operator has given it up")
+            }
             MetaOp::AbortMove { id, again } => self.given_up(*id, *again)?,
             MetaOp::FinishMove { id, .. } => (self.ended(before, *id)?, ""),
             MetaOp::MakeGroup { why, .. } => {

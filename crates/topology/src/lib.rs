@@ -29,6 +29,7 @@ mod move_jobs;
 mod moves;
 #[cfg(test)]
 mod moves_tests;
+mod old_sources;
 mod orders;
 mod pair_status;
 mod pairing;
@@ -78,9 +79,10 @@ pub use move_jobs::{DISSOLVED, SLOTS_NAMED};
 #[cfg(debug_assertions)]
 pub use moves::MOVE_TRIES_MAX;
 pub use moves::{Move, MoveEnd, MoveState};
+pub use old_sources::OldSource;
 pub use orders::Order;
-pub use pair_status::{PairStatus, PromotionStep, RoleName, SettingDifference, StandbyStatus};
-pub use pairing::{Counterpart, Lineage, Login, Pairing, Promotion, RemoteTask, Role, Task};
+pub use pair_status::{OldSourceStatus, PairStatus, PromotionStep, RoleName, SettingDifference, StandbyStatus};
+pub use pairing::{Counterpart, ForcedPromotion, Lineage, Login, Pairing, Promotion, RemoteTask, Role, Task};
 pub use plan::{Founder, FoundingPlan, Intent, PlanError, PlanSeed, PlanWarning, REPLICA_COUNT_MAX};
 pub use proxies::{ClientTag, ProxyInfo};
 pub use route::{Route, RouteTable};

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use kvorum_protocol::slot::{SLOT_COUNT, Slot};
 use kvorum_runtime::clock::Timestamp;
-use kvorum_runtime::feature::FLOOR_LEVEL;
+use kvorum_runtime::feature::{FLOOR_LEVEL, Feature};
 use serde::{Deserialize, Serialize};
 
 use super::{
@@ -268,6 +268,12 @@ pub enum MetaOp {
     RaiseLevelWithFills {
         level: u16,
     },
+    /// Like `Pair`, for a forced promotion. The source becomes an old source, whose writes are to be stopped.
+    SupersedeSource(Box<super::Pairing>),
+    /// The old source of this promotion refuses writes, or an operator has given it up.
+    ForgetOldSource {
+        promotion: super::ForcedPromotion,
+    },
 }
 
 /// What an applied entry did.
@@ -389,6 +395,10 @@ impl MetaOp {
             Self::Found(_) | Self::UpdateAddress { .. } | Self::RaiseLevel { .. } | Self::RaiseLevelWithFills { .. }
         ) {
             FIRST_LEVEL
+        } else if let Self::Pair(next) = self {
+            next.role.level()
+        } else if matches!(self, Self::SupersedeSource(_) | Self::ForgetOldSource { .. }) {
+            Feature::Supersession.level()
         } else {
             FLOOR_LEVEL
         }

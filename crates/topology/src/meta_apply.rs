@@ -54,6 +54,8 @@ impl Topology {
         let outcome = match self.check_role(op)? {
             MetaOp::Follow(next) => self.follow(next)?,
             MetaOp::Pair(next) => self.pair(next)?,
+            MetaOp::SupersedeSource(next) => self.supersede_source(next)?,
+            MetaOp::ForgetOldSource { promotion } => self.forget_old_sources(&|old| old.promotion == *promotion),
             MetaOp::CopyDefinitions { generation, definitions } => self.copy_definitions(*generation, definitions),
             MetaOp::NoteSourceSettings { generation, values } => self.note_source_settings(*generation, values)?,
             MetaOp::Found(plan) if plan.topology().cluster_id == self.cluster_id => MetaOutcome::Unchanged,

@@ -23,6 +23,17 @@ pub struct PairStatus {
     pub emptied_slots: String,
     /// On a standby: the cluster-wide settings that its source had otherwise, when it last answered.
     pub differing_settings: Vec<SettingDifference>,
+    /// After a forced promotion: the sources whose writes this cluster still tries to stop. Release 0.8 sends no list.
+    #[serde(default)]
+    pub old_sources: Vec<OldSourceStatus>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct OldSourceStatus {
+    /// The source's addresses.
+    pub source: String,
+    /// Why the last attempt has failed.
+    pub trouble: Option<String>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -38,6 +49,7 @@ pub enum RoleName {
     Primary,
     Sealed,
     Standby,
+    Superseded,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]

@@ -5,15 +5,19 @@
 //!              ^─────── lift ─────┘
 //! standby:  Standby ── Task::Seal ──> Primary, with Task::GiveWay
 //!              ^── Task::Lift ──┘
+//! by force: Primary or Sealed ── supersede ──> Superseded ── copy ──> Standby
 //! ```
 //!
 //! § The standby's meta group alone decides whether a promotion is committed or cancelled, and the source stays
 //! *sealed* (refuses writes) until it learns the decision. So the two clusters never take writes at the same time.
+//!
+//! A forced promotion does not wait for the source. The promoted cluster *supersedes* the source when it reaches it
+//! (`old_sources.rs`).
 
 use std::fmt;
 use std::sync::Arc;
 
-use kvorum_runtime::feature::Formerly;
+use kvorum_runtime::feature::{FLOOR_LEVEL, Feature, Formerly};
 use serde::{Deserialize, Serialize};
 
 use super::ids::ClusterId;
@@ -55,13 +59,22 @@ pub enum Role {
     Primary,
     Sealed(Promotion),
     Standby(Counterpart),
+    /// A standby was promoted by force. The cluster refuses writes and keeps its keys, until an operator decides.
+    Superseded(ForcedPromotion),
 }
 
-/// One attempt at a planned promotion. Later attempts of a standby have higher numbers.
+/// One attempt at a promotion. Later attempts of a standby have higher numbers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Promotion {
     pub of: ClusterId,
     pub number: u64,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ForcedPromotion {
+    pub id: Promotion,
+    /// The era that the promotion has begun.
+    pub era: u64,
 }
 
 /// The other cluster of a pair.
@@ -106,6 +119,21 @@ pub enum Task {
     GiveWay(Counterpart),
 }
 
+impl Role {
+    /// The promotion that a source's groups log as the reason to refuse writes.
+    pub fn seal(&self) -> Option<Promotion> {
+        match self {
+            Self::Sealed(promotion) => Some(*promotion),
+            Self::Superseded(promotion) => Some(promotion.id),
+            Self::Primary | Self::Standby(_) => None,
+        }
+    }
+
+    pub(super) fn level(&self) -> u16 {
+        if matches!(self, Self::Superseded(_)) { Feature::Supersession.level() } else { FLOOR_LEVEL }
+    }
+}
+
 impl Pairing {
     pub fn source(&self) -> Option<&Counterpart> {
         if let Role::Standby(source) = &self.role { Some(source) } else { None }
@@ -135,7 +163,7 @@ impl Pairing {
         let is_free = match self.role {
             Role::Primary => true,
             Role::Sealed(other) => other.of == promotion.of,
-            Role::Standby(_) => false,
+            Role::Standby(_) | Role::Superseded(_) => false,
         };
         if is_free && !self.has_seen(promotion) {
             self.last_promotion = Some(promotion);
@@ -150,6 +178,19 @@ impl Pairing {
         }
         if self.role == Role::Primary && !self.has_seen(promotion) {
             self.last_promotion = Some(promotion);
+        }
+    }
+
+    /// Makes a source refuse writes for good, § unless its own era is as late as the promotion's.
+    pub fn supersede(&mut self, promotion: ForcedPromotion) {
+        match &mut self.role {
+            Role::Primary | Role::Sealed(_) if self.era < promotion.era => {
+                // § This cluster may have writes that the promoted one lacks, so it can follow only after a full copy.
+                self.is_as_sealed = false;
+                self.take_role(Role::Superseded(promotion));
+            }
+            Role::Superseded(known) => known.era = known.era.max(promotion.era),
+            Role::Primary | Role::Sealed(_) | Role::Standby(_) => (),
         }
     }
 
@@ -195,7 +236,7 @@ impl Topology {
         self.pairing.role == Role::Primary
     }
 
-    /// Whether the role of a standby or a sealed source is in effect. § Only a primary starts slot moves, and another
+    /// Whether a role that refuses writes is in effect. § Only a primary starts slot moves, and another
     /// role takes effect only when the last move has ended.
     pub fn is_read_only(&self) -> bool {
         !self.is_primary() && self.moves.is_empty()
@@ -218,6 +259,20 @@ impl Topology {
         }
         if next.generation != self.pairing.generation {
             self.source_settings = Arc::default();
+        }
+        match &next.role {
+            // § A cluster must never stop the writes of the source that it follows.
+            Role::Standby(source) => {
+                self.forget_old_sources(&|old| old.at.lineage.cluster == source.lineage.cluster);
+            }
+            // Every write is lost until the last move has ended, so no further slot is copied.
+            Role::Superseded(_) => {
+                for id in Vec::from_iter(self.moves.keys().copied()) {
+                    // A committed move cannot be aborted, and is about to end.
+                    let _ = self.abort_move(id, false);
+                }
+            }
+            Role::Primary | Role::Sealed(_) => (),
         }
         self.pairing = Arc::new(next.clone());
         Ok(MetaOutcome::Changed)
@@ -243,6 +298,7 @@ impl Topology {
             Role::Primary => format!("the cluster takes writes, in era {}", self.pairing.era),
             Role::Sealed(_) => "the cluster is sealed for the promotion of its standby".to_owned(),
             Role::Standby(source) => format!("the cluster is a standby of {}", source.login),
+            Role::Superseded(_) => "the cluster refuses writes, because its standby was promoted by force".to_owned(),
         })
     }
 }
@@ -280,5 +336,23 @@ mod tests {
         pairing.lift(second);
         pairing.seal(second);
         assert_eq!(pairing.role, Role::Primary);
+    }
+
+    #[test]
+    fn only_a_later_era_supersedes_a_source_and_no_step_of_a_planned_promotion_undoes_that() {
+        let id = Promotion { of: ClusterId([1; 16]), number: 1 };
+        let mut pairing = Pairing { era: 3, ..Pairing::default() };
+        pairing.supersede(ForcedPromotion { id, era: 3 });
+        assert_eq!(pairing.role, Role::Primary);
+        pairing.seal(id);
+        pairing.supersede(ForcedPromotion { id, era: 4 });
+        let superseded = pairing.clone();
+        assert_eq!((&pairing.role, pairing.is_as_sealed), (&Role::Superseded(ForcedPromotion { id, era: 4 }), false));
+
+        let login = Login { addresses: Vec::new(), user: None, password: None, has_tls: false };
+        pairing.lift(id);
+        pairing.seal(Promotion { number: 2, ..id });
+        pairing.give_way(id, &Counterpart { login, lineage: Lineage { cluster: id.of, era: 4, reset_count: 0 } });
+        assert_eq!(pairing, superseded);
     }
 }

@@ -291,6 +291,7 @@ fn lay_out(
         followed: Default::default(),
         pairing: Default::default(),
         source_settings: Default::default(),
+        old_sources: Default::default(),
         zones: Zones::default(),
         indexes: std::sync::Arc::default(),
     };

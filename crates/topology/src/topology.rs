@@ -158,6 +158,9 @@ pub struct Topology {
     /// Encoded after `pairing`, once it is in use.
     #[serde(skip)]
     pub(super) source_settings: Arc<super::ConfigValues>,
+    /// Encoded after `source_settings`, while there are any.
+    #[serde(skip)]
+    pub(super) old_sources: Arc<Vec<super::OldSource>>,
 }
 
 /// Why bytes from the disk or a peer are not a topology.

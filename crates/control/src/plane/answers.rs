@@ -99,6 +99,7 @@ async fn answer(control: &Arc<ControlPlane>, kind: Ask, body: &Bytes) -> Vec<u8>
         Ask::PairReport => control.settings.encoded_pair_reports(),
         Ask::StandbyLag => encode(&postcard::from_bytes(body).map(|ms| control.settings.note_standby_lag(ms)).ok()),
         Ask::SourceMaster => encode(&control.settings.source_master_report()),
+        Ask::OldSourceTroubles => encode(&control.settings.old_source_report()),
         Ask::Server => unreachable!("the server layer answers it"),
     }
 }

@@ -2,7 +2,7 @@
 
 use kvorum_group::Group;
 use kvorum_runtime::metrics::NodeMetrics;
-use kvorum_topology::{Fullness, GroupId, LinkState, MoveState, Role};
+use kvorum_topology::{Fullness, GroupId, LinkState, MoveState};
 
 use crate::plane::parts::ControlPlane;
 
@@ -38,7 +38,7 @@ pub fn sample_metrics(control: &ControlPlane, metrics: &NodeMetrics) {
     metrics.follow_lag_bytes.set(link.lag_bytes as f64);
     let own_lag_ms = control.settings.standby_status_here().map(|link| link.lag_ms);
     metrics.standby_lag.set(own_lag_ms.or_else(|| control.settings.standby_lag_ms()).unwrap_or(0) as f64 / 1000.0);
-    metrics.sealed.set(u8::from(matches!(topology.pairing().role, Role::Sealed(_))));
+    metrics.sealed.set(u8::from(topology.pairing().role.seal().is_some()));
     metrics.rebalance_paused.set(u8::from(topology.is_paused()));
     metrics.last_backup.set(topology.last_backup().map_or(0, |at| at.as_ms() / 1000) as f64);
     for group in control.replicas.groups() {

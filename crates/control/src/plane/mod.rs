@@ -88,11 +88,11 @@ pub use proxy_router::{ProxyRouter, ProxyStart};
 pub use replicas::Catalog;
 pub use reports::{LedGroup, SlotLoad, Unity};
 pub use routes::{Route, RouteView};
-pub(crate) use settings::LinkNote;
 pub use settings::{
     ConfigureError, Delay, FollowChange, FollowError, IndexChangeError, LibraryFailure, LinkReport, SURVEY_ID,
     SentinelMaster, StreamAnswer, StreamCall, UserFailure,
 };
+pub(crate) use settings::{LinkNote, OldSourceTrouble};
 pub(crate) use supply::{
     ANSWER_BYTES_MAX, Answer, Call, GroupCall, Label, Piece, Request, RequestTrailer, Rest, SourceRefusal,
 };

@@ -3,7 +3,7 @@
 use kvorum_group::SupplyError;
 use kvorum_runtime::feature::FLOOR_LEVEL;
 
-use crate::plane::{Delay, Failure};
+use crate::plane::{Delay, Failure, SourceRefusal};
 
 /// Why an attempt of the standby's link has failed. After any of these errors, the link retries from the state that its
 /// group has logged.
@@ -46,6 +46,8 @@ pub enum OrderError {
     NoStandby,
     #[error("this cluster is sealed while its standby is promoted; finish or cancel that at the standby")]
     Sealed,
+    #[error("this cluster is superseded by its standby; `kvorum cluster follow --discard` makes it a standby")]
+    Superseded,
     #[error("a promotion is under way; wait for it, or run `kvorum cluster promote --cancel`")]
     Promoting,
     #[error("the standby has not caught up with its source ({0}); if the source is lost, use --force")]
@@ -80,4 +82,11 @@ pub enum OrderError {
     Source(#[from] LinkError),
     #[error("the meta group has not confirmed the change, so it may or may not happen; try again ({0})")]
     Unknown(#[from] Failure),
+}
+
+impl LinkError {
+    /// Whether the other cluster has answered with this refusal, which it sends as text.
+    pub(super) fn is_refusal(&self, refusal: &SourceRefusal) -> bool {
+        matches!(self, Self::Refused { message, .. } if *message == refusal.to_string())
+    }
 }

@@ -18,6 +18,7 @@
 //! | `source_clock` | keeping the group's clock at the source's |
 //! | `writer` | logging a batch once there is memory and disk space for it |
 //! | `remote_tasks` | on the meta leader: copying definitions, and the steps of a promotion |
+//! | `old_sources` | on the meta leader: stopping the source's writes after a forced promotion |
 //! | `orders`, `way_back` | operator commands, and the check before a promotion that the source can connect back |
 //! | `source`, `line` | calls to the other cluster, and their connection |
 //!
@@ -34,6 +35,7 @@ mod history;
 mod line;
 mod link;
 mod loss;
+mod old_sources;
 mod orders;
 mod planner;
 mod remote_tasks;
@@ -49,5 +51,6 @@ pub use error::OrderError;
 #[cfg(debug_assertions)]
 pub use line::{Dial, Line};
 pub use line::{dial_by_tcp, parse_login};
+pub use orders::{MissingSlots, SourceFate};
 pub use source::{Site, check_source_is_open, introduce};
 pub use way_back::try_way_back;

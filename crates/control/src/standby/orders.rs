@@ -1,7 +1,8 @@
-//! Operator commands for a source and its standby. Each changes only the meta group's `Pairing`, and is safe to repeat.
+//! Operator commands for a source and its standby. Each changes only the meta group's records, and is safe to repeat.
 
+use kvorum_runtime::feature::Feature;
 use kvorum_topology::{
-    Counterpart, LinkState, Login, Pairing, Promotion, RemoteTask, Role, StandbyStatus, Task, Topology,
+    Counterpart, LinkState, Login, MetaOp, Pairing, Promotion, RemoteTask, Role, StandbyStatus, Task, Topology,
 };
 
 use super::error::OrderError;
@@ -9,6 +10,24 @@ use super::source::{Site, introduce};
 
 /// A promotion begins only below this lag, since the source refuses writes until the standby has caught up.
 const LAG_MS_MAX: u64 = 5000;
+
+/// What a forced promotion does about slots whose copy is unfinished.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum MissingSlots {
+    /// The promotion is refused.
+    Refused,
+    /// Each group empties its missing slots when it logs its new role.
+    Emptied,
+}
+
+/// What a forced promotion does about the source.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum SourceFate {
+    /// The promoted cluster stops the source's writes when it reaches it (`old_sources.rs`).
+    Stopped,
+    /// The promotion is a drill.
+    LeftAlone,
+}
 
 impl Site {
     /// Makes a new cluster a standby. § It does nothing once the cluster has been in a pair, so a flag that is left in
@@ -77,33 +96,37 @@ impl Site {
         self.record(&topology, &|next| next.remote_task = Some(remote_task.clone())).await
     }
 
-    /// Makes this cluster the primary without contacting the other cluster, which the operator knows to be lost.
-    pub async fn promote_by_force(&self) -> Result<(), OrderError> {
+    /// Makes this cluster the primary without waiting for the other cluster, which the operator knows to be lost.
+    pub async fn promote_by_force(&self, missing: MissingSlots, fate: SourceFate) -> Result<(), OrderError> {
         let topology = self.topology();
-        if topology.pairing().source().is_some() {
-            self.whole_link().await?;
-        }
-        self.force(&topology).await
-    }
-
-    /// Like [`Self::promote_by_force`], even if slots are missing. Each group empties its missing slots when it logs
-    /// its new role.
-    pub async fn promote_without_missing(&self) -> Result<(), OrderError> {
-        let topology = self.topology();
-        if topology.pairing().source().is_some() {
-            self.settled_link().await?;
-        }
-        self.force(&topology).await
-    }
-
-    async fn force(&self, topology: &Topology) -> Result<(), OrderError> {
-        let raise = match topology.pairing().role {
-            Role::Primary => return self.confirm_promoted(topology).await,
+        let pairing = topology.pairing();
+        let last_era = match pairing.role {
+            Role::Primary => return self.confirm_promoted(&topology).await,
             // The lost standby may have committed its promotion and begun the next era, so skip that era.
-            Role::Sealed(_) => 2,
-            Role::Standby(_) => 1,
+            Role::Sealed(_) => pairing.era.saturating_add(1),
+            Role::Superseded(promotion) => promotion.era,
+            Role::Standby(_) => {
+                match missing {
+                    MissingSlots::Refused => self.whole_link().await?,
+                    MissingSlots::Emptied => self.settled_link().await?,
+                };
+                pairing.era
+            }
         };
-        self.record(topology, &|next| next.promote(next.era.saturating_add(raise))).await
+        let supersedes = fate == SourceFate::Stopped && topology.level() >= Feature::Supersession.level();
+        let op = if supersedes { MetaOp::SupersedeSource } else { MetaOp::Pair };
+        let promote = |next: &mut Pairing| next.promote(last_era.saturating_add(1));
+        Ok(self.control.settings.change_pairing_by(op, pairing, &promote).await?)
+    }
+
+    /// Ends the attempts to stop the writes of this cluster's old sources.
+    pub async fn forget_old_sources(&self) -> Result<(), OrderError> {
+        // § This node may not have heard of the promotion yet, and would then find nothing to forget.
+        self.record(&self.topology(), &|_| ()).await?;
+        for old in self.topology().old_sources() {
+            self.control.meta.propose_anywhere(&MetaOp::ForgetOldSource { promotion: old.promotion }).await?;
+        }
+        Ok(())
     }
 
     pub async fn cancel_promotion(&self) -> Result<(), OrderError> {
@@ -118,6 +141,7 @@ impl Site {
         match pairing.role {
             Role::Primary if pairing.era == 0 => Err(OrderError::NoStandby),
             Role::Sealed(_) => Err(OrderError::Sealed),
+            Role::Superseded(_) => Err(OrderError::Superseded),
             Role::Standby(_) if pairing.open_promotion().is_none() => Err(OrderError::NoWayBack),
             Role::Primary | Role::Standby(_) => self.record(topology, &|_| ()).await,
         }

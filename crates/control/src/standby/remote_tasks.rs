@@ -140,7 +140,7 @@ impl RemoteTasks<'_> {
             let answer = self.sealed.insert(self.source.call(Call::Seal(promotion)).await?);
             if answer.promised_seal != Some(promotion) {
                 tracing::warn!(
-                    "the promotion is cancelled, because the source was promoted by force or is sealed for another standby"
+                    "the promotion is cancelled, because of a forced promotion, or a seal of the source for another standby"
                 );
                 self.site.cancel(pairing).await?;
             }

@@ -39,7 +39,7 @@ pub(super) struct Source {
 }
 
 #[derive(Default)]
-struct Caller {
+pub(super) struct Caller {
     line: Option<Box<dyn Line>>,
     /// The index of the address to use, modulo the number of addresses. Incremented after each failed call.
     turn: usize,
@@ -152,7 +152,7 @@ fn is_current(site: &Site, counterpart: &Counterpart, generation: u64) -> bool {
 impl Caller {
     /// Tries each address once. If all fail, a refusal is returned in preference to a connection error, because it is
     /// more informative.
-    async fn call(&mut self, dial: &Dial, login: &Login, request: &Request) -> Result<Answer, LinkError> {
+    pub async fn call(&mut self, dial: &Dial, login: &Login, request: &Request) -> Result<Answer, LinkError> {
         let mut failure = None;
         // An existing connection gets an extra attempt, because the source may have closed it while it was idle.
         for _ in 0..login.addresses.len() + usize::from(self.line.is_some()) {

@@ -1,5 +1,6 @@
 //! Makes the groups that this node leads log the cluster's role (`Pairing`), and runs their links to the source.
 
+use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,6 +11,7 @@ use kvorum_group::{Group, Mode, PairChange};
 use kvorum_topology::{GroupId, Role, Topology};
 
 use super::link::run_link;
+use super::old_sources::stop_old_sources;
 use super::remote_tasks::run_remote_tasks;
 use super::source::{Site, Source};
 use super::writer::Writer;
@@ -18,9 +20,17 @@ const LOOK_INTERVAL: Duration = Duration::from_millis(100);
 const RETRY_PAUSE: Duration = Duration::from_millis(20);
 
 impl Site {
-    /// Starts the links and role changes of the groups that this node leads, and on the meta leader the remote tasks.
     /// Runs until aborted. It wakes only for new topologies as long as the cluster has never changed its role.
     pub async fn supervise(self) {
+        tokio::select! {
+            biased;
+            never = Box::pin(self.supervise_groups()) => match never {},
+            never = Box::pin(stop_old_sources(&self)) => match never {},
+        }
+    }
+
+    /// Starts the links and role changes of the groups that this node leads, and on the meta leader the remote tasks.
+    async fn supervise_groups(&self) -> Infallible {
         let replicas = &self.control.replicas;
         let mut topologies = replicas.newest_topologies();
         let mut routes = self.control.routes.changes();
@@ -41,7 +51,7 @@ impl Site {
             let has_remote_tasks = pairing.source().is_some() || pairing.remote_task.is_some();
             if has_remote_tasks && self.control.meta.leads() && !busy.contains(&GroupId::META) {
                 busy.push(GroupId::META);
-                work.push(Box::pin(run_remote_tasks(&self)));
+                work.push(Box::pin(run_remote_tasks(self)));
             }
             tokio::select! {
                 biased;
@@ -87,6 +97,7 @@ fn turn(topology: &Topology, group: &Group) -> Vec<PairChange> {
     let mode = match pairing.role {
         Role::Primary => Mode::Writable,
         Role::Sealed(promotion) => Mode::Sealed(promotion),
+        Role::Superseded(promotion) => Mode::Sealed(promotion.id),
         Role::Standby(_) => Mode::Standby { is_at_origins: pairing.is_as_sealed },
     };
     let mut changes = vec![PairChange::Turn { generation: pairing.generation, mode }];

@@ -7,7 +7,7 @@ use futures_util::future::select_ok;
 use kvorum_config::{HostPort, SOURCE_ADDRESS_COUNT_MAX};
 use kvorum_topology::{Address, GroupId, Lineage, Login};
 
-use super::error::{LinkError, OrderError};
+use super::error::OrderError;
 use super::line::Dial;
 use super::source::{Site, Source, introduce};
 use crate::plane::{Call, SourceRefusal};
@@ -21,7 +21,7 @@ pub async fn try_way_back(dial: Dial, login: Login, standby: Lineage) -> Option<
     let try_address = async |address: Address| {
         match introduce(&dial, &Login { addresses: vec![address], ..login.clone() }, Some(standby)).await {
             // This refusal comes only after the login and the cluster's id were accepted.
-            Err(LinkError::Refused { message, .. }) if message == SourceRefusal::Standby.to_string() => Ok(()),
+            Err(error) if error.is_refusal(&SourceRefusal::Standby) => Ok(()),
             outcome => outcome.map(drop),
         }
     };

@@ -116,4 +116,6 @@ ask_kinds! {
     OffsetMove = 130;
     /// Report whether the receiver was started with `early-fills yes`. The body is empty; see `level_rise.rs`.
     EarlyFills = 140, level 9;
+    /// Report why the old sources are not stopped yet. The body is empty; see `old_source_troubles.rs`.
+    OldSourceTroubles = 170, level 9;
 }

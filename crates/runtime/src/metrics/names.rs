@@ -224,7 +224,7 @@ static METRICS: &[(&str, Described, &str)] = &[
     (FOLLOW_STOPPED, Gauge, "1 if a link to the source has stopped at something that Kvorum cannot apply."),
     (FOLLOW_LAG_BYTES, Gauge, "Bytes that this node has received from a followed Redis and not yet committed."),
     (STANDBY_LAG, Gauge, "How far the standby is behind its source. At a standby, only this node's groups count."),
-    (SEALED, Gauge, "1 while the cluster refuses writes because its standby is being promoted."),
+    (SEALED, Gauge, "1 while the cluster refuses writes because its standby is being promoted, or was by force."),
     (SLOTS_MOVING, Gauge, "Slots that are moving to another group, or waiting to."),
     (HISTORY, Gauge, "How far back this node's history reaches; 0 if it keeps none."),
     (LAST_BACKUP, Gauge, "Unix time at which a backup of the cluster was last verified and stored; 0 if never."),

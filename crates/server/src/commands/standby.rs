@@ -5,7 +5,9 @@ use std::net::IpAddr;
 use futures_util::FutureExt;
 use kvorum_command::{NodeCommand, WireError};
 use kvorum_control::plane::SentinelMaster;
-use kvorum_control::standby::{OrderError, Site, check_source_is_open, dial_by_tcp, parse_login, try_way_back};
+use kvorum_control::standby::{
+    MissingSlots, OrderError, Site, SourceFate, check_source_is_open, dial_by_tcp, parse_login, try_way_back,
+};
 use kvorum_protocol::Args;
 use kvorum_topology::Login;
 
@@ -49,14 +51,27 @@ async fn order(args: &Args<'_>, access: &Access<'_>) -> Result<bool, OrderError>
         Ok::<_, OrderError>(back.filter(|back| admits(back, access)))
     };
     match args.len() {
-        4 if is(1, "promote") && is(2, "force") && is(3, "accept-missing") => site.promote_without_missing().await?,
-        3 if is(1, "promote") && is(2, "force") => site.promote_by_force().await?,
+        3.. if is(1, "promote") && is(2, "force") => {
+            let mut missing = MissingSlots::Refused;
+            let mut fate = SourceFate::Stopped;
+            for at in 3..args.len() {
+                if is(at, "accept-missing") {
+                    missing = MissingSlots::Emptied;
+                } else if is(at, "leave-source") {
+                    fate = SourceFate::LeftAlone;
+                } else {
+                    return Ok(false);
+                }
+            }
+            site.promote_by_force(missing, fate).await?
+        }
         3 if is(1, "promote") && is(2, "cancel") => site.cancel_promotion().await?,
         2 | 3 if is(1, "promote") => site.promote(way_back()?).await?,
         2 | 3 if is(1, "check") => site.check_way_back(way_back()?).await?,
         3 if is(1, "follow") => site.change_login(followable(login()?, access).await?).await?,
         4 if is(1, "follow") && is(3, "discard") => site.follow_anew(followable(login()?, access).await?).await?,
         2 if is(1, "forget") => site.forget_standby().await?,
+        3 if is(1, "forget") && is(2, "source") => site.forget_old_sources().await?,
         _ => return Ok(false),
     }
     Ok(true)

@@ -136,5 +136,6 @@ fn role(local: &LocalNode) -> RoleName {
         Role::Primary => RoleName::Primary,
         Role::Sealed(_) => RoleName::Sealed,
         Role::Standby(_) => RoleName::Standby,
+        Role::Superseded(_) => RoleName::Superseded,
     }
 }

@@ -44,7 +44,7 @@ impl View {
                 let Instance { node, address, .. } = self.master.clone();
                 Some(SentinelMaster { name: name.to_owned(), node, address, epoch: self.epoch })
             }
-            RoleName::Sealed => None,
+            RoleName::Sealed | RoleName::Superseded => None,
             RoleName::Standby => self.source_master.clone(),
         }
     }

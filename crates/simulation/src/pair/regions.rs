@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use kvorum_control::standby::Site;
+use kvorum_control::standby::{MissingSlots, Site, SourceFate};
 use kvorum_topology::{GroupCount, LinkState, Login, PairStatus, Pairing};
 use parking_lot::Mutex;
 
@@ -34,6 +34,8 @@ pub enum Order {
     Promote,
     Cancel,
     Force,
+    /// A forced promotion that leaves the source alone.
+    Drill,
     AcceptMissing,
     SetGroups(u32),
     Status,
@@ -44,7 +46,7 @@ type Outcome = Arc<Mutex<Option<Result<Option<PairStatus>, String>>>>;
 
 impl Pair<'_> {
     /// Founds a standby with `groups` beside `first`, and starts `script` as the first copy begins. The script must end
-    /// with the standby caught up, which is then promoted by force.
+    /// with the standby caught up, which is then promoted in a drill, so that both worlds take writes.
     pub fn run(first: &mut World, groups: u32, script: fn(&mut Pair<'_>) -> Result<(), String>) -> Result<(), String> {
         Load::fill_sets(first)?;
         let scenario = Scenario { groups: Some(groups), eviction: None, ..first.scenario };
@@ -65,7 +67,7 @@ impl Pair<'_> {
         script(self)?;
         self.is_writing = false;
         self.is_paired = false;
-        self.order(1 - self.source, Order::Force)?;
+        self.order(1 - self.source, Order::Drill)?;
         self.until("the forced promotion", |pair| pair.is_writable(1 - pair.source))
     }
 
@@ -160,8 +162,9 @@ impl Pair<'_> {
                 Order::Discard => site.follow_anew(login).await,
                 Order::Promote => site.promote(Some(login)).await,
                 Order::Cancel => site.cancel_promotion().await,
-                Order::Force => site.promote_by_force().await,
-                Order::AcceptMissing => site.promote_without_missing().await,
+                Order::Force => site.promote_by_force(MissingSlots::Refused, SourceFate::Stopped).await,
+                Order::Drill => site.promote_by_force(MissingSlots::Refused, SourceFate::LeftAlone).await,
+                Order::AcceptMissing => site.promote_by_force(MissingSlots::Emptied, SourceFate::Stopped).await,
                 Order::SetGroups(count) => {
                     shared.local.control.members.set_groups(GroupCount::Fixed(count)).await.map_err(Into::into)
                 }

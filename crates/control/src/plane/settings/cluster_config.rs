@@ -85,6 +85,7 @@ pub struct ClusterSettings {
     /// The master of this cluster that this node's Sentinel port names, for a standby to name too.
     pub own_master: Mutex<Option<SentinelMaster>>,
     pub(super) source_master: Mutex<Option<SourceMaster>>,
+    pub(super) old_source_troubles: Mutex<Vec<super::old_source_troubles::AddressTrouble>>,
 }
 
 impl ClusterSettings {
@@ -108,6 +109,7 @@ impl ClusterSettings {
             standby_lag: Mutex::default(),
             own_master: Mutex::default(),
             source_master: Mutex::default(),
+            old_source_troubles: Mutex::default(),
         }
     }
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use futures_util::future::join_all;
+use futures_util::future::{join, join_all};
 use kvorum_group::Group;
 use kvorum_protocol::slot::SlotSet;
 use kvorum_raft::Ask;
@@ -68,11 +68,21 @@ impl ClusterSettings {
         known: &Pairing,
         change: &(dyn Fn(&mut Pairing) + Sync),
     ) -> Result<(), Failure> {
+        self.change_pairing_by(MetaOp::Pair, known, change).await
+    }
+
+    /// Like [`Self::change_pairing`], with another op for the new record.
+    pub(crate) async fn change_pairing_by(
+        &self,
+        op: fn(Box<Pairing>) -> MetaOp,
+        known: &Pairing,
+        change: &(dyn Fn(&mut Pairing) + Sync),
+    ) -> Result<(), Failure> {
         let mut next = known.clone();
         change(&mut next);
         next.version += u64::from(next != *known);
         let version = next.version;
-        self.meta.propose_anywhere(&MetaOp::Pair(Box::new(next))).await?;
+        self.meta.propose_anywhere(&op(Box::new(next))).await?;
         wait_until(CHANGE_WAIT_MAX, || self.replicas.newest_topology().pairing().version >= version).await;
         Ok(())
     }
@@ -81,7 +91,7 @@ impl ClusterSettings {
     pub async fn pair_status(&self) -> Option<PairStatus> {
         let topology = Some(self.replicas.newest_topology()).filter(|topology| topology.pairing().version > 0)?;
         let pairing = topology.pairing();
-        let reports = self.pair_reports(&topology).await;
+        let (reports, old_sources) = join(self.pair_reports(&topology), self.old_source_statuses(&topology)).await;
         let is_settled = covers(&topology, &reports, &|_| true);
         let link = worst_link(pairing, &reports).map(|link| match is_settled {
             true => link,
@@ -92,6 +102,7 @@ impl ClusterSettings {
                 Role::Primary => RoleName::Primary,
                 Role::Sealed(_) => RoleName::Sealed,
                 Role::Standby(_) => RoleName::Standby,
+                Role::Superseded(_) => RoleName::Superseded,
             },
             era: pairing.era,
             has_standby: pairing.has_standby,
@@ -105,6 +116,7 @@ impl ClusterSettings {
             standby_lag_ms: reports.iter().map(|report| report.trailer.standby_lag_ms).max().flatten(),
             emptied_slots: united(&reports, &|trailer| trailer.emptied_slots),
             differing_settings: self.differing_settings(&topology),
+            old_sources,
             trouble: reports
                 .into_iter()
                 .find(|report| report.group == GroupId::META)

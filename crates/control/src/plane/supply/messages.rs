@@ -8,8 +8,10 @@ use bytes::Bytes;
 use kvorum_group::{Anchor, CopyHead, LogPlace, SupplyError, Track};
 use kvorum_protocol::slot::{Slot, SlotSet};
 use kvorum_runtime::clock::Timestamp;
+use kvorum_runtime::feature::{FLOOR_LEVEL, Feature};
 use kvorum_topology::{
-    ClusterId, ConfigValues, Counterpart, Definitions, GroupId, KeyHashing, Lineage, Login, NodeId, Promotion,
+    ClusterId, ConfigValues, Counterpart, Definitions, ForcedPromotion, GroupId, KeyHashing, Lineage, Login, NodeId,
+    Promotion,
 };
 use serde::{Deserialize, Serialize};
 
@@ -58,6 +60,8 @@ pub(crate) enum Call {
     /// Makes the source try to connect to the standby with this login, as it would after a promotion. The lineage is
     /// the standby's.
     TryWayBack(Login, Lineage),
+    /// Makes the source refuse writes, if it is in an earlier era than the promotion.
+    Supersede(ForcedPromotion),
 }
 
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
@@ -83,7 +87,7 @@ pub struct Answer {
     pub next_group: GroupId,
     /// The promotion for which the source refuses writes. Its functions and indexes are final then.
     pub seal: Option<Promotion>,
-    /// The promotion for which the source is sealed, or will be once its slot moves have ended.
+    /// The promotion for which the source is sealed or superseded, or will be once its slot moves have ended.
     pub promised_seal: Option<Promotion>,
     pub definitions_version: u64,
     /// Set only in the answer to `Hello`.
@@ -182,6 +186,13 @@ impl Request {
         }
         let (request, trailer) = postcard::from_bytes(message).map_err(|_| SourceRefusal::Damaged)?;
         Ok(Self { trailer, ..request })
+    }
+}
+
+impl Call {
+    /// The level that the source must have.
+    pub(crate) fn level(&self) -> u16 {
+        if matches!(self, Self::Supersede(_)) { Feature::Supersession.level() } else { FLOOR_LEVEL }
     }
 }
 

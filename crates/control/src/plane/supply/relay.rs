@@ -72,6 +72,7 @@ impl Supply {
             Call::Seal(promotion) => self.record(&|next| next.seal(promotion)).await?,
             Call::Lift(promotion) => self.record(&|next| next.lift(promotion)).await?,
             Call::GiveWay(promotion, ref source) => self.record(&|next| next.give_way(promotion, source)).await?,
+            Call::Supersede(promotion) => self.record(&|next| next.supersede(promotion)).await?,
             Call::TryWayBack(ref login, lineage) => way_back_trouble = try_way_back(login.clone(), lineage).await,
         }
         // § Check again with the topology that the answer uses, so that its list of groups cannot reflect a reset that
@@ -83,7 +84,7 @@ impl Supply {
         if matches!(call, Call::GiveWay(..)) && *role == Role::Primary {
             return Err(SourceRefusal::Forced);
         }
-        let promised_seal = if let Role::Sealed(promotion) = role { Some(*promotion) } else { None };
+        let promised_seal = role.seal();
         let has_news = matches!(call, Call::Definitions(known) if known < definitions_version);
         let answer = Answer {
             lineage: topology.lineage(),
@@ -206,7 +207,12 @@ fn check(topology: &Topology, expected: Option<Lineage>, call: &Call) -> Result<
         Call::Groups { calls, .. } => calls.len() <= SLOT_COUNT && calls.is_sorted_by(|one, next| one.0 < next.0),
         Call::GiveWay(_, source) => !source.login.addresses.is_empty(),
         Call::TryWayBack(login, _) => (1..=SOURCE_ADDRESS_COUNT_MAX).contains(&login.addresses.len()),
-        Call::Hello | Call::Definitions(_) | Call::Fetch { .. } | Call::Seal(_) | Call::Lift(_) => true,
+        Call::Hello
+        | Call::Definitions(_)
+        | Call::Fetch { .. }
+        | Call::Seal(_)
+        | Call::Lift(_)
+        | Call::Supersede(_) => true,
     };
     Err(if !is_sound {
         SourceRefusal::Damaged
