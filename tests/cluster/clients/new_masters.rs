@@ -4,7 +4,7 @@ use crate::harness::membership::take_leadership;
 use crate::harness::queries::{say, wait_for_reply, wait_ready};
 use crate::harness::{Cluster, Connection, LIMIT, Node, eventually};
 
-const COMMANDS: [&[&str]; 5] = [&["KEYS", "*"], &["DBSIZE"], &["SCAN", "0"], &["FLUSHDB"], &["FLUSHALL"]];
+const COMMANDS: [&[&str]; 3] = [&["KEYS", "*"], &["DBSIZE"], &["SCAN", "0"]];
 
 fn asks_for_reload(connection: &mut Connection, words: &[&str]) -> bool {
     connection.call(words).unwrap().text().starts_with("CLUSTERDOWN the cluster has a new master")
@@ -69,7 +69,7 @@ fn after_one_master_has_refused_a_client_the_others_let_one_command_pass() {
 
 #[test]
 #[ignore = "long"]
-fn a_client_that_does_not_reload_its_map_stays_refused() {
+fn a_monitor_is_refused_once_although_another_program_at_its_address_has_an_old_map() {
     let mut cluster = Cluster::start(3, &[]);
     cluster.nodes.iter().for_each(wait_ready);
     assert_eq!(cluster.nodes[2].stop(), Some(0));
@@ -82,10 +82,8 @@ fn a_client_that_does_not_reload_its_map_stays_refused() {
     cluster.nodes[2].start();
     eventually(LIMIT, || "the node leads again".to_owned(), || asks_for_reload(&mut connection, &["DBSIZE"]));
     wait_for_reply(&cluster.nodes[0], "DBSIZE", "0");
+    // The last map that this address has read still lacks the node.
     for words in COMMANDS {
-        assert!(asks_for_reload(&mut connection, words), "{words:?}");
+        assert!(!asks_for_reload(&mut connection, words), "{words:?}");
     }
-    // The client reads the map on another connection, and at another node.
-    eventually(LIMIT, || "the map has the node".to_owned(), || shows_third(&cluster.nodes[1]));
-    assert!(!asks_for_reload(&mut connection, &["DBSIZE"]));
 }

@@ -75,7 +75,10 @@ async fn answer(control: &Arc<ControlPlane>, kind: Ask, body: &Bytes) -> Vec<u8>
         Ask::CacheUse => encode(&control.reports.own_cache_report()),
         Ask::Evictions => encode(&control.reports.own_evictions()),
         Ask::MapReload => {
-            encode(&postcard::from_bytes(body).ok().and_then(|client| control.peers.hear_map_reload(client)))
+            if let Ok(client) = postcard::from_bytes(body) {
+                control.peers.hear_map_reload(client);
+            }
+            Vec::new()
         }
         Ask::ReplicaCountMax => encode(&control.replicas.replica_count_max()),
         Ask::Comeback => encode(&control.members.time_since_comeback()),

@@ -1,8 +1,8 @@
 //! Notices that a connection's client may not know all masters.
 //!
-//! In cluster mode, a client sends KEYS, SCAN, DBSIZE and the flushes to each master of its slot map, and each master
-//! covers the groups that it leads. A node that leads nothing, for example while it restarts, is not in the map. Once
-//! that node leads again, a client with the old map would miss its keys, and no MOVED would correct the map.
+//! In cluster mode, a client sends KEYS, SCAN and DBSIZE to each master of its slot map, and each master covers the
+//! groups that it leads. A node that leads nothing, for example while it restarts, is not in the map. Once that node
+//! leads again, a client with the old map would miss its keys, and no MOVED would correct the map.
 //!
 //! § So these commands fail once on each connection that is older than another node's becoming a master, unless the
 //! connection has read the map since. Every master does this, because an idle client may have kept only one connection.
@@ -10,8 +10,8 @@
 //!
 //! One refusal is enough, so the other masters let the client's retry pass; see `control/plane/peers/map_reloads.rs`.
 //!
-//! § Some clients, such as ioredis and node-redis, do not reload their map after the error. So a connection that was
-//! refused stays refused for as long as the newest map that its address has read lacks a master.
+//! § A connection is refused at most once for each new master. No node can tell whether the client has then reloaded
+//! its map, because clients read it on other connections, and several programs may share an address.
 
 use kvorum_command::WireError;
 
@@ -22,30 +22,27 @@ use crate::session::state::Session;
 pub struct KnownMasters {
     /// The value of `Routes::new_master_count` that the client is assumed to know of.
     new_master_count: u64,
-    /// At the last refusal, the newest map of the client's address lacked a master.
-    lacks_master: bool,
 }
 
 impl KnownMasters {
     /// For a connection that is opened now, or is about to get the slot map.
     pub fn now(local: &LocalNode) -> Self {
-        Self { new_master_count: local.control.routes.new_master_count(), lacks_master: false }
+        Self { new_master_count: local.control.routes.new_master_count() }
     }
 }
 
 impl Session {
     /// § Call this after the command has chosen its groups, so that no group leaves for a new master in between. It
-    /// waits only if it refuses, or has refused the command before.
+    /// waits only if it refuses.
     pub(crate) async fn check_known_masters(&mut self, local: &LocalNode) -> Result<(), WireError> {
         let known = std::mem::replace(&mut self.known_masters, KnownMasters::now(local));
         let address = self.client.addr.ip();
         // § Any connection uses up the pass, so that none is left for another client at the same address.
         let has_reloaded = local.control.peers.take_map_reload(address);
-        let is_up_to_date = known.new_master_count == self.known_masters.new_master_count;
-        if !known.lacks_master && (has_reloaded || is_up_to_date) {
+        if has_reloaded || known.new_master_count == self.known_masters.new_master_count {
             return Ok(());
         }
-        self.known_masters.lacks_master = Box::pin(local.control.peers.announce_map_reload(address)).await;
-        if is_up_to_date && !self.known_masters.lacks_master { Ok(()) } else { Err(WireError::NewMaster) }
+        Box::pin(local.control.peers.announce_map_reload(address)).await;
+        Err(WireError::NewMaster)
     }
 }

@@ -16,7 +16,6 @@ use crate::plane::peers::discovered_peers::Hearsay;
 use crate::plane::peers::map_reloads::MapReloads;
 use crate::plane::peers::outages::Attendance;
 use crate::plane::peers::relaying::Relays;
-use crate::plane::peers::served_maps::ServedMaps;
 use crate::plane::peers::server_questions::ServerQuestions;
 use crate::plane::replicas::Replicas;
 use crate::plane::routes::Routes;
@@ -45,7 +44,6 @@ pub struct Peers {
     pub(super) levels: Mutex<SortedMap<NodeId, u16>>,
     pub(super) attendances: Mutex<SortedMap<NodeId, Attendance>>,
     pub(super) map_reloads: MapReloads,
-    pub(super) served_maps: ServedMaps,
     pub(super) relays: Relays,
     pub(super) server_questions: ServerQuestions,
 }
@@ -63,7 +61,6 @@ impl Peers {
             levels: Mutex::default(),
             attendances: Mutex::default(),
             map_reloads: MapReloads::default(),
-            served_maps: ServedMaps::default(),
             relays: Relays::default(),
             server_questions: ServerQuestions::default(),
         }

@@ -17,7 +17,6 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::plane::peers::handle::Peers;
-use crate::plane::peers::served_maps::ServedMap;
 
 /// Covers redis-py's pause of 250 ms and its reload. A client that takes longer is refused again.
 const RELOAD_TIME_MAX: Duration = Duration::from_secs(2);
@@ -39,22 +38,13 @@ enum Refuser {
 }
 
 impl Peers {
-    pub fn note_served_map(&self, client: IpAddr) {
-        self.served_maps.note(client, self.routes.masters());
-    }
-
-    /// Tells the other servers that this node is about to refuse the client. Returns whether the newest map that any
-    /// server has served to the client's address lacks a master.
-    pub async fn announce_map_reload(&self, client: IpAddr) -> bool {
+    /// Tells the other servers that this node is about to refuse the client.
+    pub async fn announce_map_reload(&self, client: IpAddr) {
         self.map_reloads.note(client, Refuser::ThisNode, Instant::now());
         let body = postcard::to_vec(&client).expect("an address encodes");
         let others = self.reachable().into_iter().filter(|node| *node != self.replicas.node());
         // A server that does not hear of it refuses the client too.
-        let answers = join_all(others.map(|node| self.ask(node, Ask::MapReload, &body, ANSWER_WAIT_MAX))).await;
-        let maps =
-            answers.iter().flatten().filter_map(|answer| postcard::from_bytes::<Option<ServedMap>>(answer).ok()?);
-        let newest = maps.chain(self.served_maps.last_of(client)).min_by_key(|map| map.age);
-        newest.is_some_and(|map| !self.routes.masters().is_subset(&map.masters))
+        join_all(others.map(|node| self.ask(node, Ask::MapReload, &body, ANSWER_WAIT_MAX))).await;
     }
 
     /// Whether another master has just made the client reload its map. Uses up the pass.
@@ -62,10 +52,9 @@ impl Peers {
         self.map_reloads.take(client, self.routes.new_master_count(), Instant::now())
     }
 
-    pub(in crate::plane) fn hear_map_reload(&self, client: IpAddr) -> Option<ServedMap> {
+    pub(in crate::plane) fn hear_map_reload(&self, client: IpAddr) {
         let refuser = Refuser::Peer { new_master_count: self.routes.new_master_count() };
         self.map_reloads.note(client, refuser, Instant::now());
-        self.served_maps.last_of(client)
     }
 }
 

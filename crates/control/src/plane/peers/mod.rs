@@ -6,7 +6,7 @@
 //! | who is linked to whom, and what peers report | `links`, `news`, `outages` |
 //! | where peers are | `presence`, `discovered_peers`, `peer_ips` |
 //! | records and questions between two proxies | `relaying`, `arrivals` |
-//! | which slot maps clients have, and which were told to reload theirs | `served_maps`, `map_reloads` |
+//! | which clients were told to reload their slot maps | `map_reloads` |
 
 mod arrivals;
 mod discovered_peers;
@@ -19,7 +19,6 @@ mod outages;
 mod peer_ips;
 mod presence;
 mod relaying;
-mod served_maps;
 mod server_questions;
 
 pub(super) use discovered_peers::{MemberList, Witness};

@@ -50,7 +50,7 @@ pub struct Routes {
     /// Slots that this node has served at some time since it started.
     served: Mutex<BTreeSet<Slot>>,
     /// The nodes that this node's slot map shows as masters.
-    masters: Mutex<Arc<BTreeSet<NodeId>>>,
+    masters: Mutex<BTreeSet<NodeId>>,
     new_master_count: AtomicU64,
     slot_requests: SlotRequests,
 }
@@ -77,7 +77,7 @@ impl Routes {
             leaderships: seed.map(|seed| seed.leaderships.clone()).unwrap_or_default(),
             changes: seed.map(|seed| seed.changes.clone()).unwrap_or_default(),
             served: Mutex::default(),
-            masters: Mutex::new(Arc::new(shown_masters(&topology, &Hints::default(), &BTreeSet::new()))),
+            masters: Mutex::new(shown_masters(&topology, &Hints::default(), &BTreeSet::new())),
             new_master_count: AtomicU64::new(0),
             slot_requests: SlotRequests::default(),
         }
@@ -141,11 +141,6 @@ impl Routes {
     /// The current value of `changes`. Two routes obtained at the same version agree.
     pub fn version(&self) -> u64 {
         *self.changes.borrow()
-    }
-
-    /// The nodes that this node's slot map shows as masters.
-    pub(in crate::plane) fn masters(&self) -> Arc<BTreeSet<NodeId>> {
-        self.masters.lock().clone()
     }
 
     /// How often another node has become a master in this node's slot map.
@@ -220,9 +215,7 @@ impl Routes {
         if masters.difference(&shown).any(|node| *node != self.replicas.node()) {
             self.new_master_count.fetch_add(1, Ordering::Release);
         }
-        if **shown != masters {
-            *shown = Arc::new(masters);
-        }
+        *shown = masters;
     }
 
     #[cfg(debug_assertions)]

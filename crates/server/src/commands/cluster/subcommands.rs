@@ -72,7 +72,6 @@ fn info_text(view: &ClusterView<'_>, control: &ControlPlane) -> String {
 async fn answer(command: ClusterCommand, args: &Args<'_>, context: &mut CommandContext<'_>) {
     if matches!(command, ClusterCommand::Slots | ClusterCommand::Shards | ClusterCommand::Nodes) {
         context.session.known_masters = KnownMasters::now(&context.shared.local);
-        context.shared.local.control.peers.note_served_map(context.session.client.addr.ip());
     }
     let control = context.shared.local.control.clone();
     let topology = control.replicas.topology();
