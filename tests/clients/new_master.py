@@ -17,8 +17,8 @@ def connect() -> RedisCluster:
 def main() -> None:
     input()
     lister, counter, scanner, flusher = clients = [connect() for _ in range(4)]
-    # The lister and the flusher have a connection to each master, which is more masters than they have retries. The
-    # other clients stay idle.
+    # The lister has a connection to each master, which is more masters than it has retries. The flusher has the same
+    # connections, and the other clients stay idle.
     for key in KEYS:
         lister.set(key, "value")
         flusher.get(key)
@@ -30,8 +30,14 @@ def main() -> None:
     assert counter.dbsize(target_nodes=RedisCluster.PRIMARIES) == len(KEYS)
     assert set(scanner.scan_iter()) == KEYS
     flusher.flushall()
+    # A flush needs no reload of the map.
+    assert len(flusher.get_primaries()) == 4
     assert connect().dbsize(target_nodes=RedisCluster.PRIMARIES) == 0
-    print("KEYS, DBSIZE, SCAN and FLUSHALL cover all keys", flush=True)
+    for key in KEYS:
+        lister.set(key, "value")
+    lister.flushdb(target_nodes=RedisCluster.RANDOM)
+    assert lister.dbsize(target_nodes=RedisCluster.PRIMARIES) == 0
+    print("KEYS, DBSIZE, SCAN, FLUSHALL and FLUSHDB cover all keys", flush=True)
 
 
 if __name__ == "__main__":

@@ -101,7 +101,11 @@ fn earlier_times_come_back_through_snapshots_moves_and_changes_of_leader() {
     }
     assert!(succeed(&cluster, &["cluster", "events"]).contains("slot"));
     assert!(retired_count(&cluster.nodes[0], "log") > 0 && moments[5].0.len() > 100);
-    eventually(LONG_WAIT, || "a flush".into(), || cluster.nodes[0].ask(&["FLUSHALL"]).text() == "OK");
+    eventually(
+        LONG_WAIT,
+        || "a flush".into(),
+        || cluster.nodes.iter().any(|node| node.ask(&["FLUSHALL"]).text() == "OK"),
+    );
     for (expected, time) in moments {
         let (file, report) = recover(&directories_of(&cluster), &["--until", &time]).unwrap();
         assert!(!report.contains("Warning"), "{report}");

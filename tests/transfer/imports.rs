@@ -30,7 +30,7 @@ fn ci_an_import_into_a_cache_says_how_many_keys_were_evicted() {
         let evicted: usize = line.split(' ').next().unwrap().replace(',', "").parse().unwrap();
         let kept: usize = cluster.nodes.iter().map(|node| say(node, "DBSIZE").parse::<usize>().unwrap()).sum();
         assert_eq!(evicted + kept, KEY_COUNT, "{kept} are kept. {report}");
-        cluster.nodes.iter().for_each(|node| assert_eq!(say(node, "FLUSHALL"), "OK"));
+        assert_eq!(say(&cluster.nodes[cluster.leader_of("key0")], "FLUSHALL"), "OK");
     }
 }
 

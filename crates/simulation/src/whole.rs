@@ -233,14 +233,16 @@ fn while_all_start(world: &mut World) -> Result<(), String> {
     (0..3).for_each(|node| world.start(node));
     for node in 0..3 {
         world.idle_until(WAIT_MS_MAX, |world| world.is_open(node))?;
-        let reply = world.call(node, &[b"FLUSHALL"], WAIT_MS_MAX)?;
-        if !reply.as_ref().is_some_and(|reply| reply.starts_with(b"+OK")) {
-            return Err(format!("FLUSHALL of node {node}, which starts: {reply:?}"));
+        match world.call(node, &[b"FLUSHALL"], WAIT_MS_MAX)? {
+            Some(reply) if reply.starts_with(b"+OK") => break,
+            // It leads nothing.
+            Some(reply) if reply.starts_with(b"-READONLY") => (),
+            reply => return Err(format!("FLUSHALL of node {node}, which starts: {reply:?}")),
         }
     }
     for round in 0..ROUNDS {
         if !world.read(&key_of(round))?.is_empty() {
-            return Err(format!("{} is there after FLUSHALL of all nodes", key_of(round)));
+            return Err(format!("{} is there after FLUSHALL at one master", key_of(round)));
         }
     }
     Ok(())

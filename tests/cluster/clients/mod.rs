@@ -3,6 +3,7 @@
 mod commands;
 mod databases;
 mod early_clients;
+mod flushes;
 mod http_keys;
 mod introspection;
 mod new_masters;

@@ -332,6 +332,12 @@ pub enum WireError {
     /// Our own: the client's slot map may lack a master. Cluster clients reload their map after this code.
     #[error("CLUSTERDOWN the cluster has a new master, so reload the slot map and send this command to all masters")]
     NewMaster,
+    /// Begins with Redis's words, which clients and tools know from a replica.
+    #[error(
+        "READONLY You can't write against a read only replica. This node leads no group; send the command to one \
+         that CLUSTER SLOTS shows as a master"
+    )]
+    FlushWithoutSlots,
     /// Our own: a write over several groups has happened in some of them. `reason` is the error of another one.
     #[error("ERR '{command}' was applied to only some of its keys; the others were refused: {reason}")]
     PartlyDone { command: &'static str, reason: Box<WireError> },

@@ -38,15 +38,11 @@ impl Chunk {
         self.fence = Some(Box::new(FollowFence::Rewind));
     }
 
-    /// FLUSHALL: every bucket of the group is emptied.
-    pub fn push_flush(&mut self) {
+    /// Empties every bucket of the group.
+    #[cfg(test)]
+    pub(crate) fn push_flush(&mut self) {
         self.database = 0;
         self.push_op(OpCode::FLUSH_ALL, any_key_slot(), 0, |_| Ok(())).expect("every level allows this op");
-    }
-
-    /// FLUSHDB: the chunk's database is emptied in every bucket of the group.
-    pub fn push_flush_database(&mut self) {
-        self.push_op(OpCode::FLUSH, any_key_slot(), 0, |_| Ok(())).expect("every level allows this op");
     }
 
     /// Empties exactly these slots, in one database or in all. If the group does not own all of them when the op is

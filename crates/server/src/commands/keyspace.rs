@@ -1,33 +1,28 @@
 //! KEYS, RANDOMKEY, DBSIZE, FLUSHALL and FLUSHDB.
 //!
-//! In cluster mode they cover the groups that this node leads, which is the work of this file. With
-//! `--cluster-enabled no` they cover the whole cluster; see `across/`.
+//! In cluster mode the reads cover the groups that this node leads, which is the work of this file. With
+//! `--cluster-enabled no` they cover the whole cluster, as the flushes do in both modes; see `across/`.
 //!
 //! § The clock alone expires no key here: a key that is due is shown until the log has deleted it.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use futures_util::future::join_all;
 use kvorum_command::WireError;
-use kvorum_group::{ChunkOutcome, Group};
+use kvorum_group::Group;
 use kvorum_protocol::{Args, Protocol, Reply};
-use kvorum_runtime::collections::CollectTree;
 use kvorum_runtime::random;
-use kvorum_topology::GroupId;
-use tokio::time::Instant;
 
 use crate::clients::ReplyLimits;
 use crate::commands::across;
 use crate::commands::context::CommandContext;
-use crate::commands::led::{read_all, settled_groups};
+use crate::commands::led::{led_groups, read_all};
 use crate::commands::scan::append_keys;
 use crate::commands::search::{check_indexes_can_be_dropped, drop_all_indexes};
-use crate::forward::{Deadline, refusal_of_flush};
+use crate::forward::Deadline;
 use crate::local_node::LocalNode;
 use crate::per_group::{KeyFilter, ReadAllError, SLICE_KEYS, draw_key, read_led, read_slice};
-use crate::session::{Flow, Session, append_long, growing_reply_bytes_max};
+use crate::session::{Flow, append_long, growing_reply_bytes_max};
 
 /// The reply is no snapshot: a key that is written or deleted meanwhile may or may not be in it.
 pub async fn keys(args: &Args<'_>, context: &mut CommandContext<'_>) {
@@ -190,27 +185,36 @@ pub fn drawn_index(counts: &[u64], seed: u64) -> usize {
 }
 
 /// FLUSHDB, or without a database FLUSHALL. ASYNC and SYNC are the same: memory is given back in the background.
+///
+/// § A flush empties all groups in cluster mode too. Leaders move by themselves, so a client that flushed each master
+/// of its slot map could miss a group.
 pub async fn flush(args: &Args<'_>, database: Option<u8>, context: &mut CommandContext<'_>) -> Flow {
-    if !is_flush_mode(&args.behind(1)) {
-        WireError::Syntax.reply(context.reply);
-        return Flow::Continue;
-    }
-    if database.unwrap_or(0) == 0
-        && let Err(error) = Box::pin(check_indexes_can_be_dropped(&context.shared.local)).await
-    {
+    let local = &context.shared.local;
+    if let Err(error) = Box::pin(check_flush(args, database, local)).await {
         error.reply(context.reply);
         return Flow::Continue;
     }
-    if !context.shared.config.cluster_enabled {
-        return across::flush(database, context).await;
+    let earlier_count = context.session.written.len();
+    let flow = across::flush(database, context).await;
+    if local.config.cluster_enabled {
+        // In cluster mode WAIT sees only the groups that this node leads. Any other group would cap its count for as
+        // long as the connection lasts.
+        let mut flushed = context.session.written.split_off(earlier_count);
+        flushed.retain(|(id, _)| local.control.replicas.group(*id).is_some_and(|group| group.leads()));
+        context.session.written.extend(flushed);
     }
-    match flush_led(&context.shared.local, database, context.session).await {
-        Flush::Done => finish_flush(database, context).await,
-        Flush::Refused(error) => error.reply(context.reply),
-        // § Neither OK nor an error would be true.
-        Flush::Unknown => return Flow::Close,
+    flow
+}
+
+async fn check_flush(args: &Args<'_>, database: Option<u8>, local: &LocalNode) -> Result<(), WireError> {
+    if !is_flush_mode(&args.behind(1)) {
+        return Err(WireError::Syntax);
     }
-    Flow::Continue
+    // § To a cluster client such a node is a replica, and a flush that is sent to a replica must delete nothing.
+    if local.config.cluster_enabled && led_groups(local, &mut Deadline::default()).await?.is_empty() {
+        return Err(WireError::FlushWithoutSlots);
+    }
+    if database.unwrap_or(0) == 0 { check_indexes_can_be_dropped(local).await } else { Ok(()) }
 }
 
 /// Replies to a flush whose keys are gone. § As in Redis, the search indexes go with the keys of database 0.
@@ -227,101 +231,6 @@ pub(super) async fn finish_flush(database: Option<u8>, context: &mut CommandCont
 pub fn is_flush_mode(words: &Args<'_>) -> bool {
     words.len() <= 1
         && words.iter().all(|word| word.eq_ignore_ascii_case(b"sync") || word.eq_ignore_ascii_case(b"async"))
-}
-
-enum Flush {
-    Done,
-    /// Nothing was emptied.
-    Refused(WireError),
-    Unknown,
-}
-
-/// Empties every group that this node leads, exactly once. Only an op that did nothing is submitted again.
-///
-/// § A second flush of a key would delete writes that were acknowledged after the first. So no slot may change its
-/// group unnoticed between two ops. While no slot is unsettled and none has departed, any move is frozen and adopted by
-/// ops that are queued behind the flushes.
-async fn flush_led(local: &LocalNode, database: Option<u8>, session: &mut Session) -> Flush {
-    let protocol = session.protocol;
-    let mut deadline = Deadline::default();
-    // Each group's count of departed slots when the first ops were submitted.
-    let mut departed: BTreeMap<GroupId, u64> = BTreeMap::new();
-    let mut emptied: BTreeSet<GroupId> = BTreeSet::new();
-    loop {
-        // § An error tells the client that nothing happened, so none may be sent once a group has been emptied.
-        let refused = |error| if emptied.is_empty() { Flush::Refused(error) } else { Flush::Unknown };
-        let groups = match settled_groups(local, &mut deadline).await {
-            Ok(groups) => groups,
-            Err(error) => return refused(error),
-        };
-        // A group that is led elsewhere by now may not have been emptied, so OK would be untrue.
-        let is_led = |id: &GroupId| groups.iter().any(|group| group.id() == *id);
-        if !departed.keys().all(is_led) {
-            return refused(WireError::LeadershipMoved);
-        }
-        let stayed = |group: &Group| departed.get(&group.id()).is_none_or(|departed| *departed == group.departures());
-        // § A slot that has moved may have missed its flush, or may be about to get a second one.
-        if !emptied.is_empty() && !groups.iter().all(|group| stayed(group)) {
-            return Flush::Unknown;
-        }
-        // § Like any write, a flush is refused while the disks are full.
-        if let Some(error) = groups.iter().find_map(|group| refusal_of_flush(group, local)) {
-            return refused(error);
-        }
-        if emptied.is_empty() {
-            if let Err(error) = session.check_known_masters(local).await {
-                return Flush::Refused(error);
-            }
-            departed = groups.iter().map(|group| (group.id(), group.departures())).collect_tree();
-        }
-        let is_left = |group: &&Arc<Group>| departed.contains_key(&group.id()) && !emptied.contains(&group.id());
-        let submitted = groups.iter().filter(is_left).map(|group| empty(group, database, protocol));
-        let began = Instant::now();
-        for (group, outcome) in join_all(submitted).await {
-            match outcome {
-                // § A slot may have left before the op.
-                Emptied::Now { departures } if departed.get(&group) != Some(&departures) => return Flush::Unknown,
-                Emptied::Now { .. } => drop(emptied.insert(group)),
-                Emptied::Not => (),
-                Emptied::Unknown => return Flush::Unknown,
-            }
-        }
-        if departed.len() == emptied.len() {
-            return Flush::Done;
-        }
-        deadline.note_attempt(began);
-        if deadline.is_over(local) {
-            return if emptied.is_empty() { Flush::Refused(WireError::ClusterDown) } else { Flush::Unknown };
-        }
-        tokio::task::yield_now().await;
-    }
-}
-
-/// The outcome of the op that empties one group.
-enum Emptied {
-    /// `departures` counts the slots that had left the group by then.
-    Now {
-        departures: u64,
-    },
-    Not,
-    Unknown,
-}
-
-async fn empty(group: &Group, database: Option<u8>, protocol: Protocol) -> (GroupId, Emptied) {
-    let mut chunk = group.new_chunk(protocol).in_database(database.unwrap_or(0));
-    if database.is_none() {
-        chunk.push_flush();
-    } else {
-        chunk.push_flush_database();
-    }
-    let outcome = match group.submit(chunk).await {
-        // § The empty reply: a slot waited for a move's outcome, and nothing was emptied.
-        ChunkOutcome::Replied { ends, .. } if ends.last() == Some(&0) => Emptied::Not,
-        ChunkOutcome::Replied { .. } => Emptied::Now { departures: group.departures() },
-        ChunkOutcome::Reroute | ChunkOutcome::FoundNothing { .. } | ChunkOutcome::Unlogged { .. } => Emptied::Not,
-        ChunkOutcome::Unknown => Emptied::Unknown,
-    };
-    (group.id(), outcome)
 }
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! Finds the groups that this node leads. In cluster mode, commands over all keys cover exactly those.
+//! Finds the groups that this node leads. In cluster mode, the reads of all keys cover exactly those.
 //!
 //! While a group with a replica on this node has no leader, or the replica is still starting, these commands wait.
 //! Otherwise the group's keys would be missing from every node's answer.
@@ -25,7 +25,7 @@ pub async fn route_in_time(key_slot: KeySlot, forwarder: &Forwarder<'_>) -> Resu
 
 /// The groups that this node leads, in the order of their ids. Waits until every group with a replica here has a
 /// leader, within bounds.
-async fn led_groups(local: &LocalNode, deadline: &mut Deadline) -> Result<Vec<Arc<Group>>, WireError> {
+pub async fn led_groups(local: &LocalNode, deadline: &mut Deadline) -> Result<Vec<Arc<Group>>, WireError> {
     let control = &local.control;
     let mut led = Vec::new();
     // § The list comes from the topology, because a replica that is still starting is not among the running groups yet.
@@ -39,18 +39,6 @@ async fn led_groups(local: &LocalNode, deadline: &mut Deadline) -> Result<Vec<Ar
         led.extend(led_until(group, local, deadline).await?);
     }
     Ok(led)
-}
-
-/// The groups that this node leads, at a moment when no slot of any of them waits for a move's outcome.
-pub async fn settled_groups(local: &LocalNode, deadline: &mut Deadline) -> Result<Vec<Arc<Group>>, WireError> {
-    loop {
-        let groups = led_groups(local, deadline).await?;
-        if groups.iter().all(|group| group.slot_version().is_some()) {
-            return Ok(groups);
-        }
-        deadline.check(local)?;
-        tokio::task::yield_now().await;
-    }
 }
 
 /// Runs `read` on the groups that this node leads, again while one of them loses its leader, within bounds.

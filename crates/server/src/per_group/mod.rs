@@ -2,7 +2,8 @@
 //!
 //! With `--cluster-enabled no`, the client's node sends a [`Question`] to each group's leader (`ask_leader`, `asking`,
 //! `gather`), where `answer` runs it. `server/commands/across/` merges the answers. In cluster mode the commands use
-//! the reads of this folder directly. Searches and queries by label (`search`, `labels`) are gathered in both modes.
+//! the reads of this folder directly. Flushes, searches and queries by label (`search`, `labels`) are gathered in both
+//! modes.
 
 mod answer;
 mod ask_leader;

@@ -20,7 +20,7 @@ const HALFWAY: &str = "The cut-over is unfinished, and both sides may refuse wri
 const HALFWAY_SHARDS: &str = "The cut-over is unfinished, and both sides may refuse writes. Run this command again. To go \
                               back instead, check that the cluster's ROLE is still slave, and on each node of the source \
                               set min-replicas-to-write back and send CONFIG REWRITE.";
-const EVERY_NODE: &str = "In cluster mode, send FLUSHALL to every node.";
+const ANY_MASTER: &str = "In cluster mode, a node that leads no group refuses FLUSHALL; send it to another.";
 const SENTINELS: &str = "The source's Sentinels remember the cluster as a replica. Once it no longer follows, run \
                          SENTINEL RESET on each of them.";
 
@@ -65,7 +65,7 @@ impl Attempt {
             ),
             Some(Some(_)) if matches!(error, MigrateError::Differs { .. } | MigrateError::Counts { .. }) => format!(
                 "To copy it anew, send REPLICAOF NO ONE, FLUSHALL and FUNCTION FLUSH to Kvorum at {node}, and run this \
-                 command again. {EVERY_NODE}"
+                 command again. {ANY_MASTER}"
             ),
             Some(Some(_)) => format!(
                 "The cluster still follows, and refuses writes. Remove the cause and run this command again.\n\
@@ -81,7 +81,7 @@ impl Attempt {
     pub fn way_back(&self, node: &HostPort) -> String {
         format!(
             "To give up, or before `kvorum import`, send REPLICAOF NO ONE, FLUSHALL and FUNCTION FLUSH to Kvorum at \
-             {node}. {EVERY_NODE}{}",
+             {node}. {ANY_MASTER}{}",
             self.sentinel_advice()
         )
     }

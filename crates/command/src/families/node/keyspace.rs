@@ -1,4 +1,4 @@
-//! Commands over all keys of the groups that a node leads.
+//! Commands over all keys.
 
 use crate::spec::commands;
 

@@ -1,4 +1,4 @@
-//! Commands that cover the whole cluster, for a node with `--cluster-enabled no`.
+//! Commands that cover the whole cluster, for a node with `--cluster-enabled no`. The flushes do so in both modes.
 //!
 //! The client's node asks the leader of each group for its part (`server/per_group/`), and merges the answers.
 
