@@ -186,7 +186,10 @@ fn build_an_index(site: &mut Site, node: usize, random: &mut Random) {
     site.wait("the index is built or given up", |site| {
         let info = say(site.proxy(), "FT.INFO texts");
         // A cache must evict for the index, but a full store cannot.
-        !info.contains(" indexing 1") || (site.load.policy == Policy::NoEviction && info.contains(" suspended 1"))
+        if info.contains(" suspended 1") || info.contains(" is suspended ") {
+            return site.load.policy == Policy::NoEviction;
+        }
+        !info.contains(" indexing 1") && !info.contains("still being built")
     });
     print_outcome(&site.cluster.nodes[node], &["FT.AGGREGATE", "texts", "*", "LOAD", "*"]);
     print_outcome(&site.cluster.nodes[node], &["FT.DROPINDEX", "texts"]);

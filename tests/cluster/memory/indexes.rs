@@ -86,10 +86,10 @@ fn await_reply(node: &Node, request: &str, expected: &str) {
     eventually(LONG_WAIT, what, || say(client, request).contains(expected));
 }
 
-fn await_suspension(node: &Node) {
+/// `report` is a part of the reply to FT.INFO.
+fn await_suspension(node: &Node, report: &str) {
     await_reply(node, COUNT, SUSPENDED);
-    await_reply(node, "FT.INFO i", " total_index_memory_sz_mb 0 ");
-    assert!(say(&mut connect(node), "FT.INFO i").ends_with(" suspended 1"));
+    await_reply(node, "FT.INFO i", report);
     assert!(node.log().contains("suspended a search index"));
     wait_for_page(node, "/", "SUSPENDED INDEX");
     wait_for_page(node, "/metrics", "\nkvorum_search_suspended 1\n");
@@ -187,7 +187,8 @@ fn a_document_that_cannot_be_indexed_suspends_its_index_until_it_is_deleted() {
         let client = &mut connect(&cluster.nodes[0]);
         say(client, &write);
         check(client, &[(&format!("RENAME big d:1 ; FT.CREATE i {schema}"), "OK ; OK")]);
-        await_suspension(&cluster.nodes[0]);
+        await_suspension(&cluster.nodes[0], " total_index_memory_sz_mb 0 ");
+        assert!(say(client, "FT.INFO i").ends_with(" suspended 1"));
         check(&mut restart(&mut cluster), &[(COUNT, SUSPENDED), ("DEL d:1 other", "2")]);
         await_reply(&cluster.nodes[0], COUNT, "0");
         check_alive(&mut cluster.nodes[0]);
@@ -211,7 +212,7 @@ fn an_index_that_cannot_fit_is_suspended_and_resumes_when_memory_is_free() {
                 cluster.nodes[0].log().contains("suspended a search index")
             },
         );
-        await_suspension(&cluster.nodes[0]);
+        await_suspension(&cluster.nodes[0], SUSPENDED);
         let client = &mut restart(&mut cluster);
         check(client, &[(COUNT, SUSPENDED), ("FT.SEARCH old * LIMIT 0 0", &count.to_string()), ("HGET d:7 n", "7")]);
         write_all(client, 1000..count, |number| format!("DEL d:{number}"));
@@ -245,7 +246,7 @@ fn an_index_that_cannot_hold_a_swapped_database_is_suspended_and_not_built_at_a_
     check(client, &[(&format!("FT.CREATE i SCHEMA {VECTORS}"), "OK"), (COUNT, "0"), ("SELECT 1", "OK")]);
     assert_eq!(write_all(client, 0..3600, set_vector), 3600);
     check(client, &[("SWAPDB 0 1", "OK")]);
-    await_suspension(&cluster.nodes[0]);
+    await_suspension(&cluster.nodes[0], SUSPENDED);
     let node = &mut cluster.nodes[0];
     check_alive(node);
     node.kill();

@@ -2,13 +2,16 @@
 
 use std::collections::BTreeSet;
 use std::io::Read;
+use std::time::Duration;
 
 use crate::harness::flags::PLAIN;
 use crate::harness::host::Stopwatch;
+use crate::harness::launch::failpoints_of;
 use crate::harness::length::is_long;
 use crate::harness::moves::{place, start_move, wait_moved};
 use crate::harness::proxies::start_proxy;
-use crate::harness::requests::{check, connect, exchange, say};
+use crate::harness::queries::{wait_for_reply, wait_ready};
+use crate::harness::requests::{check, check_contains, connect, exchange, receive, say};
 use crate::harness::users::{NO_KEY, log_in};
 use crate::harness::{Cluster, Connection, LIMIT, Node, encode, eventually};
 
@@ -153,6 +156,47 @@ fn a_restarted_node_is_neither_ready_nor_given_leaderships_before_it_has_its_ind
     std::fs::write(&halt, "").unwrap();
     check(&mut connect(&cluster.nodes[0]), &[("FT.CREATE j SCHEMA n NUMERIC", "OK")]);
     assert!(readiness(node).contains(" 200 "), "a new index made a ready node unready");
+}
+
+#[test]
+#[ignore = "long"]
+fn ft_info_shows_the_progress_of_a_first_scan_and_waits_for_any_later_one() {
+    // With more than 10,000 keys, a first scan is awaited for half a second.
+    const OTHER_KEY_COUNT: usize = 10_001;
+    let mut cluster = Cluster::prepare(1, PLAIN);
+    let halts = failpoints_of(&cluster.nodes[0]);
+    std::fs::create_dir_all(&halts).unwrap();
+    let halt = halts.join("index");
+    cluster.nodes[0].set_environment("_KVORUM_HALTS", &halts.display().to_string());
+    cluster.nodes[0].start();
+    wait_ready(&cluster.nodes[0]);
+    fill(&cluster, 20);
+    let client = &mut connect(&cluster.nodes[0]);
+    let others: String = (0..OTHER_KEY_COUNT).map(|number| format!(" other{number} v")).collect();
+    std::fs::write(&halt, "").unwrap();
+    check(client, &[(&format!("MSET{others}"), "OK"), (CREATE, "OK")]);
+    check_contains(client, &[("FT.INFO i", " indexing 1 percent_indexed 0 ")]);
+    std::fs::remove_file(&halt).unwrap();
+    check_contains(client, &[("FT.SEARCH i * LIMIT 0 0", "20"), ("FT.INFO i", " indexing 0 ")]);
+
+    for alteration in [None, Some("FT.ALTER i SCHEMA ADD added TAG")] {
+        cluster.nodes[0].kill();
+        std::fs::write(&halt, "").unwrap();
+        cluster.nodes[0].start();
+        wait_for_reply(&cluster.nodes[0], "HGET d:1 n", "1");
+        let client = &mut connect(&cluster.nodes[0]);
+        if let Some(alteration) = alteration {
+            check(client, &[(alteration, "OK")]);
+        }
+        client.send(&["FT.INFO", "i"]).unwrap();
+        client.set_timeout(Duration::from_secs(2));
+        let early = client.receive().map(|info| info.text());
+        assert!(early.is_err(), "{early:?}");
+        std::fs::remove_file(&halt).unwrap();
+        client.set_timeout(LIMIT);
+        let info = receive(client);
+        assert!(info.contains(" num_docs 20 "), "{info}");
+    }
 }
 
 #[test]

@@ -37,7 +37,7 @@ pub enum IndexError {
     TooManyChanges,
     #[error("TRYAGAIN the definition of the index is being changed")]
     Changing,
-    #[error("ERR the index is still being built; FT.INFO shows its progress")]
+    #[error("ERR the index is still being built; INFO search shows how much is left")]
     StillIndexing,
     #[error("ERR keys are added to the index faster than they are deleted; the index was not dropped")]
     StillWritten,

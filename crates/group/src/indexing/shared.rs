@@ -1,5 +1,6 @@
 //! What a replica's indexer shares with its searches and its proposer.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
@@ -26,6 +27,8 @@ pub struct Indexing {
     pub definitions: Mutex<(u64, Arc<Definitions>)>,
     /// The id of the newest index that the replica has started and caught up with.
     pub inherited_id: Mutex<Option<u64>>,
+    /// The indexes that were created under this replica's present leadership, until they are whole for the first time.
+    pub first_scans: Mutex<BTreeSet<IndexId>>,
     /// The indexes that were suspended, until they are whole again.
     pub suspended: Mutex<SortedMap<IndexId, Phase>>,
     /// Asks for a cut without delay.
@@ -59,6 +62,7 @@ impl Default for Indexing {
             indexes: Indexes::default(),
             definitions: Mutex::default(),
             inherited_id: Mutex::default(),
+            first_scans: Mutex::default(),
             suspended: Mutex::default(),
             cut_wanted: Notify::new(),
             cut_entered: Notify::new(),

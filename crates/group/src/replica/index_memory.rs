@@ -42,8 +42,10 @@ impl Group {
     /// Records which indexes are *inherited*: those defined before the replica has caught up. Call this with each
     /// version of the node's definitions, from the replica's start on.
     pub fn inherit_indexes(&self, version: u64, newest_id: Option<u64>) {
+        // § Read first, because `set_indexes` takes the lock of the definitions before this one.
+        let is_later = self.indexes_version() < version;
         let mut inherited = self.indexing.inherited_id.lock();
-        if inherited.is_none() || (self.indexes_version() < version && !self.has_caught_up()) {
+        if inherited.is_none() || (is_later && !self.has_caught_up()) {
             *inherited = Some(newest_id.unwrap_or(0));
         }
     }
@@ -51,7 +53,12 @@ impl Group {
     /// § Whether writes get free memory before this index does, because the index is not known to have fitted. An
     /// inherited index comes before writes instead, or a full node could never build it again.
     pub(super) fn is_on_trial(&self, id: IndexId, suspended: &SortedMap<IndexId, Phase>) -> bool {
-        suspended.contains_key(&id) || self.indexing.inherited_id.lock().is_some_and(|newest| id.0 > newest)
+        suspended.contains_key(&id) || self.is_new_index(id)
+    }
+
+    /// Whether the index is not inherited.
+    pub(super) fn is_new_index(&self, id: IndexId) -> bool {
+        self.indexing.inherited_id.lock().is_some_and(|newest| id.0 > newest)
     }
 
     pub(super) fn index_space(&self) -> Space {

@@ -9,7 +9,7 @@ use kvorum_raft::blocking;
 use kvorum_search::{Definition, Index, IndexStats};
 use tokio::time::Instant;
 
-use crate::indexing::{Fields, IndexId, KeyContent, Lack, Need};
+use crate::indexing::{Definitions, Fields, IndexId, KeyContent, Lack, Need};
 use crate::replica::handle::Group;
 
 /// How often a waiting search checks that its replica still leads.
@@ -47,9 +47,40 @@ impl Group {
     pub fn set_indexes(&self, version: u64, indexes: &[(IndexId, Arc<Definition>)]) {
         let mut definitions = self.indexing.definitions.lock();
         if version >= definitions.0 {
+            self.begin_first_scans(&definitions.1, indexes);
             *definitions = (version, Arc::new(indexes.iter().cloned().collect()));
             self.indexing.cut_wanted.notify_one();
         }
+    }
+
+    fn begin_first_scans(&self, known: &Definitions, indexes: &[(IndexId, Arc<Definition>)]) {
+        let mut first_scans = self.indexing.first_scans.lock();
+        for (id, definition) in indexes.iter().filter(|(id, _)| !known.contains_key(id)) {
+            // FT.ALTER gives an index a new id.
+            let is_former =
+                |old: &Definition| old.name == definition.name && old.fields.len() < definition.fields.len();
+            let is_first = match known.iter().find(|(_, old)| is_former(old)) {
+                Some((former, _)) => first_scans.contains(former),
+                None => self.leads() && self.is_new_index(*id),
+            };
+            if is_first {
+                first_scans.insert(*id);
+            }
+        }
+    }
+
+    /// Called by the indexer after each cut.
+    pub(super) fn end_first_scans(&self) {
+        let definitions = self.indexing.definitions.lock();
+        let is_whole = |id| self.indexing.indexes.status(id).is_some_and(|status| status.stale_bucket_count() == 0);
+        let goes_on = |id: &IndexId| self.leads() && definitions.1.contains_key(id) && !is_whole(*id);
+        self.indexing.first_scans.lock().retain(goes_on);
+    }
+
+    /// § True only if no client can have seen the index whole in this group. After a restart or a change of leader that
+    /// is unknown, so any scan then counts as a later one.
+    pub fn is_in_first_scan(&self, id: IndexId) -> bool {
+        self.indexing.first_scans.lock().contains(&id)
     }
 
     pub fn indexes_version(&self) -> u64 {

@@ -86,6 +86,7 @@ impl Indexer {
                 }
                 shortfalls = self.cutter.note_entered(entered);
             }
+            self.group.end_first_scans();
             // Defragmentation marks keys without an entry, and waits for the cuts.
             let may_be_marked = is_change && shortfalls.is_empty();
             let has_more = has_more && shortfalls.is_empty();

@@ -32,7 +32,7 @@ const QUERY_TIME_DEFAULT: Duration = Duration::from_secs(5);
 const QUERY_TIME_MAX: Duration = Duration::from_secs(30);
 /// How long a search waits for an index that is being built. § This is no parking, so it does not end in CLUSTERDOWN.
 const BACKFILL_WAIT_MAX: Duration = Duration::from_secs(30);
-/// FT.INFO waits only briefly for a backfill, since clients use it to watch one.
+/// FT.INFO waits only briefly for an index's first scan, since clients use it to watch that scan.
 const REPORT_WAIT_MAX: Duration = Duration::from_millis(500);
 /// Redis indexes this few keys at once, so libraries rely on the count right after FT.CREATE, even on a busy machine.
 const FEW_KEYS_MAX: u64 = 10_000;
@@ -158,24 +158,31 @@ pub(super) async fn search_group(
         return Err(WireError::Loading.into());
     }
     catalog.hand_to(group);
-    let report_id = if let [(Query { id, kind: QueryKind::Report, .. }, _)] = &queries[..] { Some(*id) } else { None };
-    let report_wait =
-        || if group.keyspace().counters().keys <= FEW_KEYS_MAX { FEW_KEYS_WAIT_MAX } else { REPORT_WAIT_MAX };
-    let wait_max = report_id.and_then(|id| backfill_of(group, id)).map_or(BACKFILL_WAIT_MAX, |_| report_wait());
+    // § Outside a first scan, FT.INFO waits and fails as a search does. Some libraries name new keys by its count of
+    // documents, so a count that is too low would make them overwrite stored ones.
+    let first_scan = match &queries[..] {
+        [(Query { id, kind: QueryKind::Report, .. }, _)] if group.is_in_first_scan(IndexId(*id)) => Some(*id),
+        _ => None,
+    };
+    let wait_max = match first_scan {
+        None => BACKFILL_WAIT_MAX,
+        Some(_) if group.keyspace().counters().keys <= FEW_KEYS_MAX => FEW_KEYS_WAIT_MAX,
+        Some(_) => REPORT_WAIT_MAX,
+    };
     let queries = Arc::new(queries);
     let mut deadline = None;
     let mut pause = POLL_INTERVAL;
-    // FT.INFO and DD are about the whole index.
-    let is_whole = queries.iter().any(|(query, _)| matches!(query.kind, QueryKind::Report | QueryKind::Keys(_)));
+    // DD is about the whole index. FT.INFO shows how far the fields of an FT.ALTER are filled.
+    let is_whole = queries.iter().any(|(query, _)| matches!(query.kind, QueryKind::Keys(_)));
     let mut fields = if is_whole { Fields::All } else { Fields::Filled };
     let read = loop {
         let ids = queries.iter().map(|(query, _)| IndexId(query.id)).collect();
-        let group_id = group.id();
+        let own = group.clone();
         let queries = queries.clone();
         let memory = MemoryBudget::new(&executor.searches.ledger);
         let reading = group.read_indexes_of(ids, (wanted, fields), wait_max, move |indexes, slots| {
             let began = Boottime::now();
-            let run = Run { group: group_id, slots, began, memory, available_bytes, bytes: 0, keys: Vec::new() };
+            let run = Run { group: &own, slots, began, memory, available_bytes, bytes: 0, keys: Vec::new() };
             run.answer_all(&queries, indexes)
         });
         match reading.await {
@@ -190,7 +197,7 @@ pub(super) async fn search_group(
             Ok((_, Err(error))) => return Err(WireError::Relayed(error.to_string()).into()),
         }
     };
-    match (read, report_id) {
+    match (read, first_scan) {
         (Ok((slots, (value, keys))), _) => {
             if !session.marking(executor.local).untouched {
                 group.note_found(keys.iter().map(|key| &key[..]));
@@ -229,7 +236,7 @@ fn report_backfill(group: &Group, id: u64, wanted: &SlotSet) -> Result<Covered<S
 
 /// The queries of one question while they run. They share their time and their limit of bytes.
 struct Run<'a> {
-    group: GroupId,
+    group: &'a Group,
     slots: &'a SlotSet,
     began: Boottime,
     memory: MemoryBudget,
@@ -247,7 +254,7 @@ impl Run<'_> {
     ) -> Result<(Searched, Vec<Bytes>), SearchError> {
         let mut answers = Vec::new();
         for ((query, definition), index) in queries.iter().zip(indexes) {
-            match self.answer(&query.kind, definition, index) {
+            match self.answer(query, definition, index) {
                 Err(error @ (SearchError::NoMemory | SearchError::Unfilled)) => return Err(error),
                 Err(SearchError::NeedsMemory(bytes)) => {
                     let bytes = (self.bytes + bytes) / (answers.len() + 1) * queries.len();
@@ -261,7 +268,7 @@ impl Run<'_> {
 
     fn answer<C: Content>(
         &mut self,
-        kind: &QueryKind,
+        query: &Query,
         definition: &Definition,
         index: &Index<C>,
     ) -> Result<Bytes, SearchError> {
@@ -288,7 +295,7 @@ impl Run<'_> {
                 self.keys.push(Bytes::copy_from_slice(key));
             }
         };
-        let encoded = match kind {
+        let encoded = match &query.kind {
             QueryKind::Search(words) => search(&Request::parse(definition, &borrowed(words))?, &mut mark)?,
             QueryKind::Aggregate(words) => {
                 search(Aggregation::parse(definition, &borrowed(words))?.request(), &mut mark)?
@@ -322,9 +329,10 @@ impl Run<'_> {
             QueryKind::Report => {
                 let part = search(&Request::for_keys(definition, 0), &mut |_| ())?;
                 let documents = EncodedPart::read(&part).expect("it was just encoded").total;
-                let group = self.group;
+                let group = self.group.id();
                 let stats = index.stats();
-                IndexReport { group, documents, stats, stale_bucket_count: 0, is_suspended: false }.encode()
+                let stale_bucket_count = backfill_of(self.group, query.id).map_or(0, |index| index.stale_bucket_count);
+                IndexReport { group, documents, stats, stale_bucket_count, is_suspended: false }.encode()
             }
         };
         if encoded.len() > available_bytes {
