@@ -26,7 +26,7 @@ fn ci_definitions_and_aliases_go_through_a_backup_and_an_append_only_file() {
     assert_eq!(import(&["--replace"]), "Imported 1 key.\nCreated 1 search index.\n");
     check(client, &[("FT.SEARCH other @t:{x} NOCONTENT", "1 a")]);
 
-    let log = commands("FT._CREATEIFNX j PREFIX 1 b SCHEMA n NUMERIC;HSET b n 1");
+    let log = commands("FT._CREATEIFNX j PREFIX 1 b SKIPINITIALSCAN SCHEMA n NUMERIC;HSET b n 1");
     fs::write(target.directory().join("appendonly.aof"), log).unwrap();
     assert!(succeed(&target, &["import", "appendonly.aof"]).contains("Created 1 search index."));
     check(client, &[("FT.SEARCH j * NOCONTENT", "1 b")]);
@@ -42,6 +42,8 @@ fn an_index_that_cannot_be_created_is_named_and_a_damaged_list_is_refused() {
     write("index i FILTER x SCHEMA n NUMERIC\n");
     let report = succeed(&cluster, &["import", "b.rdb"]);
     assert!(report.contains("Left out the search index \"i\": FILTER is not supported."), "{report}");
+    write("index skipping SKIPINITIALSCAN SCHEMA n NUMERIC\n");
+    assert!(succeed(&cluster, &["import", "b.rdb"]).contains("Created 1 search index."));
     write("alias a missing\n");
     fail(&cluster, &["import", "b.rdb"], "the search indexes in");
 }

@@ -14,8 +14,10 @@ const STOP_WORDS_MAX: usize = 1024;
 const NAME_BYTES_MAX: usize = 1024;
 /// Limit on the total length of a definition's words.
 const DEFINITION_BYTES_MAX: usize = 64 << 10;
+/// § A client cannot create an index with this option, but a definition that is stored or followed may have it.
+const SKIP_INITIAL_SCAN: &str = "SKIPINITIALSCAN";
 /// Options that save memory in Redis or skip its backfill. They are only shown in FT.INFO.
-const INERT_OPTIONS: [&str; 6] = ["NOFREQS", "NOFIELDS", "NOOFFSETS", "NOHL", "MAXTEXTFIELDS", "SKIPINITIALSCAN"];
+const INERT_OPTIONS: [&str; 6] = ["NOFREQS", "NOFIELDS", "NOOFFSETS", "NOHL", "MAXTEXTFIELDS", SKIP_INITIAL_SCAN];
 /// In ascending order.
 const DEFAULT_STOP_WORDS: [&str; 33] = [
     "a", "an", "and", "are", "as", "at", "be", "but", "by", "for", "if", "in", "into", "is", "it", "no", "not", "of",
@@ -82,7 +84,7 @@ impl Definition {
     pub fn with_fields(&self, words: &[&[u8]]) -> Result<Self, SearchError> {
         check_size(words)?;
         let mut arguments = Arguments(words);
-        arguments.accept("SKIPINITIALSCAN");
+        arguments.accept(SKIP_INITIAL_SCAN);
         if !(arguments.accept("SCHEMA") && arguments.accept("ADD")) {
             return Err(SearchError::BadArgument { option: "FT.ALTER", reason: "Expected SCHEMA ADD" });
         }
@@ -111,6 +113,17 @@ impl Definition {
         // Outside its schema, an index takes only what starts with `$` for a path.
         let is_readable = |field: &Field| self.key_type == KeyType::Hash || field.identifier.starts_with(b"$");
         added.iter().all(is_readable) && *former == Self { fields: fields.to_vec(), ..self.clone() }
+    }
+
+    /// Whether the definition asks to leave the existing keys out. An index covers them regardless.
+    pub fn has_skip_initial_scan(&self) -> bool {
+        self.inert_options.contains(&SKIP_INITIAL_SCAN)
+    }
+
+    #[must_use]
+    pub fn without_skip_initial_scan(mut self) -> Self {
+        self.inert_options.retain(|option| *option != SKIP_INITIAL_SCAN);
+        self
     }
 
     pub fn covers(&self, key: &[u8]) -> bool {

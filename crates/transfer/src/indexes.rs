@@ -9,7 +9,7 @@ use bytes::Bytes;
 use kvorum_keyspace::rdb::file::{IndexNames, shown_key};
 use kvorum_protocol::Frame;
 use kvorum_runtime::collections::CollectTree;
-use kvorum_search::SearchError;
+use kvorum_search::{Definition, SearchError};
 use kvorum_topology::{IndexEdit, IndexRefusal, StoredIndexes};
 
 use super::check::Existing;
@@ -94,8 +94,9 @@ impl FoundIndexes {
         let is_taken = |message: &str| message == SearchError::IndexExists.to_string();
         for index in self.definitions.iter() {
             let name = &index.words[0][..];
+            let words = words_to_create(&index.words);
             let create: Vec<&[u8]> =
-                [&b"FT.CREATE"[..]].into_iter().chain(index.words.iter().map(|word| &word[..])).collect();
+                [&b"FT.CREATE"[..]].into_iter().chain(words.iter().map(|word| &word[..])).collect();
             let mut reply = call(&create)?;
             // FT.CREATE checks the definition before the name, so an index is dropped only for a valid replacement.
             if existing == Existing::Replace
@@ -119,6 +120,16 @@ impl FoundIndexes {
             }
         }
         Ok(counted("Created", created_count) + &text)
+    }
+}
+
+/// § FT.CREATE refuses SKIPINITIALSCAN, and an index that was created with it must still arrive. The option concerned
+/// only the moment of that creation. A definition that does not parse is left to the cluster, whose error goes into the
+/// report.
+fn words_to_create(words: &[Bytes]) -> Vec<Bytes> {
+    match Definition::parse(&words.iter().map(|word| &word[..]).collect::<Vec<_>>()) {
+        Ok(definition) if definition.has_skip_initial_scan() => definition.without_skip_initial_scan().to_words(),
+        Ok(_) | Err(_) => words.to_vec(),
     }
 }
 

@@ -69,6 +69,21 @@ fn every_node_and_proxy_answers_for_the_whole_cluster_in_both_modes() {
 }
 
 #[test]
+fn skipinitialscan_is_refused_only_for_a_new_index() {
+    let (_cluster, mut client) = one_node(2);
+    check(
+        &mut client,
+        &[
+            ("FT.CREATE j skipInitialScan SCHEMA n NUMERIC", "ERR SKIPINITIALSCAN is not supported"),
+            ("FT.SEARCH j *", "Unknown index name"),
+            ("FT.CREATE i SKIPINITIALSCAN SCHEMA n NUMERIC", "Index already exists"),
+            ("FT.CREATE j PREFIX 1 SKIPINITIALSCAN SCHEMA SKIPINITIALSCAN TAG", "OK"),
+            ("FT.ALTER i SKIPINITIALSCAN SCHEMA ADD n AS m NUMERIC ; FT.SEARCH i @m:[1,1] NOCONTENT", "OK ; 1 d:1"),
+        ],
+    );
+}
+
+#[test]
 fn sortable_fields_of_hashes_are_sorted_and_grouped_in_lower_case() {
     let (_cluster, mut client) = one_node(0);
     for (request, expected) in [

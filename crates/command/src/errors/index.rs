@@ -7,6 +7,8 @@ use kvorum_topology::{ALIAS_COUNT_MAX, INDEX_COUNT_MAX, INDEXES_BYTES_MAX};
 pub enum IndexError {
     #[error("Cannot create index on db != 0")]
     Database,
+    #[error("ERR SKIPINITIALSCAN is not supported, because an index always covers the existing keys; leave it out")]
+    SkipInitialScan,
     #[error("Alias already exists")]
     AliasExists,
     #[error("Alias does not exist")]

@@ -38,6 +38,11 @@ pub(super) async fn create(call: Call<'_>, catalog: &Catalog, context: &mut Comm
     if catalog.find(&definition.name).is_some() {
         return Err(SearchError::IndexExists.into());
     }
+    // § An index is a function of its definition and the keys, so searches would find the keys that the client wants
+    // left out.
+    if definition.has_skip_initial_scan() {
+        return Err(IndexError::SkipInitialScan.into());
+    }
     let words = admit(&definition, &context.shared.local)?;
     change(IndexEdit::Create { words }, &context.shared.executor()).await.map(|()| context.reply.ok())
 }
