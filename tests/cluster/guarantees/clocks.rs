@@ -7,7 +7,8 @@ use crate::harness::clocks::{
 use crate::harness::flags::{PLAIN, SMALL_FILES};
 use crate::harness::host::VIOLATION;
 use crate::harness::membership::{address, homes, operate, take_leadership, wait_linked};
-use crate::harness::queries::say;
+use crate::harness::proxies::prepare_proxy;
+use crate::harness::queries::{say, wait_for_info, wait_for_page, wait_ready};
 use crate::harness::requests::read;
 use crate::harness::shim::Shim;
 use crate::harness::snapshots::files_in;
@@ -215,6 +216,50 @@ fn one_wrong_clock_of_three_changes_no_time_even_on_its_own_node() {
         take_leadership(&cluster.nodes[0]);
         old.check(&cluster.nodes[0]);
         check_near(&cluster.nodes[0], "EVAL return(redis.call('time')[1]*1000) 1 old0", now_ms());
+    }
+}
+
+#[track_caller]
+fn check_time_is_right(node: &Node) {
+    let seconds: i64 = node.ask(&["TIME"]).items()[0].text().parse().expect("a number");
+    assert!(is_near(&(1000 * seconds).to_string(), now_ms()), "{VIOLATION}TIME gives {seconds} at {} ms", now_ms());
+}
+
+#[test]
+#[ignore = "long"]
+fn a_proxy_with_a_wrong_clock_tells_the_time_of_its_servers_even_when_it_is_cut_off() {
+    for (server_count, ahead_seconds) in [(1, -HOUR_SECONDS), (3, HOUR_SECONDS)] {
+        let mut cluster = Cluster::start(server_count, PLAIN);
+        let Some(shim) = Shim::build(cluster.directory(), "proxy") else { return };
+        let mut proxy = prepare_proxy(&cluster, &[]);
+        shim.load_into(&mut proxy);
+        shim.shift_wall_clock(ahead_seconds);
+        proxy.start();
+        wait_ready(&proxy);
+        check_time_is_right(&proxy);
+        check_near(&proxy, "EVAL return(redis.call('time')[1]*1000) 0", now_ms());
+        shim.shift_wall_clock(-ahead_seconds);
+        check_time_is_right(&proxy);
+        cluster.nodes.iter_mut().for_each(Node::kill);
+        wait_for_page(&proxy, "/readyz", "cut off");
+        check_time_is_right(&proxy);
+    }
+}
+
+#[test]
+#[ignore = "long"]
+fn a_follower_with_a_wrong_clock_tells_the_time_of_its_group_while_the_third_node_is_down() {
+    for ahead_seconds in [HOUR_SECONDS, -HOUR_SECONDS] {
+        let Some((mut cluster, _clocks)) = start_with_clocks(&[0, ahead_seconds, 0], &[]) else { return };
+        wait_linked(&cluster);
+        take_leadership(&cluster.nodes[0]);
+        await_wall_time(&cluster.nodes[1], 0);
+        check_time_is_right(&cluster.nodes[1]);
+        cluster.nodes[2].kill();
+        for node in &cluster.nodes[..2] {
+            wait_for_info(node, "cluster_connections:1");
+            check_time_is_right(node);
+        }
     }
 }
 

@@ -12,6 +12,7 @@ use kvorum_config::ConfigTable;
 use kvorum_config::tls::Tls;
 use kvorum_group::MetaState;
 use kvorum_raft::{Transport, check_level};
+use kvorum_runtime::clock::Boottime;
 use kvorum_runtime::collections::{CollectTree, SortedMap};
 use kvorum_topology::{
     Address, Ballot, Epoch, GroupId, Hints, News, NodeId, NodeInfo, Postscript, ReplicaId, Topology,
@@ -117,6 +118,7 @@ impl ProxyRouter {
         set_peers(control.peers.transport(), &topology);
         for peer in control.peers.states().iter().filter(|peer| topology.node(peer.node).is_none()) {
             control.peers.transport().remove_peer(peer.node);
+            control.replicas.walls().forget(peer.node);
         }
         self.hints.forget_dissolved(&topology);
         control.replicas.set_topology(topology);
@@ -125,10 +127,12 @@ impl ProxyRouter {
     }
 
     fn learn_news(&mut self, server: NodeId, bytes: &[u8]) {
-        let Ok((News { mut hints, connected, .. }, Postscript { epoch, ips })) = News::decode(bytes) else {
+        let Ok((News { mut hints, connected, wall, .. }, Postscript { epoch, ips })) = News::decode(bytes) else {
             return tracing::warn!(%server, "a server's leader hints were dropped");
         };
         self.control.peers.transport().hear_ips(&ips);
+        // § A clock stays known when its link is lost. Otherwise a proxy that is cut off would fall back to its own.
+        self.control.replicas.walls().learn_unless_late(server, wall, Boottime::now());
         if self.epochs.borrow().is_empty() {
             // Start afresh: a cluster restored from older copies has lower terms, which would never replace the old
             // hints.

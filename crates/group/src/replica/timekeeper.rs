@@ -106,6 +106,13 @@ impl Group {
         }
     }
 
+    /// What the group takes for the wall clock, at any replica. At a follower it may be as old as the last entry.
+    pub fn rough_wall_time(&self) -> Timestamp {
+        let last = self.state.last_stamp();
+        let time = self.state.clock.expected(last, Boottime::now()).unwrap_or(last.stamp);
+        self.state.calibration.offset().to_wall(time)
+    }
+
     pub(super) fn has_unlogged_calibration(&self) -> bool {
         self.state.proposed_calibration.load() != self.state.calibration.load()
     }

@@ -4,10 +4,15 @@
 //! stamp while it was current, so the group takes its time from the wall clock. If it trusted one machine whose clock
 //! was an hour ahead after a power cut, it would expire an hour's worth of keys at once.
 
-use kvorum_runtime::clock::{AtomicCalibration, Boottime, STEP_MS_MIN, Timestamp};
+use std::time::Duration;
+
+use kvorum_runtime::clock::{AtomicCalibration, Boottime, STAMP_LEAD_MS_MAX, STEP_MS_MIN, Timestamp};
 use kvorum_runtime::collections::SortedMap;
 use kvorum_topology::NodeId;
 use parking_lot::Mutex;
+
+/// How long a server's clock must look set back before a proxy believes it. Servers report twice a second.
+const SETBACK_WAIT: Duration = Duration::from_secs(2);
 
 /// For each connected node, its wall clock minus this node's boot time, in milliseconds. Network delay makes a clock
 /// look slightly behind.
@@ -17,6 +22,8 @@ use parking_lot::Mutex;
 #[derive(Debug, Default)]
 pub struct Walls {
     peers: Mutex<SortedMap<NodeId, i64>>,
+    /// At a proxy: since when a server's reports have been behind its clock in `peers`.
+    behind_since: Mutex<SortedMap<NodeId, Boottime>>,
     /// That of any data group on this node. A new group begins with it, so that a cluster's groups keep one time.
     pub usual_calibration: AtomicCalibration,
 }
@@ -35,6 +42,18 @@ impl AgreedTime {
     pub fn nearest(self, time: Timestamp) -> Timestamp {
         time.clamp(self.earlier, self.later)
     }
+
+    /// The one of the two clocks that is nearer to `time`.
+    fn nearer(self, time: Timestamp) -> Timestamp {
+        if time.0.abs_diff(self.earlier.0) <= time.0.abs_diff(self.later.0) { self.earlier } else { self.later }
+    }
+
+    /// `leads` are relative to the boot time. `None` if there are none.
+    fn of_leads(mut leads: Vec<i64>, now: Boottime) -> Option<Self> {
+        leads.sort_unstable();
+        let clock = |rank: usize| Timestamp(now.as_ms().saturating_add(leads[rank]));
+        Some(Self { earlier: clock(leads.len().checked_sub(1)? / 2), later: clock(leads.len() / 2) })
+    }
 }
 
 impl Walls {
@@ -42,7 +61,21 @@ impl Walls {
         self.peers.lock().insert(peer, wall.0.saturating_sub(Boottime::now().as_ms()));
     }
 
+    /// Like [`Self::learn`], at a proxy. § After the proxy has stood still, the old reports of all servers arrive
+    /// together, and would set its time back. So a clock that looks set back counts only if that lasts.
+    pub fn learn_unless_late(&self, server: NodeId, wall: Timestamp, now: Boottime) {
+        let lead = wall.0.saturating_sub(now.as_ms());
+        let mut peers = self.peers.lock();
+        let mut behind_since = self.behind_since.lock();
+        let is_behind = peers.get(&server).is_some_and(|known| known.saturating_sub(lead) > STAMP_LEAD_MS_MAX);
+        if !is_behind || now.saturating_since(*behind_since.entry(server).or_insert(now)) >= SETBACK_WAIT {
+            behind_since.remove(&server);
+            peers.insert(server, lead);
+        }
+    }
+
     pub fn forget(&self, peer: NodeId) {
+        self.behind_since.lock().remove(&peer);
         self.peers.lock().remove(&peer);
     }
 
@@ -57,20 +90,31 @@ impl Walls {
         self.agree(Timestamp::wall_now(), Boottime::now())
     }
 
-    /// How many milliseconds this node's wall clock is ahead of the agreed time, or 0 if the difference is no step.
-    pub fn own_error_ms(&self) -> i64 {
+    /// How many milliseconds this server's wall clock is ahead of the agreed time, or 0 if the difference is no step.
+    /// `group_time` is about what a group takes for the wall clock. It decides between two clocks that disagree.
+    pub fn own_error_ms(&self, group_time: Option<Timestamp>) -> i64 {
         let wall = Timestamp::wall_now();
-        let error_ms = wall.0.saturating_sub(self.agree(wall, Boottime::now()).nearest(wall).0);
-        if error_ms.saturating_abs() > STEP_MS_MIN { error_ms } else { 0 }
+        step_ms(wall, self.agree(wall, Boottime::now()).nearer(group_time.unwrap_or(wall)))
+    }
+
+    /// The same for a proxy. § Its own clock has no vote, and only decides between two servers that disagree.
+    pub fn proxy_error_ms(&self) -> i64 {
+        let wall = Timestamp::wall_now();
+        let leads = self.peers.lock().values().copied().collect();
+        AgreedTime::of_leads(leads, Boottime::now()).map_or(0, |agreed| step_ms(wall, agreed.nearest(wall)))
     }
 
     fn agree(&self, wall: Timestamp, now: Boottime) -> AgreedTime {
         let own = wall.0.saturating_sub(now.as_ms());
-        let mut leads: Vec<i64> = self.peers.lock().values().copied().chain([own]).collect();
-        leads.sort_unstable();
-        let clock = |rank: usize| Timestamp(now.as_ms().saturating_add(leads[rank]));
-        AgreedTime { earlier: clock((leads.len() - 1) / 2), later: clock(leads.len() / 2) }
+        let leads = self.peers.lock().values().copied().chain([own]).collect();
+        AgreedTime::of_leads(leads, now).expect("this node's own clock is among them")
     }
+}
+
+/// How far `wall` is ahead of `right`, or 0 if the difference is no step.
+fn step_ms(wall: Timestamp, right: Timestamp) -> i64 {
+    let error_ms = wall.0.saturating_sub(right.0);
+    if error_ms.saturating_abs() > STEP_MS_MIN { error_ms } else { 0 }
 }
 
 #[cfg(test)]
@@ -113,6 +157,28 @@ mod tests {
         for turned_ms in [-3_600_000, 3_600_000] {
             let agreed = walls.agree(Timestamp(wall.0 + turned_ms), now).earlier;
             assert!((agreed.0 - wall.0).abs() < 10_000, "{agreed:?} {wall:?}");
+        }
+    }
+
+    #[test]
+    fn a_proxy_ignores_reports_that_were_held_up_and_follows_a_clock_that_stays_behind() {
+        const NANOS_PER_MS: u64 = 1_000_000;
+        let walls = Walls::default();
+        let server = NodeId([1; 20]);
+        // When a report arrives, its lead on the boot time, and the lead that counts afterwards.
+        for (at_ms, lead_ms, expected_ms) in [
+            (0, 0, 0),
+            (8000, -7500, 0),
+            (8001, -3000, 0),
+            (8002, -400, -400),
+            (9000, -60_000, -400),
+            (10_999, -60_000, -400),
+            (11_000, -60_000, -60_000),
+            (11_500, 90_000, 90_000),
+        ] {
+            let now = Boottime(at_ms * NANOS_PER_MS);
+            walls.learn_unless_late(server, Timestamp(now.as_ms() + lead_ms), now);
+            assert_eq!(walls.peers.lock().get(&server), Some(&expected_ms), "at {at_ms} ms");
         }
     }
 

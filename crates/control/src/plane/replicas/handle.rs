@@ -162,9 +162,13 @@ impl Replicas {
         &self.walls
     }
 
-    /// How many milliseconds this node's wall clock is ahead of the other nodes', if they outvote it. Otherwise 0.
+    /// How many milliseconds this node's wall clock is ahead of the cluster's time, or 0 if the two are close.
     pub fn wall_error_ms(&self) -> i64 {
-        self.walls.own_error_ms()
+        if self.is_proxy() {
+            self.walls.proxy_error_ms()
+        } else {
+            self.walls.own_error_ms(self.groups.load().values().next().map(|group| group.rough_wall_time()))
+        }
     }
 
     pub fn parameters(&self) -> &ConfigTable {

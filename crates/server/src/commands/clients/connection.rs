@@ -35,8 +35,8 @@ pub fn select(args: &Args<'_>, context: &mut CommandContext<'_>) {
     }
 }
 
-/// § A node whose clock the others outvote answers with their time, because scripts and imports compute absolute expiry
-/// times from the answer.
+/// § A server or proxy whose clock is wrong answers with the cluster's time, because clients, scripts and imports
+/// compute absolute expiry times from the answer.
 pub fn time(context: &mut CommandContext<'_>) {
     let own_us = std::time::UNIX_EPOCH.elapsed().unwrap_or_default().as_micros().cast_signed();
     let now_us = own_us - 1000 * i128::from(context.shared.local.control.replicas.wall_error_ms());
