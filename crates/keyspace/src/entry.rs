@@ -85,6 +85,11 @@ impl<'a> Entry<'a> {
         self.record.expire_at()
     }
 
+    /// Whether the key, or the last of its elements, has expired by `time`.
+    pub fn is_gone_at(&self, time: Timestamp) -> bool {
+        self.record.gone_at().is_some_and(|at| at <= time)
+    }
+
     pub fn value_type(&self) -> ValueType {
         self.record.shape().value_type()
     }

@@ -14,6 +14,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use bytes::Bytes;
 use kvorum_protocol::slot::{KEY_SLOT_COUNT, KeySlot, Slot};
+use kvorum_runtime::clock::Timestamp;
 
 use crate::dice::Dice;
 use crate::entry::Entry;
@@ -217,6 +218,13 @@ impl Keyspace {
             let key_slot = slot.key_slots().find(|key_slot| holds_it(keys_in(*key_slot)))?;
             self.read_owned(key_slot, database, |bucket| draw_key(bucket, &mut dice, time))?
         })
+    }
+
+    /// A cursor near a random key, which may be past due.
+    pub fn random_cursor(&self, database: u8, seed: u64) -> ScanCursor {
+        let before_all = Time::new(Timestamp(i64::MIN), Timestamp(i64::MIN));
+        let Some(key) = self.random_key_of(database, seed, before_all) else { return ScanCursor::default() };
+        ScanCursor::at(KeySlot::of_key(&key).index(), (self.context.hash(&key) & !TAG_MASK) | self.cursor_tag())
     }
 }
 

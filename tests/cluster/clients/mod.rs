@@ -7,6 +7,7 @@ mod flushes;
 mod http_keys;
 mod introspection;
 mod new_masters;
+mod random_keys;
 mod replica_reads;
 mod request_limits;
 mod scan_cursors;

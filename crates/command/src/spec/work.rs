@@ -41,11 +41,13 @@ impl Work {
                 Self::Request
             }
             C::Search(SearchCommand::List) => Self::Request,
-            C::Keys | C::Scan | C::Clusterscan | C::HotKeys(_) | C::Cluster(_) | C::Memory(_) => Self::Steps,
+            C::Keys | C::Scan | C::Clusterscan | C::Randomkey | C::HotKeys(_) | C::Cluster(_) | C::Memory(_) => {
+                Self::Steps
+            }
             C::Flushall | C::Flushdb | C::Debug | C::Search(_) | C::Labels(_) => Self::Thread,
             C::Transaction(_) | C::Eval(_) | C::Script(_) | C::Function(_) => Self::Thread,
             C::Save | C::Bgsave | C::Bgrewriteaof | C::Sync | C::Replicaof | C::Standby => Self::Thread,
-            C::Randomkey | C::Dbsize | C::Watch | C::Unwatch | C::Wait | C::Publish(_) | C::Pubsub(_) => Self::Request,
+            C::Dbsize | C::Watch | C::Unwatch | C::Wait | C::Publish(_) | C::Pubsub(_) => Self::Request,
             C::Ping | C::Echo | C::Hello | C::Auth | C::Select | C::Quit | C::Reset | C::Client(_) => Self::Request,
             C::Readonly | C::Readwrite | C::Asking | C::Migrate | C::Monitor | C::Replconf | C::Role => Self::Request,
             C::Info | C::Time | C::Lastsave | C::Shutdown | C::Acl(_) | C::Config(_) | C::Command(_) => Self::Request,

@@ -105,7 +105,7 @@ impl MergedKeys<'_> {
         let mut found = None;
         loop {
             cursor = self.scan(database, cursor, SEARCHED_AT_ONCE, &mut |_, entry| {
-                if found.is_none() && entry.record().gone_at().is_none_or(|at| at > time.stamp.max(time.clock)) {
+                if found.is_none() && !entry.is_gone_at(time.stamp.max(time.clock)) {
                     found = Some(entry.shared_key());
                 }
             });

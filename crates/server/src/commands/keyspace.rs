@@ -10,6 +10,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use kvorum_command::WireError;
 use kvorum_group::Group;
+use kvorum_protocol::slot::SlotSet;
 use kvorum_protocol::{Args, Protocol, Reply};
 use kvorum_runtime::random;
 
@@ -21,7 +22,7 @@ use crate::commands::scan::append_keys;
 use crate::commands::search::{check_indexes_can_be_dropped, drop_all_indexes};
 use crate::forward::Deadline;
 use crate::local_node::LocalNode;
-use crate::per_group::{KeyFilter, ReadAllError, SLICE_KEYS, draw_key, read_led, read_slice};
+use crate::per_group::{KeyFilter, ReadAllError, SLICE_KEYS, draw_among, read_led, read_slice};
 use crate::session::{Flow, append_long, growing_reply_bytes_max};
 
 /// The reply is no snapshot: a key that is written or deleted meanwhile may or may not be in it.
@@ -164,7 +165,7 @@ async fn draw_from(groups: Vec<Arc<Group>>, database: u8, seed: u64) -> Result<O
     let (before, from) = groups.split_at(drawn_index(&counts, seed));
     // The other groups are tried only if the chosen one has no key left.
     for group in from.iter().chain(before) {
-        if let Some(key) = read_led(group, |group| draw_key(group, database, seed)).await? {
+        if let Some(key) = draw_among(group, &SlotSet::ALL, database, seed).await?.value.key {
             return Ok(Some(key));
         }
     }

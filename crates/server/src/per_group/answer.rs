@@ -13,12 +13,13 @@ use serde::Serialize;
 
 use crate::forward::{Attempt, refusal_of_flush};
 use crate::local_node::LocalNode;
+use crate::per_group::draws::draw_among;
 use crate::per_group::executor::Executor;
 use crate::per_group::keyed::{Failure, run_command, submit_write};
 use crate::per_group::labels::find_series;
 use crate::per_group::progress::progress_of;
-use crate::per_group::question::{Covered, DatabaseCounts, Drawn, Question, Task, encode_answer, owned_among};
-use crate::per_group::reads::{draw_key, read_leading, read_led};
+use crate::per_group::question::{Covered, Question, Task, encode_answer, owned_among};
+use crate::per_group::reads::{count_among, read_leading, read_led};
 use crate::per_group::search::search_group;
 use crate::per_group::slices::scan_among;
 use crate::session::{Session, offload_if_long};
@@ -42,8 +43,7 @@ pub async fn answer_for_group(
             offload_if_long(bytes, move || outcome_of(slice)).await.unwrap_or(Attempt::NotDone)
         }
         Some(Question::Slots(slots, Task::Draw { seed })) => {
-            let read = |group: &Group| draw_among(group, &slots, session.database, seed);
-            outcome_of(read_led(group, read).await)
+            outcome_of(draw_among(group, &slots, session.database, seed).await)
         }
         Some(Question::Slots(slots, Task::Flush { database })) if database.is_none_or(is_database) => {
             outcome_of(flush(executor.local, session, group, &slots, database).await)
@@ -94,24 +94,6 @@ fn outcome_of(result: Result<impl Serialize, impl Into<Failure>>) -> Attempt<Byt
         Err(Failure::NotDone) => Attempt::NotDone,
         Err(Failure::Unknown) => Attempt::Unknown,
     }
-}
-
-/// Uses the group's totals, unless it owns other slots than the wanted ones too.
-pub(crate) fn count_among(group: &Group, wanted: &SlotSet) -> Covered<DatabaseCounts> {
-    let keyspace = group.keyspace();
-    let slots = owned_among(wanted, group);
-    let value = if slots == owned_among(&SlotSet::ALL, group) {
-        std::array::from_fn(|database| keyspace.key_counts(database as u8))
-    } else {
-        keyspace.key_counts_in(slots.iter())
-    };
-    Covered { slots, value }
-}
-
-pub(crate) fn draw_among(group: &Group, wanted: &SlotSet, database: u8, seed: u64) -> Covered<Drawn> {
-    let Covered { slots, value: counts } = count_among(group, wanted);
-    let key_count = counts[usize::from(database)].keys;
-    Covered { slots, value: Drawn { key: draw_key(group, database, seed), key_count } }
 }
 
 async fn flush(

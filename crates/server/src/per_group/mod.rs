@@ -9,6 +9,7 @@ mod answer;
 mod ask_leader;
 mod asking;
 mod digest;
+mod draws;
 mod executor;
 mod gather;
 mod keyed;
@@ -22,9 +23,9 @@ mod search;
 mod slices;
 
 pub use answer::answer_for_group;
-pub(crate) use answer::{count_among, draw_among};
 pub use asking::ask_once;
 pub use digest::digest_elsewhere;
+pub(crate) use draws::draw_among;
 pub use executor::Executor;
 pub use gather::{WriteError, read_slots, write_slots};
 pub(crate) use keyed::admit_parts;
@@ -33,7 +34,8 @@ pub use leaders::{await_earlier_messages, awaited_keys_elsewhere, has_earlier_me
 pub use progress::{Durability, Progress, progress_of};
 pub use question::{Covered, DatabaseCounts, Drawn, Question, Task};
 pub(crate) use question::{check_reply, command_of_question, encode_answer};
-pub use reads::{ReadAllError, draw_key, read_leading, read_led};
+pub(crate) use reads::count_among;
+pub use reads::{ReadAllError, read_leading, read_led};
 pub use scan_marks::{LedGroup, ScanMarks};
 pub(crate) use search::{IndexReport, Query, QueryKind, Searched, borrowed, query_time_max};
 pub(crate) use slices::scan_among;

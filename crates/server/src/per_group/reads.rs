@@ -2,10 +2,11 @@
 
 use std::time::Duration;
 
-use bytes::Bytes;
 use kvorum_command::WireError;
 use kvorum_group::{Group, NoLeader};
-use kvorum_keyspace::Time;
+use kvorum_protocol::slot::SlotSet;
+
+use crate::per_group::question::{Covered, DatabaseCounts, owned_among};
 
 /// The pause between two looks at a move's outcome, which takes a few milliseconds.
 const SETTLED_POLL: Duration = Duration::from_millis(2);
@@ -67,10 +68,14 @@ fn read_leased<T>(group: &Group, read: impl Fn(&Group) -> T) -> Option<T> {
     guard.confirm().then_some(value)
 }
 
-/// Draws a random key. § A key that is due by the clock is returned if there is no other, because only the log may
-/// declare it expired.
-pub fn draw_key(group: &Group, database: u8, seed: u64) -> Option<Bytes> {
-    let time = group.time();
-    let drawn = group.keyspace().random_key_of(database, seed, time);
-    drawn.or_else(|| group.keyspace().random_key_of(database, seed, Time { clock: time.stamp, ..time }))
+/// Uses the group's totals, unless it owns other slots than the wanted ones too.
+pub(crate) fn count_among(group: &Group, wanted: &SlotSet) -> Covered<DatabaseCounts> {
+    let keyspace = group.keyspace();
+    let slots = owned_among(wanted, group);
+    let value = if slots == owned_among(&SlotSet::ALL, group) {
+        std::array::from_fn(|database| keyspace.key_counts(database as u8))
+    } else {
+        keyspace.key_counts_in(slots.iter())
+    };
+    Covered { slots, value }
 }

@@ -144,7 +144,7 @@ fn sum(parts: impl IntoIterator<Item = DatabaseCounts>) -> DatabaseCounts {
 pub async fn random_key(executor: &Executor<'_>, session: &mut Session, seed: u64) -> Result<Option<Bytes>, WireError> {
     let database = session.database;
     if let Some(group) = only_group(executor.local)
-        && let Some(drawn) = whole(read_led(&group, |group| draw_among(group, &SlotSet::ALL, database, seed)).await)
+        && let Some(drawn) = whole(draw_among(&group, &SlotSet::ALL, database, seed).await)
     {
         return Ok(drawn.key);
     }
