@@ -149,6 +149,26 @@ fn the_reserve_holds_on_btrfs_too() {
 #[test]
 #[ignore = "long"]
 #[cfg(target_os = "linux")]
+fn the_log_is_written_in_place_whatever_chattr_has_said_about_compression() {
+    use rustix::fs::{IFlags, ioctl_getflags, ioctl_setflags};
+
+    // The flags of `chattr +c` and `chattr +m`.
+    for flag in [IFlags::COMPRESSED, IFlags::from_bits_retain(0x400)] {
+        let mut cluster = Cluster::prepare(1, FLAGS);
+        let directory = cluster.nodes[0].directory.clone();
+        let Some(_disk) = Disk::mount_btrfs(&directory, 8 << 30) else { return };
+        ioctl_setflags(std::fs::File::open(&directory).unwrap(), flag).unwrap();
+        cluster.nodes[0].start();
+        cluster.wait_ready();
+        let segment = std::fs::File::open(directory.join("log/wal-00000000000000000001.log")).unwrap();
+        assert!(ioctl_getflags(segment).unwrap().contains(IFlags::NOCOW), "{flag:?}");
+        cluster.nodes[0].kill();
+    }
+}
+
+#[test]
+#[ignore = "long"]
+#[cfg(target_os = "linux")]
 fn a_log_that_btrfs_has_copied_on_write_goes_on_in_files_that_it_writes_in_place() {
     use std::fs::File;
     use std::path::Path;

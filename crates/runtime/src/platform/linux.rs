@@ -52,8 +52,11 @@ pub fn forbid_copy_on_write(directory: &File) -> io::Result<bool> {
         use rustix::fs::{IFlags, ioctl_getflags, ioctl_setflags};
         let flags = ioctl_getflags(directory)?;
         if !flags.contains(IFlags::NOCOW) {
-            // btrfs compresses only what it copies, and refuses the two flags together.
-            ioctl_setflags(directory, (flags - IFlags::COMPRESSED) | IFlags::NOCOW)?;
+            // btrfs refuses NOCOW while either flag about compression is set, even in the call that clears that flag.
+            const NEVER_COMPRESSED: IFlags = IFlags::from_bits_retain(0x400);
+            let cleared = flags - IFlags::COMPRESSED - NEVER_COMPRESSED;
+            ioctl_setflags(directory, cleared)?;
+            ioctl_setflags(directory, cleared | IFlags::NOCOW)?;
         }
         return Ok(true);
     }
