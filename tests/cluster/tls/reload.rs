@@ -80,3 +80,39 @@ fn after_the_authority_is_replaced_its_certificates_are_refused() {
     eventually(LONG_WAIT, || node.log(), || !admits_outdated());
     assert!(presents(&new, node, &renewed));
 }
+
+#[test]
+fn every_authority_in_a_joined_file_is_trusted_or_the_file_is_refused_by_name() {
+    let site = Site::generate();
+    let old = site.authority.own().certificate;
+    let joined = |between: &str, added: &str| format!("{}{between}{added}", old.trim_end());
+    let first = Authority::generate();
+    fs::write(site.path("ca.crt"), joined("", &first.own().certificate)).unwrap();
+    let cluster = site.start(1, &["--tls-auth-clients", "yes"]);
+    let node = &cluster.nodes[0];
+    let admits =
+        |authority: &Authority| site.open(node.port, Some(&authority.issue())).unwrap().try_call(&["PING"]).is_ok();
+    let reload = |text: String| {
+        fs::write(site.path("ca.new"), text)
+            .and_then(|()| fs::rename(site.path("ca.new"), site.path("ca.crt")))
+            .unwrap();
+        node.signal("HUP");
+    };
+    assert!(admits(&site.authority) && admits(&first));
+
+    let added = Authority::generate().own().certificate;
+    for (text, reason) in [
+        (joined("\n# The old authority", &added), "ca.crt has other text before"),
+        (joined("\n", &added.replace(" CERT", " TRUSTED CERT")), "ca.crt has a section of the kind TRUSTED"),
+    ] {
+        reload(text);
+        eventually(LONG_WAIT, || node.log(), || node.log().contains(reason));
+        assert!(admits(&first), "{reason}");
+    }
+    for between in ["", "\u{feff}", "\r", "\n  ", "Bag Attributes\n"] {
+        let next = Authority::generate();
+        reload(joined(between, &next.own().certificate));
+        eventually(LONG_WAIT, || format!("{between:?}\n{}", node.log()), || admits(&next));
+        assert!(admits(&site.authority), "{between:?}");
+    }
+}

@@ -11,6 +11,18 @@ pub enum TlsError {
     Unreadable { path: PathBuf, source: io::Error },
     #[error("{} is not a certificate file in PEM format, or is incomplete; `openssl x509 -in FILE` converts other formats", path.display())]
     NoCertificate { path: PathBuf },
+    #[error(
+        "a PEM section in {} has other text before its BEGIN or END line, or is incomplete; if you have joined files, \
+         end each with a line break",
+        path.display()
+    )]
+    BrokenSection { path: PathBuf },
+    #[error(
+        "{} has a section of the kind {label}; convert it to plain certificates with `openssl x509` or \
+         `openssl pkcs7 -print_certs`",
+        path.display()
+    )]
+    UnreadSection { path: PathBuf, label: &'static str },
     #[error("{} holds no unencrypted private key in PEM format; `openssl pkey -in FILE` decrypts or converts a key", path.display())]
     NoKey { path: PathBuf },
     #[error("the key in {} does not belong to the certificate in {}", key.display(), certificate.display())]

@@ -17,6 +17,10 @@ use crate::text_file::{BYTE_ORDER_MARK, TextFile};
 /// A system's whole list of authorities takes about 250 KB.
 const FILE_BYTES_MAX: u64 = 4 << 20;
 const DIRECTORY_FILE_COUNT_MAX: usize = 1024;
+const BEGIN: &str = "-----BEGIN ";
+const END: &str = "-----END ";
+/// The labels of sections that hold certificates in a form that rustls does not read.
+const UNREAD_LABELS: [&str; 3] = ["TRUSTED CERTIFICATE", "PKCS7", "CMS"];
 
 /// A certificate with any intermediate certificates, and its private key. Both may be in one file.
 #[derive(Debug, Clone)]
@@ -102,11 +106,36 @@ fn read_certificates(path: &Path) -> Result<Vec<Certificate>, TlsError> {
     certificates.filter(|all| !all.is_empty()).ok_or_else(|| TlsError::NoCertificate { path: path.to_owned() })
 }
 
-/// Also accepts what OpenSSL does: the byte order marks of concatenated files, blanks at the ends of lines, and an
-/// older label. Bytes that are not text can only stand between the sections, because Base64 refuses U+FFFD.
+/// Also accepts the byte order marks and missing line ends of concatenated files, blanks around lines, and an older
+/// label. Bytes that are not text can only stand between the sections, because Base64 refuses U+FFFD.
 fn read_pem(path: &Path) -> Result<Vec<u8>, TlsError> {
-    let text = read(path)?.replace(BYTE_ORDER_MARK, "").replace(" X509 CERTIFICATE-", " CERTIFICATE-");
-    Ok(text.lines().flat_map(|line| [line.trim_end(), "\n"]).collect::<String>().into_bytes())
+    let text = read(path)?
+        .replace(BYTE_ORDER_MARK, "")
+        .replace(" X509 CERTIFICATE-", " CERTIFICATE-")
+        .replace("----------BEGIN ", "-----\n-----BEGIN ");
+    let lines = || text.split(['\r', '\n']).map(str::trim);
+    check_sections(lines(), path)?;
+    Ok(lines().flat_map(|line| [line, "\n"]).collect::<String>().into_bytes())
+}
+
+/// § rustls passes over a section whose first line it does not recognise. A node that lacked an authority for that
+/// reason would work until the next certificate is replaced, so the file is refused instead.
+fn check_sections<'a>(lines: impl Iterator<Item = &'a str>, path: &Path) -> Result<(), TlsError> {
+    let broken = || TlsError::BrokenSection { path: path.to_owned() };
+    let mut is_open = false;
+    for line in lines.filter(|line| !line.starts_with('#')) {
+        let begins = line.starts_with(BEGIN);
+        let ends = line.starts_with(END);
+        let marker_count = line.matches(BEGIN).count() + line.matches(END).count();
+        if marker_count != usize::from(if is_open { ends } else { begins }) {
+            return Err(broken());
+        }
+        if let Some(label) = UNREAD_LABELS.into_iter().find(|label| begins && line.contains(label)) {
+            return Err(TlsError::UnreadSection { path: path.to_owned(), label });
+        }
+        is_open = begins || (is_open && !ends);
+    }
+    if is_open { Err(broken()) } else { Ok(()) }
 }
 
 pub(super) fn read(path: &Path) -> Result<String, TlsError> {
