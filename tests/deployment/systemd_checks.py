@@ -1,9 +1,11 @@
 """Verifies the units in conf/systemd, and runs their commands, with a notification socket like systemd's."""
 
 import configparser
+import os
 import re
 import shlex
 import socket
+import subprocess
 from string import Template
 
 from checking import CONF, PASSWORD, ROOT, WAIT_SECONDS_MAX, client, ok, run
@@ -79,8 +81,34 @@ def check_hidden_units(network: Network) -> None:
     ok("systemd: the package warns of the units that hide its own, and of no others")
 
 
+def check_wait_for_clock(network: Network) -> None:
+    node = verified(network, "kvorum.service")["Unit"]
+    assert all("kvorum-clock.service" in node[key].split() for key in ("Wants", "After"))
+    command = verified(network, "kvorum-clock.service")["Service"]["ExecStart"]
+    assert command.startswith("-timeout 60 ")
+    programs = network.directory / "clock"
+    programs.mkdir()
+    answers = programs / "answers"
+    # Each call gives the first line of the file as its answer, and removes that line.
+    (programs / "timedatectl").write_text(f"#!/bin/sh\nhead -n 1 {answers} | tr , '\\n'\nsed -i 1d {answers}\n")
+    (programs / "timedatectl").chmod(0o755)
+
+    def wait(seconds: int, *states: str) -> tuple[int, list[str]]:
+        answers.write_text("".join(f"{state}\n" for state in states))
+        words = shlex.split(command[1:].replace("60", str(seconds)))
+        status = subprocess.run(words, env={"PATH": f"{programs}:{os.environ['PATH']}"}, check=False).returncode
+        return status, answers.read_text().split()
+
+    unset = "CanNTP=yes,NTP=yes,NTPSynchronized=no"
+    assert wait(60, unset, unset, "NTP=yes,NTPSynchronized=yes", "unread") == (0, ["unread"])
+    assert wait(60, "CanNTP=no,NTP=no,NTPSynchronized=no", "unread") == (0, ["unread"])
+    assert wait(2, *[unset] * 9)[0] == 124
+    ok("systemd: a node waits for NTP, but not without an NTP service, and not for ever")
+
+
 def check(network):
     check_hidden_units(network)
+    check_wait_for_clock(network)
     service = verified(network, "kvorum.service")["Service"]
     command = shlex.split(service["ExecStart"])
 
