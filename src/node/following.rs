@@ -2,7 +2,7 @@
 
 use std::sync::atomic::Ordering;
 
-use kvorum_control::plane::{FollowChange, FollowError};
+use kvorum_control::plane::{FollowChange, FollowError, PartialLoad};
 use kvorum_protocol::OwnedArgs;
 use kvorum_server::{LocalNode, parse_replica_of};
 
@@ -14,9 +14,9 @@ pub async fn start_as_configured(local: &LocalNode) -> Result<(), NodeError> {
     let Some(words) = local.config.replica_of() else { return Ok(()) };
     let words = OwnedArgs::from_words(&words.split(' ').collect::<Vec<_>>());
     let parsed = parse_replica_of(&words.args(), local).map_err(|error| format!("replicaof: {error}"))?;
-    let FollowChange::Start(source) = parsed else { return Err("replicaof: give a host and a port".into()) };
+    let (FollowChange::Start(source), _) = parsed else { return Err("replicaof: give a host and a port".into()) };
     let change = FollowChange::StartOnce(source);
-    while let Err(error) = local.control.settings.change_following(&change).await {
+    while let Err(error) = local.control.settings.change_following(&change, PartialLoad::Refuse).await {
         if error != FollowError::Unknown.into() {
             return Err(format!("replicaof: {error}").into());
         }

@@ -241,12 +241,57 @@ fn a_full_cluster_evicts_nothing_and_a_part_of_a_snapshot_is_never_served() {
     let _link = Link::with_snapshot(&follow_scripted(node), &records);
     await_info(node, "exceeds maxmemory");
     assert!(say(client, "GET 0").starts_with("LOADING"));
-    assert_eq!(say(client, "REPLICAOF NO ONE;DBSIZE"), "OK;0");
+    assert_eq!(say(client, "REPLICAOF NO ONE DISCARD;DBSIZE"), "OK;0");
     let mut link = Link::with_snapshot(&follow_scripted(node), &records);
     await_info(node, "exceeds maxmemory");
     say(client, "CONFIG SET maxmemory 20mb");
     link.commit("PING");
     assert_eq!(say(client, "DBSIZE"), "100");
+}
+
+#[test]
+#[ignore = "long"]
+fn a_snapshot_whose_source_dies_during_the_load_is_not_dropped_by_replicaof_no_one() {
+    let records: Vec<u8> = (0..100).flat_map(|key| string_record(&key.to_string(), &"x".repeat(50_000))).collect();
+    for (node_count, groups) in [(1, "1"), (3, "1"), (1, "3")] {
+        let cluster = Cluster::start(node_count, &[PLAIN, &["--maxmemory", "2mb", "--groups", groups]].concat());
+        let node = &cluster.nodes[0];
+        let listener = follow_scripted(node);
+        let mut link = Link::accept(&listener, "? -1", 100);
+        let file = rdb(&records);
+        link.write(format!("+FULLRESYNC {ID} 100\r\n${}\r\n", file.len()).as_bytes());
+        await_info(node, "master_sync_in_progress:1");
+        assert_eq!(node.ask(&["REPLICAOF", "NO", "ONE"]).text(), "LOADING Redis is loading the dataset in memory");
+
+        link.write(&file);
+        await_info(node, "exceeds maxmemory");
+        drop((link, listener));
+        for node in &cluster.nodes {
+            let error = node.ask(&["REPLICAOF", "NO", "ONE"]).text();
+            assert!(error.starts_with("LOADING") && error.contains("exceeds maxmemory"), "{error}");
+            assert!(error.ends_with("REPLICAOF NO ONE DISCARD"), "{error}");
+        }
+        for node in &cluster.nodes {
+            node.ask(&["CONFIG", "SET", "maxmemory", "50mb"]);
+        }
+        eventually(LONG_WAIT, || node.log(), || node.ask(&["REPLICAOF", "NO", "ONE"]).text() == "OK");
+        assert_eq!(say(&mut node.connect(), "DBSIZE;SET k v"), "100;OK");
+    }
+}
+
+#[test]
+#[ignore = "long"]
+fn a_load_that_a_restart_has_cut_off_is_dropped_only_on_request() {
+    let mut cluster = Cluster::start(1, &["--maxmemory", "2mb"]);
+    let node = &mut cluster.nodes[0];
+    let records: Vec<u8> = (0..100).flat_map(|key| string_record(&key.to_string(), &"x".repeat(50_000))).collect();
+    let _link = Link::with_snapshot(&follow_scripted(node), &records);
+    await_info(node, "exceeds maxmemory");
+    node.kill();
+    node.start();
+    await_info(node, "master_link_error:");
+    assert!(node.ask(&["REPLICAOF", "NO", "ONE"]).text().contains("the load cannot finish"));
+    assert_eq!(say(&mut node.connect(), "REPLICAOF NO ONE DISCARD;DBSIZE"), "OK;0");
 }
 
 #[test]

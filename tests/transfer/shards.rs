@@ -259,7 +259,7 @@ fn a_source_or_a_value_that_exceeds_the_memory_makes_the_link_wait() {
         say(redis, &format!("FLUSHALL;{lines}"));
         follow(&cluster.nodes[0], source.port());
         await_info(&cluster.nodes[0], "master_link_error:the source's");
-        assert_eq!(say(&mut cluster.nodes[0].connect(), "REPLICAOF NO ONE;DBSIZE"), "OK;0");
+        assert_eq!(say(&mut cluster.nodes[0].connect(), "REPLICAOF NO ONE DISCARD;DBSIZE"), "OK;0");
         check_within_limit(&mut cluster.nodes[0]);
     }
 }

@@ -89,8 +89,8 @@ pub use replicas::Catalog;
 pub use reports::{LedGroup, SlotLoad, Unity};
 pub use routes::{Route, RouteView};
 pub use settings::{
-    ConfigureError, Delay, FollowChange, FollowError, IndexChangeError, LibraryFailure, LinkReport, SURVEY_ID,
-    SentinelMaster, StreamAnswer, StreamCall, UserFailure,
+    ConfigureError, Delay, FollowChange, FollowError, FollowRefusal, IndexChangeError, LibraryFailure, LinkReport,
+    PartialLoad, SURVEY_ID, SentinelMaster, StreamAnswer, StreamCall, UserFailure,
 };
 pub(crate) use settings::{LinkNote, OldSourceTrouble};
 pub(crate) use supply::{

@@ -1,7 +1,7 @@
 //! REPLICAOF, and the settings that say how to log in to the source.
 
 use kvorum_command::WireError;
-use kvorum_control::plane::FollowChange;
+use kvorum_control::plane::{FollowChange, FollowRefusal, PartialLoad};
 use kvorum_protocol::Args;
 use kvorum_topology::{FollowSource, LinkState};
 
@@ -23,20 +23,25 @@ pub async fn replica_of(args: &Args<'_>, context: &mut CommandContext<'_>) {
     }
     match parse_replica_of(&args.behind(1), &context.shared.local) {
         Err(error) => error.reply(context.reply),
-        Ok(change) => match context.shared.local.control.settings.change_following(&change).await {
+        Ok((change, partial)) => match context.shared.local.control.settings.change_following(&change, partial).await {
             Ok(()) => context.reply.ok(),
+            Err(FollowRefusal::Loading) => WireError::Loading.reply(context.reply),
+            Err(error @ FollowRefusal::Unfinished(_)) => context.reply.error(&format!("LOADING {error}")),
             Err(error) => context.reply.error(&format!("ERR {error}")),
         },
     }
 }
 
 /// Parses REPLICAOF's arguments. Omitted values come from this node's settings.
-pub fn parse_replica_of(args: &Args<'_>, local: &LocalNode) -> Result<FollowChange, WireError> {
+pub fn parse_replica_of(args: &Args<'_>, local: &LocalNode) -> Result<(FollowChange, PartialLoad), WireError> {
     let is = |word: &str, keyword| word.eq_ignore_ascii_case(keyword);
     let setting = |name| local.parameters.get(name).pop().map(|(_, value)| value).unwrap_or_default();
     let words: Vec<&str> = args.iter().map(str::from_utf8).collect::<Result<_, _>>().map_err(|_| WireError::Syntax)?;
     let (host, port, mut options) = match &words[..] {
-        [no, one] if is(no, "no") && is(one, "one") => return Ok(FollowChange::End),
+        [no, one] if is(no, "no") && is(one, "one") => return Ok((FollowChange::End, PartialLoad::Refuse)),
+        [no, one, discard] if is(no, "no") && is(one, "one") && is(discard, "discard") => {
+            return Ok((FollowChange::End, PartialLoad::Discard));
+        }
         [host, port, options @ ..] => (*host, port.parse().map_err(|_| WireError::SourcePort)?, options),
         [] | [_] => return Err(WireError::Syntax),
     };
@@ -63,5 +68,5 @@ pub fn parse_replica_of(args: &Args<'_>, local: &LocalNode) -> Result<FollowChan
         return Err(WireError::SourceLogin);
     }
     let [host, user, password] = [host, user, password].map(str::to_owned);
-    Ok(start(FollowSource { host, port, user, password, has_tls: is(tls, "yes") }))
+    Ok((start(FollowSource { host, port, user, password, has_tls: is(tls, "yes") }), PartialLoad::Refuse))
 }

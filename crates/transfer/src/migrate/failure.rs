@@ -12,8 +12,8 @@ use crate::error::TransferError;
 use crate::follow::LinkError;
 
 pub const NOT_CUT_OVER: &str = "Nothing was cut over, and the source goes on as it was.";
-const ONLY_COPY: &str = "If the source has died, the cluster may hold the only copy. To keep the copy, wait until the \
-                         cluster no longer answers LOADING, and send it REPLICAOF NO ONE and nothing else.";
+const ONLY_COPY: &str = "If the source has died, the cluster may hold the only copy. To keep the copy, send the \
+                         cluster REPLICAOF NO ONE and nothing else.";
 const HALFWAY: &str = "The cut-over is unfinished, and both sides may refuse writes. Run this command again. To go back \
                        instead, check that the cluster's ROLE is still slave, and send REPLICAOF NO ONE and CONFIG \
                        REWRITE to the source.";
@@ -80,8 +80,8 @@ impl Attempt {
     /// How to abandon the migration while the cluster follows.
     pub fn way_back(&self, node: &HostPort) -> String {
         format!(
-            "To give up, or before `kvorum import`, send REPLICAOF NO ONE, FLUSHALL and FUNCTION FLUSH to Kvorum at \
-             {node}. {ANY_MASTER}{}",
+            "To give up, or before `kvorum import`, send REPLICAOF NO ONE DISCARD, FLUSHALL and FUNCTION FLUSH to \
+             Kvorum at {node}. {ANY_MASTER}{}",
             self.sentinel_advice()
         )
     }
@@ -96,7 +96,7 @@ impl Attempt {
     }
 }
 
-/// REPLICAOF NO ONE also deletes the part of a snapshot that has been loaded.
+/// Also deletes the part of a snapshot that has been loaded.
 fn stop_following(sides: &mut Sides) -> bool {
-    sides.ask_cluster("REPLICAOF", &["NO", "ONE"]).is_ok()
+    sides.ask_cluster("REPLICAOF", &["NO", "ONE", "DISCARD"]).is_ok()
 }

@@ -19,8 +19,8 @@ use crate::plane::settings::cluster_config::ClusterSettings;
 
 pub(in crate::plane) const AWAITS_SOURCE: &str =
     "the cluster has not loaded the snapshot of the source that it follows";
-const STATUS_WAIT_MAX: Duration = Duration::from_millis(500);
-const RETRY_PAUSE: Duration = Duration::from_millis(50);
+pub(super) const STATUS_WAIT_MAX: Duration = Duration::from_millis(500);
+pub(super) const RETRY_PAUSE: Duration = Duration::from_millis(50);
 
 /// A change to the following of a Redis. Each change is idempotent.
 #[derive(Clone, Serialize, Deserialize)]
@@ -48,7 +48,7 @@ pub enum FollowError {
 }
 
 /// Also has the reasons that the asked node finds by itself, and never sends.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum FollowRefusal {
     #[error(transparent)]
     Follow(#[from] FollowError),
@@ -58,10 +58,24 @@ pub enum FollowRefusal {
     Reshaping,
     #[error("this cluster is a standby or is sealed; see `kvorum cluster promote`")]
     NotPrimary,
+    #[error("a snapshot of the source is being loaded")]
+    Loading,
+    #[error(
+        "the source's snapshot is loaded only in part, and the load cannot finish: {0}. Remove the cause, or drop that \
+         part with REPLICAOF NO ONE DISCARD"
+    )]
+    Unfinished(String),
+}
+
+/// What [`FollowChange::End`] does while a snapshot is not loaded whole.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum PartialLoad {
+    Refuse,
+    Discard,
 }
 
 impl ClusterSettings {
-    pub async fn change_following(&self, change: &FollowChange) -> Result<(), FollowRefusal> {
+    pub async fn change_following(&self, change: &FollowChange, partial: PartialLoad) -> Result<(), FollowRefusal> {
         if !self.replicas.newest_topology().is_primary() {
             return if matches!(change, FollowChange::StartOnce(_)) { Ok(()) } else { Err(FollowRefusal::NotPrimary) };
         }
@@ -77,7 +91,11 @@ impl ClusterSettings {
                     topology.follows_streams() || (is_sharded(&topology) && self.follow_status().await.is_none())
                 }
             };
-            let outcome = if needs_streams {
+            let is_guarded = matches!(change, FollowChange::End) && partial == PartialLoad::Refuse;
+            let checked = if is_guarded { self.check_no_load().await } else { Ok(()) };
+            let outcome = if let Err(refusal) = checked {
+                Err(refusal)
+            } else if needs_streams {
                 self.change_streams(&topology, change).await.map(|()| 0)
             } else {
                 let outcome = match self.ask_leader(Ask::ChangeFollowing, &body, CHANGE_WAIT_MAX).await {
@@ -169,12 +187,17 @@ impl ClusterSettings {
     }
 
     /// This node's replica of the group that would follow.
-    fn first_replica(&self) -> Option<Arc<Group>> {
+    pub(super) fn first_replica(&self) -> Option<Arc<Group>> {
         self.replicas.group(self.routes.group_of(first_key_slot())?)
     }
 
     /// Asks the leader of the group that would follow. `None` unless another node leads it and answers.
-    async fn ask_leader<T: serde::de::DeserializeOwned>(&self, kind: Ask, body: &[u8], wait: Duration) -> Option<T> {
+    pub(super) async fn ask_leader<T: serde::de::DeserializeOwned>(
+        &self,
+        kind: Ask,
+        body: &[u8],
+        wait: Duration,
+    ) -> Option<T> {
         let leader = self.routes.leader_of(first_key_slot())?;
         postcard::from_bytes(&self.peers.ask(leader, kind, body, wait).await.ok()?).ok()
     }

@@ -41,6 +41,19 @@ impl ClusterSettings {
     /// The whole, and each stream. § The whole is connected only if every link is, and every group has its keys.
     pub(in crate::plane) async fn streams_status(&self) -> Option<(FollowStatus, Vec<StreamStatus>)> {
         let topology = Some(self.replicas.newest_topology()).filter(|topology| topology.follows_streams())?;
+        self.gather_stream_reports(&topology).await.status(&topology)
+    }
+
+    /// Like [`Self::streams_status`], but `None` unless the leaders of all groups have answered.
+    pub(super) async fn complete_streams_status(
+        &self,
+        topology: &Topology,
+    ) -> Option<(FollowStatus, Vec<StreamStatus>)> {
+        let all = self.gather_stream_reports(topology).await;
+        all.status(topology).filter(|_| all.groups.len() == topology.groups().len())
+    }
+
+    async fn gather_stream_reports(&self, topology: &Topology) -> NodeReport {
         let mut leaders: Vec<_> =
             topology.groups().keys().filter_map(|group| self.routes.leader_of_group(*group)).collect();
         leaders.sort_unstable();
@@ -56,12 +69,7 @@ impl ClusterSettings {
         }
         all.groups.sort_unstable_by_key(|report| (report.group, report.loaded));
         all.groups.dedup_by_key(|report| report.group);
-        let streams: Vec<_> = topology.followed().streams.iter().map(|stream| all.status_of(stream)).collect();
-        let mut whole = all.sum(&topology, &streams)?;
-        if all.groups.len() != topology.groups().len() && whole.link.state == LinkState::Connected {
-            whole.link.state = LinkState::Connecting;
-        }
-        Some((whole, streams))
+        all
     }
 
     /// The same for this node's own links, and for the streams that have none.
@@ -85,6 +93,15 @@ impl ClusterSettings {
 }
 
 impl NodeReport {
+    fn status(&self, topology: &Topology) -> Option<(FollowStatus, Vec<StreamStatus>)> {
+        let streams: Vec<_> = topology.followed().streams.iter().map(|stream| self.status_of(stream)).collect();
+        let mut whole = self.sum(topology, &streams)?;
+        if self.groups.len() != topology.groups().len() && whole.link.state == LinkState::Connected {
+            whole.link.state = LinkState::Connecting;
+        }
+        Some((whole, streams))
+    }
+
     fn link(&self, id: u64) -> Option<&LinkReport> {
         self.links.iter().find(|(own, _)| *own == id).map(|(_, report)| report)
     }
