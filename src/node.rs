@@ -20,6 +20,7 @@
 //! | resident size | a timer | returns free memory, defragments | `node/resident.rs` |
 //! | strangers (two) | the start, a claim, a split | holds the first clients; rejoins | `node/strangers.rs` |
 //! | history | a timer | deletes old files of `--history` | `node/history.rs` |
+//! | node file | a timer | stores a deleted `node.kvn` again | `node/node_file.rs` |
 //! | HTTP | sockets | serves the pages and the API | `web/http.rs` |
 //! | health, metrics | timers | refreshes the HTTP pages | `web/node_pages.rs` |
 //! | link to Redis | leaderships, REPLICAOF | runs the link's two threads on a leader | `transfer/follow/` |
@@ -56,6 +57,7 @@ mod history;
 mod losses;
 mod meeting;
 mod mode;
+mod node_file;
 mod open_files;
 mod opening;
 mod password;
@@ -124,6 +126,7 @@ pub fn run(mut loaded: LoadedConfig) -> Result<(), NodeError> {
         tracing::info!("this is a debug build, up to ten times slower than one from `cargo build --release`");
     }
     surroundings::settle(&mut loaded)?;
+    history::recall_span(&mut loaded);
     password_files::settle(&mut loaded.config)?;
     let rendered = kvorum_runtime::metrics::install();
     let workers = Workers::start(loaded.config.thread_count())?;
@@ -207,6 +210,7 @@ async fn serve(
         control.members.learn_ended_groups().await;
     }
     flags.start(&control, &mut background).await;
+    background.start(node_file::keep_node_file(coordinator.node_file(), config.data_dir.clone(), log.room()));
     let coordinating = task::spawn(coordinator.run(stopped.clone()));
     let shared = Arc::new(Shared::new(control.clone(), config.clone(), loaded.file.clone(), parameters));
     shared.observe_groups();
@@ -221,6 +225,7 @@ async fn serve(
     strangers::start(&shared, &formation, is_restart, &mut background)?;
     // § Before the first client, so that a publisher waits for the other nodes.
     background.start(relay_messages(shared.clone()));
+    kvorum_server::look_for_foreign_dump(&shared.local).await;
     control.peers.wait_for_running_nodes().await;
     kvorum_server::copy_pause(&shared).await;
     let serving = Serving::start(&shared, open_port, workers.handles(), DRAIN_MAX)?;

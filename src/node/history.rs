@@ -9,6 +9,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use kvorum_config::{LoadedConfig, TimeSpan};
 use kvorum_raft::{History, blocking};
 use kvorum_runtime::clock::{Timestamp, until_tick};
 use kvorum_runtime::metrics::NodeMetrics;
@@ -16,6 +17,18 @@ use kvorum_server::LocalNode;
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(200);
 const RETRY_INTERVAL: Duration = Duration::from_secs(5);
+
+/// § A start without the setting continues the directory's history, because that start may be part of the very
+/// incident for which the history is kept. Only `--history 0` deletes it.
+pub fn recall_span(loaded: &mut LoadedConfig) {
+    if loaded.config.is_proxy || loaded.given.contains("history") {
+        return;
+    }
+    if let Some(span) = History::span_in(&loaded.config.data_dir) {
+        loaded.config.history = TimeSpan(span);
+        tracing::info!(history = %loaded.config.history, "this node keeps its history until --history 0");
+    }
+}
 
 pub async fn keep_history(local: Arc<LocalNode>) {
     NodeMetrics::history_seconds().set(0);

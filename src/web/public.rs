@@ -25,7 +25,7 @@ pub(super) async fn public_status(shared: &Shared) -> ClusterStatus {
         groups, following, streams, pair,
         cluster_id: _, epoch: _, asked: _, nodes: _, moves: _, held_slots: _, held_empty: _, paused: _, replicas: _,
         cuts: _, feature_level: _, group_count: _, storage: _, proxies: _, conditions: _, spread: _, far_peers: _,
-        evict_only: _,
+        evict_only: _, file_troubles: _,
     } = &mut status;
     for group in groups {
         #[rustfmt::skip]

@@ -472,6 +472,7 @@ pub fn example() -> ClusterStatus {
         pair: None,
         spread: None,
         conditions: Vec::new(),
+        file_troubles: Vec::new(),
         proxies: Vec::new(),
         storage: Storage::Disk,
         cluster_id: "c0ffee".to_string(),

@@ -1,12 +1,13 @@
 //! The cluster's health, for the status page and for `kvorum cluster status` alike.
 //!
 //! § A state that `conf/prometheus/alerts.yaml` alerts on is a trouble here, of the same severity. The exceptions are
-//! the rules that judge a rate or an age, which one status cannot show. The warnings about `evict-only` have no alert.
+//! the rules that judge a rate or an age, which one status cannot show. The warnings about `evict-only` and about
+//! Redis's dump have no alert.
 
 use kvorum_protocol::slot::SLOT_COUNT;
 use kvorum_topology::{
-    ClusterStatus, FAR_PEER_ADVICE, Fullness, GroupStatus, LinkState, NodeCondition, NodeState, PairStatus,
-    ReplicaStatus, RoleName, SPLIT_ADVICE,
+    ClusterStatus, FAR_PEER_ADVICE, Fullness, GroupStatus, LOST_FILE_ADVICE, LinkState, NodeCondition, NodeState,
+    PairStatus, ReplicaStatus, RoleName, SPLIT_ADVICE,
 };
 use serde::Serialize;
 
@@ -150,7 +151,10 @@ fn critical_troubles(status: &ClusterStatus) -> Vec<Trouble> {
         let voters = || group.replicas.iter().filter(|replica| may_vote(group, replica));
         2 * voters().filter(|replica| is_away(status, replica)).count() >= voters().count().max(1)
     };
+    let losses = || status.file_troubles.iter().filter_map(|own| Some((&own.node, own.lost.as_ref()?)));
+    // A node with a lost file tells its peers that its disk takes no writes.
     let crammed = status.nodes.iter().filter(|node| node.state == NodeState::Full);
+    let crammed = crammed.filter(|node| losses().all(|(address, _)| *address != node.address));
     let slot_count: usize = status.groups.iter().map(|group| group.slot_count as usize).sum();
     let troubles = [
         Trouble::of_conditions(
@@ -178,6 +182,8 @@ fn critical_troubles(status: &ClusterStatus) -> Vec<Trouble> {
             text: "some slots belong to no group".to_owned(),
             advice: None,
         }),
+        Trouble::of("node(s) with a LOST FILE", &mut losses().map(|(node, lost)| format!("on {node}, {lost}")))
+            .map(|trouble| Trouble { advice: Some(LOST_FILE_ADVICE), ..trouble }),
         Trouble::of(
             "node(s) with a FULL DISK",
             &mut crammed.map(|node| format!("{} is short of disk space", node.address)),
@@ -202,6 +208,9 @@ fn node_warnings(status: &ClusterStatus) -> Vec<Trouble> {
     let down = status.nodes.iter().filter(|node| is_down(node.state));
     let mut cuts = status.cuts.iter().map(|[one, other]| format!("{one} cannot reach {other}"));
     let link = status.following.iter().filter_map(|following| following.link.trouble.as_ref());
+    let mut dumps = status.file_troubles.iter().filter_map(|own| {
+        Some(format!("{} cannot save, because {} is not a Kvorum backup", own.node, own.foreign_dump.as_ref()?))
+    });
     let troubles = [
         Trouble::of("node(s) DOWN", &mut down.map(|node| format!("{} is down", node.address))),
         Trouble::of("pair(s) of nodes NOT CONNECTED", &mut cuts),
@@ -217,6 +226,10 @@ fn node_warnings(status: &ClusterStatus) -> Vec<Trouble> {
             |own| own.has_suspended_index.then(|| "has suspended a search index".to_owned()),
             "Its log names the index. Raise the memory limit, delete keys, or drop the index.",
         ),
+        Trouble::of("node(s) beside an OLD DUMP", &mut dumps).map(|trouble| Trouble {
+            advice: Some("That file lacks every write since Redis stopped. Move it away, or change dbfilename."),
+            ..trouble
+        }),
         Trouble::of_conditions(
             status,
             "node(s) NEARLY FULL",

@@ -256,3 +256,24 @@ fn ci_flags_that_do_not_say_whether_the_append_only_file_is_current_stop_the_sta
         assert_eq!(node.ask(&["GET", "k"]).text(), expected);
     }
 }
+
+#[test]
+#[ignore = "ci"]
+fn ci_no_save_passes_for_good_while_the_dump_of_redis_lies_in_its_place() {
+    let dump = rdb(&records(3));
+    let mut cluster = prepare("", &dump);
+    let path = cluster.directory().join("dump.rdb");
+    start(&mut cluster.nodes[0]);
+    let node = &cluster.nodes[0];
+    let info = || node.ask(&["INFO", "persistence"]).text();
+    assert!(info().contains("rdb_last_bgsave_status:err"));
+    assert!(succeed(&cluster, &["cluster", "status"]).contains("dump.rdb is not a Kvorum backup"));
+    assert!(node.ask(&["SHUTDOWN", "SAVE"]).text().contains("move it away or change dbfilename"));
+    assert_eq!(fs::read(&path).unwrap(), dump);
+
+    fs::rename(&path, path.with_extension("old")).unwrap();
+    eventually(LONG_WAIT, info, || info().contains("rdb_last_bgsave_status:ok"));
+    assert!(succeed(&cluster, &["cluster", "status"]).contains("all well"));
+    assert!(node.connect().call(&["SHUTDOWN", "SAVE"]).is_err());
+    assert_eq!(cluster.nodes[0].wait(LONG_WAIT), Some(0));
+}

@@ -204,6 +204,29 @@ fn a_flush_that_reaches_only_some_groups_is_logged() {
 }
 
 #[test]
+#[ignore = "long"]
+fn a_start_without_the_setting_goes_on_with_the_history() {
+    let mut cluster = Cluster::start(1, &[SMALL_FILES, &["--history", "1h"]].concat());
+    ask(&mut cluster.nodes[0].connect(), "SET key old");
+    let time = quiet_time();
+    ask(&mut cluster.nodes[0].connect(), "SET key new");
+    churn(&cluster, || retired_count(&cluster.nodes[0], "groups") > 1);
+    cluster.nodes[0].remove_flag("--history");
+    // The second start finds a history as release 0.8 has left it, without its span.
+    for span in ["1h", "365d"] {
+        cluster.nodes[0].kill();
+        cluster.nodes[0].start();
+        cluster.wait_ready();
+        let node = &cluster.nodes[0];
+        assert_eq!(node.ask(&["CONFIG", "GET", "history"]).items()[1].text(), span);
+        let before = retired_count(node, "log");
+        churn(&cluster, || retired_count(node, "log") > before + 1);
+        assert_eq!(keys_in(&recover(&directories_of(&cluster), &["--until", &time]).unwrap().0)["key"], "old");
+        std::fs::remove_file(node.directory.join("groups/history/span")).unwrap();
+    }
+}
+
+#[test]
 #[ignore = "ci"]
 fn ci_older_files_are_read_only_to_make_up_for_damage() {
     let mut cluster = Cluster::start(1, &[SMALL_FILES, &["--history", "1h"]].concat());

@@ -40,6 +40,7 @@ storage:
   className: ""
 
 # How far back `kvorum backup --until` can go, such as 6h. It needs disk storage, and room for the writes of that time.
+# To end a history and delete it, set 0s.
 history: ""
 
 memory:

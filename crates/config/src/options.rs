@@ -265,7 +265,8 @@ pub struct Config {
     #[arg(long, default_value = "512mb", value_name = "SIZE", help_heading = "Storage")]
     pub standby_log_bytes: ByteSize,
     /// Keep old snapshots and log files for this long, such as 6h, so that `kvorum backup --until` can go back that
-    /// far. They are deleted earlier if the disk runs short. 0 keeps none.
+    /// far. They are deleted earlier if the disk runs short. 0 keeps none, and deletes those that were kept. A start
+    /// without this setting goes on with the last value.
     #[arg(long, default_value = "0", value_name = "DURATION", help_heading = "Storage")]
     pub history: TimeSpan,
 

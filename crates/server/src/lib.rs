@@ -68,6 +68,7 @@ mod stats;
 mod tasks;
 
 pub use access::Access;
+pub use backup::look_for_foreign_dump;
 pub use clients::{Client, ClientFilter, ClientNames, Clients, Paused, Push, Signal};
 pub use commands::{
     PREFIX_COMMANDS, PrefixRow, PrefixTable, REDIS_VERSION, answer_peers, begin_meeting, check_reader, copy_pause,

@@ -88,6 +88,12 @@ impl LocalNode {
         Some(WireError::Stranger(reason.to_string().into()))
     }
 
+    /// The error for a write that the disks cannot take.
+    #[cold]
+    pub(crate) fn disk_refusal(&self) -> WireError {
+        if self.control.replicas.space().room().has_lost_file() { WireError::LostFile } else { WireError::DiskFull }
+    }
+
     /// The value of `redis-version`.
     pub(crate) fn redis_version(&self) -> String {
         self.parameters.tunables().redis_version.to_string()

@@ -89,9 +89,9 @@ pub use route::{Route, RouteTable};
 pub use settings::{Settings, SettingsMismatch, WantedSettings};
 pub use spread::{KeyHashing, WantedSpread};
 pub use status::{
-    CacheSizes, ClusterStatus, EvictOnlyStatus, FAR_PEER_ADVICE, FarPeer, Fullness, GroupCountStatus, GroupStatus,
-    MoveProgress, MoveStatus, NodeCondition, NodeMemory, NodeState, NodeStatus, ProxyStatus, ReplicaStatus,
-    SPLIT_ADVICE, SpreadStatus,
+    CacheSizes, ClusterStatus, EvictOnlyStatus, FAR_PEER_ADVICE, FarPeer, FileTroubles, Fullness, GroupCountStatus,
+    GroupStatus, LOST_FILE_ADVICE, MoveProgress, MoveStatus, NodeCondition, NodeMemory, NodeState, NodeStatus,
+    ProxyStatus, ReplicaStatus, SPLIT_ADVICE, SpreadStatus,
 };
 pub use topology::{
     Address, FIRST_LEVEL, GroupInfo, LATEST_LEVEL, META_VOTER_COUNT_MAX, META_VOTER_COUNT_SAFE, MetaRole,

@@ -58,7 +58,25 @@ pub struct ClusterStatus {
     /// `None` without `evict-only`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub evict_only: Option<EvictOnlyStatus>,
+    /// From each server that answers and has such a trouble.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub file_troubles: Vec<FileTroubles>,
 }
+
+/// What is wrong with the files of one node.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FileTroubles {
+    /// The node's client address.
+    pub node: String,
+    /// Names a file that the node needs for its next start and cannot store again, and says why.
+    pub lost: Option<String>,
+    /// The path of a dump that SAVE may not replace, because Kvorum has not written it.
+    pub foreign_dump: Option<String>,
+}
+
+/// For a node with [`FileTroubles::lost`].
+pub const LOST_FILE_ADVICE: &str = "If the file or its folder cannot be put back, the node will not start again: save \
+    the keys with `kvorum backup` before it stops, unless other nodes have them.";
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EvictOnlyStatus {

@@ -360,6 +360,10 @@ pub enum WireError {
     /// The error that Redis gives when its log cannot be written. Clients pass it to their caller and do not retry.
     #[error("MISCONF Errors writing to the AOF file: No space left on device")]
     DiskFull,
+    #[error(
+        "MISCONF Errors writing to the AOF file: a file in the data directory is lost; see `kvorum cluster status`"
+    )]
+    LostFile,
     #[error("NOREPLICAS Not enough good replicas to write.")]
     TooFewReplicas,
     #[error("ERR with storage memory, a restart loads no keys; run SAVE and SHUTDOWN, and later `kvorum import`")]

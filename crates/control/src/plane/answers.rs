@@ -70,6 +70,7 @@ async fn answer(control: &Arc<ControlPlane>, kind: Ask, body: &Bytes) -> Vec<u8>
         Ask::Memory => encode(&control.reports.own_memory()),
         Ask::Condition => encode(&control.reports.own_condition()),
         Ask::SpreadSizes => encode(&control.reports.own_spread_sizes().await),
+        Ask::FileTroubles => encode(&control.reports.own_file_troubles()),
         Ask::FarPeer => encode(&control.reports.own_far_peer()),
         Ask::EarlyFills => encode(&control.replicas.parameters().asks_for_early_fills()),
         Ask::CacheUse => encode(&control.reports.own_cache_report()),

@@ -31,6 +31,7 @@
 //! | trimming | a growing log, a timer | drops applied entries of a log in memory | `trimming` |
 //! | graph keeper | VSIM, applied entries | builds the graphs of large vector sets | `graph_keeper` |
 //! | read rounds | READONLY reads | asks the leader for a read index | `read_rounds` |
+//! | snapshot keeper | a timer | stores a deleted snapshot file again | `raft/snapshot/files.rs` |
 //! | supervisor | openraft's state | reports a failure; stops openraft's timer in a group of one | `start` |
 
 mod anchors;

@@ -246,6 +246,7 @@ impl Replica {
         let state = Arc::new(state);
         let waits_end = WaitsEnd(state.clone());
         let machine = seed.open_machine(state.clone(), log.clone()).await?;
+        let files = machine.snapshots.as_ref().map(SnapshotStore::files);
         seed.memory.catch_up.note_sized(group);
         let _claim = state.await_memory_to_run().await?;
         seed.wait_out_lost_leases(replica, &log).await;
@@ -267,7 +268,11 @@ impl Replica {
             seed.transport.register(group, replica, raft.clone(), place);
             seed.transport.attach_progress(group, replica, state.progress.clone());
         }
-        Ok(Self::run(seed, runtime, waits_end, raft, log, acks, floor))
+        let mut running = Self::run(seed, runtime, waits_end, raft, log, acks, floor);
+        if let Some(files) = files {
+            running.tasks.start_on(files.keep(seed.space.room()), runtime);
+        }
+        Ok(running)
     }
 
     /// Starts the tasks beside openraft's own.
@@ -514,6 +519,7 @@ impl MetaReplica {
         let log = seed.log.group(group, replica);
         let state = Arc::new(MetaState::new(replica, seed.nonce, term_of(&log), seed.level.clone(), Some(known)));
         let machine = MetaMachine::open(seed.disk.clone(), state.clone(), log.clone(), seed.directory(group, replica))?;
+        let files = machine.files.clone();
         seed.wait_out_lost_leases(replica, &log).await;
         if let Some(founding) = founding {
             begin(&log, replica, &founding).await?;
@@ -533,6 +539,7 @@ impl MetaReplica {
         let mut tasks = JoinSet::new();
         tasks.start_on(supervise(raft.clone(), group, Arc::default(), seed.failed.clone()), runtime);
         tasks.start_on(elect_above_floor(raft.clone(), log.floor()), runtime);
+        tasks.start_on(files.keep(seed.space.room()), runtime);
         tasks.start_on(report_meta_leader(raft.clone(), state.clone(), seed.sightings.clone()), runtime);
         Ok(Self { group: MetaGroup { raft, acks, state }, tasks })
     }

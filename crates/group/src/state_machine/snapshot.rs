@@ -216,6 +216,10 @@ impl SnapshotStore {
         Ok(Self { files, turns: turns.with_threshold(state.snapshot_threshold.clone()) })
     }
 
+    pub fn files(&self) -> SnapshotFiles {
+        self.files.clone()
+    }
+
     pub fn current(&self) -> Option<GroupSnapshot> {
         self.files.current()
     }

@@ -141,6 +141,10 @@ impl DiskFile for DirectFile {
         self.cached.length()
     }
 
+    fn metadata(&self) -> io::Result<std::fs::Metadata> {
+        self.cached.metadata()
+    }
+
     fn sync(&self) -> io::Result<()> {
         let direct = self.end.lock().direct.clone();
         DiskFile::sync(direct.as_deref().unwrap_or(&self.cached))

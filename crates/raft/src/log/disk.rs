@@ -79,6 +79,10 @@ pub trait DiskFile: Send + Sync {
     /// Returns the number of bytes read, which is less than `bytes.len()` only at the end of the file.
     fn read_at(&self, bytes: &mut [u8], offset: u64) -> io::Result<usize>;
     fn length(&self) -> io::Result<u64>;
+    /// Fails on a simulated disk.
+    fn metadata(&self) -> io::Result<fs::Metadata> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
     /// Returns when everything written before the call is on the disk.
     fn sync(&self) -> io::Result<()>;
     /// Truncates the file, frees the space reserved past its end, and makes the new length durable.
@@ -167,6 +171,10 @@ impl DiskFile for File {
 
     fn length(&self) -> io::Result<u64> {
         Ok(self.metadata()?.len())
+    }
+
+    fn metadata(&self) -> io::Result<fs::Metadata> {
+        Self::metadata(self)
     }
 
     fn sync(&self) -> io::Result<()> {

@@ -2,6 +2,7 @@
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 /// The state of the disk: whether the log could reserve more space at its last attempt, and how much space is free.
@@ -20,6 +21,10 @@ pub struct Room {
     reusable_bytes: AtomicU64,
     /// A snapshot was refused for lack of space.
     tight: AtomicBool,
+    /// The texts of the current `LossReport`s. § While there is one, the disk counts as full and its reserve as spent,
+    /// so that this node acknowledges no write, as a leader or as a follower.
+    losses: Mutex<Vec<String>>,
+    has_loss: AtomicBool,
     lowered: Notify,
 }
 
@@ -34,6 +39,8 @@ impl Default for Room {
             log_bytes: 0.into(),
             reusable_bytes: 0.into(),
             tight: false.into(),
+            losses: Mutex::default(),
+            has_loss: false.into(),
             lowered: Notify::new(),
         }
     }
@@ -106,11 +113,29 @@ impl Room {
 
     /// True while the log cannot reserve more space. Writes then use up the reserve.
     pub(crate) fn has_ended(&self) -> bool {
-        self.ended.load(Ordering::Acquire)
+        self.ended.load(Ordering::Acquire) || self.has_lost_file()
     }
 
     pub(super) fn set_ended(&self, ended: bool) {
         self.ended.store(ended, Ordering::Release);
+    }
+
+    pub fn has_lost_file(&self) -> bool {
+        self.has_loss.load(Ordering::Acquire)
+    }
+
+    /// Names a file that this node needs and cannot store again, and says why.
+    pub fn lost_file(&self) -> Option<String> {
+        self.losses.lock().first().cloned()
+    }
+
+    pub(super) fn replace_loss(&self, old: Option<&str>, new: Option<&str>) {
+        let mut losses = self.losses.lock();
+        if let Some(index) = losses.iter().position(|loss| Some(loss.as_str()) == old) {
+            losses.remove(index);
+        }
+        losses.extend(new.map(str::to_owned));
+        self.has_loss.store(!losses.is_empty(), Ordering::Release);
     }
 
     /// The disk has less free space than it should have.
@@ -132,7 +157,7 @@ impl Room {
     /// True once half of the reserve is used. The other half is kept for records that keep groups alive, above all
     /// votes.
     pub(crate) fn is_spent(&self) -> bool {
-        self.spent.load(Ordering::Acquire)
+        self.spent.load(Ordering::Acquire) || self.has_lost_file()
     }
 
     pub(super) fn set_spent(&self, spent: bool) {

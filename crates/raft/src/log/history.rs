@@ -4,6 +4,7 @@
 //! log/history/<time>-wal-<first LSN>.log
 //! groups/history/<time>-<group>-<replica>-snapshot-<index>.kvs
 //! groups/history/since                                            how far back the history reaches
+//! groups/history/span                                             the last `--history`, in seconds
 //! ```
 //! Times are Unix milliseconds. While these folders exist, a file is *retired* into one of them instead of being
 //! deleted, and its name says when. There are two because the log may have a file system of its own.
@@ -26,6 +27,9 @@ use crate::log::removal::{is_marked_open, remove, remove_directory};
 
 pub const HISTORY_DIRECTORY: &str = "history";
 const SINCE_FILE: &str = "since";
+const SPAN_FILE: &str = "span";
+/// For a history whose span is not stored. No setting is longer, so only a short disk deletes a file early.
+const UNKNOWN_SPAN: Duration = Duration::from_hours(365 * 24);
 /// Space left free for the writes between two checks. On a small disk, the margin is a quarter of the disk.
 const MARGIN_BYTES_MAX: u64 = 1 << 30;
 
@@ -36,6 +40,7 @@ pub struct History {
     /// The history folder of the segments, and that of the snapshots.
     folders: [PathBuf; 2],
     span: Duration,
+    is_span_stored: bool,
     since: Timestamp,
     /// The earliest time at which a file can become old enough to delete.
     due: Timestamp,
@@ -91,10 +96,16 @@ fn folders_in(data_directory: &Path) -> [PathBuf; 2] {
     [LOG_DIRECTORY, GROUPS_DIRECTORY].map(|parent| data_directory.join(parent).join(HISTORY_DIRECTORY))
 }
 
+fn read_span(folders: &[PathBuf; 2]) -> Option<Duration> {
+    fs::read_to_string(folders[1].join(SPAN_FILE)).ok()?.parse().ok().map(Duration::from_secs)
+}
+
 impl History {
     /// Begins a history, or continues the one in the directory.
     pub fn open(data_directory: &Path, span: Duration, now: Timestamp) -> io::Result<Self> {
-        let mut history = Self { folders: folders_in(data_directory), span, since: now, due: now };
+        let folders = folders_in(data_directory);
+        let is_span_stored = read_span(&folders) == Some(span);
+        let mut history = Self { folders, span, is_span_stored, since: now, due: now };
         let stored = fs::read_to_string(history.since_path()).ok().filter(|_| history.folders[0].is_dir());
         match stored.and_then(|text| text.parse().ok()) {
             Some(since) => history.since = Timestamp(since),
@@ -106,6 +117,12 @@ impl History {
             create_directory(folder).map_err(|error| named(folder, &error))?;
         }
         Ok(history)
+    }
+
+    /// The span with which the directory's history was last kept. `None` if the directory has no history.
+    pub fn span_in(data_directory: &Path) -> Option<Duration> {
+        let folders = folders_in(data_directory);
+        folders.iter().any(|folder| folder.is_dir()).then(|| read_span(&folders).unwrap_or(UNKNOWN_SPAN))
     }
 
     pub fn discard(data_directory: &Path) -> io::Result<()> {
@@ -125,6 +142,10 @@ impl History {
     pub fn trim(&mut self, now: Timestamp, free_bytes_min: u64) -> io::Result<()> {
         let since = self.since;
         self.delete_old(now, free_bytes_min)?;
+        if !self.is_span_stored {
+            replace_file(&self.folders[1].join(SPAN_FILE), &[self.span.as_secs().to_string().as_bytes()])?;
+            self.is_span_stored = true;
+        }
         let _locked = SINCE_LOCK.lock();
         if !self.since_path().exists() {
             self.since = Timestamp::wall_now();

@@ -7,6 +7,7 @@ use kvorum_runtime::collections::SortedMap;
 use parking_lot::Mutex;
 
 use crate::log::format::LogKey;
+use crate::log::needed::NeededFile;
 use crate::types::{LogId, Vote};
 
 /// One replica's state according to the records written so far. Each new segment starts with every replica's mark.
@@ -41,6 +42,7 @@ pub struct OldSegment {
     pub path: PathBuf,
     pub bytes: u64,
     pub highest: Arc<Highest>,
+    pub needed: Option<NeededFile>,
 }
 
 impl OldSegment {

@@ -23,6 +23,7 @@
 //! | `search` | searching past damage for an intact batch |
 //! | `salvage` | reading the intact parts of the segments, for a backup from a directory |
 //! | `history` | old segments and snapshots that `--history` keeps |
+//! | `needed` | keeping the files that another program deletes or replaces |
 //! | `removal` | deleting large files without stalling the disk |
 //! | `disk_state`, `space` | free disk space on this node, and on the nodes of a group |
 //! | `disk` | the file operations of the log and of snapshots, which tests replace (`memory_disk`) |
@@ -57,6 +58,7 @@ mod long_write;
 mod marks;
 #[cfg(debug_assertions)]
 mod memory_disk;
+mod needed;
 mod node_log;
 mod place;
 mod queue;
@@ -96,6 +98,8 @@ pub use format::{LogKey, Record, entries_of};
 pub use history::{HISTORY_DIRECTORY, History, parse_retired, retire_replica};
 #[cfg(debug_assertions)]
 pub use memory_disk::{Fault, MemoryDisk};
+pub(crate) use needed::NeededFile;
+pub use needed::{Folder, KEEP_INTERVAL, LossReport, LostFile, warn_of_repair};
 pub use node_log::{Fsync, LogOptions, NodeLog, Pin, Recovered};
 pub use removal::mark_open;
 pub use resumption::LossBound;

@@ -25,6 +25,7 @@ use crate::log::format::{
     read_segment_header, take_record, unseal,
 };
 use crate::log::marks::{Highest, OldSegment, drop_from};
+use crate::log::needed::NeededFile;
 use crate::log::place::{Piece, Place, SegmentFile};
 use crate::log::search::find_batch;
 use crate::log::segments::{LogEnd, first_lsn};
@@ -341,6 +342,7 @@ impl Replay {
             path: path.to_owned(),
             bytes: bytes as u64,
             highest: Arc::new(highest),
+            needed: None,
         });
     }
 
@@ -396,19 +398,22 @@ impl Replay {
     /// § Syncs the segments that were read. After a process crash their data may be only in the page cache, and the
     /// next segment will declare it durable. Also frees the space reserved past each segment's end: on a full disk,
     /// that is the only space available for the next segment and its votes.
-    fn finish(self, disk: &dyn Disk, directory: &Path) -> Result<Replayed, LogError> {
+    fn finish(mut self, disk: &dyn Disk, directory: &Path) -> Result<Replayed, LogError> {
         if let Some((key, &Owed { index, .. })) = self.owed.iter().next() {
             let oldest = self.replayed.end.segments.front().map_or(directory, |segment| &segment.path);
             return Err(LogError::Missing { path: oldest.to_owned(), group: key.0.0, index });
         }
-        for segment in &self.replayed.end.segments {
-            let synced = disk.open(&segment.path).and_then(|file| file.cut(segment.bytes));
+        let mut segments = std::mem::take(&mut self.replayed.end.segments);
+        for segment in &mut segments {
+            let synced = disk.open(&segment.path).and_then(|file| file.cut(segment.bytes).map(|()| file));
             let synced = synced.inspect_err(|_| self.suspect_loss(disk, directory));
-            synced.map_err(|error| match LogError::io("sync", &segment.path, error) {
+            let file = synced.map_err(|error| match LogError::io("sync", &segment.path, error) {
                 LogError::Io { path, source, .. } => LogError::Unsynced { path, source },
                 error => error,
             })?;
+            segment.needed = NeededFile::new(&segment.path, &file, segment.bytes);
         }
+        self.replayed.end.segments = segments;
         disk.sync_directory(directory).map_err(|error| LogError::io("sync", directory, error))?;
         Ok(self.replayed)
     }

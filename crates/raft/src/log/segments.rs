@@ -31,9 +31,10 @@ use crate::log::format::{
 };
 use crate::log::long_write::LongWrite;
 use crate::log::marks::{Highest, Marks, OldContents, OldSegment, drop_from};
+use crate::log::needed::{KEEP_INTERVAL, LossReport, LostFile, NeededFile};
 use crate::log::node_log::{Fsync, LogOptions};
 use crate::log::place::SegmentFile;
-use crate::log::spares::Spares;
+use crate::log::spares::{self, Spares};
 
 /// How long a write may stay unsynced in `Fsync::EverySec` before a sync is started.
 const SYNC_INTERVAL: Duration = Duration::from_secs(1);
@@ -71,6 +72,7 @@ struct Current {
     path: PathBuf,
     /// The same file, shared with readers of entries that have left memory.
     readable: Arc<SegmentFile>,
+    needed: Option<NeededFile>,
     salt: Salt,
     written: u64,
     /// Bytes of the file that are preallocated.
@@ -104,6 +106,9 @@ pub struct Segments {
     refused: Option<Boottime>,
     /// A new segment that could not be started for lack of space, and whose file is not yet removed.
     unbegun: Option<PathBuf>,
+    /// When `keep_files` last ran.
+    kept_at: Boottime,
+    loss: LossReport,
     metrics: LogMetrics,
 }
 
@@ -123,6 +128,7 @@ impl Segments {
             Fsync::Always | Fsync::No => None,
         };
         let noted = DurableLsn::open(&*disk, directory)?;
+        let disk_state = Arc::<Room>::default();
         Ok(Self {
             long_write: LongWrite::open(&*disk, directory)?,
             spares: Spares::new(disk.clone(), directory)?,
@@ -139,7 +145,9 @@ impl Segments {
             noted,
             dirty_since: None,
             background,
-            disk_state: Arc::default(),
+            kept_at: Boottime::now(),
+            loss: LossReport::new(disk_state.clone()),
+            disk_state,
             refused: None,
             unbegun: None,
             metrics: LogMetrics::new(),
@@ -194,10 +202,43 @@ impl Segments {
     /// records that make the segments unneeded are synced first.
     pub fn free_space(&mut self, marks: &Marks) -> Result<(), LogError> {
         self.spares.trim(self.spare_count_max());
+        // The folder may be another by now.
+        if self.disk_state.has_lost_file() {
+            return Ok(());
+        }
         let count_min = if self.disk_state.has_ended() || self.disk_state.is_low() { 1 } else { SURPLUS_COUNT };
         if self.has_unneeded(count_min, marks) {
             self.sync()?;
             self.delete_old(marks)?;
+        }
+        Ok(())
+    }
+
+    pub fn is_keeping_due(&self) -> bool {
+        Boottime::now().saturating_since(self.kept_at) >= KEEP_INTERVAL
+    }
+
+    /// Stores the segments again that another program has removed (`needed.rs`). The current segment is ended first, so
+    /// that only complete files are copied. `marks` must match what is written.
+    pub fn keep_files(&mut self, marks: &Marks) -> Result<(), LogError> {
+        if self.check_current().is_err_and(|lost| matches!(lost, LostFile::Unstored(..))) {
+            self.begin(marks)?;
+        }
+        let mut kept = self.check_current();
+        for segment in &mut self.old {
+            if let Some(needed) = &mut segment.needed {
+                kept = kept.and(needed.keep(segment.bytes, spares::EXTENSION));
+            }
+        }
+        self.loss.note(kept);
+        self.kept_at = Boottime::now();
+        Ok(())
+    }
+
+    fn check_current(&mut self) -> Result<(), LostFile> {
+        let Current { needed, written, path, .. } = self.current.as_mut().expect("a segment is open");
+        if needed.as_mut().map_or(Ok(false), |needed| needed.is_away(*written))? {
+            return Err(LostFile::Unstored(path.clone(), io::Error::other("no new segment can be started")));
         }
         Ok(())
     }
@@ -373,16 +414,17 @@ impl Segments {
         self.noted.write(self.durable_lsn)
     }
 
-    /// How long the writer may wait for work before `sync_in_turn` or `note_durable` has something to do.
-    pub fn patience(&self, marks: &Marks) -> Option<Duration> {
+    /// How long the writer may wait for work before it has something to do by itself.
+    pub fn patience(&self) -> Duration {
         let waits = self.background.as_ref().and(self.dirty_since);
         let left = |since: Boottime, interval| since.saturating_add(interval).saturating_since(Boottime::now());
         let sync = waits.map(|since| left(since, SYNC_INTERVAL));
         let retry = self.refused.map(|refused| left(refused, DISK_CHECK_INTERVAL));
-        // Wake up regularly while `free_space` may have work.
-        let may_free = self.disk_state.is_low() || self.spares.count() > 0 || self.has_unneeded(SURPLUS_COUNT, marks);
-        let low = may_free.then_some(SYNC_INTERVAL);
-        sync.into_iter().chain(retry).chain(low).chain(self.noted.patience()).min()
+        // `free_space` runs whenever `keep_files` is due.
+        sync.into_iter()
+            .chain(retry)
+            .chain(self.noted.patience())
+            .fold(left(self.kept_at, KEEP_INTERVAL), Duration::min)
     }
 
     /// In `Fsync::EverySec`: starts a sync when one is due, and takes note of one that has finished.
@@ -446,7 +488,8 @@ impl Segments {
                 Err(LogError::Full { .. }) => (),
                 Err(error) => return Err(error),
             }
-            self.old.push_back(OldSegment { path: full.path, bytes: full.written, highest: Arc::new(full.highest) });
+            let Current { path, written, highest, needed, .. } = full;
+            self.old.push_back(OldSegment { path, bytes: written, highest: Arc::new(highest), needed });
         }
         self.note_reserve();
         self.dirty_since.get_or_insert_with(Boottime::now);
@@ -504,7 +547,11 @@ impl Segments {
         self.disk_state.take(reserved);
         file.write_at(&bytes, 0).map_err(|error| LogError::io("write", &path, error))?;
         let readable = Arc::new(SegmentFile { file: file.clone(), path: path.clone() });
-        Ok((Current { file, path, readable, salt, written, reserved, prepared: 0, highest: SortedMap::new() }, crc))
+        let needed = NeededFile::new(&path, &file, written);
+        Ok((
+            Current { file, path, readable, needed, salt, written, reserved, prepared: 0, highest: SortedMap::new() },
+            crc,
+        ))
     }
 
     /// Removes a segment that could not be started. § A segment's name says where the previous segment ends, so the
@@ -550,6 +597,8 @@ impl Segments {
             let removed = if is_kept { self.spares.add(&oldest.path) } else { self.disk.retire(&oldest.path) };
             match removed.map_err(|error| LogError::io("remove", &oldest.path, error)) {
                 Ok(()) => (),
+                // Another program has removed the file.
+                Err(LogError::Io { source, .. }) if source.kind() == io::ErrorKind::NotFound => (),
                 // Some file systems need space to remove a file. Try again later.
                 Err(LogError::Full { .. }) => break,
                 Err(error) => return Err(error),

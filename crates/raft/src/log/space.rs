@@ -51,6 +51,8 @@ pub struct Space {
     peers: Mutex<SortedMap<NodeId, DiskSpace>>,
     /// How far back `--history` reaches on this disk; `None` if it is off.
     pub history_seconds: Mutex<Option<u64>>,
+    /// The file that SAVE would write, while that file is not a backup of Kvorum's.
+    pub foreign_dump: Mutex<Option<PathBuf>>,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -68,8 +70,8 @@ impl Refused {
 
 impl Space {
     pub fn new(disk_state: Arc<Room>) -> Self {
-        let (refused, peers, history_seconds) = Default::default();
-        Self { disk_state, folders_free: u64::MAX.into(), refused, peers, history_seconds }
+        let (refused, peers, history_seconds, foreign_dump) = Default::default();
+        Self { disk_state, folders_free: u64::MAX.into(), refused, peers, history_seconds, foreign_dump }
     }
 
     pub fn room(&self) -> Arc<Room> {
@@ -258,7 +260,8 @@ pub async fn watch_space(space: Arc<Space>, directory: PathBuf, least: u64) {
             }
         };
         space.take_note(free, least);
-        let short = space.is_short();
+        // A lost file has its own lines in the log.
+        let short = if space.disk_state.has_lost_file() { was_short } else { space.is_short() };
         if short != was_short {
             was_short = short;
             let directory = directory.display();

@@ -20,7 +20,7 @@ use kvorum_runtime::clock::Boottime;
 use crate::log::disk::{Disk, DiskFile};
 use crate::log::error::LogError;
 
-const EXTENSION: &str = "spare";
+pub const EXTENSION: &str = "spare";
 /// A log that is written so slowly gains nothing from a spare, which still holds deleted data.
 const UNUSED_MAX: Duration = Duration::from_secs(60);
 

@@ -160,11 +160,12 @@ impl Writer {
     }
 
     fn serve(&mut self) -> Result<(), LogError> {
-        while let Next::Write = self.queue.take(&mut self.held, self.segments.patience(&self.marks)) {
+        while let Next::Write = self.queue.take(&mut self.held, Some(self.segments.patience())) {
             self.fill_batch()?;
             self.write_when_there_is_space()?;
             self.end_turn()?;
         }
+        self.segments.keep_files(&self.marks)?;
         // § The stop record declares that everything before it is on disk, so sync first.
         self.segments.sync()?;
         self.begin_batch();
@@ -210,6 +211,9 @@ impl Writer {
 
     fn fill_batch(&mut self) -> Result<(), LogError> {
         // No record has been taken for this batch yet, so the marks match what is written.
+        if self.segments.is_keeping_due() {
+            self.segments.keep_files(&self.marks)?;
+        }
         self.segments.free_space(&self.marks)?;
         if self.segments.is_full() {
             self.segments.begin(&self.marks)?;

@@ -10,12 +10,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
+use kvorum_runtime::clock::until_tick;
 use openraft::alias::SnapshotOf;
 use parking_lot::Mutex;
 
 use crate::blocking::blocking;
 use crate::disk::{is_crowded, is_full, named};
-use crate::log::Disk;
+use crate::log::{Disk, KEEP_INTERVAL, LossReport, NeededFile, Room};
 use crate::snapshot::file::SnapshotFile;
 use crate::types::{SnapshotMeta, TypeConfig};
 
@@ -23,6 +24,8 @@ use crate::types::{SnapshotMeta, TypeConfig};
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// A snapshot that ran out of space is retried only when at least this much more is free than it managed to write.
 const RETRY_BYTES_MIN: u64 = 64 << 10;
+
+const TEMPORARY_EXTENSION: &str = "tmp";
 
 /// The pause between attempts to publish on a full disk.
 const FULL_PAUSE: Duration = Duration::from_millis(200);
@@ -34,6 +37,9 @@ pub struct SnapshotFiles {
     disk: Arc<dyn Disk>,
     directory: PathBuf,
     current: Arc<Mutex<Option<(SnapshotMeta, SnapshotFile)>>>,
+    /// The current file and its length. This lock is taken before `current`, and only on blocking threads, because it
+    /// is held during a copy.
+    needed: Arc<Mutex<Option<(NeededFile, u64)>>>,
     temporaries: Arc<AtomicU64>,
 }
 
@@ -60,11 +66,11 @@ impl SnapshotFiles {
         let prepare = || {
             disk.create_directory(&directory)?;
             let left = disk.list(&directory)?.into_iter();
-            left.filter(|path| path.extension().is_some_and(|extension| extension == "tmp"))
+            left.filter(|path| path.extension().is_some_and(|extension| extension == TEMPORARY_EXTENSION))
                 .try_for_each(|path| disk.remove(&path))
         };
         prepare().map_err(|error| named(&directory, &error))?;
-        Ok(Self { disk, directory, current: Arc::default(), temporaries: Arc::default() })
+        Ok(Self { disk, directory, current: Arc::default(), needed: Arc::default(), temporaries: Arc::default() })
     }
 
     pub fn disk(&self) -> &dyn Disk {
@@ -82,8 +88,8 @@ impl SnapshotFiles {
     /// Makes a published file found at start the current snapshot, and removes the others. § Call this only after the
     /// file has been loaded, because until then the others may be the only readable ones.
     pub fn adopt(&mut self, meta: SnapshotMeta, path: PathBuf) -> io::Result<()> {
-        let opened = self.disk.open(&path).and_then(|file| file.length());
-        let len = opened.map_err(|error| named(&path, &error))?;
+        let (needed, len) = self.open_published(&path).map_err(|error| named(&path, &error))?;
+        *self.needed.lock() = needed.zip(Some(len));
         let others: Vec<PathBuf> =
             published_in(&*self.disk, &self.directory).filter(|published| *published != path).collect();
         if !others.is_empty() {
@@ -98,6 +104,30 @@ impl SnapshotFiles {
         Ok(())
     }
 
+    fn open_published(&self, path: &Path) -> io::Result<(Option<NeededFile>, u64)> {
+        let file = self.disk.open(path)?;
+        let len = file.length()?;
+        Ok((NeededFile::new(path, &file, len), len))
+    }
+
+    /// Keeps the published file when another program removes it (`log/needed.rs`). Runs until it is aborted with its
+    /// replica.
+    pub async fn keep(self, disk_state: Arc<Room>) {
+        let mut loss = LossReport::new(disk_state);
+        loop {
+            tokio::time::sleep(until_tick(KEEP_INTERVAL)).await;
+            if self.needed.try_lock().is_none_or(|needed| needed.is_none()) {
+                continue;
+            }
+            let needed = self.needed.clone();
+            let keep =
+                move || needed.lock().as_mut().map_or(Ok(()), |(file, len)| file.keep(*len, TEMPORARY_EXTENSION));
+            if let Ok(kept) = blocking(keep).await {
+                loss.note(kept);
+            }
+        }
+    }
+
     pub fn current(&self) -> Option<GroupSnapshot> {
         let current = self.current.lock().clone();
         current.map(|(meta, snapshot)| GroupSnapshot { meta, snapshot })
@@ -105,7 +135,7 @@ impl SnapshotFiles {
 
     pub fn temporary(&self) -> PathBuf {
         let number = self.temporaries.fetch_add(1, Ordering::Relaxed);
-        self.directory.join(format!("building-{number}.tmp"))
+        self.directory.join(format!("building-{number}.{TEMPORARY_EXTENSION}"))
     }
 
     /// The published snapshot, if it is newer than `meta`. The build of `meta` must then be abandoned.
@@ -143,6 +173,7 @@ impl SnapshotFiles {
         temporary: &Path,
         is_renamed: &AtomicBool,
     ) -> Result<Option<GroupSnapshot>, PublishError> {
+        let mut needed = self.needed.lock();
         let mut current = self.current.lock();
         if let Some((newer, snapshot)) = current.as_ref().filter(|(newer, _)| newer.last_log_id > meta.last_log_id) {
             let _ = self.disk.remove(temporary);
@@ -160,12 +191,13 @@ impl SnapshotFiles {
             }
             is_renamed.store(true, Ordering::Relaxed);
         }
-        let synced = self.disk.sync_directory(&self.directory).and_then(|()| self.disk.open(&path)?.length());
-        let len = match synced {
+        let synced = self.disk.sync_directory(&self.directory).and_then(|()| self.open_published(&path));
+        let (file, len) = match synced {
             // The directory could not be opened, so no sync was attempted and a retry is safe.
             Err(error) if is_crowded(&error) => return Ok(None),
             synced => synced.map_err(PublishError::Io)?,
         };
+        *needed = file.zip(Some(len));
         let snapshot = SnapshotFile::new(path.clone(), len);
         if let Some((_, old)) = current.replace((meta.clone(), snapshot.clone()))
             && old.path != path

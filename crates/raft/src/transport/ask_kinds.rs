@@ -118,4 +118,6 @@ ask_kinds! {
     EarlyFills = 140, level 9;
     /// Report why the old sources are not stopped yet. The body is empty; see `old_source_troubles.rs`.
     OldSourceTroubles = 170, level 9;
+    /// Report the receiver's `FileTroubles`, if it has any. The body is empty.
+    FileTroubles = 160, level 9;
 }

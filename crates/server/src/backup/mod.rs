@@ -16,6 +16,6 @@ mod sync;
 mod whole;
 
 pub use leader::serve_part;
-pub use save::{background_rewrite, background_save, run_saves, save};
+pub use save::{background_rewrite, background_save, look_for_foreign_dump, run_saves, save};
 pub use saves::{Backups, SaveFigures, Saves};
 pub use sync::{own_slots_in, replconf, sync};

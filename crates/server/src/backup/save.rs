@@ -2,6 +2,7 @@
 
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use kvorum_command::{BackupError, WireError};
 use kvorum_config::Storage;
@@ -9,11 +10,15 @@ use kvorum_control::files::{PartialFile, is_backup};
 use kvorum_protocol::slot::SlotSet;
 use kvorum_protocol::{Args, Reply};
 use kvorum_raft::blocking;
+use kvorum_runtime::clock::until_tick;
 
 use crate::backup::saves::Backups;
 use crate::backup::whole::Backup;
 use crate::clients::Client;
 use crate::local_node::LocalNode;
+
+const DUMP_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+const FOREIGN_FILE: &str = "the file exists and is not a Kvorum backup; move it away or change dbfilename";
 
 /// Only the calling client waits.
 pub async fn save(backups: &Backups<'_>, client: &Client, reply: &mut Reply) {
@@ -55,16 +60,37 @@ pub fn background_rewrite(backups: &Backups<'_>, reply: &mut Reply) {
 /// Runs until it is aborted.
 pub async fn run_saves(backups: &Backups<'_>) {
     loop {
-        backups.saves.requested().await;
-        let name = backups.local.parameters.get("dbfilename").pop().expect("the parameter exists").1;
-        let path = backups.local.config.dir.as_ref().unwrap_or(&backups.local.config.data_dir).join(name);
+        if tokio::time::timeout(until_tick(DUMP_CHECK_INTERVAL), backups.saves.requested()).await.is_err() {
+            look_for_foreign_dump(backups.local).await;
+            continue;
+        }
+        let path = dump_path(backups.local);
         let result = write_file(&path, backups.local).await;
         match &result {
             Ok(()) => tracing::info!(file = %path.display(), "saved a backup"),
             Err(error) => tracing::error!(%error, "could not save a backup"),
         }
+        look_for_foreign_dump(backups.local).await;
         backups.saves.finish(result);
     }
+}
+
+/// Notes for INFO and the status whether Redis's dump is in a save's way, and returns the error that a save would get.
+/// § A job that copies that file would otherwise back up the day of the switch for ever, and nothing would tell.
+pub async fn look_for_foreign_dump(local: &LocalNode) -> Option<BackupError> {
+    let path = dump_path(local);
+    let found = blocking(move || is_foreign(&path).then_some(path)).await.ok()?;
+    local.control.replicas.space().foreign_dump.lock().clone_from(&found);
+    found.map(|path| BackupError::File { path: path.display().to_string(), reason: FOREIGN_FILE.to_owned() })
+}
+
+fn dump_path(local: &LocalNode) -> PathBuf {
+    let name = local.parameters.get("dbfilename").pop().expect("the parameter exists").1;
+    local.config.dir.as_ref().unwrap_or(&local.config.data_dir).join(name)
+}
+
+fn is_foreign(path: &Path) -> bool {
+    path.exists() && !path.is_dir() && !is_backup(path)
 }
 
 async fn write_file(path: &Path, local: &LocalNode) -> Result<(), BackupError> {
@@ -98,8 +124,8 @@ fn create(path: PathBuf, data_dir: &Path) -> io::Result<PartialFile> {
     if is_in_data_dir && path.extension().is_none_or(|extension| extension != "rdb") {
         return Err(io::Error::other("in the data directory, dbfilename must end in .rdb"));
     }
-    if path.exists() && !is_backup(&path) {
-        return Err(io::Error::other("the file exists and is not a Kvorum backup; move it away or change dbfilename"));
+    if is_foreign(&path) {
+        return Err(io::Error::other(FOREIGN_FILE));
     }
     PartialFile::create(path)
 }

@@ -46,6 +46,15 @@ struct State {
     figures: SaveFigures,
 }
 
+impl Backups<'_> {
+    /// The last save counts as failed for as long as Redis's dump lies in its place.
+    pub fn figures(&self) -> SaveFigures {
+        let figures = self.saves.figures();
+        let is_hindered = self.local.control.replicas.space().foreign_dump.lock().is_some();
+        SaveFigures { has_last_failed: figures.has_last_failed || is_hindered, ..figures }
+    }
+}
+
 impl Default for Saves {
     fn default() -> Self {
         Self { state: Mutex::default(), requested: Notify::new(), syncs: Semaphore::new(SYNCS_MAX) }

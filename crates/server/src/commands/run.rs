@@ -121,7 +121,7 @@ pub async fn run_barrier(command: NodeCommand, args: &Args<'_>, context: &mut Co
         NodeCommand::Replconf => backup::replconf(args, &shared.local, context.session, context.reply).await,
         // A connection's pipeline answers SYNC itself, because the reply is a stream.
         NodeCommand::Sync => context.reply.error(&kvorum_command::BackupError::NoReplicas.to_string()),
-        NodeCommand::Shutdown => return observe::shutdown(args, context),
+        NodeCommand::Shutdown => return observe::shutdown(args, context).await,
         NodeCommand::Publish(kind) => Box::pin(publish_in_order(kind, args, context)).await,
         NodeCommand::Ping
         | NodeCommand::Echo

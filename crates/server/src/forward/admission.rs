@@ -79,7 +79,7 @@ pub fn refusal_at(group: &Group, target: Target, args: &Args<'_>, local: &LocalN
 
 fn refusal_of_write(group: &Group, row: &Row, args: &Args<'_>, local: &LocalNode) -> Option<WireError> {
     if group.refuses_writes() || !local.control.replicas.space().fits(argument_bytes(args) as u64) {
-        Some(WireError::DiskFull)
+        Some(local.disk_refusal())
     } else if lacks_replicas(group, local) {
         Some(WireError::TooFewReplicas)
     } else {
@@ -94,7 +94,7 @@ pub fn refusal_of_flush(group: &Group, local: &LocalNode) -> Option<WireError> {
     } else if group.is_following() {
         Some(WireError::Following)
     } else if group.refuses_writes() {
-        Some(WireError::DiskFull)
+        Some(local.disk_refusal())
     } else {
         lacks_replicas(group, local).then_some(WireError::TooFewReplicas)
     }

@@ -18,8 +18,8 @@
 //! must not start the replicas that it has forgotten before then.
 
 use std::io;
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use kvorum_raft::{NodeFile, blocking, is_full};
@@ -76,6 +76,11 @@ impl Topologies {
 }
 
 impl Coordinator {
+    /// The node file, for as long as this coordinator runs.
+    pub fn node_file(&self) -> Weak<Mutex<NodeFile>> {
+        Arc::downgrade(&self.topologies.file)
+    }
+
     /// Takes a topology that this node's replica of the meta group has applied.
     pub(super) fn take_applied(&mut self, topology: Arc<Topology>) {
         self.control.peers.drop_forgotten_proxies();

@@ -55,6 +55,7 @@ impl Readiness {
     pub fn cluster_readiness(&self) -> Result<(), NotReady> {
         self.check_unity()?;
         self.check_proxy_links()?;
+        self.check_files()?;
         self.check_memory()?;
         // This is read first, because a learner passes for caught up, and may be promoted at any moment.
         let unvoted = self.groups_awaiting_vote().into_iter().find(|group| self.routes.is_led(*group));

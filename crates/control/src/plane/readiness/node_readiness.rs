@@ -17,6 +17,7 @@ impl Readiness {
     pub fn node_readiness(&self, leader_wait: Duration) -> Result<(), NotReady> {
         self.check_unity()?;
         self.check_proxy_links()?;
+        self.check_files()?;
         self.check_memory()?;
         let topology = self.replicas.stored_topology();
         // § This applies to a leaderless group too. It may still elect a leader, unless the next restart takes its
@@ -71,6 +72,10 @@ impl Readiness {
             Unity::SplitFrom(address) => Err(NotReady::Split(address)),
             Unity::ClaimedBy(address) => Err(NotReady::Claimed(address)),
         }
+    }
+
+    pub(super) fn check_files(&self) -> Result<(), NotReady> {
+        self.replicas.space().room().lost_file().map_or(Ok(()), |lost| Err(NotReady::LostFile(lost)))
     }
 
     pub(super) fn check_memory(&self) -> Result<(), NotReady> {

@@ -1,6 +1,6 @@
 //! The reasons why a node is not ready, as `/readyz` and `kvorum health` show them.
 
-use kvorum_topology::{Address, GroupId, SPLIT_ADVICE};
+use kvorum_topology::{Address, GroupId, LOST_FILE_ADVICE, SPLIT_ADVICE};
 
 use crate::plane::settings::AWAITS_SOURCE;
 
@@ -18,6 +18,8 @@ pub enum NotReady {
          node, move its data directory away, and start it again"
     )]
     Claimed(Address),
+    #[error("this node refuses writes, because {0}. {advice}", advice = LOST_FILE_ADVICE)]
+    LostFile(String),
     #[error("the meta group has not logged this node's cluster-wide settings yet")]
     UnloggedFlags,
     #[error("{AWAITS_SOURCE}")]

@@ -8,9 +8,9 @@ use kvorum_group::Group;
 use kvorum_raft::{Ask, MembershipStatus};
 use kvorum_runtime::collections::{CollectTree, SortedMap};
 use kvorum_topology::{
-    ClusterStatus, DiskSpace, Fullness, GroupCountStatus, GroupId, GroupInfo, GroupStatus, Move, MoveId, MoveProgress,
-    MoveState, MoveStatus, NodeCondition, NodeId, NodeInfo, NodeMemory, NodeState, NodeStatus, ProxyInfo, ProxyStatus,
-    ReplicaId, ReplicaStatus, Topology,
+    ClusterStatus, DiskSpace, FileTroubles, Fullness, GroupCountStatus, GroupId, GroupInfo, GroupStatus, Move, MoveId,
+    MoveProgress, MoveState, MoveStatus, NodeCondition, NodeId, NodeInfo, NodeMemory, NodeState, NodeStatus, ProxyInfo,
+    ProxyStatus, ReplicaId, ReplicaStatus, Topology,
 };
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -31,7 +31,7 @@ impl Reports {
     pub async fn status(&self) -> ClusterStatus {
         let topology = self.replicas.topology();
         let own_history = *self.replicas.space().history_seconds.lock();
-        let (led, memory, history, conditions, far_peers, caches, evictions, spread) = tokio::join!(
+        let (led, memory, history, conditions, far_peers, caches, evictions, files, spread) = tokio::join!(
             self.led_everywhere(),
             self.memory_everywhere(),
             self.ask_all_nodes(Ask::History, own_history),
@@ -39,6 +39,7 @@ impl Reports {
             Box::pin(self.ask_all_nodes(Ask::FarPeer, self.own_far_peer())),
             Box::pin(self.ask_all_nodes(Ask::CacheUse, self.own_cache_report())),
             Box::pin(self.ask_all_nodes(Ask::Evictions, self.own_evictions())),
+            Box::pin(self.ask_all_nodes(Ask::FileTroubles, self.own_file_troubles())),
             Box::pin(self.spread_status(&topology))
         );
         let evictions = evictions.into_values().flatten().collect_tree();
@@ -69,6 +70,7 @@ impl Reports {
             evict_only: self.evict_only_status(&caches),
             pair: Box::pin(self.settings.pair_status()).await,
             conditions: conditions.into_values().collect(),
+            file_troubles: files.into_values().flatten().collect(),
             far_peers: far_peers.into_values().flatten().collect(),
             groups: groups.collect(),
             moves: topology.moves().map(move_status).collect(),
@@ -134,6 +136,14 @@ impl Reports {
             has_suspended_index: groups.iter().flat_map(|group| group.index_figures()).any(|index| index.is_suspended),
             split_from: self.split_from().map(|address| address.to_string()),
         }
+    }
+
+    pub(in crate::plane) fn own_file_troubles(&self) -> Option<FileTroubles> {
+        let space = self.replicas.space();
+        let lost = space.room().lost_file();
+        let foreign_dump = space.foreign_dump.lock().as_ref().map(|path| path.display().to_string());
+        let node = self.replicas.topology().name_of(self.replicas.node());
+        (lost.is_some() || foreign_dump.is_some()).then_some(FileTroubles { node, lost, foreign_dump })
     }
 
     /// This node's answer, and that of each peer that answers in time.

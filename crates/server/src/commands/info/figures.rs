@@ -297,7 +297,7 @@ impl Figures {
             epoch: topology.epoch().0,
             leads_meta: shared.local.control.meta.leads() && shared.local.control.routes.is_led(GroupId::META),
             storage: topology.storage(),
-            saves: shared.saves.figures(),
+            saves: shared.backups().figures(),
             disk_full: shared.local.control.replicas.space().is_short(),
             groups,
             cluster_keys: None,

@@ -8,6 +8,7 @@ use kvorum_runtime::clock::Timestamp;
 use kvorum_runtime::collections::SortedMap;
 use kvorum_runtime::metrics::{LatencyCounts, Role};
 
+use crate::backup::look_for_foreign_dump;
 use crate::commands::context::CommandContext;
 use crate::commands::info::{latency_graph, write_stages};
 use crate::per_group::digest_elsewhere;
@@ -195,8 +196,8 @@ fn parse_debug(args: &Args<'_>) -> Result<Debug, WireError> {
 /// What SHUTDOWN asks for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Shutdown {
-    /// SAVE, NOSAVE, NOW and FORCE change nothing here: every acknowledged write is on disk, and the stop has a
-    /// deadline.
+    /// SAVE, NOSAVE, NOW and FORCE do not change how the node stops: every acknowledged write is on disk, and the stop
+    /// has a deadline.
     Stop,
     Abort,
 }
@@ -222,16 +223,25 @@ fn parse_shutdown(args: &Args<'_>) -> Result<Shutdown, WireError> {
 }
 
 /// Answers nothing, as Redis does: the connection ends, and the node.
-pub fn shutdown(args: &Args<'_>, context: &mut CommandContext<'_>) -> Flow {
+pub async fn shutdown(args: &Args<'_>, context: &mut CommandContext<'_>) -> Flow {
     let stopping = *context.shared.stop_requested.borrow();
+    let local = &context.shared.local;
+    let has_word = |wanted: &[u8]| args.iter().any(|word| word.eq_ignore_ascii_case(wanted));
     match parse_shutdown(args) {
         Ok(Shutdown::Stop)
-            if context.shared.local.control.replicas.topology().storage() == kvorum_config::Storage::Memory
-                && args.iter().any(|word| word.eq_ignore_ascii_case(b"save")) =>
+            if local.control.replicas.topology().storage() == kvorum_config::Storage::Memory && has_word(b"save") =>
         {
             WireError::SaveWithoutDisk.reply(context.reply);
         }
         Ok(Shutdown::Stop) => {
+            // As in Redis, FORCE stops a server that cannot save.
+            if has_word(b"save")
+                && !has_word(b"force")
+                && let Some(error) = look_for_foreign_dump(local).await
+            {
+                context.reply.error(&format!("{error}. SHUTDOWN without SAVE keeps every write too"));
+                return Flow::Continue;
+            }
             context.shared.stop_requested.send_replace(true);
             return Flow::Close;
         }

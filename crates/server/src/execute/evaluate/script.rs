@@ -213,7 +213,7 @@ impl Host for ScriptHost<'_, '_, '_> {
             Ok(()) if reply.is_error_since(mark) => Verdict::Failed,
             Ok(()) => Verdict::Done,
             // § The disk can fill up between any two writes, and that must not leave half of a script behind.
-            Err(NotRun::Refused(error @ (WireError::DiskFull | WireError::TooFewReplicas)))
+            Err(NotRun::Refused(error @ (WireError::DiskFull | WireError::LostFile | WireError::TooFewReplicas)))
                 if self.running.place.as_ref().is_some_and(|place| place.evaluation.logged_bytes() > 0) =>
             {
                 return Err(self.interrupt(Interruption::Refused(error)));
