@@ -30,6 +30,10 @@ fn files_with(node: &Node, extension: &str) -> Vec<PathBuf> {
     found
 }
 
+fn is_ready(node: &Node) -> bool {
+    node.ask_http("/readyz").starts_with("HTTP/1.0 200")
+}
+
 fn await_refusal(node: &Node, reason: &str) {
     for page in ["/readyz", "/readyz/node"] {
         eventually(LONG_WAIT, || node.ask_http(page), || node.ask_http(page).contains(reason));
@@ -94,7 +98,7 @@ fn a_node_leaves_another_directory_at_its_path_alone_and_goes_on_when_its_own_is
     await_refusal(node, "was deleted, moved or replaced");
     assert!(files_in(&node.directory).is_empty());
     fs::remove_dir_all(&node.directory).and_then(|()| fs::rename(&away, &node.directory)).unwrap();
-    eventually(LONG_WAIT, || node.log(), || node.is_ready() && node.ask(&["SET", "key0", "x"]).text() == "OK");
+    eventually(LONG_WAIT, || node.log(), || is_ready(node) && node.ask(&["SET", "key0", "x"]).text() == "OK");
 }
 
 #[test]
@@ -104,7 +108,7 @@ fn the_other_nodes_take_the_writes_of_a_node_that_has_lost_a_file() {
     let harmed = cluster.leader_of("key");
     let node = &cluster.nodes[harmed];
     fs::write(files_with(node, "log").last().unwrap(), "").unwrap();
-    eventually(LONG_WAIT, || node.log(), || !node.is_ready() && cluster.leader_of("key") != harmed);
+    eventually(LONG_WAIT, || node.log(), || !is_ready(node) && cluster.leader_of("key") != harmed);
     let write = || cluster.client().call(&["SET", "key", "value"]).is_ok_and(|reply| reply.text() == "OK");
     eventually(LONG_WAIT, || node.log(), write);
     let other = &cluster.nodes[(harmed + 1) % 3];
