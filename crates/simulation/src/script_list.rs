@@ -50,7 +50,7 @@ use crate::standby_scripts::{
 };
 
 /// Without a planted bug, none of them finds anything.
-pub static SCRIPTS: [Scenario; 117] = [
+pub static SCRIPTS: [Scenario; 118] = [
     WIPE,
     LONE_LEADER,
     LOST_LEASE,

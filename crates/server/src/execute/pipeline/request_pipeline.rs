@@ -70,7 +70,7 @@ impl BatchEnd {
         match self {
             Self::Barrier { row, .. } | Self::Split(row) | Self::Blocking(Target { row, .. }) => row.has(Flag::Write),
             Self::Transactional => true,
-            Self::Bound | Self::Yield | Self::AtReplica | Self::Parked(_) | Self::Paused(_) | Self::CrossProtocol => {
+            Self::Bound | Self::Yield | Self::AtReplica | Self::Parked(_) | Self::Paused(..) | Self::CrossProtocol => {
                 false
             }
         }
