@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use super::operations::{add_and_remove_node, change_setting, send_crowd, set_groups};
+use super::operations::{add_and_remove_node, change_setting, pause_clients, send_crowd, set_groups};
 use super::plan::Event;
 use super::shared::Shared;
 use super::site::{Site, back_up};
@@ -46,6 +46,7 @@ pub fn run_event(event: Event, site: &mut Site<'_>, shared: &Shared<'_>, random:
         Event::SetGroups => set_groups(site, random),
         Event::Visitor => add_and_remove_node(site, shared, random),
         Event::Setting => change_setting(site, node, random),
+        Event::ClientPause => pause_clients(site, node, shared, random),
         Event::Diagnosis => {
             let asked = site.proxy.as_ref().filter(|_| node == 0).unwrap_or(&site.cluster.nodes[node]);
             for (line, part) in [("CLUSTER KVORUM PREFIXES", "keys_scanned"), ("INFO stats", "keyspace_hits")] {

@@ -74,6 +74,17 @@ pub fn change_setting(site: &Site<'_>, node: usize, random: &mut Random) {
     assert_eq!(say(&site.cluster.nodes[node], &request), "OK", "{VIOLATION}{request}");
 }
 
+/// The pause runs out, or is ended at once. It only delays the clients.
+pub fn pause_clients(site: &mut Site<'_>, node: usize, shared: &Shared<'_>, random: &mut Random) {
+    let time = Duration::from_millis(random.pick(&[50, 500, 2000]));
+    let pause = format!("CLIENT PAUSE {} {}", time.as_millis(), random.pick(&["WRITE", "ALL"]));
+    let unpause = (random.below(2) == 0).then_some("CLIENT UNPAUSE");
+    for request in [pause.as_str()].into_iter().chain(unpause) {
+        assert_eq!(say(&site.cluster.nodes[node], request), "OK", "{VIOLATION}{request}");
+    }
+    let_pass(time, site, shared);
+}
+
 /// Thousands of clients send one write each, at the same time. Each is answered or closed. The writes change nothing.
 pub fn send_crowd(address: SocketAddr, shared: &Shared<'_>, random: &mut Random) {
     let Some(_turn) = reserve_open_files(2 * CROWD_COUNT as u64) else { return };

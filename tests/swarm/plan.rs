@@ -133,6 +133,8 @@ pub enum Event {
     Crowd,
     /// An operator asks for the figures by prefix, the slow log and the statistics.
     Diagnosis,
+    /// An operator sends CLIENT PAUSE.
+    ClientPause,
 }
 
 struct Draws {
@@ -299,6 +301,7 @@ impl Draws {
             ("SETTINGS", Event::Setting, true),
             ("CROWDS", Event::Crowd, true),
             ("DIAGNOSES", Event::Diagnosis, true),
+            ("CLIENT_PAUSES", Event::ClientPause, true),
         ];
         if !self.flag("OPERATIONS", 25) {
             return Vec::new();
