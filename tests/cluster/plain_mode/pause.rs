@@ -10,7 +10,7 @@ use crate::harness::metrics::metric_at;
 use crate::harness::moves::{place, start_move, wait_moved};
 use crate::harness::proxies::start_proxy;
 use crate::harness::pushes::{check, next, send};
-use crate::harness::queries::{say, wait_for_reply, wait_ready};
+use crate::harness::queries::{say, wait_for_info, wait_for_reply, wait_ready};
 use crate::harness::requests::connect;
 use crate::harness::snapshots::take_snapshot;
 use crate::harness::{Cluster, Connection, Node, WAIT, eventually, holds_within};
@@ -177,6 +177,61 @@ fn ci_a_pause_of_all_holds_reads_at_other_nodes_until_it_is_ended_or_over() {
     assert_eq!(say(&proxy, "SET clock 1 PX 300"), "OK");
     assert_eq!(say(&proxy, "CLIENT PAUSE 300 WRITE"), "OK");
     assert_eq!(say(server, "SET clock 2 NX"), "OK", "the write has waited until the key had expired");
+}
+
+#[test]
+#[ignore = "ci"]
+fn ci_the_write_of_a_client_that_leaves_during_a_pause_is_dropped() {
+    let cluster = Cluster::start(1, PLAIN);
+    let server = &cluster.nodes[0];
+    let proxy = start_proxy(&cluster, &[]);
+    assert_eq!(say(server, PAUSE), "OK");
+    for node in [server, &proxy] {
+        for lines in ["INCR n", "MULTI ; INCR n ; EXEC", "EVAL return(redis.call('incr','n')) 1 n", "FUNCTION FLUSH"] {
+            sent(node, lines).close();
+        }
+    }
+    let mut staying = sent(&proxy, "INCR n");
+    assert_eq!(say(server, "CLIENT UNPAUSE"), "OK");
+    assert_eq!(next(&mut staying), "1");
+    assert_eq!(say(server, "GET n"), "1");
+}
+
+#[test]
+#[ignore = "long"]
+fn a_node_that_has_missed_a_pause_drops_the_writes_of_clients_that_leave_and_a_timeout_outlasts_the_leader() {
+    let mut cluster = Cluster::start(3, PLAIN);
+    let first = cluster.leader_of("n");
+    let [leader, absent, other] = [0, 1, 2].map(|step| (first + step) % 3);
+    let mut blocked = sent(&cluster.nodes[other], "BLPOP none 8");
+    wait_for_info(&cluster.nodes[other], "blocked_clients:1");
+    let writes = ["INCR n", "EVAL return(redis.call('incr','n')) 1 n"];
+    let mut unaware = writes.map(|_| connect(&cluster.nodes[absent]));
+    unaware.iter_mut().for_each(|connection| check(connection, "GET n", &["(nil)"]));
+    cluster.nodes[absent].signal("STOP");
+    cluster.nodes[absent].wait_stopped();
+    assert_eq!(say(&cluster.nodes[other], PAUSE), "OK");
+    unaware.iter_mut().zip(writes).for_each(|(connection, line)| send(connection, line));
+    cluster.nodes[absent].signal("CONT");
+    check_unanswered(&unaware);
+    unaware.into_iter().for_each(Connection::close);
+
+    cluster.nodes[leader].kill();
+    assert_eq!(next(&mut blocked), "(nil)");
+    wait_for_reply(&cluster.nodes[other], "CLIENT UNPAUSE", "OK");
+    assert_eq!(say(&cluster.nodes[absent], "INCR n"), "1");
+}
+
+#[test]
+#[ignore = "ci"]
+fn ci_a_server_in_cluster_mode_shows_its_status_during_a_proxys_pause_and_ends_it() {
+    let cluster = Cluster::start(1, &["--groups", "1"]);
+    let server = &cluster.nodes[0];
+    let proxy = start_proxy(&cluster, &[]);
+    assert_eq!(say(&proxy, "CLIENT PAUSE 600000"), "OK");
+    operate(server, &["status"]).unwrap();
+    assert_eq!(say(server, "CLIENT UNPAUSE"), "OK");
+    assert_eq!([server, &proxy].map(|node| say(node, "SET k v")), ["OK"; 2]);
 }
 
 #[test]

@@ -62,6 +62,11 @@ impl Pause {
         self.changed.notify_waiters();
     }
 
+    /// Whether the cluster's pause holds on this node.
+    pub(crate) fn follows_cluster(&self) -> bool {
+        self.update(|holds| holds.of_cluster.is_some())
+    }
+
     /// What is held back now, if anything.
     pub fn paused(&self) -> Option<Paused> {
         self.strongest().map(|hold| hold.what)

@@ -300,7 +300,9 @@ fn is_held_back(row: &Row, args: &Args<'_>, paused: Paused, shared: &Shared) -> 
     match paused {
         // The calls of other nodes wait in `commands/cluster/node_calls.rs`, unless they cannot wait.
         Paused::All => !matches!(row.run, Run::Node(NodeCommand::Cluster(ClusterCommand::Peer))),
-        Paused::AllButSetup => !runs_while_loading(row),
+        Paused::AllButSetup => {
+            !runs_while_loading(row) && !matches!(row.run, Run::Node(NodeCommand::Cluster(ClusterCommand::Kvorum)))
+        }
         Paused::Writes => is_paused_as_write(row, args, shared),
     }
 }

@@ -181,7 +181,9 @@ async fn pause(args: &Args<'_>, context: &mut CommandContext<'_>) -> Result<(), 
 async fn unpause(context: &mut CommandContext<'_>) -> Result<(), WireError> {
     if context.shared.config.cluster_enabled {
         context.shared.pause.end();
-    } else {
+    }
+    // A proxy or a node in plain mode pauses the nodes in cluster mode too.
+    if !context.shared.config.cluster_enabled || context.shared.pause.follows_cluster() {
         Box::pin(cluster_pause::change(None, context)).await?;
     }
     context.reply.ok();

@@ -15,7 +15,7 @@ use tokio::time::Instant;
 
 use crate::clients::{Account, Paused};
 use crate::execute::batch::attempts::{AttemptOutcome, Next, Waits, next_after};
-use crate::execute::batch::request_batch::{BatchContext, GroupPart, RequestBatch, Task, Trust, is_of_part};
+use crate::execute::batch::request_batch::{BatchContext, GroupPart, RequestBatch, Step, Task, Trust, is_of_part};
 use crate::forward::{Deadline, Leader, RoutesVersion, Subject, find_leader, refusal_at};
 use crate::local_node::LocalNode;
 use crate::session::{ReplyLocation, Session};
@@ -57,9 +57,22 @@ impl RequestBatch {
             match next {
                 Next::Finish => return,
                 Next::CutAheadOf(step) => return self.cut_ahead_of(step),
+                // The pipeline waits for the pause, since it notices a client that leaves meanwhile.
+                Next::Retry
+                    if let Some(first) = first_pending.filter(|_| outcome.can_repeat_rest)
+                        && self.has_paused_write(context) =>
+                {
+                    return self.cut_ahead_of(first);
+                }
                 Next::Retry => Box::pin(self.prepare_retry(context, &mut waits)).await,
             }
         }
+    }
+
+    /// A leader turns back the writes that were on their way when CLIENT PAUSE began.
+    fn has_paused_write(&self, context: &BatchContext<'_>) -> bool {
+        let is_pending_write = |step: &Step| step.location == ReplyLocation::Pending && !step.changes_nothing();
+        context.shared.pause.paused().is_some() && self.steps.iter().any(is_pending_write)
     }
 
     /// Pauses, routes the pending steps again, and runs a pass over those that have found a leader.
@@ -71,8 +84,7 @@ impl RequestBatch {
             self.gather_tails(context).await;
             waits.leaders.exclude(began);
         }
-        // A leader turns back the writes that were on their way when a pause began.
-        if context.shared.pause.paused().is_some() && pending.iter().any(|step| !self.steps[*step].changes_nothing()) {
+        if self.has_paused_write(context) {
             context.shared.pause.outlast(Paused::Writes).await;
             *waits.leaders = Deadline::default();
         }

@@ -56,19 +56,30 @@ impl BlockingCommand<'_, '_> {
         let mut retry = Retry::new(&shared.local);
         let forwarder = shared.forwarder();
         let mut has_tried = false;
+        // The timeout runs on during CLIENT PAUSE once the command has found nothing to take.
+        let mut paused_until = None;
         let error = loop {
             let detour = self.session.detour(target.row, target.key_slot, &shared.local);
             let next_leader = async {
                 if has_tried && target.code().is_some() {
-                    retry.outlast_client_pause(&forwarder).await;
+                    let pause = retry.outlast_client_pause(&forwarder);
+                    match paused_until {
+                        Some(timeout_at) => tokio::time::timeout_at(timeout_at, pause).await.ok()?,
+                        None => pause.await,
+                    }
                 }
-                retry.next_leader(target.key_slot, detour, args.span(), &forwarder).await
+                Some(retry.next_leader(target.key_slot, detour, args.span(), &forwarder).await)
             };
             // § A client that has gone gets no delayed attempt, which could take an element that was pushed since.
             let leader = tokio::select! {
                 biased;
                 leader = next_leader => leader,
                 () = self.output.closed() => return None,
+            };
+            let Some(leader) = leader else {
+                let mut reply = Reply::new(protocol);
+                reply.null_array();
+                return Some(reply.take());
             };
             if std::mem::replace(&mut has_tried, true) && self.output.closed().now_or_never().is_some() {
                 return None;
@@ -94,6 +105,7 @@ impl BlockingCommand<'_, '_> {
                 Ok(mut waiter) => {
                     let (ending, interruption) = self.wait(&mut waiter, timeout_at, target.row, args).await;
                     retry.note_progress();
+                    paused_until = timeout_at;
                     (waiter.finish(ending, &shared.executor(), self.session).await, interruption)
                 }
             };

@@ -239,6 +239,14 @@ impl Pipeline<'_, '_> {
         while let Some(first) = waiting.front() {
             let is_known =
                 !matches!(first.state, State::Open(_)) || rounds.attempt(&mut waiting, self.session).await.is_ok();
+            if is_known && self.shared.pause.paused().is_some() {
+                // § A client that leaves during the pause gets no further attempt.
+                tokio::select! {
+                    biased;
+                    () = Box::pin(rounds.outlast_client_pause(&waiting)) => (),
+                    () = Box::pin(self.output.closed()) => return Ok(Flow::Close),
+                }
+            }
             let count = waiting.len();
             while let Some(ready) = waiting.pop_front_if(|waiting| !matches!(waiting.state, State::Open(_))) {
                 let is_in_parts = matches!(ready.state, State::InParts(_));

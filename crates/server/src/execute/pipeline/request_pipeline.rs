@@ -173,8 +173,11 @@ impl Pipeline<'_, '_> {
             }
             BatchEnd::Barrier { row, command } => {
                 let paused = deadline.pause();
-                if matches!(command, NodeCommand::Function(_) | NodeCommand::Search(_)) && row.has(Flag::Write) {
-                    Box::pin(self.wait_for_cluster_pause(row)).await;
+                if matches!(command, NodeCommand::Function(_) | NodeCommand::Search(_))
+                    && row.has(Flag::Write)
+                    && Box::pin(self.wait_for_cluster_pause(row)).await == Flow::Close
+                {
+                    return Ok((0, Flow::Close));
                 }
                 let flow = self.run_barrier(next, row, command).await;
                 deadline.resume(paused);
@@ -187,10 +190,7 @@ impl Pipeline<'_, '_> {
             }
             BatchEnd::Split(row) => (1, self.run_split(next, row).await),
             BatchEnd::Blocking(target) => (1, self.run_blocking(next, target).await),
-            BatchEnd::Paused(row, what) => {
-                self.wait_for_unpause(row, what).await;
-                (0, Flow::Continue)
-            }
+            BatchEnd::Paused(row, what) => (0, self.wait_for_unpause(row, what).await),
             BatchEnd::Transactional => Box::pin(self.answer_run(next)).await?,
         };
         // These have waited by rules of their own, so the requests behind them get a new deadline.
@@ -550,20 +550,30 @@ impl Pipeline<'_, '_> {
     }
 
     /// The client counts as blocked meanwhile, by the command that waits; CLIENT UNBLOCK leaves it alone, as in Redis.
-    async fn wait_for_unpause(&mut self, row: &'static Row, what: Paused) {
+    ///
+    /// § The request of a client that has gone is dropped, as in Redis. That client may have sent the request again on a
+    /// new connection, and others may have written newer values.
+    async fn wait_for_unpause(&mut self, row: &'static Row, what: Paused) -> Flow {
         let client = &self.session.client;
         client.mark_active(Boottime::now(), self.shared.stats.number(row));
         let _blocked = client.postpone();
-        tokio::select! {
-            () = self.shared.pause.outlast(what) => (),
-            () = Box::pin(self.output.send_until_closed(client)) => self.shared.pause.outlast(what).await,
+        // The short pause of a starting node is not an operator's, and must not lose what a client sends and leaves.
+        let is_starting = self.shared.node_pause.paused().is_some();
+        let is_over = tokio::select! {
+            biased;
+            () = self.shared.pause.outlast(what) => true,
+            () = Box::pin(self.output.send_until_closed(client)) => false,
+        };
+        if is_starting {
+            self.shared.pause.outlast(what).await;
         }
+        if is_over || is_starting { Flow::Continue } else { Flow::Close }
     }
 
     /// § No data group logs this write, so none would turn it back if this node has missed the beginning of a pause.
-    async fn wait_for_cluster_pause(&mut self, row: &'static Row) {
+    async fn wait_for_cluster_pause(&mut self, row: &'static Row) -> Flow {
         commands::copy_pause(self.shared).await;
-        self.wait_for_unpause(row, Paused::Writes).await;
+        self.wait_for_unpause(row, Paused::Writes).await
     }
 
     /// Waits for a leader of the key slot's group. § Nothing behind the request runs meanwhile.

@@ -112,14 +112,20 @@ impl<'a> Rounds<'a> {
         }
         let calls = with_same_routes(&shared.local, || self.divide(waiting, session));
         let outcome = self.make_calls(calls, waiting, session).await;
-        let is_open_write =
-            |one: &RunRequest| matches!(&one.state, State::Open(open) if open.request.is_paused_as_write(shared));
         if !matches!(waiting[0].state, State::Open(_)) {
             self.retry = Retry::new(&shared.local);
-        } else if outcome.is_ok() && shared.pause.paused().is_some() && waiting.iter().any(is_open_write) {
-            self.retry.outlast_client_pause(&shared.forwarder()).await;
         }
         outcome
+    }
+
+    /// After an attempt that has answered nothing, waits while CLIENT PAUSE holds back a request. Cancel-safe.
+    pub async fn outlast_client_pause(&mut self, waiting: &VecDeque<RunRequest>) {
+        let shared = self.shared;
+        let is_open_write =
+            |one: &RunRequest| matches!(&one.state, State::Open(open) if open.request.is_paused_as_write(shared));
+        if matches!(waiting[0].state, State::Open(_)) && waiting.iter().any(is_open_write) {
+            self.retry.outlast_client_pause(&shared.forwarder()).await;
+        }
     }
 
     /// Runs the request on this node, until it ends or comes to a command with keys.
