@@ -551,8 +551,8 @@ impl Pipeline<'_, '_> {
 
     /// The client counts as blocked meanwhile, by the command that waits; CLIENT UNBLOCK leaves it alone, as in Redis.
     ///
-    /// § The request of a client that has gone is dropped, as in Redis. That client may have sent the request again on a
-    /// new connection, and others may have written newer values.
+    /// § The request of a client that has gone is dropped, as in Redis. That client may have sent the request again on
+    /// a new connection, and others may have written newer values.
     async fn wait_for_unpause(&mut self, row: &'static Row, what: Paused) -> Flow {
         let client = &self.session.client;
         client.mark_active(Boottime::now(), self.shared.stats.number(row));
