@@ -210,7 +210,7 @@ async fn serve(
         control.members.learn_ended_groups().await;
     }
     flags.start(&control, &mut background).await;
-    background.start(node_file::keep_node_file(coordinator.node_file(), config.data_dir.clone(), log.room()));
+    background.start(node_file::keep_node_file(coordinator.node_file(), log.starts().clone(), log.room()));
     let coordinating = task::spawn(coordinator.run(stopped.clone()));
     let shared = Arc::new(Shared::new(control.clone(), config.clone(), loaded.file.clone(), parameters));
     shared.observe_groups();

@@ -1,12 +1,11 @@
-//! The task that writes `node.kvn` again when another program has deleted or replaced it. `raft/log/needed.rs` has the
-//! rules, and does the same for the log and the snapshots.
+//! The task that writes `node.kvn` and `log/starts` again when another program has deleted them.
+//! `raft/log/needed.rs` has the rules, and does the same for the log and the snapshots.
 
 use std::os::unix::fs::MetadataExt;
-use std::path::PathBuf;
 use std::sync::{Arc, Weak};
 use std::time::SystemTime;
 
-use kvorum_raft::log::{Folder, KEEP_INTERVAL, LossReport, LostFile, warn_of_repair};
+use kvorum_raft::log::{KEEP_INTERVAL, LossReport, LostFile, Starts, warn_of_repair};
 use kvorum_raft::{Membership, NodeFile, NodeRecord, Room, blocking};
 use kvorum_runtime::clock::until_tick;
 use kvorum_topology::{Epoch, NodeId};
@@ -14,16 +13,15 @@ use parking_lot::Mutex;
 
 struct KeptFile {
     file: Weak<Mutex<NodeFile>>,
-    directory: PathBuf,
-    folder: Folder,
+    starts: Starts,
     /// The inode and the time of change with which the file was last found right. It is read only when they differ.
     checked: Option<(u64, SystemTime)>,
 }
 
 /// Runs until it is aborted.
-pub async fn keep_node_file(file: Weak<Mutex<NodeFile>>, directory: PathBuf, disk_state: Arc<Room>) {
+pub async fn keep_node_file(file: Weak<Mutex<NodeFile>>, starts: Starts, disk_state: Arc<Room>) {
     let mut loss = LossReport::new(disk_state);
-    let mut kept = KeptFile { file, folder: Folder::at(&directory), directory, checked: None };
+    let mut kept = KeptFile { file, starts, checked: None };
     loop {
         tokio::time::sleep(until_tick(KEEP_INTERVAL)).await;
         let Ok((outcome, returned)) = blocking(move || (kept.keep(), kept)).await else { return };
@@ -34,19 +32,22 @@ pub async fn keep_node_file(file: Weak<Mutex<NodeFile>>, directory: PathBuf, dis
 
 impl KeptFile {
     fn keep(&mut self) -> Result<(), LostFile> {
+        if let Err(error) = self.starts.keep() {
+            tracing::debug!(%error, "the record of starts cannot be written");
+        }
         let Some(file) = self.file.upgrade() else { return Ok(()) };
         let mut file = file.lock();
-        let path = NodeFile::path(&self.directory);
+        let path = NodeFile::path(file.directory());
         let found = path.metadata().and_then(|found| Ok((found.ino(), found.modified()?))).ok();
         if found.is_some() && found == self.checked {
             return Ok(());
         }
-        match NodeFile::read(&self.directory) {
+        match NodeFile::read(file.directory()) {
             Ok(Some(stored)) if version_of(&stored) == version_of(&file.record) => self.checked = found,
             // A file that cannot be opened just now is not lost.
             Err(error) if error.kind() != std::io::ErrorKind::InvalidData => (),
             Ok(_) | Err(_) => {
-                self.folder.check()?;
+                LostFile::check(file.folder())?;
                 let record = file.record.clone();
                 file.replace(record).map_err(|error| LostFile::Unstored(path.clone(), error))?;
                 warn_of_repair(&path);

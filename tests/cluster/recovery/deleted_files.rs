@@ -2,11 +2,12 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use crate::harness::flags::SMALL_FILES;
 use crate::harness::snapshots::{files_in, take_snapshot};
 use crate::harness::transfer::{backed_up, succeed};
-use crate::harness::{Cluster, LONG_WAIT, Node, eventually};
+use crate::harness::{Cluster, LONG_WAIT, Node, eventually, holds_within};
 
 const KEY_COUNT: usize = 30;
 
@@ -96,9 +97,64 @@ fn a_node_leaves_another_directory_at_its_path_alone_and_goes_on_when_its_own_is
     fs::rename(&node.directory, &away).unwrap();
     fs::create_dir_all(node.directory.join("log")).unwrap();
     await_refusal(node, "was deleted, moved or replaced");
+    node.ask(&["ACL", "SETUSER", "new"]);
     assert!(files_in(&node.directory).is_empty());
     fs::remove_dir_all(&node.directory).and_then(|()| fs::rename(&away, &node.directory)).unwrap();
     eventually(LONG_WAIT, || node.log(), || is_ready(node) && node.ask(&["SET", "key0", "x"]).text() == "OK");
+}
+
+#[test]
+#[ignore = "long"]
+fn a_node_whose_directory_is_deleted_under_writes_stays_up_for_a_backup() {
+    let mut cluster = start_with_data(&["--log-bytes-max", "1mb"]);
+    let node = &cluster.nodes[0];
+    let write = || node.ask(&["SET", "key0", &"x".repeat(200_000)]).text() == "OK";
+    // A rename is atomic, whereas a deletion races with the files that the node creates.
+    let away = node.directory.with_extension("away");
+    fs::rename(&node.directory, &away).and_then(|()| fs::remove_dir_all(&away)).unwrap();
+    eventually(LONG_WAIT, || node.log(), || !write());
+    await_refusal(node, "was deleted, moved or replaced");
+    node.ask(&["CONFIG", "SET", "maxmemory-samples", "7"]);
+    assert_eq!(backed_up(&cluster).len(), KEY_COUNT);
+    assert!(!holds_within(Duration::from_secs(2), || cluster.nodes[0].has_ended()), "{}", cluster.nodes[0].log());
+}
+
+#[test]
+#[ignore = "long"]
+fn a_node_outlasts_the_deletion_of_its_empty_folders_its_lock_and_its_record_of_starts() {
+    let mut cluster = Cluster::start(1, &[]);
+    let node = &mut cluster.nodes[0];
+    assert_eq!(node.ask(&["SET", "key", "value"]).text(), "OK");
+    let [groups, lock, starts] = ["groups", "log/lock", "log/starts"].map(|name| node.directory.join(name));
+    fs::remove_dir_all(groups).and_then(|()| fs::remove_file(lock)).and_then(|()| fs::remove_file(&starts)).unwrap();
+    eventually(LONG_WAIT, || node.log(), || starts.exists());
+    take_snapshot(node);
+
+    let mut intruders = Cluster::prepare(1, &[]);
+    let intruder = &mut intruders.nodes[0];
+    intruder.replace_flag("--data-dir", node.directory.to_str().unwrap());
+    intruder.start();
+    assert_eq!(intruder.wait(LONG_WAIT), Some(1), "{}", intruder.log());
+    assert_eq!(node.ask(&["APPEND", "key", "s"]).text(), "6");
+    node.kill();
+    node.start();
+    cluster.wait_ready();
+    assert_eq!(cluster.nodes[0].ask(&["GET", "key"]).text(), "values");
+}
+
+#[test]
+#[ignore = "long"]
+fn a_node_takes_writes_again_once_it_does_not_need_an_emptied_segment() {
+    let cluster = start_with_data(&["--log-bytes-max", "2mb"]);
+    let node = &cluster.nodes[0];
+    // The first segment has entries of the meta group, which takes a snapshot only when the log has grown.
+    let first = files_with(node, "log").remove(0);
+    let write = || node.ask(&["SET", "key0", &"x".repeat(100_000)]).text() == "OK";
+    eventually(LONG_WAIT, || node.log(), || write() && !first.exists() && files_with(node, "log").len() > 1);
+    take_snapshot(node);
+    fs::write(&files_with(node, "log")[0], "").unwrap();
+    let is_kept = || files_with(node, "log").iter().any(|path| path.metadata().is_ok_and(|found| found.len() == 0));
+    eventually(LONG_WAIT, || node.log(), || !is_kept() && node.ask(&["SET", "key0", "x"]).text() == "OK");
 }
 
 #[test]
@@ -107,6 +163,8 @@ fn the_other_nodes_take_the_writes_of_a_node_that_has_lost_a_file() {
     let cluster = Cluster::start(3, SMALL_FILES);
     let harmed = cluster.leader_of("key");
     let node = &cluster.nodes[harmed];
+    // Each write stores the last block again, so a log of one block would come back whole.
+    assert_eq!(node.ask(&["SET", "key", &"x".repeat(60_000)]).text(), "OK");
     fs::write(files_with(node, "log").last().unwrap(), "").unwrap();
     eventually(LONG_WAIT, || node.log(), || !is_ready(node) && cluster.leader_of("key") != harmed);
     let write = || cluster.client().call(&["SET", "key", "value"]).is_ok_and(|reply| reply.text() == "OK");

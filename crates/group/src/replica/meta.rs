@@ -309,7 +309,10 @@ impl RaftSnapshotBuilder<TypeConfig> for MetaSnapshotBuilder {
             let files = self.files.clone();
             let path = path.clone();
             let bytes = bytes.clone();
-            blocking(move || write(files.disk(), &path, &bytes, level))
+            blocking(move || {
+                files.prepare()?;
+                write(files.disk(), &path, &bytes, level).map_err(|error| files.explain(error))
+            })
         };
         while let Err(error) = written().await.flatten() {
             if !is_full(&error) {

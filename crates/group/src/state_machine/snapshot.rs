@@ -480,7 +480,8 @@ impl GroupSnapshotBuilder {
         blocking_interleaved(async move {
             // Blocking work continues even if its caller is dropped, so the work itself holds the turn.
             let _turn = turn;
-            write(files.disk(), &head, &state, &target, wanted, may_rest).await
+            files.prepare()?;
+            write(files.disk(), &head, &state, &target, wanted, may_rest).await.map_err(|error| files.explain(error))
         })
         .await?
     }

@@ -20,6 +20,7 @@ use kvorum_topology::{ClusterKey, FIRST_LEVEL, FoundingPlan, KeyState, NodeId, N
 use serde::{Deserialize, Serialize};
 
 use crate::disk::directory::{create_directory, named, replace_file, sync_directory};
+use crate::disk::folder::Folder;
 use crate::level::{check_level, newer_format, version_in_magic};
 
 const MAGIC: &[u8; 8] = b"KVNODE01";
@@ -98,7 +99,7 @@ impl NodeRecord {
 
 #[derive(Debug)]
 pub struct NodeFile {
-    directory: PathBuf,
+    folder: Folder,
     pub record: NodeRecord,
 }
 
@@ -114,12 +115,16 @@ impl NodeFile {
                 record
             }
         };
-        Ok(Self { directory: directory.to_owned(), record })
+        Ok(Self { folder: Folder::at(directory), record })
     }
 
     #[cfg(debug_assertions)]
     pub fn directory(&self) -> &Path {
-        &self.directory
+        self.folder.path()
+    }
+
+    pub fn folder(&self) -> &Folder {
+        &self.folder
     }
 
     pub fn path(directory: &Path) -> PathBuf {
@@ -188,7 +193,7 @@ impl NodeFile {
 
     /// Returns once the record is durable.
     pub fn replace(&mut self, record: NodeRecord) -> io::Result<()> {
-        write(&self.directory, FILE_NAME, &record)?;
+        self.folder.guard(|| write(self.folder.path(), FILE_NAME, &record))?;
         self.record = record;
         Ok(())
     }

@@ -99,8 +99,8 @@ pub use history::{HISTORY_DIRECTORY, History, parse_retired, retire_replica};
 #[cfg(debug_assertions)]
 pub use memory_disk::{Fault, MemoryDisk};
 pub(crate) use needed::NeededFile;
-pub use needed::{Folder, KEEP_INTERVAL, LossReport, LostFile, warn_of_repair};
-pub use node_log::{Fsync, LogOptions, NodeLog, Pin, Recovered};
+pub use needed::{KEEP_INTERVAL, LossReport, LostFile, warn_of_repair};
+pub use node_log::{Fsync, LogLock, LogOptions, NodeLog, Pin, Recovered};
 pub use removal::mark_open;
 pub use resumption::LossBound;
 pub use salvage::{Salvaged, StoredSegment, may_lack_acknowledged, salvage};

@@ -21,6 +21,7 @@ use std::time::Duration;
 
 use kvorum_topology::LOST_FILE_ADVICE;
 
+use crate::disk::Folder;
 use crate::log::disk::{Disk, DiskFile, RealDisk};
 use crate::log::disk_state::Room;
 
@@ -41,13 +42,6 @@ pub enum LostFile {
     Unstored(PathBuf, io::Error),
 }
 
-/// A folder, as opposed to its path.
-#[derive(Debug)]
-pub struct Folder {
-    path: PathBuf,
-    identity: Option<(u64, u64)>,
-}
-
 /// An open segment or snapshot. § Drop it before the file is removed on purpose, and never ask it to keep that file.
 pub struct NeededFile {
     path: PathBuf,
@@ -64,15 +58,10 @@ pub struct LossReport {
     text: Option<String>,
 }
 
-impl Folder {
-    pub fn at(path: &Path) -> Self {
-        Self { path: path.to_owned(), identity: fs::metadata(path).ok().map(|found| identity(&found)) }
-    }
-
-    /// Fails unless the path still leads to this folder.
-    pub fn check(&self) -> Result<(), LostFile> {
-        let is_same = self.identity.is_some() && Self::at(&self.path).identity == self.identity;
-        if is_same { Ok(()) } else { Err(LostFile::Folder(self.path.clone())) }
+impl LostFile {
+    /// Fails unless its path still leads to `folder`.
+    pub fn check(folder: &Folder) -> Result<(), Self> {
+        if folder.is_lost() { Err(Self::Folder(folder.path().to_owned())) } else { Ok(()) }
     }
 }
 
@@ -101,7 +90,7 @@ impl NeededFile {
             Err(error) => matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory),
         };
         if is_away {
-            self.folder.check()?;
+            LostFile::check(&self.folder)?;
         }
         Ok(is_away)
     }
@@ -123,7 +112,7 @@ impl NeededFile {
     }
 
     fn copy(&self, bytes: u64, temporary: &Path) -> io::Result<Arc<dyn DiskFile>> {
-        if RealDisk.free_bytes(&self.folder.path)? < bytes {
+        if RealDisk.free_bytes(self.folder.path())? < bytes {
             return Err(io::ErrorKind::StorageFull.into());
         }
         let copy = RealDisk.create(temporary)?;
@@ -140,7 +129,7 @@ impl NeededFile {
         }
         copy.sync()?;
         RealDisk.rename(temporary, &self.path)?;
-        RealDisk.sync_directory(&self.folder.path)?;
+        RealDisk.sync_directory(self.folder.path())?;
         Ok(copy)
     }
 }

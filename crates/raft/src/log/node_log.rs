@@ -118,7 +118,7 @@ struct Closer {
     queue: Arc<Queue>,
     thread: Mutex<Option<JoinHandle<()>>>,
     /// Held for as long as the log is open.
-    _lock: Option<File>,
+    _lock: Option<LogLock>,
 }
 
 pub type Tails = SortedMap<LogKey, Arc<Mutex<Tail>>>;
@@ -152,7 +152,7 @@ impl NodeLog {
     }
 
     /// Keeps other processes from opening the log while the returned file is open.
-    pub fn lock(directory: &Path) -> Result<File, LogError> {
+    pub fn lock(directory: &Path) -> Result<LogLock, LogError> {
         create_directory(directory).map_err(|error| LogError::io("create", directory, error))?;
         lock(directory)
     }
@@ -183,7 +183,7 @@ impl NodeLog {
         directory: &Path,
         options: LogOptions,
         boot_id: Vec<u8>,
-        lock: Option<File>,
+        lock: Option<LogLock>,
     ) -> Result<(Self, Recovered), LogError> {
         let (log, recovered, writer) = Self::recover(disk, directory, options, boot_id, lock)?;
         let thread = std::thread::Builder::new().name("kvorum-log".to_owned()).spawn(move || writer.run());
@@ -198,7 +198,7 @@ impl NodeLog {
         directory: &Path,
         options: LogOptions,
         boot_id: Vec<u8>,
-        lock: Option<File>,
+        lock: Option<LogLock>,
     ) -> Result<(Self, Recovered, Writer), LogError> {
         let failed = |error| LogError::io("look for the mark of a failed sync in", directory, error);
         let sync_failed = failed_sync::is_marked(&*disk, directory).map_err(failed)?;
@@ -423,19 +423,30 @@ pub(super) fn boot_id() -> Vec<u8> {
     }
 }
 
+/// Keeps other processes out of the log. The folder is locked too, because another program may delete the lock's file.
+#[derive(Debug)]
+pub struct LogLock {
+    _files: [File; 2],
+}
+
 /// Whether a process has the log open.
 pub(super) fn is_locked(directory: &Path) -> bool {
     let is_held = |file| rustix::fs::flock(file, FlockOperation::NonBlockingLockShared) == Err(Errno::WOULDBLOCK);
     File::open(directory.join(LOCK_FILE)).is_ok_and(is_held)
 }
 
-fn lock(directory: &Path) -> Result<File, LogError> {
+fn lock(directory: &Path) -> Result<LogLock, LogError> {
     let path = directory.join(LOCK_FILE);
     let open = private_file().create(true).truncate(false).open(&path);
     let file = open.map_err(|error| LogError::io("open", &path, error))?;
-    match rustix::fs::flock(&file, FlockOperation::NonBlockingLockExclusive) {
-        Ok(()) => Ok(file),
-        Err(Errno::WOULDBLOCK) => Err(LogError::Locked { path: directory.to_owned() }),
-        Err(error) => Err(LogError::io("lock", &path, error.into())),
+    let folder = File::open(directory).map_err(|error| LogError::io("open", directory, error))?;
+    let take = |file| rustix::fs::flock(file, FlockOperation::NonBlockingLockExclusive);
+    // Some network file systems cannot lock a folder.
+    match (take(&file), take(&folder)) {
+        (Err(Errno::WOULDBLOCK), _) | (_, Err(Errno::WOULDBLOCK)) => {
+            Err(LogError::Locked { path: directory.to_owned() })
+        }
+        (Err(error), _) => Err(LogError::io("lock", &path, error.into())),
+        (Ok(()), _) => Ok(LogLock { _files: [file, folder] }),
     }
 }

@@ -18,7 +18,7 @@ use kvorum_runtime::metrics::LogMetrics;
 use kvorum_runtime::planted::{self, Bug};
 
 use crate::blocking::rest;
-use crate::disk::is_crowded;
+use crate::disk::{Folder, is_crowded};
 use crate::log::background_sync::{BackgroundSync, Synced};
 use crate::log::direct::BLOCK_BYTES;
 use crate::log::disk::{Disk, DiskFile};
@@ -109,6 +109,7 @@ pub struct Segments {
     /// When `keep_files` last ran.
     kept_at: Boottime,
     loss: LossReport,
+    folder: Folder,
     metrics: LogMetrics,
 }
 
@@ -146,6 +147,7 @@ impl Segments {
             dirty_since: None,
             background,
             kept_at: Boottime::now(),
+            folder: Folder::at(directory),
             loss: LossReport::new(disk_state.clone()),
             disk_state,
             refused: None,
@@ -201,11 +203,11 @@ impl Segments {
     /// when the next segment is started, which may never happen on a quiet node or while writes are refused. § The
     /// records that make the segments unneeded are synced first.
     pub fn free_space(&mut self, marks: &Marks) -> Result<(), LogError> {
-        self.spares.trim(self.spare_count_max());
-        // The folder may be another by now.
-        if self.disk_state.has_lost_file() {
+        // The path may lead to another node's folder by now.
+        if self.disk_state.has_lost_file() && self.folder.is_lost() {
             return Ok(());
         }
+        self.spares.trim(self.spare_count_max());
         let count_min = if self.disk_state.has_ended() || self.disk_state.is_low() { 1 } else { SURPLUS_COUNT };
         if self.has_unneeded(count_min, marks) {
             self.sync()?;
@@ -452,10 +454,14 @@ impl Segments {
     /// Starts a new segment. § The old segment is synced first, so the existence of a segment proves that the earlier
     /// ones were complete. The new segment starts with every replica's vote, purge point, snapshot id and last log id.
     /// It is made durable, directory entry included, before any older segment is deleted. If there is no space or no
-    /// file descriptor for a new segment, the log continues in the old one.
+    /// file descriptor for a new segment, or if the folder is lost, the log continues in the old one.
     pub fn begin(&mut self, marks: &Marks) -> Result<(), LogError> {
         if self.current.is_some() {
             self.sync()?;
+            if self.folder.is_lost() {
+                self.refused = Some(Boottime::now());
+                return Ok(());
+            }
             if let Err(error) = self.withdraw() {
                 return self.is_granted(Err(error)).map(drop);
             }
@@ -476,6 +482,7 @@ impl Segments {
                 self.refused = Some(Boottime::now());
                 return Ok(());
             }
+            Err(LogError::Io { .. }) if self.current.is_some() && self.folder.is_lost() => return Ok(()),
             begun => begun?,
         };
         self.lsn += 1;

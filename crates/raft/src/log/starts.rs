@@ -19,7 +19,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -30,7 +30,7 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
 
 use crate::blocking::blocking;
-use crate::disk::named;
+use crate::disk::{Folder, named};
 use crate::log::disk::Disk;
 
 pub const FILE: &str = "starts";
@@ -76,7 +76,7 @@ pub struct Starts(Arc<Inner>);
 #[derive(Debug, Default)]
 struct Inner {
     /// Locked while the file is written, so that older contents never replace newer ones.
-    place: Mutex<Option<(Arc<dyn Disk>, PathBuf)>>,
+    place: Mutex<Option<(Arc<dyn Disk>, Folder)>>,
     state: Mutex<State>,
     changed: Notify,
     outdated: Notify,
@@ -140,7 +140,7 @@ impl Starts {
         } else {
             None
         };
-        let place = Mutex::new(Some((disk, directory.to_owned())));
+        let place = Mutex::new(Some((disk, Folder::at(directory))));
         let state = Mutex::new(State { record, ..State::default() });
         Ok((Self(Arc::new(Inner { place, state, ..Inner::default() })), suspicion))
     }
@@ -186,13 +186,22 @@ impl Starts {
         blocking(move || starts.with_place(|disk, directory| starts.write_changes(disk, directory))).await?
     }
 
+    /// Writes the file again if another program has deleted it. Without it, the next start would look like one on an
+    /// older copy. Blocks.
+    pub fn keep(&self) -> io::Result<()> {
+        self.with_place(|disk, directory| {
+            if disk.open(&directory.join(FILE)).is_err_and(|error| error.kind() == io::ErrorKind::NotFound) {
+                self.0.state.lock().is_changed = true;
+            }
+            self.write_changes(disk, directory)
+        })
+    }
+
     /// Notes an orderly stop. Blocks. § Call this after the log is closed: a copy with the note has all of this start.
     pub fn end(&self) -> io::Result<()> {
-        self.with_place(|disk, directory| {
-            // The note matters most on a full disk, from which the node is about to be moved.
-            let written = self.write_changes(disk, directory);
-            disk.open(&directory.join(FILE))?.write_at(&[ENDED], 0).and(written)
-        })
+        // The note matters most on a full disk, from which the node is about to be moved.
+        let written = self.keep();
+        self.with_place(|disk, directory| disk.open(&directory.join(FILE))?.write_at(&[ENDED], 0)).and(written)
     }
 
     /// Resolves when a peer has shown that the files are outdated. Supports only one waiter.
@@ -246,8 +255,8 @@ impl Starts {
 
     fn with_place(&self, work: impl FnOnce(&dyn Disk, &Path) -> io::Result<()>) -> io::Result<()> {
         let place = self.0.place.lock();
-        let Some((disk, directory)) = &*place else { return Ok(()) };
-        work(&**disk, directory).map_err(|error| named(&directory.join(FILE), &error))
+        let Some((disk, folder)) = &*place else { return Ok(()) };
+        folder.guard(|| work(&**disk, folder.path())).map_err(|error| named(&folder.path().join(FILE), &error))
     }
 
     fn write_changes(&self, disk: &dyn Disk, directory: &Path) -> io::Result<()> {

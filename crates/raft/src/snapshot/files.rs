@@ -15,7 +15,7 @@ use openraft::alias::SnapshotOf;
 use parking_lot::Mutex;
 
 use crate::blocking::blocking;
-use crate::disk::{is_crowded, is_full, named};
+use crate::disk::{Folder, is_crowded, is_full, named};
 use crate::log::{Disk, KEEP_INTERVAL, LossReport, NeededFile, Room};
 use crate::snapshot::file::SnapshotFile;
 use crate::types::{SnapshotMeta, TypeConfig};
@@ -36,6 +36,7 @@ pub type GroupSnapshot = SnapshotOf<TypeConfig, SnapshotFile>;
 pub struct SnapshotFiles {
     disk: Arc<dyn Disk>,
     directory: PathBuf,
+    data_folder: Arc<Folder>,
     current: Arc<Mutex<Option<(SnapshotMeta, SnapshotFile)>>>,
     /// The current file and its length. This lock is taken before `current`, and only on blocking threads, because it
     /// is held during a copy.
@@ -70,11 +71,34 @@ impl SnapshotFiles {
                 .try_for_each(|path| disk.remove(&path))
         };
         prepare().map_err(|error| named(&directory, &error))?;
-        Ok(Self { disk, directory, current: Arc::default(), needed: Arc::default(), temporaries: Arc::default() })
+        let data_folder = Arc::new(Folder::at(directory.ancestors().nth(2).unwrap_or(&directory)));
+        Ok(Self {
+            disk,
+            directory,
+            data_folder,
+            current: Arc::default(),
+            needed: Arc::default(),
+            temporaries: Arc::default(),
+        })
     }
 
     pub fn disk(&self) -> &dyn Disk {
         &*self.disk
+    }
+
+    /// Call this before writing a snapshot. It makes the directory again if another program has removed it. Blocks.
+    pub fn prepare(&self) -> io::Result<()> {
+        self.data_folder.guard(|| if self.is_missing() { self.disk.create_directory(&self.directory) } else { Ok(()) })
+    }
+
+    /// The error of writing a snapshot, or that of a full disk if another program has removed the directory.
+    pub fn explain(&self, error: io::Error) -> io::Error {
+        let is_removed = error.kind() == io::ErrorKind::NotFound && self.is_missing();
+        if is_removed { io::ErrorKind::StorageFull.into() } else { self.data_folder.explain(error) }
+    }
+
+    fn is_missing(&self) -> bool {
+        self.disk.list(&self.directory).is_err_and(|error| error.kind() == io::ErrorKind::NotFound)
     }
 
     pub fn directory(&self) -> &Path {
@@ -185,7 +209,7 @@ impl SnapshotFiles {
         let index = meta.last_log_id.map_or(0, |log_id| log_id.index);
         let path = self.directory.join(format!("snapshot-{index:020}.kvs"));
         if !is_renamed.load(Ordering::Relaxed) {
-            match self.disk.rename(temporary, &path) {
+            match self.data_folder.guard(|| self.disk.rename(temporary, &path)) {
                 Err(error) if is_full(&error) => return Ok(None),
                 renamed => renamed.map_err(PublishError::Io)?,
             }
@@ -227,7 +251,7 @@ pub async fn wait_for_more(files: &SnapshotFiles, path: &Path, wanted: impl Fn()
         removed = removed || remove();
         let files = files.clone();
         let looked = directory.clone();
-        let free = blocking(move || files.disk().free_bytes(&looked)).await.flatten();
+        let free = blocking(move || files.prepare().and_then(|()| files.disk().free_bytes(&looked))).await.flatten();
         if removed && free.is_ok_and(|free| free >= needed) {
             break;
         }
