@@ -37,12 +37,12 @@ impl KeptFile {
         }
         let Some(file) = self.file.upgrade() else { return Ok(()) };
         let mut file = file.lock();
-        let path = NodeFile::path(file.directory());
+        let path = NodeFile::path(file.folder().path());
         let found = path.metadata().and_then(|found| Ok((found.ino(), found.modified()?))).ok();
         if found.is_some() && found == self.checked {
             return Ok(());
         }
-        match NodeFile::read(file.directory()) {
+        match NodeFile::read(file.folder().path()) {
             Ok(Some(stored)) if version_of(&stored) == version_of(&file.record) => self.checked = found,
             // A file that cannot be opened just now is not lost.
             Err(error) if error.kind() != std::io::ErrorKind::InvalidData => (),
