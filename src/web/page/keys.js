@@ -133,9 +133,7 @@ function scanNotes({ keys_scanned, keys_skipped, groups_not_covered }, rows, ofS
   if (rows.length === 0 && keys_scanned > 0) notes.push('You may read none of them.');
   if (groups_not_covered.length > 0) {
     const groups = groups_not_covered.map((group) => `group ${group}`).join(', ');
-    notes.push(
-      `The keys of ${groups} are left out: their leader is away or busy with other scans.`,
-    );
+    notes.push(`The keys of ${groups} are left out: their leader is away or busy with other scans.`);
   }
   return notes;
 }
