@@ -61,8 +61,8 @@ fn an_outage_leaves_an_event_and_a_rolling_restart_does_not() {
 }
 
 #[test]
-#[ignore = "ci"]
-fn ci_between_two_batches_the_slots_of_the_whole_change_remain() {
+#[ignore = "long"]
+fn between_two_batches_the_slots_of_the_whole_change_remain() {
     let cluster = Cluster::start(3, &[PLAIN, &["--groups", "1"]].concat());
     let node = &cluster.nodes[0];
     let client = &mut connect(node);
