@@ -187,17 +187,20 @@ fn ci_the_shard_messages_that_a_server_is_spared_are_no_gap() {
     }
 }
 
+/// The survivor cannot tell that end from a firewall that rejects connections, behind which subscribers may live.
 #[test]
-#[ignore = "ci"]
-fn ci_the_survivor_of_two_servers_answers_its_publishers() {
-    for ended in [0, 1] {
-        let mut cluster = Cluster::start(2, PLAIN);
-        wait_linked(&cluster);
-        let mut listener = subscriber(&cluster.nodes[1 - ended], "subscribe", "news");
-        cluster.nodes[ended].kill();
-        assert_eq!(say(&cluster.nodes[1 - ended], "PUBLISH news m"), "1");
-        assert_eq!(next(&mut listener), "message news m");
-    }
+#[ignore = "long"]
+fn the_survivor_of_two_servers_answers_no_publisher_until_the_other_is_back_and_keeps_its_subscribers() {
+    let mut cluster = Cluster::start(2, &[]);
+    wait_linked(&cluster);
+    let mut listener = subscriber(&cluster.nodes[0], "subscribe", "news");
+    cluster.nodes[1].kill();
+    assert!(cluster.nodes[0].connect().call(&["PUBLISH", "news", "unconfirmed"]).is_err());
+    assert_eq!(next(&mut listener), "message news unconfirmed");
+    cluster.nodes[1].start();
+    wait_linked(&cluster);
+    assert_eq!(say(&cluster.nodes[0], "PUBLISH news m"), "1");
+    assert_eq!(next(&mut listener), "message news m");
 }
 
 /// Each process in turn is killed or stopped while its clients publish, and while it leads all groups if it can.

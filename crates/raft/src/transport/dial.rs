@@ -6,7 +6,6 @@
 use std::io;
 use std::net::IpAddr;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures_util::future::select_all;
@@ -57,7 +56,6 @@ pub async fn dial_loop(shared: Arc<Shared>, peer: Arc<Peer>) {
 /// Returns when this node has made a connection. It rests while there is one that the peer has made.
 async fn dial_while_unlinked(shared: &Shared, peer: &Peer) -> Connection {
     loop {
-        peer.is_refusing.store(false, Ordering::Relaxed);
         peer.unlinked().await;
         let dialling = async {
             if shared.hello.node > peer.node {
@@ -89,11 +87,6 @@ async fn keep_dialling(shared: &Shared, peer: &Peer, source: Source) -> Connecti
             () = peer.target_changes(source, Some(&target)) => continue,
             opened = open(shared, peer, &target) => opened,
         };
-        if source == Source::Registered {
-            let is_refused =
-                matches!(&opened, Err(LinkError::Io(error)) if error.kind() == io::ErrorKind::ConnectionRefused);
-            peer.is_refusing.store(is_refused, Ordering::Relaxed);
-        }
         match async { greet(shared, peer, opened?).await }.await {
             Ok(connection) => {
                 if source == Source::Registered {

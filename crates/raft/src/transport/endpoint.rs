@@ -319,13 +319,6 @@ impl Transport {
             .collect_tree()
     }
 
-    /// A server that has no link and whose port refuses connections, as when its process has ended.
-    pub fn refusing_server(&self) -> Option<NodeId> {
-        let peers = self.shared.peers.read();
-        let is_refusing = |peer: &&Arc<Peer>| peer.link.load().is_none() && peer.is_refusing.load(Ordering::Relaxed);
-        peers.values().find(is_refusing).map(|peer| peer.node)
-    }
-
     /// Tells the present link to `node` from earlier and later ones. `None` if there is none.
     pub fn link_number(&self, node: NodeId) -> Option<u64> {
         let peers = self.shared.peers.read();

@@ -45,8 +45,6 @@ pub struct Peer {
     pub election_timeout: Mutex<Option<u32>>,
     /// The peer's `requirepass` differed from this node's at the last handshake.
     pub has_other_password: AtomicBool,
-    /// The last attempt to dial the peer's registered address was refused.
-    pub is_refusing: AtomicBool,
     /// Set when the peer is removed or the node stops.
     pub gone: watch::Sender<bool>,
 }
@@ -79,7 +77,6 @@ impl Peer {
             lost_at: Mutex::new(Instant::now()),
             election_timeout: Mutex::default(),
             has_other_password: AtomicBool::new(false),
-            is_refusing: AtomicBool::new(false),
             gone: watch::Sender::new(false),
         }
     }

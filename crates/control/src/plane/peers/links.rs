@@ -28,11 +28,6 @@ impl Peers {
         self.transport.has_refused_node()
     }
 
-    /// See `Transport::refusing_server`.
-    pub fn refusing_server(&self) -> Option<NodeId> {
-        self.transport.refusing_server()
-    }
-
     /// See `Transport::link_number`.
     pub fn link_number(&self, node: NodeId) -> Option<u64> {
         self.transport.link_number(node)

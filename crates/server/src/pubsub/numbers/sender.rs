@@ -252,7 +252,7 @@ impl Sequence {
 
     fn count_witnesses(&mut self, control: &ControlPlane) {
         let servers = control.replicas.topology().nodes().keys().copied().collect_tree();
-        self.witnesses.count(control.replicas.node(), &servers, control.peers.refusing_server());
+        self.witnesses.count(control.replicas.node(), &servers);
     }
 
     /// Begins to hold the messages if this node has stood still.

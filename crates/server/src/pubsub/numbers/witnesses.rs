@@ -32,15 +32,15 @@ impl Witnesses {
         *confirmed = version.max(*confirmed);
     }
 
-    /// Updates `witnessed`. `ended` is a server whose port refuses connections, if there is one.
+    /// Updates `witnessed`.
     ///
-    /// Of two servers, neither is a majority. The survivor of the two goes on if the other's process has ended, since
-    /// that has no subscribers left. A larger cluster does not rely on a refusal, which a firewall can send too.
-    pub fn count(&mut self, own: NodeId, servers: &BTreeSet<NodeId>, ended: Option<NodeId>) {
+    /// § The survivor of two servers is no majority either. A firewall can reset and refuse connections exactly as the
+    /// kernel of an ended process does, and the other server may have subscribers behind it.
+    pub fn count(&mut self, own: NodeId, servers: &BTreeSet<NodeId>) {
         self.confirmed.retain(|node, _| servers.contains(node));
-        let version_at = |server: &NodeId| match self.confirmed.get(server) {
-            _ if *server == own || (servers.len() == 2 && ended == Some(*server)) => self.asked,
-            confirmed => confirmed.copied().unwrap_or(0),
+        let version_at = |server: &NodeId| match *server == own {
+            true => self.asked,
+            false => self.confirmed.get(server).copied().unwrap_or(0),
         };
         let mut versions: Vec<u64> = servers.iter().map(version_at).collect();
         versions.sort_unstable();
@@ -54,25 +54,22 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_waiver_needs_a_majority_of_the_servers_or_the_survivor_of_two() {
+    fn a_waiver_needs_a_majority_of_the_servers() {
         const PROXY: u8 = 9;
         let node = |number: u8| NodeId([number; 20]);
-        for (case, server_count, own, confirming, ended, is_witnessed) in [
-            ("a lone server", 1, 0, &[][..], None, true),
-            ("its proxy, cut off", 1, PROXY, &[], None, false),
-            ("its proxy, refused", 1, PROXY, &[], Some(0), false),
-            ("one of two, cut off", 2, 0, &[], None, false),
-            ("the survivor of two", 2, 0, &[], Some(1), true),
-            ("a proxy that both refuse", 2, PROXY, &[], Some(1), false),
-            ("one of three, refused", 3, 0, &[], Some(1), false),
-            ("two of three", 3, 0, &[2], None, true),
-            ("a proxy with one of three", 3, PROXY, &[2], None, false),
-            ("a proxy with two of three", 3, PROXY, &[0, 2], None, true),
-            ("two of four", 4, 0, &[1], None, false),
+        for (case, server_count, own, confirming, is_witnessed) in [
+            ("a lone server", 1, 0, &[][..], true),
+            ("its proxy, cut off", 1, PROXY, &[], false),
+            ("one of two", 2, 0, &[], false),
+            ("one of three", 3, 0, &[], false),
+            ("two of three", 3, 0, &[2], true),
+            ("a proxy with one of three", 3, PROXY, &[2], false),
+            ("a proxy with two of three", 3, PROXY, &[0, 2], true),
+            ("two of four", 4, 0, &[1], false),
         ] {
             let mut witnesses = Witnesses { asked: 7, ..Witnesses::default() };
             confirming.iter().for_each(|server| witnesses.confirm(node(*server), 7));
-            witnesses.count(node(own), &(0..server_count).map(node).collect(), ended.map(node));
+            witnesses.count(node(own), &(0..server_count).map(node).collect());
             assert_eq!(witnesses.witnessed == 7, is_witnessed, "{case}");
         }
     }
