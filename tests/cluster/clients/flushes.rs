@@ -90,3 +90,16 @@ fn a_flush_invalidates_the_caches_at_all_masters_and_leaves_wait_its_full_count(
     let writer = &mut connect(&cluster.nodes[leader]);
     assert_eq!(say(writer, "FLUSHALL ; WAIT 2 0 ; SET key0 v ; WAIT 2 0"), "OK ; 2 ; OK ; 2");
 }
+
+#[test]
+#[ignore = "long"]
+fn wait_behind_a_flush_counts_the_replicas_of_the_groups_that_other_nodes_lead() {
+    let mut cluster = Cluster::start(4, &["--groups", "4"]);
+    wait_until_all_lead(&cluster);
+    // One group has no replica on this node, so its leader alone would count two followers.
+    cluster.nodes[3].kill();
+    fill(&cluster);
+    for node in &cluster.nodes[..3] {
+        assert_eq!(say(&mut connect(node), "FLUSHALL ; WAIT 2 300"), "OK ; 1");
+    }
+}

@@ -190,21 +190,12 @@ pub fn drawn_index(counts: &[u64], seed: u64) -> usize {
 /// § A flush empties all groups in cluster mode too. Leaders move by themselves, so a client that flushed each master
 /// of its slot map could miss a group.
 pub async fn flush(args: &Args<'_>, database: Option<u8>, context: &mut CommandContext<'_>) -> Flow {
-    let local = &context.shared.local;
-    if let Err(error) = Box::pin(check_flush(args, database, local)).await {
+    if let Err(error) = Box::pin(check_flush(args, database, &context.shared.local)).await {
         error.reply(context.reply);
         return Flow::Continue;
     }
-    let earlier_count = context.session.written.len();
-    let flow = across::flush(database, context).await;
-    if local.config.cluster_enabled {
-        // In cluster mode WAIT sees only the groups that this node leads. Any other group would cap its count for as
-        // long as the connection lasts.
-        let mut flushed = context.session.written.split_off(earlier_count);
-        flushed.retain(|(id, _)| local.control.replicas.group(*id).is_some_and(|group| group.leads()));
-        context.session.written.extend(flushed);
-    }
-    flow
+    context.session.has_flushed = true;
+    across::flush(database, context).await
 }
 
 async fn check_flush(args: &Args<'_>, database: Option<u8>, local: &LocalNode) -> Result<(), WireError> {

@@ -114,7 +114,7 @@ async fn wait_for(request: &Request, executor: &Executor<'_>, session: &mut Sess
     let new = |group| Watched { group, index: None, copies: Copies::default(), is_final: false };
     let mut groups: Vec<Watched> = groups_of(session, executor.local).into_iter().map(new).collect();
     loop {
-        if executor.local.config.cluster_enabled {
+        if executor.local.config.cluster_enabled && !session.has_flushed {
             join_all(groups.iter_mut().map(|watched| watched.look_here(durability, executor.local))).await;
         } else {
             for watched in &mut groups {

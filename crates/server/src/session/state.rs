@@ -78,6 +78,8 @@ pub struct Session {
     pub database: u8,
     /// Groups that this connection has written to, for WAIT, and the entry that answered it last in each.
     pub written: Vec<(GroupId, Option<u64>)>,
+    /// A flush writes to the groups of other leaders in cluster mode too, so WAIT has to ask those leaders.
+    pub has_flushed: bool,
     pub(crate) fills: OwnFills,
     /// The channels to the nodes that this connection's requests were forwarded to; see `server/forward/`.
     pub channels: Vec<(NodeId, Channel)>,
@@ -138,6 +140,7 @@ impl Session {
             protocol: Protocol::Resp2,
             database: 0,
             written: Vec::new(),
+            has_flushed: false,
             fills: OwnFills::default(),
             channels: Vec::new(),
             last_forwarded: Some(Boottime::default()),
