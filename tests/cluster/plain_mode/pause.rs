@@ -223,6 +223,46 @@ fn a_node_that_has_missed_a_pause_drops_the_writes_of_clients_that_leave_and_a_t
 }
 
 #[test]
+#[ignore = "long"]
+fn a_write_over_several_groups_that_a_pause_turns_back_waits_for_it_and_is_dropped_if_its_client_leaves() {
+    const PARKING: Duration = Duration::from_secs(1);
+    let parking = ["--park-ms-max", &PARKING.as_millis().to_string()];
+    let cluster = Cluster::start(1, &[PLAIN, &["--groups", "3", "--spread", "s:,j:,t:"], &parking].concat());
+    let server = &cluster.nodes[0];
+    let proxy = start_proxy(&cluster, &parking);
+    let write = |name: &str| {
+        let each = |words: &str, separator: &str| {
+            (0..8).map(|number| words.replace("KEY", &format!("{name}{number}"))).collect::<Vec<_>>().join(separator)
+        };
+        [
+            format!("MSET {}", each("s:KEY v", " ")),
+            format!("JSON.MSET {}", each("j:KEY $ 1", " ")),
+            format!("MULTI ; {} ; EXEC", each("SET t:KEY v", " ; ")),
+        ]
+    };
+    let leaving_lines = [&write("left")[..], &["FLUSHALL".to_owned()]].concat();
+    let mut leaving: Vec<_> = leaving_lines.iter().map(|_| connect(&proxy)).collect();
+    let mut staying = [(); 3].map(|()| connect(&proxy));
+    for connection in leaving.iter_mut().chain(&mut staying) {
+        check(connection, "SET old v", &["OK"]);
+    }
+    proxy.signal("STOP");
+    proxy.wait_stopped();
+    assert_eq!(say(server, PAUSE), "OK");
+    leaving.iter_mut().zip(&leaving_lines).for_each(|(connection, lines)| send(connection, lines));
+    staying.iter_mut().zip(write("stayed")).for_each(|(connection, lines)| send(connection, &lines));
+    proxy.signal("CONT");
+    assert!(!holds_within(2 * PARKING, || staying[..2].iter().any(Connection::is_readable)));
+    leaving.into_iter().for_each(Connection::close);
+    wait_for_info(&proxy, "connected_clients:4");
+
+    assert_eq!(say(server, "CLIENT UNPAUSE"), "OK");
+    assert_eq!([next(&mut staying[0]), next(&mut staying[1])], ["OK", "OK"]);
+    assert_eq!((0..10).map(|_| next(&mut staying[2])).last().unwrap(), ["OK"; 8].join(" "));
+    assert_eq!(say(server, "DBSIZE"), (1 + 3 * 8).to_string());
+}
+
+#[test]
 #[ignore = "ci"]
 fn ci_a_server_in_cluster_mode_shows_its_status_during_a_proxys_pause_and_ends_it() {
     let cluster = Cluster::start(1, &["--groups", "1"]);

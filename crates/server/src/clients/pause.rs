@@ -47,6 +47,7 @@ impl Pause {
             let old = holds.own.unwrap_or(new);
             holds.own = Some(Hold { what: old.what.max(what), until: old.until.max(new.until) });
         });
+        self.changed.notify_waiters();
     }
 
     /// Ends this node's own pause.
@@ -70,6 +71,17 @@ impl Pause {
     /// What is held back now, if anything.
     pub fn paused(&self) -> Option<Paused> {
         self.strongest().map(|hold| hold.what)
+    }
+
+    /// Ends when any pause holds. Cancel-safe.
+    pub(crate) async fn begun(&self) {
+        loop {
+            let changed = self.changed.notified();
+            if self.paused().is_some() {
+                return;
+            }
+            changed.await;
+        }
     }
 
     /// Ends when no pause holds back as much as `what`. Cancel-safe.

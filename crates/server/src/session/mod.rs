@@ -33,7 +33,7 @@ pub(crate) use computing::{Admitted, append_long};
 pub(crate) use key_mix::KeyMix;
 pub(crate) use known_masters::KnownMasters;
 pub(crate) use output::growing_reply_bytes_max;
-pub use output::{Output, whole_reply_bytes_max};
+pub use output::{HangUp, Output, whole_reply_bytes_max};
 pub use queued::{Queued, QueuedList, offload_if_long};
 pub use reply_locations::{Assembled, ReplyLocation, Rest, assemble, bytes_of};
 pub use state::SyncOptions;

@@ -13,7 +13,9 @@ use bytes::{Bytes, BytesMut};
 use kvorum_protocol::{Protocol, Reply};
 use tokio::io::Interest;
 
-use crate::clients::{Account, Activity, Buffer, Client, Mailbox, ReplyLimits, SOCKET_BYTES, UNRESERVED_BYTES_MAX};
+use crate::clients::{
+    Account, Activity, Buffer, Client, Mailbox, Pause, ReplyLimits, SOCKET_BYTES, UNRESERVED_BYTES_MAX,
+};
 use crate::session::reply_locations::Rest;
 use crate::session::stream::WriteHalf;
 
@@ -51,6 +53,35 @@ pub struct Output<'a> {
     /// The value of `written_bytes` when this task last yielded.
     yielded_bytes: u64,
     is_socket_limited: bool,
+}
+
+/// Tells when the client has closed its side of the connection.
+#[derive(Debug, Clone, Copy)]
+pub struct HangUp<'a>(&'a WriteHalf<'a>);
+
+impl HangUp<'_> {
+    /// Cancel-safe.
+    async fn wait(self) {
+        tokio::select! {
+            biased;
+            () = hung_up(self.0) => (),
+            () = self.0.session_ended() => (),
+        }
+    }
+
+    /// Runs a write that CLIENT PAUSE may hold back halfway. § It is dropped, and the result is `None`, if its client
+    /// has left and a pause holds. That client may have sent it again, and others may write newer values first.
+    pub async fn drop_if_paused<T>(self, pause: &Pause, write: impl Future<Output = T>) -> Option<T> {
+        let abandoned = async {
+            self.wait().await;
+            pause.begun().await;
+        };
+        tokio::select! {
+            biased;
+            done = write => Some(done),
+            () = abandoned => None,
+        }
+    }
 }
 
 #[derive(Debug)]
@@ -126,11 +157,12 @@ impl<'a> Output<'a> {
 
     /// Ends when the client has closed its side, and sends nothing meanwhile. Cancel-safe.
     pub async fn closed(&mut self) {
-        tokio::select! {
-            biased;
-            () = hung_up(&self.stream) => (),
-            () = self.stream.session_ended() => (),
-        }
+        self.reply_and_hang_up().1.wait().await;
+    }
+
+    /// For a command that writes its reply, and has to notice meanwhile that its client leaves.
+    pub fn reply_and_hang_up(&mut self) -> (&mut Reply, HangUp<'_>) {
+        (&mut self.reply, HangUp(&self.stream))
     }
 
     /// Sends earlier replies and pushes while a command waits. Ends when the client has gone. Cancel-safe.

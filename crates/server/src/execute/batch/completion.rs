@@ -18,12 +18,12 @@ use crate::execute::batch::attempts::{AttemptOutcome, Next, Waits, next_after};
 use crate::execute::batch::request_batch::{BatchContext, GroupPart, RequestBatch, Step, Task, Trust, is_of_part};
 use crate::forward::{Deadline, Leader, RoutesVersion, Subject, find_leader, refusal_at};
 use crate::local_node::LocalNode;
-use crate::session::{ReplyLocation, Session};
+use crate::session::{HangUp, ReplyLocation, Session};
 
 impl RequestBatch {
     /// Repeats attempts until every step has its reply, or an unknown outcome. Steps at the end may be removed instead,
     /// undone. A step that finds no leader before `deadline` gets CLUSTERDOWN.
-    pub async fn settle(&mut self, context: &mut BatchContext<'_>, deadline: &mut Deadline) {
+    pub async fn settle(&mut self, context: &mut BatchContext<'_>, deadline: &mut Deadline, hang_up: HangUp<'_>) {
         if context.reply.first_large().is_some() {
             context.session.client.account.note_pins();
         }
@@ -57,14 +57,14 @@ impl RequestBatch {
             match next {
                 Next::Finish => return,
                 Next::CutAheadOf(step) => return self.cut_ahead_of(step),
-                // The pipeline waits for the pause, since it notices a client that leaves meanwhile.
+                // The pipeline waits for the pause, since it can send the earlier replies meanwhile.
                 Next::Retry
                     if let Some(first) = first_pending.filter(|_| outcome.can_repeat_rest)
                         && self.has_paused_write(context) =>
                 {
                     return self.cut_ahead_of(first);
                 }
-                Next::Retry => Box::pin(self.prepare_retry(context, &mut waits)).await,
+                Next::Retry => Box::pin(self.prepare_retry(context, &mut waits, hang_up)).await,
             }
         }
     }
@@ -76,7 +76,7 @@ impl RequestBatch {
     }
 
     /// Pauses, routes the pending steps again, and runs a pass over those that have found a leader.
-    async fn prepare_retry(&mut self, context: &mut BatchContext<'_>, waits: &mut Waits<'_>) {
+    async fn prepare_retry(&mut self, context: &mut BatchContext<'_>, waits: &mut Waits<'_>, hang_up: HangUp<'_>) {
         let local = &context.shared.local;
         let mut pending: Vec<usize> = (0..self.steps.len()).filter(|step| self.is_pending(*step)).collect();
         if !self.long_replies.is_empty() {
@@ -85,7 +85,13 @@ impl RequestBatch {
             waits.leaders.exclude(began);
         }
         if self.has_paused_write(context) {
-            context.shared.pause.outlast(Paused::Writes).await;
+            let pause = &context.shared.pause;
+            if hang_up.drop_if_paused(pause, pause.outlast(Paused::Writes)).await.is_none() {
+                for step in pending {
+                    self.steps[step].location = ReplyLocation::Unknown;
+                }
+                return;
+            }
             *waits.leaders = Deadline::default();
         }
         waits.backoff.pause(&mut local.control.routes.changes(), waits.leaders.until(local)).await;

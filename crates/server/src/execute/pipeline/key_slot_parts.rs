@@ -88,6 +88,7 @@ async fn send_parts(
     let mut waiting = next_run(&mut unsent);
     while !waiting.is_empty() && (!may_give_up || Instant::now() < give_up) {
         rounds.attempt(&mut waiting, context.session).await?;
+        rounds.outlast_client_pause(&waiting).await;
         while let Some(part) = waiting.pop_front_if(|part| !matches!(part.state, State::Open(_))) {
             let reply = reply_of(part).ok_or(UnknownOutcome)?;
             may_give_up |= has_waited_in_vain(&reply);

@@ -240,11 +240,10 @@ impl Pipeline<'_, '_> {
             let is_known =
                 !matches!(first.state, State::Open(_)) || rounds.attempt(&mut waiting, self.session).await.is_ok();
             if is_known && self.shared.pause.paused().is_some() {
-                // § A client that leaves during the pause gets no further attempt.
-                tokio::select! {
-                    biased;
-                    () = Box::pin(rounds.outlast_client_pause(&waiting)) => (),
-                    () = Box::pin(self.output.closed()) => return Ok(Flow::Close),
+                let hang_up = self.output.reply_and_hang_up().1;
+                let waited = hang_up.drop_if_paused(&self.shared.pause, rounds.outlast_client_pause(&waiting));
+                if Box::pin(waited).await.is_none() {
+                    return Ok(Flow::Close);
                 }
             }
             let count = waiting.len();

@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `request_pipeline` | walking the requests, and forming batches of plain commands (`server/execute/batch/`) |
 //! | `window` | how many requests the next batch may take |
+//! | `pause_waits` | waiting for the end of CLIENT PAUSE |
 //! | `mixed_run` | collecting scripts and transactions with the commands around them, and sending their answers |
 //! | `round` | one attempt to have a run's requests evaluated, with one call for each group |
 //! | `transaction` | MULTI, queueing, and EXEC |
@@ -14,6 +15,7 @@
 
 mod key_slot_parts;
 mod mixed_run;
+mod pause_waits;
 mod replica_reads;
 mod request_pipeline;
 mod round;

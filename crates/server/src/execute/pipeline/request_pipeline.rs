@@ -26,6 +26,7 @@ use crate::execute::accounting::{Accounting, Details, Timing};
 use crate::execute::batch::{BatchContext, RequestBatch, Step, Task};
 use crate::execute::blocking::BlockingCommand;
 use crate::execute::dispatch::{Dispatch, RouteCache};
+use crate::execute::pipeline::pause_waits::run_unless_abandoned;
 use crate::execute::pipeline::window::Window;
 use crate::forward::{Deadline, Detour, Subject, find_leader, with_same_routes};
 use crate::pubsub::Source;
@@ -351,10 +352,11 @@ impl Pipeline<'_, '_> {
             return Ok((0, Flow::Continue));
         }
         let mut mark = self.output.reply.len();
+        let (reply, hang_up) = self.output.reply_and_hang_up();
         let mut context = BatchContext {
             shared: self.shared,
             session: &mut *self.session,
-            reply: &mut self.output.reply,
+            reply,
             requests: self.requests,
             bytes: self.bytes,
         };
@@ -369,7 +371,7 @@ impl Pipeline<'_, '_> {
         let reservation =
             if self.batch.lists_much() { Box::pin(self.batch.admit_listed(&mut context)).await } else { None };
         if self.batch.steps.iter().any(|step| !matches!(step.location, ReplyLocation::Own { .. })) {
-            self.batch.settle(&mut context, deadline).await;
+            self.batch.settle(&mut context, deadline, hang_up).await;
             self.batch.note_writes(self.session);
             self.batch.note_fills(self.session, &self.shared.local);
             elapsed = Boottime::now().saturating_since(began);
@@ -464,7 +466,7 @@ impl Pipeline<'_, '_> {
         }
         // CLIENT LIST shows the request that is running as part of the query buffer.
         self.session.client.memory.query_bytes.store(self.bytes.len(), Ordering::Relaxed);
-        let ((flow, mark), polled) = task::polled_time(std::pin::pin!(self.run_watched(&args, command))).await;
+        let ((flow, mark), polled) = task::polled_time(std::pin::pin!(self.run_watched(row, &args, command))).await;
         // As in Redis, what WAIT and SYNC wait for is not work.
         let took = match command {
             NodeCommand::Wait | NodeCommand::Sync => Duration::ZERO,
@@ -518,7 +520,7 @@ impl Pipeline<'_, '_> {
 
     /// Runs a command that may wait, and returns where its reply begins. WAIT may wait for ever, so it lets pushes pass
     /// and ends when its client hangs up.
-    async fn run_watched(&mut self, args: &Args<'_>, command: NodeCommand) -> (Flow, usize) {
+    async fn run_watched(&mut self, row: &Row, args: &Args<'_>, command: NodeCommand) -> (Flow, usize) {
         let shared = self.shared;
         let session = &mut *self.session;
         if command == NodeCommand::Sync {
@@ -526,9 +528,11 @@ impl Pipeline<'_, '_> {
         }
         if command != NodeCommand::Wait {
             let mark = self.output.reply.len();
-            let mut context = CommandContext { shared, session, reply: &mut self.output.reply };
+            let (reply, hang_up) = self.output.reply_and_hang_up();
+            let mut context = CommandContext { shared, session, reply };
             // Boxed: these are rare and their state would make every connection's task larger.
-            return (Box::pin(commands::run_at_top_level(command, args, &mut context)).await, mark);
+            let running = Box::pin(commands::run_at_top_level(command, args, &mut context));
+            return (run_unless_abandoned(row, running, hang_up, &shared.pause).await, mark);
         }
         session.sampler.discard();
         let client = session.client.clone();
@@ -547,33 +551,6 @@ impl Pipeline<'_, '_> {
         let mark = self.output.reply.len();
         self.output.reply.append_raw(reply.buffer());
         (flow, mark)
-    }
-
-    /// The client counts as blocked meanwhile, by the command that waits; CLIENT UNBLOCK leaves it alone, as in Redis.
-    ///
-    /// § The request of a client that has gone is dropped, as in Redis. That client may have sent the request again on
-    /// a new connection, and others may have written newer values.
-    async fn wait_for_unpause(&mut self, row: &'static Row, what: Paused) -> Flow {
-        let client = &self.session.client;
-        client.mark_active(Boottime::now(), self.shared.stats.number(row));
-        let _blocked = client.postpone();
-        // The short pause of a starting node is not an operator's, and must not lose what a client sends and leaves.
-        let is_starting = self.shared.node_pause.paused().is_some();
-        let is_over = tokio::select! {
-            biased;
-            () = self.shared.pause.outlast(what) => true,
-            () = Box::pin(self.output.send_until_closed(client)) => false,
-        };
-        if is_starting {
-            self.shared.pause.outlast(what).await;
-        }
-        if is_over || is_starting { Flow::Continue } else { Flow::Close }
-    }
-
-    /// § No data group logs this write, so none would turn it back if this node has missed the beginning of a pause.
-    async fn wait_for_cluster_pause(&mut self, row: &'static Row) -> Flow {
-        commands::copy_pause(self.shared).await;
-        self.wait_for_unpause(row, Paused::Writes).await
     }
 
     /// Waits for a leader of the key slot's group. § Nothing behind the request runs meanwhile.

@@ -12,6 +12,7 @@ use kvorum_runtime::task;
 
 use super::key_slot_parts::run_by_key_slot;
 use super::mixed_run::{OpenRequest, State};
+use super::pause_waits::run_unless_abandoned;
 use super::round::Rounds;
 use super::transaction_parts::Division;
 use crate::clients::Peak;
@@ -34,12 +35,16 @@ impl Pipeline<'_, '_> {
         self.session.client.mark_active(began, self.shared.stats.number(row));
         task::name_command(row.name);
         self.session.worked_on_parts = Duration::ZERO;
-        let mut context = CommandContext { shared: self.shared, session: self.session, reply: &mut self.output.reply };
-        // Boxed, because its state would make every connection's task larger.
-        let flow = match row.split.expect("the command is splittable").parts {
-            Parts::PerGroup(merge) => Box::pin(commands::run_split(row, merge, &args, &mut context)).await,
-            Parts::PerKeySlot => Box::pin(run_by_key_slot(row, &args, &mut context)).await,
+        let (reply, hang_up) = self.output.reply_and_hang_up();
+        let mut context = CommandContext { shared: self.shared, session: self.session, reply };
+        let running = async {
+            match row.split.expect("the command is splittable").parts {
+                Parts::PerGroup(merge) => commands::run_split(row, merge, &args, &mut context).await,
+                Parts::PerKeySlot => Box::pin(run_by_key_slot(row, &args, &mut context)).await,
+            }
         };
+        // Boxed, because its state would make every connection's task larger.
+        let flow = Box::pin(run_unless_abandoned(row, running, hang_up, &self.shared.pause)).await;
         let waited = Some(Boottime::now().saturating_since(began));
         self.account_last(request, row, mark, Timing { worked: self.session.worked_on_parts, waited });
         self.mute(mark);
@@ -81,6 +86,8 @@ impl Pipeline<'_, '_> {
             let (mut parts, mut divided) =
                 offload_if_long(bytes, move || (division.parts(&topology, &permissions), division)).await?;
             rounds.attempt(&mut parts, self.session).await.ok()?;
+            let hang_up = self.output.reply_and_hang_up().1;
+            hang_up.drop_if_paused(&shared.pause, rounds.outlast_client_pause(&parts)).await?;
             let reply_bytes =
                 parts.iter().map(|part| if let State::Answered(_, answer) = &part.state { answer.bytes() } else { 0 });
             division =
