@@ -11,6 +11,7 @@
 //! | `queue` | the writer's input queue, which is fair between replicas |
 //! | `writer` | the writer thread: drain the queue, write, fdatasync, call back |
 //! | `segments` | the segment files: appending batches and deleting old segments |
+//! | `segments/keeping` | storing the segments again that another program has deleted |
 //! | `spares` | old segments that are kept to be written over |
 //! | `marks` | what is recorded of each replica, and which old segments are still needed |
 //! | `direct` | direct I/O for `appendfsync always` |

@@ -5,6 +5,8 @@
 //! this node stops accepting writes from clients and entries from leaders. Whatever must still be written goes into the
 //! reserve, and the current segment grows beyond its normal size.
 
+mod keeping;
+
 use std::collections::VecDeque;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -31,10 +33,10 @@ use crate::log::format::{
 };
 use crate::log::long_write::LongWrite;
 use crate::log::marks::{Highest, Marks, OldContents, OldSegment, drop_from};
-use crate::log::needed::{KEEP_INTERVAL, LossReport, LostFile, NeededFile};
+use crate::log::needed::{KEEP_INTERVAL, LossReport, NeededFile};
 use crate::log::node_log::{Fsync, LogOptions};
 use crate::log::place::SegmentFile;
-use crate::log::spares::{self, Spares};
+use crate::log::spares::Spares;
 
 /// How long a write may stay unsynced in `Fsync::EverySec` before a sync is started.
 const SYNC_INTERVAL: Duration = Duration::from_secs(1);
@@ -212,35 +214,6 @@ impl Segments {
         if self.has_unneeded(count_min, marks) {
             self.sync()?;
             self.delete_old(marks)?;
-        }
-        Ok(())
-    }
-
-    pub fn is_keeping_due(&self) -> bool {
-        Boottime::now().saturating_since(self.kept_at) >= KEEP_INTERVAL
-    }
-
-    /// Stores the segments again that another program has removed (`needed.rs`). The current segment is ended first, so
-    /// that only complete files are copied. `marks` must match what is written.
-    pub fn keep_files(&mut self, marks: &Marks) -> Result<(), LogError> {
-        if self.check_current().is_err_and(|lost| matches!(lost, LostFile::Unstored(..))) {
-            self.begin(marks)?;
-        }
-        let mut kept = self.check_current();
-        for segment in &mut self.old {
-            if let Some(needed) = &mut segment.needed {
-                kept = kept.and(needed.keep(segment.bytes, spares::EXTENSION));
-            }
-        }
-        self.loss.note(kept);
-        self.kept_at = Boottime::now();
-        Ok(())
-    }
-
-    fn check_current(&mut self) -> Result<(), LostFile> {
-        let Current { needed, written, path, .. } = self.current.as_mut().expect("a segment is open");
-        if needed.as_mut().map_or(Ok(false), |needed| needed.is_away(*written))? {
-            return Err(LostFile::Unstored(path.clone(), io::Error::other("no new segment can be started")));
         }
         Ok(())
     }
