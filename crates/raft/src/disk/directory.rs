@@ -11,6 +11,9 @@ use rustix::io::Errno;
 pub const LOG_DIRECTORY: &str = "log";
 pub const GROUPS_DIRECTORY: &str = "groups";
 
+/// How often a small file is written before its repeated deletion counts as an error.
+const WRITE_COUNT_MAX: usize = 16;
+
 /// Options for writing a file which, if it is created, only its owner can read.
 pub fn private_file() -> OpenOptions {
     let mut options = File::options();
@@ -43,10 +46,22 @@ pub fn sync_directory(directory: &Path) -> io::Result<()> {
 /// new one. An error names the path.
 pub fn replace_file(path: &Path, parts: &[&[u8]]) -> io::Result<()> {
     let temporary = path.with_added_extension("new");
-    write_synced(&temporary, parts).map_err(|error| named(&temporary, &error))?;
-    let renamed = fs::rename(&temporary, path);
-    let durable = renamed.and_then(|()| sync_directory(path.parent().expect("a file has a directory")));
-    durable.map_err(|error| named(path, &error))
+    repeat_if_deleted(|| {
+        write_synced(&temporary, parts).map_err(|error| named(&temporary, &error))?;
+        fs::rename(&temporary, path).map_err(|error| named(path, &error))
+    })?;
+    sync_directory(path.parent().expect("a file has a directory")).map_err(|error| named(path, &error))
+}
+
+/// Runs `write`, which writes a temporary file and renames it. Runs it again if another program has deleted that file.
+pub fn repeat_if_deleted(write: impl Fn() -> io::Result<()>) -> io::Result<()> {
+    for _ in 1..WRITE_COUNT_MAX {
+        match write() {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => (),
+            written => return written,
+        }
+    }
+    write()
 }
 
 fn write_synced(path: &Path, parts: &[&[u8]]) -> io::Result<()> {
@@ -85,5 +100,21 @@ mod tests {
         fs::write(directory.path().join("file"), b"").expect("writes");
         assert!(create_directory(&directory.path().join("file")).is_err());
         assert!(create_directory(&directory.path().join("file/below")).is_err());
+    }
+
+    #[test]
+    fn a_file_is_replaced_although_its_temporary_file_is_deleted() {
+        let directory = tempfile::tempdir().expect("a directory");
+        let path = directory.path().join("file");
+        let temporary = path.with_added_extension("new");
+        let cleaner = std::thread::spawn(move || {
+            while fs::remove_file(&temporary).is_err() {
+                std::thread::yield_now();
+            }
+        });
+        while !cleaner.is_finished() {
+            replace_file(&path, &[b"whole"]).expect("replaces");
+        }
+        assert_eq!(fs::read(&path).expect("reads"), b"whole");
     }
 }

@@ -8,8 +8,8 @@ mod folder;
 pub mod node_file;
 
 pub use directory::{
-    GROUPS_DIRECTORY, LOG_DIRECTORY, create_directory, is_crowded, is_full, named, private_file, replace_file,
-    sync_directory,
+    GROUPS_DIRECTORY, LOG_DIRECTORY, create_directory, is_crowded, is_full, named, private_file, repeat_if_deleted,
+    replace_file, sync_directory,
 };
 pub use folder::Folder;
 pub use node_file::{JOIN_ANEW, JOIN_OR_SALVAGE, Membership, NodeFile, NodeRecord, SET_ASIDE};

@@ -15,6 +15,7 @@ use std::path::Path;
 use kvorum_runtime::planted::{self, Bug};
 use tokio::sync::watch;
 
+use crate::disk::repeat_if_deleted;
 use crate::log::disk::Disk;
 use crate::log::format::LogKey;
 use crate::types::LogId;
@@ -71,9 +72,29 @@ pub fn write(disk: &dyn Disk, directory: &Path, floors: &[(LogKey, LogId)]) -> i
     let body = postcard::to_vec(floors).expect("numbers encode");
     let bytes = [&crc32fast::hash(&body).to_le_bytes()[..], &body].concat();
     let new = directory.join(NEW_FILE);
-    let file = disk.open_or_create(&new)?;
-    file.write_at(&bytes, 0)?;
-    file.cut(bytes.len() as u64)?;
-    disk.rename(&new, &directory.join(FILE))?;
+    repeat_if_deleted(|| {
+        let file = disk.open_or_create(&new)?;
+        file.write_at(&bytes, 0)?;
+        file.cut(bytes.len() as u64)?;
+        disk.rename(&new, &directory.join(FILE))
+    })?;
     disk.sync_directory(directory)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::log::memory_disk::{Fault, MemoryDisk};
+    use crate::types::fixture::log_id_at;
+
+    #[test]
+    fn floors_are_stored_although_their_temporary_file_is_deleted() {
+        let floors = [(LogKey::default(), log_id_at(7))];
+        for operation in 1..=5 {
+            let disk = MemoryDisk::default();
+            disk.fail_at(operation, Fault::Cleaned);
+            write(&disk, Path::new("/log"), &floors).unwrap();
+            assert_eq!(read(&disk.after_loss_of_all(), Path::new("/log")).unwrap(), floors);
+        }
+    }
 }

@@ -25,6 +25,8 @@ pub enum Fault {
     Full(u64),
     /// From this operation on, file descriptors have run out, so no file can be created.
     Crowded,
+    /// Another program deletes all temporary files just before this operation, and at each read until the next one.
+    Cleaned,
 }
 
 #[derive(Clone, Default)]
@@ -234,6 +236,7 @@ impl State {
     /// Counts an operation, and returns the injected fault if one applies to it.
     fn count(&mut self) -> Result<(), io::Error> {
         self.operations += 1;
+        self.clean();
         match self.fault {
             Some((at, Fault::Error(kind))) if at == self.operations => Err(kind.into()),
             Some((at, Fault::Full(count))) if (at..at + count).contains(&self.operations) => {
@@ -241,6 +244,13 @@ impl State {
             }
             Some((at, Fault::Dead)) if at <= self.operations => Err(io::ErrorKind::BrokenPipe.into()),
             Some(_) | None => Ok(()),
+        }
+    }
+
+    fn clean(&mut self) {
+        if self.fault == Some((self.operations, Fault::Cleaned)) {
+            let endings = ["tmp", "new", "spare"];
+            self.names.retain(|path, _| !path.extension().is_some_and(|own| endings.iter().any(|end| own == *end)));
         }
     }
 
@@ -398,7 +408,8 @@ impl DiskFile for MemoryFile {
     }
 
     fn read_at(&self, bytes: &mut [u8], offset: u64) -> io::Result<usize> {
-        let state = self.state.lock();
+        let mut state = self.state.lock();
+        state.clean();
         let written = &state.files[&self.id].written;
         let rest = written.get(offset as usize..).unwrap_or_default();
         let count = rest.len().min(bytes.len());

@@ -456,6 +456,10 @@ impl Segments {
                 return Ok(());
             }
             Err(LogError::Io { .. }) if self.current.is_some() && self.folder.is_lost() => return Ok(()),
+            // Another program has deleted the spare or the new file. The next batch tries again.
+            Err(LogError::Io { source, .. }) if self.current.is_some() && source.kind() == io::ErrorKind::NotFound => {
+                return Ok(());
+            }
             begun => begun?,
         };
         self.lsn += 1;

@@ -30,7 +30,7 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
 
 use crate::blocking::blocking;
-use crate::disk::{Folder, named};
+use crate::disk::{Folder, named, repeat_if_deleted};
 use crate::log::disk::Disk;
 
 pub const FILE: &str = "starts";
@@ -268,7 +268,7 @@ impl Starts {
             state.record.clone()
         };
         let last = record.own.back().copied();
-        let written = write(disk, directory, record);
+        let written = write(disk, directory, &record);
         let mut state = self.0.state.lock();
         match written {
             Ok(()) => state.current = last,
@@ -291,14 +291,16 @@ fn decode(bytes: &[u8]) -> Option<(Record, bool)> {
     Some((postcard::from_bytes(body).ok()?, *ended == ENDED))
 }
 
-fn write(disk: &dyn Disk, directory: &Path, record: Record) -> io::Result<()> {
+fn write(disk: &dyn Disk, directory: &Path, record: &Record) -> io::Result<()> {
     let new = directory.join(NEW_FILE);
-    let file = disk.open_or_create(&new)?;
-    let body = postcard::to_vec(&Record { birth: disk.birth(&new), ..record }).expect("numbers encode");
-    let bytes = [&[0][..], &crc32fast::hash(&body).to_le_bytes(), &body].concat();
-    file.write_at(&bytes, 0)?;
-    file.cut(bytes.len() as u64)?;
-    disk.rename(&new, &directory.join(FILE))?;
+    repeat_if_deleted(|| {
+        let file = disk.open_or_create(&new)?;
+        let body = postcard::to_vec(&Record { birth: disk.birth(&new), ..record.clone() }).expect("numbers encode");
+        let bytes = [&[0][..], &crc32fast::hash(&body).to_le_bytes(), &body].concat();
+        file.write_at(&bytes, 0)?;
+        file.cut(bytes.len() as u64)?;
+        disk.rename(&new, &directory.join(FILE))
+    })?;
     disk.sync_directory(directory)
 }
 
@@ -370,6 +372,15 @@ mod tests {
                 let next = start(&after, 3).await;
                 assert!(next.admit(first) && next.admit(named), "{fault:?} at {operation}");
             }
+        }
+    }
+
+    #[tokio::test]
+    async fn a_start_is_recorded_although_its_temporary_file_is_deleted() {
+        for operation in 1..=6 {
+            let disk = MemoryDisk::default();
+            disk.fail_at(operation, Fault::Cleaned);
+            assert!(start(&disk, 1).await.current().is_some(), "operation {operation}");
         }
     }
 

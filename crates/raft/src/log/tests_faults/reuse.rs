@@ -50,6 +50,21 @@ async fn ci_a_power_loss_at_any_step_of_a_reuse_loses_nothing_and_revives_nothin
 }
 
 #[tokio::test]
+async fn the_log_goes_on_when_its_spares_are_deleted_at_any_step() {
+    for operation in 1..60 {
+        let disk = MemoryDisk::default();
+        let (node_log, _) = open(&disk, Fsync::Always).unwrap();
+        let mut replica = [Replica::new(&node_log, KEYS[1])];
+        churn(&mut replica[0], 0..15).await.unwrap();
+        disk.fail_at(disk.operations() + operation, Fault::Cleaned);
+        churn(&mut replica[0], 15..30).await.unwrap();
+        node_log.close();
+        let (node_log, _) = open(&disk.after_loss_of_all(), Fsync::Always).unwrap();
+        check(&node_log, &replica, End::PowerLoss, &format!("operation {operation}"));
+    }
+}
+
+#[tokio::test]
 async fn old_bytes_are_no_torn_tail_and_hide_no_damage() {
     let disk = MemoryDisk::default();
     let (node_log, _) = open(&disk, Fsync::Always).unwrap();
