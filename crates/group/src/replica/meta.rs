@@ -13,7 +13,9 @@ use futures_util::Stream;
 use kvorum_raft::batch::{self, BatchHeader, BatchKind, Origin};
 use kvorum_raft::election::{led_before, sighted, won};
 use kvorum_raft::log::{Committed, Disk, GroupLog};
-use kvorum_raft::snapshot::{PublishError, SnapshotFile, SnapshotFiles, SnapshotReader, SnapshotWriter, wait_for_more};
+use kvorum_raft::snapshot::{
+    PublishError, ReceivedFile, SnapshotFile, SnapshotFiles, SnapshotReader, SnapshotWriter, wait_for_more,
+};
 use kvorum_raft::{
     Batch, Completion, Entry, LeaderId, LogId, SnapshotMeta, StoredMembership, TypeConfig, blocking, is_full,
 };
@@ -256,7 +258,7 @@ impl MetaMachine {
     pub fn open(disk: Arc<dyn Disk>, state: Arc<MetaState>, log: GroupLog, directory: PathBuf) -> io::Result<Self> {
         let mut files = SnapshotFiles::open(disk, directory)?;
         if let Some(path) = files.newest() {
-            let content = read(files.disk(), &path)?;
+            let content = MetaContent::read(SnapshotReader::open(files.disk(), &path)?)?;
             files.adopt(content.meta(), path)?;
             state.publish(content.topology.as_ref());
             *state.content.lock() = content;
@@ -279,10 +281,6 @@ impl MetaMachine {
     }
 }
 
-fn read(disk: &dyn Disk, path: &Path) -> io::Result<MetaContent> {
-    MetaContent::read(SnapshotReader::open(disk, path)?)
-}
-
 /// Holds a copy of the content as of its creation.
 #[derive(Debug)]
 pub struct MetaSnapshotBuilder {
@@ -297,10 +295,9 @@ fn write(disk: &dyn Disk, path: &Path, content: &[u8], level: u16) -> io::Result
     writer.finish(level).map(|_| ())
 }
 
-impl RaftSnapshotBuilder<TypeConfig> for MetaSnapshotBuilder {
-    type SnapshotData = SnapshotFile;
-
-    async fn build_snapshot(&mut self) -> io::Result<SnapshotOf<TypeConfig, SnapshotFile>> {
+impl MetaSnapshotBuilder {
+    /// Returns `None` if another program has deleted the file.
+    async fn try_build(&self) -> io::Result<Option<SnapshotOf<TypeConfig, SnapshotFile>>> {
         let meta = self.content.meta();
         let path = self.files.temporary();
         let bytes: Arc<[u8]> = self.content.encode().into();
@@ -320,7 +317,7 @@ impl RaftSnapshotBuilder<TypeConfig> for MetaSnapshotBuilder {
             }
             wait_for_more(&self.files, &path, || self.files.newer_than(&meta).is_none()).await;
             if let Some(newer) = self.files.newer_than(&meta) {
-                return Ok(newer);
+                return Ok(Some(newer));
             }
         }
         self.log.flush().await?;
@@ -329,10 +326,23 @@ impl RaftSnapshotBuilder<TypeConfig> for MetaSnapshotBuilder {
                 if let Some(log_id) = snapshot.meta.last_log_id {
                     self.log.snapshot_saved(log_id);
                 }
-                Ok(snapshot)
+                Ok(Some(snapshot))
             }
-            Err(PublishError::Older(newer)) => Ok(*newer),
+            Err(PublishError::Older(newer)) => Ok(Some(*newer)),
+            Err(PublishError::Deleted) => Ok(None),
             Err(PublishError::Io(error)) => Err(error),
+        }
+    }
+}
+
+impl RaftSnapshotBuilder<TypeConfig> for MetaSnapshotBuilder {
+    type SnapshotData = SnapshotFile;
+
+    async fn build_snapshot(&mut self) -> io::Result<SnapshotOf<TypeConfig, SnapshotFile>> {
+        loop {
+            if let Some(snapshot) = self.try_build().await? {
+                return Ok(snapshot);
+            }
         }
     }
 }
@@ -366,16 +376,14 @@ impl RaftStateMachine<TypeConfig> for MetaMachine {
     }
 
     async fn install_snapshot(&mut self, meta: &SnapshotMeta, snapshot: SnapshotFile) -> io::Result<()> {
-        let mut content = read(self.files.disk(), &snapshot.path)?;
+        let mut received = ReceivedFile::open(&self.files, &snapshot.path).await?;
+        let mut content = MetaContent::read(received.reader()?)?;
         content.log_id = meta.last_log_id;
         content.membership = meta.last_membership.clone();
         // § Make the log's truncation durable before the snapshot is published, as in
         // `group/state_machine/snapshot.rs`.
         self.log.flush().await?;
-        match self.files.publish(meta.clone(), &snapshot.path).await {
-            Ok(_) | Err(PublishError::Older(_)) => (),
-            Err(PublishError::Io(error)) => return Err(error),
-        }
+        received.publish(meta).await?;
         if let Some(log_id) = meta.last_log_id {
             self.log.snapshot_saved(log_id);
         }

@@ -6,6 +6,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use kvorum_keyspace::{HashSecret, Keyspace};
+use kvorum_raft::log::{Disk, Fault, MemoryDisk};
+use kvorum_raft::snapshot::verify;
 use kvorum_raft::{Batch, Entry, Fsync, GroupLog, LogOptions, NodeLog, RealDisk, SnapshotTurns, TypeConfig, log_id_at};
 use kvorum_topology::{GroupId, ReplicaId};
 use openraft::entry::RaftEntry;
@@ -96,4 +98,26 @@ async fn a_replica_that_lost_the_snapshot_its_log_continues_is_refused() {
         place,
     );
     assert!(meta.expect_err("the same").to_string().contains("lacks the snapshot"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_meta_group_builds_and_installs_snapshots_whose_temporary_files_are_deleted() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let node_log = open(directory.path());
+    for operation in 1..=5 {
+        let disk = MemoryDisk::default();
+        let [mut sender, mut receiver] = ["/sender", "/receiver"].map(|place| {
+            let state = Arc::new(MetaState::new(KEY.1, 7, 0, Arc::default(), None));
+            MetaMachine::open(Arc::new(disk.clone()), state, node_log.group(KEY.0, KEY.1), place.into()).expect("opens")
+        });
+        disk.fail_at(operation, Fault::Cleaned);
+        let mut built = sender.get_snapshot_builder().await.build_snapshot().await.expect("builds");
+        let received = Path::new("/receiver/received.tmp");
+        disk.fail_at(u64::MAX, Fault::Cleaned);
+        disk.rename(&built.snapshot.path, received).expect("renames");
+        built.snapshot.path = received.to_owned();
+        disk.fail_at(disk.operations() + 1, Fault::Cleaned);
+        receiver.install_snapshot(&built.meta, built.snapshot).await.expect("installs");
+        verify(&disk, &receiver.files.newest().expect("it is published")).expect("whole");
+    }
 }

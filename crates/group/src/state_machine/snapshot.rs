@@ -18,8 +18,8 @@ use kvorum_keyspace::{Bucket, ReadAhead, SlotState, SnapshotCapture};
 use kvorum_protocol::slot::{KeySlot, Slot};
 use kvorum_raft::log::{Disk, GroupLog, entries_of};
 use kvorum_raft::snapshot::{
-    BLOCK_BYTES_MAX, GroupSnapshot, PublishError, SnapshotFile, SnapshotFiles, SnapshotReader, SnapshotTurns,
-    SnapshotWriter, wait_for_more,
+    BLOCK_BYTES_MAX, GroupSnapshot, PublishError, ReceivedFile, SnapshotFile, SnapshotFiles, SnapshotReader,
+    SnapshotTurns, SnapshotWriter, wait_for_more,
 };
 use kvorum_raft::{
     Entry, JOIN_OR_SALVAGE, LogId, SnapshotMeta, StoredMembership, TypeConfig, blocking, blocking_interleaved,
@@ -247,21 +247,17 @@ impl SnapshotStore {
         meta: &SnapshotMeta,
         received: SnapshotFile,
     ) -> io::Result<()> {
+        let mut received = ReceivedFile::open(&self.files, &received.path).await?;
         // § First make the log's truncation durable. openraft has removed a deposed leader's entries, and a crash must
         // not leave them beside the snapshot. A replica with both would start with other entries than it has applied,
         // or not start at all.
         log.flush().await?;
-        match self.files.publish(meta.clone(), &received.path).await {
-            Ok(snapshot) => {
-                let bytes = snapshot.snapshot.len;
-                let files = self.files.clone();
-                state.begin_load(LoadedFile { bytes, last_index: meta.last_log_id.map_or(0, |last| last.index) });
-                replace_state(state, move || SnapshotReader::open(files.disk(), &snapshot.snapshot.path)).await?;
-                state.snapshot_threshold.note_snapshot(bytes);
-                tracing::info!(group = %state.id, bytes, "installed a snapshot");
-            }
-            Err(PublishError::Older(_)) => (),
-            Err(PublishError::Io(error)) => return Err(error),
+        if let Some(published) = received.publish(meta).await? {
+            let bytes = published.snapshot.len;
+            state.begin_load(LoadedFile { bytes, last_index: meta.last_log_id.map_or(0, |last| last.index) });
+            replace_state(state, move || received.reader()).await?;
+            state.snapshot_threshold.note_snapshot(bytes);
+            tracing::info!(group = %state.id, bytes, "installed a snapshot");
         }
         if let Some(log_id) = meta.last_log_id {
             log.snapshot_saved(log_id);
@@ -485,12 +481,9 @@ impl GroupSnapshotBuilder {
         })
         .await?
     }
-}
 
-impl RaftSnapshotBuilder<TypeConfig> for GroupSnapshotBuilder {
-    type SnapshotData = SnapshotFile;
-
-    async fn build_snapshot(&mut self) -> io::Result<GroupSnapshot> {
+    /// Returns `None` if another program has deleted the file.
+    async fn try_build(&self) -> io::Result<Option<GroupSnapshot>> {
         let started = Instant::now();
         let meta = self.head.meta();
         let path = self.files.temporary();
@@ -499,7 +492,10 @@ impl RaftSnapshotBuilder<TypeConfig> for GroupSnapshotBuilder {
         let mut found_no_space = false;
         while let Err(error) = self.write(&path, found_no_space).await {
             if error.kind() == io::ErrorKind::Interrupted {
-                self.files.disk().remove(&path)?;
+                match self.files.disk().remove(&path) {
+                    Err(error) if error.kind() == io::ErrorKind::NotFound => (),
+                    removed => removed?,
+                }
                 continue;
             } else if !is_full(&error) {
                 return Err(error);
@@ -512,7 +508,7 @@ impl RaftSnapshotBuilder<TypeConfig> for GroupSnapshotBuilder {
         }
         if let Some(newer) = self.files.newer_than(&meta) {
             let _ = self.files.disk().remove(&path);
-            return Ok(newer);
+            return Ok(Some(newer));
         }
         // § Buckets may hold ops past S: the log must be durable through the highest of them, in every fsync mode, or a
         // power loss could leave a snapshot ahead of the log it continues. All of those ops were appended before this
@@ -529,10 +525,23 @@ impl RaftSnapshotBuilder<TypeConfig> for GroupSnapshotBuilder {
                 self.state.metrics.snapshots.increment(1);
                 let seconds = started.elapsed().as_secs_f64();
                 tracing::info!(group = %self.state.id, bytes = snapshot.snapshot.len, seconds, "wrote a snapshot");
-                Ok(snapshot)
+                Ok(Some(snapshot))
             }
-            Err(PublishError::Older(newer)) => Ok(*newer),
+            Err(PublishError::Older(newer)) => Ok(Some(*newer)),
+            Err(PublishError::Deleted) => Ok(None),
             Err(PublishError::Io(error)) => Err(error),
+        }
+    }
+}
+
+impl RaftSnapshotBuilder<TypeConfig> for GroupSnapshotBuilder {
+    type SnapshotData = SnapshotFile;
+
+    async fn build_snapshot(&mut self) -> io::Result<GroupSnapshot> {
+        loop {
+            if let Some(snapshot) = self.try_build().await? {
+                return Ok(snapshot);
+            }
         }
     }
 }

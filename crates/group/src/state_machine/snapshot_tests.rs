@@ -440,3 +440,43 @@ async fn a_disk_that_fails_at_any_operation_of_an_install_leaves_a_whole_snapsho
         }
     }
 }
+
+#[tokio::test(start_paused = true)]
+#[ignore = "ci"]
+async fn ci_a_snapshot_whose_temporary_file_is_deleted_is_written_again() {
+    for operation in 1.. {
+        let (disk, replica, cleaned, built) = fail_build(operation, Fault::Cleaned).await;
+        let path = built.expect("builds").snapshot.path;
+        verify(&disk, &path).expect("whole");
+        assert_eq!(replica.store.current().and_then(|current| current.meta.last_log_id), Some(log_id(6)));
+        assert_eq!(disk.list(replica.store.directory()).expect("lists"), [path], "no leftovers");
+        if disk.operations() < cleaned {
+            break;
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_received_snapshot_whose_file_is_deleted_is_installed() {
+    let disk = MemoryDisk::default();
+    let source = Replica::on(Arc::new(disk.clone()), "new", 50);
+    let replica = Replica::on(Arc::new(disk.clone()), "old", 5);
+    let GroupSnapshot { meta, snapshot } = source.snapshot().await;
+    let path = replica.store.directory().join("received.tmp");
+    disk.rename(&snapshot.path, &path).expect("renames");
+    disk.fail_at(disk.operations() + 1, Fault::Cleaned);
+    let received = SnapshotFile::new(path, snapshot.len);
+    replica.store.install(&replica.state, &replica.log, &meta, received).await.expect("installs");
+    assert_eq!(replica.state.keyspace.counters(), source.state.keyspace.counters());
+    assert_eq!(restart(&replica, &disk, 0), (Some(log_id(50)), 5000));
+}
+
+#[test]
+fn a_received_snapshot_whose_file_is_deleted_during_its_check_is_refused() {
+    let disk = MemoryDisk::default();
+    let path = Path::new("/received.tmp");
+    SnapshotWriter::create(&disk, path).and_then(|writer| writer.finish(1)).expect("writes");
+    verify(&disk, path).expect("whole");
+    disk.fail_at(disk.operations(), Fault::Cleaned);
+    assert_eq!(verify(&disk, path).expect_err("it is gone").kind(), io::ErrorKind::NotFound);
+}

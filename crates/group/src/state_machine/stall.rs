@@ -18,7 +18,7 @@ use std::time::Duration;
 
 use kvorum_raft::OfferedSnapshot;
 use kvorum_raft::log::GroupLog;
-use kvorum_raft::snapshot::{PublishError, SnapshotFiles};
+use kvorum_raft::snapshot::{ReceivedFile, SnapshotFiles};
 use openraft::storage::RaftLogStorage;
 
 use crate::state_machine::group_state::GroupState;
@@ -84,13 +84,12 @@ impl GroupState {
         files: &SnapshotFiles,
         mut log: GroupLog,
     ) -> io::Result<()> {
+        let mut received = ReceivedFile::open(files, &offer.file.path).await?;
         drop_keys(self).await?;
         self.note_loaded();
         log.save_vote(&offer.vote).await?;
         let last = offer.meta.last_log_id;
-        if let Err(PublishError::Io(error)) = files.publish(offer.meta, &offer.file.path).await {
-            return Err(error);
-        }
+        received.publish(&offer.meta).await?;
         last.into_iter().for_each(|last| log.snapshot_saved(last));
         log.flush().await?;
         tracing::info!(group = %self.id, bytes = offer.file.len, "the replica starts from a smaller snapshot");

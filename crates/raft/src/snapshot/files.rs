@@ -3,6 +3,9 @@
 //! The files are named `snapshot-<index, 20 digits>.kvs` and `building-<n>.tmp`, and the transport adds its own
 //! temporary files. A file is published by a rename, followed by an fsync of the directory. Older snapshots are deleted
 //! then, or after a start has loaded the newest. A transfer that is still sending one keeps it open.
+//!
+//! § Another program may delete a temporary file at any time, and that must not stop the node. A builder then writes
+//! its snapshot again. `received.rs` handles the snapshots of other nodes.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -28,7 +31,7 @@ const RETRY_BYTES_MIN: u64 = 64 << 10;
 const TEMPORARY_EXTENSION: &str = "tmp";
 
 /// The pause between attempts to publish on a full disk.
-const FULL_PAUSE: Duration = Duration::from_millis(200);
+pub(super) const FULL_PAUSE: Duration = Duration::from_millis(200);
 
 pub type GroupSnapshot = SnapshotOf<TypeConfig, SnapshotFile>;
 
@@ -47,7 +50,15 @@ pub struct SnapshotFiles {
 pub enum PublishError {
     /// A newer snapshot is published already; it is what the caller should use.
     Older(Box<GroupSnapshot>),
+    /// Another program has deleted the file. The caller must write it again.
+    Deleted,
     Io(io::Error),
+}
+
+impl PublishError {
+    fn of(error: io::Error) -> Self {
+        if error.kind() == io::ErrorKind::NotFound { Self::Deleted } else { Self::Io(error) }
+    }
 }
 
 /// The published snapshots in a directory. There are several if a crash came before the older one was removed.
@@ -91,9 +102,9 @@ impl SnapshotFiles {
         self.data_folder.guard(|| if self.is_missing() { self.disk.create_directory(&self.directory) } else { Ok(()) })
     }
 
-    /// The error of writing a snapshot, or that of a full disk if another program has removed the directory.
+    /// The error of writing a snapshot, or that of a full disk if another program has removed the file or directory.
     pub fn explain(&self, error: io::Error) -> io::Error {
-        let is_removed = error.kind() == io::ErrorKind::NotFound && self.is_missing();
+        let is_removed = error.kind() == io::ErrorKind::NotFound;
         if is_removed { io::ErrorKind::StorageFull.into() } else { self.data_folder.explain(error) }
     }
 
@@ -180,12 +191,19 @@ impl SnapshotFiles {
             let temporary = temporary.to_owned();
             let is_renamed = is_renamed.clone();
             // Use a blocking thread, because this thread also serves other groups.
-            match blocking(move || files.try_publish(&meta, &temporary, &is_renamed))
-                .await
-                .map_err(PublishError::Io)??
-            {
-                Some(published) => return Ok(published),
-                None => tokio::time::sleep(FULL_PAUSE).await,
+            match blocking(move || files.try_publish(&meta, &temporary, &is_renamed)).await.map_err(PublishError::Io)? {
+                Ok(Some(published)) => return Ok(published),
+                Ok(None) => tokio::time::sleep(FULL_PAUSE).await,
+                Err(PublishError::Deleted) => {
+                    tracing::warn!(
+                        directory = %self.directory.display(),
+                        "another program has deleted a new snapshot, so the node writes it again; keep that program \
+                         out of the data directory"
+                    );
+                    tokio::time::sleep(FULL_PAUSE).await;
+                    return Err(PublishError::Deleted);
+                }
+                Err(error @ (PublishError::Older(_) | PublishError::Io(_))) => return Err(error),
             }
         }
     }
@@ -211,7 +229,7 @@ impl SnapshotFiles {
         if !is_renamed.load(Ordering::Relaxed) {
             match self.data_folder.guard(|| self.disk.rename(temporary, &path)) {
                 Err(error) if is_full(&error) => return Ok(None),
-                renamed => renamed.map_err(PublishError::Io)?,
+                renamed => renamed.map_err(PublishError::of)?,
             }
             is_renamed.store(true, Ordering::Relaxed);
         }
@@ -219,7 +237,7 @@ impl SnapshotFiles {
         let (file, len) = match synced {
             // The directory could not be opened, so no sync was attempted and a retry is safe.
             Err(error) if is_crowded(&error) => return Ok(None),
-            synced => synced.map_err(PublishError::Io)?,
+            synced => synced.map_err(PublishError::of)?,
         };
         *needed = file.zip(Some(len));
         let snapshot = SnapshotFile::new(path.clone(), len);

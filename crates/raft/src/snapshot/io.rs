@@ -23,7 +23,7 @@ use bytes::{BufMut, BytesMut};
 use kvorum_runtime::clock::Boottime;
 use kvorum_topology::FIRST_LEVEL;
 
-use crate::disk::JOIN_OR_SALVAGE;
+use crate::disk::{JOIN_OR_SALVAGE, named};
 use crate::level::{known_level, newer_format, version_in_magic};
 use crate::log::{Disk, DiskFile};
 
@@ -164,7 +164,10 @@ pub struct SnapshotReader {
 
 impl SnapshotReader {
     pub fn open(disk: &dyn Disk, path: &Path) -> io::Result<Self> {
-        let file = disk.open(path).map_err(|error| unreadable(path, &error))?;
+        Self::of_file(disk.open(path).map_err(|error| unreadable(path, &error))?, path)
+    }
+
+    pub(super) fn of_file(file: Arc<dyn DiskFile>, path: &Path) -> io::Result<Self> {
         let file_bytes = file.length().map_err(|error| unreadable(path, &error))?;
         Ok(Self { file_bytes, ..Self::new(Box::new(Stream::new(file)), path)? })
     }
@@ -259,7 +262,8 @@ pub fn verify(disk: &dyn Disk, path: &Path) -> io::Result<()> {
     loop {
         while reader.next(&mut block)? {}
         if !reader.next_part()? {
-            return Ok(());
+            // Another program may have deleted the file during the read.
+            return disk.open(path).map(drop).map_err(|error| named(path, &error));
         }
     }
 }

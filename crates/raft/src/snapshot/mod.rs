@@ -3,6 +3,7 @@
 //! `io` is the file format, `file` is the handle that openraft passes around, `files` publishes and removes one
 //! replica's snapshots, and `permits` lets one replica of a node write a snapshot at a time. `threshold` says how much
 //! is logged between two snapshots. `in_memory` and `arriving` are for snapshots that have no file.
+//! `received` keeps another node's snapshot until it is installed.
 
 mod arriving;
 mod file;
@@ -10,6 +11,7 @@ mod files;
 mod in_memory;
 mod io;
 mod permits;
+mod received;
 mod threshold;
 
 pub use arriving::Arriving;
@@ -19,4 +21,5 @@ pub use in_memory::{InMemory, LiveOutput, LiveReplica};
 pub(crate) use io::Stream;
 pub use io::{BLOCK_BYTES_MAX, SnapshotReader, SnapshotWriter, put_block, put_end, put_magic, verify};
 pub use permits::SnapshotTurns;
+pub use received::ReceivedFile;
 pub use threshold::{DiskPlan, LogSize, SnapshotThreshold};
