@@ -84,6 +84,10 @@ fn a_node_whose_file_was_emptied_refuses_writes_and_can_be_backed_up() {
         await_refusal(node, "was cut or overwritten");
         let status = succeed(&cluster, &["cluster", "status"]);
         assert!(status.contains("LOST FILE") && !status.contains("FULL DISK"), "{status}");
+        for command in ["SAVE", "BGREWRITEAOF"] {
+            let error = node.ask(&[command]).text();
+            assert!(error.starts_with("ERR") && error.contains("was cut or overwritten"), "{error}");
+        }
         assert_eq!(backed_up(&cluster).len(), KEY_COUNT);
     }
 }
@@ -98,6 +102,7 @@ fn a_node_leaves_another_directory_at_its_path_alone_and_goes_on_when_its_own_is
     fs::create_dir_all(node.directory.join("log")).unwrap();
     await_refusal(node, "was deleted, moved or replaced");
     node.ask(&["ACL", "SETUSER", "new"]);
+    assert!(node.ask(&["SAVE"]).text().contains("was deleted, moved or replaced"));
     assert!(files_in(&node.directory).is_empty());
     fs::remove_dir_all(&node.directory).and_then(|()| fs::rename(&away, &node.directory)).unwrap();
     eventually(LONG_WAIT, || node.log(), || is_ready(node) && node.ask(&["SET", "key0", "x"]).text() == "OK");

@@ -29,4 +29,6 @@ pub enum BackupError {
     RecordUnknown(String),
     #[error("ERR this node is short of disk space, and takes by itself the snapshots that fit")]
     NoSpaceForSnapshots,
+    #[error("ERR this node has lost a file: {0}. Run `kvorum backup` to save its keys elsewhere")]
+    LostFile(String),
 }

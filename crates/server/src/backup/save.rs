@@ -48,7 +48,9 @@ pub fn background_rewrite(backups: &Backups<'_>, reply: &mut Reply) {
         return reply.error(&BackupError::RewriteInProgress.to_string());
     }
     if backups.local.control.replicas.topology().storage() == Storage::Disk {
-        if backups.local.control.replicas.space().is_short() {
+        if let Err(error) = check_no_loss(backups.local) {
+            return reply.error(&error.to_string());
+        } else if backups.local.control.replicas.space().is_short() {
             return reply.error(&BackupError::NoSpaceForSnapshots.to_string());
         }
         groups.iter().for_each(|group| group.request_snapshot());
@@ -93,8 +95,14 @@ fn is_foreign(path: &Path) -> bool {
     path.exists() && !path.is_dir() && !is_backup(path)
 }
 
+/// A node that has lost a file counts as short of disk space, so this check comes before that of the space.
+fn check_no_loss(local: &LocalNode) -> Result<(), BackupError> {
+    local.control.replicas.space().room().lost_file().map_or(Ok(()), |lost| Err(BackupError::LostFile(lost)))
+}
+
 async fn write_file(path: &Path, local: &LocalNode) -> Result<(), BackupError> {
     let failed = |error: io::Error| BackupError::File { path: path.display().to_string(), reason: error.to_string() };
+    check_no_loss(local)?;
     let target = path.to_owned();
     let data_dir = local.config.data_dir.clone();
     let mut file = blocking(move || create(target, &data_dir)).await.flatten().map_err(failed)?;
@@ -103,7 +111,7 @@ async fn write_file(path: &Path, local: &LocalNode) -> Result<(), BackupError> {
         match backup.next_piece().await {
             // § The log needs the remaining space more than a backup does.
             Ok(Some(_)) if local.control.replicas.space().is_short() => {
-                break failed(io::ErrorKind::StorageFull.into());
+                break check_no_loss(local).err().unwrap_or_else(|| failed(io::ErrorKind::StorageFull.into()));
             }
             Ok(Some(piece)) => {
                 file = blocking(move || file.write_all(&piece).map(|()| file)).await.flatten().map_err(failed)?;
