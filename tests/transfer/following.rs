@@ -280,6 +280,49 @@ fn a_snapshot_whose_source_dies_during_the_load_is_not_dropped_by_replicaof_no_o
 }
 
 #[test]
+#[cfg(debug_assertions)]
+#[ignore = "long"]
+fn a_load_that_begins_behind_the_check_of_replicaof_no_one_is_not_dropped() {
+    use crate::harness::launch::failpoints_of;
+
+    let records: Vec<u8> = (0..100).flat_map(|key| string_record(&key.to_string(), &"x".repeat(50_000))).collect();
+    for (node_count, groups, step) in [(1, "1", "log-follow"), (3, "1", "follow"), (1, "3", "follow")] {
+        let mut cluster = Cluster::prepare(node_count, &[PLAIN, &["--maxmemory", "2mb", "--groups", groups]].concat());
+        for node in &mut cluster.nodes {
+            std::fs::create_dir(failpoints_of(node)).unwrap();
+            node.set_environment("_KVORUM_HALTS", &failpoints_of(node).display().to_string());
+            node.start();
+        }
+        cluster.wait_ready();
+        let node = cluster.nodes.last().unwrap();
+        let listener = follow_scripted(node);
+        let mut link = Link::with_snapshot(&listener, &string_record("old", "1"));
+        link.commit("SET k v");
+
+        let halt = failpoints_of(node).join(step);
+        std::fs::write(&halt, "").unwrap();
+        let mut operator = node.connect();
+        let ending = std::thread::spawn(move || say(&mut operator, "REPLICAOF NO ONE"));
+        eventually(LONG_WAIT, || node.log(), || halt.with_extension("reached").exists());
+        let psync = format!("{ID} {}", link.offset + 1);
+        drop(link);
+        let mut link = Link::accept(&listener, &psync, 1000);
+        let file = rdb(&records);
+        link.write(&[format!("+FULLRESYNC {ID} 1000\r\n${}\r\n", file.len()).as_bytes(), &file].concat());
+        await_info(node, "exceeds maxmemory");
+        std::fs::remove_file(&halt).unwrap();
+        let reply = ending.join().unwrap();
+        assert!(reply.starts_with("LOADING"), "{groups} groups, {step}: {reply}");
+
+        for node in &cluster.nodes {
+            node.ask(&["CONFIG", "SET", "maxmemory", "50mb"]);
+        }
+        eventually(LONG_WAIT, || node.log(), || node.ask(&["REPLICAOF", "NO", "ONE"]).text() == "OK");
+        assert_eq!(node.ask(&["DBSIZE"]).text(), "100");
+    }
+}
+
+#[test]
 #[ignore = "long"]
 fn a_load_that_a_restart_has_cut_off_is_dropped_only_on_request() {
     let mut cluster = Cluster::start(1, &["--maxmemory", "2mb"]);

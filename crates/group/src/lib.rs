@@ -46,9 +46,9 @@ pub use replica::{
 };
 pub use state_machine::{
     Anchor, Attempt, BatchPlace, BatchResult, ClientPause, CopyHead, Cursor, EventPlace, EventRange, FollowOp,
-    GroupState, Held, LogPlace, Mode, MoveOp, Observation, Observer, ObserverCell, Outcome, PairChange, PairDuties,
-    PairState, ResumePoint, StandbyOps, StreamStep, Sweep, SweepSettings, Track, checksum_of, flushed_slots,
-    is_shifted_adoption, numbered_event, plan_flush_of, replay_failure,
+    FollowState, GroupState, Held, LogPlace, Mode, MoveOp, Observation, Observer, ObserverCell, Outcome, PairChange,
+    PairDuties, PairState, ResumePoint, StandbyOps, StreamStep, Sweep, SweepSettings, Track, checksum_of,
+    flushed_slots, is_shifted_adoption, numbered_event, plan_flush_of, replay_failure,
 };
 pub(crate) use state_machine::{Head, SlotTable, apply_entry, newest_bucket, restore_offline};
 #[cfg(debug_assertions)]

@@ -18,6 +18,8 @@ pub enum Feature {
     Waivers,
     /// A cluster that is promoted by force remembers its old source, and supersedes it.
     Supersession,
+    /// The leader that logs REPLICAOF NO ONE checks that no snapshot of the source is being loaded.
+    GuardedCutOver,
 }
 
 /// How entries and topologies below the floor differ. § They are applied as they first were, for ever: followers and

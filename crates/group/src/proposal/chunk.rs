@@ -124,6 +124,8 @@ pub enum FollowFence {
     Link { version: u64, has_transaction: bool },
     /// No other REPLICAOF has come since this generation, and the group has no keys of its own.
     Operator { generation: u64 },
+    /// No other REPLICAOF has come since this generation, and the source's snapshot is loaded whole.
+    Loaded { generation: u64 },
     /// The group admits the `StreamStep` with which the chunk ends.
     Stream { has_transaction: bool },
     /// For a REWIND op instead: the group follows. The next entry is stamped only after the clock has been set back.

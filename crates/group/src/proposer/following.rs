@@ -62,6 +62,10 @@ fn holds(fence: FollowFence, chunk: &Chunk, state: &GroupState) -> bool {
         FollowFence::Stream { .. } => chunk.stream_step().is_some_and(|step| state.admits(&step)),
         FollowFence::Rewind => state.is_following(),
         FollowFence::Pause => true,
+        FollowFence::Loaded { generation } => {
+            let following = state.following.lock();
+            following.generation == generation && following.point.is_some()
+        }
         FollowFence::Operator { generation } => {
             let is_vacant = state.is_vacant() && Slot::all().all(|slot| state.keyspace.owns(slot));
             let following = state.following.lock();

@@ -54,8 +54,7 @@ pub use apply::apply_entry;
 pub(crate) use apply_memory::{ApplyMemory, WaitsEnd};
 pub use catch_up::{CatchUp, GrowthGate};
 pub use cursors::{BatchPlace, BatchResult, Cursor, StreamStep};
-pub(crate) use following::FollowState;
-pub use following::{FollowOp, ResumePoint, replay_failure};
+pub use following::{FollowOp, FollowState, ResumePoint, replay_failure};
 pub use group_op::{flushed_slots, plan_flush_of};
 #[cfg(debug_assertions)]
 pub use group_state::Witnessed;

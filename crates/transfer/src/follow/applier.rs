@@ -138,6 +138,9 @@ impl<'a> Applier<'a> {
 
     /// Replaces all keys and libraries, and returns the database in which the stream begins.
     fn load(&mut self, source: &mut BufReader<&Intake<'_>>, writes: &mut Writes) -> Result<u64, LinkError> {
+        if matches!(self.sink, Sink::Groups(_)) {
+            self.link.announce_load()?;
+        }
         // § Readers get LOADING before the first key is deleted. These two entries skip the check for free memory.
         let key_slots = writes.share.as_ref().map(|share| share.key_slots.clone());
         self.submit(writes.take(), key_slots.map_or(BatchPlace::Load, BatchPlace::Copy));

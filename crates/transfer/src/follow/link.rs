@@ -161,6 +161,26 @@ impl Link {
         is_changed.then_some(()).ok_or(LinkError::Uncommitted)
     }
 
+    /// Raises the version of the meta group's record before a stream's load. Blocks. § A REPLICAOF NO ONE that has not
+    /// seen this link's snapshot arrive then fails to replace the record, and checks again.
+    ///
+    /// The first change may only repeat an equal change of another link, made before the snapshot began to arrive. So
+    /// the version must rise once more.
+    pub fn announce_load(&self) -> Result<(), LinkError> {
+        let mut first_version = None;
+        loop {
+            let topology = self.shared.local.control.replicas.newest_topology();
+            let known = topology.followed();
+            if known.generation == self.generation && first_version.is_some_and(|first| known.version > first) {
+                return Ok(());
+            }
+            match self.change_followed(known, &|_| ()) {
+                Ok(()) => first_version = first_version.or(Some(known.version + 1)),
+                Err(_) => self.pause(RETRY_PAUSE)?,
+            }
+        }
+    }
+
     /// Sets the status's `trouble`, and logs a warning if it has changed.
     pub fn report_trouble(&self, trouble: &str) {
         self.report(|status| {

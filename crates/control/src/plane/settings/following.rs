@@ -7,8 +7,9 @@ use std::time::Duration;
 use bytes::BytesMut;
 use kvorum_group::{FollowFence, FollowOp, Group};
 use kvorum_protocol::slot::KeySlot;
-use kvorum_raft::Ask;
-use kvorum_topology::{FollowSource, FollowStatus, Topology};
+use kvorum_raft::{Ask, failpoints};
+use kvorum_runtime::feature::{FLOOR_LEVEL, Feature};
+use kvorum_topology::{FollowSource, FollowStatus, GroupId, Topology};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
@@ -16,6 +17,7 @@ use crate::plane::failure::Failure;
 use crate::plane::polling::{CHANGE_WAIT_MAX, wait_until};
 use crate::plane::routes::Route;
 use crate::plane::settings::cluster_config::ClusterSettings;
+use crate::plane::settings::source_load::fence_against_load;
 
 pub(in crate::plane) const AWAITS_SOURCE: &str =
     "the cluster has not loaded the snapshot of the source that it follows";
@@ -32,6 +34,8 @@ pub enum FollowChange {
     End,
     /// The source is any node of a Redis Cluster.
     StartCluster(FollowSource),
+    /// Like `End`, but not logged while a snapshot is being loaded.
+    EndUnlessLoading,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
@@ -74,25 +78,34 @@ pub enum PartialLoad {
     Discard,
 }
 
+impl FollowChange {
+    fn level(&self) -> u16 {
+        if matches!(self, Self::EndUnlessLoading) { Feature::GuardedCutOver.level() } else { FLOOR_LEVEL }
+    }
+}
+
 impl ClusterSettings {
     pub async fn change_following(&self, change: &FollowChange, partial: PartialLoad) -> Result<(), FollowRefusal> {
         if !self.replicas.newest_topology().is_primary() {
             return if matches!(change, FollowChange::StartOnce(_)) { Ok(()) } else { Err(FollowRefusal::NotPrimary) };
         }
         let deadline = Instant::now() + CHANGE_WAIT_MAX;
-        let body = postcard::to_vec(change).expect("texts encode");
+        let is_guarded = matches!(change, FollowChange::End) && partial == PartialLoad::Refuse;
+        let guarded = FollowChange::EndUnlessLoading;
+        let leader_guards = is_guarded && self.replicas.topology().level() >= guarded.level();
+        let body = postcard::to_vec(if leader_guards { &guarded } else { change }).expect("texts encode");
         let generation = loop {
             let topology = self.replicas.newest_topology();
             let has_followed = topology.followed().generation > 0;
             let needs_streams = match change {
                 FollowChange::StartCluster(_) => true,
                 FollowChange::StartOnce(_) => has_followed,
-                FollowChange::Start(_) | FollowChange::End => {
+                FollowChange::Start(_) | FollowChange::End | FollowChange::EndUnlessLoading => {
                     topology.follows_streams() || (is_sharded(&topology) && self.follow_status().await.is_none())
                 }
             };
-            let is_guarded = matches!(change, FollowChange::End) && partial == PartialLoad::Refuse;
             let checked = if is_guarded { self.check_no_load().await } else { Ok(()) };
+            failpoints::before("follow", GroupId::META.0).await;
             let outcome = if let Err(refusal) = checked {
                 Err(refusal)
             } else if needs_streams {
@@ -158,19 +171,28 @@ impl ClusterSettings {
         if known.cursors.is_following {
             return Err(FollowError::Unknown);
         }
+        let fence = if matches!(change, FollowChange::EndUnlessLoading) {
+            // The asking node checks again, and finds the reason.
+            fence_against_load(&group, &known).ok_or(FollowError::Unknown)?
+        } else {
+            FollowFence::Operator { generation: known.generation }
+        };
         let op = match change {
             FollowChange::StartCluster(_) => return Err(FollowError::Unknown),
-            FollowChange::End if known.source.is_some() => FollowOp::End,
+            FollowChange::End | FollowChange::EndUnlessLoading if known.source.is_some() => FollowOp::End,
             FollowChange::StartOnce(source) if known.generation == 0 => FollowOp::Start(source),
             FollowChange::Start(source) if known.source.as_ref() != Some(&source) || known.failure.is_some() => {
                 FollowOp::Start(source)
             }
-            FollowChange::Start(_) | FollowChange::StartOnce(_) | FollowChange::End => return Ok(known.generation),
+            FollowChange::Start(_)
+            | FollowChange::StartOnce(_)
+            | FollowChange::End
+            | FollowChange::EndUnlessLoading => return Ok(known.generation),
         };
         if known.source.is_none() {
             self.check_vacant(&group)?;
         }
-        let fence = FollowFence::Operator { generation: known.generation };
+        failpoints::before("log-follow", group.id().0).await;
         let is_applied = group.submit_following(BytesMut::new(), op, fence).await;
         is_applied.then(|| group.read_following(|following| following.generation)).ok_or(FollowError::Unknown)
     }

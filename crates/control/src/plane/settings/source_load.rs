@@ -2,9 +2,14 @@
 //!
 //! § A load deletes the old keys first, and the end of following drops a part of a snapshot. If the source has died,
 //! the snapshot in the spool is the only copy. So REPLICAOF NO ONE is refused from the start of a snapshot's transfer
-//! until its last key is in. Because the transfer counts, only a living source can begin a load behind this check.
+//! until its last key is in. A living source may begin a load behind the check, so the end is also fenced:
+//!
+//! * With one group, the leader logs the end only if no load has begun ([`fence_against_load`]).
+//! * With streams, the end replaces the version of the meta group's record that was read before the check. A link
+//!   raises that version before it loads (`transfer/follow/link.rs`).
 
 use futures_util::future::join_all;
+use kvorum_group::{FollowFence, FollowState, Group};
 use kvorum_raft::Ask;
 use kvorum_topology::{FollowStatus, LinkState, StreamStatus};
 use tokio::time::Instant;
@@ -41,6 +46,17 @@ impl ClusterSettings {
         };
         Ok(whole.map(|whole| (whole, Vec::new())))
     }
+}
+
+/// The fence under which the leader may log the end of following, or `None` during a load. § `known` must be read
+/// before this call, so that the fence covers every op that the status does not show.
+pub(super) fn fence_against_load(group: &Group, known: &FollowState) -> Option<FollowFence> {
+    group.follow_status().map_or(Ok(()), |status| judge(&status, &[])).ok()?;
+    Some(match known.point {
+        Some(_) => FollowFence::Loaded { generation: known.generation },
+        // The group has no keys yet, and the link's next op would begin a load.
+        None => FollowFence::Link { version: known.version, has_transaction: false },
+    })
 }
 
 fn judge(whole: &FollowStatus, streams: &[StreamStatus]) -> Result<(), FollowRefusal> {

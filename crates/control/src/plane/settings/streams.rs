@@ -18,7 +18,7 @@ impl ClusterSettings {
     /// Makes one attempt. `FollowError::Unknown` asks for another.
     pub(super) async fn change_streams(&self, topology: &Topology, change: &FollowChange) -> Result<(), FollowRefusal> {
         match change {
-            FollowChange::End => self.end_streams(topology).await,
+            FollowChange::End | FollowChange::EndUnlessLoading => self.end_streams(topology).await,
             // It comes here only if the cluster has followed before.
             FollowChange::StartOnce(_) => Ok(()),
             FollowChange::Start(source) => self.start_streams(topology, source, false).await,
