@@ -3,6 +3,7 @@
 //! Nodes, connections, ports and waiting are needed everywhere, and are exported at the top. The other modules are
 //! imported by name.
 
+pub mod audience;
 pub mod builds;
 pub mod cgroup;
 pub mod clocks;

@@ -119,6 +119,12 @@ impl Connection {
         read_reply_to(words, &mut self.stream)
     }
 
+    /// All replies so far must have been read.
+    pub fn into_stream(self) -> TcpStream {
+        assert!(self.stream.buffer().is_empty(), "a reply is unread");
+        self.stream.into_inner()
+    }
+
     /// For those who read replies themselves.
     pub fn reader(&mut self) -> &mut impl BufRead {
         &mut self.stream

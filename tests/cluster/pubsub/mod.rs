@@ -2,6 +2,7 @@
 
 mod channels;
 mod event_failover;
+mod fan_out;
 mod message_gaps;
 mod message_load;
 mod monitor;

@@ -2,7 +2,7 @@
 //!
 //! Any thread may add a push. Only the connection's own task takes pushes out, and only between two replies
 //! (`server/session/output.rs`). The task is woken when the mailbox stops being empty, so pushes that arrive before it
-//! runs share one wake-up and one write.
+//! runs share one wake-up and one write. The pushes of many mailboxes are in memory once (`push_pages.rs`).
 //!
 //! § No push is dropped silently for lack of memory. A mailbox that passes its limit closes the connection, which tells
 //! the client that it has missed something.
@@ -21,11 +21,17 @@ use kvorum_runtime::ledger::{ASKED_BYTES_MIN, Ledger};
 use parking_lot::Mutex;
 
 use crate::clients::budget::Budget;
+use crate::clients::push_pages::{PAGE_BYTES, Part, PushPages};
 
-/// Pushes up to this size are copied into each mailbox, which is cheaper than counting references across threads.
-const COPIED_BYTES_MAX: usize = 1 << 10;
-/// Copied pushes are gathered into parts of this size.
-const PART_BYTES: usize = 32 << 10;
+/// Pushes up to this size are *small*. They are gathered, which is cheaper than counting references across threads.
+const SMALL_BYTES_MAX: usize = 1 << 10;
+/// So many clients get a small push as a copy of their own, and the others share one. A client that is far behind with
+/// the messages of its own channel thus keeps no pages alive that are full of other channels' messages.
+const COPY_COUNT_MAX: usize = 2;
+/// What a part takes in a list that has doubled.
+const LISTED_BYTES: usize = 2 * size_of::<Part>();
+/// On a node without spare memory, a client whose socket is full may hold this much.
+const BLOCKED_BYTES_MAX: usize = 2 * PAGE_BYTES;
 /// While all mailboxes of a node together hold more than this, none may hold more than [`CROWDED_BYTES_MAX`].
 const NODE_BYTES_MAX: usize = 1 << 30;
 const CROWDED_BYTES_MAX: usize = 1 << 20;
@@ -36,11 +42,17 @@ const FRAMING_BYTES: usize = 256;
 pub struct Push<F> {
     write: F,
     /// In RESP2 and in RESP3.
-    encoded: [Option<Bytes>; 2],
+    encoded: [Option<Encoded>; 2],
     listener_limit: BufferLimit,
     other_bytes_max: usize,
     /// For a push whose encodings have to be reserved: the bytes of its words, and the node's ledger.
     large: Option<(usize, Arc<Ledger>)>,
+}
+
+struct Encoded {
+    bytes: Bytes,
+    copy_count: usize,
+    shared: Option<Part>,
 }
 
 /// What became of a push.
@@ -69,22 +81,27 @@ pub struct Mailbox {
     queue: Mutex<Queue>,
     /// The bytes in `queue`. Written under its lock, and read without.
     bytes: AtomicUsize,
-    /// The bytes in the parts of all mailboxes of the node.
-    node_bytes: Arc<AtomicUsize>,
-    budget: Option<Arc<Budget>>,
+    budget: Arc<Budget>,
 }
 
 #[derive(Debug)]
 struct Queue {
     protocol: Protocol,
-    /// Each part holds whole pushes.
-    parts: VecDeque<Bytes>,
+    parts: VecDeque<Part>,
     parts_bytes: usize,
-    /// The newest pushes, which follow `parts`.
+    /// The memory that `parts` keeps alive, which other mailboxes may keep alive too.
+    pinned_bytes: usize,
+    /// The newest copied pushes, which follow `parts`. They fit into what any connection may take unreserved.
     tail: Vec<u8>,
     /// Since when the soft limit has been passed.
     behind_since: Option<Boottime>,
     has_overflowed: bool,
+}
+
+/// About the most memory that `push_count` pushes with words of `word_bytes` take in the mailboxes of so many clients.
+pub fn fan_out_bytes_max(word_bytes: usize, push_count: usize, client_count: usize) -> usize {
+    let copy_count = if word_bytes > SMALL_BYTES_MAX { 1 } else { 1 + COPY_COUNT_MAX };
+    (FRAMING_BYTES + word_bytes).saturating_mul(copy_count * push_count).saturating_add(client_count * LISTED_BYTES)
 }
 
 impl<F: Fn(&mut Reply)> Push<F> {
@@ -103,7 +120,7 @@ impl<F: Fn(&mut Reply)> Push<F> {
     }
 
     /// `None` if the node has no memory for it.
-    fn encoded(&mut self, protocol: Protocol) -> Option<&Bytes> {
+    fn encoded(&mut self, protocol: Protocol) -> Option<&mut Encoded> {
         let encoded = &mut self.encoded[usize::from(protocol == Protocol::Resp3)];
         if encoded.is_none() {
             let (bytes, _reservation) = match &self.large {
@@ -114,31 +131,41 @@ impl<F: Fn(&mut Reply)> Push<F> {
             reply.buffer_mut().reserve(FRAMING_BYTES + bytes);
             (self.write)(&mut reply);
             // A buffer that has doubled would hold more memory than the mailboxes count.
-            let is_wasteful = reply.len() > COPIED_BYTES_MAX && reply.buffer().capacity() > reply.len() * 5 / 4;
-            *encoded = Some(if is_wasteful { Bytes::copy_from_slice(&reply.take()) } else { reply.take().freeze() });
+            let is_wasteful = reply.len() > SMALL_BYTES_MAX && reply.buffer().capacity() > reply.len() * 5 / 4;
+            let bytes = if is_wasteful { Bytes::copy_from_slice(&reply.take()) } else { reply.take().freeze() };
+            *encoded = Some(Encoded { bytes, copy_count: 0, shared: None });
         }
-        encoded.as_ref()
+        encoded.as_mut()
+    }
+}
+
+impl Encoded {
+    /// The push in the memory that its clients share. `None` if the next client is to get a copy.
+    #[inline]
+    fn share(&mut self, protocol: Protocol, pages: &Arc<PushPages>) -> Option<&Part> {
+        let is_small = self.bytes.len() <= SMALL_BYTES_MAX;
+        if is_small && self.copy_count < COPY_COUNT_MAX {
+            self.copy_count += 1;
+            return None;
+        }
+        let bytes = &self.bytes;
+        let store = || if is_small { pages.append(bytes, protocol) } else { pages.keep(bytes.clone()) };
+        Some(self.shared.get_or_insert_with(store))
     }
 }
 
 impl Mailbox {
-    pub fn new(node_bytes: Arc<AtomicUsize>) -> Self {
+    pub(crate) fn new(budget: Arc<Budget>) -> Self {
         let queue = Queue {
             protocol: Protocol::Resp2,
             parts: VecDeque::new(),
             parts_bytes: 0,
+            pinned_bytes: 0,
             tail: Vec::new(),
             behind_since: None,
             has_overflowed: false,
         };
-        Self { queue: Mutex::new(queue), bytes: AtomicUsize::new(0), node_bytes, budget: None }
-    }
-
-    /// A mailbox that also overflows if it is behind while the node has no memory left for clients.
-    pub(crate) fn within(budget: Arc<Budget>) -> Self {
-        let mut mailbox = Self::new(budget.mailbox_bytes.clone());
-        mailbox.budget = Some(budget);
-        mailbox
+        Self { queue: Mutex::new(queue), bytes: AtomicUsize::new(0), budget }
     }
 
     #[inline]
@@ -149,6 +176,11 @@ impl Mailbox {
     #[inline]
     pub fn is_empty(&self) -> bool {
         self.bytes() == 0
+    }
+
+    /// The memory that the pushes keep alive, also if other mailboxes share it.
+    pub(crate) fn memory_bytes(&self) -> usize {
+        if self.is_empty() { 0 } else { self.queue.lock().memory_bytes() }
     }
 
     pub fn has_overflowed(&self) -> bool {
@@ -168,28 +200,33 @@ impl Mailbox {
         if queue.has_overflowed || (audience, queue.protocol) == (Audience::Other, Protocol::Resp2) {
             return Posted::Ignored;
         }
-        let Some(added) = push.encoded(queue.protocol).map(Bytes::len) else { return self.overflow(&mut queue) };
+        let Push { listener_limit, other_bytes_max, .. } = *push;
+        let Some(encoded) = push.encoded(queue.protocol) else { return self.overflow(&mut queue) };
+        let added = encoded.bytes.len();
         let held = queue.parts_bytes + queue.tail.len();
         let is_over = match audience {
-            Audience::Listener => queue.passes(push.listener_limit, held + unsent_bytes, added, Boottime::now),
-            Audience::Other => held + added > push.other_bytes_max,
+            Audience::Listener => queue.passes(listener_limit, held + unsent_bytes, added, Boottime::now),
+            Audience::Other => held + added > other_bytes_max,
         };
-        let lacks_memory = held > if unsent_bytes > 0 { PART_BYTES } else { CROWDED_BYTES_MAX }
-            && self.budget.as_deref().is_some_and(Budget::is_exhausted);
-        if is_over
-            || lacks_memory
-            || (held > CROWDED_BYTES_MAX && self.node_bytes.load(Ordering::Relaxed) > NODE_BYTES_MAX)
-        {
+        if is_over {
             return self.overflow(&mut queue);
         }
-        let encoded = push.encoded(queue.protocol).expect("it was encoded above");
-        if added > COPIED_BYTES_MAX || queue.tail.len() + added > PART_BYTES {
+        let pinned_before = queue.pinned_bytes;
+        if let Some(part) = encoded.share(queue.protocol, &self.budget.push_pages) {
             self.seal(&mut queue);
-        }
-        if added > COPIED_BYTES_MAX {
-            self.add_part(&mut queue, encoded.clone());
+            if queue.parts.back_mut().is_some_and(|last| last.extend(part)) {
+                queue.parts_bytes += added;
+            } else {
+                self.add_part(&mut queue, part.clone());
+            }
         } else {
-            queue.tail.extend_from_slice(encoded);
+            if queue.tail.len() + added > self.kept_bytes_max() {
+                self.seal(&mut queue);
+            }
+            queue.tail.extend_from_slice(&encoded.bytes);
+        }
+        if queue.pinned_bytes > pinned_before && self.lacks_memory(pinned_before, unsent_bytes) {
+            return self.overflow(&mut queue);
         }
         self.bytes.store(held + added, Ordering::Relaxed);
         if held == 0 { Posted::First } else { Posted::Queued }
@@ -216,13 +253,19 @@ impl Mailbox {
                 break;
             };
             queue.parts_bytes -= part.len();
-            self.node_bytes.fetch_sub(part.len(), Ordering::Relaxed);
+            queue.pinned_bytes -= LISTED_BYTES + part.page_bytes_beside(queue.parts.front());
+            self.budget.push_pages.subtract_bytes(LISTED_BYTES);
+            if queue.parts.is_empty() && queue.parts.capacity() * size_of::<Part>() > self.kept_bytes_max() {
+                queue.parts = VecDeque::new();
+            }
             self.bytes.store(queue.parts_bytes + queue.tail.len(), Ordering::Relaxed);
             drop(queue);
-            if part.len() > bytes_max {
-                return Some(part);
+            if part.len() > bytes_max
+                && let Some(large) = part.whole()
+            {
+                return Some(large);
             }
-            reply.append_raw(&part);
+            part.append_to(reply);
             wanted = wanted.saturating_sub(part.len());
         }
         None
@@ -255,6 +298,22 @@ impl Mailbox {
         }
     }
 
+    /// The most that the tail, or an empty list of parts, may take. The node's sum leaves both out.
+    fn kept_bytes_max(&self) -> usize {
+        self.budget.pool.unreserved_bytes_max() / 2
+    }
+
+    /// Whether a mailbox that keeps `pinned_bytes` alive must not grow. § Whoever can wait for the readers has done so
+    /// (`budget/pushes.rs`). Apply cannot, so even a client that reads is closed before the node would be killed.
+    fn lacks_memory(&self, pinned_bytes: usize, unsent_bytes: usize) -> bool {
+        let budget = &self.budget;
+        let is_crowding = pinned_bytes > CROWDED_BYTES_MAX;
+        (is_crowding && budget.push_pages.bytes() > NODE_BYTES_MAX)
+            || (pinned_bytes > BLOCKED_BYTES_MAX
+                && budget.is_exhausted()
+                && (is_crowding || unsent_bytes > 0 || budget.pool.is_endangered_by(PAGE_BYTES)))
+    }
+
     fn overflow(&self, queue: &mut Queue) -> Posted {
         queue.has_overflowed = true;
         self.discard(queue);
@@ -262,22 +321,26 @@ impl Mailbox {
     }
 
     /// Turns the tail into a part of exactly its size.
+    #[inline]
     fn seal(&self, queue: &mut Queue) {
         if !queue.tail.is_empty() {
-            let part = Bytes::copy_from_slice(&queue.tail);
+            let part = self.budget.push_pages.keep(Bytes::copy_from_slice(&queue.tail));
             queue.tail.clear();
             self.add_part(queue, part);
         }
     }
 
-    fn add_part(&self, queue: &mut Queue, part: Bytes) {
+    fn add_part(&self, queue: &mut Queue, part: Part) {
         queue.parts_bytes += part.len();
-        self.node_bytes.fetch_add(part.len(), Ordering::Relaxed);
+        queue.pinned_bytes += LISTED_BYTES + part.page_bytes_beside(queue.parts.back());
+        self.budget.push_pages.add_bytes(LISTED_BYTES);
         queue.parts.push_back(part);
     }
 
     fn discard(&self, queue: &mut Queue) {
-        self.node_bytes.fetch_sub(std::mem::take(&mut queue.parts_bytes), Ordering::Relaxed);
+        self.budget.push_pages.subtract_bytes(queue.parts.len() * LISTED_BYTES);
+        queue.parts_bytes = 0;
+        queue.pinned_bytes = 0;
         queue.parts = VecDeque::new();
         queue.tail = Vec::new();
         self.bytes.store(0, Ordering::Relaxed);
@@ -291,6 +354,10 @@ impl Drop for Mailbox {
 }
 
 impl Queue {
+    fn memory_bytes(&self) -> usize {
+        self.pinned_bytes + self.tail.len()
+    }
+
     /// Whether a client that has not read `unread` bytes passes the limit by `added` more.
     fn passes(&mut self, limit: BufferLimit, unread: usize, added: usize, now: impl FnOnce() -> Boottime) -> bool {
         if limit.hard_bytes > 0 && unread + added >= limit.hard_bytes {
@@ -313,16 +380,44 @@ mod tests {
 
     const NO_LIMIT: BufferLimit = BufferLimit { hard_bytes: 0, soft_bytes: 0, soft_seconds: 0 };
 
-    fn post(mailbox: &Mailbox, bytes: &[u8], listener_limit: BufferLimit, audience: Audience) -> Posted {
+    fn push_of(bytes: &[u8], listener_limit: BufferLimit) -> Push<impl Fn(&mut Reply)> {
         let write = |reply: &mut Reply| reply.append_raw(bytes);
-        let mut push = Push { write, encoded: [None, None], listener_limit, other_bytes_max: 100, large: None };
-        mailbox.post(&mut push, 0, || audience)
+        Push { write, encoded: [None, None], listener_limit, other_bytes_max: 100, large: None }
+    }
+
+    fn post(mailbox: &Mailbox, bytes: &[u8], listener_limit: BufferLimit, audience: Audience) -> Posted {
+        mailbox.post(&mut push_of(bytes, listener_limit), 0, || audience)
+    }
+
+    #[test]
+    fn many_mailboxes_hold_the_same_pushes_once_and_each_gets_only_its_own() {
+        let budget = Arc::<Budget>::default();
+        let mailboxes: Vec<_> = (0..100).map(|_| Mailbox::new(budget.clone())).collect();
+        let pushes: Vec<Vec<u8>> = (0..=255).map(|n| vec![n; if n % 100 == 0 { 70_000 } else { 700 }]).collect();
+        // The first mailboxes miss a push here and there, so that the copies go to different ones.
+        let gets = |mailbox: usize, push: usize| mailbox > 9 || !push.is_multiple_of(mailbox + 2);
+        for (number, bytes) in pushes.iter().enumerate() {
+            let mut push = push_of(bytes, NO_LIMIT);
+            for (_, mailbox) in mailboxes.iter().enumerate().filter(|(mailbox, _)| gets(*mailbox, number)) {
+                mailbox.post(&mut push, 0, || Audience::Listener);
+            }
+        }
+        assert!(budget.push_pages.bytes() < (1 + COPY_COUNT_MAX) * pushes.concat().len());
+        for (number, mailbox) in mailboxes.iter().enumerate() {
+            assert!(mailbox.memory_bytes() >= mailbox.bytes());
+            let mut reply = Reply::new(Protocol::Resp2);
+            mailbox.take(&mut reply, usize::MAX);
+            let own = pushes.iter().enumerate().filter(|(push, _)| gets(number, *push));
+            assert!(reply.buffer().iter().eq(own.flat_map(|(_, bytes)| bytes)), "mailbox {number}");
+            assert_eq!(mailbox.queue.lock().pinned_bytes, 0);
+        }
+        assert_eq!(budget.push_pages.bytes(), 0);
     }
 
     #[test]
     fn pushes_leave_whole_and_in_order_and_only_the_first_wakes() {
-        let node_bytes = Arc::new(AtomicUsize::new(0));
-        let mailbox = Mailbox::new(node_bytes.clone());
+        let budget = Arc::<Budget>::default();
+        let mailbox = Mailbox::new(budget.clone());
         let pushes: Vec<Vec<u8>> = (0..=255).map(|n| vec![n; if n % 100 == 0 { 70_000 } else { 700 }]).collect();
         let posted: Vec<Posted> =
             pushes.iter().map(|push| post(&mailbox, push, NO_LIMIT, Audience::Listener)).collect();
@@ -335,17 +430,17 @@ mod tests {
             assert_ne!(all.get(reply.len()), reply.buffer().last(), "a push was cut");
         }
         assert_eq!(reply.buffer()[..], all);
-        assert_eq!(node_bytes.load(Ordering::Relaxed), 0);
+        assert_eq!(budget.push_pages.bytes(), 0);
     }
 
     #[test]
     fn the_hard_limit_closes_the_mailbox_and_frees_its_memory() {
-        let node_bytes = Arc::new(AtomicUsize::new(0));
-        let mailbox = Mailbox::new(node_bytes.clone());
+        let budget = Arc::<Budget>::default();
+        let mailbox = Mailbox::new(budget.clone());
         let limit = BufferLimit { hard_bytes: 5000, ..NO_LIMIT };
         let posted = [(); 4].map(|()| post(&mailbox, &[0; 2000], limit, Audience::Listener));
         assert_eq!(posted, [Posted::First, Posted::Queued, Posted::Overflowed, Posted::Ignored]);
-        assert_eq!((mailbox.bytes(), node_bytes.load(Ordering::Relaxed), mailbox.has_overflowed()), (0, 0, true));
+        assert_eq!((mailbox.bytes(), budget.push_pages.bytes(), mailbox.has_overflowed()), (0, 0, true));
     }
 
     #[test]
@@ -362,10 +457,11 @@ mod tests {
 
     #[test]
     fn a_crowded_node_closes_only_the_mailboxes_that_are_behind() {
-        let mailbox = Mailbox::new(Arc::new(AtomicUsize::new(NODE_BYTES_MAX)));
+        let mailbox = Mailbox::new(Arc::default());
+        mailbox.budget.push_pages.add_bytes(NODE_BYTES_MAX);
         let large = vec![0; CROWDED_BYTES_MAX + 1];
         assert_eq!(post(&mailbox, &large, NO_LIMIT, Audience::Listener), Posted::First);
-        assert_eq!(post(&mailbox, b"x", NO_LIMIT, Audience::Listener), Posted::Overflowed);
+        assert_eq!(post(&mailbox, &large, NO_LIMIT, Audience::Listener), Posted::Overflowed);
     }
 
     #[test]

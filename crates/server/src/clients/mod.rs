@@ -3,7 +3,7 @@
 //! | file | holds |
 //! |---|---|
 //! | `client`, `ids` | one client, the registry of all clients, and how they are numbered |
-//! | `mailbox` | the pushes that wait for a client |
+//! | `mailbox`, `push_pages` | the pushes that wait for a client, and the memory that clients share for them |
 //! | `budget` | `maxmemory-clients`: the limit on the buffers of all clients |
 //! | `reply_limits` | what bounds the size of a reply |
 //! | `pause` | CLIENT PAUSE |
@@ -16,6 +16,7 @@ mod client;
 mod ids;
 mod mailbox;
 mod pause;
+mod push_pages;
 mod reply_limits;
 mod watched_keys;
 
@@ -26,7 +27,7 @@ pub(crate) use budget::{
 };
 pub use client::{CLIENT_TEXT_BYTES_MAX, Client, ClientFilter, ClientNames, Clients, Signal, Unblocked};
 pub use ids::{ClientIds, node_of_client};
-pub use mailbox::{Mailbox, Push};
+pub use mailbox::{Mailbox, Push, fan_out_bytes_max};
 pub use pause::{Pause, Paused};
 pub use reply_limits::ReplyLimits;
 pub(crate) use watched_keys::WatchedKeys;

@@ -150,10 +150,10 @@ pub fn check_message(channel: &[u8], message: &[u8]) -> Result<(), PubsubError> 
 
 impl Burst {
     /// Counts one message, and lets other tasks run if the burst is long enough.
-    pub async fn count(&mut self, channel: &[u8], messaging: &Messaging<'_>) {
+    pub async fn count(&mut self, channel: &[u8], message: &[u8], messaging: &Messaging<'_>) {
         messaging.clients.budget.wait_to_push().await;
         self.message_count += 1;
-        if self.message_count * RELAY_BURST_DIVISOR > messaging.subscriptions.burst_max(channel.len()) {
+        if self.message_count * RELAY_BURST_DIVISOR > messaging.burst_max(channel, message) {
             self.message_count = 0;
             tokio::task::yield_now().await;
         }

@@ -9,7 +9,7 @@ use crate::pubsub::feeds::{Relay, RemoteListeners};
 use crate::pubsub::monitors::Monitors;
 use crate::pubsub::numbers::{CutOff, SentNumbers};
 use crate::pubsub::seen_messages::SeenMessages;
-use crate::pubsub::subscriptions::Subscriptions;
+use crate::pubsub::subscriptions::{MessageSize, Subscriptions};
 use crate::pubsub::tracker::Tracker;
 
 /// The service that delivers pushes: messages, invalidations and MONITOR lines.
@@ -33,6 +33,13 @@ impl Messaging<'_> {
         self.await_receipts(publisher).await?;
         self.clients.budget.wait_to_push().await;
         Ok(())
+    }
+
+    /// How many messages like this one a task may deliver before it lets other tasks run, and waits for the readers if
+    /// the mailboxes are full.
+    pub(crate) fn burst_max(&self, channel: &[u8], message: &[u8]) -> usize {
+        let size = MessageSize { channel_bytes: channel.len(), message_bytes: message.len() };
+        self.subscriptions.burst_max(size, self.clients.budget.burst_bytes_max())
     }
 
     /// A feed whose echoes are later than this counts as interrupted.

@@ -84,7 +84,7 @@ async fn receive(
         if let Some((stamp, (kind, channel, message))) = stamp.zip(decode(body)) {
             numbers.take_message(stamp, messaging);
             deliver_once(id, messaging, kind, channel, message);
-            burst.count(channel, messaging).await;
+            burst.count(channel, message, messaging).await;
         } else if let Some(tally) = Tally::decode(body) {
             numbers.take_tally(tally, messaging);
         } else if let Some(receipt) = Receipt::decode(body) {

@@ -24,7 +24,7 @@ use kvorum_runtime::metrics::PubsubMetrics;
 use parking_lot::{RwLock, RwLockWriteGuard};
 use smallvec::SmallVec;
 
-use crate::clients::{Client, Push, Signal};
+use crate::clients::{Client, Push, Signal, fan_out_bytes_max};
 use crate::pubsub::events::may_match_events;
 use crate::pubsub::feeds::{Relay, RemoteListeners};
 
@@ -56,6 +56,12 @@ pub struct Subscriptions {
     parameters: Arc<ConfigTable>,
     remote: Arc<RemoteListeners>,
     pub metrics: PubsubMetrics,
+}
+
+#[derive(Debug, Clone, Copy)]
+pub struct MessageSize {
+    pub channel_bytes: usize,
+    pub message_bytes: usize,
 }
 
 /// A position in the list of all names with subscribers. The default is its start.
@@ -276,12 +282,17 @@ impl Subscriptions {
         }
     }
 
-    /// How many messages to channels with names of this length a task may deliver before it lets other tasks run.
-    pub fn burst_max(&self, channel_bytes: usize) -> usize {
+    /// How many messages of this size a task may deliver before it lets other tasks run, and how many fit into
+    /// `bytes_max` of the mailboxes' memory.
+    pub fn burst_max(&self, MessageSize { channel_bytes, message_bytes }: MessageSize, bytes_max: usize) -> usize {
         let remote_bytes = self.remote.sum(|counts| counts.pattern_bytes());
         let registry = self.registry.read();
         let steps_max = (registry.pattern_bytes + remote_bytes).saturating_mul(channel_bytes + STEPS_PER_DELIVERY);
-        BURST_DELIVERIES_MAX / (1 + registry.by_client.len() + steps_max / STEPS_PER_DELIVERY)
+        let by_time = BURST_DELIVERIES_MAX / (1 + registry.by_client.len() + steps_max / STEPS_PER_DELIVERY);
+        // A push names its pattern, so each pattern that matches has a push of its own.
+        let push_count = 1 + registry.by_name[SubscriptionKind::Pattern as usize].len();
+        let bytes = fan_out_bytes_max(channel_bytes + message_bytes, push_count, registry.by_client.len());
+        by_time.min(bytes_max / bytes)
     }
 
     /// The next of this node's names that match, up to the one that reaches `bytes_max`.

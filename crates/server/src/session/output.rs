@@ -144,14 +144,48 @@ impl<'a> Output<'a> {
     /// replies.
     pub fn take_some_pushes(&mut self, client: &Client) {
         if self.waiting.is_empty() {
-            if let Some(large) = client.mailbox.take_until_large(&mut self.reply, PART_BYTES) {
-                self.keep_reply();
-                self.waiting_bytes += large.len();
-                self.waiting.push_back(Part::Shared(large));
-            }
+            self.take_part_of_pushes();
             if !client.mailbox.is_empty() {
                 client.announce_pushes();
             }
+        }
+    }
+
+    /// Whether [`Self::take_pushes`] would copy more than a part.
+    #[inline]
+    pub fn has_many_pushes(&self) -> bool {
+        !self.client.mailbox.is_empty() && self.client.mailbox.bytes() > self.push_part_bytes()
+    }
+
+    /// Sends the pushes that have arrived, a part at a time and within the limits of the output, until less than a part
+    /// of them is left. § Call this only between two replies. Cancel-safe.
+    pub async fn send_many_pushes(&mut self, bytes_max: usize) -> io::Result<()> {
+        let mut left_bytes = self.client.mailbox.bytes();
+        while left_bytes > 0 && self.has_many_pushes() {
+            left_bytes = left_bytes.saturating_sub(self.take_part_of_pushes());
+            self.send_down_to(bytes_max).await?;
+        }
+        Ok(())
+    }
+
+    /// Returns how many bytes it has taken. A large push is not copied.
+    fn take_part_of_pushes(&mut self) -> usize {
+        let part_bytes = self.push_part_bytes();
+        let unsent_bytes = self.waiting_bytes + self.reply.len();
+        if let Some(large) = self.client.mailbox.take_until_large(&mut self.reply, part_bytes) {
+            self.keep_reply();
+            self.waiting_bytes += large.len();
+            self.waiting.push_back(Part::Shared(large));
+        }
+        self.waiting_bytes + self.reply.len() - unsent_bytes
+    }
+
+    /// How many bytes of pushes are copied out of the mailbox at a time. § The copy stays if the socket is full, and
+    /// that may happen to all clients at once.
+    fn push_part_bytes(&self) -> usize {
+        match self.account().budget().pool.unreserved_bytes_max() {
+            UNRESERVED_BYTES_MAX => PART_BYTES,
+            bytes => bytes,
         }
     }
 

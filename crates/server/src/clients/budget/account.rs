@@ -21,6 +21,7 @@ use parking_lot::Mutex;
 
 use crate::clients::budget::pool::{MemoryPool, Peak};
 use crate::clients::budget::pushes::PushHold;
+use crate::clients::push_pages::PushPages;
 
 /// Replies of at least this size must be admitted by the budget. Smaller replies never wait for it. A lower threshold
 /// lets slow readers delay ordinary replies, and a higher one lets many clients exceed the budget further.
@@ -49,8 +50,8 @@ pub struct Budget {
     pub(super) covered_bytes: AtomicUsize,
     /// The bytes of the responses that are queued on connections to peers; see `responses.rs`.
     pub(super) response_bytes: Arc<AtomicUsize>,
-    /// Mailboxes keep their own sum; see `Mailbox::new`.
-    pub mailbox_bytes: Arc<AtomicUsize>,
+    /// The mailboxes' memory, which has its own sum.
+    pub(in crate::clients) push_pages: Arc<PushPages>,
     pub(super) push_hold: PushHold,
     /// The number of clients whose unsent replies refer to each value.
     pins: Mutex<HashMap<Extent, usize>>,
@@ -152,7 +153,7 @@ impl Budget {
     }
 
     pub fn bytes(&self) -> usize {
-        self.bytes.load(Relaxed) + self.mailbox_bytes.load(Relaxed)
+        self.bytes.load(Relaxed) + self.push_pages.bytes()
     }
 
     /// The clients' bytes that the ledger does not know of otherwise. This excludes stored values, and the request

@@ -99,7 +99,7 @@ impl Eviction {
         let bytes = budget.bytes() + budget.wanted_bytes.load(Relaxed);
         let bytes_max = budget.bytes_max();
         let is_crowded = bytes > bytes_max / 2 || ((is_short || budget.pool.is_tight()) && bytes + reserved_bytes > 0);
-        self.observe(if is_crowded { clients.with_stand_ins() } else { Vec::new() }, now);
+        self.observe(if is_crowded { clients.with_stand_ins() } else { Vec::new() }, budget.push_pages.bytes(), now);
         self.holders.iter_mut().for_each(|holder| holder.note_pace(now));
         if is_short {
             self.close_stalled(balance, now, clients, stats);
@@ -172,15 +172,18 @@ impl Eviction {
     }
 
     /// Replaces the holders by those among `clients`. A client that held memory before keeps its deadline.
-    fn observe(&mut self, clients: Vec<Arc<Client>>, now: Instant) {
+    fn observe(&mut self, clients: Vec<Arc<Client>>, push_bytes: usize, now: Instant) {
         let mut known = HashMap::new();
         for Holder { client, since, deadline, paced, .. } in self.holders.drain(..) {
             client.account.has_priority.store(false, Relaxed);
             client.account.is_exempt.store(false, Relaxed);
             known.insert(Arc::as_ptr(&client), (since, deadline, paced));
         }
-        for client in clients {
-            let bytes = client.account.bytes() + client.mailbox.bytes();
+        // Mailboxes share their pages, so each is charged its part of the memory that all of them take.
+        let pinned: Vec<usize> = clients.iter().map(|client| client.mailbox.memory_bytes()).collect();
+        let own_part = (push_bytes as f64 / pinned.iter().sum::<usize>() as f64).min(1.0);
+        for (client, pinned_bytes) in clients.into_iter().zip(pinned) {
+            let bytes = client.account.bytes() + (pinned_bytes as f64 * own_part).ceil() as usize;
             if bytes + client.account.reserved_bytes.load(Relaxed) > 0 {
                 let (since, deadline, paced) = known.remove(&Arc::as_ptr(&client)).unwrap_or((now, now + GRACE, now));
                 let moved_bytes = client.account.moved_bytes.swap(0, Relaxed);
@@ -231,8 +234,11 @@ impl Holder {
         self.paced = if self.awaits_node() { now } else { now.min(self.paced + earned) };
     }
 
+    /// § Pushes that wait although their client's socket is not full are the node's own backlog.
     fn awaits_node(&self) -> bool {
-        self.is_parked() || (self.client.account.is(Activity::Served) && !self.client.is_blocked())
+        let account = &self.client.account;
+        let holds_only_pushes = account.bytes() + account.reserved_bytes.load(Relaxed) == 0;
+        self.is_parked() || holds_only_pushes || (account.is(Activity::Served) && !self.client.is_blocked())
     }
 
     fn is_parked(&self) -> bool {

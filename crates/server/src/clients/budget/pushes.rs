@@ -39,9 +39,15 @@ impl Budget {
     #[inline]
     pub(crate) fn holds_pushes(&self) -> bool {
         let share_bytes = self.pool.share_bytes();
-        self.mailbox_bytes.load(Relaxed) > share_bytes / MAILBOX_PART
+        self.push_pages.bytes() > share_bytes / MAILBOX_PART
             && self.bytes() > share_bytes
             && self.push_hold.is_allowed.load(Relaxed)
+    }
+
+    /// The most memory that one task's deliveries may take before it looks at [`Self::holds_pushes`].
+    #[inline]
+    pub(crate) fn burst_bytes_max(&self) -> usize {
+        self.pool.share_bytes() / MAILBOX_PART
     }
 
     /// Waits while [`Self::holds_pushes`]. The wait has a bound of its own, since a stopping node has no reviews.

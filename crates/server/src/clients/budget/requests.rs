@@ -162,6 +162,7 @@ impl<'a> RequestReservation<'a> {
                 return false;
             }
         }
+        self.reservation.await_log(need.purpose == Use::Write);
         self.publish();
         true
     }
@@ -181,6 +182,7 @@ impl<'a> RequestReservation<'a> {
         if queued_bytes == 0 {
             self.reservation.evict_for(0);
         }
+        self.reservation.await_log(false);
         self.queued_bytes = queued_bytes;
         self.reservation.record(queued_bytes as u64);
         // If this fails, the connection asks again before its next read.

@@ -132,7 +132,7 @@ impl Clients {
             memory: ClientMemory::default(),
             account,
             watched_keys: WatchedKeys::default(),
-            mailbox: Mailbox::within(self.budget.clone()),
+            mailbox: Mailbox::new(self.budget.clone()),
             subscriptions: Default::default(),
             listens: AtomicU8::new(0),
             created_ms: now,

@@ -86,6 +86,9 @@ impl Pipeline<'_, '_> {
         let mut deadline = Deadline::default();
         self.session.fills.leader_change_count = self.shared.local.control.routes.leader_change_count();
         while next < self.requests.len() {
+            if self.output.has_many_pushes() {
+                Box::pin(self.send_many_pushes(&mut deadline)).await?;
+            }
             self.session.refresh_permissions(&self.shared.users);
             let first = next;
             let is_excepted = self.session.has_caching_exception();
@@ -111,6 +114,9 @@ impl Pipeline<'_, '_> {
             window = if answered < collected { window.narrowed(answered) } else { window.widened() };
             if flow == Flow::Close {
                 return Ok(Flow::Close);
+            }
+            if self.output.has_many_pushes() {
+                Box::pin(self.send_many_pushes(&mut deadline)).await?;
             }
             self.output.take_pushes(&self.session.client.mailbox);
             let may_keep_replies = matches!(end, BatchEnd::Barrier { .. } | BatchEnd::Transactional);
@@ -145,6 +151,13 @@ impl Pipeline<'_, '_> {
             }
         }
         Ok(Flow::Continue)
+    }
+
+    async fn send_many_pushes(&mut self, deadline: &mut Deadline) -> io::Result<()> {
+        let paused = deadline.pause();
+        self.output.send_many_pushes(self.shared.parameters.tunables().client_output_limit).await?;
+        deadline.resume(paused);
+        Ok(())
     }
 
     /// § An error ends the connection at once, without the replies that are in the output.
@@ -337,7 +350,7 @@ impl Pipeline<'_, '_> {
 
     /// Whether a message, with `count` requests ahead of it, may be the last that is delivered before other tasks run.
     pub(super) fn must_yield_after(&self, command: NodeCommand, args: &Args<'_>, count: usize) -> bool {
-        matches!(command, NodeCommand::Publish(_)) && count >= self.shared.pubsub.burst_max(args[1].len())
+        matches!(command, NodeCommand::Publish(_)) && count >= self.shared.messaging().burst_max(&args[1], &args[2])
     }
 
     /// § A message that waits for a commit must not be overtaken by the keyspace notifications of later writes.

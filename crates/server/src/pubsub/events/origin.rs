@@ -18,13 +18,14 @@ use crate::pubsub::events::cursor::{Cursor, HOLE_TICKS_MAX};
 use crate::pubsub::events::ranges::{EventFilter, KeyEvent, Range};
 use crate::pubsub::messages::RELAY_BURST_DIVISOR;
 use crate::pubsub::messaging::Messaging;
+use crate::pubsub::subscriptions::MessageSize;
 
 /// The most memory of the ranges that wait.
 const WAITING_BYTES_MAX: usize = 16 << 20;
 /// That memory is reserved in steps of this size. Less than one step needs no reservation.
 const RESERVED_BYTES_STEP: usize = 256 << 10;
-/// The length of a channel's name that the size of a burst is computed for.
-const USUAL_CHANNEL_BYTES: usize = 64;
+/// The notification that the size of a burst is computed for.
+const USUAL_SIZE: MessageSize = MessageSize { channel_bytes: 64, message_bytes: 64 };
 
 #[derive(Debug)]
 pub struct KeyEvents {
@@ -159,7 +160,8 @@ impl Messaging<'_> {
     pub(crate) async fn deliver_events(&self) {
         while self.key_events.is_wanted() {
             self.clients.budget.wait_to_push().await;
-            let burst = self.subscriptions.burst_max(USUAL_CHANNEL_BYTES) / RELAY_BURST_DIVISOR;
+            let burst =
+                self.subscriptions.burst_max(USUAL_SIZE, self.clients.budget.burst_bytes_max()) / RELAY_BURST_DIVISOR;
             if self.key_events.order.lock().as_mut().is_none_or(|order| order.deliver_all(burst.max(1), self)) {
                 return;
             }

@@ -169,7 +169,7 @@ impl<'a> Feeds<'a> {
                 FeedItem::Interrupted => observations.push(Observation::Interrupted),
                 FeedItem::Notification { channel, message } => {
                     messaging.publish_notification(channel, message);
-                    burst.count(channel, messaging).await;
+                    burst.count(channel, message, messaging).await;
                 }
                 FeedItem::MonitorLine(line) => messaging.monitors.show_here(line),
                 FeedItem::Recount => feed.owes_recount = true,
