@@ -472,6 +472,19 @@ fn flushing_a_huge_bucket_frees_nothing_under_its_lock() {
 }
 
 #[test]
+fn a_flush_frees_no_key_and_later_writes_free_only_what_they_take() {
+    const KEY_COUNT: u64 = 20_000;
+    let keyspace = owned_keyspace();
+    let write = |index: u64| put(&keyspace, index, format!("key:{index}").as_bytes(), &[b'v'; 1000], None);
+    (1..=KEY_COUNT).for_each(write);
+    KeySlot::all().for_each(|key_slot| keyspace.flush(key_slot, at(KEY_COUNT + 1)));
+    assert_eq!(keyspace.context.graveyard.waiting_count(), KEY_COUNT);
+    (2..1002).for_each(|number| write(KEY_COUNT + number));
+    let freed_count = keyspace.context.graveyard.freed_count();
+    assert!((900..1100).contains(&freed_count), "{freed_count} keys are freed");
+}
+
+#[test]
 fn a_scan_that_goes_on_under_another_hash_function_misses_no_key() {
     let keys: BTreeSet<Vec<u8>> = (0..3000).map(tagged).collect();
     let [first, second] = [1, 2].map(|secret| {

@@ -391,3 +391,22 @@ fn a_transaction_of_any_size_is_applied_whole_and_answered_in_order() {
         assert_eq!(say(client, "MGET n0 n1"), format!("{sum} {sum}"));
     }
 }
+
+#[test]
+#[ignore = "long"]
+fn a_flush_is_answered_before_its_keys_are_freed() {
+    let cluster = Cluster::start(1, &["--cache", "1gb"]);
+    let client = &mut connect(&cluster.nodes[0]);
+    for flush in ["FLUSHALL ASYNC", "FLUSHDB"] {
+        // A slow test may look only when the background task has finished.
+        let leaves_keys_to_free = (0..5).any(|_| {
+            for thousand in 0..100 {
+                let pairs: String = (0..1000).map(|key| format!(" {thousand}:{key} v")).collect();
+                assert_eq!(say(client, &format!("MSET{pairs}")), "OK");
+            }
+            !say(client, &format!("{flush} ; INFO memory")).contains("lazyfree_pending_objects:0")
+        });
+        assert!(leaves_keys_to_free, "{flush} has freed all keys while other clients waited");
+        eventually(WAIT, || "the keys are freed".to_owned(), || say(client, "INFO").contains("pending_objects:0"));
+    }
+}

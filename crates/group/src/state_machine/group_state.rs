@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU8, AtomicU16, AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
-use kvorum_keyspace::{Change, Keyspace};
+use kvorum_keyspace::{Change, HashSecret, Keyspace};
 use kvorum_protocol::slot::Slot;
 use kvorum_raft::batch::Origin;
 use kvorum_raft::log::ReplicaMarks;
@@ -15,6 +15,7 @@ use kvorum_runtime::clock::{AtomicCalibration, Boottime, GroupClock, LastStamp, 
 use kvorum_runtime::collections::SortedMap;
 use kvorum_runtime::feature::FLOOR_LEVEL;
 use kvorum_runtime::metrics::GroupMetrics;
+use kvorum_runtime::task;
 use kvorum_topology::{DiskSpace, GroupId, LinkStatus, ReplicaId};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, Semaphore, watch};
@@ -31,6 +32,9 @@ use crate::state_machine::pause::PauseCell;
 use crate::state_machine::proposers::Proposers;
 use crate::state_machine::refill::Refilled;
 use crate::state_machine::slots::SlotTable;
+
+/// A larger keyspace is freed on another thread.
+const FREED_IN_PLACE_BYTES_MAX: u64 = 4 << 20;
 
 pub struct GroupState {
     pub id: GroupId,
@@ -430,6 +434,16 @@ impl Moved {
         let turn = next.map_or(now, |next| next.max(now));
         *next = Some(turn + takes);
         turn
+    }
+}
+
+impl Drop for GroupState {
+    /// § Freeing millions of keys takes seconds, and the last holder of a stopped replica may be a client's task.
+    fn drop(&mut self) {
+        let bytes = self.keyspace.bytes() + self.keyspace.moving_bytes();
+        if bytes > FREED_IN_PLACE_BYTES_MAX || self.keyspace.has_much_garbage() {
+            task::drop_elsewhere(std::mem::replace(&mut self.keyspace, Keyspace::new(HashSecret([0; 4]))));
+        }
     }
 }
 

@@ -3,9 +3,12 @@
 //! § Nothing large is freed under a bucket's lock, and a delete frees nothing huge in one go: unmapping 512 MB takes
 //! milliseconds, and freeing millions of keys takes seconds.
 //!
-//! § Freeing keeps pace with writing. While the graveyard holds more than [`GARBAGE_BYTES_MAX`], every op frees at
-//! least as much as it has allocated. So data and garbage together never exceed the data's own peak by more than that
+//! § Freeing keeps pace with writing. While the graveyard holds more than [`GARBAGE_BYTES_MAX`], the ops free at least
+//! as much as they have allocated. So data and garbage together never exceed the data's own peak by more than that
 //! bound, even in a replay, where no background task runs.
+//!
+//! § The ops free at most one step more than that. Otherwise a flush, which changes every bucket, or the small writes
+//! behind it would free millions of keys while other clients wait.
 //!
 //! The meter counts as freed what waits here, within that bound, and what another holder keeps (`versions.rs`).
 
@@ -42,6 +45,8 @@ struct Graves {
     trees: Vec<Tree>,
     /// The total size of `tables` and `trees`.
     bytes: usize,
+    /// What the ops have yet to free for their allocations. It is negative if their last step has freed more.
+    owed_bytes: i64,
     /// How many values, and keys of sub-tables, have been taken out to be freed.
     freed_count: u64,
 }
@@ -83,27 +88,28 @@ impl Graveyard {
     /// Frees garbage in step with an op that has changed the size of the data by `growth_bytes`. The caller holds no
     /// bucket's lock.
     pub fn keep_pace(&self, growth_bytes: i64) {
-        // The values that the op has discarded are not counted yet.
-        let goal = self.bytes().saturating_add_signed(-growth_bytes as isize).max(GARBAGE_BYTES_MAX);
-        self.free_step();
-        while self.bytes() > goal {
-            self.free_step();
+        let kept_bytes = self.free_values();
+        // A flush has shrunk the data by what it has buried, and has freed nothing.
+        let mut owed_bytes = (growth_bytes + kept_bytes as i64).max(0);
+        while self.edit(|graves| graves.owes_after(owed_bytes)) {
+            owed_bytes = -(self.free_table_or_tree() as i64);
         }
     }
 
     /// Frees all single values, and one sub-table or a few megabytes of a tree. The caller holds no bucket's lock.
     pub fn free_step(&self) {
-        let (values, tree, table) = self.edit(|graves| {
-            let tree = graves.trees.pop();
-            let (table, table_bytes) = if tree.is_none() { graves.tables.pop().unzip() } else { (None, None) };
-            graves.bytes -= tree.as_ref().map_or(0, Tree::memory_bytes) + table_bytes.unwrap_or(0);
-            graves.freed_count += (graves.values.len() + table.as_ref().map_or(0, |table| table.len())) as u64;
-            (std::mem::take(&mut graves.values), tree, table)
+        self.free_values();
+        self.free_table_or_tree();
+    }
+
+    /// Returns the size of the values' large trees, which are kept for later steps.
+    fn free_values(&self) -> usize {
+        let values = self.edit(|graves| {
+            graves.freed_count += graves.values.len() as u64;
+            std::mem::take(&mut graves.values)
         });
-        let is_large = |tree: &Tree| tree.memory_bytes() > TREE_BYTES_AT_ONCE;
         let unfreed_bytes = |tree: &Tree| if is_large(tree) { tree.memory_bytes() } else { tree.shared_bytes() };
-        let records = table.and_then(Arc::into_inner).into_iter().flat_map(SubTable::into_records);
-        let mut trees = tree.filter(is_large).map_or_else(Vec::new, Tree::into_subtrees);
+        let mut trees = Vec::new();
         for value in values {
             meter::note_unfreed(value.unfreed_bytes());
             if let Some(collection) = value.into_collection() {
@@ -111,15 +117,44 @@ impl Graveyard {
                 trees.extend(collection.into_parts().filter(is_large));
             }
         }
+        self.keep(trees)
+    }
+
+    /// Returns by how much the garbage has shrunk.
+    fn free_table_or_tree(&self) -> usize {
+        let (tree, table, bytes) = self.edit(|graves| {
+            let tree = graves.trees.pop();
+            let (table, table_bytes) = if tree.is_none() { graves.tables.pop().unzip() } else { (None, None) };
+            let bytes = tree.as_ref().map_or(0, Tree::memory_bytes) + table_bytes.unwrap_or(0);
+            graves.bytes -= bytes;
+            graves.freed_count += table.as_ref().map_or(0, |table| table.len()) as u64;
+            (tree, table, bytes)
+        });
+        let records = table.and_then(Arc::into_inner).into_iter().flat_map(SubTable::into_records);
+        let mut trees = tree.filter(is_large).map_or_else(Vec::new, Tree::into_subtrees);
+        // A sub-table may have a thousand collections, each of which is just small enough to be freed at once.
+        let mut seen_bytes = 0;
         for collection in records.map(Record::discard).filter_map(Discarded::into_collection) {
-            trees.extend(collection.into_parts().filter(is_large));
+            for tree in collection.into_parts() {
+                seen_bytes += tree.memory_bytes();
+                if seen_bytes > TREE_BYTES_AT_ONCE {
+                    trees.push(tree);
+                }
+            }
         }
+        bytes.saturating_sub(self.keep(trees))
+    }
+
+    /// Keeps trees for later steps, and returns their size.
+    fn keep(&self, trees: Vec<Tree>) -> usize {
+        let bytes = trees.iter().map(Tree::memory_bytes).sum();
         if !trees.is_empty() {
             self.edit(|graves| {
-                graves.bytes += trees.iter().map(Tree::memory_bytes).sum::<usize>();
+                graves.bytes += bytes;
                 graves.trees.extend(trees);
             });
         }
+        bytes
     }
 
     pub fn waiting_count(&self) -> u64 {
@@ -148,4 +183,16 @@ impl Graveyard {
         self.is_occupied.store(!is_empty, Relaxed);
         result
     }
+}
+
+impl Graves {
+    /// Adds `bytes` to what the ops owe, and returns whether they have to free some garbage now.
+    fn owes_after(&mut self, bytes: i64) -> bool {
+        self.owed_bytes = if self.bytes > GARBAGE_BYTES_MAX { self.owed_bytes + bytes } else { 0 };
+        self.owed_bytes > 0
+    }
+}
+
+fn is_large(tree: &Tree) -> bool {
+    tree.memory_bytes() > TREE_BYTES_AT_ONCE
 }
