@@ -1,9 +1,11 @@
-//! Large values give their memory back when they leave a full cache.
+//! A full cache takes large values at any node, and gets their memory back when they leave.
 
 use crate::harness::cgroup::{check_within_limit, start_limited};
 use crate::harness::flags::PLAIN;
 use crate::harness::queries::call;
+use crate::harness::requests::connect;
 use crate::harness::spilling::figure;
+use crate::harness::standby::write_mib;
 use crate::harness::{LONG_WAIT, eventually};
 
 #[test]
@@ -30,4 +32,28 @@ fn neither_the_other_values_of_an_mset_nor_the_log_keep_a_removed_value() {
         assert_eq!(call(node, &["SET", "large", &"v".repeat(mib << 20)]), "OK", "{mib} MiB");
     }
     check_within_limit(node);
+}
+
+#[test]
+#[ignore = "long"]
+fn a_full_cache_stores_the_large_values_of_several_clients_at_each_node() {
+    const LIMIT_MIB: u64 = 256;
+    let mut cluster = start_limited(3, LIMIT_MIB, &["--cache", "auto"]);
+    let leader = cluster.leader_of("k");
+    let value = &"v".repeat(8_000_000);
+    // In the last round the leader has such clients too.
+    for (round, first_distance) in [1, 1, 1, 0].into_iter().enumerate() {
+        write_mib(&cluster.nodes[leader], 0..LIMIT_MIB * 3 / 4);
+        let nodes = (first_distance..3).map(|distance| &cluster.nodes[(leader + distance) % 3]);
+        std::thread::scope(|scope| {
+            for (number, mut client) in nodes.flat_map(|node| [node; 3]).map(connect).enumerate() {
+                scope.spawn(move || {
+                    for key in (0..8).map(|write| format!("large:{round}:{number}:{write}")) {
+                        assert_eq!(client.call(&["SET", &key, value]).expect("answers").text(), "OK", "{key}");
+                    }
+                });
+            }
+        });
+    }
+    cluster.nodes.iter_mut().for_each(check_within_limit);
 }

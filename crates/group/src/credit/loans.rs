@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use kvorum_runtime::ledger::{Ledger, Part, Reservation};
+use kvorum_runtime::ledger::{Ledger, Part, Reservation, signed};
 use kvorum_topology::{GroupId, NodeId};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
@@ -25,13 +25,19 @@ pub struct Application {
 }
 
 #[derive(Debug, Default)]
-pub(crate) struct Loans(Vec<Lent>);
+pub(crate) struct Loans {
+    lent: Vec<Lent>,
+    /// Makes a cache evict for this node's own requests while some loan is wanted; see [`Self::end_due`].
+    beside: Option<Reservation>,
+}
 
 #[derive(Debug)]
 struct Lent {
     borrower: (NodeId, GroupId),
     number: u64,
     reservation: Reservation,
+    /// The free memory that the leader's waiting write needs.
+    wanted_bytes: u64,
     named: Instant,
     /// The leader's applied index when it ended the loan. § The leader applies a write before its followers do, so the
     /// loan lasts until this replica has applied as far.
@@ -43,25 +49,46 @@ impl Loans {
     /// Returns whether the loan is granted.
     pub fn hear(&mut self, borrower: (NodeId, GroupId), application: Application, ledger: &Arc<Ledger>) -> bool {
         let Application { applied_index, number, bytes, wanted_bytes } = application;
-        for earlier in self.0.iter_mut().filter(|lent| lent.borrower == borrower && lent.number != number) {
+        for earlier in self.lent.iter_mut().filter(|lent| lent.borrower == borrower && lent.number != number) {
             earlier.ends_at_index.get_or_insert(applied_index);
             earlier.reservation.evict_for(0);
+            earlier.wanted_bytes = 0;
         }
-        let known = self.0.extract_if(.., |lent| (lent.borrower, lent.number) == (borrower, number)).next();
-        debug_assert!(self.0.iter().all(|lent| (lent.borrower, lent.number) != (borrower, number)), "lent twice");
+        let known = self.lent.extract_if(.., |lent| (lent.borrower, lent.number) == (borrower, number)).next();
+        debug_assert!(self.lent.iter().all(|lent| (lent.borrower, lent.number) != (borrower, number)), "lent twice");
         let mut reservation = known.map_or_else(|| Reservation::new(ledger, Part::Writes), |lent| lent.reservation);
         reservation.evict_for(wanted_bytes);
         let is_granted = reservation.try_resize(bytes);
         if bytes > 0 || wanted_bytes > 0 {
-            self.0.push(Lent { borrower, number, reservation, named: Instant::now(), ends_at_index: None });
+            self.lent.push(Lent {
+                borrower,
+                number,
+                reservation,
+                wanted_bytes,
+                named: Instant::now(),
+                ends_at_index: None,
+            });
         }
         is_granted
     }
 
-    pub fn end_due(&mut self, applied_index: &dyn Fn(GroupId) -> u64) {
-        self.0.retain(|Lent { borrower: (_, group), named, ends_at_index, .. }| {
+    /// Ends the loans that are over, and has a cache evict enough for those that lack memory.
+    ///
+    /// § This node's clients may have sent the very writes that wait, and their requests keep their memory until those
+    /// are logged. So a loan that lacks memory needs it beside those requests, or both would wait for their deadlines.
+    pub fn end_due(&mut self, applied_index: &dyn Fn(GroupId) -> u64, ledger: &Arc<Ledger>) {
+        self.lent.retain(|Lent { borrower: (_, group), named, ends_at_index, .. }| {
             named.elapsed() < AGE_MAX && ends_at_index.is_none_or(|index| applied_index(*group) < index)
         });
+        let Some(wanted_bytes @ 1..) = self.lent.iter().map(|lent| lent.wanted_bytes).max() else {
+            self.beside = None;
+            return;
+        };
+        let balance = ledger.balance();
+        if self.beside.is_some() || signed(wanted_bytes) > balance.free_bytes {
+            let beside = self.beside.get_or_insert_with(|| Reservation::new(ledger, Part::Writes));
+            beside.evict_for(balance.unevicted_bytes);
+        }
     }
 }
 
@@ -78,11 +105,11 @@ mod tests {
         assert!(loans.hear(first, large, &ledger) && loans.hear(first, large, &ledger));
         loans.hear(first, Application { applied_index: 8, ..Application::default() }, &ledger);
         for (applied_index, is_free) in [(7, false), (8, true)] {
-            loans.end_due(&|_| applied_index);
+            loans.end_due(&|_| applied_index, &ledger);
             assert_eq!(loans.hear(second, large, &ledger), is_free);
         }
         tokio::time::advance(AGE_MAX).await;
-        loans.end_due(&|_| 0);
+        loans.end_due(&|_| 0, &ledger);
         assert!(loans.hear(first, large, &ledger));
     }
 }

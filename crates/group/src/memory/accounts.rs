@@ -168,7 +168,7 @@ impl MemoryAccounts {
                 groups.push((*group, books.loans.hear((leader, *group), *application, &self.ledger)));
             }
         }
-        books.end_loans();
+        books.end_loans(&self.ledger);
         Offer { spare: self.weigh(&books).0, groups }
     }
 
@@ -383,7 +383,7 @@ impl MemoryAccounts {
         for (account, _) in books.accounts.values() {
             account.state.keyspace.set_evict_only(&list);
         }
-        books.end_loans();
+        books.end_loans(&self.ledger);
         let spare_bytes = Headroom::local(self.weigh(&books).0).credit_bytes();
         let spares_strings = self.spares_strings(&books);
         books.accounts.values().for_each(|(account, _)| account.state.keyspace.set_spares_strings(spares_strings));

@@ -38,6 +38,9 @@ pub struct Balance {
     pub free_bytes: i64,
     /// The memory that waiting writes need in addition to the data; see `Reservation::evict_for`.
     pub wanted_bytes: u64,
+    /// The memory of write requests that have found it free, and so are no part of `wanted_bytes`. They keep it until
+    /// their writes are logged, so a write that lacks memory cannot wait for them.
+    pub unevicted_bytes: u64,
     /// The sum of the reservations of each part, in the order of `Part::ALL`.
     pub part_bytes: [u64; Part::ALL.len()],
 }

@@ -59,6 +59,7 @@ pub(super) struct Books {
     /// Memory that has come into use since the last measurement.
     unmeasured_bytes: u64,
     wanted_bytes: u64,
+    unevicted_bytes: u64,
     pub connection_count: u64,
     pub replicas: ReplicaCounts,
     lasting: Lasting,
@@ -195,6 +196,7 @@ impl Books {
         change(&mut self.part_bytes[part as usize], |held| held.bytes);
         change(&mut self.promised_bytes, |held| held.promised_bytes);
         change(&mut self.wanted_bytes, |held| held.wanted_bytes);
+        change(&mut self.unevicted_bytes, Held::unevicted_bytes);
         // Bytes that are no longer promised may have been used, and their pages may still be resident. They count as
         // used until the next measurement.
         let used_bytes = before.promised_bytes + after.bytes.saturating_sub(before.bytes);
@@ -202,7 +204,7 @@ impl Books {
     }
 
     pub fn balance(&self) -> Balance {
-        let Self { limit_bytes, data_bytes, part_bytes, wanted_bytes, spilled, .. } = *self;
+        let Self { limit_bytes, data_bytes, part_bytes, wanted_bytes, unevicted_bytes, spilled, .. } = *self;
         let reserve_bytes = reserve_bytes(limit_bytes);
         let working_bytes = self.working_bytes();
         let reserved_bytes = part_bytes.iter().sum::<u64>();
@@ -241,6 +243,7 @@ impl Books {
             fragmented_bytes: overhead_bytes.saturating_sub(lasting_bytes),
             free_bytes: signed(limit_bytes - reserve_bytes) - signed(charge_bytes.saturating_add(withheld_bytes)),
             wanted_bytes,
+            unevicted_bytes,
             part_bytes,
         }
     }
@@ -262,7 +265,7 @@ mod tests {
     }
 
     fn held(mib: u64, promised_mib: u64) -> Held {
-        Held { bytes: mib * MB, promised_bytes: promised_mib * MB, wanted_bytes: 0 }
+        Held { bytes: mib * MB, promised_bytes: promised_mib * MB, ..Held::default() }
     }
 
     #[test]

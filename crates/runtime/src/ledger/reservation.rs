@@ -39,6 +39,15 @@ pub(super) struct Held {
     pub promised_bytes: u64,
     /// The memory that a cache should free by evicting; see [`Reservation::evict_for`].
     pub wanted_bytes: u64,
+    /// See [`Reservation::await_log`].
+    pub awaits_log: bool,
+}
+
+impl Held {
+    /// See [`Balance::unevicted_bytes`].
+    pub fn unevicted_bytes(self) -> u64 {
+        if self.awaits_log { self.bytes.saturating_sub(self.wanted_bytes) } else { 0 }
+    }
 }
 
 impl Part {
@@ -112,6 +121,11 @@ impl Reservation {
     /// image would repeat until the cache is empty.
     pub fn evict_for(&mut self, bytes: u64) {
         self.book(Held { wanted_bytes: bytes, ..self.held });
+    }
+
+    /// Says whether the memory holds a request that keeps it until its write is logged.
+    pub fn await_log(&mut self, awaits_log: bool) {
+        self.book(Held { awaits_log, ..self.held });
     }
 
     fn book(&mut self, after: Held) {

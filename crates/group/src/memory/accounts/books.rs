@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use kvorum_keyspace::{Policy, Turnover};
 use kvorum_runtime::collections::SortedMap;
+use kvorum_runtime::ledger::Ledger;
 use kvorum_topology::{GroupId, NodeId};
 use tokio::time::Instant;
 
@@ -64,8 +65,9 @@ impl Books {
         self.accounts.values().map(|(account, _)| account.moving_bytes()).sum()
     }
 
-    pub(super) fn end_loans(&mut self) {
-        self.loans.end_due(&|group| self.accounts.get(&group).map_or(u64::MAX, |(account, _)| account.applied_index()));
+    pub(super) fn end_loans(&mut self, ledger: &Arc<Ledger>) {
+        let applied_index = |group| self.accounts.get(&group).map_or(u64::MAX, |(account, _)| account.applied_index());
+        self.loans.end_due(&applied_index, ledger);
     }
 
     /// Notes the present settings, and returns whether they have changed within `LIMIT_SETTLING`.
