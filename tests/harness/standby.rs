@@ -18,6 +18,8 @@ pub const ONE_COPY: u64 = 1024;
 
 /// The size of the values of [`write_mib`].
 pub const VALUE_BYTES: usize = 16 << 10;
+/// The trouble of a standby whose memory is too small for its source.
+pub const TOO_SMALL: &str = "the source's data does not fit";
 /// A source that keeps hardly any log, so that an outage of a few MiB makes its standby copy again.
 pub const FORGETFUL: &[&str] = &["--storage", "memory", "--log-bytes-max", "1mb", "--standby-log-bytes", "1kb"];
 
@@ -66,18 +68,27 @@ pub fn catch_up(standby: &Node) -> u64 {
 
 /// Like [`catch_up`], for a node whose status needs another client.
 pub fn catch_up_by(standby: &Node, read_status: &dyn Fn() -> Value) -> u64 {
+    wait_for_link(standby, read_status, |_| false)["copied_slots"].as_u64().expect("a link counts its copies")
+}
+
+/// Like [`catch_up`]. False if the standby says instead that it is too small.
+pub fn catches_up_unless_too_small(standby: &Node) -> bool {
+    let is_too_small = |link: &Value| link["trouble"].as_str().is_some_and(|text| text.contains(TOO_SMALL));
+    !is_too_small(&wait_for_link(standby, &|| status(standby), is_too_small))
+}
+
+/// Returns the link's status once it is current, or once it `ends_early`.
+fn wait_for_link(standby: &Node, read_status: &dyn Fn() -> Value, ends_early: impl Fn(&Value) -> bool) -> Value {
     let began = Instant::now();
-    let mut copied_slots = None;
+    let mut link = Value::Null;
     let what = || format!("the standby catches up: {}\n{}", read_status()["pair"], standby.log_tail());
     eventually_with_backoff(LIMIT, what, || {
         let waited_ms = began.elapsed().as_millis();
-        let status = read_status();
-        let link = &status["pair"]["link"];
-        copied_slots = link["copied_slots"].as_u64();
+        link = read_status()["pair"]["link"].clone();
         let is_fresh = link["lag_ms"].as_u64().is_some_and(|lag_ms| u128::from(lag_ms) < waited_ms);
-        is_fresh && link["state"] == "connected" && link["is_whole"] == true
+        (is_fresh && link["state"] == "connected" && link["is_whole"] == true) || ends_early(&link)
     });
-    copied_slots.expect("a link counts its copies")
+    link
 }
 
 /// Waits until the link's trouble contains `expected`.

@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
-use crate::harness::cgroup::{check_within_limit, start_limited};
+use crate::harness::cgroup::{Cgroup, check_within_limit, start_limited};
 use crate::harness::flags::{PLAIN, SMALL_FILES, SPREAD};
 use crate::harness::membership::status;
 use crate::harness::moves::place;
@@ -12,7 +12,8 @@ use crate::harness::relay::Relay;
 use crate::harness::requests::{connect, exchange};
 use crate::harness::spilling::{DIRECTORY, figure};
 use crate::harness::standby::{
-    FORGETFUL, ONE_COPY, VALUE_BYTES, catch_up, check_equal, start_standby, url_of, wait_for_trouble, write_mib,
+    FORGETFUL, ONE_COPY, TOO_SMALL, VALUE_BYTES, catch_up, check_equal, start_standby, url_of, wait_for_trouble,
+    write_mib,
 };
 use crate::harness::transfer::{fail, succeed};
 use crate::harness::{Cluster, LIMIT, Node, Reply, encode, eventually_with_backoff};
@@ -96,7 +97,7 @@ fn a_standby_keeps_its_lists_if_only_strings_would_fit_with_its_spill_disk() {
     wait_for_trouble(node, "cannot reach");
     push_mib(LIMIT_MIB / 4..2 * LIMIT_MIB);
     relay.lead_to(&source.nodes[0]);
-    wait_for_trouble(node, "more memory than a node has left");
+    wait_for_trouble(node, TOO_SMALL);
     succeed(&standby, &["cluster", "promote", "--force", "--yes"]);
     assert_eq!(say(node, "DBSIZE"), (LIMIT_MIB / 4).to_string());
 }
@@ -144,6 +145,30 @@ fn one_copy_is_enough_for_a_full_cache_that_is_written_meanwhile() {
         copy_under_writes(&source, |url| start_limited(1, LIMIT_MIB, &[&flags[..], &["--standby-of", url]].concat()));
     check_within_limit(&mut source.nodes[0]);
     check_within_limit(&mut standby.nodes[0]);
+}
+
+#[test]
+#[ignore = "long"]
+fn a_standby_with_more_groups_than_its_full_source_names_a_limit_with_which_it_catches_up() {
+    let flags = ["--maxmemory-policy", "allkeys-lru", "--appendfsync", "no"];
+    let source = start_limited(1, LIMIT_MIB, &[&flags[..], &["--groups", "2"]].concat());
+    write_mib(&source.nodes[0], 0..LIMIT_MIB);
+    let url = url_of([source.nodes[0].address()]);
+    let mut standby = Cluster::prepare(1, &[&flags[..], &["--groups", "32", "--standby-of", &url]].concat());
+    let node = &mut standby.nodes[0];
+    node.cgroup = Some(Cgroup::new(LIMIT_MIB));
+    node.start();
+    write_mib(&source.nodes[0], LIMIT_MIB..LIMIT_MIB + 16);
+    wait_for_trouble(node, TOO_SMALL);
+    let trouble = status(node)["pair"]["link"]["trouble"].as_str().unwrap().to_owned();
+    let needed_mib: u64 = trouble.split(' ').find_map(|word| word.parse().ok()).expect(&trouble);
+    assert!((LIMIT_MIB + 1..LIMIT_MIB * 3 / 2).contains(&needed_mib), "{trouble}");
+    check_within_limit(node);
+
+    node.stop();
+    node.cgroup = Some(Cgroup::new(needed_mib));
+    node.start();
+    check_equal(&source, &standby);
 }
 
 #[test]

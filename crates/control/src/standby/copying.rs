@@ -55,7 +55,7 @@ pub(super) async fn copy_wanted(
     let has_old_keys = holds_keys(writer, wanted);
     let has_whole_keys = holds_keys(writer, wanted.without(&state.missing_slots()));
     let reason = reason_of_copy(state);
-    let sizes = SourceSizes::ask(source).await?;
+    let sizes = SourceSizes::ask(source, writer).await?;
     if has_whole_keys {
         sizes.check_capacity(writer, wanted, 0).await?;
     }
@@ -164,7 +164,7 @@ async fn load(
 async fn await_smaller(planned_bytes: u64, source: &mut Source, writer: &Writer) {
     loop {
         tokio::time::sleep(HELD_MAX).await;
-        if SourceSizes::ask(source).await.is_ok_and(|sizes| sizes.would_relieve(writer, planned_bytes)) {
+        if SourceSizes::ask(source, writer).await.is_ok_and(|sizes| sizes.would_relieve(writer, planned_bytes)) {
             return tracing::warn!("a copy lacks memory and has shrunk at the source, so it is taken again");
         }
     }

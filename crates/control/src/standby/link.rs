@@ -45,7 +45,7 @@ struct Link<'a> {
     retry_pause: Duration,
     copy_pause: Duration,
     next_copy: Instant,
-    copy_trouble: Option<String>,
+    copy_trouble: Option<(LinkState, String)>,
     /// Since when the next entries have lacked memory, at the source or on the standby.
     held_since: Option<Instant>,
     /// The last attempt has ended because the standby lacked memory, and no round has followed yet.
@@ -85,8 +85,8 @@ impl<'a> Link<'a> {
             if !self.group.leads() || !self.source.is_current() {
                 return;
             }
-            let state = if matches!(error, LinkError::Halted(_)) { LinkState::Stopped } else { LinkState::Connecting };
-            self.report(state, Some(error.to_string()));
+            let (state, trouble) = self.describe(&error);
+            self.report(state, Some(trouble));
             self.site.pause(self.retry_pause).await;
             self.retry_pause = RETRY_PAUSE_MAX.min(2 * self.retry_pause);
         }
@@ -161,7 +161,7 @@ impl<'a> Link<'a> {
         if self.held_since.take_if(|since| since.elapsed() > HELD_MAX).is_some()
             && planner.state.wanted_slots().is_empty()
             && (writer.check_growth(0).is_ok()
-                || SourceSizes::ask(&mut self.source).await?.would_relieve(writer, self.group.all_slot_bytes()))
+                || SourceSizes::ask(&mut self.source, writer).await?.would_relieve(writer, self.group.all_slot_bytes()))
         {
             planner.lose(Loss::LackOfMemory);
         }
@@ -186,8 +186,8 @@ impl<'a> Link<'a> {
         if !matches!(outcome, Err(LinkError::Unreachable { .. } | LinkError::Supply(SupplyError::Unavailable))) {
             self.copy_pause = COPY_PAUSE_MAX.min(2 * self.copy_pause);
         }
-        (self.next_copy, self.copy_trouble) =
-            (Instant::now() + self.copy_pause, outcome.as_ref().err().map(ToString::to_string));
+        self.next_copy = Instant::now() + self.copy_pause;
+        self.copy_trouble = outcome.as_ref().err().map(|error| self.describe(error));
         outcome
     }
 
@@ -233,11 +233,25 @@ impl<'a> Link<'a> {
             round.failures.contains(&SupplyError::Memory).then(|| self.held_since.unwrap_or_else(Instant::now));
         let trouble = round.failures.first().map(ToString::to_string);
         if !planner.state.wanted_slots().is_empty() {
-            return self.report(LinkState::Connecting, trouble.or_else(|| self.copy_trouble.clone()));
+            return match self.copy_trouble.clone().filter(|_| trouble.is_none()) {
+                Some((state, of_copy)) => self.report(state, Some(of_copy)),
+                None => self.report(LinkState::Connecting, trouble),
+            };
         } else if trouble.is_none() && round.unfinished.is_empty() {
             self.copy_pause = RETRY_PAUSE_MIN;
         }
         self.report(LinkState::Connected, trouble);
+    }
+
+    /// The link's state and its trouble after an error. A stopped link needs an operator, or a smaller source.
+    fn describe(&self, error: &LinkError) -> (LinkState, String) {
+        if let LinkError::Delayed(delay) = error
+            && let Some(trouble) = self.site.needed_limit.explain(*delay)
+        {
+            return (LinkState::Stopped, trouble);
+        }
+        let state = if matches!(error, LinkError::Halted(_)) { LinkState::Stopped } else { LinkState::Connecting };
+        (state, error.to_string())
     }
 
     fn report(&self, state: LinkState, trouble: Option<String>) {

@@ -10,6 +10,7 @@ use kvorum_runtime::feature::FLOOR_LEVEL;
 use kvorum_topology::{Counterpart, GroupId, Lineage, Login};
 use tokio::sync::Semaphore;
 
+use super::copy_memory::NeededLimit;
 use super::error::{LinkError, OrderError};
 use super::line::{Dial, Line};
 use crate::plane::{Answer, Call, ControlPlane, LinkNote, Piece, Request, RequestTrailer, Rest};
@@ -28,6 +29,7 @@ pub struct Site {
     pub(super) addresses: Option<Vec<HostPort>>,
     /// The links that have lacked memory take turns; see `Link::await_turn`.
     pub(super) memory_turn: Arc<Semaphore>,
+    pub(super) needed_limit: Arc<NeededLimit>,
 }
 
 pub(super) struct Source {
@@ -75,6 +77,7 @@ impl Site {
             log_bytes: config.standby_log_bytes.0,
             addresses: config.standby_addresses(),
             memory_turn: Arc::new(Semaphore::new(1)),
+            needed_limit: Arc::default(),
         }
     }
 

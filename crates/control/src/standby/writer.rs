@@ -164,7 +164,8 @@ impl Writer {
             self.site.pause(pause).await;
             pause = MEMORY_PAUSE_MAX.min(2 * pause);
             if pause == MEMORY_PAUSE_MAX {
-                self.site.note(group.id(), &|note| note.trouble = Some(delay.to_string()));
+                let trouble = self.site.needed_limit.explain(delay).unwrap_or_else(|| delay.to_string());
+                self.site.note(group.id(), &|note| note.trouble = Some(trouble.clone()));
             }
         }
         if pause == MEMORY_PAUSE_MAX {

@@ -1,6 +1,6 @@
 //! The figures of the ledger at one moment, and the figures that are derived from them. Pure.
 
-use crate::ledger::capacity::{Lasting, Spilled};
+use crate::ledger::capacity::{Lasting, Spilled, reserve_bytes, working_bytes};
 use crate::ledger::reservation::Part;
 
 /// The ledger at one moment.
@@ -61,6 +61,15 @@ impl Balance {
     pub fn expected_capacity_bytes(&self) -> u64 {
         let bytes = self.spilled.filling_bytes(self.data_bytes, self.hot_capacity_bytes());
         bytes.clamp(self.capacity_bytes, self.capacity_bytes_max())
+    }
+
+    /// About the limit under which the node's expected capacity would be `data_bytes`.
+    pub fn limit_for_data(&self, data_bytes: u64) -> u64 {
+        let outside_bytes = self.limit_bytes.saturating_sub(self.reserve_bytes + self.working_bytes);
+        let needed_bytes = (data_bytes + outside_bytes).saturating_sub(self.expected_capacity_bytes());
+        // The reserve and the working memory grow with the limit, but far more slowly, so a few rounds come close.
+        (0..4)
+            .fold(needed_bytes, |limit_bytes, _| needed_bytes + reserve_bytes(limit_bytes) + working_bytes(limit_bytes))
     }
 
     /// The free memory plus a quarter of the reserve, for work that frees memory. The next quarter is
