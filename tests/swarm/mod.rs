@@ -7,7 +7,8 @@
 //! `pipelines` that it draws from the `families`, on `keys` of its own, and its `mirror` compares the replies with an
 //! oracle's.
 //! With `evict-only`, `protection` says which keys must stay. In `notifications`, subscribers check that they hear
-//! every message and keyspace event. To add a feature, draw it in `plan`.
+//! every message and keyspace event, and `bursts` has many subscribers and large values.
+//! To add a feature, draw it in `plan`.
 //!
 //! | Variable | Sets |
 //! |---|---|
@@ -18,6 +19,7 @@
 //! | `KVORUM_SWARM_FLAGS` | Further flags of the nodes |
 //! | `KVORUM_SWARM_NAME` | Forces the draw `NAME`. Each seed prints its draws in this form |
 
+mod bursts;
 mod client;
 mod closings;
 mod companion;

@@ -53,16 +53,7 @@ impl Subscribers {
     pub fn check_closed(&mut self, shared: &Shared<'_>) {
         let closed = self.listeners.extract_if(.., |listener| !listener.is_open()).map(|listener| listener.address);
         for address in closed.chain(self.messages.iter().flat_map(MessageWitnesses::take_closed)) {
-            // A full node may lack the memory to record events, to hold them back, or to queue its peers' records.
-            let is_short_of_memory =
-                || shared.plan.memory.limit_mib.is_some() && gap_count(address) + message_gap_count(address) > 0;
-            let is_explained = || {
-                shared.has_fault_since(0)
-                    || shared.closings.has_passed_output_limit(address)
-                    || is_short_of_memory()
-                    || shared.closings.explain(address, 0)
-            };
-            assert!(holds_within(COUNTER_WAIT, is_explained), "{VIOLATION}{address} has closed its subscriber");
+            check_closing(address, shared);
             println!("{address} has closed its subscriber");
         }
     }
@@ -94,6 +85,20 @@ impl Subscribers {
         );
         assert!(write_count > 0, "the witnesses have written nothing");
     }
+}
+
+/// Fails unless something explains why the process has closed a subscriber.
+pub fn check_closing(address: SocketAddr, shared: &Shared<'_>) {
+    // A full node may lack the memory to record events, to hold them back, or to queue its peers' records.
+    let is_short_of_memory =
+        || shared.plan.memory.limit_mib.is_some() && gap_count(address) + message_gap_count(address) > 0;
+    let is_explained = || {
+        shared.has_fault_since(0)
+            || shared.closings.has_passed_output_limit(address)
+            || is_short_of_memory()
+            || shared.closings.explain(address, 0)
+    };
+    assert!(holds_within(COUNTER_WAIT, is_explained), "{VIOLATION}{address} has closed its subscriber");
 }
 
 /// The processes that promise every event. A server in cluster mode does not.

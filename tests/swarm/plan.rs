@@ -44,6 +44,10 @@ pub struct Plan {
     /// How much higher than `limit_mib` the limits of all servers but the last are.
     pub further_mib: usize,
     pub has_deaf_subscribers: bool,
+    /// Hundreds of subscribers read bursts of messages.
+    pub has_audience: bool,
+    /// Clients at the proxy and at each server in plain mode write values of several megabytes.
+    pub has_large_writers: bool,
 }
 
 pub struct ClusterPlan {
@@ -151,7 +155,11 @@ impl Plan {
         let has_proxy = draws.flag("PROXY", 40);
         let has_notifications = (has_proxy || cluster.is_plain) && draws.flag("NOTIFICATIONS", 40);
         let standby = draws.flag("STANDBY", 35).then(|| StandbyPlan {
-            groups: if cluster.has_key_slot_rules() { draws.choice("STANDBY_GROUPS", &[1, 2, 2, 3, 4]) } else { 1 },
+            groups: match cluster.has_key_slot_rules() {
+                true if draws.flag("MANY_STANDBY_GROUPS", 15) => 16,
+                true => draws.choice("STANDBY_GROUPS", &[1, 2, 2, 3, 4]),
+                false => 1,
+            },
             is_late: draws.flag("STANDBY_LATE", 50),
         });
         // A link waits for as long as the cluster is full.
@@ -165,12 +173,13 @@ impl Plan {
             sync_time: Duration::from_millis(draws.choice("SLOW_SYNC_MS", &[100, 1000, 6000]) as u64),
         });
         // Only a cache that may evict any key can make room for a node that it has outgrown.
-        let can_shrink =
-            memory.cache_list.is_none() && memory.policy.as_ref().is_some_and(|name| name.starts_with("allkeys"));
+        let can_shrink = memory.evicts_any_key();
         let has_outages = events.iter().any(|event| matches!(event, Event::Pause | Event::Kill | Event::TornWrite));
         let may_be_unequal = cluster.nodes > 1 && memory.limit_mib.is_some() && (can_shrink || !has_outages);
         let further_mib = if may_be_unequal && draws.flag("UNEQUAL", 40) { 64 } else { 0 };
         let has_deaf_subscribers = draws.flag("DEAF_SUBSCRIBERS", 20);
+        let has_audience = draws.flag("AUDIENCE", 20);
+        let has_large_writers = (has_proxy || cluster.is_plain) && draws.flag("LARGE_WRITERS", 20);
         let text = draws.drawn.join(" ");
         let time = Duration::from_secs(variable("SECONDS").unwrap_or(24));
         Self {
@@ -190,11 +199,18 @@ impl Plan {
             slow_disk,
             further_mib,
             has_deaf_subscribers,
+            has_audience,
+            has_large_writers,
         }
     }
 
     pub fn reply_wait_max(&self) -> Duration {
         if self.memory.policy.is_some() || self.memory.spills { REPLY_WAIT_WITH_RELIEF_MAX } else { REPLY_WAIT_MAX }
+    }
+
+    /// Whether the standby has less memory than the manual asks for: its source's limit, and more groups.
+    pub fn is_standby_below_margin(&self) -> bool {
+        self.memory.limit_mib.is_some() && self.standby.as_ref().is_some_and(|own| own.groups > self.cluster.groups)
     }
 
     /// The random numbers of one part of the run.
@@ -211,6 +227,10 @@ impl ClusterPlan {
 }
 
 impl MemoryPlan {
+    pub fn evicts_any_key(&self) -> bool {
+        self.cache_list.is_none() && self.policy.as_ref().is_some_and(|name| name.starts_with("allkeys"))
+    }
+
     /// The size that the data fills.
     pub fn filled_bytes(&self) -> Option<usize> {
         let spilled_mib = self.limit_mib.filter(|_| self.spills).unwrap_or(0) / 2;

@@ -8,6 +8,7 @@ use std::time::{Duration, Instant, SystemTime};
 
 use kvorum_runtime::clock::Timestamp;
 
+use super::bursts::beside_bursts;
 use super::client::Client;
 use super::closings::Closings;
 use super::events::{let_pass, run_event};
@@ -98,11 +99,13 @@ fn run_and_check<'a>(site: &mut Site<'_>, shared: &Shared<'_>, clients: &mut [Cl
             witnesses.cross(plan, shared.nodes[0], 1);
         }
         site.slow_disk_down();
-        run_events(time / 4, site, shared, &mut random);
-        if is_standby_late {
-            site.start_standby();
-        }
-        run_events(time - time / 4, site, shared, &mut random);
+        beside_bursts(shared, || {
+            run_events(time / 4, site, shared, &mut random);
+            if is_standby_late {
+                site.start_standby();
+            }
+            run_events(time - time / 4, site, shared, &mut random);
+        });
         site.speed_disk_up();
     });
     site.subscribers.stop_witnesses();

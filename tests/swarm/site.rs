@@ -19,7 +19,7 @@ use crate::harness::proxies::prepare_proxy;
 use crate::harness::queries::{call, say};
 use crate::harness::shim::Shim;
 use crate::harness::spilling::let_spill;
-use crate::harness::standby::{ONE_COPY, catch_up, differing_keys, url_of};
+use crate::harness::standby::{ONE_COPY, catch_up, catches_up_unless_too_small, differing_keys, url_of};
 use crate::harness::transfer::{Digests, digests_in, kvorum};
 use crate::harness::{Cluster, Connection, LIMIT, LONG_WAIT, Node, eventually_with_backoff, holds_within};
 
@@ -234,6 +234,9 @@ impl<'a> Site<'a> {
         assert!(replicas_agree, "{VIOLATION}the replicas differ: {digests:?}");
 
         let Some(standby) = &self.standby else { return };
+        if self.plan.is_standby_below_margin() && !catches_up_unless_too_small(&standby.nodes[0]) {
+            return println!("the standby says that it is too small");
+        }
         let mut copied_slots = 0;
         let mut keys = Vec::new();
         // Keys may still expire or be evicted between the two backups.
