@@ -1,8 +1,8 @@
 # The pieces that bound what commands cost: instruction counts, and the sweeps for memory and stalls.
 
 subject="bench/load bench/floor" piece instructions check_instructions
-piece sweep-writes check_sweep bench/sweep/run cases.FAMILIES
-piece sweep-stalls check_sweep bench/sweep/stalls reads.READS
+piece sweep-writes check_sweep bench/sweep/run cases.FAMILIES pushes
+piece sweep-stalls check_sweep bench/sweep/stalls reads.READS keys
 
 check_instructions() {
   local crate
@@ -37,7 +37,8 @@ check_gate_sweeps() {
   return "$status"
 }
 
-# Usage: check_sweep SCRIPT MODULE.TABLE; an eighth of the table's families, in plain mode or with --spread.
+# Usage: check_sweep SCRIPT MODULE.TABLE FAMILY; an eighth of the table's families, in plain mode or with --spread, and
+# that family of the multiplied work.
 check_sweep() {
   local script="$1" only flags=(--standby)
   only="^($(PYTHONPATH=bench:bench/sweep python3 -Bc "import ${2%.*}; print(*$2, sep='\n')" | share 8 | paste -sd '|')) "
@@ -45,4 +46,6 @@ check_sweep() {
   build_release
   step "$script ${flags[*]} --only '$only'"
   "$script" "${flags[@]}" --only "$only" --kvorum "$target/release/kvorum"
+  step "bench/sweep/multiples --only '^$3 '"
+  bench/sweep/multiples --only "^$3 " --kvorum "$target/release/kvorum"
 }

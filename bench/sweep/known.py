@@ -5,6 +5,7 @@ import sys
 from pathlib import Path
 
 from sweep.cases import FAMILIES
+from sweep.multiplied import OVER_KEYS, PUSHES
 from sweep.reads import READS
 from sweep.rule import ADDED, CONTROL, MB, MEASURES, SPARE_BYTES
 
@@ -64,4 +65,6 @@ def loads_of(sweep: str, family: str) -> list[str]:
         return [template for _, template in FAMILIES[family].loads()]
     if sweep == "reads" and family in READS:
         return [*READS[family].lines(), STANDBY_COPY]
+    if sweep == "multiples":
+        return {"keys": list(OVER_KEYS), "pushes": list(PUSHES)}.get(family, [])
     return []
