@@ -376,7 +376,7 @@ impl RaftStateMachine<TypeConfig> for MetaMachine {
     }
 
     async fn install_snapshot(&mut self, meta: &SnapshotMeta, snapshot: SnapshotFile) -> io::Result<()> {
-        let mut received = ReceivedFile::open(&self.files, &snapshot.path).await?;
+        let mut received = ReceivedFile::new(&self.files, &snapshot)?;
         let mut content = MetaContent::read(received.reader()?)?;
         content.log_id = meta.last_log_id;
         content.membership = meta.last_membership.clone();

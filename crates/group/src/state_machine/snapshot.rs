@@ -247,7 +247,7 @@ impl SnapshotStore {
         meta: &SnapshotMeta,
         received: SnapshotFile,
     ) -> io::Result<()> {
-        let mut received = ReceivedFile::open(&self.files, &received.path).await?;
+        let mut received = ReceivedFile::new(&self.files, &received)?;
         // § First make the log's truncation durable. openraft has removed a deposed leader's entries, and a crash must
         // not leave them beside the snapshot. A replica with both would start with other entries than it has applied,
         // or not start at all.

@@ -464,19 +464,9 @@ async fn a_received_snapshot_whose_file_is_deleted_is_installed() {
     let GroupSnapshot { meta, snapshot } = source.snapshot().await;
     let path = replica.store.directory().join("received.tmp");
     disk.rename(&snapshot.path, &path).expect("renames");
-    disk.fail_at(disk.operations() + 1, Fault::Cleaned);
-    let received = SnapshotFile::new(path, snapshot.len);
+    let received = SnapshotFile::of_received(path.clone(), snapshot.len, disk.open(&path).expect("opens"));
+    disk.remove(&path).expect("removes");
     replica.store.install(&replica.state, &replica.log, &meta, received).await.expect("installs");
     assert_eq!(replica.state.keyspace.counters(), source.state.keyspace.counters());
     assert_eq!(restart(&replica, &disk, 0), (Some(log_id(50)), 5000));
-}
-
-#[test]
-fn a_received_snapshot_whose_file_is_deleted_during_its_check_is_refused() {
-    let disk = MemoryDisk::default();
-    let path = Path::new("/received.tmp");
-    SnapshotWriter::create(&disk, path).and_then(|writer| writer.finish(1)).expect("writes");
-    verify(&disk, path).expect("whole");
-    disk.fail_at(disk.operations(), Fault::Cleaned);
-    assert_eq!(verify(&disk, path).expect_err("it is gone").kind(), io::ErrorKind::NotFound);
 }

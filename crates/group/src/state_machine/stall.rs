@@ -84,7 +84,7 @@ impl GroupState {
         files: &SnapshotFiles,
         mut log: GroupLog,
     ) -> io::Result<()> {
-        let mut received = ReceivedFile::open(files, &offer.file.path).await?;
+        let mut received = ReceivedFile::new(files, &offer.file)?;
         drop_keys(self).await?;
         self.note_loaded();
         log.save_vote(&offer.vote).await?;

@@ -3,12 +3,13 @@
 
 use std::io;
 use std::path::PathBuf;
+use std::sync::Arc;
 
 use bytes::BytesMut;
 use openraft::EntryPayload;
 
 use crate::blocking::blocking;
-use crate::log::GroupLog;
+use crate::log::{DiskFile, GroupLog};
 use crate::snapshot::in_memory::InMemory;
 use crate::snapshot::io::{put_block, put_end};
 use crate::types::{Entry, LogId};
@@ -26,15 +27,30 @@ pub struct SnapshotFile {
     pub path: PathBuf,
     /// The file's length in bytes.
     pub len: u64,
+    /// On the receiver, the file itself. Another program may delete its name before the install begins.
+    pub received: Option<OpenFile>,
     /// The log entries to send after the file: see `GroupMachine::with_entries`.
     pub behind: Option<EntriesBehind>,
     /// Takes the place of all the other fields, with `--storage memory`.
     pub in_memory: Option<InMemory>,
 }
 
+#[derive(Clone)]
+pub struct OpenFile(pub(super) Arc<dyn DiskFile>);
+
+impl std::fmt::Debug for OpenFile {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("OpenFile")
+    }
+}
+
 impl SnapshotFile {
     pub fn new(path: PathBuf, len: u64) -> Self {
-        Self { path, len, behind: None, in_memory: None }
+        Self { path, len, received: None, behind: None, in_memory: None }
+    }
+
+    pub fn of_received(path: PathBuf, len: u64, file: Arc<dyn DiskFile>) -> Self {
+        Self { received: Some(OpenFile(file)), ..Self::new(path, len) }
     }
 
     pub fn of_memory(content: InMemory) -> Self {

@@ -31,7 +31,7 @@ const RETRY_BYTES_MIN: u64 = 64 << 10;
 const TEMPORARY_EXTENSION: &str = "tmp";
 
 /// The pause between attempts to publish on a full disk.
-pub(super) const FULL_PAUSE: Duration = Duration::from_millis(200);
+const FULL_PAUSE: Duration = Duration::from_millis(200);
 
 pub type GroupSnapshot = SnapshotOf<TypeConfig, SnapshotFile>;
 

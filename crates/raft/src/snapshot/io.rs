@@ -23,7 +23,7 @@ use bytes::{BufMut, BytesMut};
 use kvorum_runtime::clock::Boottime;
 use kvorum_topology::FIRST_LEVEL;
 
-use crate::disk::{JOIN_OR_SALVAGE, named};
+use crate::disk::JOIN_OR_SALVAGE;
 use crate::level::{known_level, newer_format, version_in_magic};
 use crate::log::{Disk, DiskFile};
 
@@ -262,8 +262,7 @@ pub fn verify(disk: &dyn Disk, path: &Path) -> io::Result<()> {
     loop {
         while reader.next(&mut block)? {}
         if !reader.next_part()? {
-            // Another program may have deleted the file during the read.
-            return disk.open(path).map(drop).map_err(|error| named(path, &error));
+            return Ok(());
         }
     }
 }

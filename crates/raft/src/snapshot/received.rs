@@ -4,13 +4,14 @@
 //! stays open, and is copied back from its descriptor if another program deletes it.
 
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use crate::blocking::blocking;
-use crate::disk::{is_crowded, is_full, named};
+use crate::disk::{is_full, named};
 use crate::log::DiskFile;
-use crate::snapshot::files::{FULL_PAUSE, GroupSnapshot, PublishError, SnapshotFiles, wait_for_more};
+use crate::snapshot::file::SnapshotFile;
+use crate::snapshot::files::{GroupSnapshot, PublishError, SnapshotFiles, wait_for_more};
 use crate::snapshot::io::{SnapshotReader, Stream};
 use crate::types::SnapshotMeta;
 
@@ -22,15 +23,13 @@ pub struct ReceivedFile {
 }
 
 impl ReceivedFile {
-    /// Call this first in an install. Waits if file descriptors have run out.
-    pub async fn open(files: &SnapshotFiles, path: &Path) -> io::Result<Self> {
-        loop {
-            match files.disk().open(path) {
-                Ok(file) => return Ok(Self { files: files.clone(), path: path.to_owned(), file }),
-                Err(error) if is_crowded(&error) => tokio::time::sleep(FULL_PAUSE).await,
-                Err(error) => return Err(named(path, &error)),
-            }
-        }
+    pub fn new(files: &SnapshotFiles, snapshot: &SnapshotFile) -> io::Result<Self> {
+        let path = snapshot.path.clone();
+        let file = match &snapshot.received {
+            Some(open) => open.0.clone(),
+            None => files.disk().open(&path).map_err(|error| named(&path, &error))?,
+        };
+        Ok(Self { files: files.clone(), path, file })
     }
 
     pub fn reader(&self) -> io::Result<SnapshotReader> {

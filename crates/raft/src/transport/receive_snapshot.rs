@@ -224,13 +224,14 @@ impl Incoming {
     async fn finish(self, request: u64, file: Arc<dyn DiskFile>, turn: Arc<()>) {
         let disk = self.path.0.clone();
         let path = self.path.1.clone();
-        let verified = blocking(move || file.sync().and_then(|()| verify(&*disk, &path))).await.flatten();
+        let verified =
+            blocking(move || file.sync().and_then(|()| verify(&*disk, &path)).map(|()| file)).await.flatten();
         // The install may wait for the memory that another group's snapshot frees.
         drop(turn);
         match verified {
-            Ok(()) => {
+            Ok(file) => {
                 self.registered.place.space.take_snapshot(self.registered.group);
-                let file = SnapshotFile::new(self.path.1.clone(), self.received);
+                let file = SnapshotFile::of_received(self.path.1.clone(), self.received, file);
                 self.install(request, file).await;
             }
             // Do not log the error: its advice is meant for damage to this node's own files.

@@ -67,7 +67,7 @@ async fn send_all(
     snapshot: SnapshotOf<TypeConfig, SnapshotFile>,
 ) -> Result<SnapshotResponse<TypeConfig>, SendError> {
     let last = snapshot.meta.last_log_id.map_or(0, |last| last.index);
-    let SnapshotFile { path, len, behind, in_memory } = snapshot.snapshot;
+    let SnapshotFile { path, len, behind, in_memory, received: _ } = snapshot.snapshot;
     if in_memory.is_some() {
         // Check first, because starting a capture takes milliseconds and openraft retries for ever.
         if !network.is_connected() {
