@@ -23,9 +23,9 @@ from harness.nodes import MB, Node, launcher, wait_on
 from harness.options import make_parser
 
 from sweep.known import read_known
-from sweep.main import BULK, PATIENT, RECOUNTED_IDLE_SECONDS, expand, leader_first, send
+from sweep.main import BULK, PATIENT, expand, leader_first, send
 from sweep.multiplied import BLOBS, MARK, OVER_KEYS, PUSHES, Pushes, Site
-from sweep.probes import Health, Meter, explain, longest_stretch, reset_peaks, settle
+from sweep.probes import Health, Meter, explain, longest_stretch, reset_peaks
 from sweep.rule import added_bytes_max, judge_charge, judge_errors
 from sweep.stalls import Charges
 from sweep.verdict import Run, Verdict
@@ -33,7 +33,7 @@ from sweep.verdict import Run, Verdict
 FLAGS = ["--cluster-enabled", "no", "--threads", "2", "--notify-keyspace-events", "Egx", *PATIENT]
 ON_DISK = ["--appendfsync", "no", "--log-bytes-max", "64gb"]
 IN_MEMORY = ["--storage", "memory"]
-PROBE_PAUSE_SECONDS = 0.005
+PROBE_PAUSE_SECONDS = 0.02
 # The clients count as lacking pushes when none has arrived for this long.
 SILENT_SECONDS_MAX = 30
 
@@ -88,14 +88,12 @@ def run_over_keys(options: argparse.Namespace, names: list[str], size: int, fill
                     sys.exit(f"sweep: cannot set up `{name}`: {errors[0]}")
                 site = Site(launch, options.kvorum, nodes, flags, size)
                 load.prepare(site)
-                for node in nodes:
-                    settle(node, RECOUNTED_IDLE_SECONDS)
+                site.settle()
                 reset_peaks(nodes)
                 meter = Meter(nodes[0])
                 with probing(nodes[0], run):
                     run.faults += judge_errors(load.run(site))
-                    for node in nodes:
-                        settle(node, RECOUNTED_IDLE_SECONDS)
+                    site.settle()
                 amounts = meter.amounts()
                 # A new group counts its entries and terms from zero.
                 run.amounts = {"time": amounts["time"]} if load.replaces_groups else amounts

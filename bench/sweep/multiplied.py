@@ -17,7 +17,9 @@ BLOBS = {b"PAGE": MARK + b"p" * 899, b"BLOCK": MARK + b"b" * 49_999}
 # Leaves time to give all keys their expiry.
 EXPIRY_DELAY_SECONDS_PER_KEY = 1e-5
 WAIT_SECONDS_MAX = 300
-RECOUNT_IDLE_SECONDS = 0.3
+# Background work begins at a later tick. A node counts as idle after so long, although it still answers the probe.
+IDLE_SECONDS = 0.3
+IDLE_SHARE_MAX = 0.15
 
 
 @dataclass
@@ -43,6 +45,10 @@ class Site:
     def wait(self, what: str, condition: Callable[[], bool]) -> list[str]:
         wait_on(self.nodes, condition, what, WAIT_SECONDS_MAX)
         return []
+
+    def settle(self) -> None:
+        for node in self.nodes:
+            settle(node, IDLE_SECONDS, IDLE_SHARE_MAX)
 
     def wait_until_empty(self) -> list[str]:
         return self.wait("lose all keys", lambda: self.key_count() == "0")
@@ -77,14 +83,15 @@ def give_expiries(site: Site) -> None:
 
 
 def evict(site: Site) -> list[str]:
-    errors = site.say("CONFIG SET maxmemory-policy allkeys-lru maxmemory 4mb")
+    tenth = int(info(site.nodes[0].port)["used_memory_dataset"]) // 10
+    errors = site.say(f"CONFIG SET maxmemory-policy allkeys-lru maxmemory {tenth}")
     site.wait("evict", lambda: int(site.key_count()) < site.size // 3)
     return errors + site.say("CONFIG SET maxmemory-policy noeviction maxmemory 0")
 
 
 def recount(site: Site) -> list[str]:
     errors = site.say("CONFIG SET evict-only k1")
-    settle(site.nodes[0], RECOUNT_IDLE_SECONDS)
+    site.settle()
     return errors + [reply for reply in [ask(site.nodes[0].port, "CONFIG SET evict-only", "")] if reply != "OK"]
 
 

@@ -77,13 +77,13 @@ def reset_peaks(nodes: list[Node]) -> None:
         node.reset_peak()
 
 
-def settle(node: Node, idle_seconds: float) -> None:
+def settle(node: Node, idle_seconds: float, share_max: float = IDLE_SHARE_MAX) -> None:
     """Waits for the end of a defragmentation or a snapshot, whose processor time would count for the next load."""
 
     def is_idle() -> bool:
         before = node.cpu_seconds()
         time.sleep(idle_seconds)
-        return node.cpu_seconds() - before < idle_seconds * IDLE_SHARE_MAX and not wants_a_core(node)
+        return node.cpu_seconds() - before < idle_seconds * share_max and not wants_a_core(node)
 
     wait_for(is_idle, IDLE_WAIT_SECONDS_MAX)
 
