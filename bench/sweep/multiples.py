@@ -87,7 +87,6 @@ def run_over_keys(options: argparse.Namespace, names: list[str], size: int, fill
                 if cli(nodes[0].port, "dbsize").strip() != str(size) and (errors := send(nodes[0].port, fill)):
                     sys.exit(f"sweep: cannot set up `{name}`: {errors[0]}")
                 site = Site(launch, options.kvorum, nodes, flags, size)
-                load.prepare(site)
                 site.settle()
                 reset_peaks(nodes)
                 meter = Meter(nodes[0])

@@ -67,7 +67,6 @@ def require(line: bytes) -> bytes:
 class OverKeys:
     # Returns the error replies. It may leave work in the background.
     run: Callable[[Site], list[str]]
-    prepare: Callable[[Site], object] = lambda _: None
     is_in_memory: bool = False
     replaces_groups: bool = False
 
@@ -76,10 +75,11 @@ def saying(line: str) -> OverKeys:
     return OverKeys(lambda site: site.say(line))
 
 
-def give_expiries(site: Site) -> None:
-    at_ms = int((time.time() + 5 + site.size * EXPIRY_DELAY_SECONDS_PER_KEY) * 1000)
+def expire(site: Site) -> list[str]:
+    at_ms = int((time.time() + site.size * EXPIRY_DELAY_SECONDS_PER_KEY) * 1000)
     script = f"for~key=ARGV[1]+1,ARGV[1]+1000~do~redis.call('PEXPIREAT','k'..key,{at_ms})~end"
-    site.say(";".join(f"EVAL {script} 0 {first}" for first in range(0, site.size, 1000)))
+    errors = site.say(";".join(f"EVAL {script} 0 {first}" for first in range(0, site.size, 1000)))
+    return errors + site.wait_until_empty()
 
 
 def evict(site: Site) -> list[str]:
@@ -163,7 +163,7 @@ OVER_KEYS = {
     "a snapshot": OverKeys(snapshot),
     "a backup": OverKeys(back_up),
     "a standby's copy": OverKeys(copy_to_standby),
-    "the expiry of all keys": OverKeys(Site.wait_until_empty, give_expiries),
+    "the expiry of all keys": OverKeys(expire),
     "the eviction of most keys": OverKeys(evict),
     "the refill of a replica": OverKeys(refill, is_in_memory=True),
     "a reset, which drops a replica": OverKeys(reset, is_in_memory=True, replaces_groups=True),

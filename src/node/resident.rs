@@ -40,10 +40,13 @@ const SLOW_INTERVAL: Duration = Duration::from_millis(450);
 /// The most time that is spent on huge pages in each `SLOW_INTERVAL`. The task does nothing else meanwhile, so more
 /// time would delay its response to a shortage.
 const SWEEP_TIME_MAX: Duration = Duration::from_millis(20);
+/// A worker walks over the blocks of so many deleted keys in about 20 ms.
+const WALKED_KEYS_MAX: u64 = 100_000;
 
 /// The background task that defragments and returns free memory to the kernel. It runs until it is aborted.
 pub async fn keep_small(shared: Arc<Shared>, log: Option<NodeLog>, workers: Vec<Handle>) {
     let mut policy = Policy::new(read(&shared.local), Instant::now());
+    let mut workers = Workers { handles: workers, key_count_max: 0 };
     let mut huge_pages = HugePages::new();
     let mut pass = None::<Pass>;
     let replicas = &shared.local.control.replicas;
@@ -58,7 +61,7 @@ pub async fn keep_small(shared: Arc<Shared>, log: Option<NodeLog>, workers: Vec<
                     .advance(&shared.local, if is_pressed { running.pace_if_pressed } else { Pace::Gentle })
                     .await
                 {
-                    release_free_memory(&workers).await;
+                    workers.release_free_memory(read(&shared.local).keys).await;
                     replicas.refresh_memory();
                     // Keys that wait to be freed, as after a flush, are no lasting overhead.
                     let is_freeing = replicas.groups().iter().any(|group| group.keyspace().unfreed_count() > 0);
@@ -76,6 +79,7 @@ pub async fn keep_small(shared: Arc<Shared>, log: Option<NodeLog>, workers: Vec<
             None => tokio::time::sleep(if is_short { SHORT_TICK } else { until_tick(TICK) }).await,
         }
         let reading = read(&shared.local);
+        workers.key_count_max = workers.key_count_max.max(reading.keys);
         let is_slow_tick = slow_tick.elapsed() >= SLOW_INTERVAL;
         if is_slow_tick {
             slow_tick = Instant::now();
@@ -92,7 +96,7 @@ pub async fn keep_small(shared: Arc<Shared>, log: Option<NodeLog>, workers: Vec<
         is_short = policy::is_short(&ledger.balance(), is_awaited);
         if is_requested || is_pressed || is_short || (is_slow_tick && policy.has_settled(reading)) {
             replicas.refresh_memory();
-            release_free_memory(&workers).await;
+            workers.release_free_memory(read(&shared.local).keys).await;
         }
         let reading = read(&shared.local);
         let now = Instant::now();
@@ -138,13 +142,28 @@ fn freed_bytes(local: &LocalNode) -> u64 {
     })
 }
 
-/// Returns the allocator's free pages to the kernel. Most of that work runs on a separate thread, because the workers
-/// have heartbeats to answer.
-async fn release_free_memory(workers: &[Handle]) {
-    on_every_thread(workers, platform::collect_empty_pages).await;
-    // The error can be ignored, since a panic ends the process.
-    let _ = kvorum_raft::blocking(platform::release_free_memory).await;
-    on_every_thread(workers, platform::release_free_memory).await;
+/// The threads whose free pages are returned.
+struct Workers {
+    handles: Vec<Handle>,
+    /// The most keys that the node has had since the workers last gave up the pages that they keep in reserve.
+    key_count_max: u64,
+}
+
+impl Workers {
+    /// Returns the allocator's free pages to the kernel. Most of that work runs on a separate thread, because the
+    /// workers have heartbeats to answer.
+    ///
+    /// § To give up its few pages in reserve, a worker walks over every block that it has freed since the last time.
+    /// After a flush or a mass expiry that would hold its clients up, so those pages are then left to age out.
+    async fn release_free_memory(&mut self, key_count: u64) {
+        on_every_thread(&self.handles, platform::collect_empty_pages).await;
+        // The error can be ignored, since a panic ends the process.
+        let _ = kvorum_raft::blocking(platform::release_free_memory).await;
+        if self.key_count_max.saturating_sub(key_count) <= WALKED_KEYS_MAX {
+            on_every_thread(&self.handles, platform::release_free_memory).await;
+            self.key_count_max = key_count;
+        }
+    }
 }
 
 async fn on_every_thread(workers: &[Handle], call: fn()) {

@@ -228,7 +228,7 @@ impl Mailbox {
         if queue.pinned_bytes > pinned_before && self.lacks_memory(pinned_before, unsent_bytes) {
             return self.overflow(&mut queue);
         }
-        self.bytes.store(held + added, Ordering::Relaxed);
+        self.set_bytes(held + added);
         if held == 0 { Posted::First } else { Posted::Queued }
     }
 
@@ -249,7 +249,10 @@ impl Mailbox {
             let Some(part) = queue.parts.pop_front() else {
                 reply.append_raw(&queue.tail);
                 queue.tail.clear();
-                self.bytes.store(0, Ordering::Relaxed);
+                if queue.tail.capacity() > bytes_max {
+                    queue.tail = Vec::new();
+                }
+                self.set_bytes(0);
                 break;
             };
             queue.parts_bytes -= part.len();
@@ -258,7 +261,7 @@ impl Mailbox {
             if queue.parts.is_empty() && queue.parts.capacity() * size_of::<Part>() > self.kept_bytes_max() {
                 queue.parts = VecDeque::new();
             }
-            self.bytes.store(queue.parts_bytes + queue.tail.len(), Ordering::Relaxed);
+            self.set_bytes(queue.parts_bytes + queue.tail.len());
             drop(queue);
             if part.len() > bytes_max
                 && let Some(large) = part.whole()
@@ -296,6 +299,18 @@ impl Mailbox {
         if self.is_empty() {
             self.discard(&mut queue);
         }
+    }
+
+    /// Call this under the queue's lock.
+    #[inline]
+    fn set_bytes(&self, bytes: usize) {
+        let waiting_count = &self.budget.push_pages.waiting_count;
+        match (self.bytes(), bytes) {
+            (0, 1..) => _ = waiting_count.fetch_add(1, Ordering::Relaxed),
+            (1.., 0) => _ = waiting_count.fetch_sub(1, Ordering::Relaxed),
+            (0, 0) | (1.., 1..) => (),
+        }
+        self.bytes.store(bytes, Ordering::Relaxed);
     }
 
     /// The most that the tail, or an empty list of parts, may take. The node's sum leaves both out.
@@ -343,7 +358,7 @@ impl Mailbox {
         queue.pinned_bytes = 0;
         queue.parts = VecDeque::new();
         queue.tail = Vec::new();
-        self.bytes.store(0, Ordering::Relaxed);
+        self.set_bytes(0);
     }
 }
 
@@ -411,7 +426,7 @@ mod tests {
             assert!(reply.buffer().iter().eq(own.flat_map(|(_, bytes)| bytes)), "mailbox {number}");
             assert_eq!(mailbox.queue.lock().pinned_bytes, 0);
         }
-        assert_eq!(budget.push_pages.bytes(), 0);
+        assert_eq!((budget.push_pages.bytes(), budget.push_pages.waiting_count.load(Ordering::Relaxed)), (0, 0));
     }
 
     #[test]

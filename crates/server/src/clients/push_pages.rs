@@ -18,6 +18,8 @@ pub(super) const PAGE_BYTES: usize = 16 << 10;
 pub struct PushPages {
     /// The memory of all pages, and of the mailboxes' lists of parts.
     bytes: AtomicUsize,
+    /// The mailboxes that are not empty.
+    pub(super) waiting_count: AtomicUsize,
     /// The page that takes the next small push, in RESP2 and in RESP3. It is freed once all its readers have taken it.
     open: [Mutex<Weak<Page>>; 2],
 }

@@ -241,6 +241,7 @@ impl Connection<'_> {
         self.output.take_some_pushes(&self.session.client);
         let had_backlog = self.output.waiting_bytes() > 0;
         self.send()?;
+        self.output.trim_after_pushes();
         if !self.session.client.mailbox.is_empty() {
             if had_backlog && self.output.waiting_bytes() == 0 {
                 self.session.client.announce_pushes();

@@ -17,7 +17,7 @@ use kvorum_config::ConfigTable;
 use kvorum_group::Observation;
 use kvorum_keyspace::{Change, Event};
 use kvorum_protocol::{Protocol, Reply};
-use kvorum_runtime::collections::CollectTree;
+use kvorum_runtime::collections::{CollectTree, SortedMap};
 use kvorum_runtime::ledger::Ledger;
 use kvorum_runtime::task;
 use kvorum_topology::NodeId;
@@ -92,7 +92,7 @@ pub struct Tracker {
 struct State {
     ledger: Arc<Ledger>,
     parameters: Arc<ConfigTable>,
-    clients: BTreeMap<u64, Tracking>,
+    clients: SortedMap<u64, Tracking>,
     keys: TrackedKeys,
     /// The ids of the clients in broadcast mode, by the length of a prefix and the prefix.
     prefixes: BTreeMap<usize, BTreeMap<Bytes, BTreeSet<u64>>>,
@@ -114,7 +114,7 @@ impl Tracker {
         let state = State {
             parameters,
             ledger,
-            clients: BTreeMap::new(),
+            clients: SortedMap::new(),
             keys: TrackedKeys::default(),
             prefixes: BTreeMap::new(),
         };
@@ -184,9 +184,10 @@ impl Tracker {
 
     /// Tells one client to drop these keys, or without any all keys.
     pub fn invalidate_for(&self, client: &Client, keys: Option<&[&[u8]]>) {
-        let mut state = self.state.lock();
-        let mut push = invalidation(&state.parameters, keys);
-        state.send(client.id, &mut push);
+        let State { clients, parameters, .. } = &mut *self.state.lock();
+        if let Some(tracking) = clients.get_mut(&client.id) {
+            tracking.send(&mut invalidation(parameters, keys), parameters);
+        }
     }
 
     /// Has the targets of redirections on this peer drop all keys.
@@ -261,10 +262,10 @@ impl State {
         let keys = [&key[..]];
         let mut push = invalidation(&self.parameters, Some(&keys));
         for reader in readers {
-            match self.clients.get(&reader).map(|tracking| tracking.options.mode) {
-                None | Some(TrackingMode::Broadcast) => (),
+            match self.clients.get_mut(&reader).filter(|tracking| tracking.options.mode != TrackingMode::Broadcast) {
+                None => (),
                 Some(_) if author == Some(reader) => self.keys.add(key.clone(), reader),
-                Some(_) => self.send(reader, &mut push),
+                Some(tracking) => tracking.send(&mut push, &self.parameters),
             }
         }
     }
@@ -300,12 +301,6 @@ impl State {
             if !keys.is_empty() {
                 tracking.send(&mut invalidation(&self.parameters, Some(&keys)), &self.parameters);
             }
-        }
-    }
-
-    fn send<F: Fn(&mut Reply)>(&mut self, client: u64, push: &mut Invalidation<'_, F>) {
-        if let Some(tracking) = self.clients.get_mut(&client) {
-            tracking.send(push, &self.parameters);
         }
     }
 

@@ -154,7 +154,7 @@ impl<'a> Output<'a> {
     /// Whether [`Self::take_pushes`] would copy more than a part.
     #[inline]
     pub fn has_many_pushes(&self) -> bool {
-        !self.client.mailbox.is_empty() && self.client.mailbox.bytes() > self.push_part_bytes()
+        !self.client.mailbox.is_empty() && self.client.mailbox.bytes() > self.account().budget().push_part_bytes()
     }
 
     /// Sends the pushes that have arrived, a part at a time and within the limits of the output, until less than a part
@@ -170,7 +170,7 @@ impl<'a> Output<'a> {
 
     /// Returns how many bytes it has taken. A large push is not copied.
     fn take_part_of_pushes(&mut self) -> usize {
-        let part_bytes = self.push_part_bytes();
+        let part_bytes = self.account().budget().push_part_bytes();
         let unsent_bytes = self.waiting_bytes + self.reply.len();
         if let Some(large) = self.client.mailbox.take_until_large(&mut self.reply, part_bytes) {
             self.keep_reply();
@@ -180,12 +180,10 @@ impl<'a> Output<'a> {
         self.waiting_bytes + self.reply.len() - unsent_bytes
     }
 
-    /// How many bytes of pushes are copied out of the mailbox at a time. § The copy stays if the socket is full, and
-    /// that may happen to all clients at once.
-    fn push_part_bytes(&self) -> usize {
-        match self.account().budget().pool.unreserved_bytes_max() {
-            UNRESERVED_BYTES_MAX => PART_BYTES,
-            bytes => bytes,
+    /// Frees the buffer that pushes have left, if very many clients may have one like it.
+    pub fn trim_after_pushes(&mut self) {
+        if self.reply.buffer().capacity() > self.account().budget().push_part_bytes() {
+            self.trim();
         }
     }
 

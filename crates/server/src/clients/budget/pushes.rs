@@ -21,6 +21,11 @@ const REVIEWS_PER_HELD_REVIEW: u32 = 4;
 const DEBT_MAX: u32 = (HOLD_MAX.as_millis() / CROWDED_INTERVAL.as_millis()) as u32 * REVIEWS_PER_HELD_REVIEW;
 /// A hold would not help unless the mailboxes have at least the clients' share divided by this.
 const MAILBOX_PART: usize = 4;
+/// The most bytes of pushes that all connections together copy for their sockets at a time.
+const COPIED_BYTES_MAX: usize = 8 << 20;
+/// The bounds of one connection's copy. A smaller one costs more system calls, and a larger one saves none.
+const PART_BYTES_MIN: usize = 8 << 10;
+const PART_BYTES_MAX: usize = 256 << 10;
 
 /// What the tasks that deliver share with the reviews.
 #[derive(Debug, Default)]
@@ -48,6 +53,14 @@ impl Budget {
     #[inline]
     pub(crate) fn burst_bytes_max(&self) -> usize {
         self.pool.share_bytes() / MAILBOX_PART
+    }
+
+    /// How many bytes of pushes a connection copies for its socket at a time. § The copy stays if the socket is full,
+    /// and that may happen to all clients with pushes at once. Their turns also delay the worker's other tasks.
+    #[inline]
+    pub(crate) fn push_part_bytes(&self) -> usize {
+        let client_count = self.push_pages.waiting_count.load(Relaxed).max(1);
+        (self.burst_bytes_max().min(COPIED_BYTES_MAX) / client_count).clamp(PART_BYTES_MIN, PART_BYTES_MAX)
     }
 
     /// Waits while [`Self::holds_pushes`]. The wait has a bound of its own, since a stopping node has no reviews.
