@@ -23,7 +23,7 @@ const FREED_BYTES_MIN: u64 = 256 << 10;
 /// The limit that the status names leaves the data divided by this for growth, and for the standby's own buffers.
 const MARGIN_PART: u64 = 16;
 /// That limit is rounded up to a multiple of this, so that it does not change with each write at the source.
-const LIMIT_BYTES_STEP: u64 = 16 << 20;
+const LIMIT_BYTES_STEP: u64 = 8 << 20;
 /// More than any source has. A larger figure from the source counts as this, so that no sum overflows.
 const BYTES_MAX: u64 = 1 << 60;
 /// A link that lacks memory asks for the source's sizes more often than this.

@@ -25,9 +25,10 @@ use crate::clients::push_pages::{PAGE_BYTES, Part, PushPages};
 
 /// Pushes up to this size are *small*. They are gathered, which is cheaper than counting references across threads.
 const SMALL_BYTES_MAX: usize = 1 << 10;
-/// So many clients get a small push as a copy of their own, and the others share one. A client that is far behind with
-/// the messages of its own channel thus keeps no pages alive that are full of other channels' messages.
+/// So many clients get a small push as a copy of their own, which needs no lock on a page. The others share one.
 const COPY_COUNT_MAX: usize = 2;
+/// A mailbox is *sparse* if it keeps this many times as much memory alive as its pushes take, beyond two pages.
+const SPARSE_FACTOR: usize = 2;
 /// What a part takes in a list that has doubled.
 const LISTED_BYTES: usize = 2 * size_of::<Part>();
 /// On a node without spare memory, a client whose socket is full may hold this much.
@@ -91,6 +92,9 @@ struct Queue {
     parts_bytes: usize,
     /// The memory that `parts` keeps alive, which other mailboxes may keep alive too.
     pinned_bytes: usize,
+    /// The mailbox has been sparse with a full socket since it was last empty. § It then takes copies, or a client that
+    /// is behind with one quiet channel would keep the messages of all other channels alive.
+    wants_copies: bool,
     /// The newest copied pushes, which follow `parts`. They fit into what any connection may take unreserved.
     tail: Vec<u8>,
     /// Since when the soft limit has been passed.
@@ -142,14 +146,14 @@ impl<F: Fn(&mut Reply)> Push<F> {
 impl Encoded {
     /// The push in the memory that its clients share. `None` if the next client is to get a copy.
     #[inline]
-    fn share(&mut self, protocol: Protocol, pages: &Arc<PushPages>) -> Option<&Part> {
+    fn share(&mut self, queue: &Queue, pages: &Arc<PushPages>) -> Option<&Part> {
         let is_small = self.bytes.len() <= SMALL_BYTES_MAX;
-        if is_small && self.copy_count < COPY_COUNT_MAX {
+        if is_small && (queue.wants_copies || self.copy_count < COPY_COUNT_MAX) {
             self.copy_count += 1;
             return None;
         }
         let bytes = &self.bytes;
-        let store = || if is_small { pages.append(bytes, protocol) } else { pages.keep(bytes.clone()) };
+        let store = || if is_small { pages.append(bytes, queue.protocol) } else { pages.keep(bytes.clone()) };
         Some(self.shared.get_or_insert_with(store))
     }
 }
@@ -161,6 +165,7 @@ impl Mailbox {
             parts: VecDeque::new(),
             parts_bytes: 0,
             pinned_bytes: 0,
+            wants_copies: false,
             tail: Vec::new(),
             behind_since: None,
             has_overflowed: false,
@@ -212,7 +217,9 @@ impl Mailbox {
             return self.overflow(&mut queue);
         }
         let pinned_before = queue.pinned_bytes;
-        if let Some(part) = encoded.share(queue.protocol, &self.budget.push_pages) {
+        let is_sparse = pinned_before > SPARSE_FACTOR * (held + PAGE_BYTES);
+        queue.wants_copies = held > 0 && (queue.wants_copies || (is_sparse && unsent_bytes > 0));
+        if let Some(part) = encoded.share(&queue, &self.budget.push_pages) {
             self.seal(&mut queue);
             if queue.parts.back_mut().is_some_and(|last| last.extend(part)) {
                 queue.parts_bytes += added;
@@ -225,7 +232,7 @@ impl Mailbox {
             }
             queue.tail.extend_from_slice(&encoded.bytes);
         }
-        if queue.pinned_bytes > pinned_before && self.lacks_memory(pinned_before, unsent_bytes) {
+        if queue.pinned_bytes > pinned_before && self.lacks_memory(held, unsent_bytes) {
             return self.overflow(&mut queue);
         }
         self.set_bytes(held + added);
@@ -318,15 +325,16 @@ impl Mailbox {
         self.budget.pool.unreserved_bytes_max() / 2
     }
 
-    /// Whether a mailbox that keeps `pinned_bytes` alive must not grow. § Whoever can wait for the readers has done so
-    /// (`budget/pushes.rs`). Apply cannot, so even a client that reads is closed before the node would be killed.
-    fn lacks_memory(&self, pinned_bytes: usize, unsent_bytes: usize) -> bool {
+    /// Whether a mailbox with `held_bytes` of pushes must take no more memory. § Whoever can wait for the readers has
+    /// done so (`budget/pushes.rs`). Apply cannot, so even a client that reads is closed before the node is killed.
+    fn lacks_memory(&self, held_bytes: usize, unsent_bytes: usize) -> bool {
         let budget = &self.budget;
-        let is_crowding = pinned_bytes > CROWDED_BYTES_MAX;
+        let is_crowding = held_bytes > CROWDED_BYTES_MAX;
+        let is_blocked = unsent_bytes > 0 && held_bytes > BLOCKED_BYTES_MAX;
         (is_crowding && budget.push_pages.bytes() > NODE_BYTES_MAX)
-            || (pinned_bytes > BLOCKED_BYTES_MAX
+            || (held_bytes > PAGE_BYTES
                 && budget.is_exhausted()
-                && (is_crowding || unsent_bytes > 0 || budget.pool.is_endangered_by(PAGE_BYTES)))
+                && (is_crowding || is_blocked || budget.pool.is_endangered_by(PAGE_BYTES)))
     }
 
     fn overflow(&self, queue: &mut Queue) -> Posted {
@@ -427,6 +435,24 @@ mod tests {
             assert_eq!(mailbox.queue.lock().pinned_bytes, 0);
         }
         assert_eq!((budget.push_pages.bytes(), budget.push_pages.waiting_count.load(Ordering::Relaxed)), (0, 0));
+    }
+
+    #[test]
+    fn a_client_that_is_behind_with_a_quiet_channel_keeps_no_other_messages_alive() {
+        let budget = Arc::<Budget>::default();
+        let [first, second, third, behind] = [(); 4].map(|()| Mailbox::new(budget.clone()));
+        for number in 0..40_000 {
+            let mut push = push_of(&[0; 500], NO_LIMIT);
+            for reader in [&first, &second, &third] {
+                reader.post(&mut push, 0, || Audience::Listener);
+                reader.clear();
+            }
+            if number % 40 == 0 {
+                behind.post(&mut push, 1, || Audience::Listener);
+            }
+        }
+        assert_eq!(behind.bytes(), 500_000);
+        assert!(budget.push_pages.bytes() < 600_000, "{} bytes", budget.push_pages.bytes());
     }
 
     #[test]
