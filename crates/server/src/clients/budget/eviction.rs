@@ -251,3 +251,22 @@ impl Holder {
         account.is(Activity::Paused) || (account.is(Activity::Idle) && account.bytes_in(Buffer::Output) > 0)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_client_whose_pushes_wait_falls_behind_only_while_its_socket_is_full() {
+        let address = ([127, 0, 0, 1], 1).into();
+        let began = Instant::now();
+        for (unsent_bytes, paced) in [(0, began + STALL_MAX), (1, began)] {
+            let client = Clients::default().register(address, address, -1, 1).unwrap();
+            client.account.set(Buffer::Output, unsent_bytes);
+            let deadline = began + GRACE;
+            let mut holder = Holder { client, bytes: 2 << 20, moved_bytes: 0, since: began, deadline, paced: began };
+            holder.note_pace(began + STALL_MAX);
+            assert_eq!(holder.paced, paced, "{unsent_bytes} unsent bytes");
+        }
+    }
+}
