@@ -20,7 +20,12 @@ const FLAGS: &[&str] = &["--notify-keyspace-events", "Ex", "--appendfsync", "no"
 
 /// `request` makes the request that causes a push on `channel` with this text.
 fn check_reader(node: &mut Node, writer: &Node, channel: &str, request: fn(&str) -> Vec<u8>) {
-    let _stalled: Vec<_> = (0..STALLED_COUNT).map(|_| subscriber(node, "subscribe", channel)).collect();
+    // The subscribers of one channel share their pushes, which may all fit. Each pattern has pushes of its own.
+    let stall = |number: usize| match number % 2 {
+        0 => subscriber(node, "subscribe", channel),
+        _ => subscriber(node, "psubscribe", &format!("[{number}{}]{}", &channel[..1], &channel[1..])),
+    };
+    let _stalled: Vec<_> = (0..STALLED_COUNT).map(stall).collect();
     let mut reader = subscriber(node, "subscribe", channel);
     reader.set_timeout(LIMIT);
     let requests: Vec<_> = (0..PUSH_COUNT).map(|number| request(&format!("{number:0150}"))).collect();
